@@ -61,6 +61,12 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
 .PHONY: help build install dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale bench-scheduler bench-upload soak benchmarks cluster cluster-stop fuzz histories clean
 
+# Rare garbage collections save a fifth of the time of the compiler, and of tests that only compute. Benchmarks, and tests that measure
+# memory, keep the default.
+RARE_GC := 400
+build keeper lint regenerate test histories fuzz check-gates check-mutants sim-mutants check-compat: export GOGC := $(RARE_GC)
+$(TOOLS)/% $(CURDIR)/.build/released/%: export GOGC := $(RARE_GC)
+
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
@@ -106,9 +112,9 @@ REPORT = -json | $(TESTRUN) report .build/$@.skipped
 # These come first, so that the other packages fill the time beside them.
 LONGEST := ./cmd/testing/e2e/inprocess ./fsm ./raftnode ./cmd/testing/lint ./transport/client
 
-# Rare garbage collections speed up the compiler, the linker and the tests. The time limit only ends a test that hangs.
+# The time limit only ends a test that hangs.
 test: build $(TESTRUN) ## run the tests that pass however slow the machine is
-	@GOGC=400 $(TEST_ENV) $(GO_TEST) -timeout 3h $(LONGEST) ./... $(REPORT)
+	@$(TEST_ENV) $(GO_TEST) -timeout 3h $(LONGEST) ./... $(REPORT)
 
 # With -p 1, go neither tests nor compiles another package meanwhile.
 .PHONY: test-real
@@ -125,12 +131,12 @@ test-install: ## check that the binaries of "make install" and "make dist", from
 	MUSTER_LONG=1 go test -vet=off -v -count=1 -run '^TestInstall_' ./deploy
 
 # A Python without modules is what misleads guards, so one of the runs keeps it.
-test-bare: test-bare-user ## run test, test-install and test-guarded with only the tools that the README lists; needs root and Debian
+test-bare: ## run test, test-install and test-guarded with only the tools that the README lists; needs root and Debian
+	.ci/bare --user nobody make --no-print-directory test test-install
 	.ci/bare --cc --python make --no-print-directory test-guarded
 
 test-bare-user:
-	.ci/bare --user nobody make --no-print-directory test test-install
-	.ci/bare --cc --user nobody make --no-print-directory test-guarded
+	.ci/bare --cc --user nobody make --no-print-directory test-guarded test-install
 
 # The state machine starts no goroutine and takes no lock, which lint checks, so its own tests need no race detector. The simulation has
 # "make sim-race". The clusters of inprocess take six times as long with the detector, so their tests run in two halves.
@@ -142,7 +148,7 @@ ON_ONE_PROCESSOR := -cpu 1 -timeout 1h
 # The first line runs no test. It compiles what the three runs would otherwise each compile at the same time.
 .PHONY: test-race test-race-first test-race-second test-race-rest
 test-race: build $(TESTRUN) ## run the tests of "make test" with the race detector; needs a C compiler
-	@$(TEST_RACE) -run '^$$' ./cmd/testing/e2e/inprocess >/dev/null
+	@GOGC=$(RARE_GC) $(TEST_RACE) -run '^$$' ./cmd/testing/e2e/inprocess >/dev/null
 	@$(MAKE) --no-print-directory -j3 test-race-first test-race-second test-race-rest
 
 test-race-first:
@@ -296,7 +302,7 @@ sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
 		-seeds '$(RACED_SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 check-mutants: ## check that each mutant of sim-mutants compiles: one minute
-	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 20m -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation
+	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
 	cd cmd/testing/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
@@ -305,9 +311,8 @@ sim-mutants: ## check that the simulation catches each of some faults that are p
 check-gates: ## check that a golden log depends on each use of a released gate: three minutes
 	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestGates_' ./fsm
 
-# Histories allocate much and keep little, so a rare garbage collection saves time.
 histories: ## test HISTORIES (10,000) random histories of 200 log entries
-	GOGC=400 go test -vet=off -count=1 -timeout 80m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
+	go test -vet=off -count=1 -timeout 80m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
 
 # Sometimes go test reports the regular end of the fuzz time as a failure. It prints that message only if no input has failed.
 FUZZ_TIME_ENDED := ^ *context deadline exceeded$$
