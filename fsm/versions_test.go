@@ -68,7 +68,7 @@ func TestGates_AreHeldByGoldens(t *testing.T) {
 // goldens yet.
 func releasedGates(t *testing.T) map[string]string {
 	gates := map[string]string{}
-	source, err := os.ReadFile("versions.go")
+	source, err := os.ReadFile("rules_versions.go")
 	require.NoError(t, err)
 	open := fmt.Sprint(fsm.MachineVersion)
 	if _, err := os.Stat(goldenDir + "/v" + open + ".zip"); err == nil {

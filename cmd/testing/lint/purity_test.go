@@ -21,7 +21,7 @@ import (
 var purePackages = []string{"fsm/id", "fsm"}
 
 // sortedWalker is the only file that may range over maps, because it sorts the keys first.
-const sortedWalker = "fsm/container_sorted.go"
+const sortedWalker = "fsm/store_sorted.go"
 
 // timeNames are the allowed names of package time. They involve no clock and no time zone.
 var timeNames = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour"}

@@ -1,0 +1,315 @@
+package fsm
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/tidwall/btree"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// ErrRestoreStaged reports that a snapshot would omit a restore in progress. Try again when the
+// restore has ended.
+var ErrRestoreStaged = errors.New("a restore is staged: no snapshot until it has ended")
+
+// Frozen is a copy of the state that does not change. It shares records with the State, which never
+// change either. One goroutine may use it while others use the State.
+type Frozen struct {
+	header     *musterv1.SnapshotHeader
+	core       *musterv1.CoreRecord
+	nodes      []*musterv1.NodeRecord
+	sealed     []*musterv1.Environment // by id
+	worlds     []*musterv1.WorldRecord
+	members    []rankTable // the hosts, and then the procs of each world
+	recs       pages[*record]
+	lastReport pages[int64]
+	detached   []*record // unsorted
+	stops      []*musterv1.StopRecord
+	targets    [][]*musterv1.StopTarget
+	ended      []*musterv1.WorldRecord
+	requests   []*musterv1.RequestRecord
+	events     []*musterv1.Event        // the ring of the cluster
+	rings      [][]*musterv1.Event      // the rings of worlds, unsorted
+	hosts      []*musterv1.HostRecord   // by number
+	places     []*musterv1.PlaceRecord  // in order of (world, place)
+	access     []*musterv1.AccessRecord // by name
+	audit      []*musterv1.Event
+	browsers   []*musterv1.BrowserRecord // by hash
+	outcomes   []worldOutcomes           // unsorted
+	backlogs   []*musterv1.Backlog       // by generation
+	archives   []*musterv1.ArchiveRecord // by team and hash
+	teams      []*musterv1.TeamRecord    // by name
+	usage      []*musterv1.Usage         // by day, team and owner
+	jobs       frozenJobs
+}
+
+// Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
+// times of reports; the State copies a page when it next writes to it. Sorting is left to WriteTo.
+// Call it from one goroutine at a time; others may read the State meanwhile.
+func (s *State) Freeze() (*Frozen, error) {
+	if s.staged != nil {
+		return nil, ErrRestoreStaged
+	}
+	f := &Frozen{
+		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
+		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
+		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(), archives: s.archives.Values(),
+		outcomes: unsorted(nil, s.outcomes.worlds), backlogs: slices.Clone(s.backlogs), teams: s.teams.Values(), usage: slices.Clone(s.usage),
+	}
+	f.sealed = s.Environments()
+	f.jobs = s.freezeJobs()
+	f.core.Digest = slices.Clone(s.digest[:])
+	f.header = &musterv1.SnapshotHeader{
+		Format: fileFormat, ClusterId: s.core.ClusterId, Epoch: s.core.Epoch, Number: s.core.Number,
+		Digest: f.core.Digest, ClockNs: s.core.ClockNs,
+	}
+	for _, n := range sorted(s.nodes) {
+		f.nodes = append(f.nodes, n)
+	}
+	f.members = append(f.members, s.pool.members.members.freeze())
+	for _, w := range s.worldsFrom("") {
+		f.worlds, f.members = append(f.worlds, w.rec), append(f.members, w.members.freeze())
+		f.places = append(f.places, w.places.Values()...)
+	}
+	for number := range s.pool.members.members.from(0) {
+		f.hosts = append(f.hosts, s.hostAt(number).rec)
+	}
+	for _, op := range sorted(s.stops) {
+		f.stops = append(f.stops, op.rec)
+		f.targets = append(f.targets, slices.Clone(op.targets))
+	}
+	return f, nil
+}
+
+// Number returns the number of the state.
+func (f *Frozen) Number() uint64 { return f.header.Number }
+
+// Counts returns the numbers of living worlds and of procs.
+func (f *Frozen) Counts() (worlds, procs int) {
+	for _, rec := range f.recs.all() {
+		if rec != nil {
+			procs++
+		}
+	}
+	return len(f.worlds), procs - len(f.hosts)
+}
+
+// WriteTo writes the state file. Equal states have equal files on every replica.
+func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
+	fw := &fileWriter{w: bufio.NewWriterSize(w, 32<<10), sum: newRecordSum()}
+	fw.raw([]byte(fileMagic))
+	fw.frame(f.header)
+	f.records(fw)
+	fw.raw(make([]byte, 8)) // the end mark: length 0, checksum 0
+	fw.frame(fw.sum.trailer())
+	if fw.err == nil {
+		fw.err = fw.w.Flush()
+	}
+	if fw.err != nil {
+		return fw.n, fmt.Errorf("write state: %w", fw.err)
+	}
+	return fw.n, nil
+}
+
+// records writes every record in the order of the file, which is that of recordKey.
+func (f *Frozen) records(w *fileWriter) {
+	w.record(&musterv1.Record{Body: &musterv1.Record_Core{Core: f.core}})
+	for _, n := range f.nodes {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Node{Node: n}})
+	}
+	for _, world := range f.worlds {
+		w.record(&musterv1.Record{Body: &musterv1.Record_World{World: world}})
+	}
+	for i := range f.members {
+		for _, slot := range f.members[i].from(0) {
+			w.member(f.recs.at(slot), f.lastReport.at(slot), procKind)
+		}
+	}
+	slices.SortFunc(f.detached, func(a, b *record) int { return a.seat().Compare(b.seat()) })
+	for _, rec := range f.detached {
+		w.member(rec, 0, detachedKind)
+	}
+	for _, op := range f.stops {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Stop{Stop: op}})
+	}
+	for _, targets := range f.targets {
+		for _, t := range targets {
+			w.record(&musterv1.Record{Body: &musterv1.Record_StopTarget{StopTarget: t}})
+		}
+	}
+	slices.SortFunc(f.ended, func(a, b *musterv1.WorldRecord) int {
+		return cmp.Or(cmp.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
+	})
+	for _, world := range f.ended {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: world}})
+	}
+	for _, r := range f.requests {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Request{Request: r}})
+	}
+	for _, e := range mergeRings(f.events, f.rings) {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
+	}
+	for _, h := range f.hosts {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Host{Host: h}})
+	}
+	for _, p := range f.places {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Place{Place: p}})
+	}
+	for _, a := range f.access {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Access{Access: a}})
+	}
+	for _, e := range f.audit {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Audit{Audit: e}})
+	}
+	for _, b := range f.browsers {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Browser{Browser: b}})
+	}
+	slices.SortFunc(f.outcomes, func(a, b worldOutcomes) int { return cmp.Compare(a.parts[0].Generation, b.parts[0].Generation) })
+	for _, o := range f.outcomes {
+		for _, part := range o.parts {
+			w.record(&musterv1.Record{Body: &musterv1.Record_EndedRanks{EndedRanks: part}})
+		}
+	}
+	for _, t := range f.teams {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Team{Team: t}})
+	}
+	for _, u := range f.usage {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Usage{Usage: u}})
+	}
+	for _, b := range f.backlogs {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
+	}
+	for _, a := range f.archives {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Archive{Archive: a}})
+	}
+	for _, e := range f.sealed {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e}})
+	}
+	f.jobs.write(w)
+}
+
+// frozenJobs has the records of all jobs, in the order of a file.
+type frozenJobs struct {
+	jobs  []*musterv1.JobRecord
+	parts []*musterv1.JobOutcomes
+	past  *btree.BTreeG[*pastJob]
+}
+
+func (s *State) freezeJobs() (f frozenJobs) {
+	f.past = s.history.byEnd.Copy()
+	for _, j := range s.jobs.byName.Values() {
+		f.jobs = append(f.jobs, j.rec)
+		for _, r := range j.roles {
+			f.parts = append(f.parts, r.parts.Values()...)
+		}
+	}
+	return f
+}
+
+func (f frozenJobs) write(w *fileWriter) {
+	for _, rec := range f.jobs {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Job{Job: rec}})
+	}
+	for _, part := range f.parts {
+		w.record(&musterv1.Record{Body: &musterv1.Record_JobOutcomes{JobOutcomes: part}})
+	}
+	for p := range f.past.Scan {
+		w.record(p.record())
+	}
+}
+
+// This file serves programs that build a state file from records of their own. No rule uses it.
+// Decode checks whether the result is a valid state.
+
+// WriteFile writes a state file. records must write them in order.
+func WriteFile(w io.Writer, header *musterv1.SnapshotHeader, records func(write func(*musterv1.Record))) error {
+	fw := &fileWriter{w: bufio.NewWriter(w), sum: newRecordSum()}
+	fw.raw([]byte(fileMagic))
+	fw.frame(header)
+	records(fw.record)
+	fw.raw(make([]byte, 8)) // the end mark
+	fw.frame(fw.sum.trailer())
+	return cmp.Or(fw.err, fw.w.Flush())
+}
+
+// FitSettings moves each setting to the nearest value that ValidateSettings accepts. s must have
+// timeouts.
+func FitSettings(s *musterv1.Settings) {
+	fitRanges(s, settings)
+	t := s.Timeouts
+	FitTimeouts(t)
+	s.GraceNs = min(s.GraceNs, t.LeaseNs-2*t.ReportIntervalNs)
+	if s.OrphanStop && t.EvictionNs != Never {
+		s.OrphanNs = min(s.OrphanNs, t.LeaseNs+t.EvictionNs)
+	}
+}
+
+// FitTimeouts moves each timeout of a world or member into its range.
+func FitTimeouts(t *musterv1.Timeouts) {
+	fitRanges(&musterv1.Settings{Timeouts: t}, timeouts)
+	t.ReportIntervalNs = min(t.ReportIntervalNs, t.LeaseNs/2)
+}
+
+func fitRanges(s *musterv1.Settings, settings []settable) {
+	for _, t := range settings {
+		value := t.of(s).Value
+		switch fitted := min(max(value, t.least), t.most); {
+		case fitted == value, t.name == evictionTimeout && value == Never:
+		case t.duration != nil:
+			*t.duration(s) = fitted
+		case t.count != nil:
+			*t.count(s) = uint32(fitted)
+		}
+	}
+}
+
+// FitStop moves the timeout and the deadline of a stop operation into their ranges at a clock.
+func FitStop(op *musterv1.StopRecord, clockNs int64) {
+	op.ProcTimeoutNs, op.DeadlineNs = min(op.ProcTimeoutNs, maxTimeout), min(op.DeadlineNs, clockNs+maxTimeout)
+}
+
+// Clip truncates a reason or cause to the length that records allow.
+func Clip(text string) string { return clip(text) }
+
+// CanPlace reports whether a world with a program may wait for hosts.
+func CanPlace(spec *musterv1.WorldSpec) bool {
+	return ValidateShape(spec.GetShape()) == nil && equalPlaces(spec) > 0 && checkProcsPerHost(spec) == nil
+}
+
+// OutcomePacker packs the ranks of ended worlds, within the limits for all of them.
+type OutcomePacker struct {
+	bytes  int
+	shared interner
+}
+
+// Pack returns the outcomes of the members of one world, which ascend by rank. complete is false if
+// some of them exceed the limit.
+func (o *OutcomePacker) Pack(generation uint64, procs []*musterv1.ProcRecord) (parts []*musterv1.EndedRanks, complete bool) {
+	p, detailed := newPacker(generation), 0
+	for i, proc := range procs {
+		if o.bytes+maxPartBytes > maxOutcomeBytes {
+			return parts, false
+		}
+		rec := o.shared.recordOf(proc)
+		f := fateOf(rec)
+		if rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailed {
+			detailed++
+		} else {
+			f = f.brief()
+		}
+		if p.add(rec, f, proc.SinceUnixMs); p.full() || i == len(procs)-1 {
+			parts = append(parts, p.finish())
+			o.bytes += proto.Size(parts[len(parts)-1])
+		}
+	}
+	return parts, true
+}
+
+// CanHaveLabels reports whether a member or world may have all these labels.
+func CanHaveLabels(labels []*musterv1.Label) bool { return fitLabels(labels) }

@@ -1,0 +1,36 @@
+package fsm
+
+import (
+	"fmt"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+func archiveKey(team string, hash []byte) string { return team + "\x00" + string(hash) }
+
+func keyOfArchive(rec *musterv1.ArchiveRecord) string { return archiveKey(rec.Team, rec.Archive.Hash) }
+
+// archive returns the record of a team's archive; nil if there is none.
+func (s *State) archive(team string, hash []byte) *musterv1.ArchiveRecord {
+	rec, _ := s.archives.Get(archiveKey(team, hash))
+	return rec
+}
+
+func (s *State) putArchive(rec *musterv1.ArchiveRecord) {
+	s.archives.Set(keyOfArchive(rec), rec)
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Archive{Archive: rec}})
+}
+
+func (s *State) dropArchive(rec *musterv1.ArchiveRecord) {
+	s.archives.Delete(keyOfArchive(rec))
+	s.entry.digest.dropped("archive", rec)
+}
+
+func (s *State) loadArchive(rec *musterv1.ArchiveRecord) error {
+	isBounded := len(rec.Uploaders) <= maxUploaders && fits(rec, (maxUploaders+1)*2*MaxName) && s.arePast(rec.UsedNs)
+	if !isBounded || ValidateArchive(rec.Archive) != nil || s.archives.Len() == maxArchives {
+		return fmt.Errorf("%w: the record of an archive: %w", ErrStateFile, errBounds)
+	}
+	s.archives.Set(keyOfArchive(rec), rec)
+	return nil
+}
