@@ -83,7 +83,7 @@ func TestPurity_SortedWalker(t *testing.T) {
 	source := `package fsm; import "maps"; func %s(m map[int]int) { for range m {}; for range maps.Keys(m) {} }`
 	got := load.purity("fsm", map[string]any{
 		"fsm/store_sorted.go": strings.Replace(source, "%s", "a", 1),
-		"fsm/unsorted.go":         strings.Replace(source, "%s", "b", 1),
+		"fsm/unsorted.go":     strings.Replace(source, "%s", "b", 1),
 	})
 	if len(got) != 2 || !strings.Contains(got[0], "unsorted.go") || !strings.Contains(got[1], "unsorted.go") {
 		t.Errorf("complaints %q, want two about unsorted.go", got)
