@@ -10,72 +10,110 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// An attempt is one run of all ranks of a world. Its first failure begins an episode: ranks end,
-// and the next attempt begins, or the world ends. An episode is a stop operation that ends ranks
-// and not always their world, so both have the same orders and deadlines.
+// Restarts: what follows a failure.
+//
+// An attempt is one run of all ranks of a world. Its first failure begins an episode, in which
+// ranks end. After that the next attempt begins, or the world ends. An episode is a stop operation
+// that need not end its world, so it has the orders and deadlines of any stop (rules_stop.go).
+//
+//  1. A rank fails, or stays lost until lostDeadline: beginEpisodeIfDue. A stall, a failed GPU and
+//     ranks that outlast --finish-within begin an episode, too.
+//  2. beginEpisode completes the first cause (rules_blame.go). afterFailure decides whether the
+//     world restarts or fails, and ranksToRenew whether all ranks end or only some.
+//  3. The ranks end. Meanwhile later evidence may correct the cause, and so the decision.
+//  4. nextAttempt counts the restart, renews the ranks, and gives up the hosts that the world
+//     cannot keep. Drains, preemptions and requests end an attempt through the same step.
+//  5. After the pause, beginAttempt lets the ranks start.
+//
+// The fault in the first cause determines the price of a restart (countRestart, nextPause):
+//
+//	fault      counts toward --max-restarts   pause
+//	program    yes                            doubles with each restart, up to a limit
+//	peer       no                             the policy's first pause, but at most a second
+//	request    no                             none
+//	any other  no                             the rest of a pause that has begun already
+//
+// A restart is counted only in step 4, so a correction during the episode needs no refund. It
+// ceases to count when the program gets further than before, or when it leaves the policy's window.
+//
+// Scripts: restart_all.txt, restart_failed.txt, restart_hosts.txt, restart_codes.txt,
+// restart_independent.txt, restart_window.txt, restart_standby.txt and restart_finish.txt.
 
-const (
-	// keptWithoutPolicy is how long a lost host keeps its ranks if its world is not restarted.
-	keptWithoutPolicy = 30 * second
-	// pausesLived is how many times its pause an attempt must live, so that the next pause is the
-	// first one again.
-	pausesLived = 10
-)
+// The beginning of an episode.
 
-// heal begins an episode if a rank of w has failed, or if it was lost and had time to return.
+// beginEpisodeIfDue begins an episode if a rank of w has failed, or is lost and has had its time to
+// return. Until that time is over, it only sets a timer. It runs whenever w is settled.
 func (s *State) heal(w *world) {
 	s.leaveFailedGPU(w)
 	if w.rec.Stop != 0 || !stopsOnFailure(w.rec.Spec) {
 		return
 	}
-	if (w.lost > 0) != (w.rec.LostSinceNs != 0) {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-			if rec.LostSinceNs = 0; w.lost > 0 {
-				rec.LostSinceNs = nonZero(s.core.ClockNs)
-			}
-		})
-	}
-	at, isLost := s.lostDeadline(w.rec)
+	s.noteLostSince(w)
+	deadline, hasDeadline := s.lostDeadline(w.rec)
+	lossIsFinal := hasDeadline && s.core.ClockNs >= deadline
 	switch {
-	case w.failed > 0 || isLost && s.core.ClockNs >= at:
+	case w.failed > 0 || lossIsFinal:
 		s.beginEpisode(w, false)
-	case isLost:
-		s.timer(Timer{AtNs: at, Kind: TimerLost, ID: w.rec.Generation})
+	case hasDeadline:
+		s.timer(Timer{AtNs: deadline, Kind: TimerLost, ID: w.rec.Generation})
 	}
 }
 
-// lostDeadline returns when the lost ranks of a world count as failed; ok is false if there are
-// none, or if only its eviction timeout decides.
+// noteLostSince stores the time at which w began to have lost ranks, and clears it when w has none.
+func (s *State) noteLostSince(w *world) {
+	hasLostRanks := w.lost > 0
+	isNoted := w.rec.LostSinceNs != 0
+	if hasLostRanks == isNoted {
+		return
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.LostSinceNs = 0
+		if hasLostRanks {
+			rec.LostSinceNs = nonZero(s.core.ClockNs)
+		}
+	})
+}
+
+// replaceAfterWithoutPolicy is how long a lost host keeps its ranks by default, if its world would
+// not be restarted.
+const keptWithoutPolicy = 30 * second
+
+// lostDeadline returns when the lost ranks of a world count as failed. ok is false if no rank is
+// lost, or if only the world's eviction timeout decides.
 //
-// A program whose ranks need each other is left alone while it makes steps: then only the way to
-// the host is cut.
+// If the ranks need each other, the deadline moves on while the program reports steps. Those show
+// that the lost ranks still run, and that only the cluster's connection to their host is cut.
 func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	spec := rec.Spec
 	if rec.LostSinceNs == 0 || rec.Stop != 0 || spec.GetExec() == nil {
 		return 0, false
 	}
 	w := s.byGeneration[rec.Generation]
-	if !s.isRestarted(rec) && w.hostless == 0 {
+	isRestarted := s.isRestarted(rec)
+	onlyProgramsAreSilent := w.hostless == 0 // they have joined, and so have leases of their own
+	if !isRestarted && onlyProgramsAreSilent {
 		return 0, false
 	}
-	wait := int64(keptWithoutPolicy)
-	if s.isRestarted(rec) {
-		wait = 0
+	var waitNs int64
+	switch {
+	case spec.ReplaceAfterNs != nil:
+		waitNs = *spec.ReplaceAfterNs
+	case isRestarted:
+		waitNs = 0
+	default:
+		waitNs = keptWithoutPolicy
 	}
-	if spec.ReplaceAfterNs != nil {
-		wait = *spec.ReplaceAfterNs
-	}
-	if w.hostless == 0 { // a program is silent; its host may be lost as well, and expire soon
-		wait = max(wait, rec.Timeouts.LeaseNs)
+	if onlyProgramsAreSilent { // their host may be dead as well, and expire soon
+		waitNs = max(waitNs, rec.Timeouts.LeaseNs)
 	}
 	if s.areIndependent(rec) {
-		return rec.LostSinceNs + wait, true
+		return rec.LostSinceNs + waitNs, true
 	}
-	return max(rec.LostSinceNs+wait, nextStepNs(rec)), true
+	return max(rec.LostSinceNs+waitNs, nextStepNs(rec)), true
 }
 
 // nextStepNs returns the time by which a world's program must report another step to count as
-// progressing; 0 if it reports no steps.
+// progressing. It returns 0 if the program has reported no step in this attempt.
 func nextStepNs(rec *musterv1.WorldRecord) int64 {
 	if rec.StepNs == 0 {
 		return 0
@@ -83,11 +121,12 @@ func nextStepNs(rec *musterv1.WorldRecord) int64 {
 	return rec.StepNs + max(3*rec.StepTimeNs, 2*rec.Timeouts.ReportIntervalNs)
 }
 
-// beginEpisode ends what must end before the next attempt. With allFailed that is every rank that
-// still runs.
+// beginEpisode decides whether w restarts or fails, and stops the ranks that must end first. With
+// allFailed, every rank that still runs must end, even if the policy restarts single ranks.
 func (s *State) beginEpisode(w *world, allFailed bool) {
-	s.blameGPU(w) // for a stall
-	if s.requeueWarned(w) {
+	s.blameGPU(w) // the cause of a stall has not passed through noteCause
+	requeued := s.requeueWarned(w)
+	if requeued {
 		return
 	}
 	s.blamePeer(w)
@@ -99,8 +138,81 @@ func (s *State) beginEpisode(w *world, allFailed bool) {
 	s.beginStop([]ending{e}, false, 0, w.rec.FirstCause.GetText())
 }
 
-// leasesEnd returns when the hosts of w are lost if they are silent. An episode does not give up
-// their ranks earlier, so that blameHost can correct its cause.
+// afterFailure decides by the first cause of w whether the world restarts or fails. It returns nil
+// for a restart, and otherwise the condition in which w ends. The first case that applies decides.
+func (s *State) judge(w *world) *musterv1.Condition {
+	policy := w.rec.Spec.GetRestart()
+	cause := w.rec.FirstCause
+	exit := cause.GetExit()
+	lacking := Lacking(w.rec)
+	isFirstAttempt := w.rec.Attempt == 1+uint32(len(lacking)) // not counting those that missed the program
+	text := cause.GetText()
+	if wasNotStarted(exit) && len(lacking) > 0 {
+		text += "; it could not be started on " + printNames(lacking) + " either"
+	}
+	switch {
+	case isMissing(cause):
+		return nil // another host may have the program, and trying it needs no policy
+	case policy == nil:
+		return failed(text)
+	case exit.GetUnwell() && !w.mayMove():
+		return failed(text) // the world cannot leave a host that is unwell
+	case s.isOfKeptGPU(cause):
+		return failed(text) // the next attempt would get the failed GPU again
+	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
+		return nil // the program is not at fault, so the restart is free
+	case isFirstAttempt && s.cannotBeExecuted(exit):
+		return failed(text) // no further attempt would differ
+	case slices.Contains(policy.GiveUpOn, exitCode(exit)):
+		return failed(fmt.Sprintf("exit code %d ends it: %s", exitCode(exit), text))
+	case s.restartsUsed(w) < policy.MaxRestarts:
+		return nil
+	case policy.MaxRestarts == 0:
+		return failed(text)
+	case policy.WindowNs > 0:
+		return failed(fmt.Sprintf("gave up after %s within %v: %s",
+			plural(policy.MaxRestarts, "restart"), nanoseconds(policy.WindowNs), s.printCauses(w)))
+	default:
+		return failed(fmt.Sprintf("gave up after %s: %s", plural(policy.MaxRestarts, "restart"), s.printCauses(w)))
+	}
+}
+
+// cannotBeExecuted reports whether an exit shows that the program is missing or not executable.
+// Older rules trusted the codes 126 and 127 alone, although a script that misses a tool exits with
+// them, too.
+func (s *State) cannotBeExecuted(exit *musterv1.Exit) bool {
+	if code := exitCode(exit); code != 126 && code != 127 {
+		return false
+	}
+	return wasNotStarted(exit) || !s.follows(onlyUnstartedGivesUpAtOnce)
+}
+
+// signalCodeBase is what a shell adds to the number of a signal to report it as an exit code.
+const signalCodeBase = 128
+
+// exitCode returns the exit code as a shell reports it, also for a program that a signal has ended.
+// exit may be nil.
+func exitCode(exit *musterv1.Exit) uint32 {
+	if exit.GetSignal() != 0 {
+		return signalCodeBase + exit.Signal
+	}
+	return exit.GetCode()
+}
+
+// printCauses describes the cause for which w gives up. The wording shows whether the earlier
+// failures of its program were the same.
+func (s *State) printCauses(w *world) string {
+	last := w.rec.FirstCause
+	for _, c := range w.rec.EarlierCauses {
+		if c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.Text != last.Text {
+			return "the last attempt ended because " + last.Text
+		}
+	}
+	return "each attempt ended because " + last.Text
+}
+
+// leasesEnd returns the time by which all living hosts of w are lost if they stay silent. An
+// episode does not give up their ranks earlier, so that blameLostHost can still correct its cause.
 func (s *State) leasesEnd(w *world) (atNs int64) {
 	for _, p := range w.places.Values() {
 		if h := s.hostAt(p.Host); s.hostRecord(h).isAlive() {
@@ -110,253 +222,186 @@ func (s *State) leasesEnd(w *world) (atNs int64) {
 	return atNs
 }
 
-// ranksToRenew returns which ranks of w start again by its policy. All do if rank 0 needs another
-// host, since they must meet there.
+// ranksToRenew returns which ranks of w start again. Its policy decides, unless rank 0 changes its
+// host. Then all ranks start again, since they must meet there. Independent ranks that have
+// outlived the host of rank 0 need not meet again.
 func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
-	h := s.hostOf(w, 0)
-	if !s.outlivesMaster(w) && (h == nil || !s.hostRecord(h).isAlive() || w.mustLeave(h) || s.masterMoved(w)) {
+	if !s.outlivesMaster(w) && s.rankZeroChangesHost(w) {
 		return musterv1.RestartPolicy_RANKS_ALL
 	}
 	return cmp.Or(w.rec.Spec.GetRestart().GetRanks(), musterv1.RestartPolicy_RANKS_ALL)
 }
 
-// mustMove reports whether a rank must end although the others go on: it is stalled or silent, or
-// its host is drained or unwell. So it must if a rank of its place has failed, and the host no
-// longer offers their devices, or if a GPU of its place has failed.
+// rankZeroChangesHost reports whether rank 0 of w needs another host, or already has another host
+// than that at which the ranks have met.
+func (s *State) rankZeroChangesHost(w *world) bool {
+	h := s.hostOf(w, 0)
+	if h == nil || !s.hostRecord(h).isAlive() {
+		return true
+	}
+	return w.mustLeave(h) || s.masterMoved(w)
+}
+
+// mustEndInPartialRestart reports whether a rank must end in an episode that lets other ranks go
+// on.
 func (s *State) mustMove(w *world, rank uint32) bool {
-	c := w.rec.FirstCause
+	cause := w.rec.FirstCause
+	namesRank := cause.GetMachine() != ""
 	p, placed := w.places.Get(placeOf(w.rec, rank))
-	if s.follows(withheldDevicesMovePlace) && placed && c.GetMachine() != "" && placeOf(w.rec, c.Rank) == p.Place && s.hostAt(p.Host).withholds(p) {
-		return true
+	beganInPlace := placed && namesRank && placeOf(w.rec, cause.Rank) == p.Place
+	switch {
+	case s.follows(withheldDevicesMovePlace) && beganInPlace && s.hostAt(p.Host).withholds(p):
+		return true // a rank of its place has failed, and the host no longer offers their devices
+	case placed && s.failedGPU(p) != nil:
+		return true // a GPU of its place has failed
+	case w.mustLeave(s.hostOf(w, rank)):
+		return true // its host is drained, is unwell, or lacks the program
+	case namesRank && cause.Rank == rank:
+		// The rank is the cause, but may still run because it is only stalled or silent.
+		return cause.Fault == musterv1.Cause_FAULT_UNSPECIFIED || cause.Fault == musterv1.Cause_FAULT_PEER
+	default:
+		return false
 	}
-	if placed && s.failedGPU(p) != nil {
-		return true
-	}
-	ofProgram := c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || c.GetFault() == musterv1.Cause_FAULT_PEER
-	return w.mustLeave(s.hostOf(w, rank)) || ofProgram && c.GetMachine() != "" && c.GetRank() == rank
 }
 
-// judge returns how w ends after its first cause; nil if it starts again.
-func (s *State) judge(w *world) *musterv1.Condition {
-	policy, cause := w.rec.Spec.GetRestart(), w.rec.FirstCause
-	text := cause.GetText()
-	lacking := Lacking(w.rec)
-	if wasNotStarted(cause.GetExit()) && len(lacking) > 0 {
-		text += "; it could not be started on " + printNames(lacking) + " either"
-	}
-	isFirst := w.rec.Attempt == 1+uint32(len(lacking))
-	switch code := exitCode(cause.GetExit()); {
-	case isMissing(cause):
-		return nil
-	case policy == nil, cause.GetExit().GetUnwell() && !w.mayMove(), s.isOfKeptGPU(cause):
-	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
-		return nil
-	case isFirst && (code == 126 || code == 127) && (wasNotStarted(cause.GetExit()) || !s.follows(onlyUnstartedGivesUpAtOnce)):
-	case slices.Contains(policy.GiveUpOn, code):
-		text = fmt.Sprintf("exit code %d ends it: %s", code, text)
-	case s.restartsUsed(w) < policy.MaxRestarts:
-		return nil
-	case policy.MaxRestarts > 0 && policy.WindowNs > 0:
-		text = fmt.Sprintf("gave up after %s within %v: %s", plural(policy.MaxRestarts, "restart"), nanoseconds(policy.WindowNs), s.printCauses(w))
-	case policy.MaxRestarts > 0:
-		text = fmt.Sprintf("gave up after %s: %s", plural(policy.MaxRestarts, "restart"), s.printCauses(w))
-	}
-	return &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(text)}
-}
+// The next attempt.
 
-// exitCode returns the exit code as a shell has it: 128 plus the signal that ended a program.
-func exitCode(exit *musterv1.Exit) uint32 {
-	if exit.GetSignal() != 0 {
-		return 128 + exit.Signal
-	}
-	return exit.GetCode()
-}
-
-// printCauses returns the cause that a world gives up for, and whether the earlier ones were the
-// same.
-func (s *State) printCauses(w *world) string {
-	first := w.rec.FirstCause
-	for _, c := range w.rec.EarlierCauses {
-		if c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.Text != first.Text {
-			return "the last attempt ended because " + first.Text
-		}
-	}
-	return "each attempt ended because " + first.Text
-}
-
-// A restart after a failure of the program counts toward the limit of its world. It ceases to count
-// when the program gets further than before, or when it leaves the window of the policy.
-
-// maxCounted is the number of restarts that a world lists, and so the greatest limit with a window.
-const maxCounted = 256
-
-// areIndependent reports whether the steps of one rank of a world say nothing about the others.
-func (s *State) areIndependent(rec *musterv1.WorldRecord) bool {
-	return s.follows(restartsCountPerRank) && rec.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED
-}
-
-// restartsUsed returns the number of restarts that count now.
-func (s *State) restartsUsed(w *world) uint32 {
-	n, _ := s.countedRestarts(w)
-	return n
-}
-
-// countedRestarts returns the number of restarts that count now, and those of them that w lists.
-func (s *State) countedRestarts(w *world) (n uint32, listed []*musterv1.CountedRestart) {
-	rec, independent := w.rec, s.areIndependent(w.rec)
-	further := rec.Step > rec.EarlierStep
-	if further && !independent {
-		return 0, nil
-	}
-	n = rec.Restarts - min(rec.Restarts, uint32(len(rec.Counted)))
-	if further && len(rec.Counted) < maxCounted {
-		n = 0 // those of version 1, whose ranks are unknown
-	}
-	window := rec.Spec.GetRestart().GetWindowNs()
-	listed = slices.DeleteFunc(slices.Clone(rec.Counted), func(r *musterv1.CountedRestart) bool {
-		return window > 0 && s.core.ClockNs-r.AtNs >= window || independent && s.stepOf(w, r.Rank) > r.Step
-	})
-	return n + uint32(len(listed)), listed
-}
-
-// stepOf returns the last step that the present run of a rank has reported.
-func (s *State) stepOf(w *world, rank uint32) uint64 {
-	if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec != nil {
-		return rec.extras().progress.GetStep()
-	}
-	return 0
-}
-
-// countRestart is countedRestarts with the episode that ends now. Call it before the ranks start
-// again, which forgets their steps.
-func (s *State) countRestart(w *world) (n uint32, listed []*musterv1.CountedRestart) {
-	n, listed = s.countedRestarts(w)
-	cause := w.rec.FirstCause
-	counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED
-	if !counts && !s.follows(freeRestartRecounts) {
-		return w.rec.Restarts, nil
-	}
-	if counts {
-		n++
-	}
-	if counts && (s.areIndependent(w.rec) || w.rec.Spec.GetRestart().GetWindowNs() > 0) {
-		now := &musterv1.CountedRestart{AtNs: s.core.ClockNs, Rank: cause.GetRank(), Step: s.stepOf(w, cause.GetRank())}
-		for _, r := range listed {
-			if r.Rank == now.Rank {
-				now.Step = max(now.Step, r.Step)
-			}
-		}
-		listed = append(listed[max(0, len(listed)-maxCounted+1):], now)
-	}
-	return n, listed
-}
-
-// nextAttempt follows when everything has ended that an episode had to end. The ranks get new
-// incarnations, and hosts that are lost or closed lose their places. The ranks start after a pause.
+// nextAttempt ends the episode of w, once all ranks have ended that had to. It renews those ranks,
+// and gives up the hosts that w cannot keep. The ranks start after a pause, if there is one.
 func (s *State) nextAttempt(w *world) {
-	s.cordonOffender(w)
-	all, pause := w.rec.Restarting == musterv1.RestartPolicy_RANKS_ALL, s.nextPause(w)
+	s.cordonOffender(w) // the cause is final
+	all := w.rec.Restarting == musterv1.RestartPolicy_RANKS_ALL
+	pauseNs := s.nextPause(w)
 	cause := w.rec.FirstCause
-	var ranks []uint32 // that start again
+	var ranks []uint32 // those that start again
 	for rank, slot := range w.members.from(0) {
-		if rec := s.recs.at(slot); all || s.isStopTarget(w, rec) || !rec.isAlive() && !isHealthy(rec) && !s.isOnItsWay(w, rec) {
+		if all || s.startsAgainInPartialRestart(w, s.recs.at(slot)) {
 			ranks = append(ranks, rank)
 		}
 	}
-	restarts, counted := s.countRestart(w)
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Restarts, rec.Counted = restarts, counted
-		switch rec.FirstCause.GetFault() {
-		case musterv1.Cause_FAULT_UNSPECIFIED:
-			rec.PauseNs = pause
-		case musterv1.Cause_FAULT_EARLIER:
-			rec.Attempt-- // the attempt that follows has not run yet
-		}
-		rec.Stop, rec.Restarting, rec.LostSinceNs, rec.Stalled = 0, 0, 0, nil
-		rec.Attempt++
-		rec.AttemptNumber = s.core.Number
-		rec.EarlierStep = max(rec.EarlierStep, rec.Step)
-		rec.Step, rec.StepNs, rec.StepTimeNs = 0, 0, 0
-		rec.PausedUntilNs = s.core.ClockNs + pause
-		keepCause(rec, rec.FirstCause)
-		rec.FirstCause = nil
-	})
+	s.advanceAttempt(w, pauseNs)
 	s.renewRanks(w, ranks)
-	yields := s.takeNewTurn(w, cause) || all && w.rec.Preemption != nil || cause.GetFault() == musterv1.Cause_FAULT_PREEMPTION
-	if yields {
-		s.release(w)
-		s.setPreemption(w, nil)
-	}
-	s.leaveClosedHosts(w)
-	s.leaveFailingHost(w, cause)
-	if w.rec.LeaveByNs != 0 { // not earlier: see endStrays
+
+	gaveUpAllHosts := s.giveUpHostsAfterEpisode(w, cause, all)
+	if w.rec.LeaveByNs != 0 { // not earlier, since endStrays reads it for each host that w gives up
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LeaveByNs, rec.GiveUpNs = 0, 0 })
 	}
 	s.armTimeLimit(w)
 	s.armTimer(TimerIdle, w.rec)
 	s.armTimer(TimerPreemption, w.rec)
-	if all || yields && !s.outlivesMaster(w) {
+	ranksMeetAnew := all || (gaveUpAllHosts && !s.outlivesMaster(w))
+	if ranksMeetAnew {
 		s.setMaster(w, nil, 0)
 	}
-	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, fmt.Sprintf("for attempt %d", w.rec.Attempt))
+	text := fmt.Sprintf("for attempt %d", w.rec.Attempt)
+	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, text)
 	s.takeGrowth(w)
-	if h := s.drainedHost(w); h != nil { // since the episode began
-		s.beginStop([]ending{s.leave(w, h, "")}, false, 0, w.rec.FirstCause.Text)
+
+	if h := s.drainedHost(w); h != nil { // its drain began during the episode
+		e := s.leave(w, h, "") // stores the drain as the first cause
+		s.beginStop([]ending{e}, false, 0, w.rec.FirstCause.Text)
 		return
 	}
-	if pause > 0 {
+	if pauseNs > 0 {
 		s.beginPause(w)
 		return
 	}
 	s.beginAttempt(w)
 }
 
-// beginPause lets w wait until the end of the pause that its record has.
-func (s *State) beginPause(w *world) {
-	pause := time.Duration(w.rec.PausedUntilNs - s.core.ClockNs)
-	s.setCondition(w, musterv1.Status_STATUS_RESTARTING, fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, pause))
-	s.timer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
-	s.wait(w)
-	s.restThrough(w, int64(pause))
+// nextPause returns the pause before the next attempt of w, in nanoseconds.
+func (s *State) nextPause(w *world) int64 {
+	policy := w.rec.Spec.GetRestart()
+	switch fault := w.rec.FirstCause.GetFault(); {
+	case fault == musterv1.Cause_FAULT_REQUEST || policy == nil:
+		return 0
+	case fault == musterv1.Cause_FAULT_PEER: // the program may fail again at once, while a host is silent
+		return min(policy.PauseNs, second)
+	case fault != musterv1.Cause_FAULT_UNSPECIFIED: // the rest of a pause that has begun already
+		return max(w.rec.PausedUntilNs-s.core.ClockNs, 0)
+	default:
+		return s.backoffAfterFailure(w, policy)
+	}
 }
 
-// isOnItsWay reports whether a host that stays is starting a rank. The program may run already, so
-// the failure of another rank is no reason to start it again.
+// pausesToResetBackoff is how many times as long as its pause an attempt must live, so that the
+// backoff starts afresh.
+const pausesLived = 10
+
+// backoffAfterFailure returns the pause after a failure of the program, in nanoseconds. It doubles
+// with each restart, and starts afresh after an attempt that has lived long enough.
+func (s *State) backoffAfterFailure(w *world, policy *musterv1.RestartPolicy) int64 {
+	isFirstRestart := w.rec.Restarts == 0
+	previousNs := w.rec.PauseNs
+	livedNs := w.rec.FirstCause.GetAtNs() - w.rec.AttemptSinceNs
+	if policy.FirstAtOnce && s.follows(firstRestartMaySkipPause) {
+		// The previous pause may be 0, which any attempt outlives. So the policy's pause counts, too.
+		if isFirstRestart || livedNs >= pausesLived*max(previousNs, policy.PauseNs) {
+			return 0
+		}
+	}
+	if isFirstRestart || livedNs >= pausesLived*previousNs {
+		return policy.PauseNs
+	}
+	return max(policy.PauseNs, min(2*previousNs, policy.MaxPauseNs))
+}
+
+// startsAgainInPartialRestart reports whether a rank starts again after an episode that has let
+// other ranks go on. It does if the episode has stopped it, or if it neither runs nor has
+// completed.
+func (s *State) startsAgainInPartialRestart(w *world, rec *record) bool {
+	if s.isStopTarget(w, rec) {
+		return true
+	}
+	return !rec.isAlive() && !isHealthy(rec) && !s.isOnItsWay(w, rec)
+}
+
+// isBeingStarted reports whether a rank has an order to start on a host that w keeps. The program
+// may run already, so the failure of another rank is no reason to start it again.
 func (s *State) isOnItsWay(w *world, rec *record) bool {
 	if !s.follows(restartSparesStartingRanks) || hasBegun(rec) || rec.order == 0 {
 		return false
 	}
-	p, ok := w.places.Get(placeOf(w.rec, rec.rank))
-	return ok && s.hostAt(p.Host).size.Slots > 0 && s.stillFits(w, p)
+	p, placed := w.places.Get(placeOf(w.rec, rec.rank))
+	return placed && s.hostAt(p.Host).size.Slots > 0 && s.stillFits(w, p)
 }
 
-// nextPause returns the pause before the next attempt, in nanoseconds. If the program has not
-// failed, that is the rest of a pause that has begun already.
-func (s *State) nextPause(w *world) int64 {
-	policy, cause := w.rec.Spec.GetRestart(), w.rec.FirstCause
-	switch {
-	case cause.GetFault() == musterv1.Cause_FAULT_REQUEST || policy == nil:
-		return 0
-	case cause.GetFault() == musterv1.Cause_FAULT_PEER: // it may fail again at once, while a host is silent
-		return min(policy.PauseNs, second)
-	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
-		return max(w.rec.PausedUntilNs-s.core.ClockNs, 0)
-	}
-	before, lived := w.rec.PauseNs, cause.GetAtNs()-w.rec.AttemptSinceNs
-	if policy.FirstAtOnce && s.follows(firstRestartMaySkipPause) && (w.rec.Restarts == 0 || lived >= pausesLived*max(before, policy.PauseNs)) {
-		return 0
-	}
-	if w.rec.Restarts == 0 || lived >= pausesLived*before {
-		return policy.PauseNs
-	}
-	return max(policy.PauseNs, min(2*before, policy.MaxPauseNs))
+// advanceAttempt changes the record of w from its episode to the next attempt, which begins after a
+// pause. It counts the restart, and moves the first cause to the earlier causes.
+func (s *State) advanceAttempt(w *world, pauseNs int64) {
+	restarts, counted := s.countRestart(w)
+	fault := w.rec.FirstCause.GetFault()
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Restarts, rec.Counted = restarts, counted
+		if fault == musterv1.Cause_FAULT_UNSPECIFIED {
+			rec.PauseNs = pauseNs // only failures of the program feed the backoff
+		}
+		rec.PausedUntilNs = s.core.ClockNs + pauseNs
+
+		// If the failure belongs to the previous episode, the attempt after that episode has not run
+		// yet, and keeps its number.
+		if fault != musterv1.Cause_FAULT_EARLIER {
+			rec.Attempt++
+		}
+		rec.AttemptNumber = s.core.Number
+		rec.EarlierStep = max(rec.EarlierStep, rec.Step)
+		rec.Step, rec.StepNs, rec.StepTimeNs = 0, 0, 0
+
+		rec.Stop = 0
+		rec.Restarting = musterv1.RestartPolicy_RANKS_UNSPECIFIED
+		rec.LostSinceNs = 0
+		rec.Stalled = nil
+		keepCause(rec, rec.FirstCause)
+		rec.FirstCause = nil
+	})
 }
 
-// renewRanks gives new incarnations to ranks that hosts run or will run. Processes that joined by
-// themselves and have ended are forgotten, since a host can start their ranks.
+// renewRanks gives new incarnations to those of some ranks that hosts run or will run. It forgets
+// processes that joined by themselves and have ended, since a host can start their ranks.
 func (s *State) renewRanks(w *world, ranks []uint32) {
 	for _, rank := range ranks {
-		if slot, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.isHosted() {
+		slot, rec := s.lookup(id.Worker(w.rec.World, rank))
+		if rec.isHosted() {
 			s.restartRank(w, rank)
 		} else if !rec.isAlive() {
 			s.dropMember(w, slot)
@@ -368,7 +413,35 @@ func (s *State) renewRanks(w *world, ranks []uint32) {
 	}
 }
 
-// drainedHost returns a draining host that still runs ranks of w; nil if there is none.
+// giveUpHostsAfterEpisode takes from w the hosts that its next attempt cannot or should not have.
+// It reports whether w has given up all its hosts for a requeue or a preemption. cause is that of
+// the episode, and all is true if all ranks start again.
+func (s *State) giveUpHostsAfterEpisode(w *world, cause *musterv1.Cause, all bool) (gaveUpAll bool) {
+	isRequeued := s.takeNewTurn(w, cause)
+	isPreempted := cause.GetFault() == musterv1.Cause_FAULT_PREEMPTION
+	endedBeforePreemption := all && w.rec.Preemption != nil // a pending preemption has nothing left to end
+	gaveUpAll = isRequeued || isPreempted || endedBeforePreemption
+	if gaveUpAll {
+		s.release(w)
+		s.setPreemption(w, nil)
+	}
+	s.leaveClosedHosts(w)
+	s.leaveFailingHost(w, cause)
+	return gaveUpAll
+}
+
+// vacateClosedHosts gives up the places of w whose hosts are lost, closed or no longer fit. A place
+// stays while a program is alive there.
+func (s *State) leaveClosedHosts(w *world) {
+	for _, p := range w.places.Values() {
+		isUnusable := s.hostAt(p.Host).size.Slots == 0 || !s.stillFits(w, p)
+		if isUnusable && !s.isAnyAlive(w, p) {
+			s.vacate(w, p)
+		}
+	}
+}
+
+// drainedHost returns a draining host on which w still has a place, or nil if there is none.
 func (s *State) drainedHost(w *world) *host {
 	for _, p := range w.places.Values() {
 		if h := s.hostAt(p.Host); h.isDraining() {
@@ -378,20 +451,24 @@ func (s *State) drainedHost(w *world) *host {
 	return nil
 }
 
-// leaveClosedHosts gives up the hosts of w that are lost, closed or no longer fit, unless a program
-// still runs there.
-func (s *State) leaveClosedHosts(w *world) {
-	for _, p := range w.places.Values() {
-		if h := s.hostAt(p.Host); (h.size.Slots == 0 || !s.stillFits(w, p)) && !s.isAnyAlive(w, p) {
-			s.vacate(w, p)
-		}
-	}
+// beginPause lets w wait until PausedUntilNs, when a timer calls beginAttempt. Meanwhile w waits
+// for the hosts that it lacks, and gives up those that it may not keep for so long.
+func (s *State) beginPause(w *world) {
+	pause := time.Duration(w.rec.PausedUntilNs - s.core.ClockNs)
+	reason := fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, pause)
+	s.setCondition(w, musterv1.Status_STATUS_RESTARTING, reason)
+	s.timer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
+	s.wait(w)
+	s.restThrough(w, int64(pause))
 }
 
-// beginAttempt lets the ranks of w start.
+// beginAttempt ends the pause of w, and lets its ranks start. The start timeout counts from here.
 func (s *State) beginAttempt(w *world) {
 	s.awaitRoles(w)
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.PausedUntilNs, rec.AttemptSinceNs = 0, s.core.ClockNs })
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.PausedUntilNs = 0
+		rec.AttemptSinceNs = s.core.ClockNs
+	})
 	s.setCondition(w, musterv1.Status_STATUS_STARTING, fmt.Sprintf("attempt %d is starting", w.rec.Attempt))
 	s.timer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
 	s.armTimer(TimerFinish, w.rec)
@@ -400,32 +477,119 @@ func (s *State) beginAttempt(w *world) {
 	s.scheduleSpawns(w)
 }
 
-// isOfEpisode reports whether a rank that fails now belongs to the episode before: it was started
-// earlier, and the world was not Live since.
+// isOfPreviousEpisode reports whether the failure of a rank still belongs to the previous episode.
+// It does if the rank was started before the present attempt, and the world was not Live since.
 func (w *world) isOfEpisode(rec *record) bool {
-	return rec.spawnedBy() != 0 && rec.spawnedBy() < w.rec.AttemptNumber && !w.rec.Condition.WasLive
+	isOfEarlierAttempt := rec.spawnedBy() != 0 && rec.spawnedBy() < w.rec.AttemptNumber
+	return isOfEarlierAttempt && !w.rec.Condition.WasLive
 }
 
-// limitFinish notes since when a rank of w has completed, if that limits the time of the others.
+// Counting restarts. WorldRecord.restarts is their number. If restarts can cease to count one by
+// one, WorldRecord.counted also lists the latest. They can with a window, or independent ranks.
+
+// maxCounted is the number of restarts that a world lists, and so the greatest limit with a window.
+const maxCounted = 256
+
+// countRestart returns what countedRestarts will be after the present episode of w. It stores
+// nothing. Call it before the ranks are renewed, since that forgets their steps.
+func (s *State) countRestart(w *world) (n uint32, listed []*musterv1.CountedRestart) {
+	n, listed = s.countedRestarts(w)
+	cause := w.rec.FirstCause
+	isFree := cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED
+	if isFree {
+		if !s.follows(freeRestartRecounts) {
+			return w.rec.Restarts, nil // older rules kept even the restarts that had ceased to count
+		}
+		return n, listed
+	}
+	needsList := s.areIndependent(w.rec) || w.rec.Spec.GetRestart().GetWindowNs() > 0
+	if !needsList {
+		return n + 1, listed
+	}
+	rank := cause.GetRank()
+	furthestStep := s.stepOf(w, rank)
+	for _, earlier := range listed {
+		if earlier.Rank == rank {
+			furthestStep = max(furthestStep, earlier.Step)
+		}
+	}
+	kept := listed[max(0, len(listed)-maxCounted+1):]
+	return n + 1, append(kept, &musterv1.CountedRestart{AtNs: s.core.ClockNs, Rank: rank, Step: furthestStep})
+}
+
+// restartsUsed returns the number of restarts that count toward the limit of w at present.
+func (s *State) restartsUsed(w *world) uint32 {
+	n, _ := s.countedRestarts(w)
+	return n
+}
+
+// countedRestarts returns the number of restarts that count at present, and those of them that w
+// lists. A step beyond all earlier attempts clears all restarts, unless the ranks are independent.
+// Then each rank clears only its own.
+func (s *State) countedRestarts(w *world) (n uint32, listed []*musterv1.CountedRestart) {
+	rec := w.rec
+	independent := s.areIndependent(rec)
+	gotFurther := rec.Step > rec.EarlierStep
+	if gotFurther && !independent {
+		return 0, nil
+	}
+	unlisted := rec.Restarts - min(rec.Restarts, uint32(len(rec.Counted)))
+	if gotFurther && len(rec.Counted) < maxCounted {
+		unlisted = 0 // the list has dropped none, so these are from version 1, which stored no ranks
+	}
+	windowNs := rec.Spec.GetRestart().GetWindowNs()
+	listed = slices.DeleteFunc(slices.Clone(rec.Counted), func(restart *musterv1.CountedRestart) bool {
+		if windowNs > 0 && s.core.ClockNs-restart.AtNs >= windowNs {
+			return true
+		}
+		return independent && s.stepOf(w, restart.Rank) > restart.Step
+	})
+	return unlisted + uint32(len(listed)), listed
+}
+
+// areIndependent reports whether the steps of one rank of a world say nothing about the others.
+// That is assumed if its policy restarts single ranks.
+func (s *State) areIndependent(rec *musterv1.WorldRecord) bool {
+	return s.follows(restartsCountPerRank) && rec.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED
+}
+
+// stepOf returns the last step that the present run of a rank has reported, or 0 if there is none.
+func (s *State) stepOf(w *world, rank uint32) uint64 {
+	if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec != nil {
+		return rec.extras().progress.GetStep()
+	}
+	return 0
+}
+
+// Ranks that finish late. With --finish-within, the other ranks have a limited time to complete
+// after the first has. Exceeding it is a failure of the program.
+
+// noteCompletedSince stores the time at which the first rank of w completed, if w limits the time
+// of the others. It clears that time when w has no completed rank.
 func (s *State) limitFinish(w *world) {
-	if w.rec.Spec.GetFinishWithinNs() == 0 || (w.completed > 0) == (w.rec.CompletedSinceNs != 0) {
+	hasCompletedRanks := w.completed > 0
+	isNoted := w.rec.CompletedSinceNs != 0
+	if w.rec.Spec.GetFinishWithinNs() == 0 || hasCompletedRanks == isNoted {
 		return
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		if rec.CompletedSinceNs = 0; w.completed > 0 {
+		rec.CompletedSinceNs = 0
+		if hasCompletedRanks {
 			rec.CompletedSinceNs = nonZero(s.core.ClockNs)
 		}
 	})
 	s.armTimer(TimerFinish, w.rec)
 }
 
-// finishDeadline returns when the last ranks of a world must have completed.
+// finishDeadline returns when the last ranks of a world must have completed. Ranks that start again
+// get the whole time in their new attempt.
 func (s *State) finishDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	at := max(rec.CompletedSinceNs, rec.AttemptSinceNs) + rec.Spec.GetFinishWithinNs()
-	return s.withGrace(at), rec.CompletedSinceNs != 0 && rec.Stop == 0 && rec.PausedUntilNs == 0
+	sinceNs := max(rec.CompletedSinceNs, rec.AttemptSinceNs)
+	ok = rec.CompletedSinceNs != 0 && rec.Stop == 0 && rec.PausedUntilNs == 0
+	return s.withGrace(sinceNs + rec.Spec.GetFinishWithinNs()), ok
 }
 
-// finishLate begins an episode because some ranks of w have not completed in time.
+// failUnfinishedRanks begins an episode because some ranks of w have not completed in time.
 func (s *State) finishLate(w *world) {
 	var late []uint32
 	for rank, slot := range w.members.from(0) {
@@ -433,7 +597,8 @@ func (s *State) finishLate(w *world) {
 			late = append(late, rank)
 		}
 	}
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED,
-		fmt.Sprintf("%s had not completed %v after the first rank", printRanks(late), nanoseconds(w.rec.Spec.FinishWithinNs))))
+	text := fmt.Sprintf("%s had not completed %v after the first rank",
+		printRanks(late), nanoseconds(w.rec.Spec.FinishWithinNs))
+	s.blame(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, text))
 	s.beginEpisode(w, true)
 }

@@ -13,149 +13,135 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// applyRestart starts ranks again: on the same host, or on another one if theirs was lost.
+// Restarts on request, and updates of a world's program.
+//
+// A caller may restart the ranks that hosts run. That needs no restart policy, and uses none of
+// --max-restarts. The first case that applies decides (applyRestartOnce):
+//
+//	the system is not running, or the     the request is refused
+//	world is unknown or ending
+//	the request has a program             replaceProgram stores it; then as in the next rows
+//	the world is in an episode            the episode goes on unchanged      restartAll
+//	the world pauses                      the next attempt begins at once    restartAll
+//	the request is for all ranks, and     an episode ends all ranks, and a   restartAll
+//	the world has a program               new attempt follows
+//	otherwise                             some ranks get new incarnations    restartSomeRanks
+//	                                      within the same attempt
+//
+// All ranks meet at the host of rank 0. So a restart of some ranks is refused if that host has
+// changed or would change, and other ranks would keep running with the old address.
+//
+// A new program either replaces the old one, or is merged into it (MergeExec). The world keeps its
+// places, so the new program must fit them.
+//
+// Scripts: hosts_failure.txt, hosts_lost.txt, hosts_master.txt, restart_asked.txt,
+// restart_edges.txt and restart_merge.txt.
+
+// applyRestart starts ranks again: on the same host, or on another host if theirs was lost.
 func (s *State) applyRestart(q *musterv1.RestartRequest) *musterv1.Outcome {
-	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
-			return s.refusePhase()
-		}
-		w := s.worlds[q.GetWorld()]
-		if w == nil {
-			return s.refuseNoWorld(q.GetWorld())
-		}
-		if out := checkGeneration(w.rec, q.GetGeneration()); out != nil {
-			return out
-		}
-		if w.rec.End != nil {
-			return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: its ranks cannot be restarted", w.rec.World)
-		}
-		if q.GetExec() != nil {
-			dropped, out := s.replaceProgram(w, q)
-			if out == nil {
-				out = s.restartAll(w, q)
-				out.GetRestart().DroppedSecrets = dropped
-			}
-			return out
-		}
-		if w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || q.GetAll() && w.rec.Spec.GetExec() != nil {
-			return s.restartAll(w, q)
-		}
-		ranks, out := s.ranksToRestart(w, q)
-		if out != nil {
-			return out
-		}
-		if len(ranks) > 0 {
-			if s.leavesOthers(w, ranks) {
-				return refuse(musterv1.Reason_REASON_CONTRADICTS,
-					"rank 0 of world %s has or needs another host than when its ranks were started, so restarted ranks could not meet the others: restart all ranks", w.rec.World)
-			}
-			for _, rank := range ranks {
-				s.restartRank(w, rank)
-			}
-			s.leaveLostHosts(w)
-			s.leaveUnfit(w.places.Values())
-			s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, "by an operator")
-			s.scheduleSpawns(w)
-			s.because(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))
-			s.settle()
-		}
-		return &musterv1.Outcome{Body: &musterv1.Outcome_Restart{Restart: &musterv1.RestartResponse{
-			Ranks: uint32(len(ranks)), Number: s.core.Number,
-		}}}
-	})
+	return s.once(q.GetMeta(), q, func() *musterv1.Outcome { return s.applyRestartOnce(q) })
 }
 
-// restartAll begins the next attempt of w as soon as all its ranks have ended, and without a pause.
+// applyRestartOnce applies a request that is not a retry.
+func (s *State) applyRestartOnce(q *musterv1.RestartRequest) *musterv1.Outcome {
+	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
+		return s.refusePhase()
+	}
+	w := s.worlds[q.GetWorld()]
+	if w == nil {
+		return s.refuseNoWorld(q.GetWorld())
+	}
+	if out := checkGeneration(w.rec, q.GetGeneration()); out != nil {
+		return out
+	}
+	if w.rec.End != nil {
+		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+			"world %s is stopping: its ranks cannot be restarted", w.rec.World)
+	}
+	if q.GetExec() != nil {
+		dropped, refusal := s.replaceProgram(w, q)
+		if refusal != nil {
+			return refusal
+		}
+		out := s.restartAll(w, q)
+		out.GetRestart().DroppedSecrets = dropped
+		return out
+	}
+	isRestarting := w.rec.Stop != 0 || w.rec.PausedUntilNs != 0
+	asksForNewAttempt := q.GetAll() && w.rec.Spec.GetExec() != nil
+	if isRestarting || asksForNewAttempt {
+		return s.restartAll(w, q)
+	}
+	return s.restartSomeRanks(w, q)
+}
+
+// restartAll lets the next attempt of w begin. It begins an episode that ends all ranks, and that
+// no pause follows. If w is restarting already, it only skips a pause that has begun. In each case
+// the answer counts all ranks that hosts run.
 func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {
-	ranks := uint32(0)
+	hosted := uint32(0)
 	for _, slot := range w.members.from(0) {
 		if s.recs.at(slot).isHosted() {
-			ranks++
+			hosted++
 		}
 	}
-	switch {
-	case w.rec.Stop != 0: // it restarts already
-	case w.rec.PausedUntilNs != 0:
+	if w.rec.Stop != 0 {
+		return s.restartAnswer(hosted)
+	}
+	if w.rec.PausedUntilNs != 0 {
 		s.beginAttempt(w)
-	default:
-		text := cmp.Or(s.entry.caller, "somebody") + " asked for a restart"
-		if q.GetExec() != nil {
-			text = "it gets another program"
-		}
-		cause := s.newCause(musterv1.Cause_FAULT_REQUEST, text)
-		cause.Caller = s.entry.caller
-		s.blame(w, cause)
-		s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, text)
-		s.settle()
+		return s.restartAnswer(hosted)
 	}
-	return &musterv1.Outcome{Body: &musterv1.Outcome_Restart{Restart: &musterv1.RestartResponse{Ranks: ranks, Number: s.core.Number}}}
+	text := cmp.Or(s.entry.caller, "somebody") + " asked for a restart"
+	if q.GetExec() != nil {
+		text = "it gets another program"
+	}
+	cause := s.newCause(musterv1.Cause_FAULT_REQUEST, text)
+	cause.Caller = s.entry.caller
+	s.blame(w, cause)
+	s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, text)
+	s.settle()
+	return s.restartAnswer(hosted)
 }
 
-// replaceProgram gives w another program, which its next attempt runs. Earlier restarts no longer
-// count. It returns the names of the secret variables that a merge could not keep.
-func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []string, _ *musterv1.Outcome) {
-	have := w.rec.Spec.GetExec()
-	if have == nil || !q.GetAll() {
-		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
-			"world %s has no program to replace, or only some of its ranks would get the new one", w.rec.World)
-	}
-	exec := q.Exec
-	if q.Merge {
-		var err error
-		if exec, dropped, err = MergeExec(have, q, s.canDecrypt); err != nil {
-			return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec", "world %s %v", w.rec.World, err)
-		}
-	}
-	switch {
-	case proto.Size(w.rec.Spec)-proto.Size(have)+proto.Size(exec)+roomForShape(w.rec.Spec) > MaxRequest:
-		return nil, refuseField(musterv1.Reason_REASON_INVALID, "exec",
-			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
-	case have.DevicesPerProc != exec.DevicesPerProc:
-		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
-			"world %s has %s for each proc, not %d: create another world for that",
-			w.rec.World, plural(have.DevicesPerProc, "device"), exec.DevicesPerProc)
-	}
-	// Only the new secret variables: during a rotation, the kept ones may have the previous secret.
-	if out := cmp.Or(s.checkSecrets(q.Exec), s.checkSignalTo(w, exec), checkKeptStartup(w, exec)); out != nil {
-		return nil, out
-	}
-	if !q.Merge {
-		exec = proto.CloneOf(exec)
-		exec.StopSignal, exec.SignalTo = cmp.Or(exec.StopSignal, have.StopSignal), cmp.Or(exec.SignalTo, have.SignalTo)
-	}
-	exec.Mpirun, exec.Jax = have.Mpirun, have.Jax
-	exec.Mpi, exec.Standby = cmp.Or(exec.Mpi, have.Mpi), exec.Standby || have.Standby
-	if out := cmp.Or(s.checkMPIUpdate(w, exec), checkStandby(exec, w.rec.Spec.GetRestart())); out != nil {
-		return nil, out
-	}
-	if exec.GetMpi() != have.GetMpi() {
-		s.endWait(w)
-	}
-	if exec.SignalTo != have.SignalTo {
-		s.endWait(w) // other hosts suit it, so its next attempt counts them anew
-	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Exec, rec.Restarts, rec.Counted = exec, 0, nil })
-	return dropped, nil
+// restartAnswer returns the answer to a request that restarts a number of ranks.
+func (s *State) restartAnswer(ranks uint32) *musterv1.Outcome {
+	answer := &musterv1.RestartResponse{Ranks: ranks, Number: s.core.Number}
+	return &musterv1.Outcome{Body: &musterv1.Outcome_Restart{Restart: answer}}
 }
 
-// leavesOthers reports whether a restart of some ranks leaves others running that could not meet
-// them: rank 0 has another host than when they were started, or gets one now.
-func (s *State) leavesOthers(w *world, ranks []uint32) bool {
-	p, ok := w.places.Get(0)
-	_, to := RanksOf(w.rec, 0)
-	if ok && w.rec.MasterHost != 0 && ranks[0] < to && !s.masterOf(w).isAlive() && !s.isAnyAlive(w, p) {
-		with := slices.Clone(ranks)
-		for rank := range to { // they leave the lost host together
-			with = append(with, rank)
-		}
-		slices.Sort(with)
-		return s.isAnyRunning(w, with)
+// Restarts of some ranks.
+
+// restartSomeRanks restarts the ranks that a request selects. No episode begins, and the other
+// ranks go on.
+func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {
+	ranks, refusal := s.ranksToRestart(w, q)
+	if refusal != nil {
+		return refusal
 	}
-	return (s.masterMoved(w) || ranks[0] < to && s.outlivesMaster(w)) && s.isAnyRunning(w, ranks)
+	if len(ranks) == 0 {
+		return s.restartAnswer(0)
+	}
+	if s.leavesOthers(w, ranks) {
+		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"rank 0 of world %s has or needs another host than when its ranks were started, so restarted ranks could not meet the others: restart all ranks",
+			w.rec.World)
+	}
+	for _, rank := range ranks {
+		s.restartRank(w, rank)
+	}
+	s.leaveLostHosts(w)
+	s.leaveUnfit(w.places.Values())
+	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, "by an operator")
+	s.scheduleSpawns(w)
+	s.because(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))
+	s.settle()
+	return s.restartAnswer(uint32(len(ranks)))
 }
 
-// ranksToRestart returns the ranks that a request means, ascending: those that it names, or all, or
-// those that have failed, were stopped or have expired.
+// ranksToRestart returns the ranks that a request selects in ascending order, or a refusal. A
+// request selects the ranks that it names, or all that hosts run. By default it selects those that
+// have failed, were stopped or are lost.
 func (s *State) ranksToRestart(w *world, q *musterv1.RestartRequest) ([]uint32, *musterv1.Outcome) {
 	if len(q.GetRanks()) > 0 {
 		return q.Ranks, s.checkRestart(w, q.Ranks)
@@ -163,22 +149,25 @@ func (s *State) ranksToRestart(w *world, q *musterv1.RestartRequest) ([]uint32, 
 	var ranks []uint32
 	for rank, slot := range w.members.from(0) {
 		rec := s.recs.at(slot)
-		ended := hasBegun(rec) && !isHealthy(rec) && !rec.isAlive()
-		if rec.isHosted() && (q.GetAll() || ended) {
+		isDown := hasBegun(rec) && !isHealthy(rec) && !rec.isAlive()
+		isSelected := q.GetAll() || isDown
+		if rec.isHosted() && isSelected {
 			ranks = append(ranks, rank)
 		}
 	}
 	return ranks, nil
 }
 
+// checkRanksToRestart refuses a list of ranks unless they ascend, and a host runs each of them.
 func (s *State) checkRestart(w *world, ranks []uint32) *musterv1.Outcome {
-	n, definite := wanted(w.rec.Spec)
+	size, definite := wanted(w.rec.Spec)
 	for i, rank := range ranks {
 		if i > 0 && rank <= ranks[i-1] {
 			return refuseField(musterv1.Reason_REASON_INVALID, "ranks", "must ascend, each rank once")
 		}
-		if definite && rank >= n {
-			return refuseField(musterv1.Reason_REASON_RANK_OUT_OF_RANGE, "ranks", "rank %d is outside world %s, whose shape has ranks 0 to %d", rank, w.rec.World, n-1)
+		if definite && rank >= size {
+			return refuseField(musterv1.Reason_REASON_RANK_OUT_OF_RANGE, "ranks",
+				"rank %d is outside world %s, whose shape has ranks 0 to %d", rank, w.rec.World, size-1)
 		}
 		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); !rec.isHosted() {
 			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "ranks",
@@ -188,9 +177,49 @@ func (s *State) checkRestart(w *world, ranks []uint32) *musterv1.Outcome {
 	return nil
 }
 
-// leaveLostHosts gives up the hosts of w that are lost, if a rank there is to be started. The other
-// ranks of such a place were lost as well, and start again with it. A host stays if one of its
-// programs still speaks for itself.
+// wouldSeparateRanks reports whether a restart of some ranks leaves others running that could not
+// meet them. That happens if rank 0 has another host than when they were started, or gets one by
+// this restart. ranks ascend, and are not empty.
+func (s *State) leavesOthers(w *world, ranks []uint32) bool {
+	firstPlace, placed := w.places.Get(0)
+	_, endOfFirstPlace := RanksOf(w.rec, 0)
+	restartsInFirstPlace := ranks[0] < endOfFirstPlace
+	mayMoveMaster := placed && w.rec.MasterHost != 0 && restartsInFirstPlace
+	if mayMoveMaster && !s.masterOf(w).isAlive() && !s.isAnyAlive(w, firstPlace) {
+		// The host of rank 0 is lost, and all ranks of its place leave it together.
+		restarted := slices.Clone(ranks)
+		for rank := range endOfFirstPlace {
+			restarted = append(restarted, rank)
+		}
+		slices.Sort(restarted)
+		return s.isAnyRunning(w, restarted)
+	}
+	if s.masterMoved(w) {
+		return s.isAnyRunning(w, ranks)
+	}
+	// If the world has outlived the host of rank 0, a restart in that place needs a new host.
+	return restartsInFirstPlace && s.outlivesMaster(w) && s.isAnyRunning(w, ranks)
+}
+
+// restartRank gives a rank a new incarnation that its host must start. The host first ends the
+// earlier incarnation.
+func (s *State) restartRank(w *world, rank uint32) {
+	slot, present := s.lookup(id.Worker(w.rec.World, rank))
+	if present.isAlive() {
+		s.supersede(w, present)
+	} else { // its end has had an event already
+		s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+	}
+	s.cancelSpawn(w, present)
+	rec := s.newRecord(present.seat(), present.mode(), w.rec.Timeouts)
+	rec.machineName = present.machineName
+	rec.setAssigned(musterv1.Assignment_STATE_ASSIGNED)
+	s.replaceMember(w, slot, rec)
+}
+
+// vacateLostHosts gives up the places of w on lost hosts, if a rank there is to be started. The
+// other ranks of such a place were lost as well, and start again with it. A place stays if one of
+// its programs has joined, and still reports by itself.
 func (s *State) leaveLostHosts(w *world) {
 	for _, p := range w.places.Values() {
 		if s.hostRecord(s.hostAt(p.Host)).isAlive() || !s.wantsHost(w, p.Place) || s.isAnyAlive(w, p) {
@@ -202,7 +231,7 @@ func (s *State) leaveLostHosts(w *world) {
 			if rec.isRunning() {
 				s.restartRank(w, rank)
 			} else if rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order != 0 {
-				s.unassign(w, slot, rec)
+				s.unassign(w, slot, rec) // the host had not accepted the order to start it
 			}
 		}
 		s.vacate(w, p)
@@ -210,7 +239,7 @@ func (s *State) leaveLostHosts(w *world) {
 	s.wait(w)
 }
 
-// isAnyAlive reports whether a rank of a place is alive that a host runs.
+// isAnyAlive reports whether a place has a living rank that its host runs.
 func (s *State) isAnyAlive(w *world, p *musterv1.PlaceRecord) bool {
 	from, to := RanksOf(w.rec, p.Place)
 	for rank := from; rank < to; rank++ {
@@ -221,64 +250,122 @@ func (s *State) isAnyAlive(w *world, p *musterv1.PlaceRecord) bool {
 	return false
 }
 
-// restartRank gives a rank a new incarnation that its host must start. The host first ends the
-// earlier one.
-func (s *State) restartRank(w *world, rank uint32) {
-	slot, present := s.lookup(id.Worker(w.rec.World, rank))
-	if present.isAlive() {
-		s.supersede(w, present)
-	} else { // its end was an event already
-		s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+// Updates of the program.
+
+// replaceProgram gives w the program of a request, which its next attempt runs. Earlier restarts
+// cease to count. It returns the names of the secret variables that a merge could not keep, or a
+// refusal.
+func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []string, _ *musterv1.Outcome) {
+	have := w.rec.Spec.GetExec()
+	if have == nil || !q.GetAll() {
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
+			"world %s has no program to replace, or only some of its ranks would get the new one", w.rec.World)
 	}
-	s.cancelSpawn(w, present)
-	rec := s.newRecord(present.seat(), present.mode(), w.rec.Timeouts)
-	rec.machineName = present.machineName
-	rec.setAssigned(musterv1.Assignment_STATE_ASSIGNED)
-	s.replaceMember(w, slot, rec)
+	exec := q.Exec
+	if q.Merge {
+		var err error
+		exec, dropped, err = MergeExec(have, q, s.canDecrypt)
+		if err != nil {
+			return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec", "world %s %v", w.rec.World, err)
+		}
+	}
+	if out := s.checkNewProgram(w, q, exec); out != nil {
+		return nil, out
+	}
+
+	// The new program inherits how ranks are started and stopped, as far as it leaves that open. A
+	// merge has kept the signals already.
+	if !q.Merge {
+		exec = proto.CloneOf(exec)
+		exec.StopSignal = cmp.Or(exec.StopSignal, have.StopSignal)
+		exec.SignalTo = cmp.Or(exec.SignalTo, have.SignalTo)
+	}
+	exec.Mpirun = have.Mpirun
+	exec.Jax = have.Jax
+	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
+	exec.Standby = exec.Standby || have.Standby
+	if out := s.checkMPIUpdate(w, exec); out != nil {
+		return nil, out
+	}
+	if out := checkStandby(exec, w.rec.Spec.GetRestart()); out != nil {
+		return nil, out
+	}
+
+	// After either change other hosts suit the world, so its next attempt counts them anew.
+	if exec.GetMpi() != have.GetMpi() {
+		s.endWait(w)
+	}
+	if exec.SignalTo != have.SignalTo {
+		s.endWait(w)
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Spec.Exec = exec
+		rec.Restarts, rec.Counted = 0, nil
+	})
+	return dropped, nil
+}
+
+// checkNewProgram refuses a program that w cannot get by an update. exec is the program of the
+// request q, after the merge if q asks for one.
+func (s *State) checkNewProgram(w *world, q *musterv1.RestartRequest, exec *musterv1.Exec) *musterv1.Outcome {
+	have := w.rec.Spec.GetExec()
+	specBytes := proto.Size(w.rec.Spec) - proto.Size(have) + proto.Size(exec)
+	if specBytes+roomForShape(w.rec.Spec) > MaxRequest {
+		return refuseField(musterv1.Reason_REASON_INVALID, "exec",
+			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
+	}
+	if have.DevicesPerProc != exec.DevicesPerProc {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
+			"world %s has %s for each proc, not %d: create another world for that",
+			w.rec.World, plural(have.DevicesPerProc, "device"), exec.DevicesPerProc)
+	}
+	// Only the request's secret variables are checked. During a rotation, those that a merge has kept
+	// may be encrypted with the previous secret.
+	if out := s.checkSecrets(q.Exec); out != nil {
+		return out
+	}
+	if out := s.checkSignalTo(w, exec); out != nil {
+		return out
+	}
+	return checkKeptStartup(w, exec)
 }
 
 // MaxSecrets bounds the secret variables of a program.
 const MaxSecrets = 64
 
-// MergeExec returns a program with the changes of a request that has the field merge. It drops the
-// secret variables of have for which canKeep is false, and returns their names. An error continues
-// a sentence whose subject is the world.
+// MergeExec returns a copy of the program have, with the changes of a request that has the field
+// merge. It drops the secret variables of have for which canKeep is false, and returns their names.
+// An error continues a sentence whose subject is the world.
 func MergeExec(
 	have *musterv1.Exec, q *musterv1.RestartRequest, canKeep func(*musterv1.SecretVariable) bool,
 ) (merged *musterv1.Exec, dropped []string, err error) {
-	had := variableNames(have)
+	present := variableNames(have)
 	for _, name := range q.GetUnsetVariables() {
-		if !had[name] {
+		if !present[name] {
 			return nil, nil, fmt.Errorf("has no variable %.80q to remove: check its name", name)
 		}
 	}
 	changes := proto.CloneOf(q.GetExec())
-	gone := variableNames(changes) // also of the other kind, so that no secret value hides a new plain one
+
+	// A new variable replaces an old one of either kind, so no secret value hides a new plain value.
+	removed := variableNames(changes)
 	for _, name := range q.GetUnsetVariables() {
-		gone[name] = true
+		removed[name] = true
 	}
 	merged = proto.CloneOf(have)
-	merged.Variables = slices.DeleteFunc(merged.Variables, func(v *musterv1.Label) bool { return gone[v.GetKey()] })
-	merged.Secrets = slices.DeleteFunc(merged.Secrets, func(v *musterv1.SecretVariable) bool {
-		lost := !gone[v.GetName()] && !canKeep(v)
-		if lost {
-			dropped = append(dropped, v.GetName())
-		}
-		return lost || gone[v.GetName()]
-	})
+	dropped = removeExecVariables(merged, removed, canKeep)
 	if changes.GetProgram() != "" || len(changes.GetArgs()) > 0 {
-		merged.Args = nil
+		merged.Args = nil // proto.Merge would append the new arguments to the old
 	}
-	// The descriptor names the fields, so that a later field of Exec needs no line here.
-	fields := merged.ProtoReflect().Descriptor().Fields()
-	for i := range fields.Len() {
-		if f := fields.Get(i); slices.Contains(q.GetResetFields(), string(f.Name())) {
-			merged.ProtoReflect().Clear(f)
-		}
-	}
+	resetExecFields(merged, q.GetResetFields())
 	proto.Merge(merged, changes)
-	slices.SortStableFunc(merged.Variables, func(a, b *musterv1.Label) int { return strings.Compare(a.GetKey(), b.GetKey()) })
-	slices.SortStableFunc(merged.Secrets, func(a, b *musterv1.SecretVariable) int { return strings.Compare(a.GetName(), b.GetName()) })
+	slices.SortStableFunc(merged.Variables, func(a, b *musterv1.Label) int {
+		return strings.Compare(a.GetKey(), b.GetKey())
+	})
+	slices.SortStableFunc(merged.Secrets, func(a, b *musterv1.SecretVariable) int {
+		return strings.Compare(a.GetName(), b.GetName())
+	})
+
 	switch {
 	case merged.Program == "":
 		return nil, nil, errors.New("would have no program: name one")
@@ -300,11 +387,45 @@ func variableNames(exec *musterv1.Exec) map[string]bool {
 	return names
 }
 
+// removeExecVariables removes the named variables from a program. It also drops the other secret
+// variables for which canKeep is false, and returns their names.
+func removeExecVariables(
+	exec *musterv1.Exec, names map[string]bool, canKeep func(*musterv1.SecretVariable) bool,
+) (dropped []string) {
+	exec.Variables = slices.DeleteFunc(exec.Variables, func(v *musterv1.Label) bool { return names[v.GetKey()] })
+	exec.Secrets = slices.DeleteFunc(exec.Secrets, func(v *musterv1.SecretVariable) bool {
+		if names[v.GetName()] {
+			return true
+		}
+		if canKeep(v) {
+			return false
+		}
+		dropped = append(dropped, v.GetName())
+		return true
+	})
+	return dropped
+}
+
+// resetExecFields gives the named fields of a program their defaults. It takes the names from the
+// descriptor, so a later field of Exec needs no line here.
+func resetExecFields(exec *musterv1.Exec, names []string) {
+	fields := exec.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if field := fields.Get(i); slices.Contains(names, string(field.Name())) {
+			exec.ProtoReflect().Clear(field)
+		}
+	}
+}
+
 // canDecrypt reports whether the leader can give hosts the value of a secret variable.
 func (s *State) canDecrypt(v *musterv1.SecretVariable) bool { return s.hasSecret(v.Fingerprint) }
 
-// hasSecret reports whether the nodes of a secured cluster have the secret with a fingerprint.
+// hasSecret reports whether the nodes of a secured cluster have the secret with a fingerprint. They
+// have the secret in use, and during a rotation the previous secret.
 func (s *State) hasSecret(fingerprint string) bool {
-	sec := s.core.Security
-	return sec.GetSecured() && fingerprint != "" && (fingerprint == sec.Fingerprint || fingerprint == sec.Previous)
+	security := s.core.Security
+	if !security.GetSecured() || fingerprint == "" {
+		return false
+	}
+	return fingerprint == security.Fingerprint || fingerprint == security.Previous
 }
