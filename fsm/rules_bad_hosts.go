@@ -9,78 +9,34 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A host is cordoned when the trouble of worlds begins there too often. But a program with a bug
-// fails wherever it runs. So a failure speaks against a host only until the same program has failed
-// alike on another one, and the rule closes only a small part of the pool.
+// This file finds hosts on which programs keep failing, although the hosts report no fault. It has
+// two independent rules:
+//
+//	evidence                                   result                       decided by
+//	the trouble of worlds begins on the host   the host is cordoned         cordonFailingHost
+//	  max-host-failures times within a day
+//	three tasks of an array fail on the host,  only that array avoids it    noteTaskHosts
+//	  and none completes there
+//
+// A program with a bug fails wherever it runs, and must not close the pool. So the first rule has
+// two limits:
+//
+//   - A failure counts against a host only until the same program has failed alike on another host.
+//     Such failures have the same signature. If too few failures remain, the host opens again.
+//   - The rule cordons at most a quarter of the pool, or one host of a small pool. It never cordons
+//     the last open host, or a reserved one.
+//
+// Rules of version 1 have neither limit. rules_restart_hosts.go decides when a single world leaves
+// a host.
+//
+// Scripts in testdata: hosts_offender.txt and hosts_offender_program.txt show the first rule,
+// jobs_bad_host.txt and jobs_bad_host_waits.txt the second.
 
-const (
-	// maxFailures is the number of failures that the record of a host lists.
-	maxFailures = 16
-	// hostsPerOffender is the size of the pool, in hosts, for each one that failures may cordon.
-	hostsPerOffender = 4
-)
-
-// withdrawFailure removes what noteFailure has noted about w at a time.
-func (s *State) withdrawFailure(h *host, w *world, atNs int64) {
-	s.updateHost(h, func(rec *musterv1.HostRecord) {
-		rec.Failures = slices.DeleteFunc(rec.Failures, func(f *musterv1.HostFailure) bool { return f.World == w.rec.World && f.AtNs == atNs })
-	})
-}
-
-// noteFailure notes that a world's trouble began on a host. Equal failures at one moment count
-// once: a lost host is one failure, however many worlds it had.
-func (s *State) noteFailure(h *host, w *world, cause *musterv1.Cause) {
-	kept := h.rec.Failures
-	if n := len(kept); n > 0 && kept[n-1].AtNs == s.core.ClockNs && kept[n-1].Text == cause.Text {
-		return
-	}
-	s.updateHost(h, func(rec *musterv1.HostRecord) {
-		rec.Failures = append(slices.Clone(kept[max(0, len(kept)-maxFailures+1):]), &musterv1.HostFailure{
-			World: w.rec.World, Text: cause.Text, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs, Signature: s.signatureOf(w, cause),
-		})
-	})
-}
-
-// signatureOf returns the HostFailure.signature of a cause. It ignores arguments and digits, in
-// which the jobs of a sweep differ.
-func (s *State) signatureOf(w *world, cause *musterv1.Cause) uint64 {
-	if !s.follows(cordonNeedsOwnFailures) || cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
-		return 0
-	}
-	end := strings.Map(func(r rune) rune {
-		if r >= '0' && r <= '9' {
-			return -1
-		}
-		return r
-	}, describeExit(cause.Exit))
-	hash := fnv.New64a()
-	_, _ = hash.Write(fmt.Appendf(nil, "%s %d %s", w.rec.Spec.GetExec().GetProgram(), exitCode(cause.Exit), end))
-	return hash.Sum64() | 1
-}
-
-// recentFailures returns the failures of the last 24 hours.
-func (s *State) recentFailures(h *host) []*musterv1.HostFailure {
-	return slices.DeleteFunc(slices.Clone(h.rec.Failures), func(f *musterv1.HostFailure) bool { return s.core.ClockNs-f.AtNs > failuresNs })
-}
-
-// ownFailures returns the recent failures of h that no other host has had alike. It visits all
-// hosts.
-func (s *State) ownFailures(h *host) []*musterv1.HostFailure {
-	own := s.recentFailures(h)
-	for _, other := range unsorted(nil, s.pool.hosts) {
-		for _, theirs := range other.rec.Failures {
-			if other != h && theirs.Signature != 0 && s.core.ClockNs-theirs.AtNs <= failuresNs {
-				own = slices.DeleteFunc(own, func(f *musterv1.HostFailure) bool { return f.Signature == theirs.Signature })
-			}
-		}
-	}
-	return own
-}
-
-// cordonOffender cordons the host on which w's trouble began, if that has happened too often. Call
-// it when the cause is final: blameHost may withdraw it before.
+// cordonFailingHost cordons the host on which w's trouble began, if trouble has begun there too
+// often. Call it only when the cause is final, since a correction may withdraw the failure.
 func (s *State) cordonOffender(w *world) {
-	h, limit := s.pool.byName[w.rec.FirstCause.GetMachine()], int(s.core.Settings.GetMaxHostFailures())
+	h := s.pool.byName[w.rec.FirstCause.GetMachine()]
+	limit := int(s.core.Settings.GetMaxHostFailures())
 	if h == nil || limit == 0 {
 		return
 	}
@@ -92,55 +48,157 @@ func (s *State) cordonOffender(w *world) {
 		return
 	}
 	if s.follows(cordonNeedsOwnFailures) {
-		if failures = s.ownFailures(h); len(failures) < limit || !s.canSpare(h) {
+		failures = s.ownFailures(h)
+		if len(failures) < limit || !s.canSpare(h) {
 			return
 		}
 	}
 	last := failures[len(failures)-1]
-	s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED,
-		fmt.Sprintf("%s within 24 hours, the last in world %s: %s", plural(uint32(len(failures)), "failure"), last.World, last.Text), "")
+	count := plural(uint32(len(failures)), "failure")
+	reason := fmt.Sprintf("%s within 24 hours, the last in world %s: %s", count, last.World, last.Text)
+	s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, reason, "")
 	if s.follows(cordonNeedsOwnFailures) {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.ForFailures = true })
 	}
 }
 
-// canSpare reports whether the pool can do without one more host that is cordoned for its failures.
-func (s *State) canSpare(h *host) bool {
-	open, offenders := 0, 0 // among the others
-	for _, other := range unsorted(nil, s.pool.hosts) {
-		switch {
-		case other == h || other.isReserved():
-		case other.rec.Scheduling.GetForFailures():
-			offenders++
-		case other.closed == noObstacle:
-			open++
-		}
-	}
-	return open > 0 && offenders < max(1, (open+offenders+1)/hostsPerOffender) && !h.isReserved()
-}
-
-// acquit opens the hosts that were cordoned for a failure which has now happened on h as well.
+// reopenHostsWithSameFailure reviews the hosts that were cordoned for a failure which has happened
+// on h as well. It opens each that is left with fewer than limit failures of its own.
 func (s *State) acquit(h *host, signature uint64, limit int) {
 	if signature == 0 || !s.pool.hasClosed(isCordoned) {
 		return
 	}
-	alike := func(f *musterv1.HostFailure) bool { return f.Signature == signature }
-	suspects := map[uint32]*host{}
+	isAlike := func(f *musterv1.HostFailure) bool { return f.Signature == signature }
+	candidates := map[uint32]*host{} // by number, so that they open in a fixed order
 	for _, other := range unsorted(nil, s.pool.hosts) {
-		if other != h && other.rec.Scheduling.GetForFailures() && slices.ContainsFunc(s.recentFailures(other), alike) {
-			suspects[other.rec.Number] = other
+		if other == h || !other.rec.Scheduling.GetForFailures() {
+			continue
+		}
+		if slices.ContainsFunc(s.recentFailures(other), isAlike) {
+			candidates[other.rec.Number] = other
 		}
 	}
-	for _, other := range sorted(suspects) {
+	for _, other := range sorted(candidates) {
 		if len(s.ownFailures(other)) < limit {
-			s.setScheduling(other, musterv1.Scheduling_STATE_UNSPECIFIED, "the program that failed there fails alike on "+h.name, "")
+			reason := "the program that failed there fails alike on " + h.name
+			s.setScheduling(other, musterv1.Scheduling_STATE_UNSPECIFIED, reason, "")
 		}
 	}
 }
 
+// hostFailureWindowNs is how long a failure counts against its host.
+const failuresNs = day
+
+// recentFailures returns a copy of the failures of h in the last 24 hours.
+func (s *State) recentFailures(h *host) []*musterv1.HostFailure {
+	hasExpired := func(f *musterv1.HostFailure) bool { return s.core.ClockNs-f.AtNs > failuresNs }
+	return slices.DeleteFunc(slices.Clone(h.rec.Failures), hasExpired)
+}
+
+// ownFailures returns the recent failures of h whose signature no other host has had recently. It
+// visits all hosts.
+func (s *State) ownFailures(h *host) []*musterv1.HostFailure {
+	own := s.recentFailures(h)
+	for _, other := range unsorted(nil, s.pool.hosts) {
+		if other == h {
+			continue
+		}
+		for _, theirs := range other.rec.Failures {
+			isRecent := s.core.ClockNs-theirs.AtNs <= failuresNs
+			if isRecent && theirs.Signature != 0 {
+				isAlike := func(f *musterv1.HostFailure) bool { return f.Signature == theirs.Signature }
+				own = slices.DeleteFunc(own, isAlike)
+			}
+		}
+	}
+	return own
+}
+
+// hostsPerFailureCordon is the number of hosts in the pool for each one that failures may cordon.
+const hostsPerOffender = 4
+
+// poolCanSpareHost reports whether h may be cordoned for its failures, besides the hosts that are
+// so already. Hosts that are reserved, or closed for another reason, do not count toward the pool.
+func (s *State) canSpare(h *host) bool {
+	if h.isReserved() {
+		return false
+	}
+	open, cordoned := 0, 0 // among the other hosts
+	for _, other := range unsorted(nil, s.pool.hosts) {
+		if other == h || other.isReserved() {
+			continue
+		}
+		if other.rec.Scheduling.GetForFailures() {
+			cordoned++
+		} else if other.closed == noObstacle {
+			open++
+		}
+	}
+	poolSize := open + cordoned + 1 // with h
+	maxCordoned := max(1, poolSize/hostsPerOffender)
+	return open > 0 && cordoned < maxCordoned
+}
+
+// The failures in the record of a host.
+
+// maxListedHostFailures is the number of failures that the record of a host lists. So it is also
+// the greatest value of the setting max-host-failures.
+const maxFailures = 16
+
+// noteHostFailure records that the trouble of w began on h. Equal failures at one moment count
+// once, so a lost host is one failure, however many worlds it ran.
+func (s *State) noteFailure(h *host, w *world, cause *musterv1.Cause) {
+	earlier := h.rec.Failures
+	if len(earlier) > 0 {
+		last := earlier[len(earlier)-1]
+		if last.AtNs == s.core.ClockNs && last.Text == cause.Text {
+			return
+		}
+	}
+	kept := earlier[max(0, len(earlier)-maxFailures+1):]
+	s.updateHost(h, func(rec *musterv1.HostRecord) {
+		rec.Failures = append(slices.Clone(kept), &musterv1.HostFailure{
+			World: w.rec.World, Text: cause.Text, Signature: s.signatureOf(w, cause),
+			AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
+		})
+	})
+}
+
+// withdrawHostFailure removes the failure that noteHostFailure has recorded for w at a time.
+func (s *State) withdrawFailure(h *host, w *world, atNs int64) {
+	s.updateHost(h, func(rec *musterv1.HostRecord) {
+		rec.Failures = slices.DeleteFunc(rec.Failures, func(f *musterv1.HostFailure) bool {
+			return f.World == w.rec.World && f.AtNs == atNs
+		})
+	})
+}
+
+// failureSignature returns the HostFailure.signature of a cause: a hash of the program and of how
+// it has ended. The hash omits arguments and the digits of the description, in which the jobs of a
+// sweep differ. The signature is 0 if the program is not at fault, and then matches no other.
+func (s *State) signatureOf(w *world, cause *musterv1.Cause) uint64 {
+	if !s.follows(cordonNeedsOwnFailures) || cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
+		return 0
+	}
+	dropDigit := func(r rune) rune {
+		if r >= '0' && r <= '9' {
+			return -1
+		}
+		return r
+	}
+	description := strings.Map(dropDigit, describeExit(cause.Exit))
+	program := w.rec.Spec.GetExec().GetProgram()
+	hash := fnv.New64a()
+	_, _ = hash.Write(fmt.Appendf(nil, "%s %d %s", program, exitCode(cause.Exit), description))
+	return hash.Sum64() | 1 // never 0
+}
+
+// The hosts on which the tasks of an array fail.
+//
 // A host on which tasks fail at once is always free, so it would get most tasks of an array. Each
-// array therefore records how its tasks have ended on each host, and the scheduler avoids the bad
-// ones. That binds only this array, so no user can close a host to others.
+// array therefore records in TaskHosts how its tasks have ended on each host. A host with only
+// failures becomes a suspect, which the scheduler avoids. That binds only this array, so no user
+// can close a host to others.
 
 const (
 	// FailuresToAvoid is the number of failed tasks that makes a host a suspect, if none has completed
@@ -148,57 +206,98 @@ const (
 	FailuresToAvoid = 3
 	// maxFailingHosts bounds TaskHosts.failing.
 	maxFailingHosts = 64
-	// maxAvoidedBy bounds HostView.avoided_by.
-	maxAvoidedBy = 8
 )
 
-func hasCompletedOn(t *musterv1.TaskHosts, host uint32) bool {
-	return int(host/8) < len(t.GetCompleted()) && t.Completed[host/8]&(1<<(host%8)) != 0
-}
-
-// noteTaskHosts records the end of a world that still has its hosts, if it is a task.
+// noteTaskHosts records the end of w with its array, if w is a task. Call it while w still has its
+// hosts. A task whose trouble is the fault of a GPU counts neither for nor against a host.
 func (s *State) noteTaskHosts(w *world, status musterv1.Status) {
 	r, _ := s.roleOf(w.rec)
-	if r == nil || !r.job.isArray() || !s.follows(arraysAvoidBadHosts) || isOfGPU(w.rec.FirstCause) {
+	isTask := r != nil && r.job.isArray()
+	if !isTask || !s.follows(arraysAvoidBadHosts) || isOfGPU(w.rec.FirstCause) {
 		return
 	}
-	if status == musterv1.Status_STATUS_COMPLETED {
+	h := s.pool.byName[w.rec.FirstCause.GetMachine()] // on which its trouble began
+	switch {
+	case status == musterv1.Status_STATUS_COMPLETED:
 		s.noteCompletedTask(r.job, w)
-	} else if h := s.pool.byName[w.rec.FirstCause.GetMachine()]; h != nil && status == musterv1.Status_STATUS_FAILED {
+	case status == musterv1.Status_STATUS_FAILED && h != nil:
 		s.noteFailedTask(r.job, h)
 	}
 }
 
+// noteCompletedTask clears all hosts of the task w for good. They never become suspects of j.
 func (s *State) noteCompletedTask(j *job, w *world) {
-	places := slices.DeleteFunc(w.places.Values(), func(p *musterv1.PlaceRecord) bool { return hasCompletedOn(j.rec.TaskHosts, p.Host) })
-	if len(places) == 0 {
+	onNewHosts := slices.DeleteFunc(w.places.Values(), func(p *musterv1.PlaceRecord) bool {
+		return hasCompletedOn(j.rec.TaskHosts, p.Host)
+	})
+	if len(onNewHosts) == 0 {
 		return
 	}
 	s.updateTaskHosts(j, func(t *musterv1.TaskHosts) {
-		for _, p := range places {
-			t.Completed = append(t.Completed, make([]byte, max(int(p.Host/8)+1-len(t.Completed), 0))...)
-			t.Completed[p.Host/8] |= 1 << (p.Host % 8)
-			t.Failing = slices.DeleteFunc(t.Failing, func(f *musterv1.TaskHosts_Failing) bool { return f.Host == s.hostAt(p.Host).name })
+		for _, p := range onNewHosts {
+			setCompletedOn(t, p.Host)
+			t.Failing = slices.DeleteFunc(t.Failing, func(f *musterv1.TaskHosts_Failing) bool {
+				return f.Host == s.hostAt(p.Host).name
+			})
 		}
 	})
 }
 
+// hasCompletedOn reports whether a task has completed on the host with a number. t may be nil.
+func hasCompletedOn(t *musterv1.TaskHosts, host uint32) bool {
+	index, bit := int(host/8), byte(1)<<(host%8)
+	return index < len(t.GetCompleted()) && t.Completed[index]&bit != 0
+}
+
+// setCompletedOn sets the bit of a host in TaskHosts.completed, which grows as needed.
+func setCompletedOn(t *musterv1.TaskHosts, host uint32) {
+	index, bit := int(host/8), byte(1)<<(host%8)
+	missing := max(index+1-len(t.Completed), 0)
+	t.Completed = append(t.Completed, make([]byte, missing)...)
+	t.Completed[index] |= bit
+}
+
+// noteFailedTask counts a failed task against h, unless h is cleared or is a suspect already. The
+// list has the hosts with the most failures first. If it is full, a new host replaces the last one.
 func (s *State) noteFailedTask(j *job, h *host) {
 	if hasCompletedOn(j.rec.TaskHosts, h.rec.Number) || slices.Contains(j.suspectHosts(), h.name) {
 		return
 	}
 	s.updateTaskHosts(j, func(t *musterv1.TaskHosts) {
-		if i := slices.IndexFunc(t.Failing, func(f *musterv1.TaskHosts_Failing) bool { return f.Host == h.name }); i >= 0 {
+		i := slices.IndexFunc(t.Failing, func(f *musterv1.TaskHosts_Failing) bool { return f.Host == h.name })
+		if i >= 0 {
 			t.Failing[i].Tasks++
 		} else {
-			t.Failing = slices.Insert(t.Failing[:min(len(t.Failing), maxFailingHosts-1)], 0, &musterv1.TaskHosts_Failing{Host: h.name, Tasks: 1})
+			kept := t.Failing[:min(len(t.Failing), maxFailingHosts-1)]
+			t.Failing = slices.Insert(kept, 0, &musterv1.TaskHosts_Failing{Host: h.name, Tasks: 1})
 		}
-		slices.SortStableFunc(t.Failing, func(a, b *musterv1.TaskHosts_Failing) int { return int(b.Tasks) - int(a.Tasks) })
+		slices.SortStableFunc(t.Failing, func(a, b *musterv1.TaskHosts_Failing) int {
+			return int(b.Tasks) - int(a.Tasks)
+		})
 	})
 }
 
+// suspectHosts returns the names of the hosts that are suspects of an array.
+func (j *job) suspectHosts() (hosts []string) {
+	for _, f := range j.rec.TaskHosts.GetFailing() {
+		if f.Tasks >= FailuresToAvoid {
+			hosts = append(hosts, f.Host)
+		}
+	}
+	return hosts
+}
+
+// forgetFailingHosts gives each host a new chance when tasks run again, since the cause of their
+// failures may have been mended.
+func (s *State) forgetFailingHosts(j *job) {
+	if len(j.rec.TaskHosts.GetFailing()) > 0 {
+		s.updateTaskHosts(j, func(t *musterv1.TaskHosts) { t.Failing = nil })
+	}
+}
+
+// updateTaskHosts stores a changed copy of the TaskHosts of an array, and creates them if needed.
 func (s *State) updateTaskHosts(j *job, change func(*musterv1.TaskHosts)) {
-	s.suspectsChanged(j) // the change may clear the last one
+	s.suspectsChanged(j) // This comes first, since the change may clear the last suspect.
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		if rec.TaskHosts == nil {
 			rec.TaskHosts = &musterv1.TaskHosts{}
@@ -212,36 +311,23 @@ func (s *State) suspectsChanged(j *job) {
 	if len(j.suspectHosts()) == 0 {
 		return
 	}
-	for _, position := range j.roles[0].queued.Keys() {
-		w, _ := j.roles[0].worlds.Get(position)
+	tasks := j.roles[0] // the only role of an array
+	for _, position := range tasks.queued.Keys() {
+		w, _ := tasks.worlds.Get(position)
 		s.worldChanged(w)
 	}
 }
 
-func (j *job) suspectHosts() (hosts []string) {
-	for _, f := range j.rec.TaskHosts.GetFailing() {
-		if f.Tasks >= FailuresToAvoid {
-			hosts = append(hosts, f.Host)
-		}
-	}
-	return hosts
-}
-
-// forgetFailingHosts gives each host a new chance, since the cause may have been mended.
-func (s *State) forgetFailingHosts(j *job) {
-	if len(j.rec.TaskHosts.GetFailing()) > 0 {
-		s.updateTaskHosts(j, func(t *musterv1.TaskHosts) { t.Failing = nil })
-	}
-}
-
-// fitsTaskHosts checks the bounds of a record, which may be nil.
+// fitsTaskHosts reports whether a record is within its bounds. t may be nil.
 func fitsTaskHosts(t *musterv1.TaskHosts) bool {
-	return len(t.GetFailing()) <= maxFailingHosts && fits(t, maxHosts/8+maxFailingHosts*(MaxName+16))
+	const maxBytes = maxHosts/8 + maxFailingHosts*(MaxName+16)
+	return len(t.GetFailing()) <= maxFailingHosts && fits(t, maxBytes)
 }
 
+// The bounds of lists in the view of a host.
 const (
-	// maxListedPlaces limits the places of a host in an answer.
+	// maxAvoidedBy bounds HostView.avoided_by: the arrays that avoid the host.
+	maxAvoidedBy = 8
+	// maxListedPlaces bounds HostView.places.
 	maxListedPlaces = 1000
-	// failuresNs is how long a host's failures count.
-	failuresNs = day
 )

@@ -11,35 +11,538 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// gpuClass is what a fault means. The classes from needsReset on take the GPU out.
+// This file decides what a new fault of a GPU means for the GPU and for the worlds that use it.
+//
+// A fault is an Xid, the failure of a switch, or a diagnosis: the driver's own statement that the
+// GPU is unusable. A fault is fatal if its class calls for a reset, a reboot or a repair.
+// A fatal fault is provoked if the same job keeps meeting it, on one GPU after another. The
+// hardware is then unlikely to be the reason. See the section on incidents for the numbers.
+//
+// applyNewGPUFault decides. The first row that applies gives the result:
+//
+//	fault                  the GPU            at fault      the world
+//	not fatal              stays in service   the program   goes on
+//	on a reserved host     stays in service   the host      restarts at once, and that counts
+//	not provoked           goes out           the host      restarts at once, for free
+//	a provoked Xid         stays in service   the program   restarts at once, and that counts
+//	a provoked diagnosis   goes out           the program   fails, with its whole job
+//
+// A reserved host has no spare GPUs, so none goes out there, and restarts count. A provoked Xid
+// also returns the GPUs that it has taken out before.
+//
+// A world stores the fault in WorldRecord.gpu_cause, as the cause of the failure that will follow.
+// A world that restarts after failures does not wait for that failure, since its program may hang.
+// Any other world goes on in the first four rows. If a program has crashed before the fault is
+// reported, rules_blame.go corrects the cause.
+//
+// The stories in gpu_test.go show these rules. They have no script in testdata.
+
+// observedGPUFault is a new fault of a GPU, with its host and its times on the cluster clock.
+type gpuTrouble struct {
+	host    *host
+	fault   *musterv1.GPUFault
+	seenNs  int64 // when the agent saw the fault
+	sinceNs int64 // failures of programs from this time on are results of the fault
+}
+
+// applyNewGPUFault applies a fault of a GPU that had none, by the table at the top of this file.
+func (s *State) gpuFailed(observed gpuTrouble, boot string) {
+	h, f := observed.host, observed.fault
+	places := s.placesOnGPU(h, f.Device)
+	users := s.usersOfFailedGPU(observed, places)
+	isFatal := s.classOf(f) >= needsReset
+	isFatalInPool := isFatal && !h.isReserved()
+
+	// Decide whose fault it is.
+	var provokers []uint64 // by generation
+	if isFatalInPool {
+		for _, generation := range users {
+			hasProvoked := s.strike(s.recordOfGeneration(generation), observed)
+			if hasProvoked {
+				provokers = append(provokers, generation)
+			}
+		}
+	}
+	isProvoked := len(provokers) > 0
+	mayBeUnusable := !isProvoked || isVerdict(f)
+	goesOut := isFatalInPool && mayBeUnusable
+	cause := s.gpuCause(h, f)
+	if !isFatal || isProvoked {
+		cause.Fault = musterv1.Cause_FAULT_UNSPECIFIED // the program's
+	}
+
+	// Explain the failures that have happened, and those that will follow.
+	for _, generation := range users {
+		s.blameGPULate(generation, cause, observed.sinceNs)
+	}
+	for _, p := range places {
+		w := s.worlds[p.World]
+		concernsAttempt := goesOut || observed.seenNs >= w.rec.AttemptSinceNs
+		if s.mayRunPlace(w, p) && concernsAttempt {
+			ownCause := proto.CloneOf(cause)
+			ownCause.Rank, _ = RanksOf(w.rec, p.Place)
+			s.expectFailure(w, ownCause, slices.Contains(provokers, w.rec.Generation))
+		}
+	}
+
+	if !goesOut {
+		return
+	}
+	s.takeOut(h, f, boot)
+	for _, generation := range provokers {
+		if rec := s.recordOfGeneration(generation); rec != nil {
+			s.endCulprit(rec, cause)
+		}
+	}
+}
+
+// usersOfFailedGPU returns the generations of the worlds that a fault may have hit. These are the
+// worlds of the places on the GPU, and a world that has just given the GPU up in trouble.
+func (s *State) usersOfFailedGPU(observed gpuTrouble, places []*musterv1.PlaceRecord) []uint64 {
+	var generations []uint64
+	for _, p := range places {
+		generations = append(generations, s.worlds[p.World].rec.Generation)
+	}
+	g := observed.host.gpu(observed.fault.Device)
+	wasJustLeft := g.GetLeftBy() != 0 && g.LeftNs >= observed.sinceNs
+	if wasJustLeft && s.recordOfGeneration(g.LeftBy) != nil {
+		generations = slices.Compact(append(generations, g.LeftBy))
+	}
+	return generations
+}
+
+// Incidents.
+//
+// A program can provoke a fatal Xid wherever it runs. Each restart would then be free, and take
+// another GPU out. So each job, and each world without a job, lists the fatal faults of its GPUs in
+// the field gpu_strikes.
+//
+// Faults that are alike and hit one host in one attempt form one incident, since a board fails as a
+// whole. The program has provoked a fault if the last day has three incidents of that fault, or two
+// that each hit several GPUs.
+
+const (
+	// incidentsToBlameProgram is the number of incidents that show a fault to be provoked.
+	strikesToConvict = 3
+	// wideIncidentsToBlameProgram is that number for incidents that each hit several GPUs.
+	wideIncidentsToBlameProgram = 2
+	// incidentWindowNs is how long a fault counts.
+	strikesNs = day
+	// incidentWindowGPUs is the size of a world, in GPUs, for which that window is meant. A larger
+	// world meets real faults sooner, so its window shrinks in proportion.
+	strikesGPUs = 256
+	// maxIncidentFaults bounds the faults that a job or world lists.
+	maxStrikes = 16
+)
+
+// recordIncident counts a fatal fault against a world or its job, and reports whether the program
+// has provoked it. If that holds for an Xid, the GPUs return that the same Xid has taken out.
+func (s *State) strike(w *musterv1.WorldRecord, observed gpuTrouble) (provoked bool) {
+	h, f := observed.host, observed.fault
+	if f.Kind == musterv1.GPUNews_KIND_SWITCH {
+		return false
+	}
+	g := h.gpu(f.Device)
+	if isVerdict(f) && g.GetReturnedNs() != 0 && s.mayRelapse(g) {
+		return false // An operator may have returned a GPU that was still broken.
+	}
+
+	faults := s.withFault(s.strikesOf(w), w, observed)
+	if r, _ := s.roleOf(w); r != nil {
+		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.GpuStrikes = faults })
+	} else {
+		s.updateRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.GpuStrikes = faults })
+	}
+
+	if isVerdict(f) {
+		// Any provoked fault of this GPU decides: the diagnosis itself, or an Xid that has preceded it.
+		return slices.ContainsFunc(faults, func(listed *musterv1.GPUFault) bool {
+			return listed.Host == h.name && listed.Device == f.Device && convicting(faults, listed) != nil
+		})
+	}
+	provokedXids := convicting(faults, f)
+	for _, xid := range provokedXids {
+		s.returnGPUOfProvokedXid(xid)
+	}
+	return provokedXids != nil
+}
+
+// recentIncidentFaults returns a copy of the faults that still count against a world, or against
+// its job if it has one.
+func (s *State) strikesOf(w *musterv1.WorldRecord) []*musterv1.GPUFault {
+	faults := w.GpuStrikes
+	if r, _ := s.roleOf(w); r != nil {
+		faults = r.job.rec.GpuStrikes
+	}
+	_, gpus := sizeOfSpec(w.Spec)
+	windowNs := strikesNs / int64(max(gpus/strikesGPUs, 1))
+	hasExpired := func(f *musterv1.GPUFault) bool { return s.core.ClockNs-f.AtNs > windowNs }
+	return slices.DeleteFunc(slices.Clone(faults), hasExpired)
+}
+
+// addIncidentFault adds a new fault of w to a list, which it may change in place. The fault joins
+// the present incident of its host, or else begins another. If a GPU fails alike again, the new
+// fault replaces the old one in its incident. So one broken GPU never makes several incidents.
+func (s *State) withFault(
+	faults []*musterv1.GPUFault, w *musterv1.WorldRecord, observed gpuTrouble,
+) []*musterv1.GPUFault {
+	f := proto.CloneOf(observed.fault)
+	f.Host = observed.host.name
+	sinceNs := s.incidentSinceNs(w, observed)
+	setIncidentID(f, unusedIncidentID(faults, f.AtUnixMs))
+	for i, old := range faults {
+		if old.Host != f.Host || !areAlike(old, f) {
+			continue
+		}
+		if old.Device == f.Device {
+			setIncidentID(f, incidentID(old))
+			return append(slices.Delete(faults, i, i+1), f)
+		}
+		if old.AtNs > sinceNs {
+			setIncidentID(f, incidentID(old))
+		}
+	}
+	kept := faults[max(0, len(faults)-maxStrikes+1):]
+	return append(kept, f)
+}
+
+// incidentSinceNs returns the time after which an earlier fault of the same host belongs to the
+// same incident as a new fault of w.
+func (s *State) incidentSinceNs(w *musterv1.WorldRecord, observed gpuTrouble) int64 {
+	isOwn := func(p *musterv1.PlaceRecord) bool { return p.World == w.World }
+	if w.Ended == 0 && !slices.ContainsFunc(s.placesOnGPU(observed.host, observed.fault.Device), isOwn) {
+		return observed.sinceNs // The attempt that had the GPU is over.
+	}
+	if r, _ := s.roleOf(w); r != nil && r.job.isArray() {
+		// Tasks share no attempt, so only faults within a few seconds belong together.
+		return max(w.AttemptSinceNs, observed.fault.AtNs-lateGPUNs)
+	}
+	return w.AttemptSinceNs
+}
+
+// incidentID returns the number that the listed faults of one incident share. GPUFault has no field
+// for it, so the time for display serves as the key.
+func incidentID(f *musterv1.GPUFault) int64 { return f.AtUnixMs }
+
+// setIncidentID makes a fault part of an incident.
+func setIncidentID(f *musterv1.GPUFault, id int64) { f.AtUnixMs = id }
+
+// unusedIncidentID returns the id for a new incident. That is the present time, unless the id must
+// be greater to exceed all listed ids.
+func unusedIncidentID(faults []*musterv1.GPUFault, nowUnixMs int64) int64 {
+	id := nowUnixMs
+	for _, f := range faults {
+		id = max(id, incidentID(f)+1)
+	}
+	return id
+}
+
+// areAlikeFaults reports whether two faults are the same Xid, or the same diagnosis from any
+// source.
+func areAlike(a, b *musterv1.GPUFault) bool {
+	if a.Kind != b.Kind {
+		return false
+	}
+	return isVerdict(a) || a.Xid == b.Xid
+}
+
+// provokedFaults returns the listed faults that are like f, if they form enough incidents to blame
+// the program. Otherwise it returns nil.
+//
+// Two incidents suffice if each hit several GPUs, since a large job may not fit a third time. That
+// excludes the diagnoses that all GPUs of a broken host get: all but the request for a reset.
+func convicting(faults []*musterv1.GPUFault, f *musterv1.GPUFault) []*musterv1.GPUFault {
+	differs := func(listed *musterv1.GPUFault) bool { return !areAlike(listed, f) }
+	alike := slices.DeleteFunc(slices.Clone(faults), differs)
+	gpusByIncident := map[int64]int{}
+	wideIncidents := 0
+	for _, listed := range alike {
+		gpusByIncident[incidentID(listed)]++
+		if gpusByIncident[incidentID(listed)] == 2 {
+			wideIncidents++
+		}
+	}
+	mayShowBrokenHost := isVerdict(f) && f.Kind != musterv1.GPUNews_KIND_NEEDS_RESET
+	switch {
+	case len(gpusByIncident) >= strikesToConvict:
+		return alike
+	case wideIncidents >= wideIncidentsToBlameProgram && !mayShowBrokenHost:
+		return alike
+	default:
+		return nil
+	}
+}
+
+// returnGPUOfProvokedXid returns a GPU to service if it is still out for this very Xid, and needs
+// no operator. The Xid does not count as the GPU's first fault in a week.
+func (s *State) returnGPUOfProvokedXid(xid *musterv1.GPUFault) {
+	h := s.pool.byName[xid.Host]
+	if h == nil {
+		return
+	}
+	g := h.gpu(xid.Device)
+	isOutForXid := g.GetOut() != nil && areAlike(g.Out, xid) && g.Out.AtNs == xid.AtNs
+	if isOutForXid && !g.NeedsOperator {
+		s.updateGPU(h, xid.Device, func(g *musterv1.GPUState) {
+			g.Out = nil
+			g.Boot = ""
+		})
+	}
+}
+
+// failProvokingWorld ends a world that has provoked a diagnosis, or its whole job. Each further
+// attempt or task would cost another GPU. The world may have ended already.
+func (s *State) endCulprit(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
+	end := failed("it has left several GPUs unusable: " + cause.Text)
+	w := s.byGeneration[rec.Generation]
+	r, _ := s.roleOf(rec)
+	switch {
+	case r != nil && !r.job.hasEnded():
+		s.stopJob(r.job, end, 0)
+	case w != nil && w.rec.Stop != 0:
+		s.endInstead(w, end)
+	case w != nil:
+		s.beginStop(endAll([]*world{w}, end), false, 0, end.Reason)
+	}
+}
+
+// The fault as the cause of a world's trouble.
+
+// gpuCause returns a cause that blames a GPU of h, and so the host.
+func (s *State) gpuCause(h *host, f *musterv1.GPUFault) *musterv1.Cause {
+	cause := s.newCause(musterv1.Cause_FAULT_HOST, DescribeGPUFault(h.name, f))
+	cause.Machine = h.name
+	cause.Gpu = &musterv1.GPUFault{Device: f.Device, Kind: f.Kind, Xid: f.Xid}
+	return cause
+}
+
+// isGPUAtFault reports whether a cause blames a GPU, and not the program. c may be nil.
+func isOfGPU(c *musterv1.Cause) bool {
+	return c.GetGpu() != nil && c.Fault == musterv1.Cause_FAULT_HOST
+}
+
+// isReservedGPUAtFault reports whether a cause blames a GPU of a reserved host. The next attempt
+// would get that GPU again. c may be nil.
+func (s *State) isOfKeptGPU(c *musterv1.Cause) bool {
+	if !isOfGPU(c) {
+		return false
+	}
+	h := s.pool.byName[c.Machine]
+	return h != nil && h.isReserved()
+}
+
+// expectGPUFailure stores the fault of a GPU on which w runs, as the cause of its next failure. It
+// begins the episode if the fault is provoked or is fatal on a reserved host, and w restarts after
+// failures. For a GPU that goes out, restartForFailedGPU does so when w is settled.
+func (s *State) expectFailure(w *world, cause *musterv1.Cause, provoked bool) {
+	if provoked {
+		cause.Text += "; this job has had that on several GPUs, so it counts as its own fault"
+	}
+
+	// The first fault remains the cause, unless a fatal one changes who is at fault.
+	known := s.expectedCause(w.rec)
+	isFatal := provoked || isOfGPU(cause)
+	shiftsBlame := known != nil && isFatal && known.Fault != cause.Fault
+	if known == nil || shiftsBlame {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = cause })
+		s.emitWorld(w, musterv1.Event_KIND_GPU, cause.Text)
+	}
+
+	// A diagnosis may be old, and concern a GPU that a world without a number of GPUs never uses.
+	mayBeIrrelevant := isVerdict(cause.Gpu) && !namesGPUs(w.rec.Spec)
+	mayHang := s.isOfKeptGPU(cause) && !mayBeIrrelevant
+	endsAttempt := provoked || mayHang
+	s.touch(w)
+	switch {
+	case provoked && isOfGPU(w.rec.FirstCause):
+		// The present trouble was blamed on a GPU, but the program is at fault after all.
+		s.correctCause(w, nil, proto.CloneOf(cause))
+	case endsAttempt && w.rec.Stop == 0 && s.isRestarted(w.rec):
+		s.blame(w, s.chargeable(w, cause))
+		s.beginEpisode(w, false)
+	}
+}
+
+// expectedGPUCause returns the fault of a GPU that would explain a failure of a world at present;
+// nil if there is none.
+func (s *State) expectedCause(w *musterv1.WorldRecord) *musterv1.Cause {
+	c := w.GpuCause
+	isOfThisAttempt := c.GetNumber() > w.AttemptNumber
+	switch {
+	case isOfThisAttempt && isOfGPU(c):
+		return c
+	case isOfThisAttempt && s.core.ClockNs-c.AtNs <= aftermathNs:
+		return c // A fault of the program explains only a failure that follows soon.
+	case s.isOfKeptGPU(c) && w.Step <= w.EarlierStep:
+		return c // The world still has that GPU, and has got no further than earlier attempts.
+	default:
+		return nil
+	}
+}
+
+// chargeableGPUCause returns the fault of a GPU as it counts for w. gpu may be nil.
+//
+// A world on a reserved host gets the same GPU again, so its restarts must not be free. The fault
+// therefore counts as the program's while w has restarts left. The last failure blames the GPU.
+func (s *State) chargeable(w *world, gpu *musterv1.Cause) *musterv1.Cause {
+	if !s.isOfKeptGPU(gpu) || !s.isRestarted(w.rec) {
+		return gpu
+	}
+	policy := w.rec.Spec.GetRestart() // nil if only its job restarts w
+	if policy != nil && s.restartsUsed(w) >= policy.MaxRestarts {
+		return gpu
+	}
+	charged := proto.CloneOf(gpu)
+	charged.Fault = musterv1.Cause_FAULT_UNSPECIFIED
+	return charged
+}
+
+// GPUCauseSeparator precedes the fault of a GPU in the text of a program's own failure.
+const GPUCauseSeparator = ", and "
+
+// explainedByGPU returns a copy of the cause c as the result of gpu, the fault of a GPU. If that
+// fault cannot explain c, it returns c itself, so callers compare the pointers. Both may be nil.
+func explainedBy(c, gpu *musterv1.Cause) *musterv1.Cause {
+	if gpu == nil || !mayFollowPeer(c, nil) {
+		return c
+	}
+	isProgramAtFault := !isOfGPU(gpu)
+	if isProgramAtFault && c.Gpu != nil {
+		return c // The text names a fault already.
+	}
+	explained := proto.CloneOf(c)
+	explained.Gpu = gpu.Gpu
+	if isProgramAtFault {
+		explained.Text = clip(clipTo(c.Text, maxText/2) + GPUCauseSeparator + gpu.Text)
+		return explained
+	}
+	explained.Fault = gpu.Fault
+	explained.Text = gpu.Text
+	if c.Machine != gpu.Machine { // A rank on another host has only been the first to fail.
+		explained.Machine = gpu.Machine
+		explained.Rank = gpu.Rank
+		explained.Exit = nil
+	}
+	return explained
+}
+
+// restartForFailedGPU begins an episode if ranks of w run on a GPU that is out for a fault, and w
+// restarts after failures.
+func (s *State) leaveFailedGPU(w *world) {
+	if w.rec.GpuCause == nil || w.rec.Stop != 0 || !s.isRestarted(w.rec) {
+		return
+	}
+	for _, p := range w.places.Values() {
+		f := s.failedGPU(p)
+		if f == nil || !s.mayRunPlace(w, p) {
+			continue
+		}
+		if !isOfGPU(w.rec.FirstCause) {
+			cause := s.gpuCause(s.hostAt(p.Host), f)
+			cause.Rank, _ = RanksOf(w.rec, p.Place)
+			s.blame(w, cause)
+		}
+		s.beginEpisode(w, false)
+		return
+	}
+	if s.expectedCause(w.rec) == nil {
+		// Forget the fault, so that later commands do not visit the places of w.
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = nil })
+	}
+}
+
+// failedGPU returns the fault for which a GPU of a place is out; nil if there is none.
+func (s *State) failedGPU(p *musterv1.PlaceRecord) *musterv1.GPUFault {
+	for _, g := range s.hostAt(p.Host).rec.Gpus {
+		if g.Out != nil && slices.Contains(p.Devices, g.Gpu.Device) {
+			return g.Out
+		}
+	}
+	return nil
+}
+
+// The classes of faults.
+
+// gpuClass is what a fault means. The classes from needsReset on are fatal.
 type gpuClass int
 
 const (
-	unknownXid gpuClass = iota
-	harmlessXid
-	ofApplication
+	unknownXid    gpuClass = iota // leads only to events
+	harmlessXid                   // is ignored
+	ofApplication                 // is an error of the program, and leaves the GPU usable
 	needsReset
 	needsReboot
 	needsRepair // only an operator returns the GPU
 )
 
-// gpuClassNames are the names of the classes in the setting xid-classes.
-var gpuClassNames = []string{"unknown", "ignore", "application", "reset", "reboot", "repair"}
-
-const xidClassesSetting = "xid-classes"
-
-// gpuSymptom is a class, and the rest of a sentence about a GPU.
-type gpuSymptom struct {
-	class gpuClass
-	text  string
+// classOfGPUFault returns the class of a fault. The setting xid-classes overrides the built-in
+// class of an Xid, but not that of any other fault.
+func (s *State) classOf(f *musterv1.GPUFault) gpuClass {
+	overrides, _ := parseXidClasses(s.core.Settings.GetXidClasses()) // checked when it was set
+	if class, ok := overrides[f.Xid]; ok && f.Kind == musterv1.GPUNews_KIND_XID {
+		return class
+	}
+	return builtInSymptom(f).class
 }
 
-// xids follows NVIDIA's catalogue. Apply reads it, so a change needs a gate.
+// isDriverDiagnosis reports whether a fault is the driver's statement that the GPU is unusable,
+// whatever has caused that.
+func isVerdict(f *musterv1.GPUFault) bool {
+	return f.Kind != musterv1.GPUNews_KIND_XID && f.Kind != musterv1.GPUNews_KIND_SWITCH
+}
+
+// xidClassesSetting is the name of the setting that moves Xids to other classes.
+const xidClassesSetting = "xid-classes"
+
+// gpuClassNames has the name of each gpuClass in that setting, in the order of their values.
+var gpuClassNames = []string{"unknown", "ignore", "application", "reset", "reboot", "repair"}
+
+// parseXidClasses parses the setting xid-classes, which is a list like "109=reset,74=application".
+func parseXidClasses(list string) (map[uint32]gpuClass, error) {
+	const maxBytes = 512
+	if len(list) > maxBytes {
+		return nil, fmt.Errorf("%s has %d bytes: at most %d", xidClassesSetting, len(list), maxBytes)
+	}
+	classes := map[uint32]gpuClass{}
+	for item := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
+		number, name, _ := strings.Cut(item, "=")
+		xid, err := strconv.ParseUint(number, 10, 32)
+		class := slices.Index(gpuClassNames, name)
+		_, isRepeated := classes[uint32(xid)]
+		if err != nil || class < 0 || isRepeated {
+			return nil, fmt.Errorf("%s %+.80q: name each Xid once, as in 109=reset,74=application; the classes are %s",
+				xidClassesSetting, item, strings.Join(gpuClassNames, ", "))
+		}
+		classes[uint32(xid)] = gpuClass(class)
+	}
+	return classes, nil
+}
+
+// gpuSymptom is the built-in class of a fault, and its description.
+type gpuSymptom struct {
+	class gpuClass
+	text  string // continues a sentence whose subject is the GPU
+}
+
+// builtInSymptom looks a fault up in the two tables below, without regard to the setting.
+func builtInSymptom(f *musterv1.GPUFault) gpuSymptom {
+	if symptom, ok := otherSymptoms[f.Kind]; ok {
+		return symptom
+	}
+	for _, row := range xids {
+		if slices.Contains(row.numbers, f.Xid) {
+			return row.gpuSymptom
+		}
+	}
+	return gpuSymptom{unknownXid, "has reported an error"}
+}
+
+// xidSymptoms follows NVIDIA's catalogue of Xids. Apply reads it, so a change needs a gate.
 var xids = []struct {
 	gpuSymptom
 	numbers []uint32
 }{
-	// An agent reports the verdict in Xid 154 by its kind.
+	// Xid 154 carries a diagnosis, which the agent reports as news of the matching kind.
 	{gpuSymptom{harmlessXid, "has reported an error"}, []uint32{63, 92, 154}},
 	{gpuSymptom{ofApplication, "has reported an error of the program"}, []uint32{8, 11, 13, 25, 32, 43, 45, 68, 69}},
 	{gpuSymptom{ofApplication, "has reported a bad memory access"}, []uint32{31}},
@@ -53,7 +556,7 @@ var xids = []struct {
 	{gpuSymptom{needsReboot, "has fallen off the bus"}, []uint32{79}},
 }
 
-// otherSymptoms are the faults that are no Xids.
+// otherSymptoms has the faults that are not Xids: the failure of a switch, and the diagnoses.
 var otherSymptoms = map[musterv1.GPUNews_Kind]gpuSymptom{
 	musterv1.GPUNews_KIND_SWITCH:       {needsReboot, "has lost its NVSwitch"},
 	musterv1.GPUNews_KIND_NEEDS_RESET:  {needsReset, "needs a reset"},
@@ -62,47 +565,13 @@ var otherSymptoms = map[musterv1.GPUNews_Kind]gpuSymptom{
 	musterv1.GPUNews_KIND_LOST:         {needsReboot, "has vanished"},
 }
 
-// parseXidClasses parses the setting xid-classes.
-func parseXidClasses(list string) (map[uint32]gpuClass, error) {
-	const maxBytes = 512
-	if len(list) > maxBytes {
-		return nil, fmt.Errorf("%s has %d bytes: at most %d", xidClassesSetting, len(list), maxBytes)
-	}
-	classes := map[uint32]gpuClass{}
-	for item := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
-		number, name, _ := strings.Cut(item, "=")
-		xid, err := strconv.ParseUint(number, 10, 32)
-		class := slices.Index(gpuClassNames, name)
-		if _, twice := classes[uint32(xid)]; err != nil || class < 0 || twice {
-			return nil, fmt.Errorf("%s %+.80q: name each Xid once, as in 109=reset,74=application; the classes are %s",
-				xidClassesSetting, item, strings.Join(gpuClassNames, ", "))
-		}
-		classes[uint32(xid)] = gpuClass(class)
-	}
-	return classes, nil
+// DescribeGPUFault returns a sentence such as "GPU 3 of gpu01 has fallen off the bus (Xid 79)".
+func DescribeGPUFault(host string, f *musterv1.GPUFault) string {
+	text := fmt.Sprintf("GPU %s of %s %s (%s)", f.Device, host, builtInSymptom(f).text, xidName(f))
+	return strings.TrimSuffix(text, " ()") // for a fault without a number
 }
 
-func builtInSymptom(f *musterv1.GPUFault) gpuSymptom {
-	if symptom, ok := otherSymptoms[f.Kind]; ok {
-		return symptom
-	}
-	for _, row := range xids {
-		if slices.Contains(row.numbers, f.Xid) {
-			return row.gpuSymptom
-		}
-	}
-	return gpuSymptom{unknownXid, "has reported an error"}
-}
-
-func (s *State) classOf(f *musterv1.GPUFault) gpuClass {
-	chosen, _ := parseXidClasses(s.core.Settings.GetXidClasses())
-	if class, ok := chosen[f.Xid]; ok && f.Kind == musterv1.GPUNews_KIND_XID {
-		return class
-	}
-	return builtInSymptom(f).class
-}
-
-// xidName returns, for example, "Xid 79"; empty for a fault without a number.
+// xidName returns a text such as "Xid 79"; empty for a fault without a number.
 func xidName(f *musterv1.GPUFault) string {
 	switch {
 	case f.Xid == 0:
@@ -111,283 +580,4 @@ func xidName(f *musterv1.GPUFault) string {
 		return fmt.Sprintf("SXid %d", f.Xid)
 	}
 	return fmt.Sprintf("Xid %d", f.Xid)
-}
-
-// DescribeGPUFault returns a sentence such as "GPU 3 of gpu01 has fallen off the bus (Xid 79)".
-func DescribeGPUFault(host string, f *musterv1.GPUFault) string {
-	return strings.TrimSuffix(fmt.Sprintf("GPU %s of %s %s (%s)", f.Device, host, builtInSymptom(f).text, xidName(f)), " ()")
-}
-
-// A world keeps the fault of one of its GPUs as the cause of the failure that will follow. With a
-// restart policy it does not wait for that failure. A reserved host has no spare GPUs, so there
-// none goes out, and restarts count.
-
-// gpuTrouble is a new fault of a GPU.
-type gpuTrouble struct {
-	host    *host
-	fault   *musterv1.GPUFault
-	seenNs  int64 // when the agent saw it
-	sinceNs int64 // failures from then on are its results
-}
-
-// gpuFailed applies a fault of a GPU that had none.
-func (s *State) gpuFailed(t gpuTrouble, boot string) {
-	h, f := t.host, t.fault
-	places, isFatal, provoked := s.placesOnGPU(h, f.Device), s.classOf(f) >= needsReset, false
-	var users []uint64 // by generation
-	for _, p := range places {
-		users = append(users, s.worlds[p.World].rec.Generation)
-	}
-	if g := h.gpu(f.Device); g.GetLeftBy() != 0 && g.LeftNs >= t.sinceNs && s.recordOfGeneration(g.LeftBy) != nil {
-		users = slices.Compact(append(users, g.LeftBy))
-	}
-	var culprits []uint64
-	for _, generation := range users {
-		if isFatal && !h.isReserved() && s.strike(s.recordOfGeneration(generation), t) {
-			culprits, provoked = append(culprits, generation), true
-		}
-	}
-	cause := s.gpuCause(h, f)
-	if !isFatal || provoked {
-		cause.Fault = musterv1.Cause_FAULT_UNSPECIFIED
-	}
-	for _, generation := range users {
-		s.blameGPULate(generation, cause, t.sinceNs)
-	}
-	goesOut := isFatal && !h.isReserved() && (!provoked || isVerdict(f))
-	for _, p := range places {
-		if w := s.worlds[p.World]; s.mayRunPlace(w, p) && (goesOut || t.seenNs >= w.rec.AttemptSinceNs) {
-			own := proto.CloneOf(cause)
-			own.Rank, _ = RanksOf(w.rec, p.Place)
-			s.expectFailure(w, own, slices.Contains(culprits, w.rec.Generation))
-		}
-	}
-	if goesOut {
-		s.takeOut(h, f, boot)
-		for _, generation := range culprits {
-			if rec := s.recordOfGeneration(generation); rec != nil {
-				s.endCulprit(rec, cause)
-			}
-		}
-	}
-}
-
-func (s *State) gpuCause(h *host, f *musterv1.GPUFault) *musterv1.Cause {
-	cause := s.newCause(musterv1.Cause_FAULT_HOST, DescribeGPUFault(h.name, f))
-	cause.Machine, cause.Gpu = h.name, &musterv1.GPUFault{Device: f.Device, Kind: f.Kind, Xid: f.Xid}
-	return cause
-}
-
-// expectFailure stores the fault of a GPU on which w runs. If w has provoked it, it pays for the
-// restart.
-func (s *State) expectFailure(w *world, cause *musterv1.Cause, provoked bool) {
-	known := s.expectedCause(w.rec)
-	if provoked {
-		cause.Text += "; this job has had that on several GPUs, so it counts as its own fault"
-	}
-	if known == nil || known.Fault != cause.Fault && (provoked || isOfGPU(cause)) {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = cause })
-		s.emitWorld(w, musterv1.Event_KIND_GPU, cause.Text)
-	}
-	// A verdict may be old, and about a GPU that a world without a number of them never uses.
-	mayHang := s.isOfKeptGPU(cause) && (namesGPUs(w.rec.Spec) || !isVerdict(cause.Gpu))
-	switch s.touch(w); {
-	case provoked && isOfGPU(w.rec.FirstCause):
-		s.correctCause(w, nil, proto.CloneOf(cause))
-	case (provoked || mayHang) && w.rec.Stop == 0 && s.isRestarted(w.rec):
-		s.blame(w, s.chargeable(w, cause))
-		s.beginEpisode(w, false)
-	}
-}
-
-// isOfGPU reports whether a GPU is at fault, and not the program. c may be nil.
-func isOfGPU(c *musterv1.Cause) bool {
-	return c.GetGpu() != nil && c.Fault == musterv1.Cause_FAULT_HOST
-}
-
-// isOfKeptGPU reports whether a GPU is at fault that the next attempt would get again.
-func (s *State) isOfKeptGPU(c *musterv1.Cause) bool {
-	return isOfGPU(c) && s.pool.byName[c.Machine] != nil && s.pool.byName[c.Machine].isReserved()
-}
-
-// expectedCause returns the fault of a GPU that would explain a failure of a world now, or nil.
-func (s *State) expectedCause(w *musterv1.WorldRecord) *musterv1.Cause {
-	c := w.GpuCause
-	if c.GetNumber() > w.AttemptNumber && (isOfGPU(c) || s.core.ClockNs-c.AtNs <= aftermathNs) ||
-		s.isOfKeptGPU(c) && w.Step <= w.EarlierStep {
-		return c
-	}
-	return nil
-}
-
-// explainedBy returns a cause as the result of the fault of a GPU. It returns c itself if that
-// changes nothing. Both may be nil.
-func explainedBy(c, gpu *musterv1.Cause) *musterv1.Cause {
-	if gpu == nil || !mayFollowPeer(c, nil) || c.Gpu != nil && !isOfGPU(gpu) {
-		return c
-	}
-	c = proto.CloneOf(c)
-	if c.Gpu = gpu.Gpu; !isOfGPU(gpu) {
-		c.Text = clip(clipTo(c.Text, maxText/2) + GPUCauseSeparator + gpu.Text)
-		return c
-	}
-	if c.Fault, c.Text = gpu.Fault, gpu.Text; c.Machine != gpu.Machine {
-		c.Machine, c.Rank, c.Exit = gpu.Machine, gpu.Rank, nil
-	}
-	return c
-}
-
-// GPUCauseSeparator precedes the fault of a GPU in the text of a program's own failure.
-const GPUCauseSeparator = ", and "
-
-// chargeable returns the fault of a GPU as it counts for w: one that is kept spares no restart.
-func (s *State) chargeable(w *world, gpu *musterv1.Cause) *musterv1.Cause {
-	policy := w.rec.Spec.GetRestart()
-	if s.isOfKeptGPU(gpu) && s.isRestarted(w.rec) && (policy == nil || s.restartsUsed(w) < policy.MaxRestarts) {
-		gpu = proto.CloneOf(gpu)
-		gpu.Fault = musterv1.Cause_FAULT_UNSPECIFIED
-	}
-	return gpu
-}
-
-// failedGPU returns the fault of a GPU of a place; nil if it has none.
-func (s *State) failedGPU(p *musterv1.PlaceRecord) *musterv1.GPUFault {
-	for _, g := range s.hostAt(p.Host).rec.Gpus {
-		if g.Out != nil && slices.Contains(p.Devices, g.Gpu.Device) {
-			return g.Out
-		}
-	}
-	return nil
-}
-
-// leaveFailedGPU begins an episode if ranks of w run on a failed GPU, and can start again.
-func (s *State) leaveFailedGPU(w *world) {
-	if w.rec.GpuCause == nil || w.rec.Stop != 0 || !s.isRestarted(w.rec) {
-		return
-	}
-	for _, p := range w.places.Values() {
-		if f := s.failedGPU(p); f != nil && s.mayRunPlace(w, p) {
-			if !isOfGPU(w.rec.FirstCause) {
-				cause := s.gpuCause(s.hostAt(p.Host), f)
-				cause.Rank, _ = RanksOf(w.rec, p.Place)
-				s.blame(w, cause)
-			}
-			s.beginEpisode(w, false)
-			return
-		}
-	}
-	if s.expectedCause(w.rec) == nil { // so that later commands do not visit its places
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = nil })
-	}
-}
-
-// A program can provoke an Xid wherever it runs, and its restarts would be free. So each job lists
-// the faults of its GPUs. Those of one host in one attempt are one strike, since a board fails as a
-// whole. They share their AtUnixMs. Three strikes alike within a day are the job's own fault.
-
-const (
-	strikesToConvict, strikesNs = 3, day
-	maxStrikes                  = 16
-	// A world with more GPUs meets real faults sooner, so its strikes expire in proportion.
-	strikesGPUs = 256
-)
-
-// strikesOf returns the recent strikes of a world, or of its job.
-func (s *State) strikesOf(w *musterv1.WorldRecord) []*musterv1.GPUFault {
-	all := w.GpuStrikes
-	if r, _ := s.roleOf(w); r != nil {
-		all = r.job.rec.GpuStrikes
-	}
-	_, gpus := sizeOfSpec(w.Spec)
-	lastNs := strikesNs / int64(max(gpus/strikesGPUs, 1))
-	return slices.DeleteFunc(slices.Clone(all), func(f *musterv1.GPUFault) bool { return s.core.ClockNs-f.AtNs > lastNs })
-}
-
-// areAlike reports whether two faults are the same Xid, or the same verdict from any source.
-func areAlike(a, b *musterv1.GPUFault) bool {
-	return a.Kind == b.Kind && (isVerdict(a) || a.Xid == b.Xid)
-}
-
-// convicting returns the faults like f if they are enough; else nil. Two strikes of several GPUs
-// each are, since a wide job may leave no room for a third. That omits the verdicts that all GPUs
-// of a broken host get.
-func convicting(strikes []*musterv1.GPUFault, f *musterv1.GPUFault) []*musterv1.GPUFault {
-	alike := slices.DeleteFunc(slices.Clone(strikes), func(old *musterv1.GPUFault) bool { return !areAlike(old, f) })
-	gpus, wide := map[int64]int{}, 0
-	for _, old := range alike {
-		if gpus[old.AtUnixMs]++; gpus[old.AtUnixMs] == 2 && (!isVerdict(f) || f.Kind == musterv1.GPUNews_KIND_NEEDS_RESET) {
-			wide++
-		}
-	}
-	if len(gpus) < strikesToConvict && wide < 2 {
-		return nil
-	}
-	return alike
-}
-
-// withFault adds a fault of w to the strikes. A GPU that fails alike again stays in its strike.
-func (s *State) withFault(strikes []*musterv1.GPUFault, w *musterv1.WorldRecord, t gpuTrouble) []*musterv1.GPUFault {
-	f, sinceNs := proto.CloneOf(t.fault), w.AttemptSinceNs
-	f.Host = t.host.name
-	isOwn := func(p *musterv1.PlaceRecord) bool { return p.World == w.World }
-	if w.Ended == 0 && !slices.ContainsFunc(s.placesOnGPU(t.host, f.Device), isOwn) {
-		sinceNs = t.sinceNs // the attempt that had the GPU is over
-	} else if r, _ := s.roleOf(w); r != nil && r.job.isArray() {
-		sinceNs = max(sinceNs, f.AtNs-lateGPUNs)
-	}
-	for _, old := range strikes {
-		f.AtUnixMs = max(f.AtUnixMs, old.AtUnixMs+1)
-	}
-	for i, old := range strikes {
-		if old.Host == f.Host && areAlike(old, f) && (old.AtNs > sinceNs || old.Device == f.Device) {
-			if f.AtUnixMs = old.AtUnixMs; old.Device == f.Device {
-				return append(slices.Delete(strikes, i, i+1), f)
-			}
-		}
-	}
-	return append(strikes[max(0, len(strikes)-maxStrikes+1):], f)
-}
-
-// strike counts a fault against a world, and reports whether its program has provoked it. Then the
-// GPUs return that the same Xid has taken out.
-func (s *State) strike(w *musterv1.WorldRecord, t gpuTrouble) (provoked bool) {
-	f, g := t.fault, t.host.gpu(t.fault.Device)
-	if f.Kind == musterv1.GPUNews_KIND_SWITCH || isVerdict(f) && g.GetReturnedNs() != 0 && s.mayRelapse(g) {
-		return false // an operator may have returned a GPU that was still broken
-	}
-	strikes := s.withFault(s.strikesOf(w), w, t)
-	if r, _ := s.roleOf(w); r != nil {
-		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.GpuStrikes = strikes })
-	} else {
-		s.updateRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.GpuStrikes = strikes })
-	}
-	if isVerdict(f) { // it may also follow an Xid that the job has provoked there
-		return slices.ContainsFunc(strikes, func(old *musterv1.GPUFault) bool {
-			return old.Host == t.host.name && old.Device == f.Device && convicting(strikes, old) != nil
-		})
-	}
-	alike := convicting(strikes, f)
-	for _, old := range alike {
-		other := s.pool.byName[old.Host]
-		if other == nil {
-			continue
-		}
-		if g := other.gpu(old.Device); g.GetOut() != nil && areAlike(g.Out, f) && g.Out.AtNs == old.AtNs && !g.NeedsOperator {
-			s.updateGPU(other, old.Device, func(g *musterv1.GPUState) { g.Out, g.Boot = nil, "" })
-		}
-	}
-	return alike != nil
-}
-
-// endCulprit ends a world, or its whole job, since each further attempt or task would cost a GPU.
-func (s *State) endCulprit(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
-	end, w := failed("it has left several GPUs unusable: "+cause.Text), s.byGeneration[rec.Generation]
-	switch r, _ := s.roleOf(rec); {
-	case r != nil && !r.job.hasEnded():
-		s.stopJob(r.job, end, 0)
-	case w != nil && w.rec.Stop != 0:
-		s.endInstead(w, end)
-	case w != nil:
-		s.beginStop(endAll([]*world{w}, end), false, 0, end.Reason)
-	}
 }

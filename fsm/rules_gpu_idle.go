@@ -7,61 +7,42 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file reports and stops worlds whose GPUs are idle.
+//
 // Hosts measure for how long the GPUs of each run have been idle, so a new leader loses nothing.
-// The leader joins their samples in a GPUSurvey, and logs only its findings. The roles of a job
-// wait for each other, so they idle together or not at all. Each task of an array stands alone.
+// The leader joins their samples in a GPUSurvey (view_usage.go), and logs only its GPUFindings.
+//
+// An idle group is the worlds that count as idle only together. The roles of a job wait for each
+// other, so all their worlds with GPUs form one group. Any other world is a group of its own, and
+// so is each task of an array.
+//
+//	all GPUs of a group have been idle for   result
+//	30 minutes                               an event, once for the world or for its whole job
+//	the stop-idle-after of its team          the world stops, or the whole job of roles
+//
+// The state trusts the durations in the findings. But it ignores a group that is stopping, or that
+// has begun an attempt since the survey began.
+//
+// These rules have no script in testdata. system/gpu_usage_test.go shows them.
 
-// reportIdleAfter is how long GPUs idle before their job is marked, and gets its event.
-const reportIdleAfter = 30 * 60 * second
-
-// jobAbove returns the array or job of roles that w belongs to, or nil.
-func (s *State) jobAbove(w *world) *job {
-	if r, _ := s.roleOf(w.rec); r != nil {
-		return r.job
-	}
-	return nil
-}
-
-// steadyGPUs counts the GPUs that idle together with those of w. It returns 0 if one of their
-// worlds stops, or has begun an attempt after a number.
-func (s *State) steadyGPUs(w *world, number uint64) (gpus int64) {
-	worlds := []*world{w}
-	if j := s.jobAbove(w); j != nil && !j.isArray() {
-		worlds = slices.DeleteFunc(j.worlds(), func(w *world) bool { return w.held.GPUs == 0 })
-	}
-	for _, w := range worlds {
-		if w.rec.Stop != 0 || max(w.rec.Created, w.rec.AttemptNumber) > number {
-			return 0
-		}
-		gpus += w.held.GPUs
-	}
-	return gpus
-}
-
-// idleLimit returns after how much idleness w is stopped; 0 = never.
-func (s *State) idleLimit(w *world) int64 { return s.limitsOf(w.rec.Team).GetStopIdleAfterNs() }
-
-// judgeIdle returns what is due for a world after some idleness.
-func (s *State) judgeIdle(w *world, idleNs int64) (report, stop bool) {
-	j, limit := s.jobAbove(w), s.idleLimit(w)
-	reported := w.rec.IdleReported || j != nil && j.rec.IdleReported
-	return idleNs >= reportIdleAfter && !reported, limit != 0 && idleNs >= limit
-}
-
-func (s *State) applyGPUFindings(f *musterv1.GPUFindings) *musterv1.Outcome {
+// applyGPUFindings adds the sampled and the busy time of GPUs to the usage of the present day. It
+// then reports or stops the idle groups.
+func (s *State) applyGPUFindings(findings *musterv1.GPUFindings) *musterv1.Outcome {
 	if !s.follows(usageHasBusyGPUs) {
 		return refuseVersion2()
 	}
-	for _, u := range f.GetSums() {
-		if max(len(u.Team), len(u.Owner)) <= MaxName {
-			s.recordUsage(&musterv1.Usage{
-				Day: dayOf(s.core.WallMs), Team: u.Team, Owner: u.Owner, SampledGpuMs: u.SampledGpuMs, BusyGpuMs: u.BusyGpuMs,
-			})
+	for _, sum := range findings.GetSums() {
+		if len(sum.Team) > MaxName || len(sum.Owner) > MaxName {
+			continue
 		}
+		s.recordUsage(&musterv1.Usage{
+			Day: dayOf(s.core.WallMs), Team: sum.Team, Owner: sum.Owner,
+			SampledGpuMs: sum.SampledGpuMs, BusyGpuMs: sum.BusyGpuMs,
+		})
 	}
-	for _, idle := range f.GetIdle() {
+	for _, idle := range findings.GetIdle() {
 		w := s.byGeneration[idle.Generation]
-		if w == nil || s.steadyGPUs(w, f.Number) == 0 {
+		if w == nil || s.steadyGPUs(w, findings.Number) == 0 {
 			continue
 		}
 		report, stop := s.judgeIdle(w, idle.IdleNs)
@@ -75,17 +56,60 @@ func (s *State) applyGPUFindings(f *musterv1.GPUFindings) *musterv1.Outcome {
 	return &musterv1.Outcome{}
 }
 
-// reportIdle emits the event for a world even if it concerns a job, since only worlds have
-// receivers.
+// gpusOfIdleGroup counts the GPUs in the idle group of w. It returns 0 if a world of the group is
+// stopping, or has begun an attempt since the state had surveyNumber.
+func (s *State) steadyGPUs(w *world, surveyNumber uint64) (gpus int64) {
+	group := []*world{w}
+	if j := s.jobAbove(w); j != nil && !j.isArray() {
+		group = slices.DeleteFunc(j.worlds(), func(replica *world) bool { return replica.held.GPUs == 0 })
+	}
+	for _, w := range group {
+		attemptBegan := max(w.rec.Created, w.rec.AttemptNumber)
+		if w.rec.Stop != 0 || attemptBegan > surveyNumber {
+			return 0
+		}
+		gpus += w.held.GPUs
+	}
+	return gpus
+}
+
+// jobAbove returns the array or the job of roles that w belongs to; nil if there is none.
+func (s *State) jobAbove(w *world) *job {
+	if r, _ := s.roleOf(w.rec); r != nil {
+		return r.job
+	}
+	return nil
+}
+
+// reportIdleAfter is how long GPUs are idle before their job is marked, and gets its event.
+const reportIdleAfter = 30 * 60 * second
+
+// idleActionsDue reports whether the event and the stop are due after the group of w has been idle
+// for idleNs.
+func (s *State) judgeIdle(w *world, idleNs int64) (report, stop bool) {
+	j := s.jobAbove(w)
+	jobWasReported := j != nil && j.rec.IdleReported
+	report = idleNs >= reportIdleAfter && !w.rec.IdleReported && !jobWasReported
+	limit := s.idleLimit(w)
+	stop = limit != 0 && idleNs >= limit
+	return report, stop
+}
+
+// idleLimit returns the idle time after which the team of w stops it, in nanoseconds; 0 = never.
+func (s *State) idleLimit(w *world) int64 { return s.limitsOf(w.rec.Team).GetStopIdleAfterNs() }
+
+// reportIdle emits the event about idle GPUs, and notes that w or its job has had it. The event
+// goes to the world even if it concerns a job, since only worlds have receivers.
 func (s *State) reportIdle(w *world) {
-	subject := "its GPUs"
-	if j := s.jobAbove(w); j == nil {
+	j := s.jobAbove(w)
+	if j == nil {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.IdleReported = true })
 	} else {
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.IdleReported = true })
-		if !j.isArray() {
-			subject = "the GPUs of job " + j.name()
-		}
+	}
+	subject := "its GPUs"
+	if j != nil && !j.isArray() {
+		subject = "the GPUs of job " + j.name()
 	}
 	text := fmt.Sprintf("%s have been idle for %v", subject, nanoseconds(reportIdleAfter))
 	if limit := s.idleLimit(w); limit != 0 {
@@ -94,8 +118,10 @@ func (s *State) reportIdle(w *world) {
 	s.emitWorld(w, musterv1.Event_KIND_IDLE, text)
 }
 
+// stopIdle stops w, or its whole job of roles, whatever the restart policy is.
 func (s *State) stopIdle(w *world) {
-	reason := fmt.Sprintf("its GPUs were idle for %v (stop-idle-after of team %s)", nanoseconds(s.idleLimit(w)), w.rec.Team)
+	limit := nanoseconds(s.idleLimit(w))
+	reason := fmt.Sprintf("its GPUs were idle for %v (stop-idle-after of team %s)", limit, w.rec.Team)
 	if j := s.jobAbove(w); j != nil && !j.isArray() {
 		s.stopJob(j, stopped(reason), 0)
 	} else {

@@ -11,184 +11,354 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const (
-	// lateGPUNs is how long after a crash a fault of a GPU still explains it.
-	lateGPUNs = 10 * second
-	// A GPU has events for that many unknown Xids in that time.
-	maxNotedXids, notedNs = 4, 600 * second
-)
+// This file decides which GPUs of a host are in service. An agent reports its inventory of GPUs,
+// and news: its observations, such as an Xid, which is an error code in the driver's log. The agent
+// classifies nothing. rules_gpu_faults.go has the classes of faults, and their effects on worlds.
+//
+// A GPU is either in service or out. The host keeps offering a GPU that is out, but no new place
+// gets it. There are three reasons, and only a fault disturbs the ranks that have the GPU already:
+//
+//	reason                            field of GPUState   the GPU returns
+//	a fatal fault                     Out                 after a reset or reboot, or by an operator
+//	an operator has cordoned it       Cordon              by an operator
+//	an outside process holds memory   Gpu.Avoided         with an inventory that lacks the mark
+//
+// Only an operator ends a fault that needs a repair, or the second fault of a GPU within a week.
+//
+// applyGPUNews decides what a piece of news means for a GPU. The first row that applies decides:
+//
+//	news                                        result
+//	a reset, or a sound GPU after a reboot      the fault may end: returnRecoveredGPU
+//	no fault, or a harmless Xid                 none
+//	a fault from just before an operator        none
+//	  returned the GPU
+//	an unknown Xid                              only events: noteUnknownXid
+//	a fault of a GPU that has none              the GPU may go out: applyNewGPUFault
+//	a fault of a GPU that has one already       the remedy may change: applyFurtherGPUFault
+//
+// Each piece of news is applied once, however often the agent repeats its report. Every change that
+// takes a GPU out or returns it goes through updateGPUs, which keeps the room of the host correct.
+//
+// The stories in gpu_test.go show these rules. They have no script in testdata.
 
-// reportGPUs applies what a host has observed of its GPUs, each piece of news once.
+// applyGPUReport applies what a host has observed of its GPUs: first the inventory, then the news.
 func (s *State) reportGPUs(r *musterv1.GPUReport) {
-	rec := s.joinedAs(r.GetHost())
-	if !s.follows(gpusFail) || rec == nil || rec.role() != musterv1.Role_ROLE_HOST || ValidateGPUReport(r) != nil {
+	member := s.joinedAs(r.GetHost())
+	isFromHost := member != nil && member.role() == musterv1.Role_ROLE_HOST
+	if !s.follows(gpusFail) || !isFromHost || ValidateGPUReport(r) != nil {
 		return
 	}
-	h, seq := s.hostAt(rec.rank), uint64(0)
+	h := s.hostAt(member.rank)
 	if len(r.Gpus) > 0 {
 		s.updateGPUs(h, func(rec *musterv1.HostRecord) { rec.Gpus = withInventory(rec.Gpus, r.Gpus) })
 	}
-	if h.rec.GpuStream == r.Stream {
-		seq = h.rec.GpuSeq
-	}
-	for _, n := range r.News {
-		if n.GetSeq() <= seq {
-			continue
-		}
-		seq = n.Seq
-		for _, device := range h.rec.Spec.GetDevices() {
-			if (device == n.Device || n.Kind == musterv1.GPUNews_KIND_SWITCH) && h.tracksGPU(device) {
-				s.applyGPUNews(h, device, n, r.Boot)
-			}
-		}
-	}
 	if len(r.News) > 0 {
-		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.GpuStream, rec.GpuSeq = r.Stream, seq })
+		s.applyUnseenGPUNews(h, r)
 	}
 }
 
-// withInventory returns the states of the GPUs that an agent describes, and of others that are out.
-// A state follows its UUID, since numbers shift when a machine boots without one of its GPUs.
-func withInventory(before []*musterv1.GPUState, inventory []*musterv1.GPU) (now []*musterv1.GPUState) {
-	isSame := func(a, b *musterv1.GPU) bool { return a.GetUuid() != "" && a.GetUuid() == b.GetUuid() }
+const (
+	// maxGPUs bounds the GPUs that the record of a host describes, and the news in a report.
+	maxGPUs = 128
+	// maxGPUText bounds each text of an agent about a GPU, in bytes.
+	maxGPUText = 64
+)
+
+// ValidateGPUReport checks the sizes in a report.
+func ValidateGPUReport(r *musterv1.GPUReport) error {
+	hasLongDevice := func(n *musterv1.GPUNews) bool { return len(n.GetDevice()) > maxGPUText }
+	switch {
+	case len(r.GetGpus()) > maxGPUs,
+		len(r.GetNews()) > maxGPUs,
+		len(r.GetBoot()) > maxGPUText,
+		slices.ContainsFunc(r.GetGpus(), isOversized),
+		slices.ContainsFunc(r.GetNews(), hasLongDevice):
+		return fmt.Errorf("too large: at most %d GPUs and news, with texts of %d bytes", maxGPUs, maxGPUText)
+	}
+	return nil
+}
+
+// isOversizedGPU reports whether the description of a GPU is too large to store. Unknown fields
+// count as too large, since nothing bounds them.
+func isOversized(g *musterv1.GPU) bool {
+	longest := max(len(g.GetDevice()), len(g.GetUuid()), len(g.GetPciAddress()),
+		len(g.GetModel()), len(g.GetOutsider()))
+	return longest > maxGPUText || len(g.ProtoReflect().GetUnknown()) > 0
+}
+
+// The inventory.
+
+// mergeGPUInventory returns the states of a host's GPUs after an inventory. The listed GPUs come
+// first. An unlisted GPU follows if it has a fault or a cordon, and its name is still free.
+func withInventory(before []*musterv1.GPUState, inventory []*musterv1.GPU) (merged []*musterv1.GPUState) {
 	unlisted := slices.DeleteFunc(slices.Clone(before), func(g *musterv1.GPUState) bool {
-		return slices.ContainsFunc(inventory, func(gpu *musterv1.GPU) bool { return isSame(gpu, g.Gpu) })
+		return slices.ContainsFunc(inventory, func(gpu *musterv1.GPU) bool { return haveSameUUID(gpu, g.Gpu) })
 	})
 	for _, gpu := range inventory {
-		g := &musterv1.GPUState{}
-		if old := gpuIn(before, gpu.GetDevice()); old != nil && isSame(gpu, old.Gpu) {
-			g = proto.CloneOf(old)
-		} else if i := slices.IndexFunc(before, func(g *musterv1.GPUState) bool { return isSame(gpu, g.Gpu) }); i >= 0 {
-			g = proto.CloneOf(before[i])
-		} else if slices.Contains(unlisted, old) {
-			g = proto.CloneOf(old)
+		if gpu.GetDevice() == "" || gpuIn(merged, gpu.Device) != nil {
+			continue // The entry has no name, or repeats a name.
 		}
-		if g.Gpu = gpu; gpu.GetDevice() != "" && gpuIn(now, gpu.Device) == nil {
-			if now = append(now, g); g.Out != nil {
-				g.Out.Device = gpu.Device
+		g := inheritedGPUState(gpu, before, unlisted)
+		g.Gpu = gpu
+		if g.Out != nil {
+			g.Out.Device = gpu.Device
+		}
+		merged = append(merged, g)
+	}
+	for _, g := range unlisted {
+		if isBarred(g) && gpuIn(merged, g.Gpu.Device) == nil && len(merged) < maxGPUs {
+			merged = append(merged, g)
+		}
+	}
+	return merged
+}
+
+// inheritedGPUState returns a copy of the earlier state of a listed GPU, or else an empty state.
+// A state follows its UUID, since numbers shift when a machine boots without one of its GPUs. If
+// the inventory lacks that UUID, the state stays with its device name.
+func inheritedGPUState(gpu *musterv1.GPU, before, unlisted []*musterv1.GPUState) *musterv1.GPUState {
+	sameName := gpuIn(before, gpu.GetDevice())
+	if sameName != nil && haveSameUUID(gpu, sameName.Gpu) {
+		return proto.CloneOf(sameName)
+	}
+	sameUUID := slices.IndexFunc(before, func(g *musterv1.GPUState) bool { return haveSameUUID(gpu, g.Gpu) })
+	if sameUUID >= 0 {
+		return proto.CloneOf(before[sameUUID])
+	}
+	if slices.Contains(unlisted, sameName) {
+		return proto.CloneOf(sameName)
+	}
+	return &musterv1.GPUState{}
+}
+
+// haveSameUUID reports whether the UUIDs of two GPUs are known and equal.
+func haveSameUUID(a, b *musterv1.GPU) bool { return a.GetUuid() != "" && a.GetUuid() == b.GetUuid() }
+
+// The news.
+
+// applyUnseenGPUNews applies the news in a report that no earlier report has had. Each process of
+// an agent numbers its news in a stream of its own. News of a switch concerns all GPUs of the host.
+func (s *State) applyUnseenGPUNews(h *host, r *musterv1.GPUReport) {
+	var lastSeq uint64
+	if h.rec.GpuStream == r.Stream {
+		lastSeq = h.rec.GpuSeq
+	}
+	for _, news := range r.News {
+		if news.GetSeq() <= lastSeq {
+			continue
+		}
+		lastSeq = news.Seq
+		for _, device := range h.rec.Spec.GetDevices() {
+			isConcerned := device == news.Device || news.Kind == musterv1.GPUNews_KIND_SWITCH
+			if isConcerned && h.tracksGPU(device) {
+				s.applyGPUNews(h, device, news, r.Boot)
 			}
 		}
 	}
-	for _, g := range unlisted {
-		if isBarred(g) && gpuIn(now, g.Gpu.Device) == nil && len(now) < maxGPUs {
-			now = append(now, g)
-		}
-	}
-	return now
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.GpuStream, rec.GpuSeq = r.Stream, lastSeq })
 }
 
-func (s *State) applyGPUNews(h *host, device string, n *musterv1.GPUNews, boot string) {
-	g, now := h.gpu(device), s.core.ClockNs
-	f := &musterv1.GPUFault{Device: device, Kind: n.Kind, Xid: n.Xid, AtNs: now, AtUnixMs: s.entry.wallMs}
-	seenNs := now - min(max(n.AgeNs, 0), aftermathNs)
-	_, isOtherFault := otherSymptoms[n.Kind]
-	switch class := s.classOf(f); {
-	case n.Kind == musterv1.GPUNews_KIND_WAS_RESET || n.Kind == musterv1.GPUNews_KIND_PRESENT && boot != g.GetBoot():
-		if g.GetOut() != nil && !g.NeedsOperator && (g.Out.Kind != musterv1.GPUNews_KIND_SWITCH || boot != g.Boot) {
-			s.updateGPU(h, device, endFault)
-		}
-	case n.Kind != musterv1.GPUNews_KIND_XID && !isOtherFault, class == harmlessXid:
-	case g.GetReturnedNs() != 0 && seenNs < g.ReturnedNs && n.AgeNs < lateGPUNs: // a repetition that the agent had held back
+// lateGPUFaultNs is how long after a crash the fault of a GPU still explains that crash.
+const lateGPUNs = 10 * second
+
+// applyGPUNews applies one piece of news to one GPU, by the table at the top of this file. boot
+// identifies the present boot of the machine.
+func (s *State) applyGPUNews(h *host, device string, news *musterv1.GPUNews, boot string) {
+	g := h.gpu(device) // nil if the GPU has no state yet
+	now := s.core.ClockNs
+	f := &musterv1.GPUFault{Device: device, Kind: news.Kind, Xid: news.Xid, AtNs: now, AtUnixMs: s.entry.wallMs}
+	class := s.classOf(f)
+	seenNs := now - boundedGPUDelay(news.AgeNs)
+
+	isSoundAfterReboot := news.Kind == musterv1.GPUNews_KIND_PRESENT && boot != g.GetBoot()
+	_, isOtherFault := otherSymptoms[news.Kind]
+	isFault := news.Kind == musterv1.GPUNews_KIND_XID || isOtherFault
+	precedesReturn := g.GetReturnedNs() != 0 && seenNs < g.ReturnedNs
+
+	switch {
+	case news.Kind == musterv1.GPUNews_KIND_WAS_RESET, isSoundAfterReboot:
+		s.returnRecoveredGPU(h, device, boot)
+	case !isFault, class == harmlessXid:
+		return
+	case precedesReturn && news.AgeNs < lateGPUNs:
+		return // The agent had held back a repetition of the fault that an operator has ended since.
 	case class == unknownXid:
 		s.noteUnknownXid(h, f)
 	case g.GetOut() == nil:
-		s.gpuFailed(gpuTrouble{h, f, seenNs, seenNs - min(max(n.WithinNs, 0), aftermathNs) - lateGPUNs}, boot)
-	case class >= needsReset && g.Boot != boot:
-		s.takeOut(h, f, boot)
-	case f.Kind == musterv1.GPUNews_KIND_SWITCH && !g.NeedsOperator: // a reset is no longer enough
-		s.updateGPU(h, device, func(g *musterv1.GPUState) { g.Out.Kind, g.Out.Xid = f.Kind, f.Xid })
-	case class == needsRepair && !g.NeedsOperator || isVerdict(f) && g.Out.Kind == musterv1.GPUNews_KIND_XID:
-		s.updateGPU(h, device, func(g *musterv1.GPUState) { // no program's guilt returns it now
-			g.Out.Kind, g.NeedsOperator = f.Kind, g.NeedsOperator || class == needsRepair
-		})
+		earliestNs := seenNs - boundedGPUDelay(news.WithinNs)
+		observed := gpuTrouble{host: h, fault: f, seenNs: seenNs, sinceNs: earliestNs - lateGPUNs}
+		s.gpuFailed(observed, boot)
+	default:
+		s.applyFurtherGPUFault(h, f, class, boot)
 	}
 }
 
-// isVerdict reports whether the driver says that the GPU is unusable, whatever has caused that.
-func isVerdict(f *musterv1.GPUFault) bool {
-	return f.Kind != musterv1.GPUNews_KIND_XID && f.Kind != musterv1.GPUNews_KIND_SWITCH
+// boundedGPUDelay bounds a duration that an agent has reported with its news.
+func boundedGPUDelay(ns int64) int64 { return min(max(ns, 0), aftermathNs) }
+
+// returnRecoveredGPU ends the fault of a GPU after a reset or a reboot, if that remedy suffices.
+func (s *State) returnRecoveredGPU(h *host, device, boot string) {
+	g := h.gpu(device)
+	if g.GetOut() == nil || g.NeedsOperator {
+		return
+	}
+	if g.Out.Kind == musterv1.GPUNews_KIND_SWITCH && boot == g.Boot {
+		return // A failed switch needs a reboot.
+	}
+	s.updateGPU(h, device, endFault)
 }
 
-func (s *State) takeOut(h *host, f *musterv1.GPUFault, boot string) {
-	s.updateGPU(h, f.Device, func(g *musterv1.GPUState) {
-		stays := g.NeedsOperator || s.classOf(f) == needsRepair
-		endFault(g)
-		g.Out, g.Boot, g.NeedsOperator, g.Faults = f, boot, stays || s.mayRelapse(g), g.Faults+1
-	})
+// endGPUFault ends the fault of a GPU, if it has one. The time of that fault remains, so that a
+// second fault within a week is recognized.
+func endFault(g *musterv1.GPUState) {
+	if g.Out != nil {
+		g.FailedNs = nonZero(g.Out.AtNs)
+	}
+	g.Out = nil
+	g.Boot = ""
+	g.NeedsOperator = false
 }
 
+// A GPU gets events for at most maxNotedXids different unknown Xids within notedXidsWindowNs.
+const (
+	maxNotedXids = 4
+	notedNs      = 600 * second
+)
+
+// noteUnknownXid emits events about an Xid without a class, for the host and for the worlds that
+// use the GPU. The GPU stays in service.
 func (s *State) noteUnknownXid(h *host, f *musterv1.GPUFault) {
-	noted, sinceNs := h.gpu(f.Device).GetNotedXids(), h.gpu(f.Device).GetNotedNs()
-	if len(noted) == 0 || f.AtNs-sinceNs > notedNs {
-		noted, sinceNs = nil, f.AtNs
+	noted := h.gpu(f.Device).GetNotedXids()
+	sinceNs := h.gpu(f.Device).GetNotedNs()
+	if len(noted) == 0 || f.AtNs-sinceNs > notedNs { // A new window begins.
+		noted = nil
+		sinceNs = f.AtNs
 	}
 	if len(noted) == maxNotedXids || slices.Contains(noted, f.Xid) {
 		return
 	}
-	s.updateGPU(h, f.Device, func(g *musterv1.GPUState) { g.NotedXids, g.NotedNs = append(slices.Clip(noted), f.Xid), sinceNs })
+	s.updateGPU(h, f.Device, func(g *musterv1.GPUState) {
+		g.NotedXids = append(slices.Clip(noted), f.Xid)
+		g.NotedNs = sinceNs
+	})
 	s.emitHost(h, musterv1.Event_KIND_GPU, "keeps GPU "+f.Device+" after the unknown "+xidName(f))
 	for _, p := range s.placesOnGPU(h, f.Device) {
 		s.emitWorld(s.worlds[p.World], musterv1.Event_KIND_GPU, DescribeGPUFault(h.name, f))
 	}
 }
 
-// placesOnGPU returns the places that use a device. On a reserved host, ranks that ask for no
-// number of GPUs use all.
-func (s *State) placesOnGPU(h *host, device string) []*musterv1.PlaceRecord {
-	return slices.DeleteFunc(slices.Clone(h.places), func(p *musterv1.PlaceRecord) bool {
-		return !slices.Contains(p.Devices, device) && (!h.isReserved() || namesGPUs(s.worlds[p.World].rec.Spec))
+// applyFurtherGPUFault applies a fault of a GPU that is out for an earlier fault. It blames no
+// world, and changes only what it takes to return the GPU.
+func (s *State) applyFurtherGPUFault(h *host, f *musterv1.GPUFault, class gpuClass, boot string) {
+	g := h.gpu(f.Device)
+	newlyNeedsRepair := class == needsRepair && !g.NeedsOperator
+	confirmsXid := isVerdict(f) && g.Out.Kind == musterv1.GPUNews_KIND_XID
+	switch {
+	case class >= needsReset && g.Boot != boot:
+		// The reboot has not helped, so this is a second fault.
+		s.takeOut(h, f, boot)
+	case f.Kind == musterv1.GPUNews_KIND_SWITCH && !g.NeedsOperator:
+		// From here on, a reset is not enough.
+		s.updateGPU(h, f.Device, func(g *musterv1.GPUState) { g.Out.Kind, g.Out.Xid = f.Kind, f.Xid })
+	case newlyNeedsRepair, confirmsXid:
+		// The GPU then stays out even if a program turns out to have provoked the earlier Xid.
+		s.updateGPU(h, f.Device, func(g *musterv1.GPUState) {
+			g.Out.Kind = f.Kind
+			g.NeedsOperator = g.NeedsOperator || class == needsRepair
+		})
+	}
+}
+
+// takeGPUOut stores the fault that keeps a GPU out, and whether only an operator can end it.
+func (s *State) takeOut(h *host, f *musterv1.GPUFault, boot string) {
+	s.updateGPU(h, f.Device, func(g *musterv1.GPUState) {
+		needsOperator := g.NeedsOperator || s.classOf(f) == needsRepair
+		endFault(g) // A present fault becomes the earlier one, which hasFailedRecently checks below.
+		g.Out = f
+		g.Boot = boot
+		g.NeedsOperator = needsOperator || s.mayRelapse(g)
+		g.Faults++
 	})
 }
 
-// A GPU is out after a fault, while an operator has cordoned it, or while its agent avoids it. The
-// host keeps offering it, but no new place gets it. Only a fault disturbs the ranks that have it.
-
-// relapseNs is the time after a fault in which a second one keeps a GPU out.
+// repeatedGPUFaultNs is the time after a fault in which a second fault keeps a GPU out until an
+// operator returns it.
 const relapseNs = 7 * day
 
-func isOut(g *musterv1.GPUState) bool { return isBarred(g) || g.GetGpu().GetAvoided() }
-
-// isBarred reports whether a GPU is out for a reason that outlasts its agent.
-func isBarred(g *musterv1.GPUState) bool { return g.GetOut() != nil || g.GetCordon() != nil }
-
-// gpuIn returns the state of a device; nil if it has none.
-func gpuIn(gpus []*musterv1.GPUState, device string) *musterv1.GPUState {
-	if i := slices.IndexFunc(gpus, func(g *musterv1.GPUState) bool { return g.Gpu.Device == device }); i >= 0 {
-		return gpus[i]
-	}
-	return nil
-}
-
-func (h *host) gpu(device string) *musterv1.GPUState { return gpuIn(h.rec.Gpus, device) }
-
-// RoomOut returns those of some devices of a host that are out.
-func RoomOut(host *musterv1.HostRecord, devices []string) (room Room) {
-	for _, g := range host.Gpus {
-		if isOut(g) && slices.Contains(devices, g.Gpu.GetDevice()) {
-			room.GPUs++
-		}
-	}
-	return room
-}
-
-func (h *host) roomOut() Room { return RoomOut(h.rec, h.rec.Spec.GetDevices()) }
-
-// tracksGPU reports whether a host offers a device, and its record has room for its state.
-func (h *host) tracksGPU(device string) bool {
-	hasRoom := h.gpu(device) != nil || len(h.rec.Gpus) < maxGPUs
-	return hasRoom && len(device) <= maxGPUText && slices.Contains(h.rec.Spec.GetDevices(), device)
-}
-
-// hasGPUTrouble reports whether a host must stay known while its agent is gone, as in a reboot.
-func (s *State) hasGPUTrouble(h *host) bool {
-	return slices.ContainsFunc(h.rec.Gpus, func(g *musterv1.GPUState) bool { return isBarred(g) || s.mayRelapse(g) })
-}
-
+// hasFailedRecently reports whether a GPU has returned from a fault that is less than a week old.
 func (s *State) mayRelapse(g *musterv1.GPUState) bool {
 	return g.FailedNs != 0 && s.core.ClockNs-g.FailedNs < relapseNs
 }
 
-// updateGPU changes the state of a GPU that the host tracks.
+// The requests of operators.
+
+// maxGPUReason bounds the reason for the cordon of a GPU, in bytes.
+const maxGPUReason = 128
+
+// scheduleGPUs cordons single GPUs of a host, or returns them to service whatever keeps them out.
+func (s *State) scheduleGPUs(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+	opens := q.State == musterv1.Scheduling_STATE_UNSPECIFIED
+	if !opens && q.State != musterv1.Scheduling_STATE_CORDONED {
+		return refuseField(musterv1.Reason_REASON_INVALID, "gpus",
+			"a single GPU cannot be drained: cordon it, or drain its host")
+	}
+	devices := slices.Compact(slices.Sorted(slices.Values(q.Gpus)))
+	if refusal := h.checkScheduledGPUs(devices); refusal != nil {
+		return refusal
+	}
+	cordon := &musterv1.Scheduling{
+		State: q.State, Reason: clipTo(q.Reason, maxGPUReason),
+		SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Caller: s.entry.caller,
+	}
+	for _, device := range devices {
+		if opens {
+			s.uncordonGPU(h, device)
+		} else {
+			s.updateGPU(h, device, func(g *musterv1.GPUState) { g.Cordon = cordon })
+		}
+	}
+	s.settle()
+	answer := &musterv1.ScheduleHostResponse{Scheduling: h.rec.Scheduling, Number: s.core.Number}
+	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
+}
+
+// checkScheduledGPUs returns a refusal unless each of the devices has a state, or can get one.
+func (h *host) checkScheduledGPUs(devices []string) *musterv1.Outcome {
+	offered := h.rec.Spec.GetDevices()
+	states := len(h.rec.Gpus)
+	for _, device := range devices {
+		if h.gpu(device) != nil {
+			continue
+		}
+		if !slices.Contains(offered, device) {
+			return refuseField(musterv1.Reason_REASON_NOT_FOUND, "gpus",
+				"host %s has no GPU %+.80q: its GPUs are [%.400s]", h.name, device, strings.Join(offered, ","))
+		}
+		states++
+		if states > maxGPUs || !h.tracksGPU(device) {
+			return refuseField(musterv1.Reason_REASON_INVALID, "gpus",
+				"only %d GPUs of a host, with names of up to %d bytes, can be out: cordon the host",
+				maxGPUs, maxGPUText)
+		}
+	}
+	return nil
+}
+
+// uncordonGPU returns a GPU to service for an operator. It clears all three reasons to be out.
+func (s *State) uncordonGPU(h *host, device string) {
+	s.updateGPU(h, device, func(g *musterv1.GPUState) {
+		if g.Out != nil {
+			g.ReturnedNs = s.core.ClockNs
+		}
+		g.Cordon = nil
+		g.Gpu.Avoided = false
+		endFault(g)
+	})
+}
+
+// Changing the states of GPUs.
+
+// updateGPU changes the state of a GPU that the host tracks. It creates the state if there is none.
 func (s *State) updateGPU(h *host, device string, change func(g *musterv1.GPUState)) {
 	s.updateGPUs(h, func(rec *musterv1.HostRecord) {
 		if gpuIn(rec.Gpus, device) == nil {
@@ -204,121 +374,134 @@ func (s *State) updateGPUs(h *host, change func(rec *musterv1.HostRecord)) {
 	s.withdraw(h)
 	s.updateHost(h, change)
 	s.offer(h)
-	s.forgetLater(h)
-	for _, g := range h.rec.Gpus {
-		switch why := s.whyOut(g); why {
-		case s.whyOut(gpuIn(before, g.Gpu.Device)):
-		case "":
-			s.emitHost(h, musterv1.Event_KIND_GPU, "has GPU "+g.Gpu.Device+" in service again")
-		default:
-			s.emitHost(h, musterv1.Event_KIND_GPU, "has GPU "+g.Gpu.Device+" out: "+why)
-		}
-	}
+	s.forgetLater(h) // A lost host is kept longer while one of its GPUs has a fault or a cordon.
+	s.emitGPUChanges(h, before)
 	for _, p := range h.places {
 		w := s.worlds[p.World]
-		s.worldChanged(w) // its end frees other room
-		if RoomOut(h.rec, p.Devices).GPUs > 0 && w.rec.Stop == 0 && !s.mayRunPlace(w, p) && s.wantsHost(w, p.Place) {
-			s.vacate(w, p)
-			s.wait(w)
+		s.worldChanged(w) // The end of w would free different room than before.
+		if RoomOut(h.rec, p.Devices).GPUs > 0 {
+			s.vacateIfNotOrdered(w, p)
 		}
 	}
 }
 
+// emitGPUChanges emits an event for each GPU that has gone out, has returned, or is out for another
+// reason than before.
+func (s *State) emitGPUChanges(h *host, before []*musterv1.GPUState) {
+	for _, g := range h.rec.Gpus {
+		why := s.whyOut(g)
+		if why == s.whyOut(gpuIn(before, g.Gpu.Device)) {
+			continue
+		}
+		if why == "" {
+			s.emitHost(h, musterv1.Event_KIND_GPU, "has GPU "+g.Gpu.Device+" in service again")
+		} else {
+			s.emitHost(h, musterv1.Event_KIND_GPU, "has GPU "+g.Gpu.Device+" out: "+why)
+		}
+	}
+}
+
+// whyGPUIsOut returns GPUState.why_out: the reason, and the remedy for a fault. It returns an empty
+// text for a GPU in service. g may be nil.
+func (s *State) whyOut(g *musterv1.GPUState) string {
+	switch {
+	case !isOut(g):
+		return ""
+	case g.Out != nil:
+		symptom := cmp.Or(xidName(g.Out), "it "+builtInSymptom(g.Out).text)
+		return symptom + "; " + s.gpuRemedy(g)
+	case g.Cordon != nil:
+		return strings.TrimSuffix("cordoned: "+g.Cordon.Reason, ": ")
+	default:
+		return "a process from outside holds its memory"
+	}
+}
+
+// gpuRemedy returns what an operator must do about a GPU that is out for a fault.
+func (s *State) gpuRemedy(g *musterv1.GPUState) string {
+	class := s.classOf(g.Out)
+	switch {
+	case class == needsRepair || g.Cordon != nil:
+		return "repair it, then uncordon it with --gpu"
+	case g.NeedsOperator:
+		return "it has failed twice in a week, so repair it, then uncordon it with --gpu"
+	case class == needsReboot:
+		return "reboot the machine"
+	default:
+		return "reset it, or reboot the machine"
+	}
+}
+
+// vacateIfNotOrdered takes a place from its host if its ranks still wait for their orders, as in
+// the pause before an attempt. The world then waits for a host again.
+func (s *State) vacateIfNotOrdered(w *world, p *musterv1.PlaceRecord) {
+	if w.rec.Stop == 0 && !s.mayRunPlace(w, p) && s.wantsHost(w, p.Place) {
+		s.vacate(w, p)
+		s.wait(w)
+	}
+}
+
+// mayRunPlace reports whether the host of a place runs any of its ranks, or is ordered to.
 func (s *State) mayRunPlace(w *world, p *musterv1.PlaceRecord) bool {
 	from, to := RanksOf(w.rec, p.Place)
 	return s.mayRunAny(w, from, to)
 }
 
-// endFault ends the fault of a GPU, if it has one, and keeps its time.
-func endFault(g *musterv1.GPUState) {
-	if g.Out != nil {
-		g.FailedNs = nonZero(g.Out.AtNs)
+// Reading the states of GPUs.
+
+// gpu returns the state of a device of the host; nil if it has none.
+func (h *host) gpu(device string) *musterv1.GPUState { return gpuIn(h.rec.Gpus, device) }
+
+// gpuIn returns the state of a device in a list; nil if it has none.
+func gpuIn(gpus []*musterv1.GPUState, device string) *musterv1.GPUState {
+	i := slices.IndexFunc(gpus, func(g *musterv1.GPUState) bool { return g.Gpu.Device == device })
+	if i < 0 {
+		return nil
 	}
-	g.Out, g.Boot, g.NeedsOperator = nil, "", false
+	return gpus[i]
 }
 
-// scheduleGPUs cordons single GPUs of a host, or returns them whatever keeps them out.
-func (s *State) scheduleGPUs(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
-	opens := q.State == musterv1.Scheduling_STATE_UNSPECIFIED
-	if !opens && q.State != musterv1.Scheduling_STATE_CORDONED {
-		return refuseField(musterv1.Reason_REASON_INVALID, "gpus", "a single GPU cannot be drained: cordon it, or drain its host")
-	}
-	devices, tracked := slices.Compact(slices.Sorted(slices.Values(q.Gpus))), len(h.rec.Gpus)
-	for _, device := range devices {
-		if h.gpu(device) != nil {
-			continue
+// tracksGPU reports whether the host offers a device, and its record has room for that state.
+func (h *host) tracksGPU(device string) bool {
+	hasRoom := h.gpu(device) != nil || len(h.rec.Gpus) < maxGPUs
+	return hasRoom && len(device) <= maxGPUText && slices.Contains(h.rec.Spec.GetDevices(), device)
+}
+
+// isGPUOut reports whether a GPU is out for any reason. g may be nil.
+func isOut(g *musterv1.GPUState) bool { return isBarred(g) || g.GetGpu().GetAvoided() }
+
+// hasFaultOrCordon reports whether a GPU is out for a reason that outlasts its agent. g may be nil.
+func isBarred(g *musterv1.GPUState) bool { return g.GetOut() != nil || g.GetCordon() != nil }
+
+// hasGPUTrouble reports whether a host must stay known while its agent is gone, as in a reboot.
+// Otherwise the cluster would forget the faults and cordons of its GPUs.
+func (s *State) hasGPUTrouble(h *host) bool {
+	return slices.ContainsFunc(h.rec.Gpus, func(g *musterv1.GPUState) bool {
+		return isBarred(g) || s.mayRelapse(g)
+	})
+}
+
+// RoomOut counts the GPUs that are out among some devices of a host.
+func RoomOut(host *musterv1.HostRecord, devices []string) (room Room) {
+	for _, g := range host.Gpus {
+		if isOut(g) && slices.Contains(devices, g.Gpu.GetDevice()) {
+			room.GPUs++
 		}
-		if all := h.rec.Spec.GetDevices(); !slices.Contains(all, device) {
-			return refuseField(musterv1.Reason_REASON_NOT_FOUND, "gpus", "host %s has no GPU %+.80q: its GPUs are [%.400s]",
-				h.name, device, strings.Join(all, ","))
+	}
+	return room
+}
+
+// roomOut counts the GPUs that are out among all that the host offers.
+func (h *host) roomOut() Room { return RoomOut(h.rec, h.rec.Spec.GetDevices()) }
+
+// placesOnGPU returns the places that use a device. On a reserved host, a world that names no
+// number of GPUs uses all devices.
+func (s *State) placesOnGPU(h *host, device string) []*musterv1.PlaceRecord {
+	return slices.DeleteFunc(slices.Clone(h.places), func(p *musterv1.PlaceRecord) bool {
+		if slices.Contains(p.Devices, device) {
+			return false
 		}
-		if tracked++; tracked > maxGPUs || !h.tracksGPU(device) {
-			return refuseField(musterv1.Reason_REASON_INVALID, "gpus",
-				"only %d GPUs of a host, with names of up to %d bytes, can be out: cordon the host", maxGPUs, maxGPUText)
-		}
-	}
-	now := &musterv1.Scheduling{
-		State: q.State, Reason: clipTo(q.Reason, maxGPUReason),
-		SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Caller: s.entry.caller,
-	}
-	for _, device := range devices {
-		s.updateGPU(h, device, func(g *musterv1.GPUState) {
-			if g.Cordon = now; opens {
-				if g.Out != nil {
-					g.ReturnedNs = s.core.ClockNs
-				}
-				g.Cordon, g.Gpu.Avoided = nil, false
-				endFault(g)
-			}
-		})
-	}
-	s.settle()
-	answer := &musterv1.ScheduleHostResponse{Scheduling: h.rec.Scheduling, Number: s.core.Number}
-	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
-}
-
-const (
-	// maxGPUs bounds the GPUs that the record of a host describes, and the news in a report.
-	maxGPUs = 128
-	// maxGPUText bounds each text of an agent about a GPU, in bytes.
-	maxGPUText = 64
-	// maxGPUReason bounds the reason for the cordon of a GPU, in bytes.
-	maxGPUReason = 128
-)
-
-// ValidateGPUReport checks the sizes in a report.
-func ValidateGPUReport(r *musterv1.GPUReport) error {
-	if max(len(r.GetGpus()), len(r.GetNews())) > maxGPUs || len(r.GetBoot()) > maxGPUText ||
-		slices.ContainsFunc(r.GetGpus(), isOversized) ||
-		slices.ContainsFunc(r.GetNews(), func(n *musterv1.GPUNews) bool { return len(n.GetDevice()) > maxGPUText }) {
-		return fmt.Errorf("too large: at most %d GPUs and news, with texts of %d bytes", maxGPUs, maxGPUText)
-	}
-	return nil
-}
-
-func isOversized(g *musterv1.GPU) bool {
-	return max(len(g.GetDevice()), len(g.GetUuid()), len(g.GetPciAddress()), len(g.GetModel()), len(g.GetOutsider())) > maxGPUText ||
-		len(g.ProtoReflect().GetUnknown()) > 0
-}
-
-// whyOut returns GPUState.why_out. g may be nil.
-func (s *State) whyOut(g *musterv1.GPUState) string {
-	switch {
-	case !isOut(g):
-		return ""
-	case g.Out == nil && g.Cordon != nil:
-		return strings.TrimSuffix("cordoned: "+g.Cordon.Reason, ": ")
-	case g.Out == nil:
-		return "a process from outside holds its memory"
-	}
-	remedy := "reset it, or reboot the machine"
-	switch class := s.classOf(g.Out); {
-	case class == needsRepair || g.Cordon != nil:
-		remedy = "repair it, then uncordon it with --gpu"
-	case g.NeedsOperator:
-		remedy = "it has failed twice in a week, so repair it, then uncordon it with --gpu"
-	case class == needsReboot:
-		remedy = "reboot the machine"
-	}
-	return cmp.Or(xidName(g.Out), "it "+builtInSymptom(g.Out).text) + "; " + remedy
+		usesAllDevices := h.isReserved() && !namesGPUs(s.worlds[p.World].rec.Spec)
+		return !usesAllDevices
+	})
 }

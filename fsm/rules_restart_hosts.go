@@ -8,37 +8,360 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A world restarts on the hosts that it has, without the scheduler. But its trouble may lie in one
-// of them although the host cannot tell. So after two failures there, or if the program is missing
-// there, the world gives that host up if another one has room. In the second case it also waits for
-// a busy one.
+// This file decides when a world gives up a host because its program does not start or keeps
+// failing there. Otherwise a world restarts on the hosts that it has, without the scheduler.
+//
+// A host may be unable to start a rank that another host can run. There are four reasons. If an
+// exit shows several, the leftmost decides.
+//
+//	              missing user     unwell            unfit            missing path
+//
+//	the host      lacks the Unix   cannot start      has failed its   lacks the program
+//	              user of the      programs at       --check          or its directory
+//	              world            present
+//	Exit has      no_user          unwell            unfit            a failure, and
+//	                                                                  code 126 or 127
+//	the host is   avoided by       set aside for     cordoned for     avoided by
+//	              this world       all worlds        all worlds       this world
+//	until         the world is     its hello says    an operator      the world has
+//	              Live             that it is well   opens it         another cause
+//	the place     in the same      in the same       in the same      in the next
+//	  moves       attempt          attempt           attempt          attempt
+//	the world     at host 256, or  after 10 moves    never            after 2 other hosts,
+//	  gives up    if few are left                                     or if none suits
+//	decided by    hostLacksUser    hostRefused       hostRefused      mayTryOtherHost
+//
+// None of these moves uses a restart. The first three reasons are called refusals. After a refusal
+// the place moves only if none of its ranks has started; otherwise the refused rank fails. A world
+// without a restart policy must not run a program twice, so it moves in fewer cases.
+//
+// A host may also be the reason for failures without being able to tell. So after two failures of
+// its program on one host, a world gives that host up if another one has room: vacateFailingHost.
+//
+// Scripts in testdata:
+//
+//	missing user   people_hosts.txt, elastic_refusals.txt
+//	unwell         hosts_unwell.txt, hosts_unwell_*.txt
+//	unfit          hosts_unfit.txt, hosts_unfit_leaves.txt
+//	missing path   restart_missing_*.txt
+//	two failures   restart_elsewhere.txt, restart_elsewhere_rank.txt
 
-const (
-	// FailuresToMove is the number of a world's failures on a host after which it prefers another.
-	FailuresToMove = 2
-	// maxLacking is the number of other hosts on which a missing program is tried.
-	maxLacking = 2
-	// maxLookedAt bounds the search for another host.
-	maxLookedAt = 1000
-)
-
-// FailuresOn returns how many of a world's earlier causes are failures of its program on a host.
-func FailuresOn(w *musterv1.WorldRecord, host string) (n int) {
-	for _, c := range w.EarlierCauses {
-		if c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.Machine == host && c.Exit != nil {
-			n++
-		}
+// hostRefused applies the refusal of a host to start a rank of w. It takes the rank back from the
+// host. The place moves when the host has refused all its ranks, since until then the host may be
+// starting the others. hostRefused returns false if the place cannot move, so that the rank fails.
+func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exit) (released bool) {
+	p, ok := w.places.Get(placeOf(w.rec, rec.rank))
+	if !ok {
+		return false
 	}
-	return n
+	mayMove := s.noteHostRefusal(w, p, exit)
+	if !mayMove {
+		return false
+	}
+	ordered, anyHasStarted := s.countOrderedRanksOfPlace(w, p)
+	if anyHasStarted {
+		return false
+	}
+	isLastOfPlace := ordered == 1
+	// The cordon of an unfit host is an event already.
+	needsEvent := s.isUnwell(exit) || lacksUser(w, exit)
+	if isLastOfPlace && needsEvent {
+		text := "because " + rec.machine() + " could not start it: " + exit.Failure
+		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, text)
+	}
+	s.unassign(w, slot, rec)
+	if isLastOfPlace {
+		s.vacate(w, p)
+		s.wait(w)
+	}
+	return true
 }
 
-// isMissing reports whether a cause is a program or directory that is tried on another host.
+// noteHostRefusal stores what follows from the reason of a refusal, and reports whether that reason
+// lets the place move.
+func (s *State) noteHostRefusal(w *world, p *musterv1.PlaceRecord, exit *musterv1.Exit) (mayMove bool) {
+	h := s.hostAt(p.Host)
+	switch {
+	case lacksUser(w, exit):
+		return true // The host stays open, since other worlds can run there.
+	case s.isUnwell(exit):
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+			rec.Refusals = min(rec.Refusals, w.mostRefusals()) + 1 // The count stops just beyond the bound.
+		})
+		if !w.mayMove() {
+			return false
+		}
+		if w.rec.Spec.GetRestart() != nil {
+			return true
+		}
+		return !h.isReserved() && !s.mayHaveStarted(w, p)
+	default: // The host is unfit.
+		if h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
+			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, exit.GetFailure(), "")
+		}
+		return true
+	}
+}
+
+// countOrderedRanksOfPlace counts the ranks of a place that have a spawn order. If one of them has
+// started or ended, it reports only that.
+func (s *State) countOrderedRanksOfPlace(w *world, p *musterv1.PlaceRecord) (ordered int, anyHasStarted bool) {
+	from, to := RanksOf(w.rec, p.Place)
+	for rank := from; rank < to; rank++ {
+		_, rec := s.lookup(id.Worker(w.rec.World, rank))
+		if rec.assigned() > musterv1.Assignment_STATE_ACCEPTED {
+			return 0, true
+		}
+		if rec.isHosted() && rec.order != 0 {
+			ordered++
+		}
+	}
+	return ordered, false
+}
+
+// retryRefusedRanks orders a host again to start the ranks of a place that it has refused. Call it
+// when a rank of that place has started or ended, since the place then stays on that host.
+func (s *State) orderRefused(w *world, rank uint32) {
+	p, ok := w.places.Get(placeOf(w.rec, rank))
+	if !ok {
+		return
+	}
+	mayBeUnfit := s.hostAt(p.Host).rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED
+	mayHaveRefused := mayBeUnfit || w.rec.Refusals != 0 || LacksUser(w.rec, p.Host)
+	if !mayHaveRefused {
+		return
+	}
+	from, to := RanksOf(w.rec, p.Place)
+	for rank := from; rank < to; rank++ {
+		_, rec := s.lookup(id.Worker(w.rec.World, rank))
+		if rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order == 0 {
+			s.scheduleSpawns(w)
+			return
+		}
+	}
+}
+
+// mustMoveOffHost reports whether the ranks of w on h must move in its episode. They must if h is
+// drained or about to be, or if the episode began because h could not start a rank. h may be nil.
+func (w *world) mustLeave(h *host) bool {
+	if h.isDraining() || w.movesFrom(h) {
+		return true
+	}
+	c := w.rec.FirstCause
+	couldNotStart := c.GetExit().GetUnwell() || isMissing(c)
+	return h != nil && couldNotStart && c.Machine == h.name
+}
+
+// A missing Unix user.
+//
+// Only a host knows its Unix users, and a directory service may not list them. So a world learns
+// from refusals which hosts lack its user, and avoids those hosts until it is Live. An elastic
+// world goes on avoiding them, since it would otherwise grow onto them again and again.
+
+// maxHostsWithoutUser is the number of refusing hosts at which a world gives up.
+const maxHostsWithoutUser = 256
+
+// isMissingUserExit reports whether an exit says that the host lacks the Unix user of w.
+func lacksUser(w *world, exit *musterv1.Exit) bool { return exit.GetNoUser() && w.rec.UnixUser != "" }
+
+// hostLacksUser applies the refusal of a host that lacks the Unix user of w. The place moves to
+// another host, or the world fails if the other hosts are too few. hostLacksUser returns false if
+// neither happens, so that only the rank fails.
+func (s *State) hostLacksUser(w *world, slot Slot, rec *record, exit *musterv1.Exit) (handled bool) {
+	h := s.hostOf(w, rec.rank)
+	if h == nil {
+		return false
+	}
+	if !LacksUser(w.rec, h.rec.Number) && len(w.rec.HostsWithoutUser) < maxHostsWithoutUser {
+		s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
+			wrec.HostsWithoutUser = append(wrec.HostsWithoutUser, h.rec.Number)
+		})
+	}
+	if len(w.rec.HostsWithoutUser) < maxHostsWithoutUser && s.fitsOtherHosts(w) {
+		return s.hostRefused(w, slot, rec, exit)
+	}
+	reason := describeMissingUser(w.rec, h, exit)
+	s.unassign(w, slot, rec)
+	s.blame(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, reason))
+	end := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}
+	s.beginStop(endAll([]*world{w}, end), false, 0, reason)
+	return true
+}
+
+// LacksUser reports whether the host with a number has refused the Unix user of a world.
+func LacksUser(w *musterv1.WorldRecord, host uint32) bool {
+	return slices.Contains(w.HostsWithoutUser, host)
+}
+
+// couldRunOnHostsWithUser reports whether the hosts that may have the Unix user could run w if they
+// were idle. Closed hosts count, since they may open again, but lost hosts do not.
+func (s *State) fitsOtherHosts(w *world) bool {
+	asks := DemandOf(w.rec)
+	ranks := 0
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		_, suits := asks.suits(h)
+		isCandidate := suits && h.admits(w.rec) && h.closed != isLostHost
+		if isCandidate && !LacksUser(w.rec, h.rec.Number) {
+			ranks += asks.ranksIn(h, h.offered())
+		}
+	}
+	return ranks >= int(minSize(w.rec.Spec))
+}
+
+// describeMissingUser returns why a world fails after the last refusal of its Unix user.
+func describeMissingUser(w *musterv1.WorldRecord, last *host, exit *musterv1.Exit) string {
+	reason := clip(fmt.Sprintf("too few hosts can run programs as the Unix user %s: on %s, %s",
+		w.UnixUser, last.name, clip(exit.Failure)))
+	if others := len(w.HostsWithoutUser) - 1; others > 0 {
+		reason = clip(fmt.Sprintf("%s; %s refused it, too", reason, plural(uint32(others), "other host")))
+	}
+	return reason
+}
+
+// hostsWithoutUser returns the hosts that w could have if they had its Unix user.
+func (s *State) hostsWithoutUser(w *world) (hosts []*host) {
+	for _, number := range w.rec.HostsWithoutUser {
+		h := s.hostAt(number)
+		if h != nil && h.serves(w.rec.Team) && h.admits(w.rec) {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
+
+// The features that an agent needs to run the worlds of users.
+const (
+	featureUnixUsers    = "unix-users"   // the agent obeys SpawnOrder.UnixUser
+	featureUnprivileged = "unprivileged" // the agent runs no program as root
+)
+
+// withUserFeature adds the feature that the owner of a world implies to the features that it needs.
+func withUserFeature(needs []string, rec *musterv1.WorldRecord) []string {
+	switch {
+	case rec.UnixUser != "":
+		return append(slices.Clip(needs), featureUnixUsers)
+	case rec.Unprivileged:
+		return append(slices.Clip(needs), featureUnprivileged)
+	}
+	return needs
+}
+
+// hasValidUserFields reports whether the fields of a world that concern its user are within their
+// bounds.
+func (s *State) fitsUser(w *musterv1.WorldRecord) bool {
+	hasValidName := w.UnixUser == "" || IsUnixUser(w.UnixUser)
+	return hasValidName && len(w.HostsWithoutUser) <= maxHostsWithoutUser && s.areDrawn(w.OwnerSerial)
+}
+
+// An unwell host.
+//
+// A host is unwell if its disk is full, for example. It sets itself aside with its hello, and
+// returns in the same way. WorldRecord.refusals counts the ranks that unwell hosts have refused
+// since the world was last Live.
+
+// noteUnwell stores whether a host says in its hello that it cannot start programs. A mere change
+// of the reason has no event.
+func (s *State) noteUnwell(hello *musterv1.HelloMember) {
+	h := s.hostAt(hello.Proc.GetRank())
+	why := clip(hello.Unwell)
+	if !s.follows(unwellHostsAreSetAside) || h == nil || h.rec.Unwell == why {
+		return
+	}
+	wasWell := h.rec.Unwell == ""
+	s.withdraw(h)
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Unwell = why })
+	s.offer(h)
+	switch {
+	case why == "":
+		s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "can start programs again")
+	case wasWell:
+		s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "is set aside: "+why)
+	}
+}
+
+// isUnwellExit reports whether an exit says that the host was unwell. Rules of version 1 ignore
+// that mark.
+func (s *State) isUnwell(exit *musterv1.Exit) bool {
+	return exit.GetUnwell() && s.follows(unwellHostsAreSetAside)
+}
+
+// maxUnwellMoves is how often a world with one place moves off unwell hosts before it fails. After
+// that, the reason is more likely something in the world that the hosts do not recognize.
+const maxMoves = 10
+
+// mayMoveOffUnwellHost reports whether w may try another host after one was unwell. The world of
+// `muster run` has no other hosts.
+func (w *world) mayMove() bool {
+	return !w.rec.Spec.GetReservedOnly() && w.rec.Refusals <= w.mostRefusals()
+}
+
+// maxUnwellRefusals returns how many ranks of w unwell hosts may refuse. That allows maxUnwellMoves
+// moves of one place, and one move of each further place.
+func (w *world) mostRefusals() uint32 {
+	ranks, _ := wanted(w.rec.Spec)
+	ranksOfPlace := min(ranks, w.rec.Spec.GetProcsPerHost())
+	return ranks + (maxMoves-1)*ranksOfPlace
+}
+
+// mayHaveStarted reports whether a rank of w has started, so that a move could run a program twice.
+// If place 0 moves, the ordered ranks of all other places start again, so they count as started.
+func (s *State) mayHaveStarted(w *world, moving *musterv1.PlaceRecord) bool {
+	for rank, slot := range w.members.from(0) {
+		rec := s.recs.at(slot)
+		if rec.assigned() > musterv1.Assignment_STATE_ACCEPTED {
+			return true
+		}
+		wouldStartAgain := moving.Place == 0 && placeOf(w.rec, rank) != 0
+		if wouldStartAgain && rec.isHosted() && rec.order != 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// missesPeers reports whether a program has failed while ranks that it needs wait for another host,
+// because their host was unwell. The bound on refusals also bounds these failures. exit may be nil.
+func (s *State) missesPeers(w *world, exit *musterv1.Exit) bool {
+	peersAwaitHost := w.rec.Refusals > 0 && len(w.vacant) > 0 && w.rec.Stop == 0
+	ranAndEnded := exit != nil && !exit.Lost && !wasNotStarted(exit)
+	return peersAwaitHost && ranAndEnded && !s.areIndependent(w.rec)
+}
+
+// A missing path.
+//
+// The rank fails, and an episode begins. If mayTryOtherHost agrees, the cause blames the host. The
+// world then gets another attempt even without a restart policy, and vacateFailingHost gives the
+// host up. The world may have to wait for a host that is busy.
+
+// maxMissingPathRetries is the number of other hosts on which a missing path is tried.
+const maxLacking = 2
+
+// mayTryOtherHost reports whether a rank that could not be started gets another host.
+func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool {
+	p, placed := w.places.Get(placeOf(w.rec, rank))
+	if !s.follows(failuresTryOtherHosts) || !placed || !wasNotStarted(exit) {
+		return false
+	}
+	if !stopsOnFailure(w.rec.Spec) || len(Lacking(w.rec)) >= maxLacking {
+		return false
+	}
+	// Without a restart policy no program may run twice, so none must have started.
+	noneHasRun := PlacesOf(w.rec) == 1 && w.alive.all+w.completed == 0 && !w.rec.Condition.WasLive
+	if !s.isRestarted(w.rec) && !noneHasRun {
+		return false
+	}
+	const noFailureLimit = maxEarlierCauses + 1 // more failures than a world lists
+	return w.canDoWithout(s.hostAt(p.Host)) || s.hasOtherHost(w, p, noFailureLimit) || s.mayAwaitOtherHost(w, p)
+}
+
+// isMissingPath reports whether a cause is a missing program or directory that is tried on another
+// host. c may be nil.
 func isMissing(c *musterv1.Cause) bool {
 	return c.GetFault() == musterv1.Cause_FAULT_HOST && wasNotStarted(c.Exit) && !c.Exit.Lost
 }
 
-// Lacking returns the hosts on which the last attempts of a world, one after the other, missed its
-// program or directory.
+// Lacking returns the hosts on which the latest attempts of a world, one after the other, missed
+// its program or directory. The oldest comes first.
 func Lacking(w *musterv1.WorldRecord) (hosts []string) {
 	for _, c := range slices.Backward(w.EarlierCauses) {
 		if !isMissing(c) {
@@ -50,328 +373,168 @@ func Lacking(w *musterv1.WorldRecord) (hosts []string) {
 	return hosts
 }
 
-// triesElsewhere reports whether a rank that could not be started gets another host. Without a
-// restart policy no program may run twice, so none must have started.
-func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool {
-	p, placed := w.places.Get(placeOf(w.rec, rank))
-	if !s.follows(failuresTryOtherHosts) || !placed || !wasNotStarted(exit) || !stopsOnFailure(w.rec.Spec) || len(Lacking(w.rec)) >= maxLacking {
-		return false
-	}
-	noneHasRun := PlacesOf(w.rec) == 1 && w.alive.all+w.completed == 0 && !w.rec.Condition.WasLive
-	mayStartAgain := s.isRestarted(w.rec) || noneHasRun
-	return mayStartAgain &&
-		(w.canDoWithout(s.hostAt(p.Host)) || s.hasOtherHost(w, p, maxEarlierCauses+1) || s.mayAwaitOtherHost(w, p))
-}
-
-// mayAwaitOtherHost reports whether the open hosts of the pool, once they are idle, could run w
-// without the host of one of its places.
+// mayAwaitOtherHost reports whether the open hosts of the pool, once they are idle, could run all
+// of w without the host of the place p.
 func (s *State) mayAwaitOtherHost(w *world, p *musterv1.PlaceRecord) bool {
-	present, asks := s.hostAt(p.Host), DemandOf(w.rec)
+	present := s.hostAt(p.Host)
+	// After a limit was lowered, w may exceed it even if its team has no other allocation.
 	isOverLimit := Holding{}.Exceeds(s.limitsOf(w.rec.Team), w.rec, w.held) != Limit{}
 	if !s.follows(missingPathsAwaitHosts) || present.isReserved() || isOverLimit {
 		return false
 	}
-	value, _ := asks.suits(present)
+
+	asks := DemandOf(w.rec)
+	presentValue, _ := asks.suits(present) // of the label that all hosts of w must share
 	from, to := RanksOf(w.rec, p.Place)
-	size, need, mayShare := int(to-from), int(PlacesOf(w.rec)), MayShareHosts(w.rec)
-	if w.rec.ProcsPerHostChosen && need == 1 && w.completed == 0 && asks.Same == "" { // its ranks may be divided anew
-		size, need, mayShare = 1, size, true
+	ranksPerPlace := int(to - from)
+	neededPlaces := int(PlacesOf(w.rec))
+	mayShareHosts := MayShareHosts(w.rec)
+	hasOneChosenPlace := w.rec.ProcsPerHostChosen && neededPlaces == 1
+	if hasOneChosenPlace && w.completed == 0 && asks.Same == "" {
+		// The ranks may be divided anew, so each of them counts as a place.
+		neededPlaces = ranksPerPlace
+		ranksPerPlace = 1
+		mayShareHosts = true
 	}
 	placesOn := func(h *host) int {
-		if v, suits := asks.suits(h); !suits || h.isReserved() || v != value && w.places.Len() > 1 {
+		value, suits := asks.suits(h)
+		differsFromPeers := value != presentValue && w.places.Len() > 1
+		if !suits || h.isReserved() || differsFromPeers {
 			return 0
 		}
-		n := asks.ranksIn(h, h.size) / size
-		if !mayShare {
-			return min(n, 1)
+		places := asks.ranksIn(h, h.size) / ranksPerPlace
+		if !mayShareHosts {
+			return min(places, 1)
 		}
-		return n
+		return places
 	}
+
+	// Count the whole pool by its host classes, and then subtract the hosts that w avoids.
 	places := 0
-	for h, hosts := range s.pool.samples {
-		places += hosts * placesOn(h)
+	for sample, hosts := range s.pool.samples {
+		places += hosts * placesOn(sample)
 	}
-	unfit := append(s.hostsWithoutUser(w), s.hostsWithoutPath(w)...)
-	if !slices.Contains(unfit, present) {
-		unfit = append(unfit, present)
+	avoided := append(s.hostsWithoutUser(w), s.hostsWithoutPath(w)...)
+	if !slices.Contains(avoided, present) {
+		avoided = append(avoided, present)
 	}
-	for _, h := range unfit {
+	for _, h := range avoided {
 		places -= placesOn(h)
 	}
-	return places >= need
+	return places >= neededPlaces
 }
 
-// hostsWithoutPath returns the hosts of Lacking that w could otherwise have.
+// hostsWithoutPath returns the hosts of Lacking that w could otherwise have, each once. It omits
+// the hosts of hostsWithoutUser, so that callers can add both lists.
 func (s *State) hostsWithoutPath(w *world) (hosts []*host) {
 	if !s.follows(missingPathsAwaitHosts) {
 		return nil
 	}
 	for _, name := range Lacking(w.rec) {
 		h := s.pool.byName[name]
-		if h != nil && h.serves(w.rec.Team) && h.admits(w.rec) && !LacksUser(w.rec, h.rec.Number) && !slices.Contains(hosts, h) {
+		isCandidate := h != nil && h.serves(w.rec.Team) && h.admits(w.rec)
+		if isCandidate && !LacksUser(w.rec, h.rec.Number) && !slices.Contains(hosts, h) {
 			hosts = append(hosts, h)
 		}
 	}
 	return hosts
 }
 
-// hasOtherHost reports whether a host of the pool could take a place instead now, and has seen
-// fewer than so many failures of w.
-func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failures int) (found bool) {
-	present, asks, lacking := s.hostAt(p.Host), DemandOf(w.rec), Lacking(w.rec)
-	room := roomOfPlace(w.rec, p)
-	if present.isReserved() || s.holdingOf(w.rec.Team).With(w.rec, room.Times(-1)).Exceeds(s.limitsOf(w.rec.Team), w.rec, room) != (Limit{}) {
-		return false // after a limit was lowered, its team could not have the room again
+// Giving a host up between two attempts.
+
+// FailuresToMove is the number of a world's failures on a host after which it prefers another.
+const FailuresToMove = 2
+
+// vacateFailingHost gives up the host on which the last attempt of w has failed, in two cases:
+//
+//   - The host lacks the program or its directory.
+//   - The program has failed there FailuresToMove times, w has all its hosts, and another host has
+//     room. Then w claims the room that it gives up. So it does not lose that room to other worlds
+//     if the scheduler finds no better host.
+func (s *State) leaveFailingHost(w *world, cause *musterv1.Cause) {
+	h := s.pool.byName[cause.GetMachine()]
+	if !s.follows(failuresTryOtherHosts) || h == nil {
+		return
 	}
+	failures := FailuresOn(w.rec, cause.GetMachine())
+	failsOften := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && failures >= FailuresToMove
+	prefersOtherHost := failsOften && w.places.Len() >= int(PlacesOf(w.rec))
+	if !isMissing(cause) && !prefersOtherHost {
+		return
+	}
+	othersRun := w.alive.all > 0 || s.mayRunAny(w, 0, Size(w.rec.Spec))
+	vacated := &musterv1.Place{}
+	for _, p := range h.places {
+		if p.World != w.rec.World {
+			continue
+		}
+		if p.Place == 0 && othersRun {
+			continue // The running ranks would have to meet rank 0 again.
+		}
+		from, to := RanksOf(w.rec, p.Place)
+		if s.mayRunAny(w, from, to) || !s.wantsHost(w, p.Place) {
+			continue
+		}
+		if failsOften && !s.hasOtherHost(w, p, failures) {
+			continue
+		}
+		if len(vacated.Hosts) < MaxClaimed {
+			vacated.FirstRanks = append(vacated.FirstRanks, from)
+			vacated.Hosts = append(vacated.Hosts, p.Host)
+			s.vacate(w, p)
+		}
+	}
+	if failsOften && len(vacated.Hosts) > 0 {
+		s.keepRoom(w, vacated)
+	}
+}
+
+// FailuresOn returns how many of a world's earlier causes are failures of its program on a host.
+func FailuresOn(w *musterv1.WorldRecord, host string) (n int) {
+	for _, c := range w.EarlierCauses {
+		if c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.Machine == host && c.Exit != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// maxOtherHostsSearched bounds the hosts that hasOtherHost visits.
+const maxLookedAt = 1000
+
+// hasOtherHost reports whether another host of the pool could take the place p at once. That host
+// must have no place of w yet, and w must have failed there fewer than failureLimit times.
+func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failureLimit int) (found bool) {
+	present := s.hostAt(p.Host)
+	if present.isReserved() {
+		return false
+	}
+	room := roomOfPlace(w.rec, p)
+	teamWithoutPlace := s.holdingOf(w.rec.Team).With(w.rec, room.Times(-1))
+	if teamWithoutPlace.Exceeds(s.limitsOf(w.rec.Team), w.rec, room) != (Limit{}) {
+		return false // A limit was lowered, so the team could not have the room again.
+	}
+
+	asks := DemandOf(w.rec)
+	presentValue, _ := asks.suits(present) // of the label that all hosts of w must share
+	lacking := Lacking(w.rec)
 	from, to := RanksOf(w.rec, p.Place)
-	value, _ := asks.suits(present)
+	ranks := int(to - from)
 	visited := 0
-	s.pool.open.Ascend(&host{free: Room{Slots: int64(to - from)}}, func(h *host) bool {
-		v, suits := asks.suits(h)
-		found = suits && (v == value || w.places.Len() == 1) && asks.ranksIn(h, h.free) >= int(to-from) &&
-			!s.hasPlaceOf(h, w) && !slices.Contains(lacking, h.name) && FailuresOn(w.rec, h.name) < failures && !LacksUser(w.rec, h.rec.Number)
+	// The open hosts ascend by their free slots, so the search begins at the first with enough.
+	s.pool.open.Ascend(&host{free: Room{Slots: int64(ranks)}}, func(h *host) bool {
+		value, suits := asks.suits(h)
+		matchesPeers := value == presentValue || w.places.Len() == 1
+		hasRoom := suits && matchesPeers && asks.ranksIn(h, h.free) >= ranks
+		found = hasRoom && !s.hasPlaceOf(h, w) && !worldAvoidsHost(w.rec, h, lacking, failureLimit)
 		visited++
 		return !found && visited < maxLookedAt
 	})
 	return found
 }
 
-// leaveFailingHost gives up the host on which the last attempt of w has failed, if it should try
-// another one. After mere failures it claims the room there, so that it does not lose it to other
-// worlds if the scheduler finds none.
-func (s *State) leaveFailingHost(w *world, cause *musterv1.Cause) {
-	h, failures := s.pool.byName[cause.GetMachine()], FailuresOn(w.rec, cause.GetMachine())
-	failsOften := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && failures >= FailuresToMove
-	if !s.follows(failuresTryOtherHosts) || h == nil || !isMissing(cause) && (!failsOften || w.places.Len() < int(PlacesOf(w.rec))) {
-		return
-	}
-	claim, othersRun := &musterv1.Place{}, w.alive.all > 0 || s.mayRunAny(w, 0, Size(w.rec.Spec))
-	for _, p := range h.places {
-		if p.World != w.rec.World || p.Place == 0 && othersRun { // they would have to meet rank 0 again
-			continue
-		}
-		from, to := RanksOf(w.rec, p.Place)
-		if s.mayRunAny(w, from, to) || !s.wantsHost(w, p.Place) || failsOften && !s.hasOtherHost(w, p, failures) {
-			continue
-		}
-		if len(claim.Hosts) < MaxClaimed {
-			claim.FirstRanks, claim.Hosts = append(claim.FirstRanks, from), append(claim.Hosts, p.Host)
-			s.vacate(w, p)
-		}
-	}
-	if failsOften && len(claim.Hosts) > 0 {
-		s.keepRoom(w, claim)
-	}
-}
-
-// A host may refuse to start a rank that another host can run. After a failed check it is cordoned,
-// until an operator opens it. A host that is unwell, for example because its disk is full, sets
-// itself aside with its hello, and returns in the same way. In both cases the place of the rank
-// moves to another host if that is safe.
-
-// maxMoves is how often a world with one place moves away from hosts that are unwell, before it
-// fails. Then the reason is more likely something in the world that the hosts do not recognize.
-const maxMoves = 10
-
-// noteUnwell stores whether a host says in its hello that it cannot start programs.
-func (s *State) noteUnwell(hm *musterv1.HelloMember) {
-	h, why := s.hostAt(hm.Proc.GetRank()), clip(hm.Unwell)
-	if !s.follows(unwellHostsAreSetAside) || h == nil || h.rec.Unwell == why {
-		return
-	}
-	was := h.rec.Unwell
-	s.withdraw(h)
-	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Unwell = why })
-	s.offer(h)
-	switch {
-	case why == "":
-		s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "can start programs again")
-	case was == "":
-		s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "is set aside: "+why)
-	}
-}
-
-// isUnwell reports whether an exit says that its host could not start the program.
-func (s *State) isUnwell(exit *musterv1.Exit) bool {
-	return exit.GetUnwell() && s.follows(unwellHostsAreSetAside)
-}
-
-// hostRefused applies that a host did not start a rank of w. The place goes to another host if no
-// other rank there has started. It stays until the host has refused all ranks there, since it may
-// be starting them. hostRefused returns false if the rank has failed.
-func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exit) (released bool) {
-	p, ok := w.places.Get(placeOf(w.rec, rec.rank))
-	if !ok {
-		return false
-	}
-	switch h := s.hostAt(p.Host); {
-	case lacksUser(w, exit): // other worlds can run there
-	case s.isUnwell(exit):
-		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Refusals = min(wrec.Refusals, w.mostRefusals()) + 1 })
-		if !w.mayMove() || w.rec.Spec.GetRestart() == nil && (h.isReserved() || s.mayHaveStarted(w, p)) {
-			return false
-		}
-	case h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED:
-		s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, exit.GetFailure(), "")
-	}
-	from, to := RanksOf(w.rec, p.Place)
-	ordered := 0
-	for rank := from; rank < to; rank++ {
-		_, other := s.lookup(id.Worker(w.rec.World, rank))
-		if other.assigned() > musterv1.Assignment_STATE_ACCEPTED {
-			return false
-		}
-		if other.isHosted() && other.order != 0 {
-			ordered++
-		}
-	}
-	if ordered == 1 && (s.isUnwell(exit) || lacksUser(w, exit)) {
-		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, "because "+rec.machine()+" could not start it: "+exit.Failure)
-	}
-	s.unassign(w, slot, rec)
-	if ordered == 1 { // only this one
-		s.vacate(w, p)
-		s.wait(w)
-	}
-	return true
-}
-
-// mostRefusals returns how many ranks of w hosts may refuse: maxMoves times those of one place, and
-// those of each further place once.
-func (w *world) mostRefusals() uint32 {
-	n, _ := wanted(w.rec.Spec)
-	return n + (maxMoves-1)*min(n, w.rec.Spec.GetProcsPerHost())
-}
-
-// mayMove reports whether w may try other hosts after one was unwell. The world of `muster run` has
-// no others.
-func (w *world) mayMove() bool {
-	return !w.rec.Spec.GetReservedOnly() && w.rec.Refusals <= w.mostRefusals()
-}
-
-// mayHaveStarted reports whether a rank of w has started. If place 0 moves, all ranks that are
-// ordered start again, so then those of other places count, too.
-func (s *State) mayHaveStarted(w *world, moving *musterv1.PlaceRecord) bool {
-	for rank, slot := range w.members.from(0) {
-		rec := s.recs.at(slot)
-		elsewhere := moving.Place == 0 && placeOf(w.rec, rank) != 0
-		if rec.assigned() > musterv1.Assignment_STATE_ACCEPTED || elsewhere && rec.isHosted() && rec.order != 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// missesPeers reports whether a program has failed while ranks that it needs wait for another host,
-// because theirs could not start them. The bound on refusals also bounds these failures.
-func (s *State) missesPeers(w *world, exit *musterv1.Exit) bool {
-	waits := w.rec.Refusals > 0 && len(w.vacant) > 0 && w.rec.Stop == 0
-	return waits && exit != nil && !exit.Lost && !wasNotStarted(exit) && !s.areIndependent(w.rec)
-}
-
-// mustLeave reports whether the ranks of w on a host must move in its episode. h may be nil.
-func (w *world) mustLeave(h *host) bool {
-	c := w.rec.FirstCause
-	return h.isDraining() || w.movesFrom(h) || h != nil && (c.GetExit().GetUnwell() || isMissing(c)) && c.Machine == h.name
-}
-
-// orderRefused orders a host again to start what it has refused of a place, now that it has started
-// another rank there, or that one has ended.
-func (s *State) orderRefused(w *world, rank uint32) {
-	p, ok := w.places.Get(placeOf(w.rec, rank))
-	if !ok {
-		return
-	}
-	if s.hostAt(p.Host).rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && w.rec.Refusals == 0 && !LacksUser(w.rec, p.Host) {
-		return // it has refused nothing
-	}
-	from, to := RanksOf(w.rec, p.Place)
-	for rank := from; rank < to; rank++ {
-		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order == 0 {
-			s.scheduleSpawns(w)
-			return
-		}
-	}
-}
-
-// Only a host knows its Unix users, and a directory service may not list them. So a world learns
-// from refusals which hosts lack its user, and avoids those until it is Live. An elastic one
-// goes on avoiding them, since it would grow onto them again and again.
-
-const (
-	featureUnixUsers    = "unix-users"   // it knows SpawnOrder.UnixUser
-	featureUnprivileged = "unprivileged" // it runs no program as root
-
-	// maxHostsWithoutUser is the number of refusals at which a world gives up.
-	maxHostsWithoutUser = 256
-)
-
-// withUserFeature adds to the needs of a world what its owner implies.
-func withUserFeature(needs []string, rec *musterv1.WorldRecord) []string {
-	switch {
-	case rec.UnixUser != "":
-		return append(slices.Clip(needs), featureUnixUsers)
-	case rec.Unprivileged:
-		return append(slices.Clip(needs), featureUnprivileged)
-	}
-	return needs
-}
-
-// fitsUser checks the parts of a world's record that concern its Unix user.
-func (s *State) fitsUser(w *musterv1.WorldRecord) bool {
-	return (w.UnixUser == "" || IsUnixUser(w.UnixUser)) && len(w.HostsWithoutUser) <= maxHostsWithoutUser && s.areDrawn(w.OwnerSerial)
-}
-
-// LacksUser reports whether the host with a number has refused the Unix user of a world.
-func LacksUser(w *musterv1.WorldRecord, host uint32) bool {
-	return slices.Contains(w.HostsWithoutUser, host)
-}
-
-// lacksUser reports whether an exit is such a refusal.
-func lacksUser(w *world, exit *musterv1.Exit) bool { return exit.GetNoUser() && w.rec.UnixUser != "" }
-
-// hostLacksUser applies that a host did not start a rank for want of the Unix user. The place goes
-// to another host, and the world fails if the others are too few. It returns false if only the rank
-// has failed.
-func (s *State) hostLacksUser(w *world, slot Slot, rec *record, exit *musterv1.Exit) (handled bool) {
-	h := s.hostOf(w, rec.rank)
-	if h == nil {
-		return false
-	}
-	if !LacksUser(w.rec, h.rec.Number) && len(w.rec.HostsWithoutUser) < maxHostsWithoutUser {
-		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.HostsWithoutUser = append(wrec.HostsWithoutUser, h.rec.Number) })
-	}
-	if len(w.rec.HostsWithoutUser) < maxHostsWithoutUser && s.fitsOtherHosts(w) {
-		return s.hostRefused(w, slot, rec, exit)
-	}
-	reason := clip(fmt.Sprintf("too few hosts can run programs as the Unix user %s: on %s, %s", w.rec.UnixUser, h.name, clip(exit.Failure)))
-	if n := len(w.rec.HostsWithoutUser); n > 1 {
-		reason = clip(fmt.Sprintf("%s; %s refused it, too", reason, plural(uint32(n-1), "other host")))
-	}
-	s.unassign(w, slot, rec)
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, reason))
-	s.beginStop(endAll([]*world{w}, &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}), false, 0, reason)
-	return true
-}
-
-// fitsOtherHosts reports whether the hosts that may have the Unix user could run w if they were
-// idle. Those that are closed count, since they may return.
-func (s *State) fitsOtherHosts(w *world) bool {
-	asks, ranks := DemandOf(w.rec), 0
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		if _, suits := asks.suits(h); suits && h.admits(w.rec) && h.closed != isLostHost && !LacksUser(w.rec, h.rec.Number) {
-			ranks += asks.ranksIn(h, h.offered())
-		}
-	}
-	return ranks >= int(minSize(w.rec.Spec))
-}
-
-// hostsWithoutUser returns the hosts that w could have if they had its Unix user.
-func (s *State) hostsWithoutUser(w *world) (hosts []*host) {
-	for _, number := range w.rec.HostsWithoutUser {
-		if h := s.hostAt(number); h != nil && h.serves(w.rec.Team) && h.admits(w.rec) {
-			hosts = append(hosts, h)
-		}
-	}
-	return hosts
+// worldAvoidsHost reports whether a world has a reason of its own to avoid h: a missing path, at
+// least failureLimit failures, or a missing Unix user. lacking is Lacking(w).
+func worldAvoidsHost(w *musterv1.WorldRecord, h *host, lacking []string, failureLimit int) bool {
+	return slices.Contains(lacking, h.name) || FailuresOn(w, h.name) >= failureLimit || LacksUser(w, h.rec.Number)
 }

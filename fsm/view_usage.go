@@ -8,64 +8,81 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// RecordedUsage returns the records from a day on, without what is not charged yet.
-func (s *State) RecordedUsage(day uint32) []*musterv1.Usage {
-	return slices.Clone(s.usage[s.usageFrom(day):])
-}
+// This file has the views of what teams and worlds use. None of them changes the state.
+//
+//	view          content                                       source
+//	Usage         the time for which teams have had room        records, and living worlds
+//	Teams         the limits and present allocations of teams   the state
+//	PlacedUsage   the samples of one host's runs                the report of that host
+//	GPUSurvey     how busy GPUs are, and which jobs are idle    the reports of all hosts
+//
+// The state records usage only at certain moments (rules_usage.go), so Usage adds what living
+// worlds have used since then. Samples are not part of the state. The views accept the samples of a
+// host only for worlds with a place there, so a host speaks only for its own runs.
+//
+// Apply waits for readers, so both large views keep the lock briefly. Usage only collects records,
+// and Answer adds them up without the lock. A survey proceeds in steps of a bounded size.
+//
+// The script usage.txt in testdata shows Usage, and system/gpu_usage_test.go shows the survey.
 
 // UsageReport is the usage as of one number. It refers to records, which never change, so a reader
 // can release its lock before it builds the Answer.
 type UsageReport struct {
 	rights   Rights
-	team     string
-	from     uint32
+	team     string // empty = all teams
+	from     uint32 // the first day
 	number   uint64
 	calendar calendar
 	recorded []*musterv1.Usage
-	holders  []holder
+	holders  []allocatedWorld
 }
 
-type holder struct {
-	rec  *musterv1.WorldRecord
-	held Room
+// allocatedWorld is a living world with its allocation, whose latest usage is not recorded yet.
+type allocatedWorld struct {
+	rec        *musterv1.WorldRecord
+	allocation Room
 }
 
 // Usage collects the usage that a request asks for.
 func (s *State) Usage(r Rights, q *musterv1.UsageRequest) *UsageReport {
 	from := dayOf(q.GetSinceUnixMs())
-	u := &UsageReport{rights: r, team: q.GetTeam(), from: from, number: s.core.Number, calendar: s.calendar(), recorded: s.RecordedUsage(from)}
+	report := &UsageReport{
+		rights:   r,
+		team:     q.GetTeam(),
+		from:     from,
+		number:   s.core.Number,
+		calendar: s.calendar(),
+		recorded: s.RecordedUsage(from),
+	}
 	for _, w := range unsorted(nil, s.worlds) {
 		if w.held.Slots > 0 {
-			u.holders = append(u.holders, holder{w.rec, w.held})
+			report.holders = append(report.holders, allocatedWorld{w.rec, w.held})
 		}
 	}
-	return u
+	return report
 }
 
-// Answer builds the message.
+// RecordedUsage returns the records from a day on. They lack what living worlds have used since
+// they were last charged.
+func (s *State) RecordedUsage(day uint32) []*musterv1.Usage {
+	return slices.Clone(s.usage[s.usageFrom(day):])
+}
+
+// Answer adds the usage up in two ways: for each team and owner, and for each day and team. If the
+// lists are too long, it keeps the first totals and the latest days.
 func (u *UsageReport) Answer() *musterv1.UsageResponse {
-	type key struct {
-		day         uint32
-		team, owner string
-	}
-	totals, days := map[key]*musterv1.Usage{}, map[key]*musterv1.Usage{}
-	addTo := func(sums map[key]*musterv1.Usage, k key, one *musterv1.Usage) {
-		if sums[k] == nil {
-			sums[k] = &musterv1.Usage{Day: k.day, Team: k.team, Owner: k.owner}
-		}
-		addUsage(sums[k], one)
-	}
+	totals, days := usageSums{}, usageSums{}
 	add := func(one *musterv1.Usage) {
-		if one.Day >= u.from && u.rights.covers(one.Team) && (u.team == "" || u.team == one.Team) {
-			addTo(totals, key{team: one.Team, owner: one.Owner}, one)
-			addTo(days, key{day: one.Day, team: one.Team}, one)
+		if u.includes(one) {
+			totals.add(usageSumKey{team: one.Team, owner: one.Owner}, one)
+			days.add(usageSumKey{day: one.Day, team: one.Team}, one)
 		}
 	}
 	for _, one := range u.recorded {
 		add(one)
 	}
-	for _, h := range u.holders {
-		for one := range u.calendar.uncharged(h.rec, h.held) {
+	for _, w := range u.holders {
+		for one := range u.calendar.uncharged(w.rec, w.allocation) {
 			add(one)
 		}
 	}
@@ -73,11 +90,35 @@ func (u *UsageReport) Answer() *musterv1.UsageResponse {
 	slices.SortFunc(r.Totals, compareUsage)
 	slices.SortFunc(r.Days, compareUsage)
 	r.Truncated = len(r.Totals) > MaxUsageTotals || len(r.Days) > maxUsageDays
-	r.Totals, r.Days = r.Totals[:min(len(r.Totals), MaxUsageTotals)], r.Days[max(len(r.Days)-maxUsageDays, 0):]
+	r.Totals = r.Totals[:min(len(r.Totals), MaxUsageTotals)]
+	r.Days = r.Days[max(len(r.Days)-maxUsageDays, 0):]
 	return r
 }
 
-// Teams returns the teams that have limits or hold something, as far as the caller may see them.
+// includes reports whether the request asks for some usage, and the caller may see it.
+func (u *UsageReport) includes(one *musterv1.Usage) bool {
+	isAskedTeam := u.team == "" || u.team == one.Team
+	return one.Day >= u.from && u.rights.covers(one.Team) && isAskedTeam
+}
+
+// usageSums is one list of an answer while it is added up.
+type usageSums map[usageSumKey]*musterv1.Usage
+
+// usageSumKey identifies a row of such a list. A field that the list sums over stays zero.
+type usageSumKey struct {
+	day         uint32
+	team, owner string
+}
+
+// add adds some usage to a row, which may be new.
+func (sums usageSums) add(key usageSumKey, one *musterv1.Usage) {
+	if sums[key] == nil {
+		sums[key] = &musterv1.Usage{Day: key.day, Team: key.team, Owner: key.owner}
+	}
+	addUsage(sums[key], one)
+}
+
+// Teams returns the teams that have limits or an allocation, as far as the caller may see them.
 func (s *State) Teams(r Rights) (teams []*musterv1.TeamView) {
 	names := append(s.teams.Keys(), unsortedKeys(s.held)...)
 	slices.Sort(names)
@@ -99,54 +140,74 @@ func (s *State) PlacedUsage(host id.Member, usage *musterv1.HostUsage) []*muster
 	for _, p := range h.places {
 		placed[p.World] = true
 	}
-	return slices.DeleteFunc(slices.Clone(usage.GetWorlds()), func(w *musterv1.HostUsage_World) bool { return !placed[w.World] })
+	hasNoPlace := func(w *musterv1.HostUsage_World) bool { return !placed[w.World] }
+	return slices.DeleteFunc(slices.Clone(usage.GetWorlds()), hasNoPlace)
 }
 
-// surveyStep is the number of hosts or jobs that one call of SurveyGPUs visits.
-const surveyStep = 200
+// The survey of GPUs.
+//
+// A survey has two phases. It first visits each host, adds up the loads of GPUs, and collects the
+// idle places by their idle group, which rules_gpu_idle.go defines. It then checks each group: a
+// group is idle only if its idle places have all its GPUs. A rank without a sample is never idle.
+//
+// The state may change between two steps, so a host or a world may be gone when its turn comes.
 
-// GPUSurvey joins the samples of all hosts with the ranks that the state has there. So a host
-// speaks only for its own runs.
+// GPUSurvey joins the samples of all hosts with the ranks that the state has on those hosts.
 type GPUSurvey struct {
-	// Number and Due are as in GPUFindings.
+	// Number and Due are as Number and Idle in GPUFindings.
 	Number uint64
 	Due    []*musterv1.GPUFindings_Idle
-	Idle   IdleJobs
-	Loads  map[GPUOwner]GPULoad
+	// Idle has the jobs that listings mark as idle.
+	Idle IdleJobs
+	// Loads has the present load of each owner with a sample.
+	Loads map[GPUOwner]GPULoad
 
 	usageOf func(host *musterv1.ProcRef) *musterv1.HostUsage
-	hosts   []uint32             // that are still to be visited
+	hosts   []uint32             // the numbers of the hosts that are still to be visited
 	units   map[uint64]*idleUnit // by the generation of the job of roles, or else of the world
-	open    []*idleUnit          // that are still to be judged
+	open    []*idleUnit          // the groups that are still to be checked
 }
 
 // GPUOwner is a user in a team.
 type GPUOwner struct{ Team, Owner string }
 
-// GPULoad counts GPUs with a sample, and how many busy ones they amount to.
+// GPULoad counts the GPUs with a sample, and how many fully busy GPUs they amount to.
 type GPULoad struct{ Sampled, Busy float64 }
 
-// IdleJobs has the jobs that are marked as idle, by generation.
+// IdleJobs has the jobs that are marked as idle, by generation. Each has the number of its idle
+// GPUs, and the time for which all of those have been idle.
 type IdleJobs map[uint64]struct {
 	GPUs uint32
 	Ns   int64
 }
 
-// idleUnit has the idle places of worlds that idle together.
+// idleGroup is the sum of the idle places that a survey has found of one group.
 type idleUnit struct {
-	world        uint64 // the generation of one of them
-	gpus, idleNs int64
+	world  uint64 // the generation of one world of the group
+	gpus   int64
+	idleNs int64 // the least among those places
 }
 
-// NewGPUSurvey begins a survey. It visits nothing unless a world holds GPUs.
+// NewGPUSurvey begins a survey. usageOf returns the latest samples of a host. The survey visits
+// nothing unless some team's allocation has GPUs.
 func (s *State) NewGPUSurvey(usageOf func(host *musterv1.ProcRef) *musterv1.HostUsage) *GPUSurvey {
-	v := &GPUSurvey{Number: s.core.Number, Idle: IdleJobs{}, Loads: map[GPUOwner]GPULoad{}, usageOf: usageOf, units: map[uint64]*idleUnit{}}
-	if s.follows(usageHasBusyGPUs) && slices.ContainsFunc(unsorted(nil, s.held), func(h Holding) bool { return h.All.GPUs > 0 }) {
+	v := &GPUSurvey{
+		Number:  s.core.Number,
+		Idle:    IdleJobs{},
+		Loads:   map[GPUOwner]GPULoad{},
+		usageOf: usageOf,
+		units:   map[uint64]*idleUnit{},
+	}
+	hasGPUs := func(team Holding) bool { return team.All.GPUs > 0 }
+	if s.follows(usageHasBusyGPUs) && slices.ContainsFunc(unsorted(nil, s.held), hasGPUs) {
 		v.hosts = unsortedKeys(s.pool.hosts)
 		slices.Sort(v.hosts)
 	}
 	return v
 }
+
+// surveyStep is the number of hosts or idle groups that one call of SurveyGPUs visits.
+const surveyStep = 200
 
 // SurveyGPUs continues a survey, and reports whether it needs another call.
 func (s *State) SurveyGPUs(v *GPUSurvey) (more bool) {
@@ -165,46 +226,62 @@ func (s *State) SurveyGPUs(v *GPUSurvey) (more bool) {
 	return true
 }
 
+// surveyHost adds the places of h that have GPUs to a survey. h may be nil.
 func (s *State) surveyHost(v *GPUSurvey, h *host) {
 	if h == nil || h.used.GPUs == 0 {
 		return
 	}
-	worlds := v.usageOf(s.hostRecord(h).ref()).GetWorlds()
+	reported := v.usageOf(s.hostRecord(h).ref()).GetWorlds()
 	for _, p := range h.places {
 		if len(p.Devices) == 0 {
 			continue
 		}
-		var runs *musterv1.HostUsage_World
-		if i := slices.IndexFunc(worlds, func(u *musterv1.HostUsage_World) bool { return u.World == p.World }); i >= 0 {
-			runs = worlds[i]
+		w := s.worlds[p.World]
+		if OnlyReserved(w.rec.Spec) {
+			continue // The world is outside the pool, and no team pays for it.
 		}
-		if w := s.worlds[p.World]; !OnlyReserved(w.rec.Spec) { // else it is outside the pool, and no team pays
-			v.addIdle(w.rec, len(p.Devices), s.surveyPlace(v, w, p, runs))
-		}
+		idleNs := s.surveyPlace(v, w, p, sampledRunsOf(reported, p.World))
+		v.addIdle(w.rec, len(p.Devices), idleNs)
 	}
 }
 
-// surveyPlace adds the load of a place, and returns for how long its ranks have been idle. It
-// passes over those that have completed, and returns maxClock if all have.
-func (s *State) surveyPlace(v *GPUSurvey, w *world, p *musterv1.PlaceRecord, runs *musterv1.HostUsage_World) (idleNs int64) {
+// sampledRunsOf returns the part of a host's report that concerns a world; nil if there is none.
+func sampledRunsOf(reported []*musterv1.HostUsage_World, world string) *musterv1.HostUsage_World {
+	for _, runs := range reported {
+		if runs.World == world {
+			return runs
+		}
+	}
+	return nil
+}
+
+// surveyPlace adds the load of a place to a survey, and returns for how long all its ranks have
+// been idle. It skips ranks that have completed, and returns maxClock if all have. runs may be nil.
+func (s *State) surveyPlace(
+	v *GPUSurvey, w *world, p *musterv1.PlaceRecord, runs *musterv1.HostUsage_World,
+) (idleNs int64) {
 	from, to := RanksOf(w.rec, p.Place)
-	owner, each := GPUOwner{w.rec.Team, w.rec.Owner}, float64(len(p.Devices))/float64(to-from)
-	load, idleNs := v.Loads[owner], maxClock
+	gpusPerRank := float64(len(p.Devices)) / float64(to-from)
+	owner := GPUOwner{w.rec.Team, w.rec.Owner}
+	load := v.Loads[owner]
+	idleNs = maxClock
 	for rank := from; rank < to; rank++ {
 		slot, ok := w.members.at(rank)
 		if !ok {
 			return 0
 		}
 		rec := s.recs.at(slot)
-		switch i := slices.Index(runs.GetOrders(), rec.order); {
-		case rec.health == musterv1.Health_HEALTH_COMPLETED && !rec.isRunning():
-		case !rec.isRunning() || i < 0 || len(runs.Gpus) == 0 || runs.Gpus[i].BusyPercent == nil:
-			idleNs = 0
-		default:
-			load.Sampled += each
-			load.Busy += each * float64(*runs.Gpus[i].BusyPercent) / 100
-			idleNs = min(idleNs, runs.Gpus[i].IdleNs)
+		if rec.health == musterv1.Health_HEALTH_COMPLETED && !rec.isRunning() {
+			continue
 		}
+		sample := gpuSampleOf(rec, runs)
+		if sample == nil {
+			idleNs = 0
+			continue
+		}
+		load.Sampled += gpusPerRank
+		load.Busy += gpusPerRank * float64(*sample.BusyPercent) / 100
+		idleNs = min(idleNs, sample.IdleNs)
 	}
 	if load.Sampled > 0 {
 		v.Loads[owner] = load
@@ -212,6 +289,20 @@ func (s *State) surveyPlace(v *GPUSurvey, w *world, p *musterv1.PlaceRecord, run
 	return idleNs
 }
 
+// gpuSampleOf returns the sample of the present run of a rank. It returns nil if the rank does not
+// run, or if the load of its GPUs is unknown. runs may be nil.
+func gpuSampleOf(rec *record, runs *musterv1.HostUsage_World) *musterv1.GPUUsage {
+	i := slices.Index(runs.GetOrders(), rec.order)
+	if !rec.isRunning() || i < 0 {
+		return nil
+	}
+	if len(runs.Gpus) == 0 || runs.Gpus[i].BusyPercent == nil {
+		return nil
+	}
+	return runs.Gpus[i]
+}
+
+// addIdlePlace adds a place of w to its idle group, unless the place is not idle.
 func (v *GPUSurvey) addIdle(w *musterv1.WorldRecord, gpus int, idleNs int64) {
 	if idleNs == 0 {
 		return
@@ -220,27 +311,37 @@ func (v *GPUSurvey) addIdle(w *musterv1.WorldRecord, gpus int, idleNs int64) {
 	if w.Replica != nil && !w.Replica.IsTask {
 		key = w.Replica.Generation
 	}
-	u := v.units[key]
-	if u == nil {
-		u = &idleUnit{world: w.Generation, idleNs: idleNs}
-		v.units[key], v.open = u, append(v.open, u)
+	group := v.units[key]
+	if group == nil {
+		group = &idleUnit{world: w.Generation, idleNs: idleNs}
+		v.units[key] = group
+		v.open = append(v.open, group)
 	}
-	u.gpus, u.idleNs = u.gpus+int64(gpus), min(u.idleNs, idleNs)
+	group.gpus += int64(gpus)
+	group.idleNs = min(group.idleNs, idleNs)
 }
 
-// surveyUnit notes a unit if its idle GPUs are all that it has.
-func (s *State) surveyUnit(v *GPUSurvey, u *idleUnit) {
-	w := s.byGeneration[u.world]
-	if w == nil || u.idleNs == maxClock || u.gpus != s.steadyGPUs(w, v.Number) {
+// surveyIdleGroup checks whether all GPUs of a group are idle. If so, it adds the group to Due if
+// its event or its stop is due, and to Idle if it has been idle long enough.
+func (s *State) surveyUnit(v *GPUSurvey, group *idleUnit) {
+	w := s.byGeneration[group.world]
+	allHaveCompleted := group.idleNs == maxClock
+	if w == nil || allHaveCompleted || group.gpus != s.steadyGPUs(w, v.Number) {
 		return
 	}
-	if report, stop := s.judgeIdle(w, u.idleNs); report || stop {
-		v.Due = append(v.Due, &musterv1.GPUFindings_Idle{Generation: u.world, IdleNs: u.idleNs})
+	report, stop := s.judgeIdle(w, group.idleNs)
+	if report || stop {
+		v.Due = append(v.Due, &musterv1.GPUFindings_Idle{Generation: group.world, IdleNs: group.idleNs})
 	}
-	if u.idleNs >= reportIdleAfter {
-		job := cmp.Or(w.rec.Replica.GetGeneration(), u.world)
-		mark := v.Idle[job]
-		mark.GPUs, mark.Ns = mark.GPUs+uint32(u.gpus), min(cmp.Or(mark.Ns, u.idleNs), u.idleNs)
-		v.Idle[job] = mark
+	if group.idleNs < reportIdleAfter {
+		return
 	}
+	// The idle tasks of an array add up to one mark. A world without a job gets its own.
+	generation := cmp.Or(w.rec.Replica.GetGeneration(), group.world)
+	mark := v.Idle[generation]
+	mark.GPUs += uint32(group.gpus)
+	if mark.Ns == 0 || group.idleNs < mark.Ns {
+		mark.Ns = group.idleNs
+	}
+	v.Idle[generation] = mark
 }
