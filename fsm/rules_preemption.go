@@ -8,18 +8,31 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A preempted world first finishes its next save. Then its ranks end as for a restart, which is not
-// counted, and it gives up its hosts. Meanwhile the world that waits for them has a claim. Both are
-// in the state, so the next leader keeps the room, too.
+// This file has the rules by which a world gives up its hosts for other worlds. The scheduler
+// chooses that world. The rules check that its plan is safe, and carry it out.
+//
+// A preemption has these steps:
+//
+//  1. The scheduler proposes Preempt. The waiting world gets a claim on the room, and each victim
+//     gets a Preemption. Both are in the state, so the next leader keeps the room, too.
+//  2. A victim that reports saves may finish its next save, for at most the setting preempt-wait.
+//     A save is the writing of a checkpoint. Other victims skip this step.
+//  3. settlePreemption stops the ranks of the victim as for a restart, but uses no restart.
+//  4. When the ranks have ended, nextAttempt releases the hosts, and the victim waits again. The
+//     scheduler then places the world that has the claim.
+//
+// A claim ends when its world no longer waits, or when the scheduler withdraws it. Victims that
+// still run are then spared.
+//
+// Two variants have their own sections below. A world can recall the reserved room that was lent to
+// others, which preempts them without a claim. And a job that has some hosts but lacks others can
+// give way: its worlds give up their hosts, and then wait as a gang.
+//
+// Scripts in testdata: preempt_at_once.txt, preempt_saves.txt, preempt_completed.txt,
+// preempt_withdrawn.txt, preempt_failover.txt, hosts_lent.txt and jobs_give_way.txt.
 
-const (
-	// PhaseSave is the phase in which a program writes a checkpoint.
-	PhaseSave = "save"
-	// MaxClaimed bounds the places of a claim.
-	MaxClaimed = 2048
-)
-
-// applyPreempt marks the victims of a waiting world or gang, if it fits without them.
+// applyPreempt gives a waiting world or gang a claim and marks its victims, if it fits without
+// them. A command without hosts withdraws the claim instead, unless it is a recall.
 func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 	w, err := s.waitingWorld(p.GetPlace().GetGeneration(), p.GetPlace().GetAttempt())
 	if err != nil {
@@ -33,32 +46,21 @@ func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 		return &musterv1.Outcome{}
 	}
 	victims, err := s.checkVictims(w, p)
-	if err == nil {
-		err = s.claimTogether(append([]*musterv1.Place{p.Place}, p.Others...), victims)
-	}
 	if err != nil {
+		return refusePlan(err)
+	}
+	places := append([]*musterv1.Place{p.Place}, p.Others...)
+	if err := s.claimTogether(places, victims); err != nil {
 		return refusePlan(err)
 	}
 	return s.markVictims(w, victims)
 }
 
-// markVictims gives some worlds notice that they must make room for w.
-func (s *State) markVictims(w *world, victims []*world) *musterv1.Outcome {
-	wait := s.core.Settings.GetPreemptWaitNs()
-	for _, v := range victims {
-		s.setPreemption(v, &musterv1.Preemption{ForGeneration: w.rec.Generation, SinceNs: s.core.ClockNs, DeadlineNs: s.core.ClockNs + wait})
-		if v.rec.Stop == 0 && s.awaitsSave(v) {
-			s.emitWorld(v, musterv1.Event_KIND_PREEMPTION, fmt.Sprintf("it is preempted after its next save, or in %v", nanoseconds(wait)))
-		}
-		s.armTimer(TimerPreemption, v.rec)
-		s.cutStop(v)
-		s.touch(v)
-	}
-	return &musterv1.Outcome{}
-}
+// MaxClaimed is the greatest number of places in the claims of one Preempt command.
+const MaxClaimed = 2048
 
-// checkVictims returns the victims of a command. Worlds that are ending anyway may be among them,
-// so that their room is kept as well.
+// checkVictims returns the victims that a command names for w, or an error if the command is
+// invalid. Their generations must ascend, so no victim is named twice.
 func (s *State) checkVictims(w *world, p *musterv1.Preempt) (victims []*world, _ error) {
 	places := len(p.Place.Hosts)
 	for _, other := range p.Others {
@@ -68,213 +70,325 @@ func (s *State) checkVictims(w *world, p *musterv1.Preempt) (victims []*world, _
 		return nil, errors.New("the world has a claim already, or no victims, or too many places")
 	}
 	for i, generation := range p.Victims {
-		v := s.byGeneration[generation]
-		isFree := v != nil && v != w && v.places.Len() > 0 && v.rec.Preemption == nil && (i == 0 || p.Victims[i-1] < generation)
-		if !isFree || !v.rec.Spec.GetPreemptible() && v.rec.End == nil {
+		victim := s.byGeneration[generation]
+		ascends := i == 0 || p.Victims[i-1] < generation
+		if !ascends || victim == w || !mayBecomeVictim(victim) {
 			return nil, fmt.Errorf("generation %d cannot be preempted", generation)
 		}
-		victims = append(victims, v)
+		victims = append(victims, victim)
 	}
 	return victims, nil
 }
 
-// keepRoom gives w a claim on some places. It copies only the fields that it knows, so that the
-// record stays within its bounds.
+// mayBecomeVictim reports whether w, which may be nil, has hosts that a preemption can take. A
+// world that is ending anyway need not be preemptible. It becomes a victim so that its room is kept
+// as well.
+func mayBecomeVictim(w *world) bool {
+	if w == nil || w.places.Len() == 0 || w.rec.Preemption != nil {
+		return false
+	}
+	return w.rec.Spec.GetPreemptible() || w.rec.End != nil
+}
+
+// setClaim gives w a claim on some places. It copies only the fields that a claim needs, so that
+// the record stays within its bounds.
 func (s *State) keepRoom(w *world, p *musterv1.Place) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Claim = &musterv1.Place{FirstRanks: p.FirstRanks, Hosts: p.Hosts, Anew: p.Anew}
 	})
 }
 
-// dropClaim ends the claim of w, if it has one, and spares its victims that still run.
-func (s *State) dropClaim(w *world) {
-	if w.rec.Claim == nil && !w.rec.Recalls {
-		return
-	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Claim, rec.Recalls = nil, false })
-	for _, generation := range s.pool.victims.Keys() {
-		if v := s.byGeneration[generation]; v.rec.Preemption.ForGeneration == w.rec.Generation {
-			s.setPreemption(v, nil)
-			if v.rec.Stop == 0 {
-				s.emitWorld(v, musterv1.Event_KIND_PREEMPTION, "it goes on: its room is no longer needed")
-			}
+// markVictims notifies some worlds that they must make room for w. settlePreemption stops them.
+func (s *State) markVictims(w *world, victims []*world) *musterv1.Outcome {
+	preemptWait := s.core.Settings.GetPreemptWaitNs()
+	for _, victim := range victims {
+		s.setPreemption(victim, &musterv1.Preemption{
+			ForGeneration: w.rec.Generation,
+			SinceNs:       s.core.ClockNs,
+			DeadlineNs:    s.core.ClockNs + preemptWait,
+		})
+		if victim.rec.Stop == 0 && s.awaitsSave(victim) {
+			s.emitWorld(victim, musterv1.Event_KIND_PREEMPTION,
+				fmt.Sprintf("it is preempted after its next save, or in %v", nanoseconds(preemptWait)))
 		}
+		s.armTimer(TimerPreemption, victim.rec)
+		s.cutStop(victim) // The victim may be stopping already, with a long grace.
+		s.touch(victim)
 	}
+	return &musterv1.Outcome{}
 }
 
-// setPreemption stores that w is to be preempted or, with nil, that it is not.
+// setPreemption makes w a victim or, with nil, ends that. It notifies the hosts of w.
 func (s *State) setPreemption(w *world, p *musterv1.Preemption) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Preemption = p })
-	if s.pool.victims.Delete(w.rec.Generation); p != nil {
+	s.pool.victims.Delete(w.rec.Generation)
+	if p != nil {
 		s.pool.victims.Insert(w.rec.Generation)
 	}
 	s.announceNotices(w)
 }
 
-// settlePreemption stops a victim once there is no save to wait for.
+// dropClaim ends the claim or the recall of w, if it has one. Its victims cease to be victims, but
+// a stop that has begun goes on.
+func (s *State) dropClaim(w *world) {
+	if w.rec.Claim == nil && !w.rec.Recalls {
+		return
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Claim = nil
+		rec.Recalls = false
+	})
+	for _, generation := range s.pool.victims.Keys() {
+		victim := s.byGeneration[generation]
+		if victim.rec.Preemption.ForGeneration != w.rec.Generation {
+			continue
+		}
+		s.setPreemption(victim, nil)
+		if victim.rec.Stop == 0 {
+			s.emitWorld(victim, musterv1.Event_KIND_PREEMPTION, "it goes on: its room is no longer needed")
+		}
+	}
+}
+
+// settlePreemption stops w if it is a victim, and there is no save to wait for.
 func (s *State) settlePreemption(w *world) {
-	if w.rec.Preemption != nil && w.rec.Stop == 0 && !w.isComplete() && !s.awaitsSave(w) {
+	if w.rec.Preemption == nil || w.rec.Stop != 0 || w.isComplete() {
+		return
+	}
+	if !s.awaitsSave(w) {
 		s.preempt(w)
 	}
 }
 
-// awaitsSave reports whether a victim has time left for a save that it has yet to end.
-func (s *State) awaitsSave(w *world) bool {
-	return w.alive.all > 0 && w.rec.Preemption.DeadlineNs > s.core.ClockNs && s.awaitsSaveAfter(w, w.rec.Preemption.SinceNs)
-}
-
-// awaitsSaveAfter reports whether w has reported saves, and has yet to end one after a time. All
-// ranks that save must have done so, since a part of a checkpoint is of no use.
-func (s *State) awaitsSaveAfter(w *world, sinceNs int64) bool {
-	saved := false
-	for _, slot := range w.members.from(0) {
-		rec := s.recs.at(slot)
-		switch p := rec.extras().progress; {
-		case p == nil || !rec.isRunning():
-		case p.SavedNs != 0 && p.SavedNs > sinceNs:
-			saved = true
-		case p.SavedNs != 0 || p.Phase == PhaseSave:
-			return true
+// stopVictim ends the attempt of a victim. The reason names the world that gets the room, unless
+// the victim has a team and that world does not belong to it.
+func (s *State) preempt(w *world) {
+	forWhom := "a world of another team"
+	if other := s.byGeneration[w.rec.Preemption.ForGeneration]; other != nil {
+		if other.rec.Team == w.rec.Team || w.rec.Team == "" {
+			forWhom = "world " + other.rec.World
 		}
 	}
-	return !saved && w.rec.SavedNs != 0
+	s.yield(w, s.ranksToYield(w), "preempted for "+forWhom)
 }
 
-// preempt stops a victim. Independent ranks that have completed do not run again. The text names
-// the other world only to its own team.
-func (s *State) preempt(w *world) {
-	other := "a world of another team"
-	if o := s.byGeneration[w.rec.Preemption.ForGeneration]; o != nil && (o.rec.Team == w.rec.Team || w.rec.Team == "") {
-		other = "world " + o.rec.World
-	}
-	s.yield(w, s.ranksToYield(w), "preempted for "+other)
-}
-
-// ranksToYield returns the ranks that start again after w has made room for others.
+// ranksToYield returns which ranks of w start again after it has given up its hosts. If the ranks
+// are independent, those that have completed do not run again. But all do if the spec has
+// finish_within_ns, since that time would pass while the other ranks wait for hosts.
 func (s *State) ranksToYield(w *world) musterv1.RestartPolicy_Ranks {
-	if s.areIndependent(w.rec) && w.rec.Spec.FinishWithinNs == 0 { // that time would pass while the others wait
+	if s.areIndependent(w.rec) && w.rec.Spec.FinishWithinNs == 0 {
 		return musterv1.RestartPolicy_RANKS_FAILED
 	}
 	return musterv1.RestartPolicy_RANKS_ALL
 }
 
-// yield ends the attempt of w. It then gives up its hosts: see nextAttempt.
+// yieldHosts stops all ranks of w, with a cause that uses no restart. nextAttempt releases the
+// hosts because of that cause.
 func (s *State) yield(w *world, ranks musterv1.RestartPolicy_Ranks, why string) {
 	s.blame(w, s.newCause(musterv1.Cause_FAULT_PREEMPTION, why))
 	s.beginStop([]ending{{world: w, restarting: ranks, allFailed: true}}, false, 0, why)
 }
 
-// wasPreempted reports whether the last attempt of a preemptible world has ended for another world.
-func wasPreempted(w *musterv1.WorldRecord) bool { return w.Spec.GetPreemptible() && hasYielded(w) }
-
+// hasYielded reports whether the latest of the earlier causes of a world is that of yieldHosts.
 func hasYielded(w *musterv1.WorldRecord) bool {
 	n := len(w.EarlierCauses)
 	return n > 0 && w.EarlierCauses[n-1].Fault == musterv1.Cause_FAULT_PREEMPTION
 }
 
-// noteSave adds to the progress of a rank when it last ended a save. For agents that do not say so,
-// it is when the rank left the phase. Others know that a save can contain further phases.
-func (s *State) noteSave(w *world, rec *record, now *musterv1.Progress, p *musterv1.RankProgress) {
+// wasPreempted reports whether the last attempt of a preemptible world has ended for another world.
+func wasPreempted(w *musterv1.WorldRecord) bool { return w.Spec.GetPreemptible() && hasYielded(w) }
+
+// The following functions track saves. Planned drains and growth wait for saves, too.
+
+// PhaseSave is the phase in which a program writes a checkpoint.
+const PhaseSave = "save"
+
+// awaitsSave reports whether a victim may run on to finish a save. It needs a rank that is Alive,
+// and time until the deadline of its preemption.
+func (s *State) awaitsSave(w *world) bool {
+	if w.alive.all == 0 || w.rec.Preemption.DeadlineNs <= s.core.ClockNs {
+		return false
+	}
+	return s.awaitsSaveAfter(w, w.rec.Preemption.SinceNs)
+}
+
+// awaitsSaveAfter reports whether w is known to save, and has yet to finish a save after sinceNs.
+// Each running rank that saves must have finished one, since a part of a checkpoint is of no use.
+func (s *State) awaitsSaveAfter(w *world, sinceNs int64) bool {
+	anyRankSaved := false
+	for _, slot := range w.members.from(0) {
+		rec := s.recs.at(slot)
+		progress := rec.extras().progress
+		if progress == nil || !rec.isRunning() {
+			continue
+		}
+		hasEverSaved := progress.SavedNs != 0
+		switch {
+		case hasEverSaved && progress.SavedNs > sinceNs:
+			anyRankSaved = true
+		case hasEverSaved || progress.Phase == PhaseSave:
+			return true
+		}
+	}
+	// If no running rank has saved, the world is still known to save if an earlier run has.
+	return !anyRankSaved && w.rec.SavedNs != 0
+}
+
+// noteSave sets in the new progress of a rank when that rank last finished a save. rec still has
+// the previous progress. The time of a new save is also stored in the world.
+func (s *State) noteSave(w *world, rec *record, progress *musterv1.Progress, report *musterv1.RankProgress) {
 	if !s.follows(preemptionAwaitsSaves) {
 		return
 	}
-	switch before := rec.extras().progress; {
-	case p.SavedAgeNs != nil:
-		now.SavedNs = nonZero(s.core.ClockNs - min(max(*p.SavedAgeNs, 0), maxTimeout))
-	case before.GetPhase() == PhaseSave && now.Phase != PhaseSave && s.hostOf(w, rec.rank).lacks(featureNotices):
-		now.SavedNs = nonZero(now.AtNs)
+	before := rec.extras().progress
+	leftPhaseSave := before.GetPhase() == PhaseSave && progress.Phase != PhaseSave
+	switch {
+	case report.SavedAgeNs != nil:
+		age := min(max(*report.SavedAgeNs, 0), maxTimeout)
+		progress.SavedNs = nonZero(s.core.ClockNs - age)
+	case leftPhaseSave && s.hostOf(w, rec.rank).lacks(featureNotices):
+		// An older agent does not report saves, so the end of the phase counts. For newer agents it
+		// does not, since a save can contain further phases.
+		progress.SavedNs = nonZero(progress.AtNs)
 	default:
-		now.SavedNs = before.GetSavedNs()
+		progress.SavedNs = before.GetSavedNs()
 	}
-	isNews := w.rec.SavedNs == 0 || now.SavedNs > w.rec.SavedNs+w.rec.Timeouts.GetReportIntervalNs()/2 // many ranks report one save
-	if now.SavedNs != 0 && isNews {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.SavedNs = now.SavedNs })
+	if progress.SavedNs == 0 {
+		return
+	}
+	// Many ranks report the same save. Times within half a report interval count as one save.
+	sameSaveUntil := w.rec.SavedNs + w.rec.Timeouts.GetReportIntervalNs()/2
+	if w.rec.SavedNs == 0 || progress.SavedNs > sameSaveUntil {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.SavedNs = progress.SavedNs })
 	}
 }
 
-// The scheduler lends reserved room to preemptible worlds. The state stores whose room it was, so
-// that the next leader also lets those worlds take it back.
+// The scheduler reserves room for waiting worlds, and meanwhile lends it to preemptible worlds. The
+// state stores the lenders of each borrower, so that the next leader also lets them recall the
+// room.
 
-// MaxLenders bounds WorldRecord.lenders.
+// MaxLenders is the greatest length of WorldRecord.lenders.
 const MaxLenders = 8
 
 // StoresLoans reports whether the rules allow loans of reserved room.
 func (s *State) StoresLoans() bool { return s.follows(reservedRoomIsLent) }
 
-// noteLenders stores the lenders of a Place. A world that only replaces some hosts keeps its own.
+// noteLenders replaces the lenders of w with those of a Place. A world that only replaces some of
+// its hosts keeps its lenders.
 func (s *State) noteLenders(w *world, p *musterv1.Place) {
-	if s.StoresLoans() && w.places.Len() == 0 && len(w.rec.Lenders)+len(p.Lenders) > 0 {
+	if !s.StoresLoans() || w.places.Len() > 0 {
+		return
+	}
+	if len(w.rec.Lenders) > 0 || len(p.Lenders) > 0 {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Lenders = p.Lenders[:min(len(p.Lenders), MaxLenders)] })
 	}
 }
 
-// recall preempts worlds in the room of w. It makes no claim, since the rest of that room is held
-// until time limits end. w may have inherited their loans from another lender.
+// recallLoans preempts worlds that have borrowed the reserved room of w. It makes no claim, since
+// other worlds use the rest of that room until their time limits. Each victim needs a lender, but
+// that need not be w, which may have inherited the loan.
 func (s *State) recall(w *world, p *musterv1.Preempt) *musterv1.Outcome {
 	victims, err := s.checkVictims(w, p)
-	if slices.ContainsFunc(victims, func(v *world) bool { return len(v.rec.Lenders) == 0 }) {
-		err = errors.New("a victim has no loan")
-	}
 	if err != nil {
 		return refusePlan(err)
+	}
+	if slices.ContainsFunc(victims, func(victim *world) bool { return len(victim.rec.Lenders) == 0 }) {
+		return refusePlan(errors.New("a victim has no loan"))
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Recalls = true })
 	return s.markVictims(w, victims)
 }
 
-// A job that holds hosts and lacks others can give way. The scheduler decides when, and names the
-// worlds. They end their attempts without a charge, and form a gang once the last has stopped. They
-// keep their generations, and so their turn. Spare worlds get no hosts before that gang does.
+// A job that has some hosts and lacks others can give way. The scheduler decides when, and names
+// the worlds. They end their attempts and use no restart. They keep their generations, and so their
+// turns in the queue. The worlds then regroup, as they also do when their job is requeued:
+//
+//  1. Leaving and spare worlds give up their hosts, and get no new ones.
+//  2. When all of them have stopped, the leaving worlds form a gang, and are queued.
+//  3. When that gang has been placed, the regrouping is over, and spare worlds may get hosts.
 
+// These are the states of a world that regroups.
 const (
 	regroupLeaving = musterv1.WorldRecord_REGROUPING_LEAVING
 	regroupQueued  = musterv1.WorldRecord_REGROUPING_QUEUED
 	regroupSpare   = musterv1.WorldRecord_REGROUPING_SPARE
 )
 
-// AwaitsRegrouping reports whether a world may get no hosts, since its job gives way.
+// AwaitsRegrouping reports whether a world must get no hosts, since the worlds of its job regroup.
 func AwaitsRegrouping(w *musterv1.WorldRecord) bool {
 	return w.Regrouping == regroupLeaving || w.Regrouping == regroupSpare
 }
 
-// giveWayWithJob applies a Postpone that names worlds of the job of w, which waits.
+// giveWayWithJob applies a Postpone by which the job of the waiting world w gives way. It only
+// marks the worlds that the command names. settleRegrouping does the rest.
 func (s *State) giveWayWithJob(w *world, p *musterv1.Postpone) *musterv1.Outcome {
 	if s.poolRole(w) == (PoolRole{}) {
 		return refusePlan(fmt.Errorf("world %s has no job that can give way", w.rec.World))
 	}
 	r, _ := s.roleOf(w.rec)
-	named := slices.Concat(p.Together, p.Spare)
-	for _, generation := range named {
-		if o := s.byGeneration[generation]; o == nil || o.rec.Replica.GetGeneration() != r.job.rec.Generation || o.rec.Stop != 0 {
+	for _, generation := range slices.Concat(p.Together, p.Spare) {
+		named := s.byGeneration[generation]
+		belongsToJob := named != nil && named.rec.Replica.GetGeneration() == r.job.rec.Generation
+		if !belongsToJob || named.rec.Stop != 0 {
 			return refusePlan(fmt.Errorf("generation %d cannot give way with world %s", generation, w.rec.World))
 		}
 	}
 	s.emitJob(r.job, 0, fmt.Sprintf("gives up hosts, since world %s has waited for long", w.rec.World))
-	for i, generation := range named {
-		if o := s.byGeneration[generation]; i < len(p.Together) {
-			s.leaveGang(o)
-			s.setRegrouping(o, regroupLeaving)
-		} else {
-			s.setRegrouping(o, regroupSpare)
-		}
+	for _, generation := range p.Together {
+		leaving := s.byGeneration[generation]
+		s.leaveGang(leaving)
+		s.setRegrouping(leaving, regroupLeaving)
+	}
+	for _, generation := range p.Spare {
+		s.setRegrouping(s.byGeneration[generation], regroupSpare)
 	}
 	return &musterv1.Outcome{}
 }
 
-// gaveWay reports whether the last attempt of a replica has ended to make room for others.
-func (s *State) gaveWay(w *musterv1.WorldRecord) bool {
-	r, _ := s.roleOf(w)
-	return r != nil && !r.job.isArray() && r.job.follows(jobsGiveWay) && hasYielded(w)
-}
-
+// setRegrouping stores the state of w in a regrouping. It touches w, so its job is settled, too.
 func (s *State) setRegrouping(w *world, to musterv1.WorldRecord_Regrouping) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Regrouping = to })
 	s.touch(w)
 }
 
-// regroup takes the next step for the worlds of j that give way.
+// settleRegrouping takes the next step for the worlds of j that regroup.
 func (s *State) regroup(j *job) {
-	var worlds []*world
+	worlds := s.collectRegrouping(j)
+	anyIsStopping := false
+	gangLacksHosts := false // The gang has yet to form, or to be placed.
+	for _, w := range worlds {
+		if AwaitsRegrouping(w.rec) {
+			s.giveUpHosts(w)
+			if w.rec.Stop != 0 {
+				anyIsStopping = true
+			}
+		}
+		waitsInGang := w.rec.Regrouping == regroupQueued && w.rec.Gang != 0
+		if w.rec.Regrouping == regroupLeaving || waitsInGang {
+			gangLacksHosts = true
+		}
+	}
+	gang := uint64(0)
+	for _, w := range worlds {
+		switch {
+		case !gangLacksHosts:
+			s.setRegrouping(w, musterv1.WorldRecord_REGROUPING_UNSPECIFIED)
+		case !anyIsStopping && w.rec.Regrouping == regroupLeaving:
+			if gang == 0 {
+				gang = s.draw()
+			}
+			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Gang = gang })
+			s.setRegrouping(w, regroupQueued)
+		}
+		if w.rec.Stop == 0 && w.places.Len() == 0 && !w.rec.AwaitsRoles {
+			s.awaitRoles(w) // The roles that it needs may have been live when its attempt began.
+		}
+	}
+}
+
+// collectRegrouping returns the worlds of j that regroup. It removes the worlds that are ending or
+// have ended from the indexes of their roles.
+func (s *State) collectRegrouping(j *job) (worlds []*world) {
 	for _, r := range j.roles {
 		for _, generation := range r.regrouping.Keys() {
 			if w := s.byGeneration[generation]; w != nil && w.rec.End == nil {
@@ -284,44 +398,32 @@ func (s *State) regroup(j *job) {
 			}
 		}
 	}
-	isStopping, isQueued := false, false
-	for _, w := range worlds {
-		if AwaitsRegrouping(w.rec) {
-			s.giveUpHosts(w)
-			isStopping = isStopping || w.rec.Stop != 0
-		}
-		isQueued = isQueued || w.rec.Regrouping == regroupLeaving || w.rec.Regrouping == regroupQueued && w.rec.Gang != 0
-	}
-	gang := uint64(0)
-	for _, w := range worlds {
-		switch {
-		case !isQueued:
-			s.setRegrouping(w, musterv1.WorldRecord_REGROUPING_UNSPECIFIED)
-		case !isStopping && w.rec.Regrouping == regroupLeaving:
-			if gang == 0 {
-				gang = s.draw()
-			}
-			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Gang = gang })
-			s.setRegrouping(w, regroupQueued)
-		}
-		if w.rec.Stop == 0 && w.places.Len() == 0 && !w.rec.AwaitsRoles {
-			s.awaitRoles(w) // they may have been live when its attempt began
-		}
-	}
+	return worlds
 }
 
-// giveUpHosts takes the hosts of w, or ends its attempt if ranks may run there.
+// giveUpHosts takes the claim and the hosts of w. If ranks may run on those hosts, it stops them
+// first. It takes no hosts from a world that has a stop operation.
 func (s *State) giveUpHosts(w *world) {
 	if w.rec.Claim != nil || w.rec.Recalls {
 		s.dropClaims(w)
 	}
-	switch {
-	case w.rec.Stop != 0 || w.places.Len() == 0:
-	case s.runsNothing(w):
-		s.release(w)
-		s.wait(w)
-		s.beginPending(w)
-	default:
-		s.yield(w, s.ranksToYield(w), "it gives up its hosts, since its job lacks some and makes no progress")
+	if w.rec.Stop != 0 || w.places.Len() == 0 {
+		return
 	}
+	if !s.runsNothing(w) {
+		s.yield(w, s.ranksToYield(w), "it gives up its hosts, since its job lacks some and makes no progress")
+		return
+	}
+	s.release(w)
+	s.wait(w)
+	s.beginPending(w)
+}
+
+// gaveWay reports whether the last attempt of a replica has ended to make room for others.
+func (s *State) gaveWay(w *musterv1.WorldRecord) bool {
+	r, _ := s.roleOf(w)
+	if r == nil || r.job.isArray() {
+		return false
+	}
+	return r.job.follows(jobsGiveWay) && hasYielded(w)
 }

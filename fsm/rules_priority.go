@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -10,22 +9,43 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A new priority counts from the next plan on. A preemption that was decided goes on, since its
-// victim could otherwise escape by a change back and forth.
+// A request can change the priority in a spec without a restart. Its name selects one of these:
+//
+//	a world without a job   that world changes
+//	a job                   all its present and future worlds change
+//	a task of an array      the world of that task changes
+//	a replica of a role     the request is refused, since the world waits and restarts with its job
+//
+// A caller that may change the world or job may lower its priority, or raise it up to 0. Only an
+// administrator may raise it above 0.
+//
+// The scheduler uses the new priority from its next plan on. A preemption that was decided goes on,
+// since its victim could otherwise escape by changing its priority back and forth.
+//
+// The script is testdata/priority.txt.
 
-// permitSetPriority lets only administrators raise a priority above 0.
+// permitSetPriority refuses a caller that may not change the world or job. It also refuses to raise
+// a priority above 0, unless the caller is an administrator.
 func (s *State) permitSetPriority(r Rights, q *musterv1.SetPriorityRequest) *musterv1.Refusal {
-	exceeds := func(w *world) bool { return w != nil && q.GetPriority() > w.rec.Spec.GetPriority() }
-	refusal, raises := s.permitChange(r, "update", q.GetName()), exceeds(s.worlds[q.GetName()])
+	priority := q.GetPriority()
+	var refusal *musterv1.Refusal
+	var raises bool
 	if j := s.jobToPrioritize(r, q); j != nil {
 		refusal = s.permitChangeJob(r, &musterv1.ChangeJobRequest{Job: j.name()})
-		raises = slices.ContainsFunc(j.worlds(), exceeds) ||
-			slices.ContainsFunc(j.roles, func(one *role) bool { return q.Priority > one.spec().World.Priority })
+		raises = j.hasPriorityBelow(priority)
+	} else {
+		refusal = s.permitChange(r, "update", q.GetName())
+		raises = s.worlds[q.GetName()].hasPriorityBelow(priority)
 	}
-	return cmp.Or(refusal, r.need(q.GetPriority() <= 0 || !raises || r.IsAdmin(), "set a priority above 0", roleOperator))
+	if refusal != nil {
+		return refusal
+	}
+	needsAdmin := raises && priority > 0
+	return r.need(!needsAdmin || r.IsAdmin(), "set a priority above 0", roleOperator)
 }
 
-// jobToPrioritize returns the job that a request means; nil if it means a world.
+// jobToPrioritize returns the job that a request names, if the caller may read it. Otherwise it
+// returns nil, and the request is for a world.
 func (s *State) jobToPrioritize(r Rights, q *musterv1.SetPriorityRequest) *job {
 	if w := s.worlds[q.GetName()]; w != nil && w.rec.Replica == nil {
 		return nil
@@ -33,46 +53,41 @@ func (s *State) jobToPrioritize(r Rights, q *musterv1.SetPriorityRequest) *job {
 	return s.visibleJob(r, q.GetName(), 0)
 }
 
+// hasPriorityBelow reports whether a world or a role of j has a priority below the given one.
+func (j *job) hasPriorityBelow(priority int32) bool {
+	return slices.ContainsFunc(j.worlds(), func(w *world) bool { return w.hasPriorityBelow(priority) }) ||
+		slices.ContainsFunc(j.roles, func(r *role) bool { return r.spec().World.Priority < priority })
+}
+
+// hasPriorityBelow reports whether w has a priority below the given one. It returns false if w is
+// nil.
+func (w *world) hasPriorityBelow(priority int32) bool {
+	return w != nil && w.rec.Spec.GetPriority() < priority
+}
+
 // applySetPriority changes the priority of a world, or of a job as a whole.
 func (s *State) applySetPriority(q *musterv1.SetPriorityRequest) *musterv1.Outcome {
-	return s.once(q.GetMeta(), q, func() (out *musterv1.Outcome) {
+	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		j := s.jobToPrioritize(s.entry.rights, q)
+		var refusal *musterv1.Outcome
 		switch {
 		case !s.follows(prioritiesChange):
-			out = refuseVersion2()
+			refusal = refuseVersion2()
 		case j != nil:
-			out = s.prioritizeJob(j, q)
+			refusal = s.prioritizeJob(j, q)
 		default:
-			out = s.prioritizeWorld(s.worlds[q.GetName()], q)
+			refusal = s.prioritizeWorld(s.worlds[q.GetName()], q)
+		}
+		if refusal != nil {
+			return refusal
 		}
 		answer := &musterv1.SetPriorityResponse{IsJob: j != nil, Number: s.core.Number}
-		return cmp.Or(out, &musterv1.Outcome{Body: &musterv1.Outcome_SetPriority{SetPriority: answer}})
+		return &musterv1.Outcome{Body: &musterv1.Outcome_SetPriority{SetPriority: answer}}
 	})
 }
 
-// prioritizeWorld returns a refusal, or nil. w may be nil.
-func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *musterv1.Outcome {
-	switch {
-	case w == nil:
-		return s.refuseNoWorld(q.GetName())
-	case w.rec.End != nil:
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: its priority cannot be changed", q.Name)
-	case w.rec.Spec.GetExec() == nil:
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "name", "world %s has no program, so a priority has no effect on it", q.Name)
-	case proto.Size(w.rec.Spec)+proto.Size(&musterv1.WorldSpec{Priority: q.Priority}) > MaxRequest:
-		return refuse(musterv1.Reason_REASON_FULL, "cannot update world %s: its spec would be too large; submit a shorter one", q.Name)
-	case w.rec.Replica != nil && !w.rec.Replica.IsTask:
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
-			"cannot change the priority of world %s alone: it waits and restarts with its job; name job %s", q.Name, w.rec.Replica.Job)
-	}
-	out := checkGeneration(w.rec, q.Generation)
-	if out == nil && s.setPriority(w, q.Priority) {
-		s.emitWorld(w, musterv1.Event_KIND_PRIORITY, describePriority(q))
-	}
-	return out
-}
-
-// prioritizeJob changes the present and the future worlds of a job. It returns a refusal, or nil.
+// prioritizeJob changes the priority of the present and the future worlds of a job. It returns a
+// refusal, or nil.
 func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.Outcome {
 	spec := proto.CloneOf(j.rec.Spec)
 	for _, role := range spec.Roles {
@@ -85,30 +100,64 @@ func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.
 	case j.isEnding():
 		return refuseEnding(j, "update")
 	case proto.Size(spec) > MaxRequest || ValidateJob(spec) != nil:
-		return refuse(musterv1.Reason_REASON_FULL, "cannot update job %s: its spec would be too large; submit a shorter one", q.Name)
-	case !proto.Equal(spec, j.rec.Spec):
+		return refuse(musterv1.Reason_REASON_FULL,
+			"cannot update job %s: its spec would be too large; submit a shorter one", q.Name)
+	}
+	if !proto.Equal(spec, j.rec.Spec) {
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec = spec })
 		s.emitJob(j, 0, describePriority(q))
 	}
+	// A task may have a priority of its own, even if the spec of the job has not changed.
 	for _, w := range j.worlds() {
 		s.setPriority(w, q.Priority)
 	}
 	return nil
 }
 
-func describePriority(q *musterv1.SetPriorityRequest) string {
-	return fmt.Sprintf("its priority is %d now", q.Priority)
+// prioritizeWorld changes the priority of w, which may be nil. It returns a refusal, or nil.
+func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *musterv1.Outcome {
+	switch {
+	case w == nil:
+		return s.refuseNoWorld(q.GetName())
+	case w.rec.End != nil:
+		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+			"world %s is stopping: its priority cannot be changed", q.Name)
+	case w.rec.Spec.GetExec() == nil:
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
+			"world %s has no program, so a priority has no effect on it", q.Name)
+	case proto.Size(w.rec.Spec)+proto.Size(&musterv1.WorldSpec{Priority: q.Priority}) > MaxRequest:
+		return refuse(musterv1.Reason_REASON_FULL,
+			"cannot update world %s: its spec would be too large; submit a shorter one", q.Name)
+	case w.rec.Replica != nil && !w.rec.Replica.IsTask:
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
+			"cannot change the priority of world %s alone: it waits and restarts with its job; name job %s",
+			q.Name, w.rec.Replica.Job)
+	}
+	if out := checkGeneration(w.rec, q.Generation); out != nil {
+		return out
+	}
+	changed := s.setPriority(w, q.Priority)
+	if changed {
+		s.emitWorld(w, musterv1.Event_KIND_PRIORITY, describePriority(q))
+	}
+	return nil
 }
 
-// setPriority reports whether w had another priority.
+// setPriority stores the priority of w, and reports whether it has changed.
 func (s *State) setPriority(w *world, priority int32) bool {
 	if w.rec.Spec.Priority == priority {
 		return false
 	}
-	_, waits := s.pool.waiting.Delete(w) // that index is ordered by priority
+	// The index of waiting worlds is ordered by priority, so w leaves it during the change.
+	_, waits := s.pool.waiting.Delete(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Priority = priority })
 	if waits {
 		s.pool.waiting.Set(w)
 	}
 	return true
+}
+
+// describePriority returns the text of the event about a new priority.
+func describePriority(q *musterv1.SetPriorityRequest) string {
+	return fmt.Sprintf("its priority is %d now", q.Priority)
 }

@@ -5,28 +5,54 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A stop operation orders the members of some worlds to stop, and waits for them. Its targets are
-// the procs that were Alive when it began. A program is stopped through its host, unless it has
-// claimed its rank. A world ends with its last target, or at the operation's deadline. Hosts stay
-// in the pool.
+// A stop operation orders the members of some worlds to stop, and waits for them. Those members are
+// its targets. A request begins an operation, and so does each rule that ends ranks: a failure, a
+// drain, a preemption, a time limit. Hosts stay in the pool.
+//
+// A world has at most one operation (WorldRecord.stop), but an operation may have several worlds.
+// When the last target of a world is done, settleWorld ends the world with WorldRecord.end. A world
+// without that field gets its next attempt instead. The operation is done with its last target.
+//
+// targetWorker decides how a member is stopped. The first row that applies decides:
+//
+//	the member                            what the operation does
+//	its program has ended                 nothing
+//	it has begun, and is not Alive        nothing, unless it was lost with its host and the world
+//	                                      ends: then the operation stops it through its host
+//	no host runs it, or it has joined     sends the order to the member
+//	its host has not accepted its start   cancels the start; see cancelUnstartedTarget
+//	its host runs it                      sends the order to the host
+//
+// A target is open until one of these events makes it done:
+//
+//	the member answers its order                applyStopResult
+//	the member exits, leaves or expires         targetDone
+//	the host that must stop it is gone          stopThroughHost, hostTargetsDone
+//	the deadline of the operation passes        stopTimedOut
+//	its world has kept its hosts for too long   endOverstay
+//
+// In the last three cases the end is not confirmed, so the host may still report it later.
+//
+// A request for a world that has an operation begins no second one. It cancels a restart, and may
+// shorten the time to stop. rules_stop_deadline.go has the rules of that time.
+//
+// Scripts in testdata: stop.txt, stop_everything.txt, stop_during_move.txt, hosts_stop.txt,
+// hosts_stop_dead_agent.txt, hosts_stop_silent.txt and hosts_stop_unconfirmed.txt.
 
-// The outcomes of targets whose end nobody has confirmed.
-const (
-	OutcomeHostGone = "its host is gone"
-	OutcomeNoAnswer = "did not answer in time"
-)
-
-// applyStop stops worlds or the whole system. If a world is stopping already, its deadline may
-// become shorter, never longer.
+// applyStop stops worlds or the whole system. If a world is stopping already, the request can only
+// shorten its timeout.
 func (s *State) applyStop(q *musterv1.StopRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		timeout := q.GetProcTimeoutNs()
 		if timeout < 0 || timeout > maxTimeout {
-			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns", "%v: must be 0 to %v", nanoseconds(timeout), nanoseconds(maxTimeout))
+			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns",
+				"%v: must be 0 to %v", nanoseconds(timeout), nanoseconds(maxTimeout))
 		}
 		if n := len(q.GetWorlds()); n > MaxNamedWorlds {
 			return refuseField(musterv1.Reason_REASON_INVALID, "worlds", "%d: at most %d", n, MaxNamedWorlds)
@@ -38,7 +64,7 @@ func (s *State) applyStop(q *musterv1.StopRequest) *musterv1.Outcome {
 		} else {
 			answer.Operation, answer.Worlds = s.stopWorlds(q.GetWorlds(), q.GetGeneration(), timeout, reason)
 		}
-		s.settle()
+		s.settle() // ends the worlds that have no open target
 		for _, r := range answer.Worlds {
 			if r.Result == musterv1.WorldStop_RESULT_STOPPING && s.worlds[r.World] == nil {
 				r.Result = musterv1.WorldStop_RESULT_ENDED
@@ -49,29 +75,33 @@ func (s *State) applyStop(q *musterv1.StopRequest) *musterv1.Outcome {
 	})
 }
 
-// stopWorlds returns the operation, 0 if no world had to be stopped, and a result for each name.
-// Worlds of another generation count as ended.
-func (s *State) stopWorlds(names []string, generation uint64, timeout int64, reason string) (operation uint64, results []*musterv1.WorldStop) {
+// stopWorlds stops the worlds with some names, and returns a result for each name. The worlds that
+// have no operation share a new one. It returns the number of that operation, or 0 if it needs
+// none. If generation is not 0, a world of another generation counts as ended.
+func (s *State) stopWorlds(
+	names []string, generation uint64, timeout int64, reason string,
+) (operation uint64, results []*musterv1.WorldStop) {
 	var running []*world
-	named := map[*stop]int{} // open targets of the worlds so far
+	namedTargets := map[*stop]int{} // how many open targets belong to the worlds named so far
 	for i, name := range names {
 		r := &musterv1.WorldStop{World: name, Result: musterv1.WorldStop_RESULT_STOPPING}
 		results = append(results, r)
 		switch w := s.worlds[name]; {
-		case w == nil && generation == 0 && s.withdrawTask(name, reason):
-			r.Result = musterv1.WorldStop_RESULT_ENDED
-		case w == nil && s.latestEnded(name) != nil, w != nil && generation != 0 && w.rec.Generation != generation:
-			r.Result = musterv1.WorldStop_RESULT_ALREADY_ENDED
 		case w == nil:
-			r.Result = musterv1.WorldStop_RESULT_UNKNOWN
+			r.Result = s.stopAbsentWorld(name, generation, reason)
+		case generation != 0 && w.rec.Generation != generation:
+			r.Result = musterv1.WorldStop_RESULT_ALREADY_ENDED
 		case w.rec.Stop != 0:
 			s.endInstead(w, stopped(reason))
-			if op := s.stops[w.rec.Stop]; s.entry.rights.covers(op.rec.Team) {
-				if !slices.Contains(names[:i], name) {
-					named[op] += op.open[w.rec.Generation]
-				}
-				s.hastenWorld(op, w, s.procTimeout(timeout, w), timeout != 0 && named[op] == op.left)
+			op := s.stops[w.rec.Stop]
+			if !s.entry.rights.covers(op.rec.Team) {
+				continue // The caller may not shorten an operation that has worlds of other teams.
 			}
+			if !slices.Contains(names[:i], name) {
+				namedTargets[op] += op.open[w.rec.Generation]
+			}
+			isForAll := timeout != 0 && namedTargets[op] == op.left
+			s.hastenWorld(op, w, s.procTimeout(timeout, w), isForAll)
 		case !slices.Contains(running, w):
 			running = append(running, w)
 		}
@@ -87,29 +117,83 @@ func (s *State) stopWorlds(names []string, generation uint64, timeout int64, rea
 	return operation, results
 }
 
-// procTimeout returns how long the members of w, nil for Detached ones, have to stop: the given
-// timeout or, for 0, that of the world.
-func (s *State) procTimeout(given int64, w *world) int64 {
-	switch {
-	case given != 0:
-		return given
-	case w != nil:
-		return w.rec.Timeouts.GetProcTimeoutNs()
+// stopAbsentWorld returns the result of a stop for a name that no living world has. If the name
+// belongs to a task that has no world yet, it withdraws that task.
+func (s *State) stopAbsentWorld(name string, generation uint64, reason string) musterv1.WorldStop_Result {
+	if generation == 0 {
+		withdrawn := s.withdrawTask(name, reason)
+		if withdrawn {
+			return musterv1.WorldStop_RESULT_ENDED
+		}
 	}
-	return s.core.Settings.GetTimeouts().GetProcTimeoutNs()
+	if s.latestEnded(name) != nil {
+		return musterv1.WorldStop_RESULT_ALREADY_ENDED
+	}
+	return musterv1.WorldStop_RESULT_UNKNOWN
 }
 
-// ending is what follows when a stop operation has ended the ranks of a world.
+// stoppedCondition returns the condition with which a world ends as Stopped.
+func stopped(reason string) *musterv1.Condition {
+	return &musterv1.Condition{Status: musterv1.Status_STATUS_STOPPED, Reason: clip(reason)}
+}
+
+// endInsteadOfRestart makes sure that w, which has an operation, ends when its targets are done. A
+// world that is ending already keeps its own end, so a failing world remains Failed.
+func (s *State) endInstead(w *world, end *musterv1.Condition) {
+	wasRestarting := w.rec.End == nil
+	wasPartial := w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.EndAsked = true
+		if wasRestarting {
+			rec.End = end
+			rec.Restarting = musterv1.RestartPolicy_RANKS_UNSPECIFIED
+			rec.StoppedBy = s.entry.caller
+		}
+	})
+	if !wasRestarting {
+		return
+	}
+	s.setCondition(w, musterv1.Status_STATUS_STOPPING, end.Reason)
+	s.touch(w)
+	if op := s.stops[w.rec.Stop]; wasPartial && !op.rec.Done && s.follows(stopWidensPartialRestart) {
+		s.targetRest(op, w)
+	}
+}
+
+// targetSparedRanks adds the ranks that a partial restart of w has spared to its operation. Their
+// timeout begins now, so the deadline of the operation may move later. cutStop still bounds them.
+func (s *State) targetRest(op *stop, w *world) {
+	openBefore := op.left
+	for _, slot := range w.members.from(0) {
+		member := s.recs.at(slot)
+		if _, isTarget := op.index[member.seat()]; !isTarget {
+			s.targetWorker(op, w, member)
+		}
+	}
+	deadline := s.core.ClockNs + s.procTimeout(op.rec.ProcTimeoutNs, w) + s.core.Settings.GetStopMarginNs()
+	if op.left > openBefore && deadline > op.rec.DeadlineNs {
+		s.moveDeadline(op, deadline, op.rec.ProcTimeoutNs)
+	}
+	s.cutStop(w)
+}
+
+// The following functions begin an operation, and choose its targets.
+
+// ending describes the part of one world in a new operation: which ranks stop, and what follows.
 type ending struct {
-	world      *world
-	end        *musterv1.Condition          // how it ends; nil: it does not
-	restarting musterv1.RestartPolicy_Ranks // the ranks that start again if it does not end
-
-	allFailed   bool  // ranks that still run have failed, too
-	notBeforeNs int64 // when ranks that have not ended may be given up
+	world *world
+	// end is the final condition of the world. It is nil if the world restarts.
+	end *musterv1.Condition
+	// restarting selects the ranks that start again if the world restarts. RANKS_FAILED is a partial
+	// restart: the operation spares the ranks that still run, unless mustMove selects them.
+	restarting musterv1.RestartPolicy_Ranks
+	// allFailed counts the ranks that still run as failed, so a partial restart spares none.
+	allFailed bool
+	// notBeforeNs is a lower bound for the deadline of the operation.
+	notBeforeNs int64
 }
 
-// endAll returns endings of worlds that end in the same way.
+// endAll returns the endings of worlds that all end with the same condition.
 func endAll(worlds []*world, end *musterv1.Condition) []ending {
 	endings := make([]ending, len(worlds))
 	for i, w := range worlds {
@@ -118,146 +202,163 @@ func endAll(worlds []*world, end *musterv1.Condition) []ending {
 	return endings
 }
 
-func stopped(reason string) *musterv1.Condition {
-	return &musterv1.Condition{Status: musterv1.Status_STATUS_STOPPED, Reason: clip(reason)}
-}
-
-// endInstead lets a world end when its ranks have ended, and not start again. One that fails
-// already remains Failed.
-func (s *State) endInstead(w *world, end *musterv1.Condition) {
-	restarts, partly := w.rec.End == nil, w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		if rec.EndAsked = true; restarts {
-			rec.End, rec.Restarting, rec.StoppedBy = end, 0, s.entry.caller
-		}
-	})
-	if restarts {
-		s.setCondition(w, musterv1.Status_STATUS_STOPPING, end.Reason)
-		s.touch(w)
-	}
-	if op := s.stops[w.rec.Stop]; restarts && partly && !op.rec.Done && s.follows(stopWidensPartialRestart) {
-		s.targetRest(op, w)
-	}
-}
-
-// targetRest adds the ranks that an episode has let go on to its operation. Their time begins now.
-func (s *State) targetRest(op *stop, w *world) {
-	before := op.left
-	for _, slot := range w.members.from(0) {
-		p := s.recs.at(slot)
-		if _, isTarget := op.index[p.seat()]; !isTarget {
-			s.targetWorker(op, w, p)
-		}
-	}
-	deadline := s.core.ClockNs + s.procTimeout(op.rec.ProcTimeoutNs, w) + s.core.Settings.GetStopMarginNs()
-	if op.left > before && deadline > op.rec.DeadlineNs {
-		s.moveDeadline(op, deadline, op.rec.ProcTimeoutNs)
-	}
-	s.cutStop(w)
-}
-
-// beginStop begins an operation that stops worlds, or everything, and returns its number.
+// beginStop begins an operation for some worlds, and returns its number. With everything, the
+// operation is the stop of the system, and also stops the Detached members. A timeout of 0 gives
+// each world its own.
 func (s *State) beginStop(endings []ending, everything bool, timeout int64, reason string) uint64 {
 	slices.SortFunc(endings, func(a, b ending) int { return cmp.Compare(a.world.rec.World, b.world.rec.World) })
-	deadline := s.core.ClockNs
-	if everything {
-		deadline += s.procTimeout(timeout, nil)
+	deadline := s.firstStopDeadline(endings, everything, timeout)
+	operation := s.draw()
+	rec := &musterv1.StopRecord{
+		Operation:     operation,
+		Reason:        clip(reason),
+		Everything:    everything,
+		ProcTimeoutNs: timeout,
+		DeadlineNs:    deadline,
 	}
-	for _, e := range endings {
-		deadline = max(deadline, s.core.ClockNs+s.procTimeout(timeout, e.world), e.notBeforeNs)
-		if s.mayRunAgain(e.world, e.end) && s.follows(restartAwaitsOrders) { // see mayStillStart
-			deadline = max(deadline, s.leasesEnd(e.world))
-		}
+	if !everything {
+		rec.Team = teamOfEndings(endings)
 	}
 	op := newStop()
-	rec := &musterv1.StopRecord{
-		Operation: s.draw(), Reason: clip(reason), Everything: everything, ProcTimeoutNs: timeout,
-		DeadlineNs: deadline + s.core.Settings.GetStopMarginNs(),
-	}
-	if len(endings) > 0 && !everything && !slices.ContainsFunc(endings, func(e ending) bool { return e.world.rec.Team != endings[0].world.rec.Team }) {
-		rec.Team = endings[0].world.rec.Team
-	}
-	s.stops[rec.Operation] = op
+	s.stops[operation] = op
 	s.putStop(op, rec)
 	for _, e := range endings {
-		w := e.world
-		s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
-			wrec.Stop, wrec.End, wrec.Restarting = rec.Operation, e.end, e.restarting
-			if e.end.GetStatus() == musterv1.Status_STATUS_STOPPED {
-				wrec.StoppedBy = s.entry.caller
-			}
-		})
-		s.endWait(w)
-		status := musterv1.Status_STATUS_STOPPING
-		if e.end == nil {
-			status = musterv1.Status_STATUS_RESTARTING
-		}
-		for rank, slot := range w.members.from(0) {
-			if e.restarting != musterv1.RestartPolicy_RANKS_FAILED || e.allFailed || s.mustMove(w, rank) { // else it goes on
-				s.targetWorker(op, w, s.recs.at(slot))
-			}
-		}
-		s.setCondition(w, status, reason)
-		s.touch(w)
+		s.addWorldToStop(op, e, reason)
 	}
 	if everything {
-		s.core.SystemStop = rec.Operation
-		for _, p := range sortedMembers(s.detached) {
-			s.scheduleStop(op, s.addTarget(op, nil, p))
+		s.core.SystemStop = operation
+		for _, member := range sortedMembers(s.detached) {
+			i := s.addTarget(op, nil, member)
+			s.scheduleStop(op, i)
 		}
 	}
-	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_STOP_BEGUN, Text: fmt.Sprintf("operation %d: %s", rec.Operation, reason)})
-	s.timer(Timer{AtNs: rec.DeadlineNs, Kind: TimerStop, ID: rec.Operation})
+	s.emit(&musterv1.Event{
+		Kind: musterv1.Event_KIND_STOP_BEGUN,
+		Text: fmt.Sprintf("operation %d: %s", operation, reason),
+	})
+	s.timer(Timer{AtNs: deadline, Kind: TimerStop, ID: operation})
 	for _, e := range endings {
 		s.cutStop(e.world)
 	}
-	return rec.Operation
+	return operation
 }
 
-// targetWorker adds a worker that has not ended. The order goes to the worker, or to the host that
-// runs it. If the world ends, it also adds a program that was lost with its host, as done: the host
-// may still report how it ended.
-func (s *State) targetWorker(op *stop, w *world, p *record) {
-	switch state := p.assigned(); {
-	case state == musterv1.Assignment_STATE_ENDED:
-	case hasBegun(p) && !p.isAlive():
-		if state != 0 && !p.claimed && isLost(p) && w.rec.End != nil {
-			s.stopThroughHost(op, w, s.addTarget(op, w, p))
+// teamOfEndings returns the team that owns the worlds of all endings, or "" if no team does.
+func teamOfEndings(endings []ending) string {
+	if len(endings) == 0 {
+		return ""
+	}
+	team := endings[0].world.rec.Team
+	for _, e := range endings {
+		if e.world.rec.Team != team {
+			return ""
 		}
-	case state == 0 || p.claimed:
-		s.scheduleStop(op, s.addTarget(op, w, p))
-	case state == musterv1.Assignment_STATE_ASSIGNED:
-		i := s.addTarget(op, w, p)
-		s.cancelRank(w, p, op.rec.Reason)
-		if s.mayRunAgain(w, w.rec.End) && s.mayStillStart(w, p) {
+	}
+	return team
+}
+
+// addWorldToStop adds a world and its targets to a new operation. The world leaves the queue, and
+// becomes Stopping or Restarting.
+func (s *State) addWorldToStop(op *stop, e ending, reason string) {
+	w := e.world
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Stop = op.rec.Operation
+		rec.End = e.end
+		rec.Restarting = e.restarting
+		if e.end.GetStatus() == musterv1.Status_STATUS_STOPPED {
+			rec.StoppedBy = s.entry.caller
+		}
+	})
+	s.endWait(w)
+	stopsAllRanks := e.restarting != musterv1.RestartPolicy_RANKS_FAILED || e.allFailed
+	for rank, slot := range w.members.from(0) {
+		if stopsAllRanks || s.mustMove(w, rank) {
+			s.targetWorker(op, w, s.recs.at(slot))
+		}
+	}
+	status := musterv1.Status_STATUS_STOPPING
+	if e.end == nil {
+		status = musterv1.Status_STATUS_RESTARTING
+	}
+	s.setCondition(w, status, reason)
+	s.touch(w)
+}
+
+// targetWorker makes a member of w a target unless it has ended, and orders the member or its host
+// to stop it. The table at the top of this file lists the cases.
+func (s *State) targetWorker(op *stop, w *world, member *record) {
+	switch {
+	case member.assigned() == musterv1.Assignment_STATE_ENDED:
+		return
+	case hasBegun(member) && !member.isAlive():
+		// The target is done at once if the host is still lost. It lets the host report later how
+		// the program has ended.
+		wasLostWithHost := member.isHosted() && !member.claimed && isLost(member)
+		if wasLostWithHost && w.rec.End != nil {
+			i := s.addTarget(op, w, member)
 			s.stopThroughHost(op, w, i)
-		} else {
-			s.finishTarget(op, w, i, notStarted)
 		}
+	case !member.isHosted() || member.claimed:
+		i := s.addTarget(op, w, member)
+		s.scheduleStop(op, i)
+	case member.assigned() == musterv1.Assignment_STATE_ASSIGNED:
+		s.cancelUnstartedTarget(op, w, member)
 	default:
-		s.stopThroughHost(op, w, s.addTarget(op, w, p))
+		i := s.addTarget(op, w, member)
+		s.stopThroughHost(op, w, i)
 	}
 }
 
 // notStarted is the outcome of a target whose host had not accepted the order to start it.
 const notStarted = "was not started"
 
-// mayRunAgain reports whether the ranks of w may run again after a stop with some end. A job can
-// replace a world that has ended.
+// cancelUnstartedTarget adds the target of a rank whose host has not accepted the order to start
+// it. The rank ends at once, and usually the target is done, too.
+//
+// But if the rank may run again and the host may still start it, the target stays open. It is done
+// when the host has accepted the order to stop, or is lost. Otherwise the old attempt could start
+// on that host after the next attempt has run elsewhere.
+func (s *State) cancelUnstartedTarget(op *stop, w *world, member *record) {
+	i := s.addTarget(op, w, member)
+	s.cancelRank(w, member, op.rec.Reason)
+	if s.mayRunAgain(w, w.rec.End) && s.mayStillStart(w, member) {
+		s.stopThroughHost(op, w, i)
+	} else {
+		s.finishTarget(op, w, i, notStarted)
+	}
+}
+
+// cancelRank withdraws the order to start a rank, and ends the rank as Stopped.
+func (s *State) cancelRank(w *world, member *record, reason string) {
+	s.cancelSpawn(w, member)
+	slot, _ := s.lookup(member.seat())
+	rec := member.clone()
+	rec.setHealth(musterv1.Health_HEALTH_STOPPED, clip("was not started: "+reason))
+	rec.setAssigned(musterv1.Assignment_STATE_ENDED)
+	s.replaceMember(w, slot, rec)
+}
+
+// mayRunAgain reports whether the ranks of w may run again after a stop with the given end. They do
+// if the end is nil. They also may if w belongs to a job, which can replace a world that has ended.
 func (s *State) mayRunAgain(w *world, end *musterv1.Condition) bool {
-	return end == nil || w.rec.Replica != nil && s.follows(jobsAwaitOrders)
+	if end == nil {
+		return true
+	}
+	return w.rec.Replica != nil && s.follows(jobsAwaitOrders)
 }
 
-// mayStillStart reports whether the order to start a rank may be on its way, or wait in a frozen
-// agent whose lease is valid. Then a restart waits until the host has accepted a later order, or is
-// lost. Otherwise the rank could run there after its next attempt has run elsewhere.
-func (s *State) mayStillStart(w *world, p *record) bool {
-	return s.follows(restartAwaitsOrders) && p.order != 0 && s.hostRecord(s.hostOf(w, p.rank)).isAlive()
+// mayStillStart reports whether a host may still act on the order to start a rank. The order may be
+// in flight, or wait in a frozen agent whose lease is valid.
+func (s *State) mayStillStart(w *world, member *record) bool {
+	return s.follows(restartAwaitsOrders) && member.order != 0 && s.hostRecord(s.hostOf(w, member.rank)).isAlive()
 }
 
-// stopThroughHost orders the host of a target to stop it. Without a host the target counts as done.
+// The following functions send the orders to stop.
+
+// stopThroughHost orders the host of a target to stop it, in place of any earlier order. If that
+// host is not Alive, or the rank has none, the target is done.
 func (s *State) stopThroughHost(op *stop, w *world, i int) {
-	s.cancelStop(op.targets[i])
+	s.cancelStop(op.targets[i]) // before Via changes the addressee
 	host := s.hostRecord(s.hostOf(w, op.targets[i].Proc.Rank))
 	s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Via = host.ref() })
 	if !host.isAlive() {
@@ -267,56 +368,19 @@ func (s *State) stopThroughHost(op *stop, w *world, i int) {
 	s.scheduleStop(op, i)
 }
 
-// finishWithoutHost marks a target done whose host is gone.
-func (s *State) finishWithoutHost(op *stop, w *world, i int) {
-	s.expectReport(op, i)
-	s.finishTarget(op, w, i, OutcomeHostGone)
-}
-
-// expectReport notes that the host of a target may still report how its program ended.
-func (s *State) expectReport(op *stop, i int) {
-	if _, rec := s.lookup(id.SeatOf(op.targets[i].Proc)); op.targets[i].Via != nil {
-		s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Unreported = rec.spawnedBy() })
-	}
-}
-
-// unreported returns the target of a world's stop for a run of a rank, if its host may still report
-// how it ended. Otherwise the operation is nil. w may be nil.
-func (s *State) unreported(w *musterv1.WorldRecord, m id.Seat, order uint64) (op *stop, i int) {
-	if op = s.stops[w.GetStop()]; op == nil || order == 0 {
-		return nil, 0
-	}
-	i, ok := op.index[m]
-	if !ok || op.targets[i].Unreported != order {
-		return nil, 0
-	}
-	return op, i
-}
-
-// reportedLate stores how the program of a target ended that was done before.
-func (s *State) reportedLate(op *stop, i int, outcome string) {
-	s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Unreported, t.Outcome = 0, clip(outcome) })
-}
-
-// cancelRank ends a rank whose host has not accepted the order to start it.
-func (s *State) cancelRank(w *world, p *record, reason string) {
-	s.cancelSpawn(w, p)
-	slot, _ := s.lookup(p.seat())
-	rec := p.clone()
-	rec.setHealth(musterv1.Health_HEALTH_STOPPED, clip("was not started: "+reason))
-	rec.setAssigned(musterv1.Assignment_STATE_ENDED)
-	s.replaceMember(w, slot, rec)
-}
-
-// scheduleStop orders a target to stop, in place of any earlier order. The order's number is drawn
-// now: the addressee ignores numbers below the highest that it has accepted.
+// scheduleStop orders a target to stop, in place of any earlier order. The order gets a new number,
+// because its addressee ignores numbers below the highest that it has accepted.
 func (s *State) scheduleStop(op *stop, i int) {
 	s.cancelStop(op.targets[i])
-	s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Order, t.DueNs, t.Accepted = s.draw(), s.core.ClockNs, false })
+	s.updateTarget(op, i, func(t *musterv1.StopTarget) {
+		t.Order = s.draw()
+		t.DueNs = s.core.ClockNs
+		t.Accepted = false
+	})
 	s.schedule(pendingStop(op.rec.Operation, op.targets[i]))
 }
 
-// cancelStop cancels a target's order, if the addressee has not accepted it.
+// cancelStop cancels the order of a target, unless its addressee has accepted it.
 func (s *State) cancelStop(t *musterv1.StopTarget) {
 	if isStopPending(t) {
 		addressee, order := pendingStop(t.Operation, t)
@@ -324,34 +388,10 @@ func (s *State) cancelStop(t *musterv1.StopTarget) {
 	}
 }
 
-// openTarget returns the operation that waits for a member of w, nil for Detached members, and the
-// member's place among the targets. The operation is nil if none waits.
-func (s *State) openTarget(w *world, p *musterv1.ProcRef) (op *stop, i int) {
-	operation := s.core.SystemStop
-	if w != nil {
-		operation = w.rec.Stop
-	}
-	if op = s.stops[operation]; op == nil || op.rec.Done {
-		return nil, 0
-	}
-	i, ok := op.index[id.SeatOf(p)]
-	if !ok || op.targets[i].Done || op.targets[i].Proc.Incarnation != p.GetIncarnation() {
-		return nil, 0
-	}
-	return op, i
-}
+// The following functions finish targets, and then the operation.
 
-// isStopTarget reports whether w is stopping and the stop has rec among its targets.
-func (s *State) isStopTarget(w *world, rec *record) bool {
-	op := s.stops[w.rec.Stop]
-	if op == nil {
-		return false
-	}
-	i, ok := op.index[rec.seat()]
-	return ok && op.targets[i].Proc.Incarnation == rec.incarnation
-}
-
-// applyStopResult applies a member's report that it has stopped.
+// applyStopResult applies the answer of a member that has stopped. The answer counts only if it
+// names the present incarnation, and the operation that waits for it.
 func (s *State) applyStopResult(r *musterv1.StopResult) {
 	rec := s.joinedAs(r.Proc)
 	if rec == nil {
@@ -359,7 +399,7 @@ func (s *State) applyStopResult(r *musterv1.StopResult) {
 	}
 	w := s.worlds[rec.world()]
 	if rec.mode() == musterv1.Mode_MODE_DETACHED {
-		w = nil
+		w = nil // A Detached member may use the name of a living world.
 	}
 	op, i := s.openTarget(w, r.Proc)
 	if op == nil || op.rec.Operation != r.GetOperation() {
@@ -374,52 +414,126 @@ func (s *State) applyStopResult(r *musterv1.StopResult) {
 		s.replaceMember(w, slot, rec)
 	}
 	s.updateTarget(op, i, func(t *musterv1.StopTarget) {
-		t.ActorsStopped, t.ActorsAborted = r.GetActorsStopped(), r.GetActorsAborted()
+		t.ActorsStopped = r.GetActorsStopped()
+		t.ActorsAborted = r.GetActorsAborted()
 	})
 	s.finishTarget(op, w, i, "stopped")
 }
 
-// targetDone tells the stop that waits for p, if one does, that p is done. w is as for openTarget.
-func (s *State) targetDone(w *world, p *musterv1.ProcRef, outcome string) {
-	if op, i := s.openTarget(w, p); op != nil {
+// targetDone finishes the target of a member of w, if an operation waits for that member. w is nil
+// for a Detached member.
+func (s *State) targetDone(w *world, member *musterv1.ProcRef, outcome string) {
+	if op, i := s.openTarget(w, member); op != nil {
 		s.finishTarget(op, w, i, outcome)
 	}
 }
 
-// finishTarget marks a target done.
+// openTarget returns the operation that waits for an incarnation of a member of w, and the position
+// of its target. The operation is nil if none waits. w is nil for a Detached member.
+func (s *State) openTarget(w *world, member *musterv1.ProcRef) (op *stop, i int) {
+	operation := s.core.SystemStop
+	if w != nil {
+		operation = w.rec.Stop
+	}
+	op = s.stops[operation]
+	if op == nil || op.rec.Done {
+		return nil, 0
+	}
+	i, ok := op.index[id.SeatOf(member)]
+	if !ok || op.targets[i].Done || op.targets[i].Proc.Incarnation != member.GetIncarnation() {
+		return nil, 0
+	}
+	return op, i
+}
+
+// isStopTarget reports whether w has an operation of which rec is a target, open or done.
+func (s *State) isStopTarget(w *world, rec *record) bool {
+	op := s.stops[w.rec.Stop]
+	if op == nil {
+		return false
+	}
+	i, ok := op.index[rec.seat()]
+	return ok && op.targets[i].Proc.Incarnation == rec.incarnation
+}
+
+// finishTarget marks an open target of w done, and cancels its order. w is nil for a Detached
+// member.
 func (s *State) finishTarget(op *stop, w *world, i int, outcome string) {
 	s.cancelStop(op.targets[i])
-	s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Done, t.Outcome = true, clip(outcome) })
+	s.updateTarget(op, i, func(t *musterv1.StopTarget) {
+		t.Done = true
+		t.Outcome = clip(outcome)
+	})
 	op.count(w, -1)
 	if w != nil {
 		s.touch(w)
 	}
 }
 
-// hostTargetsDone marks the programs done that would have been stopped through a host that is gone.
-// If the host is only silent, the stop goes on waiting for those that the host has accepted to end:
-// they outlive their agent, and the next one reports how they ended. It does not wait if another
-// host takes the place, or if no agent follows: those of `muster run`, whose worlds have only
-// reserved hosts.
+// finishStop marks an operation done if it has no open target. op may be nil.
+func (s *State) finishStop(op *stop) {
+	if op == nil || op.rec.Done || op.left > 0 {
+		return
+	}
+	rec := proto.CloneOf(op.rec)
+	rec.Done = true
+	rec.DoneNs = s.core.ClockNs
+	s.putStop(op, rec)
+	s.emit(&musterv1.Event{
+		Kind: musterv1.Event_KIND_STOP_DONE,
+		Text: fmt.Sprintf("operation %d is over", rec.Operation),
+	})
+	s.forgetStops()
+}
+
+// The following functions give up targets whose end is not confirmed.
+
+// These are the outcomes of targets whose end is not confirmed.
+const (
+	OutcomeHostGone = "its host is gone"
+	OutcomeNoAnswer = "did not answer in time"
+)
+
+// hostTargetsDone finishes the targets that h had to stop, because its agent is gone. silent means
+// that the agent was lost, and has neither left nor been replaced.
+//
+// Programs outlive a silent agent, and the next agent reports how they have ended. So a target
+// stays open if the silent agent has accepted its order, with two exceptions. A world that restarts
+// does not wait, since another host takes the place. Neither does a world that has only reserved
+// hosts: those are the agents of `muster run`, which no agent follows.
 func (s *State) hostTargetsDone(h *host, silent bool) {
-	for m, w := range s.ranksOn(h) {
-		_, rec := s.lookup(m)
+	for seat, w := range s.ranksOn(h) {
+		_, rec := s.lookup(seat)
 		op, i := s.openTarget(w, rec.ref())
-		if op == nil || op.targets[i].Via == nil || silent && op.targets[i].Accepted && w.rec.End != nil && !w.rec.Spec.GetReservedOnly() {
+		if op == nil || op.targets[i].Via == nil {
+			continue
+		}
+		nextAgentWillReport := silent && op.targets[i].Accepted && !w.rec.Spec.GetReservedOnly()
+		if nextAgentWillReport && w.rec.End != nil {
 			continue
 		}
 		s.finishWithoutHost(op, w, i)
 	}
 }
 
-// stopTimedOut gives up the targets that have not answered by the operation's deadline.
+// finishWithoutHost finishes a target whose host is gone.
+func (s *State) finishWithoutHost(op *stop, w *world, i int) {
+	s.expectReport(op, i)
+	s.finishTarget(op, w, i, OutcomeHostGone)
+}
+
+// stopTimedOut gives up the targets that are still open at the deadline of their operation.
 func (s *State) stopTimedOut(op *stop) {
 	for i, t := range op.targets {
-		if !t.Done {
-			s.cancelStop(t)
-			s.expectReport(op, i)
-			s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Done, t.Outcome = true, OutcomeNoAnswer })
+		if t.Done {
+			continue
 		}
+		s.cancelStop(t)
+		s.expectReport(op, i)
+		s.updateTarget(op, i, func(t *musterv1.StopTarget) {
+			t.Done = true
+			t.Outcome = OutcomeNoAnswer
+		})
 	}
 	clear(op.open)
 	op.left = 0
@@ -428,4 +542,36 @@ func (s *State) stopTimedOut(op *stop) {
 			s.touch(w)
 		}
 	}
+}
+
+// expectLateReport notes that the host of a target may still report how its program has ended. It
+// does nothing if the order went to the member itself.
+func (s *State) expectReport(op *stop, i int) {
+	if op.targets[i].Via == nil {
+		return
+	}
+	_, rec := s.lookup(id.SeatOf(op.targets[i].Proc))
+	s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Unreported = rec.spawnedBy() })
+}
+
+// unreportedTarget returns the target that expects a late report about a run of a rank of w. order
+// is the spawn order of that run. The operation is nil if there is no such target, or if w is nil.
+func (s *State) unreported(w *musterv1.WorldRecord, seat id.Seat, order uint64) (op *stop, i int) {
+	op = s.stops[w.GetStop()]
+	if op == nil || order == 0 {
+		return nil, 0
+	}
+	i, ok := op.index[seat]
+	if !ok || op.targets[i].Unreported != order {
+		return nil, 0
+	}
+	return op, i
+}
+
+// storeLateOutcome replaces the outcome of a target with the late report of its host.
+func (s *State) reportedLate(op *stop, i int, outcome string) {
+	s.updateTarget(op, i, func(t *musterv1.StopTarget) {
+		t.Unreported = 0
+		t.Outcome = clip(outcome)
+	})
 }

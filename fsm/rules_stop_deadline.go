@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
@@ -11,31 +10,118 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// hastenWorld shortens the time that the members of w have to stop. The operation may wait for
-// other worlds too, as that of a drain does. They keep their time, and so the operation keeps its
-// deadline, unless the timeout is for all of them. Hosts then enforce the shorter time. A member
-// that has joined by itself may ignore it, so for such a one the whole operation is hastened.
-func (s *State) hastenWorld(op *stop, w *world, timeout int64, forAll bool) {
-	if forAll || op.open[w.rec.Generation] == op.left || !s.follows(stopHastensOnlyItsWorld) || s.awaitsUnhosted(op, w) {
+// This file decides how long a stop operation (rules_stop.go) may take. There are three times:
+//
+//   - The timeout of a target, also called its grace, is the time that it has to stop. It is sent
+//     with the order, and a host kills the program when it has passed. See targetTimeout.
+//   - The deadline of an operation is when it gives up all open targets. At first that is the
+//     longest timeout plus the setting stop-margin. See firstStopDeadline.
+//   - The leave-by time of a world is when its ranks are killed, whatever their timeout. So a world
+//     cannot use a long grace to keep hosts that others need. See leaveBy and cutStop.
+//
+// A further stop can shorten a timeout, and with it the deadline: see shortenWorldStop. A deadline
+// moves later only for new targets: see targetSparedRanks.
+//
+// The first row that applies gives the leave-by time of a world:
+//
+//	the world                                   its leave-by time
+//	has a host whose drain has its own grace    the earliest end of such a grace
+//	has no max-grace                            none
+//	has a time limit, is preempted, or has a    at most max-grace after the limit, the preemption
+//	draining host                               or the drain, whichever is first
+//	otherwise                                   none
+//
+// The leave-by time follows from those events and not from the stop, so a world gains no time by a
+// further stop. It is stored in the world, since the operation may have other worlds, too. During
+// one operation it only moves earlier.
+//
+// The grace of a drain counts from the drain, and bounds the whole world. A partial restart spares
+// the ranks on other hosts. If the world is stopped meanwhile, those ranks get only the rest of
+// that grace.
+//
+// Scripts in testdata: stop_timeouts.txt, stop_shared.txt, stop_shared_everything.txt,
+// max_grace_limit.txt, max_grace_drain.txt and max_grace_restart.txt.
+
+// firstStopDeadline returns the deadline of a new operation. The arguments are those of beginStop.
+func (s *State) firstStopDeadline(endings []ending, everything bool, timeout int64) int64 {
+	now := s.core.ClockNs
+	deadline := now
+	if everything {
+		deadline = now + s.procTimeout(timeout, nil) // for the Detached members
+	}
+	for _, e := range endings {
+		deadline = max(deadline, now+s.procTimeout(timeout, e.world), e.notBeforeNs)
+		if s.mayRunAgain(e.world, e.end) && s.follows(restartAwaitsOrders) {
+			// A host may start a rank until its lease ends: see cancelUnstartedTarget.
+			deadline = max(deadline, s.leasesEnd(e.world))
+		}
+	}
+	return deadline + s.core.Settings.GetStopMarginNs()
+}
+
+// procTimeout returns the given timeout or, if that is 0, the default for the members of w. w is
+// nil for Detached members, whose default is a setting.
+func (s *State) procTimeout(given int64, w *world) int64 {
+	switch {
+	case given != 0:
+		return given
+	case w != nil:
+		return w.rec.Timeouts.GetProcTimeoutNs()
+	}
+	return s.core.Settings.GetTimeouts().GetProcTimeoutNs()
+}
+
+// targetTimeout returns how long a target of w has to stop, from the time of its order. That is the
+// timeout of the operation, unless the leave-by time of w or a further stop has shortened it. w is
+// nil for a Detached member.
+func (s *State) timeoutOf(op *stop, i int, w *world) int64 {
+	t := op.targets[i]
+	timeout := s.procTimeout(op.rec.ProcTimeoutNs, w)
+	if w != nil && w.rec.LeaveByNs != 0 {
+		untilLeaveBy := max(w.rec.LeaveByNs-t.DueNs, 1) // A member would read 0 as its default.
+		timeout = min(timeout, untilLeaveBy)
+	}
+	if t.ProcTimeoutNs != 0 {
+		timeout = min(timeout, t.ProcTimeoutNs)
+	}
+	return timeout
+}
+
+// shortenWorldStop applies the timeout of a further stop to the members of w. isForAll means that
+// the caller has given this timeout to all worlds that the operation waits for.
+//
+// The operation may wait for other worlds too, as that of a drain does. Those keep their time, so
+// the operation keeps its deadline. Only the targets of w get the shorter timeout, and their hosts
+// enforce it.
+func (s *State) hastenWorld(op *stop, w *world, timeout int64, isForAll bool) {
+	if isForAll || s.mustShortenWholeStop(op, w) {
 		s.hasten(op, timeout)
 		return
 	}
 	for _, i := range s.openTargets(op, w) {
-		if timeout < s.timeoutOf(op, i, w) {
-			s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.ProcTimeoutNs = timeout })
-			if op.targets[i].Order != 0 {
-				s.scheduleStop(op, i)
-			}
+		if timeout >= s.timeoutOf(op, i, w) {
+			continue
+		}
+		s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.ProcTimeoutNs = timeout })
+		if op.targets[i].Order != 0 {
+			s.scheduleStop(op, i)
 		}
 	}
 }
 
-// awaitsUnhosted reports whether an operation waits for a member of w that no host stops.
-func (s *State) awaitsUnhosted(op *stop, w *world) bool {
+// mustShortenWholeStop reports whether a shorter timeout for w applies to its whole operation.
+func (s *State) mustShortenWholeStop(op *stop, w *world) bool {
+	if op.awaitsOnly(w) {
+		return true
+	}
+	if !s.follows(stopHastensOnlyItsWorld) {
+		return true // Older rules have no timeout for single targets.
+	}
+	// A member that gets its order itself may ignore the timeout. Only the deadline binds it.
 	return slices.ContainsFunc(s.openTargets(op, w), func(i int) bool { return op.targets[i].Via == nil })
 }
 
-// openTargets returns the positions of the members of w that an operation waits for.
+// openTargets returns the positions of the open targets of w, in the order of their ranks.
 func (s *State) openTargets(op *stop, w *world) (open []int) {
 	for _, slot := range w.members.from(0) {
 		if i, ok := op.index[s.recs.at(slot).seat()]; ok && !op.targets[i].Done {
@@ -45,17 +131,8 @@ func (s *State) openTargets(op *stop, w *world) (open []int) {
 	return open
 }
 
-// timeoutOf returns how long a target has to stop. w is as for procTimeout.
-func (s *State) timeoutOf(op *stop, i int, w *world) int64 {
-	timeout := s.procTimeout(op.rec.ProcTimeoutNs, w)
-	if w != nil && w.rec.LeaveByNs != 0 {
-		timeout = min(timeout, max(w.rec.LeaveByNs-op.targets[i].DueNs, 1)) // members take 0 for their default
-	}
-	return min(timeout, cmp.Or(op.targets[i].ProcTimeoutNs, timeout))
-}
-
-// hasten moves the deadline of a running operation forward, never back. Targets that have their
-// orders get new ones, with the shorter timeout.
+// shortenStop gives an operation a timeout that counts from now, if that makes its deadline
+// earlier. Open targets that have an order get a new order with that timeout.
 func (s *State) hasten(op *stop, timeout int64) {
 	deadline := s.core.ClockNs + timeout + s.core.Settings.GetStopMarginNs()
 	if op.rec.Done || deadline >= op.rec.DeadlineNs {
@@ -69,91 +146,132 @@ func (s *State) hasten(op *stop, timeout int64) {
 	}
 }
 
+// moveStopDeadline stores a new deadline and timeout of an operation. It notifies the scheduler,
+// since the hosts of the operation's worlds become free at another time.
 func (s *State) moveDeadline(op *stop, deadline, timeout int64) {
 	rec := proto.CloneOf(op.rec)
-	rec.DeadlineNs, rec.ProcTimeoutNs = deadline, timeout
+	rec.DeadlineNs = deadline
+	rec.ProcTimeoutNs = timeout
 	s.putStop(op, rec)
 	s.timer(Timer{AtNs: deadline, Kind: TimerStop, ID: rec.Operation})
 	for generation := range sorted(op.open) {
 		if w := s.byGeneration[generation]; w != nil {
-			s.worldChanged(w) // its hosts are free at another time
+			s.worldChanged(w)
 		}
 	}
 }
 
-// A world leaves its hosts max-grace after its time limit, its preemption or a drain. That time
-// follows from those events and not from the stop, so no further stop gains anything. It is stored
-// in the world, since an operation may wait for other worlds, too.
+// The following functions set and enforce the leave-by time.
 
-const unbounded = int64(math.MaxInt64)
-
-// maxGraceOf returns the max-grace of a world. One that has only hosts of its own has none.
-func (s *State) maxGraceOf(rec *musterv1.WorldRecord) (ns int64, ok bool) {
-	ns, ok = MaxGrace(s.core.Settings)
-	return ns, ok && s.follows(BoundsHolding) && !OnlyReserved(rec.Spec)
-}
-
-// leaveBy returns when the ranks of w, which stops, must have ended. The grace of a drain replaces
-// max-grace.
-func (s *State) leaveBy(w *world) int64 {
-	now, since, granted := s.core.ClockNs, unbounded, unbounded
-	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
-		if h := s.hostAt(p.Host); h.rec.Scheduling.GetGraceNs() != 0 {
-			granted = min(granted, h.rec.Scheduling.SinceNs+h.rec.Scheduling.GraceNs)
-		} else if h.isDraining() {
-			since = min(since, h.rec.Scheduling.SinceNs)
-		}
-		return true
-	})
-	due := unbounded
-	if limit := w.rec.Spec.GetTimeLimitNs(); limit != 0 {
-		due = now + limit - TimeUsed(w.rec, now)
-	}
-	if w.rec.Preemption != nil && w.rec.Spec.GetPreemptible() {
-		due = min(due, now, w.rec.Preemption.DeadlineNs)
-	}
-	most, ok := s.maxGraceOf(w.rec)
-	if since = min(since, due); !ok || granted != unbounded || since == unbounded {
-		return granted
-	}
-	// Promised starts count on the world's own grace, so a stop that asks for more cannot move them.
-	if own := s.procTimeout(0, w); due != unbounded && s.stops[w.rec.Stop].rec.ProcTimeoutNs > own {
-		return min(since+most, max(due, now)+own)
-	}
-	return since + most
-}
-
-// cutStop shortens the stop of w, if it has one, to the time that it may keep its hosts. Call it
-// whenever that time may have become earlier.
+// cutStop bounds the stop of w, if it has one, by the leave-by time of w. Call it whenever that
+// time may have become earlier.
 func (s *State) cutStop(w *world) {
-	op, now := s.stops[w.rec.Stop], s.core.ClockNs
+	op := s.stops[w.rec.Stop]
 	if op == nil || op.rec.Done || !s.follows(BoundsHolding) {
 		return
 	}
-	defer func() { s.armTimer(TimerOverstay, w.rec) }() // also for targets that were added
-	most, _ := s.maxGraceOf(w.rec)
-	by := max(s.leaveBy(w), now)
-	isFarOff := by > op.rec.DeadlineNs+most // even for endStrays
-	if isFarOff || w.rec.LeaveByNs != 0 && by >= w.rec.LeaveByNs {
+	// The timer is armed even if the leave-by time stays, because new targets may move its deadline.
+	defer func() { s.armTimer(TimerOverstay, w.rec) }()
+
+	maxGrace, _ := s.maxGraceOf(w.rec)
+	by := max(s.leaveBy(w), s.core.ClockNs)
+	if by > op.rec.DeadlineNs+maxGrace {
+		return // So late a time would bound nothing, not even the runs of endStrays.
+	}
+	if w.rec.LeaveByNs != 0 && by >= w.rec.LeaveByNs {
 		return
 	}
+	s.setLeaveBy(op, w, by)
+}
+
+// setLeaveBy stores an earlier leave-by time of w, and the time at which its operation gives up the
+// targets of w. A target whose timeout would end after the leave-by time gets a new order.
+func (s *State) setLeaveBy(op *stop, w *world, by int64) {
 	for _, i := range s.openTargets(op, w) {
 		if t := op.targets[i]; t.Order != 0 && t.DueNs+s.timeoutOf(op, i, w) > by {
 			s.scheduleStop(op, i)
 		}
 	}
 	giveUp := by
-	if s.mayRunAgain(w, w.rec.End) { // see mayStillStart
+	if s.mayRunAgain(w, w.rec.End) {
+		// A host may start a rank until its lease ends: see cancelUnstartedTarget.
 		giveUp = max(by, s.leasesEnd(w))
 	}
 	giveUp += s.core.Settings.GetStopMarginNs()
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LeaveByNs, rec.GiveUpNs = nonZero(by), nonZero(giveUp) })
-	if op.open[w.rec.Generation] == op.left && giveUp < op.rec.DeadlineNs {
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.LeaveByNs = nonZero(by)
+		rec.GiveUpNs = nonZero(giveUp)
+	})
+	if op.awaitsOnly(w) && giveUp < op.rec.DeadlineNs {
 		s.moveDeadline(op, giveUp, op.rec.ProcTimeoutNs)
 	}
 }
 
-// overstayDeadline returns when the stop of a world that was cut takes its next step.
+// maxGraceOf returns the setting max-grace, and whether it applies to a world. It does not apply to
+// a world that uses only the hosts that are reserved for it.
+func (s *State) maxGraceOf(rec *musterv1.WorldRecord) (ns int64, ok bool) {
+	ns, ok = MaxGrace(s.core.Settings)
+	return ns, ok && s.follows(BoundsHolding) && !OnlyReserved(rec.Spec)
+}
+
+// unbounded is the time of an event that does not occur. It is later than any other time.
+const unbounded = int64(math.MaxInt64)
+
+// leaveBy returns when the ranks of w, which has an operation, must have ended, or unbounded. The
+// table at the top of this file lists the cases.
+func (s *State) leaveBy(w *world) int64 {
+	drainGraceEnd, drainedSince := s.drainTimesOf(w)
+	if drainGraceEnd != unbounded {
+		return drainGraceEnd
+	}
+	due := s.limitOrPreemptionAt(w)
+	since := min(drainedSince, due)
+	maxGrace, hasMaxGrace := s.maxGraceOf(w.rec)
+	if !hasMaxGrace || since == unbounded {
+		return unbounded
+	}
+	// The scheduler promises starts that count on the world's own grace after its time limit or its
+	// preemption. A stop with a longer timeout must not delay those starts.
+	ownGrace := s.procTimeout(0, w)
+	if due != unbounded && s.stops[w.rec.Stop].rec.ProcTimeoutNs > ownGrace {
+		return min(since+maxGrace, max(due, s.core.ClockNs)+ownGrace)
+	}
+	return since + maxGrace
+}
+
+// drainTimesOf examines the drains of the hosts of w. graceEnd is the earliest end of a drain's own
+// grace, and since is the earliest start of a drain without a grace. Each may be unbounded.
+func (s *State) drainTimesOf(w *world) (graceEnd, since int64) {
+	graceEnd, since = unbounded, unbounded
+	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
+		h := s.hostAt(p.Host)
+		scheduling := h.rec.Scheduling
+		if scheduling.GetGraceNs() != 0 {
+			graceEnd = min(graceEnd, scheduling.SinceNs+scheduling.GraceNs)
+		} else if h.isDraining() {
+			since = min(since, scheduling.SinceNs)
+		}
+		return true
+	})
+	return graceEnd, since
+}
+
+// limitOrPreemptionAt returns when w, which has an operation, reaches its time limit or is
+// preempted, whichever is earlier. It returns unbounded if neither applies.
+func (s *State) limitOrPreemptionAt(w *world) int64 {
+	now := s.core.ClockNs
+	at := unbounded
+	if limit := w.rec.Spec.GetTimeLimitNs(); limit != 0 {
+		at = now + limit - TimeUsed(w.rec, now)
+	}
+	if w.rec.Preemption != nil && w.rec.Spec.GetPreemptible() {
+		// A victim that is stopping gets no more time for a save, so it is preempted by now.
+		at = min(at, now, w.rec.Preemption.DeadlineNs)
+	}
+	return at
+}
+
+// overstayDeadline returns when endOverstay takes its next step for a world with a leave-by time.
 func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	if rec.GiveUpNs == 0 || rec.Stop == 0 {
 		return 0, false
@@ -164,25 +282,16 @@ func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 	return rec.GiveUpNs, true
 }
 
-// claimedTargets returns the open targets of w that got the order in place of their hosts, if it
-// has a max-grace.
-func (s *State) claimedTargets(w *world) []int {
-	op := s.stops[w.rec.Stop]
-	_, isBounded := s.maxGraceOf(w.rec)
-	return slices.DeleteFunc(s.openTargets(op, w), func(i int) bool {
-		_, rec := s.lookup(id.SeatOf(op.targets[i].Proc))
-		return !isBounded || op.targets[i].Via != nil || !rec.isHosted() || s.hostOf(w, rec.rank) == nil
-	})
-}
-
-// endOverstay lets hosts kill the programs that had to stop by themselves. After GiveUpNs it is
-// stopTimedOut for one world.
+// endOverstay enforces the leave-by time of w in two steps. At that time it orders the hosts to
+// kill the programs that had to stop by themselves. After GiveUpNs it gives up the open targets of
+// w, as stopTimedOut does for a whole operation.
 func (s *State) endOverstay(w *world) {
-	op, claimed := s.stops[w.rec.Stop], s.claimedTargets(w)
-	for _, i := range claimed {
+	op := s.stops[w.rec.Stop]
+	for _, i := range s.claimedTargets(w) {
 		s.stopThroughHost(op, w, i)
 	}
-	if s.touch(w); s.core.ClockNs <= w.rec.GiveUpNs {
+	s.touch(w)
+	if s.core.ClockNs <= w.rec.GiveUpNs {
 		s.armTimer(TimerOverstay, w.rec)
 		return
 	}
@@ -192,37 +301,73 @@ func (s *State) endOverstay(w *world) {
 	}
 }
 
-// endStrays bounds the programs that a host still runs in a place that it loses. No stop order
-// reaches the host for a run that a restart has replaced, or for one that has claimed its rank.
-func (s *State) endStrays(w *world, p *musterv1.PlaceRecord, h *host) {
-	within, ok := s.maxGraceOf(w.rec)
-	if !ok || w.rec.Stop == 0 && w.isComplete() && w.rec.Timeouts.ProcTimeoutNs <= within {
-		return
+// joinedTargets returns the open targets of w that a host runs, but that got their orders
+// themselves because they have joined. It returns none if w has no max-grace.
+func (s *State) claimedTargets(w *world) []int {
+	if _, hasMaxGrace := s.maxGraceOf(w.rec); !hasMaxGrace {
+		return nil
 	}
-	if left := w.rec.LeaveByNs - s.core.ClockNs; w.rec.LeaveByNs != 0 && (left < within || h.rec.Scheduling.GetGraceNs() != 0) {
-		within = left
-	}
-	from, to := RanksOf(w.rec, p.Place)
-	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, &musterv1.Verdict{
-		Proc: s.hostRecord(h).ref(), Kind: musterv1.Verdict_KIND_VACATED, WithinNs: max(within, 1),
-		Vacated: &musterv1.Verdict_Vacated{Generation: w.rec.Generation, FirstRank: from, Ranks: to - from, Number: s.core.Number},
+	op := s.stops[w.rec.Stop]
+	return slices.DeleteFunc(s.openTargets(op, w), func(i int) bool {
+		t := op.targets[i]
+		_, rec := s.lookup(id.SeatOf(t.Proc))
+		hasJoined := t.Via == nil && rec.isHosted()
+		return !hasJoined || s.hostOf(w, rec.rank) == nil
 	})
 }
 
-// strayGrace returns Verdict.WithinNs for a run that the state no longer counts. Its host may have
-// missed the verdict of endStrays.
-func (s *State) strayGrace() int64 {
-	if most, ok := MaxGrace(s.core.Settings); ok && s.follows(BoundsHolding) {
-		return max(most, 1)
-	}
-	return 0
-}
-
-// applyMaxGrace applies a new max-grace to the worlds that have hosts.
+// applyMaxGrace applies a new value of the setting max-grace to all worlds, also to stops that have
+// begun.
 func (s *State) applyMaxGrace() {
 	for _, w := range s.worldsFrom("") {
 		s.keepTime(w)
 		s.cutStop(w)
 		s.armTimer(TimerIdle, w.rec)
 	}
+}
+
+// A stray is a run that goes on although the state no longer counts it. Orders to stop miss a run
+// that a restart has replaced, and bypass the host of a program that has joined. So the host gets
+// a verdict that bounds such runs.
+
+// endStrays sends a verdict to h, which loses the place p of w. The verdict bounds the time of the
+// programs that still run there, by max-grace or by the leave-by time of w.
+func (s *State) endStrays(w *world, p *musterv1.PlaceRecord, h *host) {
+	maxGrace, ok := s.maxGraceOf(w.rec)
+	if !ok {
+		return
+	}
+	hasCompleted := w.rec.Stop == 0 && w.isComplete()
+	if hasCompleted && w.rec.Timeouts.ProcTimeoutNs <= maxGrace {
+		return // The world's own grace is short enough.
+	}
+	within := maxGrace
+	if w.rec.LeaveByNs != 0 {
+		untilLeaveBy := w.rec.LeaveByNs - s.core.ClockNs
+		drainHasGrace := h.rec.Scheduling.GetGraceNs() != 0 // That grace may exceed max-grace.
+		if untilLeaveBy < maxGrace || drainHasGrace {
+			within = untilLeaveBy
+		}
+	}
+	from, to := RanksOf(w.rec, p.Place)
+	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, &musterv1.Verdict{
+		Proc:     s.hostRecord(h).ref(),
+		Kind:     musterv1.Verdict_KIND_VACATED,
+		WithinNs: max(within, 1), // 0 would mean no bound
+		Vacated: &musterv1.Verdict_Vacated{
+			Generation: w.rec.Generation,
+			FirstRank:  from,
+			Ranks:      to - from,
+			Number:     s.core.Number,
+		},
+	})
+}
+
+// strayGrace returns Verdict.WithinNs for a stray that its host reports: max-grace, or 0 if there
+// is none. The host may have missed the verdict of endStrays.
+func (s *State) strayGrace() int64 {
+	if maxGrace, ok := MaxGrace(s.core.Settings); ok && s.follows(BoundsHolding) {
+		return max(maxGrace, 1)
+	}
+	return 0
 }

@@ -6,20 +6,45 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A time limit counts while a world runs, over all its attempts. It does not count while the world
-// waits for hosts or pauses.
+// This file measures how long a world with a program uses its hosts, and limits that time. Whenever
+// a world is settled, trackRunTime decides in which of three states it is:
+//
+//	state      when                                       what limits it
+//	unplaced   it has no hosts                            nothing
+//	running    it has hosts, and countsAsRunning          its time limit
+//	idle       it has hosts, but pauses, or waits for     max-grace, if it has one
+//	           other roles or further hosts
+//
+// The time limit counts the running time of all attempts together. It has these steps:
+//
+//  1. If the spec asks for a warning, the programs get a signal shortly before the limit.
+//  2. At the limit the world is requeued, if it has a requeue left. Its attempt ends and uses no
+//     restart. It gives up its hosts, and queues behind the waiting worlds with a fresh limit.
+//  3. Otherwise the world is stopped and ends as Failed, whatever its restart policy.
+//
+// A program that fails after its warning is requeued, too. The roles of a job are requeued
+// together, but each task of an array has requeues of its own. The turn of a world is its position
+// in the queue by age, and only a requeue gives it a new turn.
+//
+// A world gives up its hosts when it has been idle on them for max-grace in all. It does so at once
+// for a pause that is too long. The world then rests: it keeps its turn, but gets no hosts until it
+// can use them.
+//
+// Scripts in testdata: time_limit.txt, requeue.txt, requeue_team.txt and max_grace_idle.txt.
 
-// keepTime notes since when w has hosts, and since when it runs.
+// trackRunTime stores since when w has hosts, since when it runs, and since when it is idle.
 func (s *State) keepTime(w *world) {
 	if !s.follows(worldsHaveTimeLimits) || w.rec.Spec.GetExec() == nil {
 		return
 	}
+	_, hasMaxGrace := s.maxGraceOf(w.rec)
 	placed := w.places.Len() > 0
-	runs := placed && (w.alive.all > 0 || w.rec.PausedUntilNs == 0 && len(w.vacant) == 0 && !w.rec.AwaitsRoles)
-	_, isBounded := s.maxGraceOf(w.rec)
-	runs = runs || isBounded && placed && !s.runsNothing(w) // a program computes even if it never joins
-	s.keepIdleTime(w, isBounded && placed && !runs)
-	if placed == (w.rec.PlacedNs != 0) && runs == (w.rec.RunningSinceNs != 0) {
+	runs := placed && s.countsAsRunning(w, hasMaxGrace)
+	s.keepIdleTime(w, hasMaxGrace && placed && !runs)
+
+	wasPlaced := w.rec.PlacedNs != 0
+	wasRunning := w.rec.RunningSinceNs != 0
+	if placed == wasPlaced && runs == wasRunning {
 		return
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
@@ -29,19 +54,31 @@ func (s *State) keepTime(w *world) {
 		}
 		if !placed {
 			rec.PlacedNs = 0
-		} else if rec.PlacedNs == 0 {
+		} else if !wasPlaced {
 			rec.PlacedNs = nonZero(s.core.ClockNs)
 		}
 	})
 	s.armTimeLimit(w)
 }
 
-// stopClock adds the present run of a world to its time.
-func (s *State) stopClock(rec *musterv1.WorldRecord) {
-	rec.RanNs, rec.RunningSinceNs = TimeUsed(rec, s.core.ClockNs), 0
+// countsAsRunning reports whether the time of w, which has hosts, counts toward its time limit.
+func (s *State) countsAsRunning(w *world, hasMaxGrace bool) bool {
+	mayStartRanks := w.rec.PausedUntilNs == 0 && len(w.vacant) == 0 && !w.rec.AwaitsRoles
+	if w.alive.all > 0 || mayStartRanks {
+		return true
+	}
+	// A program computes even if it never joins, and so never becomes Alive.
+	return hasMaxGrace && !s.runsNothing(w)
 }
 
-// TimeUsed returns how long a world has run by a time, in nanoseconds.
+// stopRunClock adds the present period of running to the time that a world has used, and ends that
+// period. rec must be a copy that the caller stores.
+func (s *State) stopClock(rec *musterv1.WorldRecord) {
+	rec.RanNs = TimeUsed(rec, s.core.ClockNs)
+	rec.RunningSinceNs = 0
+}
+
+// TimeUsed returns how long a world has run by the time nowNs, in nanoseconds. A requeue resets it.
 func TimeUsed(rec *musterv1.WorldRecord, nowNs int64) int64 {
 	if rec.RunningSinceNs == 0 {
 		return rec.RanNs
@@ -49,78 +86,78 @@ func TimeUsed(rec *musterv1.WorldRecord, nowNs int64) int64 {
 	return min(rec.RanNs+nowNs-rec.RunningSinceNs, maxClock)
 }
 
+// armTimeLimit reports the deadlines of the warning and of the time limit of w to the leader.
 func (s *State) armTimeLimit(w *world) {
 	s.armTimer(TimerWarning, w.rec)
 	s.armTimer(TimerTimeLimit, w.rec)
 }
 
-// timeLimitDeadline returns when a world has used its time. That can be over while it does not run:
-// the limit was lowered, or passed while the ranks ended for a restart.
+// timeLimitDeadline returns when a world reaches its time limit. A world with a stop operation has
+// no such deadline: its limit only affects leaveBy.
 func (s *State) timeLimitDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	limit := rec.Spec.GetTimeLimitNs()
-	ok = limit != 0 && rec.Stop == 0 && s.follows(worldsHaveTimeLimits)
+	applies := limit != 0 && rec.Stop == 0 && s.follows(worldsHaveTimeLimits)
 	if rec.RunningSinceNs == 0 {
-		return rec.AttemptSinceNs, ok && rec.RanNs >= limit
+		// A world that does not run may be beyond its limit. The limit was lowered, or it passed while
+		// the ranks ended for a restart. The deadline is then a time in the past.
+		return rec.AttemptSinceNs, applies && rec.RanNs >= limit
 	}
-	return rec.RunningSinceNs + limit - rec.RanNs, ok
+	return rec.RunningSinceNs + limit - rec.RanNs, applies
 }
 
+// warningDeadline returns when a world is warned of its time limit. It is warned once, and only
+// while it runs.
 func (s *State) warningDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	at, ok := s.timeLimitDeadline(rec)
-	warn := rec.Spec.GetWarn()
-	return at - warn.GetBeforeNs(), ok && warn != nil && rec.Warned == 0 && rec.RunningSinceNs != 0
+	limitAt, hasLimit := s.timeLimitDeadline(rec)
+	warning := rec.Spec.GetWarn()
+	awaitsWarning := warning != nil && rec.Warned == 0
+	return limitAt - warning.GetBeforeNs(), hasLimit && awaitsWarning && rec.RunningSinceNs != 0
 }
 
-// warn lets the hosts of w signal its programs.
+// warnOfTimeLimit notifies the hosts of w that its programs must get the signal of its warning.
 func (s *State) warn(w *world) {
-	left := nanoseconds(max(w.rec.Spec.TimeLimitNs-TimeUsed(w.rec, s.core.ClockNs), 0)).Round(nanoseconds(second))
+	leftNs := max(w.rec.Spec.TimeLimitNs-TimeUsed(w.rec, s.core.ClockNs), 0)
+	left := nanoseconds(leftNs).Round(nanoseconds(second))
 	s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT,
 		fmt.Sprintf("its programs get %s: its time limit ends in %v", SignalName(w.rec.Spec.Warn.Signal), left))
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Warned = s.core.Number })
 	s.announceNotices(w)
 }
 
-// endAtTimeLimit stops w, which will be Failed unless it is requeued.
+// endAtTimeLimit requeues w, which has reached its time limit. If no requeue is left, it stops w,
+// which ends as Failed.
 func (s *State) endAtTimeLimit(w *world) {
 	reason := fmt.Sprintf("reached its time limit of %v", nanoseconds(w.rec.Spec.TimeLimitNs))
-	if s.requeue(w, reason) {
+	requeued := s.requeue(w, reason)
+	if requeued {
 		return
 	}
 	s.blame(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, reason))
-	s.beginStop(endAll([]*world{w}, &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}), false, 0, reason)
+	failed := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}
+	s.beginStop(endAll([]*world{w}, failed), false, 0, reason)
 }
 
-// applySetTimeLimit changes the time limit of a world. The leader has checked that this delays no
-// reservation, since only it knows those.
+// A request can change the time limit of a world without a restart.
+
+// applySetTimeLimit changes the time limit of a world, or with 0 removes it. The leader has checked
+// that this delays no reservation, since the state does not contain reservations.
 func (s *State) applySetTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		w, limit := s.worlds[q.GetWorld()], q.GetTimeLimitNs()
+		w := s.worlds[q.GetWorld()]
 		if out := s.checkSetTimeLimit(w, q); out != nil {
 			return out
 		}
 		used := TimeUsed(w.rec, s.core.ClockNs)
-		if limit != w.rec.Spec.TimeLimitNs {
-			text := fmt.Sprintf("its time limit is %v now", nanoseconds(limit))
-			s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-				if rec.Spec.TimeLimitNs = limit; limit == 0 {
-					rec.Spec.Warn, rec.Spec.RequeueAtLimit, text = nil, 0, "it has no time limit now"
-				}
-				if limit == 0 || used < limit-rec.Spec.GetWarn().GetBeforeNs() {
-					rec.Warned = 0
-				}
-			})
-			s.armTimeLimit(w)
-			s.cutStop(w)
-			s.reviewMove(w)
-			s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT, text)
+		if limit := q.GetTimeLimitNs(); limit != w.rec.Spec.TimeLimitNs {
+			s.changeTimeLimit(w, limit, used)
 		}
 		answer := &musterv1.SetTimeLimitResponse{TimeUsedNs: used, Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_SetTimeLimit{SetTimeLimit: answer}}
 	})
 }
 
-// checkSetTimeLimit refuses a limit that w, which may be nil, cannot get. An administrator may
-// exceed that of the team.
+// checkSetTimeLimit refuses a limit that w cannot get. w may be nil. The greatest limit of the team
+// binds neither an administrator nor a request that does not extend the present limit.
 func (s *State) checkSetTimeLimit(w *world, q *musterv1.SetTimeLimitRequest) *musterv1.Outcome {
 	switch {
 	case !s.follows(worldsHaveTimeLimits):
@@ -128,45 +165,79 @@ func (s *State) checkSetTimeLimit(w *world, q *musterv1.SetTimeLimitRequest) *mu
 	case w == nil:
 		return s.refuseNoWorld(q.GetWorld())
 	case w.rec.End != nil:
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: its time limit cannot be changed", w.rec.World)
+		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+			"world %s is stopping: its time limit cannot be changed", w.rec.World)
 	case w.rec.Spec.GetExec() == nil:
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "world", "world %s has no program, so it can have no time limit", w.rec.World)
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "world",
+			"world %s has no program, so it can have no time limit", w.rec.World)
 	}
 	if out := checkGeneration(w.rec, q.GetGeneration()); out != nil {
 		return out
 	}
-	limit, present := q.GetTimeLimitNs(), w.rec.Spec.TimeLimitNs
+	limit := q.GetTimeLimitNs()
 	if limit != 0 {
 		if out := checkTimeLimit("time_limit_ns", limit, w.rec.Spec.Warn); out != nil {
 			return out
 		}
+		if present := w.rec.Spec.TimeLimitNs; present == 0 || limit <= present {
+			return nil // The world gains no time.
+		}
 	}
-	if isShorter := limit != 0 && (present == 0 || limit <= present); isShorter || s.entry.rights.IsAdmin() {
+	if s.entry.rights.IsAdmin() {
 		return nil
 	}
 	return s.checkTeamTime("time_limit_ns", w.rec.Team, w.rec.Spec, limit)
 }
 
-// checkTimeLimit refuses a limit outside its range, or one that leaves no time before its warning.
-func checkTimeLimit(field string, limit int64, warn *musterv1.TimeWarning) *musterv1.Outcome {
+// checkTimeLimit refuses a limit that is out of range, or that leaves no time before its warning.
+// The warning may be nil.
+func checkTimeLimit(field string, limit int64, warning *musterv1.TimeWarning) *musterv1.Outcome {
 	switch {
 	case limit < second || limit > year:
-		return refuseField(musterv1.Reason_REASON_INVALID, field, "a time limit of %v: must be 1s to 365 days", nanoseconds(limit))
-	case warn.GetBeforeNs() >= limit:
+		return refuseField(musterv1.Reason_REASON_INVALID, field,
+			"a time limit of %v: must be 1s to 365 days", nanoseconds(limit))
+	case warning.GetBeforeNs() >= limit:
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field,
 			"the warning would come %v before a time limit of %v: choose a longer limit, or a later warning",
-			nanoseconds(warn.BeforeNs), nanoseconds(limit))
+			nanoseconds(warning.BeforeNs), nanoseconds(limit))
 	}
 	return nil
 }
 
-// requeue ends the attempt of a world whose time is over. It returns false if no requeue is left.
+// changeTimeLimit stores a new limit of w, which has run for the time used. A limit of 0 also
+// removes the warning and the requeues from the spec.
+func (s *State) changeTimeLimit(w *world, limit, used int64) {
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Spec.TimeLimitNs = limit
+		if limit == 0 {
+			rec.Spec.Warn = nil
+			rec.Spec.RequeueAtLimit = 0
+			rec.Warned = 0
+		} else if used < limit-rec.Spec.GetWarn().GetBeforeNs() {
+			rec.Warned = 0 // The time of the warning is in the future, so the world is warned again.
+		}
+	})
+	s.armTimeLimit(w)
+	s.cutStop(w)
+	s.reviewMove(w)
+	text := "it has no time limit now"
+	if limit != 0 {
+		text = fmt.Sprintf("its time limit is %v now", nanoseconds(limit))
+	}
+	s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT, text)
+}
+
+// A requeue has two halves. endTurn stops the ranks. When they have ended, nextAttempt calls
+// takeNewTurn, and releases the hosts. A job counts a requeue as soon as one of its worlds begins
+// it, and each world with a lower count then follows.
+
+// requeue begins a requeue of w, whose time is over. It returns false if no requeue is left.
 func (s *State) requeue(w *world, why string) bool {
-	most := w.rec.Spec.GetRequeueAtLimit()
-	if !s.follows(limitsRequeue) || w.rec.Requeues >= most {
+	allowed := w.rec.Spec.GetRequeueAtLimit()
+	if !s.follows(limitsRequeue) || w.rec.Requeues >= allowed {
 		return false
 	}
-	why = fmt.Sprintf("is requeued (%d of %d): %s", w.rec.Requeues+1, most, why)
+	why = fmt.Sprintf("is requeued (%d of %d): %s", w.rec.Requeues+1, allowed, why)
 	if r := s.sharingRole(w.rec); r != nil {
 		s.requeueJob(r.job, w, why)
 		s.awaitPeers(w)
@@ -175,48 +246,28 @@ func (s *State) requeue(w *world, why string) bool {
 	return true
 }
 
-// requeueWarned is requeue for a program that has failed since its warning. Many programs save at
-// that signal and exit with a code of their own.
+// requeueWarned requeues w if its program has failed after its warning, and reports whether it did.
+// Many programs save at that signal, and then exit with a code of their own. So the failure does
+// not count against the host either. An exit code on which the policy gives up prevents the
+// requeue.
 func (s *State) requeueWarned(w *world) bool {
-	c, policy := w.rec.FirstCause, w.rec.Spec.GetRestart()
+	cause := w.rec.FirstCause
+	policy := w.rec.Spec.GetRestart()
 	if r := s.sharingRole(w.rec); r != nil && policy == nil {
 		policy = r.jobPolicy()
 	}
-	if w.rec.Warned == 0 || !mayFollowPeer(c, policy) || !s.requeue(w, "after the warning of its time limit, "+c.Text) {
+	if w.rec.Warned == 0 || !mayFollowPeer(cause, policy) {
 		return false
 	}
-	s.clearHost(w.rec, c)
-	return true
-}
-
-func (s *State) endTurn(w *world, why string) {
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, why))
-	s.beginStop([]ending{{world: w, restarting: s.ranksToYield(w), allFailed: true}}, false, 0, why)
-}
-
-// takeNewTurn renews the limit and the turn of w if its attempt has ended for a requeue, and
-// reports whether it has. The cause may be nil.
-func (s *State) takeNewTurn(w *world, cause *musterv1.Cause) bool {
-	if !s.follows(limitsRequeue) || cause.GetFault() != musterv1.Cause_FAULT_TIME_LIMIT && w.rec.Requeues >= s.jobRequeues(w.rec) {
-		return false
+	requeued := s.requeue(w, "after the warning of its time limit, "+cause.Text)
+	if requeued {
+		s.clearHost(w.rec, cause)
 	}
-	s.core.Generation++
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Requeues, rec.Turn = max(rec.Requeues+1, s.jobRequeues(rec)), s.core.Generation
-		s.keepRunTime(rec)
-		rec.RanNs, rec.RunningSinceNs, rec.Warned = 0, 0, 0
-	})
-	return true
+	return requeued
 }
 
-func (s *State) jobRequeues(w *musterv1.WorldRecord) uint32 {
-	if r := s.sharingRole(w); r != nil {
-		return r.job.rec.Requeues
-	}
-	return 0
-}
-
-// requeueJob counts the requeue that w begins, unless another world of j has just begun it.
+// requeueJob counts the requeue that w begins, unless another world of j has begun it already. It
+// also resets the time and the warning that the roles hand on to their next worlds.
 func (s *State) requeueJob(j *job, w *world, why string) {
 	if j.rec.Requeues > w.rec.Requeues {
 		return
@@ -226,13 +277,14 @@ func (s *State) requeueJob(j *job, w *world, why string) {
 		rec.Requeues++
 		for _, r := range rec.Roles {
 			if r.Past != nil {
-				r.Past.RanNs, r.Past.Warned = 0, 0
+				r.Past.RanNs = 0
+				r.Past.Warned = 0
 			}
 		}
 	})
 }
 
-// followRequeue requeues the worlds of j that have not reached a limit of their own.
+// followRequeue requeues the worlds of j that have not yet taken part in its latest requeue.
 func (s *State) followRequeue(j *job) {
 	if j.rec.Requeues == 0 {
 		return
@@ -241,11 +293,13 @@ func (s *State) followRequeue(j *job) {
 		if w.rec.Requeues >= j.rec.Requeues || w.rec.End != nil {
 			continue
 		}
-		if w.rec.Stop != 0 && w.places.Len() == 0 { // it follows when its stop ends
-			continue
+		if w.rec.Stop != 0 && w.places.Len() == 0 {
+			continue // The world follows when its stop is over.
 		}
-		switch s.awaitPeers(w); {
+		s.awaitPeers(w)
+		switch {
 		case w.rec.Stop != 0:
+			continue // The world takes its new turn in nextAttempt.
 		case w.places.Len() == 0:
 			s.takeNewTurn(w, nil)
 		default:
@@ -254,11 +308,13 @@ func (s *State) followRequeue(j *job) {
 	}
 }
 
-// awaitPeers lets w get its next hosts together with the worlds of its job that run now. A world
-// without hosts comes after those, since it may never fit beside them.
+// regroupForRequeue lets w get its next hosts together with the other worlds of its job that have
+// hosts now. A world without hosts comes after those worlds, since it may never fit beside them.
+// rules_preemption.go explains regrouping.
 func (s *State) awaitPeers(w *world) {
 	switch {
 	case AwaitsRegrouping(w.rec):
+		return
 	case w.places.Len() > 0:
 		s.setRegrouping(w, regroupLeaving)
 	case w.rec.Regrouping != regroupQueued:
@@ -266,27 +322,52 @@ func (s *State) awaitPeers(w *world) {
 	}
 }
 
-// A world is idle while it has hosts and its time limit stands still: it pauses, or waits for other
-// roles or hosts. After max-grace of that in all, it gives up its hosts. It then rests: it keeps
-// its turn, but gets no hosts until it can use them.
-
-// longPause is the longest pause through which a world keeps its hosts, if there is a max-grace.
-const longPause = 60 * second
-
-// Rests reports whether a waiting world may get no hosts, since it would run nothing on them. The
-// roles that a member of a gang waits for may need that gang to be placed.
-func Rests(w *musterv1.WorldRecord) bool {
-	return hasRested(w) && (w.PausedUntilNs != 0 || w.AwaitsRoles && w.Gang == 0)
+// endTurn stops the ranks of w for a requeue.
+func (s *State) endTurn(w *world, why string) {
+	s.blame(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, why))
+	s.beginStop([]ending{{world: w, restarting: s.ranksToYield(w), allFailed: true}}, false, 0, why)
 }
 
-func hasRested(w *musterv1.WorldRecord) bool {
-	return w.RestedAttempt != 0 && w.RestedAttempt == w.Attempt
+// takeNewTurn completes a requeue of w, and reports whether there was one. There was if the attempt
+// has ended at the time limit, or if the job of w has more requeues than w. The cause may be nil.
+func (s *State) takeNewTurn(w *world, cause *musterv1.Cause) bool {
+	if !s.follows(limitsRequeue) {
+		return false
+	}
+	endedAtLimit := cause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT
+	if !endedAtLimit && w.rec.Requeues >= s.jobRequeues(w.rec) {
+		return false
+	}
+	s.core.Generation++ // Turns are compared with generations, so they come from the same counter.
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Requeues = max(rec.Requeues+1, s.jobRequeues(rec))
+		rec.Turn = s.core.Generation
+		s.keepRunTime(rec)
+		rec.RanNs = 0
+		rec.RunningSinceNs = 0
+		rec.Warned = 0
+	})
+	return true
 }
 
-// keepIdleTime notes whether w is idle. The count begins anew once it has had no hosts.
+// jobRequeues returns how often the job of a world was requeued. It returns 0 if the world shares
+// no requeues with a job.
+func (s *State) jobRequeues(w *musterv1.WorldRecord) uint32 {
+	if r := s.sharingRole(w); r != nil {
+		return r.job.rec.Requeues
+	}
+	return 0
+}
+
+// The following functions limit the idle time. They apply only to worlds with a max-grace.
+
+// trackIdleTime stores since when w is idle, and how long it was idle before. That sum starts at 0
+// again once w has no hosts.
 func (s *State) keepIdleTime(w *world, idle bool) {
 	placed := w.places.Len() > 0
-	if idle == (w.rec.IdleSinceNs != 0) && (placed || w.rec.IdledNs == 0) {
+	wasIdle := w.rec.IdleSinceNs != 0
+	mustReset := !placed && w.rec.IdledNs != 0
+	if idle == wasIdle && !mustReset {
 		return
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
@@ -294,41 +375,73 @@ func (s *State) keepIdleTime(w *world, idle bool) {
 		case idle:
 			rec.IdleSinceNs = nonZero(s.core.ClockNs)
 		case placed:
-			rec.IdleSinceNs, rec.IdledNs = 0, min(rec.IdledNs+s.core.ClockNs-rec.IdleSinceNs, maxTimeout)
+			rec.IdledNs = min(rec.IdledNs+s.core.ClockNs-rec.IdleSinceNs, maxTimeout)
+			rec.IdleSinceNs = 0
 		default:
-			rec.IdleSinceNs, rec.IdledNs = 0, 0
+			rec.IdledNs = 0
+			rec.IdleSinceNs = 0
 		}
 	})
 	s.armTimer(TimerIdle, w.rec)
 }
 
+// idleDeadline returns when a world has been idle on its hosts for max-grace in all.
 func (s *State) idleDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	most, ok := s.maxGraceOf(rec)
-	return rec.IdleSinceNs + most - rec.IdledNs, ok && rec.IdleSinceNs != 0 && rec.Stop == 0
+	maxGrace, hasMaxGrace := s.maxGraceOf(rec)
+	isIdle := rec.IdleSinceNs != 0 && rec.Stop == 0
+	return rec.IdleSinceNs + maxGrace - rec.IdledNs, hasMaxGrace && isIdle
 }
 
-// PausesLeft returns for how long in all a world may keep its hosts through further pauses, once it
-// has run for some time. Beyond longPause it must have run as long as it idles, so a program that
-// only fails soon rests, and a long run keeps its hosts through a restart.
-func PausesLeft(w *musterv1.WorldRecord, maxGraceNs, ranNs int64) int64 {
-	return min(maxGraceNs, max(longPause, ranNs)) - w.IdledNs
-}
+// longPause is the longest pause through which a world keeps its hosts, if it has a max-grace.
+const longPause = 60 * second
 
-// restThrough lets w rest at once if it could not keep its hosts until the end of a pause.
+// giveUpHostsForPause takes the hosts of w at the start of a pause, if w may not keep them until
+// the end of that pause.
 func (s *State) restThrough(w *world, pauseNs int64) {
-	if most, ok := s.maxGraceOf(w.rec); ok && pauseNs > min(PausesLeft(w.rec, most, TimeUsed(w.rec, s.core.ClockNs)), longPause) {
+	maxGrace, ok := s.maxGraceOf(w.rec)
+	if !ok {
+		return
+	}
+	left := PausesLeft(w.rec, maxGrace, TimeUsed(w.rec, s.core.ClockNs))
+	if pauseNs > min(left, longPause) {
 		s.rest(w)
 	}
 }
 
-// rest takes the hosts of w, unless it runs something there.
+// PausesLeft returns for how long in all a world may keep its hosts through further pauses, once it
+// has run for ranNs. It may be idle for a minute or as long as it has run, but at most for
+// max-grace. So a program that keeps failing early loses its hosts, and a long run keeps them
+// through a restart.
+func PausesLeft(w *musterv1.WorldRecord, maxGraceNs, ranNs int64) int64 {
+	return min(maxGraceNs, max(longPause, ranNs)) - w.IdledNs
+}
+
+// giveUpIdleHosts takes the hosts of w and lets it rest, unless it still runs a program there.
 func (s *State) rest(w *world) {
-	if s.touch(w); !s.runsNothing(w) {
+	s.touch(w)
+	if !s.runsNothing(w) {
 		return
 	}
 	if w.places.Len() > 0 {
-		s.emitWorld(w, musterv1.Event_KIND_PREEMPTION, "it gives up its hosts while it runs nothing, and keeps its turn in the queue")
+		s.emitWorld(w, musterv1.Event_KIND_PREEMPTION,
+			"it gives up its hosts while it runs nothing, and keeps its turn in the queue")
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.RestedAttempt = rec.Attempt })
 	s.giveUpHosts(w)
+}
+
+// Rests reports whether a waiting world must get no hosts, since it would run nothing on them. It
+// has given up idle hosts in this attempt, and still pauses or waits for other roles.
+func Rests(w *musterv1.WorldRecord) bool {
+	if !hasRested(w) {
+		return false
+	}
+	// A member of a gang does not rest for other roles, since those may need the gang to be placed.
+	restsForRoles := w.AwaitsRoles && w.Gang == 0
+	return w.PausedUntilNs != 0 || restsForRoles
+}
+
+// hasRested reports whether giveUpIdleHosts has let a world rest in its present attempt.
+func hasRested(w *musterv1.WorldRecord) bool {
+	return w.RestedAttempt != 0 && w.RestedAttempt == w.Attempt
 }

@@ -5,17 +5,39 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A command only notes which worlds it has changed. They are settled when it ends: each gets its
-// new status, is stopped if its policy requires that, or ends. So no world disappears while a
-// command still works on it.
+// The status of a world follows from facts: its stop operation, its spec and the health of its
+// ranks. A command changes such facts, and only touches the worlds that it has changed. They are
+// settled when the command ends, so no world disappears while a command still works on it.
+//
+// settleWorld first applies the rules that may begin a stop operation. Then the first row that
+// applies decides:
+//
+//	the world                                what follows
+//	has an operation with open targets       it stays Stopping or Restarting
+//	has an operation, and restarts           its next attempt begins
+//	has an operation, and an end             it ends with that condition
+//	awaits its creation                      it is removed if it is empty
+//	has only completed ranks                 it ends as Completed
+//	has all its ranks, and all are healthy   it is Live
+//	is starting                              it is Unhealthy while a rank is, else Starting
+//	has the status Live                      it becomes Unhealthy
+//	otherwise                                it keeps its status: Pending, Unhealthy, or Restarting
+//	                                         during a pause
+//
+// Two timeouts evict a world, which then stops and ends as Failed. The start timeout applies until
+// the world is Live in its attempt. After that, the eviction timeout applies while it is Unhealthy.
+//
+// A world is in trouble from a failure until it is Live again, or has ended. setCondition adds up
+// that time, which users see as lost time.
+//
+// Scripts in testdata: world_lifecycle.txt, starting.txt, evictions.txt, hosts_start_timeout.txt,
+// preempt_start_timeout.txt and restart_after_eviction_time.txt.
 
-// touch notes that w has changed and must be settled.
+// touch notes that w has changed and must be settled. The pool is never settled.
 func (s *State) touch(w *world) {
 	if !w.touched && w != s.pool.members {
 		w.touched = true
@@ -23,20 +45,27 @@ func (s *State) touch(w *world) {
 	}
 }
 
-// because notes what has just happened to w. If that made a world unhealthy, it becomes the
-// reason of the new condition.
+// noteUnhealthyReason notes what has just happened to w. The first event after which w must become
+// Unhealthy is the reason of that condition.
 func (s *State) because(w *world, what string) {
-	if status := w.rec.Condition.Status; w.reason == "" &&
-		(status == musterv1.Status_STATUS_LIVE && !w.isLive() || status == musterv1.Status_STATUS_STARTING && w.unhealthy.Len() > 0) {
+	if w.reason != "" {
+		return
+	}
+	status := w.rec.Condition.Status
+	ceasesToBeLive := status == musterv1.Status_STATUS_LIVE && !w.isLive()
+	startsUnhealthy := status == musterv1.Status_STATUS_STARTING && w.unhealthy.Len() > 0
+	if ceasesToBeLive || startsUnhealthy {
 		w.reason = what
 	}
 }
 
-// settle settles the worlds that have changed, and then the stops that have ended with them. A
-// command that returns a world's status or the state's number calls it first.
+// settle settles the worlds that were touched, and then their stop operations and jobs. Jobs can
+// touch further worlds, so it repeats until nothing is left. A command calls it before it returns
+// the status of a world or the state's number.
 func (s *State) settle() {
 	for round := 0; len(s.entry.touched) > 0 || s.pool.grown || len(s.entry.jobs) > 0; round++ {
-		if round > MaxTasks { // a refusal is better than three servers that hang, also in each replay
+		if round > MaxTasks {
+			// The panic becomes a refusal. An endless loop would hang all servers, and each replay.
 			panic("the worlds do not settle: two rules undo each other")
 		}
 		for _, w := range s.entry.touched {
@@ -55,121 +84,54 @@ func (s *State) settle() {
 	}
 }
 
-// clearTouched empties the list.
+// clearTouched empties the list of touched worlds, and forgets their reasons.
 func (s *State) clearTouched() {
 	for i, w := range s.entry.touched {
-		w.touched, w.reason = false, ""
+		w.touched = false
+		w.reason = ""
 		s.entry.touched[i] = nil
 	}
 	s.entry.touched = s.entry.touched[:0]
 }
 
+// settleWorld derives the status of w, or ends it. The table at the top of this file lists the
+// cases.
 func (s *State) settleWorld(w *world) {
+	// These rules may begin a stop operation, at once or through a timer.
 	s.finishMpirun(w)
 	s.heal(w)
 	s.limitFinish(w)
 	s.settlePreemption(w)
 	s.settleMove(w)
 	s.settleSize(w)
+
+	hasStop := w.rec.Stop != 0
 	switch {
-	case w.rec.Stop != 0:
-		switch {
-		case s.stops[w.rec.Stop].open[w.rec.Generation] > 0:
-		case w.rec.End == nil:
-			if s.nextAttempt(w); w.rec.Stop == 0 {
-				s.settleWorld(w) // it may be Live or complete: no rank had to start again
-				return
-			}
-		default:
-			s.endWorld(w, w.rec.End.Status, w.rec.End.Reason)
-			return
+	case hasStop && s.stops[w.rec.Stop].open[w.rec.Generation] > 0:
+		s.settleUseOfHosts(w)
+	case hasStop && w.rec.End == nil:
+		s.nextAttempt(w)
+		if w.rec.Stop == 0 {
+			s.settleWorld(w) // If no rank had to start again, the world may be Live or complete.
+		} else {
+			s.settleUseOfHosts(w) // A drain has begun another operation.
 		}
+	case hasStop:
+		s.endWorld(w, w.rec.End.Status, w.rec.End.Reason)
+	case w.rec.Spec == nil && w.empty():
+		s.removeWorld(w)
 	case w.rec.Spec == nil:
-		if w.empty() {
-			s.removeWorld(w)
-			return
-		}
+		s.settleUseOfHosts(w)
 	case w.isComplete():
 		s.endWorld(w, musterv1.Status_STATUS_COMPLETED, "every rank completed")
-		return
-	case w.isLive():
-		if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE {
-			s.setCondition(w, musterv1.Status_STATUS_LIVE, "every wanted rank is there and healthy")
-			s.armTimer(TimerGrowth, w.rec)
-		}
-	case isStarting(w.rec.Condition):
-		s.settleStart(w)
-	case w.rec.Condition.Status == musterv1.Status_STATUS_LIVE:
-		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
-		if timeout := w.rec.Timeouts.EvictionNs; timeout != Never {
-			s.timer(Timer{AtNs: s.core.ClockNs + timeout, Kind: TimerEviction, ID: w.rec.Generation})
-		}
-	}
-	if w.rec.Stop == 0 && !slices.Equal(s.vacantPlaces(w), w.vacant) {
-		s.wait(w) // a process has taken a rank, or left it
-		s.endPending(w)
-	}
-	if len(w.vacant) == 0 {
-		s.leaveGang(w)
-		s.dropClaim(w)
-	} else {
-		s.worldChanged(w) // its ranks decide whether it can give up its hosts
-	}
-	s.keepTime(w)
-}
-
-// isStarting reports whether a world has its hosts and has not been Live in its attempt.
-func isStarting(c *musterv1.Condition) bool {
-	return c.Status == musterv1.Status_STATUS_STARTING || c.Status == musterv1.Status_STATUS_UNHEALTHY && !c.WasLive
-}
-
-// settleStart makes a starting world Unhealthy for as long as one of its ranks is. Its start
-// timeout keeps running.
-func (s *State) settleStart(w *world) {
-	rank, unhealthy := w.unhealthy.Min()
-	switch {
-	case unhealthy == (w.rec.Condition.Status == musterv1.Status_STATUS_UNHEALTHY):
-	case !unhealthy:
-		s.setCondition(w, musterv1.Status_STATUS_STARTING, "starting")
-	case w.reason != "":
-		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
 	default:
-		_, rec := s.lookup(id.Worker(w.rec.World, rank))
-		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, fmt.Sprintf("rank %d on %s: %s", rank, rec.machine(), cmp.Or(rec.cause(), "an actor failed")))
+		s.settleStatusOfAttempt(w)
+		s.settleUseOfHosts(w)
 	}
 }
 
-// lostNs returns how long a world has been in trouble, in all.
-func (s *State) lostNs(rec *musterv1.WorldRecord) int64 {
-	if !rec.InTrouble {
-		return rec.LostNs
-	}
-	return min(rec.LostNs+s.core.ClockNs-rec.Condition.SinceNs, maxClock)
-}
-
-// isInTrouble reports whether a world is in trouble once it has a new status.
-func isInTrouble(rec *musterv1.WorldRecord, status musterv1.Status) bool {
-	switch fault := rec.FirstCause.GetFault(); status {
-	case musterv1.Status_STATUS_UNHEALTHY:
-		return true
-	case musterv1.Status_STATUS_RESTARTING:
-		return rec.InTrouble || fault != musterv1.Cause_FAULT_REQUEST && fault != musterv1.Cause_FAULT_PREEMPTION &&
-			fault != musterv1.Cause_FAULT_GROWTH && fault != musterv1.Cause_FAULT_TIME_LIMIT
-	case musterv1.Status_STATUS_STOPPING:
-		return rec.InTrouble || rec.End.GetStatus() == musterv1.Status_STATUS_FAILED && fault != musterv1.Cause_FAULT_TIME_LIMIT
-	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING:
-		return rec.InTrouble
-	}
-	return false
-}
-
-func (w *world) isLive() bool {
-	if n, definite := wanted(w.rec.Spec); definite {
-		return w.joined == n && w.healthy == n
-	}
-	return w.joined > 0 && w.healthy == w.joined
-}
-
+// isComplete reports whether all ranks of w have completed. An open world has no fixed size, so
+// those that have joined count, and there must be at least one.
 func (w *world) isComplete() bool {
 	if n, definite := wanted(w.rec.Spec); definite {
 		return w.completed == n
@@ -177,8 +139,17 @@ func (w *world) isComplete() bool {
 	return w.joined > 0 && w.completed == w.joined
 }
 
-// stopsOnFailure reports whether a world stops when a rank fails. By default worlds with a program
-// do.
+// isLive reports whether all ranks of w have joined and are healthy. An open world needs at least
+// one rank.
+func (w *world) isLive() bool {
+	if n, definite := wanted(w.rec.Spec); definite {
+		return w.joined == n && w.healthy == n
+	}
+	return w.joined > 0 && w.healthy == w.joined
+}
+
+// stopsOnFailure reports whether a world stops when a rank fails. By default, only worlds with a
+// program do.
 func stopsOnFailure(spec *musterv1.WorldSpec) bool {
 	switch spec.GetOnFailure() {
 	case musterv1.FailurePolicy_FAILURE_POLICY_STOP:
@@ -189,25 +160,98 @@ func stopsOnFailure(spec *musterv1.WorldSpec) bool {
 	return spec.GetExec() != nil
 }
 
-// setCondition changes the status of w now.
+// settleStatusOfAttempt derives the status of w from the health of its ranks. w has a spec and no
+// stop operation.
+func (s *State) settleStatusOfAttempt(w *world) {
+	hasStatusLive := w.rec.Condition.Status == musterv1.Status_STATUS_LIVE
+	switch {
+	case w.isLive():
+		if !hasStatusLive {
+			s.setCondition(w, musterv1.Status_STATUS_LIVE, "every wanted rank is there and healthy")
+			s.armTimer(TimerGrowth, w.rec)
+		}
+	case isStarting(w.rec.Condition):
+		s.settleStart(w)
+	case hasStatusLive:
+		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
+		if timeout := w.rec.Timeouts.EvictionNs; timeout != Never {
+			s.timer(Timer{AtNs: s.core.ClockNs + timeout, Kind: TimerEviction, ID: w.rec.Generation})
+		}
+	}
+}
+
+// isStarting reports whether a world is Starting, or is Unhealthy before it was Live in its
+// attempt. A Pending world is not starting.
+func isStarting(c *musterv1.Condition) bool {
+	if c.Status == musterv1.Status_STATUS_UNHEALTHY {
+		return !c.WasLive
+	}
+	return c.Status == musterv1.Status_STATUS_STARTING
+}
+
+// settleStart makes a starting world Unhealthy for as long as one of its ranks is. Its start
+// timeout keeps running meanwhile.
+func (s *State) settleStart(w *world) {
+	rank, hasUnhealthyRank := w.unhealthy.Min()
+	isUnhealthy := w.rec.Condition.Status == musterv1.Status_STATUS_UNHEALTHY
+	if hasUnhealthyRank == isUnhealthy {
+		return
+	}
+	if !hasUnhealthyRank {
+		s.setCondition(w, musterv1.Status_STATUS_STARTING, "starting")
+		return
+	}
+	reason := w.reason
+	if reason == "" {
+		_, rec := s.lookup(id.Worker(w.rec.World, rank))
+		reason = fmt.Sprintf("rank %d on %s: %s", rank, rec.machine(), cmp.Or(rec.cause(), "an actor failed"))
+	}
+	s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, reason)
+}
+
+// settleUseOfHosts is the last step for a world that lives on. It updates the places for which w
+// waits, and the time that w has run. A world that waits for no host needs no gang and no claim.
+func (s *State) settleUseOfHosts(w *world) {
+	// The vacant places change when a process takes a rank by itself, or leaves it.
+	if w.rec.Stop == 0 && !slices.Equal(s.vacantPlaces(w), w.vacant) {
+		s.wait(w)
+		s.endPending(w)
+	}
+	if len(w.vacant) == 0 {
+		s.leaveGang(w)
+		s.dropClaim(w)
+	} else {
+		s.worldChanged(w) // Its ranks decide whether the scheduler can take its hosts.
+	}
+	s.keepTime(w)
+}
+
+// setCondition gives w a new status, and emits the event of that change.
 func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 	was := w.rec.Condition
-	if status == musterv1.Status_STATUS_STARTING && was.WasLive { // it was Live during its pause
+	if status == musterv1.Status_STATUS_STARTING && was.WasLive {
+		// The world was Live during its pause, so it cannot be starting in this attempt.
 		status = musterv1.Status_STATUS_UNHEALTHY
 	}
 	isLive := status == musterv1.Status_STATUS_LIVE
 	if isLive {
-		s.cordonOffender(w)
+		s.cordonOffender(w) // The cause of its trouble is final.
 	}
 	if isInTrouble(w.rec, status) != w.rec.InTrouble {
-		s.charge(w)
+		s.charge(w) // Usage in trouble is counted separately.
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.LostNs = s.lostNs(rec)
 		rec.InTrouble = isInTrouble(rec, status)
+		wasLiveInAttempt := was.WasLive && status != musterv1.Status_STATUS_RESTARTING
 		rec.Condition = &musterv1.Condition{
-			Status: status, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: clip(reason), WasLive: isLive || was.WasLive && status != musterv1.Status_STATUS_RESTARTING,
+			Status:      status,
+			SinceNs:     s.core.ClockNs,
+			SinceUnixMs: s.entry.wallMs,
+			Reason:      clip(reason),
+			WasLive:     isLive || wasLiveInAttempt,
 		}
+		// The start timeout keeps running while the world changes between Starting and Unhealthy.
 		if isStarting(was) && isStarting(rec.Condition) {
 			rec.StartUsedNs = min(rec.StartUsedNs+s.core.ClockNs-was.SinceNs, maxTimeout)
 		} else {
@@ -215,46 +259,107 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 		}
 		if isLive {
 			endTrouble(rec, was)
-			if rec.Refusals = 0; rec.Spec.GetElastic() == nil {
+			rec.Refusals = 0
+			if rec.Spec.GetElastic() == nil {
 				rec.HostsWithoutUser = nil
 			}
 		}
 	})
 	s.emit(&musterv1.Event{
-		Kind: musterv1.Event_KIND_WORLD_STATUS, World: w.rec.World, Generation: w.rec.Generation, Status: status, Text: reason,
+		Kind:       musterv1.Event_KIND_WORLD_STATUS,
+		World:      w.rec.World,
+		Generation: w.rec.Generation,
+		Status:     status,
+		Text:       reason,
 	})
 }
 
-// finishStop closes an operation whose targets are all done.
-func (s *State) finishStop(op *stop) {
-	if op == nil || op.rec.Done || op.left > 0 {
-		return
+// isInTrouble reports whether a world is in trouble once it has a new status.
+func isInTrouble(rec *musterv1.WorldRecord, status musterv1.Status) bool {
+	fault := rec.FirstCause.GetFault()
+	switch status {
+	case musterv1.Status_STATUS_UNHEALTHY:
+		return true
+	case musterv1.Status_STATUS_RESTARTING:
+		return rec.InTrouble || restartBeginsTrouble(fault)
+	case musterv1.Status_STATUS_STOPPING:
+		endsFailed := rec.End.GetStatus() == musterv1.Status_STATUS_FAILED
+		beginsTrouble := endsFailed && fault != musterv1.Cause_FAULT_TIME_LIMIT
+		return rec.InTrouble || beginsTrouble
+	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING:
+		return rec.InTrouble
 	}
-	rec := proto.CloneOf(op.rec)
-	rec.Done, rec.DoneNs = true, s.core.ClockNs
-	s.putStop(op, rec)
-	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_STOP_DONE, Text: fmt.Sprintf("operation %d is over", rec.Operation)})
-	s.forgetStops()
+	return false
 }
 
-// startDeadline returns when a world must have been Live. It may wait for hosts as long as it must,
-// unless it was created with a start timeout: that includes the wait, but not after a preemption.
+// restartBeginsTrouble reports whether a restart with some cause counts as trouble. A restart does
+// not if a user or a rule of scheduling has asked for it. A drain counts as a fault of the host.
+func restartBeginsTrouble(fault musterv1.Cause_Fault) bool {
+	switch fault {
+	case musterv1.Cause_FAULT_REQUEST, musterv1.Cause_FAULT_PREEMPTION,
+		musterv1.Cause_FAULT_GROWTH, musterv1.Cause_FAULT_TIME_LIMIT:
+		return false
+	}
+	return true
+}
+
+// timeInTrouble returns how long a world has been in trouble in all, in nanoseconds.
+func (s *State) lostNs(rec *musterv1.WorldRecord) int64 {
+	if !rec.InTrouble {
+		return rec.LostNs
+	}
+	return min(rec.LostNs+s.core.ClockNs-rec.Condition.SinceNs, maxClock)
+}
+
+// The following functions are the deadlines and the actions of the two timeouts.
+
+// startDeadline returns when a world is evicted unless it has been Live in its attempt. The timeout
+// usually counts only while the world is starting, so it may be Pending for any time. A world that
+// waits for other roles has no deadline.
 func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	since := rec.Condition.SinceNs - rec.StartUsedNs
-	given := rec.Spec.GetTimeouts().GetStartNs() != 0 && !wasPreempted(rec) && !s.gaveWay(rec) && !hasRested(rec) && rec.Requeues == 0
-	if given {
+	includesWait := s.startTimeoutIncludesWait(rec)
+	if includesWait {
 		since = rec.AttemptSinceNs
 	}
+	applies := false
 	switch rec.Condition.Status {
 	case musterv1.Status_STATUS_PENDING:
-		ok = given
+		applies = includesWait
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
-		ok = !rec.Condition.WasLive
+		applies = !rec.Condition.WasLive
 	}
-	return s.withGrace(since + rec.Timeouts.StartNs), ok && !rec.AwaitsRoles
+	return s.withGrace(since + rec.Timeouts.StartNs), applies && !rec.AwaitsRoles
 }
 
-// evictionDeadline returns when a world that was Live has been Unhealthy for too long.
+// startTimeoutIncludesWait reports whether the wait for hosts counts toward the start timeout of a
+// world. It does if the spec has a start timeout of its own. It does not after the world was
+// preempted, has given way with its job, has rested, or was requeued.
+func (s *State) startTimeoutIncludesWait(rec *musterv1.WorldRecord) bool {
+	if rec.Spec.GetTimeouts().GetStartNs() == 0 {
+		return false
+	}
+	if wasPreempted(rec) || s.gaveWay(rec) {
+		return false
+	}
+	return !hasRested(rec) && rec.Requeues == 0
+}
+
+// evictUnstarted evicts a world whose start timeout has passed. The reason names what it lacks.
+func (s *State) evictUnstarted(w *world) {
+	n, _ := wanted(w.rec.Spec)
+	missing := s.whyWaiting(w)
+	switch {
+	case n == 0:
+		missing = "no process joined"
+	case missing == "":
+		missing = fmt.Sprintf("%d of %d ranks healthy", w.healthy, n)
+	}
+	s.evict(w, fmt.Sprintf("not Live within %v of its creation (%s)", nanoseconds(w.rec.Timeouts.StartNs), missing))
+}
+
+// evictionDeadline returns when a world that was Live has been Unhealthy for too long. A world with
+// lost ranks is not evicted while its program still reports steps.
 func (s *State) evictionDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	if rec.Condition.Status != musterv1.Status_STATUS_UNHEALTHY || !rec.Condition.WasLive {
 		return 0, false
@@ -266,30 +371,23 @@ func (s *State) evictionDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 	return s.withGrace(at), rec.Timeouts.EvictionNs != Never
 }
 
-// evictUnstarted evicts a world whose start timeout has passed.
-func (s *State) evictUnstarted(w *world) {
-	n, _ := wanted(w.rec.Spec)
-	missing := fmt.Sprintf("%d of %d ranks healthy", w.healthy, n)
-	if why := s.whyWaiting(w); why != "" {
-		missing = why
-	}
-	if n == 0 {
-		missing = "no process joined"
-	}
-	s.evict(w, fmt.Sprintf("not Live within %v of its creation (%s)", nanoseconds(w.rec.Timeouts.StartNs), missing))
-}
-
 // evictUnhealthy evicts a world whose eviction timeout has passed.
+//
+// The steps of a program postpone both the eviction and the episode for lost ranks, so both can be
+// due at once. Then the restart policy comes first, if the world has one.
 func (s *State) evictUnhealthy(w *world) {
-	if at, lost := s.lostDeadline(w.rec); lost && at <= s.core.ClockNs && w.rec.Spec.GetRestart() != nil && s.follows(restartPrecedesEviction) {
-		s.beginEpisode(w, false) // its steps have put off both, and its policy comes first
+	episodeAt, hasLostRanks := s.lostDeadline(w.rec)
+	episodeIsDue := hasLostRanks && episodeAt <= s.core.ClockNs
+	if episodeIsDue && w.rec.Spec.GetRestart() != nil && s.follows(restartPrecedesEviction) {
+		s.beginEpisode(w, false)
 		return
 	}
 	s.evict(w, fmt.Sprintf("unhealthy for %v: %s", nanoseconds(w.rec.Timeouts.EvictionNs), w.rec.Condition.Reason))
 }
 
-// evict stops a world, which will be Failed.
+// evict stops a world, which ends as Failed.
 func (s *State) evict(w *world, why string) {
 	reason := "evicted: " + why
-	s.beginStop(endAll([]*world{w}, &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(reason)}), false, 0, reason)
+	failed := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(reason)}
+	s.beginStop(endAll([]*world{w}, failed), false, 0, reason)
 }

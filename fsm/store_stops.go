@@ -9,20 +9,50 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// stop is a stop operation, see world_stop.go.
+// This file stores stop operations. Their rules are in rules_stop.go and rules_stop_deadline.go.
+//
+// An operation has one record, and one more for each target: a member that it waits or has waited
+// for. Targets are only appended, so the rules identify a target by its position. A target is open
+// until it is done. The index and the counts of open targets are derived from the records, and
+// checkOpen verifies the counts.
+//
+// An operation that is done stays in the state while the record of an ended world refers to it. A
+// host may still report how one of its programs has ended (testdata/hosts_stop_dead_agent.txt).
+
+// stop is a stop operation.
 type stop struct {
 	rec     *musterv1.StopRecord
 	targets []*musterv1.StopTarget
-	index   map[id.Seat]int // of targets
-	open    map[uint64]int  // number of targets not done, by generation; Detached members have generation 0
-	left    int             // number of targets not done
+	index   map[id.Seat]int // the position of each member in targets
+	open    map[uint64]int  // the number of open targets by generation, 0 for Detached members
+	left    int             // the number of all open targets
 }
 
 func newStop() *stop {
 	return &stop{index: map[id.Seat]int{}, open: map[uint64]int{}}
 }
 
-// count adds a target of w, which is nil for Detached members, or removes it. by is +1 or -1.
+// putStop stores the record of an operation.
+func (s *State) putStop(op *stop, rec *musterv1.StopRecord) {
+	op.rec = rec
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Stop{Stop: rec}})
+}
+
+// addTarget appends a member of w to the targets of an operation, and returns its position. w is
+// nil for a Detached member. The target is not in the digest until the caller calls updateTarget.
+func (s *State) addTarget(op *stop, w *world, member *record) int {
+	i := len(op.targets)
+	op.index[member.seat()] = i
+	op.targets = append(op.targets, &musterv1.StopTarget{
+		Operation: op.rec.Operation,
+		Proc:      member.ref(),
+		Place:     uint32(i + 1),
+	})
+	op.count(w, +1)
+	return i
+}
+
+// countOpen changes the number of open targets of w by +1 or -1. w is nil for Detached members.
 func (op *stop) count(w *world, by int) {
 	generation := uint64(0)
 	if w != nil {
@@ -32,27 +62,8 @@ func (op *stop) count(w *world, by int) {
 	op.left += by
 }
 
-// putStopTarget stores the record of a target.
-func (s *State) putStopTarget(op *stop, i int, rec *musterv1.StopTarget) {
-	op.targets[i] = rec
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_StopTarget{StopTarget: rec}})
-}
-
-// putStop stores the record of an operation.
-func (s *State) putStop(op *stop, rec *musterv1.StopRecord) {
-	op.rec = rec
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Stop{Stop: rec}})
-}
-
-// addTarget lets an operation wait for a member of w, which is nil for Detached members. The caller
-// stores the target.
-func (s *State) addTarget(op *stop, w *world, p *record) int {
-	i := len(op.targets)
-	op.index[p.seat()] = i
-	op.targets = append(op.targets, &musterv1.StopTarget{Operation: op.rec.Operation, Proc: p.ref(), Place: uint32(i + 1)})
-	op.count(w, +1)
-	return i
-}
+// awaitsOnly reports whether all open targets of the operation are members of w.
+func (op *stop) awaitsOnly(w *world) bool { return op.open[w.rec.Generation] == op.left }
 
 // updateTarget stores a changed copy of a target.
 func (s *State) updateTarget(op *stop, i int, change func(t *musterv1.StopTarget)) {
@@ -61,18 +72,27 @@ func (s *State) updateTarget(op *stop, i int, change func(t *musterv1.StopTarget
 	s.putStopTarget(op, i, t)
 }
 
-// forgetStops drops finished operations whose worlds were dropped.
+// putStopTarget stores the record of a target.
+func (s *State) putStopTarget(op *stop, i int, rec *musterv1.StopTarget) {
+	op.targets[i] = rec
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_StopTarget{StopTarget: rec}})
+}
+
+// forgetStops drops the operations that are done, oldest first. It keeps those of ended worlds
+// whose records still exist, and the stop of the system.
 func (s *State) forgetStops() {
 	if len(s.stops) == 0 {
 		return
 	}
-	kept := make(map[uint64]bool, len(s.stops))
+	ofEnded := make(map[uint64]bool, len(s.stops))
 	for _, rec := range s.ended {
 		if rec.Stop != 0 {
-			kept[rec.Stop] = true
+			ofEnded[rec.Stop] = true
 		}
 	}
-	unneeded := slices.DeleteFunc(unsortedKeys(s.stops), func(operation uint64) bool { return kept[operation] || operation == s.core.SystemStop })
+	unneeded := slices.DeleteFunc(unsortedKeys(s.stops), func(operation uint64) bool {
+		return ofEnded[operation] || operation == s.core.SystemStop
+	})
 	slices.Sort(unneeded)
 	for _, operation := range unneeded {
 		if op := s.stops[operation]; op.rec.Done {
