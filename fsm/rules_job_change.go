@@ -10,6 +10,28 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file has the requests that change a job after it was submitted. A ChangeJobRequest has one
+// of five changes:
+//
+//	stop     stops the worlds of a job, and ends it as Stopped unless its end is decided already.
+//	         For an ended job it does nothing.
+//	scale    changes the number of replicas of a role, or how many tasks of an array run at once.
+//	         The job must not be ending or have ended.
+//	retry    runs the tasks of an array again that have not completed and do not run. The array
+//	         keeps its generation. It may have ended, but must not be stopping.
+//	again    replaces an ended job by a new generation with the same spec and owner.
+//	delete   drops the records of an ended job and of its worlds.
+//
+// Each change makes all its checks before it writes, so a refusal leaves the job as it was. The
+// rights of the caller were checked before (permitChangeJob). A change creates no world itself. The
+// job does that when it is settled, which happens before the answer.
+//
+// A StopRequest for worlds can change an array too. If it names a task that has no world yet, it
+// withdraws that task (withdrawTask).
+//
+// See jobs_roles.txt (stop, scale, delete), jobs_arrays.txt and jobs_teams.txt (retry),
+// jobs_again.txt and jobs_parts.txt (withdrawal) in testdata.
+
 // applyChangeJob stops, scales, retries, repeats or deletes a job.
 func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
@@ -27,7 +49,8 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 		if out != nil {
 			return out
 		}
-		j = cmp.Or(s.job(q.Job), j) // it may have a successor now
+		// A job that runs again has a successor now, and the answer names its generation.
+		j = cmp.Or(s.job(q.Job), j)
 		s.settle()
 		answer := &musterv1.ChangeJobResponse{Generation: j.rec.Generation, Affected: affected, Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_ChangeJob{ChangeJob: answer}}
@@ -38,6 +61,8 @@ func refuseNoJob(name string) *musterv1.Outcome {
 	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "job", "there is no job %s", name)
 }
 
+// changeJob makes the change of a request. It returns how many replicas, tasks or worlds that
+// affects, or a refusal.
 func (s *State) changeJob(j *job, q *musterv1.ChangeJobRequest) (affected uint32, _ *musterv1.Outcome) {
 	switch c := q.Change.(type) {
 	case *musterv1.ChangeJobRequest_Stop_:
@@ -52,11 +77,14 @@ func (s *State) changeJob(j *job, q *musterv1.ChangeJobRequest) (affected uint32
 		if s.follows(jobsRunAgain) {
 			return 0, s.runJobAgain(j)
 		}
+		// Older rules do not know this change, so they refuse the request as one without a change.
 	}
-	return 0, refuseField(musterv1.Reason_REASON_INVALID, "change", "the request has no change: set stop, scale, retry or delete")
+	return 0, refuseField(musterv1.Reason_REASON_INVALID, "change",
+		"the request has no change: set stop, scale, retry or delete")
 }
 
-// stopJobOnRequest affects the replicas that have no outcome. A job that has ended has none.
+// stopJobOnRequest stops a job. That affects the replicas without an outcome, and none if the job
+// has ended.
 func (s *State) stopJobOnRequest(j *job, q *musterv1.ChangeJobRequest_Stop) (affected uint32, _ *musterv1.Outcome) {
 	timeout := q.GetProcTimeoutNs()
 	if timeout < 0 || timeout > maxTimeout {
@@ -73,18 +101,11 @@ func (s *State) stopJobOnRequest(j *job, q *musterv1.ChangeJobRequest_Stop) (aff
 	return affected, nil
 }
 
-// refuseEnding refuses a change of a job that has ended, or is about to.
-func refuseEnding(j *job, verb string) *musterv1.Outcome {
-	if j.hasEnded() {
-		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "cannot %s job %s: it has ended (%s)", verb, j.name(),
-			StatusName(j.rec.Condition.Status))
-	}
-	return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "cannot %s job %s: it is stopping; wait until it has ended", verb, j.name())
-}
+// Scaling.
 
-// scaleJob affects the replicas that it adds or removes. Running tasks of an array are left alone.
+// scaleJob scales a role or an array. The request need not name the role if the job has only one.
 func (s *State) scaleJob(j *job, q *musterv1.ChangeJobRequest_Scale) (affected uint32, _ *musterv1.Outcome) {
-	r, n := j.role(q.GetRole()), q.GetReplicas()
+	r := j.role(q.GetRole())
 	if q.GetRole() == "" && len(j.roles) == 1 {
 		r = j.roles[0]
 	}
@@ -93,41 +114,87 @@ func (s *State) scaleJob(j *job, q *musterv1.ChangeJobRequest_Scale) (affected u
 		return 0, refuseEnding(j, "scale")
 	case r == nil:
 		return 0, refuseNoRole(j, "scale.role", q.GetRole())
+	case j.isArray():
+		return 0, s.scaleArray(r, q.GetReplicas())
 	}
-	spec, text := proto.CloneOf(j.rec.Spec), fmt.Sprintf("role %s has %s now", r.spec().Name, plural(n, "replica"))
-	if !j.isArray() {
-		spec.Roles[r.index].Replicas, affected = n, max(n, r.size)-min(n, r.size)
-	} else if spec.Array.AtOnce, text = n, "runs as many tasks at once as fit now"; n > 0 {
-		text = fmt.Sprintf("runs at most %s at once now", plural(n, "task"))
+	return s.scaleRole(r, q.GetReplicas())
+}
+
+// refuseEnding refuses a change of a job that has ended, or is about to end.
+func refuseEnding(j *job, verb string) *musterv1.Outcome {
+	if j.hasEnded() {
+		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "cannot %s job %s: it has ended (%s)",
+			verb, j.name(), StatusName(j.rec.Condition.Status))
 	}
-	if out := s.checkScale(r, spec, n); out != nil || proto.Equal(spec, j.rec.Spec) {
-		return 0, out
+	return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "cannot %s job %s: it is stopping; wait until it has ended",
+		verb, j.name())
+}
+
+func refuseNoRole(j *job, field, name string) *musterv1.Outcome {
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, field, "job %s has no role %+.80q: name one of %s",
+		j.name(), name, roleNames(j.rec.Spec))
+}
+
+// scaleArray sets how many tasks of an array may be worlds at once; 0 means no limit. It leaves the
+// tasks alone that have worlds, even if they exceed the new limit.
+func (s *State) scaleArray(r *role, atOnce uint32) *musterv1.Outcome {
+	j := r.job
+	spec := proto.CloneOf(j.rec.Spec)
+	spec.Array.AtOnce = atOnce
+	if out := s.checkScale(r, spec, atOnce); out != nil {
+		return out
+	}
+	if proto.Equal(spec, j.rec.Spec) {
+		return nil
+	}
+	text := "runs as many tasks at once as fit now"
+	if atOnce > 0 {
+		text = fmt.Sprintf("runs at most %s at once now", plural(atOnce, "task"))
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec = spec })
 	s.emitJob(j, 0, text)
-	if !j.isArray() {
-		s.clearOutcomes(r, func(position uint32, _ byte) bool { return position >= n })
-		s.dismiss(slices.DeleteFunc(r.worlds.Values(), func(w *world) bool { return w.rec.Replica.Number < n }), text)
+	s.touchJob(j)
+	return nil
+}
+
+// scaleRole gives r a size of n replicas, which affects those that it adds or removes. The replicas
+// with the greatest numbers are removed: they lose their outcomes, and their worlds are dismissed.
+func (s *State) scaleRole(r *role, n uint32) (affected uint32, _ *musterv1.Outcome) {
+	j := r.job
+	spec := proto.CloneOf(j.rec.Spec)
+	spec.Roles[r.index].Replicas = n
+	if out := s.checkScale(r, spec, n); out != nil {
+		return 0, out
 	}
+	if proto.Equal(spec, j.rec.Spec) {
+		return 0, nil
+	}
+	affected = max(n, r.size) - min(n, r.size)
+	text := fmt.Sprintf("role %s has %s now", r.spec().Name, plural(n, "replica"))
+	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec = spec })
+	s.emitJob(j, 0, text)
+	s.clearOutcomes(r, func(position uint32, _ byte) bool { return position >= n })
+	removed := slices.DeleteFunc(r.worlds.Values(), func(w *world) bool { return w.rec.Replica.Number < n })
+	s.dismiss(removed, text)
 	s.touchJob(j)
 	return affected, nil
 }
 
-func refuseNoRole(j *job, field, name string) *musterv1.Outcome {
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, field, "job %s has no role %+.80q: name one of %s", j.name(), name,
-		roleNames(j.rec.Spec))
-}
-
-// checkScale refuses the spec that a job would have with n replicas of r.
+// checkScale checks the spec that a job would have after r was scaled to n.
 func (s *State) checkScale(r *role, spec *musterv1.JobSpec, n uint32) *musterv1.Outcome {
-	const field, cannot = "scale.replicas", "cannot scale role %s of job %s to %d: "
+	const (
+		field       = "scale.replicas"
+		cannot      = "cannot scale role %s of job %s to %d: "
+		contradicts = musterv1.Reason_REASON_CONTRADICTS
+	)
+	name := r.spec().Name
 	if refusal := ValidateJob(spec); refusal != nil {
-		return refuseField(refusal.Reason, field, cannot+"%s", r.spec().Name, spec.Job, n, refusal.Message)
+		return refuseField(refusal.Reason, field, cannot+"%s", name, spec.Job, n, refusal.Message)
 	}
 	if spec.Array != nil {
 		return nil
 	}
-	remaining := n
+	remaining := n // of the n replicas, those that have neither failed nor been stopped
 	for position := range min(n, r.size) {
 		if kind := r.outcomeAt(position).kind; kind != noOutcome && kind != outcomeCompleted {
 			remaining--
@@ -135,38 +202,48 @@ func (s *State) checkScale(r *role, spec *musterv1.JobSpec, n uint32) *musterv1.
 	}
 	switch {
 	case n == 0:
-		return refuseField(musterv1.Reason_REASON_INVALID, field, cannot+"a role has at least one replica", r.spec().Name, spec.Job, n)
+		return refuseField(musterv1.Reason_REASON_INVALID, field, cannot+"a role has at least one replica",
+			name, spec.Job, n)
 	case r.isComplete():
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"it has completed", r.spec().Name, spec.Job, n)
+		return refuseField(contradicts, field, cannot+"it has completed", name, spec.Job, n)
 	case r.job.isRestarting():
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"the job restarts; try again when it runs", r.spec().Name,
-			spec.Job, n)
+		return refuseField(contradicts, field, cannot+"the job restarts; try again when it runs", name, spec.Job, n)
 	case remaining < r.spec().GetMinReplicas():
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"only %d of those are left, and it needs %d",
-			r.spec().Name, spec.Job, n, remaining, r.spec().GetMinReplicas())
+		return refuseField(contradicts, field, cannot+"only %d of those are left, and it needs %d",
+			name, spec.Job, n, remaining, r.spec().GetMinReplicas())
 	case n > r.size:
 		return s.checkJobRoom(r.job.rec.Team, r.job.rec, spec)
 	}
 	return nil
 }
 
-// retryTasks lets the tasks of an array wait again that have not completed and do not run.
+// Running tasks and jobs again.
+
+// retryTasks lets the tasks of an array wait again that have not completed and do not run. An ended
+// array becomes a living one again.
 func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	r := j.roles[0]
 	switch {
 	case s.core.Phase != musterv1.Phase_PHASE_RUNNING:
 		return 0, s.refusePhase()
 	case !j.isArray():
-		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it is no array; submit it again", j.name())
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it is no array; submit it again",
+			j.name())
 	case j.rec.End != nil:
 		return 0, refuseEnding(j, "retry")
-	case j.hasEnded() && len(j.rec.Awaited) > 0 && s.follows(jobsRunAgain): // no task has run
-		return r.size, s.runJobAgain(j)
-	case j.hasEnded() && len(j.rec.Awaited) > 0:
-		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it ended while it waited for others; submit it again",
-			j.name())
 	}
-	if affected = r.tally.lost(); j.hasEnded() {
+	// If the array ended while it waited for its dependencies, no task has run. A new generation
+	// looks up those dependencies again.
+	if j.hasEnded() && len(j.rec.Awaited) > 0 {
+		if s.follows(jobsRunAgain) {
+			return r.size, s.runJobAgain(j)
+		}
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"cannot retry job %s: it ended while it waited for others; submit it again", j.name())
+	}
+
+	affected = r.tally.lost()
+	if j.hasEnded() { // The tasks that never got an outcome count too.
 		affected = r.size - r.tally.completed
 	}
 	if affected == 0 {
@@ -181,10 +258,12 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 		}
 		s.jobs.removeEnded(j)
 	}
+
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		s.reopenTotals(rec)
-		rec.Ended, rec.FirstCause, rec.FailedWorld = 0, nil, ""
-		if s.entry.rights.Role == roleUser && rec.UnixUser == "" { // the owner may have been an operator at first
+		rec.Ended = 0
+		rec.FirstCause, rec.FailedWorld = nil, ""
+		if s.entry.rights.rerunsUnprivileged(rec.UnixUser) {
 			rec.Unprivileged = true
 		}
 	})
@@ -195,36 +274,35 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	return affected, nil
 }
 
-// checkRetry refuses a job whose worlds could not run as they were submitted.
+// rerunsUnprivileged reports whether a job becomes unprivileged if the caller runs it again. Its
+// owner may have been an operator at first, and be only a user now. unixUser is that of the job.
+func (r Rights) rerunsUnprivileged(unixUser string) bool { return r.Role == roleUser && unixUser == "" }
+
+// checkRetry refuses a job whose worlds could no longer run as they were submitted.
 func (s *State) checkRetry(j *job) *musterv1.Outcome {
 	for _, r := range j.roles {
-		u, _ := s.upsertOfRole(j.rec.Team, j.rec.Spec, r.spec())
-		isLost := slices.ContainsFunc(u.Spec.Exec.Secrets, func(v *musterv1.SecretVariable) bool { return !s.canDecrypt(v) })
-		if isLost || u.Spec.Environment != nil && !s.hasSecret(s.environmentOf(u.Spec).GetFingerprint()) {
+		upsert, _ := s.upsertOfRole(j.rec.Team, j.rec.Spec, r.spec())
+		if !s.canDecryptRole(upsert.Spec) {
 			return refuse(musterv1.Reason_REASON_CONTRADICTS,
-				"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again", j.name())
+				"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again",
+				j.name())
 		}
-		if out := cmp.Or(s.checkPrivate(u.Spec), s.checkTeamLimits(j.rec.Team, u.Spec)); out != nil {
+		if out := cmp.Or(s.checkPrivate(upsert.Spec), s.checkTeamLimits(j.rec.Team, upsert.Spec)); out != nil {
 			return out
 		}
 	}
 	return nil
 }
 
-// deleteJob affects the worlds whose records it drops.
-func (s *State) deleteJob(j *job) (affected uint32, _ *musterv1.Outcome) {
-	if !j.hasEnded() {
-		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is %s: stop it first, and delete it when it has ended",
-			j.name(), StatusName(j.rec.Condition.Status))
-	}
-	for i := len(s.ended) - 1; i >= 0; i-- {
-		if rec, r := s.ended[i], s.entry.rights; rec.Replica.GetJob() == j.name() && rec.Team == j.rec.Team && r.mayChange(rec) {
-			s.dropEnded(i)
-			affected++
+// canDecryptRole reports whether the cluster can decrypt the secret variables and the environment
+// in the spec of a role's worlds.
+func (s *State) canDecryptRole(spec *musterv1.WorldSpec) bool {
+	for _, v := range spec.Exec.Secrets {
+		if !s.canDecrypt(v) {
+			return false
 		}
 	}
-	s.dropJob(j, wasDeleted)
-	return affected, nil
+	return spec.Environment == nil || s.hasSecret(s.environmentOf(spec).GetFingerprint())
 }
 
 // runJobAgain replaces an ended job by its next generation, which has the same spec and owner. Its
@@ -234,184 +312,94 @@ func (s *State) runJobAgain(j *job) *musterv1.Outcome {
 	case s.core.Phase != musterv1.Phase_PHASE_RUNNING:
 		return s.refusePhase()
 	case !j.hasEnded():
-		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run job %s again: it is %s; wait for its end, or cancel it",
+		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"cannot run job %s again: it is %s; wait for its end, or cancel it",
 			j.name(), StatusName(j.rec.Condition.Status))
 	}
-	if refusal := s.entry.rights.permitPriorities(j.rec.Spec); refusal != nil { // it was granted for one run
+	rights := s.entry.rights
+	spec := j.rec.Spec
+	// A priority above 0 was granted for one run, so the caller needs the right to it again.
+	if refusal := rights.permitPriorities(spec); refusal != nil {
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}
 	}
-	own, spec, signed := s.entry.rights, j.rec.Spec, j.asWorld()
-	signed.Unprivileged = j.rec.Unprivileged || own.Role == roleUser && signed.UnixUser == ""
+	signed := j.asWorld() // has the owner for createJob
+	signed.Unprivileged = j.rec.Unprivileged || rights.rerunsUnprivileged(signed.UnixUser)
+
+	// The job stays with its team, so the rest is checked and done for that team.
 	s.entry.rights.Team = j.rec.Team
-	defer func() { s.entry.rights = own }()
+	defer func() { s.entry.rights = rights }()
 	awaited, failure, out := s.findDependencies(spec)
-	if out = cmp.Or(out, s.checkRetry(j), s.checkJobNames(spec, j, true), s.checkJobRoom(j.rec.Team, nil, spec)); out != nil {
+	out = cmp.Or(out, s.checkRetry(j), s.checkJobNames(spec, j, true), s.checkJobRoom(j.rec.Team, nil, spec))
+	if out != nil {
 		return out
 	}
 	if failure != "" {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run job %s again before its dependency: %s",
 			j.name(), clipTo(failure, maxText/2))
 	}
-	s.holdEnvironment(signed.Spec)
+	s.holdEnvironment(signed.Spec) // This comes first, since dropJob may release the last other use.
 	s.dropJob(j, "was replaced")
 	s.createJob(spec, signed, awaited, "")
 	return nil
 }
 
-// jobPart is a task or replica of a job. It exists before its first world and after its last one,
-// so the latest world with its name may belong to an earlier run or an earlier job.
-type jobPart struct {
-	role     *role
-	position uint32
-}
+// Deleting a job.
 
-// partWithName returns the part that holds a name. It may lie beyond the present size of its role.
-func (s *State) partWithName(name string) (_ jobPart, ok bool) {
-	stem, number, ok := cutNumber(name)
-	r := s.jobs.byStem[stem]
-	if !ok || r == nil {
-		return jobPart{}, false
+// deleteJob drops an ended job, with the records of its worlds that the caller may change. Those
+// include the worlds of earlier jobs with the same name and team. It returns their number.
+func (s *State) deleteJob(j *job) (affected uint32, _ *musterv1.Outcome) {
+	if !j.hasEnded() {
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"job %s is %s: stop it first, and delete it when it has ended",
+			j.name(), StatusName(j.rec.Condition.Status))
 	}
-	position, ok := r.positionOf(number)
-	return jobPart{r, position}, ok
-}
-
-// visiblePart is partWithName for the jobs that a caller may read.
-func (s *State) visiblePart(r Rights, name string) (_ jobPart, ok bool) {
-	p, ok := s.partWithName(name)
-	return p, ok && r.seesJob(p.role.job.rec.Team, p.role.job.rec.Generation)
-}
-
-func (p jobPart) name() string {
-	return ReplicaName(p.role.job.rec.Spec, p.role.spec(), p.role.numberAt(p.position))
-}
-
-func (p jobPart) kind() string {
-	if p.role.job.isArray() {
-		return "task"
+	for i := len(s.ended) - 1; i >= 0; i-- {
+		rec := s.ended[i]
+		isOfJob := rec.Replica.GetJob() == j.name() && rec.Team == j.rec.Team
+		if isOfJob && s.entry.rights.mayChange(rec) {
+			s.dropEnded(i)
+			affected++
+		}
 	}
-	return "replica"
+	s.dropJob(j, wasDeleted)
+	return affected, nil
 }
 
-func (p jobPart) exists() bool { return p.position < p.role.size }
+// Withdrawing a task.
 
-func (p jobPart) hasWorld() bool {
-	_, ok := p.role.worlds.Get(p.position)
-	return ok
-}
-
-// awaitsTurn reports whether the job has yet to create the world of p.
-func (p jobPart) awaitsTurn() bool {
-	return p.exists() && !p.hasWorld() && p.role.outcomeAt(p.position).kind == noOutcome && !p.role.job.isEnding()
-}
-
-// mayRunAgain reports whether a restart of the job could still discard the outcomes of r.
-func (r *role) mayRunAgain() bool {
-	j := r.job
-	if j.hasEnded() || r.isComplete() {
+// withdrawTask gives a task the outcome "stopped" before its turn, so that it does not run. It
+// reports whether the name is that of such a task.
+func (s *State) withdrawTask(name, reason string) bool {
+	p, ok := s.withdrawableTask(s.entry.rights, name)
+	if !ok {
 		return false
 	}
-	mayBlameHost := j.rec.Episode != nil
-	return j.asksForRestarts() || mayBlameHost && j.outlivesHosts()
-}
-
-// conditionOfPart returns the final outcome of p, or Pending until it has one.
-func (s *State) conditionOfPart(p jobPart) *musterv1.Condition {
-	j, o := p.role.job, p.role.outcomeAt(p.position)
-	switch rec := s.latestRecord(p.name()); {
-	case !p.exists() && !p.hasWorld():
-		return stopped("its role has fewer replicas now")
-	case o.kind == noOutcome && j.hasEnded():
-		return stopped(fmt.Sprintf("job %s has ended without it: %s", j.name(), j.rec.Condition.Reason))
-	case o.kind == noOutcome:
-		return &musterv1.Condition{Status: musterv1.Status_STATUS_PENDING, Reason: "waits for its turn"}
-	case p.role.mayRunAgain():
-		return &musterv1.Condition{Status: musterv1.Status_STATUS_PENDING, Reason: "has ended, and runs again if its job restarts"}
-	case rec.GetReplica().GetGeneration() == j.rec.Generation && outcomeOfWorld(rec) == o:
-		return rec.Condition
-	case o.kind == outcomeCompleted:
-		return &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: "every rank completed"}
-	case o.kind == outcomeStopped:
-		return stopped("it was stopped or withdrawn")
-	case o.kind == outcomeExited:
-		return failed(fmt.Sprintf("it exited with code %d", o.code))
-	}
-	return failed("its cause is no longer kept")
+	s.emitJob(p.role.job, 0, clip(fmt.Sprintf("does not run task %s: %s", name, reason)))
+	s.putOutcome(p.role, p.position, outcome{kind: outcomeStopped})
+	s.touchJob(p.role.job)
+	return true
 }
 
 // withdrawableTask returns the task of a name, if it waits for its turn and the caller sees it.
-func (s *State) withdrawableTask(r Rights, name string) (_ jobPart, ok bool) {
-	p, ok := s.visiblePart(r, name)
-	return p, ok && p.role.job.isArray() && p.role.job.follows(tasksMayBeWithdrawn) && p.awaitsTurn()
+func (s *State) withdrawableTask(rights Rights, name string) (_ jobPart, ok bool) {
+	p, ok := s.visiblePart(rights, name)
+	if !ok {
+		return p, false
+	}
+	j := p.role.job
+	return p, j.isArray() && j.follows(tasksMayBeWithdrawn) && p.awaitsTurn()
 }
 
 // permitWithdrawal allows a user to withdraw only the tasks of their own arrays.
-func (s *State) permitWithdrawal(r Rights, names []string) *musterv1.Refusal {
+func (s *State) permitWithdrawal(rights Rights, names []string) *musterv1.Refusal {
 	for _, name := range names {
-		if p, ok := s.withdrawableTask(r, name); ok {
-			if refusal := r.permitOwn("change", p.role.job.asWorld()); refusal != nil {
-				return aboutJob(refusal)
-			}
+		p, ok := s.withdrawableTask(rights, name)
+		if !ok {
+			continue
+		}
+		if refusal := rights.permitOwn("change", p.role.job.asWorld()); refusal != nil {
+			return aboutJob(refusal)
 		}
 	}
 	return nil
-}
-
-// withdrawTask stops a task before its turn. It reports whether the name is that of such a task.
-func (s *State) withdrawTask(name, reason string) bool {
-	p, ok := s.withdrawableTask(s.entry.rights, name)
-	if ok {
-		s.emitJob(p.role.job, 0, clip(fmt.Sprintf("does not run task %s: %s", name, reason)))
-		s.putOutcome(p.role, p.position, outcome{kind: outcomeStopped})
-		s.touchJob(p.role.job)
-	}
-	return ok
-}
-
-// view returns a job without its spec and its worlds.
-func (j *job) view() *musterv1.JobView {
-	v := &musterv1.JobView{
-		Job: j.name(), Generation: j.rec.Generation, Condition: j.rec.Condition, Team: j.rec.Team, Owner: j.rec.Owner,
-		Restarts: j.rec.Restarts, FirstCause: j.rec.FirstCause, FailedWorld: j.rec.FailedWorld, IsArray: j.isArray(),
-		LogFileNote: j.rec.LogFileNote, Private: j.isPrivate(),
-	}
-	for _, r := range j.roles {
-		rv := &musterv1.RoleView{
-			Name: r.spec().Name, Replicas: r.size, Completed: r.tally.completed, Failed: r.tally.failed, Stopped: r.tally.stopped,
-			Restarts: r.progress().Past.GetRestarts(),
-		}
-		r.worlds.Scan(func(position uint32, w *world) bool {
-			if position < r.size && !r.queued.Contains(position) && !w.rec.AwaitsRoles {
-				rv.Running++
-			}
-			return true
-		})
-		if rest := r.size - r.tally.all() - rv.Running; j.isEnding() {
-			rv.Stopped += rest
-		} else {
-			rv.Waiting = rest
-		}
-		v.Roles = append(v.Roles, rv)
-	}
-	return v
-}
-
-// endedReplicas returns the latest ended world of each replica of a job, by role and position.
-func (s *State) endedReplicas(j *job) map[*role]map[uint32]*musterv1.WorldRecord {
-	if j.isArray() {
-		return nil
-	}
-	latest := map[*role]map[uint32]*musterv1.WorldRecord{}
-	for _, r := range j.roles {
-		latest[r] = map[uint32]*musterv1.WorldRecord{}
-	}
-	for _, rec := range s.ended {
-		if rec.Replica.GetGeneration() != j.rec.Generation {
-			continue
-		}
-		if r, position := s.roleOf(rec); r != nil && position < r.size {
-			latest[r][position] = rec
-		}
-	}
-	return latest
 }

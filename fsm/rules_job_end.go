@@ -4,20 +4,52 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A job ends after its last world. Its record is then kept like that of a world: for the retention,
-// and among as many as the setting ended-worlds allows.
+// This file ends jobs, and reports each end to the jobs that wait for it. A job ends in four steps:
+//
+//  1. A rule or a request decides how the job will end (endJobLater). The first decision counts.
+//     The job starts no more worlds, and is Stopping while it has any.
+//  2. Its worlds are stopped (stopJob).
+//  3. After the last world has ended, the job gets the status that was decided (endJob).
+//  4. Its record is kept like that of a world: for the retention, and among as many as the setting
+//     ended-worlds allows. Then only a summary remains in the history (dropOldJobs).
+//
+// A job can have dependencies (JobSpec.after), and creates no world until all are satisfied. Each
+// names a job, a world, or a part of a job: a task or a replica. The name is bound to a generation
+// when the job is submitted (findDependencies). When a dependency ends (reportEndToDependents):
+//
+//	it has completed, or any_end is set   The job stops waiting for it.
+//	otherwise                             The job fails.
+//
+// The job learns of each end in the entry in which that end happens. So it does not matter when the
+// record of the dependency is dropped. A part counts as ended only when no restart of its job can
+// discard its outcome (conditionOfPart).
+//
+// See jobs_roles.txt, jobs_arrays.txt and jobs_parts.txt in testdata.
 
-// maxEndedParts bounds the outcomes of all ended jobs, to those of about 16 million tasks.
-const maxEndedParts = 1 << 15
+// stopJob decides the end of j as endJobLater does, and stops its worlds. timeout is as in a
+// StopRequest.
+func (s *State) stopJob(j *job, end *musterv1.Condition, timeout int64) {
+	s.endJobLater(j, end)
+	end = j.rec.End // An earlier decision may stand.
+	what := "was stopped"
+	switch end.Status {
+	case musterv1.Status_STATUS_COMPLETED:
+		what = "is complete"
+	case musterv1.Status_STATUS_FAILED:
+		what = "has failed"
+	}
+	s.stopReplicas(j.worlds(), timeout, fmt.Sprintf("job %s %s: %s", j.name(), what, end.Reason))
+}
 
-// endJobLater lets j end when it has no world left, and start no others. The first end counts.
+// endJobLater decides how j ends when it has no world left, unless that is decided already. In both
+// cases it closes the episode of j, so that no late report can restart the job.
 func (s *State) endJobLater(j *job, end *musterv1.Condition) {
-	if s.closeEpisode(j); j.isEnding() {
+	s.closeEpisode(j)
+	if j.isEnding() {
 		return
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.End = end })
@@ -27,27 +59,14 @@ func (s *State) endJobLater(j *job, end *musterv1.Condition) {
 	s.touchJob(j)
 }
 
-// stopJob is endJobLater, and stops the worlds of j.
-func (s *State) stopJob(j *job, end *musterv1.Condition, timeout int64) {
-	s.endJobLater(j, end)
-	what := "was stopped"
-	switch j.rec.End.Status {
-	case musterv1.Status_STATUS_COMPLETED:
-		what = "is complete"
-	case musterv1.Status_STATUS_FAILED:
-		what = "has failed"
-	}
-	s.stopReplicas(j.worlds(), timeout, fmt.Sprintf("job %s %s: %s", j.name(), what, j.rec.End.Reason))
-}
-
-// endAllJobs lets all jobs end with the system, which stops their worlds.
+// endAllJobs lets all jobs end with the system. The stop of the system stops their worlds.
 func (s *State) endAllJobs(end *musterv1.Condition) {
 	for _, j := range s.jobs.byName.Values() {
 		s.endJobLater(j, end)
 	}
 }
 
-// dismiss stops worlds whose replicas get no outcome.
+// dismissWorlds stops worlds of a job so that their replicas get no outcome.
 func (s *State) dismiss(worlds []*world, reason string) {
 	for _, w := range worlds {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Dismissed = true })
@@ -55,7 +74,8 @@ func (s *State) dismiss(worlds []*world, reason string) {
 	s.stopReplicas(worlds, 0, reason)
 }
 
-// stopReplicas stops worlds of a job. timeout is as in a StopRequest.
+// stopReplicas stops worlds of a job in one new operation. A world that is in a stop or an episode
+// already stays in that operation, and ends with it. timeout is as in a StopRequest.
 func (s *State) stopReplicas(worlds []*world, timeout int64, reason string) {
 	var running []*world
 	for _, w := range worlds {
@@ -64,7 +84,8 @@ func (s *State) stopReplicas(worlds []*world, timeout int64, reason string) {
 			continue
 		}
 		s.endInstead(w, stopped(reason))
-		if op := s.stops[w.rec.Stop]; timeout != 0 && s.entry.rights.covers(op.rec.Team) {
+		op := s.stops[w.rec.Stop]
+		if timeout != 0 && s.entry.rights.covers(op.rec.Team) {
 			s.hastenWorld(op, w, timeout, false)
 		}
 	}
@@ -73,28 +94,29 @@ func (s *State) stopReplicas(worlds []*world, timeout int64, reason string) {
 	}
 }
 
-// endJob ends a job that has no world left.
+// endJob ends a job whose end is decided, and that has no world left.
 func (s *State) endJob(j *job) {
 	s.setJobCondition(j, j.rec.End.Status, j.rec.End.Reason)
 	s.removeDependent(j)
-	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.End, rec.Episode, rec.Ended = nil, nil, s.core.Number })
+	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		rec.End = nil
+		rec.Episode = nil
+		rec.Ended = s.core.Number
+	})
 	s.jobs.addEnded(j)
 	s.resolveDependents("job", j.rec.Generation, j.rec.Condition)
 }
 
-func (j *job) parts() (n int) {
-	for _, r := range j.roles {
-		n += r.parts.Len()
-	}
-	return n
-}
+// The records of ended jobs.
 
-const wasDeleted = "was deleted"
+// maxEndedBlocks bounds the outcomes of all ended jobs, to those of about 16 million tasks.
+const maxEndedParts = 1 << 15
 
-// dropOldJobs drops the ended jobs that are too old or too many. It runs before the commands of an
-// entry.
+// dropOldJobs drops the ended jobs that are too old, too many, or have too many outcomes. It runs
+// before the commands of an entry.
 func (s *State) dropOldJobs() {
-	t, settings := &s.jobs, s.core.Settings
+	t := &s.jobs
+	settings := s.core.Settings
 	for len(t.ended) > 0 && t.ended[0].rec.Condition.SinceNs+settings.GetRetentionNs() < s.core.ClockNs {
 		s.dropJob(t.ended[0], "was forgotten")
 	}
@@ -106,27 +128,80 @@ func (s *State) dropOldJobs() {
 	}
 }
 
-// surplus returns the ended job to forget first: the oldest of the team whose jobs weigh the most.
+// firstToForget returns the oldest ended job of the team whose ended jobs weigh the most. It skips
+// jobs without weight, since dropping them would not help.
 func (t *jobTable) surplus(weight func(*job) int) *job {
-	held := map[string]int{}
+	weightOfTeam := map[string]int{}
 	for _, j := range t.ended {
-		held[j.rec.Team] += weight(j)
+		weightOfTeam[j.rec.Team] += weight(j)
 	}
-	greatest := most(held)
-	return t.ended[slices.IndexFunc(t.ended, func(j *job) bool { return held[j.rec.Team] == greatest && weight(j) > 0 })]
+	greatest := most(weightOfTeam)
+	i := slices.IndexFunc(t.ended, func(j *job) bool { return weightOfTeam[j.rec.Team] == greatest && weight(j) > 0 })
+	return t.ended[i]
 }
 
-// A job waits for generations of other jobs and worlds, or for parts of jobs. It learns of each end
-// in the entry in which that happens, so it does not matter when the other record is dropped.
+// view describes a job without its spec and its worlds. It belongs to the rules, since the summary
+// that the history stores has its counts.
+func (j *job) view() *musterv1.JobView {
+	v := &musterv1.JobView{
+		Job:         j.name(),
+		Generation:  j.rec.Generation,
+		Condition:   j.rec.Condition,
+		Team:        j.rec.Team,
+		Owner:       j.rec.Owner,
+		Restarts:    j.rec.Restarts,
+		FirstCause:  j.rec.FirstCause,
+		FailedWorld: j.rec.FailedWorld,
+		IsArray:     j.isArray(),
+		LogFileNote: j.rec.LogFileNote,
+		Private:     j.isPrivate(),
+	}
+	for _, r := range j.roles {
+		v.Roles = append(v.Roles, r.countReplicas())
+	}
+	return v
+}
 
-// findDependencies returns the dependencies of a new job that have not completed. failure is why
-// the job can never start, and empty if it can.
-func (s *State) findDependencies(spec *musterv1.JobSpec) (awaited []*musterv1.JobRecord_Awaited, failure string, _ *musterv1.Outcome) {
+// countReplicas counts the replicas or tasks of r by their state. A replica that has no outcome and
+// does not run counts as waiting. If the job is ending, it counts as stopped instead.
+func (r *role) countReplicas() *musterv1.RoleView {
+	v := &musterv1.RoleView{
+		Name:      r.spec().Name,
+		Replicas:  r.size,
+		Completed: r.tally.completed,
+		Failed:    r.tally.failed,
+		Stopped:   r.tally.stopped,
+		Restarts:  r.progress().Past.GetRestarts(),
+	}
+	r.worlds.Scan(func(position uint32, w *world) bool {
+		// A role that has shrunk may still have worlds beyond its size.
+		if position < r.size && !r.queued.Contains(position) && !w.rec.AwaitsRoles {
+			v.Running++
+		}
+		return true
+	})
+	notRunning := r.size - r.tally.all() - v.Running
+	if r.job.isEnding() {
+		v.Stopped += notRunning
+	} else {
+		v.Waiting = notRunning
+	}
+	return v
+}
+
+// Dependencies.
+
+// findDependencies returns the dependencies of a new job that are not satisfied yet. failure says
+// why the job can never start, and is empty if it can. An unknown name is refused.
+func (s *State) findDependencies(
+	spec *musterv1.JobSpec,
+) (awaited []*musterv1.JobRecord_Awaited, failure string, _ *musterv1.Outcome) {
 	for i, d := range spec.After {
 		kind, a, condition := s.findDependency(d.Name)
 		if condition == nil {
 			return nil, "", refuseField(musterv1.Reason_REASON_NOT_FOUND, fmt.Sprintf("spec.after[%d]", i),
-				"job %s cannot wait for %s: there is no such job or world, or it was deleted; check the name", spec.Job, d.Name)
+				"job %s cannot wait for %s: there is no such job or world, or it was deleted; check the name",
+				spec.Job, d.Name)
 		}
 		if isFinal(condition.Status) {
 			if satisfies(d, condition) {
@@ -140,13 +215,16 @@ func (s *State) findDependencies(spec *musterv1.JobSpec) (awaited []*musterv1.Jo
 	return awaited, failure, nil
 }
 
-// findDependency returns the job, part or world of a name; nil if the caller sees none.
+// findDependency returns what a name means for the caller, with its present condition. It tries a
+// job, a part of a job, a world and a record of the history, in this order. kind is the word for it
+// in texts. The condition is nil if the caller sees nothing of that name.
 func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_Awaited, _ *musterv1.Condition) {
 	if j := s.visibleJob(s.entry.rights, name, 0); j != nil {
 		return "job", &musterv1.JobRecord_Awaited{Generation: j.rec.Generation}, j.rec.Condition
 	}
 	if p, ok := s.visiblePart(s.entry.rights, name); ok && s.follows(jobsAwaitParts) {
 		generation := p.role.job.rec.Generation
+		// A replica beyond the size of its role is known only if it has had a world in this job.
 		if !p.exists() && s.latestRecord(name).GetReplica().GetGeneration() != generation {
 			return "", nil, nil
 		}
@@ -155,26 +233,38 @@ func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_
 	if rec := s.latestRecord(name); rec.GetSpec() != nil && s.sees(s.entry.rights, rec) {
 		return "world", &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
 	}
-	if p := s.findPast(s.entry.rights, name, 0); p != nil {
-		return "job", &musterv1.JobRecord_Awaited{Generation: p.generation}, p.condition()
+	if past := s.findPast(s.entry.rights, name, 0); past != nil {
+		return "job", &musterv1.JobRecord_Awaited{Generation: past.generation}, past.condition()
 	}
 	return "", nil, nil
 }
 
-// isFinal reports whether a status is that of an ended job or world.
-func isFinal(status musterv1.Status) bool {
-	return status == musterv1.Status_STATUS_COMPLETED || status == musterv1.Status_STATUS_FAILED || status == musterv1.Status_STATUS_STOPPED
+// visiblePart is partWithName for the jobs that a caller may read.
+func (s *State) visiblePart(rights Rights, name string) (_ jobPart, ok bool) {
+	p, ok := s.partWithName(name)
+	return p, ok && rights.seesJob(p.role.job.rec.Team, p.role.job.rec.Generation)
 }
 
+// isFinal reports whether a status is that of an ended job or world.
+func isFinal(status musterv1.Status) bool {
+	switch status {
+	case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
+		return true
+	}
+	return false
+}
+
+// satisfiesDependency reports whether a dependency has ended in the way that d requires.
 func satisfies(d *musterv1.Dependency, end *musterv1.Condition) bool {
 	return d.AnyEnd || end.Status == musterv1.Status_STATUS_COMPLETED
 }
 
+// whyDependencyFailed returns the reason of a job that fails because an end does not satisfy d.
 func whyNever(kind string, d *musterv1.Dependency, end *musterv1.Condition) string {
 	return fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason)
 }
 
-// whyDependent says what a job waits for.
+// whyJobWaits returns the reason of a job that is Pending because of its dependencies.
 func whyDependent(j *job) string {
 	var names []string
 	for _, a := range j.rec.Awaited {
@@ -183,71 +273,36 @@ func whyDependent(j *job) string {
 	return "waits for the end of " + printNames(names)
 }
 
-// dependents has the living jobs that wait for one generation, sorted by name. The key is the name
-// of the part that they wait for, or empty for the whole job or world.
-type dependents map[string][]*job
-
-// awaitedPart returns the key of a dependency of j in dependents.
-func (j *job) awaitedPart(a *musterv1.JobRecord_Awaited) string {
-	if a.IsPart {
-		return j.rec.Spec.After[a.Index].Name
-	}
-	return ""
-}
-
-// isSameWhole reports whether two dependencies mean one whole job or world.
-func isSameWhole(a, b *musterv1.JobRecord_Awaited) bool {
-	return a.Generation == b.Generation && !a.IsPart && !b.IsPart
-}
-
-// awaitsLostPart reports whether j waits for a part whose end will never be reported.
-func (s *State) awaitsLostPart(j *job, a *musterv1.JobRecord_Awaited) bool {
-	p, ok := s.partWithName(j.awaitedPart(a))
-	return a.IsPart && (!ok || p.role.job.rec.Generation != a.Generation || isFinal(s.conditionOfPart(p).Status))
-}
-
-// setDependents replaces one list in the index of dependents.
-func (s *State) setDependents(generation uint64, key string, jobs []*job) {
-	all := s.jobs.dependents
-	switch {
-	case len(jobs) == 0:
-		if delete(all[generation], key); len(all[generation]) == 0 {
-			delete(all, generation)
-		}
-	case all[generation] == nil:
-		all[generation] = dependents{key: jobs}
-	default:
-		all[generation][key] = jobs
-	}
-}
-
-// addDependent adds a living job to the index of dependents.
-func (s *State) addDependent(j *job) {
-	for _, a := range j.rec.Awaited {
-		others := s.jobs.dependents[a.Generation][j.awaitedPart(a)]
-		i, _ := slices.BinarySearchFunc(others, j, func(a, b *job) int { return strings.Compare(a.name(), b.name()) })
-		s.setDependents(a.Generation, j.awaitedPart(a), slices.Insert(others, i, j))
-	}
-}
-
-// removeDependent undoes addDependent.
-func (s *State) removeDependent(j *job) {
-	for _, a := range j.rec.Awaited {
-		others := s.jobs.dependents[a.Generation][j.awaitedPart(a)]
-		s.setDependents(a.Generation, j.awaitedPart(a), slices.DeleteFunc(others, func(other *job) bool { return other == j }))
-	}
-}
-
-// resolveDependents reports the end of a job or world to the jobs that wait for it.
+// resolveDependents reports the end of a whole job or world to the jobs that wait for it.
 func (s *State) resolveDependents(kind string, generation uint64, end *musterv1.Condition) {
 	s.reportEnd(kind, generation, "", end)
 }
 
-// resolveParts calls resolvePart for the awaited parts of a job that was just settled. A living
-// array may have very many, so putOutcome resolves each of those.
+// reportEndToDependents reports an end to the jobs that wait for it. Each of them stops waiting for
+// it, or fails. partName is empty for the end of a whole job or world.
+func (s *State) reportEnd(kind string, generation uint64, partName string, end *musterv1.Condition) {
+	waiting := s.jobs.dependents[generation][partName]
+	s.setDependents(generation, partName, nil)
+	for _, j := range waiting {
+		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
+			return a.Generation == generation && j.awaitedPart(a) == partName
+		})
+		d := j.rec.Spec.After[j.rec.Awaited[i].Index]
+		if !satisfies(d, end) {
+			s.endJobLater(j, failed(whyNever(kind, d, end)))
+			continue
+		}
+		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Awaited = slices.Delete(rec.Awaited, i, i+1) })
+		s.touchJob(j)
+	}
+}
+
+// resolveParts calls resolvePart for the awaited parts of a job that was just settled. It skips a
+// living array, which may have very many. putOutcome resolves each of those tasks instead.
 func (s *State) resolveParts(j *job) {
 	awaited := s.jobs.dependents[j.rec.Generation]
-	if awaited == nil || j.isArray() && !j.hasEnded() {
+	isLivingArray := j.isArray() && !j.hasEnded()
+	if awaited == nil || isLivingArray {
 		return
 	}
 	for name := range sorted(awaited) {
@@ -257,25 +312,62 @@ func (s *State) resolveParts(j *job) {
 	}
 }
 
-// resolvePart reports the outcome of p to the jobs that wait for it, if that is final.
+// resolvePart reports the outcome of p to the jobs that wait for it, if that outcome is final.
 func (s *State) resolvePart(p jobPart) {
 	if end := s.conditionOfPart(p); isFinal(end.Status) {
 		s.reportEnd(p.kind(), p.role.job.rec.Generation, p.name(), end)
 	}
 }
 
-func (s *State) reportEnd(kind string, generation uint64, key string, end *musterv1.Condition) {
-	waiting := s.jobs.dependents[generation][key]
-	s.setDependents(generation, key, nil)
-	for _, j := range waiting {
-		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
-			return a.Generation == generation && j.awaitedPart(a) == key
-		})
-		if d := j.rec.Spec.After[j.rec.Awaited[i].Index]; !satisfies(d, end) {
-			s.endJobLater(j, failed(whyNever(kind, d, end)))
-			continue
+// conditionOfPart returns the final outcome of p, or Pending until it has one. The reason is that
+// of its world while the state has that record. After that the stored outcome supplies the reason.
+func (s *State) conditionOfPart(p jobPart) *musterv1.Condition {
+	j := p.role.job
+	o := p.role.outcomeAt(p.position)
+	rec := s.latestRecord(p.name())
+	switch {
+	case !p.exists() && !p.hasWorld():
+		return stopped("its role has fewer replicas now")
+	case o.kind == noOutcome && j.hasEnded():
+		return stopped(fmt.Sprintf("job %s has ended without it: %s", j.name(), j.rec.Condition.Reason))
+	case o.kind == noOutcome:
+		return &musterv1.Condition{Status: musterv1.Status_STATUS_PENDING, Reason: "waits for its turn"}
+	case p.role.mayRunAgain():
+		return &musterv1.Condition{
+			Status: musterv1.Status_STATUS_PENDING,
+			Reason: "has ended, and runs again if its job restarts",
 		}
-		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Awaited = slices.Delete(rec.Awaited, i, i+1) })
-		s.touchJob(j)
+	case rec.GetReplica().GetGeneration() == j.rec.Generation && outcomeOfWorld(rec) == o:
+		return rec.Condition
+	case o.kind == outcomeCompleted:
+		return &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: "every rank completed"}
+	case o.kind == outcomeStopped:
+		return stopped("it was stopped or withdrawn")
+	case o.kind == outcomeExited:
+		return failed(fmt.Sprintf("it exited with code %d", o.code))
 	}
+	return failed("its cause is no longer kept")
+}
+
+// mayRunAgain reports whether a restart of the job could still discard the outcomes of r.
+func (r *role) mayRunAgain() bool {
+	j := r.job
+	if j.hasEnded() || r.isComplete() {
+		return false
+	}
+	if j.asksForRestarts() {
+		return true
+	}
+	mayBlameHost := j.rec.Episode != nil
+	return mayBlameHost && j.outlivesHosts()
+}
+
+// awaitsLostPart reports whether j waits for a part whose end will never be reported. The rules
+// never leave a job like that, so only the check of a state uses this.
+func (s *State) awaitsLostPart(j *job, a *musterv1.JobRecord_Awaited) bool {
+	if !a.IsPart {
+		return false
+	}
+	p, ok := s.partWithName(j.awaitedPart(a))
+	return !ok || p.role.job.rec.Generation != a.Generation || isFinal(s.conditionOfPart(p).Status)
 }

@@ -7,8 +7,85 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Jobs are settled after their worlds, see world_settle.go. A job then starts or stops worlds, gets
-// its new status, or ends.
+// This file decides what a job does next. A job has no timer. It is touched when a request changes
+// it, or when one of its worlds changes, and it is settled after those worlds (see settle).
+//
+// A job has roles, and each replica of a role runs as a world. An array has one role, whose
+// replicas are called tasks. A world restarts its ranks by its own policy, and the job leaves it
+// alone meanwhile. Only the end of the world gives the replica an outcome: completed, failed or
+// stopped. Only a restart of the job or a request lets a replica with an outcome run again. A world
+// that its job has dismissed, for example in order to restart or to shrink, leaves no outcome.
+//
+// In a job of roles, each role needs min_replicas replicas that have neither failed nor been
+// stopped. By default it needs all. A loss is the end of a world that leaves its role with too few.
+// A role is complete if all its replicas have outcomes, and it does not have too few. When a
+// replica ends, the first case that applies decides (settleRoles, handleLoss):
+//
+//	every primary role is complete   The job completes, or fails if none of their replicas has
+//	                                 completed. By default all roles are primary.
+//	there is no loss                 The job goes on, and does not replace the replica. Roles that
+//	                                 have waited for a completion may start (rules_job_start.go).
+//	the world was stopped            The job is stopped, unless a drain has stopped the world.
+//	the world failed or was drained  The job restarts if the role's job_restarts allows that, and
+//	                                 else fails. rules_job_restart.go has the exceptions.
+//
+// The tasks of an array are independent, and an array never restarts. When a task ends, the first
+// case that applies decides (settleArray):
+//
+//	every task has an outcome        The array completes if all have completed. If any task has
+//	                                 failed or was stopped, the array fails.
+//	max_failed tasks have failed     The array fails. Stopped tasks do not count.
+//	otherwise                        The next tasks get worlds, as far as mayQueueTask allows.
+//
+// A job that completes, fails or is stopped first stops its remaining worlds, and ends after the
+// last of them (rules_job_end.go). A job that is ending or restarting ignores further losses. Once
+// it is settled, a living job either has worlds, or waits for its dependencies and has none.
+//
+// See jobs_roles.txt, jobs_arrays.txt, jobs_max_failed.txt and jobs_room.txt in testdata.
+
+// settleJobs settles the touched jobs, including those that are touched meanwhile. Each job acts
+// with the rights of its team, and not with those of the caller.
+func (s *State) settleJobs() {
+	rights, caller := s.entry.rights, s.entry.caller
+	for len(s.entry.jobs) > 0 {
+		j := s.entry.jobs[0]
+		s.entry.rights = Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}
+		s.entry.caller = ""
+
+		s.settleJob(j)
+		s.suspectsChanged(j)
+		s.regroup(j)
+		s.resolveParts(j)
+
+		j.touched = false
+		j.loss = nil
+		s.entry.jobs = s.entry.jobs[1:]
+	}
+	s.entry.rights, s.entry.caller = rights, caller
+	s.entry.jobs = nil
+}
+
+// settleJob takes the next step of a living job, and ends the job if its end is decided and its
+// last world has ended.
+func (s *State) settleJob(j *job) {
+	if j.hasEnded() {
+		return
+	}
+	if !j.isEnding() {
+		switch {
+		case len(j.rec.Awaited) > 0:
+			s.setJobCondition(j, musterv1.Status_STATUS_PENDING, whyDependent(j))
+		case j.isArray():
+			s.settleArray(j)
+		default:
+			s.settleRoles(j)
+		}
+	}
+	// The step above may have decided the end.
+	if j.isEnding() && !j.hasWorlds() {
+		s.endJob(j)
+	}
+}
 
 // touchJob notes that j has changed and must be settled.
 func (s *State) touchJob(j *job) {
@@ -18,68 +95,29 @@ func (s *State) touchJob(j *job) {
 	}
 }
 
-// touchJobOf notes the change of a world that was just settled.
+// touchJobOf touches the job of a world that was just settled, and updates the indexes of its role.
+// It ignores a world that has ended, since noteEndOfReplica has handled that world.
 func (s *State) touchJobOf(w *world) {
-	if r, position := s.roleOf(w.rec); r != nil && s.byGeneration[w.rec.Generation] == w {
+	r, position := s.roleOf(w.rec)
+	if r != nil && s.byGeneration[w.rec.Generation] == w {
 		r.link(position, w)
 		s.touchJob(r.job)
 	}
 }
 
-// link adds a living world to the indexes of its role, or updates them.
-func (r *role) link(position uint32, w *world) {
-	r.worlds.Set(position, w)
-	if r.regrouping.Delete(w.rec.Generation); w.rec.Regrouping != 0 {
-		r.regrouping.Insert(w.rec.Generation)
-	}
-	if w.places.Len() == 0 && len(w.vacant) > 0 {
-		r.queued.Insert(position)
-	} else {
-		r.queued.Delete(position)
-	}
-}
-
-// clearTouchedJobs empties the list after a rule has broken.
+// clearTouchedJobs empties the list of touched jobs after a rule has panicked.
 func (s *State) clearTouchedJobs() {
 	for _, j := range s.entry.jobs {
-		j.touched, j.loss = false, nil
+		j.touched = false
+		j.loss = nil
 	}
 	s.entry.jobs = nil
 }
 
-// settleJobs settles the jobs that have changed. They act for their teams, and not for the caller.
-func (s *State) settleJobs() {
-	rights, caller := s.entry.rights, s.entry.caller
-	for len(s.entry.jobs) > 0 {
-		j := s.entry.jobs[0]
-		s.entry.rights, s.entry.caller = Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}, ""
-		s.settleJob(j)
-		s.suspectsChanged(j)
-		s.regroup(j)
-		s.resolveParts(j)
-		j.touched, j.loss, s.entry.jobs = false, nil, s.entry.jobs[1:]
-	}
-	s.entry.rights, s.entry.caller, s.entry.jobs = rights, caller, nil
-}
+// The end of a replica or task.
 
-func (s *State) settleJob(j *job) {
-	switch {
-	case j.hasEnded():
-		return
-	case j.isEnding():
-	case len(j.rec.Awaited) > 0:
-		s.setJobCondition(j, musterv1.Status_STATUS_PENDING, whyDependent(j))
-	case j.isArray():
-		s.settleArray(j)
-	default:
-		s.settleRoles(j)
-	}
-	if j.isEnding() && !j.hasWorlds() {
-		s.endJob(j)
-	}
-}
-
-// endReplica stores the outcome of a world that has just ended, if it belongs to a job.
+// noteEndOfReplica stores the outcome of a world that has just ended, if it belongs to a job. It
+// also notes a loss, or the first failure of an array. The job reacts when it is settled.
 func (s *State) endReplica(rec *musterv1.WorldRecord) {
 	r, position := s.roleOf(rec)
 	if r == nil {
@@ -91,24 +129,53 @@ func (s *State) endReplica(rec *musterv1.WorldRecord) {
 	r.worlds.Delete(position)
 	r.queued.Delete(position)
 	s.touchJob(j)
-	if rec.Dismissed {
+	if rec.Dismissed { // The replica gets no outcome, so it waits for a world again.
 		r.next = min(r.next, position)
 		return
 	}
 	s.putOutcome(r, position, outcomeOfWorld(rec))
-	switch {
-	case j.isEnding():
-	case j.isArray() && rec.Condition.Status == musterv1.Status_STATUS_FAILED && j.rec.FirstCause == nil:
-		s.blameReplica(j, rec)
-	case !j.isArray() && j.loss == nil && r.hasTooFew():
-		j.loss = rec
-	case j.sharesRules() && r.hasTooFew() && rec.FirstCause != nil && j.loss.FirstCause != nil &&
-		s.troubleOf(rec).precedes(s.troubleOf(j.loss)):
+	if j.isEnding() {
+		return
+	}
+	if j.isArray() {
+		if rec.Condition.Status == musterv1.Status_STATUS_FAILED && j.rec.FirstCause == nil {
+			s.blameReplica(j, rec)
+		}
+		return
+	}
+	if r.hasTooFew() && s.isFirstLoss(j, rec) {
 		j.loss = rec
 	}
 }
 
-// blameReplica stores the cause of an ended world as that of its job.
+// outcomeOfWorld returns the outcome of an ended world.
+func outcomeOfWorld(rec *musterv1.WorldRecord) outcome {
+	code := exitCode(rec.FirstCause.GetExit())
+	switch {
+	case rec.Condition.Status == musterv1.Status_STATUS_COMPLETED:
+		return outcome{kind: outcomeCompleted}
+	case rec.Condition.Status == musterv1.Status_STATUS_STOPPED:
+		return outcome{kind: outcomeStopped}
+	case code != 0:
+		return outcome{kind: outcomeExited, code: byte(min(code, 255))}
+	}
+	return outcome{kind: outcomeFailed}
+}
+
+// isFirstLoss reports whether the end of a world comes before the loss that j has noted, if any.
+// One command can end several worlds, and the job reacts only to the world whose trouble began
+// first. Before jobsRestartLikeWorlds it reacted to the world that ended first.
+func (s *State) isFirstLoss(j *job, rec *musterv1.WorldRecord) bool {
+	if j.loss == nil {
+		return true
+	}
+	if !j.sharesRules() || rec.FirstCause == nil || j.loss.FirstCause == nil {
+		return false
+	}
+	return s.troubleOf(rec).precedes(s.troubleOf(j.loss))
+}
+
+// blameReplica stores the cause of an ended world as the first cause of its job.
 func (s *State) blameReplica(j *job, w *musterv1.WorldRecord) {
 	cause := w.FirstCause
 	if cause == nil {
@@ -117,27 +184,36 @@ func (s *State) blameReplica(j *job, w *musterv1.WorldRecord) {
 	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.FirstCause, rec.FailedWorld = cause, w.World })
 }
 
-// settleRoles settles a job that is no array, and neither waits for others nor ends.
+// Jobs of roles.
+
+// settleRoles takes the next step of a job of roles. The job has no dependency left to wait for,
+// and is not ending.
 func (s *State) settleRoles(j *job) {
-	if end := j.completion(); end != nil { // first: the others may fail because the primary ones have gone
+	// Completion comes before a loss, since other roles may fail because the primary ones are gone.
+	if end := j.completion(); end != nil {
 		s.stopJob(j, end, 0)
 		return
 	}
 	if j.loss != nil && !j.isRestarting() {
 		s.handleLoss(j, j.loss)
 	}
-	if j.isEnding() || j.isRestarting() && j.hasWorlds() {
+	if j.isEnding() {
 		return
 	}
 	if j.isRestarting() {
+		if j.hasWorlds() { // The roles start again only after all their worlds have ended.
+			return
+		}
 		s.resetRoles(j)
 	}
+
 	for _, r := range j.roles {
 		s.noteProgress(r)
 	}
 	s.followRequeue(j)
 	s.startRoles(j)
-	if s.closeEpisode(j); j.isEnding() {
+	s.closeEpisode(j)
+	if j.isEnding() { // A world could not be created.
 		return
 	}
 	for _, r := range j.roles {
@@ -147,97 +223,90 @@ func (s *State) settleRoles(j *job) {
 	s.setJobCondition(j, status, reason)
 }
 
-// completion returns how a job ends whose primary roles have completed; nil until they have.
+// endByCompletion returns how a job ends whose primary roles are all complete. It returns nil until
+// they are.
 func (j *job) completion() *musterv1.Condition {
+	primary := j.rec.Spec.Primary // If it is empty, every role is primary.
 	var names []string
 	completed := uint32(0)
 	for _, r := range j.roles {
-		if primary := j.rec.Spec.Primary; len(primary) > 0 && !slices.Contains(primary, r.spec().Name) {
+		if len(primary) > 0 && !slices.Contains(primary, r.spec().Name) {
 			continue
 		}
 		if !r.isComplete() {
 			return nil
 		}
-		names, completed = append(names, r.spec().Name), completed+r.tally.completed
+		names = append(names, r.spec().Name)
+		completed += r.tally.completed
 	}
-	if completed == 0 { // they need no replica
+	if completed == 0 { // A role with min_replicas 0 is complete even if all its replicas have failed.
 		return failed("no replica of " + printNames(names) + " completed")
 	}
 	return &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: clip(printNames(names) + " completed")}
 }
 
-func failed(reason string) *musterv1.Condition {
-	return &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(reason)}
+// isComplete reports whether every replica of r has an outcome, and enough have completed. That is
+// final: a restart of the job leaves a complete role alone.
+func (r *role) isComplete() bool { return r.isOver() && !r.hasTooFew() }
+
+// hasAllOutcomes reports whether every replica or task of r has an outcome.
+func (r *role) isOver() bool { return r.tally.all() == r.size }
+
+// hasTooFew reports whether more replicas of r have failed or were stopped than it can spare.
+func (r *role) hasTooFew() bool { return r.size-r.tally.lost() < r.least() }
+
+// minReplicas returns how many replicas of r must neither fail nor be stopped.
+func (r *role) least() uint32 {
+	if least := r.spec().MinReplicas; least != nil {
+		return *least
+	}
+	return r.size
 }
 
-// handleLoss ends or restarts a job after a world whose role needed it has ended.
+// handleLoss stops, restarts or fails a job after the end of w has left its role with too few
+// replicas.
 func (s *State) handleLoss(j *job, w *musterv1.WorldRecord) {
 	r, _ := s.roleOf(w)
+	reason := r.reasonOfLoss(w)
+	// A drain stops a world that has no restart policy, and the job treats that as a failure. After
+	// any other stop, a restart would defy the caller that has asked for the stop.
+	wasDrained := w.FirstCause.GetFault() == musterv1.Cause_FAULT_HOST && !w.EndAsked
+	if w.Condition.Status == musterv1.Status_STATUS_STOPPED && !wasDrained {
+		s.stopJob(j, stopped(reason), 0)
+		return
+	}
+	s.blameReplica(j, w)
+	if j.sharesRules() {
+		s.judgeLoss(r, w, reason)
+	} else {
+		s.restartOrFailOldJob(r, w, reason)
+	}
+}
+
+// reasonOfLoss describes how the end of w has left r with too few replicas.
+func (r *role) reasonOfLoss(w *musterv1.WorldRecord) string {
 	how := "failed"
 	if w.Condition.Status == musterv1.Status_STATUS_STOPPED {
 		how = "was stopped"
 	}
 	reason := fmt.Sprintf("world %s %s: %s", w.World, how, w.Condition.Reason)
 	if r.least() < r.size {
-		reason = fmt.Sprintf("role %s has fewer than %s left, since %s", r.spec().Name, plural(r.least(), "replica"), reason)
+		return fmt.Sprintf("role %s has fewer than %s left, since %s",
+			r.spec().Name, plural(r.least(), "replica"), reason)
 	}
-	isDrained := w.FirstCause.GetFault() == musterv1.Cause_FAULT_HOST && !w.EndAsked
-	if w.Condition.Status == musterv1.Status_STATUS_STOPPED && !isDrained { // a restart would defy the caller
-		s.stopJob(j, stopped(reason), 0)
-		return
-	}
-	s.blameReplica(j, w)
-	switch most := r.spec().JobRestarts; {
-	case j.sharesRules():
-		s.judgeLoss(r, w, reason)
-	case forbidsRestart(w):
-		s.stopJob(j, failed(reason), 0)
-	case j.rec.Restarts < most:
-		s.restartJob(j, reason)
-	case most > 0:
-		s.stopJob(j, failed(fmt.Sprintf("gave up after %s: %s", plural(j.rec.Restarts, "restart"), reason)), 0)
-	default:
-		s.stopJob(j, failed(reason), 0)
-	}
+	return reason
 }
 
-// forbidsRestart reports whether a world has ended in a way that its own policy never restarts.
-func forbidsRestart(w *musterv1.WorldRecord) bool {
-	c := w.FirstCause
-	givesUp := c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && slices.Contains(w.Spec.GetRestart().GetGiveUpOn(), exitCode(c.GetExit()))
-	return givesUp || c.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT
-}
-
-// resetRoles lets all roles that have not completed start again. The job has no worlds.
-func (s *State) resetRoles(j *job) {
-	if j.rec.Episode != nil {
-		s.countJobRestart(j)
-	}
-	// A job that asks for no restarts has only outlived a host, which excuses nothing but failures.
-	clearsAll := j.asksForRestarts()
-	clears := func(_ uint32, kind byte) bool {
-		return clearsAll || kind != outcomeCompleted && kind != outcomeStopped
-	}
-	var again []int
-	for _, r := range j.roles {
-		if !r.isComplete() {
-			s.clearOutcomes(r, clears)
-			again = append(again, r.index)
-		}
-	}
-	s.updateJob(j, func(rec *musterv1.JobRecord) {
-		for _, i := range again {
-			rec.Roles[i] = &musterv1.JobRecord_Role{Past: rec.Roles[i].Past}
-		}
-	})
-}
-
-// condition returns the status of a job whose roles run. It stays Live while worlds heal.
+// conditionOfRoles returns the status of a job whose roles run. The job is Pending until each role
+// that has started has been live. It stays Live while its worlds restart by their own policies.
 func (j *job) condition() (_ musterv1.Status, reason string) {
 	var queued, starting, running []string
 	for _, r := range j.roles {
-		switch name := r.spec().Name; {
-		case !r.progress().Started || r.isComplete():
+		if !r.progress().Started || r.isComplete() {
+			continue
+		}
+		name := r.spec().Name
+		switch {
 		case r.progress().WasLive:
 			running = append(running, name)
 		case r.queued.Len() > 0:
@@ -255,47 +324,34 @@ func (j *job) condition() (_ musterv1.Status, reason string) {
 	return musterv1.Status_STATUS_LIVE, "runs " + printNames(running)
 }
 
-// maxQueuedTasks is how many tasks of an array wait for hosts as worlds. The scheduler places that
-// many in one pass.
-const maxQueuedTasks = 64
+// Arrays.
 
-// settleArray creates the worlds of the next tasks, or ends the array after its last one.
+// settleArray ends an array after its last task or after too many failures. Otherwise it creates
+// the worlds of the next tasks. The array is Pending until a task has hosts, and then stays Live.
 func (s *State) settleArray(j *job) {
 	r := j.roles[0]
 	if r.isOver() {
 		s.endJobLater(j, r.endOfArray())
 		return
 	}
-	if most := j.rec.Spec.Array.MaxFailed; j.follows(arraysGiveUp) && most > 0 && r.tally.failed >= most {
+	maxFailed := j.rec.Spec.Array.MaxFailed
+	if j.follows(arraysGiveUp) && maxFailed > 0 && r.tally.failed >= maxFailed {
 		s.stopJob(j, failed("gave up after "+r.endOfArray().Reason), 0)
 		return
 	}
-	for s.mayQueueTask(r) {
-		position, ok := r.nextWaiting()
-		if !ok || !s.createReplica(r, position, 0) {
-			break
-		}
+	s.queueNextTasks(r)
+	if j.isEnding() { // A world could not be created.
+		return
 	}
-	switch {
-	case j.isEnding():
-	case j.rec.Condition.Status == musterv1.Status_STATUS_LIVE || r.worlds.Len() > r.queued.Len():
+	hasPlacedTask := r.worlds.Len() > r.queued.Len()
+	if j.rec.Condition.Status == musterv1.Status_STATUS_LIVE || hasPlacedTask {
 		s.setJobCondition(j, musterv1.Status_STATUS_LIVE, "runs its tasks")
-	default:
+	} else {
 		s.setJobCondition(j, musterv1.Status_STATUS_PENDING, "waits for hosts for its tasks")
 	}
 }
 
-// mayQueueTask reports whether an array may have another world. Beyond the one that it has claimed,
-// it leaves half of the table to others.
-func (s *State) mayQueueTask(r *role) bool {
-	atOnce := int(r.job.rec.Spec.Array.AtOnce)
-	if r.queued.Len() >= maxQueuedTasks || atOnce != 0 && r.worlds.Len() >= atOnce {
-		return false
-	}
-	return r.worlds.Len() == 0 || len(s.worlds)+s.jobs.claimed.worlds < maxWorlds/2 && s.checkMemberShare(hostedRanks(r.spec().World)) == nil
-}
-
-// endOfArray returns how an array ends whose tasks all have an outcome.
+// endOfArray returns how an array ends with the outcomes that its tasks have so far.
 func (r *role) endOfArray() *musterv1.Condition {
 	if r.tally.lost() == 0 {
 		return &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: "every task completed"}
@@ -310,48 +366,45 @@ func (r *role) endOfArray() *musterv1.Condition {
 	return failed(reason)
 }
 
-// outcomeOfWorld returns the outcome of an ended world.
-func outcomeOfWorld(rec *musterv1.WorldRecord) outcome {
-	switch exit := rec.FirstCause.GetExit(); {
-	case rec.Condition.Status == musterv1.Status_STATUS_COMPLETED:
-		return outcome{kind: outcomeCompleted}
-	case rec.Condition.Status == musterv1.Status_STATUS_STOPPED:
-		return outcome{kind: outcomeStopped}
-	case exitCode(exit) != 0:
-		return outcome{outcomeExited, byte(min(exitCode(exit), 255))}
-	}
-	return outcome{kind: outcomeFailed}
-}
-
-// nextWaiting returns the first position that has neither an outcome nor a world.
-func (r *role) nextWaiting() (position uint32, ok bool) {
-	for r.next < r.size {
-		first, outcomes := r.partAt(r.next)
-		for end := min(first+partOutcomes, r.size); r.next < end; r.next++ {
-			if i := int(r.next-first) * outcomeBytes; i < len(outcomes) && outcomes[i] != noOutcome {
-				continue
-			}
-			if _, lives := r.worlds.Get(r.next); !lives {
-				return r.next, true
-			}
+// queueNextTasks creates the worlds of waiting tasks in the order of their indexes, as long as
+// mayQueueTask allows another world.
+func (s *State) queueNextTasks(r *role) {
+	for s.mayQueueTask(r) {
+		position, ok := r.nextWaiting()
+		if !ok {
+			return
+		}
+		created := s.createReplica(r, position, 0)
+		if !created {
+			return
 		}
 	}
-	return 0, false
 }
 
-// least returns how many replicas of a role must not be lost.
-func (r *role) least() uint32 {
-	if least := r.spec().MinReplicas; least != nil {
-		return *least
+// maxQueuedTasks is how many tasks of an array wait for hosts as worlds. The scheduler places that
+// many in one pass.
+const maxQueuedTasks = 64
+
+// mayQueueTask reports whether an array may have another world.
+func (s *State) mayQueueTask(r *role) bool {
+	if r.queued.Len() >= maxQueuedTasks {
+		return false
 	}
-	return r.size
+	atOnce := int(r.job.rec.Spec.Array.AtOnce)
+	if atOnce != 0 && r.worlds.Len() >= atOnce {
+		return false
+	}
+	if r.worlds.Len() == 0 { // The footprint of the array guarantees one world.
+		return true
+	}
+	// Further worlds leave half of the table of worlds to others.
+	if len(s.worlds)+s.jobs.claimed.worlds >= maxWorlds/2 {
+		return false
+	}
+	return s.checkMemberShare(hostedRanks(r.spec().World)) == nil
 }
 
-// hasTooFew reports whether a role has lost more replicas than it may.
-func (r *role) hasTooFew() bool { return r.size-r.tally.lost() < r.least() }
-
-// isOver reports whether every replica or task has an outcome.
-func (r *role) isOver() bool { return r.tally.all() == r.size }
-
-// isComplete reports whether all remaining replicas have completed. That is final.
-func (r *role) isComplete() bool { return r.isOver() && !r.hasTooFew() }
+// failed returns the condition of a job or world that ends as Failed.
+func failed(reason string) *musterv1.Condition {
+	return &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(reason)}
+}

@@ -7,45 +7,94 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A role is admitted when the roles that must complete before it have done so. Roles that are
-// admitted together form a gang. If one of them waits until another is live, its worlds hold their
-// hosts meanwhile and get no orders.
+// This file starts the roles of a job. A role can wait until other roles have completed, or until
+// they are live (RoleSpec.after). It starts in three steps, which settleRoles takes:
+//
+//  1. The role is admitted when all roles are complete whose completion it awaits, directly or
+//     through other roles. Until then it has no worlds (admitRoles).
+//  2. Each replica gets a world (createReplica). The worlds of the roles that are admitted together
+//     form a gang, so they get their hosts together or not at all.
+//  3. The ranks start when the roles that must be live are live or complete. Until then the worlds
+//     keep their hosts, get no orders, and have no start timeout (startAwaitingReplicas).
+//
+// A role is live once all its replicas without an outcome have been Live at the same time
+// (noteRoleProgress). After that only its first living replica counts, since that replica has the
+// address which other roles use. While it is not Live, the worlds that await the role may run on,
+// but the ranks of a new attempt wait (awaitRoles).
+//
+// Replicas that a request adds later join the gang of their role if that gang still waits for
+// hosts. Otherwise each of them waits by itself. An array uses only createReplica, without a gang.
+//
+// The end of the file describes the roles for the scheduler.
+//
+// See jobs_roles.txt and jobs_room.txt in testdata, and jobs_give_way.txt for the scheduler's part.
 
-// startRoles creates the worlds of the roles that are admitted now, and of added replicas.
+// startRoles admits the roles that are next, and creates the worlds of their replicas. It also
+// creates the worlds of replicas that were added to roles that have started.
 func (s *State) startRoles(j *job) {
-	admitted, worlds := j.admitted(), uint32(0)
-	for _, r := range admitted {
-		worlds += r.size
-	}
-	if len(admitted) > 0 {
-		s.updateJob(j, func(rec *musterv1.JobRecord) {
-			for _, r := range admitted {
-				rec.Roles[r.index].Started = true
-			}
-		})
-		for _, w := range j.worlds() {
-			s.worldChanged(w) // see keepsMinimum
-		}
-	}
-	gang := uint64(0)
-	if worlds > 1 {
-		gang = s.draw()
-	}
+	admitted := j.admitted()
+	gang := s.admitRoles(j, admitted)
 	for _, r := range j.roles {
-		own := gang
-		if _, isAdded := r.nextWaiting(); isAdded && !slices.Contains(admitted, r) {
-			own = s.openGang(r)
+		gangOfRole := gang
+		_, hasWaiting := r.nextWaiting()
+		if hasWaiting && !slices.Contains(admitted, r) {
+			gangOfRole = s.openGang(r)
 		}
-		for position, ok := r.nextWaiting(); ok && r.progress().Started; position, ok = r.nextWaiting() {
-			if !s.createReplica(r, position, own) {
-				return
-			}
+		ok := s.createWaitingReplicas(r, gangOfRole)
+		if !ok {
+			return
 		}
 	}
 }
 
-// openGang returns the gang in which a role still waits, so that added replicas wait with it; else
-// 0. The gang loses its claims, which would be too small.
+// rolesToAdmit returns the roles that have not started, and have no completion left to wait for.
+func (j *job) admitted() (roles []*role) {
+	if !slices.ContainsFunc(j.roles, func(r *role) bool { return !r.progress().Started }) {
+		return nil
+	}
+	complete := uint64(0) // has one bit for each role
+	for i, r := range j.roles {
+		if r.isComplete() {
+			complete |= 1 << i
+		}
+	}
+	for i, mustComplete := range stagesOf(j.rec.Spec) {
+		r := j.roles[i]
+		if !r.progress().Started && mustComplete&^complete == 0 {
+			roles = append(roles, r)
+		}
+	}
+	return roles
+}
+
+// admitRoles marks some roles of j as started, and returns a new gang for their worlds. It returns
+// 0 if they have fewer than two replicas in all.
+func (s *State) admitRoles(j *job, admitted []*role) (gang uint64) {
+	if len(admitted) == 0 {
+		return 0
+	}
+	replicas := uint32(0)
+	for _, r := range admitted {
+		replicas += r.size
+	}
+	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		for _, r := range admitted {
+			rec.Roles[r.index].Started = true
+		}
+	})
+	// An elastic world leaves room for roles that have yet to start (see keepsMinimum), so the
+	// scheduler must read the worlds of j again.
+	for _, w := range j.worlds() {
+		s.worldChanged(w)
+	}
+	if replicas > 1 {
+		return s.draw()
+	}
+	return 0
+}
+
+// widenWaitingGang returns the gang in which r still waits for hosts, so that added replicas wait
+// with it. That gang loses its claims, which would be too small. Without a gang the result is 0.
 func (s *State) openGang(r *role) uint64 {
 	for _, w := range r.worlds.Values() {
 		if w.rec.Gang != 0 {
@@ -56,52 +105,64 @@ func (s *State) openGang(r *role) uint64 {
 	return 0
 }
 
-// admitted returns the roles that have not started, and need wait for no completion.
-func (j *job) admitted() (roles []*role) {
-	if !slices.ContainsFunc(j.roles, func(r *role) bool { return !r.progress().Started }) {
-		return nil
-	}
-	complete := uint64(0)
-	for i, r := range j.roles {
-		if r.isComplete() {
-			complete |= 1 << i
+// createWaitingReplicas creates a world for each waiting replica of r, if r has started. It returns
+// false if a world could not be created, which fails the job.
+func (s *State) createWaitingReplicas(r *role, gang uint64) bool {
+	for {
+		position, hasWaiting := r.nextWaiting()
+		if !hasWaiting || !r.progress().Started {
+			return true
+		}
+		created := s.createReplica(r, position, gang)
+		if !created {
+			return false
 		}
 	}
-	for i, stage := range stagesOf(j.rec.Spec) {
-		if r := j.roles[i]; !r.progress().Started && stage&^complete == 0 {
-			roles = append(roles, r)
-		}
-	}
-	return roles
 }
 
-// createReplica creates the world at a position. If the cluster no longer allows that world, it
-// fails the job and returns false.
+// createReplica creates the world of the replica or task at a position. If the cluster no longer
+// allows that world, it fails the job and returns false. Gang 0 means none.
 func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
-	j, number := r.job.rec, r.numberAt(position)
-	u, chosen := s.upsertOfRole(j.Team, j.Spec, r.spec())
-	u.Spec.World = ReplicaName(j.Spec, r.spec(), number)
-	if out := cmp.Or(s.checkSpec(u.Spec), s.checkMemberShare(hostedRanks(u.Spec))); out != nil {
-		s.stopJob(r.job, failed("cannot create world "+u.Spec.World+": "+out.GetRefusal().Message), 0)
+	jobRec := r.job.rec
+	number := r.numberAt(position)
+	upsert, procsPerHostChosen := s.upsertOfRole(jobRec.Team, jobRec.Spec, r.spec())
+	spec := upsert.Spec
+	spec.World = ReplicaName(jobRec.Spec, r.spec(), number)
+	if out := cmp.Or(s.checkSpec(spec), s.checkMemberShare(hostedRanks(spec))); out != nil {
+		s.stopJob(r.job, failed("cannot create world "+spec.World+": "+out.GetRefusal().Message), 0)
 		return false
 	}
-	labels, _ := withLabels(u.Spec.World, nil, r.spec().Labels)
-	w := s.addNewWorld(u.Spec.World, s.core.Number, u.Spec)
+	labels, _ := withLabels(spec.World, nil, r.spec().Labels) // checkJobSpec has accepted them.
+	w := s.addNewWorld(spec.World, s.core.Number, spec)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Replica = &musterv1.Replica{
-			Job: j.Spec.Job, Generation: j.Generation, Role: r.spec().Name, Number: number, Replicas: r.size, IsTask: r.job.isArray(),
+			Job:        jobRec.Spec.Job,
+			Generation: jobRec.Generation,
+			Role:       r.spec().Name,
+			Number:     number,
+			Replicas:   r.size,
+			IsTask:     r.job.isArray(),
 		}
-		rec.Owner, rec.UnixUser, rec.OwnerSerial, rec.Unprivileged = j.Owner, j.UnixUser, j.OwnerSerial, j.Unprivileged
-		rec.Requeues = j.Requeues
-		rec.Labels, rec.ProcsPerHostChosen, rec.Gang, rec.AwaitsRoles = labels, chosen, gang, len(r.awaitedRoles()) > 0
+		rec.Owner = jobRec.Owner
+		rec.UnixUser = jobRec.UnixUser
+		rec.OwnerSerial = jobRec.OwnerSerial
+		rec.Unprivileged = jobRec.Unprivileged
+		rec.Requeues = jobRec.Requeues
+		rec.Labels = labels
+		rec.ProcsPerHostChosen = procsPerHostChosen
+		rec.Gang = gang
+		rec.AwaitsRoles = len(r.awaitedRoles()) > 0
 	})
-	s.emitCreated(w, u.Spec)
+	s.emitCreated(w, spec)
 	s.inherit(r, w)
 	r.link(position, w)
 	return true
 }
 
-// noteProgress stores the address of a role, and whether it has been live.
+// Roles that wait until others are live.
+
+// noteRoleProgress stores the address of a role. It also marks the role as live when each of its
+// replicas is Live or has an outcome.
 func (s *State) noteProgress(r *role) {
 	if position, w, ok := r.worlds.Min(); ok {
 		s.noteAddress(r, position, w.rec)
@@ -110,11 +171,12 @@ func (s *State) noteProgress(r *role) {
 		return
 	}
 	ready := r.tally.all()
-	r.worlds.Scan(func(_ uint32, w *world) bool {
-		if w.rec.Condition.Status == musterv1.Status_STATUS_LIVE {
-			ready++
+	r.worlds.Scan(func(_ uint32, w *world) (more bool) {
+		if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE {
+			return false
 		}
-		return w.rec.Condition.Status == musterv1.Status_STATUS_LIVE
+		ready++
+		return true
 	})
 	if ready == r.size {
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Roles[r.index].WasLive = true })
@@ -122,11 +184,17 @@ func (s *State) noteProgress(r *role) {
 	}
 }
 
-// noteAddress stores the address of a world as that of its role, if it is the first living one.
+// noteRoleAddress stores the address of a world as the address of its role, if the world is the
+// first replica in r.worlds. The role keeps its last address while that world has none. An array
+// has no address.
 func (s *State) noteAddress(r *role, position uint32, w *musterv1.WorldRecord) {
 	first, _, _ := r.worlds.Min()
+	if position != first || r.job.isArray() {
+		return
+	}
+	hasAddress := w.MasterAddress != "" && w.MasterPort != 0
 	isNew := r.progress().Address != w.MasterAddress || r.progress().Port != w.MasterPort
-	if position != first || r.job.isArray() || w.MasterAddress == "" || w.MasterPort == 0 || !isNew {
+	if !hasAddress || !isNew {
 		return
 	}
 	s.updateJob(r.job, func(rec *musterv1.JobRecord) {
@@ -134,21 +202,28 @@ func (s *State) noteAddress(r *role, position uint32, w *musterv1.WorldRecord) {
 	})
 }
 
-// awaitedRoles returns the names of the roles that keep the worlds of r from starting now. Once a
-// role has been live, only the replica that has its address counts.
+// awaitedRoles returns the names of the roles that keep the worlds of r from starting now.
 func (r *role) awaitedRoles() (names []string) {
-	for _, c := range r.spec().After {
-		other := r.job.role(c.Role)
-		_, first, lives := other.worlds.Min()
-		isLive := other.progress().WasLive && (!lives || first.rec.Condition.Status == musterv1.Status_STATUS_LIVE)
-		if !isLive && !other.isComplete() {
-			names = append(names, c.Role)
+	for _, after := range r.spec().After {
+		other := r.job.role(after.Role)
+		if !other.isLiveNow() && !other.isComplete() {
+			names = append(names, after.Role)
 		}
 	}
 	return names
 }
 
-// awaitRoles holds back an attempt of w while a role that it waits for restarts. Otherwise it would
+// isLiveNow reports whether other roles can rely on r now. Once r has been live, only the replica
+// that has its address counts.
+func (r *role) isLiveNow() bool {
+	if !r.progress().WasLive {
+		return false
+	}
+	_, first, hasWorld := r.worlds.Min()
+	return !hasWorld || first.rec.Condition.Status == musterv1.Status_STATUS_LIVE
+}
+
+// awaitRoles delays an attempt of w while a role that it awaits is restarting. Otherwise w would
 // spend its own restarts on an address at which no process listens.
 func (s *State) awaitRoles(w *world) {
 	if r, _ := s.roleOf(w.rec); r != nil && len(r.awaitedRoles()) > 0 {
@@ -156,8 +231,8 @@ func (s *State) awaitRoles(w *world) {
 	}
 }
 
-// releaseReplicas starts the worlds of r that no longer wait for other roles. Their start timeouts
-// begin now.
+// startAwaitingReplicas starts the worlds of r that have waited for other roles, once no such role
+// is left. Their attempts and their start timeouts begin now.
 func (s *State) releaseReplicas(r *role) {
 	if len(r.spec().After) == 0 || len(r.awaitedRoles()) > 0 {
 		return
@@ -167,10 +242,13 @@ func (s *State) releaseReplicas(r *role) {
 			continue
 		}
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-			rec.AwaitsRoles, rec.AttemptSinceNs = false, s.core.ClockNs
+			rec.AwaitsRoles = false
+			rec.AttemptSinceNs = s.core.ClockNs
 			if isStarting(rec.Condition) {
+				// The time in trouble counts from Condition.SinceNs too, so it is added up first.
 				rec.LostNs = s.lostNs(rec)
-				rec.Condition.SinceNs, rec.Condition.SinceUnixMs, rec.StartUsedNs = s.core.ClockNs, s.entry.wallMs, 0
+				rec.Condition.SinceNs, rec.Condition.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
+				rec.StartUsedNs = 0
 			}
 		})
 		s.armTimer(TimerStart, w.rec)
@@ -179,71 +257,45 @@ func (s *State) releaseReplicas(r *role) {
 	}
 }
 
-// RoleTies is how a role depends on the others of its job. Each set has one bit for each role.
-type RoleTies struct {
-	// Self is the role itself, and Awaits those that must be live before it, also through others.
-	Self, Awaits uint64
-	// Partners may never end unless this role runs: those that start with it, await it or are awaited
-	// by it, and servers, which only end with the job.
-	Partners uint64
-}
+// Roles as the scheduler sees them. A job can have hosts for some roles and lack hosts for others.
+// The scheduler uses these facts to decide whether that job is stuck, and which worlds give way.
 
 // PoolRole is the role of a world as the scheduler sees it. It is zero unless the world can give
 // way with its job.
 type PoolRole struct {
 	RoleTies
 	// Needed is how many replicas must run for the job to go on; MaxReplicas means all.
-	Needed  uint32
+	Needed uint32
+	// WasLive is true if the role has been live since the job last started or restarted.
 	WasLive bool
 	// Restarts is true if a failure can start the world again, by itself or with its job.
 	Restarts bool
 }
 
-// tiesOf returns the ties of each role.
-func tiesOf(spec *musterv1.JobSpec) []RoleTies {
-	ties, stages, ending := make([]RoleTies, len(spec.Roles)), stagesOf(spec), primaryRoles(spec)
-	for i, role := range spec.Roles {
-		ties[i].Self, ending = 1<<i, ending|stages[i]
-		for _, c := range role.After {
-			if c.Until == untilLive {
-				ties[i].Awaits |= 1 << roleIndex(spec, c.Role)
-			}
-		}
-	}
-	for k := range ties { // Warshall's transitive closure
-		for i := range ties {
-			if ties[i].Awaits&ties[k].Self != 0 {
-				ties[i].Awaits |= ties[k].Awaits
-			}
-		}
-	}
-	for i := range ties {
-		for k, other := range ties {
-			if stages[k] == stages[i] || other.Awaits&ties[i].Self != 0 || ending&other.Self == 0 {
-				ties[i].Partners |= other.Self | other.Awaits
-			}
-		}
-	}
-	return ties
+// RoleTies is how a role depends on the other roles of its job. Each field is a set, with one bit
+// for each role.
+type RoleTies struct {
+	// Self is the role itself. Awaits has the roles that must be live before it, directly or through
+	// other roles.
+	Self, Awaits uint64
+	// Partners has the roles that may never end unless this role runs. They start with it, await it
+	// or are awaited by it. Or they are servers, which only end with the job.
+	Partners uint64
 }
 
-// primaryRoles returns the set of roles whose completion completes a job.
-func primaryRoles(spec *musterv1.JobSpec) (set uint64) {
-	for i, role := range spec.Roles {
-		if len(spec.Primary) == 0 || slices.Contains(spec.Primary, role.Name) {
-			set |= 1 << i
-		}
-	}
-	return set
-}
-
+// poolRole returns the role of w for the scheduler. A role needs all its replicas until it has been
+// live, and min_replicas of them after that.
 func (s *State) poolRole(w *world) PoolRole {
 	r, _ := s.roleOf(w.rec)
 	if r == nil || r.job.isArray() || !r.job.follows(jobsGiveWay) {
 		return PoolRole{}
 	}
-	pr := PoolRole{RoleTies: r.job.ties[r.index], Needed: MaxReplicas, WasLive: r.progress().WasLive}
-	pr.Restarts = w.rec.Spec.GetRestart() != nil || r.job.asksForRestarts()
+	pr := PoolRole{
+		RoleTies: r.job.ties[r.index],
+		Needed:   MaxReplicas,
+		WasLive:  r.progress().WasLive,
+		Restarts: w.rec.Spec.GetRestart() != nil || r.job.asksForRestarts(),
+	}
 	if pr.WasLive && r.spec().MinReplicas != nil {
 		pr.Needed = r.least()
 	}
@@ -255,4 +307,52 @@ func (s *State) roleChanged(r *role) {
 	for _, w := range r.worlds.Values() {
 		s.worldChanged(w)
 	}
+}
+
+// tiesOf returns the ties of each role of a job.
+func tiesOf(spec *musterv1.JobSpec) []RoleTies {
+	ties := make([]RoleTies, len(spec.Roles))
+	stages := stagesOf(spec)
+	// A role is expected to complete if it is primary, or if another role awaits its completion. Any
+	// other role is a server.
+	completing := primaryRoles(spec)
+	for i, role := range spec.Roles {
+		ties[i].Self = 1 << i
+		completing |= stages[i]
+		for _, after := range role.After {
+			if after.Until == untilLive {
+				ties[i].Awaits |= 1 << roleIndex(spec, after.Role)
+			}
+		}
+	}
+	// Warshall's transitive closure adds the roles that are awaited through others.
+	for k := range ties {
+		for i := range ties {
+			if ties[i].Awaits&ties[k].Self != 0 {
+				ties[i].Awaits |= ties[k].Awaits
+			}
+		}
+	}
+	// Each partner brings the roles that it awaits. A role starts with itself, so it brings its own.
+	for i := range ties {
+		for k, other := range ties {
+			startsTogether := stages[k] == stages[i]
+			awaitsThisRole := other.Awaits&ties[i].Self != 0
+			isServer := completing&other.Self == 0
+			if startsTogether || awaitsThisRole || isServer {
+				ties[i].Partners |= other.Self | other.Awaits
+			}
+		}
+	}
+	return ties
+}
+
+// primaryRoles returns the set of roles whose completion completes a job, with one bit for each.
+func primaryRoles(spec *musterv1.JobSpec) (set uint64) {
+	for i, role := range spec.Roles {
+		if len(spec.Primary) == 0 || slices.Contains(spec.Primary, role.Name) {
+			set |= 1 << i
+		}
+	}
+	return set
 }

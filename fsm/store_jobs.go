@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
@@ -11,50 +12,93 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A job is a record above ordinary worlds. It creates them, stops them, and keeps how each has
-// ended. Placement, restarts of ranks and time limits are the business of the worlds. A job has no
-// timer: it acts when one of its worlds changes, or on a request.
+// This file stores jobs. A job is a record above ordinary worlds. It creates them, stops them, and
+// keeps how each has ended. Placement, restarts of ranks and time limits are the business of the
+// worlds. rules_job_settle.go says what a job does, and when.
+//
+// A job has roles, and a role has replicas. An array has one role, whose replicas are called tasks.
+// "Part" means a replica or a task. Each part has a position in its role, which counts from 0.
+// The position of a replica is its number. That of a task is its place among the array's indexes.
+// A part is in one of three states:
+//
+//	it waits            The role has neither a world nor an outcome at that position.
+//	it has a world      The living world is in role.worlds.
+//	it has an outcome   The role keeps two bytes, since the record of the world may be dropped.
+//
+// Two kinds of records are stored and hashed: a JobRecord for each job (putJob), and JobOutcomes
+// for the outcomes of its roles (putOutcomeBlock). The indexes and counts are derived from those
+// records, and from WorldRecord.replica of the worlds. checkJobs checks that jobs and worlds agree.
+//
+// jobs_arrays.txt in testdata shows that outcomes outlast their worlds and survive a restore.
 
-// jobTable has the living and the ended jobs. All but byName is derived.
+// jobTable has the living and the ended jobs. All fields but byName are derived.
 type jobTable struct {
 	byName     btree.Map[string, *job]
-	byStem     map[string]*role      // see stemOf
+	byStem     map[string]*role      // by the name of its worlds without their number; see stemOf
 	dependents map[uint64]dependents // by the generation that they wait for
 	ended      []*job                // oldest end first
-	endedParts int                   // number of their JobOutcomes
-	claimed    claim                 // by the living jobs
+	endedParts int                   // number of the blocks of outcomes that the ended jobs have
+	claimed    claim                 // the sum over the living jobs
 }
 
 func newJobTable() jobTable {
 	return jobTable{byStem: map[string]*role{}, dependents: map[uint64]dependents{}}
 }
 
-// job is the record of a job, and its roles.
+// job is a living or ended job: its record and its roles.
 type job struct {
 	rec   *musterv1.JobRecord
-	roles []*role
+	roles []*role    // in the order of the spec
 	ties  []RoleTies // of each role
 
-	// Set while a command is applied.
+	// These fields are set while a command is applied, and cleared when the job is settled.
 	touched bool
 	loss    *musterv1.WorldRecord // the world whose end has left its role with too few replicas
 }
 
-// role has the outcomes and the living worlds of a role. A replica with neither is waiting. The
-// position of a replica is its number, and that of a task is its place in the array.
+// role has the outcomes and the living worlds of a role.
 type role struct {
 	job   *job
-	index int
+	index int    // in job.roles
 	size  uint32 // number of replicas or tasks
 
-	parts btree.Map[uint32, *musterv1.JobOutcomes] // by their first position
-	tally outcomeCounts                            // of the outcomes in parts
+	parts btree.Map[uint32, *musterv1.JobOutcomes] // the blocks of outcomes, by their first position
+	tally outcomeCounts                            // of the outcomes in those blocks
 
-	worlds btree.Map[uint32, *world] // by position
-	queued btree.Set[uint32]         // the positions of those that wait for their first hosts
+	worlds btree.Map[uint32, *world] // by position; also dismissed ones beyond size, until they end
+	queued btree.Set[uint32]         // the positions of the worlds that wait for hosts and have none
 	next   uint32                    // no smaller position is waiting
 
 	regrouping btree.Set[uint64] // the generations of the worlds that give way
+}
+
+// Reading jobs and roles.
+
+// job returns the living or ended job of a name; nil if there is none.
+func (s *State) job(name string) *job {
+	j, _ := s.jobs.byName.Get(name)
+	return j
+}
+
+// roleOf returns the role and the position of a world. The role is nil if the world belongs to no
+// job, or to a job that was dropped or replaced.
+func (s *State) roleOf(rec *musterv1.WorldRecord) (_ *role, position uint32) {
+	if rec.Replica == nil {
+		return nil, 0
+	}
+	j := s.job(rec.Replica.Job)
+	if j == nil || j.rec.Generation != rec.Replica.Generation {
+		return nil, 0
+	}
+	r := j.role(rec.Replica.Role)
+	if r == nil {
+		return nil, 0
+	}
+	position, ok := r.positionOf(rec.Replica.Number)
+	if !ok {
+		return nil, 0
+	}
+	return r, position
 }
 
 func (j *job) name() string { return j.rec.Spec.Job }
@@ -63,7 +107,7 @@ func (j *job) isArray() bool { return j.rec.Spec.Array != nil }
 
 func (j *job) hasEnded() bool { return j.rec.Ended != 0 }
 
-// isEnding reports whether the job starts no more worlds.
+// isEnding reports whether the job starts no more worlds: its end is decided, or it has ended.
 func (j *job) isEnding() bool { return j.rec.End != nil || j.hasEnded() }
 
 func (j *job) isRestarting() bool { return j.rec.Condition.Status == musterv1.Status_STATUS_RESTARTING }
@@ -76,7 +120,7 @@ func (j *job) role(name string) *role {
 	return nil
 }
 
-// worlds returns the living worlds of the job.
+// worlds returns the living worlds of the job, in the order of their roles and positions.
 func (j *job) worlds() (all []*world) {
 	for _, r := range j.roles {
 		all = append(all, r.worlds.Values()...)
@@ -88,8 +132,30 @@ func (j *job) hasWorlds() bool {
 	return slices.ContainsFunc(j.roles, func(r *role) bool { return r.worlds.Len() > 0 })
 }
 
+// endedReplicas returns the latest ended world of each replica of a job, by role and position. It
+// visits all ended worlds. For an array it returns nil.
+func (s *State) endedReplicas(j *job) map[*role]map[uint32]*musterv1.WorldRecord {
+	if j.isArray() {
+		return nil
+	}
+	latest := map[*role]map[uint32]*musterv1.WorldRecord{}
+	for _, r := range j.roles {
+		latest[r] = map[uint32]*musterv1.WorldRecord{}
+	}
+	for _, rec := range s.ended {
+		if rec.Replica.GetGeneration() != j.rec.Generation {
+			continue
+		}
+		if r, position := s.roleOf(rec); r != nil && position < r.size {
+			latest[r][position] = rec
+		}
+	}
+	return latest
+}
+
 func (r *role) spec() *musterv1.RoleSpec { return r.job.rec.Spec.Roles[r.index] }
 
+// progress returns what the record of the job stores about r.
 func (r *role) progress() *musterv1.JobRecord_Role { return r.job.rec.Roles[r.index] }
 
 // numberAt returns the number of the replica at a position, or the index of the task.
@@ -108,119 +174,8 @@ func (r *role) positionOf(number uint32) (position uint32, ok bool) {
 	return number, number < MaxReplicas
 }
 
-// sizeOfRole returns the number of replicas or tasks of a role.
-func sizeOfRole(spec *musterv1.JobSpec, role *musterv1.RoleSpec) uint32 {
-	if spec.Array != nil {
-		return TasksOf(spec.Array)
-	}
-	return replicasOf(role)
-}
-
-// job returns the living or ended job of a name; nil if there is none.
-func (s *State) job(name string) *job {
-	j, _ := s.jobs.byName.Get(name)
-	return j
-}
-
-// roleOf returns the role and the position of a world; nil if it belongs to no present job.
-func (s *State) roleOf(rec *musterv1.WorldRecord) (_ *role, position uint32) {
-	if rec.Replica == nil {
-		return nil, 0
-	}
-	j := s.job(rec.Replica.Job)
-	if j == nil || j.rec.Generation != rec.Replica.Generation {
-		return nil, 0
-	}
-	if r := j.role(rec.Replica.Role); r != nil {
-		if position, ok := r.positionOf(rec.Replica.Number); ok {
-			return r, position
-		}
-	}
-	return nil, 0
-}
-
-// addJob stores the record of a new job, and adds it to the indexes of names.
-func (s *State) addJob(rec *musterv1.JobRecord) *job {
-	j := &job{ties: tiesOf(rec.Spec)}
-	for i, spec := range rec.Spec.Roles {
-		j.roles = append(j.roles, &role{job: j, index: i})
-		s.jobs.byStem[stemOf(rec.Spec, spec)] = j.roles[i]
-	}
-	s.jobs.byName.Set(rec.Spec.Job, j)
-	s.putJob(j, rec)
-	return j
-}
-
-// updateJob stores a changed copy of a job's record.
-func (s *State) updateJob(j *job, change func(rec *musterv1.JobRecord)) {
-	rec := proto.CloneOf(j.rec)
-	change(rec)
-	s.putJob(j, rec)
-}
-
-func (s *State) putJob(j *job, rec *musterv1.JobRecord) {
-	s.jobs.claimed = s.jobs.claimed.plus(claimOf(j.rec), -1).plus(claimOf(rec), +1)
-	j.rec = rec
-	for _, r := range j.roles {
-		r.size = sizeOfRole(rec.Spec, r.spec())
-	}
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Job{Job: rec}})
-}
-
-// setJobCondition stores a status and its reason, and emits an event, unless the job has both.
-func (s *State) setJobCondition(j *job, status musterv1.Status, reason string) {
-	was := j.rec.Condition
-	if reason = clip(reason); was.Status == status && was.Reason == reason {
-		return
-	}
-	s.updateJob(j, func(rec *musterv1.JobRecord) {
-		if was.Status != status {
-			rec.Condition.SinceNs, rec.Condition.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
-		}
-		rec.Condition.Status, rec.Condition.Reason = status, reason
-		rec.Condition.WasLive = was.WasLive || status == musterv1.Status_STATUS_LIVE
-	})
-	s.emitJob(j, status, reason)
-}
-
-// emitJob emits an event about a job. status is 0 unless the event reports its condition.
-func (s *State) emitJob(j *job, status musterv1.Status, text string) {
-	s.emit(&musterv1.Event{
-		Kind: musterv1.Event_KIND_JOB, Job: j.name(), Generation: j.rec.Generation, Team: j.rec.Team, Status: status, Text: text,
-	})
-}
-
-// claim is what living jobs may still take of the tables of the state.
-type claim struct{ worlds, tasks int }
-
-func (c claim) plus(o claim, times int) claim {
-	return claim{c.worlds + times*o.worlds, c.tasks + times*o.tasks}
-}
-
-// claimOf returns the claim of a job, which may be nil. An array is sure of only one world.
-func claimOf(rec *musterv1.JobRecord) (c claim) {
-	if rec == nil || rec.Ended != 0 {
-		return c
-	}
-	for _, r := range rec.Spec.Roles {
-		c.worlds += int(replicasOf(r))
-	}
-	c.tasks = int(TasksOf(rec.Spec.Array))
-	return c
-}
-
-// claimOfTeam visits all jobs.
-func (s *State) claimOfTeam(team string) (c claim) {
-	for _, j := range s.jobs.byName.Values() {
-		if j.rec.Team == team {
-			c = c.plus(claimOf(j.rec), +1)
-		}
-	}
-	return c
-}
-
-// template returns a role as the record of a world with the name of the job. So the rules about the
-// owners, uploads and secret variables of worlds apply to it.
+// template returns a role as the record of a world with the name of the job, which is never stored.
+// So the rules about the owners, uploads and secret variables of worlds apply to roles too.
 func (r *role) template() *musterv1.WorldRecord {
 	return &musterv1.WorldRecord{World: r.job.name(), Team: r.job.rec.Team, Spec: r.spec().World}
 }
@@ -238,33 +193,250 @@ func (s *State) roleTemplates() iter.Seq[*musterv1.WorldRecord] {
 	}
 }
 
-// A job keeps two bytes for each replica or task that has ended, since the records of its worlds
-// may be dropped at any time. They are stored in small parts, so the end of a task costs the same
-// in an array of any size.
+// Reading parts.
+
+// jobPart is a task or replica of a job. It exists before its first world and after its last one,
+// so the latest world with its name may belong to an earlier run or an earlier job.
+type jobPart struct {
+	role     *role
+	position uint32
+}
+
+// partWithName returns the part whose worlds have a name. The part may lie beyond the present size
+// of its role.
+func (s *State) partWithName(name string) (_ jobPart, ok bool) {
+	stem, number, ok := cutNumber(name)
+	r := s.jobs.byStem[stem]
+	if !ok || r == nil {
+		return jobPart{}, false
+	}
+	position, ok := r.positionOf(number)
+	return jobPart{r, position}, ok
+}
+
+// name returns the name that the worlds of p have.
+func (p jobPart) name() string {
+	return ReplicaName(p.role.job.rec.Spec, p.role.spec(), p.role.numberAt(p.position))
+}
+
+// kind returns the word for p in texts.
+func (p jobPart) kind() string {
+	if p.role.job.isArray() {
+		return "task"
+	}
+	return "replica"
+}
+
+// exists reports whether p lies within the present size of its role.
+func (p jobPart) exists() bool { return p.position < p.role.size }
+
+func (p jobPart) hasWorld() bool {
+	_, ok := p.role.worlds.Get(p.position)
+	return ok
+}
+
+// awaitsTurn reports whether the job has yet to create the world of p.
+func (p jobPart) awaitsTurn() bool {
+	if !p.exists() || p.role.job.isEnding() {
+		return false
+	}
+	return !p.hasWorld() && p.role.outcomeAt(p.position).kind == noOutcome
+}
+
+// nextWaiting returns the first position of r that has neither an outcome nor a world. It advances
+// r.next to that position, so that the next search starts there.
+func (r *role) nextWaiting() (position uint32, ok bool) {
+	for r.next < r.size {
+		first, outcomes := r.partAt(r.next)
+		endOfBlock := min(first+partOutcomes, r.size)
+		for ; r.next < endOfBlock; r.next++ {
+			i := int(r.next-first) * outcomeBytes
+			if i < len(outcomes) && outcomes[i] != noOutcome {
+				continue
+			}
+			if _, hasWorld := r.worlds.Get(r.next); !hasWorld {
+				return r.next, true
+			}
+		}
+	}
+	return 0, false
+}
+
+// Writing jobs.
+
+// addJob stores the record of a new job, and adds it to the indexes of names.
+func (s *State) addJob(rec *musterv1.JobRecord) *job {
+	j := &job{ties: tiesOf(rec.Spec)}
+	for i, spec := range rec.Spec.Roles {
+		j.roles = append(j.roles, &role{job: j, index: i})
+		s.jobs.byStem[stemOf(rec.Spec, spec)] = j.roles[i]
+	}
+	s.jobs.byName.Set(rec.Spec.Job, j)
+	s.putJob(j, rec)
+	return j
+}
+
+// updateJob stores a changed copy of a job's record. j.rec is still the old record during change.
+func (s *State) updateJob(j *job, change func(rec *musterv1.JobRecord)) {
+	rec := proto.CloneOf(j.rec)
+	change(rec)
+	s.putJob(j, rec)
+}
+
+// putJob stores the record of j. It updates the footprint of all jobs, and the sizes of j's roles.
+func (s *State) putJob(j *job, rec *musterv1.JobRecord) {
+	s.jobs.claimed = s.jobs.claimed.plus(claimOf(j.rec), -1).plus(claimOf(rec), +1)
+	j.rec = rec
+	for _, r := range j.roles {
+		r.size = sizeOfRole(rec.Spec, r.spec())
+	}
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Job{Job: rec}})
+}
+
+// sizeOfRole returns the number of replicas or tasks of a role.
+func sizeOfRole(spec *musterv1.JobSpec, role *musterv1.RoleSpec) uint32 {
+	if spec.Array != nil {
+		return TasksOf(spec.Array)
+	}
+	return replicasOf(role)
+}
+
+// setJobCondition stores a status and its reason, and emits an event, unless the job has both. The
+// time of the condition changes only with the status.
+func (s *State) setJobCondition(j *job, status musterv1.Status, reason string) {
+	was := j.rec.Condition
+	reason = clip(reason)
+	if was.Status == status && was.Reason == reason {
+		return
+	}
+	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		if was.Status != status {
+			rec.Condition.SinceNs, rec.Condition.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
+		}
+		rec.Condition.Status, rec.Condition.Reason = status, reason
+		rec.Condition.WasLive = was.WasLive || status == musterv1.Status_STATUS_LIVE
+	})
+	s.emitJob(j, status, reason)
+}
+
+// emitJob emits an event about a job. status is 0 unless the event reports its condition.
+func (s *State) emitJob(j *job, status musterv1.Status, text string) {
+	s.emit(&musterv1.Event{
+		Kind:       musterv1.Event_KIND_JOB,
+		Job:        j.name(),
+		Generation: j.rec.Generation,
+		Team:       j.rec.Team,
+		Status:     status,
+		Text:       text,
+	})
+}
+
+// indexWorld adds a living world to the indexes of its role, or updates them.
+func (r *role) link(position uint32, w *world) {
+	r.worlds.Set(position, w)
+	r.regrouping.Delete(w.rec.Generation)
+	if w.rec.Regrouping != 0 {
+		r.regrouping.Insert(w.rec.Generation)
+	}
+	if w.places.Len() == 0 && len(w.vacant) > 0 {
+		r.queued.Insert(position)
+	} else {
+		r.queued.Delete(position)
+	}
+}
+
+// addEnded adds j to the list of ended jobs. Its outcomes must not change while it is listed.
+func (t *jobTable) addEnded(j *job) {
+	t.ended = append(t.ended, j)
+	t.endedParts += j.parts()
+}
+
+// removeEnded undoes addEnded.
+func (t *jobTable) removeEnded(j *job) {
+	t.ended = slices.DeleteFunc(t.ended, func(other *job) bool { return other == j })
+	t.endedParts -= j.parts()
+}
+
+// wasDeleted is the reason for dropJob that marks the job as deleted in the history.
+const wasDeleted = "was deleted"
+
+// dropJob moves an ended job to the history, and frees its names. Its worlds keep their records.
+// why is the text of the event.
+func (s *State) dropJob(j *job, why string) {
+	s.recordJob(j, why == wasDeleted)
+	s.jobs.removeEnded(j)
+	s.jobs.byName.Delete(j.name())
+	for _, r := range j.roles {
+		delete(s.jobs.byStem, stemOf(j.rec.Spec, r.spec()))
+		s.releaseArchive(r.template())
+	}
+	s.releaseEnvironment(&musterv1.WorldSpec{Environment: j.rec.Spec.Environment})
+	s.entry.digest.dropped("job", j.rec)
+	s.emitJob(j, 0, why)
+}
+
+// Footprints.
+
+// jobFootprint is what living jobs may take of the tables of the state. It counts from the
+// submission of a job to its end, so the job never finds the table of worlds full.
+type claim struct{ worlds, tasks int }
+
+// plus returns f with a multiple of another footprint added. times is -1 to subtract it.
+func (f claim) plus(other claim, times int) claim {
+	return claim{worlds: f.worlds + times*other.worlds, tasks: f.tasks + times*other.tasks}
+}
+
+// footprintOfJob returns the footprint of a job, which is zero if the job is nil or has ended. It
+// has a world for each replica of the roles. An array is sure of only one world.
+func claimOf(rec *musterv1.JobRecord) (f claim) {
+	if rec == nil || rec.Ended != 0 {
+		return f
+	}
+	for _, r := range rec.Spec.Roles {
+		f.worlds += int(replicasOf(r))
+	}
+	f.tasks = int(TasksOf(rec.Spec.Array))
+	return f
+}
+
+// footprintOfTeam returns the sum of the footprints of a team's jobs. It visits all jobs.
+func (s *State) claimOfTeam(team string) (f claim) {
+	for _, j := range s.jobs.byName.Values() {
+		if j.rec.Team == team {
+			f = f.plus(claimOf(j.rec), +1)
+		}
+	}
+	return f
+}
+
+// Outcomes. They are stored in small blocks, so the end of a task costs the same in an array of any
+// size. A block is one JobOutcomes, and ends with its last outcome.
 
 const (
-	partOutcomes = 512 // in one JobOutcomes
-	outcomeBytes = 2
+	partOutcomes = 512 // the number of positions that one block covers
+	outcomeBytes = 2   // the kind, and then the code
 )
 
 // outcome is how a replica or task has ended, as in JobOutcomes. The zero value is none.
 type outcome struct{ kind, code byte }
 
+// These are the kinds of outcomes. Their values are stored.
 const (
 	noOutcome = iota
 	outcomeCompleted
-	outcomeFailed
+	outcomeFailed // failed without an exit code
 	outcomeStopped
-	outcomeExited // it has failed with an exit code
+	outcomeExited // failed with the exit code in outcome.code
 )
 
-// outcomeCounts counts outcomes.
+// outcomeCounts counts outcomes. failed includes those with an exit code.
 type outcomeCounts struct{ completed, failed, stopped uint32 }
 
 func (t outcomeCounts) lost() uint32 { return t.failed + t.stopped }
 
 func (t outcomeCounts) all() uint32 { return t.completed + t.lost() }
 
+// tallyOf counts the outcomes in the bytes of a block.
 func tallyOf(outcomes []byte) (t outcomeCounts) {
 	for i := 0; i < len(outcomes); i += outcomeBytes {
 		switch outcomes[i] {
@@ -279,22 +451,33 @@ func tallyOf(outcomes []byte) (t outcomeCounts) {
 	return t
 }
 
-// partAt returns the first position and the bytes of the part that has a position.
-func (r *role) partAt(position uint32) (first uint32, outcomes []byte) {
-	first = position - position%partOutcomes
-	part, _ := r.parts.Get(first)
-	return first, part.GetOutcomes()
-}
-
+// outcomeAt returns the outcome at a position, which is zero if there is none.
 func (r *role) outcomeAt(position uint32) outcome {
 	first, outcomes := r.partAt(position)
 	if i := int(position-first) * outcomeBytes; i < len(outcomes) {
-		return outcome{outcomes[i], outcomes[i+1]}
+		return outcome{kind: outcomes[i], code: outcomes[i+1]}
 	}
 	return outcome{}
 }
 
-// putOutcome stores the outcome at a position.
+// outcomeBlockAt returns the first position and the bytes of the block that covers a position. The
+// bytes may end before that position.
+func (r *role) partAt(position uint32) (first uint32, outcomes []byte) {
+	first = position - position%partOutcomes
+	block, _ := r.parts.Get(first)
+	return first, block.GetOutcomes()
+}
+
+// countOutcomeBlocks returns the number of blocks that the roles of j have.
+func (j *job) parts() (n int) {
+	for _, r := range j.roles {
+		n += r.parts.Len()
+	}
+	return n
+}
+
+// putOutcome stores the outcome at a position. The outcome of a task is reported at once to the
+// jobs that wait for it, since resolveParts skips living arrays.
 func (s *State) putOutcome(r *role, position uint32, o outcome) {
 	first, old := r.partAt(position)
 	i := int(position-first) * outcomeBytes
@@ -307,59 +490,95 @@ func (s *State) putOutcome(r *role, position uint32, o outcome) {
 	}
 }
 
-// clearOutcomes removes some outcomes of a role, so that their replicas or tasks wait again.
+// clearOutcomes removes the outcomes of r that clears selects, so that their parts wait again.
 func (s *State) clearOutcomes(r *role, clears func(position uint32, kind byte) bool) {
-	for _, part := range r.parts.Values() {
-		outcomes := bytes.Clone(part.Outcomes)
+	for _, block := range r.parts.Values() {
+		outcomes := bytes.Clone(block.Outcomes)
 		for i := 0; i < len(outcomes); i += outcomeBytes {
-			if clears(part.First+uint32(i/outcomeBytes), outcomes[i]) {
+			position := block.First + uint32(i/outcomeBytes)
+			if clears(position, outcomes[i]) {
 				clear(outcomes[i : i+outcomeBytes])
 			}
 		}
-		if !bytes.Equal(outcomes, part.Outcomes) {
-			s.putPart(r, part.First, outcomes)
+		if !bytes.Equal(outcomes, block.Outcomes) {
+			s.putPart(r, block.First, outcomes)
 		}
 	}
 	r.next = 0
 }
 
-// putPart replaces a part, or drops it if it has no outcome.
+// putOutcomeBlock replaces a block, or drops it if it has no outcome. It updates the tally of r.
 func (s *State) putPart(r *role, first uint32, outcomes []byte) {
 	for len(outcomes) > 0 && outcomes[len(outcomes)-outcomeBytes] == noOutcome {
 		outcomes = outcomes[:len(outcomes)-outcomeBytes]
 	}
 	_, old := r.partAt(first)
-	was, is := tallyOf(old), tallyOf(outcomes)
-	r.tally.completed += is.completed - was.completed
-	r.tally.failed += is.failed - was.failed
-	r.tally.stopped += is.stopped - was.stopped
-	part := &musterv1.JobOutcomes{Job: r.job.name(), Role: uint32(r.index), First: first, Outcomes: outcomes}
+	before, after := tallyOf(old), tallyOf(outcomes)
+	// A difference may wrap around, since the counts are unsigned. The sum is right all the same.
+	r.tally.completed += after.completed - before.completed
+	r.tally.failed += after.failed - before.failed
+	r.tally.stopped += after.stopped - before.stopped
+	block := &musterv1.JobOutcomes{Job: r.job.name(), Role: uint32(r.index), First: first, Outcomes: outcomes}
 	if len(outcomes) == 0 {
 		r.parts.Delete(first)
 	} else {
-		r.parts.Set(first, part)
+		r.parts.Set(first, block)
 	}
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_JobOutcomes{JobOutcomes: part}})
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_JobOutcomes{JobOutcomes: block}})
 }
 
-func (t *jobTable) addEnded(j *job) {
-	t.ended, t.endedParts = append(t.ended, j), t.endedParts+j.parts()
-}
+// The index of dependents. rules_job_end.go has the rules for jobs that wait for others.
 
-func (t *jobTable) removeEnded(j *job) {
-	t.ended, t.endedParts = slices.DeleteFunc(t.ended, func(other *job) bool { return other == j }), t.endedParts-j.parts()
-}
+// dependents has the living jobs that wait for one generation, sorted by name. The key is the name
+// of the part that they wait for, or empty for the whole job or world.
+type dependents map[string][]*job
 
-// dropJob drops the record of an ended job, and frees its names. Its worlds keep their records.
-func (s *State) dropJob(j *job, why string) {
-	s.recordJob(j, why == wasDeleted)
-	s.jobs.removeEnded(j)
-	s.jobs.byName.Delete(j.name())
-	for _, r := range j.roles {
-		delete(s.jobs.byStem, stemOf(j.rec.Spec, r.spec()))
-		s.releaseArchive(r.template())
+// addDependent adds a living job to the index, once for each dependency that it still waits for.
+func (s *State) addDependent(j *job) {
+	for _, a := range j.rec.Awaited {
+		partName := j.awaitedPart(a)
+		jobs := s.jobs.dependents[a.Generation][partName]
+		i, _ := slices.BinarySearchFunc(jobs, j, func(a, b *job) int { return strings.Compare(a.name(), b.name()) })
+		s.setDependents(a.Generation, partName, slices.Insert(jobs, i, j))
 	}
-	s.releaseEnvironment(&musterv1.WorldSpec{Environment: j.rec.Spec.Environment})
-	s.entry.digest.dropped("job", j.rec)
-	s.emitJob(j, 0, why)
+}
+
+// removeDependent undoes addDependent.
+func (s *State) removeDependent(j *job) {
+	for _, a := range j.rec.Awaited {
+		partName := j.awaitedPart(a)
+		jobs := s.jobs.dependents[a.Generation][partName]
+		others := slices.DeleteFunc(jobs, func(other *job) bool { return other == j })
+		s.setDependents(a.Generation, partName, others)
+	}
+}
+
+// setDependents replaces one list in the index. The index keeps no empty list and no empty map.
+func (s *State) setDependents(generation uint64, partName string, jobs []*job) {
+	all := s.jobs.dependents
+	switch {
+	case len(jobs) == 0:
+		delete(all[generation], partName)
+		if len(all[generation]) == 0 {
+			delete(all, generation)
+		}
+	case all[generation] == nil:
+		all[generation] = dependents{partName: jobs}
+	default:
+		all[generation][partName] = jobs
+	}
+}
+
+// awaitedPart returns the name of the part that a dependency of j means. The name is empty if the
+// dependency means a whole job or world.
+func (j *job) awaitedPart(a *musterv1.JobRecord_Awaited) string {
+	if a.IsPart {
+		return j.rec.Spec.After[a.Index].Name
+	}
+	return ""
+}
+
+// isSameWhole reports whether two dependencies mean the same whole job or world.
+func isSameWhole(a, b *musterv1.JobRecord_Awaited) bool {
+	return a.Generation == b.Generation && !a.IsPart && !b.IsPart
 }
