@@ -12,111 +12,277 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The history gets the summary of a job when the state forgets the job itself. So each job is in
-// one place, and an array that can still be retried has no record yet. Records hold no names: a new
-// job may take them.
+// This file decides what the state remembers about jobs that have run. Here "job" means anything
+// that was submitted: a job of roles, an array, or a world that is part of neither.
+//
+// The facts about a job take three forms, each derived from the one before:
+//
+//	totals   what a world has used over all its attempts, or a job over all its ended worlds
+//	summary  the JobSummary that listings show, computed on demand from the job and its totals
+//	record   a shortened summary in the history, which outlasts the job (store_history.go)
+//
+// The history gets a record when the state forgets the ended job itself, because the job is too
+// old, one of too many, replaced or deleted. So each job is in one place, and an array that can
+// still be retried has no record yet. The replicas and tasks of a job get no records of their own.
+//
+// A record does not occupy its name, so a new job may take that name. Until then the name means the
+// latest record, and a new job can name it as a dependency. The record of a deleted job stays in
+// listings, but its name no longer means it.
+//
+// A record is dropped when the end of its job is as old as the setting history. It is dropped
+// earlier if the history is full and its owner has the most records.
+//
+// The history stores summaries, so the summary of an ended job is part of the rules, to the byte.
+// Before the gate jobsLeaveHistory the state stored neither totals nor records.
+//
+// The script history_totals.txt shows totals and summaries, and history_queued.txt those of a
+// preempted job. history_age.txt shows expiry and upgrades, and history_rights.txt who reads what.
 
-const (
-	// defaultHistoryNs applies while the setting history is unset, as after an upgrade.
-	defaultHistoryNs = 90 * day
-	// MaxHistory bounds the records of the history.
-	MaxHistory = 200_000
-	// maxExpired is how many records one entry drops for their age. Readers skip the others.
-	maxExpired = 256
-	// maxPastVisits bounds the records that a search by name or number visits.
-	maxPastVisits = 4096
+// recordWorld adds an ended world to the history, unless it is part of a job or too old.
+func (s *State) recordWorld(rec *musterv1.WorldRecord, deleted bool) {
+	head := headOfWorld(rec)
+	if isSubmitted(rec) && s.keepsHistoryOf(head) {
+		s.putPast(head, s.summarizeWorld(rec), rec, deleted)
+	}
+}
 
-	// These bound the texts of a record, in bytes. The command also gets what the others leave.
-	maxPastReason, maxPastHosts, maxPastLabels, maxPastTexts = 160, 48, 112, 400
-	// maxPastBytes bounds a whole summary, with the longest names and numbers.
-	maxPastBytes = maxPastTexts + 3*MaxName + 256
-)
+// recordJob adds an ended array or job of roles to the history, unless it is too old.
+func (s *State) recordJob(j *job, deleted bool) {
+	head := j.head()
+	if s.keepsHistoryOf(head) {
+		s.putPast(head, s.summarizeJob(j), j.asWorld(), deleted)
+	}
+}
 
-// isSubmitted reports whether a world is a job of its own.
+// isSubmitted reports whether a world is a job of its own: it has a spec, and is no replica or
+// task.
 func isSubmitted(rec *musterv1.WorldRecord) bool { return rec.Spec != nil && rec.Replica == nil }
 
-// keepsHistoryOf reports whether an ended job is recent enough for the history.
+// defaultHistoryNs applies while the setting history is unset, as after an upgrade.
+const defaultHistoryNs = 90 * day
+
+// keepsHistoryOf reports whether an ended job is recent enough for the history. If the setting is
+// negative, the history keeps no job.
 func (s *State) keepsHistoryOf(h jobHead) bool {
-	return s.follows(jobsLeaveHistory) && s.core.ClockNs-h.endedNs < cmp.Or(s.core.Settings.GetHistoryNs(), defaultHistoryNs)
+	ageNs := s.core.ClockNs - h.endedNs
+	return s.follows(jobsLeaveHistory) && ageNs < cmp.Or(s.core.Settings.GetHistoryNs(), defaultHistoryNs)
 }
 
-// recordWorld adds an ended world to the history, unless it is part of a job.
-func (s *State) recordWorld(rec *musterv1.WorldRecord, deleted bool) {
-	if h := headOfWorld(rec); isSubmitted(rec) && s.keepsHistoryOf(h) {
-		s.putPast(h, s.summarizeWorld(rec), rec, deleted)
-	}
-}
+// These constants bound the texts of a record, in bytes.
+const (
+	maxPastReason = 160
+	maxPastHosts  = 48
+	maxPastLabels = 112
+	// maxPastTexts bounds those three and the command together. The command gets what they leave.
+	maxPastTexts = 400
+)
 
-// recordJob adds an ended job to the history.
-func (s *State) recordJob(j *job, deleted bool) {
-	if s.keepsHistoryOf(j.head()) {
-		s.putPast(j.head(), s.summarizeJob(j), j.asWorld(), deleted)
-	}
-}
-
-// shorten cuts a summary to the size of a record. It keeps or omits each label as a whole, since a
-// cut value would match the wrong selections.
+// shortenSummary cuts a summary to the size of a record, and marks it as one. It keeps or omits
+// each label as a whole, since a cut value would match the wrong selections.
 func shorten(v *musterv1.JobSummary) {
-	labels, size := v.Labels, 0
-	v.Labels, v.Reason, v.Hosts = nil, cutText(v.Reason, maxPastReason), cutText(v.Hosts, maxPastHosts)
-	for _, l := range labels {
-		if grown := size + proto.Size(l) + 2; grown <= maxPastLabels {
-			v.Labels, size = append(v.Labels, l), grown
+	v.Reason = cutText(v.Reason, maxPastReason)
+	v.Hosts = cutText(v.Hosts, maxPastHosts)
+	var kept []*musterv1.Label
+	labelBytes := 0
+	for _, label := range v.Labels {
+		size := proto.Size(label) + 2 // with the tag and the length of its field
+		if labelBytes+size <= maxPastLabels {
+			kept = append(kept, label)
+			labelBytes += size
 		}
 	}
-	v.Command = cutText(v.Command, maxPastTexts-size-len(v.Reason)-len(v.Hosts))
-	v.OnlyHistory, v.LabelsCut = true, len(v.Labels) < len(labels)
+	v.LabelsCut = len(kept) < len(v.Labels)
+	v.Labels = kept
+	v.Command = cutText(v.Command, maxPastTexts-labelBytes-len(v.Reason)-len(v.Hosts))
+	v.OnlyHistory = true
 }
+
+// maxHistoryDrops is how many records one entry drops for their age. Readers skip the other records
+// that are too old.
+const maxExpired = 256
 
 // dropOldHistory drops some records that are too old. It runs before the commands of an entry.
 func (s *State) dropOldHistory() {
 	for range maxExpired {
-		p, ok := s.history.byEnd.Min()
-		if !ok || s.keepsHistoryOf(p.jobHead) {
+		oldest, ok := s.history.byEnd.Min()
+		if !ok || s.keepsHistoryOf(oldest.jobHead) {
 			return
 		}
-		s.dropPast(p)
+		s.dropPast(oldest)
 	}
 }
 
-// seesPast reports whether a caller may read a record, which may be nil.
-func (s *State) seesPast(r Rights, p *pastJob) bool {
-	return p != nil && s.keepsHistoryOf(p.jobHead) && r.seesJob(p.team, p.generation)
-}
+// maxPastVisits bounds the records that a search by name or number visits.
+const maxPastVisits = 4096
 
-// findPast returns a record that the caller may read, or nil. Generation 0 means the latest,
-// unless that was deleted.
+// findPast returns the record of a name and a generation, if the caller may read it; else nil.
+// Generation 0 means the latest record that the caller may read. If the job of that record was
+// deleted, the name means nothing, and earlier records do not count.
 func (s *State) findPast(r Rights, name string, generation uint64) *pastJob {
 	if p := s.history.byGeneration[generation]; s.seesPast(r, p) && p.name == name {
 		return p
 	}
+	if generation != 0 {
+		return nil
+	}
 	visited := 0
 	for p := range s.history.named(name) {
-		if visited++; generation != 0 || visited > maxPastVisits {
-			break
+		visited++
+		if visited > maxPastVisits {
+			return nil
 		}
 		if !s.seesPast(r, p) {
 			continue
 		}
 		if p.summary().Deleted {
-			break
+			return nil
 		}
 		return p
 	}
 	return nil
 }
 
-func (p *pastJob) condition() *musterv1.Condition {
-	return &musterv1.Condition{Status: p.status, Reason: p.summary().Reason, SinceNs: p.endedNs, SinceUnixMs: p.endedMs}
+// seesPast reports whether a caller may read a record, which may be nil. No caller reads a record
+// that is too old, even if it has not been dropped yet.
+func (s *State) seesPast(r Rights, p *pastJob) bool {
+	return p != nil && s.keepsHistoryOf(p.jobHead) && r.seesJob(p.team, p.generation)
 }
 
-func (s *State) fitsPast(p *pastJob) bool {
-	return fitsWorldName(p.name) && len(p.encoded) <= maxPastBytes && isFinal(p.status) && min(p.ended, p.generation) > 0 &&
-		s.areDrawn(p.ended, p.generation) && s.arePast(p.endedNs) && (p.private == nil || s.fitsUser(p.asWorld()))
+// Summaries. JobSummary in job_summary.proto describes each field.
+
+// summarizeWorld describes a living or ended world.
+func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
+	var totals *musterv1.Totals
+	var joinedRanks, allocatedGPUs uint32
+	if w := s.byGeneration[rec.Generation]; w != nil {
+		totals = s.totalsWithHosts(w)
+		joinedRanks = w.joined
+		allocatedGPUs = uint32(w.held.GPUs)
+	} else {
+		totals = s.totalsOf(rec, Room{})
+	}
+	wantedRanks, wantedGPUs := sizeOfSpec(rec.Spec)
+
+	v := newSummary(headOfWorld(rec), rec.Spec, totals)
+	v.Labels = rec.Labels
+	v.Ranks = cmp.Or(wantedRanks, joinedRanks) // an open world wants no definite number
+	// The first count that is not 0 applies: the GPUs that it has now, has had, or asks for.
+	v.Gpus = cmp.Or(allocatedGPUs, rec.Totals.GetGpus(), wantedGPUs)
+	v.RanNs = s.runTime(rec)
+	v.ExitCode = ExitCodeOf(v.Status, rec.FirstCause)
+	v.Reason = rec.Condition.Reason
+	if hasFailedOf(rec.Condition, rec.FirstCause) {
+		v.Reason = rec.FirstCause.Text
+	}
+	addStep(v, rec)
+	return v
 }
 
-// Listings show these summaries, and the history stores them. So those of ended jobs are part of
-// the rules.
+// summarizeJob describes a living or ended array or job of roles. The command and the labels are
+// those of its first role.
+func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
+	worlds := j.worlds()
+	totals := j.totals()
+	if !j.hasEnded() { // a living job shows only the hosts of its living worlds
+		totals.Hosts, totals.MoreHosts = nil, false
+	}
+	allocatedGPUs := uint32(0)
+	for _, w := range worlds {
+		j.addTotals(totals, s.totalsWithHosts(w), s.runTime(w.rec))
+		allocatedGPUs += uint32(w.held.GPUs)
+	}
+
+	first := j.roles[0].spec()
+	v := newSummary(j.head(), first.World, totals)
+	v.Labels = first.Labels
+	v.Restarts = max(v.Restarts, j.rec.Restarts)
+	j.summarizeRoles(v)
+	if allocatedGPUs != 0 {
+		v.Gpus = allocatedGPUs
+	}
+	for _, w := range worlds {
+		// A world may have the default time limit of its team, or a limit that was changed later.
+		v.TimeLimitNs = max(v.TimeLimitNs, w.rec.Spec.TimeLimitNs)
+		if !j.isArray() {
+			addStep(v, w.rec)
+		}
+	}
+	v.RanNs = s.runTimeOfJob(j, totals, v.EndedUnixMs)
+
+	var cause *musterv1.Cause
+	if v.Status == musterv1.Status_STATUS_FAILED { // any other job has survived its first cause
+		cause = j.rec.FirstCause
+	}
+	v.ExitCode = ExitCodeOf(v.Status, cause)
+	v.Reason = j.rec.Condition.Reason
+	if !j.isArray() && hasFailedOf(j.rec.Condition, cause) {
+		v.Reason = j.rec.FailedWorld + ": " + cause.Text
+	}
+	return v
+}
+
+// summarizeRoles adds all roles of j to its summary: the counts of their replicas or tasks, the
+// ranks and GPUs that they ask for, and their greatest time limit. An array asks for the ranks and
+// GPUs of one task.
+func (j *job) summarizeRoles(v *musterv1.JobSummary) {
+	v.Parts = &musterv1.JobSummary_Parts{}
+	for i, counts := range j.view().Roles {
+		v.Parts.Waiting += counts.Waiting
+		v.Parts.Running += counts.Running
+		v.Parts.Completed += counts.Completed
+		v.Parts.Failed += counts.Failed
+		v.Parts.Stopped += counts.Stopped
+
+		role := j.roles[i].spec()
+		ranks, gpus := sizeOfSpec(role.World)
+		v.Ranks += ranks * replicasOf(role)
+		v.Gpus += gpus * replicasOf(role)
+		v.TimeLimitNs = max(v.TimeLimitNs, role.World.TimeLimitNs)
+	}
+}
+
+// runTimeOfJob returns how long j has run. For a job of roles that is the longest run time among
+// its worlds. For an array it is the time from its start to its end or to now, without the pauses
+// before retries. totals includes the living worlds, and endedMs is 0 while the job lives.
+func (s *State) runTimeOfJob(j *job, totals *musterv1.Totals, endedMs int64) int64 {
+	if !j.isArray() || totals.StartedUnixMs == 0 {
+		return totals.EarlierRanNs
+	}
+	untilMs := cmp.Or(endedMs, s.core.WallMs)
+	return max(untilMs-totals.StartedUnixMs-totals.IdleMs, 0) * millisecond
+}
+
+// newSummary returns a summary with the fields that worlds and jobs have in common.
+func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *musterv1.JobSummary {
+	return &musterv1.JobSummary{
+		Job:         h.name,
+		Generation:  h.generation,
+		Kind:        h.kind,
+		Owner:       h.owner,
+		Team:        h.team,
+		Status:      h.status,
+		EndedUnixMs: h.endedMs,
+
+		Command:     printCommand(spec.GetExec()),
+		TimeLimitNs: spec.GetTimeLimitNs(),
+		Private:     spec.GetPrivate(),
+
+		Hosts:           foldHosts(t),
+		Restarts:        t.Restarts,
+		SubmittedUnixMs: t.SubmittedUnixMs,
+		StartedUnixMs:   t.StartedUnixMs,
+		GpuSeconds:      t.GpuMs / 1000,
+		PeakMemoryBytes: t.PeakMemoryBytes,
+	}
+}
+
+// sizeOfSpec returns the ranks and GPUs that a spec asks for. Both are 0 for an open world. The
+// spec of an elastic role need not have a shape, so it counts with at least its minimum.
+func sizeOfSpec(spec *musterv1.WorldSpec) (ranks, gpus uint32) {
+	ranks, _ = wanted(spec)
+	ranks = max(ranks, spec.GetElastic().GetMinProcs())
+	return ranks, ranks * uint32(roomOfRank(spec).GPUs)
+}
 
 // Exit codes of jobs whose programs were not at fault.
 const (
@@ -124,7 +290,8 @@ const (
 	ExitTimeLimit = 124
 )
 
-// ExitCodeOf returns the exit code for a status and its first cause, which may be nil.
+// ExitCodeOf returns the exit code for a status and its first cause, which may be nil. A job that
+// has failed or was stopped has the code of its program, or 1 if there is none.
 func ExitCodeOf(status musterv1.Status, cause *musterv1.Cause) uint32 {
 	switch {
 	case !isFinal(status) || status == musterv1.Status_STATUS_COMPLETED:
@@ -137,85 +304,15 @@ func ExitCodeOf(status musterv1.Status, cause *musterv1.Cause) uint32 {
 	return cmp.Or(exitCode(cause.GetExit()), 1)
 }
 
-// newSummary fills in the fields that worlds and jobs have in common.
-func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *musterv1.JobSummary {
-	return &musterv1.JobSummary{
-		Job: h.name, Generation: h.generation, Kind: h.kind, Owner: h.owner, Team: h.team, Status: h.status, EndedUnixMs: h.endedMs,
-		Command: printCommand(spec.GetExec()), TimeLimitNs: spec.GetTimeLimitNs(), Hosts: foldHosts(t), Restarts: t.Restarts,
-		SubmittedUnixMs: t.SubmittedUnixMs, StartedUnixMs: t.StartedUnixMs, GpuSeconds: t.GpuMs / 1000, PeakMemoryBytes: t.PeakMemoryBytes,
-		Private: spec.GetPrivate(),
-	}
-}
-
-// summarizeWorld describes a living or ended world.
-func (s *State) summarizeWorld(rec *musterv1.WorldRecord) (v *musterv1.JobSummary) {
-	if w := s.byGeneration[rec.Generation]; w != nil {
-		v = newSummary(headOfWorld(rec), rec.Spec, s.totalsWithHosts(w))
-		v.Gpus, v.Ranks = uint32(w.held.GPUs), w.joined
-	} else {
-		v = newSummary(headOfWorld(rec), rec.Spec, s.totalsOf(rec, Room{}))
-	}
-	ranks, gpus := sizeOfSpec(rec.Spec)
-	v.Ranks, v.Gpus, v.Labels = cmp.Or(ranks, v.Ranks), cmp.Or(v.Gpus, rec.Totals.GetGpus(), gpus), rec.Labels
-	v.RanNs = s.runTime(rec)
-	v.Reason, v.ExitCode = rec.Condition.Reason, ExitCodeOf(v.Status, rec.FirstCause)
-	if hasFailedOf(rec.Condition, rec.FirstCause) {
-		v.Reason = rec.FirstCause.Text
-	}
-	addStep(v, rec)
-	return v
-}
-
-// summarizeJob describes a living or ended array or job of roles.
-func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
-	t, worlds, held, first := j.totals(), j.worlds(), uint32(0), j.roles[0].spec()
-	if !j.hasEnded() {
-		t.Hosts, t.MoreHosts = nil, false
-	}
-	for _, w := range worlds {
-		j.addTotals(t, s.totalsWithHosts(w), s.runTime(w.rec))
-		held += uint32(w.held.GPUs)
-	}
-	v := newSummary(j.head(), first.World, t)
-	v.Labels, v.Reason, v.Restarts = first.Labels, j.rec.Condition.Reason, max(v.Restarts, j.rec.Restarts)
-	v.Parts = &musterv1.JobSummary_Parts{}
-	for i, r := range j.view().Roles {
-		p, role := v.Parts, j.roles[i].spec()
-		p.Waiting, p.Running = p.Waiting+r.Waiting, p.Running+r.Running
-		p.Completed, p.Failed, p.Stopped = p.Completed+r.Completed, p.Failed+r.Failed, p.Stopped+r.Stopped
-		ranks, gpus := sizeOfSpec(role.World)
-		v.Ranks, v.Gpus = v.Ranks+ranks*replicasOf(role), v.Gpus+gpus*replicasOf(role)
-		v.TimeLimitNs = max(v.TimeLimitNs, role.World.TimeLimitNs)
-	}
-	for _, w := range worlds { // they may have the limit of the team, or a changed one
-		if v.TimeLimitNs = max(v.TimeLimitNs, w.rec.Spec.TimeLimitNs); !j.isArray() {
-			addStep(v, w.rec)
-		}
-	}
-	if v.Gpus, v.RanNs = cmp.Or(held, v.Gpus), t.EarlierRanNs; j.isArray() && t.StartedUnixMs != 0 {
-		v.RanNs = max(cmp.Or(v.EndedUnixMs, s.core.WallMs)-t.StartedUnixMs-t.IdleMs, 0) * millisecond
-	}
-	cause := j.rec.FirstCause
-	if v.Status != musterv1.Status_STATUS_FAILED { // it has survived that cause
-		cause = nil
-	}
-	if v.ExitCode = ExitCodeOf(v.Status, cause); !j.isArray() && hasFailedOf(j.rec.Condition, cause) {
-		v.Reason = j.rec.FailedWorld + ": " + cause.Text
-	}
-	return v
-}
-
-// hasFailedOf reports whether a condition is a failure that quotes a cause, which may be nil.
+// isFailureQuoting reports whether a condition is a failure whose reason quotes a cause, which may
+// be nil. A summary then shows that cause in place of the longer reason.
 func hasFailedOf(c *musterv1.Condition, cause *musterv1.Cause) bool {
-	return c.Status == musterv1.Status_STATUS_FAILED && cause.GetText() != "" && strings.Contains(c.Reason, cause.Text)
+	hasFailed := c.Status == musterv1.Status_STATUS_FAILED
+	return hasFailed && cause.GetText() != "" && strings.Contains(c.Reason, cause.Text)
 }
 
-func sizeOfSpec(spec *musterv1.WorldSpec) (ranks, gpus uint32) {
-	ranks, _ = wanted(spec)
-	ranks = max(ranks, spec.GetElastic().GetMinProcs())
-	return ranks, ranks * uint32(roomOfRank(spec).GPUs)
-}
-
+// raiseSummaryStep raises the step of a summary to the furthest step of a world's present attempt.
+// If that attempt has reported no step, the furthest step of the earlier attempts counts.
 func addStep(v *musterv1.JobSummary, rec *musterv1.WorldRecord) {
 	if step := cmp.Or(rec.Step, rec.EarlierStep); step > v.GetStep() {
 		v.Step = &step
@@ -227,20 +324,29 @@ func printCommand(exec *musterv1.Exec) string {
 	if exec == nil {
 		return ""
 	}
-	quote := func(word string) string {
-		if word = cutText(word, maxText); consistsOf(word, "-_./:=,+@%") {
-			return word
+	line := []byte(quoteCommandWord(exec.Program))
+	for _, arg := range exec.Args {
+		if len(line) > maxText {
+			break
 		}
-		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-	}
-	line := []byte(quote(exec.Program))
-	for i := 0; i < len(exec.Args) && len(line) <= maxText; i++ {
-		line = append(append(line, ' '), quote(exec.Args[i])...)
+		line = append(line, ' ')
+		line = append(line, quoteCommandWord(arg)...)
 	}
 	return cutText(string(line), maxText)
 }
 
-// cutText is clipTo with the mark that JobSummary documents.
+// quoteCommandWord cuts a word to maxText. It adds single quotes unless a shell would read the
+// word as it is.
+func quoteCommandWord(word string) string {
+	word = cutText(word, maxText)
+	if consistsOf(word, "-_./:=,+@%") {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}
+
+// cutText cuts a text to a number of bytes, like clipTo. A cut text ends with "...", which is the
+// mark that JobSummary documents.
 func cutText(text string, most int) string {
 	if len(text) <= most {
 		return text
@@ -248,37 +354,52 @@ func cutText(text string, most int) string {
 	return strings.TrimSuffix(clipTo(text, most), "…") + "..."
 }
 
-// foldHosts joins the names of hosts, and folds consecutive numbers: "gpu[01-03],gpu07".
+// foldHosts joins the names of the hosts in t, and folds consecutive numbers: "gpu[01-03],gpu07".
+// The list ends with "..." if further hosts did not fit into t.
 func foldHosts(t *musterv1.Totals) string {
-	stemOf := func(name string) string { return strings.TrimRight(name, "0123456789") }
 	names := slices.Clone(t.Hosts)
-	slices.SortFunc(names, func(a, b string) int {
-		return cmp.Or(cmp.Compare(stemOf(a), stemOf(b)), len(a)-len(b), cmp.Compare(a, b))
+	slices.SortFunc(names, func(a, b string) int { // shorter numbers come first, so gpu9 precedes gpu10
+		return cmp.Or(cmp.Compare(trimHostNumber(a), trimHostNumber(b)), len(a)-len(b), cmp.Compare(a, b))
 	})
-	var runs []string
+	var groups []string
 	for len(names) > 0 {
-		run, stem, n := names[0], stemOf(names[0]), 1
-		digits := run[len(stem):]
-		first, err := strconv.ParseUint(digits, 10, 32)
-		for err == nil && n < len(names) && names[n] == fmt.Sprintf("%s%0*d", stem, len(digits), first+uint64(n)) {
-			n++
-		}
-		if n > 1 {
-			run = fmt.Sprintf("%s[%s-%s]", stem, digits, names[n-1][len(stem):])
-		}
-		runs, names = append(runs, run), names[n:]
+		group, n := foldFirstHosts(names)
+		groups = append(groups, group)
+		names = names[n:]
 	}
 	if t.MoreHosts {
-		runs = append(runs, "...")
+		groups = append(groups, "...")
 	}
-	return strings.Join(runs, ",")
+	return strings.Join(groups, ",")
 }
 
-// A world sums up what it has used over all its attempts, and adds that to its job when it ends.
-// Records from older rules have no totals, so theirs begin with an estimate.
+// foldFirstHosts folds the first name together with the following names that continue its number.
+// It returns the text for that group, and how many names the group has.
+func foldFirstHosts(names []string) (group string, n int) {
+	prefix := trimHostNumber(names[0])
+	digits := names[0][len(prefix):]
+	first, err := strconv.ParseUint(digits, 10, 32)
+	if err != nil { // the name has no number, or a huge one
+		return names[0], 1
+	}
+	n = 1
+	for n < len(names) && names[n] == fmt.Sprintf("%s%0*d", prefix, len(digits), first+uint64(n)) {
+		n++
+	}
+	if n == 1 {
+		return names[0], 1
+	}
+	return fmt.Sprintf("%s[%s-%s]", prefix, digits, names[n-1][len(prefix):]), n
+}
 
-// maxHostBytes bounds the names in Totals.hosts.
-const maxHostBytes = 2048
+// trimHostNumber returns a name without the digits at its end.
+func trimHostNumber(name string) string { return strings.TrimRight(name, "0123456789") }
+
+// Totals. The stored totals of a living world lag behind: they are written when the world is
+// charged, reaches a new peak of memory, or is requeued. totalsOf adds what has happened since.
+// When a world ends, closeTotals completes its totals, and adds them to those of its job.
+//
+// Worlds and jobs from older rules have no stored totals, so theirs begin with an estimate.
 
 // newTotals returns the totals of a world or job that is submitted now.
 func (s *State) newTotals() *musterv1.Totals {
@@ -288,24 +409,30 @@ func (s *State) newTotals() *musterv1.Totals {
 	return &musterv1.Totals{SubmittedUnixMs: s.entry.wallMs}
 }
 
-// totalsOf returns a copy of the totals of a world that holds some room, up to now.
-func (s *State) totalsOf(rec *musterv1.WorldRecord, held Room) *musterv1.Totals {
+// totalsOf returns a copy of the totals of a world, brought up to now. allocation is the room that
+// the world has had since it was last charged. With an empty allocation, no GPU time is added.
+func (s *State) totalsOf(rec *musterv1.WorldRecord, allocation Room) *musterv1.Totals {
+	// The condition has its time on both clocks, so it can convert cluster time to wall time.
 	unixMs := func(ns int64) int64 { return rec.Condition.SinceUnixMs + (ns-rec.Condition.SinceNs)/millisecond }
 	t := proto.CloneOf(rec.Totals)
-	if t == nil {
-		t = &musterv1.Totals{SubmittedUnixMs: unixMs(min(rec.AttemptSinceNs, cmp.Or(rec.PlacedNs, maxClock)))}
+	if t == nil { // estimate the submission from the attempt, or from the placement if that is earlier
+		submittedNs := min(rec.AttemptSinceNs, cmp.Or(rec.PlacedNs, maxClock))
+		t = &musterv1.Totals{SubmittedUnixMs: unixMs(submittedNs)}
 	}
 	if t.StartedUnixMs == 0 && rec.PlacedNs != 0 {
 		t.StartedUnixMs = max(unixMs(rec.PlacedNs), t.SubmittedUnixMs)
 	}
-	for u := range s.calendar().uncharged(rec, held) {
-		t.GpuMs += u.GpuMs
+	for usage := range s.calendar().uncharged(rec, allocation) {
+		t.GpuMs += usage.GpuMs
 	}
-	t.Restarts, t.Gpus = max(rec.Attempt, 1+rec.Requeues)-1-rec.Requeues, max(t.Gpus, uint32(held.GPUs))
+	// Each attempt is a restart, except for the first attempt and those that follow a requeue.
+	otherAttempts := 1 + rec.Requeues
+	t.Restarts = max(rec.Attempt, otherAttempts) - otherAttempts
+	t.Gpus = max(t.Gpus, uint32(allocation.GPUs))
 	return t
 }
 
-// totalsWithHosts is totalsOf with the hosts of a living world.
+// totalsWithHosts returns the totals of a living world up to now, with its present hosts.
 func (s *State) totalsWithHosts(w *world) *musterv1.Totals {
 	t := s.totalsOf(w.rec, w.held)
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
@@ -315,25 +442,33 @@ func (s *State) totalsWithHosts(w *world) *musterv1.Totals {
 	return t
 }
 
+// maxHostBytes bounds the names in Totals.hosts.
+const maxHostBytes = 2048
+
+// addHostName adds a name to the sorted hosts of t. If the name does not fit, addHostName sets
+// t.MoreHosts, and adds no further names from then on.
 func addHostName(t *musterv1.Totals, name string) {
 	i, found := slices.BinarySearch(t.Hosts, name)
 	if found || t.MoreHosts {
 		return
 	}
-	if t.MoreHosts = hostBytes(t.Hosts)+hostBytes([]string{name}) > maxHostBytes; !t.MoreHosts {
-		t.Hosts = slices.Insert(t.Hosts, i, name)
+	if hostBytes(t.Hosts)+hostBytes([]string{name}) > maxHostBytes {
+		t.MoreHosts = true
+		return
 	}
+	t.Hosts = slices.Insert(t.Hosts, i, name)
 }
 
 // hostBytes returns an upper bound of the encoded size of names.
 func hostBytes(names []string) (n int) {
 	for _, name := range names {
-		n += len(name) + 3
+		n += len(name) + 3 // one byte for the tag, and at most two for the length
 	}
 	return n
 }
 
-// notePeak keeps the memory of a run that has ended, since the next attempt replaces its exit.
+// keepPeakMemory stores the peak memory of a run that has ended, if it is the greatest of its
+// world. The exit also has that number, but the next attempt replaces the exit.
 func (s *State) notePeak(w *world, usage *musterv1.RankUsage) {
 	if s.follows(jobsLeaveHistory) && usage.GetPeakMemoryBytes() > w.rec.Totals.GetPeakMemoryBytes() {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
@@ -343,7 +478,8 @@ func (s *State) notePeak(w *world, usage *musterv1.RankUsage) {
 	}
 }
 
-// keepRunTime keeps the time that a world has run, which a requeue is about to reset.
+// keepRunTime adds the time that a world has run to its totals, since a requeue is about to reset
+// that time. The caller stores rec.
 func (s *State) keepRunTime(rec *musterv1.WorldRecord) {
 	rec.Totals = s.totalsOf(rec, Room{})
 	rec.Totals.EarlierRanNs += TimeUsed(rec, s.core.ClockNs)
@@ -354,13 +490,15 @@ func (s *State) runTime(rec *musterv1.WorldRecord) int64 {
 	return rec.Totals.GetEarlierRanNs() + TimeUsed(rec, s.core.ClockNs)
 }
 
-// closeTotals returns the totals of a world that ends now, and adds them to those of its job.
+// closeTotals returns the final totals of a world that ends now. If the world is part of a job,
+// closeTotals also adds them to the stored totals of that job.
 func (s *State) closeTotals(w *world) *musterv1.Totals {
 	if !s.follows(jobsLeaveHistory) {
 		return nil
 	}
 	t := s.totalsWithHosts(w)
-	if machine := w.rec.FirstCause.GetMachine(); machine != "" { // it may have lost that host
+	// The host of the first cause belongs in the list, although the world may have lost it.
+	if machine := w.rec.FirstCause.GetMachine(); machine != "" {
 		addHostName(t, machine)
 	}
 	if r, _ := s.roleOf(w.rec); r != nil {
@@ -371,23 +509,31 @@ func (s *State) closeTotals(w *world) *musterv1.Totals {
 	return t
 }
 
-// totals returns a copy of the totals of the ended worlds of j.
+// totals returns a copy of the totals of the ended worlds of j. For a job without stored totals, it
+// estimates the submission from the last change of the status.
 func (j *job) totals() *musterv1.Totals {
-	return cmp.Or(proto.CloneOf(j.rec.Totals), &musterv1.Totals{SubmittedUnixMs: j.rec.Condition.SinceUnixMs})
+	if j.rec.Totals == nil {
+		return &musterv1.Totals{SubmittedUnixMs: j.rec.Condition.SinceUnixMs}
+	}
+	return proto.CloneOf(j.rec.Totals)
 }
 
-// addTotals adds the totals of a world of j to sum.
+// addTotals adds the totals t of a world of j to sum. ranNs is the run time of that world.
 func (j *job) addTotals(sum, t *musterv1.Totals, ranNs int64) {
 	sum.SubmittedUnixMs = min(sum.SubmittedUnixMs, t.SubmittedUnixMs)
-	if t.StartedUnixMs != 0 {
-		sum.StartedUnixMs = min(cmp.Or(sum.StartedUnixMs, t.StartedUnixMs), t.StartedUnixMs)
+	isEarliestStart := sum.StartedUnixMs == 0 || t.StartedUnixMs < sum.StartedUnixMs
+	if t.StartedUnixMs != 0 && isEarliestStart {
+		sum.StartedUnixMs = t.StartedUnixMs
 	}
 	sum.GpuMs += t.GpuMs
 	sum.PeakMemoryBytes = max(sum.PeakMemoryBytes, t.PeakMemoryBytes)
 	if j.isArray() {
 		sum.Restarts += t.Restarts
-	} else { // a replica continues the attempts and the time of the previous one
-		sum.Restarts, sum.EarlierRanNs = max(sum.Restarts, t.Restarts), max(sum.EarlierRanNs, ranNs)
+	} else {
+		// After a restart of the job, a new world continues the attempts and the run time of the
+		// previous one. A sum would count those twice.
+		sum.Restarts = max(sum.Restarts, t.Restarts)
+		sum.EarlierRanNs = max(sum.EarlierRanNs, ranNs)
 	}
 	for _, name := range t.Hosts {
 		addHostName(sum, name)
@@ -396,13 +542,15 @@ func (j *job) addTotals(sum, t *musterv1.Totals, ranNs int64) {
 }
 
 // reopenTotals keeps the time between the end of an array and its retry from counting as run time.
+// The caller stores rec.
 func (s *State) reopenTotals(rec *musterv1.JobRecord) {
 	if rec.Ended != 0 && rec.Totals.GetStartedUnixMs() != 0 {
 		rec.Totals.IdleMs += s.entry.wallMs - rec.Condition.SinceUnixMs
 	}
 }
 
-// fitsTotals checks totals, which may be nil, so that they still fit when they have grown.
+// fitsTotals reports whether totals, which may be nil, are within their bounds. It bounds only the
+// hosts and the unknown fields, so totals that fit still do when their numbers have grown.
 func fitsTotals(t *musterv1.Totals) bool {
 	return hostBytes(t.GetHosts()) <= maxHostBytes && len(t.ProtoReflect().GetUnknown()) <= MaxName
 }

@@ -12,16 +12,29 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const (
-	// listSections counts the parts of a listing: living jobs, living worlds, and all that have ended.
-	listSections = 3
-	// summaryCost is the cost of one summary, in the units of pageCost.
-	summaryCost = 50
-	// maxListSteps bounds the work for one page, however few jobs match.
-	maxListSteps = 100
-	// maxWhy is the room that a page leaves for each reason from the scheduler.
-	maxWhy = 256
-)
+// This file lists the summaries of everything that was submitted: arrays, jobs of roles, and worlds
+// that are part of neither. A listing has three sections:
+//
+//	0  the living arrays and jobs of roles  by name
+//	1  the living worlds                    by generation
+//	2  all that have ended                  the latest end first, including the history
+//
+// The history can be large, and a request may select few of its records. Apply waits for readers,
+// so a page is collected in short steps:
+//
+//  1. NewJobList parses the request.
+//  2. The caller calls State.ListJobs with the lock of the state, until it returns false. Each call
+//     is one step, which ends when its work reaches pageCost.
+//  3. The leader adds the scheduler's reasons to the summaries in JobList.Queued.
+//  4. JobList.Answer returns the page, and the token at which the next page continues.
+//
+// A page ends with the listing, at pageBytes, or after maxListSteps. So a page can be empty
+// although more pages follow.
+//
+// The state can change between steps. A job that ends meanwhile can be found twice, living and
+// ended. One page keeps only the later summary, but two pages can each have one.
+//
+// The scripts history_totals.txt, history_age.txt and history_rights.txt show listings.
 
 // JobList collects one page of ListJobs in short steps, between which Apply can run.
 type JobList struct {
@@ -29,24 +42,29 @@ type JobList struct {
 	Queued map[uint64]*musterv1.JobSummary
 
 	q        *musterv1.ListJobsRequest
-	patterns []string
-	nowMs    int64
-	jobs     []*musterv1.JobSummary
-	index    map[uint64]int // in jobs, by generation
+	patterns []string // those of the request, in the syntax of path.Match
+	nowMs    int64    // the wall clock
 
-	// The next step begins in this section: at a name, at a generation, or before an end.
+	jobs  []*musterv1.JobSummary // the page so far; nil where a later summary has replaced one
+	index map[uint64]int         // positions in jobs, by generation
+
+	// These fields say where the next step begins. Section 0 continues at the name. Section 1
+	// continues at the generation in number, and section 2 with the ends before that number.
 	section uint64
 	name    string
 	number  uint64
 
-	steps, cost, bytes int
+	steps int // of this page so far
+	cost  int // of the present step, in the units of pageCost
+	bytes int // of this page so far
 }
 
-// NewJobList begins the page that a request asks for, at a wall clock.
+// NewJobList begins the page that a request asks for. nowMs is the wall clock. It refuses a
+// malformed pattern or token.
 func NewJobList(q *musterv1.ListJobsRequest, nowMs int64) (*JobList, *musterv1.Refusal) {
 	l := &JobList{Queued: map[uint64]*musterv1.JobSummary{}, q: q, nowMs: nowMs, index: map[uint64]int{}}
 	for _, given := range q.GetPatterns() {
-		pattern := strings.ReplaceAll(given, "[!", "[^")
+		pattern := strings.ReplaceAll(given, "[!", "[^") // a shell negates with "!", path.Match with "^"
 		if _, err := path.Match(pattern, ""); err != nil {
 			return nil, refuseField(musterv1.Reason_REASON_INVALID, "patterns",
 				"the pattern %.80q is malformed: use *, ? and [...] as in a shell", given).GetRefusal()
@@ -58,19 +76,34 @@ func NewJobList(q *musterv1.ListJobsRequest, nowMs int64) (*JobList, *musterv1.R
 		if err != nil {
 			return nil, refuseField(musterv1.Reason_REASON_INVALID, "page_token", "%v", err).GetRefusal()
 		}
-		l.section, l.name, l.number = from.section, from.world, from.generation
+		l.section = from.section
+		l.name = from.world
+		l.number = from.generation
 	}
 	return l, nil
 }
 
-// ListJobs adds some jobs that the caller may read to a page. Call it again while it returns true.
+const (
+	// listSections is the number of sections of a listing.
+	listSections = 3
+	// maxListSteps bounds the work for one page, however few jobs match.
+	maxListSteps = 100
+)
+
+// ListJobs runs one step, which adds some jobs that the caller may read to a page. Call it again
+// while it returns true.
 func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
-	l.steps, l.cost = l.steps+1, 0
-	for sections := []func(Rights, *JobList) bool{s.listLivingJobs, s.listLivingWorlds, s.listEnded}; l.section < listSections; {
-		if !sections[l.section](r, l) {
+	l.steps++
+	l.cost = 0
+	// Each of these functions reports whether it has reached the end of its section.
+	sections := [listSections]func(Rights, *JobList) bool{s.listLivingJobs, s.listLivingWorlds, s.listEnded}
+	for l.section < listSections {
+		done := sections[l.section](r, l)
+		if !done {
 			return l.bytes < pageBytes && l.steps < maxListSteps
 		}
-		l.section, l.name, l.number = l.section+1, "", 0
+		l.section++
+		l.name, l.number = "", 0
 	}
 	return false
 }
@@ -85,128 +118,212 @@ func (l *JobList) Answer() *musterv1.ListJobsResponse {
 	return page
 }
 
+// isStepOver reports whether the present step has done enough work, or the page is full.
 func (l *JobList) isSpent() bool { return l.cost >= pageCost || l.bytes >= pageBytes }
 
-// wants checks all conditions but the labels. A pass owns nothing, and sees only its own job.
-func (l *JobList) wants(r Rights, h jobHead) bool {
-	q := l.q
-	l.cost += labelCost
-	return (!q.Mine || h.owner == r.owner() || r.is(musterv1.Caller_KIND_PASS)) && (q.Owner == "" || q.Owner == h.owner) &&
-		(q.Team == "" || q.Team == h.team) && (len(q.Statuses) == 0 || slices.Contains(q.Statuses, h.status)) &&
-		(h.ended == 0 || l.nowMs-h.endedMs <= q.EndedWithinNs/millisecond) && l.matches(h.name)
-}
-
-func (l *JobList) matches(name string) bool {
-	return len(l.patterns) == 0 || slices.ContainsFunc(l.patterns, func(pattern string) bool {
-		l.cost += 1 + len(pattern)*len(name)/16
-		ok, _ := path.Match(pattern, name)
-		return ok
-	})
-}
-
-// add adds a job if it has the labels. queued is the generation of its world in the queue, or 0.
-func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
-	if l.cost += summaryCost + int(min(v.Ranks, maxHostBytes)); !hasLabels(v.Labels, l.q.Labels) {
-		return
-	}
-	if i, ok := l.index[v.Generation]; ok { // it has ended between two steps
-		l.jobs[i] = nil
-	}
-	l.index[v.Generation], l.jobs, l.bytes = len(l.jobs), append(l.jobs, v), l.bytes+proto.Size(v)
-	if queued != 0 {
-		l.Queued[queued], l.bytes = v, l.bytes+maxWhy
-	}
-}
-
-func (s *State) listJob(r Rights, l *JobList, j *job) {
-	if l.wants(r, j.head()) && r.seesJob(j.rec.Team, j.rec.Generation) {
-		v := s.summarizeJob(j)
-		l.add(v, s.QueuedWorld(v))
-		l.cost += worldCost * len(j.worlds())
-	}
-}
-
-func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
-	if l.wants(r, headOfWorld(rec)) && isSubmitted(rec) && s.sees(r, rec) {
-		v := s.summarizeWorld(rec)
-		l.add(v, s.QueuedWorld(v))
-	}
-}
-
-// listLivingJobs stops only at a job that the caller sees, since the token of a page names it.
+// listLivingJobs continues section 0. It stops only at a job that the caller sees, since the token
+// of the next page reveals the name of that job.
 func (s *State) listLivingJobs(r Rights, l *JobList) (done bool) {
 	done = true
-	s.jobs.byName.Ascend(l.name, func(name string, j *job) bool {
-		switch {
-		case j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation):
-		case l.isSpent():
-			l.name, done = name, false
-		default:
-			s.listJob(r, l, j)
+	s.jobs.byName.Ascend(l.name, func(name string, j *job) (more bool) {
+		if j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {
+			return true
 		}
-		return done
+		if l.isSpent() {
+			l.name = name
+			done = false
+			return false
+		}
+		s.listJob(r, l, j)
+		return true
 	})
 	return done
 }
 
+// listLivingWorlds continues section 1.
 func (s *State) listLivingWorlds(r Rights, l *JobList) (done bool) {
 	done = true
-	s.generations.Ascend(l.number, func(generation uint64) bool {
-		if l.number, done = generation, !l.isSpent(); done {
-			s.listWorld(r, l, s.byGeneration[generation].rec)
+	s.generations.Ascend(l.number, func(generation uint64) (more bool) {
+		l.number = generation
+		if l.isSpent() {
+			done = false
+			return false
 		}
-		return done
+		s.listWorld(r, l, s.byGeneration[generation].rec)
+		return true
 	})
 	return done
 }
 
-// listEnded merges the ended worlds, the ended jobs and the history, the latest end first.
+// listEnded continues section 2. It merges three lists that are sorted by the number at the end:
+// the ended worlds, the ended jobs and the history. Before each record of the history, it lists the
+// worlds and jobs that have ended later.
 func (s *State) listEnded(r Rights, l *JobList) (done bool) {
-	if l.q.EndedWithinNs == 0 {
+	if l.q.EndedWithinNs == 0 { // the request wants only living jobs
 		return true
 	}
-	l.number = cmp.Or(l.number, s.core.Number+1)
-	w := sort.Search(len(s.ended), func(i int) bool { return s.ended[i].Ended >= l.number }) - 1
-	j := sort.Search(len(s.jobs.ended), func(i int) bool { return s.jobs.ended[i].rec.Ended >= l.number }) - 1
-	listRetained := func(after uint64) (done bool) {
-		for !l.isSpent() {
-			switch {
-			case w >= 0 && s.ended[w].Ended > after && (j < 0 || s.ended[w].Ended > s.jobs.ended[j].rec.Ended):
-				s.listWorld(r, l, s.ended[w])
-				l.number, w = s.ended[w].Ended, w-1
-			case j >= 0 && s.jobs.ended[j].rec.Ended > after:
-				s.listJob(r, l, s.jobs.ended[j])
-				l.number, j = s.jobs.ended[j].rec.Ended, j-1
-			default:
-				return true
-			}
-		}
-		return false
+	l.number = cmp.Or(l.number, s.core.Number+1) // the section begins after the latest end
+	next := retainedCursor{
+		world: sort.Search(len(s.ended), func(i int) bool { return s.ended[i].Ended >= l.number }) - 1,
+		job:   sort.Search(len(s.jobs.ended), func(i int) bool { return s.jobs.ended[i].rec.Ended >= l.number }) - 1,
 	}
 	owner := l.q.Owner
 	if l.q.Mine {
 		owner = r.owner()
 	}
 	for p := range s.history.endedBy(l.number-1, owner) {
-		if s.core.ClockNs-p.endedNs > l.q.EndedWithinNs { // cluster time is never faster than wall time
+		// The request means wall time. Cluster time never runs faster, so a record that is too old
+		// by the cluster clock is too old for the request, and so are all that follow.
+		if s.core.ClockNs-p.endedNs > l.q.EndedWithinNs {
 			break
 		}
-		if !listRetained(p.ended) {
+		caughtUp := s.listRetained(r, l, &next, p.ended)
+		if !caughtUp {
 			return false
 		}
-		if l.number = p.ended; l.wants(r, p.jobHead) && s.seesPast(r, p) {
-			l.add(p.summary(), 0)
+		l.number = p.ended
+		s.listPast(r, l, p)
+	}
+	return s.listRetained(r, l, &next, 0)
+}
+
+// retainedCursor has the indexes of the next ended world and the next ended job to list, in
+// State.ended and jobTable.ended. Each index counts down, and is -1 when none is left.
+type retainedCursor struct{ world, job int }
+
+// listRetained lists the worlds and jobs that have ended after a number and are not yet in the
+// history, the latest end first. It returns false once the step is over, even if none is left.
+func (s *State) listRetained(r Rights, l *JobList, next *retainedCursor, after uint64) (caughtUp bool) {
+	for !l.isSpent() {
+		var worldEnd, jobEnd uint64 // 0 if none is left
+		if next.world >= 0 {
+			worldEnd = s.ended[next.world].Ended
+		}
+		if next.job >= 0 {
+			jobEnd = s.jobs.ended[next.job].rec.Ended
+		}
+		switch {
+		case worldEnd > after && worldEnd > jobEnd:
+			s.listWorld(r, l, s.ended[next.world])
+			l.number = worldEnd
+			next.world--
+		case jobEnd > after:
+			s.listJob(r, l, s.jobs.ended[next.job])
+			l.number = jobEnd
+			next.job--
+		default:
+			return true
 		}
 	}
-	return listRetained(0)
+	return false
+}
+
+// listJob adds an array or a job of roles, if the request selects it and the caller sees it.
+func (s *State) listJob(r Rights, l *JobList, j *job) {
+	isSelected := l.wants(r, j.head())
+	if isSelected && r.seesJob(j.rec.Team, j.rec.Generation) {
+		v := s.summarizeJob(j)
+		l.add(v, s.QueuedWorld(v))
+		l.cost += worldCost * len(j.worlds())
+	}
+}
+
+// listWorld adds a world that is a job of its own, if the request selects it and the caller sees
+// it.
+func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
+	isSelected := l.wants(r, headOfWorld(rec))
+	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
+		v := s.summarizeWorld(rec)
+		l.add(v, s.QueuedWorld(v))
+	}
+}
+
+// listPast adds a record of the history, if the request selects it and the caller sees it.
+func (s *State) listPast(r Rights, l *JobList, p *pastJob) {
+	isSelected := l.wants(r, p.jobHead)
+	if isSelected && s.seesPast(r, p) {
+		l.add(p.summary(), 0)
+	}
+}
+
+// selects reports whether a job meets the conditions of the request, and adds that work to the cost
+// of the step. A head has no labels, so JobList.add checks those. Mine does not restrict a pass,
+// which owns nothing and sees only its own job anyway.
+func (l *JobList) wants(r Rights, h jobHead) bool {
+	q := l.q
+	l.cost += labelCost
+	switch {
+	case q.Mine && h.owner != r.owner() && !r.is(musterv1.Caller_KIND_PASS):
+		return false
+	case q.Owner != "" && q.Owner != h.owner:
+		return false
+	case q.Team != "" && q.Team != h.team:
+		return false
+	case len(q.Statuses) > 0 && !slices.Contains(q.Statuses, h.status):
+		return false
+	case h.ended != 0 && l.nowMs-h.endedMs > q.EndedWithinNs/millisecond:
+		return false
+	}
+	return l.matches(h.name)
+}
+
+// matchesPattern reports whether a name matches one of the patterns of the request, or the request
+// has none. Each comparison adds to the cost of the step.
+func (l *JobList) matches(name string) bool {
+	if len(l.patterns) == 0 {
+		return true
+	}
+	for _, pattern := range l.patterns {
+		l.cost += 1 + len(pattern)*len(name)/16
+		if ok, _ := path.Match(pattern, name); ok { // NewJobList has refused malformed patterns
+			return true
+		}
+	}
+	return false
+}
+
+const (
+	// summaryCost is the cost of one summary, in the units of pageCost.
+	summaryCost = 50
+	// maxQueueReason is the number of bytes that a page leaves for each reason from the scheduler.
+	maxWhy = 256
+)
+
+// add adds a summary to the page, if it has the labels of the request. queued is the generation of
+// the job's world in the queue, or 0.
+func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
+	// The summary has collected hosts: at most one for each rank, and only until they were too many.
+	l.cost += summaryCost + int(min(v.Ranks, maxHostBytes))
+	if !hasLabels(v.Labels, l.q.Labels) {
+		return
+	}
+	if i, ok := l.index[v.Generation]; ok { // the job has ended between two steps
+		l.jobs[i] = nil
+	}
+	l.index[v.Generation] = len(l.jobs)
+	l.jobs = append(l.jobs, v)
+	l.bytes += proto.Size(v)
+	if queued != 0 {
+		l.Queued[queued] = v
+		l.bytes += maxWhy
+	}
 }
 
 // QueuedWorld returns the generation of the world for whose hosts a job waits, or 0.
+//
+// A world of its own waits if it has vacant places, and neither pauses nor stops. An array or a job
+// of roles waits if some of its parts do, and it is Pending or runs no part.
 func (s *State) QueuedWorld(v *musterv1.JobSummary) uint64 {
-	switch w := s.byGeneration[v.GetGeneration()]; {
-	case w != nil && len(w.vacant) > 0 && w.rec.PausedUntilNs == 0 && w.rec.Stop == 0:
-		return v.Generation
-	case v.GetParts().GetWaiting() > 0 && (v.Parts.Running == 0 || v.Status == musterv1.Status_STATUS_PENDING):
+	if w := s.byGeneration[v.GetGeneration()]; w != nil {
+		waitsForHosts := len(w.vacant) > 0 && w.rec.PausedUntilNs == 0 && w.rec.Stop == 0
+		if waitsForHosts {
+			return v.Generation
+		}
+	}
+	if v.GetParts().GetWaiting() == 0 {
+		return 0
+	}
+	if v.Parts.Running == 0 || v.Status == musterv1.Status_STATUS_PENDING {
 		return s.FirstQueued(v.Job, v.Generation)
 	}
 	return 0

@@ -11,15 +11,34 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const (
-	// A page has at most maxViewedJobs jobs, whose views have at most about 8 KiB each.
-	maxViewedJobs = 250
-	// A page of tasks has at most maxViewedTasks, and visits at most maxVisitedTasks.
-	maxViewedTasks, maxVisitedTasks = 10_000, 50_000
-)
+// This file answers the queries about jobs, apart from the listing in view_job_list.go:
+//
+//	Jobs          the arrays and jobs of roles, or one of them with its spec and its worlds
+//	Tasks         the status and the exit code of each task of an array
+//	RoleAddress   where a replica listens
+//	FindJob       the summary of whatever a name or a number means
+//	JobsByStatus  the number of jobs in each status, whoever owns them
+//
+// A job that the caller may not read looks like a job that does not exist. No answer has the
+// ciphertext of a secret variable or of an environment.
+//
+// FindJob tries these meanings of a name in order, and takes the first that the caller may read:
+//
+//  1. A living or ended array or job of roles.
+//  2. A part of such a job, which is a task or a replica. It need not have a world.
+//  3. A living or ended world.
+//  4. A record of the history.
+//  5. The number in the name of a job, a world or a record, if only one name has that number.
+//
+// The scripts jobs_roles.txt and jobs_arrays.txt show the first three queries. history_totals.txt
+// and history_rights.txt show FindJob.
 
-// Jobs returns one page of the jobs that the caller may see. The token of a page is the name of its
-// first job.
+// maxViewedJobs limits the jobs on a page. The view of each has at most about 8 KiB.
+const maxViewedJobs = 250
+
+// Jobs returns one page of the jobs that the caller may see, in the order of their names. The token
+// of a page is the name of its first job. If the request names a job, the page has only that job,
+// with its spec and its worlds.
 func (s *State) Jobs(r Rights, q *musterv1.JobsRequest) *musterv1.JobsResponse {
 	page := &musterv1.JobsResponse{Number: s.core.Number}
 	if q.GetJob() != "" {
@@ -29,8 +48,9 @@ func (s *State) Jobs(r Rights, q *musterv1.JobsRequest) *musterv1.JobsResponse {
 		return page
 	}
 	cost := 0
-	s.jobs.byName.Ascend(q.GetPageToken(), func(name string, j *job) bool {
-		if !r.seesJob(j.rec.Team, j.rec.Generation) || j.hasEnded() && !q.GetIncludeEnded() {
+	s.jobs.byName.Ascend(q.GetPageToken(), func(name string, j *job) (more bool) {
+		isWanted := !j.hasEnded() || q.GetIncludeEnded()
+		if !isWanted || !r.seesJob(j.rec.Team, j.rec.Generation) {
 			return true
 		}
 		if len(page.Jobs) == maxViewedJobs || cost >= pageCost {
@@ -46,33 +66,73 @@ func (s *State) Jobs(r Rights, q *musterv1.JobsRequest) *musterv1.JobsResponse {
 	return page
 }
 
-func (s *State) viewJobInFull(rights Rights, j *job) *musterv1.JobView {
-	v := s.recountedView(j)
-	v.Spec = proto.CloneOf(j.rec.Spec)
-	if v.Spec.Environment != nil {
-		v.Spec.Environment = &musterv1.Environment{}
-	}
-	ended := s.endedReplicas(j)
+// viewJob returns the view of j without its spec and its worlds. It adds to job.view the facts that
+// need the rest of the state: the avoided hosts, and the restarts that count now. Restarts that
+// have left their window no longer count for a living job.
+func (s *State) recountedView(j *job) *musterv1.JobView {
+	v := j.view()
+	v.AvoidedHosts = s.avoidedHosts(j)
 	for i, r := range j.roles {
-		role := v.Spec.Roles[i]
-		if role.World = withoutSecrets(role.World); role.World.Notify != "" && !rights.mayChange(j.asWorld()) {
-			role.World.Notify = HiddenURL
-		}
-		latest := ended[r]
-		if latest == nil {
-			latest = map[uint32]*musterv1.WorldRecord{}
-		}
-		r.worlds.Scan(func(position uint32, w *world) bool {
-			latest[position] = w.rec
-			return true
-		})
-		for _, w := range sorted(latest) {
-			v.Roles[i].Worlds = append(v.Roles[i].Worlds,
-				&musterv1.ReplicaView{Replica: w.Replica.Number, World: w.World, Generation: w.Generation, Status: w.Condition.Status})
+		if len(r.progress().Past.GetCounted()) > 0 && !j.hasEnded() {
+			policy := cmp.Or(r.jobPolicy(), r.spec().World.Restart)
+			v.Roles[i].Restarts = s.restartsUsed(r.asWorld(policy, nil))
 		}
 	}
 	return v
 }
+
+// viewJobInFull returns the view of j with its spec and its worlds.
+func (s *State) viewJobInFull(rights Rights, j *job) *musterv1.JobView {
+	v := s.recountedView(j)
+	v.Spec = viewJobSpec(rights, j)
+	ended := s.endedReplicas(j)
+	for i, r := range j.roles {
+		v.Roles[i].Worlds = r.viewReplicas(ended[r])
+	}
+	return v
+}
+
+// viewJobSpec returns a copy of the spec of j without ciphertexts. The URL of a receiver of events
+// may be secret too, so only a caller that may change the job gets it.
+func viewJobSpec(rights Rights, j *job) *musterv1.JobSpec {
+	spec := proto.CloneOf(j.rec.Spec)
+	if spec.Environment != nil {
+		spec.Environment = &musterv1.Environment{}
+	}
+	for _, role := range spec.Roles {
+		role.World = withoutSecrets(role.World)
+		if role.World.Notify != "" && !rights.mayChange(j.asWorld()) {
+			role.World.Notify = HiddenURL
+		}
+	}
+	return spec
+}
+
+// viewReplicas describes the latest world of each replica of r, in the order of their positions.
+// latest has the ended worlds by position, and viewReplicas writes the living ones over them. For
+// an array latest is nil, so only the living tasks appear.
+func (r *role) viewReplicas(latest map[uint32]*musterv1.WorldRecord) (views []*musterv1.ReplicaView) {
+	if latest == nil {
+		latest = map[uint32]*musterv1.WorldRecord{}
+	}
+	r.worlds.Scan(func(position uint32, w *world) bool {
+		latest[position] = w.rec
+		return true
+	})
+	for _, rec := range sorted(latest) {
+		views = append(views, &musterv1.ReplicaView{
+			Replica: rec.Replica.Number, World: rec.World, Generation: rec.Generation, Status: rec.Condition.Status,
+		})
+	}
+	return views
+}
+
+const (
+	// maxViewedTasks limits the tasks on a page.
+	maxViewedTasks = 10_000
+	// maxVisitedTasks limits the tasks that are visited for a page, however few of them have failed.
+	maxVisitedTasks = 50_000
+)
 
 // Tasks returns one page of the tasks of an array. It can be empty although more pages follow.
 func (s *State) Tasks(rights Rights, q *musterv1.TasksRequest) (*musterv1.TasksResponse, *musterv1.Refusal) {
@@ -81,32 +141,37 @@ func (s *State) Tasks(rights Rights, q *musterv1.TasksRequest) (*musterv1.TasksR
 	case j == nil:
 		return nil, refuseNoJob(q.GetJob()).GetRefusal()
 	case !j.isArray():
-		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "job", "job %s is no array, so it has no tasks", q.Job).GetRefusal()
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "job",
+			"job %s is no array, so it has no tasks", q.Job).GetRefusal()
 	}
-	r, page := j.roles[0], &musterv1.TasksResponse{}
-	from, _ := positionOfTask(j.rec.Spec.Array, q.FromIndex)
-	first := uint32(0) // position at which the range begins
+	r := j.roles[0]
+	page := &musterv1.TasksResponse{}
+	pageStart, _ := positionOfTask(j.rec.Spec.Array, q.FromIndex)
+	rangeStart := uint32(0) // a position, as are pageStart and rangeEnd
 	for _, indexes := range j.rec.Spec.Array.Ranges {
-		end := first + uint32(sizeOf(indexes))
-		for position := max(first, from); position < end; position++ {
-			index := indexes.First + (position-first)*stepOf(indexes)
-			if len(page.Tasks) == maxViewedTasks || position-from == maxVisitedTasks {
+		rangeEnd := rangeStart + uint32(sizeOf(indexes))
+		for position := max(rangeStart, pageStart); position < rangeEnd; position++ {
+			index := indexes.First + (position-rangeStart)*stepOf(indexes)
+			if len(page.Tasks) == maxViewedTasks || position-pageStart == maxVisitedTasks {
 				page.NextIndex = proto.Uint32(index)
 				return page, nil
 			}
 			status, code := r.statusAt(position)
-			if !q.OnlyFailed || isFinal(status) && status != musterv1.Status_STATUS_COMPLETED {
+			isFailedOrStopped := isFinal(status) && status != musterv1.Status_STATUS_COMPLETED
+			if !q.OnlyFailed || isFailedOrStopped {
 				page.Tasks = append(page.Tasks, &musterv1.TasksResponse_Task{Index: index, Status: status, Code: code})
 			}
 		}
-		first = end
+		rangeStart = rangeEnd
 	}
 	return page, nil
 }
 
-// statusAt returns the status of a task, and its exit code if it has one.
+// statusAt returns the status of a task, and its exit code if it has one. A task without an outcome
+// is Live while it has a world, even if that world waits for hosts.
 func (r *role) statusAt(position uint32) (_ musterv1.Status, code *uint32) {
-	switch o := r.outcomeAt(position); o.kind {
+	o := r.outcomeAt(position)
+	switch o.kind {
 	case outcomeCompleted:
 		return musterv1.Status_STATUS_COMPLETED, proto.Uint32(0)
 	case outcomeExited:
@@ -116,17 +181,20 @@ func (r *role) statusAt(position uint32) (_ musterv1.Status, code *uint32) {
 	case outcomeStopped:
 		return musterv1.Status_STATUS_STOPPED, nil
 	}
-	switch _, lives := r.worlds.Get(position); {
-	case lives:
+	if _, hasWorld := r.worlds.Get(position); hasWorld {
 		return musterv1.Status_STATUS_LIVE, nil
-	case r.job.isEnding():
+	}
+	if r.job.isEnding() { // the task will not get its turn
 		return musterv1.Status_STATUS_STOPPED, nil
 	}
 	return musterv1.Status_STATUS_PENDING, nil
 }
 
-// RoleAddress returns where rank 0 of a replica listens, or why it never will.
-func (s *State) RoleAddress(rights Rights, q *musterv1.RoleAddressRequest) (*musterv1.RoleAddressResponse, *musterv1.Refusal) {
+// RoleAddress returns where rank 0 of a replica listens. The answer is empty if the replica has no
+// address at present, and the request is refused if it will never have one.
+func (s *State) RoleAddress(
+	rights Rights, q *musterv1.RoleAddressRequest,
+) (*musterv1.RoleAddressResponse, *musterv1.Refusal) {
 	j := s.visibleJob(rights, q.GetJob(), 0)
 	if j == nil {
 		return nil, refuseNoJob(q.GetJob()).GetRefusal()
@@ -136,23 +204,32 @@ func (s *State) RoleAddress(rights Rights, q *musterv1.RoleAddressRequest) (*mus
 		return nil, refuseNoRole(j, "role", q.Role).GetRefusal()
 	}
 	position, ok := r.positionOf(q.Replica)
+	if !ok || position >= r.size {
+		return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "replica",
+			"role %s of job %s has no replica %d: it has %d", q.Role, q.Job, q.Replica, r.size).GetRefusal()
+	}
 	runsAgain := j.isRestarting() && !r.isComplete()
-	switch {
-	case !ok || position >= r.size:
-		return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "replica", "role %s of job %s has no replica %d: it has %d",
-			q.Role, q.Job, q.Replica, r.size).GetRefusal()
-	case j.isEnding() || r.outcomeAt(position).kind != noOutcome && !runsAgain:
-		return nil, refuse(musterv1.Reason_REASON_WORLD_ENDED, "replica %d of role %s of job %s has no address: it has ended, or never starts",
+	hasEndedForGood := r.outcomeAt(position).kind != noOutcome && !runsAgain
+	if j.isEnding() || hasEndedForGood {
+		return nil, refuse(musterv1.Reason_REASON_WORLD_ENDED,
+			"replica %d of role %s of job %s has no address: it has ended, or never starts",
 			q.Replica, q.Role, q.Job).GetRefusal()
 	}
-	w, lives := r.worlds.Get(position)
-	if !lives || w.rec.Stop != 0 || w.rec.MasterAddress == "" || w.rec.MasterPort == 0 || s.masterMoved(w) {
+	w, hasWorld := r.worlds.Get(position)
+	if !hasWorld || !s.replicaHasAddress(w) {
 		return &musterv1.RoleAddressResponse{}, nil
 	}
 	return &musterv1.RoleAddressResponse{Address: addressAsText(w.rec.MasterAddress), Port: w.rec.MasterPort}, nil
 }
 
-// JobsByStatus counts the living and the ended jobs.
+// replicaHasAddress reports whether the world of a replica has an address that others can use. The
+// stored address is stale while a stop operation runs, or if rank 0 has left that host.
+func (s *State) replicaHasAddress(w *world) bool {
+	isKnown := w.rec.MasterAddress != "" && w.rec.MasterPort != 0
+	return isKnown && w.rec.Stop == 0 && !s.masterMoved(w)
+}
+
+// JobsByStatus counts the living and the ended arrays and jobs of roles.
 func (s *State) JobsByStatus() map[musterv1.Status]int {
 	counts := map[musterv1.Status]int{}
 	s.jobs.byName.Scan(func(_ string, j *job) bool {
@@ -162,46 +239,36 @@ func (s *State) JobsByStatus() map[musterv1.Status]int {
 	return counts
 }
 
-// FindJob returns the job that a name or a number means to the caller.
+// FindJob returns the job that a name or a number means to the caller. It refuses a number that
+// several names have.
 func (s *State) FindJob(r Rights, q *musterv1.FindJobRequest) (*musterv1.FindJobResponse, *musterv1.Refusal) {
-	found := s.findByName(r, q.GetName(), q.GetGeneration())
-	if found != nil {
+	if found := s.findByName(r, q.GetName(), q.GetGeneration()); found != nil {
 		return found, nil
 	}
-	switch names := s.namesWithNumber(r, q.GetName(), q.GetGeneration()); {
-	case len(names) > 1:
-		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "name", "several jobs have the number %s: %s; use the whole name",
-			q.Name, printNames(names)).GetRefusal()
-	case len(names) == 1:
-		if found = s.findByName(r, names[0], q.Generation); found.GetPart() != nil {
-			found = nil // a task has taken the name of a forgotten job
+	names := s.namesWithNumber(r, q.GetName(), q.GetGeneration())
+	if len(names) > 1 {
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
+			"several jobs have the number %s: %s; use the whole name", q.Name, printNames(names)).GetRefusal()
+	}
+	if len(names) == 1 {
+		// A number never means a part, but a task may have taken the name of a forgotten job.
+		if found := s.findByName(r, names[0], q.Generation); found != nil && found.Part == nil {
+			return found, nil
 		}
 	}
-	if found == nil {
-		return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "name", "there is no job %s", q.GetName()).GetRefusal()
-	}
-	return found, nil
+	return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "name", "there is no job %s", q.GetName()).GetRefusal()
 }
 
-// findByName returns nil if the caller sees nothing of that name. A world that has outlasted its
-// job stands for itself.
+// findByName returns the job, part, world or record of a name; nil if the caller sees none.
+// Generation 0 means the latest. A world that has outlasted its job stands for itself.
 func (s *State) findByName(r Rights, name string, generation uint64) *musterv1.FindJobResponse {
 	if j := s.visibleJob(r, name, generation); j != nil {
 		return &musterv1.FindJobResponse{Job: s.summarizeJob(j)}
 	}
-	if p, ok := s.visiblePart(r, name); ok && (generation == 0 || generation == p.role.job.rec.Generation) {
-		if part := s.viewPart(p); p.exists() || part.Generation != 0 {
-			return &musterv1.FindJobResponse{Job: s.summarizeJob(p.role.job), Part: part}
-		}
+	if found := s.findJobPart(r, name, generation); found != nil {
+		return found
 	}
-	rec := s.latestRecord(name)
-	if rec != nil && generation != 0 && generation != rec.Generation {
-		rec = nil
-		if i := s.endedIndex(generation); i >= 0 && s.ended[i].World == name {
-			rec = s.ended[i]
-		}
-	}
-	if rec != nil && s.sees(r, rec) {
+	if rec := s.findWorldByName(name, generation); rec != nil && s.sees(r, rec) {
 		return &musterv1.FindJobResponse{Job: s.summarizeWorld(rec)}
 	}
 	if p := s.findPast(r, name, generation); p != nil {
@@ -210,41 +277,87 @@ func (s *State) findByName(r Rights, name string, generation uint64) *musterv1.F
 	return nil
 }
 
-func (s *State) viewPart(p jobPart) *musterv1.FindJobResponse_Part {
-	c, rec := s.conditionOfPart(p), s.latestRecord(p.name())
-	v := &musterv1.FindJobResponse_Part{World: p.name(), Status: c.Status}
-	if rec.GetReplica().GetGeneration() == p.role.job.rec.Generation && !(p.role.job.isArray() && p.awaitsTurn()) {
-		v.Generation = rec.Generation
+// findJobPart returns the task or replica of a name, with the summary of its job; nil if the caller
+// sees none. generation is that of the job, or 0 for any. A replica beyond the present size of its
+// role is found only while the state has one of its worlds.
+func (s *State) findJobPart(r Rights, name string, generation uint64) *musterv1.FindJobResponse {
+	p, ok := s.visiblePart(r, name)
+	if !ok {
+		return nil
 	}
+	j := p.role.job
+	if generation != 0 && generation != j.rec.Generation {
+		return nil
+	}
+	part := s.viewPart(p)
+	if !p.exists() && part.Generation == 0 {
+		return nil
+	}
+	return &musterv1.FindJobResponse{Job: s.summarizeJob(j), Part: part}
+}
+
+// viewPart describes a task or a replica.
+func (s *State) viewPart(p jobPart) *musterv1.FindJobResponse_Part {
+	j := p.role.job
+	condition := s.conditionOfPart(p)
+	v := &musterv1.FindJobResponse_Part{World: p.name(), Status: condition.Status}
+
+	// The latest world of the name may belong to an earlier job, or to a task before its retry.
+	latest := s.latestRecord(p.name())
+	isOfThisJob := latest.GetReplica().GetGeneration() == j.rec.Generation
+	taskAwaitsTurn := j.isArray() && p.awaitsTurn()
+	if isOfThisJob && !taskAwaitsTurn {
+		v.Generation = latest.Generation
+	}
+
 	switch {
 	case p.hasWorld():
 		v.Status = musterv1.Status_STATUS_LIVE
-	case c == rec.GetCondition():
-		v.ExitCode = ExitCodeOf(c.Status, rec.FirstCause)
-	case isFinal(c.Status):
-		v.ExitCode = cmp.Or(uint32(p.role.outcomeAt(p.position).code), ExitCodeOf(c.Status, nil))
+	case condition == latest.GetCondition(): // the same pointer, so the outcome is that of this world
+		v.ExitCode = ExitCodeOf(condition.Status, latest.FirstCause)
+	case isFinal(condition.Status): // no cause is known, but the job may have kept an exit code
+		keptCode := uint32(p.role.outcomeAt(p.position).code)
+		v.ExitCode = cmp.Or(keptCode, ExitCodeOf(condition.Status, nil))
 	}
 	return v
 }
 
-// namesWithNumber returns the visible names that end with "-" and a number, in order. A name may
-// also have the generation of its job in another place. only is a generation, or 0 for any.
-func (s *State) namesWithNumber(r Rights, digits string, only uint64) (names []string) {
+// findWorldByName returns the record of a living or ended world with a name and a generation; nil
+// if there is none. Generation 0 means the latest.
+func (s *State) findWorldByName(name string, generation uint64) *musterv1.WorldRecord {
+	latest := s.latestRecord(name)
+	if latest == nil || generation == 0 || generation == latest.Generation {
+		return latest
+	}
+	if i := s.endedIndex(generation); i >= 0 && s.ended[i].World == name {
+		return s.ended[i]
+	}
+	return nil
+}
+
+// namesWithNumber returns the sorted names that have a number, of the worlds, jobs and records that
+// the caller sees. Replicas and tasks do not count. onlyGeneration is 0 for any generation.
+//
+// A name has a number if that is its suffix. A numbered name may also have its number in another
+// place. So a name that contains the digits counts too, if the number is the generation of its job.
+func (s *State) namesWithNumber(r Rights, digits string, onlyGeneration uint64) (names []string) {
 	number, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil {
 		return nil
 	}
-	has := func(name string, generation uint64) bool {
-		return (only == 0 || only == generation) && (suffixOf(name) == digits || generation == number && strings.Contains(name, digits))
-	}
-	addWorld := func(rec *musterv1.WorldRecord) {
-		if rec.Replica == nil && has(rec.World, rec.Generation) && s.sees(r, rec) {
-			names = append(names, rec.World)
+	hasNumber := func(name string, generation uint64) bool {
+		if onlyGeneration != 0 && generation != onlyGeneration {
+			return false
 		}
+		if suffixOf(name) == digits {
+			return true
+		}
+		return generation == number && strings.Contains(name, digits)
 	}
-	addPast := func(p *pastJob) {
-		if s.seesPast(r, p) && has(p.name, p.generation) {
-			names = append(names, p.name)
+
+	addWorld := func(rec *musterv1.WorldRecord) {
+		if rec.Replica == nil && hasNumber(rec.World, rec.Generation) && s.sees(r, rec) {
+			names = append(names, rec.World)
 		}
 	}
 	for _, w := range unsorted(nil, s.worlds) {
@@ -253,46 +366,51 @@ func (s *State) namesWithNumber(r Rights, digits string, only uint64) (names []s
 	for _, rec := range s.ended {
 		addWorld(rec)
 	}
+
 	for _, j := range s.jobs.byName.Values() {
-		if has(j.name(), j.rec.Generation) && r.seesJob(j.rec.Team, j.rec.Generation) {
+		if hasNumber(j.name(), j.rec.Generation) && r.seesJob(j.rec.Team, j.rec.Generation) {
 			names = append(names, j.name())
+		}
+	}
+
+	// The history is too large for a scan, so its indexes supply both kinds of candidates.
+	addPast := func(p *pastJob) {
+		if s.seesPast(r, p) && hasNumber(p.name, p.generation) {
+			names = append(names, p.name)
 		}
 	}
 	addPast(s.history.byGeneration[number])
 	visited := 0
 	for p := range s.history.withSuffix(digits) {
-		if visited++; visited > maxPastVisits {
+		visited++
+		if visited > maxPastVisits {
 			break
 		}
 		addPast(p)
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// explainPast explains a job of which only the history is left; nil if there is none.
+// explainPast answers Explain for a job of which only a record in the history is left. It returns
+// nil if there is no such record, a newer job has the name, or the request is about one rank.
 func (s *State) explainPast(rights Rights, q *musterv1.ExplainRequest) *musterv1.ExplainResponse {
 	p := s.findPast(rights, q.GetWorld(), 0)
 	if p == nil || q.GetOneRank() || s.visibleJob(rights, p.name, 0) != nil {
 		return nil
 	}
-	v := p.summary()
-	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: &musterv1.WorldView{
-		World: p.name, Generation: p.generation, Team: p.team, Owner: p.owner, Labels: v.Labels,
-		Condition: p.condition(), TimeUsedNs: v.RanNs,
-	}}
+	summary := p.summary()
+	view := &musterv1.WorldView{
+		World:      p.name,
+		Generation: p.generation,
+		Team:       p.team,
+		Owner:      p.owner,
+		Labels:     summary.Labels,
+		Condition:  p.condition(),
+		TimeUsedNs: summary.RanNs,
+	}
+	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
 	note(r, "only its record in the history is left; `muster jobs --since` lists it")
 	return r
-}
-
-// recountedView returns the view of j without the restarts that have left their window.
-func (s *State) recountedView(j *job) *musterv1.JobView {
-	v := j.view()
-	v.AvoidedHosts = s.avoidedHosts(j)
-	for i, r := range j.roles {
-		if len(r.progress().Past.GetCounted()) > 0 && !j.hasEnded() {
-			v.Roles[i].Restarts = s.restartsUsed(r.asWorld(cmp.Or(r.jobPolicy(), r.spec().World.Restart), nil))
-		}
-	}
-	return v
 }
