@@ -11,13 +11,296 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// An elastic world has a range of sizes, and the shape in its spec is the present one. So all other
-// rules treat it like any world. The size changes only before the first order of an attempt: with
-// a Place, with its growth (world_growth.go), or to the minimum when the world has no hosts. So it
-// waits, preempts and is reserved for with its minimum.
+// An elastic world has a range of sizes. The shape in its spec is its present size, so all other
+// rules treat it like any world. Its size is a whole number of equal places.
+//
+// Ranks learn the size with their spawn orders. So the size changes only before the first order of
+// an attempt (mayResize), in one of three ways:
+//
+//   - A Place of the scheduler divides the ranks anew (sizeAfterPlace).
+//   - The world takes its growth (takeGrowth).
+//   - The world has no hosts, and returns to its minimum (settleSize). So it waits, preempts and
+//     gets reservations with its minimum.
+//
+// A growth is free room that the scheduler keeps for a world below its maximum. It is part of the
+// state, so the next leader keeps it too. A world grows in these steps:
+//
+//  1. The scheduler proposes Grow, and applyGrow stores the hosts. The scheduler may take the room
+//     back for a waiting world until the ranks begin to end.
+//  2. The world finishes its next save. A world that has never reported a save waits until it has
+//     been Live for GrowAfterNs instead.
+//  3. settleGrowth ends the ranks as for a restart, which is not counted.
+//  4. The next attempt takes the growth. It also does so if something else has ended this attempt.
+//
+// Scripts in testdata: elastic_start.txt, elastic_shrinks.txt, elastic_grows.txt and
+// elastic_refusals.txt.
 
-// defaultGrowAfter stands for an Elastic.grow_after_ns of 0.
+// settleSize applies the rules of an elastic world when the world is settled.
+func (s *State) settleSize(w *world) {
+	e := w.rec.Spec.GetElastic()
+	if e == nil {
+		return
+	}
+	s.worldChanged(w) // The scheduler must see it: the world may grow to any host reserved for it.
+	switch {
+	case len(w.vacant) > 0 && w.hasOrdered():
+		// The ranks that run already have the size, and would wait for the missing ones.
+		s.restartForResize(w, musterv1.Cause_FAULT_HOST, "a host has gone before it started its ranks")
+	case w.places.Len() == 0 && Size(w.rec.Spec) > e.MinProcs && s.mayResize(w):
+		s.resize(w, e.MinProcs)
+		s.wait(w)
+	}
+	s.settleGrowth(w)
+}
+
+// restartForResize stops all ranks of w, so that its next attempt can have another size.
+func (s *State) restartForResize(w *world, fault musterv1.Cause_Fault, why string) {
+	s.blame(w, s.newCause(fault, why))
+	s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, why)
+}
+
+// hasSpawnOrders reports whether a host has got an order in the present attempt of w, and with it
+// the size. The address of the master is stored with the first order.
+func (w *world) hasOrdered() bool { return w.rec.MasterAddress != "" }
+
+// mayResize reports whether w is elastic, and no rank depends on its size.
+func (s *State) mayResize(w *world) bool {
+	if w.rec.Spec.GetElastic() == nil || w.rec.Stop != 0 {
+		return false
+	}
+	return !w.hasOrdered() && s.mayStartAnew(w)
+}
+
+// sizeAfterPlace returns the size that w has after a Place. The size only changes if the Place
+// divides the ranks anew, into a number of places that the world may have.
+func (s *State) sizeWith(w *world, p *musterv1.Place) uint32 {
+	size := uint64(len(p.FirstRanks)) * uint64(w.rec.Spec.GetProcsPerHost())
+	if p.Anew && s.mayResize(w) && isInRange(w.rec.Spec, size) {
+		return uint32(size)
+	}
+	return Size(w.rec.Spec)
+}
+
+// resize sets the size of a world that has no places, and removes the members beyond that size. The
+// caller must then compute the vacant places again.
+func (s *State) resize(w *world, size uint32) {
+	before := Size(w.rec.Spec)
+	if size == before {
+		return
+	}
+	for _, slot := range w.members.from(size) {
+		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+		s.dropMember(w, slot)
+	}
+	if size < before {
+		s.dateRemoval(w)
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Shape = shapeOf(size) })
+	text := fmt.Sprintf("attempt %d has %s instead of %d", w.rec.Attempt, plural(size, "rank"), before)
+	s.emitWorld(w, musterv1.Event_KIND_SIZE, text)
+}
+
+// wasResizedAway reports whether a spawn order was for a rank that its world has lost by shrinking.
+func (s *State) wasResizedAway(m id.Seat, order uint64) bool {
+	w := s.worlds[m.World]
+	if w == nil {
+		return false
+	}
+	isBeyondSize := m.Rank >= Size(w.rec.Spec) && m.Rank < MaxSize(w.rec.Spec)
+	precedesRemoval := order > w.rec.Created && order < w.rec.LastRemoval
+	return isBeyondSize && precedesRemoval
+}
+
+// The steps of a growth follow.
+
+// applyGrow replaces the room that is kept for an elastic world. A Grow without hosts takes the
+// room back. A Grow is stale, and refused, if the attempt or the stop of the world has changed.
+func (s *State) applyGrow(g *musterv1.Grow) *musterv1.Outcome {
+	w := s.byGeneration[g.GetGeneration()]
+	isElastic := w != nil && w.rec.Spec.GetElastic() != nil
+	if !isElastic || w.rec.Attempt != g.Attempt || w.rec.Stop != g.Stop {
+		return refusePlan(fmt.Errorf("generation %d is not elastic, or has changed", g.GetGeneration()))
+	}
+	before := growsTo(w.rec)
+	if len(g.Hosts) == 0 {
+		s.dropGrowth(w)
+		if before != 0 {
+			s.emitWorld(w, musterv1.Event_KIND_SIZE, "it keeps its size: the room has gone, or a waiting world needs it")
+		}
+		return &musterv1.Outcome{}
+	}
+	if err := s.checkGrow(w, g); err != nil {
+		return refusePlan(err)
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		if rec.Growth == nil { // Otherwise the wait for a save continues with the new hosts.
+			rec.Growth = &musterv1.Growth{SinceNs: s.core.ClockNs}
+		}
+		rec.Growth.Hosts = g.Hosts
+	})
+	if growsTo(w.rec) != before {
+		s.emitWorld(w, musterv1.Event_KIND_SIZE, "it "+describeGrowth(w.rec))
+	}
+	s.armTimer(TimerGrowth, w.rec)
+	s.touch(w)
+	return &musterv1.Outcome{}
+}
+
+// checkGrow returns an error unless w could get one more place on each host of a Grow right now.
+func (s *State) checkGrow(w *world, g *musterv1.Grow) error {
+	hasAllHosts := w.places.Len() > 0 && len(w.vacant) == 0
+	if !MayGrow(w.rec) || !hasAllHosts || !fitsGrowth(w.rec.Spec, g.Hosts) {
+		return fmt.Errorf("world %s cannot grow by %d places", w.rec.World, len(g.Hosts))
+	}
+	// The further places must pass the checks of a Place, in a pool that no world leaves.
+	further := &musterv1.Place{Number: g.Number, Hosts: g.Hosts}
+	sizes := slices.Repeat([]int{int(w.rec.Spec.ProcsPerHost)}, len(g.Hosts))
+	presentPool := &balance{more: s.freedBy(nil), held: s.holdingOf(w.rec.Team)}
+	_, err := s.checkHostsOf(w, further, sizes, presentPool)
+	return err
+}
+
+// MayGrow reports whether a world is elastic, below its maximum, and not about to lose its hosts.
+func MayGrow(w *musterv1.WorldRecord) bool {
+	keepsHosts := w.End == nil && w.Preemption == nil && w.Warned == 0
+	return Size(w.Spec) < MaxSize(w.Spec) && keepsHosts
+}
+
+// fitsGrowth reports whether the range of an elastic world allows one more place on each of hosts.
+func fitsGrowth(spec *musterv1.WorldSpec, hosts []uint32) bool {
+	size := uint64(Size(spec)) + uint64(len(hosts))*uint64(spec.ProcsPerHost)
+	return len(hosts) > 0 && len(hosts) <= MaxClaimed && isInRange(spec, size)
+}
+
+// growsTo returns the size that a world would have with its growth; 0 if it has no growth.
+func growsTo(w *musterv1.WorldRecord) uint32 {
+	if w.Growth == nil {
+		return 0
+	}
+	return Size(w.Spec) + uint32(len(w.Growth.Hosts))*w.Spec.ProcsPerHost
+}
+
+// describeGrowth returns the rest of a sentence whose subject is a world with a growth.
+func describeGrowth(w *musterv1.WorldRecord) string {
+	if w.Stop != 0 && w.FirstCause.GetFault() != musterv1.Cause_FAULT_GROWTH {
+		// The world stops for another reason, and may lose hosts. So its next size is not known.
+		return fmt.Sprintf("gets further room for %s in its next attempt", plural(growsTo(w)-Size(w.Spec), "rank"))
+	}
+	var when string
+	switch {
+	case w.Stop != 0 || w.PausedUntilNs != 0:
+		when = "with its next attempt"
+	case w.SavedNs == 0:
+		when = fmt.Sprintf("after its first save, or when it has been Live for %v",
+			nanoseconds(GrowAfterNs(w.Spec.Elastic)))
+	default:
+		when = "after its next save"
+	}
+	return fmt.Sprintf("grows to %d ranks %s", growsTo(w), when)
+}
+
+// dropGrowth gives up the growth of w, if it has one.
+func (s *State) dropGrowth(w *world) {
+	if w.rec.Growth != nil {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = nil })
+	}
+}
+
+// settleGrowth decides what becomes of the growth of w. The first case that applies decides.
+func (s *State) settleGrowth(w *world) {
+	switch {
+	case w.rec.Growth == nil:
+		return
+	case !MayGrow(w.rec):
+		s.dropGrowth(w)
+	case w.rec.Stop != 0:
+		return // The next attempt takes the growth.
+	case len(w.vacant) > 0 || s.mayResize(w):
+		// The world lacks a host, or has no orders yet, as during a pause. It needs no restart.
+		s.takeGrowthWithoutRestart(w)
+	case s.isReadyToGrow(w):
+		why := fmt.Sprintf("it grows from %d to %d ranks", Size(w.rec.Spec), growsTo(w.rec))
+		s.restartForResize(w, musterv1.Cause_FAULT_GROWTH, why)
+	}
+}
+
+// isReadyToGrow reports whether the ranks of w, which has a growth, should end for that growth. All
+// of them must be healthy, none may have completed, and there must be no save to wait for.
+func (s *State) isReadyToGrow(w *world) bool {
+	if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE || !w.isLive() || w.completed > 0 {
+		return false
+	}
+	awaitsFirstSave := w.rec.SavedNs == 0 && !w.rec.Growth.Overdue
+	return !awaitsFirstSave && !s.awaitsSaveAfter(w, w.rec.Growth.SinceNs)
+}
+
+// defaultGrowAfter applies if Elastic.grow_after_ns is 0.
 const defaultGrowAfter = 600 * second
+
+// GrowAfterNs returns how long an elastic world that reports no saves runs before it grows.
+func GrowAfterNs(e *musterv1.Elastic) int64 { return cmp.Or(e.GetGrowAfterNs(), defaultGrowAfter) }
+
+// growthDeadline returns when a Live world with a growth stops waiting for its first save.
+func (*State) growthDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	awaitsFirstSave := rec.Growth != nil && !rec.Growth.Overdue && rec.SavedNs == 0
+	isLive := rec.Condition.Status == musterv1.Status_STATUS_LIVE
+	return rec.Condition.SinceNs + GrowAfterNs(rec.Spec.GetElastic()), awaitsFirstSave && isLive
+}
+
+// markGrowthOverdue acts at the growthDeadline. settleGrowth then ends the attempt, unless the
+// first save is in progress.
+func (s *State) growUnsaved(w *world) {
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth.Overdue = true })
+	s.touch(w)
+}
+
+// takeGrowthWithoutRestart tries to take the growth of w within the present attempt.
+//
+// That can fail although the world has all its hosts, because one of them takes no places anew. The
+// world then keeps its growth, since the scheduler would offer the same room again at once.
+func (s *State) takeGrowthWithoutRestart(w *world) {
+	growth := w.rec.Growth
+	sizeBefore := Size(w.rec.Spec)
+	hadAllHosts := len(w.vacant) == 0
+	s.takeGrowth(w)
+	if hadAllHosts && Size(w.rec.Spec) == sizeBefore && s.follows(untakenGrowthIsKept) {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = growth })
+	}
+}
+
+// takeGrowth places w anew on the hosts that it still has, followed by those of its growth. The
+// growth is dropped in any case. If the world has lost more places than it would gain, or cannot
+// have the room, the scheduler decides anew.
+func (s *State) takeGrowth(w *world) {
+	growth := w.rec.Growth
+	if growth == nil {
+		return
+	}
+	s.dropGrowth(w)
+	if !s.mayResize(w) || w.places.Len() == 0 {
+		return
+	}
+
+	// Build the Place that the scheduler would propose, so that the same checks apply.
+	p := &musterv1.Place{Number: s.core.Number, Anew: true}
+	for _, place := range w.places.Values() {
+		p.Hosts = append(p.Hosts, place.Host)
+	}
+	p.Hosts = append(p.Hosts, growth.Hosts...)
+	for i := range p.Hosts {
+		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
+	}
+	poolWithoutWorld := &balance{
+		more: s.freedBy([]*world{w}),
+		held: s.holdingOf(w.rec.Team).With(w.rec, w.held.Times(-1)),
+	}
+	hosts, err := s.checkPlace(w, p, poolWithoutWorld)
+	if err == nil && len(hosts) >= int(PlacesOf(w.rec)) {
+		s.place(w, p, hosts)
+	}
+}
+
+// The remaining functions answer questions of other rules about the range of sizes.
 
 // MaxSize returns the greatest number of ranks that a world can have; 0 if that is open or unknown.
 func MaxSize(spec *musterv1.WorldSpec) uint32 {
@@ -27,6 +310,12 @@ func MaxSize(spec *musterv1.WorldSpec) uint32 {
 // minSize returns the least number of ranks with which a world can run.
 func minSize(spec *musterv1.WorldSpec) uint32 {
 	return cmp.Or(spec.GetElastic().GetMinProcs(), Size(spec))
+}
+
+// isElasticSize reports whether an elastic world with a valid spec can have a size.
+func isInRange(spec *musterv1.WorldSpec, size uint64) bool {
+	withinRange := size >= uint64(spec.Elastic.MinProcs) && size <= uint64(spec.Elastic.MaxProcs)
+	return withinRange && size%uint64(spec.ProcsPerHost) == 0
 }
 
 // canDoWithout reports whether w is elastic, and still has its minimum without its ranks on h.
@@ -43,31 +332,28 @@ func (w *world) canDoWithout(h *host) bool {
 	return left >= minSize(w.rec.Spec)
 }
 
-// GrowAfterNs returns how long an elastic world that reports no saves runs before it grows.
-func GrowAfterNs(e *musterv1.Elastic) int64 { return cmp.Or(e.GetGrowAfterNs(), defaultGrowAfter) }
-
-// isInRange reports whether an elastic world with a valid spec can have n ranks.
-func isInRange(spec *musterv1.WorldSpec, n uint64) bool {
-	return n >= uint64(spec.Elastic.MinProcs) && n <= uint64(spec.Elastic.MaxProcs) && n%uint64(spec.ProcsPerHost) == 0
-}
-
-// withSize replaces the shape in the request for an elastic world: by that of the present world,
-// which may be nil, or else by the minimum. So a repeated request is equal whatever the size is.
+// withElasticShape replaces the shape in the request for an elastic world. The new shape is that of
+// the living world w, which may be nil, or else the minimum. So a repeated request is equal to the
+// stored spec, whatever size the world has.
 func withSize(w *world, u *musterv1.UpsertWorldRequest) *musterv1.UpsertWorldRequest {
 	e := u.GetSpec().GetElastic()
-	if e == nil || checkElastic(u.Spec) != nil { // checkSpec then refuses it
+	if e == nil || checkElastic(u.Spec) != nil { // checkSpec refuses an invalid range later.
 		return u
 	}
 	u = proto.CloneOf(u)
-	if u.Spec.Shape = shapeOf(e.MinProcs); w != nil && w.rec.Spec.GetElastic() != nil {
-		u.Spec.Shape = w.rec.Spec.Shape // if the ranges differ, the refusal names those
+	if w != nil && w.rec.Spec.GetElastic() != nil {
+		// If the ranges differ, the refusal then names them instead of the shape.
+		u.Spec.Shape = w.rec.Spec.Shape
+	} else {
+		u.Spec.Shape = shapeOf(e.MinProcs)
 	}
 	return u
 }
 
-func shapeOf(n uint32) *musterv1.Shape { return &musterv1.Shape{Dims: []uint32{n}} }
+// shapeOf returns a shape with one dimension.
+func shapeOf(size uint32) *musterv1.Shape { return &musterv1.Shape{Dims: []uint32{size}} }
 
-// roomForShape returns how many bytes a spec may gain when the size of its world changes.
+// spareBytesForShape returns how many bytes a spec may gain when the size of its world changes.
 func roomForShape(spec *musterv1.WorldSpec) int {
 	if spec.GetElastic() == nil {
 		return 0
@@ -75,210 +361,19 @@ func roomForShape(spec *musterv1.WorldSpec) int {
 	return proto.Size(shapeOf(MaxSize(spec))) - proto.Size(spec.Shape)
 }
 
-// hasOrdered reports whether a host has got an order in the present attempt of w, and with it the
-// size.
-func (w *world) hasOrdered() bool { return w.rec.MasterAddress != "" }
-
-// mayResize reports whether w is elastic, and no rank depends on its size.
-func (s *State) mayResize(w *world) bool {
-	return w.rec.Spec.GetElastic() != nil && w.rec.Stop == 0 && !w.hasOrdered() && s.mayStartAnew(w)
-}
-
-// sizeWith returns the size that w has after a Place.
-func (s *State) sizeWith(w *world, p *musterv1.Place) uint32 {
-	n := uint64(len(p.FirstRanks)) * uint64(w.rec.Spec.GetProcsPerHost())
-	if p.Anew && s.mayResize(w) && isInRange(w.rec.Spec, n) {
-		return uint32(n)
-	}
-	return Size(w.rec.Spec)
-}
-
-// resize gives n ranks to a world without places. The caller then calls wait.
-func (s *State) resize(w *world, n uint32) {
-	before := Size(w.rec.Spec)
-	if n == before {
-		return
-	}
-	for _, slot := range w.members.from(n) {
-		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
-		s.dropMember(w, slot)
-	}
-	if n < before {
-		s.dateRemoval(w)
-	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Shape = shapeOf(n) })
-	s.emitWorld(w, musterv1.Event_KIND_SIZE, fmt.Sprintf("attempt %d has %s instead of %d", w.rec.Attempt, plural(n, "rank"), before))
-}
-
-// wasResizedAway reports whether a spawn order was for a rank that its world no longer has.
-func (s *State) wasResizedAway(m id.Seat, order uint64) bool {
-	w := s.worlds[m.World]
-	return w != nil && m.Rank >= Size(w.rec.Spec) && m.Rank < MaxSize(w.rec.Spec) && order > w.rec.Created && order < w.rec.LastRemoval
-}
-
-// settleSize applies the rules of an elastic world.
-func (s *State) settleSize(w *world) {
-	e := w.rec.Spec.GetElastic()
-	if e == nil {
-		return
-	}
-	s.worldChanged(w) // it may grow to any host that is reserved for it
-	switch {
-	case len(w.vacant) > 0 && w.hasOrdered(): // the ranks that run would wait for the missing ones
-		const why = "a host has gone before it started its ranks"
-		s.blame(w, s.newCause(musterv1.Cause_FAULT_HOST, why))
-		s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, why)
-	case w.places.Len() == 0 && Size(w.rec.Spec) > e.MinProcs && s.mayResize(w):
-		s.resize(w, e.MinProcs)
-		s.wait(w)
-	}
-	s.settleGrowth(w)
-}
-
-// The scheduler keeps free room for an elastic world that is below its maximum. The world finishes
-// its next save, and its ranks end as for a restart, which is not counted. The next attempt then
-// has that room too, whatever has ended this one. The room is in the state, so the next leader
-// keeps it. The scheduler may take it back for a waiting world until the ranks begin to end.
-
-// MayGrow reports whether a world is elastic, below its maximum, and not about to lose its hosts.
-func MayGrow(w *musterv1.WorldRecord) bool {
-	return Size(w.Spec) < MaxSize(w.Spec) && w.End == nil && w.Preemption == nil && w.Warned == 0
-}
-
-// growsTo returns the size of a world with the room that is kept for it; 0 if none is.
-func growsTo(w *musterv1.WorldRecord) uint32 {
-	if w.Growth == nil {
-		return 0
-	}
-	return Size(w.Spec) + uint32(len(w.Growth.Hosts))*w.Spec.ProcsPerHost
-}
-
-// describeGrowth continues a sentence whose subject is a world with a growth.
-func describeGrowth(w *musterv1.WorldRecord) string {
-	when := "after its next save"
-	switch {
-	case w.Stop != 0 && w.FirstCause.GetFault() != musterv1.Cause_FAULT_GROWTH: // it may lose hosts
-		return fmt.Sprintf("gets further room for %s in its next attempt", plural(growsTo(w)-Size(w.Spec), "rank"))
-	case w.Stop != 0 || w.PausedUntilNs != 0:
-		when = "with its next attempt"
-	case w.SavedNs == 0:
-		when = fmt.Sprintf("after its first save, or when it has been Live for %v", nanoseconds(GrowAfterNs(w.Spec.Elastic)))
-	}
-	return fmt.Sprintf("grows to %d ranks %s", growsTo(w), when)
-}
-
-// applyGrow replaces the room that is kept for an elastic world.
-func (s *State) applyGrow(g *musterv1.Grow) *musterv1.Outcome {
-	w := s.byGeneration[g.GetGeneration()]
-	if w == nil || w.rec.Spec.GetElastic() == nil || w.rec.Attempt != g.Attempt || w.rec.Stop != g.Stop {
-		return refusePlan(fmt.Errorf("generation %d is not elastic, or has changed", g.GetGeneration()))
-	}
-	before := growsTo(w.rec)
-	if len(g.Hosts) == 0 {
-		if s.dropGrowth(w); before != 0 {
-			s.emitWorld(w, musterv1.Event_KIND_SIZE, "it keeps its size: the room has gone, or a waiting world needs it")
-		}
-		return &musterv1.Outcome{}
-	}
-	if err := s.checkGrow(w, g); err != nil {
-		return refusePlan(err)
-	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		if rec.Growth == nil {
-			rec.Growth = &musterv1.Growth{SinceNs: s.core.ClockNs}
-		}
-		rec.Growth.Hosts = g.Hosts
-	})
-	if growsTo(w.rec) != before {
-		s.emitWorld(w, musterv1.Event_KIND_SIZE, "it "+describeGrowth(w.rec))
-	}
-	s.armTimer(TimerGrowth, w.rec)
-	s.touch(w)
-	return &musterv1.Outcome{}
-}
-
-// checkGrow returns an error unless w could have further places on the hosts of a command now.
-func (s *State) checkGrow(w *world, g *musterv1.Grow) error {
-	if !MayGrow(w.rec) || w.places.Len() == 0 || len(w.vacant) > 0 || !fitsGrowth(w.rec.Spec, g.Hosts) {
-		return fmt.Errorf("world %s cannot grow by %d places", w.rec.World, len(g.Hosts))
-	}
-	sizes := slices.Repeat([]int{int(w.rec.Spec.ProcsPerHost)}, len(g.Hosts))
-	_, err := s.checkHostsOf(w, &musterv1.Place{Number: g.Number, Hosts: g.Hosts}, sizes, &balance{s.freedBy(nil), s.holdingOf(w.rec.Team)})
-	return err
-}
-
-// fitsGrowth reports whether an elastic world can have a further place on each of some hosts.
-func fitsGrowth(spec *musterv1.WorldSpec, hosts []uint32) bool {
-	n := uint64(Size(spec)) + uint64(len(hosts))*uint64(spec.ProcsPerHost)
-	return len(hosts) > 0 && len(hosts) <= MaxClaimed && isInRange(spec, n)
-}
-
-// fitsElastic checks the parts of a world's record that concern its size.
+// fitsElastic reports whether the parts of a world's record that concern its size are within their
+// bounds.
 func (s *State) fitsElastic(w *musterv1.WorldRecord) bool {
+	growth := w.Growth
 	if w.Spec.GetElastic() == nil {
-		return w.Growth == nil
+		return growth == nil
 	}
-	g := w.Growth
-	return checkElastic(w.Spec) == nil && len(w.FirstRanks) == 0 && !w.ProcsPerHostChosen &&
-		(g == nil || fitsGrowth(w.Spec, g.Hosts) && s.arePast(g.SinceNs) && fits(g, 3*MaxClaimed))
-}
-
-func (s *State) dropGrowth(w *world) {
-	if w.rec.Growth != nil {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = nil })
+	hasPlacesOfSpec := len(w.FirstRanks) == 0 && !w.ProcsPerHostChosen
+	if checkElastic(w.Spec) != nil || !hasPlacesOfSpec {
+		return false
 	}
-}
-
-// settleGrowth ends the attempt of w once there is no save to wait for.
-func (s *State) settleGrowth(w *world) {
-	switch g := w.rec.Growth; {
-	case g == nil:
-	case !MayGrow(w.rec):
-		s.dropGrowth(w)
-	case w.rec.Stop != 0:
-	case len(w.vacant) > 0 || s.mayResize(w): // such as during a pause
-		size, hasAll := Size(w.rec.Spec), len(w.vacant) == 0
-		if s.takeGrowth(w); hasAll && Size(w.rec.Spec) == size && s.follows(untakenGrowthIsKept) {
-			// Its present hosts take no places anew. The scheduler would offer the room again at once.
-			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = g })
-		}
-	case w.rec.Condition.Status != musterv1.Status_STATUS_LIVE || !w.isLive() || w.completed > 0:
-	case (w.rec.SavedNs != 0 || g.Overdue) && !s.awaitsSaveAfter(w, g.SinceNs):
-		why := fmt.Sprintf("it grows from %d to %d ranks", Size(w.rec.Spec), growsTo(w.rec))
-		s.blame(w, s.newCause(musterv1.Cause_FAULT_GROWTH, why))
-		s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, why)
+	if growth == nil {
+		return true
 	}
-}
-
-// growthDeadline returns when a world that has reported no save no longer waits for one.
-func (*State) growthDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	waits := rec.Growth != nil && !rec.Growth.Overdue && rec.SavedNs == 0 && rec.Condition.Status == musterv1.Status_STATUS_LIVE
-	return rec.Condition.SinceNs + GrowAfterNs(rec.Spec.GetElastic()), waits
-}
-
-// growUnsaved lets settleGrowth end the attempt, unless the first save is in progress.
-func (s *State) growUnsaved(w *world) {
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth.Overdue = true })
-	s.touch(w)
-}
-
-// takeGrowth adds the room that is kept for w after the hosts that it still has. If it has lost
-// more than that, or cannot have the room, the scheduler decides anew.
-func (s *State) takeGrowth(w *world) {
-	g := w.rec.Growth
-	if s.dropGrowth(w); g == nil || !s.mayResize(w) || w.places.Len() == 0 {
-		return
-	}
-	p := &musterv1.Place{Number: s.core.Number, Anew: true}
-	for _, place := range w.places.Values() {
-		p.Hosts = append(p.Hosts, place.Host)
-	}
-	p.Hosts = append(p.Hosts, g.Hosts...)
-	for i := range p.Hosts {
-		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
-	}
-	without := &balance{s.freedBy([]*world{w}), s.holdingOf(w.rec.Team).With(w.rec, w.held.Times(-1))}
-	if hosts, err := s.checkPlace(w, p, without); err == nil && len(hosts) >= int(PlacesOf(w.rec)) {
-		s.place(w, p, hosts)
-	}
+	return fitsGrowth(w.Spec, growth.Hosts) && s.arePast(growth.SinceNs) && fits(growth, 3*MaxClaimed)
 }

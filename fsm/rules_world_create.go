@@ -11,8 +11,38 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// applyUpsertWorld creates a world, gives a spec to one that members have joined, or confirms that
-// a world is as the request wants it. Labels are added in any case.
+// This file creates worlds. A name has at most one living world. Each new world gets the next
+// generation of the cluster, so no generation is used twice.
+//
+// A world can exist before it has a spec, because a member has joined it or a host is reserved for
+// it. Such a world awaits its creation. An UpsertWorldRequest brings the spec, and its effect
+// depends on what has the name:
+//
+//	a living world that is stopping   the request is refused
+//	a living world with a spec        the request must have an equal spec, and only adds labels
+//	a living world without a spec     the world gets the spec, if its members fit that spec
+//	a job                             the request is refused
+//	an ended world                    a new generation is created, but only with replace_ended
+//	nothing                           a new world is created
+//
+// Defaults are filled into the request before the specs are compared. If the living world has a
+// spec, they come from that spec. So a repeated request stays equal when the pool, the team's
+// limits or the size of an elastic world have changed. All checks precede the first write.
+//
+// A request has three special forms, which applyUpsertWorld tests in this order. Each builds an
+// ordinary request, and passes that to upsert:
+//
+//	again         runAgain        takes the spec, the labels and the team of the last ended world
+//	labels_only   addLabels       takes the spec of the living world
+//	numbered      createNumbered  adds a number to the name, so that the name is free
+//
+// Jobs create their worlds with addNewWorld. rules_world_spec.go defines which specs are valid.
+//
+// Scripts in testdata: world_lifecycle.txt, world_out_of_shape.txt, world_labels_only.txt,
+// hosts_per_host.txt, again.txt and people_again.txt.
+
+// applyUpsertWorld creates a world, gives a spec to a world that awaits its creation, or confirms
+// that a world is as requested. In each case it adds the labels of the request.
 func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	return s.once(u.GetMeta(), u, func() *musterv1.Outcome {
 		if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
@@ -24,6 +54,7 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if u.GetLabelsOnly() && s.follows(labelsNeedNoSpec) {
 			return s.addLabels(u)
 		}
+		// The two forms above use a stored spec. Only a spec from the caller needs these checks.
 		if out := s.checkUploader(u.GetSpec()); out != nil {
 			return out
 		}
@@ -37,26 +68,22 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 	})
 }
 
-// addLabels is upsert with the spec that the world has.
-func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
-	name := u.GetSpec().GetWorld()
-	w := s.worlds[name]
-	if w == nil || w.rec.Spec == nil {
-		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "cannot label world %s: it has ended, or has not been created", name)
-	}
-	return s.upsert(&musterv1.UpsertWorldRequest{Spec: w.rec.Spec, Labels: u.Labels, LabelRevision: u.LabelRevision})
-}
-
-// upsert is applyUpsertWorld for a new request whose secret variables are checked.
+// upsert applies an ordinary request. The caller has checked its upload and its secret variables.
 func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	w := s.worlds[u.GetSpec().GetWorld()]
-	u, chosen := s.withProcsPerHost(w, withSize(w, u))
+	setsSpec := !w.hasSpec()
 	team := s.entry.rights.Team
 	if w != nil && !w.isUnowned() {
 		team = w.rec.Team
 	}
+
+	// Fill in what the request leaves open.
+	u = withSize(w, u)
+	u, procsPerHostChosen := s.withProcsPerHost(w, u)
 	u = s.withTimeLimit(w, team, u)
 	spec := u.GetSpec()
+
+	// Check the completed request.
 	if out := s.checkSpec(spec); out != nil {
 		return out
 	}
@@ -67,51 +94,61 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	if out != nil {
 		return out
 	}
-	specified := w == nil || w.rec.Spec == nil
-	if out := s.checkPrivate(spec); specified && out != nil {
-		return out
-	}
-	if specified && spec.GetExec() != nil {
-		if out := cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, spec), s.checkUploadTeam(team, spec)); out != nil {
+	if setsSpec {
+		if out := s.checkWorldAdmission(team, spec); out != nil {
 			return out
 		}
 	}
+
+	// Store the spec and the labels.
 	s.own(w)
-	if w == nil {
-		w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
-	} else if specified {
-		s.specify(w, spec)
-	}
 	note := ""
-	if specified {
-		if chosen {
+	if setsSpec {
+		if w == nil {
+			w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
+		} else {
+			s.specify(w, spec)
+		}
+		if procsPerHostChosen {
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.ProcsPerHostChosen = true })
 		}
 		s.fillPlaces()
 		note = s.notePending(w)
 	}
-	labelled := len(labels) > len(w.rec.Labels)
-	if labelled {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Labels, rec.LabelRevision = labels, s.core.Number })
+	addsLabels := len(labels) > len(w.rec.Labels)
+	if addsLabels {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+			rec.Labels = labels
+			rec.LabelRevision = s.core.Number
+		})
 	}
 	s.settle()
 	return &musterv1.Outcome{Body: &musterv1.Outcome_UpsertWorld{UpsertWorld: &musterv1.UpsertWorldResponse{
-		Generation: w.rec.Generation, LabelRevision: w.rec.LabelRevision, Changed: specified || labelled,
-		Condition: w.rec.Condition, Number: s.core.Number, Note: note,
+		Generation:    w.rec.Generation,
+		LabelRevision: w.rec.LabelRevision,
+		Changed:       setsSpec || addsLabels,
+		Condition:     w.rec.Condition,
+		Number:        s.core.Number,
+		Note:          note,
 	}}}
 }
 
-// withProcsPerHost fills in the number of procs per host if a request leaves it open. w is the
-// present world of that name, which may be nil.
+// hasSpec reports whether w exists and has been created. w may be nil.
+func (w *world) hasSpec() bool { return w != nil && w.rec.Spec != nil }
+
+// withProcsPerHost fills in the number of procs per host if a request leaves it open, and reports
+// whether it did. w is the living world of that name, and may be nil.
 func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *musterv1.UpsertWorldRequest, chosen bool) {
-	if _, definite := wanted(u.GetSpec()); !definite || u.Spec.ProcsPerHost != 0 || u.Spec.Elastic != nil {
+	_, definite := wanted(u.GetSpec())
+	if !definite || u.Spec.ProcsPerHost != 0 || u.Spec.Elastic != nil {
 		return u, false
 	}
 	u = proto.CloneOf(u)
 	switch {
-	case w != nil && w.rec.Spec != nil:
+	case w.hasSpec():
 		u.Spec.ProcsPerHost = w.rec.Spec.ProcsPerHost
-	case s.follows(LeaderSchedules): // until the scheduler divides the ranks
+	case s.follows(LeaderSchedules):
+		// This value only lasts until the scheduler divides the ranks.
 		u.Spec.ProcsPerHost = max(min(mostChosen, Size(u.Spec)), 1)
 	default:
 		u.Spec.ProcsPerHost = s.chooseProcsPerHost(u.Spec, s.entry.rights.Team)
@@ -119,11 +156,11 @@ func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *m
 	return u, true
 }
 
-// withTimeLimit fills in the time limit if a request names none: that of the present world, which
-// may be nil, or else the default of the team.
+// withTimeLimit fills in the time limit if a request has a program and names no limit. The limit
+// comes from the spec of the living world w, which may be nil, or else from the team's default.
 func (s *State) withTimeLimit(w *world, team string, u *musterv1.UpsertWorldRequest) *musterv1.UpsertWorldRequest {
 	limit := s.defaultTime(team, u.GetSpec())
-	if w != nil && w.rec.Spec != nil {
+	if w.hasSpec() {
 		limit = w.rec.Spec.TimeLimitNs
 	}
 	if limit == 0 || u.GetSpec().GetExec() == nil || u.Spec.TimeLimitNs != 0 {
@@ -134,105 +171,169 @@ func (s *State) withTimeLimit(w *world, team string, u *musterv1.UpsertWorldRequ
 	return u
 }
 
-// notePending says why a new world is Pending; empty if it is not.
-func (s *State) notePending(w *world) string {
-	if w.rec.Condition.Status != musterv1.Status_STATUS_PENDING {
-		return ""
-	}
-	return s.whyWaiting(w)
-}
-
-// checkUpsert refuses a request that contradicts the present world of that name, which may be nil.
+// checkUpsert refuses a request that contradicts the living world w of its name. If w is nil, it
+// checks that the world can be created.
 func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
-	name := u.Spec.GetWorld()
 	if w == nil {
-		if out := s.refuseNameOfJob(name); out != nil {
-			return out
-		}
-		if old := s.latestEnded(name); old != nil && !u.ReplaceEnded {
-			return refuse(musterv1.Reason_REASON_WORLD_ENDED,
-				"world %s has ended (%s, generation %d): say `replace ended` to create it again", name, StatusName(old.Condition.Status), old.Generation)
-		}
-		if u.LabelRevision != 0 {
-			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "label_revision", "world %s does not exist yet: its labels have no revision", name)
-		}
-		return s.checkWorldCount()
+		return s.checkUpsertOfNewWorld(u)
 	}
+	name := u.Spec.GetWorld()
 	if w.rec.End != nil {
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: wait until it has ended, then replace it", name)
+		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+			"world %s is stopping: wait until it has ended, then replace it", name)
 	}
 	if w.rec.Spec == nil {
 		if out := w.checkMembersFit(u.Spec); out != nil {
 			return out
 		}
-	} else if field := specDiffers(w.rec.Spec, s.withUlimitsOf(w.rec.Spec, asStored(u.Spec))); field != "" {
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
-			"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
-			name, w.rec.Generation, field, field)
+	} else {
+		requested := s.withUlimitsOf(w.rec.Spec, asStored(u.Spec))
+		if field := specDiffers(w.rec.Spec, requested); field != "" {
+			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
+				"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
+				name, w.rec.Generation, field, field)
+		}
 	}
 	if u.LabelRevision != 0 && u.LabelRevision != w.rec.LabelRevision {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "label_revision",
-			"the labels of world %s are at revision %d, not %d: read them and ask again", name, w.rec.LabelRevision, u.LabelRevision)
+			"the labels of world %s are at revision %d, not %d: read them and ask again",
+			name, w.rec.LabelRevision, u.LabelRevision)
 	}
 	return nil
 }
 
-// checkMembersFit refuses a spec that has no room for the members that have joined already.
-func (w *world) checkMembersFit(spec *musterv1.WorldSpec) *musterv1.Outcome {
-	if n, definite := wanted(spec); definite {
-		var outside []uint32
-		for rank := range w.members.from(n) {
-			outside = append(outside, rank)
-		}
-		if len(outside) > 0 {
-			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape",
-				"world %s has members outside its shape, which ends at rank %d: %s", w.rec.World, n-1, printRanks(outside))
-		}
+// checkUpsertOfNewWorld is checkUpsert for a name that no living world has.
+func (s *State) checkUpsertOfNewWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
+	name := u.Spec.GetWorld()
+	if out := s.refuseNameOfJob(name); out != nil {
+		return out
 	}
-	if w.reserved.Len() > 0 {
-		return checkProcsPerHost(spec)
+	if old := s.latestEnded(name); old != nil && !u.ReplaceEnded {
+		return refuse(musterv1.Reason_REASON_WORLD_ENDED,
+			"world %s has ended (%s, generation %d): say `replace ended` to create it again",
+			name, StatusName(old.Condition.Status), old.Generation)
 	}
-	return nil
+	if u.LabelRevision != 0 {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "label_revision",
+			"world %s does not exist yet: its labels have no revision", name)
+	}
+	return s.checkWorldCount()
 }
 
 // maxWorlds bounds the living worlds, so that the record of a stop of all of them has a bounded
 // size.
 const maxWorlds = 1 << 15
 
+// checkWorldCount refuses a new world if the cluster or the caller's team has too many.
 func (s *State) checkWorldCount() *musterv1.Outcome {
 	return s.checkMoreWorlds(1)
 }
 
-// checkMoreWorlds also counts the worlds that jobs may create later, which nothing can refuse then.
+// checkMoreWorlds refuses a number of new worlds beyond maxWorlds or the share of the caller's
+// team. It also counts the worlds that jobs may create later, since no rule can refuse those then.
 func (s *State) checkMoreWorlds(more int) *musterv1.Outcome {
-	total, living := len(s.worlds)+s.jobs.claimed.worlds, countOf(s.worlds, func(w *world) string { return w.rec.Team })
-	if total+more <= maxWorlds {
-		return s.checkShare("worlds", more, total, maxWorlds, func(team string) int { return living(team) + s.claimOfTeam(team).worlds })
+	total := len(s.worlds) + s.jobs.claimed.worlds
+	if total+more > maxWorlds {
+		return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", total)
 	}
-	return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", total)
+	livingOfTeam := countOf(s.worlds, func(w *world) string { return w.rec.Team })
+	totalOfTeam := func(team string) int { return livingOfTeam(team) + s.claimOfTeam(team).worlds }
+	return s.checkShare("worlds", more, total, maxWorlds, totalOfTeam)
 }
 
-// createWorld adds a living world. spec is nil if a member joins a world that was not created.
+// checkMembersFit refuses a spec that has no room for the members that have joined already.
+func (w *world) checkMembersFit(spec *musterv1.WorldSpec) *musterv1.Outcome {
+	if size, definite := wanted(spec); definite {
+		var outside []uint32
+		for rank := range w.members.from(size) {
+			outside = append(outside, rank)
+		}
+		if len(outside) > 0 {
+			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape",
+				"world %s has members outside its shape, which ends at rank %d: %s",
+				w.rec.World, size-1, printRanks(outside))
+		}
+	}
+	if w.reserved.Len() > 0 { // The world gets places on these hosts even if it has no program.
+		return checkProcsPerHost(spec)
+	}
+	return nil
+}
+
+// labels returns the labels of w, which may be nil.
+func (w *world) labels() []*musterv1.Label {
+	if w == nil {
+		return nil
+	}
+	return w.rec.Labels
+}
+
+// withLabels returns the labels that a world has together with the added ones, sorted by key. It
+// refuses another value for an existing key, and a result that is too large.
+func withLabels(world string, have, added []*musterv1.Label) ([]*musterv1.Label, *musterv1.Outcome) {
+	compareKey := func(l *musterv1.Label, key string) int { return cmp.Compare(l.Key, key) }
+	labels := slices.Clone(have)
+	for _, l := range added {
+		i, found := slices.BinarySearchFunc(labels, l.Key, compareKey)
+		if !found {
+			labels = slices.Insert(labels, i, l)
+		} else if labels[i].Value != l.Value {
+			return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "labels",
+				"label %q of world %s is %q already: labels can be added, not changed", l.Key, world, labels[i].Value)
+		}
+	}
+	size := 0
+	for _, l := range labels {
+		size += len(l.Key) + len(l.Value)
+	}
+	if size > id.MaxLabelBytes || !fitLabels(labels) {
+		return nil, refuseField(musterv1.Reason_REASON_INVALID, "labels",
+			"world %s would have %d labels of %d bytes: at most %d of %d bytes",
+			world, len(labels), size, id.MaxLabels, id.MaxLabelBytes)
+	}
+	return labels, nil
+}
+
+// checkWorldAdmission refuses a valid spec that the cluster or the team cannot take at present.
+// These checks only apply when a world gets its spec, and not to a repeated request.
+func (s *State) checkWorldAdmission(team string, spec *musterv1.WorldSpec) *musterv1.Outcome {
+	if out := s.checkPrivate(spec); out != nil {
+		return out
+	}
+	if spec.GetExec() == nil {
+		return nil
+	}
+	return cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, spec), s.checkUploadTeam(team, spec))
+}
+
+// createWorld adds a living world, and emits the event of its creation. spec is nil if the world
+// awaits its creation. created is the number of the state at which the world begins.
 func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpec) *world {
 	w := s.addNewWorld(name, created, spec)
 	s.emitCreated(w, spec)
 	return w
 }
 
-// addNewWorld is createWorld without the event.
+// addNewWorld is createWorld without the event. The world belongs to the caller's team.
 func (s *State) addNewWorld(name string, created uint64, spec *musterv1.WorldSpec) *world {
 	s.core.Generation++
 	w := newWorld()
 	s.addWorld(name, s.core.Generation, w)
 	s.putWorld(w, &musterv1.WorldRecord{
-		World: name, Generation: s.core.Generation, Created: created, LabelRevision: created, Team: s.entry.rights.Team,
-		Timeouts: resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts()),
-		// Members of earlier worlds of this name had left by then. A join that is older is refused.
-		// Worlds whose records were dropped count with the last one of them.
+		World:         name,
+		Generation:    s.core.Generation,
+		Created:       created,
+		LabelRevision: created,
+		Team:          s.entry.rights.Team,
+		Timeouts:      resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts()),
+		// All members of earlier worlds of this name had left by this number, so an older join is
+		// refused. The last drop of any world stands in for the worlds that have no record.
 		LastRemoval: max(s.latestEnded(name).GetEnded(), s.core.LastWorldDropped),
 		Condition: &musterv1.Condition{
-			Status: musterv1.Status_STATUS_AWAITING_CREATION, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs,
-			Reason: "members have joined, but the world has not been created",
+			Status:      musterv1.Status_STATUS_AWAITING_CREATION,
+			SinceNs:     s.core.ClockNs,
+			SinceUnixMs: s.entry.wallMs,
+			Reason:      "members have joined, but the world has not been created",
 		},
 	})
 	s.findReserved(w)
@@ -242,20 +343,7 @@ func (s *State) addNewWorld(name string, created uint64, spec *musterv1.WorldSpe
 	return w
 }
 
-func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
-	text := "by a member's join"
-	if spec != nil {
-		text = "open"
-		if e := spec.Elastic; e != nil {
-			text = fmt.Sprintf("with %d to %d procs", e.MinProcs, e.MaxProcs)
-		} else if n, definite := wanted(spec); definite {
-			text = fmt.Sprintf("with %d procs", n)
-		}
-	}
-	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_WORLD_CREATED, World: w.rec.World, Generation: w.rec.Generation, Text: text})
-}
-
-// findReserved notes the hosts that are reserved for w.
+// indexReservedHosts adds the hosts that are reserved for w to w.reserved.
 func (s *State) findReserved(w *world) {
 	for _, h := range unsorted(nil, s.pool.reserved) {
 		if h.isReservedFor(w.rec) {
@@ -264,22 +352,28 @@ func (s *State) findReserved(w *world) {
 	}
 }
 
-// specify sets the spec of w. Its start timeout begins now.
+// setWorldSpec gives w its spec, and begins its first attempt. The world becomes Starting, its
+// start timeout begins, and it joins the queue if it needs hosts.
 func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 	s.holdEnvironment(spec)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Spec, rec.Attempt = asStored(spec), 1
+		rec.Spec = asStored(spec)
+		rec.Attempt = 1
 		rec.AttemptSinceNs = s.core.ClockNs
 		rec.Totals = s.newTotals()
 		if s.follows(usersOwnWorlds) {
 			s.entry.rights.sign(rec)
 		}
 		if s.follows(LeaderSchedules) {
-			rec.SlotGpus = s.core.Settings.GetUnrequestedDevices() == DevicesBySlot && !OnlyReserved(spec) && !namesGPUs(spec)
+			slotsBringGPUs := s.core.Settings.GetUnrequestedDevices() == DevicesBySlot
+			rec.SlotGpus = slotsBringGPUs && !OnlyReserved(spec) && !namesGPUs(spec)
 		}
 		rec.Timeouts = resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts())
 		rec.Condition = &musterv1.Condition{
-			Status: musterv1.Status_STATUS_STARTING, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: "starting",
+			Status:      musterv1.Status_STATUS_STARTING,
+			SinceNs:     s.core.ClockNs,
+			SinceUnixMs: s.entry.wallMs,
+			Reason:      "starting",
 		}
 	})
 	s.hosted += hostedRanks(spec)
@@ -290,51 +384,158 @@ func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 	s.timer(Timer{AtNs: w.rec.AttemptSinceNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
 }
 
-const (
-	// MaxPrefixRunes leaves room in the name of a world for "-" and any number.
-	MaxPrefixRunes = 42
-	// maxNameTries bounds the search for a short name.
-	maxNameTries = 16
-)
+// dropPredecessorSecrets drops the ciphertexts of the last ended world of a name, once that world
+// has a successor. They were only kept so that the ended world could run again.
+func (s *State) forgetSecrets(name string) {
+	old := s.latestEnded(name)
+	if !HasCiphertexts(old.GetSpec()) {
+		return
+	}
+	s.releaseEnvironment(old.Spec)
+	s.updateRecord(old.Generation, func(rec *musterv1.WorldRecord) { rec.Spec = withoutSecrets(rec.Spec) })
+}
 
-// requestedName returns the name of the world that a request is about. A numbered world gets its
-// generation as its number, unless somebody has chosen that name by hand.
-func (s *State) requestedName(u *musterv1.UpsertWorldRequest) string {
-	prefix := u.GetSpec().GetWorld()
-	if !u.GetNumbered() || u.Again || u.LabelsOnly || !s.follows(numbersWorlds) {
-		return prefix
+// emitCreated emits the event of the creation of w, which names its size. spec may be nil.
+func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
+	size, definite := wanted(spec)
+	var text string
+	switch {
+	case spec == nil:
+		text = "by a member's join"
+	case spec.Elastic != nil:
+		text = fmt.Sprintf("with %d to %d procs", spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
+	case definite:
+		text = fmt.Sprintf("with %d procs", size)
+	default:
+		text = "open"
 	}
-	var after *string
-	if s.follows(numbersGoAnywhere) {
-		after = u.AfterNumber
+	s.emit(&musterv1.Event{
+		Kind: musterv1.Event_KIND_WORLD_CREATED, World: w.rec.World, Generation: w.rec.Generation, Text: text,
+	})
+}
+
+// pendingNote explains why a new world is Pending, and is empty for any other status. Only the
+// rules of version 1 make a world Pending in the command that creates it.
+func (s *State) notePending(w *world) string {
+	if w.rec.Condition.Status != musterv1.Status_STATUS_PENDING {
+		return ""
 	}
-	for i := range uint64(maxNameTries) {
-		name := NumberedName(prefix, fmt.Sprint(s.core.Generation+1+i), after)
-		if _, taken := s.ownerOf(name); !taken && s.worlds[name] == nil {
-			return name
+	return s.whyWaiting(w)
+}
+
+// The special forms of a request follow: again, labels_only and numbered.
+
+// runAgain creates the next generation of an ended world with its spec, its labels and its team.
+// The caller becomes the owner, unless the world is private.
+func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
+	old := s.latestEnded(name)
+	if out := s.checkWorldMayRunAgain(name, old, generation); out != nil {
+		return out
+	}
+	u := &musterv1.UpsertWorldRequest{Spec: proto.CloneOf(old.Spec), Labels: old.Labels, ReplaceEnded: true}
+	if old.ProcsPerHostChosen {
+		u.Spec.ProcsPerHost = 0 // The cluster chooses again.
+	}
+
+	// upsert takes the team and the Unix user from the rights of the command, so those are changed
+	// for the call. The program of another owner must not get access to the caller's files.
+	caller := s.entry.rights
+	callerIsOwner := caller.ownsWorld(old)
+	s.entry.rights.Team = old.Team
+	if !callerIsOwner {
+		s.entry.rights.UnixUser = ""
+	}
+	out := s.upsert(u)
+	s.entry.rights = caller
+
+	w := s.worlds[name]
+	if out.GetRefusal() != nil || w == nil {
+		return out
+	}
+	if old.Unprivileged && w.rec.UnixUser == "" {
+		// The program of a user must not run as root, even if an operator runs it again.
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Unprivileged = true })
+	}
+	if w.isPrivate() && !callerIsOwner {
+		// The old owner could not read a private world that belongs to the caller.
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+			rec.Owner = old.Owner
+			rec.OwnerSerial = old.OwnerSerial
+		})
+	}
+	return out
+}
+
+// checkWorldMayRunAgain refuses to run old again, which is the last ended world of a name and may
+// be nil.
+func (s *State) checkWorldMayRunAgain(name string, old *musterv1.WorldRecord, generation uint64) *musterv1.Outcome {
+	// A living world is no obstacle if it awaits its creation, and is unowned or has the same team.
+	if w := s.worlds[name]; w != nil && !w.isUnowned() {
+		if w.rec.Spec != nil || w.rec.Team != old.GetTeam() {
+			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+				"cannot run world %s again: it is %s; wait for its end, or restart its ranks",
+				name, StatusName(w.rec.Condition.Status))
 		}
 	}
-	return NumberedName(prefix, fmt.Sprint(s.core.Number), after)
-}
-
-// NumberedName returns the name for a numbered request, whose AfterNumber may be nil.
-func NumberedName(prefix, number string, after *string) string {
-	if after == nil {
-		return prefix + "-" + number
+	if old == nil || !s.entry.rights.covers(old.Team) {
+		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no ended world %s", name)
 	}
-	return prefix + number + *after
+	if old.Spec == nil {
+		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"cannot run world %s again: it ended before it was created; create it", name)
+	}
+	if out := checkGeneration(old, generation); out != nil {
+		return out
+	}
+	for _, secret := range old.Spec.GetExec().GetSecrets() {
+		if !s.canDecrypt(secret) {
+			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+				"cannot run world %s again: the cluster is open, or can no longer decrypt %s; create the world with that variable",
+				name, secret.Name)
+		}
+	}
+	if old.Spec.Environment != nil && !s.hasSecret(s.environmentOf(old.Spec).GetFingerprint()) {
+		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"cannot run world %s again: the cluster is open, or can no longer decrypt its environment; submit it again",
+			name)
+	}
+	return nil
 }
 
-// createNumbered is upsert under a name that no world has.
+// checkGeneration refuses a request that names another generation than that of rec. A request with
+// generation 0 accepts any.
+func checkGeneration(rec *musterv1.WorldRecord, generation uint64) *musterv1.Outcome {
+	if generation == 0 || generation == rec.Generation {
+		return nil
+	}
+	return refuse(musterv1.Reason_REASON_CONTRADICTS,
+		"world %s is generation %d now, not %d; check it first", rec.World, rec.Generation, generation)
+}
+
+// addLabels adds labels to a living world that has been created. It repeats the stored spec, so the
+// caller need not know that spec.
+func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
+	name := u.GetSpec().GetWorld()
+	w := s.worlds[name]
+	if !w.hasSpec() {
+		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world",
+			"cannot label world %s: it has ended, or has not been created", name)
+	}
+	return s.upsert(&musterv1.UpsertWorldRequest{Spec: w.rec.Spec, Labels: u.Labels, LabelRevision: u.LabelRevision})
+}
+
+// createNumbered creates a world under a free name that begins with the name in the request.
 func (s *State) createNumbered(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
-	prefix, name := u.GetSpec().GetWorld(), s.requestedName(u)
-	if _, taken := s.ownerOf(name); taken || s.worlds[name] != nil || u.Spec == nil {
-		return refuseField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.world", "found no free name that begins with %.80q: name the world", prefix)
+	prefix := u.GetSpec().GetWorld()
+	name := s.requestedName(u)
+	if !s.isFreeForNumbering(name) || u.Spec == nil {
+		return refuseField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.world",
+			"found no free name that begins with %.80q: name the world", prefix)
 	}
 	u = proto.CloneOf(u)
 	u.Spec.World = name
-	for _, v := range u.Spec.GetExec().GetSecrets() {
-		v.SealedFor = prefix
+	for _, secret := range u.Spec.GetExec().GetSecrets() {
+		secret.SealedFor = prefix // The value was encrypted before the full name was known.
 	}
 	out := s.upsert(u)
 	if created := out.GetUpsertWorld(); created != nil {
@@ -343,92 +544,49 @@ func (s *State) createNumbered(u *musterv1.UpsertWorldRequest) *musterv1.Outcome
 	return out
 }
 
-// runAgain creates the next generation of an ended world with its spec, its labels and its team.
-func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
-	w, old := s.worlds[name], s.latestEnded(name)
-	switch {
-	case w != nil && !w.isUnowned() && (w.rec.Spec != nil || w.rec.Team != old.GetTeam()):
-		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: it is %s; wait for its end, or restart its ranks", name, StatusName(w.rec.Condition.Status))
-	case old == nil || !s.entry.rights.covers(old.Team):
-		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no ended world %s", name)
-	case old.Spec == nil:
-		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: it ended before it was created; create it", name)
+const (
+	// MaxPrefixRunes leaves room in the name of a world for "-" and any number.
+	MaxPrefixRunes = 42
+	// maxNameTries bounds the search for a short name.
+	maxNameTries = 16
+)
+
+// requestedName returns the name of the world that a request is about.
+//
+// A numbered world gets its generation as its number. If a caller has chosen that name by hand, the
+// following numbers are tried. The last resort is the state's number, whose name may be taken too.
+func (s *State) requestedName(u *musterv1.UpsertWorldRequest) string {
+	prefix := u.GetSpec().GetWorld()
+	isNumbered := u.GetNumbered() && !u.Again && !u.LabelsOnly
+	if !isNumbered || !s.follows(numbersWorlds) {
+		return prefix
 	}
-	if out := checkGeneration(old, generation); out != nil {
-		return out
+	var after *string
+	if s.follows(numbersGoAnywhere) {
+		after = u.AfterNumber
 	}
-	u := &musterv1.UpsertWorldRequest{Spec: proto.CloneOf(old.Spec), Labels: old.Labels, ReplaceEnded: true}
-	if old.ProcsPerHostChosen {
-		u.Spec.ProcsPerHost = 0
-	}
-	for _, v := range u.Spec.GetExec().GetSecrets() {
-		if !s.canDecrypt(v) {
-			return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: the cluster is open, or can no longer decrypt %s; create the world with that variable", name, v.Name)
+	nextGeneration := s.core.Generation + 1
+	for i := range uint64(maxNameTries) {
+		name := NumberedName(prefix, fmt.Sprint(nextGeneration+i), after)
+		if s.isFreeForNumbering(name) {
+			return name
 		}
 	}
-	if old.Spec.Environment != nil && !s.hasSecret(s.environmentOf(old.Spec).GetFingerprint()) {
-		return refuse(musterv1.Reason_REASON_CONTRADICTS,
-			"cannot run world %s again: the cluster is open, or can no longer decrypt its environment; submit it again", name)
-	}
-	own := s.entry.rights
-	s.entry.rights.Team = old.Team
-	if !own.ownsWorld(old) { // the program of another must not get the caller's files
-		s.entry.rights.UnixUser = ""
-	}
-	out := s.upsert(u)
-	s.entry.rights = own
-	if w = s.worlds[name]; out.GetRefusal() == nil && w != nil && old.Unprivileged && w.rec.UnixUser == "" {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Unprivileged = true }) // also if an operator has asked
-	}
-	if out.GetRefusal() == nil && w != nil && w.isPrivate() && !own.ownsWorld(old) { // or its owner could not read it
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Owner, rec.OwnerSerial = old.Owner, old.OwnerSerial })
-	}
-	return out
+	return NumberedName(prefix, fmt.Sprint(s.core.Number), after)
 }
 
-// checkGeneration refuses a request for another generation than that of rec. 0 means any.
-func checkGeneration(rec *musterv1.WorldRecord, generation uint64) *musterv1.Outcome {
-	if generation == 0 || generation == rec.Generation {
-		return nil
-	}
-	return refuse(musterv1.Reason_REASON_CONTRADICTS, "world %s is generation %d now, not %d; check it first", rec.World, rec.Generation, generation)
+// isFreeForNumbering reports whether no world, job or Detached member has a name. Even an unowned
+// world counts, since a numbered request must create a new world.
+func (s *State) isFreeForNumbering(name string) bool {
+	_, taken := s.ownerOf(name)
+	return !taken && s.worlds[name] == nil
 }
 
-// forgetSecrets drops the ciphertexts of the last ended world of a name, which has a successor now.
-func (s *State) forgetSecrets(name string) {
-	if old := s.latestEnded(name); HasCiphertexts(old.GetSpec()) {
-		s.releaseEnvironment(old.Spec)
-		s.updateRecord(old.Generation, func(rec *musterv1.WorldRecord) { rec.Spec = withoutSecrets(rec.Spec) })
+// NumberedName returns the name for a numbered request. after is the AfterNumber of that request,
+// and may be nil.
+func NumberedName(prefix, number string, after *string) string {
+	if after == nil {
+		return prefix + "-" + number
 	}
-}
-
-func (w *world) labels() []*musterv1.Label {
-	if w == nil {
-		return nil
-	}
-	return w.rec.Labels
-}
-
-// withLabels returns the labels that a world has together with the added ones, sorted by key.
-func withLabels(world string, have, added []*musterv1.Label) ([]*musterv1.Label, *musterv1.Outcome) {
-	labels := slices.Clone(have)
-	for _, l := range added {
-		i, found := slices.BinarySearchFunc(labels, l.Key, func(have *musterv1.Label, key string) int { return cmp.Compare(have.Key, key) })
-		if found && labels[i].Value != l.Value {
-			return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "labels",
-				"label %q of world %s is %q already: labels can be added, not changed", l.Key, world, labels[i].Value)
-		}
-		if !found {
-			labels = slices.Insert(labels, i, l)
-		}
-	}
-	size := 0
-	for _, l := range labels {
-		size += len(l.Key) + len(l.Value)
-	}
-	if size > id.MaxLabelBytes || !fitLabels(labels) {
-		return nil, refuseField(musterv1.Reason_REASON_INVALID, "labels", "world %s would have %d labels of %d bytes: at most %d of %d bytes",
-			world, len(labels), size, id.MaxLabels, id.MaxLabelBytes)
-	}
-	return labels, nil
+	return prefix + number + *after
 }

@@ -10,14 +10,103 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file stores worlds, in three tables:
+//
+//	living worlds   Each is a world: a record, with the members, places and counts that belong to it.
+//	                s.worlds and s.byGeneration find it. s.names and s.generations give an order.
+//	ended worlds    s.ended has only their records, in the order of their ends. A name may occur
+//	                several times, and may belong to a living world too.
+//	environments    s.environments has the encrypted variables of submitters. Specs refer to them by
+//	                id, so equal variables are stored once.
+//
+// A record is replaced, never changed, because readers and snapshots may still use it. So w.rec is
+// another pointer after each updateWorld, and a copy of that pointer keeps the old values.
+//
+// The functions add… only maintain indexes and counts, so the loader can use them too. The
+// functions put… and update… also feed the digest.
+//
+// rules_world_create.go and rules_world_end.go decide when a world enters and leaves these tables.
+// The script testdata/retention.txt shows how long an ended world stays.
+
+// world is a living world: its record, the slots of its members, and counts of them. The pool has
+// such a value too, whose members are the hosts.
+type world struct {
+	rec     *musterv1.WorldRecord
+	members rankTable
+
+	// places has the places that have a host, by index.
+	places btree.Map[uint32, *musterv1.PlaceRecord]
+	// reserved has the hosts that are reserved for the world, by name.
+	reserved btree.Map[string, *host]
+	// vacant lists the places that want a host, ascending. The world waits if there are any.
+	vacant []uint32
+	// allocation is the room that the places take on their hosts.
+	held Room
+
+	// Only the rules of version 1 use these two fields (rules_version1.go). demand is set while the
+	// world waits, unless the wait began with this command. queued equals rec as long as placement
+	// has nothing to change in that record.
+	demand *countedDemand
+	queued *musterv1.WorldRecord
+
+	// These count the workers that the system manages: all of them, the healthy ones, and the
+	// completed ones. The world is Live if all are healthy.
+	joined, healthy, completed uint32
+	// failed counts the workers that have failed.
+	failed uint32
+	// lost counts the hosted ranks that are lost. hostless counts those of them whose hosts are lost
+	// as well.
+	lost, hostless uint32
+	// alive counts the members that are Alive: all of them, those that hosts have started, and those
+	// with failed actors.
+	alive struct{ all, started, withFailedActors uint32 }
+	// supervised counts the supervised members of any role. unhealthy has the ranks of those that are
+	// not healthy.
+	supervised uint32
+	unhealthy  btree.Set[uint32]
+
+	// These are set while a command is applied (rules_world_status.go). touched means that the world
+	// must be settled. reason describes what has just made it unhealthy.
+	touched bool
+	reason  string
+
+	// gathering is the world's open event, while an entry is applied.
+	gathering *gathering
+	// undigested means that the record has changed, and that the digester has yet to hash it.
+	undigested bool
+}
+
+// newWorld returns a world without a record, which is in no index yet.
+func newWorld() *world { return &world{} }
+
 // addWorld adds a living world to the indexes.
 func (s *State) addWorld(name string, generation uint64, w *world) {
-	s.worlds[name], s.byGeneration[generation] = w, w
+	s.worlds[name] = w
+	s.byGeneration[generation] = w
 	s.names.Insert(name)
 	s.generations.Insert(generation)
 }
 
-// dropWorld removes a world from the indexes, and frees its hosts.
+// updateWorld stores a changed copy of w's record.
+func (s *State) updateWorld(w *world, change func(rec *musterv1.WorldRecord)) {
+	rec := proto.CloneOf(w.rec)
+	change(rec)
+	s.putWorld(w, rec)
+}
+
+// putWorld stores the record of w. The scheduler learns of the change if w has or wants hosts.
+func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
+	w.rec = rec
+	if w.places.Len() > 0 || len(w.vacant) > 0 {
+		s.worldChanged(w)
+	}
+	s.entry.digest.world(w)
+	if !s.follows(hashesWorldOncePerCommand) { // Older rules hash each version of the record.
+		s.entry.digest.flushWorlds()
+	}
+}
+
+// dropWorld frees the hosts of a living world, and removes the world from the indexes.
 func (s *State) dropWorld(w *world) {
 	for _, p := range w.places.Values() {
 		s.vacate(w, p)
@@ -31,86 +120,36 @@ func (s *State) dropWorld(w *world) {
 	s.generations.Delete(w.rec.Generation)
 }
 
-// worldsFrom yields the living worlds in order of their names, from one on.
+// dropUncreatedWorld drops a world that was never created, and its events. No record remains.
+func (s *State) dropUncreatedWorld(w *world) {
+	s.dropWorld(w)
+	s.core.LastWorldDropped = s.core.Number
+	s.entry.digest.dropped("world", w.rec)
+	delete(s.events.worlds, w.rec.Generation)
+}
+
+// worldsFrom yields the living worlds in the order of their names, beginning at first.
 func (s *State) worldsFrom(first string) iter.Seq2[string, *world] {
 	return func(yield func(string, *world) bool) {
 		s.names.Ascend(first, func(name string) bool { return yield(name, s.worlds[name]) })
 	}
 }
 
-// world is a living world: its record, the slots of its members, and counts of them. The pool is
-// one whose members are hosts.
-type world struct {
-	rec     *musterv1.WorldRecord
-	members rankTable
+// The table of ended worlds follows.
 
-	places   btree.Map[uint32, *musterv1.PlaceRecord] // those that have a host
-	reserved btree.Map[string, *host]                 // hosts that are reserved for it, by name
-	vacant   []uint32                                 // places that want a host, ascending; not empty: it waits
-	held     Room                                     // by its places
-
-	// For rules of version 1.
-	demand *countedDemand        // while it waits, unless that began with this command
-	queued *musterv1.WorldRecord // rec, if fillPlaces has nothing to change in it; see isBlocked
-
-	// Workers that are managed by the system: all, those that are healthy, those that have completed.
-	// The world is Live if all are healthy.
-	joined, healthy, completed uint32
-	// Workers that have failed.
-	failed uint32
-	// Ranks that hosts run and that are lost, and those of them whose hosts are lost as well.
-	lost, hostless uint32
-	// Members that are Alive: all, those that hosts have started, those with failed actors.
-	alive struct{ all, started, withFailedActors uint32 }
-	// Supervised members of any role, and those of them that are not healthy.
-	supervised uint32
-	unhealthy  btree.Set[uint32] // by rank
-
-	// Set while a command is applied, see world_settle.go.
-	touched bool
-	reason  string
-
-	gathering  *gathering // its open event, while an entry is applied
-	undigested bool       // it is among digester.worlds
+// putEndedWorld stores the record of a world that has just ended.
+func (s *State) putEndedWorld(rec *musterv1.WorldRecord) {
+	s.addEnded(rec)
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: rec}})
 }
 
-func newWorld() *world { return &world{} }
-
-// updateWorld stores a changed copy of w's record.
-func (s *State) updateWorld(w *world, change func(rec *musterv1.WorldRecord)) {
-	rec := proto.CloneOf(w.rec)
-	change(rec)
-	s.putWorld(w, rec)
-}
-
-// updateRecord is updateWorld for a world that may have ended.
-func (s *State) updateRecord(generation uint64, change func(rec *musterv1.WorldRecord)) {
-	if w := s.byGeneration[generation]; w != nil {
-		s.updateWorld(w, change)
-		return
-	}
-	i := s.endedIndex(generation)
-	s.ended[i] = proto.CloneOf(s.ended[i])
-	change(s.ended[i])
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: s.ended[i]}})
-}
-
-// putWorld stores the record of w.
-func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
-	w.rec = rec
-	if w.places.Len()+len(w.vacant) > 0 {
-		s.worldChanged(w)
-	}
-	if s.entry.digest.world(w); !s.follows(hashesWorldOncePerCommand) {
-		s.entry.digest.flushWorlds()
-	}
-}
-
+// addEnded appends a record to the ended worlds.
 func (s *State) addEnded(rec *musterv1.WorldRecord) {
 	s.ended = append(s.ended, rec)
 	s.countEnded(rec, +1)
 }
 
+// countEnded adds an ended world to the counts by name and by team, or removes it. by is +1 or -1.
 func (s *State) countEnded(rec *musterv1.WorldRecord, by int) {
 	addCount(s.endedNames, rec.World, by)
 	addCount(s.endedOfTeam, rec.Team, by)
@@ -119,13 +158,14 @@ func (s *State) countEnded(rec *musterv1.WorldRecord, by int) {
 	}
 }
 
-// dropEnded moves the i-th ended world to the history.
+// moveEndedToHistory drops s.ended[i], and leaves its summary in the history.
 func (s *State) dropEnded(i int) {
 	s.recordWorld(s.ended[i], false)
 	s.deleteEnded(i)
 }
 
-// deleteEnded drops the i-th record of an ended world, and its events.
+// deleteEnded drops s.ended[i] with its outcomes and events, and releases what the record refers
+// to. Events that the world's receiver has not confirmed move to a backlog.
 func (s *State) deleteEnded(i int) {
 	rec := s.ended[i]
 	s.ended = slices.Delete(s.ended, i, i+1)
@@ -141,9 +181,14 @@ func (s *State) deleteEnded(i int) {
 	s.forgetStops()
 }
 
+// endedIndex returns the index of an ended world in s.ended; -1 if there is no record of it.
+func (s *State) endedIndex(generation uint64) int {
+	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool { return rec.Generation == generation })
+}
+
 // latestEnded returns the last ended world of a name; nil if there is no record of any.
 func (s *State) latestEnded(name string) *musterv1.WorldRecord {
-	if s.endedNames[name] == 0 { // as for most new worlds
+	if s.endedNames[name] == 0 { // This spares most new worlds the search.
 		return nil
 	}
 	for _, rec := range slices.Backward(s.ended) {
@@ -154,16 +199,8 @@ func (s *State) latestEnded(name string) *musterv1.WorldRecord {
 	return nil
 }
 
-// latestRecord returns the living world of a name, or else the last ended one; nil if there is
-// none.
-func (s *State) latestRecord(name string) *musterv1.WorldRecord {
-	if w := s.worlds[name]; w != nil {
-		return w.rec
-	}
-	return s.latestEnded(name)
-}
-
-// endedAt returns the ended world that had a name when the state was at a number.
+// endedAt returns the ended world that had a name when the state was at a number; nil if there is
+// no record of such a world.
 func (s *State) endedAt(name string, number uint64) *musterv1.WorldRecord {
 	for _, rec := range s.ended {
 		if rec.World == name && rec.Created < number && number < rec.Ended {
@@ -171,6 +208,17 @@ func (s *State) endedAt(name string, number uint64) *musterv1.WorldRecord {
 		}
 	}
 	return nil
+}
+
+// The next functions work on both living and ended worlds.
+
+// latestRecord returns the living world of a name, or else the last ended one; nil if there is
+// none.
+func (s *State) latestRecord(name string) *musterv1.WorldRecord {
+	if w := s.worlds[name]; w != nil {
+		return w.rec
+	}
+	return s.latestEnded(name)
 }
 
 // worldRecord returns the record of a living or ended world; nil if there is none.
@@ -184,20 +232,37 @@ func (s *State) worldRecord(generation uint64) *musterv1.WorldRecord {
 	return nil
 }
 
-// endedIndex returns the index of an ended world in s.ended; -1 if there is no record of it.
-func (s *State) endedIndex(generation uint64) int {
-	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool { return rec.Generation == generation })
+// updateWorldRecord is updateWorld for a world that may have ended. Its record must exist.
+func (s *State) updateRecord(generation uint64, change func(rec *musterv1.WorldRecord)) {
+	if w := s.byGeneration[generation]; w != nil {
+		s.updateWorld(w, change)
+		return
+	}
+	i := s.endedIndex(generation)
+	s.ended[i] = proto.CloneOf(s.ended[i])
+	change(s.ended[i])
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: s.ended[i]}})
 }
 
-// environment is a ciphertext, and the number of worlds that name it.
+// environment is the ciphertext of a submitter's variables, with a reference count. Each job and
+// each living or ended world whose spec has its id is one reference. The ciphertext is dropped with
+// its last reference.
 type environment struct {
 	rec  *musterv1.Environment
-	uses int // derived
+	uses int // derived: the loader counts the references again
 }
 
+// environmentID returns the key of a spec's environment in s.environments; empty if it has none.
 func environmentID(spec *musterv1.WorldSpec) string { return string(spec.GetEnvironment().GetId()) }
 
-// holdEnvironment counts a new world among the users of its environment, which may be new.
+// environmentOf returns the ciphertext of a world's environment; nil if it has none.
+func (s *State) environmentOf(spec *musterv1.WorldSpec) *musterv1.Environment {
+	e, _ := s.environments.Get(environmentID(spec))
+	return e.rec
+}
+
+// addEnvironmentReference counts one more reference to the environment of a spec, if it has one.
+// The first reference stores the ciphertext, which that spec must contain.
 func (s *State) holdEnvironment(spec *musterv1.WorldSpec) {
 	if spec.GetEnvironment() == nil {
 		return
@@ -210,7 +275,8 @@ func (s *State) holdEnvironment(spec *musterv1.WorldSpec) {
 	s.putEnvironment(e, !known)
 }
 
-// releaseEnvironment undoes holdEnvironment.
+// dropEnvironmentReference counts one reference less to the environment of a spec, if it has one.
+// It drops the ciphertext with the last reference.
 func (s *State) releaseEnvironment(spec *musterv1.WorldSpec) {
 	e, known := s.environments.Get(environmentID(spec))
 	if !known {
@@ -225,15 +291,10 @@ func (s *State) releaseEnvironment(spec *musterv1.WorldSpec) {
 	s.entry.digest.dropped("environment", spec.Environment)
 }
 
-func (s *State) putEnvironment(e environment, changed bool) {
+// putEnvironment stores e. The digest covers a new ciphertext, but not the reference count.
+func (s *State) putEnvironment(e environment, hasNewCiphertext bool) {
 	s.environments.Set(string(e.rec.Id), e)
-	if changed {
+	if hasNewCiphertext {
 		s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e.rec}})
 	}
-}
-
-// environmentOf returns the ciphertext of a world's environment; nil if it has none.
-func (s *State) environmentOf(spec *musterv1.WorldSpec) *musterv1.Environment {
-	e, _ := s.environments.Get(environmentID(spec))
-	return e.rec
 }
