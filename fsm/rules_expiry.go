@@ -8,8 +8,36 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// applyExpire expires members whose leases have run out. A member that has reported since the
-// leader looked, or that a grace covers, keeps its seat.
+// This file gives up members that no longer respond. Such a member is lost. The leader watches two
+// deadlines of each member, and proposes a command when one has passed:
+//
+//	deadline                                    command        health of the member
+//	its lease, since its last report            Expire         Expired
+//	the delivery of its oldest pending order    Undeliverable  ConnectionFailure
+//
+// A report or a grace may have moved the deadline meanwhile, so the rules check it again. Both
+// deadlines are computed in rules_timers.go.
+//
+// A lost member keeps its seat and its record, and gets the verdict EXPIRED. It returns by joining
+// again. The loss of a member that manages the system stops the system.
+//
+// A hosted rank has no lease of its own, unless its program has joined:
+//
+//   - If the program has not joined, the rank is lost with its host. It returns when that host
+//     reports the program again (rules_runs.go).
+//   - If the program has joined, the rank outlives the loss of its host, and is lost by its own
+//     deadlines. Once both are lost, in either order, the program no longer counts as joined.
+//
+// A lost host also gives up each place in which it has accepted no rank.
+//
+// The mass-expiry brake, at the end of this file, suspends both commands.
+//
+// Scripts in testdata: hosts_lost.txt, hosts_lost_before_start.txt, hosts_failover.txt,
+// hosts_forgotten.txt, managing_proc.txt, grace.txt, brake.txt.
+
+// applyExpire expires the members whose leases have run out. It skips a member that has reported
+// since the leader checked, or that a grace covers. The timer of a host that is no longer Alive
+// measures its retention instead, so such a host is forgotten here.
 func (s *State) applyExpire(e *musterv1.Expire) *musterv1.Outcome {
 	if s.Braked() {
 		return &musterv1.Outcome{}
@@ -17,12 +45,13 @@ func (s *State) applyExpire(e *musterv1.Expire) *musterv1.Outcome {
 	var lost []*record
 	for _, p := range e.Procs {
 		slot, rec := s.lookup(id.SeatOf(p))
-		at, ok := s.Deadline(Timer{Kind: TimerMember, Slot: slot, ID: p.GetIncarnation()})
-		if rec == nil || !ok || s.entry.stampNs <= at {
+		deadline, ok := s.Deadline(Timer{Kind: TimerMember, Slot: slot, ID: p.GetIncarnation()})
+		if rec == nil || !ok || s.entry.stampNs <= deadline {
 			continue
 		}
-		if !rec.isAlive() { // a host that was lost, or has left while it was closed
-			s.removeHost(s.hostAt(rec.rank), fmt.Sprintf("was forgotten: it was away for %v", nanoseconds(s.core.Settings.RetentionNs)))
+		if !rec.isAlive() { // a host that was lost, or whose record was kept when it left
+			why := fmt.Sprintf("was forgotten: it was away for %v", nanoseconds(s.core.Settings.RetentionNs))
+			s.removeHost(s.hostAt(rec.rank), why)
 			continue
 		}
 		cause := fmt.Sprintf("silent for longer than its lease of %v", nanoseconds(rec.timeouts.GetLeaseNs()))
@@ -33,86 +62,79 @@ func (s *State) applyExpire(e *musterv1.Expire) *musterv1.Outcome {
 	return &musterv1.Outcome{}
 }
 
-// emitLost reports members that were lost together, with an event for each world and cause.
-func (s *State) emitLost(kind musterv1.Event_Kind, what string, lost []*record) {
-	slices.SortFunc(lost, func(a, b *record) int { return a.seat().Compare(b.seat()) })
-	for len(lost) > 0 {
-		first, n := lost[0], 0
-		var ranks []uint32
-		alike := func(rec *record) bool {
-			return rec.world() == first.world() && rec.role() == first.role() && (rec.cause() == first.cause() || !s.follows(lostEventsSplitByCause))
-		}
-		for ; n < len(lost) && alike(lost[n]); n++ {
-			ranks = append(ranks, lost[n].rank)
-		}
-		w := s.home(first.seat())
-		e, machines := eventOf(w.rec, kind, lost[:n]...)
-		text := fmt.Sprintf("%s %s on %s: %s", printRanks(ranks), what, printNames(machines), first.cause())
-		if first.role() == musterv1.Role_ROLE_HOST {
-			text = fmt.Sprintf("host %s %s: %s", printNames(machines), what, first.cause())
-		}
-		e.Text = text
-		s.emit(e)
-		s.because(w, text)
-		for _, rec := range lost[:n] {
-			s.managerLost(rec, "has "+what)
-		}
-		lost = lost[n:]
-	}
-}
-
-// applyUndeliverable marks members that have neither confirmed an order in time nor reported.
+// applyUndeliverable gives up the members that have neither confirmed an order in time nor
+// reported. It skips an order that is no longer the oldest pending order of that incarnation.
 func (s *State) applyUndeliverable(u *musterv1.Undeliverable) *musterv1.Outcome {
 	if s.Braked() {
 		return &musterv1.Outcome{}
 	}
-	for _, o := range u.GetOrders() {
-		m := id.SeatOf(o.GetProc())
+	for _, overdue := range u.GetOrders() {
+		m := id.SeatOf(overdue.GetProc())
 		slot, rec := s.lookup(m)
-		orders := s.pending[m]
-		if rec == nil || rec.incarnation != o.GetProc().GetIncarnation() || len(orders) == 0 || orders[0].id != o.GetOrder() {
+		if rec == nil || rec.incarnation != overdue.GetProc().GetIncarnation() {
 			continue
 		}
-		if at, ok := s.deliveryDeadline(slot); !ok || s.entry.stampNs <= at {
+		if orders := s.pending[m]; len(orders) == 0 || orders[0].id != overdue.GetOrder() {
 			continue
 		}
-		cause := fmt.Sprintf("order %d could not be delivered within %v", o.GetOrder(), nanoseconds(rec.timeouts.GetDeliveryNs()))
-		s.emitLost(musterv1.Event_KIND_UNDELIVERABLE, "become unreachable", s.loseMember(slot, rec, musterv1.Health_HEALTH_CONNECTION_FAILURE, cause))
+		if deadline, ok := s.deliveryDeadline(slot); !ok || s.entry.stampNs <= deadline {
+			continue
+		}
+		cause := fmt.Sprintf("order %d could not be delivered within %v",
+			overdue.GetOrder(), nanoseconds(rec.timeouts.GetDeliveryNs()))
+		lost := s.loseMember(slot, rec, musterv1.Health_HEALTH_CONNECTION_FAILURE, cause)
+		s.emitLost(musterv1.Event_KIND_UNDELIVERABLE, "become unreachable", lost)
 	}
 	return &musterv1.Outcome{}
 }
 
-// loseMember stores a member that no longer responds, and for a host the ranks that it runs. It
-// returns all of them.
-func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, cause string) (lost []*record) {
-	if present.role() != musterv1.Role_ROLE_HOST {
-		s.verdict(present.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
-		w, outcome := s.worlds[present.world()], "expired"
-		if health == musterv1.Health_HEALTH_CONNECTION_FAILURE {
-			outcome = "could not be reached"
-		}
-		rec := s.loseProc(w, slot, present, health, cause, fmt.Sprintf("rank %d on %s: %s", present.rank, present.machine(), cause))
-		s.targetDone(w, rec.ref(), outcome)
-		return []*record{rec}
+// loseMember stores a member that no longer responds. It returns the new record of the member and,
+// for a host, those of the ranks that are lost with it.
+func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, cause string) []*record {
+	if present.role() == musterv1.Role_ROLE_HOST {
+		return s.loseHostAndRanks(slot, present, health, cause)
 	}
+	s.verdict(present.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
+	w := s.worlds[present.world()]
+	text := fmt.Sprintf("rank %d on %s: %s", present.rank, present.machine(), cause)
+	rec := s.loseProc(w, slot, present, health, cause, text)
+	outcome := "expired"
+	if health == musterv1.Health_HEALTH_CONNECTION_FAILURE {
+		outcome = "could not be reached"
+	}
+	s.targetDone(w, rec.ref(), outcome)
+	return []*record{rec}
+}
+
+// loseHostAndRanks is loseMember for a host.
+func (s *State) loseHostAndRanks(slot Slot, present *record, health musterv1.Health, cause string) []*record {
 	h := s.hostAt(present.rank)
-	cause = s.blameRefusal(h, cause)
+	cause = s.blameRefusal(h, cause) // the cluster may have refused the credential of the agent
+
+	// A lost host offers no room, so the indexes of the pool change with its record.
 	s.withdraw(h)
 	rec := present.clone()
 	rec.setHealth(health, cause)
 	s.replaceMember(s.pool.members, slot, rec)
 	s.offer(h)
+
 	s.verdict(rec.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
 	s.hostTargetsDone(h, true)
 	s.forgetLater(h)
-	lost = append(lost, rec)
+
+	lost := []*record{rec}
 	text := fmt.Sprintf("host %s was lost: %s", h.name, cause)
 	for m, w := range s.ranksOn(h) {
-		switch slot, rank := s.lookup(m); {
-		case rank.isHosted() && !rank.claimed && (rank.isAlive() || s.awaitsStart(rank)):
-			lost = append(lost, s.loseProc(w, slot, rank, health, "its host was lost: "+cause, text))
-		case rank.isHosted() && rank.claimed && isLost(rank):
-			s.replaceMember(w, slot, s.returned(rank))
+		rankSlot, rank := s.lookup(m)
+		if !rank.isHosted() {
+			continue
+		}
+		if rank.claimed {
+			if isLost(rank) { // the program was lost before its host
+				s.replaceMember(w, rankSlot, s.returned(rank))
+			}
+		} else if rank.isAlive() || s.awaitsStart(rank) {
+			lost = append(lost, s.loseProc(w, rankSlot, rank, health, "its host was lost: "+cause, text))
 		}
 	}
 	for _, p := range slices.Clone(h.places) {
@@ -123,24 +145,20 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 	return lost
 }
 
-// awaitsStart reports whether a host has accepted a rank and not started it yet.
+// awaitsStart reports whether a host has accepted a rank and has not started it yet. Under older
+// rules it returns false, so such a rank is not lost with its host.
 func (s *State) awaitsStart(rec *record) bool {
-	return s.follows(startingRankIsLostWithHost) && rec.assigned() == musterv1.Assignment_STATE_ACCEPTED && !hasBegun(rec)
+	return s.follows(startingRankIsLostWithHost) &&
+		rec.assigned() == musterv1.Assignment_STATE_ACCEPTED && !hasBegun(rec)
 }
 
-// returned returns a copy of a rank whose program no longer speaks for it.
-func (s *State) returned(present *record) *record {
-	rec := present.clone()
-	rec.setClaimed(false, s.core.Number)
-	rec.setTexts(rec.key(), rec.address(), nil)
-	return rec
-}
-
-// loseProc stores a proc that no longer responds. text describes that if it begins w's trouble.
+// loseWorker stores a worker as lost, and returns its new record. The record gets cause. If the
+// loss begins the trouble of w, the first cause of w gets text.
 func (s *State) loseProc(w *world, slot Slot, present *record, health musterv1.Health, cause, text string) *record {
 	rec := present.clone()
-	if h := s.hostOf(w, rec.rank); rec.claimed && !s.hostRecord(h).isAlive() {
-		rec = s.returned(rec) // both were lost
+	host := s.hostRecord(s.hostOf(w, rec.rank))
+	if rec.claimed && !host.isAlive() { // the host was lost before the program
+		rec = s.returned(rec)
 	}
 	rec.setHealth(health, clip(cause))
 	s.replaceMember(w, slot, rec)
@@ -148,10 +166,122 @@ func (s *State) loseProc(w *world, slot Slot, present *record, health musterv1.H
 	return rec
 }
 
-// The mass-expiry brake: if many agents fall silent at once, the network is more likely at fault
+// emitLost emits the events for members that were lost together. It sorts them by seat, and
+// neighbours with the same world and cause share an event. what is the verb, such as "expired".
+func (s *State) emitLost(kind musterv1.Event_Kind, what string, lost []*record) {
+	slices.SortFunc(lost, func(a, b *record) int { return a.seat().Compare(b.seat()) })
+	for len(lost) > 0 {
+		n := 1
+		for n < len(lost) && s.areLostAlike(lost[0], lost[n]) {
+			n++
+		}
+		s.emitLostAlike(kind, what, lost[:n])
+		lost = lost[n:]
+	}
+}
+
+// areLostAlike reports whether two lost members may share an event. Under older rules, members with
+// different causes share an event, which names the cause of the first.
+func (s *State) areLostAlike(a, b *record) bool {
+	if a.world() != b.world() || a.role() != b.role() {
+		return false
+	}
+	return a.cause() == b.cause() || !s.follows(lostEventsSplitByCause)
+}
+
+// emitLostAlike emits one event for some lost members. It then stops the system if one of them has
+// managed it.
+func (s *State) emitLostAlike(kind musterv1.Event_Kind, what string, lost []*record) {
+	first := lost[0]
+	w := s.home(first.seat())
+	e, machines := eventOf(w.rec, kind, lost...)
+	var text string
+	if first.role() == musterv1.Role_ROLE_HOST {
+		text = fmt.Sprintf("host %s %s: %s", printNames(machines), what, first.cause())
+	} else {
+		ranks := make([]uint32, len(lost))
+		for i, rec := range lost {
+			ranks[i] = rec.rank
+		}
+		text = fmt.Sprintf("%s %s on %s: %s", printRanks(ranks), what, printNames(machines), first.cause())
+	}
+	e.Text = text
+	s.emit(e)
+	s.because(w, text)
+	for _, rec := range lost {
+		s.managerLost(rec, "has "+what)
+	}
+}
+
+// stopSystemIfManager stops the system if rec, which is lost or has failed, has managed it. The
+// argument what describes the fate of rec, such as "has expired".
+func (s *State) managerLost(rec *record, what string) {
+	if rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM && s.core.Phase == musterv1.Phase_PHASE_RUNNING {
+		s.stopEverything(0, fmt.Sprintf("%s, which manages the system, %s", rec.seat(), what))
+	}
+}
+
+// The mass-expiry brake. If many agents fall silent at once, the network is more likely at fault
 // than every agent. While the brake is on, no member expires, no order is undeliverable and no
-// world is evicted. An operator releases the brake, or it is released after one lease. It is armed
-// again when few agents are silent.
+// world is evicted. The leader counts the silent agents, and proposes these changes:
+//
+//	from      to        when
+//	armed     on        many agents are silent (IsMassSilence)
+//	on        released  one lease has passed (BrakeEnds); an operator can release it earlier
+//	released  armed     few agents are silent (IsQuiet)
+//
+// A released brake must be armed before it can go on again, so agents that are really dead do
+// expire. The state "armed" is Brake_STATE_UNSPECIFIED.
+
+// applyBrake applies a change that the leader proposes, if the table above still allows it.
+func (s *State) applyBrake(c *musterv1.BrakeChange) *musterv1.Outcome {
+	from, to := s.Brake().State, c.GetTo()
+	agents, silent := c.GetAgents(), c.GetSilent()
+	counts := fmt.Sprintf("%d of %d agents are silent", silent, agents)
+	switch to {
+	case musterv1.Brake_STATE_ON:
+		if from == musterv1.Brake_STATE_UNSPECIFIED && s.IsMassSilence(agents, silent) {
+			lease := nanoseconds(s.core.Settings.GetTimeouts().GetLeaseNs())
+			why := fmt.Sprintf("%s: no member expires for %v, unless the alarm is released", counts, lease)
+			s.setBrake(to, agents, silent, why)
+		}
+	case musterv1.Brake_STATE_RELEASED:
+		if from == musterv1.Brake_STATE_ON && s.entry.stampNs > s.BrakeEnds() {
+			s.setBrake(to, agents, silent, "after one lease: silent members expire")
+		}
+	default: // to armed
+		if from == musterv1.Brake_STATE_RELEASED && s.IsQuiet(agents, silent) {
+			s.setBrake(to, agents, silent, counts)
+		}
+	}
+	return &musterv1.Outcome{}
+}
+
+// applyReleaseAlarm releases the brake at the request of an operator.
+func (s *State) applyReleaseAlarm(q *musterv1.ReleaseAlarmRequest) *musterv1.Outcome {
+	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
+		if !s.Braked() {
+			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+				"the mass-expiry brake is not on: there is nothing to release")
+		}
+		agents, silent := s.core.Brake.Agents, s.core.Brake.Silent
+		s.setBrake(musterv1.Brake_STATE_RELEASED, agents, silent, "by an operator: silent members expire")
+		answer := &musterv1.ReleaseAlarmResponse{Brake: s.core.Brake, Number: s.core.Number}
+		return &musterv1.Outcome{Body: &musterv1.Outcome_ReleaseAlarm{ReleaseAlarm: answer}}
+	})
+}
+
+// setBrake stores a new state of the brake, and emits its event.
+func (s *State) setBrake(to musterv1.Brake_State, agents, silent uint32, why string) {
+	s.core.Brake = &musterv1.Brake{
+		State:       to,
+		SinceNs:     s.core.ClockNs,
+		SinceUnixMs: s.entry.wallMs,
+		Silent:      silent,
+		Agents:      agents,
+	}
+	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_BRAKE, Text: BrakeName(to) + ": " + why})
+}
 
 // Brake returns the state of the brake. The caller must not change it.
 func (s *State) Brake() *musterv1.Brake {
@@ -164,16 +294,14 @@ func (s *State) Brake() *musterv1.Brake {
 // Braked reports whether the brake is on.
 func (s *State) Braked() bool { return s.core.Brake.GetState() == musterv1.Brake_STATE_ON }
 
-// IsMassSilence reports whether so many agents are silent that the brake must be on.
+// IsMassSilence reports whether so many agents are silent that an armed brake must go on. They must
+// reach the minimum in the settings, and exceed the percentage there.
 func (s *State) IsMassSilence(agents, silent uint32) bool {
 	settings := s.core.Settings
-	return silent > 0 && silent >= settings.GetBrakeMinimum() && uint64(silent)*100 > uint64(settings.GetBrakePercent())*uint64(agents)
-}
-
-// IsQuiet reports whether so few agents are silent that a released brake can be armed again: less
-// than half the share of a mass silence.
-func (s *State) IsQuiet(agents, silent uint32) bool {
-	return agents == 0 || uint64(silent)*200 < uint64(s.core.Settings.GetBrakePercent())*uint64(agents)
+	if silent == 0 || silent < settings.GetBrakeMinimum() {
+		return false
+	}
+	return uint64(silent)*100 > uint64(settings.GetBrakePercent())*uint64(agents)
 }
 
 // BrakeEnds returns the clock after which a brake that is on is released.
@@ -181,45 +309,10 @@ func (s *State) BrakeEnds() int64 {
 	return s.withGrace(s.core.Brake.GetSinceNs() + s.core.Settings.GetTimeouts().GetLeaseNs())
 }
 
-// applyBrake moves the brake as the leader's count of silent agents requires, if that is still
-// allowed.
-func (s *State) applyBrake(c *musterv1.BrakeChange) *musterv1.Outcome {
-	state := s.Brake().State
-	counts := fmt.Sprintf("%d of %d agents are silent", c.GetSilent(), c.GetAgents())
-	switch c.GetTo() {
-	case musterv1.Brake_STATE_ON:
-		if state == musterv1.Brake_STATE_UNSPECIFIED && s.IsMassSilence(c.GetAgents(), c.GetSilent()) {
-			s.setBrake(c.GetTo(), c.GetAgents(), c.GetSilent(), fmt.Sprintf("%s: no member expires for %v, unless the alarm is released",
-				counts, nanoseconds(s.core.Settings.GetTimeouts().GetLeaseNs())))
-		}
-	case musterv1.Brake_STATE_RELEASED:
-		if state == musterv1.Brake_STATE_ON && s.entry.stampNs > s.BrakeEnds() {
-			s.setBrake(c.GetTo(), c.GetAgents(), c.GetSilent(), "after one lease: silent members expire")
-		}
-	default:
-		if state == musterv1.Brake_STATE_RELEASED && s.IsQuiet(c.GetAgents(), c.GetSilent()) {
-			s.setBrake(c.GetTo(), c.GetAgents(), c.GetSilent(), counts)
-		}
-	}
-	return &musterv1.Outcome{}
-}
-
-// applyReleaseAlarm releases the brake.
-func (s *State) applyReleaseAlarm(q *musterv1.ReleaseAlarmRequest) *musterv1.Outcome {
-	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		if !s.Braked() {
-			return refuse(musterv1.Reason_REASON_CONTRADICTS, "the mass-expiry brake is not on: there is nothing to release")
-		}
-		s.setBrake(musterv1.Brake_STATE_RELEASED, s.core.Brake.Agents, s.core.Brake.Silent, "by an operator: silent members expire")
-		return &musterv1.Outcome{Body: &musterv1.Outcome_ReleaseAlarm{ReleaseAlarm: &musterv1.ReleaseAlarmResponse{
-			Brake: s.core.Brake, Number: s.core.Number,
-		}}}
-	})
-}
-
-func (s *State) setBrake(to musterv1.Brake_State, agents, silent uint32, why string) {
-	s.core.Brake = &musterv1.Brake{State: to, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Silent: silent, Agents: agents}
-	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_BRAKE, Text: BrakeName(to) + ": " + why})
+// IsQuiet reports whether so few agents are silent that a released brake can be armed again. They
+// must be fewer than half the percentage of a mass silence.
+func (s *State) IsQuiet(agents, silent uint32) bool {
+	return agents == 0 || uint64(silent)*200 < uint64(s.core.Settings.GetBrakePercent())*uint64(agents)
 }
 
 // BrakeName returns a state of the brake as the command line shows it.

@@ -7,124 +7,51 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// schedule adds pending orders, whose numbers were just drawn and so are the greatest.
-func (s *State) schedule(addressee id.Seat, orders ...pendingOrder) {
-	s.setPending(addressee, append(s.pending[addressee], orders...))
-	if rec := s.holder(addressee); rec != nil {
-		s.announce(rec)
-	}
-}
+// This file creates the orders that start ranks, and tracks all orders until they are accepted.
+//
+// An order is an instruction to a member, its addressee. The state stores no orders. It stores
+// records from which they follow, so a new leader finds the same orders:
+//
+//	kind           addressee  instruction     pending while
+//	orderSpawn     a host     start a rank    the rank is ASSIGNED, and has an order number
+//	orderStopRank  a host     stop a rank     the target of the stop is not accepted or done
+//	orderStop      a worker   stop itself     the same
+//
+// State.pending is the index of the pending orders. A rule that changes such a record must also
+// update that index, with scheduleOrders or cancelOrder. Stop orders are created in rules_stop.go,
+// and view_orders.go builds the messages that the leader sends.
+//
+// The id of an order is a number of the state, so the orders of an addressee ascend. The addressee
+// confirms the highest id that it has accepted, which covers all earlier orders. A member that
+// neither confirms nor reports in time is lost (rules_expiry.go).
+//
+// A rank gets its spawn order in three steps:
+//
+//  1. Its place gets a host, and assignRanks gives the rank a record in the state ASSIGNED.
+//  2. When the world may start, scheduleSpawns draws the order. Its id identifies the run.
+//  3. The host confirms the order, and the rank is ACCEPTED. See rules_runs.go for what follows.
+//
+// Scripts in testdata: hosts_orders.txt, hosts_gang.txt, hosts_master.txt, hosts_self_joined.txt,
+// hosts_self_joined_first.txt, hosts_stop_unconfirmed.txt.
 
-// cancel removes an order, if it is pending.
-func (s *State) cancel(addressee id.Seat, id uint64) {
-	orders := s.pending[addressee]
-	i, found := slices.BinarySearchFunc(orders, pendingOrder{id: id}, comparePending)
-	if found {
-		s.setPending(addressee, slices.Delete(orders, i, i+1))
-	}
-}
-
-// announce points the leader at the pending orders of a member, and at the deadline of the oldest.
-func (s *State) announce(rec *record) {
-	orders := s.entry.effects.Orders
-	if n := len(orders); n > 0 && orders[n-1].Incarnation == rec.incarnation {
-		return
-	}
-	s.entry.effects.Orders = append(orders, rec.ref())
-	if slot, present := s.lookup(rec.seat()); present != nil {
-		if t, ok := s.DeliveryTimer(slot); ok {
-			s.timer(t)
-		}
-	}
-}
-
-// confirm notes that p has accepted its orders up to highest.
-func (s *State) confirm(p *musterv1.ProcRef, highest uint64) {
-	rec := s.joinedAs(p)
-	if rec == nil || highest <= rec.highestOrder() || highest > s.core.Number {
-		return
-	}
-	m := rec.seat()
-	changed := rec.clone()
-	changed.setHighestOrder(highest)
-	if rec.mode() == musterv1.Mode_MODE_DETACHED {
-		s.putDetached(changed)
-	} else {
-		slot, _ := s.lookup(m)
-		s.replaceMember(s.home(m), slot, changed)
-	}
-	s.accepted(m, highest)
-}
-
-// accepted removes the orders up to highest from the index, and notes in their records that they
-// were accepted.
-func (s *State) accepted(addressee id.Seat, highest uint64) {
-	orders := s.pending[addressee]
-	n, _ := slices.BinarySearchFunc(orders, pendingOrder{id: highest + 1}, comparePending)
-	if n == 0 {
-		return
-	}
-	s.setPending(addressee, slices.Clone(orders[n:]))
-	for _, d := range orders[:n] {
-		if d.kind == orderSpawn {
-			slot, rec := s.lookup(d.subject)
-			rec = rec.clone()
-			rec.setAssigned(musterv1.Assignment_STATE_ACCEPTED)
-			s.replaceMember(s.worlds[d.subject.World], slot, rec)
-		} else {
-			op := s.stops[d.operation]
-			s.updateTarget(op, op.index[d.subject], func(t *musterv1.StopTarget) { t.Accepted = true })
-			if _, rec := s.lookup(d.subject); s.follows(restartAwaitsOrders) && d.kind == orderStopRank && rec.assigned() == musterv1.Assignment_STATE_ENDED {
-				s.targetDone(s.worlds[d.subject.World], rec.ref(), notStarted) // see mayStillStart
-			}
-		}
-	}
-}
-
-// pendingSpawn returns the order to start a rank, if it is pending. A rank that has not begun does
-// not report, so the time of its last report is when the order became due.
-func pendingSpawn(rec *record, lastReportNs int64) (d pendingOrder, ok bool) {
-	if rec.assigned() != musterv1.Assignment_STATE_ASSIGNED || rec.order == 0 {
-		return pendingOrder{}, false
-	}
-	return pendingOrder{id: rec.order, dueNs: lastReportNs, kind: orderSpawn, subject: rec.seat()}, true
-}
-
-// isStopPending reports whether a target has an order that was not accepted.
-func isStopPending(t *musterv1.StopTarget) bool { return !t.Done && !t.Accepted && t.Order != 0 }
-
-// pendingStop returns the order of a target, and its addressee.
-func pendingStop(operation uint64, t *musterv1.StopTarget) (id.Seat, pendingOrder) {
-	d := pendingOrder{id: t.Order, dueNs: t.DueNs, kind: orderStop, subject: id.SeatOf(t.Proc), operation: operation}
-	if t.Via == nil {
-		return d.subject, d
-	}
-	d.kind = orderStopRank
-	return id.SeatOf(t.Via), d
-}
-
-// announceNotices points the leader at the hosts of w.
-func (s *State) announceNotices(w *world) {
-	for _, p := range w.places.Values() {
-		s.entry.effects.Notices = append(s.entry.effects.Notices, s.hostRecord(s.hostAt(p.Host)).ref())
-	}
-}
-
-// assignRanks assigns the ranks of a place that are to be started, and returns them. A living
-// process that joined by itself keeps its rank.
+// assignRanks gives a record to each rank of a place that a host must start. It returns the ranks
+// of the place that are ASSIGNED afterwards. A process that has joined by itself keeps its rank if
+// it is Alive or Completed.
 func (s *State) assignRanks(w *world, place uint32) (assigned []uint32) {
 	from, to := RanksOf(w.rec, place)
 	for rank := from; rank < to; rank++ {
 		m := id.Worker(w.rec.World, rank)
 		_, present := s.lookup(m)
-		if present.assigned() == musterv1.Assignment_STATE_ASSIGNED {
-			assigned = append(assigned, rank)
-			continue
-		}
-		if present.isHosted() || present != nil && (isHealthy(present) || present.isAlive()) {
+		if present.isHosted() {
+			if present.assigned() == musterv1.Assignment_STATE_ASSIGNED {
+				assigned = append(assigned, rank)
+			}
 			continue
 		}
 		if present != nil {
+			if present.isAlive() || present.health == musterv1.Health_HEALTH_COMPLETED {
+				continue
+			}
 			s.supersede(w, present)
 		}
 		s.supersedeDetached(m)
@@ -136,48 +63,71 @@ func (s *State) assignRanks(w *world, place uint32) (assigned []uint32) {
 	return assigned
 }
 
-// scheduleSpawns orders hosts to start the ranks that they have not been ordered to start.
+// scheduleSpawns orders the hosts of w to start the ranks that have no order yet. It orders only
+// what may start at present, so rules call it again whenever an obstacle has gone.
 //
-// A world with a program starts as a gang. Its orders wait until every place has a host. The host
-// of place 0 gets them first and chooses the port at which the processes meet; then the other hosts
-// get theirs. In any other world each host gets its orders at once.
+// A world with a program starts as a gang: its orders wait until no place wants a host. Unless the
+// spec names the port at which the processes meet, the host of place 0 must choose that port. So it
+// gets its orders first, and the other hosts get theirs when it has reported the port. In a world
+// without a program each host gets its orders at once.
 func (s *State) scheduleSpawns(w *world) {
-	if w.rec.Spec == nil || w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || w.rec.AwaitsRoles {
+	if !w.mayOrderSpawns() {
 		return
 	}
-	places := PlacesOf(w.rec)
+	duePlaces := PlacesOf(w.rec)
 	if exec := w.rec.Spec.Exec; exec != nil {
 		if len(w.vacant) > 0 {
 			return
 		}
-		if s.masterMoved(w) && !s.isAnyRunning(w, nil) {
-			s.setMaster(w, nil, 0)
+		hasMaster := s.refreshMasterAddress(w, exec.MasterPort)
+		if !hasMaster {
+			return
 		}
-		if w.rec.MasterAddress == "" {
-			first := s.masterOf(w)
-			if first == nil {
-				return
-			}
-			s.setMaster(w, first, exec.MasterPort)
-		}
-		if w.rec.MasterPort == 0 && s.hostOf(w, 0) != nil { // else nobody chooses a port
-			places = 1
+		// If place 0 has no host, no port will be reported, and the other places need not wait.
+		if w.rec.MasterPort == 0 && s.hostOf(w, 0) != nil {
+			duePlaces = 1
 		}
 	}
-	w.places.Scan(func(place uint32, rec *musterv1.PlaceRecord) bool {
-		if place >= places {
+	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) bool {
+		if place >= duePlaces {
 			return false
 		}
-		s.schedulePlace(w, rec)
+		s.schedulePlace(w, p)
 		return true
 	})
 }
 
-// schedulePlace orders a host to start the ranks of a place, unless that was done.
+// mayOrderSpawns reports whether w has a spec, and waits for no stop, pause or role of its job.
+func (w *world) mayOrderSpawns() bool {
+	isWaiting := w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || w.rec.AwaitsRoles
+	return w.rec.Spec != nil && !isWaiting
+}
+
+// refreshMasterAddress stores where the processes of w meet, which is at the machine of rank 0. An
+// earlier address stays as long as any rank runs. A new address gets the given port, which may be
+// 0. The result is false if there is no address, and rank 0 has no machine yet.
+func (s *State) refreshMasterAddress(w *world, port uint32) bool {
+	if s.masterMoved(w) && !s.isAnyRunning(w, nil) {
+		s.setMaster(w, nil, 0)
+	}
+	if w.rec.MasterAddress != "" {
+		return true
+	}
+	master := s.masterOf(w)
+	if master == nil {
+		return false
+	}
+	s.setMaster(w, master, port)
+	return true
+}
+
+// schedulePlace draws a spawn order for each ASSIGNED rank of a place that has none, and schedules
+// those orders for the host of the place.
 func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
-	var host *record
+	var host *record // nil until a rank needs an order
 	orders := make([]pendingOrder, 0, mostChosen)
-	for rank, to := RanksOf(w.rec, p.Place); rank < to; rank++ {
+	from, to := RanksOf(w.rec, p.Place)
+	for rank := from; rank < to; rank++ {
 		slot, ok := w.members.at(rank)
 		if !ok {
 			continue
@@ -190,21 +140,153 @@ func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 			host = s.hostRecord(s.hostAt(p.Host))
 		}
 		rec = rec.clone()
-		rec.order, rec.machineName = s.draw(), host.machineName
+		rec.order = s.draw()
+		rec.machineName = host.machineName
 		s.putMember(w, rec, s.core.ClockNs)
-		d, _ := pendingSpawn(rec, s.core.ClockNs)
-		orders = append(orders, d)
+		order, _ := pendingSpawn(rec, s.core.ClockNs)
+		orders = append(orders, order)
 	}
 	if host != nil {
 		s.schedule(host.seat(), orders...)
 	}
 }
 
-// cancelSpawn cancels the order to start a rank, if its host has not accepted it.
+// cancelSpawn cancels the order to start a rank, if its host has not accepted that order. It only
+// updates the index: the caller must replace or drop the record.
 func (s *State) cancelSpawn(w *world, rec *record) {
-	if d, ok := pendingSpawn(rec, 0); ok {
-		if h := s.hostOf(w, rec.rank); h != nil {
-			s.cancel(h.seat(), d.id)
+	order, isPending := pendingSpawn(rec, 0)
+	if !isPending {
+		return
+	}
+	if h := s.hostOf(w, rec.rank); h != nil {
+		s.cancel(h.seat(), order.id)
+	}
+}
+
+// The orders that follow from records.
+
+// pendingSpawn returns the order to start a rank, if that order is pending. A rank that has not
+// begun does not report, so its time of the last report is when the order became due.
+func pendingSpawn(rec *record, lastReportNs int64) (order pendingOrder, ok bool) {
+	if rec.assigned() != musterv1.Assignment_STATE_ASSIGNED || rec.order == 0 {
+		return pendingOrder{}, false
+	}
+	return pendingOrder{id: rec.order, dueNs: lastReportNs, kind: orderSpawn, subject: rec.seat()}, true
+}
+
+// isStopPending reports whether a stop waits for a target whose order has not been accepted.
+func isStopPending(t *musterv1.StopTarget) bool { return !t.Done && !t.Accepted && t.Order != 0 }
+
+// pendingStop returns the order that stops a target, and its addressee. That is the host in t.Via,
+// or else the target itself.
+func pendingStop(operation uint64, t *musterv1.StopTarget) (addressee id.Seat, order pendingOrder) {
+	order = pendingOrder{id: t.Order, dueNs: t.DueNs, kind: orderStop, subject: id.SeatOf(t.Proc), operation: operation}
+	if t.Via == nil {
+		return order.subject, order
+	}
+	order.kind = orderStopRank
+	return id.SeatOf(t.Via), order
+}
+
+// Delivery and confirmation.
+
+// scheduleOrders adds pending orders for an addressee, and announces them to the leader. Their ids
+// must have just been drawn, so that the orders of the addressee still ascend.
+func (s *State) schedule(addressee id.Seat, orders ...pendingOrder) {
+	s.setPending(addressee, append(s.pending[addressee], orders...))
+	if rec := s.holder(addressee); rec != nil {
+		s.announce(rec)
+	}
+}
+
+// cancelOrder removes an order from the index, if the order is pending.
+func (s *State) cancel(addressee id.Seat, orderID uint64) {
+	orders := s.pending[addressee]
+	i, found := slices.BinarySearchFunc(orders, pendingOrder{id: orderID}, comparePending)
+	if found {
+		s.setPending(addressee, slices.Delete(orders, i, i+1))
+	}
+}
+
+// announceOrders reports to the leader that a member has pending orders, and when the oldest must
+// be delivered. A Detached member has no such deadline.
+func (s *State) announce(rec *record) {
+	announced := s.entry.effects.Orders
+	if n := len(announced); n > 0 && announced[n-1].Incarnation == rec.incarnation {
+		return // the previous announcement of this entry was for the same member
+	}
+	s.entry.effects.Orders = append(announced, rec.ref())
+	if slot, present := s.lookup(rec.seat()); present != nil {
+		if t, ok := s.DeliveryTimer(slot); ok {
+			s.timer(t)
 		}
+	}
+}
+
+// announceNotices reports to the leader that the notices for the hosts of w have changed. The
+// leader then reads them with Notices.
+func (s *State) announceNotices(w *world) {
+	for _, p := range w.places.Values() {
+		host := s.hostRecord(s.hostAt(p.Host))
+		s.entry.effects.Notices = append(s.entry.effects.Notices, host.ref())
+	}
+}
+
+// confirmOrders notes that p has accepted its orders up to highest. It ignores an incarnation that
+// has lost its seat, a repeated confirmation, and a number that the state has not drawn yet.
+func (s *State) confirm(p *musterv1.ProcRef, highest uint64) {
+	present := s.joinedAs(p)
+	if present == nil || highest <= present.highestOrder() || highest > s.core.Number {
+		return
+	}
+	m := present.seat()
+	rec := present.clone()
+	rec.setHighestOrder(highest)
+	if rec.mode() == musterv1.Mode_MODE_DETACHED {
+		s.putDetached(rec)
+	} else {
+		slot, _ := s.lookup(m)
+		s.replaceMember(s.home(m), slot, rec)
+	}
+	s.accepted(m, highest)
+}
+
+// markOrdersAccepted removes the orders up to highest from the index. It marks them as accepted in
+// the records from which they follow.
+func (s *State) accepted(addressee id.Seat, highest uint64) {
+	orders := s.pending[addressee]
+	n, _ := slices.BinarySearchFunc(orders, pendingOrder{id: highest + 1}, comparePending)
+	if n == 0 {
+		return
+	}
+	s.setPending(addressee, slices.Clone(orders[n:]))
+	for _, order := range orders[:n] {
+		if order.kind == orderSpawn {
+			s.markSpawnAccepted(order)
+		} else {
+			s.markStopAccepted(order)
+		}
+	}
+}
+
+// markSpawnAccepted moves the rank of a spawn order to the state ACCEPTED.
+func (s *State) markSpawnAccepted(order pendingOrder) {
+	slot, present := s.lookup(order.subject)
+	rec := present.clone()
+	rec.setAssigned(musterv1.Assignment_STATE_ACCEPTED)
+	s.replaceMember(s.worlds[order.subject.World], slot, rec)
+}
+
+// markStopAccepted notes in the target of a stop that its order was accepted.
+func (s *State) markStopAccepted(order pendingOrder) {
+	op := s.stops[order.operation]
+	s.updateTarget(op, op.index[order.subject], func(t *musterv1.StopTarget) { t.Accepted = true })
+	if !s.follows(restartAwaitsOrders) || order.kind != orderStopRank {
+		return
+	}
+	// A stop may wait for a rank that it has cancelled, since the spawn order may still be on its way
+	// (mayStillStart). The host has now accepted a later order, so it will not start that rank.
+	if _, rec := s.lookup(order.subject); rec.assigned() == musterv1.Assignment_STATE_ENDED {
+		s.targetDone(s.worlds[order.subject.World], rec.ref(), notStarted)
 	}
 }

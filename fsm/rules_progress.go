@@ -12,105 +12,171 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Programs can say how far they have come. Their hosts report that, and which rank makes no
-// progress. When one rank stalls, the others soon wait for it and stall as well. So the state
-// collects the reports for a moment, and then names the rank that seems to have stalled first.
+// This file follows the progress of programs, and finds the rank that makes a world hang.
+//
+// A program writes its step or its phase to a file, and its host reports that. The host also
+// decides that a rank has stalled: it has made no progress for longer than its world allows.
+//
+// When one rank stalls, the others soon wait for it and stall as well. So the state does not trust
+// the first report, but proceeds in three steps:
+//
+//  1. The first report of a stall becomes the candidate of the world, in WorldRecord.Stalled. It
+//     starts the timer TimerStall.
+//  2. A later report replaces the candidate if its rank is likelier to have stalled first
+//     (compareStalled). The timer does not move.
+//  3. When the timer is due, nameStalled names the candidate in an event. If the hang policy asks
+//     for a restart, the stall becomes the cause of an episode.
+//
+// A world has at most one candidate, and a candidate that was named is not replaced. A candidate is
+// dropped when its host reports the rank without a stall.
+//
+// A hang goes unnoticed before the first step of a rank, unless its phase has a limit. It also goes
+// unnoticed while the host cannot read the progress file. Neither is a failure, so the state only
+// warns: in explanations while it lasts, and with one event of each kind in an attempt.
+//
+// Scripts in testdata: restart_stalled.txt, restart_warnings.txt.
 
-const (
-	// stallPatience is how long hosts have to report stalled ranks after the first one was.
-	stallPatience = second / 2
-)
-
-// reportProgress applies a host's report about the progress of a program. It returns a verdict if
-// the host must end that program.
-func (s *State) reportProgress(host *musterv1.ProcRef, p *musterv1.RankProgress) *musterv1.Verdict {
-	if v := s.reportHeld(&musterv1.HeldRank{Proc: p.GetProc(), Order: p.GetOrder()}, s.isHost(host, p.GetProc(), p.GetOrder())); v != nil {
+// applyProgress applies the report of a host about the progress of a program. That is also a report
+// that the host has the run. It returns a verdict if the host must end the program.
+func (s *State) reportProgress(host *musterv1.ProcRef, report *musterv1.RankProgress) *musterv1.Verdict {
+	run := &musterv1.HeldRank{Proc: report.GetProc(), Order: report.GetOrder()}
+	v := s.reportHeld(run, s.isHost(host, run.Proc, run.Order))
+	if v != nil {
 		return v
 	}
-	m := id.SeatOf(p.Proc)
+	m := id.SeatOf(report.Proc)
 	slot, rec := s.lookup(m)
 	if !rec.isRunning() {
 		return nil
 	}
-	now := &musterv1.Progress{
-		Step: p.Step, Phase: clipTo(p.Phase, maxPhaseName), AtNs: s.core.ClockNs - min(max(p.AgeNs, 0), maxTimeout),
-		StepTimeNs: min(max(p.StepTimeNs, 0), maxTimeout),
+	progress := &musterv1.Progress{
+		Step:       report.Step,
+		Phase:      clipTo(report.Phase, maxPhaseName),
+		AtNs:       s.core.ClockNs - min(max(report.AgeNs, 0), maxTimeout),
+		StepTimeNs: min(max(report.StepTimeNs, 0), maxTimeout),
 	}
 	w := s.worlds[m.World]
-	s.addWarnings(w, now, p)
-	s.noteSave(w, rec, now, p)
+	s.addWarnings(w, progress, report)
+	s.noteSave(w, rec, progress, report)
 	rec = rec.clone()
-	rec.setProgress(now)
+	rec.setProgress(progress)
 	s.replaceMember(w, slot, rec)
-	s.advance(w, now)
-	s.noteStall(w, rec, p, now)
-	s.emitWarnings(w, rec, now)
+	s.advance(w, progress)
+	s.noteStall(w, rec, report, progress)
+	s.emitWarnings(w, rec, progress)
 	return nil
 }
 
-// advance notes the furthest step of w. It does so at most twice in a report interval, since many
-// hosts report the same steps.
+// fitsProgress reports whether the stored progress of a member, which may be nil, is within the
+// bounds that applyProgress keeps.
+func (s *State) fitsProgress(p *musterv1.Progress) bool {
+	if p == nil {
+		return true
+	}
+	hasValidStepTime := p.StepTimeNs >= 0 && p.StepTimeNs <= maxTimeout
+	return fits(p, maxPhaseName+MaxUnreadable) && s.arePast(p.AtNs, p.NoStepSinceNs, p.SavedNs) && hasValidStepTime
+}
+
+// noteFurthestStep stores the furthest step of w. It does so at most twice in a report interval,
+// since many hosts report the same steps.
 func (s *State) advance(w *world, p *musterv1.Progress) {
-	if p.AtNs < w.rec.StepNs+w.rec.Timeouts.GetReportIntervalNs()/2 && w.rec.StepNs != 0 {
+	nextUpdateNs := w.rec.StepNs + w.rec.Timeouts.GetReportIntervalNs()/2
+	if w.rec.StepNs != 0 && p.AtNs < nextUpdateNs {
 		return
 	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Step, rec.StepNs, rec.StepTimeNs = max(rec.Step, p.Step), nonZero(p.AtNs), p.StepTimeNs
+	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
+		wrec.Step = max(wrec.Step, p.Step)
+		wrec.StepNs = nonZero(p.AtNs)
+		wrec.StepTimeNs = p.StepTimeNs
 	})
 }
 
-// noteStall keeps the report of a stalled rank if it is the likeliest to have stalled first, and
-// forgets it when that rank makes progress.
-func (s *State) noteStall(w *world, rec *record, p *musterv1.RankProgress, now *musterv1.Progress) {
-	kept := w.rec.Stalled
-	isKept := kept != nil && kept.Progress.Proc.GetRank() == rec.rank
-	switch {
-	case p.Stall == nil && isKept:
-		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
-		if kept.Named {
-			s.emitMember(w, musterv1.Event_KIND_STALLED, rec, "makes progress again")
+// Stalls.
+
+// stallWindowNs is how long hosts have to report further stalled ranks after the first one.
+const stallPatience = second / 2
+
+// noteStall updates the candidate of w with a report about rec. A stall becomes the candidate if
+// there is none, or if it is likelier to be the first. A world that is stopping collects no stalls.
+func (s *State) noteStall(w *world, rec *record, report *musterv1.RankProgress, progress *musterv1.Progress) {
+	candidate := w.rec.Stalled
+	isCandidate := candidate != nil && candidate.Progress.Proc.GetRank() == rec.rank
+	if report.Stall == nil {
+		if isCandidate {
+			s.endStallOf(w, rec)
 		}
-	case p.Stall != nil && w.rec.Stop == 0 && (kept == nil || !kept.Named):
-		stalled := &musterv1.Stalled{SinceNs: now.AtNs, FirstNs: s.core.ClockNs, Progress: &musterv1.RankProgress{
-			Proc: rec.ref(), Step: now.Step, Phase: now.Phase, Stall: &musterv1.Stall{Blocked: p.Stall.Blocked, Stack: clipLines(p.Stall.Stack, maxLines)},
-		}}
-		if kept != nil {
-			if compareStalled(kept, stalled) <= 0 {
-				return
-			}
-			stalled.FirstNs = kept.FirstNs
+		return
+	}
+	if w.rec.Stop != 0 || candidate.GetNamed() {
+		return
+	}
+	stalled := &musterv1.Stalled{
+		SinceNs: progress.AtNs,
+		FirstNs: s.core.ClockNs,
+		Progress: &musterv1.RankProgress{
+			Proc:  rec.ref(),
+			Step:  progress.Step,
+			Phase: progress.Phase,
+			Stall: &musterv1.Stall{Blocked: report.Stall.Blocked, Stack: clipLines(report.Stall.Stack, maxLines)},
+		},
+	}
+	if candidate != nil {
+		if compareStalled(candidate, stalled) <= 0 {
+			return
 		}
-		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
-		s.timer(Timer{AtNs: stalled.FirstNs + stallPatience, Kind: TimerStall, ID: w.rec.Generation})
+		stalled.FirstNs = candidate.FirstNs
+	}
+	s.putStallCandidate(w, stalled)
+}
+
+// endStallOf drops the candidate of w, which is rec and no longer stalls. If the rank was named in
+// an event, another event reports its recovery.
+func (s *State) endStallOf(w *world, rec *record) {
+	wasNamed := w.rec.Stalled.Named
+	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
+	if wasNamed {
+		s.emitMember(w, musterv1.Event_KIND_STALLED, rec, "makes progress again")
 	}
 }
 
-// compareStalled puts the rank first that is likelier to have stalled first: one that cannot run,
-// then the one with the fewest steps, then the one that was silent first.
+// compareStalled returns a negative number if a is likelier than b to have stalled first. A rank
+// that cannot run comes first. Then the fewer steps decide, the earlier stall, and the lower rank.
 func compareStalled(a, b *musterv1.Stalled) int {
-	blocked := func(x *musterv1.Stalled) int {
+	blockedFirst := func(x *musterv1.Stalled) int {
 		if x.Progress.Stall.Blocked {
 			return 0
 		}
 		return 1
 	}
-	return cmp.Or(cmp.Compare(blocked(a), blocked(b)), cmp.Compare(a.Progress.Step, b.Progress.Step), cmp.Compare(a.SinceNs, b.SinceNs),
-		cmp.Compare(a.Progress.Proc.Rank, b.Progress.Proc.Rank))
+	return cmp.Or(
+		cmp.Compare(blockedFirst(a), blockedFirst(b)),
+		cmp.Compare(a.Progress.Step, b.Progress.Step),
+		cmp.Compare(a.SinceNs, b.SinceNs),
+		cmp.Compare(a.Progress.Proc.Rank, b.Progress.Proc.Rank),
+	)
 }
 
-// nameStalled names the rank of w that has stalled first. If the policy says so, w starts again.
+// putStallCandidate stores the candidate of w, and sets the timer that will name it.
+func (s *State) putStallCandidate(w *world, stalled *musterv1.Stalled) {
+	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
+	s.timer(Timer{AtNs: stalled.FirstNs + stallPatience, Kind: TimerStall, ID: w.rec.Generation})
+}
+
+// nameStalled is the action of TimerStall. It names the candidate of w as the rank that has stalled
+// first. It drops a candidate that no longer runs under the same incarnation.
 func (s *State) nameStalled(w *world) {
-	stalled := w.rec.Stalled
-	_, rec := s.lookup(id.SeatOf(stalled.Progress.Proc))
-	if !rec.isRunning() || rec.incarnation != stalled.Progress.Proc.Incarnation {
+	proc := w.rec.Stalled.Progress.Proc
+	_, rec := s.lookup(id.SeatOf(proc))
+	if !rec.isRunning() || rec.incarnation != proc.Incarnation {
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
 		return
 	}
-	stalled = proto.CloneOf(stalled)
-	if until := s.phaseEnds(w); until > s.core.ClockNs { // the stalled ranks may wait for that one
+	stalled := proto.CloneOf(w.rec.Stalled)
+	if until := s.phaseEnds(w); until > s.core.ClockNs {
+		// The stalled ranks may only wait for a rank that is within the limit of its phase. So the
+		// decision waits until that limit has passed.
 		stalled.FirstNs = until
-		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
-		s.timer(Timer{AtNs: until + stallPatience, Kind: TimerStall, ID: w.rec.Generation})
+		s.putStallCandidate(w, stalled)
 		return
 	}
 	stalled.Named = true
@@ -118,21 +184,13 @@ func (s *State) nameStalled(w *world) {
 	text := w.describeStall(stalled, s.core.ClockNs)
 	s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), text))
 	if w.rec.Spec.GetHang().GetRestart() && w.rec.Stop == 0 {
-		what := clip(fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text))
-		cause := &musterv1.Cause{
-			Rank: rec.rank, Machine: rec.machine(), Text: what, Number: s.core.Number,
-			Exit: &musterv1.Exit{Failure: "no progress", LastLines: stalled.Progress.Stall.Stack}, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
-		}
-		if h := s.hostOf(w, rec.rank); h != nil {
-			s.noteFailure(h, w, cause)
-		}
-		s.blame(w, cause)
-		s.beginEpisode(w, false)
+		s.beginEpisodeForStall(w, rec, text, stalled.Progress.Stall.Stack)
 	}
 }
 
-// phaseEnds returns the time until which a rank of w may stay in the phase that it has named; 0 if
-// none has. It visits all ranks.
+// lastPhaseDeadline returns the latest time until which a rank of w may stay in its present phase.
+// It returns 0 if no rank is in a phase with a limit, or if the ranks do not wait for each other.
+// It visits all ranks.
 func (s *State) phaseEnds(w *world) (atNs int64) {
 	if s.areIndependent(w.rec) {
 		return 0
@@ -147,10 +205,12 @@ func (s *State) phaseEnds(w *world) (atNs int64) {
 	return atNs
 }
 
-// describeStall returns the rest of a sentence that begins with "rank 3 on b".
+// describeStall returns the rest of a sentence that begins with "rank 3 on b". It quotes the first
+// line of the stack, which is the state of the program, unless w is private.
 func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 	p := stalled.Progress
-	text := fmt.Sprintf("has made no progress for %v, since step %d", time.Duration(nowNs-stalled.SinceNs).Round(time.Second), p.Step)
+	duration := time.Duration(nowNs - stalled.SinceNs).Round(time.Second)
+	text := fmt.Sprintf("has made no progress for %v, since step %d", duration, p.Step)
 	if p.Phase != "" {
 		text += fmt.Sprintf(" (phase %s)", p.Phase)
 	}
@@ -160,33 +220,39 @@ func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 	return text
 }
 
-// fitsProgress checks the progress of a member; nil is allowed.
-func (s *State) fitsProgress(p *musterv1.Progress) bool {
-	return p == nil || fits(p, maxPhaseName+MaxUnreadable) && s.arePast(p.AtNs, p.NoStepSinceNs, p.SavedNs) &&
-		p.StepTimeNs >= 0 && p.StepTimeNs <= maxTimeout
+// beginEpisodeForStall treats the stall of rec as a failure of its program, with the stack in place
+// of its last lines. The stall replaces any first cause of w, and is noted against the host.
+func (s *State) beginEpisodeForStall(w *world, rec *record, text, stack string) {
+	cause := &musterv1.Cause{
+		Rank:     rec.rank,
+		Machine:  rec.machine(),
+		Text:     clip(fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)),
+		Exit:     &musterv1.Exit{Failure: "no progress", LastLines: stack},
+		Number:   s.core.Number,
+		AtNs:     s.core.ClockNs,
+		AtUnixMs: s.entry.wallMs,
+	}
+	if h := s.hostOf(w, rec.rank); h != nil {
+		s.noteFailure(h, w, cause)
+	}
+	s.blame(w, cause)
+	s.beginEpisode(w, false)
 }
 
-// A hang goes unnoticed before the first step of a rank, and while its host cannot read its
-// progress file. Neither is a failure, so the state only warns: in explanations while it lasts, and
-// with one event in each attempt.
+// Warnings that a hang would go unnoticed.
 
-const (
-	// MaxUnreadable limits the reason why a progress file cannot be read, in bytes.
-	MaxUnreadable = 512
-	// sampledRanks is how many ranks show whether a program reports its steps in all of them.
-	sampledRanks = 16
-	// phaseStart is the phase of a program until it reports something.
-	phaseStart = "start"
-)
+// MaxUnreadable limits the reason why a progress file cannot be read, in bytes.
+const MaxUnreadable = 512
 
-// addWarnings copies the warnings of a host's report to the progress that is stored.
-func (s *State) addWarnings(w *world, now *musterv1.Progress, p *musterv1.RankProgress) {
+// addWarnings copies the warnings in the report of a host to the progress that will be stored.
+// Older rules ignore them.
+func (s *State) addWarnings(w *world, progress *musterv1.Progress, report *musterv1.RankProgress) {
 	if !s.follows(progressHasWarnings) {
 		return
 	}
-	now.Unreadable = clipTo(w.quoteReason(p.Unreadable), MaxUnreadable)
-	if p.NoStepNs > 0 {
-		now.NoStepSinceNs = nonZero(s.core.ClockNs - min(p.NoStepNs, maxTimeout))
+	progress.Unreadable = clipTo(w.quoteReason(report.Unreadable), MaxUnreadable)
+	if report.NoStepNs > 0 {
+		progress.NoStepSinceNs = nonZero(s.core.ClockNs - min(report.NoStepNs, maxTimeout))
 	}
 }
 
@@ -194,40 +260,56 @@ func (s *State) addWarnings(w *world, now *musterv1.Progress, p *musterv1.RankPr
 func (s *State) emitWarnings(w *world, rec *record, p *musterv1.Progress) {
 	if p.Unreadable != "" && w.rec.UnreadableAttempt != w.rec.Attempt {
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.UnreadableAttempt = wrec.Attempt })
-		s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), describeUnreadable(p)))
+		text := fmt.Sprintf("on %s: %s", rec.machine(), describeUnreadable(p))
+		s.emitMember(w, musterv1.Event_KIND_STALLED, rec, text)
 	}
 	if w.rec.NoStepAttempt != w.rec.Attempt && s.lacksStep(w, rec) {
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.NoStepAttempt = wrec.Attempt })
-		s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), s.describeNoStep(w, p)))
+		text := fmt.Sprintf("on %s: %s", rec.machine(), s.describeNoStep(w, p))
+		s.emitMember(w, musterv1.Event_KIND_STALLED, rec, text)
 	}
 }
 
-// lacksStep reports whether the first step of a rank is overdue, and one is expected of it.
+// lacksStep reports whether the first step of a rank is overdue, and the rank is expected to report
+// steps.
 func (s *State) lacksStep(w *world, rec *record) bool {
-	return rec.extras().progress.GetNoStepSinceNs() != 0 && w.rec.Stop == 0 && !s.firstReportsForAll(w)
+	isOverdue := rec.extras().progress.GetNoStepSinceNs() != 0
+	return isOverdue && w.rec.Stop == 0 && !s.firstReportsForAll(w)
 }
 
-// firstReportsForAll reports whether w makes steps that rank 0 reports, and most ranks do not. Many
-// programs are written that way. Ranks that restart alone are independent of rank 0.
+// sampledRanks is how many ranks, from rank 0 on, show whether most ranks report their steps.
+const sampledRanks = 16
+
+// rankZeroReportsForAll reports whether rank 0 reports the steps of w, and at most half of the
+// sampled ranks do. Many programs are written that way, so their other ranks need no warning.
 func (s *State) firstReportsForAll(w *world) bool {
-	reports := func(rec *record) bool {
-		p := rec.extras().progress
-		return p != nil && p.NoStepSinceNs == 0
+	_, rankZero := s.lookup(id.Worker(w.rec.World, 0))
+	if rankZero == nil || !reportsItsSteps(rankZero) {
+		return false
 	}
-	_, first := s.lookup(id.Worker(w.rec.World, 0))
-	if first == nil || !reports(first) || w.rec.Stalled != nil || w.rec.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
+	// The steps of rank 0 excuse no other rank if the world has stalled, or if ranks restart alone.
+	// Such ranks are independent of rank 0.
+	restartAlone := w.rec.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED
+	if w.rec.Stalled != nil || restartAlone {
 		return false
 	}
 	visited, reporting := 0, 0
 	for _, slot := range w.members.from(0) {
-		if reports(s.recs.at(slot)) {
+		if reportsItsSteps(s.recs.at(slot)) {
 			reporting++
 		}
-		if visited++; visited == sampledRanks {
+		visited++
+		if visited == sampledRanks {
 			break
 		}
 	}
 	return 2*reporting <= visited
+}
+
+// reportsItsSteps reports whether a rank has stored progress, and its first step is not overdue.
+func reportsItsSteps(rec *record) bool {
+	p := rec.extras().progress
+	return p != nil && p.NoStepSinceNs == 0
 }
 
 // describeUnreadable returns the rest of a sentence that begins with "rank 3 on b".
@@ -236,11 +318,18 @@ func describeUnreadable(p *musterv1.Progress) string {
 		"write STEP, STEP PHASE or PHASE to $MUSTER_PROGRESS, such as 120 or 120 save", p.Unreadable)
 }
 
-// describeNoStep returns the rest of a sentence that begins with "rank 3 on b".
+// phaseStart is the phase of a program until it reports something.
+const phaseStart = "start"
+
+// describeNoStep returns the rest of a sentence that begins with "rank 3 on b". It names the limit
+// of --hang-after that applies, or that would apply.
 func (s *State) describeNoStep(w *world, p *musterv1.Progress) string {
-	text := fmt.Sprintf("has reported no step for %v, since its start", time.Duration(s.core.ClockNs-p.NoStepSinceNs).Round(time.Second))
+	duration := time.Duration(s.core.ClockNs - p.NoStepSinceNs).Round(time.Second)
+	text := fmt.Sprintf("has reported no step for %v, since its start", duration)
 	if p.Phase != phaseStart {
-		return fmt.Sprintf("%s; in --hang-after, start= limits the time until its first report, and %s= its present phase", text, p.Phase)
+		return fmt.Sprintf(
+			"%s; in --hang-after, start= limits the time until its first report, and %s= its present phase",
+			text, p.Phase)
 	}
 	for _, limit := range w.rec.Spec.GetHang().GetPhases() {
 		if limit.Phase == phaseStart {

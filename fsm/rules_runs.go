@@ -9,97 +9,118 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A rank is held while a host runs its program. Hosts name such a run by its spawn order, since the
-// rank may take a new incarnation while the program keeps running.
+// This file applies what hosts report about their programs: that they have started, still run, or
+// have ended.
+//
+// A run is one execution of the program of a rank. Hosts name a run by its spawn order, since the
+// rank may take a new incarnation while the program keeps running. The protocol calls such a rank
+// "held". The record of a rank has the state of its present run:
+//
+//	ASSIGNED  No host has accepted an order for it (rules_orders.go).
+//	ACCEPTED  Its host will start the program once, or report why it cannot.
+//	STARTED   The program runs, or ran at the last report of its host.
+//	ENDED     The program has ended, or will never start. This is final for the run.
+//
+// A run may skip states. The health of the rank is a separate fact: a rank can be lost while its
+// program runs, and it returns when its host reports that program again.
+//
+// Only the host of a run can change it. A host that reports any other program than that of a
+// present run gets a verdict, and must end that program (HeldVerdict).
+//
+// When a run ends, the first row that applies decides (endRank):
+//
+//	situation                                          the rank
+//	its host refused to start it, and that is handled  is taken back (rules_restart_hosts.go)
+//	it is Completed, Failed or Stopped already         keeps that health
+//	it is a target of the stop of its world            is Stopped, whatever its exit code
+//	the exit has code 0, no signal and no failure      is Completed
+//	any other exit                                     is Failed
+//
+// Whose fault a failure was is decided in rules_blame.go, and what follows in rules_restart.go.
+//
+// Scripts in testdata: hosts_failure.txt, hosts_cause.txt, hosts_lost.txt, hosts_restart.txt,
+// hosts_returns_before_start.txt, hosts_restore_restarted.txt, hosts_unfit.txt, hosts_unwell.txt,
+// hosts_stop_dead_agent.txt, restart_undone_stop.txt.
 
-// HeldVerdict returns why a host must end the program that it runs under a spawn order; nil if the
-// program may continue.
-func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict {
-	m := id.SeatOf(p)
-	_, rec := s.lookup(m)
-	v := &musterv1.Verdict{Kind: musterv1.Verdict_KIND_ENDED}
-	switch {
-	case order == 0 || rec.spawnedBy() != order || !rec.isHosted():
-		v = s.unknownOrEnded(m, order, 0)
-		isReplaced := order != 0 && rec != nil && order < rec.incarnation || s.wasResizedAway(m, order)
-		if v.Kind == musterv1.Verdict_KIND_UNKNOWN && isReplaced {
-			v.Kind = musterv1.Verdict_KIND_SUPERSEDED
-		}
-	case rec.assigned() != musterv1.Assignment_STATE_ENDED:
+// applyRunReport applies a report about a run. It returns a verdict if the reporter must end the
+// program. The report changes nothing unless byItsHost is true.
+func (s *State) reportHeld(run *musterv1.HeldRank, byItsHost bool) *musterv1.Verdict {
+	m := id.SeatOf(run.GetProc())
+	v := s.HeldVerdict(run.GetProc(), run.GetOrder())
+	if v == nil && byItsHost {
+		s.updatePresentRun(m, run)
 		return nil
-	default:
-		v.Status = s.worlds[m.World].status()
 	}
-	v.Proc, v.HeldOrder, v.WithinNs = m.Ref(0), order, s.strayGrace()
+	if run.Exit != nil {
+		if byItsHost {
+			s.exitedLate(run)
+		}
+		return nil // the program has ended, so the reporter has nothing to end
+	}
+	if v == nil { // the run is present, but another host has it
+		return &musterv1.Verdict{Proc: m.Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED, HeldOrder: run.Order}
+	}
 	return v
 }
 
-// status returns how a world that is stopping will end; else its present status.
-func (w *world) status() musterv1.Status {
-	if w.rec.End != nil {
-		return w.rec.End.Status
-	}
-	return w.rec.Condition.Status
-}
-
-// reportHeld applies a host's report about a program: that it runs, or how it ended. A report about
-// a rank of another host changes nothing.
-func (s *State) reportHeld(h *musterv1.HeldRank, byItsHost bool) *musterv1.Verdict {
-	m := id.SeatOf(h.GetProc())
-	v := s.HeldVerdict(h.GetProc(), h.GetOrder())
-	if v == nil && !byItsHost {
-		v = &musterv1.Verdict{Proc: m.Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED, HeldOrder: h.Order}
-	}
-	if v != nil {
-		if h.Exit != nil {
-			if byItsHost {
-				s.exitedLate(h)
-			}
-			return nil // the program has ended, so there is nothing to end
-		}
-		return v
-	}
-	w := s.worlds[m.World]
-	slot, rec := s.lookup(m)
-	if h.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED { // a hello may have the exit, too
-		s.noteUlimits(w, rec, h.Capped)
-	}
-	s.noteLogFile(w, rec, h.LogFileError)
-	if h.Exit != nil {
-		s.rankEnded(w, slot, rec, h.Exit)
+// HeldVerdict returns why a host must end the program that it runs under a spawn order. It returns
+// nil if that is the present run of the rank, and the run has not ended.
+//
+// The verdict is ENDED if the run or its world has ended, and SUPERSEDED if the run was replaced.
+// Otherwise it is UNKNOWN.
+func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict {
+	m := id.SeatOf(p)
+	_, rec := s.lookup(m)
+	isPresentRun := order != 0 && rec.isHosted() && rec.order == order
+	if isPresentRun && rec.assigned() != musterv1.Assignment_STATE_ENDED {
 		return nil
 	}
-	if h.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED {
-		rec = s.rankStarted(w, slot, rec)
+	var v *musterv1.Verdict
+	if isPresentRun {
+		v = &musterv1.Verdict{Kind: musterv1.Verdict_KIND_ENDED, Status: s.worlds[m.World].status()}
+	} else {
+		v = s.unknownOrEnded(m, order, 0)
+		hasLaterIncarnation := order != 0 && rec != nil && order < rec.incarnation
+		wasReplaced := hasLaterIncarnation || s.wasResizedAway(m, order)
+		if v.Kind == musterv1.Verdict_KIND_UNKNOWN && wasReplaced {
+			v.Kind = musterv1.Verdict_KIND_SUPERSEDED
+		}
 	}
-	runs := rec.assigned() == musterv1.Assignment_STATE_STARTED || !s.follows(startingRankIsLostWithHost)
-	if runs && isLost(rec) && !rec.claimed && w.rec.Stop == 0 {
-		s.rankReturned(w, slot, rec)
-	}
-	return nil
+	v.Proc = m.Ref(0)
+	v.HeldOrder = order
+	v.WithinNs = s.strayGrace()
+	return v
 }
 
-// exitedLate notes how a program ended that its world did not wait for, since its host was lost.
-func (s *State) exitedLate(h *musterv1.HeldRank) {
-	m := id.SeatOf(h.GetProc())
-	w := s.endedAt(m.World, h.Order)
-	op, i := s.unreported(w, m, h.Order)
-	if op == nil {
+// updatePresentRun applies the report of a host about the present run of rank m, which has not
+// ended yet.
+func (s *State) updatePresentRun(m id.Seat, run *musterv1.HeldRank) {
+	w := s.worlds[m.World]
+	slot, rec := s.lookup(m)
+	// A hello can report the start and the exit at once, so the notes about the start come first.
+	isNewStart := run.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED
+	if isNewStart {
+		s.noteUlimits(w, rec, run.Capped)
+	}
+	s.noteLogFile(w, rec, run.LogFileError)
+	if run.Exit != nil {
+		s.rankEnded(w, slot, rec, run.Exit)
 		return
 	}
-	exit := clipExit(asReported(w, h.Exit), maxText)
-	exit.Usage = s.keptUsage(h.Exit)
-	text := stoppedText(describeExit(quotable(w, exit)))
-	machine := s.hostAt(op.targets[i].Via.Rank).name
-	s.reportedLate(op, i, text)
-	s.correctOutcome(w, m.Rank, exit)
-	e := eventOfRanks(w, musterv1.Event_KIND_ENDED, m.Role, []uint32{m.Rank})
-	e.Health, e.Exit, e.Incarnation = musterv1.Health_HEALTH_STOPPED, exitKeyOf(exit).message(), op.targets[i].Proc.Incarnation
-	e.Machine, e.Text = machine, fmt.Sprintf("on %s: %s", machine, text)
-	s.emit(e)
+	if isNewStart {
+		rec = s.rankStarted(w, slot, rec)
+	}
+	// A rank that was lost with its host returns when its program runs. Older rules do not wait for
+	// the start. A program that has joined must join again instead.
+	programRuns := rec.assigned() == musterv1.Assignment_STATE_STARTED || !s.follows(startingRankIsLostWithHost)
+	wasLostWithHost := isLost(rec) && !rec.claimed
+	if programRuns && wasLostWithHost && w.rec.Stop == 0 {
+		s.rankReturned(w, slot, rec)
+	}
 }
 
-// rankStarted notes that a program runs. With `ready: join` it only counts once it has joined.
+// rankStarted notes that the program of a rank runs, and returns the new record. The rank becomes
+// Alive. With `ready: join` it only does so when its program joins.
 func (s *State) rankStarted(w *world, slot Slot, present *record) *record {
 	s.cancelSpawn(w, present)
 	rec := present.clone()
@@ -125,120 +146,132 @@ func (s *State) rankReturned(w *world, slot Slot, present *record) {
 	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, "again, on ", "")
 }
 
-// failLostRanks fails the ranks whose orders a host has accepted and that it does not run. That
-// happens when a restored state is older than the host's.
+// The end of a run.
+
+// rankEnded ends a run with the exit that its host has reported.
+func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
+	s.endRank(w, slot, present, asReported(w.rec, reported), true)
+}
+
+// endVanishedRuns ends the runs whose orders a host has accepted, but which its hello does not
+// list. That happens when a restored state is older than the state of the host.
 func (s *State) failLostRanks(member *musterv1.HelloMember) {
 	h := s.hostAt(member.Proc.GetRank())
 	for m, w := range s.ranksOn(h) {
 		slot, rec := s.lookup(m)
-		if rec.isRunning() && rec.order <= member.GetHighestOrder() && !slices.Contains(member.GetHeld(), rec.order) {
+		mustBeListed := rec.isRunning() && rec.order <= member.GetHighestOrder()
+		if mustBeListed && !slices.Contains(member.GetHeld(), rec.order) {
 			s.rankVanished(w, slot, rec, "its host no longer runs it")
 		}
 	}
 }
 
-// rankEnded applies the end of a program that a host ran. A program that its world has asked to
-// stop is Stopped, whatever its exit code.
-func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
-	s.endRank(w, slot, present, asReported(w.rec, reported), true)
-}
-
-// rankVanished applies that a host no longer has a program, and has not reported its end.
+// rankVanished ends a run that its host no longer has, and whose exit it has not reported.
 func (s *State) rankVanished(w *world, slot Slot, present *record, why string) {
 	s.endRank(w, slot, present, &musterv1.Exit{Failure: why, Lost: true}, false)
 }
 
+// endRank ends the present run of a rank, by the table at the top of this file. If witnessed is
+// true, the host has seen the exit. Otherwise the state has inferred it.
 func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1.Exit, witnessed bool) {
-	if lacksUser(w, reported) && !hasBegun(present) && w.rec.Stop == 0 && s.hostLacksUser(w, slot, present, reported) {
-		return
+	if lacksUser(w, reported) && hostMayRefuse(w, present) {
+		handled := s.hostLacksUser(w, slot, present, reported)
+		if handled {
+			return
+		}
 	}
-	refused := (reported.GetUnfit() || s.isUnwell(reported)) && !hasBegun(present) && w.rec.Stop == 0
-	if refused && s.hostRefused(w, slot, present, reported) {
-		return
+	isUnfitOrUnwell := reported.GetUnfit() || s.isUnwell(reported)
+	refused := isUnfitOrUnwell && hostMayRefuse(w, present)
+	if refused {
+		handled := s.hostRefused(w, slot, present, reported)
+		if handled {
+			return
+		}
 	}
+
 	s.cancelSpawn(w, present)
-	first := clipExit(reported, maxLines) // stored if this is the first cause of the world's trouble; it has more lines
-	exit := clipExit(reported, maxText)
-	exit.Usage = s.keptUsage(reported)
+	exit, causeExit := s.exitsToStore(w, present, reported, refused)
 	s.notePeak(w, exit.Usage)
-	if refused && s.follows(unwellHostsAreSetAside) {
-		first.Lost, first.Unwell, exit.Lost = true, true, true
-	}
-	if s.isUndoneStop(w, present, reported) {
-		// With a failure it does not complete: a program may exit with 0 when it is asked to end.
-		exit.Failure = cmp.Or(exit.Failure, "a restore has undone the stop that it had received")
-		first.Failure, first.Ordered = exit.Failure, true
-	}
 	text := clip(s.describeEnd(w, exit))
 	rec := present.clone()
 	rec.setExit(exit)
-	switch {
-	case hasBegun(rec) && !rec.isAlive() && !isLost(rec):
-	case s.isStopTarget(w, rec):
-		what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
-		s.blameLost(w, rec, first, what, witnessed)
-		s.blameKilled(w, rec, first, what, reported.GetOrdered())
-		s.blameProgram(w, rec, first)
-		rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
-		text = stoppedText(text)
-	case text == completedText:
-		rec.setHealth(musterv1.Health_HEALTH_COMPLETED, "")
-	default:
-		rec.setHealth(musterv1.Health_HEALTH_FAILED, text)
+	if !hasFinalHealth(rec) {
+		switch {
+		case s.isStopTarget(w, rec):
+			// This exit may show that the trouble of w has another cause than the stored one.
+			what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
+			s.blameLost(w, rec, causeExit, what, witnessed)
+			s.blameKilled(w, rec, causeExit, what, reported.GetOrdered())
+			s.blameProgram(w, rec, causeExit)
+			rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
+			text = stoppedText(text)
+		case text == completedText:
+			rec.setHealth(musterv1.Health_HEALTH_COMPLETED, "")
+		default:
+			rec.setHealth(musterv1.Health_HEALTH_FAILED, text)
+		}
 	}
-	s.putEnded(w, slot, rec, text, first)
+	s.putEnded(w, slot, rec, text, causeExit)
+
+	// The stop of w may have given this run up already. Its target then gets the real outcome.
 	if op, i := s.unreported(w.rec, rec.seat(), rec.order); op != nil {
 		s.reportedLate(op, i, text)
 	}
 	s.orderRefused(w, rec.rank)
 }
 
+// hostMayRefuse reports whether the exit of a rank can count as a refusal to start it. The rank
+// must not have begun, and its world must not be stopping.
+func hostMayRefuse(w *world, rec *record) bool { return !hasBegun(rec) && w.rec.Stop == 0 }
+
+// exitsToStore returns two forms of a reported exit. The record of the rank gets exit, which has
+// the usage. If the exit begins the trouble of w, the cause gets causeExit, which has more of the
+// last lines. If refused is true, the host did not start the rank, and the rank could not move.
+func (s *State) exitsToStore(
+	w *world, rec *record, reported *musterv1.Exit, refused bool,
+) (exit, causeExit *musterv1.Exit) {
+	causeExit = clipExit(reported, maxLines)
+	exit = clipExit(reported, maxText)
+	exit.Usage = s.keptUsage(reported)
+	if refused && s.follows(unwellHostsAreSetAside) { // the host is at fault, and not the program
+		exit.Lost = true
+		causeExit.Lost = true
+		causeExit.Unwell = true
+	}
+	if s.isUndoneStop(w, rec, reported) {
+		// A program may exit with 0 when it is asked to end. The failure keeps it from completing.
+		exit.Failure = cmp.Or(exit.Failure, "a restore has undone the stop that it had received")
+		causeExit.Failure = exit.Failure
+		causeExit.Ordered = true
+	}
+	return exit, causeExit
+}
+
+// clipExit returns the fields of an exit that the state always stores. It keeps at most
+// lastLinesBytes of the last lines.
+func clipExit(reported *musterv1.Exit, lastLinesBytes int) *musterv1.Exit {
+	return &musterv1.Exit{
+		Code:      reported.GetCode(),
+		Signal:    reported.GetSignal(),
+		Failure:   clip(reported.GetFailure()),
+		Lost:      reported.GetLost(),
+		LastLines: clipLines(reported.GetLastLines(), lastLinesBytes),
+	}
+}
+
 // isUndoneStop reports whether a run from before the last restore has ended by an order that this
 // state has not given.
 func (s *State) isUndoneStop(w *world, rec *record, exit *musterv1.Exit) bool {
-	return s.follows(undoneStopsAreFree) && exit.GetOrdered() && rec.order < s.core.Epoch && !s.isStopTarget(w, rec)
-}
-
-// clipExit returns what the state stores of an exit, with at most that many bytes of last lines.
-func clipExit(reported *musterv1.Exit, lines int) *musterv1.Exit {
-	return &musterv1.Exit{
-		Code: reported.GetCode(), Signal: reported.GetSignal(), Failure: clip(reported.GetFailure()), Lost: reported.GetLost(),
-		LastLines: clipLines(reported.GetLastLines(), lines),
+	if !s.follows(undoneStopsAreFree) || !exit.GetOrdered() {
+		return false
 	}
+	isFromEarlierEpoch := rec.order < s.core.Epoch
+	return isFromEarlierEpoch && !s.isStopTarget(w, rec)
 }
 
-// isLost reports whether the cluster gave a member up because it did not hear from it. Its host
-// knows better how its program ended.
-func isLost(rec *record) bool {
-	return rec.health == musterv1.Health_HEALTH_EXPIRED || rec.health == musterv1.Health_HEALTH_CONNECTION_FAILURE
-}
-
-// memberEnded applies the report of a member that it has completed or failed. A member that its
-// world has asked to stop is Stopped. Only its host can report that a program has completed.
-func (s *State) memberEnded(w *world, slot Slot, present *record, r *musterv1.ProcReport) {
-	failed := r.Health == musterv1.Health_HEALTH_FAILED
-	hasCompleted := r.Health == musterv1.Health_HEALTH_COMPLETED && !present.isHosted()
-	if present.role() != musterv1.Role_ROLE_WORKER || !present.isAlive() || !failed && !hasCompleted {
-		return
-	}
-	rec := present.clone()
-	text := completedText
-	switch {
-	case s.isStopTarget(w, rec):
-		text = "stopped"
-		rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
-	case failed:
-		if text = "failed"; r.Cause != "" {
-			text = clip("failed: " + w.quoteReason(r.Cause))
-		}
-		rec.setHealth(musterv1.Health_HEALTH_FAILED, text)
-	default:
-		rec.setHealth(musterv1.Health_HEALTH_COMPLETED, "")
-	}
-	s.putEnded(w, slot, rec, text, nil)
-}
-
-// putEnded stores a rank that has ended, with what follows from that.
+// putEnded stores a rank that has ended, emits its event, and finishes its target in a stop. A
+// failure may become the cause of the trouble of w, with exit, which may be nil. The text continues
+// a sentence that begins with "rank 3 on b".
 func (s *State) putEnded(w *world, slot Slot, rec *record, text string, exit *musterv1.Exit) {
 	s.replaceMember(w, slot, rec)
 	s.gather(w, musterv1.Event_KIND_ENDED, rec, "on ", ": "+text)
@@ -251,15 +284,35 @@ func (s *State) putEnded(w *world, slot Slot, rec *record, text string, exit *mu
 	}
 }
 
-// managerLost stops the system if rec managed it.
-func (s *State) managerLost(rec *record, what string) {
-	if rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM && s.core.Phase == musterv1.Phase_PHASE_RUNNING {
-		s.stopEverything(0, fmt.Sprintf("%s, which manages the system, %s", rec.seat(), what))
+// applyLateExit applies an exit that arrives after the end of its world. The stop of that world may
+// have given the run up, for example because its host was lost. Then the exit corrects the target
+// of the stop and the outcome of the rank. Any other late exit is ignored.
+func (s *State) exitedLate(run *musterv1.HeldRank) {
+	m := id.SeatOf(run.GetProc())
+	ended := s.endedAt(m.World, run.Order)
+	op, i := s.unreported(ended, m, run.Order)
+	if op == nil {
+		return
 	}
+	exit := clipExit(asReported(ended, run.Exit), maxText)
+	exit.Usage = s.keptUsage(run.Exit)
+	text := stoppedText(describeExit(quotable(ended, exit)))
+	machine := s.hostAt(op.targets[i].Via.Rank).name
+	s.reportedLate(op, i, text)
+	s.correctOutcome(ended, m.Rank, exit)
+
+	e := eventOfRanks(ended, musterv1.Event_KIND_ENDED, m.Role, []uint32{m.Rank})
+	e.Health = musterv1.Health_HEALTH_STOPPED
+	e.Exit = exitKeyOf(exit).message()
+	e.Incarnation = op.targets[i].Proc.Incarnation
+	e.Machine = machine
+	e.Text = fmt.Sprintf("on %s: %s", machine, text)
+	s.emit(e)
 }
 
-// wasNotStarted reports whether the host says that it could not start the program. The code alone
-// does not: a script that misses a tool exits with the same.
+// wasNotStarted reports whether a host has reported that it could not start the program. The codes
+// 126 and 127 alone do not show that, since a script that misses a tool exits with the same codes.
 func wasNotStarted(e *musterv1.Exit) bool {
-	return e.GetFailure() != "" && (e.GetCode() == 126 || e.GetCode() == 127)
+	cannotExecute := e.GetCode() == 126 || e.GetCode() == 127
+	return cannotExecute && e.GetFailure() != ""
 }

@@ -8,121 +8,119 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// record is a member of a world, or a Detached member, as the state stores it. The state replaces
-// records and never changes them, so readers may keep one without a lock. Call setters only on a
-// record that is not stored yet.
+// This file stores members: their records, the tables of those, and the index of pending orders.
+//
+// Every member has a record. Workers and hosts are stored alike, since the pool is a world whose
+// members are hosts. Such a world maps each rank to a slot, and the slot indexes three columns:
+//
+//	State.recs        the record
+//	State.lastReport  the clock at the last report; most reports change nothing else
+//	State.alive       the incarnation if the member is Alive, else 0; it saves reading the record
+//
+// A Detached member has no world and no slot. Its record is in State.detached.
+//
+// A stored record never changes. A rule clones it, calls setters on the clone, and stores the clone
+// with putMember, replaceMember or putDetached. These functions and their counterparts dropMember
+// and dropDetached feed the digest, and report changed addresses to the leader. For a member of a
+// world they also keep the counts of that world, and touch it.
+//
+// The health of a member falls into four groups:
+//
+//	health                      predicate       meaning
+//	unspecified                 !hasBegun       a hosted rank that does not count as started yet
+//	Alive                       isAlive         it lives, though its actors may have failed
+//	Expired, ConnectionFailure  isLost          the cluster has given it up; it may return
+//	Completed, Failed, Stopped  hasFinalHealth  this incarnation has ended
+//
+// A hosted rank also has the state of its run (rules_runs.go), which changes independently.
+// store_check.go verifies the counts and the indexes against the records.
+
+// record is a host, a worker or a Detached member, as the state stores it. Readers may keep a
+// record without a lock. So call setters only on a record that is not stored yet.
 //
 // There may be a million records. As protobuf messages they would take three times the memory. The
 // 80 bytes of this struct are a size class of Go's allocator. State files and the digest use
 // protobuf's encoding, see appendMember.
 type record struct {
-	worldName   *string // interned, like machineName; nil: a host
+	worldName   *string // interned; nil for a host
 	incarnation uint64
 	timeouts    *musterv1.Timeouts // shared with the world
-	extra       *extras            // nil: none
-	machineName *string            // nil: empty
-	texts       string             // the key, the address and the nonce
+	extra       *extras            // nil if all extras are zero
+	machineName *string            // interned; nil if the name is empty
+	texts       string             // the key, the address and the nonce, in one allocation
 	order       uint64             // the spawn order of a hosted rank; 0 while it is not due
-	rank        uint32
+	rank        uint32             // for a host, its number
 	health      musterv1.Health
-	keyLength   uint16
-	nonceLength uint16
-	joinMode    uint8 // the musterv1.Mode
-	greeted     bool  // a session has said hello for it
-	claimed     bool  // the program of a hosted rank has joined by itself
-	run         uint8 // the musterv1.Assignment_State of a hosted rank; 0: no host runs it
+	keyLength   uint16 // the key is the start of texts
+	nonceLength uint16 // the nonce is the end of texts
+	joinMode    uint8  // the musterv1.Mode
+	greeted     bool   // a session has sent a hello for the member
+	claimed     bool   // the program of a hosted rank has joined as that rank
+	run         uint8  // the musterv1.Assignment_State of a hosted rank; 0 for other members
 }
 
-// extras are the fields that few members use.
+// extras are the fields of a record that few members use.
 type extras struct {
 	labels           []*musterv1.Label
-	cause            string
-	team             string // of a Detached member
-	failedActors     []*musterv1.FailedActor
-	failedActorCount uint32
-	sinceMs          int64          // wall time since which it is no longer alive
-	highestOrder     uint64         // that the member has accepted
-	claimNumber      uint64         // as Assignment.claim_number
-	exit             *musterv1.Exit // of a hosted rank
-	progress         *musterv1.Progress
+	cause            string                  // why the member has its health
+	team             string                  // of a Detached member
+	failedActors     []*musterv1.FailedActor // in the order of compareActors
+	failedActorCount uint32                  // maxFailedActors+1 if more have failed than are listed
+	sinceMs          int64                   // the wall time since which the member is not Alive
+	highestOrder     uint64                  // the highest order that the member has accepted
+	claimNumber      uint64                  // see setProgramJoined
+	exit             *musterv1.Exit          // of a hosted rank
+	progress         *musterv1.Progress      // of a hosted rank
 }
 
-func (x *extras) empty() bool {
-	return len(x.labels) == 0 && x.cause == "" && x.team == "" && len(x.failedActors) == 0 && x.failedActorCount == 0 &&
-		x.sinceMs == 0 && x.highestOrder == 0 && x.claimNumber == 0 && x.exit == nil && x.progress == nil
-}
-
-// newRecord returns a record with a new incarnation.
+// newRecord returns a record with a new incarnation. It has no health yet.
 func (s *State) newRecord(m id.Seat, mode musterv1.Mode, timeouts *musterv1.Timeouts) *record {
 	return &record{
-		worldName: s.shared.pointer(m.World), rank: m.Rank, incarnation: s.draw(), joinMode: uint8(mode), timeouts: timeouts,
+		worldName:   s.shared.pointer(m.World),
+		rank:        m.Rank,
+		incarnation: s.draw(),
+		joinMode:    uint8(mode),
+		timeouts:    timeouts,
 	}
 }
 
-// clone returns a copy that may be changed.
+// recordOf converts a message, which must have a seat and an incarnation. It omits the time of the
+// last report, which is not part of a record.
+func (i *interner) recordOf(p *musterv1.ProcRecord) *record {
+	i.labels(p.Labels)
+	r := &record{
+		worldName:   i.pointer(p.Proc.World),
+		rank:        p.Proc.Rank,
+		incarnation: p.Proc.Incarnation,
+		machineName: i.pointer(p.Machine),
+		joinMode:    uint8(p.Mode),
+		health:      p.Health,
+		timeouts:    p.Timeouts,
+		greeted:     p.Greeted,
+	}
+	r.setTexts(p.Key, p.Address, p.Nonce)
+	r.setExtras(extras{
+		labels:           p.Labels,
+		cause:            p.Cause,
+		team:             p.Team,
+		failedActors:     p.FailedActors,
+		failedActorCount: p.FailedActorCount,
+		highestOrder:     p.HighestOrder,
+		progress:         p.Progress,
+		sinceMs:          p.SinceUnixMs,
+	})
+	r.setAssignment(p.Assignment)
+	return r
+}
+
+// clone returns a copy that may be changed. The copy shares the extras until a setter replaces
+// them.
 func (r *record) clone() *record {
 	c := *r
 	return &c
 }
 
-// isHosted reports whether r is a rank whose program a host runs, ran or will run. It returns false
-// if r is nil.
-func (r *record) isHosted() bool { return r != nil && r.run != 0 }
-
-// assigned returns the state of a hosted rank's run; 0 if r is nil or not hosted.
-func (r *record) assigned() musterv1.Assignment_State {
-	if r == nil {
-		return 0
-	}
-	return musterv1.Assignment_State(r.run)
-}
-
-func (r *record) setAssigned(state musterv1.Assignment_State) { r.run = uint8(state) }
-
-// isRunning reports whether a host has accepted to run the rank and has not reported its end.
-func (r *record) isRunning() bool {
-	return r.assigned() == musterv1.Assignment_STATE_ACCEPTED || r.assigned() == musterv1.Assignment_STATE_STARTED
-}
-
-// spawnedBy returns the spawn order of a hosted rank; 0 if there is none.
-func (r *record) spawnedBy() uint64 {
-	if r == nil {
-		return 0
-	}
-	return r.order
-}
-
-// assignment returns the run as a message; nil if r is not hosted.
-func (r *record) assignment() *musterv1.Assignment {
-	if !r.isHosted() {
-		return nil
-	}
-	x := r.extras()
-	return &musterv1.Assignment{State: r.assigned(), Order: r.order, Claimed: r.claimed, ClaimNumber: x.claimNumber, Exit: x.exit}
-}
-
-func (r *record) setAssignment(a *musterv1.Assignment) {
-	r.order, r.claimed = a.GetOrder(), a.GetClaimed()
-	r.setAssigned(a.GetState())
-	x := r.extras()
-	x.claimNumber, x.exit = a.GetClaimNumber(), a.GetExit()
-	r.setExtras(x)
-}
-
-// setClaimed notes that a program begins or ceases to speak for the rank, at a number.
-func (r *record) setClaimed(claimed bool, number uint64) {
-	r.claimed = claimed
-	x := r.extras()
-	x.claimNumber = number
-	r.setExtras(x)
-}
-
-func (r *record) setExit(exit *musterv1.Exit) {
-	r.setAssigned(musterv1.Assignment_STATE_ENDED)
-	x := r.extras()
-	x.exit = exit
-	r.setExtras(x)
-}
+// The identity of a member.
 
 func (r *record) seat() id.Seat { return id.Seat{World: r.world(), Role: r.role(), Rank: r.rank} }
 
@@ -134,7 +132,7 @@ func (r *record) ref() *musterv1.ProcRef {
 	return r.seat().Ref(r.incarnation)
 }
 
-// role returns the role. Only hosts belong to no world.
+// role returns the role, which is not stored: only hosts have no name of a world.
 func (r *record) role() musterv1.Role {
 	if r.worldName == nil {
 		return musterv1.Role_ROLE_HOST
@@ -152,17 +150,148 @@ func (r *record) key() string { return r.texts[:r.keyLength] }
 
 func (r *record) address() string { return r.texts[r.keyLength : len(r.texts)-int(r.nonceLength)] }
 
-// nonce returns the nonce of the join that made the record. A rank that no program has claimed has
-// none.
+// nonce returns the nonce of the join that has made the record. A hosted rank has none unless its
+// program has joined.
 func (r *record) nonce() string { return r.texts[len(r.texts)-int(r.nonceLength):] }
 
+// joinedWith reports whether a join with this nonce has made the record.
+func (r *record) joinedWith(nonce []byte) bool { return len(nonce) > 0 && r.nonce() == string(nonce) }
+
 func (r *record) setTexts(key, address string, nonce []byte) {
-	r.texts, r.keyLength, r.nonceLength = key+address+string(nonce), uint16(len(key)), uint16(len(nonce))
+	r.texts = key + address + string(nonce)
+	r.keyLength = uint16(len(key))
+	r.nonceLength = uint16(len(nonce))
 }
 
-// isAlive returns false if r is nil.
+// The health of a member.
+
+// hasBegun reports whether a member has a health. A hosted rank has none until it starts, joins, is
+// lost or ends. With `ready: join` its start does not count.
+func hasBegun(rec *record) bool { return rec.health != musterv1.Health_HEALTH_UNSPECIFIED }
+
+// isAlive reports whether r is Alive. It returns false if r is nil.
 func (r *record) isAlive() bool { return r != nil && r.health == musterv1.Health_HEALTH_ALIVE }
 
+// isLost reports whether the cluster has given a member up because it did not respond. The program
+// may still run, and the exit that its host reports later replaces this health.
+func isLost(rec *record) bool {
+	return rec.health == musterv1.Health_HEALTH_EXPIRED || rec.health == musterv1.Health_HEALTH_CONNECTION_FAILURE
+}
+
+// hasFinalHealth reports whether a member is Completed, Failed or Stopped.
+func hasFinalHealth(rec *record) bool { return hasBegun(rec) && !rec.isAlive() && !isLost(rec) }
+
+// isHealthy reports whether a member is Alive without failed actors, or Completed.
+func isHealthy(rec *record) bool {
+	if rec.health == musterv1.Health_HEALTH_ALIVE {
+		return rec.failedActorCount() == 0
+	}
+	return rec.health == musterv1.Health_HEALTH_COMPLETED
+}
+
+// isSupervised reports whether the health of a member counts: it has begun, and is not Detached.
+func isSupervised(rec *record) bool {
+	return rec.mode() != musterv1.Mode_MODE_DETACHED && hasBegun(rec)
+}
+
+// speaksForItself reports whether a member has joined. That holds for all members but the hosted
+// ranks whose programs have not joined. Their hosts speak for them.
+func speaksForItself(rec *record) bool { return !rec.isHosted() || rec.claimed }
+
+// hasLease reports whether a member must report to stay Alive.
+func hasLease(rec *record) bool { return isSupervised(rec) && speaksForItself(rec) }
+
+// countsForLive reports whether a member is one of the workers that its world needs to be Live.
+func countsForLive(rec *record) bool {
+	return rec.role() == musterv1.Role_ROLE_WORKER &&
+		rec.mode() == musterv1.Mode_MODE_MANAGED_BY_SYSTEM && hasBegun(rec)
+}
+
+// setHealth sets the health and its cause. It clears sinceMs, which putMember then sets anew.
+func (r *record) setHealth(health musterv1.Health, cause string) {
+	r.health = health
+	x := r.extras()
+	x.cause = cause
+	x.sinceMs = 0
+	r.setExtras(x)
+}
+
+// The run of a hosted rank.
+
+// isHosted reports whether r is a rank whose program a host runs, ran or will run. It returns false
+// if r is nil.
+func (r *record) isHosted() bool { return r != nil && r.run != 0 }
+
+// assigned returns the state of the run; 0 if r is nil or not hosted.
+func (r *record) assigned() musterv1.Assignment_State {
+	if r == nil {
+		return 0
+	}
+	return musterv1.Assignment_State(r.run)
+}
+
+func (r *record) setAssigned(state musterv1.Assignment_State) { r.run = uint8(state) }
+
+// isRunning reports whether a host has accepted the order to run r, and the run has not ended. It
+// returns false if r is nil.
+func (r *record) isRunning() bool {
+	return r.assigned() == musterv1.Assignment_STATE_ACCEPTED || r.assigned() == musterv1.Assignment_STATE_STARTED
+}
+
+// spawnedBy returns the spawn order of the run; 0 if r is nil or has no such order.
+func (r *record) spawnedBy() uint64 {
+	if r == nil {
+		return 0
+	}
+	return r.order
+}
+
+// setProgramJoined notes that the program begins or ceases to speak for its rank, at a number of
+// the state. Joins that were issued before that number are stale.
+func (r *record) setClaimed(joined bool, number uint64) {
+	r.claimed = joined
+	x := r.extras()
+	x.claimNumber = number
+	r.setExtras(x)
+}
+
+// setExit ends the run with an exit. It does not change the health.
+func (r *record) setExit(exit *musterv1.Exit) {
+	r.setAssigned(musterv1.Assignment_STATE_ENDED)
+	x := r.extras()
+	x.exit = exit
+	r.setExtras(x)
+}
+
+// assignment returns the run as a message; nil if r is not hosted.
+func (r *record) assignment() *musterv1.Assignment {
+	if !r.isHosted() {
+		return nil
+	}
+	x := r.extras()
+	return &musterv1.Assignment{
+		State:       r.assigned(),
+		Order:       r.order,
+		Claimed:     r.claimed,
+		ClaimNumber: x.claimNumber,
+		Exit:        x.exit,
+	}
+}
+
+// setAssignment sets the run from a message, which is nil for a member that is not hosted.
+func (r *record) setAssignment(a *musterv1.Assignment) {
+	r.order = a.GetOrder()
+	r.claimed = a.GetClaimed()
+	r.setAssigned(a.GetState())
+	x := r.extras()
+	x.claimNumber = a.GetClaimNumber()
+	x.exit = a.GetExit()
+	r.setExtras(x)
+}
+
+// The extras. Clones share them, so each setter changes a copy and stores that.
+
+// extras returns a copy of the extras of r.
 func (r *record) extras() extras {
 	if r.extra == nil {
 		return extras{}
@@ -170,12 +299,27 @@ func (r *record) extras() extras {
 	return *r.extra
 }
 
+// setExtras replaces the extras of r. It allocates only if one of them is not zero.
 func (r *record) setExtras(x extras) {
 	r.extra = nil
 	if !x.empty() {
 		kept := x // taking the address of x would allocate on each call
 		r.extra = &kept
 	}
+}
+
+// empty reports whether all fields are zero. A field that is missing here can get lost.
+func (x *extras) empty() bool {
+	return len(x.labels) == 0 &&
+		x.cause == "" &&
+		x.team == "" &&
+		len(x.failedActors) == 0 &&
+		x.failedActorCount == 0 &&
+		x.sinceMs == 0 &&
+		x.highestOrder == 0 &&
+		x.claimNumber == 0 &&
+		x.exit == nil &&
+		x.progress == nil
 }
 
 func (r *record) labels() []*musterv1.Label { return r.extras().labels }
@@ -186,6 +330,8 @@ func (r *record) failedActors() []*musterv1.FailedActor { return r.extras().fail
 
 func (r *record) failedActorCount() uint32 { return r.extras().failedActorCount }
 
+func (r *record) highestOrder() uint64 { return r.extras().highestOrder }
+
 func (r *record) setLabels(labels []*musterv1.Label) {
 	x := r.extras()
 	x.labels = labels
@@ -195,13 +341,6 @@ func (r *record) setLabels(labels []*musterv1.Label) {
 func (r *record) setTeam(team string) {
 	x := r.extras()
 	x.team = team
-	r.setExtras(x)
-}
-
-func (r *record) setHealth(health musterv1.Health, cause string) {
-	r.health = health
-	x := r.extras()
-	x.cause, x.sinceMs = cause, 0
 	r.setExtras(x)
 }
 
@@ -217,8 +356,6 @@ func (r *record) setFailedActors(actors []*musterv1.FailedActor, count uint32) {
 	r.setExtras(x)
 }
 
-func (r *record) highestOrder() uint64 { return r.extras().highestOrder }
-
 func (r *record) setHighestOrder(order uint64) {
 	x := r.extras()
 	x.highestOrder = order
@@ -231,39 +368,27 @@ func (r *record) setProgress(p *musterv1.Progress) {
 	r.setExtras(x)
 }
 
-// joinedWith reports whether a join with this nonce made the record.
-func (r *record) joinedWith(nonce []byte) bool { return len(nonce) > 0 && r.nonce() == string(nonce) }
-
-// recordOf converts a message that has a seat and an incarnation. It omits the time of the last
-// report.
-func (i *interner) recordOf(p *musterv1.ProcRecord) *record {
-	i.labels(p.Labels)
-	r := &record{
-		worldName: i.pointer(p.Proc.World), rank: p.Proc.Rank, incarnation: p.Proc.Incarnation,
-		machineName: i.pointer(p.Machine), joinMode: uint8(p.Mode), health: p.Health, timeouts: p.Timeouts, greeted: p.Greeted,
-	}
-	r.setTexts(p.Key, p.Address, p.Nonce)
-	r.setExtras(extras{labels: p.Labels, cause: p.Cause, team: p.Team, failedActors: p.FailedActors, failedActorCount: p.FailedActorCount, highestOrder: p.HighestOrder, progress: p.Progress, sinceMs: p.SinceUnixMs})
-	r.setAssignment(p.Assignment)
-	return r
-}
+// The tables of members.
 
 // Slot is the index of a member in this State's tables. Slots differ between replicas and never
 // enter the log.
 type Slot uint32
 
-// home returns the world of a seat, or for a host the pool; nil if there is no such world.
+// worldOrPool returns the world of a seat, which for a host is the pool. It returns nil if there is
+// no such world.
 func (s *State) home(m id.Seat) *world {
 	switch {
 	case m.Role != musterv1.Role_ROLE_HOST:
 		return s.worlds[m.World]
 	case m.World == "":
 		return s.pool.members
+	default:
+		return nil // the seat of a host never names a world
 	}
-	return nil
 }
 
-// lookup returns a proc or a host; nil if its seat is vacant.
+// lookup returns the worker or the host in a seat. The record is nil if the seat is vacant, or if
+// its holder is Detached.
 func (s *State) lookup(m id.Seat) (Slot, *record) {
 	w := s.home(m)
 	if w == nil {
@@ -276,7 +401,16 @@ func (s *State) lookup(m id.Seat) (Slot, *record) {
 	return slot, s.recs.at(slot)
 }
 
-// putMember stores the record of a member, and the time of its last report.
+// holder returns the record of the member in a seat, Detached or not; nil if the seat is vacant.
+func (s *State) holder(m id.Seat) *record {
+	if _, rec := s.lookup(m); rec != nil {
+		return rec
+	}
+	return s.detached[m]
+}
+
+// putMember stores the record of a member of w, and the clock at its last report. If the member is
+// lost or has ended, and rec does not say since when, putMember adds the present wall time.
 func (s *State) putMember(w *world, rec *record, lastReport int64) Slot {
 	if hasBegun(rec) && !rec.isAlive() && rec.extras().sinceMs == 0 {
 		rec.setSince(s.entry.wallMs)
@@ -290,7 +424,14 @@ func (s *State) putMember(w *world, rec *record, lastReport int64) Slot {
 	return slot
 }
 
-// storeMember is the part of putMember that loading needs, too.
+// replaceMember is putMember for the member in a slot. It keeps the time of the last report, so it
+// does not renew the lease.
+func (s *State) replaceMember(w *world, slot Slot, rec *record) {
+	s.putMember(w, rec, s.lastReport.at(slot))
+}
+
+// storeMember updates the tables and the counts, which is the part of putMember that loading needs,
+// too. It returns the slot, and the record that it has replaced; nil if the seat was vacant.
 func (s *State) storeMember(w *world, rec *record, lastReport int64) (slot Slot, before *record) {
 	slot, present := w.members.at(rec.rank)
 	switch {
@@ -313,12 +454,8 @@ func (s *State) storeMember(w *world, rec *record, lastReport int64) (slot Slot,
 	return slot, before
 }
 
-// replaceMember stores the new record of the member in a slot.
-func (s *State) replaceMember(w *world, slot Slot, rec *record) {
-	s.putMember(w, rec, s.lastReport.at(slot))
-}
-
-// dropMember removes a member.
+// dropMember removes a member of w, and frees its slot. It also removes the pending orders to the
+// member, and a pending order to start it.
 func (s *State) dropMember(w *world, slot Slot) {
 	rec := s.recs.at(slot)
 	m := rec.seat()
@@ -335,25 +472,27 @@ func (s *State) dropMember(w *world, slot Slot) {
 	s.entry.digest.dropped("proc", rec.ref())
 }
 
-// count adds a member to the counts of its world, or removes it. by is +1 or -1.
+// countMember adds a member to the counts of its world if by is +1, and removes it if by is -1. The
+// counts let a world be settled without a visit of its members.
 func (s *State) count(w *world, rec *record, by int) {
-	add := func(n *uint32, yes bool) {
-		if yes {
-			*n = uint32(int(*n) + by)
+	countIf := func(counter *uint32, applies bool) {
+		if applies {
+			*counter = uint32(int(*counter) + by)
 		}
 	}
 	healthy := isHealthy(rec)
-	add(&w.failed, rec.role() == musterv1.Role_ROLE_WORKER && rec.health == musterv1.Health_HEALTH_FAILED)
-	add(&w.lost, rec.isHosted() && isLost(rec))
-	add(&w.hostless, rec.isHosted() && isLost(rec) && !rec.claimed)
+	isLostRun := rec.isHosted() && isLost(rec)
+	countIf(&w.failed, rec.role() == musterv1.Role_ROLE_WORKER && rec.health == musterv1.Health_HEALTH_FAILED)
+	countIf(&w.lost, isLostRun)
+	countIf(&w.hostless, isLostRun && !rec.claimed)
 	if rec.isAlive() {
-		add(&w.alive.all, true)
-		add(&w.alive.started, rec.assigned() == musterv1.Assignment_STATE_STARTED)
-		add(&w.alive.withFailedActors, !healthy)
+		countIf(&w.alive.all, true)
+		countIf(&w.alive.started, rec.assigned() == musterv1.Assignment_STATE_STARTED)
+		countIf(&w.alive.withFailedActors, !healthy)
 	}
-	add(&w.supervised, isSupervised(rec))
+	countIf(&w.supervised, isSupervised(rec))
 	if isSupervised(rec) && !healthy {
-		add(&s.unhealthy, true)
+		countIf(&s.unhealthy, true)
 		if by > 0 {
 			w.unhealthy.Insert(rec.rank)
 		} else {
@@ -361,34 +500,13 @@ func (s *State) count(w *world, rec *record, by int) {
 		}
 	}
 	if countsForLive(rec) {
-		add(&w.joined, true)
-		add(&w.healthy, healthy)
-		add(&w.completed, rec.health == musterv1.Health_HEALTH_COMPLETED)
+		countIf(&w.joined, true)
+		countIf(&w.healthy, healthy)
+		countIf(&w.completed, rec.health == musterv1.Health_HEALTH_COMPLETED)
 	}
 }
 
-// countsForLive reports whether a member is one of the workers that a world wants.
-func countsForLive(rec *record) bool {
-	return rec.role() == musterv1.Role_ROLE_WORKER && rec.mode() == musterv1.Mode_MODE_MANAGED_BY_SYSTEM && hasBegun(rec)
-}
-
-func isSupervised(rec *record) bool {
-	return rec.mode() != musterv1.Mode_MODE_DETACHED && hasBegun(rec)
-}
-
-// hasBegun reports whether a rank was started. Until then it has no health.
-func hasBegun(rec *record) bool { return rec.health != musterv1.Health_HEALTH_UNSPECIFIED }
-
-// hasLease reports whether a member must report to stay alive. The host of a rank reports for it,
-// unless its program has joined by itself.
-func hasLease(rec *record) bool { return isSupervised(rec) && (!rec.isHosted() || rec.claimed) }
-
-// isHealthy reports whether a member is Alive without failed actors, or Completed.
-func isHealthy(rec *record) bool {
-	return rec.health == musterv1.Health_HEALTH_ALIVE && rec.failedActorCount() == 0 ||
-		rec.health == musterv1.Health_HEALTH_COMPLETED
-}
-
+// putDetached stores the record of a Detached member.
 func (s *State) putDetached(rec *record) {
 	if hasMoved(s.detached[rec.seat()], rec) {
 		s.moved(rec)
@@ -397,12 +515,14 @@ func (s *State) putDetached(rec *record) {
 	s.entry.digest.detached(rec)
 }
 
-// keepDetached is the part of putDetached that loading needs, too.
+// storeDetached updates the tables, which is the part of putDetached that loading needs, too.
 func (s *State) keepDetached(rec *record) {
 	s.detached[rec.seat()] = rec
 	s.inOrder.Set(rec.seat())
 }
 
+// dropDetached removes the Detached member in a seat, and its pending orders. It notes the number
+// of the removal, so that older joins are stale.
 func (s *State) dropDetached(m id.Seat) {
 	rec := s.detached[m]
 	delete(s.detached, m)
@@ -413,19 +533,44 @@ func (s *State) dropDetached(m id.Seat) {
 	s.entry.digest.dropped("detached", rec.ref())
 }
 
-// An order is pending until its addressee has accepted it. Pending orders follow from other
-// records: a hosted rank whose start the host has not accepted, and a target of a running stop that
-// has not accepted its order. State.pending is their index, by addressee.
+// Members can subscribe to the addresses of workers, so the leader must learn of each change.
 
-// pendingOrder points at what an order is about.
-type pendingOrder struct {
-	id        uint64
-	dueNs     int64
-	kind      orderKind
-	subject   id.Seat // the rank to start, or the target of the stop
-	operation uint64  // of a stop
+// changesAddress reports whether a record gives its seat another address or incarnation. The
+// earlier record is nil if the seat was vacant.
+func hasMoved(before, after *record) bool {
+	return before == nil || before.incarnation != after.incarnation || before.address() != after.address()
 }
 
+// announceAddress reports to the leader that the address or the incarnation in the seat of rec has
+// changed. It ignores hosts.
+func (s *State) moved(rec *record) {
+	if rec.role() != musterv1.Role_ROLE_HOST {
+		s.entry.effects.Moved = append(s.entry.effects.Moved, rec.ref())
+	}
+}
+
+// announceWorldAddresses is announceAddress for all workers of a world that gets its spec or ends.
+// It does nothing unless that spec has an address.
+func (s *State) movedWorld(rec *musterv1.WorldRecord) {
+	if rec.Spec.GetAddress() != "" {
+		s.entry.effects.MovedWorlds = append(s.entry.effects.MovedWorlds, rec.World)
+	}
+}
+
+// An order is pending until its addressee has accepted it. State.pending lists the pending orders
+// of each addressee, ascending. They follow from the records of hosted ranks and of stop targets
+// (rules_orders.go), so this index is neither saved nor part of the digest.
+
+// pendingOrder is an entry of State.pending. It points at the record from which the order follows.
+type pendingOrder struct {
+	id        uint64
+	dueNs     int64 // the clock when the order was scheduled
+	kind      orderKind
+	subject   id.Seat // the rank to start, or the target of the stop
+	operation uint64  // the stop; 0 for orderSpawn
+}
+
+// orderKind is what an order tells its addressee to do.
 type orderKind uint8
 
 const (
@@ -434,9 +579,10 @@ const (
 	orderSpawn                     // a host starts one of its ranks
 )
 
+// comparePending orders pending orders by id, which puts the oldest first.
 func comparePending(a, b pendingOrder) int { return cmp.Compare(a.id, b.id) }
 
-// setPending stores the pending orders of an addressee.
+// setPending replaces the pending orders of an addressee, and keeps State.pendingCount.
 func (s *State) setPending(addressee id.Seat, orders []pendingOrder) {
 	s.pendingCount += len(orders) - len(s.pending[addressee])
 	if len(orders) == 0 {
@@ -446,12 +592,13 @@ func (s *State) setPending(addressee id.Seat, orders []pendingOrder) {
 	s.pending[addressee] = orders
 }
 
-// loadPending adds an order while a state is loaded. Records are not in the order of these numbers,
-// so sortPending must follow.
-func (s *State) loadPending(addressee id.Seat, d pendingOrder) {
-	s.setPending(addressee, append(s.pending[addressee], d))
+// loadPending adds an order while a state is loaded. Records are not loaded in the order of these
+// ids, so the caller must call sortPending afterwards.
+func (s *State) loadPending(addressee id.Seat, order pendingOrder) {
+	s.setPending(addressee, append(s.pending[addressee], order))
 }
 
+// sortPending sorts the pending orders of each addressee.
 func (s *State) sortPending() {
 	for _, orders := range unsorted(nil, s.pending) {
 		slices.SortFunc(orders, comparePending)

@@ -11,6 +11,24 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file builds the messages that the leader delivers to members: orders and notices.
+//
+// The state stores neither. The leader reads them whenever it delivers, so none is lost with a
+// session or with a leader. A message describes the state at that moment: an order that is sent
+// again has the same id, but may have newer contents.
+//
+// An order is sent until its addressee confirms it. rules_orders.go decides which are pending:
+//
+//	SpawnOrder     A host starts a rank. The order has all that the agent needs to know.
+//	StopRankOrder  A host ends the program of a rank.
+//	StopOrder      A member that has joined ends itself.
+//
+// A notice tells a program, through its host, that a preemption or a drain will end it, or that its
+// time limit is near. Notices are not confirmed. Each message replaces all earlier ones.
+//
+// Scripts in testdata: hosts_orders.txt, hosts_gang.txt, gpus_unrequested.txt, jobs_roles.txt. For
+// notices: preempt_saves.txt, drain_by.txt, time_limit.txt.
+
 // Orders returns the pending orders of a member, ascending; nil if p is not its present
 // incarnation.
 func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
@@ -19,78 +37,170 @@ func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
 		return nil
 	}
 	orders := make([]*musterv1.Order, len(pending))
-	for i, d := range pending {
-		orders[i] = s.order(p, d)
+	for i, order := range pending {
+		orders[i] = s.order(p, order)
 	}
 	return orders
-}
-
-// order returns the message of a pending order.
-func (s *State) order(to *musterv1.ProcRef, d pendingOrder) *musterv1.Order {
-	o := &musterv1.Order{Id: d.id, Proc: to}
-	w := s.worlds[d.subject.World]
-	_, rec := s.lookup(d.subject)
-	if d.kind == orderSpawn {
-		o.What = &musterv1.Order_Spawn{Spawn: s.spawnOrder(w, rec)}
-		return o
-	}
-	op := s.stops[d.operation]
-	if d.kind == orderStopRank {
-		o.What = &musterv1.Order_StopRank{StopRank: &musterv1.StopRankOrder{
-			Proc: rec.ref(), SpawnedBy: rec.spawnedBy(), Operation: d.operation,
-			ProcTimeoutNs: s.timeoutOf(op, op.index[d.subject], w), Reason: op.rec.Reason,
-		}}
-		return o
-	}
-	if s.IsDetached(to) {
-		w = nil // it may have the name of a living world
-	}
-	o.What = &musterv1.Order_Stop{Stop: &musterv1.StopOrder{
-		Operation: d.operation, ProcTimeoutNs: s.timeoutOf(op, op.index[d.subject], w), Reason: op.rec.Reason,
-	}}
-	return o
-}
-
-func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
-	place := placeOf(w.rec, rec.rank)
-	from, to := RanksOf(w.rec, place)
-	n, _ := wanted(w.rec.Spec)
-	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
-	return describeMpirun(w, &musterv1.SpawnOrder{
-		Proc: rec.ref(), Generation: w.rec.Generation, Exec: s.programOf(w), Replica: w.rec.Replica, WorldSize: n,
-		LocalRank: rec.rank - from, LocalWorldSize: to - from, Place: place, Places: PlacesOf(w.rec), Devices: devices,
-		MasterAddress: w.rec.MasterAddress, MasterPort: w.rec.MasterPort, ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
-		Pass: s.passOf(w, rec), ClusterId: s.core.ClusterId, Created: w.rec.Created, Upload: s.ArchiveOf(w.rec), Environment: s.environmentOf(w.rec.Spec),
-		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged, RelaysPmi: s.follows(relaysPMI),
-		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
-		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources, Ulimits: w.rec.Spec.Ulimits,
-		LogFile: s.logFileOf(w, rec.rank), SharesLogFile: SharesLogFile(w.rec.Spec), PlaceDevices: s.fencedDevices(w, place),
-		Private: w.isPrivate(),
-	})
-}
-
-// devicesOf returns the devices that a rank of a place sees, and whether it must see no others. An
-// agent that cannot share them among the ranks leaves the variables alone, as it always has.
-func (s *State) devicesOf(w *world, place, localRank uint32) (devices []string, only bool) {
-	p, _ := w.places.Get(place)
-	switch each, h := w.rec.Spec.GetExec().GetDevicesPerProc(), s.hostAt(p.Host); {
-	case each > 0:
-		return p.Devices[localRank*each : (localRank+1)*each], s.follows(ordersHideOtherDevices)
-	case h.lacks(featureGPUs):
-		return nil, false
-	default:
-		return p.Devices, namesGPUs(w.rec.Spec) || w.rec.SlotGpus && !h.isReserved()
-	}
 }
 
 // PendingOrders returns the number of orders that have not been accepted.
 func (s *State) PendingOrders() int { return s.pendingCount }
 
+// orderMessage returns the message for a pending order.
+func (s *State) order(addressee *musterv1.ProcRef, pending pendingOrder) *musterv1.Order {
+	order := &musterv1.Order{Id: pending.id, Proc: addressee}
+	w := s.worlds[pending.subject.World]
+	_, rec := s.lookup(pending.subject)
+	switch pending.kind {
+	case orderSpawn:
+		order.What = &musterv1.Order_Spawn{Spawn: s.spawnOrder(w, rec)}
+	case orderStopRank:
+		op := s.stops[pending.operation]
+		order.What = &musterv1.Order_StopRank{StopRank: &musterv1.StopRankOrder{
+			Proc:          rec.ref(),
+			SpawnedBy:     rec.spawnedBy(),
+			Operation:     pending.operation,
+			ProcTimeoutNs: s.timeoutOf(op, op.index[pending.subject], w),
+			Reason:        op.rec.Reason,
+		}}
+	case orderStop:
+		op := s.stops[pending.operation]
+		if s.IsDetached(addressee) {
+			w = nil // its seat may name a living world, whose timeout does not apply
+		}
+		order.What = &musterv1.Order_Stop{Stop: &musterv1.StopOrder{
+			Operation:     pending.operation,
+			ProcTimeoutNs: s.timeoutOf(op, op.index[pending.subject], w),
+			Reason:        op.rec.Reason,
+		}}
+	}
+	return order
+}
+
+// spawnOrder returns the order to start a rank of w. member.proto explains its fields.
+func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
+	spec := w.rec.Spec
+	place := placeOf(w.rec, rec.rank)
+	from, to := RanksOf(w.rec, place)
+	worldSize, _ := wanted(spec)
+	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
+	return describeMpirun(w, &musterv1.SpawnOrder{
+		// The identity of the run.
+		Proc:       rec.ref(),
+		Pass:       s.passOf(w, rec),
+		ClusterId:  s.core.ClusterId,
+		Generation: w.rec.Generation,
+		Created:    w.rec.Created,
+		Attempt:    w.rec.Attempt,
+		Replica:    w.rec.Replica,
+
+		// Its position among its peers, and how it finds them.
+		WorldSize:      worldSize,
+		LocalRank:      rec.rank - from,
+		LocalWorldSize: to - from,
+		Place:          place,
+		Places:         PlacesOf(w.rec),
+		MasterAddress:  w.rec.MasterAddress,
+		MasterPort:     w.rec.MasterPort,
+		RelaysPmi:      s.follows(relaysPMI),
+
+		// The program and its user.
+		Exec:         s.programOf(w),
+		Upload:       s.ArchiveOf(w.rec),
+		Environment:  s.environmentOf(spec),
+		UnixUser:     w.rec.UnixUser,
+		Unprivileged: w.rec.Unprivileged,
+
+		// Its room.
+		Devices:      devices,
+		OnlyDevices:  onlyDevices,
+		PlaceDevices: s.fencedDevices(w, place),
+		Resources:    spec.Resources,
+		Ulimits:      spec.Ulimits,
+
+		// Its supervision and its output.
+		ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
+		MaxRestarts:   spec.GetRestart().GetMaxRestarts(),
+		Hang:          spec.GetHang(),
+		LogFile:       s.logFileOf(w, rec.rank),
+		SharesLogFile: SharesLogFile(spec),
+		Private:       w.isPrivate(),
+	})
+}
+
+// devicesOf returns the devices that a rank of a place sees, and whether it must see no others.
+// With devices per proc, each rank has its own. Otherwise the ranks share those of their place.
+func (s *State) devicesOf(w *world, place, localRank uint32) (devices []string, only bool) {
+	p, _ := w.places.Get(place)
+	if perRank := w.rec.Spec.GetExec().GetDevicesPerProc(); perRank > 0 {
+		return p.Devices[localRank*perRank : (localRank+1)*perRank], s.follows(ordersHideOtherDevices)
+	}
+	h := s.hostAt(p.Host)
+	if h.lacks(featureGPUs) {
+		// This agent cannot share devices among ranks. Without any, it leaves the variables alone.
+		return nil, false
+	}
+	// A world that names no GPUs may see all of them, unless it only gets those of its slots.
+	seesOnlySlotGPUs := w.rec.SlotGpus && !h.isReserved()
+	return p.Devices, namesGPUs(w.rec.Spec) || seesOnlySlotGPUs
+}
+
+// featureGPUFence is declared by an agent whose places can open only their own GPUs.
+const featureGPUFence = "gpu-fence"
+
+// fencedDevices returns SpawnOrder.PlaceDevices: the devices that a rank may open, although it sees
+// only its own. Ranks must be able to open the GPUs of their neighbours, or they cannot use NVLink.
+func (s *State) fencedDevices(w *world, place uint32) []string {
+	p, _ := w.places.Get(place)
+	if w.rec.Spec.GetExec().GetDevicesPerProc() == 0 || s.hostAt(p.Host).lacks(featureGPUFence) {
+		return nil
+	}
+	return p.Devices
+}
+
+// programOf returns the program that the hosts of w start now. For a world of a job it adds the
+// present addresses of other roles, and the variables of the job. So agents need to know nothing of
+// jobs.
+func (s *State) programOf(w *world) *musterv1.Exec {
+	r, _ := s.roleOf(w.rec)
+	if r == nil {
+		return w.rec.Spec.Exec
+	}
+	exec := proto.CloneOf(w.rec.Spec.Exec)
+	for _, condition := range r.spec().After {
+		insertRoleAddress(exec, r.job, condition.Role)
+	}
+	// If two variables have the same name, that of the job wins: it comes first, the sort is stable,
+	// and CompactFunc keeps the first.
+	exec.Variables = append(jobVariables(w.rec.Replica), exec.Variables...)
+	slices.SortStableFunc(exec.Variables, func(a, b *musterv1.Label) int { return strings.Compare(a.Key, b.Key) })
+	exec.Variables = slices.CompactFunc(exec.Variables, func(a, b *musterv1.Label) bool { return a.Key == b.Key })
+	return exec
+}
+
+// insertRoleAddress replaces the placeholders for the address and the port of a role of j. It
+// changes the arguments and the variables of exec in place.
+func insertRoleAddress(exec *musterv1.Exec, j *job, roleName string) {
+	addressPlaceholder, portPlaceholder := placeholders(roleName)
+	progress := j.role(roleName).progress()
+	expand := func(text string) string {
+		text = strings.ReplaceAll(text, addressPlaceholder, addressAsText(progress.Address))
+		return strings.ReplaceAll(text, portPlaceholder, decimal(progress.Port))
+	}
+	for i, arg := range exec.Args {
+		exec.Args[i] = expand(arg)
+	}
+	for _, variable := range exec.Variables {
+		variable.Value = expand(variable.Value)
+	}
+}
+
 // unsafeAddress replaces an address that a shell or a program could take for more than text. No
 // host has a name in that domain (RFC 2606).
 const unsafeAddress = "unsafe-address.invalid"
 
-// addressAsText returns an address that a host has chosen, if it is a host name or an IP address.
+// addressAsText returns an address that a host has chosen, if it looks like a host name or an IP
+// address. Otherwise it returns unsafeAddress. A leading dash could be taken for a flag.
 func addressAsText(address string) string {
 	if !consistsOf(address, ".-_:%") || address[0] == '-' {
 		return unsafeAddress
@@ -98,38 +208,13 @@ func addressAsText(address string) string {
 	return address
 }
 
-// programOf returns the program that the hosts of w start now. That of a replica has the present
-// addresses of other roles, and the variables of its job. So agents need to know nothing of jobs.
-func (s *State) programOf(w *world) *musterv1.Exec {
-	r, _ := s.roleOf(w.rec)
-	if r == nil {
-		return w.rec.Spec.Exec
-	}
-	exec := proto.CloneOf(w.rec.Spec.Exec)
-	for _, c := range r.spec().After {
-		address, port := placeholders(c.Role)
-		at := r.job.role(c.Role).progress()
-		fill := func(text string) string {
-			return strings.ReplaceAll(strings.ReplaceAll(text, address, addressAsText(at.Address)), port, decimal(at.Port))
-		}
-		for i, arg := range exec.Args {
-			exec.Args[i] = fill(arg)
-		}
-		for _, v := range exec.Variables {
-			v.Value = fill(v.Value)
-		}
-	}
-	// Of two variables with one name, the job's comes first and stays.
-	exec.Variables = append(jobVariables(w.rec.Replica), exec.Variables...)
-	slices.SortStableFunc(exec.Variables, func(a, b *musterv1.Label) int { return strings.Compare(a.Key, b.Key) })
-	exec.Variables = slices.CompactFunc(exec.Variables, func(a, b *musterv1.Label) bool { return a.Key == b.Key })
-	return exec
-}
-
+// jobVariables returns the environment variables that tell a program its position in its job.
 func jobVariables(r *musterv1.Replica) []*musterv1.Label {
 	variables := []*musterv1.Label{
-		{Key: "MUSTER_JOB", Value: r.Job}, {Key: "MUSTER_ROLE", Value: r.Role},
-		{Key: "MUSTER_REPLICA", Value: decimal(r.Number)}, {Key: "MUSTER_REPLICAS", Value: decimal(r.Replicas)},
+		{Key: "MUSTER_JOB", Value: r.Job},
+		{Key: "MUSTER_ROLE", Value: r.Role},
+		{Key: "MUSTER_REPLICA", Value: decimal(r.Number)},
+		{Key: "MUSTER_REPLICAS", Value: decimal(r.Replicas)},
 	}
 	if r.IsTask {
 		variables = append(variables, &musterv1.Label{Key: "MUSTER_ARRAY_INDEX", Value: decimal(r.Number)})
@@ -139,69 +224,73 @@ func jobVariables(r *musterv1.Replica) []*musterv1.Label {
 
 func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 
-// Programs learn through their hosts that they are to be preempted, or that their time limit is
-// near. The leader reads that from the state whenever it delivers orders, so a notice is not lost
-// with a session or a leader.
+// Notices.
 
-// Notices returns what the programs of a host must know; nil if none of them can get a notice.
+// Notices returns the notices for the programs of a host. The list is empty if there are none at
+// present. The result is nil if none of these programs can get a notice, or if p is no present
+// incarnation of a host.
 func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 	h := s.hostAt(p.GetRank())
-	if p.GetRole() != musterv1.Role_ROLE_HOST || h == nil || s.Present(p) != p.GetIncarnation() || h.lacks(featureNotices) {
+	if p.GetRole() != musterv1.Role_ROLE_HOST || h == nil {
 		return nil
 	}
-	var all *musterv1.Notices
+	if s.Present(p) != p.GetIncarnation() || h.lacks(featureNotices) {
+		return nil
+	}
+	var notices *musterv1.Notices
 	for _, place := range h.places {
 		w := s.worlds[place.World].rec
-		if !w.Spec.GetPreemptible() && w.Spec.GetWarn() == nil && w.Move == nil {
+		mayGetNotices := w.Spec.GetPreemptible() || w.Spec.GetWarn() != nil || w.Move != nil
+		if !mayGetNotices {
 			continue
 		}
-		if all == nil {
-			all = &musterv1.Notices{Host: p}
+		if notices == nil {
+			notices = &musterv1.Notices{Host: p}
 		}
-		for rank, to := RanksOf(w, place.Place); rank < to; rank++ {
+		from, to := RanksOf(w, place.Place)
+		for rank := from; rank < to; rank++ {
 			if _, rec := s.lookup(id.Worker(w.World, rank)); rec.mayRun() {
-				all.Runs = s.appendNotice(all.Runs, w, rec.order)
+				notices.Runs = s.appendNotice(notices.Runs, w, rec.order)
 			}
 		}
 	}
-	return all
+	return notices
 }
 
-// appendNotice appends the notice of a run, if it has one. A program that began after the warning
-// gets none: it may not handle the signal yet.
-func (s *State) appendNotice(to []*musterv1.Notices_Notice, w *musterv1.WorldRecord, order uint64) []*musterv1.Notices_Notice {
-	deadline, preempted := noticeDeadline(w)
-	if !preempted && order > w.Warned {
-		return to
+// appendNotice appends the notice for the run with a spawn order, if it has one. A run that was
+// ordered after the warning of its time limit is not warned: it may not handle the signal yet.
+func (s *State) appendNotice(
+	notices []*musterv1.Notices_Notice, w *musterv1.WorldRecord, order uint64,
+) []*musterv1.Notices_Notice {
+	deadline, isPreempted := noticeDeadline(w)
+	isWarned := order <= w.Warned // both are numbers of the state; Warned is 0 without a warning
+	if !isPreempted && !isWarned {
+		return notices
 	}
-	n := &musterv1.Notices_Notice{Order: order}
-	if preempted {
-		n.Preempted, n.PreemptedInNs = true, max(deadline-s.core.ClockNs, 0)
+	notice := &musterv1.Notices_Notice{Order: order}
+	if isPreempted {
+		notice.Preempted = true
+		notice.PreemptedInNs = max(deadline-s.core.ClockNs, 0)
 	}
-	if order <= w.Warned {
-		n.Warning, n.WarnSignal = w.Warned, w.Spec.GetWarn().GetSignal()
+	if isWarned {
+		notice.Warning = w.Warned
+		notice.WarnSignal = w.Spec.GetWarn().GetSignal()
 	}
-	return append(to, n)
+	return append(notices, notice)
 }
 
-// noticeDeadline returns when a preemption or a drain ends the programs of a world; ok is false if
-// they have no notice of either.
+// noticeDeadline returns when a preemption or a drain ends the programs of a world, whichever is
+// earlier. A drain counts only once it has given notice. ok is false if neither applies.
 func noticeDeadline(w *musterv1.WorldRecord) (atNs int64, ok bool) {
-	if m := w.Move; m.GetNoticeNs() != 0 && (w.Preemption == nil || m.DeadlineNs < w.Preemption.DeadlineNs) {
-		return m.DeadlineNs, true
+	drainGaveNotice := w.Move.GetNoticeNs() != 0
+	switch {
+	case drainGaveNotice && w.Preemption != nil:
+		return min(w.Move.DeadlineNs, w.Preemption.DeadlineNs), true
+	case drainGaveNotice:
+		return w.Move.DeadlineNs, true
+	case w.Preemption != nil:
+		return w.Preemption.DeadlineNs, true
+	default:
+		return 0, false
 	}
-	return w.Preemption.GetDeadlineNs(), w.Preemption != nil
-}
-
-// featureGPUFence is declared by an agent whose places can open only their own GPUs.
-const featureGPUFence = "gpu-fence"
-
-// fencedDevices returns SpawnOrder.PlaceDevices. Ranks must be able to open the GPUs of their
-// neighbours, or they cannot use NVLink.
-func (s *State) fencedDevices(w *world, place uint32) []string {
-	p, _ := w.places.Get(place)
-	if w.rec.Spec.GetExec().GetDevicesPerProc() == 0 || s.hostAt(p.Host).lacks(featureGPUFence) {
-		return nil
-	}
-	return p.Devices
 }
