@@ -9,18 +9,40 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A host gets no new ranks while it is cordoned or draining. Operators request that, and failures
-// on the host cause it.
+// This file decides how a host is cordoned, drained and opened again.
+//
+// A host that is cordoned or draining is closed: it gets no new places. Operators request that, and
+// failures on a host cause a cordon (rules_bad_hosts.go, rules_restart_hosts.go). The state lasts
+// until the host is opened or forgotten, also if its agent leaves and returns.
+//
+//	state          the worlds that run on the host                     see
+//	open           go on                                               changeHostScheduling
+//	cordoned       go on                                               changeHostScheduling
+//	planned drain  go on, or move after a save, until the deadline     planDrain, settleMove
+//	draining       stop, and with a restart policy start elsewhere     drainHost
+//
+// A planned drain is stored as a cordon with a deadline, at which it becomes a drain. Until then, a
+// world leaves the host only where that loses no work: at its end, or at the end of a save. Any
+// request for the whole host without a deadline withdraws the plan.
+//
+// A drain is a fault of the host, so it uses none of a world's restarts. A world whose ranks on the
+// host have all ended only loses its places there, and goes on.
+//
+// These scripts in testdata show the rules: hosts_schedule.txt, hosts_drain_idle.txt,
+// hosts_drain_first.txt, max_grace_drain.txt, drain_by.txt, drain_by_ranks.txt and drain_self.txt.
 
-// applyScheduleHost cordons, drains or opens a host. A drain stops the worlds that run there.
+// applyScheduleHost cordons, drains or opens a host. A request with a deadline plans a drain, and a
+// request that names GPUs applies only to those.
 func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		h := s.pool.byName[q.GetHost()]
 		if h == nil {
 			return refuseNoHost(q.GetHost())
 		}
-		if timeout := q.GetProcTimeoutNs(); timeout < 0 || timeout > maxTimeout || q.GetState() > musterv1.Scheduling_STATE_DRAINING {
-			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns", "%v, or state %v: must be 0 to %v, and a state that exists",
+		timeout := q.GetProcTimeoutNs()
+		if timeout < 0 || timeout > maxTimeout || q.GetState() > musterv1.Scheduling_STATE_DRAINING {
+			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns",
+				"%v, or state %v: must be 0 to %v, and a state that exists",
 				nanoseconds(timeout), q.GetState(), nanoseconds(maxTimeout))
 		}
 		if q.GetByNs() != 0 && s.follows(drainsMayBePlanned) {
@@ -29,45 +51,85 @@ func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Out
 		if len(q.Gpus) > 0 && s.follows(gpusFail) {
 			return s.scheduleGPUs(h, q)
 		}
-		answer := &musterv1.ScheduleHostResponse{}
-		if h.rec.Scheduling.GetState() != q.GetState() || h.rec.Scheduling.GetReason() != clip(q.GetReason()) || h.awaitsDrain() {
-			s.setScheduling(h, q.GetState(), q.GetReason(), s.entry.caller)
-		}
-		if q.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && len(h.rec.Failures) > 0 {
-			s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Failures = nil })
-		}
-		if q.GetState() == musterv1.Scheduling_STATE_DRAINING {
-			answer.Operation, answer.Worlds = s.drain(h, q)
-		}
-		if q.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && s.hostRecord(h).health == musterv1.Health_HEALTH_STOPPED &&
-			!slices.ContainsFunc(h.rec.Gpus, isBarred) {
-			s.removeHost(h, "is forgotten") // it has left, and was known only because it was closed
-		}
-		s.settle()
-		answer.Scheduling, answer.Number = h.rec.Scheduling, s.core.Number
-		return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
+		return s.changeHostScheduling(h, q)
 	})
 }
 
 func refuseNoHost(name string) *musterv1.Outcome {
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "host", "there is no host %.80q: `muster hosts` lists them", name)
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "host",
+		"there is no host %.80q: `muster hosts` lists them", name)
 }
 
-// setScheduling opens or closes a host. caller is empty if a rule does that.
+// drainsItself reports whether a request is the drain of h by its own credential, which needs no
+// operator. A host cannot open itself, since an operator may have closed it. h may be nil.
+func (s *State) drainsItself(r Rights, h *host, q *musterv1.ScheduleHostRequest) bool {
+	if !s.follows(hostsDrainThemselves) || r.Role != roleHost {
+		return false
+	}
+	if h == nil || q.GetState() != musterv1.Scheduling_STATE_DRAINING {
+		return false
+	}
+	if !r.Single { // a credential that several hosts share does not prove which of them calls
+		for _, other := range unsorted(nil, s.pool.hosts) {
+			if other != h && r.owns(other) {
+				return false
+			}
+		}
+	}
+	return r.owns(h)
+}
+
+// changeHostScheduling gives h the state that a request asks for, at once. A request that repeats
+// the present state and reason keeps the time of the first request.
+func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+	present := h.rec.Scheduling
+	isRepeated := present.GetState() == q.GetState() && present.GetReason() == clip(q.GetReason())
+	if !isRepeated || h.awaitsDrain() {
+		s.setScheduling(h, q.GetState(), q.GetReason(), s.entry.caller)
+	}
+	answer := &musterv1.ScheduleHostResponse{}
+	switch q.GetState() {
+	case musterv1.Scheduling_STATE_UNSPECIFIED:
+		s.hostOpened(h)
+	case musterv1.Scheduling_STATE_DRAINING:
+		answer.Operation, answer.Worlds = s.drain(h, q.GetReason(), q.GetProcTimeoutNs())
+	}
+	s.settle()
+	answer.Scheduling = h.rec.Scheduling
+	answer.Number = s.core.Number
+	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
+}
+
+// hostOpened clears the failures of a host that an operator has opened. A host that has left stayed
+// known only because it was closed. So it is forgotten, unless one of its GPUs is still out.
+func (s *State) hostOpened(h *host) {
+	if len(h.rec.Failures) > 0 {
+		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Failures = nil })
+	}
+	hasLeft := s.hostRecord(h).health == musterv1.Health_HEALTH_STOPPED
+	if hasLeft && !slices.ContainsFunc(h.rec.Gpus, isBarred) {
+		s.removeHost(h, "is forgotten")
+	}
+}
+
+// setScheduling opens or closes a host, and withdraws its planned drain. caller is empty if a rule
+// has decided that.
 func (s *State) setScheduling(h *host, state musterv1.Scheduling_State, reason, caller string) {
 	s.putScheduling(h, &musterv1.Scheduling{State: state, Reason: reason, Caller: caller})
 }
 
-// putScheduling completes c, and stores it.
-func (s *State) putScheduling(h *host, c *musterv1.Scheduling) {
-	reason := c.Reason
-	c.Reason, c.SinceNs, c.SinceUnixMs = clip(reason), s.core.ClockNs, s.entry.wallMs
+// putScheduling adds the present time to the next scheduling of h, stores it, and emits an event.
+func (s *State) putScheduling(h *host, next *musterv1.Scheduling) {
+	reason := next.Reason
+	next.Reason = clip(reason)
+	next.SinceNs, next.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
 	s.withdraw(h)
-	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling = c })
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling = next })
 	s.offer(h)
 	s.forgetLater(h)
 	s.reviewMoves(h)
-	text := SchedulingName(c.State)
+
+	text := SchedulingName(next.State)
 	if h.awaitsDrain() {
 		text += fmt.Sprintf(", and is drained in %v", s.drainIn(h))
 	}
@@ -75,92 +137,6 @@ func (s *State) putScheduling(h *host, c *musterv1.Scheduling) {
 		text += ": " + reason
 	}
 	s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "is "+text)
-}
-
-// drain stops the worlds that run on a host, and returns the operation and their names. Worlds with
-// a restart policy start again on other hosts.
-func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint64, names []string) {
-	s.vacateIdle(h)
-	s.grantGrace(h, q.GetProcTimeoutNs())
-	var endings []ending
-	for i, p := range h.places {
-		if i > 0 && h.places[i-1].World == p.World {
-			continue
-		}
-		w := s.worlds[p.World]
-		if s.cutStop(w); w.rec.Stop != 0 {
-			continue
-		}
-		names = append(names, p.World)
-		endings = append(endings, s.leave(w, h, q.GetReason()))
-	}
-	if len(endings) == 0 {
-		return 0, nil
-	}
-	return s.beginStop(endings, false, q.GetProcTimeoutNs(), endings[0].world.rec.FirstCause.Text), names
-}
-
-// grantGrace stores the grace of a drain, if it has one.
-func (s *State) grantGrace(h *host, graceNs int64) {
-	if graceNs == 0 || !s.follows(BoundsHolding) {
-		return
-	}
-	graceNs = s.allowedGrace(graceNs + s.core.ClockNs - h.rec.Scheduling.SinceNs)
-	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.GraceNs = min(graceNs, maxClock) })
-}
-
-// vacateIdle takes the places from a host in which all programs have ended.
-func (s *State) vacateIdle(h *host) {
-	if !s.follows(drainVacatesIdlePlaces) {
-		return
-	}
-	for _, p := range slices.Clone(h.places) {
-		if w := s.worlds[p.World]; w.rec.Stop == 0 && s.hasEnded(w, p) {
-			s.vacate(w, p)
-			s.wait(w)
-		}
-	}
-}
-
-// hasEnded reports whether the programs of all ranks of a place have ended.
-func (s *State) hasEnded(w *world, p *musterv1.PlaceRecord) bool {
-	for rank, to := RanksOf(w.rec, p.Place); rank < to; rank++ {
-		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() != musterv1.Assignment_STATE_ENDED {
-			return false
-		}
-	}
-	return true
-}
-
-// leave returns how w leaves a host that is drained: it ends, or with a restart policy its ranks
-// start again on other hosts.
-func (s *State) leave(w *world, h *host, why string) ending {
-	reason := fmt.Sprintf("host %s is drained", h.name)
-	if why != "" {
-		reason += ": " + why
-	}
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_HOST, reason))
-	if w.rec.Spec.GetRestart() == nil {
-		return ending{world: w, end: stopped(reason)}
-	}
-	return ending{world: w, restarting: s.ranksToRenew(w)}
-}
-
-// takeBack lets another host have a place, unless the present one has accepted a rank there.
-func (s *State) takeBack(w *world, p *musterv1.PlaceRecord) {
-	from, to := RanksOf(w.rec, p.Place)
-	for rank := from; rank < to; rank++ {
-		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() > musterv1.Assignment_STATE_ASSIGNED {
-			return
-		}
-	}
-	for rank := from; rank < to; rank++ {
-		if slot, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.isHosted() {
-			s.unassign(w, slot, rec)
-		}
-	}
-	s.vacate(w, p)
-	s.wait(w)
 }
 
 // SchedulingName returns a scheduling state as the command line shows it.
@@ -174,10 +150,135 @@ func SchedulingName(state musterv1.Scheduling_State) string {
 	return "open"
 }
 
-// A planned drain is a cordon with a deadline, at which it becomes a drain. Until then, a world
-// leaves the host only where that loses no work: at its end, or at the end of a save.
+// Drains.
 
-// drainAt returns when the planned drain of h begins; ok is false if it has none, or h is nil.
+// drainHost stops the worlds that run on a draining host, in one stop operation. It returns that
+// operation and the names of its worlds, or 0 and nil if there are none. A world that is stopping
+// already stays in its own operation, which the drain may shorten. graceNs is the time for each
+// program to end. If it is 0, each world has its own.
+func (s *State) drain(h *host, reason string, graceNs int64) (operation uint64, names []string) {
+	s.vacateIdle(h)
+	s.grantGrace(h, graceNs)
+	var endings []ending
+	for i, p := range h.places {
+		if i > 0 && h.places[i-1].World == p.World { // the places of a world are adjacent
+			continue
+		}
+		w := s.worlds[p.World]
+		s.cutStop(w)
+		if w.rec.Stop != 0 {
+			continue
+		}
+		names = append(names, p.World)
+		endings = append(endings, s.leave(w, h, reason))
+	}
+	if len(endings) == 0 {
+		return 0, nil
+	}
+	cause := endings[0].world.rec.FirstCause.Text // the drain, for all of them
+	return s.beginStop(endings, false, graceNs, cause), names
+}
+
+// vacateEndedPlaces takes from h the places in which all programs have ended, so that a drain does
+// not stop their worlds. A world that is stopping keeps its places.
+func (s *State) vacateIdle(h *host) {
+	if !s.follows(drainVacatesIdlePlaces) {
+		return
+	}
+	for _, p := range slices.Clone(h.places) {
+		if w := s.worlds[p.World]; w.rec.Stop == 0 && s.hasEnded(w, p) {
+			s.vacate(w, p)
+			s.wait(w)
+		}
+	}
+}
+
+// placeHasEnded reports whether the programs of all ranks of a place have ended.
+func (s *State) hasEnded(w *world, p *musterv1.PlaceRecord) bool {
+	from, to := RanksOf(w.rec, p.Place)
+	for rank := from; rank < to; rank++ {
+		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() != musterv1.Assignment_STATE_ENDED {
+			return false
+		}
+	}
+	return true
+}
+
+// setDrainGrace stores when the grace of a drain ends, if the drain has one. The stored time counts
+// from the start of the drain, which is earlier than a repeated request.
+func (s *State) grantGrace(h *host, graceNs int64) {
+	if graceNs == 0 || !s.follows(BoundsHolding) {
+		return
+	}
+	endNs := s.allowedGrace(graceNs + s.core.ClockNs - h.rec.Scheduling.SinceNs)
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.GraceNs = min(endNs, maxClock) })
+}
+
+// allowedDrainGrace cuts the grace of a drain to max-grace if the caller is a host or belongs to a
+// team. The worlds on the caller's host may occupy other hosts, too. Any other caller, such as an
+// administrator, may ask for any grace.
+func (s *State) allowedGrace(graceNs int64) int64 {
+	maxGrace := s.strayGrace() // 0 if there is no bound
+	r := s.entry.rights
+	isBounded := !r.covers("") || r.Role == roleHost
+	if maxGrace != 0 && isBounded {
+		return min(graceNs, maxGrace)
+	}
+	return graceNs
+}
+
+// blameDrain makes the drain of h the first cause of w, and returns how w leaves the host. A world
+// with a restart policy starts its ranks again on other hosts, and any other world is Stopped. The
+// caller begins the stop operation.
+func (s *State) leave(w *world, h *host, why string) ending {
+	reason := fmt.Sprintf("host %s is drained", h.name)
+	if why != "" {
+		reason += ": " + why
+	}
+	s.blame(w, s.newCause(musterv1.Cause_FAULT_HOST, reason))
+	if w.rec.Spec.GetRestart() == nil {
+		return ending{world: w, end: stopped(reason)}
+	}
+	return ending{world: w, restarting: s.ranksToRenew(w)}
+}
+
+// Planned drains.
+
+// planDrain applies a request with a deadline. It does not postpone a drain that has begun. Only an
+// operator can postpone a planned drain, so a script on the host may repeat its request.
+func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
+	drainsWholeHost := q.State == musterv1.Scheduling_STATE_DRAINING && len(q.Gpus) == 0
+	if q.ByNs < 0 || q.ByNs > maxTimeout || !drainsWholeHost {
+		return refuseField(musterv1.Reason_REASON_INVALID, "by_ns",
+			"%v: must be 0 to %v, and is only for the drain of a host",
+			nanoseconds(q.ByNs), nanoseconds(maxTimeout))
+	}
+	plannedNs, isPlanned := h.drainAt()
+	hostWouldPostpone := isPlanned && s.entry.rights.Role == roleHost && plannedNs <= s.core.ClockNs+q.ByNs
+	if !h.isDraining() && !hostWouldPostpone {
+		s.putScheduling(h, &musterv1.Scheduling{
+			State:        musterv1.Scheduling_STATE_CORDONED,
+			Reason:       q.Reason,
+			Caller:       s.entry.caller,
+			DrainByNs:    q.ByNs,
+			DrainGraceNs: s.allowedGrace(q.ProcTimeoutNs),
+		})
+		s.armDrain(h)
+		s.vacateIdle(h)
+	}
+	s.settle()
+	answer := &musterv1.ScheduleHostResponse{
+		Scheduling: h.rec.Scheduling,
+		Number:     s.core.Number,
+		DrainInNs:  int64(s.drainIn(h)),
+	}
+	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
+}
+
+// awaitsDrain reports whether h has a planned drain. It returns false if h is nil.
+func (h *host) awaitsDrain() bool { return h != nil && h.rec.Scheduling.GetDrainByNs() != 0 }
+
+// drainAt returns when the planned drain of h begins. ok is false if h has none, or is nil.
 func (h *host) drainAt() (atNs int64, ok bool) {
 	if !h.awaitsDrain() {
 		return 0, false
@@ -185,67 +286,20 @@ func (h *host) drainAt() (atNs int64, ok bool) {
 	return h.rec.Scheduling.SinceNs + h.rec.Scheduling.DrainByNs, true
 }
 
-func (h *host) awaitsDrain() bool { return h != nil && h.rec.Scheduling.GetDrainByNs() != 0 }
-
-// drainIn returns the time until the planned drain of h, in whole seconds; 0 if it has none.
+// drainIn returns the time until the planned drain of h in whole seconds, or 0 if h has none.
 func (s *State) drainIn(h *host) time.Duration {
 	at, _ := h.drainAt()
 	return nanoseconds(max(at-s.core.ClockNs, 0)).Round(time.Second)
 }
 
-// drainsItself reports whether a request is the drain of h by its own credential. A host cannot
-// open itself, since an operator may have closed it.
-func (s *State) drainsItself(r Rights, h *host, q *musterv1.ScheduleHostRequest) bool {
-	if !s.follows(hostsDrainThemselves) || r.Role != roleHost || h == nil || q.GetState() != musterv1.Scheduling_STATE_DRAINING {
-		return false
-	}
-	if !r.Single { // a credential that several hosts share does not prove which of them calls
-		for _, other := range unsorted(nil, s.pool.hosts) {
-			if other != h && r.owns(other) {
-				return false
-			}
-		}
-	}
-	return r.owns(h)
-}
-
-// planDrain applies a request with a deadline. It does not postpone a drain that has begun. Only an
-// operator postpones a planned one, so a script on the host may repeat its request.
-func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
-	if q.ByNs < 0 || q.ByNs > maxTimeout || q.State != musterv1.Scheduling_STATE_DRAINING || len(q.Gpus) > 0 {
-		return refuseField(musterv1.Reason_REASON_INVALID, "by_ns", "%v: must be 0 to %v, and is only for the drain of a host",
-			nanoseconds(q.ByNs), nanoseconds(maxTimeout))
-	}
-	at, planned := h.drainAt()
-	if stays := h.isDraining() || planned && s.entry.rights.Role == roleHost && at <= s.core.ClockNs+q.ByNs; !stays {
-		s.putScheduling(h, &musterv1.Scheduling{
-			State: musterv1.Scheduling_STATE_CORDONED, Reason: q.Reason, Caller: s.entry.caller,
-			DrainByNs: q.ByNs, DrainGraceNs: s.allowedGrace(q.ProcTimeoutNs),
-		})
-		s.armDrain(h)
-		s.vacateIdle(h)
-	}
-	s.settle()
-	answer := &musterv1.ScheduleHostResponse{Scheduling: h.rec.Scheduling, Number: s.core.Number, DrainInNs: int64(s.drainIn(h))}
-	return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
-}
-
-// allowedGrace cuts the grace of a drain to max-grace, unless an administrator asks for it. The
-// worlds on the caller's host may have other hosts, too.
-func (s *State) allowedGrace(ns int64) int64 {
-	if most, r := s.strayGrace(), s.entry.rights; most != 0 && (!r.covers("") || r.Role == roleHost) {
-		return min(ns, most)
-	}
-	return ns
-}
-
+// armDrain arms the timer for the planned drain of h, if it has one.
 func (s *State) armDrain(h *host) {
 	if at, ok := h.drainAt(); ok {
 		s.timer(Timer{AtNs: at, Kind: TimerDrain, ID: uint64(h.rec.Number)})
 	}
 }
 
-// beginDueDrains drains those of some hosts whose deadline has passed.
+// beginDueDrains drains each host with one of the numbers if its planned drain is due.
 func (s *State) beginDueDrains(numbers []uint32) {
 	for _, number := range numbers {
 		if !s.isDue(TimerDrain, uint64(number)) {
@@ -254,42 +308,68 @@ func (s *State) beginDueDrains(numbers []uint32) {
 		h := s.hostAt(number)
 		plan := h.rec.Scheduling
 		s.setScheduling(h, musterv1.Scheduling_STATE_DRAINING, plan.Reason, plan.Caller)
-		s.drain(h, &musterv1.ScheduleHostRequest{Reason: plan.Reason, ProcTimeoutNs: plan.DrainGraceNs})
+		s.drain(h, plan.Reason, plan.DrainGraceNs)
 	}
 }
 
-// reviewMoves makes settleMove visit the worlds of a host whose plan may have changed.
+// Moves before a planned drain.
+//
+// WorldRecord.move has the deadline of the next planned drain among the hosts of a world. It also
+// has the time at which the programs got notice of that drain. Only worlds with a restart policy
+// get a deadline, and settleMove skips all worlds without one.
+
+// reviewMoves makes settleMove visit the worlds on h, whose planned drain may have changed.
 func (s *State) reviewMoves(h *host) {
 	for _, p := range h.places {
 		w := s.worlds[p.World]
-		if at, ok := h.drainAt(); ok && w.rec.Move.GetDeadlineNs() == 0 && w.rec.Spec.GetRestart() != nil {
+		at, isPlanned := h.drainAt()
+		if isPlanned && w.rec.Move.GetDeadlineNs() == 0 && w.rec.Spec.GetRestart() != nil {
 			s.setMove(w, nonZero(at), 0)
 		}
 		s.reviewMove(w)
 	}
 }
 
+// reviewMove makes settleMove visit w if a planned drain concerns it.
 func (s *State) reviewMove(w *world) {
 	if w.rec.Move.GetDeadlineNs() != 0 {
 		s.touch(w)
 	}
 }
 
-func (s *State) setMove(w *world, deadlineNs, noticeNs int64) {
-	if was := w.rec.Move; was.GetDeadlineNs() != deadlineNs || was.GetNoticeNs() != noticeNs {
-		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-			rec.Move = &musterv1.PlannedMove{DeadlineNs: deadlineNs, NoticeNs: noticeNs}
-		})
-		s.announceNotices(w)
+// settleMove gives w notice of a planned drain or withdraws that notice. It moves w once a save has
+// ended after the notice. The first case that applies decides.
+func (s *State) settleMove(w *world) {
+	if w.rec.Move.GetDeadlineNs() == 0 || w.rec.Stop != 0 || w.isComplete() {
+		return
+	}
+	h, deadline := s.nextDrained(w)
+	now := nonZero(s.core.ClockNs)
+	notice := w.rec.Move.NoticeNs
+	switch {
+	case h == nil || s.endsBy(w, deadline) || !s.hasBegunAnySave(w):
+		s.setMove(w, deadline, 0) // w need not move, or would lose its work
+	case notice == 0:
+		s.setMove(w, deadline, now)
+		s.emitWorld(w, musterv1.Event_KIND_PREEMPTION,
+			fmt.Sprintf("it moves after its next save: host %s is drained in %v", h.name, s.drainIn(h)))
+	case s.awaitsSaveAfter(w, notice):
+		s.setMove(w, deadline, notice) // only the deadline may have changed
+	default:
+		s.setMove(w, deadline, now) // the notice is renewed, so that one save causes one move
+		leaving := s.leave(w, h, h.rec.Scheduling.Reason)
+		s.beginStop([]ending{leaving}, false, h.rec.Scheduling.DrainGraceNs, w.rec.FirstCause.Text)
 	}
 }
 
-// nextDrained returns the host of w whose planned drain is next, and its deadline; nil and 0 if
-// there is none.
+// nextDrained returns the host of w whose planned drain is next, and the deadline of that drain. It
+// skips places that have ended, and returns nil and 0 if no drain is left.
 func (s *State) nextDrained(w *world) (next *host, atNs int64) {
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
 		h := s.hostAt(p.Host)
-		if at, ok := h.drainAt(); ok && (next == nil || at < atNs) && !s.hasEnded(w, p) {
+		at, isPlanned := h.drainAt()
+		isEarliest := next == nil || at < atNs
+		if isPlanned && isEarliest && !s.hasEnded(w, p) {
 			next, atNs = h, nonZero(at)
 		}
 		return true
@@ -297,46 +377,46 @@ func (s *State) nextDrained(w *world) (next *host, atNs int64) {
 	return next, atNs
 }
 
-// endsBy reports whether w reaches its time limit by a time.
+// endsBy reports whether w reaches its time limit at atNs or earlier.
 func (s *State) endsBy(w *world, atNs int64) bool {
 	limit := w.rec.Spec.GetTimeLimitNs()
 	return limit != 0 && limit-TimeUsed(w.rec, s.core.ClockNs) <= atNs-s.core.ClockNs
 }
 
-// settleMove gives w the notice of a planned drain or withdraws it, and moves w after a save.
-func (s *State) settleMove(w *world) {
-	if w.rec.Move.GetDeadlineNs() == 0 || w.rec.Stop != 0 || w.isComplete() {
+// hasBegunAnySave reports whether w has ended a save in any attempt, or is in its first save.
+func (s *State) hasBegunAnySave(w *world) bool {
+	return w.rec.SavedNs != 0 || s.awaitsSaveAfter(w, nonZero(s.core.ClockNs))
+}
+
+// setMove stores the move of w if it has changed. The leader then sends the notices to its hosts.
+func (s *State) setMove(w *world, deadlineNs, noticeNs int64) {
+	if w.rec.Move.GetDeadlineNs() == deadlineNs && w.rec.Move.GetNoticeNs() == noticeNs {
 		return
 	}
-	h, at := s.nextDrained(w)
-	switch now, notice := nonZero(s.core.ClockNs), w.rec.Move.NoticeNs; {
-	case h == nil || s.endsBy(w, at) || w.rec.SavedNs == 0 && !s.awaitsSaveAfter(w, now):
-		s.setMove(w, at, 0)
-	case notice == 0:
-		s.setMove(w, at, now)
-		s.emitWorld(w, musterv1.Event_KIND_PREEMPTION, fmt.Sprintf("it moves after its next save: host %s is drained in %v",
-			h.name, s.drainIn(h)))
-	case s.awaitsSaveAfter(w, notice):
-		s.setMove(w, at, notice)
-	default:
-		s.setMove(w, at, now) // one save causes one move
-		leaving := s.leave(w, h, h.rec.Scheduling.Reason)
-		s.beginStop([]ending{leaving}, false, h.rec.Scheduling.DrainGraceNs, w.rec.FirstCause.Text)
-	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Move = &musterv1.PlannedMove{DeadlineNs: deadlineNs, NoticeNs: noticeNs}
+	})
+	s.announceNotices(w)
 }
 
-// movesFrom reports whether the episode of w takes it off a host before the planned drain of that.
+// movesFrom reports whether the episode of w takes it off h before the planned drain of h.
 func (w *world) movesFrom(h *host) bool {
-	return w.rec.Move.GetNoticeNs() != 0 && w.rec.FirstCause.GetFault() == musterv1.Cause_FAULT_HOST && h.awaitsDrain()
+	hasNotice := w.rec.Move.GetNoticeNs() != 0
+	return hasNotice && w.rec.FirstCause.GetFault() == musterv1.Cause_FAULT_HOST && h.awaitsDrain()
 }
 
-// fitsDrainPlan checks the plan in a stored host.
+// fitsDrainPlan reports whether the planned drain in a stored host is within its bounds.
 func fitsDrainPlan(c *musterv1.Scheduling) bool {
 	by, grace := c.GetDrainByNs(), c.GetDrainGraceNs()
-	return min(by, grace) >= 0 && max(by, grace) <= maxTimeout && (by == 0 || c.State == musterv1.Scheduling_STATE_CORDONED)
+	if min(by, grace) < 0 || max(by, grace) > maxTimeout {
+		return false
+	}
+	return by == 0 || c.State == musterv1.Scheduling_STATE_CORDONED
 }
 
-// fitsMove checks the move in a stored world.
+// fitsMove reports whether the move in a stored world is within its bounds.
 func (s *State) fitsMove(m *musterv1.PlannedMove) bool {
-	return fits(m, MaxName) && s.arePast(m.GetNoticeNs()) && m.GetDeadlineNs() >= -maxClock && m.GetDeadlineNs() <= s.core.ClockNs+maxTimeout
+	deadline := m.GetDeadlineNs()
+	deadlineFits := deadline >= -maxClock && deadline <= s.core.ClockNs+maxTimeout
+	return fits(m, MaxName) && s.arePast(m.GetNoticeNs()) && deadlineFits
 }

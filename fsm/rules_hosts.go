@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -13,18 +12,36 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A host is an agent that runs ranks. It has one lease, and a rank that it runs is as alive as the
-// host until the host reports its end. An agent is recognised by its key.
+// This file decides how hosts join the pool, change their offer, and leave.
+//
+// A host is an agent that runs ranks. The host is known by its name, and its agent is recognised by
+// its key. No two hosts have the same name or the same key. A host has one lease. A rank that it
+// runs is as alive as the host, until the host reports the end of that rank.
+//
+// Each join gives the host a new incarnation. Its effect on the ranks depends on the agent:
+//
+//	the agent                                 the running ranks of the host          see
+//	has a new name and a new key              there are none                         admitHost
+//	has the name and the key, and resumes     go on                                  hostReturned
+//	has the key, resumes and asks to rename   go on under the new name               renameHost
+//	has the name, but is new or kept nothing  fail, but the host keeps its places    hostRestarted
+//	has only the key, of a host not alive     fail, and the former host is removed   admitHost
+//
+// checkHostJoin refuses a late copy of a join, and protects the name and the key of a living host.
+//
+// Between joins, the hello of a host may change its features, its address and its survivors.
+//
+// A host that leaves loses its places, and its running ranks fail (hostLeft). The host is removed
+// at once, unless the state must remember a cordon or a faulty GPU. Such a host is forgotten after
+// the retention (forgetAt). So is a lost host, once it has no places. rules_expiry.go decides when
+// a host is lost.
+//
+// These scripts in testdata show the rules: hosts_pool.txt, hosts_restart.txt, hosts_rename.txt,
+// hosts_renamed.txt, hosts_taken_over.txt, hosts_reserved.txt, hosts_address.txt,
+// hosts_features.txt and hosts_forgotten.txt.
 
-const (
-	maxDevices = 1024
-	// maxReserved bounds the worlds that a host is reserved for.
-	maxReserved = 64
-	// maxHosts bounds the pool.
-	maxHosts = 1 << 16
-)
-
-// joinPool applies the join of a host. It draws no number, since applyJoin has.
+// joinPool applies the join of a host. A repeated join gets the first answer again. applyJoin has
+// already drawn the number of the command.
 func (s *State) joinPool(j *musterv1.JoinRequest) *musterv1.Outcome {
 	if out := checkHostSpec(j); out != nil {
 		return out
@@ -43,98 +60,97 @@ func (s *State) joinPool(j *musterv1.JoinRequest) *musterv1.Outcome {
 	return s.admitHost(h, j)
 }
 
-// renamedHost returns the host that keeps its ranks under the name of a join; nil if there is none.
-func (s *State) renamedHost(j *musterv1.JoinRequest) *host {
-	if h := s.pool.byKey[j.Key]; h != nil && h.name != j.Machine && j.Rename && j.Resumes && s.follows(hostsMayRename) {
-		return h
-	}
-	return nil
-}
+const (
+	// maxDevices bounds the devices of a host.
+	maxDevices = 1024
+	// maxReserved bounds the worlds that a host is reserved for.
+	maxReserved = 64
+	// maxHosts bounds the pool.
+	maxHosts = 1 << 16
+)
 
-// renameHost admits the agent of a host under another name. It replaces a host that has this name,
-// and inherits its cordon as any other agent would.
-func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
-	if replaced := s.pool.byName[j.Machine]; replaced != nil {
-		s.removeHost(replaced, "was replaced by host "+h.name)
-		if closed := replaced.rec.Scheduling; closed.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED && !h.isDraining() && !h.awaitsDrain() {
-			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, closed.Reason, closed.Caller)
-		}
-	}
-	s.core.LastHostRemoval = s.core.Number // a late copy of a join must not take the former name
-	name := s.shared.pointer(j.Machine)
-	for m, w := range s.ranksOn(h) {
-		if slot, rec := s.lookup(m); rec.isHosted() && rec.machine() == h.name && rec.assigned() != musterv1.Assignment_STATE_ENDED {
-			rec = rec.clone()
-			rec.machineName = name
-			s.replaceMember(w, slot, rec)
-		}
-	}
-	return s.admitHost(h, j)
-}
-
-// checkHostSpec refuses a host that offers what no host can have.
+// checkHostSpec refuses a join that lacks a key or a name, or offers what no host can have.
 func checkHostSpec(j *musterv1.JoinRequest) *musterv1.Outcome {
+	const invalid = musterv1.Reason_REASON_INVALID
 	spec := j.GetHost()
 	switch {
 	case j.Key == "":
-		return refuseField(musterv1.Reason_REASON_INVALID, "key", "missing: an agent is recognised by its key")
+		return refuseField(invalid, "key", "missing: an agent is recognised by its key")
 	case j.Machine == "":
-		return refuseField(musterv1.Reason_REASON_INVALID, "machine", "missing: it is the name of the host")
+		return refuseField(invalid, "machine", "missing: it is the name of the host")
 	case spec.GetSlots() == 0 || spec.GetSlots() > maxPerHost:
-		return refuseField(musterv1.Reason_REASON_INVALID, "host.slots", "%d: must be 1 to %d", spec.GetSlots(), maxPerHost)
+		return refuseField(invalid, "host.slots", "%d: must be 1 to %d", spec.GetSlots(), maxPerHost)
 	case len(spec.Devices) > maxDevices || len(spec.Worlds) > maxReserved || proto.Size(spec) > MaxRequest/2:
-		return refuseField(musterv1.Reason_REASON_INVALID, "host", "%d devices and %d worlds: at most %d and %d",
+		return refuseField(invalid, "host", "%d devices and %d worlds: at most %d and %d",
 			len(spec.Devices), len(spec.Worlds), maxDevices, maxReserved)
-	}
-	if spec.MilliCpus > MaxMilliCPUs || spec.MemoryBytes > MaxMemory {
-		return refuseField(musterv1.Reason_REASON_INVALID, "host", "%s", tooManyResources)
+	case spec.MilliCpus > MaxMilliCPUs || spec.MemoryBytes > MaxMemory:
+		return refuseField(invalid, "host", "%s", tooManyResources)
 	}
 	if err := ValidateFeatures(spec.Features); err != nil {
-		return refuseField(musterv1.Reason_REASON_INVALID, "host.features", "%v", err)
+		return refuseField(invalid, "host.features", "%v", err)
 	}
 	for i, device := range spec.Devices {
 		if device == "" || len(device) > MaxName || slices.Contains(spec.Devices[:i], device) {
-			return refuseField(musterv1.Reason_REASON_INVALID, "host.devices", "device %.80q is empty, too long or given twice", device)
+			return refuseField(invalid, "host.devices", "device %.80q is empty, too long or given twice", device)
 		}
 	}
 	for _, r := range spec.Worlds {
 		if !fitsWorldName(r.GetWorld()) {
-			return refuseField(musterv1.Reason_REASON_INVALID, "host.worlds", "a world's name has %d bytes: must be 1 to %d", len(r.GetWorld()), MaxName)
+			return refuseField(invalid, "host.worlds", "a world's name has %d bytes: must be 1 to %d",
+				len(r.GetWorld()), MaxName)
 		}
 	}
 	return nil
 }
 
-// checkHostJoin refuses a join that is older than the last change of the host, or whose name
-// another agent holds. h is nil if the name is free.
+// checkHostJoin refuses a join that is older than the last change of the host, or whose key or name
+// belongs to another agent. h is the host that has the name, or nil if the name is free.
 func (s *State) checkHostJoin(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	renamed := s.renamedHost(j)
 	if renamed != nil && s.hostRecord(renamed).incarnation > j.Issued {
 		return s.refuseStaleHost(j)
 	}
-	if other := s.pool.byKey[j.Key]; other != nil && other != h && other != renamed && s.hostRecord(other).isAlive() {
+	other := s.pool.byKey[j.Key]
+	isKeyOfOther := other != nil && other != h && other != renamed
+	if isKeyOfOther && s.hostRecord(other).isAlive() {
 		return refuse(musterv1.Reason_REASON_ALREADY_EXISTS,
 			"host %s has the key of host %s, which is alive: if the state directory was copied from there, give this agent a new one (--state-dir); "+
-				"if the host was renamed, wait %v", j.Machine, other.name, nanoseconds(s.leaseLeft(other)).Round(time.Second))
+				"if the host was renamed, wait %v",
+			j.Machine, other.name, nanoseconds(s.leaseLeft(other)).Round(time.Second))
 	}
 	if h == nil {
-		if s.core.LastHostRemoval > j.Issued {
-			return s.refuseStaleHost(j)
-		}
-		if renamed != nil {
-			return nil // the pool does not grow
-		}
-		if len(s.pool.hosts) >= maxHosts {
-			return refuse(musterv1.Reason_REASON_FULL, "there are %d hosts: let some leave", len(s.pool.hosts))
-		}
-		return s.checkShare("hosts", 1, len(s.pool.hosts), maxHosts, countOf(s.pool.hosts, func(h *host) string { return h.rec.Team }))
+		return s.checkFreeHostName(j, renamed != nil)
 	}
+	return s.checkTakenHostName(h, j)
+}
+
+// checkFreeHostName checks a join under a name that no host has. The state keeps no trace of a
+// removed host, so the removal of any host makes an earlier join stale.
+func (s *State) checkFreeHostName(j *musterv1.JoinRequest, isRename bool) *musterv1.Outcome {
+	if s.core.LastHostRemoval > j.Issued {
+		return s.refuseStaleHost(j)
+	}
+	if isRename {
+		return nil // the pool does not grow
+	}
+	if len(s.pool.hosts) >= maxHosts {
+		return refuse(musterv1.Reason_REASON_FULL, "there are %d hosts: let some leave", len(s.pool.hosts))
+	}
+	hostsOfTeam := countOf(s.pool.hosts, func(h *host) string { return h.rec.Team })
+	return s.checkShare("hosts", 1, len(s.pool.hosts), maxHosts, hostsOfTeam)
+}
+
+// checkTakenHostName checks a join under the name of h. While the lease runs, another agent gets
+// the name only if it asks to take over, or if the leader has seen the present agent go.
+func (s *State) checkTakenHostName(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	present := s.hostRecord(h)
 	if present.incarnation > j.Issued {
 		return s.refuseStaleHost(j)
 	}
-	gone := j.HolderGoneNs != 0 && j.HolderGoneNs == s.lastReport.at(h.slot)
-	if present.isAlive() && s.leaseLeft(h) >= 0 && present.key() != j.Key && !j.TakeOver && !gone {
+	holderIsGone := j.HolderGoneNs != 0 && j.HolderGoneNs == s.lastReport.at(h.slot) // and has not reported since
+	mayReplace := present.key() == j.Key || j.TakeOver || holderIsGone
+	leaseRuns := present.isAlive() && s.leaseLeft(h) >= 0
+	if leaseRuns && !mayReplace {
 		return refuse(musterv1.Reason_REASON_ALREADY_EXISTS,
 			"another agent is host %s, and its lease still runs: give this agent another name (--machine), stop the other one and wait %v, or take over (--take-over)",
 			j.Machine, nanoseconds(s.leaseLeft(h)).Round(time.Second))
@@ -142,64 +158,117 @@ func (s *State) checkHostJoin(h *host, j *musterv1.JoinRequest) *musterv1.Outcom
 	return nil
 }
 
+// refuseStaleHost refuses a join that may be a late copy. The agent can send it again.
 func (s *State) refuseStaleHost(j *musterv1.JoinRequest) *musterv1.Outcome {
 	return s.refuseNumber(musterv1.Reason_REASON_STALE,
 		"host %s has changed since the request was first sent (number %d now): send it again with issued = that number if you still mean it",
 		j.Machine, s.core.Number)
 }
 
-// leaseLeft returns the time until the lease of a host ends, in nanoseconds; negative after it.
+// leaseLeft returns the time until the lease of a host ends, in nanoseconds. The time is negative
+// once the lease has ended.
 func (s *State) leaseLeft(h *host) int64 {
 	return s.expiryDeadline(s.hostRecord(h), s.lastReport.at(h.slot)) - s.core.ClockNs
 }
 
-// admitHost makes the caller a host, under a new incarnation. If it is the same agent as before, it
-// keeps the programs that it runs; the programs of any other earlier agent have ended.
-func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
-	hostRec := &musterv1.HostRecord{Spec: j.Host}
-	if other := s.pool.byKey[j.Key]; other != nil && other != h {
-		hostRec.Scheduling, hostRec.Failures = other.rec.Scheduling, other.rec.Failures // it stays cordoned under a new name
-		hostRec.Gpus = other.rec.Gpus
-		s.removeHost(other, "has another name now")
+// renamedHost returns the host that a join gives another name, or nil if the join is no rename.
+func (s *State) renamedHost(j *musterv1.JoinRequest) *host {
+	h := s.pool.byKey[j.Key]
+	if h == nil || h.name == j.Machine {
+		return nil
 	}
-	earlier, same := s.hostRecord(h), false
+	if j.Rename && j.Resumes && s.follows(hostsMayRename) {
+		return h
+	}
+	return nil
+}
+
+// renameHost admits the agent of h under another name. The host keeps its ranks. It replaces any
+// host that has the new name, and inherits the cordon of that host as any other agent would.
+func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
+	if replaced := s.pool.byName[j.Machine]; replaced != nil {
+		s.removeHost(replaced, "was replaced by host "+h.name)
+		inherited := replaced.rec.Scheduling
+		hasOwnDrain := h.isDraining() || h.awaitsDrain() // which a cordon would cancel
+		if inherited.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED && !hasOwnDrain {
+			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, inherited.Reason, inherited.Caller)
+		}
+	}
+	s.core.LastHostRemoval = s.core.Number // a late copy of a join must not take the former name
+	s.renameMachineOfRanks(h, j.Machine)
+	return s.admitHost(h, j)
+}
+
+// renameMachineOfRanks stores the new name of h in those of its ranks that have not ended.
+func (s *State) renameMachineOfRanks(h *host, newName string) {
+	name := s.shared.pointer(newName)
+	for seat, w := range s.ranksOn(h) {
+		slot, rec := s.lookup(seat)
+		if rec.isHosted() && rec.machine() == h.name && rec.assigned() != musterv1.Assignment_STATE_ENDED {
+			rec = rec.clone()
+			rec.machineName = name
+			s.replaceMember(w, slot, rec)
+		}
+	}
+}
+
+// admitHost makes the caller a host, under a new incarnation. h is the host that the caller
+// succeeds, or nil. If the same agent resumes, it keeps the programs that it runs. The programs of
+// any other earlier agent have ended.
+func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
+	// An agent that had another name stays cordoned, and keeps its failures and the state of its GPUs.
+	hostRec := &musterv1.HostRecord{Spec: j.Host}
+	if former := s.pool.byKey[j.Key]; former != nil && former != h {
+		hostRec.Scheduling = former.rec.Scheduling
+		hostRec.Failures = former.rec.Failures
+		hostRec.Gpus = former.rec.Gpus
+		s.removeHost(former, "has another name now")
+	}
+
+	// A new host gets a number. The successor of h gets the whole record of h instead.
+	earlier := s.hostRecord(h)
+	resumes := h != nil && j.Resumes && j.Key == earlier.key()
 	if h == nil {
 		hostRec.Number = s.freeHostNumber()
 	} else {
-		same = j.Resumes && j.Key == earlier.key()
 		s.supersede(s.pool.members, earlier)
 		hostRec = proto.CloneOf(h.rec)
 		hostRec.Spec = j.Host
 		s.withdraw(h)
 		s.dropHost(h)
 	}
-	hostRec.Owner, hostRec.Team = s.entry.rights.owner(), s.entry.rights.Team
+	hostRec.Owner = s.entry.rights.owner()
+	hostRec.Team = s.entry.rights.Team
 	s.bindHost(j.Machine)
-	rec := s.recordOfJoin(id.Host(hostRec.Number), musterv1.Mode_MODE_MANAGED_BY_SYSTEM, j, s.core.Settings.Timeouts)
-	if same {
-		rec.setHighestOrder(earlier.highestOrder())
+
+	// Store the member record and the host record. The places of h stay on the host.
+	member := s.recordOfJoin(id.Host(hostRec.Number), musterv1.Mode_MODE_MANAGED_BY_SYSTEM, j, s.core.Settings.Timeouts)
+	if resumes {
+		member.setHighestOrder(earlier.highestOrder())
 	}
-	s.putAlive(s.pool.members, rec)
-	now := s.addHost(hostRec)
+	s.putAlive(s.pool.members, member)
+	admitted := s.addHost(hostRec)
 	if h != nil {
-		now.places, now.used = h.places, h.used
+		admitted.places, admitted.used = h.places, h.used
 	}
-	s.putHost(now, hostRec)
-	s.armDrain(now)
-	s.emitHost(now, musterv1.Event_KIND_PROC_JOINED, "joined")
+	s.putHost(admitted, hostRec)
+	s.armDrain(admitted)
+	s.emitHost(admitted, musterv1.Event_KIND_PROC_JOINED, "joined")
+
+	// Apply the effects on worlds. The agent may offer less than its predecessor.
 	for _, r := range j.Host.Worlds {
-		s.reserve(now, r)
+		s.reserve(admitted, r)
 	}
 	switch {
-	case same:
-		s.hostReturned(now, earlier)
+	case resumes:
+		s.hostReturned(admitted, earlier)
 	case h != nil:
-		s.hostRestarted(now)
+		s.hostRestarted(admitted)
 	}
-	s.offer(now)
-	s.offeredDevicesChanged(now)
-	s.leaveUnfit(now.places)
-	return s.joined(0, rec)
+	s.offer(admitted)
+	s.offeredDevicesChanged(admitted)
+	s.leaveUnfit(admitted.places)
+	return s.joined(0, member)
 }
 
 // freeHostNumber returns the lowest number that no host has.
@@ -214,17 +283,15 @@ func (s *State) freeHostNumber() uint32 {
 	return number
 }
 
-// reserve lets a world know of a host that is reserved for it. A world that is unknown is created,
-// unless the host asks for a generation that has been.
+// noteReservedWorld links a joining host to a world that it is reserved for. Unless the host names
+// a generation, an unknown world is created, and a world without an owner goes to the host's team.
 func (s *State) reserve(h *host, r *musterv1.ReservedWorld) {
-	name := r.World
-	w := s.worlds[name]
+	w := s.worlds[r.World]
 	if r.Generation == 0 {
 		s.own(w)
-	}
-	if w == nil && r.Generation == 0 && s.coversName(s.entry.rights, name) && s.jobWithName(name) == nil &&
-		s.latestEnded(name) == nil && s.core.Phase == musterv1.Phase_PHASE_RUNNING && s.checkWorldCount() == nil {
-		w = s.createWorld(name, s.core.Number, nil)
+		if w == nil && s.mayCreateReservedWorld(r.World) {
+			w = s.createWorld(r.World, s.core.Number, nil)
+		}
 	}
 	if w != nil && h.isReservedFor(w.rec) {
 		w.reserved.Set(h.name, h)
@@ -233,7 +300,20 @@ func (s *State) reserve(h *host, r *musterv1.ReservedWorld) {
 	}
 }
 
-// hostReturned lets the worlds of an agent that has joined again go on.
+// mayCreateReservedWorld reports whether a joining host may create the world of a name that no
+// living world has.
+func (s *State) mayCreateReservedWorld(name string) bool {
+	if !s.coversName(s.entry.rights, name) {
+		return false
+	}
+	if s.jobWithName(name) != nil || s.latestEnded(name) != nil {
+		return false
+	}
+	return s.core.Phase == musterv1.Phase_PHASE_RUNNING && s.checkWorldCount() == nil
+}
+
+// hostReturned lets the worlds of h go on after the same agent has got a new member record. Worlds
+// whose ranks meet at h get its present address, and the leader sends the pending orders again.
 func (s *State) hostReturned(h *host, earlier *record) {
 	rec := s.hostRecord(h)
 	for _, p := range h.places {
@@ -247,34 +327,143 @@ func (s *State) hostReturned(h *host, earlier *record) {
 	}
 }
 
-// declareAddress stores the address in the hello of a host. Ranks that start from now on get it as
-// that of rank 0.
-func (s *State) declareAddress(hm *musterv1.HelloMember) {
-	h := s.hostAt(hm.Proc.GetRank())
-	if !s.follows(hostsMayChangeAddress) || h == nil || hm.Address == "" || len(hm.Address) > MaxName || hm.Address == s.hostRecord(h).address() {
-		return
-	}
-	earlier := s.hostRecord(h)
-	rec := earlier.clone()
-	rec.setTexts(earlier.key(), hm.Address, []byte(earlier.nonce()))
-	s.replaceMember(s.pool.members, h.slot, rec)
-	s.hostReturned(h, earlier)
-}
-
-// hostRestarted fails the programs that ended with the earlier agent. Spawn orders that it had not
-// accepted get a new incarnation, because the agent may have acted on them.
+// hostRestarted fails the programs that ended with the earlier agent of h. Ranks whose spawn orders
+// that agent had not accepted get a new incarnation and a new order, because it may have acted on
+// the old ones.
 func (s *State) hostRestarted(h *host) {
 	s.endRanksOf(h, "its host was restarted", s.unassign)
 	if s.follows(restartAwaitsOrders) {
-		s.hostTargetsDone(h, false) // those of mayStillStart: the new agent never had their orders
+		// A stop may wait for ranks that mayStillStart, but the new agent never had their orders.
+		s.hostTargetsDone(h, false)
 	}
 	for _, p := range h.places {
 		s.scheduleSpawns(s.worlds[p.World])
 	}
 }
 
-// releasePlaces ends the ranks of a host that has gone. Other hosts can take the places whose ranks
-// were not started.
+// offeredDevicesChanged notes for the scheduler that the end of a world on h may free other room
+// than before: see roomFreedBy.
+func (s *State) offeredDevicesChanged(h *host) {
+	for _, p := range h.places {
+		s.worldChanged(s.worlds[p.World])
+	}
+}
+
+// The hello of a host.
+
+// declareFeatures stores the features, processors and memory from the hello of a host. It ignores
+// values that no host can have. Rules of version 1 drop all three from a join. Version 2 begins
+// with a new leader, which every host greets. So an agent that was upgraded before the servers need
+// not join again.
+func (s *State) declareFeatures(hm *musterv1.HelloMember) {
+	h := s.hostAt(hm.Proc.GetRank())
+	if !s.follows(HostsDeclareFeatures) || h == nil {
+		return
+	}
+	spec := h.rec.Spec
+	cpus := cmp.Or(hm.MilliCpus, spec.MilliCpus)
+	memory := cmp.Or(hm.MemoryBytes, spec.MemoryBytes)
+	if slices.Equal(spec.Features, hm.Features) && cpus == spec.MilliCpus && memory == spec.MemoryBytes {
+		return
+	}
+	rec := proto.CloneOf(h.rec)
+	rec.Spec.Features = hm.Features
+	rec.Spec.MilliCpus = cpus
+	rec.Spec.MemoryBytes = memory
+	if s.checkHostRecord(rec) != nil {
+		return
+	}
+	s.withdraw(h)
+	s.putHost(h, rec)
+	s.offer(h)
+	s.leaveUnfit(h.places)
+}
+
+// declareAddress stores the address from the hello of a host. If the host has rank 0 of a world,
+// the ranks that start later meet at the new address.
+func (s *State) declareAddress(hm *musterv1.HelloMember) {
+	h := s.hostAt(hm.Proc.GetRank())
+	if !s.follows(hostsMayChangeAddress) || h == nil {
+		return
+	}
+	earlier := s.hostRecord(h)
+	if hm.Address == "" || len(hm.Address) > MaxName || hm.Address == earlier.address() {
+		return
+	}
+	rec := earlier.clone()
+	rec.setTexts(earlier.key(), hm.Address, []byte(earlier.nonce()))
+	s.replaceMember(s.pool.members, h.slot, rec)
+	s.hostReturned(h, earlier)
+}
+
+// noteSurvivors stores the survivors from the hello of a host.
+//
+// A survivor is a process that hangs in the kernel, so that SIGKILL does not end it. Its world goes
+// on without it. Its host names it in each hello, and offers neither its slot nor its devices until
+// it has ended.
+func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
+	h := s.hostAt(hm.Proc.GetRank())
+	if !s.follows(BoundsHolding) || h == nil {
+		return
+	}
+	survivors := fittingSurvivors(hm.Survivors)
+	isSame := func(a, b *musterv1.Survivor) bool { return proto.Equal(a, b) }
+	if slices.EqualFunc(h.rec.Survivors, survivors, isSame) {
+		return
+	}
+	s.withdraw(h)
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Survivors = survivors })
+	s.offer(h)
+	s.offeredDevicesChanged(h)
+}
+
+// maxSurvivorBytes bounds the survivors in the record of a host. Further survivors are ignored.
+const maxSurvivorBytes = 16 << 10
+
+// fittingSurvivors returns the first survivors that fit in the record of a host.
+func fittingSurvivors(all []*musterv1.Survivor) []*musterv1.Survivor {
+	const framing = 8 // bytes for the tag and the length of each
+	size := 0
+	for i, survivor := range all {
+		size += framing + proto.Size(survivor)
+		if size > maxSurvivorBytes {
+			return all[:i:i]
+		}
+	}
+	return all
+}
+
+// The end of a host.
+
+// hostLeft applies the leave of a host, whose member record is rec. A host that is cordoned or
+// draining stays known for the retention, so that it is still closed when it returns. So does a
+// host with a GPU that is out, or was out lately.
+func (s *State) hostLeft(rec *record) {
+	h := s.hostAt(rec.rank)
+	isOpen := h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED
+	if isOpen && !s.hasGPUTrouble(h) {
+		s.removeHost(h, "left")
+		return
+	}
+	s.releasePlaces(h, "left")
+	s.withdraw(h)
+	left := rec.clone()
+	left.setHealth(musterv1.Health_HEALTH_STOPPED, "left")
+	s.replaceMember(s.pool.members, h.slot, left)
+	s.offer(h)
+	s.forgetLater(h)
+}
+
+// removeHost removes a host and all that is known of it. why is as for vacateHost.
+func (s *State) removeHost(h *host, why string) {
+	s.releasePlaces(h, why)
+	s.withdraw(h)
+	s.dropHostRecords(h)
+	s.core.LastHostRemoval = s.core.Number
+}
+
+// vacateHost ends the ranks of a host that has gone, and takes all its places. Other hosts can get
+// the places whose ranks were not started. why continues a sentence about the host, such as "left".
 func (s *State) releasePlaces(h *host, why string) {
 	s.hostTargetsDone(h, false)
 	s.endRanksOf(h, "its host "+why, s.unassign)
@@ -286,81 +475,23 @@ func (s *State) releasePlaces(h *host, why string) {
 	s.emitHost(h, musterv1.Event_KIND_PROC_LEFT, why)
 }
 
-// unassign takes a rank that has not begun back from its host.
-func (s *State) unassign(w *world, slot Slot, rec *record) {
-	s.cancelSpawn(w, rec)
-	fresh := rec.clone()
-	fresh.incarnation, fresh.order, fresh.machineName = s.draw(), 0, nil
-	fresh.setAssigned(musterv1.Assignment_STATE_ASSIGNED)
-	s.replaceMember(w, slot, fresh)
-}
-
-// removeHost removes a host and all that is known of it.
-func (s *State) removeHost(h *host, why string) {
-	s.releasePlaces(h, why)
-	s.withdraw(h)
-	s.dropHost(h)
-	s.dropMember(s.pool.members, h.slot)
-	s.entry.digest.dropped("host", h.rec)
-	s.core.LastHostRemoval = s.core.Number
-}
-
-// hostLeft applies that a host leaves. One that is cordoned stays known for the retention, so that
-// it is still cordoned when it returns. So does one with a GPU that is out, or was lately.
-func (s *State) hostLeft(rec *record) {
-	h := s.hostAt(rec.rank)
-	if h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && !s.hasGPUTrouble(h) {
-		s.removeHost(h, "left")
-		return
-	}
-	s.releasePlaces(h, "left")
-	s.withdraw(h)
-	fresh := rec.clone()
-	fresh.setHealth(musterv1.Health_HEALTH_STOPPED, "left")
-	s.replaceMember(s.pool.members, h.slot, fresh)
-	s.offer(h)
-	s.forgetLater(h)
-}
-
-// forgetLater sets the deadline after which a lost host is forgotten, if it has one now.
-func (s *State) forgetLater(h *host) {
-	t := Timer{Kind: TimerMember, Slot: h.slot, ID: s.recs.at(h.slot).incarnation}
-	if at, ok := s.Deadline(t); ok && !s.recs.at(h.slot).isAlive() {
-		t.AtNs = at
-		s.timer(t)
-	}
-}
-
-// forgetAt returns when a host is forgotten that is no longer alive; ok is false while it has
-// places. If it was closed after its last report, its retention begins then.
-func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
-	since := s.lastReport.at(h.slot)
-	if h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
-		since = max(since, h.rec.Scheduling.SinceNs)
-	}
-	retention := s.core.Settings.GetRetentionNs()
-	if slices.ContainsFunc(h.rec.Gpus, isBarred) { // a repair takes days
-		retention = max(retention, relapseNs)
-	}
-	return since + retention, len(h.places) == 0
-}
-
-// endRanksOf fails the ranks whose spawn orders a host had accepted, and calls pending for those
-// whose orders it had not.
-func (s *State) endRanksOf(h *host, why string, pending func(*world, Slot, *record)) {
-	for m, w := range s.ranksOn(h) {
-		if slot, rec := s.lookup(m); rec.isRunning() {
+// endRanksOf fails the ranks whose spawn orders h had accepted. It then calls notAccepted for each
+// other rank of h that waits for its start.
+func (s *State) endRanksOf(h *host, why string, notAccepted func(*world, Slot, *record)) {
+	for seat, w := range s.ranksOn(h) {
+		if slot, rec := s.lookup(seat); rec.isRunning() {
 			s.rankVanished(w, slot, rec, why)
 		}
 	}
-	for m, w := range s.ranksOn(h) { // afterwards, since the end of a rank can order another one
-		if slot, rec := s.lookup(m); rec.assigned() == musterv1.Assignment_STATE_ASSIGNED {
-			pending(w, slot, rec)
+	// This is a second pass, since the end of one rank can order the start of another.
+	for seat, w := range s.ranksOn(h) {
+		if slot, rec := s.lookup(seat); rec.assigned() == musterv1.Assignment_STATE_ASSIGNED {
+			notAccepted(w, slot, rec)
 		}
 	}
 }
 
-// ranksOn yields the seats of the ranks that a host has, with their worlds.
+// ranksOn yields the seats of all ranks in the places of h, with their worlds.
 func (s *State) ranksOn(h *host) func(func(id.Seat, *world) bool) {
 	places := h.places
 	return func(yield func(id.Seat, *world) bool) {
@@ -376,169 +507,32 @@ func (s *State) ranksOn(h *host) func(func(id.Seat, *world) bool) {
 	}
 }
 
-// emitHost emits an event about a host.
+// armForgetHost arms the timer after which h is forgotten. It does nothing while h is alive or has
+// places.
+func (s *State) forgetLater(h *host) {
+	rec := s.recs.at(h.slot)
+	t := Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}
+	if at, ok := s.Deadline(t); ok && !rec.isAlive() {
+		t.AtNs = at
+		s.timer(t)
+	}
+}
+
+// forgetAt returns when a host that is not alive is forgotten. ok is false while it has places. The
+// retention begins at its last report, or when the host was closed if that is later.
+func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
+	since := s.lastReport.at(h.slot)
+	if h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
+		since = max(since, h.rec.Scheduling.SinceNs)
+	}
+	retention := s.core.Settings.GetRetentionNs()
+	if slices.ContainsFunc(h.rec.Gpus, isBarred) { // the repair of a GPU takes days
+		retention = max(retention, relapseNs)
+	}
+	return since + retention, len(h.places) == 0
+}
+
+// emitHost emits an event about a host. text follows the name of the host.
 func (s *State) emitHost(h *host, kind musterv1.Event_Kind, text string) {
 	s.emitMember(s.pool.members, kind, s.hostRecord(h), fmt.Sprintf("host %s %s", h.name, text))
 }
-
-// An agent drops the parts of an order that it does not know. So it declares its features, and a
-// world only gets hosts that have all those that it needs: those that it names, and those that its
-// settings imply.
-
-const (
-	maxFeatures    = 32
-	maxFeatureName = 32
-)
-
-// ValidateFeatures checks the features of a host, or those that a world needs.
-func ValidateFeatures(features []string) error {
-	if len(features) > maxFeatures {
-		return fmt.Errorf("%d features: at most %d", len(features), maxFeatures)
-	}
-	other := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
-	for i, name := range features {
-		if name == "" || len(name) > maxFeatureName || strings.ContainsFunc(name, other) {
-			return fmt.Errorf("feature %+.80q: use 1 to %d lower case letters, digits or '-'", name, maxFeatureName)
-		}
-		if i > 0 && features[i-1] >= name {
-			return fmt.Errorf("feature %s follows %s: sort them, and give each once", name, features[i-1])
-		}
-	}
-	return nil
-}
-
-const (
-	featureSignalGroup = "signal-group" // it knows Exec.SignalTo
-	featureNotices     = "notices"      // it knows Notices
-	featureUpload      = "upload"       // it knows SpawnOrder.Upload
-	// Earlier agents take ranks with the same devices for rivals, and end one for the other.
-	featureGPUs = "gpus"
-)
-
-// needsOf returns the features that the hosts of a world must have.
-func needsOf(spec *musterv1.WorldSpec) []string {
-	needs := spec.GetNeeds()
-	add := func(isImplied bool, feature string) {
-		if isImplied && !slices.Contains(needs, feature) {
-			needs = append(slices.Clip(needs), feature)
-		}
-	}
-	add(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
-	add(spec.GetExec().GetMpirun(), featureMpirun)
-	add(spec.GetExec().GetJax(), featureJAX)
-	add(spec.GetExec().GetMpi(), featurePMI)
-	add(spec.GetWarn() != nil, featureNotices)
-	add(spec.GetUpload() != nil, featureUpload)
-	add(spec.GetLogFile() != "", featureLogFile)
-	add(spec.GetPrivate(), featurePrivate)
-	add(spec.GetEnvironment() != nil, featureEnvironment)
-	add(spec.GetResources() != nil && spec.Resources.Gpus != nil, featureGPUs)
-	return needs
-}
-
-// checkSignalTo refuses to change the receiver of signals to one that a host of w does not know. An
-// update keeps the hosts, and the ranks would end to wait for others.
-func (s *State) checkSignalTo(w *world, exec *musterv1.Exec) *musterv1.Outcome {
-	if exec.GetSignalTo() != musterv1.Exec_SIGNAL_TO_GROUP {
-		return nil
-	}
-	for _, p := range w.places.Values() {
-		if h := s.hostAt(p.Host); h.lacks(featureSignalGroup) {
-			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.signal_to",
-				"world %s runs on host %s, whose agent lacks the feature %s: upgrade that agent first", w.rec.World, h.name, featureSignalGroup)
-		}
-	}
-	return nil
-}
-
-func (h *host) lacks(feature string) bool { return !slices.Contains(h.rec.Spec.GetFeatures(), feature) }
-
-// declareFeatures stores the features, processors and memory in the hello of a host. Version 2
-// begins with a new leader, which every host greets. So an agent that was upgraded before the
-// servers need not join again.
-func (s *State) declareFeatures(hm *musterv1.HelloMember) {
-	h := s.hostAt(hm.Proc.GetRank())
-	if !s.follows(HostsDeclareFeatures) || h == nil {
-		return
-	}
-	spec := h.rec.Spec
-	cpus, memory := cmp.Or(hm.MilliCpus, spec.MilliCpus), cmp.Or(hm.MemoryBytes, spec.MemoryBytes)
-	if slices.Equal(spec.Features, hm.Features) && cpus == spec.MilliCpus && memory == spec.MemoryBytes {
-		return
-	}
-	rec := proto.CloneOf(h.rec)
-	rec.Spec.Features, rec.Spec.MilliCpus, rec.Spec.MemoryBytes = hm.Features, cpus, memory
-	if s.checkHostRecord(rec) != nil {
-		return
-	}
-	s.withdraw(h)
-	s.putHost(h, rec)
-	s.offer(h)
-	s.leaveUnfit(h.places)
-}
-
-// A process can hang in the kernel, so that SIGKILL does not end it. Its world goes on without it.
-// Its host names it in each hello, and offers neither its slot nor its devices until it has ended.
-
-// maxSurvivorBytes bounds the survivors of a host. Further ones are ignored.
-const maxSurvivorBytes = 16 << 10
-
-// fittingSurvivors returns the first survivors that fit the record of a host.
-func fittingSurvivors(all []*musterv1.Survivor) []*musterv1.Survivor {
-	const framing = 8
-	size := 0
-	for i, one := range all {
-		if size += framing + proto.Size(one); size > maxSurvivorBytes {
-			return all[:i:i]
-		}
-	}
-	return all
-}
-
-// noteSurvivors stores the survivors of a hello.
-func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
-	h, now := s.hostAt(hm.Proc.GetRank()), fittingSurvivors(hm.Survivors)
-	isSame := func(a, b *musterv1.Survivor) bool { return proto.Equal(a, b) }
-	if !s.follows(BoundsHolding) || h == nil || slices.EqualFunc(h.rec.Survivors, now, isSame) {
-		return
-	}
-	s.withdraw(h)
-	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Survivors = now })
-	s.offer(h)
-	s.offeredDevicesChanged(h)
-}
-
-// offeredDevicesChanged notes for the scheduler that the worlds of a host may free other room now.
-func (s *State) offeredDevicesChanged(h *host) {
-	for _, p := range h.places {
-		s.worldChanged(s.worlds[p.World])
-	}
-}
-
-// roomFreedBy returns the room that the host of a place gets back when the place ends. The state
-// and the scheduler both count with it, so they agree on what a preemption gains.
-func (s *State) roomFreedBy(w *world, p *musterv1.PlaceRecord) Room {
-	return roomOfPlace(w.rec, p).Minus(s.hostAt(p.Host).withheld(p.Devices))
-}
-
-// withheld returns those of some devices that the end of their place does not free.
-func (h *host) withheld(devices []string) (room Room) {
-	for _, device := range devices {
-		if !h.offersDevice(device) {
-			room.GPUs++
-		}
-	}
-	return room
-}
-
-// offersDevice reports whether the agent offers a device that is not out, and no survivor has it.
-func (h *host) offersDevice(device string) bool {
-	return slices.Contains(h.rec.Spec.GetDevices(), device) && !h.survivorHas(device) && !isOut(h.gpu(device))
-}
-
-func (h *host) survivorHas(device string) bool {
-	return slices.ContainsFunc(h.rec.Survivors, func(one *musterv1.Survivor) bool { return slices.Contains(one.GetDevices(), device) })
-}
-
-// survivorRoom returns the slots of the survivors. One whose world has yet to leave counts twice.
-func (h *host) survivorRoom() Room { return Room{Slots: int64(len(h.rec.Survivors))} }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -8,21 +9,43 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The scheduler plans with these types, and the state checks its plans with the same. So both agree
-// on what fits.
+// This file defines what hosts offer, what worlds demand, and when the two match. The scheduler
+// plans with these types, and the state checks its plans with the same ones. So both agree on what
+// fits.
+//
+// Room is an amount of slots, GPUs, processors and memory. Each rank takes one slot, and the rest
+// as its spec asks. A host can run a place of a world if all of these hold:
+//
+//  1. The host serves the team, and has the labels and features of the world (Demand.Suits).
+//  2. The host is reserved for the world. Or it is not reserved, and the world accepts such hosts
+//     (host.admits).
+//  3. The unused room of the host covers the room of the ranks (Demand.EachOn, Room.Covers).
+//
+// The room of a host is the offer of its agent (RoomOf), with two corrections. A host with GPUs may
+// have an allowance: further slots for ranks without GPUs. And a host withholds the GPUs that are
+// out, as well as the slots and devices of its survivors (see noteSurvivors).
+//
+// These scripts in testdata show the rules: hosts_room.txt, gpus_unrequested.txt, hosts_same.txt,
+// hosts_reserved.txt, hosts_features.txt, hosts_signal_to.txt, hosts_allowance.txt and
+// preempt_lost_device.txt.
 
+// Room is an amount of each resource that hosts offer. Memory is in bytes.
+type Room struct{ Slots, GPUs, MilliCPUs, Memory int64 }
+
+// MaxMilliCPUs and MaxMemory bound a rank and a host, so that sums over the pool do not overflow.
 const (
-	// MaxMilliCPUs and MaxMemory bound a rank and a host, so that sums over the pool do not overflow.
 	MaxMilliCPUs = 16384 * 1000
 	MaxMemory    = 1 << 46
 )
 
-// Room is an amount of all that hosts offer. Memory is in bytes.
-type Room struct{ Slots, GPUs, MilliCPUs, Memory int64 }
-
-// RoomOf returns what a host offers.
+// RoomOf returns what the agent of a host offers.
 func RoomOf(spec *musterv1.HostSpec) Room {
-	return Room{int64(spec.GetSlots()), int64(len(spec.GetDevices())), int64(spec.GetMilliCpus()), int64(spec.GetMemoryBytes())}
+	return Room{
+		Slots:     int64(spec.GetSlots()),
+		GPUs:      int64(len(spec.GetDevices())),
+		MilliCPUs: int64(spec.GetMilliCpus()),
+		Memory:    int64(spec.GetMemoryBytes()),
+	}
 }
 
 // Plus returns the sum.
@@ -39,31 +62,36 @@ func (r Room) Times(n int) Room {
 	return Room{r.Slots * by, r.GPUs * by, r.MilliCPUs * by, r.Memory * by}
 }
 
-// Min returns the smaller amount of each kind.
+// Min returns the smaller amount of each resource.
 func (r Room) Min(o Room) Room {
 	return Room{min(r.Slots, o.Slots), min(r.GPUs, o.GPUs), min(r.MilliCPUs, o.MilliCPUs), min(r.Memory, o.Memory)}
 }
 
-// Max returns the greater amount of each kind.
+// Max returns the greater amount of each resource.
 func (r Room) Max(o Room) Room {
 	return Room{max(r.Slots, o.Slots), max(r.GPUs, o.GPUs), max(r.MilliCPUs, o.MilliCPUs), max(r.Memory, o.Memory)}
 }
 
-// Covers reports whether r has all of need. A shortage of something that is not needed does not
-// matter.
+// Covers reports whether r has all of need. A negative amount in r counts as 0, so a shortage of a
+// resource that is not needed does not matter.
 func (r Room) Covers(need Room) bool { return r.Max(Room{}).Min(need) == need }
 
 // Fit returns how many times r covers each.
 func (r Room) Fit(each Room) int {
-	n := min(times(r.Slots, each.Slots), times(r.GPUs, each.GPUs), times(r.MilliCPUs, each.MilliCPUs), times(r.Memory, each.Memory))
-	return int(n)
+	return int(min(
+		times(r.Slots, each.Slots),
+		times(r.GPUs, each.GPUs),
+		times(r.MilliCPUs, each.MilliCPUs),
+		times(r.Memory, each.Memory),
+	))
 }
 
+// timesCovered is Fit for one resource. A resource that is not needed sets no limit.
 func times(have, each int64) int64 {
 	switch {
 	case each <= 0:
 		return math.MaxInt32
-	case have < each: // most hosts of a full pool, and a division is slow
+	case have < each: // this is true of most hosts in a full pool, and a division is slow
 		return 0
 	}
 	return have / each
@@ -73,29 +101,44 @@ func times(have, each int64) int64 {
 type Demand struct {
 	// Each is the room of one rank.
 	Each Room
-	// SlotGPUs adds a GPU to that on hosts of the pool that have one for each slot.
+	// SlotGPUs is true if each rank also gets a GPU on hosts that have one for each slot, and are not
+	// reserved.
 	SlotGPUs bool
-	// SeesAllGPUs is true if its ranks hold no GPUs, but may use all of their hosts.
+	// SeesAllGPUs is true if the ranks are allocated no GPUs, but may use all GPUs of their hosts.
 	SeesAllGPUs bool
-	On          []*musterv1.Label
-	Needs       []string // features
-	Same, Team  string
+	// On has the labels that a host must have.
+	On []*musterv1.Label
+	// Needs has the features that a host must have.
+	Needs []string
+	// Same is the key of a label that must have the same value on all hosts. It may be empty.
+	Same string
+	// Team is the team of the world.
+	Team string
 }
 
 // DemandOf returns what a world asks of each host.
 func DemandOf(rec *musterv1.WorldRecord) Demand {
 	spec := rec.Spec
-	needs := withUserFeature(needsOf(spec), rec)
 	return Demand{
-		Each: roomOfRank(spec), SlotGPUs: rec.SlotGpus, SeesAllGPUs: !rec.SlotGpus && !namesGPUs(spec),
-		On: spec.GetOn(), Needs: needs, Same: spec.GetSame(), Team: rec.Team,
+		Each:        roomOfRank(spec),
+		SlotGPUs:    rec.SlotGpus,
+		SeesAllGPUs: !rec.SlotGpus && !namesGPUs(spec),
+		On:          spec.GetOn(),
+		Needs:       withUserFeature(needsOf(spec), rec),
+		Same:        spec.GetSame(),
+		Team:        rec.Team,
 	}
 }
 
-// roomOfRank returns what a spec names for each rank.
+// roomOfRank returns the room that a spec asks for each rank.
 func roomOfRank(spec *musterv1.WorldSpec) Room {
 	r := spec.GetResources()
-	return Room{1, int64(max(spec.GetExec().GetDevicesPerProc(), r.GetGpus())), int64(r.GetMilliCpus()), int64(r.GetMemoryBytes())}
+	return Room{
+		Slots:     1,
+		GPUs:      int64(max(spec.GetExec().GetDevicesPerProc(), r.GetGpus())),
+		MilliCPUs: int64(r.GetMilliCpus()),
+		Memory:    int64(r.GetMemoryBytes()),
+	}
 }
 
 // EachOn returns the room of one rank on a host.
@@ -107,16 +150,25 @@ func (d *Demand) EachOn(host *musterv1.HostSpec) Room {
 	return each
 }
 
-// hasSlotGPUs reports whether a host is in the pool, and has one GPU for each slot.
+// hasSlotGPUs reports whether a host has one GPU for each slot, and is not reserved.
 func hasSlotGPUs(host *musterv1.HostSpec) bool {
 	return len(host.Devices) == int(host.Slots) && len(host.Worlds) == 0
 }
 
-// Suits reports whether a host serves the team and has the labels and features, and returns the
-// value of its label Same.
+// roomOfPlace returns the room that a place occupies on its host.
+func roomOfPlace(w *musterv1.WorldRecord, p *musterv1.PlaceRecord) Room {
+	from, to := RanksOf(w, p.Place)
+	room := roomOfRank(w.Spec).Times(int(to - from))
+	room.GPUs = int64(len(p.Devices)) // the spec lacks the GPUs that come with slots
+	return room
+}
+
+// Suits reports whether a host serves the team, and has the labels and features. If Same is set,
+// the host must also have a label with that key, and Suits returns its value.
 func (d *Demand) Suits(host *musterv1.HostRecord, labels []*musterv1.Label) (value string, ok bool) {
+	servesTeam := host.Team == "" || host.Team == d.Team
 	lacks := func(feature string) bool { return !slices.Contains(host.Spec.GetFeatures(), feature) }
-	if host.Team != "" && host.Team != d.Team || !hasLabels(labels, d.On) || slices.ContainsFunc(d.Needs, lacks) {
+	if !servesTeam || !hasLabels(labels, d.On) || slices.ContainsFunc(d.Needs, lacks) {
 		return "", false
 	}
 	if d.Same == "" {
@@ -125,53 +177,134 @@ func (d *Demand) Suits(host *musterv1.HostRecord, labels []*musterv1.Label) (val
 	return LabelValue(labels, d.Same)
 }
 
+// suits is Suits for a host of the state.
 func (d *Demand) suits(h *host) (value string, ok bool) { return d.Suits(h.rec, h.labels) }
 
 // LabelValue returns the value of a key among labels, which are sorted.
 func LabelValue(labels []*musterv1.Label, key string) (value string, ok bool) {
-	i, found := slices.BinarySearchFunc(labels, key, func(l *musterv1.Label, key string) int { return strings.Compare(l.Key, key) })
+	compareKey := func(l *musterv1.Label, key string) int { return strings.Compare(l.Key, key) }
+	i, found := slices.BinarySearchFunc(labels, key, compareKey)
 	if !found {
 		return "", false
 	}
 	return labels[i].Value, true
 }
 
-// OnlyReserved reports whether a world takes no other hosts than those that are reserved for it.
+// admits reports whether the reservation of h, or the lack of one, lets it run a world.
+func (h *host) admits(w *musterv1.WorldRecord) bool {
+	if h.isReserved() {
+		return h.isReservedFor(w)
+	}
+	return !OnlyReserved(w.Spec)
+}
+
+// OnlyReserved reports whether a world takes only the hosts that are reserved for it.
 func OnlyReserved(spec *musterv1.WorldSpec) bool {
 	return spec.GetReservedOnly() || spec.GetExec() == nil
 }
 
-// admits reports whether a host's reservation, or the lack of one, lets it run a world.
-func (h *host) admits(w *musterv1.WorldRecord) bool {
-	return h.isReservedFor(w) || !h.isReserved() && !OnlyReserved(w.Spec)
+// Features.
+//
+// An agent drops the parts of an order that it does not know. So it declares its features, and a
+// world only gets hosts that have all the features that it needs.
+
+const (
+	featureSignalGroup = "signal-group" // the agent knows Exec.SignalTo
+	featureNotices     = "notices"      // the agent knows Notices
+	featureUpload      = "upload"       // the agent knows SpawnOrder.Upload
+	// An agent without featureGPUs treats ranks with the same devices as a conflict, and ends one of
+	// them to start the other.
+	featureGPUs = "gpus"
+)
+
+// needsOf returns the features that a spec names, and those that its settings imply.
+func needsOf(spec *musterv1.WorldSpec) []string {
+	needs := spec.GetNeeds()
+	addIf := func(isImplied bool, feature string) {
+		if isImplied && !slices.Contains(needs, feature) {
+			needs = append(slices.Clip(needs), feature) // a copy, since the spec must not change
+		}
+	}
+	addIf(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
+	addIf(spec.GetExec().GetMpirun(), featureMpirun)
+	addIf(spec.GetExec().GetJax(), featureJAX)
+	addIf(spec.GetExec().GetMpi(), featurePMI)
+	addIf(spec.GetWarn() != nil, featureNotices)
+	addIf(spec.GetUpload() != nil, featureUpload)
+	addIf(spec.GetLogFile() != "", featureLogFile)
+	addIf(spec.GetPrivate(), featurePrivate)
+	addIf(spec.GetEnvironment() != nil, featureEnvironment)
+	addIf(spec.GetResources() != nil && spec.Resources.Gpus != nil, featureGPUs)
+	return needs
 }
 
-// roomOfPlace returns what a place holds on its host.
-func roomOfPlace(w *musterv1.WorldRecord, p *musterv1.PlaceRecord) Room {
-	from, to := RanksOf(w, p.Place)
-	room := roomOfRank(w.Spec).Times(int(to - from))
-	room.GPUs = int64(len(p.Devices))
-	return room
+// lacks reports whether the agent of h has not declared a feature.
+func (h *host) lacks(feature string) bool { return !slices.Contains(h.rec.Spec.GetFeatures(), feature) }
+
+// checkSignalTo refuses an update of w that sends signals to process groups, if a host of w lacks
+// that feature. An update is meant to keep the hosts, but the ranks would end and wait for others.
+func (s *State) checkSignalTo(w *world, exec *musterv1.Exec) *musterv1.Outcome {
+	if exec.GetSignalTo() != musterv1.Exec_SIGNAL_TO_GROUP {
+		return nil
+	}
+	for _, p := range w.places.Values() {
+		if h := s.hostAt(p.Host); h.lacks(featureSignalGroup) {
+			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.signal_to",
+				"world %s runs on host %s, whose agent lacks the feature %s: upgrade that agent first",
+				w.rec.World, h.name, featureSignalGroup)
+		}
+	}
+	return nil
 }
 
-// By default a host has one slot for each GPU, so a rank without a GPU would idle one. Such a host
-// has an allowance: further slots for those ranks. Its Room includes them. Ranks with GPUs cannot
-// fill them, since the GPUs run out first.
+const (
+	maxFeatures    = 32
+	maxFeatureName = 32
+)
+
+// ValidateFeatures checks the features of a host, or those that a world needs.
+func ValidateFeatures(features []string) error {
+	if len(features) > maxFeatures {
+		return fmt.Errorf("%d features: at most %d", len(features), maxFeatures)
+	}
+	isForbidden := func(r rune) bool {
+		isLetter := 'a' <= r && r <= 'z'
+		isDigit := '0' <= r && r <= '9'
+		return !isLetter && !isDigit && r != '-'
+	}
+	for i, name := range features {
+		if name == "" || len(name) > maxFeatureName || strings.ContainsFunc(name, isForbidden) {
+			return fmt.Errorf("feature %+.80q: use 1 to %d lower case letters, digits or '-'", name, maxFeatureName)
+		}
+		if i > 0 && features[i-1] >= name {
+			return fmt.Errorf("feature %s follows %s: sort them, and give each once", name, features[i-1])
+		}
+	}
+	return nil
+}
+
+// Allowances.
+//
+// By default a host has one slot for each GPU, so a rank without a GPU would leave a GPU idle. Such
+// a host has an allowance: further slots for those ranks. Its room includes them. Ranks with GPUs
+// cannot fill the allowance, since the GPUs run out first.
 
 // FeatureDefaultSlots is declared by an agent whose slots only count its GPUs.
 const FeatureDefaultSlots = "default-slots"
 
 // Allowance returns how many ranks without GPUs a host may run beside its slots: one for each
-// processor. It is at least the number of slots, so a world that fits in those also fits here.
+// processor. That is at least the number of slots, so a world that fits in the slots also fits in
+// the allowance. But slots and allowance together never exceed the bound on the ranks of a host.
 func Allowance(spec *musterv1.HostSpec) uint32 {
 	if !hasSlotGPUs(spec) || !slices.Contains(spec.Features, FeatureDefaultSlots) {
 		return 0
 	}
-	return min(max(spec.Slots, spec.MilliCpus/1000), maxPerHost-spec.Slots)
+	processors := spec.MilliCpus / 1000
+	return min(max(spec.Slots, processors), maxPerHost-spec.Slots)
 }
 
-// allowanceOf returns the allowance that applies to a host now. There is none while ranks see GPUs
-// that they do not hold, since only the slots keep those ranks apart.
+// allowanceOf returns the allowance that applies to h at present. There is none while the settings
+// let ranks see GPUs that are not allocated to them, since only the slots keep those ranks apart.
 func (s *State) allowanceOf(h *host) int64 {
 	if !s.follows(hostsHaveAllowances) || s.core.Settings.GetUnrequestedDevices() != DevicesBySlot {
 		return 0
@@ -179,7 +312,8 @@ func (s *State) allowanceOf(h *host) int64 {
 	return int64(Allowance(h.rec.Spec))
 }
 
-// reviewAllowances follows a change of the settings, or of the version of the rules.
+// reviewAllowances updates the room of all hosts after a change of the settings, or of the version
+// of the rules.
 func (s *State) reviewAllowances() {
 	for number := range s.pool.members.members.from(0) {
 		if h := s.hostAt(number); h.allowance != s.allowanceOf(h) {
@@ -189,24 +323,28 @@ func (s *State) reviewAllowances() {
 	}
 }
 
-// ClosedSlots returns how many slots in some room of a host are for the other sort of ranks.
+// ClosedSlots returns how many slots in some room of a host the ranks of the world may not use,
+// because those slots are for the other sort of ranks.
 func (d *Demand) ClosedSlots(room Room, allowance int64) int64 {
 	switch {
-	case allowance == 0 || d.SlotGPUs || d.Each.GPUs > 0:
+	case allowance == 0:
 		return 0
+	case d.SlotGPUs || d.Each.GPUs > 0:
+		return 0 // the GPUs limit these ranks
 	case d.SeesAllGPUs:
-		return allowance
+		return allowance // these ranks may use GPUs, so the allowance is not for them
 	}
-	return max(room.GPUs, 0)
+	return max(room.GPUs, 0) // each free GPU keeps its slot
 }
 
-// ranksIn returns how many ranks fit in some room of a host.
+// ranksIn returns how many ranks fit in some room of h.
 func (d *Demand) ranksIn(h *host, room Room) int {
 	room.Slots -= d.ClosedSlots(room, h.allowance)
 	return room.Fit(d.EachOn(h.rec.Spec))
 }
 
-// slotsOf returns how many ranks the slots or the allowance of an idle host can take.
+// slotsOf returns how many slots h has for the ranks when it is idle. Ranks that use no GPU get its
+// allowance, if it has one.
 func (d *Demand) slotsOf(h *host) int64 {
 	if h.allowance > 0 && d.EachOn(h.rec.Spec).GPUs == 0 && !d.SeesAllGPUs {
 		return h.allowance
@@ -214,101 +352,44 @@ func (d *Demand) slotsOf(h *host) int64 {
 	return int64(h.rec.Spec.GetSlots())
 }
 
-// A place is consecutive ranks of a world, and is put on a host as a whole. With h procs per host,
-// place p has the ranks [p·h, p·h+h). Only if the scheduler divides a world in another way does its
-// record list the first ranks.
+// Withheld room.
+//
+// A place keeps a device that its host has ceased to offer. The end of the place does not free
+// that device.
 
-const (
-	// maxPerHost bounds the ranks that one host is given.
-	maxPerHost = 4096
-	// maxPlaces bounds the places of a world with a program. While one of them wants a host, rules
-	// visit all.
-	maxPlaces = maxHosts
-	// MaxUnequalPlaces bounds the places that the record of a world lists.
-	MaxUnequalPlaces = 4096
-	// mostChosen is the greatest procs_per_host of a world that leaves it open and has had no hosts.
-	mostChosen = 8
-)
-
-// Size returns the number of ranks that a spec asks for; 0 if that is open or unknown.
-func Size(spec *musterv1.WorldSpec) uint32 {
-	n, _ := wanted(spec)
-	return n
+// roomFreedBy returns the room that the host of a place gets back when the place ends. The state
+// and the scheduler both use it, so they agree on what a preemption gains.
+func (s *State) roomFreedBy(w *world, p *musterv1.PlaceRecord) Room {
+	return roomOfPlace(w.rec, p).Minus(s.hostAt(p.Host).withheld(p.Devices))
 }
 
-// RanksOf returns the ranks [from, to) of a place. There are none while the size of the world is
-// not known.
-func RanksOf(w *musterv1.WorldRecord, place uint32) (from, to uint32) {
-	n, h := uint64(Size(w.Spec)), uint64(w.Spec.GetProcsPerHost())
-	switch first := w.FirstRanks; {
-	case uint64(place) < uint64(len(first)):
-		return first[place], endOf(first, int(place), uint32(n))
-	case len(first) > 0 || h == 0 || uint64(place)*h >= n:
-		return 0, 0
-	}
-	return uint32(uint64(place) * h), uint32(min(uint64(place+1)*h, n))
-}
-
-// endOf returns the rank after the i-th of the places of n ranks.
-func endOf(firstRanks []uint32, i int, n uint32) uint32 {
-	if i+1 < len(firstRanks) {
-		return firstRanks[i+1]
-	}
-	return n
-}
-
-// PlacesOf returns how many places a world has; 0 while its size is not known.
-func PlacesOf(w *musterv1.WorldRecord) uint32 {
-	if len(w.FirstRanks) > 0 {
-		return uint32(len(w.FirstRanks))
-	}
-	return equalPlaces(w.Spec)
-}
-
-// equalPlaces returns the number of places that procs_per_host describes.
-func equalPlaces(spec *musterv1.WorldSpec) uint32 {
-	n, h := uint64(Size(spec)), uint64(spec.GetProcsPerHost())
-	if h == 0 {
-		return 0
-	}
-	return uint32((n + h - 1) / h)
-}
-
-// placeOf returns the index of the place that has a rank.
-func placeOf(w *musterv1.WorldRecord, rank uint32) uint32 {
-	if len(w.FirstRanks) == 0 {
-		return rank / max(w.Spec.GetProcsPerHost(), 1)
-	}
-	i, found := slices.BinarySearch(w.FirstRanks, rank)
-	if !found {
-		i--
-	}
-	return uint32(i)
-}
-
-// divide returns the greatest of the places of n ranks, and whether that number describes all of
-// them. It returns 0 unless the first ranks divide all ranks into places that a host can have.
-func divide(firstRanks []uint32, n uint32) (greatest uint32, regular bool) {
-	if len(firstRanks) == 0 || len(firstRanks) > maxPlaces || firstRanks[0] != 0 {
-		return 0, false
-	}
-	regular = true
-	for i, from := range firstRanks {
-		to := endOf(firstRanks, i, n)
-		if to <= from || to-from > maxPerHost {
-			return 0, false
+// withheld counts those of the devices that h does not offer, as room.
+func (h *host) withheld(devices []string) (room Room) {
+	for _, device := range devices {
+		if !h.offersDevice(device) {
+			room.GPUs++
 		}
-		regular = regular && (i == 0 || to-from == greatest || to-from < greatest && to == n)
-		greatest = max(greatest, to-from)
 	}
-	return greatest, regular
+	return room
 }
 
-// hasValidLayout reports whether the first ranks in a record, if any, agree with its spec.
-func hasValidLayout(w *musterv1.WorldRecord) bool {
-	if len(w.FirstRanks) == 0 {
-		return true
-	}
-	greatest, _ := divide(w.FirstRanks, Size(w.Spec))
-	return greatest != 0 && greatest == w.Spec.GetProcsPerHost() && len(w.FirstRanks) <= MaxUnequalPlaces
+// withholds reports whether one of the places of h has a device that h does not offer.
+func (h *host) withholds(p *musterv1.PlaceRecord) bool {
+	return slices.ContainsFunc(p.Devices, func(device string) bool { return !h.offersDevice(device) })
 }
+
+// offersDevice reports whether the agent lists a device, no survivor has it, and it is not out.
+func (h *host) offersDevice(device string) bool {
+	return slices.Contains(h.rec.Spec.GetDevices(), device) && !h.survivorHas(device) && !isOut(h.gpu(device))
+}
+
+// survivorHas reports whether a survivor on h has a device.
+func (h *host) survivorHas(device string) bool {
+	return slices.ContainsFunc(h.rec.Survivors, func(survivor *musterv1.Survivor) bool {
+		return slices.Contains(survivor.GetDevices(), device)
+	})
+}
+
+// survivorRoom returns the slots of the survivors on h. While a survivor's world still has its
+// place there, the slot counts twice: here and in that place.
+func (h *host) survivorRoom() Room { return Room{Slots: int64(len(h.rec.Survivors))} }

@@ -12,151 +12,182 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// HostCount returns the number of hosts, including lost ones.
-func (s *State) HostCount() int { return len(s.pool.hosts) }
+// This file describes hosts to callers: the listing of `muster hosts`, counts over the pool, and
+// where the ranks of a world run.
+//
+// A listing omits the hosts that its reader may not see (Rights.seesHost). A host without a team
+// runs the worlds of all teams, so its view could reveal the worlds of others. Thus a reader whose
+// rights do not cover the team of a host gets less:
+//
+//	part of the view  what that reader gets                        see
+//	failures          their times                                  viewHostFailures
+//	GPUs              no description of a process that uses one    viewGPUs
+//	unwell, cordon    no reason that an agent or a rule wrote      redactHostView
+//	reserved worlds   those that the reader's rights cover         redactHostView
+//	survivors         their devices and process ids                viewSurvivors
+//
+// Each reader gets only the places of worlds that its rights cover. The used room includes all
+// places.
+//
+// hosts_pool.txt and hosts_allowance.txt in testdata show these views.
 
-// LiveHosts counts the hosts that are not lost, and those of them that have been silent for longer
-// than their report interval.
-func (s *State) LiveHosts() (live, overdue int) {
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		if rec := s.hostRecord(h); rec.isAlive() {
-			live++
-			if s.core.ClockNs-s.lastReport.at(h.slot) > rec.timeouts.GetReportIntervalNs() {
-				overdue++
-			}
-		}
-	}
-	return live, overdue
-}
-
-// Hosts returns a page of hosts, in order of their numbers. Its cost is bounded, since its caller
-// holds a lock.
+// Hosts returns the hosts that a request names, or else those of its world, or else a page of all
+// hosts. The filters of the request apply in each case. The cost is bounded, since the caller holds
+// a lock.
 func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
-	r := &musterv1.HostsResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
 	from, err := strconv.ParseUint(cmp.Or(q.GetPageToken(), "0"), 10, 32)
 	if err != nil {
-		return nil, fmt.Errorf("page_token %.80q: take it from the next_page_token of the page before", q.GetPageToken())
+		return nil, fmt.Errorf("page_token %.80q: take it from the next_page_token of the page before",
+			q.GetPageToken())
 	}
-	avoiders := s.avoiders(rights)
-	wants := func(h *host) bool {
-		return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) && hasLabels(h.labels, q.GetLabels()) &&
-			(!q.GetInTrouble() || h.closed != noObstacle || len(s.recentFailures(h)) > 0 || h.roomOut().GPUs > 0)
-	}
-	if len(q.GetHosts()) > 0 {
-		for _, name := range q.Hosts {
-			if h := s.pool.byName[name]; h != nil && wants(h) {
-				r.Hosts = append(r.Hosts, s.viewHost(rights, h, avoiders))
-			}
-		}
-		return r, nil
-	}
-	if q.GetWorld() != "" {
-		for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
-			if len(r.Hosts) < MaxPage && wants(h) {
-				r.Hosts = append(r.Hosts, s.viewHost(rights, h, avoiders))
-			}
-		}
-		return r, nil
-	}
-	left, cost := min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage), pageCost
-	for number := range s.pool.members.members.from(uint32(from)) {
-		if left == 0 || cost <= 0 {
-			r.NextPageToken = strconv.FormatUint(uint64(number), 10)
-			break
-		}
-		if cost -= 1 + len(q.GetLabels()); !wants(s.hostAt(number)) {
-			continue
-		}
-		view := s.viewHost(rights, s.hostAt(number), avoiders)
-		r.Hosts = append(r.Hosts, view)
-		left--
-		cost -= worldCost + worldCost*len(view.Places)
+	r := &musterv1.HostsResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
+	switch {
+	case len(q.GetHosts()) > 0:
+		r.Hosts = s.listNamedHosts(rights, q)
+	case q.GetWorld() != "":
+		r.Hosts = s.listHostsOfWorld(rights, q)
+	default:
+		r.Hosts, r.NextPageToken = s.listPageOfHosts(rights, q, uint32(from))
 	}
 	return r, nil
 }
 
-// Program is a run of a rank on a host.
-type Program struct {
-	Rank  uint32
-	Order uint64 // the spawn order
-	Host  *musterv1.ProcRef
-}
-
-// Programs returns the programs of a world that run on hosts, from a rank on. next is the rank from
-// which to continue; 0 = there are no more.
-func (s *State) Programs(world string, from uint32) (programs []Program, next uint32) {
-	w := s.worlds[world]
-	if w == nil {
-		return nil, 0
-	}
-	visited := 0
-	for rank, slot := range w.members.from(from) {
-		if visited++; visited > explainStep {
-			return programs, rank
-		}
-		if rec, h := s.recs.at(slot), s.hostOf(w, rank); rec.isRunning() && h != nil {
-			programs = append(programs, Program{Rank: rank, Order: rec.spawnedBy(), Host: s.hostRecord(h).ref()})
+// listNamedHosts returns the hosts that a request names, in its order. It skips unknown names.
+func (s *State) listNamedHosts(rights Rights, q *musterv1.HostsRequest) (views []*musterv1.HostView) {
+	avoiders := s.avoiders(rights)
+	for _, name := range q.Hosts {
+		if h := s.pool.byName[name]; h != nil && s.isHostListed(rights, q, h) {
+			views = append(views, s.viewHost(rights, h, avoiders))
 		}
 	}
-	return programs, 0
+	return views
 }
 
-// viewHost omits the places and failures of other teams' worlds.
+// listHostsOfWorld returns the first hosts that have a place of the requested world or are reserved
+// for it, in the order of their numbers.
+func (s *State) listHostsOfWorld(rights Rights, q *musterv1.HostsRequest) (views []*musterv1.HostView) {
+	avoiders := s.avoiders(rights)
+	for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
+		if len(views) < MaxPage && s.isHostListed(rights, q, h) {
+			views = append(views, s.viewHost(rights, h, avoiders))
+		}
+	}
+	return views
+}
+
+// listPageOfHosts returns the hosts from a number on, and the token of the next page. A page ends
+// when it is full or has cost too much. So it may be empty although more hosts follow.
+func (s *State) listPageOfHosts(rights Rights, q *musterv1.HostsRequest, from uint32) ([]*musterv1.HostView, string) {
+	avoiders := s.avoiders(rights)
+	size := min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage)
+	budget := pageCost
+	var views []*musterv1.HostView
+	for number := range s.pool.members.members.from(from) {
+		if len(views) == size || budget <= 0 {
+			return views, strconv.FormatUint(uint64(number), 10)
+		}
+		budget -= 1 + len(q.GetLabels())
+		h := s.hostAt(number)
+		if !s.isHostListed(rights, q, h) {
+			continue
+		}
+		view := s.viewHost(rights, h, avoiders)
+		views = append(views, view)
+		budget -= worldCost + worldCost*len(view.Places)
+	}
+	return views, ""
+}
+
+// isHostListed reports whether the reader may see h, and h passes the filters of the request.
+func (s *State) isHostListed(rights Rights, q *musterv1.HostsRequest, h *host) bool {
+	if !rights.seesHost(h) || !strings.Contains(h.name, q.GetNameContains()) || !hasLabels(h.labels, q.GetLabels()) {
+		return false
+	}
+	if q.GetInTrouble() {
+		return h.closed != noObstacle || len(s.recentFailures(h)) > 0 || h.roomOut().GPUs > 0
+	}
+	return true
+}
+
+// viewHost describes h to a reader. avoiders has the arrays that avoid each host, by its name.
 func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *musterv1.HostView {
 	rec := s.hostRecord(h)
+	lastReport := s.lastReport.at(h.slot)
+	cause, _ := s.describeLoss(h)
+	usedAllowance := uint32(s.usedAllowance(h))
 	v := &musterv1.HostView{
-		Proc: rec.ref(), Name: h.name, Health: rec.health, Address: rec.address(), Labels: h.labels,
-		Spec: h.rec.Spec, Scheduling: h.rec.Scheduling, ReportAgeNs: s.core.ClockNs - s.lastReport.at(h.slot),
-		Failures: s.recentFailures(h), Team: h.rec.Team, ReportUnixMs: s.calendar().unixMs(s.lastReport.at(h.slot)), Unwell: h.rec.Unwell,
-		UsedMilliCpus: uint64(h.used.MilliCPUs), UsedMemoryBytes: uint64(h.used.Memory),
-	}
-	v.Allowance, v.UsedAllowance, v.AvoidedBy = uint32(h.allowance), uint32(s.usedAllowance(h)), avoiders[h.name]
-	v.UsedSlots = uint32(h.used.Slots) - v.UsedAllowance
-	v.Gpus = s.viewGPUs(r, h)
-	v.Cause, _ = s.describeLoss(h)
-	v.DrainInNs = int64(s.drainIn(h))
-	for i, f := range v.Failures {
-		if v.Failures[i] = (&musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}); r.covers(h.rec.Team) {
-			v.Failures[i].World, v.Failures[i].Text = f.World, f.Text
-		}
+		Proc:            rec.ref(),
+		Name:            h.name,
+		Team:            h.rec.Team,
+		Address:         rec.address(),
+		Labels:          h.labels,
+		Spec:            h.rec.Spec,
+		Health:          rec.health,
+		Cause:           cause,
+		ReportAgeNs:     s.core.ClockNs - lastReport,
+		ReportUnixMs:    s.calendar().unixMs(lastReport),
+		Scheduling:      h.rec.Scheduling,
+		DrainInNs:       int64(s.drainIn(h)),
+		Unwell:          h.rec.Unwell,
+		Failures:        s.viewHostFailures(r, h),
+		AvoidedBy:       avoiders[h.name],
+		Gpus:            s.viewGPUs(r, h),
+		Allowance:       uint32(h.allowance),
+		UsedAllowance:   usedAllowance,
+		UsedSlots:       uint32(h.used.Slots) - usedAllowance,
+		UsedMilliCpus:   uint64(h.used.MilliCPUs),
+		UsedMemoryBytes: uint64(h.used.Memory),
 	}
 	if !r.covers(h.rec.Team) {
-		if v.Unwell != "" {
-			v.Unwell = "it cannot start programs" // the reason may name any world
-		}
-		v.Spec = proto.CloneOf(v.Spec)
-		v.Spec.Worlds = slices.DeleteFunc(v.Spec.Worlds, func(w *musterv1.ReservedWorld) bool { return !s.coversName(r, w.World) })
-		if v.Scheduling = proto.CloneOf(v.Scheduling); v.Scheduling != nil && v.Scheduling.Caller == "" {
-			v.Scheduling.Reason = "" // a rule has written it, about any world
-		}
+		s.redactHostView(r, v)
 	}
-	for _, p := range h.places[:min(len(h.places), maxListedPlaces)] {
-		from, to := RanksOf(s.worlds[p.World].rec, p.Place)
-		if r.covers(s.worlds[p.World].rec.Team) {
-			v.Places = append(v.Places, &musterv1.HostedPlace{
-				World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: s.worlds[p.World].rec.Owner,
-			})
-		}
-		v.UsedDevices = append(v.UsedDevices, p.Devices...)
-	}
+	s.viewPlacesOnHost(r, h, v)
 	viewSurvivors(r, h, v)
 	slices.Sort(v.UsedDevices)
 	return v
 }
 
-// GPUsOut returns the number of GPUs that are out, in the whole pool.
-func (s *State) GPUsOut() (n int) {
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		n += int(h.roomOut().GPUs)
+// usedAllowance returns the number of ranks in the allowance of h: those that have asked for no GPU
+// explicitly.
+func (s *State) usedAllowance(h *host) (ranks int64) {
+	if h.allowance == 0 {
+		return 0
 	}
-	return n
+	for _, p := range h.places {
+		if len(p.Devices) > 0 {
+			continue
+		}
+		if w := s.worlds[p.World].rec; namesGPUs(w.Spec) {
+			ranks += roomOfPlace(w, p).Slots
+		}
+	}
+	return min(ranks, h.allowance)
 }
 
-// viewGPUs omits what only the rules need, and the processes on hosts of others.
+// viewHostFailures returns the recent failures on h, without the fields that only the rules need.
+func (s *State) viewHostFailures(r Rights, h *host) []*musterv1.HostFailure {
+	failures := s.recentFailures(h) // a copy of the list, but not of its elements
+	for i, f := range failures {
+		view := &musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}
+		if r.covers(h.rec.Team) {
+			view.World, view.Text = f.World, f.Text
+		}
+		failures[i] = view
+	}
+	return failures
+}
+
+// viewGPUs returns the GPUs of h, without the fields that only the rules need.
 func (s *State) viewGPUs(r Rights, h *host) (views []*musterv1.GPUState) {
 	for _, g := range h.rec.Gpus {
-		v := &musterv1.GPUState{Gpu: g.Gpu, Out: g.Out, NeedsOperator: g.NeedsOperator, Cordon: g.Cordon, Faults: g.Faults}
-		v.WhyOut = s.whyOut(g)
+		v := &musterv1.GPUState{
+			Gpu:           g.Gpu,
+			Out:           g.Out,
+			WhyOut:        s.whyOut(g),
+			NeedsOperator: g.NeedsOperator,
+			Cordon:        g.Cordon,
+			Faults:        g.Faults,
+		}
 		if g.Gpu.Outsider != "" && !r.covers(h.rec.Team) {
 			v.Gpu = proto.CloneOf(g.Gpu)
 			v.Gpu.Outsider = "a process"
@@ -166,13 +197,44 @@ func (s *State) viewGPUs(r Rights, h *host) (views []*musterv1.GPUState) {
 	return views
 }
 
-// viewSurvivors adds the survivors of a host to its view.
-func viewSurvivors(r Rights, h *host, v *musterv1.HostView) {
-	for _, one := range h.rec.Survivors {
-		if !r.covers(h.rec.Team) {
-			one = &musterv1.Survivor{Devices: one.GetDevices(), Pids: one.GetPids()}
+// redactHostView removes what may name the worlds of other teams from the view of a host. It copies
+// the messages that the view shares with the record.
+func (s *State) redactHostView(r Rights, v *musterv1.HostView) {
+	if v.Unwell != "" {
+		v.Unwell = "it cannot start programs" // the reason may name any world
+	}
+	v.Spec = proto.CloneOf(v.Spec)
+	isHidden := func(w *musterv1.ReservedWorld) bool { return !s.coversName(r, w.World) }
+	v.Spec.Worlds = slices.DeleteFunc(v.Spec.Worlds, isHidden)
+	v.Scheduling = proto.CloneOf(v.Scheduling)
+	if v.Scheduling != nil && v.Scheduling.Caller == "" {
+		v.Scheduling.Reason = "" // a rule wrote the reason, which may name any world
+	}
+}
+
+// viewPlacesOnHost adds the first places of h and their devices to its view. Of a place that the
+// reader may not see, it adds only the devices.
+func (s *State) viewPlacesOnHost(r Rights, h *host, v *musterv1.HostView) {
+	for _, p := range h.places[:min(len(h.places), maxListedPlaces)] {
+		w := s.worlds[p.World].rec
+		if r.covers(w.Team) {
+			from, to := RanksOf(w, p.Place)
+			v.Places = append(v.Places, &musterv1.HostedPlace{
+				World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: w.Owner,
+			})
 		}
-		if v.Survivors = append(v.Survivors, one); v.UsedSlots < h.rec.Spec.GetSlots() {
+		v.UsedDevices = append(v.UsedDevices, p.Devices...)
+	}
+}
+
+// viewSurvivors adds the survivors on h to its view, and counts their slots and devices as used.
+func viewSurvivors(r Rights, h *host, v *musterv1.HostView) {
+	for _, survivor := range h.rec.Survivors {
+		if !r.covers(h.rec.Team) {
+			survivor = &musterv1.Survivor{Devices: survivor.GetDevices(), Pids: survivor.GetPids()}
+		}
+		v.Survivors = append(v.Survivors, survivor)
+		if v.UsedSlots < h.rec.Spec.GetSlots() {
 			v.UsedSlots++
 		}
 	}
@@ -183,12 +245,41 @@ func viewSurvivors(r Rights, h *host, v *musterv1.HostView) {
 	}
 }
 
-// UnwellHost is a host that has set itself aside.
+// Counts over the pool.
+
+// HostCount returns the number of hosts, including those that are not alive.
+func (s *State) HostCount() int { return len(s.pool.hosts) }
+
+// LiveHosts counts the hosts that are alive, and those of them that have been silent for longer
+// than their report interval.
+func (s *State) LiveHosts() (live, overdue int) {
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		rec := s.hostRecord(h)
+		if !rec.isAlive() {
+			continue
+		}
+		live++
+		if s.core.ClockNs-s.lastReport.at(h.slot) > rec.timeouts.GetReportIntervalNs() {
+			overdue++
+		}
+	}
+	return live, overdue
+}
+
+// GPUsOut returns the number of GPUs that are out, in the whole pool.
+func (s *State) GPUsOut() (n int) {
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		n += int(h.roomOut().GPUs)
+	}
+	return n
+}
+
+// UnwellHost is a host that reports that it cannot start programs at present.
 type UnwellHost struct{ Name, Why string }
 
-// UnwellHosts returns the hosts that would get work if they could start programs, by name.
+// UnwellHosts returns the hosts that would get work if they could start programs, sorted by name.
 func (s *State) UnwellHosts() (hosts []UnwellHost) {
-	if !s.pool.hasClosed(isSetAside) {
+	if !s.pool.hasClosed(isSetAside) { // this spares a visit of all hosts
 		return nil
 	}
 	for _, h := range unsorted(nil, s.pool.hosts) {
@@ -200,15 +291,52 @@ func (s *State) UnwellHosts() (hosts []UnwellHost) {
 	return hosts
 }
 
-// usedAllowance returns the number of ranks in the allowance of a host.
-func (s *State) usedAllowance(h *host) (ranks int64) {
-	for _, p := range h.places {
-		if h.allowance == 0 || len(p.Devices) > 0 {
-			continue
+// Where the ranks of a world run.
+
+// maxViewedPlaces bounds the places in the view of a world.
+const maxViewedPlaces = 4096
+
+// viewPlaces returns the first places of a living world that have a host.
+func (s *State) viewPlaces(generation uint64) (places []*musterv1.PlaceView) {
+	w := s.byGeneration[generation]
+	if w == nil {
+		return nil
+	}
+	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
+		from, to := RanksOf(w.rec, p.Place)
+		places = append(places, &musterv1.PlaceView{
+			FirstRank: from, Ranks: to - from, Host: s.hostAt(p.Host).name, Gpus: uint32(len(p.Devices)),
+		})
+		return len(places) < maxViewedPlaces
+	})
+	return places
+}
+
+// Program is a run of a rank on a host.
+type Program struct {
+	Rank  uint32
+	Order uint64 // the spawn order
+	Host  *musterv1.ProcRef
+}
+
+// Programs returns the programs of a world that run on hosts, from a rank on. One call visits a
+// bounded number of ranks. next is the rank from which to continue, or 0 if there are no more.
+func (s *State) Programs(world string, from uint32) (programs []Program, next uint32) {
+	w := s.worlds[world]
+	if w == nil {
+		return nil, 0
+	}
+	visited := 0
+	for rank, slot := range w.members.from(from) {
+		visited++
+		if visited > explainStep {
+			return programs, rank
 		}
-		if w := s.worlds[p.World].rec; namesGPUs(w.Spec) {
-			ranks += roomOfPlace(w, p).Slots
+		rec := s.recs.at(slot)
+		h := s.hostOf(w, rank)
+		if rec.isRunning() && h != nil {
+			programs = append(programs, Program{Rank: rank, Order: rec.spawnedBy(), Host: s.hostRecord(h).ref()})
 		}
 	}
-	return min(ranks, h.allowance)
+	return programs, 0
 }
