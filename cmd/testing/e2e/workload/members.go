@@ -205,6 +205,9 @@ func checkVerdict(record *Record, machine string, life Span, lease time.Duration
 	}
 }
 
+// electionGrace is the default of the setting "grace". A new leader delays an expiry by that much.
+const electionGrace = 2 * time.Second
+
 // checkLoss demands that the outages of a machine explain why it was silent for a lease within a
 // span. The incarnation has not joined before the given time.
 func checkLoss(record *Record, machine string, joined time.Time, span Span, lease time.Duration) {
@@ -218,7 +221,11 @@ func checkLoss(record *Record, machine string, joined time.Time, span Span, leas
 	// those.
 	mayHaveEnded := machine == memberName(leavingRank) ||
 		slices.ContainsFunc(outages, func(o Outage) bool { return o.Machine == machine && o.From.Before(span.To) })
-	if mayHaveEnded && record.restoredDuring(span) {
+	silent := span
+	if slices.ContainsFunc(outages, func(o Outage) bool { return o.Machine == "" && o.Overlaps(span) }) {
+		silent.From = span.From.Add(-electionGrace)
+	}
+	if mayHaveEnded && record.restoredDuring(silent) {
 		return
 	}
 	if silence := silenced(outages, machine, span, lease); silence < lease {

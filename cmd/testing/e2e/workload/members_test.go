@@ -27,6 +27,9 @@ func TestCheckLoss(t *testing.T) {
 		"the servers and others":    {[]Outage{out("", 90, 120), out("b", 90, 120)}, nil, unexplained},
 		"a restore alone":           {nil, []Span{seconds(100, 101)}, unexplained},
 		"a restore after an outage": {[]Outage{out("a", 50, 51)}, []Span{seconds(100, 101)}, ""},
+		"an earlier restore":        {[]Outage{out("a", 50, 51)}, []Span{seconds(97, 98)}, unexplained},
+		"and then an election":      {[]Outage{out("a", 50, 51), out("", 105, 109)}, []Span{seconds(97, 98)}, ""},
+		"a far earlier restore":     {[]Outage{out("a", 50, 51), out("", 105, 109)}, []Span{seconds(90, 91)}, unexplained},
 	} {
 		t.Run(name, func(t *testing.T) {
 			record := &Record{outages: c.outages, restores: c.restores}
