@@ -9,49 +9,110 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Applying an entry: the way from the log to the rule of each command.
+//
+// Apply treats an entry by the first case that fits:
+//
+//	the entry                               result
+//	has an unknown format or command        an error; the node may apply no later entry
+//	has a TermStart and no other command    a leadership term begins (applyTermStart)
+//	was made for another term or epoch      it is dropped, and changes nothing (isStaleEntry)
+//	any other                               the clock moves, old records are dropped, and the
+//	                                        commands are applied in order (applyCommands)
+//
+// An epoch begins with the first term of a cluster, and with each restore. Each command takes these
+// steps, and has exactly one outcome:
+//
+//  1. The rights of its caller are checked (authorizeCommand).
+//  2. During a restore, most commands are refused or ignored (applyWhileStaged).
+//  3. The rule of the command runs. applyCommand lists all rules.
+//  4. The worlds and jobs that the rule has touched are settled (settle).
+//
+// A rule that panics does not stop the node: its command is refused (applyGuarded). The version of
+// the rules moves only at the start of a term (versionForTerm) and at a restore.
+//
+// The file ends with the rules for the system as a whole: terms, nodes, and the phase.
+//
+// Scripts: clock.txt, dropped.txt, upgrade_scheduler.txt, stop_everything.txt,
+// stop_empty_system.txt and start_again.txt.
+
 // EntryFormat is the version of the entry format.
 const EntryFormat = 1
 
+// Apply applies the entry at a Raft index, written in a Raft term. It returns an error if this
+// binary does not know the entry's format, a command, or the rules that a new term follows. Then
+// nothing has changed, and no later entry may be applied.
+func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error) {
+	if err := checkEntryIsKnown(index, e); err != nil {
+		return Applied{}, err
+	}
+	s.entry.wallMs = e.WallMs
+	s.entry.effects = Effects{}
+	s.entry.broken = nil
+	s.entry.rights = Rights{}
+	s.entry.caller = ""
+	s.beginEntryDigest(index)
+
+	var outcomes []*musterv1.Outcome
+	termStart := onlyTermStart(e)
+	switch {
+	case termStart != nil:
+		s.entry.wallMs = int64(seed(termStart.UnixMicros) / 1000)
+		if err := s.applyTermStart(termStart, raftTerm); err != nil {
+			return Applied{}, fmt.Errorf("entry %d: %w", index, err)
+		}
+		outcomes = []*musterv1.Outcome{{}}
+	case s.isStaleEntry(e, raftTerm):
+		return Applied{Dropped: true}, nil
+	default:
+		s.core.BareTermStarts = 0
+		s.advanceClusterClock(e)
+		outcomes = s.applyCommands(e)
+	}
+	s.endEntryDigest(outcomes)
+	return Applied{Outcomes: outcomes, Effects: s.entry.effects, Broken: s.entry.broken}, nil
+}
+
 // Applied is the result of an entry.
 type Applied struct {
-	// One per command, in order; nil if the entry was dropped.
+	// Outcomes has one outcome for each command, in order. It is nil if the entry was dropped.
 	Outcomes []*musterv1.Outcome
-	// The entry was made in another term or epoch, and changed nothing.
+	// Dropped reports that the entry was made in another term or epoch, and has changed nothing.
 	Dropped bool
 	Effects Effects
-	// Rules that panicked, for the node's log. They are not part of the state, since panics differ
-	// between binaries.
+	// Broken describes the rules that panicked, for the node's log. These texts are not part of the
+	// state, since panics differ between binaries.
 	Broken []string
 }
 
-// Effects tell the leader what an entry has changed, so that it need not search the state. They
-// hold no decisions: a new leader finds the same in the state.
+// Effects show the leader what an entry has changed, so that it need not search the state. They
+// contain no decisions: a new leader finds the same facts in the state.
 type Effects struct {
-	// Deadlines that are new or earlier than before.
+	// Timers are the deadlines that are new or earlier than before.
 	Timers []Timer
-	// Members with new pending orders.
+	// Orders names the members that have new pending orders.
 	Orders []*musterv1.ProcRef
-	// Hosts whose notices have changed.
+	// Notices names the hosts whose notices have changed.
 	Notices []*musterv1.ProcRef
-	// Verdicts that members would otherwise get with their next reports.
+	// Verdicts are those that members would otherwise get only with their next reports.
 	Verdicts []*musterv1.Verdict
-	// Worlds that have ended.
+	// Ended lists the worlds that have ended.
 	Ended []EndedWorld
-	// Places that worlds have given up.
+	// Vacated lists the places that worlds have given up.
 	Vacated []Vacated
-	// Number of members that expired.
+	// Expired is the number of members that have expired.
 	Expired int
-	// Number of hosts that reported after most of their time to do so had passed.
+	// LateHosts is the number of hosts that reported after most of their time to do so had passed.
 	LateHosts int
-	// Workers whose address or incarnation may have changed, and worlds in which that holds for all of
-	// them.
-	Moved       []*musterv1.ProcRef
+	// Moved names the workers whose address or incarnation may have changed.
+	Moved []*musterv1.ProcRef
+	// MovedWorlds names the worlds in which all workers may have moved.
 	MovedWorlds []string
-	// Worlds by generation, and 0 for the cluster, whose receivers have new events.
+	// Notify has the generations of the worlds whose receivers have new events, and 0 for the cluster.
 	Notify []uint64
-	// The parts of the pool that the scheduler must read again.
+	// Pool names the parts of the pool that the scheduler must read again.
 	Pool PoolChanges
-	// A restore has replaced the state.
+	// Restored reports that a restore has replaced the state.
 	Restored bool
 }
 
@@ -67,67 +128,22 @@ type Vacated struct {
 	Host       *musterv1.ProcRef
 }
 
-// Apply applies the entry at a Raft index, written in a Raft term. It returns an error if this
-// binary does not know the entry's format or a command. Then nothing has changed, and no later
-// entry may be applied.
-func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error) {
+// checkEntryIsKnown returns an error if this binary does not know the format of e, or one of its
+// commands. An unknown command is decoded without a body.
+func checkEntryIsKnown(index uint64, e *musterv1.Entry) error {
 	if e.GetFormat() != EntryFormat {
-		return Applied{}, fmt.Errorf("entry %d has format %d, this binary knows %d: run a newer version", index, e.GetFormat(), EntryFormat)
+		return fmt.Errorf("entry %d has format %d, this binary knows %d: run a newer version",
+			index, e.GetFormat(), EntryFormat)
 	}
 	for i, c := range e.Commands {
 		if c.GetBody() == nil {
-			return Applied{}, fmt.Errorf("entry %d: this binary does not know command %d: run a newer version", index, i)
+			return fmt.Errorf("entry %d: this binary does not know command %d: run a newer version", index, i)
 		}
 	}
-	s.entry.wallMs, s.entry.effects, s.entry.broken = e.WallMs, Effects{}, nil
-	s.entry.rights, s.entry.caller = Rights{}, ""
-	s.entry.digest.begin(s.digest, index)
-
-	var outcomes []*musterv1.Outcome
-	if start := onlyTermStart(e); start != nil {
-		s.entry.wallMs = int64(seed(start.UnixMicros) / 1000)
-		if err := s.applyTermStart(start, raftTerm); err != nil {
-			return Applied{}, fmt.Errorf("entry %d: %w", index, err)
-		}
-		outcomes = []*musterv1.Outcome{{}}
-	} else {
-		if e.RaftTerm != raftTerm || e.Epoch != s.core.Epoch || s.core.Epoch == 0 {
-			return Applied{Dropped: true}, nil
-		}
-		s.entry.stampNs = min(e.StampNs, maxClock)
-		before := s.core.ClockNs
-		s.core.ClockNs, s.core.WallMs = max(s.core.ClockNs, s.entry.stampNs), e.WallMs
-		s.core.BareTermStarts = 0
-		s.dropStalledRestore()
-		s.dropOldRequests()
-		s.dropOldArchives(before)
-		s.dropOldJobs()
-		s.dropOldHistory()
-		outcomes = s.applyCommands(e)
-	}
-	s.digest = s.entry.digest.end(s, outcomes)
-	return Applied{Outcomes: outcomes, Effects: s.entry.effects, Broken: s.entry.broken}, nil
+	return nil
 }
 
-// applyCommands applies an entry's commands in order. The commands after one that completes a
-// restore were meant for the earlier state, so they are dropped.
-func (s *State) applyCommands(e *musterv1.Entry) []*musterv1.Outcome {
-	outcomes := make([]*musterv1.Outcome, len(e.Commands))
-	for i, c := range e.Commands {
-		if s.core.Epoch != e.Epoch {
-			outcomes[i] = refuse(musterv1.Reason_REASON_DROPPED, "the state was restored just before: send the request again")
-			continue
-		}
-		if i > 0 && (!sharesEvents(c) || !sharesEvents(e.Commands[i-1])) {
-			s.emitGathered()
-		}
-		outcomes[i] = s.applyGuarded(c)
-	}
-	s.emitGathered()
-	return outcomes
-}
-
-// onlyTermStart returns the TermStart of an entry that has no other command; else nil.
+// onlyTermStart returns the TermStart of an entry that has no other command, and otherwise nil.
 func onlyTermStart(e *musterv1.Entry) *musterv1.TermStart {
 	if len(e.Commands) != 1 {
 		return nil
@@ -135,47 +151,92 @@ func onlyTermStart(e *musterv1.Entry) *musterv1.TermStart {
 	return e.Commands[0].GetTermStart()
 }
 
-// applyGuarded applies a command and settles the worlds that it has changed. If a rule panics, the
-// command is refused, on every node alike, so that no request can stop the nodes.
+// isStaleEntry reports whether e was made for another term or epoch than the one in which it is
+// applied. A state with epoch 0 has had no term yet, so no entry can be meant for it.
+func (s *State) isStaleEntry(e *musterv1.Entry, raftTerm uint64) bool {
+	return e.RaftTerm != raftTerm || e.Epoch != s.core.Epoch || s.core.Epoch == 0
+}
+
+// advanceClusterClock moves the clock to the time of e, but never back. It then drops the records
+// that are too old or too many. They have no timers, since every entry with commands checks them.
+func (s *State) advanceClusterClock(e *musterv1.Entry) {
+	beforeNs := s.core.ClockNs
+	s.entry.stampNs = min(e.StampNs, maxClock)
+	s.core.ClockNs = max(beforeNs, s.entry.stampNs)
+	s.core.WallMs = e.WallMs
+
+	s.dropStalledRestore()
+	s.dropOldRequests()
+	s.dropOldArchives(beforeNs)
+	s.dropOldJobs()
+	s.dropOldHistory()
+}
+
+// applyCommands applies an entry's commands in order. If a command completes a restore, the later
+// ones were meant for the earlier state, so they are dropped.
+func (s *State) applyCommands(e *musterv1.Entry) []*musterv1.Outcome {
+	outcomes := make([]*musterv1.Outcome, len(e.Commands))
+	for i, c := range e.Commands {
+		if s.core.Epoch != e.Epoch {
+			outcomes[i] = refuse(musterv1.Reason_REASON_DROPPED,
+				"the state was restored just before: send the request again")
+			continue
+		}
+		if i > 0 {
+			eventsStayOpen := sharesEvents(c) && sharesEvents(e.Commands[i-1])
+			if !eventsStayOpen {
+				s.emitGathered()
+			}
+		}
+		outcomes[i] = s.applyGuarded(c)
+	}
+	s.emitGathered()
+	return outcomes
+}
+
+// applyGuarded applies a command, and settles the worlds that it has changed. If a rule panics, the
+// command is refused on every node alike, so that no request can stop the nodes.
 func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 	defer func() {
 		if r := recover(); r != nil {
-			s.clearTouched()
-			s.clearTouchedJobs()
-			s.entry.digest.takeWorlds() // one of them may be what cannot be encoded
-			s.entry.broken = append(s.entry.broken, fmt.Sprintf("%T at number %d: %v", c.Body, s.core.Number, r))
-			s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RULE_BROKEN, Text: "a rule broke: see the log of any node"})
-			out = refuse(musterv1.Reason_REASON_INTERNAL, "a rule broke while this was applied, at number %d: please report it with the log of a node", s.core.Number)
+			out = s.refuseBrokenCommand(c, r)
 		}
 	}()
 	out = s.applyCommand(c)
 	s.settle()
-	s.entry.digest.flushWorlds() // here, where a record that cannot be encoded only breaks this command
+	s.hashChangedWorlds() // under the guard, so a record that cannot be encoded breaks only this command
 	return out
 }
 
-// namedCaller returns the caller that the events of a command name. Those of members name the
-// member already.
-func namedCaller(c *musterv1.Command) string {
-	switch c.Body.(type) {
-	case *musterv1.Command_Join, *musterv1.Command_Leave, *musterv1.Command_Hello, *musterv1.Command_Answers, *musterv1.Command_Take:
-		return ""
-	}
-	return CallerName(c.Caller)
+// refuseBrokenCommand ends a command whose rule has panicked. The writes before the panic stay, but
+// the worlds and jobs that still wait to be settled or hashed are skipped.
+func (s *State) refuseBrokenCommand(c *musterv1.Command, panicValue any) *musterv1.Outcome {
+	s.clearTouched()
+	s.clearTouchedJobs()
+	s.skipChangedWorlds() // the panic may have come from encoding one of them
+	s.entry.broken = append(s.entry.broken, fmt.Sprintf("%T at number %d: %v", c.Body, s.core.Number, panicValue))
+	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RULE_BROKEN, Text: "a rule broke: see the log of any node"})
+	return refuse(musterv1.Reason_REASON_INTERNAL,
+		"a rule broke while this was applied, at number %d: please report it with the log of a node", s.core.Number)
 }
 
+// applyCommand checks the rights of the caller, and runs the rule of the command. The check comes
+// first, so that no path can avoid it.
 func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
-	rights, refusal := s.authorizeCommand(c) // first, so that no other path can avoid it
-	if s.entry.rights, s.entry.caller = rights, namedCaller(c); refusal != nil {
+	rights, refusal := s.authorizeCommand(c)
+	s.entry.rights = rights
+	s.entry.caller = namedCaller(c)
+	if refusal != nil {
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}
 	}
 	if s.staged != nil {
-		if out, handled := s.applyWhileStaged(c); handled {
+		out, handled := s.applyWhileStaged(c)
+		if handled {
 			return out
 		}
 	}
 	switch c := c.Body.(type) {
-	case *musterv1.Command_Tick:
+	case *musterv1.Command_Tick: // the entry has moved the clock already
 		if c.Tick.GetPaused() {
 			s.beginGrace()
 		}
@@ -275,36 +336,41 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 	}
 }
 
-// applyTermStart begins a leadership term. The first one initialises the state of a new cluster. It
-// returns an error if the voters follow rules that this binary does not know.
+// namedCaller returns the caller that the events of a command name. It is empty for the commands of
+// members, whose events name the member already.
+func namedCaller(c *musterv1.Command) string {
+	switch c.Body.(type) {
+	case *musterv1.Command_Join, *musterv1.Command_Leave, *musterv1.Command_Hello,
+		*musterv1.Command_Answers, *musterv1.Command_Take:
+		return ""
+	}
+	return CallerName(c.Caller)
+}
+
+// Terms and nodes.
+
+// applyTermStart begins a leadership term, which may move the state to newer rules. The first term
+// initialises a new cluster. applyTermStart returns an error if this binary does not know the rules
+// of the term.
 func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
-	// The leader must know the new version, too.
-	version := max(s.core.MachineVersion, min(s.commonMachineVersion(t.Voters), t.MachineVersion), 1)
-	if s.core.Epoch == 0 {
-		version = max(version, t.MachineVersion)
-	}
+	version := s.versionForTerm(t)
 	if version > MachineVersion {
-		return fmt.Errorf("the rules are at version %d, this binary knows %d: run a newer version", version, MachineVersion)
+		return fmt.Errorf("the rules are at version %d, this binary knows %d: run a newer version",
+			version, MachineVersion)
 	}
-	upgrades := !s.follows(LeaderSchedules) && version >= LeaderSchedules
+	isNew := s.core.Epoch == 0
+	leavesVersion1 := !s.follows(LeaderSchedules) && version >= LeaderSchedules
 	if !s.follows(CredentialsExpireByDate) && version >= CredentialsExpireByDate {
-		// The later of two leaders' clocks, since only one that is behind would do harm.
+		// The dates count from the wall clock of the previous leader or of the new one, whichever is
+		// later. Only a clock that is behind would do harm.
 		s.dateCredentials(max(s.core.WallMs, s.entry.wallMs))
 	}
-	s.core.MachineVersion, s.core.WallMs = version, s.entry.wallMs
-	isNew := s.core.Epoch == 0
-	if isNew {
-		s.core.ClusterId = t.ClusterId
-		s.core.Epoch = max(seed(t.UnixMicros), 1) // 0 means that there is no cluster yet
-		s.core.Number = s.core.Epoch
-		s.core.ExecutionId = t.ExecutionId
-		defaults := DefaultSettings()
-		if !s.follows(LeaderSchedules) {
-			defaults = version1Settings()
-		}
-		s.core.Settings = cmp.Or(t.Settings, defaults)
-		s.core.Phase = musterv1.Phase_PHASE_RUNNING
-	} else if upgrades {
+	s.core.MachineVersion = version
+	s.core.WallMs = s.entry.wallMs
+	switch {
+	case isNew:
+		s.bootstrapCluster(t)
+	case leavesVersion1:
 		s.leaveVersion1()
 		s.seedNewSettings(t.Settings)
 	}
@@ -312,55 +378,93 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 	s.adoptSecret(t, isNew)
 	s.beginGrace()
 	s.core.BareTermStarts++
-	s.staged = nil
+	s.staged = nil // an unfinished restore ends with its term
 	if name := clipTo(t.Node, MaxName); name != "" {
-		s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_LEADER, Machine: name, RaftTerm: raftTerm, Text: fmt.Sprintf("node %s leads in term %d", name, raftTerm)})
+		s.emit(&musterv1.Event{
+			Kind: musterv1.Event_KIND_LEADER, Machine: name, RaftTerm: raftTerm,
+			Text: fmt.Sprintf("node %s leads in term %d", name, raftTerm),
+		})
 	}
 	return nil
 }
 
-// commonMachineVersion returns the newest version of the rules that all voters know; 0 if a voter
-// has not registered.
+// versionForTerm returns the version of the rules that a term follows. That is the newest version
+// which the leader and all voters know, but the version never goes back. A new cluster begins with
+// the version of its first leader.
+func (s *State) versionForTerm(t *musterv1.TermStart) uint32 {
+	knownToAll := min(s.commonMachineVersion(t.Voters), t.MachineVersion)
+	version := max(s.core.MachineVersion, knownToAll, 1)
+	if s.core.Epoch == 0 {
+		return max(version, t.MachineVersion)
+	}
+	return version
+}
+
+// commonMachineVersion returns the newest version of the rules that all voters know. It returns 0
+// if a voter has not registered.
 func (s *State) commonMachineVersion(voters []string) uint32 {
 	version := uint32(0)
-	for i, v := range voters {
-		n := s.nodes[v]
-		if n == nil {
+	for i, serverID := range voters {
+		node := s.nodes[serverID]
+		if node == nil {
 			return 0
 		}
-		if i == 0 || n.MachineVersion < version {
-			version = n.MachineVersion
+		if i == 0 || node.MachineVersion < version {
+			version = node.MachineVersion
 		}
 	}
 	return version
 }
 
-// maxNode bounds the record of a node, in bytes.
+// bootstrapCluster gives an empty state its ids, its first number and its settings, which all come
+// from the first leader.
+func (s *State) bootstrapCluster(t *musterv1.TermStart) {
+	s.core.ClusterId = t.ClusterId
+	s.core.Epoch = max(seed(t.UnixMicros), 1) // 0 means that there is no cluster yet
+	s.core.Number = s.core.Epoch
+	s.core.ExecutionId = t.ExecutionId
+	defaults := DefaultSettings()
+	if !s.follows(LeaderSchedules) {
+		defaults = version1Settings()
+	}
+	s.core.Settings = cmp.Or(t.Settings, defaults)
+	s.core.Phase = musterv1.Phase_PHASE_RUNNING
+}
+
+// maxNodeBytes limits the record of a node.
 const maxNode = 8 * MaxName
 
-// applyNodeStart registers a node that has started.
-func (s *State) applyNodeStart(n *musterv1.NodeStart) *musterv1.Outcome {
-	rec := n.GetNode()
+// applyNodeStart registers a node that has started. Its record has the newest version of the rules
+// that it knows.
+func (s *State) applyNodeStart(start *musterv1.NodeStart) *musterv1.Outcome {
+	rec := start.GetNode()
 	if rec.GetServerId() == "" {
 		return refuseField(musterv1.Reason_REASON_INVALID, "node.server_id", "missing")
 	}
-	if n := proto.Size(rec); n > maxNode {
-		return refuseField(musterv1.Reason_REASON_INVALID, "node", "has %d bytes: at most %d", n, maxNode)
+	if size := proto.Size(rec); size > maxNode {
+		return refuseField(musterv1.Reason_REASON_INVALID, "node", "has %d bytes: at most %d", size, maxNode)
 	}
 	// A node that has lost its disk has a new server id, so its earlier record is obsolete.
-	for key, old := range sorted(s.nodes) {
-		if old.Name == rec.GetName() && key != rec.GetServerId() {
-			s.entry.digest.dropped("node", old)
-			delete(s.nodes, key)
+	for serverID, old := range sorted(s.nodes) {
+		if old.Name == rec.GetName() && serverID != rec.GetServerId() {
+			s.dropNode(serverID)
 		}
 	}
-	s.nodes[rec.GetServerId()] = rec
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Node{Node: rec}})
+	s.putNode(rec)
 	return &musterv1.Outcome{}
 }
 
-// stopEverything stops all worlds and all Detached members, and then the system. It returns the
-// operation; 0 if the system has stopped already.
+// The phase of the system.
+//
+//	from       to         when                        decided by
+//	Running    Stopping   everything is to stop       stopEverything
+//	Stopping   Stopped    the last world has ended    settlePhase
+//	Stopped    Running    a caller starts it again    applyStart
+
+// stopEverything stops all jobs, worlds and Detached members, and then the system. It returns the
+// stop operation, or 0 if the system has stopped already. With a timeout of 0, each world keeps its
+// own timeout. A second stop joins the first one, and may shorten it. There 0 stands for the
+// cluster's proc-timeout.
 func (s *State) stopEverything(timeout int64, reason string) uint64 {
 	switch s.core.Phase {
 	case musterv1.Phase_PHASE_STOPPED:
@@ -374,17 +478,19 @@ func (s *State) stopEverything(timeout int64, reason string) uint64 {
 	s.endAllJobs(end)
 	var running []*world
 	for _, w := range s.worldsFrom("") {
-		if w.rec.Stop != 0 {
-			s.endInstead(w, end)
-			s.hastenWorld(s.stops[w.rec.Stop], w, s.procTimeout(timeout, w), timeout != 0)
-		} else {
+		if w.rec.Stop == 0 {
 			running = append(running, w)
+			continue
 		}
+		// The world stops or restarts already. It keeps that operation, and ends after it.
+		s.endInstead(w, end)
+		s.hastenWorld(s.stops[w.rec.Stop], w, s.procTimeout(timeout, w), timeout != 0)
 	}
 	return s.beginStop(endAll(running, end), true, timeout, reason)
 }
 
-// settlePhase completes the stop of the system once all worlds have ended.
+// settlePhase completes the stop of the system once its operation is done and all worlds have
+// ended. Detached members that are still there are dropped.
 func (s *State) settlePhase() {
 	op := s.stops[s.core.SystemStop]
 	s.finishStop(op)
@@ -397,14 +503,17 @@ func (s *State) settlePhase() {
 	s.setPhase(musterv1.Phase_PHASE_STOPPED, "everything has ended")
 }
 
-// applyStart starts a stopped system again. The records of ended worlds are kept.
+// applyStart starts a stopped system again, as a new execution. The records of ended worlds are
+// kept.
 func (s *State) applyStart(q *musterv1.StartRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		switch s.core.Phase {
 		case musterv1.Phase_PHASE_RUNNING:
-			return refuse(musterv1.Reason_REASON_CONTRADICTS, "the system runs already, as execution %s", s.core.ExecutionId)
+			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+				"the system runs already, as execution %s", s.core.ExecutionId)
 		case musterv1.Phase_PHASE_STOPPING:
-			return refuse(musterv1.Reason_REASON_SYSTEM_STOPPING, "the system is still stopping: start it when it has stopped")
+			return refuse(musterv1.Reason_REASON_SYSTEM_STOPPING,
+				"the system is still stopping: start it when it has stopped")
 		}
 		if n := len(q.GetExecutionId()); n > MaxName {
 			return refuseField(musterv1.Reason_REASON_INVALID, "execution_id", "%d bytes: at most %d", n, MaxName)
@@ -413,10 +522,12 @@ func (s *State) applyStart(q *musterv1.StartRequest) *musterv1.Outcome {
 		s.core.SystemStop = 0
 		s.setPhase(musterv1.Phase_PHASE_RUNNING, "execution "+q.GetExecutionId())
 		s.forgetStops()
-		return &musterv1.Outcome{Body: &musterv1.Outcome_Start{Start: &musterv1.StartResponse{ExecutionId: s.core.ExecutionId, Number: s.core.Number}}}
+		answer := &musterv1.StartResponse{ExecutionId: s.core.ExecutionId, Number: s.core.Number}
+		return &musterv1.Outcome{Body: &musterv1.Outcome_Start{Start: answer}}
 	})
 }
 
+// setPhase changes the phase of the system, and emits an event with the text.
 func (s *State) setPhase(p musterv1.Phase, text string) {
 	s.core.Phase = p
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_PHASE, Text: PhaseName(p) + ": " + text})

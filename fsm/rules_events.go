@@ -8,21 +8,36 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Emitting events.
+//
+// An event records something that has happened, for watchers, histories and receivers. Each event
+// has a number, and events are stored in the order of their numbers (store_events.go). The digest
+// covers them, so their texts are part of the rules.
+//
+// Most events are stored at once, by emit. But thousands of ranks may join, start or end in one
+// entry, and an event for each would displace all others. So such ranks share an event: gatherEvent
+// opens one for their world, and adds each further rank that has changed alike. Each rank draws a
+// number, and the event gets the last one.
+//
+// emitGathered closes and stores all open events. It runs at these points, so that the order of
+// events stays that of their causes:
+//
+//   - before any other event is emitted;
+//   - when a rank does not fit the open event of its world (gathering.accepts);
+//   - between two commands, unless both may share events (sharesEvents);
+//   - at the end of the entry.
+//
+// Script: shared_events.txt.
+
 // emit gives an event a number and the time, truncates its text, and stores it.
 func (s *State) emit(e *musterv1.Event) { s.emitOf(e, true) }
 
-// emitDropped emits an event about a world that no longer has a record, and so no ring.
-func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
-	s.emitOf(&musterv1.Event{
-		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team, Text: "world " + rec.World + " " + what,
-		Drop: s.dropOf(rec), Job: rec.Replica.GetJob(),
-	}, false)
-}
-
-func (s *State) emitOf(e *musterv1.Event, known bool) {
+// emitEvent is emit for any world. worldHasRing is false if the event's world has no record, and so
+// no ring for its events.
+func (s *State) emitOf(e *musterv1.Event, worldHasRing bool) {
 	s.emitGathered()
 	e.Number = s.draw()
-	s.storeEvent(e, known)
+	s.storeEvent(e, worldHasRing)
 }
 
 // emitWorld emits an event about w as a whole.
@@ -44,27 +59,29 @@ func (s *State) emitMembers(w *world, kind musterv1.Event_Kind, role musterv1.Ro
 	s.emit(e)
 }
 
-// eventOfRanks returns an event without a text. The ranks must ascend.
-func eventOfRanks(w *musterv1.WorldRecord, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32) *musterv1.Event {
-	first, more := id.CutRuns(id.AppendRuns(nil, ranks), maxEventRanks)
-	return &musterv1.Event{
-		Kind: kind, Job: w.Replica.GetJob(), World: w.World, Generation: w.Generation, Team: w.Team, Role: role, Ranks: first, MoreRanks: more,
+// emitDropped emits the event that the record of a world was dropped. The world's ring is gone with
+// its record, so only the cluster's ring gets the event. what completes the text after the name.
+func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
+	e := &musterv1.Event{
+		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team,
+		Text: "world " + rec.World + " " + what,
+		Drop: s.dropOf(rec),
+		Job:  rec.Replica.GetJob(),
 	}
+	s.emitOf(e, false)
 }
 
-// maxEventRanks limits the packed ranks of an event, in bytes. Thousands of ranks fit even if none
-// are adjacent.
-const maxEventRanks = 16 << 10
+// Events that ranks share.
 
-// maxAudit is the size of the ring of audit events, which no world can flush and no restore
-// replaces.
-const maxAudit = 1000
+// gathering is an open event, which more ranks of its world can join.
+type gathering struct {
+	common  change
+	world   *world
+	number  uint64 // the number that the last rank has drawn
+	members []*record
+}
 
-// Ranks of a world that join, start or end alike in one entry share an event. Each rank draws a
-// number, and the event gets the last one. Any other event first stores the gathered ones, so the
-// order of events stays that of their causes.
-
-// change is what the ranks of a gathered event have in common.
+// rankChange is what the ranks of a shared event have in common.
 type change struct {
 	kind          musterv1.Event_Kind
 	health        musterv1.Health
@@ -72,43 +89,46 @@ type change struct {
 	before, after string // the text around the names of the machines
 }
 
-// gathering is an event that more ranks can join.
-type gathering struct {
-	change
-	world   *world
-	number  uint64
-	members []*record
-}
-
-// gather adds a rank to the open event of its world, or opens one. The text of the event names the
-// machines between before and after.
+// gatherEvent adds a rank to the open event of its world, or opens an event. The text of the event
+// names the machines of its ranks between before and after.
 func (s *State) gather(w *world, kind musterv1.Event_Kind, rec *record, before, after string) {
-	c := change{kind, rec.health, exitKeyOf(rec.extras().exit), before, after}
-	if g := w.gathering; g != nil && (g.change != c || rec.health == musterv1.Health_HEALTH_FAILED && rec.machine() != g.members[0].machine()) {
+	c := change{kind: kind, health: rec.health, exit: exitKeyOf(rec.extras().exit), before: before, after: after}
+	if w.gathering != nil && !w.gathering.accepts(c, rec) {
 		s.emitGathered()
 	}
 	if w.gathering == nil {
-		w.gathering = &gathering{change: c, world: w}
+		w.gathering = &gathering{common: c, world: w}
 		s.entry.gathered = append(s.entry.gathered, w.gathering)
 	}
-	w.gathering.number, w.gathering.members = s.draw(), append(w.gathering.members, rec)
+	w.gathering.number = s.draw()
+	w.gathering.members = append(w.gathering.members, rec)
 }
 
-// emitGathered stores the open events.
+// accepts reports whether a rank with the change c may join the event. Failed ranks share an event
+// only if they are on the same machine.
+func (g *gathering) accepts(c change, rec *record) bool {
+	if g.common != c {
+		return false
+	}
+	return rec.health != musterv1.Health_HEALTH_FAILED || rec.machine() == g.members[0].machine()
+}
+
+// emitGathered closes the open events of all worlds, and stores them in the order of their numbers.
 func (s *State) emitGathered() {
 	open := s.entry.gathered
 	s.entry.gathered = nil
 	slices.SortFunc(open, func(a, b *gathering) int { return cmp.Compare(a.number, b.number) })
 	for _, g := range open {
 		g.world.gathering = nil
-		e, machines := eventOf(g.world.rec, g.kind, g.members...)
-		e.Number, e.Text = g.number, g.before+printNames(machines)+g.after
+		e, machines := eventOf(g.world.rec, g.common.kind, g.members...)
+		e.Number = g.number
+		e.Text = g.common.before + printNames(machines) + g.common.after
 		s.storeEvent(e, true)
 	}
 }
 
 // sharesEvents reports whether events may stay open across a command. Such a command has no named
-// caller, and neither reads nor replaces the rings.
+// caller, and neither reads nor replaces the rings of events.
 func sharesEvents(c *musterv1.Command) bool {
 	switch c.Body.(type) {
 	case *musterv1.Command_Join, *musterv1.Command_Hello, *musterv1.Command_Answers, *musterv1.Command_Report:
@@ -117,21 +137,31 @@ func sharesEvents(c *musterv1.Command) bool {
 	return false
 }
 
-// eventOf returns an event without a text about members that have the same health and exit. It also
-// returns their machines, sorted.
-func eventOf(w *musterv1.WorldRecord, kind musterv1.Event_Kind, members ...*record) (e *musterv1.Event, machines []string) {
+// Building events about members.
+
+// eventOfMembers returns an event without a text about members that have the same health and exit.
+// It also returns their machines, sorted. The event names a machine or an incarnation only if there
+// is just one.
+func eventOf(
+	w *musterv1.WorldRecord, kind musterv1.Event_Kind, members ...*record,
+) (e *musterv1.Event, machines []string) {
 	ranks := make([]uint32, len(members))
 	for i, rec := range members {
-		if ranks[i] = rec.rank; i == 0 || rec.machine() != members[i-1].machine() {
+		ranks[i] = rec.rank
+		// Neighbours usually share a machine. Skipping those keeps the list short for the sort.
+		if i == 0 || rec.machine() != members[i-1].machine() {
 			machines = append(machines, rec.machine())
 		}
 	}
 	slices.Sort(ranks)
+	ranks = slices.Compact(ranks)
 	slices.Sort(machines)
-	ranks, machines = slices.Compact(ranks), slices.Compact(machines)
+	machines = slices.Compact(machines)
+
 	last := members[len(members)-1]
 	e = eventOfRanks(w, kind, last.role(), ranks)
-	e.Health, e.Exit = last.health, exitKeyOf(last.extras().exit).message()
+	e.Health = last.health
+	e.Exit = exitKeyOf(last.extras().exit).message()
 	if len(machines) == 1 {
 		e.Machine = machines[0]
 	}
@@ -141,7 +171,24 @@ func eventOf(w *musterv1.WorldRecord, kind musterv1.Event_Kind, members ...*reco
 	return e, machines
 }
 
-// exitKey is a comparable form of an exit without its last lines. The zero value stands for nil.
+// maxEventRanks limits the packed ranks of an event, in bytes. Thousands of ranks fit even if none
+// are adjacent.
+const maxEventRanks = 16 << 10
+
+// eventOfRanks returns an event without a text about ranks, which must ascend. The event lists the
+// lowest ranks that fit, and counts the others.
+func eventOfRanks(
+	w *musterv1.WorldRecord, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32,
+) *musterv1.Event {
+	listed, more := id.CutRuns(id.AppendRuns(nil, ranks), maxEventRanks)
+	return &musterv1.Event{
+		Kind: kind, Job: w.Replica.GetJob(), World: w.World, Generation: w.Generation, Team: w.Team,
+		Role: role, Ranks: listed, MoreRanks: more,
+	}
+}
+
+// exitKey is a comparable form of an exit. It has only how the program ended, and not its last
+// lines. The zero value stands for nil.
 type exitKey struct {
 	known, lost  bool
 	code, signal uint32
@@ -149,9 +196,13 @@ type exitKey struct {
 }
 
 func exitKeyOf(e *musterv1.Exit) exitKey {
-	return exitKey{e != nil, e.GetLost(), e.GetCode(), e.GetSignal(), e.GetFailure()}
+	return exitKey{
+		known: e != nil, lost: e.GetLost(),
+		code: e.GetCode(), signal: e.GetSignal(), failure: e.GetFailure(),
+	}
 }
 
+// message returns the exit that k stands for.
 func (k exitKey) message() *musterv1.Exit {
 	if !k.known {
 		return nil

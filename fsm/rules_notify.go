@@ -9,62 +9,29 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const (
-	// maxReceiver limits the URL of a receiver of events, in bytes.
-	maxReceiver = 1024
-	// A Notice has at most maxNoticed events of maxNoticedBytes, or a single larger one.
-	maxNoticed, maxNoticedBytes = 100, 64 << 10
-	// unnotifiedStep is how many worlds one call of Unnotified visits.
-	unnotifiedStep = 5000
-)
-
-// ValidateReceiver returns an error if url cannot be the URL of a receiver of events; empty means
-// that there is none. It does not parse the URL: builds may differ in that, and nodes must agree.
-func ValidateReceiver(url string) error {
-	if url == "" {
-		return nil
-	}
-	printable := !strings.ContainsFunc(url, func(r rune) bool { return r <= ' ' || r >= 0x7f })
-	if len(url) > maxReceiver || !printable || !strings.HasPrefix(url, "http://") && !strings.HasPrefix(url, "https://") {
-		return fmt.Errorf("%.80q: must be a URL that begins with http:// or https:// and has at most %d characters of ASCII", url, maxReceiver)
-	}
-	return nil
-}
-
-// feed returns the receiver and the events of a world, or with generation 0 of the cluster, in the
-// form in which they outlive a world. It returns nil for an unknown generation.
-func (s *State) feed(generation uint64) *musterv1.Backlog {
-	if generation == 0 {
-		return &musterv1.Backlog{
-			Url: s.core.Settings.GetNotify(), Notified: s.core.Notified, Skipped: s.core.NotifySkipped, Events: s.events.cluster,
-		}
-	}
-	if rec := s.worldRecord(generation); rec != nil {
-		return s.feedOf(rec)
-	}
-	if i, found := s.backlogIndex(generation); found {
-		return s.backlogs[i]
-	}
-	return nil
-}
-
-func (s *State) feedOf(rec *musterv1.WorldRecord) *musterv1.Backlog {
-	return &musterv1.Backlog{
-		Generation: rec.Generation, World: rec.World, Team: rec.Team, Url: rec.Spec.GetNotify(),
-		Notified: rec.Notified, Skipped: rec.NotifySkipped, Events: s.events.worlds[rec.Generation],
-	}
-}
-
-// unconfirmed returns the events of a feed that its receiver has yet to get. The feed may be nil.
-func unconfirmed(f *musterv1.Backlog) []*musterv1.Event {
-	if f.GetUrl() == "" {
-		return nil
-	}
-	next, _ := slices.BinarySearchFunc(f.Events, f.Notified+1, func(e *musterv1.Event, at uint64) int {
-		return cmp.Compare(positionOf(e, f.Generation), at)
-	})
-	return f.Events[next:]
-}
+// Notifying receivers of events.
+//
+// A receiver is a URL to which the leader posts events. The cluster may have one for all events
+// (the setting notify), and each world may have one for its own. The state posts nothing. It only
+// stores how far each receiver has got, so that the next leader continues there:
+//
+//  1. An event is stored, and the effects of its entry name its receivers (announceEvent).
+//  2. The leader reads the unconfirmed events (NextNotice), and posts them.
+//  3. The leader proposes Notified with the position of the last event that the receiver has
+//     confirmed, or that the leader has given up (applyNotified).
+//
+// A feed is a receiver with its events and its confirmed position. Feeds are identified by a
+// generation, and the state keeps them in three places (notifyFeed):
+//
+//	feed of               receiver               events               confirmed position
+//	the cluster (0)       Settings.Notify        the cluster's ring   CoreRecord.Notified
+//	a world               WorldSpec.Notify       the world's ring     WorldRecord.Notified
+//	a forgotten world     all three are in its Backlog, see store_events.go
+//
+// The confirmed position of a feed never goes back, and never passes its last event. A ring does
+// not wait for its receiver, so a slow receiver can miss events.
+//
+// Script: notify.txt.
 
 // applyNotified records which events a receiver has confirmed, or the leader has given up.
 func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
@@ -76,75 +43,139 @@ func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_INVALID, "position", "%d: the last event is at %d", n.Position, last)
 	}
 	if n.Position <= f.Notified {
-		return &musterv1.Outcome{}
+		return &musterv1.Outcome{} // a retry, or a late confirmation
 	}
+	// skipped counts the events that were given up since the receiver last accepted a post. So an
+	// accepted post resets it. Older rules counted neither skipped nor lost events.
 	skipped := uint64(0)
 	if s.follows(countsSkippedEvents) {
+		covered := n.Position - f.Notified
 		if n.Skipped {
-			skipped = f.Skipped + n.Position - f.Notified
+			skipped = f.Skipped + covered
 		}
-		s.noteLoss(f.World, min(n.Lost, n.Position-f.Notified), n.Cause)
+		s.noteLoss(f.World, min(n.Lost, covered), n.Cause)
 	}
-	if i, found := s.backlogIndex(n.Generation); found {
-		s.advanceBacklog(i, n.Position, skipped)
-	} else if n.Generation == 0 {
-		s.core.Notified, s.core.NotifySkipped = n.Position, skipped
-	} else {
-		s.updateRecord(n.Generation, func(rec *musterv1.WorldRecord) { rec.Notified, rec.NotifySkipped = n.Position, skipped })
-	}
+	s.advanceFeed(n.Generation, n.Position, skipped)
 	return &musterv1.Outcome{}
 }
 
-// noteLoss records that a receiver will never get some events. It emits no event, since a receiver
-// that refuses that one would cause the next.
+// advanceFeed stores the confirmed position of an existing feed, and its count of skipped events.
+func (s *State) advanceFeed(generation, position, skipped uint64) {
+	i, isBacklog := s.backlogIndex(generation)
+	switch {
+	case isBacklog:
+		s.advanceBacklog(i, position, skipped)
+	case generation == 0:
+		s.core.Notified = position
+		s.core.NotifySkipped = skipped
+	default:
+		s.updateRecord(generation, func(rec *musterv1.WorldRecord) {
+			rec.Notified = position
+			rec.NotifySkipped = skipped
+		})
+	}
+}
+
+// noteLostEvents records that a receiver will never get some events. It emits no event about that,
+// since a receiver that refuses this event too would cause the next one.
 func (s *State) noteLoss(world string, events uint64, cause string) {
-	if events > 0 {
-		s.core.NotifyLoss = &musterv1.NotifyLoss{
-			Events: s.core.NotifyLoss.GetEvents() + events, World: world, Cause: clipTo(cause, MaxName), WallMs: s.entry.wallMs,
+	if events == 0 {
+		return
+	}
+	s.core.NotifyLoss = &musterv1.NotifyLoss{
+		Events: s.core.NotifyLoss.GetEvents() + events,
+		World:  world,
+		Cause:  clipTo(cause, MaxName),
+		WallMs: s.entry.wallMs,
+	}
+}
+
+// notifyFeed returns the feed of a world, or with generation 0 that of the cluster. Every feed has
+// the form of a Backlog, whose URL is empty if there is no receiver. notifyFeed returns nil for an
+// unknown generation.
+func (s *State) feed(generation uint64) *musterv1.Backlog {
+	if generation == 0 {
+		return &musterv1.Backlog{
+			Url: s.core.Settings.GetNotify(), Events: s.events.cluster,
+			Notified: s.core.Notified, Skipped: s.core.NotifySkipped,
 		}
 	}
+	if rec := s.worldRecord(generation); rec != nil {
+		return s.feedOf(rec)
+	}
+	if i, found := s.backlogIndex(generation); found {
+		return s.backlogs[i]
+	}
+	return nil
 }
 
-// beginNotify is called when the settings have changed. A first receiver gets the events from now
-// on; one that replaces another continues where that stopped.
-func (s *State) beginNotify(before *musterv1.Settings) {
-	if before.GetNotify() == "" {
-		s.core.Notified, s.core.NotifySkipped = lastPosition(s.events.cluster, 0), 0
+// feedOfWorld returns the feed of a living or ended world.
+func (s *State) feedOf(rec *musterv1.WorldRecord) *musterv1.Backlog {
+	return &musterv1.Backlog{
+		Generation: rec.Generation, World: rec.World, Team: rec.Team,
+		Url: rec.Spec.GetNotify(), Events: s.events.worlds[rec.Generation],
+		Notified: rec.Notified, Skipped: rec.NotifySkipped,
 	}
 }
 
-// notifyLater tells the leader that there is an event for the receivers.
+// unconfirmedEvents returns the events of a feed that its receiver has yet to get. The feed may be
+// nil, or have no receiver.
+func unconfirmed(f *musterv1.Backlog) []*musterv1.Event {
+	if f.GetUrl() == "" {
+		return nil
+	}
+	next, _ := slices.BinarySearchFunc(f.Events, f.Notified+1, func(e *musterv1.Event, position uint64) int {
+		return cmp.Compare(positionOf(e, f.Generation), position)
+	})
+	return f.Events[next:]
+}
+
+// announceEvent reports to the leader which receivers must get an event that was just stored.
 func (s *State) notifyLater(e *musterv1.Event) {
 	if s.core.Settings.GetNotify() != "" {
 		s.entry.effects.notify(0)
 	}
-	if e.WorldPosition != 0 && s.worldRecord(e.Generation).GetSpec().GetNotify() != "" {
+	isInWorldRing := e.WorldPosition != 0
+	if isInWorldRing && s.worldRecord(e.Generation).GetSpec().GetNotify() != "" {
 		s.entry.effects.notify(e.Generation)
 	}
 }
 
+// addNotify adds a feed to e.Notify, unless it is one of the last two there. That avoids most
+// duplicates, since successive events of a world name the same two feeds.
 func (e *Effects) notify(generation uint64) {
-	if !slices.Contains(e.Notify[max(0, len(e.Notify)-2):], generation) {
+	lastTwo := e.Notify[max(0, len(e.Notify)-2):]
+	if !slices.Contains(lastTwo, generation) {
 		e.Notify = append(e.Notify, generation)
 	}
 }
 
-// checkNotified checks that no receiver has confirmed more events than there were.
-func (s *State) checkNotified() error {
-	if s.core.Notified > lastPosition(s.events.cluster, 0) {
-		return fmt.Errorf("the cluster's receiver has confirmed %d events, which is too many", s.core.Notified)
+// skipEventsWithoutReceiver runs when the settings change, and before are the old ones. If the
+// cluster had no receiver, its earlier events count as confirmed, so a new receiver gets only later
+// ones. A receiver that replaces another continues where the other has stopped.
+func (s *State) beginNotify(before *musterv1.Settings) {
+	if before.GetNotify() == "" {
+		s.core.Notified = lastPosition(s.events.cluster, 0)
+		s.core.NotifySkipped = 0
 	}
-	worlds := slices.Clone(s.ended)
-	for _, w := range s.worldsFrom("") {
-		worlds = append(worlds, w.rec)
+}
+
+// maxReceiverBytes limits the URL of a receiver.
+const maxReceiver = 1024
+
+// ValidateReceiver returns an error if url cannot be the URL of a receiver of events. The empty URL
+// means that there is no receiver. The URL is not parsed, since builds may parse differently and
+// nodes must agree.
+func ValidateReceiver(url string) error {
+	if url == "" {
+		return nil
 	}
-	for _, rec := range worlds {
-		if rec.Notified > lastPosition(s.events.worlds[rec.Generation], rec.Generation) {
-			return fmt.Errorf("the receiver of world %s has confirmed %d events, which is too many", rec.World, rec.Notified)
-		}
-		if _, found := s.backlogIndex(rec.Generation); found {
-			return fmt.Errorf("world %s has a record and a backlog", rec.World)
-		}
+	isPrintable := !strings.ContainsFunc(url, func(r rune) bool { return r <= ' ' || r >= 0x7f })
+	isHTTP := strings.HasPrefix(url, "http://") || strings.HasPrefix(url, "https://")
+	if len(url) > maxReceiver || !isPrintable || !isHTTP {
+		return fmt.Errorf(
+			"%.80q: must be a URL that begins with http:// or https:// and has at most %d characters of ASCII",
+			url, maxReceiver)
 	}
-	return s.checkBacklogs()
+	return nil
 }

@@ -7,12 +7,43 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Timers: how things happen at a certain time, although the state has no clock of its own.
+//
+// The state stores no timers. It computes each deadline from its records (Deadline), and the leader
+// watches the time:
+//
+//  1. A new leader reads all deadlines (MemberTimer, DeliveryTimer, OtherTimers).
+//  2. A rule that sets a deadline, or makes one earlier, reports it in the effects of its entry
+//     (reportTimer). A deadline that becomes later or disappears needs no report: the leader calls
+//     Deadline again when the old time has come.
+//  3. The leader proposes a command for the deadlines that have passed (Observe). That is Expire
+//     for TimerMember, Undeliverable for TimerDelivery, and Due for all other kinds.
+//  4. The rule of that command computes the deadline again, since earlier commands may have moved
+//     it. It acts only if the time of the entry is later than the deadline (isDue).
+//
+// Members need time to reconnect to a new leader. So each term begins with a grace. Deadlines such
+// as leases, stops, start timeouts and evictions wait for its end (withGrace). This grace is the
+// setting of that name, and not the time that a program has to stop.
+//
+// The timers of worlds are rows of a table, in rules_world_timers.go.
+//
+// Scripts: grace.txt, grace_deadlines.txt, evictions.txt and brake.txt.
+
+// Timer is a deadline on the cluster clock. The deadline may have moved since the Timer was made:
+// State.Deadline returns the present one.
+type Timer struct {
+	AtNs int64
+	ID   uint64 // its meaning depends on the kind
+	Slot Slot   // only for the timers of members
+	Kind TimerKind
+}
+
 // TimerKind is the kind of a Timer.
 type TimerKind uint8
 
 // Kinds of timers.
 const (
-	TimerMember     TimerKind = iota // a member's lease; Slot, ID = incarnation
+	TimerMember     TimerKind = iota // a member's lease, or the retention of a lost host; Slot, ID = incarnation
 	TimerStart                       // a world's start timeout; ID = generation
 	TimerEviction                    // a world's eviction timeout; ID = generation
 	TimerStop                        // a stop operation's deadline; ID = operation
@@ -22,7 +53,7 @@ const (
 	TimerLost                        // the time for a world's lost ranks to return; ID = generation
 	TimerFinish                      // the time for a world's last ranks to complete; ID = generation
 	TimerStall                       // the time to find out which rank of a world has stalled; ID = generation
-	TimerPlacement                   // the rest of a pass over the waiting worlds, due at once; ID = CoreRecord.PlaceFrom
+	TimerPlacement                   // the rest of a pass of version 1, due at once; ID = CoreRecord.PlaceFrom
 	TimerWarning                     // the warning before a world's time limit; ID = generation
 	TimerTimeLimit                   // a world's time limit; ID = generation
 	TimerPreemption                  // the time for a preempted world to save; ID = generation
@@ -34,49 +65,146 @@ const (
 	timerKinds // the number of kinds
 )
 
-// Timer is a deadline on the cluster clock. It may have moved since it was made: State.Deadline
-// returns the present one.
-type Timer struct {
-	AtNs int64
-	ID   uint64
-	Slot Slot
-	Kind TimerKind
+// Deadline returns the present deadline of t. A timer is due once the clock has passed its
+// deadline, not when the clock reaches it. ok is false if there is nothing to wait for.
+func (s *State) Deadline(t Timer) (atNs int64, ok bool) {
+	switch t.Kind {
+	case TimerMember, TimerDelivery:
+		return s.deadlineOfMemberTimer(t)
+	case TimerPlacement:
+		passResumesHere := s.core.PlaceFrom == t.ID && s.byGeneration[t.ID] != nil
+		return 0, passResumesHere && !s.follows(LeaderSchedules)
+	case TimerDrain:
+		return s.hostAt(uint32(t.ID)).drainAt()
+	case TimerStop:
+		op := s.stops[t.ID]
+		if op == nil || op.rec.Done {
+			return 0, false
+		}
+		return s.withGrace(op.rec.DeadlineNs), true
+	default:
+		return s.deadlineOfWorldTimer(t)
+	}
 }
 
-// timer reports to the leader a deadline that is new or earlier than before.
-func (s *State) timer(t Timer) { s.entry.effects.Timers = append(s.entry.effects.Timers, t) }
+// deadlineOfMemberTimer is Deadline for a TimerMember or a TimerDelivery.
+func (s *State) deadlineOfMemberTimer(t Timer) (atNs int64, ok bool) {
+	if t.Slot >= s.Slots() {
+		return 0, false
+	}
+	rec := s.recs.at(t.Slot)
+	switch {
+	case rec == nil || rec.incarnation != t.ID: // the member of the timer is gone
+		return 0, false
+	case t.Kind == TimerMember && rec.role() == musterv1.Role_ROLE_HOST && !rec.isAlive():
+		return s.forgetAt(s.hostAt(rec.rank))
+	case !rec.isAlive():
+		return 0, false
+	case t.Kind == TimerDelivery:
+		return s.deliveryDeadline(t.Slot)
+	default:
+		return s.expiryDeadline(rec, s.lastReport.at(t.Slot)), hasLease(rec)
+	}
+}
 
-// beginGrace gives members time to reconnect after a leader change, or after a pause of the leader
-// that may have made them look for another one.
+// expiryDeadline returns when the lease of a member ends, given the time of its last report.
+func (s *State) expiryDeadline(rec *record, lastReportNs int64) int64 {
+	return s.withGrace(lastReportNs + rec.timeouts.GetLeaseNs())
+}
+
+// deliveryDeadline returns when a member with pending orders counts as unreachable. Its delivery
+// timeout counts from its last report, from when its oldest order became due, or from the end of
+// the grace, whichever is latest. So the whole timeout passes under one leader.
+func (s *State) deliveryDeadline(slot Slot) (atNs int64, ok bool) {
+	rec := s.recs.at(slot)
+	orders := s.pending[rec.seat()]
+	if len(orders) == 0 || !rec.isAlive() {
+		return 0, false
+	}
+	sinceNs := max(s.lastReport.at(slot), orders[0].dueNs, s.core.GraceUntilNs)
+	return sinceNs + rec.timeouts.GetDeliveryNs(), true
+}
+
+// deadlineOfWorldTimer is Deadline for the kinds in worldTimers.
+func (s *State) deadlineOfWorldTimer(t Timer) (atNs int64, ok bool) {
+	row := worldTimerOf(t.Kind)
+	if row == nil {
+		return 0, false
+	}
+	rec := s.recordFor(row, t.ID)
+	if rec == nil {
+		return 0, false
+	}
+	return row.deadline(s, rec)
+}
+
+// The grace.
+
+// beginGrace gives members time to reconnect. It follows a leader change, or a pause of the leader
+// that may have made members look for another leader.
 func (s *State) beginGrace() {
 	s.core.GraceUntilNs = s.core.ClockNs + s.core.Settings.GetGraceNs()
 }
 
-// withGrace moves a deadline within the present grace to the end of that grace. It adds at most one
-// grace, however often the leader has changed.
+// withGrace postpones a deadline to the end of the latest grace, if that is later. It adds at most
+// the length of one grace, however often the leader has changed.
 func (s *State) withGrace(deadlineNs int64) int64 {
-	return max(deadlineNs, min(s.core.GraceUntilNs, deadlineNs+s.core.Settings.GetGraceNs()))
+	latestNs := deadlineNs + s.core.Settings.GetGraceNs()
+	return max(deadlineNs, min(s.core.GraceUntilNs, latestNs))
 }
 
-// expiryDeadline returns when the lease ends of a member that reported last at a time.
-func (s *State) expiryDeadline(rec *record, last int64) int64 {
-	return s.withGrace(last + rec.timeouts.GetLeaseNs())
-}
-
-// graceTimers reports the deadlines within the present grace after a change of the settings, which
-// may have made them earlier.
+// reportTimersInGrace follows a change of the settings during a grace. A shorter grace makes the
+// postponed deadlines earlier, so they are reported again. Members are many, so only the postponed
+// leases are reported, but all other timers are.
 func (s *State) graceTimers() {
 	if s.core.GraceUntilNs <= s.core.ClockNs {
 		return
 	}
 	for slot := range s.Slots() {
-		if t, ok := s.MemberTimer(slot); ok && s.lastReport.at(slot)+s.recs.at(slot).timeouts.GetLeaseNs() < s.core.GraceUntilNs {
+		t, ok := s.MemberTimer(slot)
+		if !ok {
+			continue
+		}
+		leaseEndNs := s.lastReport.at(slot) + s.recs.at(slot).timeouts.GetLeaseNs()
+		if leaseEndNs < s.core.GraceUntilNs {
 			s.timer(t)
 		}
 	}
 	for t := range s.OtherTimers() {
 		s.timer(t)
 	}
+}
+
+// How the leader learns deadlines.
+
+// reportTimer reports to the leader a deadline that is new or earlier than before.
+func (s *State) timer(t Timer) { s.entry.effects.Timers = append(s.entry.effects.Timers, t) }
+
+// Slots returns the number of slots. MemberTimer and DeliveryTimer accept any slot below it.
+func (s *State) Slots() Slot { return Slot(s.recs.len()) }
+
+// MemberTimer returns the end of a member's lease, or when a lost host is forgotten. ok is false if
+// the slot has neither.
+func (s *State) MemberTimer(slot Slot) (t Timer, ok bool) { return s.slotTimer(TimerMember, slot) }
+
+// DeliveryTimer returns the deadline of a member's oldest pending order. ok is false if the member
+// has none.
+func (s *State) DeliveryTimer(slot Slot) (t Timer, ok bool) {
+	if s.pendingCount == 0 {
+		return Timer{}, false
+	}
+	return s.slotTimer(TimerDelivery, slot)
+}
+
+// slotTimer returns a timer of the member that is in a slot at present.
+func (s *State) slotTimer(kind TimerKind, slot Slot) (t Timer, ok bool) {
+	rec := s.recs.at(slot)
+	if rec == nil {
+		return Timer{}, false
+	}
+	t = Timer{Kind: kind, Slot: slot, ID: rec.incarnation}
+	t.AtNs, ok = s.Deadline(t)
+	return t, ok
 }
 
 // OtherTimers yields the deadlines that do not belong to members.
@@ -108,117 +236,50 @@ func (s *State) OtherTimers() iter.Seq[Timer] {
 	}
 }
 
-// yieldWorldTimers yields the deadlines of a living or an ended world. It returns false if the walk
-// must end.
+// yieldWorldTimers yields the deadlines of a living or an ended world. It returns false as soon as
+// yield does.
 func (s *State) yieldWorldTimers(rec *musterv1.WorldRecord, ended bool, yield func(Timer) bool) bool {
 	for i := range worldTimers {
 		row := &worldTimers[i]
 		if row.ofEnded != ended {
 			continue
 		}
-		if at, ok := row.deadline(s, rec); ok && !yield(Timer{AtNs: at, Kind: row.kind, ID: rec.Generation}) {
+		atNs, ok := row.deadline(s, rec)
+		if !ok {
+			continue
+		}
+		if !yield(Timer{AtNs: atNs, Kind: row.kind, ID: rec.Generation}) {
 			return false
 		}
 	}
 	return true
 }
 
-// yieldTimer yields t at its present deadline, if it has one. It returns false if the walk must
-// end.
+// yieldTimer yields t at its present deadline, if it has one. It returns false if yield does.
 func (s *State) yieldTimer(t Timer, yield func(Timer) bool) bool {
-	at, ok := s.Deadline(t)
-	t.AtNs = at
-	return !ok || yield(t)
-}
-
-// Slots returns the number of slots. MemberTimer and DeliveryTimer accept any slot below it.
-func (s *State) Slots() Slot { return Slot(s.recs.len()) }
-
-// MemberTimer returns the end of a member's lease, or when a lost host is forgotten; ok is false if
-// the slot has neither.
-func (s *State) MemberTimer(slot Slot) (t Timer, ok bool) { return s.slotTimer(TimerMember, slot) }
-
-// DeliveryTimer returns the deadline of a member's oldest pending order; ok is false if it has
-// none.
-func (s *State) DeliveryTimer(slot Slot) (t Timer, ok bool) {
-	if s.pendingCount == 0 {
-		return Timer{}, false
+	atNs, ok := s.Deadline(t)
+	if !ok {
+		return true
 	}
-	return s.slotTimer(TimerDelivery, slot)
+	t.AtNs = atNs
+	return yield(t)
 }
 
-func (s *State) slotTimer(kind TimerKind, slot Slot) (t Timer, ok bool) {
-	rec := s.recs.at(slot)
-	if rec == nil {
-		return Timer{}, false
-	}
-	t = Timer{Kind: kind, Slot: slot, ID: rec.incarnation}
-	t.AtNs, ok = s.Deadline(t)
-	return t, ok
-}
+// Deadlines that have passed.
 
-// Deadline returns the present deadline of t. It is due once the clock has passed that, not when
-// the clock reaches it. ok is false if there is nothing to wait for.
-func (s *State) Deadline(t Timer) (atNs int64, ok bool) {
-	switch t.Kind {
-	case TimerMember, TimerDelivery:
-		if t.Slot >= s.Slots() {
-			return 0, false
-		}
-		rec := s.recs.at(t.Slot)
-		if rec == nil || rec.incarnation != t.ID {
-			return 0, false
-		}
-		if t.Kind == TimerMember && rec.role() == musterv1.Role_ROLE_HOST && !rec.isAlive() {
-			return s.forgetAt(s.hostAt(rec.rank))
-		}
-		if !rec.isAlive() {
-			return 0, false
-		}
-		if t.Kind == TimerDelivery {
-			return s.deliveryDeadline(t.Slot)
-		}
-		return s.expiryDeadline(rec, s.lastReport.at(t.Slot)), hasLease(rec)
-	case TimerPlacement:
-		return 0, s.core.PlaceFrom == t.ID && s.byGeneration[t.ID] != nil && !s.follows(LeaderSchedules)
-	case TimerDrain:
-		return s.hostAt(uint32(t.ID)).drainAt()
-	case TimerStop:
-		if op := s.stops[t.ID]; op != nil && !op.rec.Done {
-			return s.withGrace(op.rec.DeadlineNs), true
-		}
-	default:
-		if row := worldTimerOf(t.Kind); row != nil {
-			if rec := s.recordFor(row, t.ID); rec != nil {
-				return row.deadline(s, rec)
-			}
-		}
-	}
-	return 0, false
-}
-
-// deliveryDeadline returns when a member counts as unreachable: its oldest order was not confirmed,
-// and it has not reported, for its delivery timeout under one leader.
-func (s *State) deliveryDeadline(slot Slot) (atNs int64, ok bool) {
-	rec := s.recs.at(slot)
-	orders := s.pending[rec.seat()]
-	if len(orders) == 0 || !rec.isAlive() {
-		return 0, false
-	}
-	return max(s.lastReport.at(slot), orders[0].dueNs, s.core.GraceUntilNs) + rec.timeouts.GetDeliveryNs(), true
-}
-
-// applyDue applies the deadlines that the leader has seen pass, unless something has moved them
-// since.
+// applyDue acts on the deadlines that the leader has seen pass, unless they have moved since. The
+// order of the steps is part of the rules.
 func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
-	s.applyWorldTimers(d, false)
+	const living, ended = false, true
+	s.applyWorldTimers(d, living)
 	s.beginDueDrains(d.Drains)
 	for _, operation := range d.Stops {
 		if s.isDue(TimerStop, operation) {
 			s.stopTimedOut(s.stops[operation])
 		}
 	}
-	s.applyWorldTimers(d, true)
+	s.applyWorldTimers(d, ended)
+	// The state has no deadline for a Detached member. Only the leader knows that its session is gone.
 	for _, p := range d.Detached {
 		if s.IsDetached(p) {
 			s.dropDetached(id.SeatOf(p))
@@ -226,75 +287,14 @@ func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
 		}
 	}
 	if s.isDue(TimerPlacement, d.PlaceFrom) {
-		s.settle() // a pass begins with settled worlds, and this may start a new one
+		s.settle() // a pass needs settled worlds, and settling may itself start a new pass
 		s.resumePlacement()
 	}
 	return &musterv1.Outcome{}
 }
 
 // isDue reports whether a deadline has passed by the time of the entry.
-func (s *State) isDue(kind TimerKind, id uint64) bool {
-	at, ok := s.Deadline(Timer{Kind: kind, ID: id})
-	return ok && s.entry.stampNs > at
-}
-
-// applyWorldTimers applies the deadlines of the living worlds in d, or those of the ended worlds.
-func (s *State) applyWorldTimers(d *musterv1.Due, ended bool) {
-	for i := range worldTimers {
-		if row := &worldTimers[i]; row.ofEnded == ended {
-			row.field.apply(s, d, row)
-		}
-	}
-}
-
-// dueWorld returns the world whose deadline has passed; nil if it has not, or while the timer waits
-// for the brake.
-func (s *State) dueWorld(row *worldTimer, generation uint64) *musterv1.WorldRecord {
-	if row.brake != ignoresBrake && s.Braked() || !s.isDue(row.kind, generation) {
-		return nil
-	}
-	return s.recordFor(row, generation)
-}
-
-// dueField is a list of worlds in a Due command.
-type dueField interface {
-	// add appends a world to the list.
-	add(s *State, d *musterv1.Due, generation uint64)
-	// apply runs the action of row for each listed world whose deadline has passed.
-	apply(s *State, d *musterv1.Due, row *worldTimer)
-}
-
-// generationField lists worlds by their generation.
-type generationField func(d *musterv1.Due) *[]uint64
-
-func (list generationField) add(_ *State, d *musterv1.Due, generation uint64) {
-	*list(d) = append(*list(d), generation)
-}
-
-func (list generationField) apply(s *State, d *musterv1.Due, row *worldTimer) {
-	for _, generation := range *list(d) {
-		if rec := s.dueWorld(row, generation); rec != nil {
-			row.act(s, rec)
-		}
-	}
-}
-
-// sinceField lists living worlds, each with a time that the leader saw in its record. The deadline
-// counts only if that time is still the same.
-type sinceField struct {
-	list  func(d *musterv1.Due) *[]*musterv1.WorldSince
-	since func(rec *musterv1.WorldRecord) int64
-}
-
-func (f sinceField) add(s *State, d *musterv1.Due, generation uint64) {
-	seen := &musterv1.WorldSince{Generation: generation, SinceNs: f.since(s.byGeneration[generation].rec)}
-	*f.list(d) = append(*f.list(d), seen)
-}
-
-func (f sinceField) apply(s *State, d *musterv1.Due, row *worldTimer) {
-	for _, seen := range *f.list(d) {
-		if rec := s.dueWorld(row, seen.GetGeneration()); rec != nil && f.since(rec) == seen.GetSinceNs() {
-			row.act(s, rec)
-		}
-	}
+func (s *State) isDue(kind TimerKind, timerID uint64) bool {
+	atNs, ok := s.Deadline(Timer{Kind: kind, ID: timerID})
+	return ok && s.entry.stampNs > atNs
 }

@@ -6,6 +6,31 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// The timers of worlds.
+//
+// Each kind of timer that belongs to a world is one row of the table worldTimers. The row has all
+// that the package needs for that kind, so the code that handles timers has no case for it:
+//
+//	column     answers                                         used by
+//	deadline   When is the timer due?                          Deadline, armTimer
+//	field      Where does a Due command list the world?        Observe, applyWorldTimers
+//	brake      Does the mass-expiry brake delay the timer?     dueWorld, TimerKind.EngagesBrake
+//	act        What happens then?                              applyWorldTimers
+//	explain    How does an operator read that?                 nextActions
+//	shift      Which times must a restore move to its clock?   shiftWorld
+//
+// A world that a Due command lists is acted on only if all of these hold (dueWorld):
+//
+//   - The brake is off, or the row ignores it.
+//   - The world still has the deadline, and the time of the entry is later.
+//   - For a start timeout or an eviction, the world is still in the attempt or the condition that
+//     the leader saw (sinceField).
+//
+// Timers that are due in one command act in the order of their rows, those of living worlds first.
+// So the order of released rows is part of the rules. See "How to add a timer" in doc.go.
+//
+// Scripts: evictions.txt, brake.txt, retention.txt and time_limit.txt.
+
 // worldTimer is a row of worldTimers. The ID of such a Timer is the generation of its world.
 type worldTimer struct {
 	kind TimerKind
@@ -14,50 +39,34 @@ type worldTimer struct {
 	brake   brakeEffect
 	// field is where a Due command lists the worlds whose deadline has passed.
 	field dueField
-	// deadline returns the present deadline; ok is false if there is nothing to wait for.
+	// deadline returns the present deadline. ok is false if there is nothing to wait for.
 	deadline func(s *State, rec *musterv1.WorldRecord) (atNs int64, ok bool)
 	// act runs once the deadline has passed. It must remove or move the deadline, or else the leader
 	// reports it again.
 	act func(s *State, rec *musterv1.WorldRecord)
-	// explain tells an operator what happens at the deadline. Explain omits an empty text.
+	// explain describes for an operator what happens at the deadline. Explain omits an empty text.
 	explain func(rec *musterv1.WorldRecord, atNs int64) string
-	// shift returns every time that deadline reads. A restore moves those to its own clock.
+	// shift returns every time that deadline reads. A restore moves those times to its own clock.
 	shift func(rec *musterv1.WorldRecord) worldTimes
-}
-
-// worldTimes points to times in the record of a world; the rest is nil. A slice would be allocated.
-type worldTimes [4]*int64
-
-// ifSet returns a time for which 0 means none, or nil.
-func ifSet(t *int64) *int64 {
-	if *t == 0 {
-		return nil
-	}
-	return t
-}
-
-// attemptSince returns the start of the present attempt; nil until the world is created.
-func attemptSince(rec *musterv1.WorldRecord) *int64 {
-	if rec.Spec == nil {
-		return nil
-	}
-	return &rec.AttemptSinceNs
 }
 
 // brakeEffect is what the mass-expiry brake does to a timer.
 type brakeEffect uint8
 
 const (
-	ignoresBrake  brakeEffect = iota + 1 // it acts although the brake is on
-	waitsForBrake                        // it does not act while the brake is on
-	engagesBrake                         // it waits too, and first the leader looks for a mass silence
+	// The timer acts although the brake is on.
+	ignoresBrake brakeEffect = iota + 1
+	// The timer does not act while the brake is on.
+	waitsForBrake
+	// The timer waits too. Before the leader proposes it, the leader also checks whether so many
+	// agents are silent that the brake must go on.
+	engagesBrake
 )
 
-// worldTimers lists every timer of a world; see "How to add a timer" in doc.go. Timers that are due
-// in one command act in this order, so the order of released rows is part of the rules.
+// worldTimers lists every timer of a world, in the order in which they act.
 var worldTimers []worldTimer
 
-// init fills the table. An initializer would be a cycle, because actions read deadlines.
+// init fills worldTimers. An initializer would be a cycle, because the actions read the table.
 func init() {
 	worldTimers = []worldTimer{{
 		kind:  TimerStart,
@@ -86,14 +95,11 @@ func init() {
 			return worldTimes{&rec.Condition.SinceNs, ifSet(&rec.StepNs)}
 		},
 	}, {
-		kind:  TimerPause,
-		brake: ignoresBrake,
-		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Restarts }),
-		deadline: func(s *State, rec *musterv1.WorldRecord) (int64, bool) {
-			canStart := rec.Spec != nil || !s.follows(pauseNeedsSpec) // an edited file can pause any world
-			return rec.PausedUntilNs, rec.PausedUntilNs != 0 && rec.Stop == 0 && canStart
-		},
-		act: onLiving((*State).beginAttempt),
+		kind:     TimerPause,
+		brake:    ignoresBrake,
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Restarts }),
+		deadline: (*State).deadlineOfPause,
+		act:      onLiving((*State).beginAttempt),
 		explain: func(rec *musterv1.WorldRecord, _ int64) string {
 			return fmt.Sprintf("attempt %d begins; `muster world restart %s` begins it now", rec.Attempt, rec.World)
 		},
@@ -105,7 +111,7 @@ func init() {
 		brake:    waitsForBrake,
 		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.LostHosts }),
 		deadline: (*State).lostDeadline,
-		act:      onLiving((*State).touch), // heal then begins the episode
+		act:      onLiving((*State).touch), // beginEpisodeIfDue acts when the world is settled
 		explain: func(rec *musterv1.WorldRecord, atNs int64) string {
 			if atNs == nextStepNs(rec) {
 				return "the other ranks still make progress, so the lost ones are left alone until that ends"
@@ -130,7 +136,8 @@ func init() {
 		brake: ignoresBrake,
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Hangs }),
 		deadline: func(_ *State, rec *musterv1.WorldRecord) (int64, bool) {
-			return rec.Stalled.GetFirstNs() + stallPatience, rec.Stalled != nil && !rec.Stalled.Named
+			isRankUnknown := rec.Stalled != nil && !rec.Stalled.Named
+			return rec.Stalled.GetFirstNs() + stallPatience, isRankUnknown
 		},
 		act:     onLiving((*State).nameStalled),
 		explain: fixedText(""), // explainRestart reports a stall once the rank is known
@@ -160,7 +167,8 @@ func init() {
 		deadline: (*State).warningDeadline,
 		act:      onLiving((*State).warn),
 		explain: func(rec *musterv1.WorldRecord, _ int64) string {
-			return fmt.Sprintf("its programs get %s, since its time limit is near", SignalName(rec.Spec.GetWarn().GetSignal()))
+			signal := SignalName(rec.Spec.GetWarn().GetSignal())
+			return fmt.Sprintf("its programs get %s, since its time limit is near", signal)
 		},
 		shift: timesOfLimit,
 	}, {
@@ -178,9 +186,10 @@ func init() {
 		brake: ignoresBrake,
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Preemptions }),
 		deadline: func(_ *State, rec *musterv1.WorldRecord) (int64, bool) {
-			return rec.Preemption.GetDeadlineNs(), rec.Preemption != nil && rec.Stop == 0
+			awaitsSave := rec.Preemption != nil && rec.Stop == 0
+			return rec.Preemption.GetDeadlineNs(), awaitsSave
 		},
-		act:     onLiving((*State).touch), // settlePreemption then stops it
+		act:     onLiving((*State).touch), // settlePreemption acts when the world is settled
 		explain: fixedText("it is preempted, unless its next save has ended before"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			if rec.Preemption == nil {
@@ -224,8 +233,15 @@ func init() {
 	}}
 }
 
-func timesOfLimit(rec *musterv1.WorldRecord) worldTimes {
-	return worldTimes{ifSet(&rec.RunningSinceNs), attemptSince(rec)}
+// Parts of rows.
+
+// deadlineOfPause returns when the pause before a world's next attempt ends. A world that was never
+// created cannot begin an attempt, but an edited file can pause any world. Rules before
+// pauseNeedsSpec gave such a world a deadline, too.
+func (s *State) deadlineOfPause(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	isPaused := rec.PausedUntilNs != 0 && rec.Stop == 0
+	canStart := rec.Spec != nil || !s.follows(pauseNeedsSpec)
+	return rec.PausedUntilNs, isPaused && canStart
 }
 
 // onLiving adapts a rule about a living world to the column act.
@@ -233,11 +249,48 @@ func onLiving(rule func(*State, *world)) func(*State, *musterv1.WorldRecord) {
 	return func(s *State, rec *musterv1.WorldRecord) { rule(s, s.byGeneration[rec.Generation]) }
 }
 
+// fixedText adapts a text that is the same for all worlds to the column explain.
 func fixedText(text string) func(*musterv1.WorldRecord, int64) string {
 	return func(*musterv1.WorldRecord, int64) string { return text }
 }
 
-// worldTimerOf returns the row of a kind; nil if that is no timer of a world.
+// worldTimes points to times in the record of a world. Unused elements are nil. It is an array
+// because a slice would be allocated.
+type worldTimes [4]*int64
+
+// ifSet is for a time in which 0 means none. It returns nil for 0, so that a restore does not set
+// that time.
+func ifSet(t *int64) *int64 {
+	if *t == 0 {
+		return nil
+	}
+	return t
+}
+
+// attemptSince points to the start of the present attempt. It returns nil until the world is
+// created.
+func attemptSince(rec *musterv1.WorldRecord) *int64 {
+	if rec.Spec == nil {
+		return nil
+	}
+	return &rec.AttemptSinceNs
+}
+
+// timesOfLimit returns the times from which a time limit and its warning count.
+func timesOfLimit(rec *musterv1.WorldRecord) worldTimes {
+	return worldTimes{ifSet(&rec.RunningSinceNs), attemptSince(rec)}
+}
+
+// Using the table.
+
+// armTimer reports the present deadline of a world's timer to the leader, if the timer has one.
+func (s *State) armTimer(kind TimerKind, rec *musterv1.WorldRecord) {
+	if atNs, ok := worldTimerOf(kind).deadline(s, rec); ok {
+		s.timer(Timer{AtNs: atNs, Kind: kind, ID: rec.Generation})
+	}
+}
+
+// worldTimerOf returns the row of a kind, or nil if the kind does not belong to worlds.
 func worldTimerOf(kind TimerKind) *worldTimer {
 	for i := range worldTimers {
 		if worldTimers[i].kind == kind {
@@ -247,21 +300,84 @@ func worldTimerOf(kind TimerKind) *worldTimer {
 	return nil
 }
 
-// recordFor returns the world of a generation; nil if there is none that can have this timer.
+// recordFor returns the world of a generation, if it can have the timer of row. It returns nil for
+// an unknown world, and for one that lives while the row is for ended worlds, or the reverse.
 func (s *State) recordFor(row *worldTimer, generation uint64) *musterv1.WorldRecord {
 	if row.ofEnded {
 		if i := s.endedIndex(generation); i >= 0 {
 			return s.ended[i]
 		}
-	} else if w := s.byGeneration[generation]; w != nil {
+		return nil
+	}
+	if w := s.byGeneration[generation]; w != nil {
 		return w.rec
 	}
 	return nil
 }
 
-// armTimer reports the present deadline of a world's timer to the leader, if it has one.
-func (s *State) armTimer(kind TimerKind, rec *musterv1.WorldRecord) {
-	if at, ok := worldTimerOf(kind).deadline(s, rec); ok {
-		s.timer(Timer{AtNs: at, Kind: kind, ID: rec.Generation})
+// applyWorldTimers acts on the deadlines in d, row by row: either those of ended worlds, or those
+// of living worlds.
+func (s *State) applyWorldTimers(d *musterv1.Due, ended bool) {
+	for i := range worldTimers {
+		if row := &worldTimers[i]; row.ofEnded == ended {
+			row.field.apply(s, d, row)
+		}
+	}
+}
+
+// dueWorld returns the world of a generation if its timer must act. It returns nil if the deadline
+// has not passed, or while the timer waits for the brake.
+func (s *State) dueWorld(row *worldTimer, generation uint64) *musterv1.WorldRecord {
+	if row.brake != ignoresBrake && s.Braked() {
+		return nil
+	}
+	if !s.isDue(row.kind, generation) {
+		return nil
+	}
+	return s.recordFor(row, generation)
+}
+
+// dueField is a list of worlds in a Due command.
+type dueField interface {
+	// add appends a world to the list.
+	add(s *State, d *musterv1.Due, generation uint64)
+	// apply runs the action of row for each listed world whose deadline has passed.
+	apply(s *State, d *musterv1.Due, row *worldTimer)
+}
+
+// generationField lists worlds by their generation.
+type generationField func(d *musterv1.Due) *[]uint64
+
+func (list generationField) add(_ *State, d *musterv1.Due, generation uint64) {
+	*list(d) = append(*list(d), generation)
+}
+
+func (list generationField) apply(s *State, d *musterv1.Due, row *worldTimer) {
+	for _, generation := range *list(d) {
+		if rec := s.dueWorld(row, generation); rec != nil {
+			row.act(s, rec)
+		}
+	}
+}
+
+// sinceField lists living worlds, each with a time that the leader saw in its record. The deadline
+// counts only if that time is still the same. So a world that has recovered meanwhile is left
+// alone.
+type sinceField struct {
+	list  func(d *musterv1.Due) *[]*musterv1.WorldSince
+	since func(rec *musterv1.WorldRecord) int64
+}
+
+func (f sinceField) add(s *State, d *musterv1.Due, generation uint64) {
+	seen := &musterv1.WorldSince{Generation: generation, SinceNs: f.since(s.byGeneration[generation].rec)}
+	*f.list(d) = append(*f.list(d), seen)
+}
+
+func (f sinceField) apply(s *State, d *musterv1.Due, row *worldTimer) {
+	for _, seen := range *f.list(d) {
+		rec := s.dueWorld(row, seen.GetGeneration())
+		if rec != nil && f.since(rec) == seen.GetSinceNs() {
+			row.act(s, rec)
+		}
 	}
 }

@@ -10,30 +10,126 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// eventLog keeps recent events: a ring for the cluster, and one for each living or ended world, so
-// that a noisy world does not displace the events of a quiet one.
+// Where events are kept.
+//
+// A ring is a list of the latest events, oldest first. One event can be in several rings:
+//
+//	ring           has                             its size is
+//	the cluster    every event                     the setting events
+//	a world        the events of that generation   the setting world-events
+//	audit          access, settings and restores   maxAuditEvents
+//
+// Each living or ended world has its own ring, so that a noisy world does not displace the events
+// of a quiet one. No world can displace audit events, and no restore replaces them.
+//
+// The numbers of events have gaps, since other things draw numbers too. So an event also has two
+// positions, which count 1, 2, 3 … in the cluster and in its world. Receivers confirm positions
+// (rules_notify.go). Watchers use numbers: the core record has the last number that the cluster's
+// ring has dropped, and the same for the audit ring.
+//
+// A world can be forgotten while its receiver is down. Its unconfirmed events then move from its
+// ring to a backlog, which only the leader reads. The backlog ends when they are confirmed or given
+// up. Rules before eventsOutliveWorlds dropped those events with the world.
+//
+// The script notify.txt and the tests named TestBacklog show backlogs.
+
+// storeEvent completes an event that has its number, and adds it to its rings. worldHasRing is
+// false if the event's world has no record.
+func (s *State) storeEvent(e *musterv1.Event, worldHasRing bool) {
+	s.completeEvent(e, worldHasRing)
+	surplus := len(s.events.cluster) + 1 - int(s.core.Settings.GetEvents())
+	s.noteDropped(s.events.cluster, surplus)
+	s.events.add(e, s.core.Settings, worldHasRing)
+	switch e.Kind {
+	case musterv1.Event_KIND_ACCESS, musterv1.Event_KIND_SETTINGS, musterv1.Event_KIND_RESTORED:
+		s.addAuditEvent(e)
+	}
+	s.notifyLater(e)
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
+}
+
+// completeEvent sets the times, the team, the job, the caller and the positions of an event, and
+// truncates its text.
+func (s *State) completeEvent(e *musterv1.Event, worldHasRing bool) {
+	e.ClockNs = s.core.ClockNs
+	e.WallMs = s.entry.wallMs
+	if w := s.byGeneration[e.Generation]; w != nil {
+		e.Team = w.rec.Team
+		e.Job = w.rec.Replica.GetJob()
+	}
+	// A command can cause events of another team, as when a stop makes room for that team's world.
+	// Those events do not name the caller.
+	isOfCluster := e.World == "" && e.Job == ""
+	if isOfCluster || s.entry.rights.covers(e.Team) {
+		e.Caller = s.entry.caller
+	}
+	e.Text = clip(e.Text)
+	e.Position = lastPosition(s.events.cluster, 0) + 1
+	if worldHasRing && e.World != "" {
+		e.WorldPosition = lastPosition(s.events.worlds[e.Generation], e.Generation) + 1
+	}
+}
+
+// noteDroppedEvents records that the cluster's ring loses the first n events of a list. It does
+// nothing unless n is positive.
+func (s *State) noteDropped(events []*musterv1.Event, n int) {
+	if n > 0 {
+		s.core.EventsDropped = max(s.core.EventsDropped, events[n-1].Number)
+	}
+}
+
+// maxAuditEvents is the size of the audit ring.
+const maxAudit = 1000
+
+// addAuditEvent appends e to the audit ring.
+func (s *State) addAuditEvent(e *musterv1.Event) {
+	if len(s.audit) == maxAudit {
+		s.core.AuditDropped = s.audit[0].Number
+	}
+	s.audit = ringAppend(s.audit, e, maxAudit)
+}
+
+// resizeEvents fits the rings to changed settings. The rings become those of a state that is saved
+// and then loaded with these settings.
+func (s *State) resizeEvents() {
+	isEnded := make(map[uint64]bool, len(s.ended))
+	for _, rec := range s.ended {
+		isEnded[rec.Generation] = true
+	}
+	all := s.events.all()
+	s.noteDropped(all, len(all)-int(s.core.Settings.GetEvents()))
+	s.events = newEventLog()
+	for _, e := range all {
+		worldHasRing := isEnded[e.Generation] || s.byGeneration[e.Generation] != nil
+		s.events.add(e, s.core.Settings, worldHasRing)
+	}
+}
+
+// Rings.
+
+// eventLog has the rings of the cluster and of the worlds.
 type eventLog struct {
-	cluster []*musterv1.Event            // oldest first
+	cluster []*musterv1.Event
 	worlds  map[uint64][]*musterv1.Event // by generation
 }
 
 func newEventLog() eventLog { return eventLog{worlds: map[uint64][]*musterv1.Event{}} }
 
-// ringAppend appends e and keeps at most limit events. It re-slices instead of overwriting, since
+// add appends an event to the cluster's ring, and to the ring of its world if that has one.
+func (l *eventLog) add(e *musterv1.Event, settings *musterv1.Settings, worldHasRing bool) {
+	l.cluster = ringAppend(l.cluster, e, int(settings.GetEvents()))
+	if worldHasRing && e.World != "" {
+		l.worlds[e.Generation] = ringAppend(l.worlds[e.Generation], e, int(settings.GetWorldEvents()))
+	}
+}
+
+// ringAppend appends e, and keeps at most limit events. It re-slices instead of overwriting, since
 // frozen states share the memory.
 func ringAppend(ring []*musterv1.Event, e *musterv1.Event, limit int) []*musterv1.Event {
 	if len(ring) >= limit {
 		ring = ring[len(ring)-limit+1:]
 	}
 	return append(ring, e)
-}
-
-// add stores an event. known reports whether its world has a ring.
-func (l *eventLog) add(e *musterv1.Event, settings *musterv1.Settings, known bool) {
-	l.cluster = ringAppend(l.cluster, e, int(settings.GetEvents()))
-	if known && e.World != "" {
-		l.worlds[e.Generation] = ringAppend(l.worlds[e.Generation], e, int(settings.GetWorldEvents()))
-	}
 }
 
 // ring returns the events of a world, or with generation 0 those of the cluster.
@@ -44,15 +140,7 @@ func (l *eventLog) ring(generation uint64) []*musterv1.Event {
 	return l.worlds[generation]
 }
 
-// lastPosition returns the position of the last event of a ring among those of its world, or with
-// generation 0 of the cluster; 0 if there was no event.
-func lastPosition(ring []*musterv1.Event, generation uint64) uint64 {
-	if len(ring) == 0 {
-		return 0
-	}
-	return positionOf(ring[len(ring)-1], generation)
-}
-
+// positionOf returns the position of e in its world, or with generation 0 in the cluster.
 func positionOf(e *musterv1.Event, generation uint64) uint64 {
 	if generation == 0 {
 		return e.Position
@@ -60,108 +148,74 @@ func positionOf(e *musterv1.Event, generation uint64) uint64 {
 	return e.WorldPosition
 }
 
+// lastPosition is positionOf for the last event of a ring. It returns 0 if the ring is empty.
+func lastPosition(ring []*musterv1.Event, generation uint64) uint64 {
+	if len(ring) == 0 {
+		return 0
+	}
+	return positionOf(ring[len(ring)-1], generation)
+}
+
 // all returns every event once, oldest first.
 func (l *eventLog) all() []*musterv1.Event { return mergeRings(l.cluster, unsorted(nil, l.worlds)) }
 
-// mergeRings returns the events of the cluster's ring and of the worlds' rings once, oldest first.
+// mergeRings returns each event of the cluster's ring and of the worlds' rings once, oldest first.
+// The order of worlds does not matter.
 func mergeRings(cluster []*musterv1.Event, worlds [][]*musterv1.Event) []*musterv1.Event {
-	out := slices.Clone(cluster)
-	oldest := uint64(0)
-	if len(out) > 0 {
-		oldest = out[0].Number
+	merged := slices.Clone(cluster)
+	oldestInCluster := uint64(0)
+	if len(cluster) > 0 {
+		oldestInCluster = cluster[0].Number
 	}
 	for _, ring := range worlds {
 		for _, e := range ring {
-			if e.Number < oldest { // the cluster's ring has all others
-				out = append(out, e)
+			if e.Number < oldestInCluster { // the cluster's ring has all later events
+				merged = append(merged, e)
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b *musterv1.Event) int { return cmp.Compare(a.Number, b.Number) })
-	return out
+	slices.SortFunc(merged, func(a, b *musterv1.Event) int { return cmp.Compare(a.Number, b.Number) })
+	return merged
 }
 
-// resizeEvents fits the rings to changed settings. The result is that of a state that is saved and
-// loaded with them.
-func (s *State) resizeEvents() {
-	ended := make(map[uint64]bool, len(s.ended))
-	for _, rec := range s.ended {
-		ended[rec.Generation] = true
-	}
-	all := s.events.all()
-	s.noteDropped(all, len(all)-int(s.core.Settings.GetEvents()))
-	s.events = newEventLog()
-	for _, e := range all {
-		s.events.add(e, s.core.Settings, ended[e.Generation] || s.byGeneration[e.Generation] != nil)
-	}
-}
-
-// noteDropped records that the cluster's ring loses the first n events of a list.
-func (s *State) noteDropped(events []*musterv1.Event, n int) {
-	if n > 0 {
-		s.core.EventsDropped = max(s.core.EventsDropped, events[n-1].Number)
-	}
-}
-
-// storeEvent completes and stores an event that has its number.
-func (s *State) storeEvent(e *musterv1.Event, known bool) {
-	e.ClockNs = s.core.ClockNs
-	e.WallMs = s.entry.wallMs
-	if w := s.byGeneration[e.Generation]; w != nil {
-		e.Team, e.Job = w.rec.Team, w.rec.Replica.GetJob()
-	}
-	if e.World == "" && e.Job == "" || s.entry.rights.covers(e.Team) { // a stop can make room for the world of another team
-		e.Caller = s.entry.caller
-	}
-	e.Text = clip(e.Text)
-	e.Position = lastPosition(s.events.cluster, 0) + 1
-	if known && e.World != "" {
-		e.WorldPosition = lastPosition(s.events.worlds[e.Generation], e.Generation) + 1
-	}
-	s.noteDropped(s.events.cluster, len(s.events.cluster)+1-int(s.core.Settings.GetEvents()))
-	s.events.add(e, s.core.Settings, known)
-	switch e.Kind {
-	case musterv1.Event_KIND_ACCESS, musterv1.Event_KIND_SETTINGS, musterv1.Event_KIND_RESTORED:
-		if len(s.audit) == maxAudit {
-			s.core.AuditDropped = s.audit[0].Number
-		}
-		s.audit = ringAppend(s.audit, e, maxAudit)
-	}
-	s.notifyLater(e)
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
-}
-
-// A world can be forgotten while its receiver is down. Its unconfirmed events then move to a
-// backlog, which only the leader reads. The backlog ends when they are confirmed or given up.
+// Backlogs.
 
 const (
 	// maxBacklogs limits the forgotten worlds whose events wait for a receiver.
 	maxBacklogs = 1000
-	// maxBacklogBytes limits the events of each. The largest event fits.
+	// maxBacklogBytes limits the events of each backlog. The largest event fits.
 	maxBacklogBytes = 32 << 10
 )
 
-// keepBacklog keeps the unconfirmed events of a world whose record is dropped. If they are too
-// many, it keeps the last ones, which tell how the world has ended.
+// keepBacklog keeps the unconfirmed events of a world whose record is dropped.
 func (s *State) keepBacklog(rec *musterv1.WorldRecord) {
 	b := s.feedOf(rec)
 	events := unconfirmed(b)
 	if !s.follows(eventsOutliveWorlds) || len(events) == 0 {
 		return
 	}
-	for bytes := sizeOfEvents(events); bytes > maxBacklogBytes && len(events) > 1; events = events[1:] {
-		bytes -= proto.Size(events[0])
-	}
-	b.Events, b.ForgottenUnixMs = slices.Clone(events), s.entry.wallMs
+	b.Events = slices.Clone(eventsThatFitBacklog(events))
+	b.ForgottenUnixMs = s.entry.wallMs
 	i, found := s.backlogIndex(b.Generation)
 	if found || !s.fitsBacklog(b) {
-		return // the world came from a damaged file, and nothing of it can be posted
+		return // the world came from a damaged file, and none of its events can be posted
 	}
 	s.backlogs = slices.Insert(s.backlogs, i, b)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
 	if len(s.backlogs) > maxBacklogs {
 		s.dropSurplusBacklog()
 	}
+}
+
+// eventsThatFitBacklog returns the last events that fit in maxBacklogBytes, and at least one. The
+// last events matter most, since they show how the world has ended.
+func eventsThatFitBacklog(events []*musterv1.Event) []*musterv1.Event {
+	bytes := sizeOfEvents(events)
+	for bytes > maxBacklogBytes && len(events) > 1 {
+		bytes -= proto.Size(events[0])
+		events = events[1:]
+	}
+	return events
 }
 
 func sizeOfEvents(events []*musterv1.Event) (bytes int) {
@@ -171,30 +225,35 @@ func sizeOfEvents(events []*musterv1.Event) (bytes int) {
 	return bytes
 }
 
-// dropSurplusBacklog drops the oldest backlog of the team that has the most.
+// dropSurplusBacklog drops the oldest backlog of the team that has the most, and counts its events
+// as lost.
 func (s *State) dropSurplusBacklog() {
-	held := map[string]int{}
+	countByTeam := map[string]int{}
 	for _, b := range s.backlogs {
-		held[b.Team]++
+		countByTeam[b.Team]++
 	}
-	greatest := most(held)
-	i := slices.IndexFunc(s.backlogs, func(b *musterv1.Backlog) bool { return held[b.Team] == greatest })
+	greatest := most(countByTeam)
+	i := slices.IndexFunc(s.backlogs, func(b *musterv1.Backlog) bool { return countByTeam[b.Team] == greatest })
 	b := s.backlogs[i]
 	last := lastPosition(b.Events, b.Generation)
-	s.noteLoss(b.World, last-b.Notified, fmt.Sprintf("the events of more than %d forgotten worlds waited for receivers", maxBacklogs))
+	cause := fmt.Sprintf("the events of more than %d forgotten worlds waited for receivers", maxBacklogs)
+	s.noteLoss(b.World, last-b.Notified, cause)
 	s.advanceBacklog(i, last, 0)
 }
 
 // backlogIndex returns where the backlog of a generation is in s.backlogs, or would be.
 func (s *State) backlogIndex(generation uint64) (i int, found bool) {
-	return slices.BinarySearchFunc(s.backlogs, generation, func(b *musterv1.Backlog, g uint64) int { return cmp.Compare(b.Generation, g) })
+	return slices.BinarySearchFunc(s.backlogs, generation, func(b *musterv1.Backlog, g uint64) int {
+		return cmp.Compare(b.Generation, g)
+	})
 }
 
-// advanceBacklog drops the events of the i-th backlog up to a position, and the backlog with its
-// last event.
+// advanceBacklog drops the events of the i-th backlog up to a position, and stores its count of
+// skipped events. If no event is left, it drops the backlog.
 func (s *State) advanceBacklog(i int, position, skipped uint64) {
 	b := proto.CloneOf(s.backlogs[i])
-	b.Notified, b.Skipped = position, skipped
+	b.Notified = position
+	b.Skipped = skipped
 	b.Events = unconfirmed(b)
 	if len(b.Events) == 0 {
 		s.backlogs = slices.Delete(s.backlogs, i, i+1)
@@ -205,9 +264,37 @@ func (s *State) advanceBacklog(i int, position, skipped uint64) {
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
 }
 
+// Invariants, which store_check.go checks with those of the other tables.
+
+// checkNotified checks that no receiver has confirmed more events than there were, and that only
+// forgotten worlds have backlogs.
+func (s *State) checkNotified() error {
+	if s.core.Notified > lastPosition(s.events.cluster, 0) {
+		return fmt.Errorf("the cluster's receiver has confirmed %d events, which is too many", s.core.Notified)
+	}
+	worlds := slices.Clone(s.ended)
+	for _, w := range s.worldsFrom("") {
+		worlds = append(worlds, w.rec)
+	}
+	for _, rec := range worlds {
+		if rec.Notified > lastPosition(s.events.worlds[rec.Generation], rec.Generation) {
+			return fmt.Errorf("the receiver of world %s has confirmed %d events, which is too many",
+				rec.World, rec.Notified)
+		}
+		if _, found := s.backlogIndex(rec.Generation); found {
+			return fmt.Errorf("world %s has a record and a backlog", rec.World)
+		}
+	}
+	return s.checkBacklogs()
+}
+
 // checkBacklogs checks that each backlog has something to post, within the bounds.
 func (s *State) checkBacklogs() error {
-	if len(s.backlogs) > maxBacklogs || len(s.backlogs) > 0 && !s.follows(eventsOutliveWorlds) {
+	allowed := maxBacklogs
+	if !s.follows(eventsOutliveWorlds) {
+		allowed = 0
+	}
+	if len(s.backlogs) > allowed {
 		return fmt.Errorf("%d backlogs: %w", len(s.backlogs), errBounds)
 	}
 	for _, b := range s.backlogs {
@@ -221,7 +308,15 @@ func (s *State) checkBacklogs() error {
 	return nil
 }
 
+// fitsBacklog reports whether the state may store b.
 func (s *State) fitsBacklog(b *musterv1.Backlog) bool {
-	return b.Generation != 0 && b.Generation <= s.core.Generation && b.Notified < lastPosition(b.Events, b.Generation) &&
-		b.Url != "" && ValidateReceiver(b.Url) == nil && fitsWorldName(b.World) && len(b.Team) <= MaxName && fits(b, 2*maxBacklogBytes)
+	isOfWorld := b.Generation != 0 && b.Generation <= s.core.Generation
+	hasUnconfirmed := b.Notified < lastPosition(b.Events, b.Generation)
+	if !isOfWorld || !hasUnconfirmed {
+		return false
+	}
+	if b.Url == "" || ValidateReceiver(b.Url) != nil {
+		return false
+	}
+	return fitsWorldName(b.World) && len(b.Team) <= MaxName && fits(b, 2*maxBacklogBytes)
 }

@@ -9,54 +9,102 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Reading events.
+//
+// Three kinds of readers get events from the rings of store_events.go:
+//
+//	reader                   calls        gets
+//	a watcher                Watch        the cluster's or the audit events after a number
+//	a reader of one world    History      each known generation of the name, with its events
+//	the leader's notifier    NextNotice   the events that a receiver has not confirmed
+//
+// Watchers and readers get only what their rights let them see. Apply waits for all readers, so
+// each answer is limited by a count and by a size. A first item that alone exceeds the size is
+// still returned, so a reader always advances.
+//
+// A watcher never misses an event unknowingly. If the ring has dropped events after its number, or
+// the state was restored since, the answer reports that instead of events.
+//
+// The script notify.txt shows notices. history_watching_test.go checks what watchers receive.
+
+// The limits of one answer to a watcher.
 const (
-	// An answer to a watcher has at most maxWatched events of maxWatchedBytes, or a single larger one,
-	// and visits at most maxScanned.
-	maxWatched, maxWatchedBytes, maxScanned = 500, 1 << 20, 5000
-	// A history has at most maxGenerations of maxHistoryBytes, or a single larger one.
-	maxGenerations, maxHistoryBytes = 100, 2 << 20
+	maxWatched      = 500     // the events that it has
+	maxWatchedBytes = 1 << 20 // their size
+	maxScanned      = 5000    // the events that it visits, including those that it omits
 )
 
 // Watch returns the next events after q.From, which may be none. The watcher continues from the
 // number in the answer: at once if the state's number is greater, otherwise when an entry has been
 // applied.
 func (s *State) Watch(r Rights, q *musterv1.WatchRequest) *musterv1.WatchResponse {
-	out := &musterv1.WatchResponse{Number: q.GetFrom(), ClockNs: s.core.ClockNs}
-	ring, dropped := s.events.cluster, s.core.EventsDropped
+	from := q.GetFrom()
+	ring, lastDropped := s.events.cluster, s.core.EventsDropped
 	if q.GetAccess() {
-		ring, dropped = s.audit, s.core.AuditDropped
+		ring, lastDropped = s.audit, s.core.AuditDropped
 	}
-	switch from := q.GetFrom(); {
-	case from == 0:
+	out := &musterv1.WatchResponse{Number: from, ClockNs: s.core.ClockNs}
+	switch {
+	case from == 0: // the watcher wants only future events
 		out.Number = s.core.Number
-		return out
-	case from >= s.core.Number: // the number may be from a node that is ahead of this one
-		return out
-	case from < s.core.Epoch && !q.GetAccess():
+	case from >= s.core.Number:
+		return out // nothing is new; a greater number may come from a node that is ahead of this one
+	case from < s.core.Epoch && !q.GetAccess(): // audit events outlast a restore
 		out.Restored = s.core.Epoch
-		return out
-	case from < dropped:
-		out.Compacted = dropped
-		return out
+	case from < lastDropped:
+		out.Compacted = lastDropped
+	default:
+		s.addWatchedEvents(out, r, q, eventsAfter(ring, from))
 	}
-	worlds, kinds := setOf(q.Worlds), setOf(q.Kinds)
+	return out
+}
+
+// addWatchedEvents adds to out those of events that the watcher wants and may see, up to the limits
+// of an answer. It sets out.Number to the number from which the watcher continues.
+func (s *State) addWatchedEvents(
+	out *musterv1.WatchResponse, r Rights, q *musterv1.WatchRequest, events []*musterv1.Event,
+) {
+	filter := watchFilter{names: setOf(q.Worlds), kinds: setOf(q.Kinds), job: q.Job}
 	bytes := 0
-	for i, e := range eventsAfter(ring, q.GetFrom()) {
+	for i, e := range events {
 		if i == maxScanned || len(out.Events) == maxWatched {
-			return out
+			return
 		}
-		isNamed := len(worlds) == 0 || worlds[e.World] || e.Job != "" && worlds[e.Job] // no job has the name of a world
-		isWanted := isNamed && (len(kinds) == 0 || kinds[e.Kind]) && (q.Job == "" || q.Job == e.Job)
-		if isWanted && (s.sees(r, e) || e.Kind == musterv1.Event_KIND_JOB && r.seesJob(e.Team, e.Generation)) {
-			if bytes += proto.Size(e); bytes > maxWatchedBytes && len(out.Events) > 0 {
-				return out
+		if filter.matches(e) && s.seesEvent(r, e) {
+			bytes += proto.Size(e)
+			if bytes > maxWatchedBytes && len(out.Events) > 0 {
+				return
 			}
 			out.Events = append(out.Events, e)
 		}
 		out.Number = e.Number
 	}
 	out.Number = s.core.Number
-	return out
+}
+
+// watchFilter has the filters of a WatchRequest. An empty filter matches every event.
+type watchFilter struct {
+	names map[string]bool // of worlds or jobs; no job has the name of a world
+	kinds map[musterv1.Event_Kind]bool
+	job   string
+}
+
+// matches reports whether e matches all filters.
+func (f watchFilter) matches(e *musterv1.Event) bool {
+	isOfNamedJob := e.Job != "" && f.names[e.Job]
+	matchesName := len(f.names) == 0 || f.names[e.World] || isOfNamedJob
+	matchesKind := len(f.kinds) == 0 || f.kinds[e.Kind]
+	matchesJob := f.job == "" || f.job == e.Job
+	return matchesName && matchesKind && matchesJob
+}
+
+// seesEvent reports whether the caller may read e. The event of a job has no world, so the right to
+// read that job suffices, too.
+func (s *State) seesEvent(r Rights, e *musterv1.Event) bool {
+	if s.sees(r, e) {
+		return true
+	}
+	return e.Kind == musterv1.Event_KIND_JOB && r.seesJob(e.Team, e.Generation)
 }
 
 func setOf[T comparable](list []T) map[T]bool {
@@ -67,9 +115,65 @@ func setOf[T comparable](list []T) map[T]bool {
 	return set
 }
 
-// History returns the generations of a world that are still known, without the oldest ones if there
-// are too many; nil if there are none.
+// eventsAfter returns the events of a ring whose numbers are greater than number.
+func eventsAfter(ring []*musterv1.Event, number uint64) []*musterv1.Event {
+	i, found := slices.BinarySearchFunc(ring, number, func(e *musterv1.Event, n uint64) int {
+		return cmp.Compare(e.Number, n)
+	})
+	if found {
+		i++
+	}
+	return ring[i:]
+}
+
+// Events returns the stored events after a number, oldest first. If generation is not 0, it returns
+// only the events of that world. It checks no rights, and has no limit.
+func (s *State) Events(generation, after uint64) []*musterv1.Event {
+	return slices.Clone(eventsAfter(s.events.ring(generation), after))
+}
+
+// AuditNumber returns the number of the last audit event. That number changes whenever rights do.
+func (s *State) AuditNumber() uint64 {
+	if len(s.audit) == 0 {
+		return 0
+	}
+	return s.audit[len(s.audit)-1].Number
+}
+
+// The limits of the history of a world.
+const (
+	maxGenerations  = 100
+	maxHistoryBytes = 2 << 20
+)
+
+// History returns the generations of a world that are still known, oldest first. If there are too
+// many, it omits the oldest ones. It returns nil if the caller may see none.
 func (s *State) History(r Rights, world string) *musterv1.HistoryResponse {
+	recs := s.visibleGenerations(r, world)
+	if len(recs) == 0 {
+		return nil
+	}
+	latest := recs[max(0, len(recs)-maxGenerations):]
+	out := &musterv1.HistoryResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
+	bytes := 0
+	for _, rec := range slices.Backward(latest) {
+		g := &musterv1.HistoryResponse_Generation{
+			World:  s.noted(r, rec).view(),
+			Events: slices.Clone(s.events.worlds[rec.Generation]),
+		}
+		bytes += proto.Size(g)
+		if bytes > maxHistoryBytes && len(out.Generations) > 0 {
+			break
+		}
+		out.Generations = append(out.Generations, g)
+	}
+	slices.Reverse(out.Generations)
+	return out
+}
+
+// visibleGenerations returns the ended and living worlds of a name that the caller may see, oldest
+// first.
+func (s *State) visibleGenerations(r Rights, world string) []*musterv1.WorldRecord {
 	var recs []*musterv1.WorldRecord
 	for _, rec := range s.ended {
 		if rec.World == world {
@@ -79,65 +183,30 @@ func (s *State) History(r Rights, world string) *musterv1.HistoryResponse {
 	if w := s.worlds[world]; w != nil {
 		recs = append(recs, w.rec)
 	}
-	recs = slices.DeleteFunc(recs, func(rec *musterv1.WorldRecord) bool { return !s.sees(r, rec) })
-	if len(recs) == 0 {
-		return nil
-	}
-	out := &musterv1.HistoryResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
-	bytes := 0
-	for _, rec := range slices.Backward(recs[max(0, len(recs)-maxGenerations):]) {
-		g := &musterv1.HistoryResponse_Generation{World: s.noted(r, rec).view(), Events: slices.Clone(s.events.worlds[rec.Generation])}
-		if bytes += proto.Size(g); bytes > maxHistoryBytes && len(out.Generations) > 0 {
-			break
-		}
-		out.Generations = append(out.Generations, g)
-	}
-	slices.Reverse(out.Generations)
-	return out
+	return slices.DeleteFunc(recs, func(rec *musterv1.WorldRecord) bool { return !s.sees(r, rec) })
 }
 
-// eventsAfter returns the part of a ring with greater numbers.
-func eventsAfter(ring []*musterv1.Event, number uint64) []*musterv1.Event {
-	i, found := slices.BinarySearchFunc(ring, number, func(e *musterv1.Event, n uint64) int { return cmp.Compare(e.Number, n) })
-	if found {
-		i++
-	}
-	return ring[i:]
-}
-
-// Events returns the stored events after a number, oldest first. If generation is not 0, it returns
-// those of that world.
-func (s *State) Events(generation, after uint64) []*musterv1.Event {
-	return slices.Clone(eventsAfter(s.events.ring(generation), after))
-}
-
-// AuditNumber returns the number of the last audit event. It changes whenever rights do.
-func (s *State) AuditNumber() uint64 {
-	if len(s.audit) == 0 {
-		return 0
-	}
-	return s.audit[len(s.audit)-1].Number
-}
-
-// Notice is what a receiver of events gets next.
+// Notice is what a receiver of events gets next. See rules_notify.go.
 type Notice struct {
-	// URL of the receiver.
+	// URL is the address of the receiver.
 	URL string
 	// Allow is the setting notify-allow.
 	Allow string
 	// Cluster is the cluster's id.
 	Cluster string
-	// World, Team and Generation of the receiver; empty and 0 for that of the cluster.
+	// World, Team and Generation identify the world of the receiver. They are empty and 0 for the
+	// receiver of the cluster.
 	World, Team string
 	Generation  uint64
-	// ForgottenMs is when the record of the world was dropped, in Unix milliseconds; 0 if it exists.
+	// ForgottenMs is when the record of the world was dropped, in Unix milliseconds. It is 0 while the
+	// record exists.
 	ForgottenMs int64
 	// Skipped counts the events that the leader has given up since the last accepted post. Dropped
-	// counts those after them that the state no longer has.
+	// counts the events after those that the state no longer has.
 	Skipped, Dropped uint64
 	// Events is not empty.
 	Events []*musterv1.Event
-	// Position to confirm, see musterv1.Notified.
+	// Position is that of the last event, which the leader confirms with musterv1.Notified.
 	Position uint64
 	// Later is the number of events that follow already.
 	Later int
@@ -152,17 +221,14 @@ type Notice struct {
 	More bool
 }
 
-// Cut leaves at most limit events in the notice. The limit must be positive.
-func (n *Notice) Cut(limit int) {
-	if rest := len(n.Events) - limit; rest > 0 {
-		n.Events, n.Later = n.Events[:limit], n.Later+rest
-		n.More = true
-	}
-	n.Position = lastPosition(n.Events, n.Generation)
-}
+// The limits of the events in one Notice.
+const (
+	maxNoticed      = 100
+	maxNoticedBytes = 64 << 10
+)
 
 // NextNotice returns the next events for the receiver of a world, or with generation 0 for that of
-// the cluster; nil if there are none, or no receiver.
+// the cluster. It returns nil if there are no such events, or if there is no receiver.
 func (s *State) NextNotice(generation uint64) *Notice {
 	f := s.feed(generation)
 	events := unconfirmed(f)
@@ -170,35 +236,52 @@ func (s *State) NextNotice(generation uint64) *Notice {
 		return nil
 	}
 	n := &Notice{
-		URL: f.Url, Allow: s.core.Settings.GetNotifyAllow(), Cluster: s.core.ClusterId, World: f.World, Team: f.Team, Generation: generation,
-		ForgottenMs: f.ForgottenUnixMs, Skipped: f.Skipped, Dropped: positionOf(events[0], generation) - f.Notified - 1,
+		URL: f.Url, Allow: s.core.Settings.GetNotifyAllow(), Cluster: s.core.ClusterId,
+		World: f.World, Team: f.Team, Generation: generation, ForgottenMs: f.ForgottenUnixMs,
+		Skipped: f.Skipped,
+		Dropped: positionOf(events[0], generation) - f.Notified - 1, // the gap before the first event
 	}
 	bytes := 0
 	for _, e := range events {
-		if bytes += proto.Size(e); len(n.Events) == maxNoticed || bytes > maxNoticedBytes && len(n.Events) > 0 {
+		bytes += proto.Size(e)
+		isTooLarge := bytes > maxNoticedBytes && len(n.Events) > 0
+		if len(n.Events) == maxNoticed || isTooLarge {
 			break
 		}
 		n.Events = append(n.Events, e)
 	}
-	n.Position, n.Later = lastPosition(n.Events, generation), len(events)-len(n.Events)
-	n.Missing, n.More = n.Skipped+n.Dropped, n.Later > 0
+	n.Position = lastPosition(n.Events, generation)
+	n.Later = len(events) - len(n.Events)
+	n.Missing = n.Skipped + n.Dropped
+	n.More = n.Later > 0
 	return n
 }
 
-// Unnotified returns generations for which NextNotice returns something, 0 for the cluster. A new
-// leader calls it with "", and then with the returned name of a world until that is empty.
-func (s *State) Unnotified(from string) (generations []uint64, next string) {
-	add := func(rec *musterv1.WorldRecord) {
-		if rec.Spec.GetNotify() != "" && rec.Notified < lastPosition(s.events.worlds[rec.Generation], rec.Generation) {
-			generations = append(generations, rec.Generation)
-		}
+// Cut leaves at most limit events in the notice. The limit must be positive.
+func (n *Notice) Cut(limit int) {
+	if rest := len(n.Events) - limit; rest > 0 {
+		n.Events = n.Events[:limit]
+		n.Later += rest
+		n.More = true
 	}
+	n.Position = lastPosition(n.Events, n.Generation)
+}
+
+// unnotifiedStep is how many living worlds one call of Unnotified visits.
+const unnotifiedStep = 5000
+
+// Unnotified returns the generations for which NextNotice returns a notice, with 0 for the cluster.
+// A new leader calls it with "", and then with the returned name of a world until that is empty.
+// The first call also covers the cluster, the ended worlds and the backlogs.
+func (s *State) Unnotified(from string) (generations []uint64, next string) {
 	if from == "" {
 		if s.NextNotice(0) != nil {
 			generations = append(generations, 0)
 		}
 		for _, rec := range s.ended {
-			add(rec)
+			if s.hasUnconfirmedEvents(rec) {
+				generations = append(generations, rec.Generation)
+			}
 		}
 		for _, b := range s.backlogs {
 			generations = append(generations, b.Generation)
@@ -206,14 +289,22 @@ func (s *State) Unnotified(from string) (generations []uint64, next string) {
 	}
 	visited := 0
 	for name, w := range s.worldsFrom(from) {
-		if visited++; visited > unnotifiedStep {
+		if visited == unnotifiedStep {
 			return generations, name
 		}
-		add(w.rec)
+		visited++
+		if s.hasUnconfirmedEvents(w.rec) {
+			generations = append(generations, w.rec.Generation)
+		}
 	}
 	return generations, ""
 }
 
-// NotifyLoss returns the latest loss of events that were meant for a receiver; nil if there was
+// hasUnconfirmedEvents reports whether a world has a receiver that has yet to get some events.
+func (s *State) hasUnconfirmedEvents(rec *musterv1.WorldRecord) bool {
+	return rec.Spec.GetNotify() != "" && rec.Notified < lastPosition(s.events.worlds[rec.Generation], rec.Generation)
+}
+
+// NotifyLoss returns the latest loss of events that were meant for a receiver, or nil if there was
 // none. The caller must not change it.
 func (s *State) NotifyLoss() *musterv1.NotifyLoss { return s.core.NotifyLoss }
