@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 	"time"
 
@@ -11,45 +10,30 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// stagedTimeout is how long a staged restore waits for its next chunk, in cluster time.
-const stagedTimeout = int64(10 * time.Second)
+// A restore replaces the state of a running cluster by that of a state file. The leader sends the
+// file through the log, so all nodes replace their states at the same entry, or none does.
+//
+//	RestoreBegin     checks the header, and stages an empty state beside the present one
+//	RestoreChunk     loads records into the staged state; an empty chunk checks a part of that state
+//	RestoreCommit    completes the check, and replaces the present state by the staged one
+//	RestoreAbort     drops the staged state
+//
+// The staged state is also dropped after a bad or missing chunk, at a leader change, when another
+// restore begins, and after stagedTimeout without a chunk. Until the restore ends, most other
+// commands are refused, see applyWhileStaged.
+//
+// A restore does not turn everything back:
+//
+//   - The cluster keeps its id, its nodes, its identities and security, its audit events, the
+//     requests that it has answered, and its clock.
+//   - Numbers, generations and the version of the rules never decrease. A new epoch begins.
+//   - The times of the file move to the cluster's clock, so a timer has as much time left as when
+//     the file was saved. Every member gets a new lease.
+//
+// The scripts hosts_restore.txt, hosts_restore_restarted.txt, drain_by_restore.txt and
+// join_generation.txt show what follows a restore. persist_restore_test.go tests the commands.
 
-// staged is a restore in progress. It is part of the state but of no snapshot, so no snapshot is
-// taken until it ends.
-type staged struct {
-	begin  *musterv1.RestoreBegin
-	seq    uint64 // of the last chunk
-	lastNs int64  // clock at the last chunk
-	file   *chunkReader
-}
-
-// applyWhileStaged decides which commands apply during a restore: ticks, reports, hellos,
-// revocations and the steps of the restore. Expiries and other timeouts have no effect, and
-// everything else is refused.
-func (s *State) applyWhileStaged(c *musterv1.Command) (out *musterv1.Outcome, handled bool) {
-	switch c.Body.(type) {
-	case *musterv1.Command_Tick, *musterv1.Command_Report, *musterv1.Command_Hello, *musterv1.Command_Revoke,
-		*musterv1.Command_RestoreBegin, *musterv1.Command_RestoreChunk,
-		*musterv1.Command_RestoreCommit, *musterv1.Command_RestoreAbort:
-		return nil, false
-	case *musterv1.Command_Expire, *musterv1.Command_Due, *musterv1.Command_Undeliverable, *musterv1.Command_Brake:
-		return &musterv1.Outcome{}, true
-	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified, *musterv1.Command_Reseal,
-		*musterv1.Command_Place, *musterv1.Command_PlaceGang, *musterv1.Command_Preempt, *musterv1.Command_Postpone,
-		*musterv1.Command_Grow, *musterv1.Command_GpuFindings:
-	default:
-		s.draw() // every client request draws a number
-	}
-	return refuse(musterv1.Reason_REASON_RESTORING, "a restore is in progress: try again in a moment"), true
-}
-
-// dropStalledRestore ends a restore whose next chunk is late.
-func (s *State) dropStalledRestore() {
-	if s.staged != nil && s.core.ClockNs > s.staged.lastNs+stagedTimeout {
-		s.staged = nil
-	}
-}
-
+// applyRestoreBegin stages a restore, unless the header shows that the file cannot be restored.
 func (s *State) applyRestoreBegin(b *musterv1.RestoreBegin) *musterv1.Outcome {
 	s.draw()
 	if r := s.requests.byID[string(b.GetMeta().GetId())]; r != nil {
@@ -65,7 +49,9 @@ func (s *State) applyRestoreBegin(b *musterv1.RestoreBegin) *musterv1.Outcome {
 	if h.GetFormat() != fileFormat {
 		return refuseFile("the file has format %d, this cluster reads %d", h.GetFormat(), fileFormat)
 	}
-	if h.GetClusterId() != s.core.ClusterId && s.core.Generation > 0 && !b.GetAdopt() {
+	isOfOtherCluster := h.GetClusterId() != s.core.ClusterId
+	hasHadWorlds := s.core.Generation > 0
+	if isOfOtherCluster && hasHadWorlds && !b.GetAdopt() {
 		return refuseFile("the file is from cluster %s, but this cluster, %s, has had worlds of its own: set `adopt` to replace its state anyway",
 			h.GetClusterId(), s.core.ClusterId)
 	}
@@ -73,15 +59,10 @@ func (s *State) applyRestoreBegin(b *musterv1.RestoreBegin) *musterv1.Outcome {
 		return refuseFile("the file has number %d, and at most %d can be restored now: the file was altered, or the leader's wall clock is wrong",
 			h.GetNumber(), most)
 	}
-	// The limit is the version in force, not this binary's: nodes that are not upgraded yet must
-	// decide the same.
-	s.staged = &staged{begin: b, lastNs: s.core.ClockNs, file: newChunkReader(s.core.MachineVersion)}
-	s.entry.digest.message(b)
+	// The file may follow the version in force, but not every version that this binary knows. Nodes
+	// that are not upgraded yet must reach the same decision.
+	s.putStagedRestore(b, s.core.MachineVersion)
 	return &musterv1.Outcome{}
-}
-
-func refuseFile(format string, args ...any) *musterv1.Outcome {
-	return refuse(musterv1.Reason_REASON_BAD_STATE_FILE, format, args...)
 }
 
 // restoreSum identifies the file of a restore. Attempts with the same file have the same sum.
@@ -89,33 +70,31 @@ func restoreSum(b *musterv1.RestoreBegin) []byte {
 	return bodySum(&musterv1.RestoreBegin{Header: b.GetHeader(), Adopt: b.GetAdopt()})
 }
 
+func refuseFile(format string, args ...any) *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_BAD_STATE_FILE, format, args...)
+}
+
+// applyRestoreChunk loads the next chunk. A chunk that is out of sequence or cannot be loaded ends
+// the restore.
 func (s *State) applyRestoreChunk(c *musterv1.RestoreChunk) *musterv1.Outcome {
 	if !s.isStaged(c.GetRestoreId()) {
 		return refuseEnded()
 	}
-	t := s.staged
-	if c.GetSeq() != t.seq+1 {
+	if lastSeq := s.staged.seq; c.GetSeq() != lastSeq+1 {
 		s.staged = nil
-		return refuseFile("chunk %d of the restore arrived after chunk %d: start the restore again", c.GetSeq(), t.seq)
+		return refuseFile("chunk %d of the restore arrived after chunk %d: start the restore again",
+			c.GetSeq(), lastSeq)
 	}
-	t.seq, t.lastNs = c.GetSeq(), s.core.ClockNs
-	s.entry.digest.message(c)
-	if err := t.file.add(c.GetPacked()); err != nil {
+	if err := s.putRestoreChunk(c); err != nil {
 		s.staged = nil
 		return refuseFile("%v", err)
 	}
 	return &musterv1.Outcome{}
 }
 
-func (s *State) applyRestoreAbort(a *musterv1.RestoreAbort) *musterv1.Outcome {
-	if s.isStaged(a.GetRestoreId()) {
-		s.staged = nil
-	}
-	return &musterv1.Outcome{}
-}
-
-func (s *State) isStaged(restore []byte) bool {
-	return s.staged != nil && bytes.Equal(s.staged.begin.RestoreId, restore)
+// isStaged reports whether the restore with this id is in progress.
+func (s *State) isStaged(restoreID []byte) bool {
+	return s.staged != nil && bytes.Equal(s.staged.begin.RestoreId, restoreID)
 }
 
 func refuseEnded() *musterv1.Outcome {
@@ -123,72 +102,141 @@ func refuseEnded() *musterv1.Outcome {
 		nanoseconds(stagedTimeout))
 }
 
-// applyRestoreCommit replaces the state by the staged one, if that is complete.
+// applyRestoreAbort ends a restore without effect. It succeeds also if the restore has ended.
+func (s *State) applyRestoreAbort(a *musterv1.RestoreAbort) *musterv1.Outcome {
+	if s.isStaged(a.GetRestoreId()) {
+		s.staged = nil
+	}
+	return &musterv1.Outcome{}
+}
+
+// stagedTimeout is how long a staged restore waits for its next chunk, in cluster time.
+const stagedTimeout = int64(10 * time.Second)
+
+// dropStalledRestore ends a restore whose next chunk is late.
+func (s *State) dropStalledRestore() {
+	if s.staged != nil && s.core.ClockNs > s.staged.lastNs+stagedTimeout {
+		s.staged = nil
+	}
+}
+
+// applyWhileStaged decides what a command does during a restore. handled is false for the commands
+// that apply as usual: ticks, reports, hellos, revocations and the steps of the restore. Expiries
+// and other timeouts have no effect, and all other commands are refused.
+func (s *State) applyWhileStaged(c *musterv1.Command) (out *musterv1.Outcome, handled bool) {
+	switch c.Body.(type) {
+	case *musterv1.Command_Tick, *musterv1.Command_Report, *musterv1.Command_Hello, *musterv1.Command_Revoke,
+		*musterv1.Command_RestoreBegin, *musterv1.Command_RestoreChunk,
+		*musterv1.Command_RestoreCommit, *musterv1.Command_RestoreAbort:
+		return nil, false
+	case *musterv1.Command_Expire, *musterv1.Command_Due, *musterv1.Command_Undeliverable, *musterv1.Command_Brake:
+		return &musterv1.Outcome{}, true
+	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified, *musterv1.Command_Reseal,
+		*musterv1.Command_Place, *musterv1.Command_PlaceGang, *musterv1.Command_Preempt, *musterv1.Command_Postpone,
+		*musterv1.Command_Grow, *musterv1.Command_GpuFindings:
+		return refuseDuringRestore(), true // these are no client requests, so they draw no number
+	default:
+		s.draw() // every client request draws a number
+		return refuseDuringRestore(), true
+	}
+}
+
+func refuseDuringRestore() *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_RESTORING, "a restore is in progress: try again in a moment")
+}
+
+// applyRestoreCommit replaces the state by the staged state, if that is complete and valid. The
+// restore ends in either case.
 func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome {
 	if !s.isStaged(c.GetRestoreId()) {
 		return refuseEnded()
 	}
-	t := s.staged
+	begin, reader := s.staged.begin, s.staged.file
 	s.staged = nil
-	file, err := t.file.finish(t.begin.GetHeader(), c.GetTrailer())
+	file, err := reader.finish(begin.GetHeader(), c.GetTrailer())
 	if err != nil {
 		return refuseFile("%v", err)
 	}
+
 	var identities []string
-	if s.Unused() && s.core.Security.GetSecured() && s.core.Security.Fingerprint == file.core.Security.GetFingerprint() {
+	if s.isBeingRebuiltFrom(file) {
 		identities = s.restoreAccess(file)
 	}
-	s.adopt(file, t.begin.UnixMicros)
-	s.entry.digest.sum.Write(c.GetTrailer().GetSum())
+	s.adopt(file, begin.UnixMicros)
+	s.hashRestoredFile(c.GetTrailer())
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RESTORED, Text: "the state was restored from a file"})
-	s.reviewAllowances()
-	s.removeRevokedHosts()
+	s.reviewAllowances()   // the file may have followed older rules
+	s.removeRevokedHosts() // the file may have hosts whose identities were revoked later
+
+	members := s.recs.len() - len(s.free)
 	out := &musterv1.Outcome{Body: &musterv1.Outcome_Restore{Restore: &musterv1.RestoreStateResponse{
-		Number: s.core.Epoch, Worlds: uint32(len(s.worlds)), Procs: uint32(s.recs.len() - len(s.free) - len(s.pool.hosts)),
-		Identities: uint32(len(identities)), IdentityNames: identities[:min(len(identities), maxNotes)],
+		Number:        s.core.Epoch,
+		Worlds:        uint32(len(s.worlds)),
+		Procs:         uint32(members - len(s.pool.hosts)),
+		Identities:    uint32(len(identities)),
+		IdentityNames: identities[:min(len(identities), maxNotes)],
 	}}}
-	s.remember(t.begin.Meta.GetId(), restoreSum(t.begin), out, s.core.Number)
+	s.remember(begin.Meta.GetId(), restoreSum(begin), out, s.core.Number)
 	s.entry.effects.Restored = true
 	return out
 }
 
-// adopt replaces the state by that of a file. The cluster keeps its id, its nodes, its identities,
-// the requests that it has answered, and its clock. All times of the file move to that clock. adopt
-// does not visit every member.
+// isBeingRebuiltFrom reports whether this cluster is unused, and secured with the same secret as
+// the cluster of a file. Only such a cluster adds the file's identities to its own.
+func (s *State) isBeingRebuiltFrom(file *State) bool {
+	security := s.core.Security
+	return s.Unused() && security.GetSecured() && security.Fingerprint == file.core.Security.GetFingerprint()
+}
+
+// replaceByFile replaces the state by that of a file, except for the parts that the cluster keeps.
+// unixMicros is the leader's wall clock. replaceByFile does not visit every member.
 func (s *State) adopt(file *State, unixMicros uint64) {
-	shift := s.core.ClockNs - file.core.ClockNs
-	upgrades := s.follows(LeaderSchedules) && !file.follows(LeaderSchedules)
-	core := file.core
-	core.ClusterId = s.core.ClusterId
-	core.ClockNs, core.WallMs = s.core.ClockNs, s.core.WallMs
-	core.Number = max(file.core.Number, s.core.Number, seed(unixMicros)) + 1
-	core.Epoch = core.Number
-	core.Generation = max(file.core.Generation, s.core.Generation)
-	core.MachineVersion = max(file.core.MachineVersion, s.core.MachineVersion)
-	core.LastRequestDropped = core.Epoch
-	core.RestoreEpoch = core.Epoch
-	core.LastWorldDropped = max(file.core.LastWorldDropped, s.core.LastWorldDropped)
-	core.LastHostRemoval = max(file.core.LastHostRemoval, s.core.LastHostRemoval)
-	core.GraceUntilNs = core.ClockNs + core.Settings.GetGraceNs()
-	core.BareTermStarts = 0
-	core.Security, core.AuditDropped = s.core.Security, s.core.AuditDropped
+	// continueCore overwrites the clock and the version of the file, so both are read first.
+	shiftNs := s.core.ClockNs - file.core.ClockNs
+	leavesVersion1 := s.follows(LeaderSchedules) && !file.follows(LeaderSchedules)
+
+	continueCore(file.core, s.core, unixMicros)
+	file.nodes = s.nodes
 	file.access, file.audit = s.access, s.audit
-	core.Brake = nil // every member has a new lease, so none is silent
-	nodes, requests, entry, digest := s.nodes, s.requests, s.entry, s.digest
+	file.requests = s.requests
+	file.entry, file.digest = s.entry, s.digest
 	*s = *file
-	s.nodes, s.requests, s.entry, s.digest = nodes, requests, entry, digest
-	s.shiftTimes(shift)
-	s.lastReport.fill(s.core.ClockNs) // a new lease for every member; a file has no free slots
-	if upgrades {
+
+	s.shiftTimes(shiftNs)
+	s.lastReport.fill(s.core.ClockNs) // a new lease for every member; a loaded state has no free slots
+	if leavesVersion1 {
 		s.leaveVersion1()
 	}
 }
 
-// shiftTimes adds ns to every time in a state that was just loaded, but results in no time before
-// -maxClock. It changes records in place, since nothing has read them yet. Members get a new lease
-// instead, so spawn orders become due now.
+// continueCore changes the core record of a file so that it can succeed the present core record.
+func continueCore(core, present *musterv1.CoreRecord, unixMicros uint64) {
+	// The cluster keeps these fields.
+	core.ClusterId = present.ClusterId
+	core.ClockNs, core.WallMs = present.ClockNs, present.WallMs
+	core.Security, core.AuditDropped = present.Security, present.AuditDropped
+
+	// These fields never decrease.
+	core.Generation = max(core.Generation, present.Generation)
+	core.MachineVersion = max(core.MachineVersion, present.MachineVersion)
+	core.LastWorldDropped = max(core.LastWorldDropped, present.LastWorldDropped)
+	core.LastHostRemoval = max(core.LastHostRemoval, present.LastHostRemoval)
+
+	// The new epoch begins above all numbers of both states. A request that was first sent earlier is
+	// refused as too old, unless the cluster remembers its answer.
+	core.Number = max(core.Number, present.Number, seed(unixMicros)) + 1
+	core.Epoch = core.Number
+	core.RestoreEpoch = core.Epoch
+	core.LastRequestDropped = core.Epoch
+
+	core.GraceUntilNs = core.ClockNs + core.Settings.GetGraceNs()
+	core.BareTermStarts = 0
+	core.Brake = nil // every member has a new lease, so none is silent
+}
+
+// shiftTimes moves the times of a state that was just loaded by ns. It changes records in place,
+// since no caller has read them yet. It omits the members, which get a new lease instead.
 func (s *State) shiftTimes(ns int64) {
-	shift := func(t *int64) { *t = shifted(*t, ns) }
 	for _, w := range s.worldsFrom("") {
 		shiftWorld(w.rec, ns)
 	}
@@ -196,119 +244,149 @@ func (s *State) shiftTimes(ns int64) {
 		shiftWorld(rec, ns)
 	}
 	for _, j := range s.jobs.byName.Values() {
-		shift(&j.rec.Condition.SinceNs)
-		shiftGPUTrouble(j.rec.GpuStrikes, nil, ns)
-		if j.rec.FirstCause != nil {
-			shift(&j.rec.FirstCause.AtNs)
-		}
-		for _, f := range j.rec.Failures {
-			shift(&f.Cause.AtNs)
-		}
-		for _, r := range j.rec.Roles {
-			for _, c := range r.Past.GetCounted() {
-				shift(&c.AtNs)
-			}
-		}
+		shiftJob(j.rec, ns)
 	}
 	for p := range s.history.byEnd.Scan {
-		shift(&p.endedNs)
+		shiftTime(&p.endedNs, ns)
 	}
 	for _, op := range sorted(s.stops) {
-		shift(&op.rec.DeadlineNs)
-		if op.rec.Done {
-			shift(&op.rec.DoneNs)
-		}
-		for _, t := range op.targets {
-			if t.DueNs != 0 {
-				shift(&t.DueNs)
-			}
-		}
+		shiftStop(op, ns)
 	}
 	for _, h := range unsorted(nil, s.pool.hosts) {
-		shiftGPUs(h.rec.Gpus, ns)
-		if h.rec.Scheduling != nil {
-			shift(&h.rec.Scheduling.SinceNs)
-		}
-		for _, f := range h.rec.Failures {
-			shift(&f.AtNs)
-		}
+		shiftHost(h.rec, ns)
 	}
-	for _, waiting := range unsorted(nil, s.pending) {
-		for i := range waiting {
-			if waiting[i].kind == orderSpawn {
-				waiting[i].dueNs = s.core.ClockNs
-			} else if waiting[i].dueNs != 0 {
-				shift(&waiting[i].dueNs)
-			}
-		}
+	for _, orders := range unsorted(nil, s.pending) {
+		s.shiftPendingOrders(orders, ns)
 	}
 	for _, e := range s.events.all() {
-		shift(&e.ClockNs)
+		shiftTime(&e.ClockNs, ns)
 	}
 	for _, a := range s.archives.Values() {
-		shift(&a.UsedNs)
+		shiftTime(&a.UsedNs, ns)
 	}
 	for _, b := range s.backlogs {
 		for _, e := range b.Events {
-			shift(&e.ClockNs)
+			shiftTime(&e.ClockNs, ns)
 		}
 	}
 }
 
-func shifted(atNs, byNs int64) int64 { return max(atNs+byNs, -maxClock) }
+// shiftTime adds ns to a time. The result is at least -maxClock, so that it stays within bounds.
+func shiftTime(t *int64, ns int64) { *t = max(*t+ns, -maxClock) }
 
-// shiftWorld adds ns to the times of a world's timers and causes.
+// shiftNonZero shifts a time that must not become 0, since 0 would mean none.
+func shiftNonZero(t *int64, ns int64) {
+	shiftTime(t, ns)
+	*t = nonZero(*t)
+}
+
+// shiftIfSet shifts a time for which 0 means none.
+func shiftIfSet(t *int64, ns int64) {
+	if *t != 0 {
+		shiftNonZero(t, ns)
+	}
+}
+
+// shiftWorld shifts the times of a world: first those that its timers read, then the others.
 func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 	done := make([]*int64, 0, 32) // several timers may count from one time, which must move only once
 	for i := range worldTimers {
 		for _, t := range worldTimers[i].shift(rec) {
 			if t != nil && !slices.Contains(done, t) {
 				done = append(done, t)
-				*t = shifted(*t, ns)
+				shiftTime(t, ns)
 			}
 		}
 	}
-	move := cmp.Or(rec.Move, &musterv1.PlannedMove{})
-	for _, t := range []*int64{
-		ifSet(&rec.PlacedNs), ifSet(&rec.ChargedNs), ifSet(&rec.SavedNs), ifSet(&move.DeadlineNs), ifSet(&move.NoticeNs),
-	} {
-		if t != nil {
-			*t = nonZero(shifted(*t, ns))
-		}
+	shiftIfSet(&rec.PlacedNs, ns)
+	shiftIfSet(&rec.ChargedNs, ns)
+	shiftIfSet(&rec.SavedNs, ns)
+	if rec.Move != nil {
+		shiftIfSet(&rec.Move.DeadlineNs, ns)
+		shiftIfSet(&rec.Move.NoticeNs, ns)
 	}
 	shiftCause(rec.FirstCause, ns)
 	shiftGPUTrouble(rec.GpuStrikes, rec.GpuCause, ns)
 	for _, r := range rec.Counted {
-		r.AtNs = shifted(r.AtNs, ns)
+		shiftTime(&r.AtNs, ns)
 	}
 	for _, c := range rec.EarlierCauses {
 		shiftCause(c, ns)
 	}
 }
 
-// shiftCause adds ns to the times of a cause, which may be nil.
+// shiftCause shifts the times of a world's cause, which may be nil.
 func shiftCause(c *musterv1.Cause, ns int64) {
 	if c == nil {
 		return
 	}
-	if c.AtNs = shifted(c.AtNs, ns); c.Gpu.GetAtNs() != 0 {
-		c.Gpu.AtNs = shifted(c.Gpu.AtNs, ns)
+	shiftTime(&c.AtNs, ns)
+	if c.Gpu.GetAtNs() != 0 {
+		shiftTime(&c.Gpu.AtNs, ns)
 	}
 }
 
-// shiftGPUs adds ns to the times of the GPUs of a host.
-func shiftGPUs(gpus []*musterv1.GPUState, ns int64) {
-	for _, g := range gpus {
-		for _, t := range gpuTimes(g) {
-			*t = nonZero(shifted(*t, ns))
+// shiftGPUTrouble shifts the times that fitsGPUTrouble checks.
+func shiftGPUTrouble(faults []*musterv1.GPUFault, cause *musterv1.Cause, ns int64) {
+	for _, f := range faults {
+		shiftNonZero(&f.AtNs, ns)
+	}
+	shiftCause(cause, ns)
+}
+
+func shiftJob(rec *musterv1.JobRecord, ns int64) {
+	shiftTime(&rec.Condition.SinceNs, ns)
+	shiftGPUTrouble(rec.GpuStrikes, nil, ns)
+	if rec.FirstCause != nil {
+		shiftTime(&rec.FirstCause.AtNs, ns)
+	}
+	for _, f := range rec.Failures {
+		shiftTime(&f.Cause.AtNs, ns)
+	}
+	for _, r := range rec.Roles {
+		for _, restart := range r.Past.GetCounted() {
+			shiftTime(&restart.AtNs, ns)
 		}
 	}
 }
 
-// shiftGPUTrouble adds ns to the times that fitsGPUTrouble checks.
-func shiftGPUTrouble(strikes []*musterv1.GPUFault, c *musterv1.Cause, ns int64) {
-	for _, f := range strikes {
-		f.AtNs = nonZero(shifted(f.AtNs, ns))
+func shiftStop(op *stop, ns int64) {
+	shiftTime(&op.rec.DeadlineNs, ns)
+	if op.rec.Done {
+		shiftTime(&op.rec.DoneNs, ns)
 	}
-	shiftCause(c, ns)
+	for _, t := range op.targets {
+		if t.DueNs != 0 {
+			shiftTime(&t.DueNs, ns)
+		}
+	}
+}
+
+func shiftHost(rec *musterv1.HostRecord, ns int64) {
+	for _, g := range rec.Gpus {
+		for _, t := range gpuTimes(g) {
+			shiftNonZero(t, ns)
+		}
+	}
+	if rec.Scheduling != nil {
+		shiftTime(&rec.Scheduling.SinceNs, ns)
+	}
+	for _, f := range rec.Failures {
+		shiftTime(&f.AtNs, ns)
+	}
+}
+
+// shiftPendingOrders keeps the index of pending orders in line with the records. An order to stop
+// moves with its target. A spawn order is due since the last report of its rank, which a restore
+// sets to the present.
+func (s *State) shiftPendingOrders(orders []pendingOrder, ns int64) {
+	for i := range orders {
+		order := &orders[i]
+		switch {
+		case order.kind == orderSpawn:
+			order.dueNs = s.core.ClockNs
+		case order.dueNs != 0:
+			shiftTime(&order.dueNs, ns)
+		}
+	}
 }

@@ -12,9 +12,26 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Each part of a record has a limit, so every record can be written, and sums of clocks, timeouts
-// and numbers never overflow. Apply refuses or truncates a part before it stores it. Check applies
-// the same limits to every state, and so to every state file.
+// Each part of a record has a bound. So every record fits a frame of a state file, and sums of
+// clocks, timeouts and numbers never overflow. Apply refuses or truncates a part before it stores
+// the part. The loader and State.Check apply the same bounds to every state file.
+//
+//	kind of field       bound                                                predicate
+//	name, text          MaxName, maxText or maxLines bytes
+//	nested message      the bytes of its texts, and 256 more                 fits
+//	drawn number        the last number that the state has drawn             areDrawn
+//	time of an event    from -maxClock to the clock                          arePast
+//	deadline            from -maxClock to the clock plus twice maxTimeout    isDeadline
+//	duration            from 0 to a limit, mostly maxTimeout                 isSpanUpTo
+//
+// The functions check…Record list the bounds of one kind of record, field by field. store_check.go
+// checks that the records agree with each other.
+//
+// These checks are part of the rules, because a restore runs them. A stricter bound could refuse a
+// file that a released version has written. The text of an error becomes the stored refusal of the
+// restore, so that text cannot change either. For this reason errBounds names no field.
+//
+// The tests in bounds_test.go build the largest records, and restore files with extreme values.
 
 const (
 	// MaxRequest limits the size of a client's request, in bytes. Requests are logged, and parts of
@@ -38,60 +55,31 @@ const (
 	maxNumber = uint64(1) << 62
 )
 
-// seed returns the number for a wall clock, or 0 if the clock is out of range.
-func seed(unixMicros uint64) uint64 {
-	if unixMicros > maxSeed {
-		return 0
-	}
-	return unixMicros
-}
+var errBounds = errors.New("a number, time or text is out of its bounds")
 
-// mostRestored returns the greatest number of a file that can be restored at a wall clock. It does
-// not depend on earlier files, so no sequence of files exhausts the numbers. It grows faster than
-// the state's number, so a state that is saved later can be restored on another cluster.
-func (s *State) mostRestored(unixMicros uint64) uint64 {
-	return max(s.core.Number, seed(unixMicros)+maxSeed)
-}
+// fits reports whether a part of a record has at most textBytes of text, and a few numbers. Unknown
+// fields count too, since the fields of newer binaries are stored. A nil part fits.
+func fits(part proto.Message, textBytes int) bool { return proto.Size(part) <= textBytes+256 }
 
-// checkRequest refuses a request that is too large to be stored. The refusal needs no record: a
-// retry gets the same one.
-func checkRequest(id []byte, size int) *musterv1.Outcome {
-	if len(id) > MaxName || size > MaxRequest {
-		return refuseField(musterv1.Reason_REASON_INVALID, "request", "%d bytes, and %d of its id: at most %d and %d", size, len(id), MaxRequest, MaxName)
-	}
-	return nil
-}
-
-// checkJoiner refuses a join with a part that is too large to be stored.
-func checkJoiner(j *musterv1.JoinRequest) *musterv1.Outcome {
-	if j.Role != musterv1.Role_ROLE_HOST && !fitsWorldName(j.World) || max(len(j.Key), len(j.Machine), len(j.Address), len(j.Nonce)) > MaxName || !fitLabels(j.Labels) {
-		return refuse(musterv1.Reason_REASON_INVALID,
-			"the join names no world, or its world, key, machine, address, nonce or labels are too long: at most %d bytes each, and %d for all labels",
-			MaxName, id.MaxLabelBytes)
-	}
-	return nil
-}
-
-// fitsWorldName checks only the length: builds differ in what they take for a letter, and nodes
-// must agree.
+// fitsWorldName reports whether a name is neither empty nor too long. It ignores the characters,
+// because builds differ in which of them are letters, and all nodes must agree.
 func fitsWorldName(name string) bool { return name != "" && len(name) <= MaxName }
 
-// fits reports whether a part of a record has at most the given bytes of text, and a few numbers.
-// Unknown fields count too, since the fields of newer binaries are stored.
-func fits(part proto.Message, texts int) bool { return proto.Size(part) <= texts+256 }
-
+// fitsLabels reports whether a record may have so many labels of such a size.
 func fitLabels(labels []*musterv1.Label) bool {
+	const framing = 8 // bytes that a label may take besides its key and value
 	size := 0
 	for _, l := range labels {
 		size += proto.Size(l)
 	}
-	return len(labels) <= id.MaxLabels && size <= id.MaxLabelBytes+8*id.MaxLabels // each label takes a few bytes besides its key and value
+	return len(labels) <= id.MaxLabels && size <= id.MaxLabelBytes+framing*id.MaxLabels
 }
 
 // areDrawn reports whether the state can have drawn all these numbers; 0 is allowed.
 func (s *State) areDrawn(numbers ...uint64) bool { return slices.Max(numbers) <= s.core.Number }
 
-// arePast reports whether all these times can lie in the past.
+// arePast reports whether all these times can lie in the past. A time can be negative, since a
+// restore moves the times of a file to a clock that may be younger.
 func (s *State) arePast(times ...int64) bool {
 	return slices.Min(times) >= -maxClock && slices.Max(times) <= s.core.ClockNs
 }
@@ -101,51 +89,86 @@ func (s *State) isDeadline(ns int64) bool {
 	return ns >= -maxClock && ns <= s.core.ClockNs+2*maxTimeout
 }
 
-var errBounds = errors.New("a number, time or text is out of its bounds")
+// isSpanUpTo reports whether a duration lies between 0 and a limit.
+func isSpanUpTo(ns, limitNs int64) bool { return ns >= 0 && ns <= limitNs }
 
-// checkCore checks the counters and clocks against which everything else is checked.
+// nonZero returns a time for a field in which 0 means none. It turns 0 into -1 rather than 1,
+// because such a time may have to lie in the past.
+func nonZero(ns int64) int64 { return cmp.Or(ns, -1) }
+
+// The bounds of what arrives with an entry.
+
+// seedNumber returns the number that a wall clock stands for, or 0 if the clock is out of range. A
+// new cluster and a restored state count on from at least that number.
+func seed(unixMicros uint64) uint64 {
+	if unixMicros > maxSeed {
+		return 0
+	}
+	return unixMicros
+}
+
+// maxRestorableNumber returns the greatest number that a file may have if it is restored at a wall
+// clock. The limit does not depend on earlier files, so no sequence of files exhausts the numbers.
+// It grows faster than the state's number, so another cluster can restore a state that is saved
+// later.
+func (s *State) mostRestored(unixMicros uint64) uint64 {
+	return max(s.core.Number, seed(unixMicros)+maxSeed)
+}
+
+// checkRequestSize refuses a request that is too large to be stored. The refusal needs no record,
+// since a retry is refused in the same way.
+func checkRequest(requestID []byte, size int) *musterv1.Outcome {
+	if len(requestID) > MaxName || size > MaxRequest {
+		return refuseField(musterv1.Reason_REASON_INVALID, "request", "%d bytes, and %d of its id: at most %d and %d",
+			size, len(requestID), MaxRequest, MaxName)
+	}
+	return nil
+}
+
+// checkJoinSize refuses a join with a part that is too large to be stored. It also refuses a join
+// without a world, unless a host joins.
+func checkJoiner(j *musterv1.JoinRequest) *musterv1.Outcome {
+	hasBadWorld := j.Role != musterv1.Role_ROLE_HOST && !fitsWorldName(j.World)
+	longestName := max(len(j.Key), len(j.Machine), len(j.Address), len(j.Nonce))
+	if hasBadWorld || longestName > MaxName || !fitLabels(j.Labels) {
+		return refuse(musterv1.Reason_REASON_INVALID,
+			"the join names no world, or its world, key, machine, address, nonce or labels are too long: at most %d bytes each, and %d for all labels",
+			MaxName, id.MaxLabelBytes)
+	}
+	return nil
+}
+
+// The bounds of records.
+
+// checkCore checks the core record. All other records are checked against its number and its clock.
 func (s *State) checkCore() error {
 	c := s.core
-	if c.Number > maxNumber || c.ClockNs < 0 || c.ClockNs > maxClock || !s.isDeadline(c.GraceUntilNs) || !s.arePast(c.Brake.GetSinceNs()) ||
-		!s.areDrawn(c.Epoch, c.Generation, c.LastWorldDropped, c.LastRequestDropped, c.SystemStop, c.LastDetachedRemoval, c.LastHostRemoval, c.RestoreEpoch, c.EventsDropped) ||
-		!s.areDrawn(c.AuditDropped, c.Security.GetNumber()) ||
-		!fits(c, 7*MaxName+maxReceiver+3*maxList) {
+	ok := c.Number <= maxNumber &&
+		isSpanUpTo(c.ClockNs, maxClock) &&
+		s.isDeadline(c.GraceUntilNs) &&
+		s.arePast(c.Brake.GetSinceNs()) &&
+		s.areDrawn(c.Epoch, c.RestoreEpoch, c.Generation, c.SystemStop, c.Security.GetNumber()) &&
+		s.areDrawn(c.LastWorldDropped, c.LastRequestDropped, c.EventsDropped, c.AuditDropped) &&
+		s.areDrawn(c.LastDetachedRemoval, c.LastHostRemoval) &&
+		fits(c, 7*MaxName+maxReceiver+3*maxList)
+	if !ok {
 		return fmt.Errorf("the core record: %w", errBounds)
 	}
 	return nil
 }
 
-// checkTimeouts checks the timeouts of a world or member. The grace may have changed since they
-// were set, so it does not matter here.
-func checkTimeouts(t *musterv1.Timeouts) error {
-	if t == nil || !fits(t, 0) {
-		return errBounds
-	}
-	return ValidateTimeouts(t, 0)
-}
-
-// checkWorldRecord checks the record of a living or ended world.
+// checkWorldRecord checks the record of a living or ended world, which must have a condition.
 func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
-	ok := fitsWorldName(w.World) && w.Generation != 0 && proto.Size(w.Spec) <= MaxRequest && fitLabels(w.Labels) && fits(w.Condition, maxText) && fits(w.End, maxText) &&
-		max(len(w.MasterAddress), len(w.Team), len(w.StoppedBy)) <= MaxName && len(w.EarlierCauses) <= maxEarlierCauses && len(w.ProtoReflect().GetUnknown()) <= MaxName &&
-		s.areDrawn(w.Generation, w.Created, w.LabelRevision, w.LastRemoval, w.Stop, w.Ended, w.MasterHost, w.AttemptNumber) &&
-		s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) && s.isDeadline(w.PausedUntilNs) &&
-		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout &&
-		min(w.LostNs, w.StartUsedNs) >= 0 && w.LostNs <= maxClock && w.StartUsedNs <= maxTimeout
-	ok = ok && len(w.UlimitsNote) <= maxText && len(w.LogFileNote) <= maxText
-	ok = ok && s.fitsMove(w.Move)
-	ok = ok && len(w.Counted) <= maxCounted && s.fitsScheduling(w) && s.fitsUser(w) && s.hasArchiveOf(w) && fits(w.Replica, 2*MaxName)
-	ok = ok && s.fitsElastic(w) && fitsTotals(w.Totals) && s.fitsGPUTrouble(w.GpuStrikes, w.GpuCause)
-	ok = ok && s.isDeadline(w.LeaveByNs) && s.isDeadline(w.GiveUpNs) && s.arePast(w.IdleSinceNs) && w.IdledNs >= 0 && w.IdledNs <= maxTimeout
-	for _, r := range w.Counted {
-		ok = ok && fits(r, 0) && s.arePast(r.AtNs)
-	}
-	if w.Stalled != nil {
-		ok = ok && fits(w.Stalled, MaxName+maxPhaseName+maxLines) && s.arePast(w.Stalled.SinceNs) && s.isDeadline(w.Stalled.FirstNs)
-	}
-	for _, c := range append(slices.Clone(w.EarlierCauses), w.FirstCause) {
-		ok = ok && fits(c, MaxName+2*maxText+maxLines) && s.arePast(c.GetAtNs()) && s.areDrawn(c.GetNumber())
-	}
+	ok := fitsWorldTexts(w) &&
+		s.fitsWorldNumbers(w) &&
+		s.fitsWorldTimes(w) &&
+		s.fitsWorldTrouble(w) &&
+		s.fitsScheduling(w) &&
+		s.fitsMove(w.Move) &&
+		s.fitsUser(w) &&
+		s.hasArchiveOf(w) &&
+		s.fitsElastic(w) &&
+		fitsTotals(w.Totals)
 	if !ok {
 		return errBounds
 	}
@@ -155,110 +178,195 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 	return checkTimeouts(w.Timeouts)
 }
 
-// fitsScheduling checks the parts of a world's record that concern the scheduler.
+// fitsWorldTexts checks the sizes of a world's names, texts and spec.
+func fitsWorldTexts(w *musterv1.WorldRecord) bool {
+	return fitsWorldName(w.World) &&
+		proto.Size(w.Spec) <= MaxRequest &&
+		fitLabels(w.Labels) &&
+		fits(w.Condition, maxText) &&
+		fits(w.End, maxText) &&
+		fits(w.Replica, 2*MaxName) &&
+		len(w.MasterAddress) <= MaxName &&
+		len(w.Team) <= MaxName &&
+		len(w.Owner) <= MaxName &&
+		len(w.StoppedBy) <= MaxName &&
+		len(w.UlimitsNote) <= maxText &&
+		len(w.LogFileNote) <= maxText &&
+		len(w.ProtoReflect().GetUnknown()) <= MaxName
+}
+
+// fitsWorldNumbers checks the drawn numbers and the generations in a world's record.
+func (s *State) fitsWorldNumbers(w *musterv1.WorldRecord) bool {
+	return w.Generation != 0 &&
+		s.areDrawn(w.Generation, w.Created, w.Ended, w.AttemptNumber) &&
+		s.areDrawn(w.LabelRevision, w.LastRemoval, w.Stop, w.MasterHost, w.Warned) &&
+		w.Turn <= s.core.Generation
+}
+
+// fitsWorldTimes checks the times, deadlines and durations in a world's record.
+func (s *State) fitsWorldTimes(w *musterv1.WorldRecord) bool {
+	return s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) &&
+		s.arePast(w.PlacedNs, w.ChargedNs, w.RunningSinceNs, w.SavedNs, w.IdleSinceNs) &&
+		s.isDeadline(w.PausedUntilNs) &&
+		s.isDeadline(w.LeaveByNs) &&
+		s.isDeadline(w.GiveUpNs) &&
+		isSpanUpTo(w.PauseNs, maxTimeout) &&
+		isSpanUpTo(w.StepTimeNs, maxTimeout) &&
+		isSpanUpTo(w.StartUsedNs, maxTimeout) &&
+		isSpanUpTo(w.IdledNs, maxTimeout) &&
+		isSpanUpTo(w.LostNs, maxClock) &&
+		isSpanUpTo(w.RanNs, maxClock)
+}
+
+// fitsWorldTrouble checks the causes, the counted restarts, the stalled rank and the incidents of a
+// world.
+func (s *State) fitsWorldTrouble(w *musterv1.WorldRecord) bool {
+	for _, c := range w.EarlierCauses {
+		if !s.fitsStoredCause(c) {
+			return false
+		}
+	}
+	for _, r := range w.Counted {
+		if !fits(r, 0) || !s.arePast(r.AtNs) {
+			return false
+		}
+	}
+	return len(w.EarlierCauses) <= maxEarlierCauses &&
+		len(w.Counted) <= maxCounted &&
+		s.fitsStoredCause(w.FirstCause) &&
+		s.fitsStalled(w.Stalled) &&
+		s.fitsGPUTrouble(w.GpuStrikes, w.GpuCause)
+}
+
+// fitsStoredCause checks a first or earlier cause, which may be nil.
+func (s *State) fitsStoredCause(c *musterv1.Cause) bool {
+	return fits(c, MaxName+2*maxText+maxLines) && s.arePast(c.GetAtNs()) && s.areDrawn(c.GetNumber())
+}
+
+// fitsStalled checks the stalled rank of a world, which may be nil.
+func (s *State) fitsStalled(stalled *musterv1.Stalled) bool {
+	if stalled == nil {
+		return true
+	}
+	return fits(stalled, MaxName+maxPhaseName+maxLines) && s.arePast(stalled.SinceNs) && s.isDeadline(stalled.FirstNs)
+}
+
+// fitsGPUTrouble checks the faults of the incidents of a world or job, and WorldRecord.gpu_cause,
+// which may be nil.
+func (s *State) fitsGPUTrouble(faults []*musterv1.GPUFault, cause *musterv1.Cause) bool {
+	for _, f := range faults {
+		if !fits(f, 2*maxGPUText) || !s.arePast(f.AtNs) {
+			return false
+		}
+	}
+	return len(faults) <= maxStrikes &&
+		fits(cause, 3*MaxName) &&
+		s.arePast(cause.GetAtNs()) &&
+		s.areDrawn(cause.GetNumber())
+}
+
+// fitsScheduling checks the layout, the resources, the preemption and the claim of a world.
 func (s *State) fitsScheduling(w *musterv1.WorldRecord) bool {
-	claim, p := w.Claim, w.Preemption
-	return len(w.Owner) <= MaxName && hasValidLayout(w) && len(w.FormerHosts) <= maxFormerHosts && checkResources(w.Spec) == nil &&
+	return hasValidLayout(w) &&
+		checkResources(w.Spec) == nil &&
+		len(w.FormerHosts) <= maxFormerHosts &&
 		len(w.Lenders) <= MaxLenders &&
-		s.arePast(w.PlacedNs, w.ChargedNs, w.RunningSinceNs, w.SavedNs, p.GetSinceNs()) && w.RanNs >= 0 && w.RanNs <= maxClock &&
-		s.areDrawn(w.Warned) && w.Turn <= s.core.Generation && s.isDeadline(p.GetDeadlineNs()) && fits(p, 0) &&
-		len(claim.GetHosts()) == len(claim.GetFirstRanks()) && len(claim.GetHosts()) <= MaxClaimed && fits(claim, 7*MaxClaimed)
+		fits(w.Preemption, 0) &&
+		s.arePast(w.Preemption.GetSinceNs()) &&
+		s.isDeadline(w.Preemption.GetDeadlineNs()) &&
+		fits(w.Claim, 7*MaxClaimed) &&
+		len(w.Claim.GetHosts()) <= MaxClaimed &&
+		len(w.Claim.GetHosts()) == len(w.Claim.GetFirstRanks())
+}
+
+// checkTimeouts checks the timeouts of a world or member. It ignores the grace, which may have
+// changed since the timeouts were set.
+func checkTimeouts(t *musterv1.Timeouts) error {
+	if t == nil || !fits(t, 0) {
+		return errBounds
+	}
+	return ValidateTimeouts(t, 0)
 }
 
 // checkMemberRecord checks the record of a member, except for its timeouts.
-func (s *State) checkMemberRecord(rec *record, lastReport int64) error {
+func (s *State) checkMemberRecord(rec *record, lastReportNs int64) error {
 	x := rec.extras()
-	if max(len(rec.world()), len(rec.key()), len(rec.machine()), len(rec.address()), len(rec.nonce()), len(x.team)) > MaxName || len(x.cause) > maxText ||
-		!fitLabels(x.labels) || len(x.failedActors) > maxFailedActors || !fits(x.exit, 2*maxText) || !s.fitsProgress(x.progress) ||
-		slices.ContainsFunc(x.failedActors, func(f *musterv1.FailedActor) bool { return !fits(f, MaxName+maxText) }) ||
-		!s.areDrawn(rec.incarnation, rec.highestOrder(), rec.order, x.claimNumber) || !s.arePast(lastReport) {
-		return errBounds
+	for _, actor := range x.failedActors {
+		if !fits(actor, MaxName+maxText) {
+			return errBounds
+		}
 	}
-	return nil
-}
-
-// checkHostRecord checks the record of a host, except for its member record.
-func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
-	ok := fits(rec.Scheduling, maxText+MaxName) && s.arePast(rec.Scheduling.GetSinceNs()) && len(rec.Failures) <= maxFailures && proto.Size(rec.Spec) <= MaxRequest/2 &&
-		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
-	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText && s.fitsGPUs(rec.Gpus)
-	ok = ok && rec.Spec.GetMilliCpus() <= MaxMilliCPUs && rec.Spec.GetMemoryBytes() <= MaxMemory
-	ok = ok && rec.Scheduling.GetGraceNs() >= 0 && rec.Scheduling.GetGraceNs() <= maxClock && fitsDrainPlan(rec.Scheduling)
-	ok = ok && len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors)
-	for _, f := range rec.Failures {
-		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)
-	}
+	ok := len(rec.world()) <= MaxName &&
+		len(rec.key()) <= MaxName &&
+		len(rec.machine()) <= MaxName &&
+		len(rec.address()) <= MaxName &&
+		len(rec.nonce()) <= MaxName &&
+		len(x.team) <= MaxName &&
+		len(x.cause) <= maxText &&
+		len(x.failedActors) <= maxFailedActors &&
+		fitLabels(x.labels) &&
+		fits(x.exit, 2*maxText) &&
+		s.fitsProgress(x.progress) &&
+		s.areDrawn(rec.incarnation, rec.highestOrder(), rec.order, x.claimNumber) &&
+		s.arePast(lastReportNs)
 	if !ok {
 		return errBounds
 	}
 	return nil
 }
 
-// checkStopRecord checks the record of a stop operation.
-func (s *State) checkStopRecord(op *musterv1.StopRecord) error {
-	if op.Operation == 0 || !s.areDrawn(op.Operation) || !s.isDeadline(op.DeadlineNs) || !s.arePast(op.DoneNs) || !fits(op, maxText) ||
-		op.ProcTimeoutNs < 0 || op.ProcTimeoutNs > maxTimeout {
-		return errBounds
-	}
-	return nil
-}
-
-// nonZero returns a time for a field in which 0 means none. It turns 0 into -1, since such times
-// must not be in the future.
-func nonZero(ns int64) int64 { return cmp.Or(ns, -1) }
-
-// checkJobRecord checks the record of a living or ended job by itself.
-func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
-	if refusal := ValidateJob(rec.Spec); refusal != nil {
-		return fmt.Errorf("%s: %s", refusal.Field, refusal.Message)
-	}
-	cause := rec.FirstCause
-	ok := s.follows(runsJobs) && rec.Condition != nil && len(rec.Roles) == len(rec.Spec.Roles) && proto.Size(rec.Spec) <= MaxRequest &&
-		rec.Generation != 0 && rec.Generation <= s.core.Generation && s.areDrawn(rec.Ended, cause.GetNumber()) &&
-		s.arePast(rec.Condition.SinceNs, cause.GetAtNs()) && isFinal(rec.Condition.Status) == (rec.Ended != 0) &&
-		(rec.End == nil || isFinal(rec.End.Status)) && fits(rec.Condition, maxText) && fits(rec.End, maxText) &&
-		fits(cause, MaxName+2*maxText+maxLines) && (rec.UnixUser == "" || IsUnixUser(rec.UnixUser)) &&
-		len(rec.LogFileNote) <= maxText &&
-		max(len(rec.Team), len(rec.Owner), len(rec.FailedWorld), len(rec.ProtoReflect().GetUnknown())) <= MaxName
-	for i, a := range rec.Awaited {
-		ok = ok && fits(a, 0) && int(a.Index) < len(rec.Spec.After) && (i == 0 || rec.Awaited[i-1].Index < a.Index) &&
-			!slices.ContainsFunc(rec.Awaited[:i], func(other *musterv1.JobRecord_Awaited) bool { return isSameWhole(a, other) })
-	}
-	for i, role := range rec.Spec.Roles {
-		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) &&
-			fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
-			s.hasArchiveOf(&musterv1.WorldRecord{Team: rec.Team, Spec: role.World})
-	}
-	if !ok || !s.fitsRestarts(rec) || !fitsTaskHosts(rec.TaskHosts) || !fitsTotals(rec.Totals) {
-		return errBounds
-	}
-	return nil
-}
-
-// fitsRestarts checks the parts of a job's record that concern its restarts.
-func (s *State) fitsRestarts(rec *musterv1.JobRecord) bool {
-	isSpan := func(ns, most int64) bool { return ns >= 0 && ns <= most }
-	ok := rec.Rules <= s.core.MachineVersion && len(rec.Failures) <= maxEarlierCauses && s.fitsGPUTrouble(rec.GpuStrikes, nil)
-	if e := rec.Episode; e != nil {
-		ok = ok && fits(e, 0) && int(e.Role) < len(rec.Roles) && isSpan(e.PauseNs, 2*maxTimeout) && rec.FirstCause != nil
-	}
+// checkHostRecord checks the record of a host, but not its member record.
+func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 	for _, f := range rec.Failures {
-		ok = ok && f.Cause != nil && fits(f, 2*MaxName+2*maxText) && s.arePast(f.Cause.AtNs) && s.areDrawn(f.Cause.Number)
-	}
-	for _, r := range rec.Roles {
-		p := r.Past
-		ok = ok && proto.Size(p) <= 128+20*maxCountedOfJob/len(rec.Roles) && s.areDrawn(p.GetWarned()) &&
-			isSpan(p.GetRanNs(), maxClock) && isSpan(p.GetPauseNs(), maxTimeout) && isSpan(p.GetTimeLimitNs(), year)
-		for _, c := range p.GetCounted() {
-			ok = ok && s.arePast(c.AtNs)
+		if !fits(f, maxText+MaxName) || !s.arePast(f.AtNs) {
+			return errBounds
 		}
 	}
-	return ok
+	ok := proto.Size(rec.Spec) <= MaxRequest/2 &&
+		ValidateFeatures(rec.Spec.GetFeatures()) == nil &&
+		rec.Spec.GetMilliCpus() <= MaxMilliCPUs &&
+		rec.Spec.GetMemoryBytes() <= MaxMemory &&
+		fits(rec.Scheduling, maxText+MaxName) &&
+		s.arePast(rec.Scheduling.GetSinceNs()) &&
+		isSpanUpTo(rec.Scheduling.GetGraceNs(), maxClock) &&
+		fitsDrainPlan(rec.Scheduling) &&
+		len(rec.Failures) <= maxFailures &&
+		len(rec.Owner) <= MaxName &&
+		len(rec.Team) <= MaxName &&
+		len(rec.Unwell) <= maxText &&
+		len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors) &&
+		s.fitsGPUs(rec.Gpus) &&
+		len(rec.ProtoReflect().GetUnknown()) <= MaxName
+	if !ok {
+		return errBounds
+	}
+	return nil
 }
 
-// gpuTimes returns the times in the state of a GPU that are set.
+// fitsGPUs checks the GPUs in the record of a host. No device may occur twice.
+func (s *State) fitsGPUs(gpus []*musterv1.GPUState) bool {
+	if len(gpus) > maxGPUs {
+		return false
+	}
+	for i, g := range gpus {
+		ok := g.Gpu != nil &&
+			gpuIn(gpus[:i], g.Gpu.Device) == nil &&
+			!isOversized(g.Gpu) &&
+			len(g.NotedXids) <= maxNotedXids &&
+			len(g.Out.GetDevice()) <= maxGPUText &&
+			fits(g, 7*maxGPUText+maxGPUReason+MaxName) &&
+			!slices.ContainsFunc(gpuTimes(g), func(t *int64) bool { return !s.arePast(*t) })
+		if !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// gpuTimes points to those times in the state of a GPU that are set.
 func gpuTimes(g *musterv1.GPUState) []*int64 {
-	times := slices.DeleteFunc([]*int64{&g.FailedNs, &g.ReturnedNs, &g.NotedNs, &g.LeftNs}, func(t *int64) bool { return *t == 0 })
+	times := []*int64{&g.FailedNs, &g.ReturnedNs, &g.NotedNs, &g.LeftNs}
+	times = slices.DeleteFunc(times, func(t *int64) bool { return *t == 0 })
 	if g.Out != nil {
 		times = append(times, &g.Out.AtNs)
 	}
@@ -268,19 +376,154 @@ func gpuTimes(g *musterv1.GPUState) []*int64 {
 	return times
 }
 
-// fitsGPUs checks the GPUs in the record of a host.
-func (s *State) fitsGPUs(gpus []*musterv1.GPUState) bool {
-	ok := len(gpus) <= maxGPUs
-	for i, g := range gpus {
-		ok = ok && g.Gpu != nil && gpuIn(gpus[:i], g.Gpu.Device) == nil && !isOversized(g.Gpu) && len(g.NotedXids) <= maxNotedXids &&
-			len(g.Out.GetDevice()) <= maxGPUText && fits(g, 7*maxGPUText+maxGPUReason+MaxName) &&
-			!slices.ContainsFunc(gpuTimes(g), func(t *int64) bool { return !s.arePast(*t) })
+// checkStopRecord checks the record of a stop operation.
+func (s *State) checkStopRecord(op *musterv1.StopRecord) error {
+	ok := op.Operation != 0 &&
+		s.areDrawn(op.Operation) &&
+		s.isDeadline(op.DeadlineNs) &&
+		s.arePast(op.DoneNs) &&
+		isSpanUpTo(op.ProcTimeoutNs, maxTimeout) &&
+		fits(op, maxText)
+	if !ok {
+		return errBounds
 	}
-	return ok
+	return nil
 }
 
-// fitsGPUTrouble checks the strikes of a world or job, and WorldRecord.gpu_cause, which may be nil.
-func (s *State) fitsGPUTrouble(strikes []*musterv1.GPUFault, c *musterv1.Cause) bool {
-	return len(strikes) <= maxStrikes && fits(c, 3*MaxName) && s.arePast(c.GetAtNs()) && s.areDrawn(c.GetNumber()) &&
-		!slices.ContainsFunc(strikes, func(f *musterv1.GPUFault) bool { return !fits(f, 2*maxGPUText) || !s.arePast(f.AtNs) })
+// fitsStopTarget checks the record of a target of a stop operation.
+func (s *State) fitsStopTarget(t *musterv1.StopTarget) bool {
+	return s.areDrawn(t.Order, t.Unreported) &&
+		s.arePast(t.DueNs) &&
+		isSpanUpTo(t.ProcTimeoutNs, maxTimeout) &&
+		fits(t, maxText+2*MaxName)
+}
+
+// checkJobRecord checks the record of a living or ended job. checkJobs compares it with the worlds.
+func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
+	if refusal := ValidateJob(rec.Spec); refusal != nil {
+		return fmt.Errorf("%s: %s", refusal.Field, refusal.Message)
+	}
+	ok := s.follows(runsJobs) &&
+		fitsJobTexts(rec) &&
+		rec.Generation != 0 &&
+		rec.Generation <= s.core.Generation &&
+		s.fitsJobCondition(rec) &&
+		s.fitsStoredCause(rec.FirstCause) &&
+		fitsAwaited(rec) &&
+		s.fitsJobRoles(rec) &&
+		s.fitsRestarts(rec) &&
+		fitsTaskHosts(rec.TaskHosts) &&
+		fitsTotals(rec.Totals)
+	if !ok {
+		return errBounds
+	}
+	return nil
+}
+
+// fitsJobTexts checks a job's names and texts, and the size of its spec.
+func fitsJobTexts(rec *musterv1.JobRecord) bool {
+	return proto.Size(rec.Spec) <= MaxRequest &&
+		fits(rec.Condition, maxText) &&
+		fits(rec.End, maxText) &&
+		(rec.UnixUser == "" || IsUnixUser(rec.UnixUser)) &&
+		len(rec.Team) <= MaxName &&
+		len(rec.Owner) <= MaxName &&
+		len(rec.FailedWorld) <= MaxName &&
+		len(rec.LogFileNote) <= maxText &&
+		len(rec.ProtoReflect().GetUnknown()) <= MaxName
+}
+
+// fitsJobCondition checks the condition of a job, which is final if and only if the job has ended.
+// The condition with which the job will end must be final, too.
+func (s *State) fitsJobCondition(rec *musterv1.JobRecord) bool {
+	return rec.Condition != nil &&
+		s.arePast(rec.Condition.SinceNs) &&
+		s.areDrawn(rec.Ended) &&
+		isFinal(rec.Condition.Status) == (rec.Ended != 0) &&
+		(rec.End == nil || isFinal(rec.End.Status))
+}
+
+// fitsAwaited checks the dependencies that a job waits for. They follow the order of JobSpec.after,
+// and no two of them mean the same whole job or world.
+func fitsAwaited(rec *musterv1.JobRecord) bool {
+	for i, a := range rec.Awaited {
+		ascends := i == 0 || rec.Awaited[i-1].Index < a.Index
+		isSame := func(earlier *musterv1.JobRecord_Awaited) bool { return isSameWhole(a, earlier) }
+		ok := fits(a, 0) &&
+			int(a.Index) < len(rec.Spec.After) &&
+			ascends &&
+			!slices.ContainsFunc(rec.Awaited[:i], isSame)
+		if !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// fitsJobRoles checks the spec and the progress of each role. fitsJobRestarts checks its past.
+func (s *State) fitsJobRoles(rec *musterv1.JobRecord) bool {
+	if len(rec.Roles) != len(rec.Spec.Roles) {
+		return false
+	}
+	for i, spec := range rec.Spec.Roles {
+		progress := rec.Roles[i]
+		asWorld := &musterv1.WorldRecord{Team: rec.Team, Spec: spec.World} // hasArchiveOf reads no other field
+		ok := fits(progress, MaxName+proto.Size(progress.Past)) &&
+			fitLabels(spec.Labels) &&
+			ValidateShape(spec.World.Shape) == nil &&
+			s.hasArchiveOf(asWorld)
+		if !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// fitsJobRestarts checks the parts of a job's record that concern its restarts.
+func (s *State) fitsRestarts(rec *musterv1.JobRecord) bool {
+	for _, f := range rec.Failures {
+		ok := f.Cause != nil &&
+			fits(f, 2*MaxName+2*maxText) &&
+			s.arePast(f.Cause.AtNs) &&
+			s.areDrawn(f.Cause.Number)
+		if !ok {
+			return false
+		}
+	}
+	for _, r := range rec.Roles {
+		if !s.fitsPastOfRole(r.Past, len(rec.Roles)) {
+			return false
+		}
+	}
+	return rec.Rules <= s.core.MachineVersion &&
+		len(rec.Failures) <= maxEarlierCauses &&
+		fitsJobEpisode(rec) &&
+		s.fitsGPUTrouble(rec.GpuStrikes, nil)
+}
+
+// fitsPastOfRole checks the past of a role, which may be nil. Each of the job's roles has an equal
+// share of maxCountedOfJob.
+func (s *State) fitsPastOfRole(past *musterv1.JobRecord_Past, roles int) bool {
+	for _, r := range past.GetCounted() {
+		if !s.arePast(r.AtNs) {
+			return false
+		}
+	}
+	return proto.Size(past) <= 128+20*maxCountedOfJob/roles &&
+		s.areDrawn(past.GetWarned()) &&
+		isSpanUpTo(past.GetRanNs(), maxClock) &&
+		isSpanUpTo(past.GetPauseNs(), maxTimeout) &&
+		isSpanUpTo(past.GetTimeLimitNs(), year)
+}
+
+// fitsJobEpisode checks the episode of a job, if it has one. An episode needs a first cause.
+func fitsJobEpisode(rec *musterv1.JobRecord) bool {
+	e := rec.Episode
+	if e == nil {
+		return true
+	}
+	return fits(e, 0) &&
+		int(e.Role) < len(rec.Roles) &&
+		isSpanUpTo(e.PauseNs, 2*maxTimeout) &&
+		rec.FirstCause != nil
 }

@@ -18,13 +18,32 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A state file starts with fileMagic. Frames {length, CRC-32C, body} follow: the header, the
-// records in order of their keys, an end mark (a frame of length 0), and the trailer. Lengths are
-// bounded, so a damaged or hostile file takes no more memory than its size.
+// A state file holds a whole State. Raft snapshots and saved states have the same format:
+//
+//	fileMagic
+//	frame: SnapshotHeader     the format, and which state of which cluster this is
+//	frame: Record             one for each record, in the order of recordKey
+//	frame without a body      the end mark
+//	frame: SnapshotTrailer    the number of records, and a SHA-256 over all of them
+//
+// A frame has the length of its body, the CRC-32C of its body, and the body. Both numbers have four
+// bytes, little endian. The CRC detects a damaged frame, and the trailer detects a missing, added
+// or altered record. Lengths are bounded, so a damaged or hostile file takes no more memory than
+// its size.
+//
+// This file reads and writes frames, and does not interpret records. store_snapshot.go writes the
+// records of a state, and store_load.go loads them. A restore sends the records through the log in
+// chunks, whose format is at the end of this file.
+
 const (
 	fileMagic  = "MUSTER01"
 	fileFormat = 1
-	maxRecord  = 256 << 10 // twice the limit of a record, so that the limit can grow without a new format
+
+	frameHeadBytes = 8 // the length and the CRC
+	// maxRecord limits the body of a frame, in bytes. It is twice MaxRequest, since a record may hold
+	// a whole request and what the state adds to it. The margin also lets the bounds of records grow
+	// without a new format.
+	maxRecord = 256 << 10
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -41,6 +60,7 @@ type recordSum struct {
 
 func newRecordSum() recordSum { return recordSum{sum: sha256.New()} }
 
+// add counts a record, and hashes its length and its body.
 func (s *recordSum) add(body []byte) {
 	binary.LittleEndian.PutUint32(s.length[:], uint32(len(body)))
 	s.sum.Write(s.length[:])
@@ -52,41 +72,63 @@ func (s *recordSum) trailer() *musterv1.SnapshotTrailer {
 	return &musterv1.SnapshotTrailer{Count: s.count, Sum: s.sum.Sum(nil)}
 }
 
+// check returns an error unless a trailer matches the records that were added.
 func (s *recordSum) check(t *musterv1.SnapshotTrailer) error {
 	if t.GetCount() != s.count || !bytes.Equal(t.GetSum(), s.sum.Sum(nil)) {
-		return fmt.Errorf("%w: the trailer states %d records, there are %d, or their checksum differs: the file was altered", ErrStateFile, t.GetCount(), s.count)
+		return fmt.Errorf("%w: the trailer states %d records, there are %d, or their checksum differs: the file was altered",
+			ErrStateFile, t.GetCount(), s.count)
 	}
 	return nil
 }
 
-// fileWriter writes a state file and keeps the first error.
+// fileWriter writes a state file: call begin, write each record, and call end. It keeps the first
+// error, and writes nothing after that.
 type fileWriter struct {
 	w    *bufio.Writer
-	n    int64
+	n    int64 // bytes written
 	err  error
-	buf  []byte
-	head [8]byte // of a frame; a local variable would escape to the heap
+	buf  []byte               // body of the present frame
+	head [frameHeadBytes]byte // of that frame; a local variable would escape to the heap
 	sum  recordSum
 }
 
-func (w *fileWriter) raw(b []byte) {
-	if w.err != nil {
-		return
-	}
-	n, err := w.w.Write(b)
-	w.n, w.err = w.n+int64(n), err
+// begin writes all that precedes the records.
+func (w *fileWriter) begin(header *musterv1.SnapshotHeader) {
+	w.raw([]byte(fileMagic))
+	w.frame(header)
 }
 
+// record writes the next record.
+func (w *fileWriter) record(r *musterv1.Record) {
+	w.frame(r)
+	w.sum.add(w.buf)
+}
+
+// member writes a member as the next record, whose kind is procKind or detachedKind.
+func (w *fileWriter) member(rec *record, lastReportNs int64, field kind) {
+	w.buf = appendMember(w.buf[:0], rec, lastReportNs, field)
+	w.body()
+	w.sum.add(w.buf)
+}
+
+// end writes the end mark and the trailer. The caller flushes w.w.
+func (w *fileWriter) end() {
+	w.raw(make([]byte, frameHeadBytes)) // length 0, CRC 0
+	w.frame(w.sum.trailer())
+}
+
+// writeMessage encodes m into buf, and writes it as a frame.
 func (w *fileWriter) frame(m proto.Message) {
 	if w.err != nil {
 		return
 	}
-	if w.buf, w.err = deterministic.MarshalAppend(w.buf[:0], m); w.err == nil {
+	w.buf, w.err = deterministic.MarshalAppend(w.buf[:0], m)
+	if w.err == nil {
 		w.body()
 	}
 }
 
-// body writes buf as a frame.
+// writeFrame writes buf as a frame.
 func (w *fileWriter) body() {
 	if w.err == nil && len(w.buf) > maxRecord {
 		w.err = fmt.Errorf("a record of %d bytes: at most %d", len(w.buf), maxRecord)
@@ -97,15 +139,13 @@ func (w *fileWriter) body() {
 	w.raw(w.buf)
 }
 
-func (w *fileWriter) record(r *musterv1.Record) {
-	w.frame(r)
-	w.sum.add(w.buf)
-}
-
-func (w *fileWriter) member(rec *record, lastReportNs int64, field kind) {
-	w.buf = appendMember(w.buf[:0], rec, lastReportNs, field)
-	w.body()
-	w.sum.add(w.buf)
+func (w *fileWriter) raw(b []byte) {
+	if w.err != nil {
+		return
+	}
+	n, err := w.w.Write(b)
+	w.n += int64(n)
+	w.err = err
 }
 
 // FileReader reads a state file record by record and verifies its checksums. Use it from one
@@ -115,14 +155,17 @@ type FileReader struct {
 	header       *musterv1.SnapshotHeader
 	trailer      *musterv1.SnapshotTrailer
 	sum          recordSum
-	offset, next int64 // of the last frame, and of the one after it
+	offset, next int64 // where the last frame and the next frame begin
 }
 
-// NewFileReader reads the header.
+// NewFileReader reads a state file up to its first record. It refuses a format that this binary
+// does not know.
 func NewFileReader(r io.Reader) (*FileReader, error) {
 	f := &FileReader{r: bufio.NewReaderSize(r, 32<<10), sum: newRecordSum(), next: int64(len(fileMagic))}
 	magic := make([]byte, len(fileMagic))
-	if _, err := io.ReadFull(f.r, magic); err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+	_, err := io.ReadFull(f.r, magic)
+	isShort := err == io.EOF || err == io.ErrUnexpectedEOF // then the magic does not match
+	if err != nil && !isShort {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, err)
 	}
 	if string(magic) != fileMagic {
@@ -133,7 +176,8 @@ func NewFileReader(r io.Reader) (*FileReader, error) {
 		return nil, err
 	}
 	if f.header.Format != fileFormat {
-		return nil, fmt.Errorf("%w: format %d, this binary reads %d: use a newer one", ErrStateFile, f.header.Format, fileFormat)
+		return nil, fmt.Errorf("%w: format %d, this binary reads %d: use a newer one",
+			ErrStateFile, f.header.Format, fileFormat)
 	}
 	return f, nil
 }
@@ -141,7 +185,7 @@ func NewFileReader(r io.Reader) (*FileReader, error) {
 // Header returns the header of the file.
 func (f *FileReader) Header() *musterv1.SnapshotHeader { return f.header }
 
-// Offset returns where the frame begins that was read last, or that could not be read.
+// Offset returns the offset of the frame that was read last, or that could not be read.
 func (f *FileReader) Offset() int64 { return f.offset }
 
 // Trailer returns the trailer of the file. It is nil until Next has returned io.EOF.
@@ -161,21 +205,30 @@ func (f *FileReader) Next() ([]byte, error) {
 		f.sum.add(body)
 		return body, nil
 	}
-	t := &musterv1.SnapshotTrailer{}
-	if err := f.message("trailer", t); err != nil {
+	if err := f.readTrailer(); err != nil {
 		return nil, err
 	}
-	if err := f.sum.check(t); err != nil {
-		return nil, err
-	}
-	if _, err := f.r.ReadByte(); err != io.EOF {
-		return nil, fmt.Errorf("%w: data after its end", ErrStateFile)
-	}
-	f.trailer = t
 	return nil, io.EOF
 }
 
-// message reads a frame into m.
+// readTrailer reads the frame after the end mark. The trailer must match the records, and must be
+// the end of the file.
+func (f *FileReader) readTrailer() error {
+	t := &musterv1.SnapshotTrailer{}
+	if err := f.message("trailer", t); err != nil {
+		return err
+	}
+	if err := f.sum.check(t); err != nil {
+		return err
+	}
+	if _, err := f.r.ReadByte(); err != io.EOF {
+		return fmt.Errorf("%w: data after its end", ErrStateFile)
+	}
+	f.trailer = t
+	return nil
+}
+
+// readMessage decodes the next frame into m. An error calls the frame by name.
 func (f *FileReader) message(name string, m proto.Message) error {
 	body, err := f.frame()
 	if err != nil {
@@ -187,15 +240,17 @@ func (f *FileReader) message(name string, m proto.Message) error {
 	return nil
 }
 
+// readFrame returns the body of the next frame, after it has verified the CRC.
 func (f *FileReader) frame() ([]byte, error) {
 	f.offset = f.next
-	var head [8]byte
+	var head [frameHeadBytes]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, noEOF(err))
 	}
 	n := binary.LittleEndian.Uint32(head[:])
 	if n > maxRecord {
-		return nil, fmt.Errorf("%w: a record claims %d bytes, at most %d: the file was altered", ErrStateFile, n, maxRecord)
+		return nil, fmt.Errorf("%w: a record claims %d bytes, at most %d: the file was altered",
+			ErrStateFile, n, maxRecord)
 	}
 	f.next += int64(len(head)) + int64(n)
 	body := make([]byte, n)
@@ -208,7 +263,7 @@ func (f *FileReader) frame() ([]byte, error) {
 	return body, nil
 }
 
-// noEOF returns an error that Next's callers cannot mistake for the end of the file.
+// noEOF replaces io.EOF, which the callers of Next would mistake for the end of a complete file.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
@@ -216,9 +271,10 @@ func noEOF(err error) error {
 	return err
 }
 
-// A restore sends a state file through the log in chunks of packed records. Most records are
-// members, which have much in common, so packing saves most of what each node has to write and
-// sync. All versions of the compression library unpack a chunk to the same bytes.
+// A chunk of a restore consists of whole records. Each follows its length as a varint, and all are
+// packed into one S2 block. Most records are members, which have much in common, so packing saves
+// most of the bytes that each node has to write and sync. All versions of the compression library
+// unpack a chunk to the same bytes.
 
 // maxUnpacked limits the unpacked size of a chunk, in bytes: one record of maxRecord bytes and its
 // length.
@@ -239,25 +295,13 @@ func PackRecords(all []byte) []byte {
 	return s2.Encode(nil, all)
 }
 
-// splitRecords appends the records in all to records. They share memory with all. ok is false if a
-// record is cut off.
-func splitRecords(records [][]byte, all []byte) (_ [][]byte, ok bool) {
-	for len(all) > 0 {
-		r, n := protowire.ConsumeBytes(all)
-		if n < 0 {
-			return nil, false
-		}
-		records, all = append(records, r), all[n:]
-	}
-	return records, true
-}
-
 // unpacker unpacks chunks. Each call reuses the memory of the previous result.
 type unpacker struct {
 	all     []byte
 	records [][]byte
 }
 
+// unpack returns the records of a chunk. ok is false if the chunk is malformed or too large.
 func (u *unpacker) unpack(packed []byte) (records [][]byte, ok bool) {
 	if len(packed) == 0 {
 		return nil, true
@@ -270,69 +314,23 @@ func (u *unpacker) unpack(packed []byte) (records [][]byte, ok bool) {
 		return nil, false
 	}
 	u.all = all
-	if records, ok = splitRecords(u.records[:0], all); ok {
+	records, ok = splitRecords(u.records[:0], all)
+	if ok {
 		u.records = records
 	}
 	return records, ok
 }
 
-// chunkReader builds a State from a file in chunks. Its errors wrap ErrStateFile; after one, drop
-// the reader.
-type chunkReader struct {
-	sum      recordSum
-	loader   *loader
-	unpacker unpacker
-}
-
-func newChunkReader(knows uint32) *chunkReader {
-	c := &chunkReader{sum: newRecordSum(), loader: newLoader(knows)}
-	c.loader.restoring = true
-	return c
-}
-
-// add loads the next chunk. An empty one checks another part of what was loaded.
-func (c *chunkReader) add(packed []byte) error {
-	records, ok := c.unpacker.unpack(packed)
-	if !ok {
-		return fmt.Errorf("%w: a chunk cannot be unpacked: send the file again", ErrStateFile)
-	}
-	if len(records) == 0 {
-		c.loader.check()
-	}
-	for _, body := range records {
-		if err := c.loader.add(body); err != nil {
-			return err
+// splitRecords undoes AppendRecord, and appends the results to records. They share memory with all.
+// ok is false if a record is cut off.
+func splitRecords(records [][]byte, all []byte) (_ [][]byte, ok bool) {
+	for len(all) > 0 {
+		r, n := protowire.ConsumeBytes(all)
+		if n < 0 {
+			return nil, false
 		}
-		c.sum.add(body)
+		records = append(records, r)
+		all = all[n:]
 	}
-	return nil
-}
-
-// finish checks the rest and returns the state of the file.
-func (c *chunkReader) finish(h *musterv1.SnapshotHeader, t *musterv1.SnapshotTrailer) (*State, error) {
-	if err := c.sum.check(t); err != nil {
-		return nil, err
-	}
-	file, err := c.loader.finish()
-	if err != nil {
-		return nil, err
-	}
-	if file.core.Epoch == 0 || file.core.Epoch != h.GetEpoch() || file.core.Number != h.GetNumber() ||
-		file.core.ClusterId != h.GetClusterId() || string(file.digest[:]) != string(h.GetDigest()) {
-		return nil, fmt.Errorf("%w: the header does not match the records", ErrStateFile)
-	}
-	return file, nil
-}
-
-// CheckChunks returns the error with which a restore would refuse a file of these chunks, whatever
-// the present state is.
-func CheckChunks(h *musterv1.SnapshotHeader, chunks [][]byte, t *musterv1.SnapshotTrailer) error {
-	c := newChunkReader(MachineVersion)
-	for _, packed := range chunks {
-		if err := c.add(packed); err != nil {
-			return err
-		}
-	}
-	_, err := c.finish(h, t)
-	return err
+	return records, true
 }

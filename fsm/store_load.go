@@ -13,6 +13,22 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A loader builds a State from the records of a state file, in three phases:
+//
+//  1. add loads one record after the other. The records must ascend by recordKey, so that each
+//     state has only one file. A record can then refer to those of earlier kinds: a member to its
+//     world, a place to its host. add refuses a record that it cannot index, and checks the bounds
+//     of those kinds that State.Check leaves out.
+//  2. deriveIndexes computes the indexes that need all records, such as the free room of hosts.
+//  3. A checker verifies the whole state, see store_check.go.
+//
+// Decode runs all phases at once, for a snapshot or a saved file. A restore spreads them over many
+// entries with a chunkReader, at the end of this file. Loading adds nothing to the digest, since
+// the digester of a new State is idle.
+//
+// An error becomes the stored refusal of a restore, so its text is part of the rules. TestGolden
+// loads the files of released versions, and FuzzDecode_Records loads altered records.
+
 // Decode reads a state file into a new State and checks it. Errors about its content wrap
 // ErrStateFile.
 func Decode(r io.Reader) (*State, error) {
@@ -47,37 +63,47 @@ func (f *FileReader) Decode(visit func(body []byte) error) (*State, error) {
 type loader struct {
 	knows   uint32 // the newest rules that a file may follow
 	s       *State
-	key     recordKey // of the last record
+	key     recordKey // of the last record; zero before the first
 	members memberReader
 
-	endedGenerations map[uint64]bool
-	environmentUses  map[string]int // nil before the first environment
-	// restoring drops the progress of programs, whose times belong to the clock of the file. Hosts
-	// report it again.
+	endedGenerations map[uint64]bool // of the ended worlds loaded so far
+	environmentUses  map[string]int  // by id; nil before the first environment
+	// A restore drops the progress of programs, because its times belong to the clock of the file.
+	// Hosts report the progress again.
 	restoring bool
 
-	checker *checker // nil until the first check
-	fault   error    // found by checker
+	checker *checker // nil until deriveIndexes has run
+	fault   error    // the first error of deriveIndexes or the checker
 }
 
-func newLoader(knows uint32) *loader {
+func newLoader(maxVersion uint32) *loader {
 	s := New()
-	return &loader{knows: knows, s: s, members: memberReader{shared: &s.shared}, endedGenerations: map[uint64]bool{}}
+	return &loader{
+		knows:            maxVersion,
+		s:                s,
+		members:          memberReader{shared: &s.shared},
+		endedGenerations: map[uint64]bool{},
+	}
 }
 
-// add loads one record. It refuses records out of order, so that each state has only one file.
+// add decodes and loads the next record of the file.
 func (l *loader) add(body []byte) error {
-	l.checker, l.fault = nil, nil
-	if rec, lastReportNs := l.members.read(body); rec != nil {
-		m := rec.seat()
-		if err := l.follow(recordKey{procKind, m.World, uint64(m.Role), uint64(m.Rank)}); err != nil {
+	l.checker, l.fault = nil, nil // a check that has begun must start again
+
+	// Most records are members, which memberReader decodes without protobuf.
+	rec, lastReportNs := l.members.read(body)
+	if rec != nil {
+		seat := rec.seat()
+		if err := l.follow(recordKey{procKind, seat.World, uint64(seat.Role), uint64(seat.Rank)}); err != nil {
 			return err
 		}
 		return l.member(rec, lastReportNs)
 	}
+
 	r := &musterv1.Record{}
 	if err := proto.Unmarshal(body, r); err != nil {
-		return fmt.Errorf("%w: a record cannot be read", ErrStateFile) // replicas must agree on the text, and protobuf's differs between builds
+		// The text of err differs between builds, but all nodes must refuse with the same text.
+		return fmt.Errorf("%w: a record cannot be read", ErrStateFile)
 	}
 	if len(r.ProtoReflect().GetUnknown()) > 0 || r.Body == nil {
 		return fmt.Errorf("%w: a record of a kind this binary does not know: use a newer one", ErrStateFile)
@@ -85,23 +111,16 @@ func (l *loader) add(body []byte) error {
 	if err := l.follow(keyOf(r)); err != nil {
 		return err
 	}
+	if err := checkSeatAndMode(r); err != nil {
+		return err
+	}
 	return l.load(r)
 }
 
-// follow checks that key may follow the last one.
-func (l *loader) follow(key recordKey) error {
-	if l.key.compare(key) >= 0 {
-		return fmt.Errorf("%w: records are out of order", ErrStateFile)
-	}
-	if (key.kind == coreKind) != (l.key.kind == 0) {
-		return fmt.Errorf("%w: exactly one core record must come first", ErrStateFile)
-	}
-	l.key = key
-	return nil
-}
+// The order of records.
 
-// kind is the kind of a record: its field number in Record's oneof. A file has its records in this
-// order.
+// recordKind is the field number of a record in Record's oneof. A file has its records in the order
+// of their kinds.
 type kind int
 
 const (
@@ -139,13 +158,19 @@ type recordKey struct {
 	first, second uint64
 }
 
-func (k recordKey) compare(o recordKey) int {
-	return cmp.Or(cmp.Compare(k.kind, o.kind), cmp.Compare(k.name, o.name), cmp.Compare(k.first, o.first), cmp.Compare(k.second, o.second))
+func (k recordKey) compare(other recordKey) int {
+	return cmp.Or(
+		cmp.Compare(k.kind, other.kind),
+		cmp.Compare(k.name, other.name),
+		cmp.Compare(k.first, other.first),
+		cmp.Compare(k.second, other.second),
+	)
 }
 
+// keyOf returns the key of a record, as Record in snapshot.proto defines it.
 func keyOf(r *musterv1.Record) recordKey {
-	place := func(kind kind, p *musterv1.ProcRef) recordKey {
-		return recordKey{kind, p.GetWorld(), uint64(p.GetRole()), uint64(p.GetRank())}
+	ofSeat := func(k kind, p *musterv1.ProcRef) recordKey {
+		return recordKey{k, p.GetWorld(), uint64(p.GetRole()), uint64(p.GetRank())}
 	}
 	switch b := r.Body.(type) {
 	case *musterv1.Record_Core:
@@ -155,9 +180,9 @@ func keyOf(r *musterv1.Record) recordKey {
 	case *musterv1.Record_World:
 		return recordKey{kind: worldKind, name: b.World.World}
 	case *musterv1.Record_Proc:
-		return place(procKind, b.Proc.Proc)
+		return ofSeat(procKind, b.Proc.Proc)
 	case *musterv1.Record_Detached:
-		return place(detachedKind, b.Detached.Proc)
+		return ofSeat(detachedKind, b.Detached.Proc)
 	case *musterv1.Record_Stop:
 		return recordKey{kind: stopKind, first: b.Stop.Operation}
 	case *musterv1.Record_StopTarget:
@@ -190,7 +215,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: pastJobKind, first: b.PastJob.Ended}
 	case *musterv1.Record_Team:
 		return recordKey{kind: teamKind, name: b.Team.Team}
-	case *musterv1.Record_Usage: // the name comes first in the order, so it has all three parts
+	case *musterv1.Record_Usage:
+		// Keys are compared by name first, so the day has to be part of the name.
 		return recordKey{kind: usageKind, name: fmt.Sprintf("%010d%s\x00%s", b.Usage.Day, b.Usage.Team, b.Usage.Owner)}
 	case *musterv1.Record_Backlog:
 		return recordKey{kind: backlogKind, first: b.Backlog.Generation}
@@ -200,44 +226,71 @@ func keyOf(r *musterv1.Record) recordKey {
 	return recordKey{}
 }
 
+// advanceTo notes the key of the next record. It returns an error if that record is out of order.
+func (l *loader) follow(key recordKey) error {
+	if l.key.compare(key) >= 0 {
+		return fmt.Errorf("%w: records are out of order", ErrStateFile)
+	}
+	isFirst, isCore := l.key.kind == 0, key.kind == coreKind
+	if isFirst != isCore {
+		return fmt.Errorf("%w: exactly one core record must come first", ErrStateFile)
+	}
+	l.key = key
+	return nil
+}
+
+// Phase 1: the records, in the order of their kinds.
+
+// checkSeatAndMode refuses a record about a member if its seat, incarnation or mode is impossible.
+// Later checks could not find that, because converting the record loses an invalid role or mode.
+func checkSeatAndMode(r *musterv1.Record) error {
+	if p, ok := seatOf(r); ok {
+		seat := id.Seat{World: p.GetWorld(), Role: p.GetRole(), Rank: p.GetRank()} // id.SeatOf would repair the role
+		if !isSeat(seat, p.GetIncarnation()) {
+			return fmt.Errorf("%w: a record of a member without world, role, rank or incarnation", ErrStateFile)
+		}
+	}
+	mode := cmp.Or(r.GetProc(), r.GetDetached()).GetMode() // 0 for other records
+	if mode < 0 || mode > math.MaxUint8 {
+		return fmt.Errorf("%w: a member with mode %d, which there is not", ErrStateFile, mode)
+	}
+	return nil
+}
+
+// procRefOf returns the reference to the member that a record is about. The reference is nil if the
+// record lacks it. ok is false for the kinds of records that are about no member.
+func seatOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
+	switch b := r.Body.(type) {
+	case *musterv1.Record_Proc:
+		return b.Proc.Proc, true
+	case *musterv1.Record_Detached:
+		return b.Detached.Proc, true
+	case *musterv1.Record_StopTarget:
+		return b.StopTarget.Proc, true
+	}
+	return nil, false
+}
+
+// isValidSeat reports whether a member can have this seat and incarnation. A worker has a world,
+// and a host has none.
+func isSeat(seat id.Seat, incarnation uint64) bool {
+	role := musterv1.Role_ROLE_WORKER
+	if seat.World == "" {
+		role = musterv1.Role_ROLE_HOST
+	}
+	return seat.Role == role && seat.Rank < id.MaxProcs && incarnation != 0
+}
+
+// load adds a decoded record to the state.
 func (l *loader) load(r *musterv1.Record) error {
 	s := l.s
-	if p, ok := seatOf(r); ok && !isSeat(id.Seat{World: p.GetWorld(), Role: p.GetRole(), Rank: p.GetRank()}, p.GetIncarnation()) {
-		return fmt.Errorf("%w: a record of a member without world, role, rank or incarnation", ErrStateFile)
-	}
-	if p := cmp.Or(r.GetProc(), r.GetDetached()); p.GetMode() < 0 || p.GetMode() > math.MaxUint8 {
-		return fmt.Errorf("%w: a member with mode %d, which there is not", ErrStateFile, p.GetMode())
-	}
 	switch b := r.Body.(type) {
 	case *musterv1.Record_Core:
-		if b.Core.MachineVersion > l.knows {
-			return fmt.Errorf("%w: follows rules of version %d, this binary knows %d: use a newer one", ErrStateFile, b.Core.MachineVersion, l.knows)
-		}
-		if b.Core.Settings == nil || len(b.Core.Digest) != len(s.digest) {
-			return fmt.Errorf("%w: core record without settings or digest", ErrStateFile)
-		}
-		if err := ValidateSettings(b.Core.Settings); err != nil {
-			return fmt.Errorf("%w: settings: %w", ErrStateFile, err)
-		}
-		s.core = b.Core
-		copy(s.digest[:], b.Core.Digest)
-		s.core.Digest = nil
+		return l.loadCore(b.Core)
 	case *musterv1.Record_Node:
 		s.nodes[b.Node.ServerId] = b.Node
 	case *musterv1.Record_World:
-		if b.World.World == "" || b.World.Condition == nil || b.World.Timeouts == nil || s.byGeneration[b.World.Generation] != nil {
-			return fmt.Errorf("%w: world %q without condition or timeouts, or its generation twice", ErrStateFile, b.World.World)
-		}
-		if !hasValidLayout(b.World) {
-			return fmt.Errorf("%w: the places of world %q do not divide its ranks", ErrStateFile, b.World.World)
-		}
-		if b.World.Preemption != nil {
-			s.pool.victims.Insert(b.World.Generation)
-		}
-		w := newWorld()
-		w.rec = b.World
-		s.hosted += hostedRanks(w.rec.Spec)
-		s.addWorld(b.World.World, b.World.Generation, w)
+		return l.loadWorld(b.World)
 	case *musterv1.Record_Proc:
 		return l.member(s.shared.recordOf(b.Proc), b.Proc.LastReportNs)
 	case *musterv1.Record_Detached:
@@ -247,43 +300,34 @@ func (l *loader) load(r *musterv1.Record) error {
 		op.rec = b.Stop
 		s.stops[b.Stop.Operation] = op
 	case *musterv1.Record_StopTarget:
-		op := s.stops[b.StopTarget.Operation]
-		if op == nil {
-			return fmt.Errorf("%w: a target of a stop that is not in the file", ErrStateFile)
-		}
-		l.stopTarget(op, b.StopTarget)
+		return l.stopTarget(b.StopTarget)
 	case *musterv1.Record_Ended:
-		if b.Ended.Condition == nil {
-			return fmt.Errorf("%w: ended world %q without condition", ErrStateFile, b.Ended.World)
-		}
-		s.addEnded(b.Ended)
-		l.endedGenerations[b.Ended.Generation] = true
+		return l.loadEnded(b.Ended)
 	case *musterv1.Record_Request:
 		s.requests.add(b.Request)
 	case *musterv1.Record_Event:
-		e := b.Event
-		s.events.add(e, s.core.Settings, s.byGeneration[e.Generation] != nil || l.endedGenerations[e.Generation])
+		hasWorld := s.byGeneration[b.Event.Generation] != nil || l.endedGenerations[b.Event.Generation]
+		s.events.add(b.Event, s.core.Settings, hasWorld)
 	case *musterv1.Record_Host:
 		return l.host(b.Host)
 	case *musterv1.Record_Place:
 		return l.place(b.Place)
 	case *musterv1.Record_Access:
-		if err := s.checkAccessRecord(b.Access); err != nil {
-			return fmt.Errorf("%w: %w", ErrStateFile, err)
-		}
-		if s.access.collides(b.Access) {
-			return fmt.Errorf("%w: two identities with one credential or host", ErrStateFile)
-		}
-		s.access.set(b.Access)
+		return l.loadIdentity(b.Access)
+	case *musterv1.Record_Audit:
+		return l.loadAuditEvent(b.Audit)
 	case *musterv1.Record_Browser:
 		return s.loadBrowser(b.Browser)
-	case *musterv1.Record_Audit:
-		if len(s.audit) == maxAudit || !s.areDrawn(b.Audit.Number) || !fits(b.Audit, MaxName+maxText) {
-			return fmt.Errorf("%w: an audit event: %w", ErrStateFile, errBounds)
-		}
-		s.audit = append(s.audit, b.Audit)
 	case *musterv1.Record_EndedRanks:
 		return l.endedRanks(b.EndedRanks)
+	case *musterv1.Record_Team:
+		return l.loadTeam(b.Team)
+	case *musterv1.Record_Usage:
+		return l.loadUsage(b.Usage)
+	case *musterv1.Record_Backlog:
+		s.backlogs = append(s.backlogs, b.Backlog)
+	case *musterv1.Record_Archive:
+		return s.loadArchive(b.Archive)
 	case *musterv1.Record_Environment:
 		return l.loadEnvironment(b.Environment)
 	case *musterv1.Record_Job:
@@ -292,74 +336,51 @@ func (l *loader) load(r *musterv1.Record) error {
 		return s.loadJobOutcomes(b.JobOutcomes)
 	case *musterv1.Record_PastJob:
 		return s.loadPast(b.PastJob)
-	case *musterv1.Record_Team:
-		if checkTeamRecord(b.Team) != nil || s.teams.Len() == maxTeams {
-			return fmt.Errorf("%w: the limits of a team: %w", ErrStateFile, errBounds)
-		}
-		s.teams.Set(b.Team.Team, b.Team)
-	case *musterv1.Record_Usage:
-		if err := s.checkUsageRecord(b.Usage); err != nil {
-			return fmt.Errorf("%w: a record of usage: %w", ErrStateFile, err)
-		}
-		s.usage = append(s.usage, b.Usage)
-	case *musterv1.Record_Backlog:
-		s.backlogs = append(s.backlogs, b.Backlog)
-	case *musterv1.Record_Archive:
-		return s.loadArchive(b.Archive)
 	}
 	return nil
 }
 
-func (l *loader) host(rec *musterv1.HostRecord) error {
+// loadCore loads the core record. Only in a file does that record contain the digest.
+func (l *loader) loadCore(core *musterv1.CoreRecord) error {
 	s := l.s
-	_, member := s.lookup(id.Host(rec.Number))
-	if member == nil || rec.Spec == nil || s.pool.byName[member.machine()] != nil || s.pool.byKey[member.key()] != nil {
-		return fmt.Errorf("%w: a host that is no member, or two hosts with one name or key", ErrStateFile)
+	if core.MachineVersion > l.knows {
+		return fmt.Errorf("%w: follows rules of version %d, this binary knows %d: use a newer one",
+			ErrStateFile, core.MachineVersion, l.knows)
 	}
-	s.addHost(rec)
+	if core.Settings == nil || len(core.Digest) != len(s.digest) {
+		return fmt.Errorf("%w: core record without settings or digest", ErrStateFile)
+	}
+	if err := ValidateSettings(core.Settings); err != nil {
+		return fmt.Errorf("%w: settings: %w", ErrStateFile, err)
+	}
+	s.core = core
+	copy(s.digest[:], core.Digest)
+	s.core.Digest = nil
 	return nil
 }
 
-// place loads a place of a world. The pending orders of its ranks are for the host.
-func (l *loader) place(rec *musterv1.PlaceRecord) error {
+// loadWorld loads a living world. Its members and places follow later.
+func (l *loader) loadWorld(rec *musterv1.WorldRecord) error {
 	s := l.s
-	w, h := s.worlds[rec.World], s.hostAt(rec.Host)
-	if w == nil || h == nil || rec.Place >= PlacesOf(w.rec) || !h.serves(w.rec.Team) {
-		return fmt.Errorf("%w: a place of a world or a host that is not in the file, or of different teams", ErrStateFile)
+	isComplete := rec.World != "" && rec.Condition != nil && rec.Timeouts != nil
+	if !isComplete || s.byGeneration[rec.Generation] != nil {
+		return fmt.Errorf("%w: world %q without condition or timeouts, or its generation twice",
+			ErrStateFile, rec.World)
 	}
-	s.linkPlace(w, rec, h)
-	from, to := RanksOf(w.rec, rec.Place)
-	for rank := from; rank < to; rank++ {
-		if slot, ok := w.members.at(rank); ok {
-			if d, ok := pendingSpawn(s.recs.at(slot), s.lastReport.at(slot)); ok {
-				s.loadPending(h.seat(), d)
-			}
-		}
+	if !hasValidLayout(rec) {
+		return fmt.Errorf("%w: the places of world %q do not divide its ranks", ErrStateFile, rec.World)
 	}
+	if rec.Preemption != nil {
+		s.pool.victims.Insert(rec.Generation)
+	}
+	w := newWorld()
+	w.rec = rec
+	s.hosted += hostedRanks(rec.Spec)
+	s.addWorld(rec.World, rec.Generation, w)
 	return nil
 }
 
-// openPool derives the room of the hosts, and which worlds wait for some.
-func (l *loader) openPool() {
-	s := l.s
-	for number := range s.pool.members.members.from(0) {
-		if h := s.hostAt(number); h != nil {
-			s.offer(h)
-		}
-	}
-	for name, w := range s.worldsFrom("") {
-		if err := ValidateShape(w.rec.Spec.GetShape()); err != nil { // its places may not fit in memory
-			l.fault = fmt.Errorf("world %s: %w", name, err)
-			return
-		}
-		if s.wait(w); len(w.vacant) > 0 {
-			s.countDemandFor(w)
-		}
-	}
-	s.pool.grown = false // under rules of version 1, whatever fits was placed before the state was saved
-}
-
-// member loads a member of a world.
+// loadMember loads a member of a world, or the member record of a host.
 func (l *loader) member(rec *record, lastReportNs int64) error {
 	w := l.s.home(rec.seat())
 	if w == nil || rec.timeouts == nil {
@@ -375,87 +396,129 @@ func (l *loader) member(rec *record, lastReportNs int64) error {
 	return nil
 }
 
-// isSeat reports whether a member with this incarnation can exist. id.SeatOf would turn an
-// invalid role into a valid one.
-func isSeat(m id.Seat, incarnation uint64) bool {
-	return (m.World != "" && m.Role == musterv1.Role_ROLE_WORKER || m.World == "" && m.Role == musterv1.Role_ROLE_HOST) &&
-		m.Rank < id.MaxProcs && incarnation != 0
-}
-
 // sameTimeouts does what proto.Equal does for messages without unknown fields, but faster: a file
 // may have a million pairs.
 func sameTimeouts(a, b *musterv1.Timeouts) bool {
-	return a.ReportIntervalNs == b.ReportIntervalNs && a.LeaseNs == b.LeaseNs && a.StartNs == b.StartNs && a.EvictionNs == b.EvictionNs &&
-		a.DeliveryNs == b.DeliveryNs && a.ProcTimeoutNs == b.ProcTimeoutNs
+	return a.ReportIntervalNs == b.ReportIntervalNs &&
+		a.LeaseNs == b.LeaseNs &&
+		a.StartNs == b.StartNs &&
+		a.EvictionNs == b.EvictionNs &&
+		a.DeliveryNs == b.DeliveryNs &&
+		a.ProcTimeoutNs == b.ProcTimeoutNs
 }
 
-// seatOf returns the seat of a record about a member, which may be nil. ok is false for records
-// about anything else.
-func seatOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
-	switch b := r.Body.(type) {
-	case *musterv1.Record_Proc:
-		return b.Proc.Proc, true
-	case *musterv1.Record_Detached:
-		return b.Detached.Proc, true
-	case *musterv1.Record_StopTarget:
-		return b.StopTarget.Proc, true
+// loadStopTarget adds a target to its operation, and indexes its pending order. All worlds and
+// members precede the target in the file.
+func (l *loader) stopTarget(t *musterv1.StopTarget) error {
+	s := l.s
+	op := s.stops[t.Operation]
+	if op == nil {
+		return fmt.Errorf("%w: a target of a stop that is not in the file", ErrStateFile)
 	}
-	return nil, false
-}
-
-// stopTarget adds a target to its operation. All worlds and members precede it in the file.
-func (l *loader) stopTarget(op *stop, t *musterv1.StopTarget) {
-	m := id.SeatOf(t.Proc)
-	op.index[m] = len(op.targets)
+	seat := id.SeatOf(t.Proc)
+	op.index[seat] = len(op.targets)
 	op.targets = append(op.targets, t)
 	if !t.Done {
-		var w *world
-		if _, rec := l.s.lookup(m); rec != nil {
-			w = l.s.worlds[m.World]
+		var w *world // nil for a Detached member
+		if _, rec := s.lookup(seat); rec != nil {
+			w = s.worlds[seat.World]
 		}
 		op.count(w, +1)
 	}
 	if isStopPending(t) {
-		l.s.loadPending(pendingStop(t.Operation, t))
+		s.loadPending(pendingStop(t.Operation, t))
 	}
+	return nil
 }
 
-// check checks one part of the state. Call it when all records are loaded; finish returns what it
-// finds.
-func (l *loader) check() {
-	if l.checker == nil {
-		s := l.s
-		slices.SortFunc(s.ended, func(a, b *musterv1.WorldRecord) int { return cmp.Compare(a.Ended, b.Ended) })
-		s.sortPending()
-		l.openPool()
-		s.linkJobs()
-		s.entry.effects = Effects{}
-		l.checker = newChecker(s)
-		return
+func (l *loader) loadEnded(rec *musterv1.WorldRecord) error {
+	if rec.Condition == nil {
+		return fmt.Errorf("%w: ended world %q without condition", ErrStateFile, rec.World)
 	}
-	if l.fault == nil {
-		_, l.fault = l.checker.step()
-	}
+	l.s.addEnded(rec)
+	l.endedGenerations[rec.Generation] = true
+	return nil
 }
 
-// finish checks the rest of the state and returns it.
-func (l *loader) finish() (*State, error) {
-	if l.key.kind == 0 {
-		return nil, fmt.Errorf("%w: holds no record", ErrStateFile)
+// loadHost loads the record of a host, whose member record precedes it.
+func (l *loader) host(rec *musterv1.HostRecord) error {
+	s := l.s
+	_, member := s.lookup(id.Host(rec.Number))
+	ok := member != nil &&
+		rec.Spec != nil &&
+		s.pool.byName[member.machine()] == nil &&
+		s.pool.byKey[member.key()] == nil
+	if !ok {
+		return fmt.Errorf("%w: a host that is no member, or two hosts with one name or key", ErrStateFile)
 	}
-	if l.checker == nil {
-		l.check()
-	}
-	if l.fault == nil {
-		l.fault = l.checker.finish()
-	}
-	if l.fault != nil {
-		return nil, fmt.Errorf("%w: %w", ErrStateFile, l.fault)
-	}
-	return l.s, nil
+	s.addHost(rec)
+	return nil
 }
 
-// loadJob adds a record of a file. The environments precede it, and have counted only worlds.
+// loadPlace loads a place of a world. It also indexes the pending spawn orders of the place's
+// ranks, since their addressee is the place's host.
+func (l *loader) place(rec *musterv1.PlaceRecord) error {
+	s := l.s
+	w, h := s.worlds[rec.World], s.hostAt(rec.Host)
+	ok := w != nil &&
+		h != nil &&
+		rec.Place < PlacesOf(w.rec) &&
+		h.serves(w.rec.Team)
+	if !ok {
+		return fmt.Errorf("%w: a place of a world or a host that is not in the file, or of different teams",
+			ErrStateFile)
+	}
+	s.linkPlace(w, rec, h)
+	from, to := RanksOf(w.rec, rec.Place)
+	for rank := from; rank < to; rank++ {
+		if slot, ok := w.members.at(rank); ok {
+			if order, ok := pendingSpawn(s.recs.at(slot), s.lastReport.at(slot)); ok {
+				s.loadPending(h.seat(), order)
+			}
+		}
+	}
+	return nil
+}
+
+func (l *loader) loadIdentity(rec *musterv1.AccessRecord) error {
+	s := l.s
+	if err := s.checkAccessRecord(rec); err != nil {
+		return fmt.Errorf("%w: %w", ErrStateFile, err)
+	}
+	if s.access.collides(rec) {
+		return fmt.Errorf("%w: two identities with one credential or host", ErrStateFile)
+	}
+	s.access.set(rec)
+	return nil
+}
+
+func (l *loader) loadAuditEvent(e *musterv1.Event) error {
+	s := l.s
+	if len(s.audit) == maxAudit || !s.areDrawn(e.Number) || !fits(e, MaxName+maxText) {
+		return fmt.Errorf("%w: an audit event: %w", ErrStateFile, errBounds)
+	}
+	s.audit = append(s.audit, e)
+	return nil
+}
+
+func (l *loader) loadTeam(rec *musterv1.TeamRecord) error {
+	if checkTeamRecord(rec) != nil || l.s.teams.Len() == maxTeams {
+		return fmt.Errorf("%w: the limits of a team: %w", ErrStateFile, errBounds)
+	}
+	l.s.teams.Set(rec.Team, rec)
+	return nil
+}
+
+func (l *loader) loadUsage(rec *musterv1.Usage) error {
+	if err := l.s.checkUsageRecord(rec); err != nil {
+		return fmt.Errorf("%w: a record of usage: %w", ErrStateFile, err)
+	}
+	l.s.usage = append(l.s.usage, rec)
+	return nil
+}
+
+// loadJob loads the record of a job. The job adds a reference to its environment, because
+// environments precede jobs in a file and have counted only worlds.
 func (s *State) loadJob(rec *musterv1.JobRecord) error {
 	if err := s.checkJobRecord(rec); err != nil {
 		return fmt.Errorf("%w: job %.80q: %w", ErrStateFile, rec.Spec.GetJob(), err)
@@ -472,22 +535,101 @@ func (s *State) loadJob(rec *musterv1.JobRecord) error {
 	return nil
 }
 
-func (s *State) loadJobOutcomes(part *musterv1.JobOutcomes) error {
-	j, n := s.job(part.Job), len(part.Outcomes)/outcomeBytes
-	ok := j != nil && int(part.Role) < len(j.roles) && part.First%partOutcomes == 0 && len(part.ProtoReflect().GetUnknown()) == 0 &&
-		n > 0 && n <= partOutcomes && len(part.Outcomes) == n*outcomeBytes && part.Outcomes[(n-1)*outcomeBytes] != noOutcome &&
-		uint64(part.First)+uint64(n) <= uint64(j.roles[part.Role].size)
-	for i := 0; ok && i < n; i++ {
-		ok = part.Outcomes[i*outcomeBytes] <= outcomeExited
+// loadJobOutcomes loads a block of the outcomes of a role.
+func (s *State) loadJobOutcomes(block *musterv1.JobOutcomes) error {
+	j := s.job(block.Job)
+	hasRole := j != nil && int(block.Role) < len(j.roles)
+	if !hasRole || !isValidOutcomeBlock(block, j.roles[block.Role].size) {
+		return fmt.Errorf("%w: the outcomes of job %.80q: %w", ErrStateFile, block.Job, errBounds)
 	}
-	if !ok {
-		return fmt.Errorf("%w: the outcomes of job %.80q: %w", ErrStateFile, part.Job, errBounds)
-	}
-	s.putPart(j.roles[part.Role], part.First, part.Outcomes)
+	s.putPart(j.roles[block.Role], block.First, block.Outcomes)
 	return nil
 }
 
-// linkJobs derives the indexes of jobs, once all records are loaded.
+// isValidOutcomeBlock reports whether a role with so many replicas or tasks can have a block. A
+// block ends with the last position that has an outcome.
+func isValidOutcomeBlock(block *musterv1.JobOutcomes, roleSize uint32) bool {
+	n := len(block.Outcomes) / outcomeBytes
+	kindAt := func(i int) byte { return block.Outcomes[i*outcomeBytes] }
+	for i := range n {
+		if kindAt(i) > outcomeExited {
+			return false
+		}
+	}
+	return n > 0 && n <= partOutcomes &&
+		len(block.Outcomes) == n*outcomeBytes &&
+		kindAt(n-1) != noOutcome &&
+		block.First%partOutcomes == 0 &&
+		uint64(block.First)+uint64(n) <= uint64(roleSize) &&
+		len(block.ProtoReflect().GetUnknown()) == 0
+}
+
+// Phases 2 and 3: the derived indexes and the check.
+
+// finish does all that remains after the last record, and returns the state if it is valid.
+func (l *loader) finish() (*State, error) {
+	if l.key.kind == 0 {
+		return nil, fmt.Errorf("%w: holds no record", ErrStateFile)
+	}
+	if l.checker == nil {
+		l.deriveIndexes()
+	}
+	if l.fault == nil {
+		l.fault = l.checker.finish()
+	}
+	if l.fault != nil {
+		return nil, fmt.Errorf("%w: %w", ErrStateFile, l.fault)
+	}
+	return l.s, nil
+}
+
+// checkNext does a small part of the work of finish in advance. Call it when all records are
+// loaded. Only finish returns an error that checkNext has found.
+func (l *loader) check() {
+	switch {
+	case l.checker == nil:
+		l.deriveIndexes()
+	case l.fault == nil:
+		_, l.fault = l.checker.step()
+	}
+}
+
+// deriveIndexes computes the indexes that need all records, and creates the checker.
+func (l *loader) deriveIndexes() {
+	s := l.s
+	slices.SortFunc(s.ended, func(a, b *musterv1.WorldRecord) int { return cmp.Compare(a.Ended, b.Ended) })
+	s.sortPending()
+	l.openPool()
+	s.linkJobs()
+	s.entry.effects = Effects{} // no entry has caused them
+	l.checker = newChecker(s)
+}
+
+// derivePool computes the room of the hosts, and which worlds wait for hosts.
+func (l *loader) openPool() {
+	s := l.s
+	for number := range s.pool.members.members.from(0) {
+		if h := s.hostAt(number); h != nil {
+			s.offer(h)
+		}
+	}
+	for name, w := range s.worldsFrom("") {
+		// The shape cannot wait for the checker: the list of vacant places might not fit in memory.
+		if err := ValidateShape(w.rec.Spec.GetShape()); err != nil {
+			l.fault = fmt.Errorf("world %s: %w", name, err)
+			return
+		}
+		s.wait(w)
+		if len(w.vacant) > 0 {
+			s.countDemandFor(w)
+		}
+	}
+	// The rules of version 1 have placed every world that fits before the state was saved.
+	s.pool.grown = false
+}
+
+// deriveJobIndexes lists the ended jobs, the dependencies of the others, and the worlds of each
+// role.
 func (s *State) linkJobs() {
 	for _, j := range s.jobs.byName.Values() {
 		if j.hasEnded() {
@@ -502,4 +644,100 @@ func (s *State) linkJobs() {
 			r.link(position, w)
 		}
 	}
+}
+
+// A restore loads its file in chunks, one for each command. rules_restore.go has the rules.
+
+// stagedRestore is a restore in progress. It is part of the state but of no snapshot, so no
+// snapshot is taken until it ends.
+type staged struct {
+	begin  *musterv1.RestoreBegin
+	seq    uint64 // of the last chunk
+	lastNs int64  // clock at the last chunk, or at the beginning
+	file   *chunkReader
+}
+
+// putStagedRestore stages a restore, in place of any other. Its file may follow rules up to
+// maxVersion.
+func (s *State) putStagedRestore(b *musterv1.RestoreBegin, maxVersion uint32) {
+	s.staged = &staged{begin: b, lastNs: s.core.ClockNs, file: newChunkReader(maxVersion)}
+	s.entry.digest.message(b)
+}
+
+// putRestoreChunk adds the next chunk to the staged restore. The digest covers the chunk instead of
+// the records in it. After an error, the caller must drop the restore.
+func (s *State) putRestoreChunk(c *musterv1.RestoreChunk) error {
+	s.staged.seq = c.GetSeq()
+	s.staged.lastNs = s.core.ClockNs
+	s.entry.digest.message(c)
+	return s.staged.file.add(c.GetPacked())
+}
+
+// hashRestoredFile adds the checksum of a file to the digest, once the file has replaced the state.
+func (s *State) hashRestoredFile(t *musterv1.SnapshotTrailer) { s.entry.digest.sum.Write(t.GetSum()) }
+
+// CheckChunks returns the error with which a restore would refuse a file of these chunks, whatever
+// the present state is.
+func CheckChunks(h *musterv1.SnapshotHeader, chunks [][]byte, t *musterv1.SnapshotTrailer) error {
+	c := newChunkReader(MachineVersion)
+	for _, packed := range chunks {
+		if err := c.add(packed); err != nil {
+			return err
+		}
+	}
+	_, err := c.finish(h, t)
+	return err
+}
+
+// chunkReader builds a State from a file in chunks. Its errors wrap ErrStateFile. A reader that has
+// returned an error must not be used again.
+type chunkReader struct {
+	sum      recordSum
+	loader   *loader
+	unpacker unpacker
+}
+
+func newChunkReader(maxVersion uint32) *chunkReader {
+	c := &chunkReader{sum: newRecordSum(), loader: newLoader(maxVersion)}
+	c.loader.restoring = true
+	return c
+}
+
+// add loads the next chunk. An empty chunk checks another part of the loaded state.
+func (c *chunkReader) add(packed []byte) error {
+	records, ok := c.unpacker.unpack(packed)
+	if !ok {
+		return fmt.Errorf("%w: a chunk cannot be unpacked: send the file again", ErrStateFile)
+	}
+	if len(records) == 0 {
+		c.loader.check()
+	}
+	for _, body := range records {
+		if err := c.loader.add(body); err != nil {
+			return err
+		}
+		c.sum.add(body)
+	}
+	return nil
+}
+
+// finish completes the check, and returns the state of the file. The header and the trailer must
+// match the records.
+func (c *chunkReader) finish(h *musterv1.SnapshotHeader, t *musterv1.SnapshotTrailer) (*State, error) {
+	if err := c.sum.check(t); err != nil {
+		return nil, err
+	}
+	file, err := c.loader.finish()
+	if err != nil {
+		return nil, err
+	}
+	matchesHeader := file.core.Epoch != 0 &&
+		file.core.Epoch == h.GetEpoch() &&
+		file.core.Number == h.GetNumber() &&
+		file.core.ClusterId == h.GetClusterId() &&
+		string(file.digest[:]) == string(h.GetDigest())
+	if !matchesHeader {
+		return nil, fmt.Errorf("%w: the header does not match the records", ErrStateFile)
+	}
+	return file, nil
 }

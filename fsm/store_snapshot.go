@@ -14,11 +14,24 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A snapshot is taken in two steps, so that Apply waits only for the short one:
+//
+//  1. State.Freeze collects the records. The state replaces a record instead of changing it, so
+//     Freeze copies only lists. The one exception is the core record, which it clones.
+//  2. Frozen.WriteTo sorts the records and writes the file (store_file.go), while entries are
+//     applied. It writes no index or count, since the loader derives those (store_load.go).
+//
+// A new kind of record needs a field of Frozen, a line in Freeze, and a loop in writeRecords.
+// TestFreeze checks that a frozen state does not change, and TestEncode_RoundTrip that a loaded
+// state has the same file again.
+//
+// The end of this file serves programs that build a state file from records of their own.
+
 // ErrRestoreStaged reports that a snapshot would omit a restore in progress. Try again when the
 // restore has ended.
 var ErrRestoreStaged = errors.New("a restore is staged: no snapshot until it has ended")
 
-// Frozen is a copy of the state that does not change. It shares records with the State, which never
+// Frozen is a copy of the state that does not change. It shares the State's records, which never
 // change either. One goroutine may use it while others use the State.
 type Frozen struct {
 	header     *musterv1.SnapshotHeader
@@ -31,8 +44,8 @@ type Frozen struct {
 	lastReport pages[int64]
 	detached   []*record // unsorted
 	stops      []*musterv1.StopRecord
-	targets    [][]*musterv1.StopTarget
-	ended      []*musterv1.WorldRecord
+	targets    [][]*musterv1.StopTarget // of each stop
+	ended      []*musterv1.WorldRecord  // by their ends, unlike in a file
 	requests   []*musterv1.RequestRecord
 	events     []*musterv1.Event        // the ring of the cluster
 	rings      [][]*musterv1.Event      // the rings of worlds, unsorted
@@ -49,21 +62,33 @@ type Frozen struct {
 	jobs       frozenJobs
 }
 
-// Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
-// times of reports; the State copies a page when it next writes to it. Sorting is left to WriteTo.
-// Call it from one goroutine at a time; others may read the State meanwhile.
+// Freeze returns the present state. It copies the lists of worlds and of pages, but neither members
+// nor times of reports. The State copies a page before its next write to that page. Call Freeze
+// from one goroutine at a time; others may read the State meanwhile.
 func (s *State) Freeze() (*Frozen, error) {
 	if s.staged != nil {
 		return nil, ErrRestoreStaged
 	}
 	f := &Frozen{
-		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
-		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
-		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(), archives: s.archives.Values(),
-		outcomes: unsorted(nil, s.outcomes.worlds), backlogs: slices.Clone(s.backlogs), teams: s.teams.Values(), usage: slices.Clone(s.usage),
+		core:       proto.CloneOf(s.core),
+		sealed:     s.Environments(),
+		recs:       s.recs.freeze(),
+		lastReport: s.lastReport.freeze(),
+		detached:   unsorted(nil, s.detached),
+		ended:      slices.Clone(s.ended),
+		requests:   slices.Clone(s.requests.oldest),
+		events:     s.events.cluster,
+		rings:      unsorted(nil, s.events.worlds),
+		access:     s.access.byName.Values(),
+		audit:      s.audit,
+		browsers:   s.access.browsers.Values(),
+		outcomes:   unsorted(nil, s.outcomes.worlds),
+		backlogs:   slices.Clone(s.backlogs),
+		archives:   s.archives.Values(),
+		teams:      s.teams.Values(),
+		usage:      slices.Clone(s.usage),
+		jobs:       s.freezeJobs(),
 	}
-	f.sealed = s.Environments()
-	f.jobs = s.freezeJobs()
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
 		Format: fileFormat, ClusterId: s.core.ClusterId, Epoch: s.core.Epoch, Number: s.core.Number,
@@ -74,7 +99,8 @@ func (s *State) Freeze() (*Frozen, error) {
 	}
 	f.members = append(f.members, s.pool.members.members.freeze())
 	for _, w := range s.worldsFrom("") {
-		f.worlds, f.members = append(f.worlds, w.rec), append(f.members, w.members.freeze())
+		f.worlds = append(f.worlds, w.rec)
+		f.members = append(f.members, w.members.freeze())
 		f.places = append(f.places, w.places.Values()...)
 	}
 	for number := range s.pool.members.members.from(0) {
@@ -85,6 +111,24 @@ func (s *State) Freeze() (*Frozen, error) {
 		f.targets = append(f.targets, slices.Clone(op.targets))
 	}
 	return f, nil
+}
+
+// frozenJobs has the jobs, their outcomes and the history, each in the order of a file.
+type frozenJobs struct {
+	jobs  []*musterv1.JobRecord
+	parts []*musterv1.JobOutcomes
+	past  *btree.BTreeG[*pastJob]
+}
+
+func (s *State) freezeJobs() (f frozenJobs) {
+	f.past = s.history.byEnd.Copy()
+	for _, j := range s.jobs.byName.Values() {
+		f.jobs = append(f.jobs, j.rec)
+		for _, r := range j.roles {
+			f.parts = append(f.parts, r.parts.Values()...)
+		}
+	}
+	return f
 }
 
 // Number returns the number of the state.
@@ -102,12 +146,11 @@ func (f *Frozen) Counts() (worlds, procs int) {
 
 // WriteTo writes the state file. Equal states have equal files on every replica.
 func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
+	f.sortRecords()
 	fw := &fileWriter{w: bufio.NewWriterSize(w, 32<<10), sum: newRecordSum()}
-	fw.raw([]byte(fileMagic))
-	fw.frame(f.header)
+	fw.begin(f.header)
 	f.records(fw)
-	fw.raw(make([]byte, 8)) // the end mark: length 0, checksum 0
-	fw.frame(fw.sum.trailer())
+	fw.end()
 	if fw.err == nil {
 		fw.err = fw.w.Flush()
 	}
@@ -117,7 +160,18 @@ func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	return fw.n, nil
 }
 
-// records writes every record in the order of the file, which is that of recordKey.
+// sortRecords sorts those lists that Freeze has left in another order than that of a file.
+func (f *Frozen) sortRecords() {
+	slices.SortFunc(f.detached, func(a, b *record) int { return a.seat().Compare(b.seat()) })
+	slices.SortFunc(f.ended, func(a, b *musterv1.WorldRecord) int {
+		return cmp.Or(cmp.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
+	})
+	slices.SortFunc(f.outcomes, func(a, b worldOutcomes) int {
+		return cmp.Compare(a.parts[0].Generation, b.parts[0].Generation)
+	})
+}
+
+// writeRecords writes every record in the order of a file, which recordKey defines.
 func (f *Frozen) records(w *fileWriter) {
 	w.record(&musterv1.Record{Body: &musterv1.Record_Core{Core: f.core}})
 	for _, n := range f.nodes {
@@ -131,7 +185,6 @@ func (f *Frozen) records(w *fileWriter) {
 			w.member(f.recs.at(slot), f.lastReport.at(slot), procKind)
 		}
 	}
-	slices.SortFunc(f.detached, func(a, b *record) int { return a.seat().Compare(b.seat()) })
 	for _, rec := range f.detached {
 		w.member(rec, 0, detachedKind)
 	}
@@ -143,9 +196,6 @@ func (f *Frozen) records(w *fileWriter) {
 			w.record(&musterv1.Record{Body: &musterv1.Record_StopTarget{StopTarget: t}})
 		}
 	}
-	slices.SortFunc(f.ended, func(a, b *musterv1.WorldRecord) int {
-		return cmp.Or(cmp.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
-	})
 	for _, world := range f.ended {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: world}})
 	}
@@ -170,7 +220,6 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, b := range f.browsers {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Browser{Browser: b}})
 	}
-	slices.SortFunc(f.outcomes, func(a, b worldOutcomes) int { return cmp.Compare(a.parts[0].Generation, b.parts[0].Generation) })
 	for _, o := range f.outcomes {
 		for _, part := range o.parts {
 			w.record(&musterv1.Record{Body: &musterv1.Record_EndedRanks{EndedRanks: part}})
@@ -194,24 +243,6 @@ func (f *Frozen) records(w *fileWriter) {
 	f.jobs.write(w)
 }
 
-// frozenJobs has the records of all jobs, in the order of a file.
-type frozenJobs struct {
-	jobs  []*musterv1.JobRecord
-	parts []*musterv1.JobOutcomes
-	past  *btree.BTreeG[*pastJob]
-}
-
-func (s *State) freezeJobs() (f frozenJobs) {
-	f.past = s.history.byEnd.Copy()
-	for _, j := range s.jobs.byName.Values() {
-		f.jobs = append(f.jobs, j.rec)
-		for _, r := range j.roles {
-			f.parts = append(f.parts, r.parts.Values()...)
-		}
-	}
-	return f
-}
-
 func (f frozenJobs) write(w *fileWriter) {
 	for _, rec := range f.jobs {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Job{Job: rec}})
@@ -224,18 +255,18 @@ func (f frozenJobs) write(w *fileWriter) {
 	}
 }
 
-// This file serves programs that build a state file from records of their own. No rule uses it.
-// Decode checks whether the result is a valid state.
+// The remaining functions serve programs that build a state file from records of their own, such as
+// system/migrate. They bring values within the bounds of this version. No rule uses them. Decode
+// checks whether the result is a valid state.
 
-// WriteFile writes a state file. records must write them in order.
+// WriteFile writes a state file. records must call write with each record, in the order of a file.
 func WriteFile(w io.Writer, header *musterv1.SnapshotHeader, records func(write func(*musterv1.Record))) error {
 	fw := &fileWriter{w: bufio.NewWriter(w), sum: newRecordSum()}
-	fw.raw([]byte(fileMagic))
-	fw.frame(header)
+	fw.begin(header)
 	records(fw.record)
-	fw.raw(make([]byte, 8)) // the end mark
-	fw.frame(fw.sum.trailer())
-	return cmp.Or(fw.err, fw.w.Flush())
+	fw.end()
+	flushErr := fw.w.Flush()
+	return cmp.Or(fw.err, flushErr)
 }
 
 // FitSettings moves each setting to the nearest value that ValidateSettings accepts. s must have
@@ -256,22 +287,29 @@ func FitTimeouts(t *musterv1.Timeouts) {
 	t.ReportIntervalNs = min(t.ReportIntervalNs, t.LeaseNs/2)
 }
 
-func fitRanges(s *musterv1.Settings, settings []settable) {
-	for _, t := range settings {
-		value := t.of(s).Value
-		switch fitted := min(max(value, t.least), t.most); {
-		case fitted == value, t.name == evictionTimeout && value == Never:
-		case t.duration != nil:
-			*t.duration(s) = fitted
-		case t.count != nil:
-			*t.count(s) = uint32(fitted)
+// clampSettings moves each of the listed durations and counts into its range. An eviction timeout
+// may also be Never.
+func fitRanges(s *musterv1.Settings, listed []settable) {
+	for _, setting := range listed {
+		value := setting.of(s).Value
+		clamped := min(max(value, setting.least), setting.most)
+		neverEvicts := setting.name == evictionTimeout && value == Never
+		if clamped == value || neverEvicts {
+			continue
+		}
+		switch {
+		case setting.duration != nil:
+			*setting.duration(s) = clamped
+		case setting.count != nil:
+			*setting.count(s) = uint32(clamped)
 		}
 	}
 }
 
 // FitStop moves the timeout and the deadline of a stop operation into their ranges at a clock.
 func FitStop(op *musterv1.StopRecord, clockNs int64) {
-	op.ProcTimeoutNs, op.DeadlineNs = min(op.ProcTimeoutNs, maxTimeout), min(op.DeadlineNs, clockNs+maxTimeout)
+	op.ProcTimeoutNs = min(op.ProcTimeoutNs, maxTimeout)
+	op.DeadlineNs = min(op.DeadlineNs, clockNs+maxTimeout)
 }
 
 // Clip truncates a reason or cause to the length that records allow.
@@ -282,16 +320,22 @@ func CanPlace(spec *musterv1.WorldSpec) bool {
 	return ValidateShape(spec.GetShape()) == nil && equalPlaces(spec) > 0 && checkProcsPerHost(spec) == nil
 }
 
+// CanHaveLabels reports whether a member or world may have all these labels.
+func CanHaveLabels(labels []*musterv1.Label) bool { return fitLabels(labels) }
+
 // OutcomePacker packs the ranks of ended worlds, within the limits for all of them.
 type OutcomePacker struct {
-	bytes  int
+	bytes  int // of all parts packed so far
 	shared interner
 }
 
-// Pack returns the outcomes of the members of one world, which ascend by rank. complete is false if
-// some of them exceed the limit.
-func (o *OutcomePacker) Pack(generation uint64, procs []*musterv1.ProcRecord) (parts []*musterv1.EndedRanks, complete bool) {
-	p, detailed := newPacker(generation), 0
+// Pack returns the outcomes of the members of one world, which must ascend by rank. Only the first
+// failed ranks keep their details. complete is false if the limit has left no space for some ranks.
+func (o *OutcomePacker) Pack(
+	generation uint64, procs []*musterv1.ProcRecord,
+) (parts []*musterv1.EndedRanks, complete bool) {
+	p := newPacker(generation)
+	detailed := 0
 	for i, proc := range procs {
 		if o.bytes+maxPartBytes > maxOutcomeBytes {
 			return parts, false
@@ -303,13 +347,12 @@ func (o *OutcomePacker) Pack(generation uint64, procs []*musterv1.ProcRecord) (p
 		} else {
 			f = f.brief()
 		}
-		if p.add(rec, f, proc.SinceUnixMs); p.full() || i == len(procs)-1 {
-			parts = append(parts, p.finish())
-			o.bytes += proto.Size(parts[len(parts)-1])
+		p.add(rec, f, proc.SinceUnixMs)
+		if p.full() || i == len(procs)-1 {
+			part := p.finish()
+			parts = append(parts, part)
+			o.bytes += proto.Size(part)
 		}
 	}
 	return parts, true
 }
-
-// CanHaveLabels reports whether a member or world may have all these labels.
-func CanHaveLabels(labels []*musterv1.Label) bool { return fitLabels(labels) }

@@ -13,12 +13,22 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Snapshots and digests consist mostly of members. Their records are encoded and decoded here
-// without protobuf messages. The bytes are the ones that protobuf writes. The reader only accepts
-// records as appendMember writes them, and protobuf decodes all others. The field numbers are those
-// of snapshot.proto and world.proto.
+// State files and digests consist mostly of members, and a state may have a million. So this file
+// encodes and decodes their records by hand, without protobuf messages.
+//
+//   - appendMember and appendJoined write exactly the bytes that protobuf writes. The digest hashes
+//     those bytes, so they must never change.
+//   - memberReader accepts only the fields that appendMember writes, in that order. It rejects any
+//     other encoding, and the loader then decodes the record with protobuf.
+//
+// The integer literals are the field numbers of snapshot.proto and the files that it imports. A new
+// field of ProcRecord needs a line in both appendMember and memberReader.read. The tests in
+// persist_wire_test.go compare both with protobuf.
+//
+// A nested message begins with its length, which is unknown until its fields are written. So the
+// fields come first, and fieldWriter.wrap then inserts the tag and the length before them.
 
-// appendMember appends a Record with its field proc or detached.
+// appendMember appends a Record that holds a member. field is procKind or detachedKind.
 func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte {
 	x := rec.extras()
 	w := fieldWriter{buf: b}
@@ -28,7 +38,7 @@ func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte 
 	w.number(2, uint64(rec.role()))
 	w.number(3, uint64(rec.rank))
 	w.number(4, rec.incarnation)
-	w.wrap(start, 1)
+	w.wrap(start, 1) // ProcRecord.proc
 
 	w.bytes(2, []byte(rec.nonce()))
 	w.text(3, rec.key())
@@ -54,76 +64,70 @@ func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte 
 	}
 	w.text(18, x.team)
 	w.number(19, uint64(x.sinceMs))
-	w.wrap(start, protowire.Number(field))
+	w.wrap(start, protowire.Number(field)) // Record.proc or Record.detached
+
 	if w.fault {
 		panic("a member has text that is not UTF-8") // the checks of requests refuse it
 	}
 	return w.buf
 }
 
-// appendJoined appends an Outcome with its field join.
+// appendJoined appends an Outcome that holds the answer to a join.
 func appendJoined(b []byte, j *musterv1.JoinResponse) []byte {
 	w := fieldWriter{buf: b}
+	start := len(w.buf)
+
 	w.text(1, j.Proc.GetWorld())
 	w.number(2, uint64(j.Proc.GetRole()))
 	w.number(3, uint64(j.Proc.GetRank()))
 	w.number(4, j.Proc.GetIncarnation())
-	w.wrap(len(b), 1)
+	w.wrap(start, 1) // JoinResponse.proc
+
 	w.timeouts(2, j.Timeouts)
 	w.number(3, j.Generation)
 	w.number(4, j.HighestOrder)
 	w.number(5, j.Number)
 	w.number(6, j.Epoch)
 	w.number(7, uint64(j.OrphanNs))
-	w.wrap(len(b), 2)
+	w.wrap(start, 2) // Outcome.join
 	return w.buf
-}
-
-// assignment writes what message would write for rec.assignment, but faster.
-func (w *fieldWriter) assignment(number protowire.Number, rec *record) {
-	if !rec.isHosted() {
-		return
-	}
-	start, x := len(w.buf), rec.extras()
-	w.number(1, uint64(rec.run))
-	w.number(2, rec.order)
-	w.number(3, protowire.EncodeBool(rec.claimed))
-	w.number(4, x.claimNumber)
-	if x.exit != nil {
-		w.message(5, x.exit)
-	}
-	w.wrap(start, number)
 }
 
 // memberReader reads what appendMember writes. Use it from one goroutine.
 type memberReader struct {
 	shared   *interner
-	texts    []byte             // scratch
+	texts    []byte             // buffer in which record.texts is put together
 	encoded  []byte             // timeouts of the last member
 	timeouts *musterv1.Timeouts // decoded from encoded
 }
 
-// read reads a Record of a member of a world. It returns nil if body is anything else, differs from
-// what appendMember writes, or has no valid seat. The caller then needs protobuf.
+// read decodes a Record of procKind. It returns nil if body has another kind, another encoding than
+// that of appendMember, or an invalid seat or mode. The caller must then decode body with protobuf.
 func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
-	whole := fieldReader{left: body}
-	proc := fieldReader{left: whole.bytes(protowire.Number(procKind))}
-	ref := fieldReader{left: proc.bytes(1)}
+	whole := fieldReader{left: body}                                   // a Record
+	proc := fieldReader{left: whole.bytes(protowire.Number(procKind))} // a ProcRecord
+	ref := fieldReader{left: proc.bytes(1)}                            // a ProcRef
 
 	rec = &record{worldName: r.shared.pointerTo(ref.text(1))}
-	place := id.Seat{World: rec.world(), Role: musterv1.Role(ref.number(2)), Rank: uint32(ref.number(3))}
-	rec.rank = place.Rank
+	role := musterv1.Role(ref.number(2))
+	rec.rank = uint32(ref.number(3))
 	rec.incarnation = ref.number(4)
 
 	nonce := proc.bytes(2)
 	key := proc.text(3)
 	rec.machineName = r.shared.pointerTo(proc.text(4))
-	r.texts = append(append(append(r.texts[:0], key...), proc.text(5)...), nonce...)
-	rec.texts, rec.keyLength, rec.nonceLength = string(r.texts), uint16(len(key)), uint16(len(nonce))
+	address := proc.text(5)
+	r.texts = append(r.texts[:0], key...)
+	r.texts = append(r.texts, address...)
+	r.texts = append(r.texts, nonce...)
+	rec.texts = string(r.texts)
+	rec.keyLength, rec.nonceLength = uint16(len(key)), uint16(len(nonce))
+
 	x := rec.extras()
 	for proc.more(6) {
-		x.labels = append(x.labels, &musterv1.Label{})
-		proc.message(6, x.labels[len(x.labels)-1])
+		label := &musterv1.Label{}
+		proc.message(6, label)
+		x.labels = append(x.labels, label)
 	}
 	r.shared.labels(x.labels)
 	mode := proc.number(7)
@@ -134,7 +138,8 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 	lastReportNs = int64(proc.number(11))
 	x.highestOrder = proc.number(12)
 	rec.greeted = protowire.DecodeBool(proc.number(13))
-	run := fieldReader{left: proc.bytes(14)}
+
+	run := fieldReader{left: proc.bytes(14)} // an Assignment
 	rec.run = uint8(run.number(1))
 	rec.order = run.number(2)
 	rec.claimed = protowire.DecodeBool(run.number(3))
@@ -143,9 +148,11 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 		x.exit = &musterv1.Exit{}
 		run.message(5, x.exit)
 	}
+
 	for proc.more(15) {
-		x.failedActors = append(x.failedActors, &musterv1.FailedActor{})
-		proc.message(15, x.failedActors[len(x.failedActors)-1])
+		actor := &musterv1.FailedActor{}
+		proc.message(15, actor)
+		x.failedActors = append(x.failedActors, actor)
 	}
 	x.failedActorCount = uint32(proc.number(16))
 	if proc.more(17) {
@@ -155,25 +162,30 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 	x.team = string(proc.text(18))
 	x.sinceMs = int64(proc.number(19))
 	rec.setExtras(x)
-	if !whole.done() || !proc.done() || !ref.done() || !run.done() || mode > math.MaxUint8 || !isSeat(place, rec.incarnation) {
+
+	hasReadAll := whole.done() && proc.done() && ref.done() && run.done()
+	seat := id.Seat{World: rec.world(), Role: role, Rank: rec.rank}
+	if !hasReadAll || mode > math.MaxUint8 || !isSeat(seat, rec.incarnation) {
 		return nil, 0
 	}
 	return rec, lastReportNs
 }
 
-// timeoutsOf reads the timeouts of a member. Most members have those of the previous one, and share
-// its message.
-func (r *memberReader) timeoutsOf(proc *fieldReader, number protowire.Number) *musterv1.Timeouts {
-	if !proc.more(number) {
+// readTimeouts reads the timeouts of a member. Most members have the same timeouts as the previous
+// member, and share its message.
+func (r *memberReader) timeoutsOf(proc *fieldReader, field protowire.Number) *musterv1.Timeouts {
+	if !proc.more(field) {
 		return nil
 	}
-	encoded := proc.bytes(number)
+	encoded := proc.bytes(field)
 	if r.timeouts != nil && bytes.Equal(encoded, r.encoded) {
 		return r.timeouts
 	}
 	t := &musterv1.Timeouts{}
-	if proc.fault = proc.fault || proto.Unmarshal(encoded, t) != nil; !proc.fault {
-		r.timeouts, r.encoded = t, append(r.encoded[:0], encoded...)
+	proc.fault = proc.fault || proto.Unmarshal(encoded, t) != nil
+	if !proc.fault {
+		r.timeouts = t
+		r.encoded = append(r.encoded[:0], encoded...)
 	}
 	return t
 }
@@ -189,19 +201,19 @@ type fieldWriter struct {
 }
 
 // number writes an integer, a bool (0 or 1) or an enum.
-func (w *fieldWriter) number(number protowire.Number, v uint64) {
+func (w *fieldWriter) number(field protowire.Number, v uint64) {
 	if v != 0 {
-		w.tag(number, protowire.VarintType)
+		w.tag(field, protowire.VarintType)
 		w.varint(v)
 	}
 }
 
-func (w *fieldWriter) tag(number protowire.Number, typ protowire.Type) {
-	w.varint(protowire.EncodeTag(number, typ))
+func (w *fieldWriter) tag(field protowire.Number, typ protowire.Type) {
+	w.varint(protowire.EncodeTag(field, typ))
 }
 
-// varint is faster than protowire.AppendVarint, which the compiler does not inline: most numbers
-// take one byte.
+// varint writes a number. Most numbers take one byte, and skip the call of protowire.AppendVarint,
+// which the compiler does not inline.
 func (w *fieldWriter) varint(v uint64) {
 	if v < 0x80 {
 		w.buf = append(w.buf, byte(v))
@@ -211,31 +223,33 @@ func (w *fieldWriter) varint(v uint64) {
 }
 
 // text writes a string, which must be UTF-8.
-func (w *fieldWriter) text(number protowire.Number, text string) {
+func (w *fieldWriter) text(field protowire.Number, text string) {
 	w.fault = w.fault || !utf8.ValidString(text)
 	if text != "" {
-		w.tag(number, protowire.BytesType)
+		w.tag(field, protowire.BytesType)
 		w.varint(uint64(len(text)))
 		w.buf = append(w.buf, text...)
 	}
 }
 
-func (w *fieldWriter) bytes(number protowire.Number, b []byte) {
+func (w *fieldWriter) bytes(field protowire.Number, b []byte) {
 	if len(b) != 0 {
-		w.tag(number, protowire.BytesType)
+		w.tag(field, protowire.BytesType)
 		w.varint(uint64(len(b)))
 		w.buf = append(w.buf, b...)
 	}
 }
 
-// wrap turns everything after buf[:start] into one field.
-func (w *fieldWriter) wrap(start int, number protowire.Number) {
-	var head [16]byte
-	h := protowire.AppendTag(head[:0], number, protowire.BytesType)
-	w.buf = slices.Insert(w.buf, start, protowire.AppendVarint(h, uint64(len(w.buf)-start))...)
+// wrap turns the fields in buf[start:] into one nested message.
+func (w *fieldWriter) wrap(start int, field protowire.Number) {
+	var space [16]byte
+	head := protowire.AppendTag(space[:0], field, protowire.BytesType)
+	head = protowire.AppendVarint(head, uint64(len(w.buf)-start))
+	w.buf = slices.Insert(w.buf, start, head...)
 }
 
-func (w *fieldWriter) message(number protowire.Number, m proto.Message) {
+// message writes a nested message with protobuf.
+func (w *fieldWriter) message(field protowire.Number, m proto.Message) {
 	start := len(w.buf)
 	b, err := deterministic.MarshalAppend(w.buf, m)
 	if err != nil {
@@ -243,11 +257,11 @@ func (w *fieldWriter) message(number protowire.Number, m proto.Message) {
 		return
 	}
 	w.buf = b
-	w.wrap(start, number)
+	w.wrap(start, field)
 }
 
-// timeouts writes what message would, but faster. Unknown fields are kept.
-func (w *fieldWriter) timeouts(number protowire.Number, t *musterv1.Timeouts) {
+// timeouts writes the same bytes as the method message, but faster. It keeps unknown fields.
+func (w *fieldWriter) timeouts(field protowire.Number, t *musterv1.Timeouts) {
 	if t == nil {
 		return
 	}
@@ -259,38 +273,60 @@ func (w *fieldWriter) timeouts(number protowire.Number, t *musterv1.Timeouts) {
 	w.number(5, uint64(t.DeliveryNs))
 	w.number(6, uint64(t.ProcTimeoutNs))
 	w.buf = append(w.buf, t.ProtoReflect().GetUnknown()...)
-	w.wrap(start, number)
+	w.wrap(start, field)
+}
+
+// assignment writes the run of a hosted rank as an Assignment, without building that message.
+func (w *fieldWriter) assignment(field protowire.Number, rec *record) {
+	if !rec.isHosted() {
+		return
+	}
+	x := rec.extras()
+	start := len(w.buf)
+	w.number(1, uint64(rec.run))
+	w.number(2, rec.order)
+	w.number(3, protowire.EncodeBool(rec.claimed))
+	w.number(4, x.claimNumber)
+	if x.exit != nil {
+		w.message(5, x.exit)
+	}
+	w.wrap(start, field)
 }
 
 // fieldReader decodes the fields of a message in the order of their numbers. A field that is not
-// next counts as absent.
+// next counts as absent. So an unknown or misplaced field stays unread, and done returns false.
 type fieldReader struct {
 	left  []byte
-	fault bool // a field is malformed; what was read is useless
+	fault bool // a field is malformed, so all results are useless
 }
 
 // done reports whether the whole message was read without a fault.
 func (r *fieldReader) done() bool { return !r.fault && len(r.left) == 0 }
 
-// next consumes the tag of a field if that is next.
-func (r *fieldReader) next(number protowire.Number, typ protowire.Type) bool {
+// consumeTag reports whether a field is next, and if so consumes its tag.
+func (r *fieldReader) next(field protowire.Number, typ protowire.Type) bool {
 	n, t, size := protowire.ConsumeTag(r.left)
-	if n != number || t != typ || size < 0 {
+	if n != field || t != typ || size < 0 {
 		return false
 	}
 	r.left = r.left[size:]
 	return true
 }
 
+// consume skips a value whose size protowire has returned. A negative size means that the value is
+// malformed, and ends the message.
 func (r *fieldReader) consume(size int) {
 	if size < 0 {
-		r.fault, size = true, len(r.left)
+		r.fault = true
+		size = len(r.left)
 	}
 	r.left = r.left[size:]
 }
 
-func (r *fieldReader) number(number protowire.Number) uint64 {
-	if !r.next(number, protowire.VarintType) {
+// number reads an integer, a bool or an enum.
+func (r *fieldReader) number(field protowire.Number) uint64 {
+	isPresent := r.next(field, protowire.VarintType)
+	if !isPresent {
 		return 0
 	}
 	v, size := protowire.ConsumeVarint(r.left)
@@ -298,9 +334,10 @@ func (r *fieldReader) number(number protowire.Number) uint64 {
 	return v
 }
 
-// bytes returns a part of the encoded message.
-func (r *fieldReader) bytes(number protowire.Number) []byte {
-	if !r.next(number, protowire.BytesType) {
+// bytes reads bytes or an encoded message. The result shares memory with the input.
+func (r *fieldReader) bytes(field protowire.Number) []byte {
+	isPresent := r.next(field, protowire.BytesType)
+	if !isPresent {
 		return nil
 	}
 	v, size := protowire.ConsumeBytes(r.left)
@@ -308,20 +345,22 @@ func (r *fieldReader) bytes(number protowire.Number) []byte {
 	return v
 }
 
-// text is bytes for a string, which must be UTF-8.
-func (r *fieldReader) text(number protowire.Number) []byte {
-	v := r.bytes(number)
+// text reads a string, which must be UTF-8. The result shares memory with the input.
+func (r *fieldReader) text(field protowire.Number) []byte {
+	v := r.bytes(field)
 	r.fault = r.fault || !utf8.Valid(v)
 	return v
 }
 
-// more reports whether a field of bytes, or a message, is next.
-func (r *fieldReader) more(number protowire.Number) bool {
+// isNext reports whether a field of bytes, or a message, is next. It consumes nothing.
+func (r *fieldReader) more(field protowire.Number) bool {
 	ahead := *r
-	return ahead.next(number, protowire.BytesType)
+	return ahead.next(field, protowire.BytesType)
 }
 
-func (r *fieldReader) message(number protowire.Number, m proto.Message) {
-	b := r.bytes(number) // also after a fault, so that a loop ends
+// message decodes a nested message with protobuf. It consumes the field even after a fault, so that
+// a loop over a repeated field ends.
+func (r *fieldReader) message(field protowire.Number, m proto.Message) {
+	b := r.bytes(field)
 	r.fault = r.fault || proto.Unmarshal(b, m) != nil
 }
