@@ -8,32 +8,41 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// WithinShare is the rule by which teams share a table: a team may hold at most as much as is still
-// free. held is what the team would have, and total what all would have together. One team alone
-// gets half, and each further team finds room.
+// Shares: no team can fill a table of the state, and so lock the other teams out.
+//
+// A team may have at most as much of a table as would remain free (WithinShare). One team alone
+// gets half, the next one half of the rest, and so on. So no team can exceed its share before the
+// table is half full, and until then no rule needs to count.
+//
+// checkShare applies this to worlds, tasks, hosts, members and remembered requests. It limits all
+// callers but administrators, once two teams have identities (Rights.Shares). Identities and the
+// sessions of browsers have their own checks, which apply even to a single team. The table of ended
+// worlds refuses nothing: the team that has the most records loses one (firstEndedToForget).
+//
+// Shares protect the state. For the limits of teams in the pool, see rules_teams.go.
+// TestShare_NobodyFillsATable shows the rules.
+
+// WithinShare reports whether a team would have at most as much of a table as remains free. held is
+// what the team would have, and total is what all would have together.
 func WithinShare(held, total, capacity int) bool { return held <= capacity-total }
 
-// hasTeams reports whether there are teams to share among.
+// hasTeams reports whether at least two teams have identities that are not revoked.
 func (s *State) hasTeams() bool { return len(s.access.teams) > 1 }
 
-// addCount changes a count, and drops one that becomes 0.
-func addCount(counts map[string]int, team string, by int) {
-	if counts[team] += by; counts[team] == 0 {
-		delete(counts, team)
-	}
-}
-
-// checkShare refuses more of a table if the caller's team would exceed its share. held may be slow:
-// no team can exceed its share before the table is half full.
-func (s *State) checkShare(table string, more, total, capacity int, held func(team string) int) *musterv1.Outcome {
+// checkShare refuses more of a table if the caller's team would exceed its share. total and ofTeam
+// give the present use. ofTeam may be slow, since it is only called beyond half of the capacity.
+func (s *State) checkShare(table string, more, total, capacity int, ofTeam func(team string) int) *musterv1.Outcome {
 	r := s.entry.rights
-	if total += more; !r.Shares || WithinShare(total, total, capacity) || WithinShare(held(r.Team)+more, total, capacity) {
+	total += more
+	isAtMostHalfFull := WithinShare(total, total, capacity)
+	if !r.Shares || isAtMostHalfFull || WithinShare(ofTeam(r.Team)+more, total, capacity) {
 		return nil
 	}
-	return refuse(musterv1.Reason_REASON_FULL, "your team would have more %s than remain free for others: end some, or wait", table)
+	return refuse(musterv1.Reason_REASON_FULL,
+		"your team would have more %s than remain free for others: end some, or wait", table)
 }
 
-// countOf returns a function that counts the values of a map that belong to a team.
+// teamCounter returns a function for checkShare that counts a team's values in a map.
 func countOf[K comparable, V any](m map[K]V, teamOf func(V) string) func(string) int {
 	return func(team string) (n int) {
 		for _, v := range unsorted(nil, m) {
@@ -45,33 +54,41 @@ func countOf[K comparable, V any](m map[K]V, teamOf func(V) string) func(string)
 	}
 }
 
-// checkMemberShare refuses more members. It counts the worlds that hosts will run as complete, and
-// visits all worlds unless the table is surely less than half full.
+// checkMemberShare refuses more members beyond the share of the caller's team. A world with a
+// program counts with all its ranks, even before hosts run them. The check visits all worlds,
+// unless the table is surely at most half full.
 func (s *State) checkMemberShare(more int) *musterv1.Outcome {
-	atMost := s.recs.len() - len(s.free) + s.hosted + more
-	if !s.entry.rights.Shares || WithinShare(atMost, atMost, int(s.core.Settings.GetSharedMembers())) {
+	capacity := int(s.core.Settings.GetSharedMembers())
+	members := s.recs.len() - len(s.free)
+	atMost := members + s.hosted + more // this counts a hosted rank twice if it is a member already
+	if !s.entry.rights.Shares || WithinShare(atMost, atMost, capacity) {
 		return nil
 	}
-	total, held := 0, 0
+	total, ofTeam := 0, 0
 	for _, w := range unsorted(nil, s.worlds) {
 		n := max(w.members.len(), hostedRanks(w.rec.Spec))
-		if total += n; w.rec.Team == s.entry.rights.Team {
-			held += n
+		total += n
+		if w.rec.Team == s.entry.rights.Team {
+			ofTeam += n
 		}
 	}
-	return s.checkShare("members", more, total, int(s.core.Settings.GetSharedMembers()), func(string) int { return held })
+	return s.checkShare("members", more, total, capacity, func(string) int { return ofTeam })
 }
 
-// checkJoinShare is checkMemberShare for one that joins. Joins are frequent, so it only begins to
-// count when half of the members are there.
+// checkJoinShare is checkMemberShare for a process that joins. A seat that has a holder needs no
+// more room. Joins are frequent, so the check only begins when members fill half of the table.
 func (s *State) checkJoinShare(m id.Seat) *musterv1.Outcome {
-	if _, present := s.lookup(m); present != nil || 2*(s.recs.len()-len(s.free)+1) <= int(s.core.Settings.GetSharedMembers()) {
+	if _, present := s.lookup(m); present != nil {
+		return nil
+	}
+	members := s.recs.len() - len(s.free)
+	if 2*(members+1) <= int(s.core.Settings.GetSharedMembers()) {
 		return nil
 	}
 	return s.checkMemberShare(1)
 }
 
-// hostedRanks returns the most ranks of a world with a program; 0 for other worlds.
+// hostedRanks returns the greatest size of a world with a program; 0 for other worlds.
 func hostedRanks(spec *musterv1.WorldSpec) int {
 	if spec.GetExec() == nil {
 		return 0
@@ -79,8 +96,21 @@ func hostedRanks(spec *musterv1.WorldSpec) int {
 	return int(MaxSize(spec))
 }
 
-// account returns the name under which the caller's requests count. The members and the users of a
-// team have their own, so that neither can keep others from stopping a world.
+// checkRequestShare refuses a request whose record would let the caller's team displace the records
+// of others. Both the number of requests and the bytes of their answers count.
+func (s *State) checkRequestShare() *musterv1.Outcome {
+	t := &s.requests
+	account := s.entry.rights.account()
+	capacity := int(s.core.Settings.GetRequestTableSize())
+	return cmp.Or(
+		s.checkShare("recent requests", 1, len(t.oldest), capacity, func(string) int { return t.held[account] }),
+		s.checkShare("bytes of answers", 1, t.bytes, maxRequestBytes, func(string) int { return t.heldBytes[account] }),
+	)
+}
+
+// requestAccount returns the name under which the caller's requests count. The members and the
+// users of a team have accounts of their own, so that neither can keep others from stopping a
+// world.
 func (r Rights) account() string {
 	switch r.Role {
 	case roleOperator:
@@ -91,30 +121,27 @@ func (r Rights) account() string {
 	return r.Team + "/members"
 }
 
-// checkRequestShare refuses a request whose record would let the caller's team displace those of
-// others.
-func (s *State) checkRequestShare() *musterv1.Outcome {
-	t, account := &s.requests, s.entry.rights.account()
-	return cmp.Or(
-		s.checkShare("recent requests", 1, len(t.oldest), int(s.core.Settings.GetRequestTableSize()), func(string) int { return t.held[account] }),
-		s.checkShare("bytes of answers", 1, t.bytes, maxRequestBytes, func(string) int { return t.heldBytes[account] }),
-	)
-}
-
-// surplusEnded returns the index of the ended world to forget first: the oldest of the team that
-// has the most. If most of those are completed tasks, it is the oldest of these, so that a large
-// array displaces neither its own failures nor everything else.
+// firstEndedToForget returns the index of the ended world to forget first. The candidates are the
+// worlds of the teams that have the most, or all worlds if there are no teams to share among. The
+// oldest candidate goes first. If most candidates are completed tasks, the oldest of those goes. So
+// a large array displaces neither its own failures nor everything else.
 func (s *State) surplusEnded() int {
-	everyTeam, greatest := !s.hasTeams(), most(s.endedOfTeam)
-	belongs := func(team string) bool { return everyTeam || s.endedOfTeam[team] == greatest }
-	var all, tasks int
+	hasTeams := s.hasTeams()
+	greatest := most(s.endedOfTeam)
+	isCandidate := func(team string) bool { return !hasTeams || s.endedOfTeam[team] == greatest }
+	var candidates, completedTasks int
 	for _, team := range unsortedKeys(s.endedOfTeam) {
-		if belongs(team) {
-			all, tasks = all+s.endedOfTeam[team], tasks+s.endedTasks[team]
+		if isCandidate(team) {
+			candidates += s.endedOfTeam[team]
+			completedTasks += s.endedTasks[team]
 		}
 	}
+	onlyTasks := 2*completedTasks > candidates
 	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool {
-		return belongs(rec.Team) && (2*tasks <= all || isCompletedTask(rec))
+		if onlyTasks && !isCompletedTask(rec) {
+			return false
+		}
+		return isCandidate(rec.Team)
 	})
 }
 

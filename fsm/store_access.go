@@ -11,30 +11,65 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// accessTable has the identities.
+// The records of identities, and of the sessions and tickets of browsers.
+//
+// An identity is found by its name, by the hash of its credential or invitation, and by the name of
+// its host. Each of these keys belongs to one record. The table does not enforce that: the rules
+// check it before they write, and the loader calls collides.
+//
+// Records are replaced, never changed. The rules write through put…, update… and drop…, which feed
+// the digest. The methods of accessTable only keep the indexes and counts, so the loader uses them
+// directly. For the rules, see rules_identities.go and rules_credential_expiry.go.
+
+// accessTable has the identities and the browsers. All fields but byName and browsers are derived.
 type accessTable struct {
 	byName   btree.Map[string, *musterv1.AccessRecord]
 	browsers btree.Map[string, *musterv1.BrowserRecord] // by hash
 	byHash   map[string]*musterv1.AccessRecord          // of credentials and of invitations
-	byHost   map[string]*musterv1.AccessRecord
-	held     map[string]int // records by team, also revoked ones
-	teams    map[string]int // records that are not revoked, by team; none for the empty name
-	// lastExpiryNs is no earlier than any deadline. It differs between replicas, so no rule uses it.
+	byHost   map[string]*musterv1.AccessRecord          // by AccessRecord.Host, unless that is empty
+	held     map[string]int                             // also revoked ones
+	teams    map[string]int                             // has no entry for the empty team
+	// lastExpiryNs is no earlier than the UntilNs of any identity or browser. It also counts records
+	// that were dropped since the state was loaded. So it differs between replicas, and no rule uses
+	// it.
 	lastExpiryNs int64
 }
 
 func newAccessTable() *accessTable {
 	return &accessTable{
-		byHash: map[string]*musterv1.AccessRecord{}, byHost: map[string]*musterv1.AccessRecord{}, held: map[string]int{}, teams: map[string]int{},
+		byHash: map[string]*musterv1.AccessRecord{},
+		byHost: map[string]*musterv1.AccessRecord{},
+		held:   map[string]int{},
+		teams:  map[string]int{},
 	}
 }
 
+// get returns the record of an identity; nil if there is none.
 func (t *accessTable) get(name string) *musterv1.AccessRecord {
 	rec, _ := t.byName.Get(name)
 	return rec
 }
 
-// set adds or replaces a record.
+// putAccess adds or replaces the record of an identity.
+func (s *State) putAccess(rec *musterv1.AccessRecord) {
+	s.access.set(rec)
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Access{Access: rec}})
+}
+
+// updateAccess stores a changed copy of a record.
+func (s *State) updateAccess(rec *musterv1.AccessRecord, change func(*musterv1.AccessRecord)) {
+	rec = proto.CloneOf(rec)
+	change(rec)
+	s.putAccess(rec)
+}
+
+// dropAccess forgets an identity.
+func (s *State) dropAccess(rec *musterv1.AccessRecord) {
+	s.access.remove(rec.Name)
+	s.entry.digest.dropped("access", rec)
+}
+
+// set adds a record to all indexes, in place of any record with its name.
 func (t *accessTable) set(rec *musterv1.AccessRecord) {
 	t.remove(rec.Name)
 	t.byName.Set(rec.Name, rec)
@@ -48,6 +83,7 @@ func (t *accessTable) set(rec *musterv1.AccessRecord) {
 	t.lastExpiryNs = max(t.lastExpiryNs, rec.UntilNs)
 }
 
+// remove takes the record of a name out of all indexes, if there is one.
 func (t *accessTable) remove(name string) {
 	rec, ok := t.byName.Delete(name)
 	if !ok {
@@ -60,6 +96,7 @@ func (t *accessTable) remove(name string) {
 	t.count(rec, -1)
 }
 
+// count adds a record to the counts of its team, or subtracts it.
 func (t *accessTable) count(rec *musterv1.AccessRecord, by int) {
 	addCount(t.held, rec.Grant.Team, by)
 	if rec.Grant.Team != "" && rec.RevokedBy == "" {
@@ -67,11 +104,15 @@ func (t *accessTable) count(rec *musterv1.AccessRecord, by int) {
 	}
 }
 
-// collides reports whether another record has the name, a hash or the host of a new one.
-func (t *accessTable) collides(rec *musterv1.AccessRecord) bool {
-	return t.get(rec.Name) != nil || t.byHost[rec.Host] != nil || slices.ContainsFunc(hashesOf(rec), func(h string) bool { return t.byHash[h] != nil })
+// addCount changes the count of a key, and deletes a key whose count becomes 0.
+func addCount(counts map[string]int, key string, by int) {
+	counts[key] += by
+	if counts[key] == 0 {
+		delete(counts, key)
+	}
 }
 
+// hashesOf returns the hashes of the credential and the invitation of a record, if it has them.
 func hashesOf(rec *musterv1.AccessRecord) (hashes []string) {
 	for _, c := range []*musterv1.Credential{rec.Credential, rec.Invitation.GetCredential()} {
 		if c != nil {
@@ -81,16 +122,42 @@ func hashesOf(rec *musterv1.AccessRecord) (hashes []string) {
 	return hashes
 }
 
-func (s *State) putAccess(rec *musterv1.AccessRecord) {
-	s.access.set(rec)
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Access{Access: rec}})
+// collides reports whether a stored record has the name, the host or a hash of a new one.
+func (t *accessTable) collides(rec *musterv1.AccessRecord) bool {
+	isKnown := func(hash string) bool { return t.byHash[hash] != nil }
+	return t.get(rec.Name) != nil || t.byHost[rec.Host] != nil || slices.ContainsFunc(hashesOf(rec), isKnown)
 }
 
-// updateAccess stores a changed copy of a record.
-func (s *State) updateAccess(rec *musterv1.AccessRecord, change func(*musterv1.AccessRecord)) {
-	rec = proto.CloneOf(rec)
-	change(rec)
-	s.putAccess(rec)
+// checkAccessRecord checks a record of a file, without regard to the other records.
+func (s *State) checkAccessRecord(rec *musterv1.AccessRecord) error {
+	i := rec.Invitation
+	isShort := func(hash string) bool { return len(hash) < sha256.Size }
+	switch {
+	case rec.Name == "" || rec.Name == rootOwner,
+		s.checkGrant(rec.Grant) != nil,
+		!fits(rec, maxText+(maxInviters+8)*MaxName),
+		!s.areDrawn(rec.Credential.GetSerial(), i.GetCredential().GetSerial(), rec.Revoked),
+		i != nil && i.Credential == nil,
+		rec.UntilNs < -maxClock || rec.UntilNs > s.core.ClockNs+maxTTL,
+		!s.isDeadline(i.GetUntilNs()),
+		slices.ContainsFunc(hashesOf(rec), isShort):
+		return fmt.Errorf("identity %+.80q: %w", rec.Name, errBounds)
+	}
+	return nil
+}
+
+// putBrowser adds or replaces a session or a ticket.
+func (s *State) putBrowser(rec *musterv1.BrowserRecord) {
+	s.access.setBrowser(rec)
+	s.entry.digest.message(rec)
+}
+
+// dropBrowser drops the session or ticket with a hash, if there is one.
+func (s *State) dropBrowser(hash []byte) {
+	rec, ok := s.access.browsers.Delete(string(hash))
+	if ok {
+		s.entry.digest.dropped("browser", rec)
+	}
 }
 
 func (t *accessTable) setBrowser(rec *musterv1.BrowserRecord) {
@@ -98,15 +165,11 @@ func (t *accessTable) setBrowser(rec *musterv1.BrowserRecord) {
 	t.lastExpiryNs = max(t.lastExpiryNs, rec.UntilNs)
 }
 
-func (s *State) dropBrowser(hash []byte) {
-	if rec, ok := s.access.browsers.Delete(string(hash)); ok {
-		s.entry.digest.dropped("browser", rec)
-	}
-}
-
 // loadBrowser checks and adds a record of a file.
 func (s *State) loadBrowser(rec *musterv1.BrowserRecord) error {
-	if len(rec.Hash) != sha256.Size || rec.Caller == nil || !fits(rec, 8*MaxName) || !s.isDeadline(rec.UntilNs) || s.access.browsers.Len() >= maxBrowsers {
+	isComplete := len(rec.Hash) == sha256.Size && rec.Caller != nil
+	isInBounds := fits(rec, 8*MaxName) && s.isDeadline(rec.UntilNs)
+	if !isComplete || !isInBounds || s.access.browsers.Len() >= maxBrowsers {
 		return fmt.Errorf("session of a browser: %w", errBounds)
 	}
 	s.access.setBrowser(rec)

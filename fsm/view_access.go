@@ -12,47 +12,98 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Identify returns the caller whose credential has a hash, or nil. RightsOf checks its validity.
+// Reads about access: credentials, their expiry, ciphertexts and uploads.
+//
+// A server turns the hash of a credential into a Caller with Identify or IdentifyBrowser. They only
+// find the record, also that of a revoked or expired credential. RightsOf (rules_rights.go) decides
+// whether the credential is valid.
+//
+// Identities, Download and AdmitArchive answer a caller, and respect its rights. The other reads
+// serve the node itself, and check no rights. Some of them return passes or ciphertexts.
+
+// Identify returns the caller whose token, certificate or invitation has a hash, or nil. RightsOf
+// checks its validity.
 func (s *State) Identify(hash []byte) *musterv1.Caller {
-	switch rec := s.access.byHash[string(hash)]; {
-	case rec == nil:
+	rec := s.access.byHash[string(hash)]
+	if rec == nil {
 		return nil
-	case bytes.Equal(rec.Credential.GetHash(), hash):
-		return &musterv1.Caller{Kind: musterv1.Caller_KIND_IDENTITY, Name: rec.Name, Serial: rec.Credential.Serial}
-	default:
-		return &musterv1.Caller{Kind: musterv1.Caller_KIND_INVITATION, Name: rec.Name, Serial: rec.Invitation.Credential.Serial}
 	}
+	if bytes.Equal(rec.Credential.GetHash(), hash) {
+		return &musterv1.Caller{Kind: musterv1.Caller_KIND_IDENTITY, Name: rec.Name, Serial: rec.Credential.Serial}
+	}
+	return &musterv1.Caller{Kind: musterv1.Caller_KIND_INVITATION, Name: rec.Name, Serial: rec.Invitation.Credential.Serial}
 }
 
-// Identities returns a page of the valid identities that the caller covers. It may be empty
-// although more follow.
+// IdentifyBrowser returns the caller whose session or ticket has a hash, or nil. RightsOf checks
+// its validity.
+func (s *State) IdentifyBrowser(hash []byte) *musterv1.Caller {
+	rec, ok := s.access.browsers.Get(string(hash))
+	if !ok {
+		return nil
+	}
+	return &musterv1.Caller{Kind: rec.Caller.Kind, Name: rec.Caller.Name, Serial: rec.Caller.Serial, Browser: rec.Hash}
+}
+
+// RunOf returns the spawn order and the pass of a member that a host runs; order is 0 for other
+// members.
+func (s *State) RunOf(p *musterv1.ProcRef) (order uint64, pass string) {
+	if rec := s.joinedAs(p); rec.isRunning() {
+		return rec.order, s.passOf(s.worlds[rec.world()], rec)
+	}
+	return 0, ""
+}
+
+// Identities returns a page of the valid identities that the caller covers, by name. More follow if
+// the page has a NextPageToken.
 func (s *State) Identities(r Rights, q *musterv1.ListRequest) *musterv1.ListResponse {
-	page, left := &musterv1.ListResponse{ClockNs: s.core.ClockNs}, DefaultPage/4
+	const pageSize = DefaultPage / 4
+	page := &musterv1.ListResponse{ClockNs: s.core.ClockNs}
 	s.access.byName.Ascend(q.GetPageToken(), func(name string, rec *musterv1.AccessRecord) bool {
 		if !r.covers(rec.Grant.Team) || !s.isValid(rec) {
 			return true
 		}
-		if left--; left < 0 {
+		if len(page.Identities) == pageSize {
 			page.NextPageToken = name
 			return false
 		}
-		rec = proto.CloneOf(rec)
-		if rec.Credential != nil {
-			rec.Credential.Hash = nil
-		}
-		if rec.UntilNs != 0 {
-			rec.UntilNs = s.core.ClockNs + s.timeLeft(rec)
-		}
-		if i := rec.Invitation; i != nil {
-			i.Credential, i.UntilNs = nil, s.core.ClockNs+s.timeLeft(i)
-		}
-		page.Identities = append(page.Identities, &musterv1.Identity{Record: rec})
+		page.Identities = append(page.Identities, s.viewIdentity(rec))
 		return true
 	})
 	return page
 }
 
-// AccessExpires reports whether an identity may still expire, so that the clocks must advance.
+// viewIdentity returns a copy of a record without its hashes. Each UntilNs in the copy is the first
+// of the two deadlines, on the cluster clock.
+func (s *State) viewIdentity(rec *musterv1.AccessRecord) *musterv1.Identity {
+	rec = proto.CloneOf(rec)
+	if rec.Credential != nil {
+		rec.Credential.Hash = nil
+	}
+	if rec.UntilNs != 0 {
+		rec.UntilNs = s.core.ClockNs + s.timeLeft(rec)
+	}
+	if i := rec.Invitation; i != nil {
+		i.Credential = nil
+		i.UntilNs = s.core.ClockNs + s.timeLeft(i)
+	}
+	return &musterv1.Identity{Record: rec}
+}
+
+// AnonymousHosts returns the living hosts that have joined without a credential, by name.
+func (s *State) AnonymousHosts() (names []string) {
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		if h.rec.Owner == "" && s.hostRecord(h).isAlive() {
+			names = append(names, h.name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Expiry.
+
+// AccessExpires reports whether an identity or a browser's session may still expire. The leader
+// must then advance the clocks.
 func (s *State) AccessExpires() bool { return s.access.lastExpiryNs > s.core.ClockNs }
 
 // WallMs returns the wall clock of the last entry, in Unix milliseconds.
@@ -62,9 +113,9 @@ func (s *State) WallMs() int64 { return s.core.WallMs }
 type ExpiringHosts struct {
 	// Invited has that name, and its grant and kind of credential.
 	Invited *musterv1.AccessRecord
-	// Left is the time until the first of them expires; negative after its date.
+	// Left is the time until the first of the identities expires; negative after its date.
 	Left time.Duration
-	// Hosts are their names, in no order.
+	// Hosts are the names of the hosts, in no order.
 	Hosts []string
 }
 
@@ -78,16 +129,22 @@ func (s *State) ExpiringHosts(within time.Duration) []*ExpiringHosts {
 	byName := map[string]*ExpiringHosts{}
 	for _, h := range unsorted(nil, s.pool.hosts) {
 		owner := s.access.get(h.rec.Owner)
-		if !s.lasts(owner) || owner.UntilNs == 0 || s.timeLeft(owner) > int64(within) || !s.hostRecord(h).isAlive() {
+		if !s.lasts(owner) || owner.UntilNs == 0 {
 			continue
 		}
-		name, left := groupOf(owner.Name), time.Duration(s.timeLeft(owner))
-		e := byName[name]
-		if e == nil {
-			e = &ExpiringHosts{Invited: cmp.Or(s.access.get(name), owner), Left: left}
-			byName[name], all = e, append(all, e)
+		left := time.Duration(s.timeLeft(owner))
+		if left > within || !s.hostRecord(h).isAlive() {
+			continue
 		}
-		e.Left, e.Hosts = min(e.Left, left), append(e.Hosts, h.name)
+		name := groupOf(owner.Name)
+		group := byName[name]
+		if group == nil {
+			group = &ExpiringHosts{Invited: cmp.Or(s.access.get(name), owner), Left: left}
+			byName[name] = group
+			all = append(all, group)
+		}
+		group.Left = min(group.Left, left)
+		group.Hosts = append(group.Hosts, h.name)
 	}
 	slices.SortFunc(all, func(a, b *ExpiringHosts) int {
 		return cmp.Or(cmp.Compare(a.Left, b.Left), cmp.Compare(a.Invited.Name, b.Invited.Name))
@@ -95,24 +152,14 @@ func (s *State) ExpiringHosts(within time.Duration) []*ExpiringHosts {
 	return all
 }
 
-// IdentifyBrowser returns the caller whose session or ticket has a hash, or nil. RightsOf checks
-// its validity.
-func (s *State) IdentifyBrowser(hash []byte) *musterv1.Caller {
-	rec, ok := s.access.browsers.Get(string(hash))
-	if !ok {
-		return nil
-	}
-	return &musterv1.Caller{Kind: rec.Caller.Kind, Name: rec.Caller.Name, Serial: rec.Caller.Serial, Browser: rec.Hash}
-}
-
-// The state has no key. It stores the fingerprint of the secret that nodes must use, and
-// ciphertexts that the leader makes and opens.
+// The secret and its ciphertexts: see rules_secrets.go.
 
 // Security returns how the cluster protects its connections; nil if it never had a secret. The
-// caller must not change it.
+// caller must not change the result.
 func (s *State) Security() *musterv1.Security { return s.core.Security }
 
-// SealedWith returns the secret variables that a secret has encrypted, without their field `after`.
+// SealedWith returns a Reseal for each secret variable that a secret has encrypted, in jobs and in
+// living and ended worlds. The leader fills in the field After.
 func (s *State) SealedWith(fingerprint string) (found []*musterv1.Reseal) {
 	recs := append(slices.Collect(s.roleTemplates()), s.ended...)
 	for _, w := range s.worldsFrom("") {
@@ -128,33 +175,15 @@ func (s *State) SealedWith(fingerprint string) (found []*musterv1.Reseal) {
 	return found
 }
 
-// AnonymousHosts returns the living hosts that have joined without a credential.
-func (s *State) AnonymousHosts() (names []string) {
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		if h.rec.Owner == "" && s.hostRecord(h).isAlive() {
-			names = append(names, h.name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// RunOf returns the spawn order and the pass of a member that a host runs; order is 0 for other
-// members.
-func (s *State) RunOf(p *musterv1.ProcRef) (order uint64, pass string) {
-	if rec := s.joinedAs(p); rec.isRunning() {
-		return rec.order, s.passOf(s.worlds[rec.world()], rec)
-	}
-	return 0, ""
-}
-
-// Environments returns the ciphertexts of all environments, by id.
+// Environments returns the ciphertexts of all environments, in the order of their ids.
 func (s *State) Environments() (all []*musterv1.Environment) {
 	for _, e := range s.environments.Values() {
 		all = append(all, e.rec)
 	}
 	return all
 }
+
+// Uploads: see rules_uploads.go.
 
 // Archives returns the records of all archives.
 func (s *State) Archives() []*musterv1.ArchiveRecord { return s.archives.Values() }
@@ -181,11 +210,12 @@ func (s *State) AdmitArchive(caller *musterv1.Caller, a *musterv1.Archive) *must
 	return out.GetRefusal()
 }
 
-// exactSize returns bytes in the greatest unit that divides them.
+// exactSize formats a number of bytes in the greatest unit that divides it.
 func exactSize(n int64) string {
 	unit := 0
-	for ; n != 0 && n%1024 == 0 && unit < len(sizeUnits)-1; unit++ {
+	for n != 0 && n%1024 == 0 && unit < len(sizeUnits)-1 {
 		n /= 1024
+		unit++
 	}
 	return fmt.Sprintf("%d%s", n, sizeUnits[unit])
 }

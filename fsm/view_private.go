@@ -7,18 +7,36 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Concealing private worlds in answers.
+//
+// The rules keep the words of a private world in a few fields (rules_secrets.go). A view has these
+// fields for every caller that sees the world. The server then passes the answer to Conceal, which
+// finds the views in it, and removes the words unless PermitPrivate lets the caller read them:
+//
+//	view         loses
+//	WorldView    the texts of its program, its upload and log file, and the last lines of its causes
+//	JobView      the same, for each role and for its first cause
+//	JobSummary   its command line
+//	ProcView     its last lines, the causes of its failed actors, and the notes of its standby
+//
+// Views share messages with the state. So Conceal changes only the views themselves, and replaces
+// a message in them by a changed copy. If the state has forgotten a world, Conceal hides its words
+// from all callers but administrators.
+
 // Conceal removes the words of private worlds from an answer of any type, unless the caller may
-// read them. It changes the views in the answer, but not the records that those share with the
-// state. read calls its argument with the state, and is only needed for views with such words.
+// read them. read must call its argument with the state. Conceal uses it only for views that may
+// have such words.
 func Conceal(answer proto.Message, caller *musterv1.Caller, read func(func(*State))) {
 	concealer{caller, read}.visit(answer.ProtoReflect())
 }
 
+// concealer has the arguments of Conceal.
 type concealer struct {
 	caller *musterv1.Caller
 	read   func(func(*State))
 }
 
+// visit conceals a view, or searches the fields of any other message for views.
 func (c concealer) visit(m protoreflect.Message) {
 	switch v := m.Interface().(type) {
 	case *musterv1.WorldView:
@@ -27,21 +45,19 @@ func (c concealer) visit(m protoreflect.Message) {
 		}
 	case *musterv1.JobView:
 		if v.Private && c.hidesJob(v.Job, v.Generation) {
-			v.Spec, v.FirstCause = proto.CloneOf(v.Spec), concealedCause(v.FirstCause)
-			for _, role := range v.Spec.GetRoles() {
-				role.World = concealedSpec(role.World)
-			}
+			concealJob(v)
 		}
 	case *musterv1.JobSummary:
 		if v.Private && c.hidesJob(v.Job, v.Generation) {
 			v.Command = privateText
 		}
-	case *musterv1.ProcView:
+	case *musterv1.ProcView: // this view does not show whether its world is private
 		hasWords := v.Assignment.GetExit().GetLastLines() != "" || len(v.FailedActors) > 0 || v.Usage.GetStandby() != nil
 		if hasWords && c.hides(func(s *State) *musterv1.WorldRecord { return s.worldOfMember(v.Proc) }) {
 			concealProc(v)
 		}
-	case *musterv1.JoinResponse, *musterv1.HostView, *musterv1.Event: // they are many, and have no such words
+	case *musterv1.JoinResponse, *musterv1.HostView, *musterv1.Event:
+		return // these are frequent, and have no private words
 	default:
 		fields := m.Descriptor().Fields()
 		for i := range fields.Len() {
@@ -50,9 +66,12 @@ func (c concealer) visit(m protoreflect.Message) {
 	}
 }
 
+// visitField visits the messages in a field. It skips maps, which only the services of gRPC itself
+// have.
 func (c concealer) visitField(m protoreflect.Message, f protoreflect.FieldDescriptor) {
 	switch {
-	case f.Message() == nil || f.IsMap() || !m.Has(f): // only the services of gRPC itself have maps
+	case f.Message() == nil || f.IsMap() || !m.Has(f):
+		return
 	case f.IsList():
 		list := m.Get(f).List()
 		for i := range list.Len() {
@@ -63,36 +82,45 @@ func (c concealer) visitField(m protoreflect.Message, f protoreflect.FieldDescri
 	}
 }
 
-// hides reports whether the caller may not read the words of a world. A world that was forgotten
-// since the answer was built counts as that of another.
+// hides reports whether the caller may not read the words of the world that find returns. A world
+// that was forgotten since the answer was built counts as private to another owner.
 func (c concealer) hides(find func(*State) *musterv1.WorldRecord) bool {
 	mayRead := false
 	c.read(func(s *State) {
-		r, _ := s.RightsOf(c.caller) // none, if its access has just ended
-		if mayRead = r.IsAdmin(); !mayRead {
-			rec := find(s)
-			mayRead = rec != nil && r.PermitPrivate("read", rec) == nil
+		r, _ := s.RightsOf(c.caller) // a caller whose access has just ended gets no rights
+		if r.IsAdmin() {
+			mayRead = true
+			return
 		}
+		rec := find(s)
+		mayRead = rec != nil && r.PermitPrivate("read", rec) == nil
 	})
 	return !mayRead
 }
 
 // hidesJob is hides for a private world, job or record of the history.
 func (c concealer) hidesJob(name string, generation uint64) bool {
-	return c.hides(func(s *State) (rec *musterv1.WorldRecord) {
-		if p := s.history.byGeneration[generation]; p != nil {
-			rec = p.asWorld()
-		} else if j := s.visibleJob(AllRights(), name, generation); j != nil {
-			rec = j.asWorld()
-			rec.Replica = &musterv1.Replica{Generation: generation} // for the passes of its ranks
-		} else {
-			rec = s.worldRecord(generation)
-		}
+	return c.hides(func(s *State) *musterv1.WorldRecord {
+		rec := s.ownershipOfGeneration(name, generation)
 		if rec.GetWorld() != name || !rec.GetSpec().GetPrivate() { // generations repeat after a restore
 			return nil
 		}
 		return rec
 	})
+}
+
+// ownershipOfGeneration returns a record for PermitPrivate; nil if there is none. A job or a record
+// of the history is presented as a world with the same owner.
+func (s *State) ownershipOfGeneration(name string, generation uint64) *musterv1.WorldRecord {
+	if p := s.history.byGeneration[generation]; p != nil {
+		return p.asWorld()
+	}
+	if j := s.visibleJob(AllRights(), name, generation); j != nil {
+		rec := j.asWorld()
+		rec.Replica = &musterv1.Replica{Generation: generation} // so the passes of its ranks may read it
+		return rec
+	}
+	return s.worldRecord(generation)
 }
 
 // worldOfMember returns the living or ended world of an incarnation; nil if it is forgotten.
@@ -104,22 +132,32 @@ func (s *State) worldOfMember(p *musterv1.ProcRef) *musterv1.WorldRecord {
 }
 
 func concealWorld(v *musterv1.WorldView) {
-	earlier := v.EarlierCauses
-	v.Spec, v.FirstCause, v.EarlierCauses = concealedSpec(v.Spec), concealedCause(v.FirstCause), nil
-	for _, cause := range earlier {
-		v.EarlierCauses = append(v.EarlierCauses, concealedCause(cause))
+	v.Spec = concealedSpec(v.Spec)
+	v.FirstCause = concealedCause(v.FirstCause)
+	var earlier []*musterv1.Cause
+	for _, cause := range v.EarlierCauses {
+		earlier = append(earlier, concealedCause(cause))
 	}
+	v.EarlierCauses = earlier
 	for _, p := range v.Procs {
 		concealProc(p)
 	}
 }
 
-func concealProc(v *musterv1.ProcView) {
-	actors := v.FailedActors
-	v.FailedActors = nil
-	for _, a := range actors {
-		v.FailedActors = append(v.FailedActors, &musterv1.FailedActor{Actor: a.Actor, Pid: a.Pid, Cause: privateReason})
+func concealJob(v *musterv1.JobView) {
+	v.Spec = proto.CloneOf(v.Spec)
+	for _, role := range v.Spec.GetRoles() {
+		role.World = concealedSpec(role.World)
 	}
+	v.FirstCause = concealedCause(v.FirstCause)
+}
+
+func concealProc(v *musterv1.ProcView) {
+	var actors []*musterv1.FailedActor
+	for _, a := range v.FailedActors {
+		actors = append(actors, &musterv1.FailedActor{Actor: a.Actor, Pid: a.Pid, Cause: privateReason})
+	}
+	v.FailedActors = actors
 	if v.Assignment.GetExit().GetLastLines() != "" {
 		v.Assignment = proto.CloneOf(v.Assignment)
 		v.Assignment.Exit.LastLines = ""
@@ -130,8 +168,9 @@ func concealProc(v *musterv1.ProcView) {
 	}
 }
 
-// concealedSpec keeps only the numbers and switches of a program, whichever fields it gets later.
-// The hash of an upload would confirm a guess of its content.
+// concealedSpec returns a copy of a spec in which Exec has only its numbers and switches. Fields
+// are cleared by their kind, so that a new field of Exec is private too. The upload goes as well,
+// since its hash would confirm a guess of its content.
 func concealedSpec(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 	spec = proto.CloneOf(spec)
 	spec.Upload, spec.LogFile = nil, ""
@@ -149,8 +188,10 @@ func concealedSpec(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 	return spec
 }
 
+// concealedCause returns a copy of a cause without the last lines of its exit. cause may be nil.
 func concealedCause(cause *musterv1.Cause) *musterv1.Cause {
-	if cause = proto.CloneOf(cause); cause.GetExit() != nil {
+	cause = proto.CloneOf(cause)
+	if cause.GetExit() != nil {
 		cause.Exit.LastLines = ""
 	}
 	return cause
