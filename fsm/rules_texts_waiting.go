@@ -8,133 +8,217 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// demand is what a place of a world asks of its host.
-type demand struct {
-	Demand
-	ranks     int
-	inDevices bool // the world has asked for devices, not for GPUs
-}
+// This file builds the text that explains in numbers why a world has too few hosts:
+//
+//	waits for 1 of 2 hosts: 3 in the pool, 1 busy, 1 with fewer than 4 slots
+//
+// The text reaches the digest, so its wording and its numbers are part of the rules, and a change
+// needs a gate. Two rules store the text. pendingNote puts it in the answer to the request that
+// creates a world. evictUnstarted puts it in the reason and the events of a world whose start
+// timeout has passed. The views Explain and Pending show the same text.
+//
+// whyWaiting takes three steps:
+//
+//  1. needOfWaiting decides what to count: the vacant places, or single ranks if the scheduler may
+//     still divide the world.
+//  2. takeCensus visits the hosts that the world could have. A host either has room for some
+//     places, or it has an obstacle. obstacleOf returns the first obstacle that applies.
+//  3. If enough places fit, the text is only WaitsForTurn. Otherwise it has the number that is
+//     missing, the number of hosts, and the remarks of describeCensus.
+//
+// Rules of version 1 have no WaitsForTurn. They remark that the room is kept for an older world.
+//
+// Other rules share three parts of this file, which therefore decide more than texts: whyClosed,
+// demand and hasLabels take part in the placement of worlds.
+//
+// See hosts_waiting.txt, hosts_kept.txt, hosts_schedule.txt and hosts_features.txt in testdata.
 
-func demandOf(w *world) *demand {
-	return &demand{DemandOf(w.rec), int(max(min(w.rec.Spec.GetProcsPerHost(), Size(w.rec.Spec)), 1)), w.rec.Spec.GetExec().GetDevicesPerProc() > 0}
-}
-
-// places returns how many places fit in some room of a host.
-func (d *demand) places(h *host, r Room) int { return d.ranksIn(h, r) / d.ranks }
-
-// census counts the hosts that a waiting world could have, in places.
-type census struct {
-	hosts     int
-	largest   int64 // the most slots of any
-	obstacles map[obstacle]int
-	fit, idle map[string]int // now, and if all were idle, by the value of the label `same`
-}
-
-// takeCensus counts at most perHost places for a host of the pool, and perOwn for one that is
-// reserved for w.
-func (s *State) takeCensus(w *world, asks *demand, perHost, perOwn int) census {
-	c := census{obstacles: map[obstacle]int{}, fit: map[string]int{}, idle: map[string]int{}}
-	count := func(h *host, hosts int, own bool) {
-		c.hosts += hosts
-		value, suits := asks.suits(h)
-		if o := asks.obstacleOf(h, suits, own); o != noObstacle {
-			c.obstacles[o] += hosts
-		} else if own {
-			c.fit[value] += hosts * min(asks.places(h, h.free), perOwn)
-		} else {
-			c.fit[value] += hosts * min(asks.places(h, h.free), perHost)
-			if asks.places(h, h.size) < asks.places(h, h.offered()) {
-				c.obstacles[hasGPUsOut] += hosts
-			}
-		}
-		c.largest = max(c.largest, asks.slotsOf(h))
-		if suits && !h.isReserved() {
-			c.idle[value] += hosts * min(asks.places(h, h.offered()), perHost)
-		}
-	}
-	usesPool := !OnlyReserved(w.rec.Spec)
-	for h, hosts := range s.pool.samples {
-		if h.serves(w.rec.Team) && usesPool {
-			count(h, hosts, false)
-		}
-	}
-	for _, h := range w.reserved.Values() {
-		if count(h, 1, true); usesPool {
-			count(h, -1, false) // its host class has counted it for other worlds
-		}
-	}
-	exclude := func(hosts []*host, o obstacle) {
-		for _, h := range hosts {
-			count(h, -1, h.isReserved())
-			c.hosts++
-			c.obstacles[o]++
-		}
-	}
-	exclude(s.hostsWithoutUser(w), lacksUnixUser)
-	exclude(s.hostsWithoutPath(w), lacksPath)
-	return c
-}
-
-// WaitsForTurn is all that the state can say of a world for which there is room.
+// WaitsForTurn is the whole explanation for a world that waits although there is room. Only the
+// scheduler has the reason.
 const WaitsForTurn = "waits for its turn"
 
-// whyWaiting says in numbers why w has too few hosts; empty if it does not wait. Only the scheduler
-// knows why a world waits although there is room.
+// whyWaiting returns why w has too few hosts, as the rest of a sentence that begins with "it". The
+// result is empty if w does not wait.
 func (s *State) whyWaiting(w *world) string {
 	if len(w.vacant) == 0 {
 		return ""
 	}
-	asks, need, perHost, perOwn := demandOf(w), len(w.vacant), maxPerHost, 1
-	onlyReserved, format := OnlyReserved(w.rec.Spec), "waits for %d of %d hosts"
-	switch whole := need == int(PlacesOf(w.rec)); {
-	case !s.follows(LeaderSchedules):
-	case w.rec.ProcsPerHostChosen && whole && w.rec.Spec.GetExec() != nil && Size(w.rec.Spec) > 1:
-		asks.ranks, need, perOwn, format = 1, int(Size(w.rec.Spec)), maxPerHost, "waits for hosts for %d of %d ranks"
-	case !MayShareHosts(w.rec):
-		from, to := RanksOf(w.rec, w.vacant[0])
-		asks.ranks, perHost = int(to-from), 1
-	}
-	c := s.takeCensus(w, asks, perHost, perOwn)
-	places := most(c.fit)
+	need := s.needOfWaiting(w)
+	c := s.takeCensus(w, need)
+
+	// All hosts of a world have one value of the label `same`. Any value will do until it has a host.
+	available := most(c.fit)
 	if value, ok := s.presentValue(w); ok {
-		places = c.fit[value]
+		available = c.fit[value]
 	}
-	text := fmt.Sprintf(format, max(need-places, 1), need)
-	switch {
-	case places >= need && s.follows(LeaderSchedules):
+	if available >= need.places && s.follows(LeaderSchedules) {
 		return WaitsForTurn
+	}
+
+	format := "waits for %d of %d hosts"
+	if need.inRanks {
+		format = "waits for hosts for %d of %d ranks"
+	}
+	text := fmt.Sprintf(format, max(need.places-available, 1), need.places)
+	switch {
 	case w.rec.Spec.GetReservedOnly():
 		text += fmt.Sprintf(" that are reserved for it: the pool has %d", c.hosts)
-	case onlyReserved:
+	case OnlyReserved(w.rec.Spec): // it has no program
 		text += fmt.Sprintf(" that run `muster host --world %s`: the pool has %d", w.rec.World, c.hosts)
 	case c.hosts == 0:
 		return text + ": the pool has none; run `muster host` on a machine"
 	default:
 		text += fmt.Sprintf(": %d in the pool", c.hosts)
 	}
-	for o, n := range sorted(c.obstacles) {
-		if n > 0 {
-			text += fmt.Sprintf(", %d %s", n, asks.printObstacle(o))
+	return text + s.describeCensus(w, need, c, available)
+}
+
+// waitingNeed is the room that a waiting world lacks, in places of equal size.
+type waitingNeed struct {
+	asks   *demand // for each place
+	places int
+	// inRanks is true if each rank counts as a place of its own.
+	inRanks bool
+	// A host counts for at most this many places: a host of the pool, and a host that is reserved
+	// for the world.
+	perPoolHost, perOwnHost int
+}
+
+// needOfWaiting returns the room that w lacks. w must have a vacant place.
+func (s *State) needOfWaiting(w *world) waitingNeed {
+	need := waitingNeed{asks: demandOf(w), places: len(w.vacant), perPoolHost: maxPerHost, perOwnHost: 1}
+	if !s.follows(LeaderSchedules) {
+		return need
+	}
+	lacksAllPlaces := len(w.vacant) == int(PlacesOf(w.rec))
+	isDivisible := w.rec.ProcsPerHostChosen && w.rec.Spec.GetExec() != nil && Size(w.rec.Spec) > 1
+	switch {
+	case lacksAllPlaces && isDivisible: // the scheduler may choose places of any size
+		need.inRanks = true
+		need.asks.ranks = 1
+		need.places = int(Size(w.rec.Spec))
+		need.perOwnHost = maxPerHost
+	case !MayShareHosts(w.rec): // the places may be unequal; the first vacant place stands for all
+		from, to := RanksOf(w.rec, w.vacant[0])
+		need.asks.ranks = int(to - from)
+		need.perPoolHost = 1
+	}
+	return need
+}
+
+// demand is what a place of a world asks of its host.
+type demand struct {
+	Demand
+	ranks     int  // in the place
+	inDevices bool // the spec asks for devices, not for GPUs; only texts depend on this
+}
+
+// demandOf returns the demand of the largest place of w.
+func demandOf(w *world) *demand {
+	spec := w.rec.Spec
+	return &demand{
+		Demand:    DemandOf(w.rec),
+		ranks:     int(max(min(spec.GetProcsPerHost(), Size(spec)), 1)),
+		inDevices: spec.GetExec().GetDevicesPerProc() > 0,
+	}
+}
+
+// placesIn returns how many places fit in some room of a host.
+func (d *demand) places(h *host, room Room) int { return d.ranksIn(h, room) / d.ranks }
+
+// census counts the hosts that a waiting world could have, and the places that fit on them.
+type census struct {
+	hosts     int
+	largest   int64            // the most slots that one host has for the world
+	obstacles map[obstacle]int // the number of hosts with each obstacle
+	// The places that fit now, and those that would fit if the hosts of the pool were idle. The key
+	// is the value of the label `same`, or empty if the world names no such label.
+	fit, idle map[string]int
+}
+
+// takeCensus counts the hosts that serve the team of w, or only its reserved hosts if w takes no
+// others. To be fast in a large pool, it counts whole host classes. It then corrects the counts for
+// the single hosts that w must treat differently from their classes.
+func (s *State) takeCensus(w *world, need waitingNeed) census {
+	c := census{obstacles: map[obstacle]int{}, fit: map[string]int{}, idle: map[string]int{}}
+	usesPool := !OnlyReserved(w.rec.Spec)
+	for sample, hosts := range s.pool.samples {
+		if sample.serves(w.rec.Team) && usesPool {
+			c.addHosts(need, sample, hosts, false)
 		}
 	}
-	if len(c.obstacles) == 0 && len(c.fit) == 1 && most(c.idle) >= need && s.follows(LeaderSchedules) {
+	for _, h := range w.reserved.Values() {
+		c.addHosts(need, h, +1, true)
+		if usesPool {
+			c.addHosts(need, h, -1, false) // its class has counted it as reserved for other worlds
+		}
+	}
+	c.excludeHosts(need, s.hostsWithoutUser(w), lacksUnixUser)
+	c.excludeHosts(need, s.hostsWithoutPath(w), lacksPath)
+	return c
+}
+
+// addHosts counts n hosts like h. A negative n undoes an earlier count. own is true if the hosts
+// count as reserved for the waiting world.
+func (c *census) addHosts(need waitingNeed, h *host, n int, own bool) {
+	asks := need.asks
+	value, suits := asks.suits(h)
+	c.hosts += n
+	c.largest = max(c.largest, asks.slotsOf(h))
+	switch o := asks.obstacleOf(h, suits, own); {
+	case o != noObstacle:
+		c.obstacles[o] += n
+	case own:
+		c.fit[value] += n * min(asks.places(h, h.free), need.perOwnHost)
+	default:
+		c.fit[value] += n * min(asks.places(h, h.free), need.perPoolHost)
+		if asks.places(h, h.size) < asks.places(h, h.offered()) { // more would fit with all its GPUs
+			c.obstacles[hasGPUsOut] += n
+		}
+	}
+	if suits && !h.isReserved() {
+		c.idle[value] += n * min(asks.places(h, h.offered()), need.perPoolHost)
+	}
+}
+
+// excludeHosts takes back the room of hosts that were counted already, and gives them an obstacle.
+func (c *census) excludeHosts(need waitingNeed, hosts []*host, o obstacle) {
+	for _, h := range hosts {
+		c.addHosts(need, h, -1, h.isReserved())
+		c.hosts++
+		c.obstacles[o]++
+	}
+}
+
+// describeCensus returns the remarks that follow the number of hosts. available is the number of
+// places that w could get now.
+func (s *State) describeCensus(w *world, need waitingNeed, c census, available int) (text string) {
+	for o, hosts := range sorted(c.obstacles) {
+		if hosts > 0 {
+			text += fmt.Sprintf(", %d %s", hosts, need.asks.printObstacle(o))
+		}
+	}
+	fitsIfIdle := most(c.idle) >= need.places
+	allHaveSomeRoom := len(c.obstacles) == 0 && len(c.fit) == 1
+	if allHaveSomeRoom && fitsIfIdle && s.follows(LeaderSchedules) {
 		text += ", partly busy"
 	}
-	if places >= need {
+	switch {
+	case available >= need.places: // only under the rules of version 1
 		text += "; those with room are kept for a world that has waited for longer"
-	} else if most(c.fit) > places || len(c.fit) > 1 {
-		text += "; those with room differ in " + asks.Same
+	case most(c.fit) > available || len(c.fit) > 1:
+		text += "; those with room differ in " + need.asks.Same
 	}
-	if most(c.idle) < need && !onlyReserved {
+	if !fitsIfIdle && !OnlyReserved(w.rec.Spec) {
 		text += "; even if all were idle they could not run it"
-		if c.largest > 0 && c.largest < int64(asks.ranks) {
+		if c.largest > 0 && c.largest < int64(need.asks.ranks) {
 			text += fmt.Sprintf(": create it with --procs-per-host %d", c.largest)
 		}
 	}
 	return text
 }
 
-// most returns the greatest count; 0 if there is none.
+// greatestCount returns the greatest value of a map; 0 if the map is empty.
 func most(counts map[string]int) int {
 	n := 0
 	for _, count := range unsorted(nil, counts) {
@@ -143,8 +227,8 @@ func most(counts map[string]int) int {
 	return n
 }
 
-// obstacle is why a host cannot take a place of a world. From lacksFeature and from lacksLabel on,
-// the rest is the index of what it lacks; after the labels that the world asks for comes `same`.
+// obstacle is the reason why a host cannot take a place of a world. The text lists obstacles in the
+// order of their values, so this order is part of the rules.
 type obstacle int
 
 const (
@@ -157,48 +241,53 @@ const (
 	hasLittleMemory
 	isCordoned
 	isDraining
-	isSetAside
+	isSetAside // the host is unwell
 	isLostHost
-	isReservedHost
+	isReservedHost // for other worlds
 	lacksUnixUser
 	lacksPath
+	// lacksFeature+i is the obstacle of a host that lacks the feature Demand.Needs[i]. The range is
+	// larger than maxFeatures, since the options of a world add features to those that it names.
 	lacksFeature
-	lacksLabel = lacksFeature + 2*maxFeatures // its settings add some to those that a world names
+	// lacksLabel+i is the obstacle of a host that lacks the label Demand.On[i]. The value after the
+	// last of these labels stands for the label `same`.
+	lacksLabel = lacksFeature + 2*maxFeatures
 )
 
-// whyClosed returns why a host takes no place of any world.
+// whyClosed returns why a host takes no place of any world; noObstacle if the host is open. The
+// store keeps the result in host.closed.
 func (s *State) whyClosed(h *host) obstacle {
 	switch state := h.rec.Scheduling.GetState(); {
 	case !s.hostRecord(h).isAlive():
 		return isLostHost
-	case state == musterv1.Scheduling_STATE_UNSPECIFIED && h.rec.Unwell != "":
-		return isSetAside
-	case state == musterv1.Scheduling_STATE_UNSPECIFIED:
-		return noObstacle
 	case state == musterv1.Scheduling_STATE_DRAINING:
 		return isDraining
+	case state != musterv1.Scheduling_STATE_UNSPECIFIED:
+		return isCordoned
+	case h.rec.Unwell != "":
+		return isSetAside
 	}
-	return isCordoned
+	return noObstacle
 }
 
-// obstacleOf returns why a host cannot take a place now. own means: reserved for this world.
+// obstacleOf returns the first reason why a host cannot take a place now. suits is the result of
+// d.suits, and own is true if the host is reserved for this world.
 func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
-	switch need := d.Each.Times(d.ranks); {
-	case h.closed != isLostHost && h.isReserved() && !own:
+	need := d.Each.Times(d.ranks)
+	switch {
+	case h.closed == isLostHost:
+		return isLostHost
+	case h.isReserved() && !own:
 		return isReservedHost
 	case h.closed != noObstacle:
 		return h.closed
 	case slices.ContainsFunc(d.Needs, h.lacks):
 		return lacksFeature + obstacle(slices.IndexFunc(d.Needs, h.lacks))
 	case !suits:
-		i := slices.IndexFunc(d.On, func(l *musterv1.Label) bool { return !hasLabels(h.labels, []*musterv1.Label{l}) })
-		if i < 0 {
-			i = len(d.On)
-		}
-		return lacksLabel + obstacle(i)
+		return lacksLabel + obstacle(d.firstMissingLabel(h))
 	case d.slotsOf(h) < need.Slots:
 		return hasFewSlots
-	case d.places(h, h.size) == 0 && d.places(h, h.offered()) > 0:
+	case d.places(h, h.size) == 0 && d.places(h, h.offered()) > 0: // a place would fit with all its GPUs
 		return hasGPUsOut
 	case h.size.GPUs < need.GPUs:
 		return hasFewDevices
@@ -212,9 +301,33 @@ func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 	return noObstacle
 }
 
-// printObstacle describes hosts with an obstacle, after their number.
+// firstMissingLabel returns the index of the first label in d.On that a host lacks; len(d.On) if
+// the host has them all.
+func (d *demand) firstMissingLabel(h *host) int {
+	for i := range d.On {
+		if !hasLabels(h.labels, d.On[i:i+1]) {
+			return i
+		}
+	}
+	return len(d.On)
+}
+
+// hasLabels reports whether have, which is sorted by key, contains all of want.
+func hasLabels(have, want []*musterv1.Label) bool {
+	compareKey := func(l *musterv1.Label, key string) int { return strings.Compare(l.Key, key) }
+	for _, l := range want {
+		i, found := slices.BinarySearchFunc(have, l.Key, compareKey)
+		if !found || have[i].Value != l.Value {
+			return false
+		}
+	}
+	return true
+}
+
+// printObstacle returns the words that follow the number of hosts with an obstacle.
 func (d *demand) printObstacle(o obstacle) string {
-	switch need := d.Each.Times(d.ranks); o {
+	need := d.Each.Times(d.ranks)
+	switch o {
 	case isLostHost:
 		return "lost"
 	case isReservedHost:
@@ -242,11 +355,12 @@ func (d *demand) printObstacle(o obstacle) string {
 	case lacksUnixUser:
 		return "without its Unix user"
 	}
-	if o < lacksLabel && d.Needs[o-lacksFeature] == featureUnprivileged {
-		return "whose agent is old, or runs programs as root (it needs --user, or the owner a Unix user)"
-	}
 	if o < lacksLabel {
-		return "whose agent lacks the feature " + d.Needs[o-lacksFeature] + " (a newer one may have it)"
+		feature := d.Needs[o-lacksFeature]
+		if feature == featureUnprivileged {
+			return "whose agent is old, or runs programs as root (it needs --user, or the owner a Unix user)"
+		}
+		return "whose agent lacks the feature " + feature + " (a newer one may have it)"
 	}
 	if i := int(o - lacksLabel); i < len(d.On) {
 		return "without " + d.On[i].Key + "=" + d.On[i].Value
@@ -254,6 +368,7 @@ func (d *demand) printObstacle(o obstacle) string {
 	return "without " + d.Same
 }
 
+// printTooFewGPUs describes hosts with fewer than n GPUs, in the word that the spec uses for them.
 func (d *demand) printGPUs(n uint32) string {
 	switch {
 	case d.inDevices:
@@ -262,15 +377,4 @@ func (d *demand) printGPUs(n uint32) string {
 		return "without a GPU"
 	}
 	return "with fewer than " + plural(n, "GPU")
-}
-
-// hasLabels reports whether have, which is sorted by key, contains all of want.
-func hasLabels(have, want []*musterv1.Label) bool {
-	for _, l := range want {
-		i, found := slices.BinarySearchFunc(have, l.Key, func(h *musterv1.Label, key string) int { return strings.Compare(h.Key, key) })
-		if !found || have[i].Value != l.Value {
-			return false
-		}
-	}
-	return true
 }

@@ -10,100 +10,81 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file answers `muster explain`: why a world or a rank has its status, and what happens next.
+// The state stores no part of an answer, so the wording may change without a gate. Some phrases
+// come from the rules, though, such as the text of whyWaiting.
+//
+// The first case that applies decides what a request means:
+//
+//	the name belongs to                 the answer comes from
+//	a living world                      explainWorld, or explainMember for one rank
+//	an ended world (the latest)         explainEndedWorld
+//	a task or replica without a world   explainPart
+//	a job in the history                explainPast, in view_jobs.go
+//
+// An answer about a living world has five parts:
+//
+//	missing ranks   ranks that have not joined or started (listMissing)
+//	procs           the first unhealthy members, or the requested rank
+//	orders          the oldest orders that their addressees have not accepted (explainAllOrders)
+//	next actions    what the timers will do, and when (nextActions, explainNext)
+//	notes           sentences about anything unexpected (view_explain_notes.go)
+//
+// The caller holds the state's lock, so one call reads only the first explainStep ranks of a large
+// world. ExplainMore continues the list of missing ranks, and nothing else.
+//
+// See hosts_waiting.txt, starting.txt and restart_stalled.txt in testdata.
+
 const (
-	maxExplained       = 20 // procs, orders and missing hosts in an answer
-	maxExplainedEvents = 40
+	explainStep        = 4096    // ranks, places or hosts that one walk visits
+	maxExplained       = 20      // procs in an answer, and orders
+	maxExplainedEvents = 40      // events in an answer
 	maxExplainedRanks  = 4096    // missing ranks in an answer
-	explainStep        = 4096    // ranks of a role that one call visits, since its caller holds a lock
-	maxExplainRank     = 1 << 20 // missing ranks and hosts beyond it are only counted
-	maxStopOutcomes    = 1000    // targets on a page of ViewStop
+	maxExplainRank     = 1 << 20 // missing ranks from this rank on are only counted
 )
 
 // Explain reports why a world, or one of its members, has its present status, and what happens
 // next. The answer is nil if the world or member is unknown. If next is not 0, pass it to
 // ExplainMore to find more missing ranks.
 func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.ExplainResponse, next uint32) {
-	w, rec := s.worlds[q.GetWorld()], s.latestRecord(q.GetWorld())
+	rec := s.latestRecord(q.GetWorld())
 	if rec == nil {
-		return cmp.Or(s.explainPart(rights, q), s.explainPast(rights, q)), 0
+		if part := s.explainPart(rights, q); part != nil {
+			return part, 0
+		}
+		return s.explainPast(rights, q), 0
 	}
+
+	w := s.worlds[q.GetWorld()] // nil if the world has ended
 	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rights, rec).view()}
 	if !q.GetOmitEvents() {
 		events := s.Events(rec.Generation, 0)
 		r.Events = events[max(0, len(events)-maxExplainedEvents):]
 	}
-	if s.staged != nil {
-		note(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
-	}
-	if s.Braked() && w != nil {
-		note(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
-			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
-	}
-	if rec.UlimitsNote != "" {
-		note(r, "%s", rec.UlimitsNote)
-	}
-	if rec.LogFileNote != "" {
-		note(r, "%s", rec.LogFileNote)
-	}
-	if w == nil || !q.GetOneRank() {
-		s.explainRefused(r, rights, rec)
-	}
-	if w == nil {
-		r.Next = s.nextActions(rec)
-		s.explainUnconfirmed(r, rec)
-		s.explainNextRun(r, rights)
-		if q.GetOneRank() {
-			s.explainOutcome(r, rec, q.GetRank())
+	s.explainSuspendedTimers(r, w != nil)
+	explainStoredNotes(r, rec)
+	switch {
+	case w == nil:
+		s.explainEndedWorld(r, rights, q, rec)
+		return r, 0
+	case q.GetOneRank():
+		exists := s.explainMember(r, w, id.Worker(w.rec.World, q.GetRank()))
+		if !exists {
+			return nil, 0
 		}
 		return r, 0
-	}
-	if !q.GetOneRank() {
+	default:
+		s.explainRefused(r, rights, rec)
 		return r, s.explainWorld(r, w)
 	}
-	if !s.explainMember(r, w, id.Worker(w.rec.World, q.GetRank())) {
-		return nil, 0
-	}
-	return r, 0
 }
 
-// explainOutcome explains one rank of an ended world.
-func (s *State) explainOutcome(r *musterv1.ExplainResponse, w *musterv1.WorldRecord, rank uint32) {
-	if rec := s.outcomeOf(w, rank); rec != nil {
-		r.Procs = append(r.Procs, notedMember{rec: rec, ended: true}.view(s.calendar()))
-	} else {
-		note(r, "the rank was no member when the world ended, or its outcome is no longer kept")
-	}
-}
-
-// explainUnconfirmed notes that an ended world has not waited for some of its ranks.
-func (s *State) explainUnconfirmed(r *musterv1.ExplainResponse, w *musterv1.WorldRecord) {
-	op := s.stops[w.Stop]
-	if op == nil {
-		return
-	}
-	var first, count uint32
-	for _, t := range op.targets {
-		if t.Outcome == OutcomeNoAnswer && t.Proc.GetWorld() == w.World {
-			if count++; count == 1 {
-				first = t.Proc.GetRank()
-			}
-		}
-	}
-	if count > 0 {
-		note(r, "its stop has timed out: %s did not answer and may still run, such as rank %d", plural(count, "rank"), first)
-	}
-}
-
-func note(r *musterv1.ExplainResponse, format string, args ...any) {
-	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
-}
-
+// explainWorld explains a living world as a whole. Its result is that of ExplainMore.
 func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32) {
-	n, definite := wanted(w.rec.Spec)
-	if definite {
-		r.MissingCount = n - w.joined
+	if size, definite := wanted(w.rec.Spec); definite {
+		r.MissingCount = size - w.joined
 	}
-	if w.reserved.Len() > 0 || w.rec.Spec.GetExec() != nil {
+	if runsOnHosts := w.reserved.Len() > 0 || w.rec.Spec.GetExec() != nil; runsOnHosts {
 		r.Places = PlacesOf(w.rec)
 		r.MissingPlaces = r.Places - uint32(w.places.Len())
 	}
@@ -118,75 +99,13 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 		s.explainAllOrders(r, w)
 	}
 	r.Next = s.nextActions(w.rec)
-	s.explainRestart(r, w)
-	s.explainDrain(r, w)
-	explainRequeues(r, w.rec)
-	s.explainWarnings(r, w)
-	s.explainWaiting(r, w)
-	s.explainUnixUser(r, w)
-	s.explainSize(r, w)
-	explainPlaces(r, w)
-	s.explainTopology(r, w)
-	s.explainStandby(r, w)
-	s.explainGPUs(r, w)
+	s.addNotesOnWorld(r, w)
 	return next
 }
 
-// explainPlaces notes a division of the ranks that some programs do not expect.
-func explainPlaces(r *musterv1.ExplainResponse, w *world) {
-	hosts, places, least, greatest := map[uint32]bool{}, 0, uint32(maxPerHost), uint32(0)
-	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) bool {
-		from, to := RanksOf(w.rec, place)
-		hosts[p.Host], places, least, greatest = true, places+1, min(least, to-from), max(greatest, to-from)
-		return places < explainStep
-	})
-	if w.rec.ProcsPerHostChosen && w.rec.Spec.GetExec() != nil && least < greatest {
-		note(r, "its places are unequal, with %d to %d ranks, since no equal ones fitted; Lightning refuses that, and --procs-per-host prevents it",
-			least, greatest)
-	}
-	if len(hosts) < places {
-		note(r, "its %d places share %s, since no more had room: each acts as a node of its own, so LOCAL_RANK repeats; "+
-			"--distinct-hosts prevents that", places, plural(uint32(len(hosts)), "host"))
-	}
-}
-
-// explainTopology notes the first host of w that lacks a label of the setting topology.
-func (s *State) explainTopology(r *musterv1.ExplainResponse, w *world) {
-	keys, seen := Topology(s.core.Settings), 0
-	if len(keys) == 0 || OnlyReserved(w.rec.Spec) {
-		return
-	}
-	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
-		h := s.hostAt(p.Host)
-		for _, key := range keys {
-			if _, ok := LabelValue(h.labels, key); !ok {
-				note(r, "its host %s lacks the label %s of the setting topology; all such hosts count as one domain, however far apart", h.name, key)
-				return false
-			}
-		}
-		seen++
-		return seen < explainStep
-	})
-}
-
-// explainRestart says what follows when ranks have failed, are lost or stall.
-func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
-	if w.rec.Stop != 0 && w.rec.End == nil {
-		note(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
-	}
-	if stalled := w.rec.Stalled; stalled.GetNamed() {
-		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
-			note(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
-		}
-	}
-	for _, straggler := range s.stragglersOf(w) {
-		note(r, "%v", straggler)
-	}
-}
-
-// ExplainMore adds missing ranks to an answer of Explain about a world, from a rank on.
-// It returns the rank at which to continue, or 0 at the end. The counts in r stay as they are, and
-// it lists no more than they say.
+// ExplainMore adds missing ranks to an answer of Explain about a world, from a rank on. It returns
+// the rank at which to continue, or 0 at the end. The counts in r stay as they are, and the list
+// never grows beyond them.
 func (s *State) ExplainMore(r *musterv1.ExplainResponse, from uint32) (next uint32) {
 	w := s.byGeneration[r.GetWorld().GetGeneration()]
 	if w == nil || from >= maxExplainRank {
@@ -195,50 +114,32 @@ func (s *State) ExplainMore(r *musterv1.ExplainResponse, from uint32) (next uint
 	return s.listMissing(r, w, from)
 }
 
-// listMissing visits explainStep ranks. Its result is that of ExplainMore.
+// listMissing visits explainStep ranks, and adds the missing ones to r. Its result is that of
+// ExplainMore.
 func (s *State) listMissing(r *musterv1.ExplainResponse, w *world, from uint32) (next uint32) {
-	n, _ := wanted(w.rec.Spec) // 0 in an open world, where no rank is missing
-	to, mostRanks := from+explainStep, min(int(r.MissingCount), maxExplainedRanks)
-	ranks := slices.Collect(id.Ranks(r.Missing))
-	for rank := from; rank < min(n, to) && len(ranks) < mostRanks; rank++ {
+	size, _ := wanted(w.rec.Spec) // 0 in an open world, where no rank is missing
+	to := from + explainStep
+	limit := min(int(r.MissingCount), maxExplainedRanks)
+	missing := slices.Collect(id.Ranks(r.Missing))
+	for rank := from; rank < min(size, to) && len(missing) < limit; rank++ {
 		if slot, ok := w.members.at(rank); !ok || !countsForLive(s.recs.at(slot)) {
-			ranks = append(ranks, rank)
+			missing = append(missing, rank)
 		}
 	}
-	r.Missing = id.AppendRuns(nil, ranks)
-	if len(ranks) == mostRanks || to >= n {
+	r.Missing = id.AppendRuns(nil, missing)
+	if len(missing) == limit || to >= size {
 		return 0
 	}
 	return to
 }
 
-// explainWaiting notes why nothing happens although members are missing or unhealthy.
-func (s *State) explainWaiting(r *musterv1.ExplainResponse, w *world) {
-	exec := w.rec.Spec.GetExec()
-	switch {
-	case w.rec.Spec == nil:
-		note(r, "members have joined, but the world has not been created: nothing is started or evicted")
-	case w.rec.Stop != 0 || w.rec.PausedUntilNs != 0:
-	case len(w.vacant) > 0:
-		note(r, "it %s", s.whyWaiting(w))
-	case w.rec.AwaitsRoles:
-		note(r, "it has its hosts, and %s", s.whyAwaiting(w))
-	case exec != nil && w.rec.MasterPort == 0:
-		note(r, "the other hosts wait until that of rank 0 has reported the port at which the procs meet")
-	case w.reserved.Len() == 0 && r.MissingCount > 0 && exec == nil:
-		note(r, "the world has no program: its procs join by themselves")
-	}
-	if w.rec.Condition.Status == musterv1.Status_STATUS_UNHEALTHY && w.rec.Condition.WasLive && w.rec.Timeouts.EvictionNs == Never {
-		note(r, "its eviction timeout is off: it stays unhealthy until its members recover or an operator stops it")
-	}
-}
-
-// explainMember explains one member. It returns false if there can be no such member.
+// explainMember explains one rank of a living world. It returns false if the rank has no member,
+// and the world does not expect one.
 func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Seat) bool {
 	slot, rec := s.lookup(m)
 	if rec == nil {
-		n, definite := wanted(w.rec.Spec)
-		if !definite || m.Rank >= n {
+		size, definite := wanted(w.rec.Spec)
+		if !definite || m.Rank >= size {
 			return false
 		}
 		r.Missing, r.MissingCount = id.AppendRuns(nil, []uint32{m.Rank}), 1
@@ -246,28 +147,39 @@ func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Seat) 
 		return true
 	}
 	r.Procs = append(r.Procs, s.viewProc(w, slot))
+
 	orders := &oldestOrders{}
 	orders.add(m, s.pending[m])
 	if rec.isHosted() {
-		if h := s.hostOf(w, m.Rank); h != nil && rec.assigned() != musterv1.Assignment_STATE_ENDED {
-			s.explainHost(r, h)
-		}
 		s.addHostOrders(orders, w, m)
-		if !hasBegun(rec) && rec.order == 0 {
-			s.explainWaiting(r, w)
-		}
-		if rec.assigned() == musterv1.Assignment_STATE_STARTED && !hasBegun(rec) {
-			note(r, "its program runs, but has not joined yet (ready: join)")
-		}
-		s.explainWarningsOf(r, w, rec)
+		s.explainHostedRank(r, w, rec)
 	}
 	s.explainOrders(r, orders)
-	s.explainNext(r, Timer{Kind: TimerMember, Slot: slot, ID: rec.incarnation}, "it expires unless it reports before then")
-	s.explainNext(r, Timer{Kind: TimerDelivery, Slot: slot, ID: rec.incarnation}, "it counts as unreachable unless it accepts its orders or reports before then")
+
+	expiry := Timer{Kind: TimerMember, Slot: slot, ID: rec.incarnation}
+	s.explainNext(r, expiry, "it expires unless it reports before then")
+	delivery := Timer{Kind: TimerDelivery, Slot: slot, ID: rec.incarnation}
+	s.explainNext(r, delivery, "it counts as unreachable unless it accepts its orders or reports before then")
 	return true
 }
 
-// explainHost says when the host of a rank is given up, and the rank with it.
+// explainHostedRank adds the state of a rank's host, the reason why the rank has not begun, and the
+// warnings about its progress.
+func (s *State) explainHostedRank(r *musterv1.ExplainResponse, w *world, rec *record) {
+	if h := s.hostOf(w, rec.rank); h != nil && rec.assigned() != musterv1.Assignment_STATE_ENDED {
+		s.explainHost(r, h)
+	}
+	if !hasBegun(rec) && rec.order == 0 { // its host has no order to start it yet
+		s.explainWaiting(r, w)
+	}
+	if !hasBegun(rec) && rec.assigned() == musterv1.Assignment_STATE_STARTED {
+		note(r, "its program runs, but has not joined yet (ready: join)")
+	}
+	s.explainWarningsOf(r, w, rec)
+}
+
+// explainHost adds when the host of a rank will expire, and the rank with it. For a host that is
+// not alive, it adds the cause instead.
 func (s *State) explainHost(r *musterv1.ExplainResponse, h *host) {
 	rec := s.hostRecord(h)
 	if !rec.isAlive() {
@@ -275,25 +187,50 @@ func (s *State) explainHost(r *musterv1.ExplainResponse, h *host) {
 		note(r, "its host %s is %s: %s", h.name, strings.ToLower(HealthName(rec.health)), cause)
 		return
 	}
-	s.explainNext(r, Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}, "it is lost unless its host "+h.name+" reports before then")
+	expiry := Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}
+	s.explainNext(r, expiry, "it is lost unless its host "+h.name+" reports before then")
 }
 
-// explainNext adds what happens when the timer of a member ends, if it is set.
-func (s *State) explainNext(r *musterv1.ExplainResponse, t Timer, what string) {
-	if at, ok := s.Deadline(t); ok {
-		r.Next = append(r.Next, &musterv1.NextAction{AtNs: s.afterBrake(at), What: what})
+// explainEndedWorld explains an ended world, and the outcome of a rank if q names one.
+func (s *State) explainEndedWorld(
+	r *musterv1.ExplainResponse, rights Rights, q *musterv1.ExplainRequest, rec *musterv1.WorldRecord,
+) {
+	r.Next = s.nextActions(rec)
+	s.explainRefused(r, rights, rec)
+	s.explainUnconfirmed(r, rec)
+	s.explainNextRun(r, rights)
+	if q.GetOneRank() {
+		s.explainOutcome(r, rec, q.GetRank())
 	}
 }
 
-// afterBrake delays an expiry or an eviction while the brake is on.
-func (s *State) afterBrake(atNs int64) int64 {
-	if s.Braked() {
-		return max(atNs, s.BrakeEnds())
+// explainOutcome explains one rank of an ended world.
+func (s *State) explainOutcome(r *musterv1.ExplainResponse, w *musterv1.WorldRecord, rank uint32) {
+	if rec := s.outcomeOf(w, rank); rec != nil {
+		r.Procs = append(r.Procs, notedMember{rec: rec, ended: true}.view(s.calendar()))
+	} else {
+		note(r, "the rank was no member when the world ended, or its outcome is no longer kept")
 	}
-	return atNs
 }
 
-// nextActions returns what the cluster will do to a whole world, earliest first.
+// explainPart explains a task or replica of which the state has no world. It returns nil if the
+// caller sees no such task or replica, or asks for one of its ranks.
+func (s *State) explainPart(rights Rights, q *musterv1.ExplainRequest) *musterv1.ExplainResponse {
+	p, ok := s.visiblePart(rights, q.GetWorld())
+	if !ok || !p.exists() || q.GetOneRank() {
+		return nil
+	}
+	j := p.role.job.rec
+	view := &musterv1.WorldView{World: p.name(), Team: j.Team, Owner: j.Owner, Condition: s.conditionOfPart(p)}
+	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
+	note(r, "it is a %s of job %s, and has no world now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
+	return r
+}
+
+// Next actions.
+
+// nextActions returns what the cluster will do to a whole world, earliest first. The deadlines are
+// those of its stop operation and of the rows of worldTimers.
 func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAction) {
 	ended := s.byGeneration[rec.Generation] == nil
 	if at, ok := s.Deadline(Timer{Kind: TimerStop, ID: rec.Stop}); ok && !ended {
@@ -318,101 +255,98 @@ func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAct
 	return next
 }
 
+// explainNext adds the action at the deadline of a member's timer, if the timer has a deadline.
+func (s *State) explainNext(r *musterv1.ExplainResponse, t Timer, what string) {
+	if at, ok := s.Deadline(t); ok {
+		r.Next = append(r.Next, &musterv1.NextAction{AtNs: s.afterBrake(at), What: what})
+	}
+}
+
+// afterBrake returns the time of an expiry or an eviction, which the mass-expiry brake may delay.
+func (s *State) afterBrake(atNs int64) int64 {
+	if s.Braked() {
+		return max(atNs, s.BrakeEnds())
+	}
+	return atNs
+}
+
+// Pending orders.
+
+// explainAllOrders adds the pending orders that are about the first explainStep ranks of a world.
+func (s *State) explainAllOrders(r *musterv1.ExplainResponse, w *world) {
+	orders := &oldestOrders{}
+	visited := 0
+	for rank, slot := range w.members.from(0) {
+		visited++
+		if visited > explainStep {
+			note(r, "the world is large: the orders are those of its first %d ranks; explain a rank to see its own",
+				explainStep)
+			break
+		}
+		m := id.Worker(w.rec.World, rank)
+		orders.add(m, s.pending[m])
+		if s.recs.at(slot).isHosted() {
+			s.addHostOrders(orders, w, m)
+		}
+	}
+	s.explainOrders(r, orders)
+}
+
 // oldestOrders collects the maxExplained oldest pending orders and counts all of them.
 type oldestOrders struct {
 	count  uint32
-	oldest []addressed // ascending
+	oldest []addressed // oldest first
 }
 
+// addressedOrder is a pending order with its addressee.
 type addressed struct {
 	to id.Seat
 	pendingOrder
 }
 
-func (o *oldestOrders) add(to id.Seat, waiting []pendingOrder) {
-	o.count += uint32(len(waiting))
-	for _, d := range waiting {
-		i, _ := slices.BinarySearchFunc(o.oldest, d, func(a addressed, d pendingOrder) int { return comparePending(a.pendingOrder, d) })
+// add adds pending orders of one addressee, which must be sorted with the oldest first.
+func (o *oldestOrders) add(to id.Seat, pending []pendingOrder) {
+	o.count += uint32(len(pending))
+	byAge := func(a addressed, b pendingOrder) int { return comparePending(a.pendingOrder, b) }
+	for _, order := range pending {
+		i, _ := slices.BinarySearchFunc(o.oldest, order, byAge)
 		if i == maxExplained {
-			return
+			return // the remaining orders are even newer
 		}
-		o.oldest = slices.Insert(o.oldest, i, addressed{to, d})
+		o.oldest = slices.Insert(o.oldest, i, addressed{to, order})
 		o.oldest = o.oldest[:min(len(o.oldest), maxExplained)]
 	}
 }
 
-// explainAllOrders adds the pending orders that are about a world's ranks.
-func (s *State) explainAllOrders(r *musterv1.ExplainResponse, w *world) {
-	o := &oldestOrders{}
-	visited := 0
-	for rank, slot := range w.members.from(0) {
-		if visited++; visited > explainStep {
-			note(r, "the world is large: the orders are those of its first %d ranks; explain a rank to see its own", explainStep)
-			break
-		}
-		m := id.Worker(w.rec.World, rank)
-		o.add(m, s.pending[m])
-		if s.recs.at(slot).isHosted() {
-			s.addHostOrders(o, w, m)
-		}
-	}
-	s.explainOrders(r, o)
-}
-
 // addHostOrders adds the orders about a rank that its host has not accepted.
-func (s *State) addHostOrders(o *oldestOrders, w *world, m id.Seat) {
+func (s *State) addHostOrders(orders *oldestOrders, w *world, m id.Seat) {
 	h := s.hostOf(w, m.Rank)
 	if h == nil {
 		return
 	}
-	for _, d := range s.pending[h.seat()] {
-		if d.subject == m {
-			o.add(h.seat(), []pendingOrder{d})
+	for _, order := range s.pending[h.seat()] {
+		if order.subject == m {
+			orders.add(h.seat(), []pendingOrder{order})
 		}
 	}
 }
 
-func (s *State) explainOrders(r *musterv1.ExplainResponse, o *oldestOrders) {
-	r.OrderCount = o.count
-	for _, d := range o.oldest {
-		what := "end"
-		switch d.kind {
+// explainOrders puts the collected orders in the answer.
+func (s *State) explainOrders(r *musterv1.ExplainResponse, orders *oldestOrders) {
+	r.OrderCount = orders.count
+	for _, order := range orders.oldest {
+		due := &musterv1.DueOrder{Id: order.id, To: order.to.Ref(0), AgeNs: s.core.ClockNs - order.dueNs}
+		switch order.kind {
 		case orderSpawn:
-			what = fmt.Sprintf("start rank %d", d.subject.Rank)
+			due.What = fmt.Sprintf("start rank %d", order.subject.Rank)
 		case orderStopRank:
-			what = fmt.Sprintf("end rank %d", d.subject.Rank)
+			due.What = fmt.Sprintf("end rank %d", order.subject.Rank)
+		default: // orderStop
+			due.What = "end"
 		}
-		order := &musterv1.DueOrder{Id: d.id, To: d.to.Ref(0), What: what, AgeNs: s.core.ClockNs - d.dueNs}
-		if d.to.Role == musterv1.Role_ROLE_HOST {
-			order.Host = s.hostAt(d.to.Rank).name
+		if order.to.Role == musterv1.Role_ROLE_HOST {
+			due.Host = s.hostAt(order.to.Rank).name
 		}
-		r.Orders = append(r.Orders, order)
+		r.Orders = append(r.Orders, due)
 	}
-}
-
-// ViewStop returns a page of a stop operation; nil if the operation is unknown.
-func (s *State) ViewStop(rights Rights, q *musterv1.ViewStopRequest) *musterv1.ViewStopResponse {
-	op := s.stops[q.GetOperation()]
-	if op == nil {
-		return nil
-	}
-	r := &musterv1.ViewStopResponse{
-		Reason: op.rec.Reason, Done: op.rec.Done, Total: uint32(len(op.targets)), ClockNs: s.core.ClockNs, DeadlineNs: op.rec.DeadlineNs,
-		Number: s.core.Number,
-	}
-	if !rights.has(roleReader) || !rights.covers(op.rec.Team) { // it learns only when its own world is done
-		own := func(rec *musterv1.WorldRecord) bool { return rec.Stop == op.rec.Operation && s.sees(rights, rec) }
-		if !slices.ContainsFunc(s.ended, own) && !slices.ContainsFunc(unsorted(nil, s.worlds), func(w *world) bool { return own(w.rec) }) {
-			return nil
-		}
-		r.Reason, r.Total = "", 0
-		return r
-	}
-	from := min(int(q.GetSkip()), len(op.targets))
-	for _, t := range op.targets[from:min(from+maxStopOutcomes, len(op.targets))] {
-		r.Targets = append(r.Targets, &musterv1.StopOutcome{
-			Proc: t.Proc, Done: t.Done, Outcome: t.Outcome, Accepted: t.Accepted, ActorsStopped: t.ActorsStopped, ActorsAborted: t.ActorsAborted,
-		})
-	}
-	return r
 }

@@ -5,82 +5,200 @@ import (
 	"slices"
 	"strings"
 
+	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
-// explainGPUs notes a fault that w has outlived so far, and a host that it avoids after one.
-func (s *State) explainGPUs(r *musterv1.ExplainResponse, w *world) {
-	if c := s.expectedCause(w.rec); c != nil && w.rec.Stop == 0 {
-		note(r, "%s; the program runs on, and may hang", c.Text)
+// This file has the notes of Explain (view_explain.go). A note is a sentence that explains why
+// something expected does not happen, or that warns of a surprise. In a note, "it" is the world or
+// the rank that the request names.
+//
+// Each function checks one subject, independently of the others, and adds no note if all is as
+// usual. An answer has the notes in this order:
+//
+//	about a           notes
+//	world or rank     explainSuspendedTimers, explainStoredNotes, and then:
+//	living world      explainRefusedHost, the note of explainAllOrders, those of addNotesOnWorld
+//	missing rank      explainWaiting
+//	hosted rank       those of explainHostedRank
+//	ended world       those of explainEndedWorld
+//
+// The server adds further notes, such as the scheduler's reason why a world waits. It finds the
+// note with WaitsForTurn by its exact text, and replaces it.
+//
+// The last section finds the hosts that an array avoids, for the notes of listings and for the
+// scheduler.
+//
+// See drain_by.txt, requeue.txt, restart_warnings.txt, elastic_grows.txt, explain_topology.txt,
+// restart_standby.txt, lifetime_causes.txt and jobs_bad_host.txt in testdata.
+
+func note(r *musterv1.ExplainResponse, format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+// explainSuspendedTimers notes a restore or the mass-expiry brake, which suspend expiries and
+// evictions in the whole cluster. The brake only concerns a living world.
+func (s *State) explainSuspendedTimers(r *musterv1.ExplainResponse, isLiving bool) {
+	if s.staged != nil {
+		note(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
 	}
-	if len(w.vacant) > 0 && FledGPU(w.rec) {
-		h := s.pool.byName[w.rec.EarlierCauses[len(w.rec.EarlierCauses)-1].Machine]
-		if h != nil && HasSurvivorOf(h.rec, w.rec.World) {
-			note(r, "it avoids host %s, where SIGKILL has not ended one of its ranks", h.name)
-		}
+	if s.Braked() && isLiving {
+		note(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
+			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
 	}
 }
 
-// explainDrain notes what the next planned drain does to w.
+// explainStoredNotes adds the notes that the rules have stored in the record of a world.
+func explainStoredNotes(r *musterv1.ExplainResponse, rec *musterv1.WorldRecord) {
+	if rec.UlimitsNote != "" {
+		note(r, "%s", rec.UlimitsNote)
+	}
+	if rec.LogFileNote != "" {
+		note(r, "%s", rec.LogFileNote)
+	}
+}
+
+// explainRefusedHost notes one lost host that concerns a world and needs a new credential.
+func (s *State) explainRefused(r *musterv1.ExplainResponse, rights Rights, rec *musterv1.WorldRecord) {
+	if h := s.refusedHostOfWorld(rights, rec); h != nil {
+		text, _ := s.describeLoss(h)
+		note(r, "host %s is lost: %s", h.name, text)
+	}
+}
+
+// refusedHostOfWorld returns a lost host that the caller sees, and whose credential the cluster
+// refuses; nil if there is none. It prefers the host of the world's first cause. For a living
+// world it also searches the hosts that have one of its places, and those that the world awaits.
+func (s *State) refusedHostOfWorld(rights Rights, rec *musterv1.WorldRecord) *host {
+	isRefused := func(h *host) bool {
+		_, refused := s.describeLoss(h)
+		return refused && rights.seesHost(h)
+	}
+	if h := s.pool.byName[rec.FirstCause.GetMachine()]; h != nil && isRefused(h) {
+		return h
+	}
+	w := s.byGeneration[rec.Generation]
+	if w == nil || !s.pool.hasClosed(isLostHost) {
+		return nil
+	}
+	asks := demandOf(w)
+	visited := 0
+	for number := range s.pool.members.members.from(0) {
+		visited++
+		if visited > explainStep {
+			break
+		}
+		h := s.hostAt(number)
+		if h.closed != isLostHost {
+			continue
+		}
+		concernsWorld := s.hasPlaceOf(h, w) || w.awaitsLostHost(h, asks)
+		if concernsWorld && isRefused(h) {
+			return h
+		}
+	}
+	return nil
+}
+
+// awaitsLostHost reports whether w has a vacant place, and h is among the hosts that it could use.
+// asks is the demand of w.
+func (w *world) awaitsLostHost(h *host, asks *demand) bool {
+	_, suits := asks.suits(h)
+	if !suits || len(w.vacant) == 0 || !h.serves(w.rec.Team) {
+		return false
+	}
+	if !h.isReserved() {
+		return !OnlyReserved(w.rec.Spec)
+	}
+	namesWorld := func(r *musterv1.ReservedWorld) bool { return r.World == w.rec.World }
+	return slices.ContainsFunc(h.rec.Spec.GetWorlds(), namesWorld)
+}
+
+// describeLoss returns why a host is not alive. If the cluster refuses its credential, the text
+// also has the remedy. The state does not store that part, since a credential can end after the
+// loss.
+func (s *State) describeLoss(h *host) (text string, refused bool) {
+	rec := s.hostRecord(h)
+	text = rec.cause()
+	if !isLost(rec) {
+		return text, false
+	}
+	why := s.whyRefused(h)
+	if why == "" {
+		return text, false
+	}
+	if !strings.Contains(text, why) { // the stored cause may have it already
+		text += "; it cannot return, since " + why
+	}
+	return fmt.Sprintf("%s; start its agent with a new invitation or token for %s, from `muster access add`",
+		text, groupOf(h.rec.Owner)), true
+}
+
+// Notes on a living world.
+
+// addNotesOnWorld adds the notes on a living world as a whole. r must have its MissingCount.
+func (s *State) addNotesOnWorld(r *musterv1.ExplainResponse, w *world) {
+	s.explainRestart(r, w)
+	s.explainDrain(r, w)
+	explainRequeues(r, w.rec)
+	s.explainWarnings(r, w)
+	s.explainWaiting(r, w)
+	s.explainUnixUser(r, w)
+	s.explainSize(r, w)
+	explainPlaces(r, w)
+	s.explainTopology(r, w)
+	s.explainStandby(r, w)
+	s.explainGPUs(r, w)
+}
+
+// explainRestart notes a restart in progress, the rank that has stalled, and the stragglers.
+func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
+	if isRestarting := w.rec.Stop != 0 && w.rec.End == nil; isRestarting {
+		note(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
+	}
+	if stalled := w.rec.Stalled; stalled.GetNamed() {
+		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
+			note(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
+		}
+	}
+	for _, straggler := range s.stragglersOf(w) {
+		note(r, "%v", straggler)
+	}
+}
+
+// explainDrain notes what the next planned drain of one of its hosts does to w.
 func (s *State) explainDrain(r *musterv1.ExplainResponse, w *world) {
 	h, at := s.nextDrained(w)
 	if h == nil || w.rec.Stop != 0 {
 		return
 	}
-	fate := "it moves then, since it has reported no save"
+	var effect string
 	switch {
 	case s.endsBy(w, at):
-		fate = "its time limit ends before that"
+		effect = "its time limit ends before that"
 	case w.rec.Spec.GetRestart() == nil:
-		fate = "it is stopped then, since it has no restart policy"
+		effect = "it is stopped then, since it has no restart policy"
 	case w.rec.Move.GetNoticeNs() != 0:
-		fate = "it moves at the end of its next save, or else then"
+		effect = "it moves at the end of its next save, or else then"
+	default:
+		effect = "it moves then, since it has reported no save"
 	}
-	note(r, "its host %s is drained in %v; %s", h.name, s.drainIn(h), fate)
+	note(r, "its host %s is drained in %v; %s", h.name, s.drainIn(h), effect)
 }
 
-// explainUnixUser notes the hosts that w avoids.
-func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
-	var names []string
-	for _, h := range s.hostsWithoutUser(w) {
-		names = append(names, h.name)
-	}
-	if len(names) > 0 {
-		note(r, "it avoids %s, which cannot run programs as the Unix user %s", printNames(names), w.rec.UnixUser)
-	}
-}
-
-// explainSize notes what can change the size of an elastic world.
-func (s *State) explainSize(r *musterv1.ExplainResponse, w *world) {
-	e, n := w.rec.Spec.GetElastic(), Size(w.rec.Spec)
-	if e == nil || w.rec.End != nil {
-		return
-	}
-	text := fmt.Sprintf("it has %d of %d to %d ranks", n, e.MinProcs, e.MaxProcs)
-	switch {
-	case s.keepsMinimum(w):
-		text += ", and leaves the other room to the roles of its job that have yet to start"
-	case len(w.vacant) > 0:
-		text = fmt.Sprintf("it starts with as many of %d to %d ranks as fit", e.MinProcs, e.MaxProcs)
-	case w.rec.Growth != nil:
-		text += ", and " + describeGrowth(w.rec)
-	case MayGrow(w.rec):
-		text += ", and grows when there is room that no waiting world needs"
-	}
-	note(r, "%s", text)
-}
-
+// explainRequeues notes what happens at the time limit of a world that has asked for requeues.
 func explainRequeues(r *musterv1.ExplainResponse, w *musterv1.WorldRecord) {
-	if most := w.Spec.GetRequeueAtLimit(); w.Requeues < most {
+	allowed := w.Spec.GetRequeueAtLimit()
+	switch {
+	case w.Requeues < allowed:
 		note(r, "at its time limit it goes to the back of the queue with a fresh limit; it has used %d of %s",
-			w.Requeues, plural(most, "requeue"))
-	} else if most > 0 {
-		note(r, "it has used its %s, so it fails at its time limit", plural(most, "requeue"))
+			w.Requeues, plural(allowed, "requeue"))
+	case allowed > 0:
+		note(r, "it has used its %s, so it fails at its time limit", plural(allowed, "requeue"))
 	}
 }
 
-// explainWarnings notes the first rank with each kind of warning, among the first explainStep ranks
-// of w, and counts the others.
+// explainWarnings is explainWarningsOf for the first explainStep ranks of a world with a program.
 func (s *State) explainWarnings(r *musterv1.ExplainResponse, w *world) {
 	if w.rec.Spec.GetExec() == nil {
 		return
@@ -88,7 +206,8 @@ func (s *State) explainWarnings(r *musterv1.ExplainResponse, w *world) {
 	var recs []*record
 	visited := 0
 	for _, slot := range w.members.from(0) {
-		if visited++; visited > explainStep {
+		visited++
+		if visited > explainStep {
 			break
 		}
 		if rec := s.recs.at(slot); rec.extras().progress != nil {
@@ -98,15 +217,18 @@ func (s *State) explainWarnings(r *musterv1.ExplainResponse, w *world) {
 	s.explainWarningsOf(r, w, recs...)
 }
 
-// explainWarningsOf is explainWarnings for some ranks of w.
+// explainWarningsOf notes two warnings about running ranks: the progress is unreadable, or the
+// first step is overdue. Each note names the first such rank, and counts the others.
 func (s *State) explainWarningsOf(r *musterv1.ExplainResponse, w *world, recs ...*record) {
 	var unreadable, overdue []*record
 	for _, rec := range recs {
-		switch p := rec.extras().progress; {
-		case !rec.isRunning():
-		case p.GetUnreadable() != "":
+		if !rec.isRunning() {
+			continue
+		}
+		switch progress := rec.extras().progress; {
+		case progress.GetUnreadable() != "":
 			unreadable = append(unreadable, rec)
-		case p.GetNoStepSinceNs() != 0:
+		case progress.GetNoStepSinceNs() != 0:
 			overdue = append(overdue, rec)
 		}
 	}
@@ -118,7 +240,7 @@ func (s *State) explainWarningsOf(r *musterv1.ExplainResponse, w *world, recs ..
 	}
 }
 
-// nameFirst returns "rank 3 on b", and how many other ranks there are.
+// nameFirstRank returns "rank 3 on b" for the first of some ranks, and counts the others.
 func nameFirst(recs []*record) string {
 	name := fmt.Sprintf("rank %d on %s", recs[0].rank, recs[0].machine())
 	if len(recs) > 1 {
@@ -127,12 +249,124 @@ func nameFirst(recs []*record) string {
 	return name
 }
 
-// Hosts park and wake processes by themselves, and the state has no record of them. A host without
-// the feature only starts more slowly, so a world does not need it.
+// explainWaiting notes why nothing happens although members are missing or unhealthy.
+func (s *State) explainWaiting(r *musterv1.ExplainResponse, w *world) {
+	s.explainWhyNotStarted(r, w)
+	c := w.rec.Condition
+	if c.Status == musterv1.Status_STATUS_UNHEALTHY && c.WasLive && w.rec.Timeouts.EvictionNs == Never {
+		note(r, "its eviction timeout is off: it stays unhealthy until its members recover or an operator stops it")
+	}
+}
 
-const featureStandby = "standby" // it knows Exec.Standby
+// explainWhyNotStarted notes the first reason why hosts do not start the ranks of w.
+func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
+	if w.rec.Spec == nil {
+		note(r, "members have joined, but the world has not been created: nothing is started or evicted")
+		return
+	}
+	if w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 {
+		return // no start is expected during a stop or a pause
+	}
+	hasProgram := w.rec.Spec.GetExec() != nil
+	switch {
+	case len(w.vacant) > 0:
+		note(r, "it %s", s.whyWaiting(w))
+	case w.rec.AwaitsRoles:
+		note(r, "it has its hosts, and %s", s.whyAwaiting(w))
+	case hasProgram && w.rec.MasterPort == 0:
+		note(r, "the other hosts wait until that of rank 0 has reported the port at which the procs meet")
+	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:
+		note(r, "the world has no program: its procs join by themselves")
+	}
+}
 
-// explainStandby notes the first host of w that parks no processes.
+// describeAwaitedRoles names the roles of its job that w waits for.
+func (s *State) whyAwaiting(w *world) string {
+	r, _ := s.roleOf(w.rec)
+	return "starts when these roles are live: " + printNames(r.awaitedRoles())
+}
+
+// explainUnixUser notes the hosts that w avoids because they lack its Unix user.
+func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
+	var names []string
+	for _, h := range s.hostsWithoutUser(w) {
+		names = append(names, h.name)
+	}
+	if len(names) > 0 {
+		note(r, "it avoids %s, which cannot run programs as the Unix user %s", printNames(names), w.rec.UnixUser)
+	}
+}
+
+// explainSize notes the size of an elastic world, and what can change that size.
+func (s *State) explainSize(r *musterv1.ExplainResponse, w *world) {
+	elastic := w.rec.Spec.GetElastic()
+	if elastic == nil || w.rec.End != nil {
+		return
+	}
+	text := fmt.Sprintf("it has %d of %d to %d ranks", Size(w.rec.Spec), elastic.MinProcs, elastic.MaxProcs)
+	switch {
+	case s.keepsMinimum(w):
+		text += ", and leaves the other room to the roles of its job that have yet to start"
+	case len(w.vacant) > 0: // the present size may still change, so this note omits it
+		text = fmt.Sprintf("it starts with as many of %d to %d ranks as fit", elastic.MinProcs, elastic.MaxProcs)
+	case w.rec.Growth != nil:
+		text += ", and " + describeGrowth(w.rec)
+	case MayGrow(w.rec):
+		text += ", and grows when there is room that no waiting world needs"
+	}
+	note(r, "%s", text)
+}
+
+// explainPlaces notes two layouts that some programs do not expect: places of unequal sizes that
+// the cluster has chosen, and several places on one host.
+func explainPlaces(r *musterv1.ExplainResponse, w *world) {
+	hosts := map[uint32]bool{}
+	places := 0
+	least, greatest := uint32(maxPerHost), uint32(0) // ranks in a place
+	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) bool {
+		from, to := RanksOf(w.rec, place)
+		least, greatest = min(least, to-from), max(greatest, to-from)
+		hosts[p.Host] = true
+		places++
+		return places < explainStep
+	})
+	if w.rec.ProcsPerHostChosen && w.rec.Spec.GetExec() != nil && least < greatest {
+		note(r, "its places are unequal, with %d to %d ranks, since no equal ones fitted; Lightning refuses that, and --procs-per-host prevents it",
+			least, greatest)
+	}
+	if len(hosts) < places {
+		note(r, "its %d places share %s, since no more had room: each acts as a node of its own, so LOCAL_RANK repeats; "+
+			"--distinct-hosts prevents that", places, plural(uint32(len(hosts)), "host"))
+	}
+}
+
+// explainTopology notes the first host of w that lacks a label of the setting topology.
+func (s *State) explainTopology(r *musterv1.ExplainResponse, w *world) {
+	keys := Topology(s.core.Settings)
+	if len(keys) == 0 || OnlyReserved(w.rec.Spec) {
+		return
+	}
+	visited := 0
+	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
+		h := s.hostAt(p.Host)
+		for _, key := range keys {
+			if _, ok := LabelValue(h.labels, key); !ok {
+				note(r, "its host %s lacks the label %s of the setting topology; all such hosts count as one domain, however far apart",
+					h.name, key)
+				return false
+			}
+		}
+		visited++
+		return visited < explainStep
+	})
+}
+
+// featureStandby is declared by an agent that supports Exec.Standby. Hosts park and wake processes
+// by themselves, and the state has no record of those. A host without the feature only starts
+// ranks more slowly, so a world does not need the feature.
+const featureStandby = "standby"
+
+// explainStandby notes the first host that parks no processes, although w asks for a standby.
 func (s *State) explainStandby(r *musterv1.ExplainResponse, w *world) {
 	if !w.rec.Spec.GetExec().GetStandby() {
 		return
@@ -140,118 +374,93 @@ func (s *State) explainStandby(r *musterv1.ExplainResponse, w *world) {
 	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) bool {
 		h := s.hostAt(p.Host)
 		if h.lacks(featureStandby) {
-			note(r, "its ranks on %s start cold, since that agent lacks the feature %s; upgrade it, or use --needs %[2]s", h.name, featureStandby)
+			note(r, "its ranks on %s start cold, since that agent lacks the feature %s; upgrade it, or use --needs %[2]s",
+				h.name, featureStandby)
 			return false
 		}
 		return place < explainStep
 	})
 }
 
-// explainPart explains a task or replica of which no world is known; nil if there is none.
-func (s *State) explainPart(rights Rights, q *musterv1.ExplainRequest) *musterv1.ExplainResponse {
-	p, ok := s.visiblePart(rights, q.GetWorld())
-	if !ok || !p.exists() || q.GetOneRank() {
-		return nil
+// explainGPUs notes a fault of a GPU that w has survived so far. If such a fault has ended the last
+// attempt, it notes that w avoids the host while an old rank still runs there.
+func (s *State) explainGPUs(r *musterv1.ExplainResponse, w *world) {
+	if c := s.expectedCause(w.rec); c != nil && w.rec.Stop == 0 {
+		note(r, "%s; the program runs on, and may hang", c.Text)
 	}
-	j := p.role.job.rec
-	view := &musterv1.WorldView{World: p.name(), Team: j.Team, Owner: j.Owner, Condition: s.conditionOfPart(p)}
-	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
-	note(r, "it is a %s of job %s, and has no world now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
-	return r
-}
-
-// explainNextRun notes that a job will create another world with the name of an ended one.
-func (s *State) explainNextRun(r *musterv1.ExplainResponse, rights Rights) {
-	if p, ok := s.visiblePart(rights, r.World.World); ok && p.awaitsTurn() {
-		note(r, "this is an earlier run: the %s of job %s with this name waits for its turn", p.kind(), p.role.job.name())
-	}
-}
-
-// describeLoss returns why a host is not alive. If the cluster refuses its credential, the text
-// also has the remedy. That part is not stored, since a credential can end after the loss.
-func (s *State) describeLoss(h *host) (text string, refused bool) {
-	rec := s.hostRecord(h)
-	if text = rec.cause(); !isLost(rec) {
-		return text, false
-	}
-	why := s.whyRefused(h)
-	if why == "" {
-		return text, false
-	}
-	if !strings.Contains(text, why) {
-		text += "; it cannot return, since " + why
-	}
-	return fmt.Sprintf("%s; start its agent with a new invitation or token for %s, from `muster access add`", text, groupOf(h.rec.Owner)), true
-}
-
-// explainRefused notes one lost host that needs a new credential: that of the first cause, one with
-// a place of the world, or one for which the world waits.
-func (s *State) explainRefused(r *musterv1.ExplainResponse, rights Rights, rec *musterv1.WorldRecord) {
-	noted := func(h *host) bool {
-		text, refused := s.describeLoss(h)
-		if !refused || !rights.seesHost(h) {
-			return false
+	if len(w.vacant) > 0 && FledGPU(w.rec) {
+		lastCause := w.rec.EarlierCauses[len(w.rec.EarlierCauses)-1]
+		if h := s.pool.byName[lastCause.Machine]; h != nil && HasSurvivorOf(h.rec, w.rec.World) {
+			note(r, "it avoids host %s, where SIGKILL has not ended one of its ranks", h.name)
 		}
-		note(r, "host %s is lost: %s", h.name, text)
-		return true
 	}
-	w, first := s.byGeneration[rec.Generation], s.pool.byName[rec.FirstCause.GetMachine()]
-	if first != nil && noted(first) || w == nil || !s.pool.hasClosed(isLostHost) {
+}
+
+// Notes on an ended world.
+
+// explainUnconfirmed notes the ranks that had not answered when the stop of their world timed out.
+func (s *State) explainUnconfirmed(r *musterv1.ExplainResponse, w *musterv1.WorldRecord) {
+	op := s.stops[w.Stop]
+	if op == nil {
 		return
 	}
-	asks, visited := demandOf(w), 0
-	isOwn := func(p *musterv1.PlaceRecord) bool { return p.World == rec.World }
-	isReserved := func(r *musterv1.ReservedWorld) bool { return r.World == rec.World }
-	awaits := func(h *host) bool {
-		_, suits := asks.suits(h)
-		return suits && len(w.vacant) > 0 && h.serves(rec.Team) &&
-			(!h.isReserved() && !OnlyReserved(rec.Spec) || slices.ContainsFunc(h.rec.Spec.GetWorlds(), isReserved))
-	}
-	for number := range s.pool.members.members.from(0) {
-		h := s.hostAt(number)
-		if visited++; visited > explainStep || h.closed == isLostHost && (slices.ContainsFunc(h.places, isOwn) || awaits(h)) && noted(h) {
-			return
+	var first, count uint32
+	for _, t := range op.targets {
+		if t.Outcome == OutcomeNoAnswer && t.Proc.GetWorld() == w.World {
+			if count == 0 {
+				first = t.Proc.GetRank()
+			}
+			count++
 		}
 	}
-}
-
-// whyAwaiting names the roles that a world waits for.
-func (s *State) whyAwaiting(w *world) string {
-	r, _ := s.roleOf(w.rec)
-	return "starts when these roles are live: " + printNames(r.awaitedRoles())
-}
-
-// describeMpirun completes the order of a rank.
-func describeMpirun(w *world, order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
-	switch {
-	case !order.Exec.GetMpirun():
-	case order.Proc.Rank > 0:
-		order.Hang = nil // it may never report progress
-	default:
-		for place := range order.Places {
-			from, to := RanksOf(w.rec, place)
-			order.MpirunSlots = append(order.MpirunSlots, to-from)
-		}
+	if count > 0 {
+		note(r, "its stop has timed out: %s did not answer and may still run, such as rank %d",
+			plural(count, "rank"), first)
 	}
-	return order
 }
 
-// Suspects is the hosts on which the tasks of an array only fail.
+// explainNextRun notes that a job will create another world with the name of the ended world.
+func (s *State) explainNextRun(r *musterv1.ExplainResponse, rights Rights) {
+	if p, ok := s.visiblePart(rights, r.World.World); ok && p.awaitsTurn() {
+		note(r, "this is an earlier run: the %s of job %s with this name waits for its turn",
+			p.kind(), p.role.job.name())
+	}
+}
+
+// The hosts that an array avoids. The rules record on which hosts its tasks have failed
+// (rules_bad_hosts.go). Such a host is only a suspect, since the program may fail everywhere.
+// Listings show a suspect as avoided once a task runs or has completed on another host.
+
+// Suspects describes the hosts on which at least FailuresToAvoid tasks of an array have failed, and
+// none has completed.
 type Suspects struct {
 	Hosts []string
-	// These say what its tasks do on other hosts. Without either, the program may be at fault.
+	// RunsElsewhere and CompletedElsewhere report whether a task runs, or has completed, on another
+	// host. If both are false, the program may be at fault.
 	RunsElsewhere, CompletedElsewhere bool
-	// OnlySinceNs is the time of the first failure if all were on one host; else 0.
+	// OnlySinceNs is the time of the first failure if all failures were on one host; else 0.
 	OnlySinceNs int64
 }
 
-// suspectsOfArray also looks for a running task, since a bad host can fail all others before the
-// first one completes.
-func (s *State) suspectsOfArray(j *job) (found Suspects) {
-	if found.Hosts = j.suspectHosts(); len(found.Hosts) == 0 {
+// suspectsOf returns the suspects of the array to which w belongs, for the scheduler. The result is
+// empty if w has a host or belongs to no job.
+func (s *State) suspectsOf(w *world) Suspects {
+	r, _ := s.roleOf(w.rec)
+	if r == nil || w.places.Len() > 0 {
+		return Suspects{}
+	}
+	return s.suspectsOfArray(r.job)
+}
+
+// suspectsOfArray returns the suspects of an array. It also searches for a task that runs
+// elsewhere, since a bad host can fail all other tasks before the first task completes.
+func (s *State) suspectsOfArray(j *job) Suspects {
+	found := Suspects{Hosts: j.suspectHosts()}
+	if len(found.Hosts) == 0 {
 		return found
 	}
-	if found.CompletedElsewhere = len(j.rec.TaskHosts.Completed) > 0; len(j.rec.TaskHosts.Failing) == 1 {
+	found.CompletedElsewhere = len(j.rec.TaskHosts.Completed) > 0
+	if len(j.rec.TaskHosts.Failing) == 1 {
 		found.OnlySinceNs = nonZero(j.rec.FirstCause.GetAtNs())
 	}
 	j.roles[0].worlds.Scan(func(_ uint32, w *world) bool {
@@ -262,7 +471,7 @@ func (s *State) suspectsOfArray(j *job) (found Suspects) {
 	return found
 }
 
-// avoidedHosts returns the suspects of an array whose tasks do better elsewhere.
+// avoidedHosts returns the suspects of an array if its tasks do better elsewhere; else nil.
 func (s *State) avoidedHosts(j *job) []string {
 	if found := s.suspectsOfArray(j); found.RunsElsewhere || found.CompletedElsewhere {
 		return found.Hosts
@@ -270,22 +479,17 @@ func (s *State) avoidedHosts(j *job) []string {
 	return nil
 }
 
-// suspectsOf returns those of the array of a task that has no host.
-func (s *State) suspectsOf(w *world) Suspects {
-	r, _ := s.roleOf(w.rec)
-	if r == nil || w.places.Len() > 0 {
-		return Suspects{}
-	}
-	return s.suspectsOfArray(r.job)
-}
-
-// avoiders returns the living arrays that a reader may see, by the hosts that they avoid.
+// arraysByAvoidedHost returns, by the name of a host, the living arrays that avoid the host. It
+// lists only arrays that the reader may see, and at most maxAvoidedBy for each host.
 func (s *State) avoiders(r Rights) map[string][]string {
 	arrays := map[string][]string{}
 	s.jobs.byName.Scan(func(name string, j *job) bool {
-		if !j.hasEnded() && r.seesJob(j.rec.Team, j.rec.Generation) {
-			for _, host := range s.avoidedHosts(j) {
-				arrays[host] = append(arrays[host], name)[:min(len(arrays[host])+1, maxAvoidedBy)]
+		if j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {
+			return true
+		}
+		for _, host := range s.avoidedHosts(j) {
+			if len(arrays[host]) < maxAvoidedBy {
+				arrays[host] = append(arrays[host], name)
 			}
 		}
 		return true
@@ -293,7 +497,9 @@ func (s *State) avoiders(r Rights) map[string][]string {
 	return arrays
 }
 
-// DescribeAvoided says why an array avoids some hosts. It continues a sentence about that array.
+// DescribeAvoided returns why an array avoids some hosts, as the rest of a sentence about the
+// array.
 func DescribeAvoided(hosts []string) string {
-	return "avoids " + printNames(hosts) + ", where at least " + plural(FailuresToAvoid, "task") + " have failed and none has completed"
+	return "avoids " + printNames(hosts) + ", where at least " + plural(FailuresToAvoid, "task") +
+		" have failed and none has completed"
 }

@@ -8,9 +8,25 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// The output of programs is not part of the state: each host keeps the logs of its runs. A run is
+// one start of a rank's program, and the number of its spawn order identifies it. This file answers
+// the questions of the leader's service for output (system/output):
+//
+//	Which runs write output now?                    RunningOutput, HasRank
+//	Which host can serve the log of a run?          HostOfOutput
+//	May a host send output in the name of a run?    AttributeOutput
+//	May a host delete the logs of a world?          LogFates
+//
+// A host deletes logs only on evidence. That the state lacks a world is no evidence: the state may
+// belong to another cluster, or be older than the world. The evidence is the event of the world's
+// drop. If the cluster has dropped that event too, a world of this epoch has at least ended.
+// fateOfLogs has the cases.
+//
+// No script shows these reads. The tests of LogFates are in query_log_fates_test.go.
+
 // RunningOutput returns up to limit runs that hosts have now, of the ranks [from, to) of a
-// generation. It has visited the ranks below next. The attempt of a run is 0 unless it is the
-// present one.
+// generation. It has visited the ranks below next, and at most explainStep of them. The attempt of
+// a run is 0 unless the run belongs to the present attempt.
 func (s *State) RunningOutput(generation uint64, from, to uint32, limit int) (runs []*musterv1.OutputRun, next uint32) {
 	w := s.byGeneration[generation]
 	if w == nil || w.places.Len() == 0 {
@@ -18,22 +34,35 @@ func (s *State) RunningOutput(generation uint64, from, to uint32, limit int) (ru
 	}
 	visited := 0
 	for rank, slot := range w.members.from(from) {
-		if visited++; rank >= to || len(runs) == limit || visited > explainStep {
+		visited++
+		if rank >= to || len(runs) == limit || visited > explainStep {
 			return runs, min(rank, to)
 		}
-		if rec, h := s.recs.at(slot), s.hostOf(w, rank); rec.isRunning() && h != nil {
-			run := &musterv1.OutputRun{World: w.rec.World, Generation: generation, Rank: rank, Order: rec.spawnedBy(), Machine: h.name, Owner: h.rec.Owner}
-			if run.Order >= w.rec.AttemptNumber {
-				run.Attempt = w.rec.Attempt
-			}
-			runs = append(runs, run)
+		rec, h := s.recs.at(slot), s.hostOf(w, rank)
+		if !rec.isRunning() || h == nil {
+			continue
 		}
+		run := &musterv1.OutputRun{
+			World: w.rec.World, Generation: generation, Rank: rank, Order: rec.spawnedBy(),
+			Machine: h.name, Owner: h.rec.Owner,
+		}
+		if run.Order >= w.rec.AttemptNumber {
+			run.Attempt = w.rec.Attempt
+		}
+		runs = append(runs, run)
 	}
 	return runs, to
 }
 
-// HostOfOutput returns the host that has the output of a run; nil if it is not alive, or its name
-// belongs to another identity now.
+// HasRank reports whether a world with a spec can have a rank. Any rank is possible if the world is
+// open or the spec is nil.
+func HasRank(spec *musterv1.WorldSpec, rank uint32) bool {
+	_, definite := wanted(spec)
+	return !definite || rank < MaxSize(spec)
+}
+
+// HostOfOutput returns the host that has the output of a run. The result is nil if that host is not
+// alive, or if its name belongs to another identity now.
 func (s *State) HostOfOutput(run *musterv1.OutputRun) *musterv1.ProcRef {
 	h := s.pool.byName[run.GetMachine()]
 	if h == nil || h.rec.Owner != run.GetOwner() || !s.hostRecord(h).isAlive() {
@@ -42,31 +71,32 @@ func (s *State) HostOfOutput(run *musterv1.OutputRun) *musterv1.ProcRef {
 	return s.hostRecord(h).ref()
 }
 
-// AttributeOutput fills in the leader's fields of a run that a host claims. It reports whether the
-// host may have had the run, and whether it has it now.
+// AttributeOutput checks a run for which a host sends output, and fills in the leader's fields of
+// the run. It reports whether the host may have had the run, and whether the host has it now.
+//
+// The state has the host of a run only while the run lasts. So for an earlier run the result is
+// possible but not certain, and the caller needs other proof.
 func (s *State) AttributeOutput(host *musterv1.ProcRef, run *musterv1.OutputRun) (possible, certain bool) {
-	h, rec := s.hostAt(host.GetRank()), s.Record(AllRights(), run.World, run.Generation)
-	if h == nil || rec == nil || id.MemberOf(s.hostRecord(h).ref()) != id.MemberOf(host) || !h.serves(rec.Team) ||
-		run.Order < rec.Created || run.Order > cmp.Or(rec.Ended, s.core.Number) {
+	h := s.hostAt(host.GetRank())
+	rec := s.Record(AllRights(), run.World, run.Generation)
+	if h == nil || rec == nil {
 		return false, false
 	}
-	run.World, run.Generation, run.Created, run.Machine, run.Owner = rec.World, rec.Generation, rec.Created, h.name, h.rec.Owner
-	if _, rank := s.lookup(id.Worker(run.World, run.Rank)); rank.isRunning() && rank.spawnedBy() == run.Order {
-		own := s.hostOf(s.worlds[run.World], run.Rank) == h
-		return own, own
+	isPresentIncarnation := id.MemberOf(s.hostRecord(h).ref()) == id.MemberOf(host)
+	wasOrderedWhileWorldLived := rec.Created <= run.Order && run.Order <= cmp.Or(rec.Ended, s.core.Number)
+	if !isPresentIncarnation || !h.serves(rec.Team) || !wasOrderedWhileWorldLived {
+		return false, false
 	}
-	return true, false
-}
+	run.World, run.Generation, run.Created = rec.World, rec.Generation, rec.Created
+	run.Machine, run.Owner = h.name, h.rec.Owner
 
-// HasRank reports whether a world with a spec, which may be nil, can have a rank.
-func HasRank(spec *musterv1.WorldSpec, rank uint32) bool {
-	_, definite := wanted(spec)
-	return !definite || rank < MaxSize(spec)
+	_, member := s.lookup(id.Worker(run.World, run.Rank))
+	if stillRuns := member.isRunning() && member.spawnedBy() == run.Order; !stillRuns {
+		return true, false
+	}
+	runsOnHost := s.hostOf(s.worlds[run.World], run.Rank) == h
+	return runsOnHost, runsOnHost
 }
-
-// A host deletes logs only on evidence. That the state lacks a world is none: it may be that of
-// another cluster, or older than the world. The evidence is the event of the world's drop. If the
-// cluster no longer keeps that, a world that was created in this epoch has at least ended.
 
 // LogFates returns the fates of worlds whose logs a host has; nil if there is no such host.
 func (s *State) LogFates(host *musterv1.ProcRef, worlds []*musterv1.LogFatesQuery_World) *musterv1.LogFates {
@@ -75,35 +105,57 @@ func (s *State) LogFates(host *musterv1.ProcRef, worlds []*musterv1.LogFatesQuer
 		return nil
 	}
 	out := &musterv1.LogFates{
-		Epoch: s.core.Epoch, LastDropped: s.core.LastWorldDropped, ExpiredBeforeNs: s.core.ClockNs - s.core.Settings.GetRetentionNs(),
+		Epoch:           s.core.Epoch,
+		LastDropped:     s.core.LastWorldDropped,
+		ExpiredBeforeNs: s.core.ClockNs - s.core.Settings.GetRetentionNs(),
 	}
 	records := s.recordsOf(worlds)
 	drops := s.dropsOf(worlds, records)
-	for _, w := range worlds {
-		fate := &musterv1.LogFates_Fate{}
-		rec, e := records[w.GetGeneration()], drops[w.GetGeneration()]
-		ours := w.GetClusterId() == s.core.ClusterId && w.GetCreated() >= s.core.Epoch
-		switch {
-		case rec != nil && rec.Created == w.GetCreated() && h.serves(rec.Team):
-			fate.Kind = musterv1.LogFates_KIND_KEPT
-		case ours && w.GetCreated() > s.core.Number: // this leader is outdated
-			fate.Kind = musterv1.LogFates_KIND_KEPT
-		case rec != nil, e != nil && !h.serves(e.Team):
-		case e.GetDrop() != nil && e.Drop.Created == w.GetCreated() && !e.Drop.Displaced:
-			fate.Kind = musterv1.LogFates_KIND_GONE
-		case e.GetDrop() != nil && e.Drop.Created == w.GetCreated():
-			fate.Kind, fate.EndedByNs = musterv1.LogFates_KIND_DROPPED, e.ClockNs-min(max(e.Drop.AgeNs, 0), maxClock)
-		case ours && e != nil && e.Drop == nil: // under the rules of version 1
-			fate.Kind, fate.EndedByNs = musterv1.LogFates_KIND_DROPPED, e.ClockNs
-		case ours && e == nil && w.GetCreated() <= s.core.EventsDropped && len(s.events.cluster) > 0:
-			fate.Kind, fate.EndedByNs = musterv1.LogFates_KIND_DROPPED, s.events.cluster[0].ClockNs
-		}
-		out.Fates = append(out.Fates, fate)
+	for _, asked := range worlds {
+		kind, endedByNs := s.fateOfLogs(h, asked, records[asked.GetGeneration()], drops[asked.GetGeneration()])
+		out.Fates = append(out.Fates, &musterv1.LogFates_Fate{Kind: kind, EndedByNs: endedByNs})
 	}
 	return out
 }
 
-// recordsOf returns an entry for the generation of each world: its record, or nil.
+// fateOfLogs decides the fate of one world for host h. The first case that applies decides.
+// KIND_UNSPECIFIED means that there is no evidence. With KIND_DROPPED, the world had ended by
+// endedByNs, and its retention may still last.
+//
+// rec is the record of the generation, and event is the event of its drop. Either may be nil, or
+// belong to another world, since generations repeat in other clusters and after a restore. The
+// number at which a world was created distinguishes such worlds.
+func (s *State) fateOfLogs(
+	h *host, asked *musterv1.LogFatesQuery_World, rec *musterv1.WorldRecord, event *musterv1.Event,
+) (kind musterv1.LogFates_Kind, endedByNs int64) {
+	created := asked.GetCreated()
+	isOfThisEpoch := asked.GetClusterId() == s.core.ClusterId && created >= s.core.Epoch
+	dropIsOfWorld := event.GetDrop() != nil && event.Drop.Created == created
+	eventWasDropped := event == nil && created <= s.core.EventsDropped
+	switch {
+	case rec != nil && rec.Created == created && h.serves(rec.Team):
+		return musterv1.LogFates_KIND_KEPT, 0
+	case isOfThisEpoch && created > s.core.Number: // the world is newer than this outdated leader
+		return musterv1.LogFates_KIND_KEPT, 0
+	case rec != nil: // the record belongs to another world, or to a team that the host does not serve
+		return musterv1.LogFates_KIND_UNSPECIFIED, 0
+	case event != nil && !h.serves(event.Team):
+		return musterv1.LogFates_KIND_UNSPECIFIED, 0
+	case dropIsOfWorld && !event.Drop.Displaced: // the world was deleted, or its retention has passed
+		return musterv1.LogFates_KIND_GONE, 0
+	case dropIsOfWorld: // the record was dropped early, since too many worlds had ended
+		return musterv1.LogFates_KIND_DROPPED, event.ClockNs - min(max(event.Drop.AgeNs, 0), maxClock)
+	case isOfThisEpoch && event != nil && event.Drop == nil: // rules of version 1 describe no drop
+		return musterv1.LogFates_KIND_DROPPED, event.ClockNs
+	case isOfThisEpoch && eventWasDropped && len(s.events.cluster) > 0: // before the oldest event
+		return musterv1.LogFates_KIND_DROPPED, s.events.cluster[0].ClockNs
+	default:
+		return musterv1.LogFates_KIND_UNSPECIFIED, 0
+	}
+}
+
+// recordsByGeneration returns an entry for the generation of each world: the record of the living
+// or ended world, or nil.
 func (s *State) recordsOf(worlds []*musterv1.LogFatesQuery_World) map[uint64]*musterv1.WorldRecord {
 	if len(worlds) == 0 {
 		return nil
@@ -123,16 +175,20 @@ func (s *State) recordsOf(worlds []*musterv1.LogFatesQuery_World) map[uint64]*mu
 	return records
 }
 
-// dropsOf returns the events that dropped the generations without a record.
-func (s *State) dropsOf(worlds []*musterv1.LogFatesQuery_World, records map[uint64]*musterv1.WorldRecord) map[uint64]*musterv1.Event {
-	drops, missing := map[uint64]*musterv1.Event{}, 0
+// dropEventsByGeneration returns the events that dropped the worlds whose entries in records are
+// nil. It searches from the newest event, and stops when it has found them all.
+func (s *State) dropsOf(
+	worlds []*musterv1.LogFatesQuery_World, records map[uint64]*musterv1.WorldRecord,
+) map[uint64]*musterv1.Event {
+	withoutRecord := 0
 	for _, w := range worlds {
 		if records[w.GetGeneration()] == nil {
-			missing++
+			withoutRecord++
 		}
 	}
+	drops := map[uint64]*musterv1.Event{}
 	for _, e := range slices.Backward(s.events.cluster) {
-		if len(drops) == missing {
+		if len(drops) == withoutRecord {
 			break
 		}
 		if e.Kind != musterv1.Event_KIND_WORLD_DROPPED {

@@ -12,8 +12,27 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file has four reports on the ranks of a world. A world can have a million ranks, and the
+// caller holds the state's lock, so each call visits a limited number:
+//
+//	report        shows                                        ranks in one call
+//	Roll          all ranks, grouped by state and by machine   rollStep; ContinueRoll adds more
+//	Supervision   the unhealthy members, or all, in detail     the first MaxPage
+//	ViewStop      the targets of a stop, and their outcomes    a page of maxStopOutcomes
+//	Stragglers    the ranks whose steps are too slow           the first explainStep of a world
+//
+// Like a Page (view_worlds.go), a Roll and a Supervision build their messages without the lock.
+//
+// A roll is a roll call: it visits the ranks in ascending order, and joins adjacent ranks with
+// equal states into spans. So the answer for a large, healthy world has a few bytes. The state can
+// change between two steps of a roll, so its ranks are not all as of one number.
+//
+// The last function, describeMpirun, completes the spawn order of a rank for view_orders.go.
+//
+// See shared_events.txt, supervision.txt, hosts_stop.txt and restart_stragglers.txt in testdata.
+
 const (
-	// rollStep is about how many ranks one call visits, since its caller holds a lock.
+	// rollStep is about how many ranks one step of a roll visits.
 	rollStep = MaxPage
 	// spanBytes is the most that a span adds to an answer, besides the name of a machine.
 	spanBytes = 20
@@ -22,13 +41,13 @@ const (
 // Roll collects the states of all ranks of a world, in steps between which its reader releases the
 // lock. One goroutine may use it while others use the State.
 type Roll struct {
-	answer       *musterv1.RanksResponse
+	answer       *musterv1.RanksResponse // its NextRank is where the next step begins
 	withMachines bool
 	states       spans[rankState]
 	machines     spans[string]
-	bytes        int
-	most         int     // of answer.Earliest
-	sinceMs      []int64 // of answer.Earliest
+	bytes        int     // the most that the spans add to the answer
+	most         int     // the limit on the length of answer.Earliest
+	sinceMs      []int64 // for each rank in answer.Earliest, when it failed or was lost
 }
 
 // rankState is what the ranks of a group have in common.
@@ -38,39 +57,7 @@ type rankState struct {
 	failedActors bool
 }
 
-// span is adjacent ranks with one value.
-type span[T comparable] struct {
-	value    T
-	from, to uint32
-}
-
-type spans[T comparable] []span[T]
-
-// extend adds a rank to the last span, if it belongs there.
-func (s spans[T]) extend(rank uint32, value T) bool {
-	if n := len(s) - 1; n >= 0 && s[n].to == rank && s[n].value == value {
-		s[n].to++
-		return true
-	}
-	return false
-}
-
-// grouped returns each value once with its packed ranks, in order of their first ranks.
-func (s spans[T]) grouped() (values []T, runs [][]byte) {
-	index := map[T]int{}
-	var ends []uint32
-	for _, one := range s {
-		i, ok := index[one.value]
-		if !ok {
-			i, index[one.value] = len(values), len(values)
-			values, runs, ends = append(values, one.value), append(runs, nil), append(ends, 0)
-		}
-		runs[i], ends[i] = id.AppendRun(runs[i], one.from-ends[i], one.to-one.from), one.to
-	}
-	return values, runs
-}
-
-// Roll takes the first step. It returns nil if the caller sees no such world.
+// Roll begins a roll, and takes its first step. It returns nil if the caller sees no such world.
 func (s *State) Roll(rights Rights, q *musterv1.RanksRequest) *Roll {
 	rec := s.latestRecord(q.GetWorld())
 	if q.GetGeneration() != 0 {
@@ -79,8 +66,11 @@ func (s *State) Roll(rights Rights, q *musterv1.RanksRequest) *Roll {
 	if rec == nil || rec.World != q.GetWorld() || !s.sees(rights, rec) {
 		return nil
 	}
-	r := &Roll{answer: &musterv1.RanksResponse{Generation: rec.Generation, Number: s.core.Number, NextRank: q.FromRank}, withMachines: q.Machines}
-	r.most = int(q.Earliest)
+	r := &Roll{
+		answer:       &musterv1.RanksResponse{Generation: rec.Generation, Number: s.core.Number, NextRank: q.FromRank},
+		withMachines: q.Machines,
+		most:         int(q.Earliest),
+	}
 	s.ContinueRoll(r)
 	return r
 }
@@ -88,125 +78,173 @@ func (s *State) Roll(rights Rights, q *musterv1.RanksRequest) *Roll {
 // More reports whether ContinueRoll can add to this page.
 func (r *Roll) More() bool { return r.answer.NextRank != 0 && r.bytes < pageBytes }
 
-// ContinueRoll takes another step, also if the world has ended meanwhile.
+// ContinueRoll takes another step, also if the world has ended meanwhile. A restore ends the roll,
+// since its generation can then belong to another world.
 func (s *State) ContinueRoll(r *Roll) {
-	from, visited := r.answer.NextRank, 0
-	r.answer.NextRank = 0
-	if r.answer.Number < s.core.Epoch { // after a restore the generation can be another world
+	from := r.answer.NextRank
+	r.answer.NextRank = 0 // the roll is over, unless the step stops early
+	if wasRestored := r.answer.Number < s.core.Epoch; wasRestored {
 		return
 	}
 	if w := s.byGeneration[r.answer.Generation]; w != nil {
 		s.rollMembers(r, w, from)
 	}
-	for _, p := range s.outcomes.from(r.answer.Generation, from) {
-		if visited += len(p.FateIndexes); visited > rollStep || r.bytes >= pageBytes {
-			r.answer.NextRank = firstRank(p)
-			return
-		}
-		i, numbers, sinceMs := 0, p.Numbers, int64(0)
-		for rank := range id.Ranks(p.Ranks) {
-			if r.most > 0 {
-				var step int64
-				for range 3 { // the last number of a rank is its time
-					var n int
-					step, n = binary.Varint(numbers)
-					numbers = numbers[n:]
-				}
-				sinceMs += step
-			}
-			if f := p.Fates[p.FateIndexes[i]]; rank >= from {
-				if r.lists(f.Health) {
-					r.addEarliest(rank, sinceMs)
-				}
-				r.add(rank, rankState{health: f.Health, state: f.State}, &p.Machines[p.MachineIndexes[i]])
-			}
-			i++
-		}
-	}
+	s.rollOutcomes(r, from) // only an ended world has outcomes
 }
 
-// rollMembers is a step in a living world. It reads the records in batches, so that their cache
-// misses overlap (BenchmarkRoll).
+// rollMembers takes a step in a living world. Reading records is the slow part (BenchmarkRoll). So
+// the step skips the records of Alive members if they all have one state, and the request asks for
+// no machines. It reads other records in batches, so that their cache misses overlap.
 func (s *State) rollMembers(r *Roll, w *world, from uint32) {
-	const batch = 200
-	var recs [batch]*record
-	var states [batch]rankState
-	n, visited := 0, 0
-	usual, uniform := w.aliveState()
+	const batchSize = 200
+	var batch [batchSize]*record
+	var states [batchSize]rankState
+	batched := 0
 	flush := func() {
-		for i, rec := range recs[:n] {
+		// The first loop loads the records, and the second loop their extras.
+		for i, rec := range batch[:batched] {
 			states[i].health, states[i].state = rec.health, rec.assigned()
 		}
-		for i, rec := range recs[:n] {
+		for i, rec := range batch[:batched] {
 			states[i].failedActors = rec.isAlive() && rec.extra != nil && rec.extra.failedActorCount > 0
 		}
-		for i, rec := range recs[:n] {
+		for i, rec := range batch[:batched] {
 			r.add(rec.rank, states[i], rec.machineName)
 			if r.lists(states[i].health) {
 				r.addEarliest(rec.rank, rec.extras().sinceMs)
 			}
 		}
-		n = 0
+		batched = 0
 	}
+
+	aliveState, uniform := w.aliveState()
+	skipsAliveRecords := uniform && !r.withMachines
+	visited := 0
 	for rank, slot, ok := w.members.next(from); ok; rank, slot, ok = w.members.next(rank + 1) {
-		if visited++; visited > rollStep || r.bytes >= pageBytes {
+		visited++
+		if visited > rollStep || r.bytes >= pageBytes {
 			r.answer.NextRank = rank
 			break
 		}
-		if uniform && !r.withMachines && s.alive[slot] != 0 {
-			flush()
-			r.add(rank, usual, nil)
-			more := w.members.aliveRun(s.alive, rank+1, rollStep-visited)
-			rank, visited = rank+uint32(more), visited+more
+		if skipsAliveRecords && s.alive[slot] != 0 {
+			flush() // ranks must be added in order
+			r.add(rank, aliveState, nil)
+			// The Alive ranks that follow without a gap join the same span.
+			following := w.members.aliveRun(s.alive, rank+1, rollStep-visited)
+			rank += uint32(following)
+			visited += following
 			r.states[len(r.states)-1].to = rank + 1
 			continue
 		}
-		recs[n] = s.recs.at(slot)
-		if n++; n == batch {
+		batch[batched] = s.recs.at(slot)
+		batched++
+		if batched == batchSize {
 			flush()
 		}
 	}
 	flush()
 }
 
-// aliveState returns the state of the members that are Alive, if all have the same one. Their
-// records then need not be read.
+// aliveState returns the state of the members that are Alive. It is valid only if uniform is true,
+// which means that all of them have this state.
 func (w *world) aliveState() (state rankState, uniform bool) {
 	state.health = musterv1.Health_HEALTH_ALIVE
 	if w.alive.started > 0 {
 		state.state = musterv1.Assignment_STATE_STARTED
 	}
-	return state, w.alive.withFailedActors == 0 && (w.alive.started == 0 || w.alive.started == w.alive.all)
+	allOrNoneStarted := w.alive.started == 0 || w.alive.started == w.alive.all
+	return state, allOrNoneStarted && w.alive.withFailedActors == 0
 }
 
+// rollOutcomes takes a step in an ended world, whose outcomes are stored in parts
+// (store_outcomes.go). A step ends only between two parts.
+func (s *State) rollOutcomes(r *Roll, from uint32) {
+	visited := 0
+	for _, part := range s.outcomes.from(r.answer.Generation, from) {
+		visited += len(part.FateIndexes)
+		if visited > rollStep || r.bytes >= pageBytes {
+			r.answer.NextRank = firstRank(part)
+			return
+		}
+		r.addOutcomes(part, from)
+	}
+}
+
+// addOutcomes adds the ranks of a part, from a rank on. Unlike unpackPart, it builds no records.
+func (r *Roll) addOutcomes(part *musterv1.EndedRanks, from uint32) {
+	numbers := part.Numbers
+	var sinceMs int64
+	i := 0
+	for rank := range id.Ranks(part.Ranks) {
+		if r.most > 0 {
+			// Each rank has three varints. The last is its time, as the difference from the
+			// previous rank, so the ranks below from must be decoded too.
+			var difference int64
+			for range 3 {
+				var size int
+				difference, size = binary.Varint(numbers)
+				numbers = numbers[size:]
+			}
+			sinceMs += difference
+		}
+		if rank >= from {
+			f := part.Fates[part.FateIndexes[i]]
+			if r.lists(f.Health) {
+				r.addEarliest(rank, sinceMs)
+			}
+			r.add(rank, rankState{health: f.Health, state: f.State}, &part.Machines[part.MachineIndexes[i]])
+		}
+		i++
+	}
+}
+
+// add adds a rank that is greater than all earlier ranks. machine may be nil.
 func (r *Roll) add(rank uint32, state rankState, machine *string) {
-	if !r.states.extend(rank, state) {
+	extended := r.states.extend(rank, state)
+	if !extended {
 		r.states = append(r.states, span[rankState]{state, rank, rank + 1})
 		r.bytes += spanBytes
 	}
-	if r.withMachines && pointedAt(machine) != "" && !r.machines.extend(rank, *machine) {
+	if !r.withMachines || pointedAt(machine) == "" {
+		return
+	}
+	extended = r.machines.extend(rank, *machine)
+	if !extended {
 		r.machines = append(r.machines, span[string]{*machine, rank, rank + 1})
 		r.bytes += spanBytes + len(*machine)
 	}
 }
 
-// lists reports whether a rank with some health may be among the earliest.
+// mayListAsEarliest reports whether the request asks for the ranks that failed or were lost first,
+// and a rank with this health is such a rank.
 func (r *Roll) lists(h musterv1.Health) bool {
-	return r.most > 0 && (h == musterv1.Health_HEALTH_FAILED || h == musterv1.Health_HEALTH_EXPIRED || h == musterv1.Health_HEALTH_CONNECTION_FAILURE)
+	switch h {
+	case musterv1.Health_HEALTH_FAILED, musterv1.Health_HEALTH_EXPIRED, musterv1.Health_HEALTH_CONNECTION_FAILURE:
+		return r.most > 0
+	default:
+		return false
+	}
 }
 
+// addEarliest inserts a rank into answer.Earliest, after the ranks with the same or an earlier
+// time. A full list drops its latest rank.
 func (r *Roll) addEarliest(rank uint32, sinceMs int64) {
-	if i, _ := slices.BinarySearch(r.sinceMs, sinceMs+1); i < r.most {
-		keep := min(len(r.sinceMs), r.most-1)
-		r.sinceMs, r.answer.Earliest = slices.Insert(r.sinceMs[:keep], i, sinceMs), slices.Insert(r.answer.Earliest[:keep], i, rank)
+	i, _ := slices.BinarySearch(r.sinceMs, sinceMs+1)
+	if i >= r.most {
+		return
 	}
+	keep := min(len(r.sinceMs), r.most-1)
+	r.sinceMs = slices.Insert(r.sinceMs[:keep], i, sinceMs)
+	r.answer.Earliest = slices.Insert(r.answer.Earliest[:keep], i, rank)
 }
 
 // Answer builds the message. Call it once.
 func (r *Roll) Answer() *musterv1.RanksResponse {
 	states, runs := r.states.grouped()
 	for i, s := range states {
-		r.answer.Groups = append(r.answer.Groups, &musterv1.RanksResponse_Group{Health: s.health, State: s.state, FailedActors: s.failedActors, Ranks: runs[i]})
+		r.answer.Groups = append(r.answer.Groups, &musterv1.RanksResponse_Group{
+			Health: s.health, State: s.state, FailedActors: s.failedActors, Ranks: runs[i],
+		})
 	}
 	names, runs := r.machines.grouped()
 	for i, name := range names {
@@ -215,26 +253,59 @@ func (r *Roll) Answer() *musterv1.RanksResponse {
 	return r.answer
 }
 
+// span is the adjacent ranks [from, to), which have one value.
+type span[T comparable] struct {
+	value    T
+	from, to uint32
+}
+
+// spans is a list of spans in ascending order.
+type spans[T comparable] []span[T]
+
+// extend adds a rank to the last span if the rank follows that span and has its value. It reports
+// whether it has added the rank.
+func (s spans[T]) extend(rank uint32, value T) bool {
+	if last := len(s) - 1; last >= 0 && s[last].to == rank && s[last].value == value {
+		s[last].to++
+		return true
+	}
+	return false
+}
+
+// grouped returns each value once, in the order of its first rank. runs[i] has the ranks with
+// values[i], encoded as in RankRuns.runs.
+func (s spans[T]) grouped() (values []T, runs [][]byte) {
+	index := map[T]int{}
+	var ends []uint32 // of the last span of each value
+	for _, one := range s {
+		i, known := index[one.value]
+		if !known {
+			i = len(values)
+			index[one.value] = i
+			values, runs, ends = append(values, one.value), append(runs, nil), append(ends, 0)
+		}
+		gap, length := one.from-ends[i], one.to-one.from
+		runs[i] = id.AppendRun(runs[i], gap, length)
+		ends[i] = one.to
+	}
+	return values, runs
+}
+
 // Supervision lists the members of a world as of one number: all of them, or those that are
 // unhealthy. It refers to records, which never change, so a reader can release its lock before it
 // builds the Answer. One goroutine may use it while others use the State.
 type Supervision struct {
 	answer   *musterv1.WorldSupervisionResponse
 	calendar calendar
-	members  []notedMember // supervised or not
+	members  []notedMember // Answer omits those that are not supervised
 }
 
-type notedMember struct {
-	rec        *record
-	lastReport int64
-	waits      bool // for a host, since its world has given up the one that rec names
-	ended      bool // its world has ended, so it has no last report
-}
-
-// Supervision lists the unhealthy members of a world, or with all, every member: at most MaxPage,
-// in order of rank.
+// Supervision lists the unhealthy members of a world, or every supervised member if all is true.
+// It visits at most MaxPage members, in order of rank.
 func (s *State) Supervision(name string, all bool) *Supervision {
-	r := &musterv1.WorldSupervisionResponse{Number: s.core.Number, Known: musterv1.WorldSupervisionResponse_KNOWN_UNKNOWN}
+	r := &musterv1.WorldSupervisionResponse{
+		Number: s.core.Number, Known: musterv1.WorldSupervisionResponse_KNOWN_UNKNOWN,
+	}
 	v := &Supervision{answer: r, calendar: s.calendar()}
 	w := s.worlds[name]
 	if w == nil {
@@ -284,13 +355,56 @@ func (w *world) unhealthyMembers() iter.Seq2[uint32, Slot] {
 	}
 }
 
-// Programs that do not wait for each other show by their steps which one is slow. In others, each
-// step takes all ranks as long as the slowest one, so their steps cannot tell.
+// maxStopOutcomes is the number of targets on a page of ViewStop.
+const maxStopOutcomes = 1000
+
+// ViewStop returns a page of a stop operation; nil if the operation is unknown.
+//
+// Only a reader of the operation's team gets the reason and the targets. Another caller that sees
+// one of the stopped worlds only learns the deadline, and whether the operation is done. For all
+// other callers the operation is unknown.
+func (s *State) ViewStop(rights Rights, q *musterv1.ViewStopRequest) *musterv1.ViewStopResponse {
+	op := s.stops[q.GetOperation()]
+	if op == nil {
+		return nil
+	}
+	r := &musterv1.ViewStopResponse{
+		Done: op.rec.Done, DeadlineNs: op.rec.DeadlineNs, ClockNs: s.core.ClockNs, Number: s.core.Number,
+	}
+	if readsTeam := rights.has(roleReader) && rights.covers(op.rec.Team); !readsTeam {
+		if !s.seesWorldOfStop(rights, op.rec.Operation) {
+			return nil
+		}
+		return r
+	}
+	r.Reason = op.rec.Reason
+	r.Total = uint32(len(op.targets))
+	from := min(int(q.GetSkip()), len(op.targets))
+	to := min(from+maxStopOutcomes, len(op.targets))
+	for _, t := range op.targets[from:to] {
+		r.Targets = append(r.Targets, &musterv1.StopOutcome{
+			Proc: t.Proc, Done: t.Done, Outcome: t.Outcome, Accepted: t.Accepted,
+			ActorsStopped: t.ActorsStopped, ActorsAborted: t.ActorsAborted,
+		})
+	}
+	return r
+}
+
+// seesWorldOfStop reports whether the caller sees a world that an operation stops or has stopped.
+func (s *State) seesWorldOfStop(rights Rights, operation uint64) bool {
+	isSeen := func(rec *musterv1.WorldRecord) bool { return rec.Stop == operation && s.sees(rights, rec) }
+	return slices.ContainsFunc(s.ended, isSeen) ||
+		slices.ContainsFunc(unsorted(nil, s.worlds), func(w *world) bool { return isSeen(w.rec) })
+}
+
+// Stragglers. If the ranks of a program do not wait for each other, their steps show which rank is
+// slow. In other programs each step takes as long as on the slowest rank, so no straggler is found.
 
 const (
-	// slowFactor is how many times as long as those of the others the steps of a straggler take.
+	// slowFactor is the least ratio of a straggler's time for a step to the median time.
 	slowFactor = 1.5
-	// leastLag is how far a straggler is behind the others. So one slow step does not make one.
+	// leastLag is the least time by which a straggler is behind the median rank. So one slow step
+	// does not make a rank a straggler.
 	leastLag = 60 * second
 	// maxStragglers is the number of stragglers that are named for a world.
 	maxStragglers = 5
@@ -307,35 +421,18 @@ type Straggler struct {
 	Behind uint64
 }
 
-// Factor returns how many times as long its steps take as those of the others.
-func (g Straggler) Factor() float64 { return float64(g.StepTimeNs) / float64(g.OthersNs) }
-
-func (g Straggler) String() string {
-	return fmt.Sprintf("rank %d on %s needs %v for a step, and most others %v; it is %d steps behind", g.Rank, g.Machine,
-		roundStep(g.StepTimeNs), roundStep(g.OthersNs), g.Behind)
-}
-
-// roundStep rounds to three digits or so.
-func roundStep(ns int64) time.Duration {
-	unit := time.Duration(1)
-	for d := time.Duration(ns); d >= 1000*unit; {
-		unit *= 10
-	}
-	return time.Duration(ns).Round(unit)
-}
-
 // Stragglers returns the stragglers of some worlds, from a name on. next is the name from which to
-// continue; empty = there are no more. It visits few ranks, since its caller holds a lock.
+// continue; it is empty at the end. One call visits few ranks, since its caller holds a lock.
 func (s *State) Stragglers(from string) (found []Straggler, next string) {
-	cost := explainStep
+	visitsLeft := explainStep // each world and each of its ranks is a visit
 	for name, w := range s.worldsFrom(from) {
-		if cost <= 0 {
+		if visitsLeft <= 0 {
 			return found, name
 		}
-		cost--
+		visitsLeft--
 		if w.rec.StepNs != 0 {
 			found = append(found, s.stragglersOf(w)...)
-			cost -= w.members.len()
+			visitsLeft -= w.members.len()
 		}
 	}
 	return found, ""
@@ -346,85 +443,89 @@ func (s *State) stragglersOf(w *world) (found []Straggler) {
 	if w.rec.StepNs == 0 {
 		return nil // no rank reports steps
 	}
-	var times []int64
-	var steps []uint64
-	visited := 0
-	for rank, slot := range w.members.from(0) {
-		if visited++; visited > explainStep {
-			break
-		}
-		rec := s.recs.at(slot)
+	stepping := s.steppingRanks(w)
+	if len(stepping) == 0 {
+		return nil
+	}
+	usualNs, usualStep := medianProgress(stepping)
+	for _, rec := range stepping {
 		p := rec.extras().progress
-		if p == nil || p.StepTimeNs == 0 || !rec.isAlive() {
+		isSlow := float64(p.StepTimeNs) >= slowFactor*float64(usualNs)
+		if !isSlow || p.Step >= usualStep {
 			continue
 		}
-		times, steps = append(times, p.StepTimeNs), append(steps, p.Step)
-		found = append(found, Straggler{World: w.rec.World, Rank: rank, Machine: rec.machine(), StepTimeNs: p.StepTimeNs, Behind: p.Step})
+		behind := usualStep - p.Step
+		if lagNs := float64(behind) * float64(usualNs); lagNs >= float64(leastLag) {
+			found = append(found, Straggler{
+				World: w.rec.World, Rank: rec.rank, Machine: rec.machine(),
+				StepTimeNs: p.StepTimeNs, OthersNs: usualNs, Behind: behind,
+			})
+		}
 	}
-	if len(found) == 0 {
-		return nil
+	slices.SortStableFunc(found, func(a, b Straggler) int { return cmp.Compare(b.StepTimeNs, a.StepTimeNs) })
+	return found[:min(len(found), maxStragglers)]
+}
+
+// steppingRanks returns those of the first explainStep ranks of w that are Alive, and whose time
+// for a step is known.
+func (s *State) steppingRanks(w *world) (recs []*record) {
+	visited := 0
+	for _, slot := range w.members.from(0) {
+		visited++
+		if visited > explainStep {
+			break
+		}
+		if rec := s.recs.at(slot); rec.isAlive() && rec.extras().progress.GetStepTimeNs() != 0 {
+			recs = append(recs, rec)
+		}
+	}
+	return recs
+}
+
+// medianProgress returns the median time for a step, and the median step that some ranks have
+// reached. Of two middle values it takes that of the faster rank. recs must not be empty.
+func medianProgress(recs []*record) (stepTimeNs int64, step uint64) {
+	times, steps := make([]int64, len(recs)), make([]uint64, len(recs))
+	for i, rec := range recs {
+		p := rec.extras().progress
+		times[i], steps[i] = p.StepTimeNs, p.Step
 	}
 	slices.Sort(times)
 	slices.Sort(steps)
-	usual, reached := times[(len(times)-1)/2], steps[len(steps)/2] // of two ranks, those of the faster one
-	found = slices.DeleteFunc(found, func(g Straggler) bool {
-		return float64(g.StepTimeNs) < slowFactor*float64(usual) || g.Behind >= reached || float64(reached-g.Behind)*float64(usual) < float64(leastLag)
-	})
-	slices.SortStableFunc(found, func(a, b Straggler) int { return cmp.Compare(b.StepTimeNs, a.StepTimeNs) })
-	found = found[:min(len(found), maxStragglers)]
-	for i := range found {
-		found[i].OthersNs, found[i].Behind = usual, reached-found[i].Behind
-	}
-	return found
+	return times[(len(times)-1)/2], steps[len(steps)/2]
 }
 
-// Locate returns the address of the worker that holds p's seat, whatever incarnation p names. A
-// worker without an address has that of its world.
-func (s *State) Locate(p *musterv1.ProcRef) *musterv1.Located {
-	m := id.SeatOf(p)
-	out := &musterv1.Located{Proc: m.Ref(0)}
-	if rec := s.holder(m); rec != nil {
-		out.Proc, out.Address = rec.ref(), rec.address()
-	}
-	if w := s.worlds[m.World]; w != nil {
-		out.Address = cmp.Or(out.Address, w.rec.Spec.GetAddress())
-	}
-	return out
+// Factor returns the ratio of the straggler's time for a step to that of the others.
+func (g Straggler) Factor() float64 { return float64(g.StepTimeNs) / float64(g.OthersNs) }
+
+func (g Straggler) String() string {
+	return fmt.Sprintf("rank %d on %s needs %v for a step, and most others %v; it is %d steps behind",
+		g.Rank, g.Machine, roundStep(g.StepTimeNs), roundStep(g.OthersNs), g.Behind)
 }
 
-// Addressee returns the worker that receives a message for p, with its present incarnation. If
-// there is none, it returns the reason instead, also in words. If p names an incarnation, only that
-// one can receive it.
-func (s *State) Addressee(p *musterv1.ProcRef) (to *musterv1.ProcRef, delivery musterv1.Delivery, why string) {
-	m := id.SeatOf(p)
-	rec := s.holder(m)
-	if rec == nil {
-		delivery, why = s.whyVacant(m)
-		return nil, delivery, why
+// roundStep rounds the time of a step to three significant digits.
+func roundStep(ns int64) time.Duration {
+	d := time.Duration(ns)
+	unit := time.Duration(1)
+	for d >= 1000*unit {
+		unit *= 10
 	}
-	if named := p.GetIncarnation(); named != 0 && named != rec.incarnation {
-		return nil, musterv1.Delivery_DELIVERY_SUPERSEDED,
-			fmt.Sprintf("%s now is incarnation %d, not %d", m, rec.incarnation, named)
-	}
-	if rec.mode() != musterv1.Mode_MODE_DETACHED {
-		switch rec.health {
-		case musterv1.Health_HEALTH_FAILED, musterv1.Health_HEALTH_COMPLETED, musterv1.Health_HEALTH_STOPPED:
-			return nil, musterv1.Delivery_DELIVERY_ENDED, fmt.Sprintf("%s is %s", m, HealthName(rec.health))
-		}
-		if rec.isHosted() && !rec.claimed {
-			return nil, musterv1.Delivery_DELIVERY_NOT_JOINED,
-				fmt.Sprintf("a host runs %s, and its program has not joined", m)
-		}
-	}
-	return rec.ref(), musterv1.Delivery_DELIVERY_UNSPECIFIED, ""
+	return d.Round(unit)
 }
 
-func (s *State) whyVacant(m id.Seat) (musterv1.Delivery, string) {
-	if s.worlds[m.World] != nil {
-		return musterv1.Delivery_DELIVERY_UNKNOWN_PROC, m.String() + " has not joined"
+// describeMpirun adapts the spawn order of a rank if its world uses mpirun, and returns the order.
+// In such a world only rank 0 runs the program, and the other ranks keep places for its daemons.
+func describeMpirun(w *world, order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
+	if !order.Exec.GetMpirun() {
+		return order
 	}
-	if old := s.latestEnded(m.World); old != nil {
-		return musterv1.Delivery_DELIVERY_ENDED, fmt.Sprintf("world %s has ended (%s)", m.World, StatusName(old.Condition.Status))
+	if order.Proc.Rank > 0 {
+		order.Hang = nil // this rank may never report progress
+		return order
 	}
-	return musterv1.Delivery_DELIVERY_UNKNOWN_WORLD, "there is no world " + m.World
+	for place := range order.Places {
+		from, to := RanksOf(w.rec, place)
+		order.MpirunSlots = append(order.MpirunSlots, to-from)
+	}
+	return order
 }

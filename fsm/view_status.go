@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"slices"
 	"strconv"
@@ -12,17 +13,51 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// This file has the short reads with which the server and the leader's loops observe the state.
+// None of them checks the rights of a user. Its sections answer these questions:
+//
+//	the cluster   What are its totals, its clock and its epoch?      Status, PoolStatus, Number, …
+//	seats         Which member holds a seat, and how is it reached?  Present, Locate, Addressee, …
+//	hosts         Has a world ended for which a host is reserved?    EndOf, MayHaveHad
+//	deadlines     What must the leader watch, and propose?           Timers, Observe, Agents, …
+//	settings      Which settings exist, and what are their values?   Settings, ListSettings, …
+//
+// A read decides nothing. The leader may propose a command because of a read, but the state can
+// change before that command is applied, so the rules check it again.
+//
+// See clock.txt and dropped.txt in testdata for Status, and member_brake_test.go for Agents.
+
 // Status returns a summary of the state, without the pool.
 func (s *State) Status() *musterv1.StateStatus {
+	procs := s.recs.len() - len(s.free) - len(s.pool.hosts) // all slots that are in use, except those of hosts
 	return &musterv1.StateStatus{
-		ExecutionId: s.core.ExecutionId, Phase: s.core.Phase, Epoch: s.core.Epoch, Number: s.core.Number, ClockNs: s.core.ClockNs,
-		Worlds: uint32(len(s.worlds)), Procs: uint32(s.recs.len() - len(s.free) - len(s.pool.hosts)), Unhealthy: s.unhealthy,
-		Restoring: s.staged != nil, Settings: s.core.Settings, EndedWorlds: uint32(len(s.ended)), Brake: s.Brake(),
+		ExecutionId: s.core.ExecutionId, Phase: s.core.Phase,
+		Epoch: s.core.Epoch, Number: s.core.Number, ClockNs: s.core.ClockNs,
+		Worlds: uint32(len(s.worlds)), EndedWorlds: uint32(len(s.ended)), Procs: uint32(procs), Unhealthy: s.unhealthy,
+		Restoring: s.staged != nil, Settings: s.core.Settings, Brake: s.Brake(),
 		MachineVersion: s.core.MachineVersion, HeldBackBy: s.heldBackBy(),
 	}
 }
 
-// PoolStatus returns a summary of the pool. It reads every host.
+// heldBackBy returns the nodes that prevent an upgrade of the rules: they support no newer version,
+// but some other node does.
+func (s *State) heldBackBy() []string {
+	var old []string
+	someNodeIsNewer := false
+	for _, n := range sorted(s.nodes) {
+		if n.MachineVersion <= s.core.MachineVersion {
+			old = append(old, n.Name)
+		} else {
+			someNodeIsNewer = true
+		}
+	}
+	if !someNodeIsNewer {
+		return nil
+	}
+	return old
+}
+
+// PoolStatus returns a summary of the pool. It reads every host. An unwell host counts as cordoned.
 func (s *State) PoolStatus() *musterv1.PoolStatus {
 	p := &musterv1.PoolStatus{WaitingWorlds: uint32(s.pool.waiting.Len())}
 	for _, h := range unsorted(nil, s.pool.hosts) {
@@ -36,33 +71,59 @@ func (s *State) PoolStatus() *musterv1.PoolStatus {
 		default:
 			p.Open++
 			if !h.isReserved() {
-				offered := RoomOf(h.rec.Spec).Minus(h.roomOut())
-				used := h.used.Minus(Room{Slots: s.usedAllowance(h)}).Min(offered)
-				p.Slots, p.UsedSlots = p.Slots+uint64(offered.Slots), p.UsedSlots+uint64(used.Slots)
-				p.Gpus, p.UsedGpus = p.Gpus+uint64(offered.GPUs), p.UsedGpus+uint64(used.GPUs)
+				s.addRoomToPoolStatus(p, h)
 			}
 		}
 	}
 	return p
 }
 
-// heldBackBy returns the nodes that prevent newer rules: another node knows such rules, and they do
-// not.
-func (s *State) heldBackBy() []string {
-	var old []string
-	newer := false
-	for _, n := range sorted(s.nodes) {
-		if n.MachineVersion <= s.core.MachineVersion {
-			old = append(old, n.Name)
-		} else {
-			newer = true
-		}
-	}
-	if !newer {
-		return nil
-	}
-	return old
+// addRoomToPoolStatus adds the slots and GPUs of a host. It omits the room that is out because of
+// faulty or cordoned GPUs, and the allowance for ranks without GPUs.
+func (s *State) addRoomToPoolStatus(p *musterv1.PoolStatus, h *host) {
+	offered := RoomOf(h.rec.Spec).Minus(h.roomOut())
+	used := h.used.Minus(Room{Slots: s.usedAllowance(h)}).Min(offered)
+	p.Slots += uint64(offered.Slots)
+	p.UsedSlots += uint64(used.Slots)
+	p.Gpus += uint64(offered.GPUs)
+	p.UsedGpus += uint64(used.GPUs)
 }
+
+// ClusterID returns the cluster's id; empty before the first TermStart.
+func (s *State) ClusterID() string { return s.core.ClusterId }
+
+// Epoch returns the first number of the present history. A restore begins a new history.
+func (s *State) Epoch() uint64 { return s.core.Epoch }
+
+// RestoreEpoch returns the epoch that the last restore began; 0 if there was none. Smaller numbers
+// belong to a history that the restore has replaced.
+func (s *State) RestoreEpoch() uint64 { return s.core.RestoreEpoch }
+
+// Restoring reports whether a restore is in progress.
+func (s *State) Restoring() bool { return s.staged != nil }
+
+// Number returns the last number drawn.
+func (s *State) Number() uint64 { return s.core.Number }
+
+// ClockNs returns the cluster clock in nanoseconds.
+func (s *State) ClockNs() int64 { return s.core.ClockNs }
+
+// MachineVersion returns the version of the rules that Apply follows; 0 before the first TermStart.
+func (s *State) MachineVersion() uint32 { return s.core.MachineVersion }
+
+// BareTermStarts returns the number of leader changes since the last entry with another command.
+func (s *State) BareTermStarts() uint32 { return s.core.BareTermStarts }
+
+// HasNode reports whether a server has registered.
+func (s *State) HasNode(serverID string) bool { return s.nodes[serverID] != nil }
+
+// Answered reports whether a client request was applied before, so that a retry only gets its
+// answer again.
+func (s *State) Answered(meta *musterv1.RequestMeta) bool {
+	return s.requests.byID[string(meta.GetId())] != nil
+}
+
+// Seats.
 
 // Present returns the incarnation that holds a seat now, as a member of a world or Detached; 0 if
 // the seat is vacant.
@@ -71,6 +132,15 @@ func (s *State) Present(p *musterv1.ProcRef) uint64 {
 		return rec.incarnation
 	}
 	return 0
+}
+
+// Holder returns the member that holds the seat, or the name of a host, that a join asks for; nil
+// if that seat or name is free.
+func (s *State) Holder(j *musterv1.JoinRequest) *musterv1.ProcRef {
+	if j.GetRole() == musterv1.Role_ROLE_HOST {
+		return s.hostRecord(s.pool.byName[j.GetMachine()]).ref()
+	}
+	return s.holder(id.Worker(j.GetWorld(), j.GetRank())).ref()
 }
 
 // LastReportNs returns the cluster clock at the last report of the present member of a seat; 0 for
@@ -105,32 +175,17 @@ func (m Members) Incarnation(rank uint32) uint64 {
 	if !ok {
 		return 0
 	}
-	if alive := m.s.alive[slot]; alive != 0 { // faster than its record
-		return alive
+	if incarnation := m.s.alive[slot]; incarnation != 0 { // this is faster than reading the record
+		return incarnation
 	}
 	return m.s.recs.at(slot).incarnation
-}
-
-// Holder returns the member that has the seat, or the name of a host, that a join asks for; nil if
-// it is free.
-func (s *State) Holder(j *musterv1.JoinRequest) *musterv1.ProcRef {
-	if j.GetRole() == musterv1.Role_ROLE_HOST {
-		return s.hostRecord(s.pool.byName[j.GetMachine()]).ref()
-	}
-	return s.holder(id.Worker(j.GetWorld(), j.GetRank())).ref()
-}
-
-// Answered reports whether a client request was applied before, so that a retry only gets its
-// answer again.
-func (s *State) Answered(meta *musterv1.RequestMeta) bool {
-	return s.requests.byID[string(meta.GetId())] != nil
 }
 
 // MaxDetached limits the result of DetachedMembers, since its caller holds a lock.
 const MaxDetached = 4096
 
-// DetachedMembers returns the first MaxDetached members that follow after in order of (world, role,
-// rank); nil starts at the first.
+// DetachedMembers returns up to MaxDetached Detached members, in order of (world, role, rank). The
+// list begins after the given member, or at the first member if after is nil.
 func (s *State) DetachedMembers(after *musterv1.ProcRef) []*musterv1.ProcRef {
 	var out []*musterv1.ProcRef
 	s.inOrder.Ascend(id.SeatOf(after), func(m id.Seat) bool {
@@ -142,85 +197,94 @@ func (s *State) DetachedMembers(after *musterv1.ProcRef) []*musterv1.ProcRef {
 	return out
 }
 
-// ShortestLeaseNs returns the shortest lease of any world and of the settings, in nanoseconds; 0
-// before the first TermStart.
-func (s *State) ShortestLeaseNs() int64 {
-	shortest := s.core.Settings.GetTimeouts().GetLeaseNs()
-	for _, w := range s.worldsFrom("") {
-		shortest = min(shortest, w.rec.Timeouts.LeaseNs)
+// Locate returns the address of the worker that holds p's seat, whatever incarnation p names. If
+// the seat is vacant or its worker has no address, Locate returns the address of the world.
+func (s *State) Locate(p *musterv1.ProcRef) *musterv1.Located {
+	m := id.SeatOf(p)
+	out := &musterv1.Located{Proc: m.Ref(0)}
+	if rec := s.holder(m); rec != nil {
+		out.Proc, out.Address = rec.ref(), rec.address()
 	}
-	return shortest
+	if w := s.worlds[m.World]; w != nil {
+		out.Address = cmp.Or(out.Address, w.rec.Spec.GetAddress())
+	}
+	return out
 }
 
-// HasNode reports whether a server has registered.
-func (s *State) HasNode(serverID string) bool { return s.nodes[serverID] != nil }
-
-// ClusterID returns the cluster's id; empty before the first TermStart.
-func (s *State) ClusterID() string { return s.core.ClusterId }
-
-// RestoreEpoch returns the epoch that the last restore began; 0 if there was none. Smaller numbers
-// belong to a history that the restore has replaced.
-func (s *State) RestoreEpoch() uint64 { return s.core.RestoreEpoch }
-
-// Epoch returns the first number of the present history. A restore begins a new one.
-func (s *State) Epoch() uint64 { return s.core.Epoch }
-
-// Number returns the last number drawn.
-func (s *State) Number() uint64 { return s.core.Number }
-
-// ClockNs returns the cluster clock in nanoseconds.
-func (s *State) ClockNs() int64 { return s.core.ClockNs }
-
-// MachineVersion returns the version of the rules that Apply follows; 0 before the first TermStart.
-func (s *State) MachineVersion() uint32 { return s.core.MachineVersion }
-
-// Settings returns the present settings, which the caller must not change; nil before the first
-// TermStart.
-func (s *State) Settings() *musterv1.Settings { return s.core.Settings }
-
-// BareTermStarts returns the number of leader changes since the last entry with another command.
-func (s *State) BareTermStarts() uint32 { return s.core.BareTermStarts }
-
-// Restoring reports whether a restore is in progress.
-func (s *State) Restoring() bool { return s.staged != nil }
-
-// Agents counts the agents in the slots [from, to), and those that are silent at a time. An agent
-// is a host, or a supervised member that has had a session; the ranks that a host runs count with
-// it. During a grace agents may be silent for longer.
-func (s *State) Agents(from, to Slot, nowNs int64) (agents, silent uint32) {
-	grace := int64(0)
-	if nowNs <= s.core.GraceUntilNs {
-		grace = s.core.Settings.GetGraceNs()
+// Addressee returns the worker that receives a message for p, with its present incarnation. If
+// there is none, it returns the reason instead, also in words. If p names an incarnation, only that
+// incarnation can receive the message.
+func (s *State) Addressee(p *musterv1.ProcRef) (to *musterv1.ProcRef, delivery musterv1.Delivery, why string) {
+	m := id.SeatOf(p)
+	rec := s.holder(m)
+	if rec == nil {
+		delivery, why = s.whyVacant(m)
+		return nil, delivery, why
 	}
-	for slot := from; slot < min(to, s.Slots()); slot++ {
-		rec := s.recs.at(slot)
-		if !rec.isAlive() || !isSupervised(rec) || rec.isHosted() || !rec.greeted {
-			continue
+	if named := p.GetIncarnation(); named != 0 && named != rec.incarnation {
+		return nil, musterv1.Delivery_DELIVERY_SUPERSEDED,
+			fmt.Sprintf("%s now is incarnation %d, not %d", m, rec.incarnation, named)
+	}
+	if rec.mode() != musterv1.Mode_MODE_DETACHED {
+		switch rec.health {
+		case musterv1.Health_HEALTH_FAILED, musterv1.Health_HEALTH_COMPLETED, musterv1.Health_HEALTH_STOPPED:
+			return nil, musterv1.Delivery_DELIVERY_ENDED, fmt.Sprintf("%s is %s", m, HealthName(rec.health))
 		}
-		agents++
-		if nowNs-s.lastReport.at(slot) > silenceNs(rec.timeouts)+grace {
-			silent++
+		if rec.isHosted() && !rec.claimed {
+			return nil, musterv1.Delivery_DELIVERY_NOT_JOINED,
+				fmt.Sprintf("a host runs %s, and its program has not joined", m)
 		}
 	}
-	return agents, silent
+	return rec.ref(), musterv1.Delivery_DELIVERY_UNSPECIFIED, ""
 }
 
-// silenceNs returns how long an agent may not report before it counts as silent: two intervals, or
-// half its lease if that is shorter. Agents that are cut off together sent their last reports
-// within one interval, and a lease is at least two. So all of them are silent before the first one
-// expires.
-func silenceNs(t *musterv1.Timeouts) int64 {
-	return min(2*t.GetReportIntervalNs(), t.GetLeaseNs()/2)
-}
-
-// EngagesBrake reports whether the leader must look for a mass silence before it proposes a timer
-// of this kind, and hold the timer back while the brake is on.
-func (k TimerKind) EngagesBrake() bool {
-	if row := worldTimerOf(k); row != nil {
-		return row.brake == engagesBrake
+// whyVacant returns why a message for a vacant seat has no addressee, also in words.
+func (s *State) whyVacant(m id.Seat) (musterv1.Delivery, string) {
+	if s.worlds[m.World] != nil {
+		return musterv1.Delivery_DELIVERY_UNKNOWN_PROC, m.String() + " has not joined"
 	}
-	return k == TimerMember || k == TimerDelivery
+	if old := s.latestEnded(m.World); old != nil {
+		return musterv1.Delivery_DELIVERY_ENDED,
+			fmt.Sprintf("world %s has ended (%s)", m.World, StatusName(old.Condition.Status))
+	}
+	return musterv1.Delivery_DELIVERY_UNKNOWN_WORLD, "there is no world " + m.World
 }
+
+// Hosts. A host names some worlds when it begins a session, since it may have missed their ends.
+
+// EndOf returns the end of a world that a host asks for; nil if the world lives. Generation 0
+// stands for the latest. The end has no status if the state has no record of the world, or if the
+// host does not serve the world's team.
+func (s *State) EndOf(host *musterv1.ProcRef, r *musterv1.ReservedWorld) *musterv1.WorldEnded {
+	hasGeneration := func(rec *musterv1.WorldRecord) bool {
+		return r.GetGeneration() == 0 || r.GetGeneration() == rec.Generation
+	}
+	if w := s.worlds[r.GetWorld()]; w != nil && hasGeneration(w.rec) {
+		return nil
+	}
+	ended := &musterv1.WorldEnded{World: r.GetWorld(), Generation: r.GetGeneration()}
+	h := s.hostAt(host.GetRank())
+	if h == nil {
+		return ended
+	}
+	for _, rec := range slices.Backward(s.ended) {
+		if rec.World == r.GetWorld() && hasGeneration(rec) && h.serves(rec.Team) {
+			ended.Generation, ended.Status = rec.Generation, rec.Condition.Status
+			ended.BeforeJoin = rec.Ended < host.GetIncarnation() // both are drawn from one counter
+			break
+		}
+	}
+	return ended
+}
+
+// MayHaveHad reports whether a world lives, and a host serves its team. No other host may learn how
+// the world ends.
+func (s *State) MayHaveHad(host *musterv1.ProcRef, generation uint64) bool {
+	w, h := s.byGeneration[generation], s.hostAt(host.GetRank())
+	return w != nil && h != nil && h.serves(w.rec.Team)
+}
+
+// Deadlines.
 
 // Timers yields every deadline of the state.
 func (s *State) Timers() iter.Seq[Timer] {
@@ -238,7 +302,7 @@ func (s *State) Timers() iter.Seq[Timer] {
 }
 
 // Observe turns timers whose deadlines have passed into commands for the leader to propose. Apply
-// checks the deadlines again.
+// checks the deadlines again. The members in the commands are sorted by seat.
 func (s *State) Observe(passed []Timer) (expire *musterv1.Expire, due *musterv1.Due, overdue *musterv1.Undeliverable) {
 	expire, due, overdue = &musterv1.Expire{}, &musterv1.Due{}, &musterv1.Undeliverable{}
 	for _, t := range passed {
@@ -252,41 +316,73 @@ func (s *State) Observe(passed []Timer) (expire *musterv1.Expire, due *musterv1.
 		case TimerStop:
 			due.Stops = append(due.Stops, t.ID)
 		case TimerDelivery:
-			p := s.recs.at(t.Slot).ref()
-			overdue.Orders = append(overdue.Orders, &musterv1.OverdueOrder{Proc: p, Order: s.pending[id.SeatOf(p)][0].id})
+			addressee := s.recs.at(t.Slot).ref()
+			oldest := s.pending[id.SeatOf(addressee)][0]
+			overdue.Orders = append(overdue.Orders, &musterv1.OverdueOrder{Proc: addressee, Order: oldest.id})
 		default:
 			worldTimerOf(t.Kind).field.add(s, due, t.ID)
 		}
 	}
-	slices.SortFunc(expire.Procs, func(a, b *musterv1.ProcRef) int { return id.SeatOf(a).Compare(id.SeatOf(b)) })
-	slices.SortFunc(overdue.Orders, func(a, b *musterv1.OverdueOrder) int { return id.SeatOf(a.Proc).Compare(id.SeatOf(b.Proc)) })
+	bySeat := func(a, b *musterv1.ProcRef) int { return id.SeatOf(a).Compare(id.SeatOf(b)) }
+	slices.SortFunc(expire.Procs, bySeat)
+	slices.SortFunc(overdue.Orders, func(a, b *musterv1.OverdueOrder) int { return bySeat(a.Proc, b.Proc) })
 	return expire, due, overdue
 }
 
-// String returns the value as `muster cluster set` accepts it.
-func (s Setting) String() string {
-	switch {
-	case s.Kind == SettingURL && s.Text == "":
-		return "none"
-	case s.Kind == SettingURL:
-		return s.Text
-	case s.Kind == SettingList:
-		return cmp.Or(s.List, "any")
-	case s.Kind == SettingKeys:
-		return cmp.Or(s.List, "none")
-	case s.Kind == SettingChoice:
-		return cmp.Or(s.List, DevicesAll)
-	case s.Kind == SettingSwitch:
-		return strconv.FormatBool(s.Value == 1)
-	case s.Kind == SettingCount:
-		return strconv.FormatInt(s.Value, 10)
-	case s.Kind == SettingSize:
-		return exactSize(s.Value)
-	case s.Value == Never:
-		return "never"
+// EngagesBrake reports whether the leader must check for a mass silence before it proposes a timer
+// of this kind. The leader must also delay such a timer while the brake is on.
+func (k TimerKind) EngagesBrake() bool {
+	if row := worldTimerOf(k); row != nil {
+		return row.brake == engagesBrake
 	}
-	return time.Duration(s.Value).String()
+	return k == TimerMember || k == TimerDelivery
 }
+
+// Agents counts the agents in the slots [from, to), and those that are silent at a time, for the
+// mass-expiry brake. An agent is a host, or a supervised member that has had a session. The ranks
+// that a host runs are no agents of their own. During a grace, agents may be silent for longer.
+func (s *State) Agents(from, to Slot, nowNs int64) (agents, silent uint32) {
+	grace := int64(0)
+	if nowNs <= s.core.GraceUntilNs {
+		grace = s.core.Settings.GetGraceNs()
+	}
+	for slot := from; slot < min(to, s.Slots()); slot++ {
+		rec := s.recs.at(slot)
+		isAgent := rec.isAlive() && isSupervised(rec) && !rec.isHosted() && rec.greeted
+		if !isAgent {
+			continue
+		}
+		agents++
+		if nowNs-s.lastReport.at(slot) > silenceNs(rec.timeouts)+grace {
+			silent++
+		}
+	}
+	return agents, silent
+}
+
+// silenceNs returns the time without a report after which an agent counts as silent: two intervals,
+// or half its lease if that is shorter. Agents that are cut off together sent their last reports
+// within one interval, and a lease is at least two intervals. So all of them are silent before the
+// first one expires.
+func silenceNs(t *musterv1.Timeouts) int64 {
+	return min(2*t.GetReportIntervalNs(), t.GetLeaseNs()/2)
+}
+
+// ShortestLeaseNs returns the shortest lease of any world and of the settings, in nanoseconds; 0
+// before the first TermStart.
+func (s *State) ShortestLeaseNs() int64 {
+	shortest := s.core.Settings.GetTimeouts().GetLeaseNs()
+	for _, w := range s.worldsFrom("") {
+		shortest = min(shortest, w.rec.Timeouts.LeaseNs)
+	}
+	return shortest
+}
+
+// Settings. Their table and their ranges are in rules_settings.go.
+
+// Settings returns the present settings, which the caller must not change; nil before the first
+// TermStart.
+func (s *State) Settings() *musterv1.Settings { return s.core.Settings }
 
 // ListSettings returns all settings with their values. s must have timeouts.
 func ListSettings(s *musterv1.Settings) []Setting {
@@ -295,6 +391,31 @@ func ListSettings(s *musterv1.Settings) []Setting {
 		out = append(out, t.of(s))
 	}
 	return out
+}
+
+// String returns the value as `muster cluster set` accepts it.
+func (s Setting) String() string {
+	switch s.Kind {
+	case SettingURL:
+		return cmp.Or(s.Text, "none")
+	case SettingList:
+		return cmp.Or(s.List, "any")
+	case SettingKeys:
+		return cmp.Or(s.List, "none")
+	case SettingChoice:
+		return cmp.Or(s.List, DevicesAll)
+	case SettingSwitch:
+		return strconv.FormatBool(s.Value == 1)
+	case SettingCount:
+		return strconv.FormatInt(s.Value, 10)
+	case SettingSize:
+		return exactSize(s.Value)
+	default: // SettingDuration
+		if s.Value == Never {
+			return "never"
+		}
+		return time.Duration(s.Value).String()
+	}
 }
 
 // KindOfSetting returns the kind of a setting; ok is false if there is no setting of that name.
@@ -309,14 +430,15 @@ func KindOfSetting(name string) (kind SettingKind, ok bool) {
 // VersionOfSetting returns the oldest version of the rules that has a setting, and 1 for an unknown
 // name.
 func VersionOfSetting(name string) uint32 {
-	if i := slices.IndexFunc(settings, func(t settable) bool { return t.name == name }); i >= 0 {
-		return max(settings[i].since, 1)
+	i := slices.IndexFunc(settings, func(t settable) bool { return t.name == name })
+	if i < 0 {
+		return 1
 	}
-	return 1
+	return max(settings[i].since, 1)
 }
 
-// ApplyChange changes one setting. It returns an error if there is no such setting, or the value is
-// of another kind. ValidateSettings checks the ranges.
+// ApplyChange changes one setting in s, under the newest rules. It returns an error if there is no
+// such setting, or the value is of another kind. ValidateSettings checks the ranges.
 func ApplyChange(s *musterv1.Settings, c *musterv1.SettingChange) error {
 	return applyChange(s, c, MachineVersion)
 }
@@ -332,34 +454,11 @@ func Topology(s *musterv1.Settings) []string {
 // ServerMaxGrace is the max-grace of a new cluster of `muster server`, in nanoseconds.
 const ServerMaxGrace = 900 * second
 
-// GrantedGrace returns the grace of a world after its time limit, its preemption or a drain.
+// GrantedGrace returns the grace of a world after its time limit, its preemption or a drain. The
+// setting max-grace limits the world's own timeout, unless the world uses only reserved hosts.
 func GrantedGrace(w *musterv1.WorldRecord, s *musterv1.Settings) int64 {
-	if most, ok := MaxGrace(s); ok && !OnlyReserved(w.Spec) {
-		return min(most, w.Timeouts.GetProcTimeoutNs())
+	if limit, ok := MaxGrace(s); ok && !OnlyReserved(w.Spec) {
+		return min(limit, w.Timeouts.GetProcTimeoutNs())
 	}
 	return w.Timeouts.GetProcTimeoutNs()
-}
-
-// EndOf returns the end of a world that a host asks for, nil if it lives. Generation 0 stands for
-// the latest.
-func (s *State) EndOf(host *musterv1.ProcRef, r *musterv1.ReservedWorld) *musterv1.WorldEnded {
-	w := s.worlds[r.GetWorld()]
-	if w != nil && (r.GetGeneration() == 0 || r.GetGeneration() == w.rec.Generation) {
-		return nil
-	}
-	ended := &musterv1.WorldEnded{World: r.GetWorld(), Generation: r.GetGeneration()}
-	for _, rec := range slices.Backward(s.ended) {
-		if h := s.hostAt(host.GetRank()); h != nil && h.serves(rec.Team) && rec.World == r.GetWorld() && (r.GetGeneration() == 0 || r.GetGeneration() == rec.Generation) {
-			ended.Generation, ended.Status, ended.BeforeJoin = rec.Generation, rec.Condition.Status, rec.Ended < host.GetIncarnation()
-			break
-		}
-	}
-	return ended
-}
-
-// MayHaveHad reports whether a world lives, and a host serves its team. No other host may learn how
-// it ends.
-func (s *State) MayHaveHad(host *musterv1.ProcRef, generation uint64) bool {
-	w, h := s.byGeneration[generation], s.hostAt(host.GetRank())
-	return w != nil && h != nil && h.serves(w.rec.Team)
 }
