@@ -8,15 +8,24 @@ import (
 	"muster/fsm"
 )
 
-// An elastic world without hosts has its minimum size, so the rest of a pass queues it, preempts
-// and reserves for it like any other world. Only its start differs.
+// An elastic world has equal places, and a range for their number. Without hosts it has its minimum
+// size, so the rest of a pass queues it, preempts and reserves for it like any other world. Only
+// its start differs: it gets as many places as the hosts and its team allow, up to its maximum.
+//
+//   - The hosts that it has keep their order, and new hosts follow them.
+//   - Beyond its minimum it takes no reserved room, unless it ends in time.
+//   - Beyond its minimum it borrows no further room while a world within a quota awaits its turn.
+//   - During a pause it does not shrink, since a lost host may return.
+//   - If it only runs on reserved hosts, it waits a moment for more of them to arrive.
+//   - As a member of a gang it first gets its minimum, and then what the gang leaves.
+//
+// A world that has started below its maximum can grow later (growth.go).
+//
+// See the tests TestElastic_*.
 
-// lastCall is how long a world waits for more of its reserved hosts once it was created. The
-// machines of one `muster run` seldom arrive at once, and growth would take minutes.
-const lastCall = 10 * time.Second
-
-// startElastic places a world with as many places as fit, or returns why it does not yet. It
-// returns nil if the minimum does not fit.
+// startElastic places a world with as many places as fit, or returns why it does not do so yet. It
+// returns nil if the world may not change its size, or if its minimum does not fit. endNs is 0 if
+// no reservation binds the world.
 func (p *pass) startElastic(w *world, v *verdict, endNs int64) *reason {
 	if !w.MayResize || v.noRoom != nil {
 		return nil
@@ -25,163 +34,209 @@ func (p *pass) startElastic(w *world, v *verdict, endNs int64) *reason {
 	least, most := int(spec.Elastic.MinProcs/spec.ProcsPerHost), w.mostPlaces()
 	kept := p.keptNodes(w)
 	l := p.largest(w, v, kept, most, w.endFrom(p.nowNs))
-	if len(l.nodes) < least && endNs == 0 { // it may use reserved room, so that its other hosts do not idle
+	if len(l.nodes) < least && endNs == 0 {
+		// Its minimum may use reserved room, so that its other hosts do not idle.
 		l = p.largest(w, v, kept, least, 0)
 	}
-	switch n := len(l.nodes); {
-	case n < least:
+	places := len(l.nodes)
+	if places < least {
 		return nil
-	case w.Record.PausedUntilNs != 0 && len(w.Places) > 0 && n < int(fsm.PlacesOf(w.Record)):
+	}
+	wouldShrink := len(w.Places) > 0 && places < int(fsm.PlacesOf(w.Record))
+	if wouldShrink && w.Record.PausedUntilNs != 0 {
 		return &reason{kind: pauses}
-	case n < most && spec.ReservedOnly && len(w.Places) == 0 && w.waitedNs(p.nowNs) < w.lastCallNs():
+	}
+	expectsMoreHosts := places < most && spec.ReservedOnly && len(w.Places) == 0
+	if expectsMoreHosts && w.waitedNs(p.nowNs) < w.lastCallNs() {
 		return &reason{kind: awaitsMore}
 	}
 	p.place(w, l)
 	return started
 }
 
+// mostPlaces returns how many places an elastic world may have at present.
+func (w *world) mostPlaces() int {
+	spec := w.Record.Spec
+	if w.KeepsMinimum {
+		return int(spec.Elastic.MinProcs / spec.ProcsPerHost)
+	}
+	return int(spec.Elastic.MaxProcs / spec.ProcsPerHost)
+}
+
+// arrivalTimeout is how long a world waits for more of its reserved hosts once it was created. The
+// machines of one `muster run` seldom arrive at once, and growth would take minutes.
+const lastCall = 10 * time.Second
+
+// arrivalTimeoutNs returns arrivalTimeout, or less if w would grow sooner or has a short start
+// timeout.
 func (w *world) lastCallNs() int64 {
 	return min(int64(lastCall), fsm.GrowAfterNs(w.Record.Spec.Elastic), w.Record.Timeouts.GetStartNs()/2)
 }
 
-// enlarge adds as many places as fit to the elastic members of a gang that has just got its room,
-// unless it has preempted others for that. The caller replaces the commands of the pass.
-func (p *pass) enlarge(parts []part) []part {
-	parts, left := slices.Clone(parts), fsm.MaxClaimed
-	for _, one := range parts {
-		left -= len(one.layout.nodes) // so that the command stays small
-	}
-	for i, one := range parts {
-		w, have := one.w, one.layout.nodes
-		if !w.MayResize || w.hasClaim {
-			continue
-		}
-		endNs, t := w.endFrom(p.nowNs), p.teamOf(w.Record.Team)
-		q := search{w: w.running(one.layout, p.nowNs), hosts: p.choiceOf(w).withSlot, room: unreserved(freeView, endNs)}
-		more := p.further(q, len(have), min(w.mostPlaces()-len(have), left), func(nodes []*node) bool {
-			room := w.wholeLayout(nodes).total(w)
-			return t.refuses(w, room, fsm.Room{}, endNs) == nil && !p.borrowsTooSoon(w, room)
-		})
-		if len(more) > 0 {
-			p.place(w, &layout{request: w.equalRequest(len(have), len(more)), nodes: more})
-			parts[i].layout, left = w.wholeLayout(slices.Concat(have, more)), left-len(more)
-		}
-	}
-	return parts
-}
-
-func (w *world) mostPlaces() int {
-	if w.KeepsMinimum {
-		return int(w.Record.Spec.Elastic.MinProcs / w.Record.Spec.ProcsPerHost)
-	}
-	return int(w.Record.Spec.Elastic.MaxProcs / w.Record.Spec.ProcsPerHost)
-}
-
-// wholeLayout is for an elastic world with one place on each of some hosts.
-func (w *world) wholeLayout(nodes []*node) *layout {
-	l := &layout{request: w.equalRequest(0, len(nodes)), nodes: nodes}
-	l.anew = true
-	return l
-}
-
-// keptNodes returns the hosts of those places of w that may stay, in the order of their ranks.
+// keptNodes returns the host of each place of w that may stay, in the order of the ranks. A place
+// may stay if its host still admits w and has the room. A reserved host keeps only one place.
 func (p *pass) keptNodes(w *world) (nodes []*node) {
-	past, taken := p.pastOf(w), map[*node]fsm.Room{}
+	past := p.pastOf(w)
+	taken := map[*node]fsm.Room{}
 	for _, place := range w.Places {
 		n := p.nodeOf(place.Host)
-		if _, again := taken[n]; !p.admits(w, n, past.value) || again && n.reserved {
+		if !p.admits(w, n, past.value) {
+			continue
+		}
+		if _, hasPlace := taken[n]; hasPlace && n.reserved {
 			continue
 		}
 		need := taken[n].Plus(w.placeOn(n))
-		if n.Free.Plus(past.places[n].room).Min(n.size).Covers(need) {
-			nodes, taken[n] = append(nodes, n), need
+		available := n.Free.Plus(past.places[n].room).Min(n.size)
+		if available.Covers(need) {
+			nodes = append(nodes, n)
+			taken[n] = need
 		}
 	}
 	return nodes
 }
 
-// admits reports whether a host, which may be nil, takes places of w and has a value of the label
-// `same`.
+// admits reports whether a host, which may be nil, takes places of w and has the given value of the
+// label `same`.
 func (p *pass) admits(w *world, n *node, value int) bool {
 	if n == nil {
 		return false
 	}
 	c, suits := p.feasible(w, n)
-	if n.reserved {
-		suits = suits && slices.Contains(w.Reserved, n.Record.Number)
-	} else {
-		suits = suits && !w.Record.Spec.ReservedOnly
+	if !suits || c.value != value {
+		return false
 	}
-	return suits && c.value == value
+	if n.reserved {
+		return slices.Contains(w.Reserved, n.Record.Number)
+	}
+	return !w.Record.Spec.ReservedOnly
 }
 
-// placeOn returns the room of one place of an elastic world on a host.
-func (w *world) placeOn(n *node) fsm.Room { return w.eachOn(n).Times(int(w.Record.Spec.ProcsPerHost)) }
-
-// largest returns a whole layout with as many places as hosts and team allow, and at most some.
-// The hosts that w keeps come first.
+// largestLayout returns a whole layout with as many places as the hosts and the team allow, up to
+// most. The hosts that w keeps come first. The layout may have fewer places than w needs.
 func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64) *layout {
-	allows := func(nodes []*node, endNs int64) bool {
+	teamAllows := func(nodes []*node, endNs int64) bool {
 		return v.team.refuses(w, w.wholeLayout(nodes).total(w), w.Held, endNs) == nil
 	}
-	if n := greatest(min(len(kept), most), func(n int) bool { return allows(kept[:n], 0) }); n < len(kept) {
-		return w.wholeLayout(kept[:n])
+	// No reservation binds the places that w keeps, but its team's limits do.
+	staying := greatest(min(len(kept), most), func(n int) bool { return teamAllows(kept[:n], 0) })
+	if staying < len(kept) {
+		return w.wholeLayout(kept[:staying])
 	}
 	q := search{w: w, hosts: v.choice.withSlot, room: unreserved(freeView, endNs)}
 	if len(kept) > 0 { // a kept place may need more than it frees, such as another GPU
-		free, own, needs := q.room, p.pastOf(w).places, w.wholeLayout(kept).byNode(w)
-		q.room = func(n *node) fsm.Room { return free(n).Minus(needs[n].Minus(own[n].room).Max(fsm.Room{})) }
+		free := q.room
+		own := p.pastOf(w).places
+		needs := w.wholeLayout(kept).byNode(w)
+		q.room = func(n *node) fsm.Room {
+			extra := needs[n].Minus(own[n].room).Max(fsm.Room{})
+			return free(n).Minus(extra)
+		}
 	}
 	more := p.further(q, len(kept), most-len(kept), func(more []*node) bool {
 		all := slices.Concat(kept, more)
 		l := w.wholeLayout(all)
-		return allows(all, endNs) && (l.ranks <= int(w.Record.Spec.Elastic.MinProcs) || !p.borrowsTooSoon(w, l.total(w).Minus(w.Held)))
+		if !teamAllows(all, endNs) {
+			return false
+		}
+		isMinimum := l.ranks <= int(w.Record.Spec.Elastic.MinProcs)
+		return isMinimum || !p.borrowsTooSoon(w, l.total(w).Minus(w.Held))
 	})
 	return w.wholeLayout(slices.Concat(kept, more))
 }
 
+// furtherHosts returns the hosts for as many further places as fit and are allowed, up to most.
+// first is the number of the first of those places.
+func (p *pass) further(q search, first, most int, allows func([]*node) bool) (nodes []*node) {
+	roomForPlaces := p.countRanks(q) / int(q.w.Record.Spec.ProcsPerHost)
+	greatest(min(most, roomForPlaces), func(places int) bool {
+		l := p.fit(q, q.w.equalRequest(first, places))
+		if l == nil || !allows(l.nodes) {
+			return false
+		}
+		nodes = l.nodes // after a success only greater numbers are tried, so the last success is the best
+		return true
+	})
+	return nodes
+}
+
+// greatest returns the greatest number from 1 to most for which ok is true, or 0. If ok is true for
+// a number, it must be true for all smaller numbers.
+func greatest(most int, ok func(int) bool) int {
+	if most <= 0 {
+		return 0
+	}
+	if ok(most) {
+		return most
+	}
+	return sort.Search(most-1, func(i int) bool { return !ok(i + 1) })
+}
+
 // borrowsTooSoon reports whether more room would take w beyond its quota, before the turn of a
-// world within its own. Only its minimum has earned its place in the queue. It can grow later.
+// world that is within its own quota. Only the minimum of w has earned its position in the queue,
+// and w can grow later.
 func (p *pass) borrowsTooSoon(w *world, more fsm.Room) bool {
 	if !w.mayBorrow || p.teamOf(w.Record.Team).standingOf(w, more) != wouldBorrow {
 		return false
 	}
 	return slices.ContainsFunc(p.queue, func(later Waiting) bool {
 		o := later.world
-		return later.reason == nil && later.tier < lacksQuota && !o.isHeld && !slices.ContainsFunc(o.members(), w.is) &&
-			p.teamOf(o.Record.Team).standingOf(o, p.likelyNeed(o)) == isWithin && p.everFits(o, p.verdictOf(o))
-	})
-}
-
-// further returns the hosts for as many places from a first one on as fit and are allowed, and for
-// at most some.
-func (p *pass) further(q search, first, most int, allows func([]*node) bool) (nodes []*node) {
-	greatest(min(most, p.countRanks(q)/int(q.w.Record.Spec.ProcsPerHost)), func(n int) bool {
-		l := p.fit(q, q.w.equalRequest(first, n))
-		if l == nil || !allows(l.nodes) {
+		awaitsTurn := later.reason == nil && later.tier < lacksQuota && !o.isHeld
+		if !awaitsTurn || slices.ContainsFunc(o.members(), w.is) {
 			return false
 		}
-		nodes = l.nodes // the search only goes on with more
-		return true
+		return p.teamOf(o.Record.Team).standingOf(o, p.likelyNeed(o)) == isWithin && p.everFits(o, p.verdictOf(o))
 	})
-	return nodes
 }
 
-// greatest returns the greatest number from 1 to most that is ok, or 0. Smaller numbers than one
-// that is ok must be so too.
-func greatest(most int, ok func(int) bool) int {
-	if most <= 0 || ok(most) {
-		return max(most, 0)
+// enlargeMembers adds as many places as fit to the elastic members of a gang that has just got its
+// room, unless the gang has preempted others for that room. It returns the new parts. The caller
+// replaces the commands that enlargeMembers adds to the pass.
+func (p *pass) enlarge(parts []part) []part {
+	parts = slices.Clone(parts)
+	placesLeft := fsm.MaxClaimed // so that the command stays small
+	for _, member := range parts {
+		placesLeft -= len(member.layout.nodes)
 	}
-	return sort.Search(most-1, func(i int) bool { return !ok(i + 1) })
+	for i, member := range parts {
+		w, have := member.w, member.layout.nodes
+		if !w.MayResize || w.hasClaim {
+			continue
+		}
+		endNs := w.endFrom(p.nowNs)
+		t := p.teamOf(w.Record.Team)
+		placed := w.running(member.layout, p.nowNs)
+		q := search{w: placed, hosts: p.choiceOf(w).withSlot, room: unreserved(freeView, endNs)}
+		more := p.further(q, len(have), min(w.mostPlaces()-len(have), placesLeft), func(nodes []*node) bool {
+			room := w.wholeLayout(nodes).total(w)
+			return t.refuses(w, room, fsm.Room{}, endNs) == nil && !p.borrowsTooSoon(w, room)
+		})
+		if len(more) > 0 {
+			p.place(w, &layout{request: w.equalRequest(len(have), len(more)), nodes: more})
+			parts[i].layout = w.wholeLayout(slices.Concat(have, more))
+			placesLeft -= len(more)
+		}
+	}
+	return parts
 }
 
-// equalRequest is for some places of an elastic world, from a first one on.
+// wholeLayout returns the layout with which an elastic world starts anew, with one place for each
+// element of nodes.
+func (w *world) wholeLayout(nodes []*node) *layout {
+	l := &layout{request: w.equalRequest(0, len(nodes)), nodes: nodes}
+	l.anew = true
+	return l
+}
+
+// equalRequest returns the request for some places of an elastic world, from the place first on.
 func (w *world) equalRequest(first, places int) request {
-	each := int(w.Record.Spec.ProcsPerHost)
-	want := request{ranks: places * each, sizes: slices.Repeat([]int{each}, places)}
+	size := int(w.Record.Spec.ProcsPerHost)
+	want := request{ranks: places * size, sizes: slices.Repeat([]int{size}, places)}
 	for i := range places {
-		want.firstRanks = append(want.firstRanks, uint32((first+i)*each))
+		want.firstRanks = append(want.firstRanks, uint32((first+i)*size))
 	}
 	return want
 }
+
+// placeOn returns the room of one place of an elastic world on a host.
+func (w *world) placeOn(n *node) fsm.Room { return w.eachOn(n).Times(int(w.Record.Spec.ProcsPerHost)) }

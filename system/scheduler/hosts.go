@@ -7,99 +7,37 @@ import (
 	"muster/fsm"
 )
 
+// A search for a layout (fit.go) needs two inputs: the hosts that it may use, and their room.
+//
+// The hosts are a choice. A choice has the open hosts of the pool that serve a world's team, and
+// have the labels and features that the world asks for. Worlds that ask for the same share one
+// choice. Reserved hosts are in no choice; reservedFor returns those of one world.
+//
+// The room is a view:
+//
+//	freeView    the room that is free at this point of the pass
+//	idleView    the room if no world ran
+//	freedView   the free room, and the room of the worlds that are assumed to be gone
+//	unreserved  another view, without the room that reservations need
+//
+// A pass has only one set of worlds that are assumed to be gone. Code that adds worlds to that set
+// must remove them again before the pass goes on.
+//
+// TestBackfill_UsesWhatTheReservationDoesNotNeed shows unreserved, and
+// TestPlaces_ReservedHostsFollowTheirOrder shows reserved hosts.
+
 // node is a host during a pass.
 type node struct {
 	*host
-	index int
-	free  fsm.Room // less what this pass has given away, and what is claimed
+	index int      // in pass.nodes
+	free  fsm.Room // without what this pass has given away, and what claims and growths keep
 
-	// kept is the reservation that needs the host, if any. Worlds that end after it may use spare.
+	// reservation is the reservation that needs the host, if any. Worlds that end after its time may
+	// only use spare.
 	kept  *reservation
 	spare fsm.Room
 	// contested is true if a world with a reservation could use the host.
 	contested bool
-}
-
-// view is the room of each host under some assumption.
-type view func(*node) fsm.Room
-
-func freeView(n *node) fsm.Room { return n.free }
-func idleView(n *node) fsm.Room { return n.size }
-
-// unreserved limits a view to what a world may use that ends at a time.
-func unreserved(v view, endNs int64) view {
-	return func(n *node) fsm.Room {
-		if n.kept == nil || n.kept.outlasts(endNs) {
-			return v(n)
-		}
-		return v(n).Min(n.spare)
-	}
-}
-
-// without is the free room, and that of some running worlds.
-type without struct {
-	p      *pass
-	worlds []*world
-	gone   int // the first of those worlds
-}
-
-// leave adds the room of a world to the view, or with by = -1 takes it back.
-func (p *pass) leave(w *world, by int) {
-	if p.freed == nil {
-		p.freed = make([]fsm.Room, len(p.nodes))
-	}
-	p.addRoom(p.freed, w, by)
-	p.addSpare(w, by)
-}
-
-// addRoom adds the places of a world to a room for each node.
-func (p *pass) addRoom(rooms []fsm.Room, w *world, by int) {
-	for _, place := range w.Places {
-		if n := p.nodeOf(place.Host); n != nil {
-			rooms[n.index] = rooms[n.index].Plus(place.Room.Times(by))
-		}
-	}
-}
-
-// freedView is the free room, and that of the worlds that have left. A host that has joined again
-// with less gets back no more than it has.
-func (p *pass) freedView(n *node) fsm.Room {
-	if p.freed == nil {
-		return n.free
-	}
-	return n.free.Plus(p.freed[n.index]).Min(n.size)
-}
-
-// set lets the first n worlds leave, and no others. Set 0 at the end, since all such views of a
-// pass are one.
-func (v *without) set(n int) {
-	for ; v.gone < n; v.gone++ {
-		v.p.leave(v.worlds[v.gone], +1)
-	}
-	for ; v.gone > n; v.gone-- {
-		v.p.leave(v.worlds[v.gone-1], -1)
-	}
-}
-
-// fewest lets as few of the first worlds leave as make enough true. It reports whether all would.
-// Mostly that takes few of many, so it searches from the front.
-func (v *without) fewest(enough func() bool) bool {
-	low, high := 0, min(len(v.worlds), 16)
-	for v.set(high); !enough(); v.set(high) {
-		if high == len(v.worlds) {
-			return false
-		}
-		low, high = high+1, min(len(v.worlds), 8*high)
-	}
-	for low < high {
-		if v.set((low + high) / 2); enough() {
-			high = v.gone
-		} else {
-			low = v.gone + 1
-		}
-	}
-	v.set(high)
-	return true
 }
 
 // nodeOf returns the node of a host's number; nil if the pool has not read that host yet.
@@ -113,23 +51,26 @@ func (p *pass) nodeOf(number uint32) *node {
 // feasibleHost is a host that suits a world.
 type feasibleHost struct {
 	*node
-	value int // stands for the value of its label `same`
+	value int // the host's value of the label that the world names in `same`; see valueOf
 }
 
-// choice is the hosts of the pool that suit some worlds. Full pools have few with room.
+// choice is the hosts of the pool that suit some worlds, in the order of the hosts.
 type choice struct {
-	all               []feasibleHost
-	withSlot, withGPU []feasibleHost // when the pass began
-	hasSlotGPUs       bool           // a slot brings a GPU on one of them
-	hasLooseGPUs      bool           // one of them has GPUs that its slots do not bring
-	// uncontested are those that no world with a reservation could use, when there were so many.
+	all []feasibleHost
+	// withSlot has the hosts with a free slot when the pass began, and withGPU those with a free GPU
+	// as well. In a full pool they are few.
+	withSlot, withGPU []feasibleHost
+	hasSlotGPUs       bool // on some host, each slot brings a GPU
+	hasLooseGPUs      bool // some host has GPUs that its slots do not bring
+	// uncontested has the hosts that no world with a reservation could use. reservations is how many
+	// reservations the pass had when that list was made.
 	uncontested  []feasibleHost
 	reservations int
 }
 
 type choiceKey struct {
 	filter unique.Handle[string]
-	team   string // empty unless it has hosts of its own
+	team   string // empty unless the team has hosts of its own
 }
 
 // choiceOf returns the hosts of the pool that suit w.
@@ -151,7 +92,7 @@ func (p *pass) choiceOf(w *world) *choice {
 	c := &choice{all: make([]feasibleHost, 0, len(nodes))}
 	value, suits := 0, false
 	for i, n := range nodes {
-		if i == 0 || n.look != nodes[i-1].look {
+		if i == 0 || n.look != nodes[i-1].look { // otherwise the last answer still applies
 			text, ok := w.demand.Suits(n.Record, n.Labels)
 			value, suits = p.valueOf(text), ok
 		}
@@ -163,41 +104,35 @@ func (p *pass) choiceOf(w *world) *choice {
 	return c
 }
 
-// complete derives the other fields from all, and returns c.
-func (c *choice) complete() *choice {
-	c.uncontested = c.all
-	for _, one := range c.all {
-		c.hasSlotGPUs, c.hasLooseGPUs = c.hasSlotGPUs || one.hasSlotGPUs, c.hasLooseGPUs || !one.hasSlotGPUs && one.size.GPUs > 0
-		if one.Free.Slots > 0 {
-			if c.withSlot = append(c.withSlot, one); one.Free.GPUs > 0 {
-				c.withGPU = append(c.withGPU, one)
-			}
+// labelled returns the nodes that have the first label which w asks for, or all nodes if it asks
+// for none. It uses an index, since many worlds may each ask for a host of their own.
+func (p *pass) labelled(w *world) []*node {
+	if len(w.demand.On) == 0 {
+		return p.inOrder
+	}
+	label := w.demand.On[0]
+	if p.byLabel[label.Key] == nil {
+		p.byLabel[label.Key] = p.nodesByLabelValue(label.Key)
+	}
+	return p.byLabel[label.Key][label.Value]
+}
+
+func (p *pass) nodesByLabelValue(key string) map[string][]*node {
+	byValue := map[string][]*node{}
+	value, hasLabel := "", false
+	for i, n := range p.inOrder {
+		if i == 0 || n.look != p.inOrder[i-1].look {
+			value, hasLabel = fsm.LabelValue(n.Labels, key)
+		}
+		if hasLabel {
+			byValue[value] = append(byValue[value], n)
 		}
 	}
-	return c
+	return byValue
 }
 
-// withRoom returns the hosts that may have room for w now.
-func (c *choice) withRoom(w *world) []feasibleHost {
-	switch {
-	case w.Anew && len(w.Places) > 0: // it may use its own room again
-		return c.all
-	case w.demand.Each.GPUs > 0:
-		return c.withGPU
-	}
-	return c.withSlot
-}
-
-// feasible reports whether a host takes work and suits w.
-func (p *pass) feasible(w *world, n *node) (feasibleHost, bool) {
-	value, ok := w.demand.Suits(n.Record, n.Labels)
-	if !ok || !n.Open {
-		return feasibleHost{}, false
-	}
-	return feasibleHost{n, p.valueOf(value)}, true
-}
-
-// valueOf numbers the values of labels. The empty one is 0.
+// valueOf numbers the values of labels, in the order in which the pass meets them. The empty value
+// is 0.
 func (p *pass) valueOf(value string) int {
 	if value == "" {
 		return 0
@@ -208,38 +143,141 @@ func (p *pass) valueOf(value string) int {
 	return p.values[value]
 }
 
-// labelled returns the nodes that have the first label which w asks for, or all. Many worlds may
-// each ask for a host of their own.
-func (p *pass) labelled(w *world) []*node {
-	if len(w.demand.On) == 0 {
-		return p.inOrder
-	}
-	label := w.demand.On[0]
-	if p.byLabel[label.Key] == nil {
-		byValue := map[string][]*node{}
-		value, has := "", false
-		for i, n := range p.inOrder {
-			if i == 0 || n.look != p.inOrder[i-1].look {
-				value, has = fsm.LabelValue(n.Labels, label.Key)
-			}
-			if has {
-				byValue[value] = append(byValue[value], n)
+// complete derives the other fields from c.all, and returns c.
+func (c *choice) complete() *choice {
+	c.uncontested = c.all
+	for _, h := range c.all {
+		if h.hasSlotGPUs {
+			c.hasSlotGPUs = true
+		} else if h.size.GPUs > 0 {
+			c.hasLooseGPUs = true
+		}
+		if h.Free.Slots > 0 {
+			c.withSlot = append(c.withSlot, h)
+			if h.Free.GPUs > 0 {
+				c.withGPU = append(c.withGPU, h)
 			}
 		}
-		p.byLabel[label.Key] = byValue
 	}
-	return p.byLabel[label.Key][label.Value]
+	return c
 }
 
-// reservedFor returns the hosts that are reserved for w and suit it, in their order.
+// withRoom returns the hosts that may have room for w at present.
+func (c *choice) withRoom(w *world) []feasibleHost {
+	switch {
+	case w.Anew && len(w.Places) > 0: // w may use its own room again
+		return c.all
+	case w.demand.Each.GPUs > 0:
+		return c.withGPU
+	}
+	return c.withSlot
+}
+
+// reservedFor returns the open hosts that are reserved for w and suit it, in their order.
 func (p *pass) reservedFor(w *world) (own []feasibleHost) {
 	for _, number := range w.Reserved {
 		if n := p.nodeOf(number); n != nil && n.reserved {
-			if one, ok := p.feasible(w, n); ok {
-				own = append(own, one)
+			if h, ok := p.feasible(w, n); ok {
+				own = append(own, h)
 			}
 		}
 	}
 	slices.SortFunc(own, func(a, b feasibleHost) int { return a.index - b.index })
 	return own
+}
+
+// feasible reports whether a host is open and suits w.
+func (p *pass) feasible(w *world, n *node) (feasibleHost, bool) {
+	value, ok := w.demand.Suits(n.Record, n.Labels)
+	if !ok || !n.Open {
+		return feasibleHost{}, false
+	}
+	return feasibleHost{n, p.valueOf(value)}, true
+}
+
+// view is the room of each host under some assumption.
+type view func(*node) fsm.Room
+
+func freeView(n *node) fsm.Room { return n.free }
+func idleView(n *node) fsm.Room { return n.size }
+
+// unreserved limits a view to the room that reservations leave to a world that ends at endNs.
+func unreserved(v view, endNs int64) view {
+	return func(n *node) fsm.Room {
+		if n.kept == nil || n.kept.outlasts(endNs) {
+			return v(n)
+		}
+		return v(n).Min(n.spare)
+	}
+}
+
+// freedView is the free room, and the room of the worlds that are assumed to be gone. A host that
+// has joined again with less room gets back no more than its size.
+func (p *pass) freedView(n *node) fsm.Room {
+	if p.freed == nil {
+		return n.free
+	}
+	return n.free.Plus(p.freed[n.index]).Min(n.size)
+}
+
+// addFreedRoom assumes that a running world is gone, or with by = -1 takes that assumption back.
+func (p *pass) leave(w *world, by int) {
+	if p.freed == nil {
+		p.freed = make([]fsm.Room, len(p.nodes))
+	}
+	p.addRoom(p.freed, w, by)
+	p.addSpare(w, by)
+}
+
+// addRoom adds the places of w to rooms, which has an element for each node. With by = -1 it
+// subtracts them.
+func (p *pass) addRoom(rooms []fsm.Room, w *world, by int) {
+	for _, place := range w.Places {
+		if n := p.nodeOf(place.Host); n != nil {
+			rooms[n.index] = rooms[n.index].Plus(place.Room.Times(by))
+		}
+	}
+}
+
+// viewWithout makes freedView assume that the first of some running worlds are gone.
+type without struct {
+	p      *pass
+	worlds []*world
+	gone   int // how many of them are assumed to be gone
+}
+
+// setGone assumes that the first n worlds are gone, and no others. Call it with 0 at the end, since
+// all such views of a pass share freedView.
+func (v *without) set(n int) {
+	for ; v.gone < n; v.gone++ {
+		v.p.leave(v.worlds[v.gone], +1)
+	}
+	for ; v.gone > n; v.gone-- {
+		v.p.leave(v.worlds[v.gone-1], -1)
+	}
+}
+
+// findFewest assumes that as few of the first worlds are gone as make enough true. If even all of
+// them are too few, it returns false and leaves them gone.
+func (v *without) fewest(enough func() bool) bool {
+	// Mostly few of many worlds are enough, so the range of the binary search grows from the front.
+	low, high := 0, min(len(v.worlds), 16)
+	v.set(high)
+	for !enough() {
+		if high == len(v.worlds) {
+			return false
+		}
+		low, high = high+1, min(len(v.worlds), 8*high)
+		v.set(high)
+	}
+	for low < high {
+		v.set((low + high) / 2)
+		if enough() {
+			high = v.gone
+		} else {
+			low = v.gone + 1
+		}
+	}
+	v.set(high)
+	return true
 }

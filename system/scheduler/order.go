@@ -10,18 +10,209 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Of two waiting worlds, the first of these rules that tells them apart decides which comes first:
+//
+//  1. The higher priority.
+//  2. The earlier tier (see below).
+//  3. A promoted world, which has waited for promote-after, comes before one that is not. Of two
+//     promoted worlds, the one whose attempt began in an earlier second comes first. Rules 4 and 5
+//     do not apply to them.
+//  4. The team with less recent usage, divided by its weight.
+//  5. The owner with less recent usage in that owner's team.
+//  6. The earlier arrival in the queue (fsm.TurnOf).
+//
+// Rules 2 to 5 are the fair order. They only apply once the limits of any team are set. A gang is
+// one entry of the queue, with the lowest priority of its members (gang.go).
+//
+// The first row that applies gives the tier of a world (tierOf):
+//
+//	no quota covers the world, and it is promoted                 first   usesQuota
+//	no quota covers the world                                     third   lacksQuota
+//	it is firm (a gang: all its members are)                      first   usesQuota
+//	it would take its team above the quota                        third   lacksQuota
+//	it would do so after the team's waiting firm worlds start     second  losesQuota
+//	it stays within the quota                                     first   usesQuota
+//
+// A quota of slots covers all worlds of a team. A quota of GPUs covers those that need GPUs.
+//
+// Usage is room times the time for which it was allocated, also to worlds that still run. It counts
+// half after seven days. Usage is compared by its greatest share of all hosts' GPUs, slots,
+// processors or memory.
+//
+// The tests TestOrder_* show these rules. TestPlan_GivesATeamItsQuota and
+// TestPlan_PromotesAHeavyUser show what the order promises.
+
+// order returns the queue. p.entries is sorted by rules 1 and 6 already.
+func (p *pass) order() []Waiting {
+	entries := p.entries
+	queue := make([]Waiting, len(entries))
+	if !p.pool.isFair() {
+		for i, w := range entries {
+			queue[i] = Waiting{world: w, tier: lacksQuota}
+		}
+		return queue
+	}
+	p.countFirm()
+	positions := p.pool.turns(p.nowNs, p.size)
+	keys := make([]uint64, len(entries))
+	for from, to := 0, 0; from < len(keys); from = to { // once for each priority
+		for ; to < len(keys) && entries[to].priority == entries[from].priority; to++ {
+			keys[to] = p.queueKey(entries[to], positions, to)
+		}
+		slices.Sort(keys[from:to])
+	}
+	for i, key := range keys {
+		index := uint32(key)
+		queue[i] = Waiting{world: entries[index], tier: tier(key >> keyTierShift)}
+	}
+	return queue
+}
+
+// isFair reports whether the fair order applies.
+func (p *Pool) isFair() bool { return len(p.limits) > 0 }
+
+// The queue is sorted by keys, since numbers sort several times faster than worlds. From its
+// highest bit down, a key has these parts:
+//
+//	 2 bits  the tier (rule 2)
+//	30 bits  the position within the tier (rules 3 to 5)
+//	32 bits  the index in pass.entries (rule 6)
+const (
+	keyTierShift     = 62
+	keyPositionShift = 32
+	// firstUsagePosition is the position of the account with the least usage. Promoted worlds have
+	// the positions below it.
+	firstUsagePosition = 1 << 29
+)
+
+// queueKey returns the key of the entry w at an index. positions is the result of usagePositions.
+func (p *pass) queueKey(w *world, positions []int, index int) uint64 {
+	position := firstUsagePosition + int64(positions[w.account])
+	if p.isPromoted(w) {
+		waitedSeconds := p.nowNs/int64(time.Second) - w.attemptSinceNs/int64(time.Second)
+		position = max(firstUsagePosition-1-waitedSeconds, 0)
+	}
+	return uint64(p.tierOf(w))<<keyTierShift | uint64(position)<<keyPositionShift | uint64(index)
+}
+
+// isPromoted reports whether w has waited so long that its age counts instead of usage.
+func (p *pass) isPromoted(w *world) bool {
+	return w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), fsm.DefaultPromoteAfterNs)
+}
+
+// tier is a part of the queue within a priority.
+type tier uint8
+
+const (
+	usesQuota tier = iota
+	// losesQuota is for a preemptible world that fits in the quota, until waiting firm worlds of its
+	// team take that quota.
+	losesQuota
+	lacksQuota
+)
+
+// tierOf returns the tier of w, given the present allocation of its team.
+func (p *pass) tierOf(w *world) tier {
+	t := p.teamOf(w.team)
+	need := p.likelyNeed(w)
+	if w.hasClaim { // t.held includes the claim, which must not count twice
+		t = &team{limits: t.limits, held: p.pool.held[w.team], firmSoon: t.firmSoon}
+	}
+	standing := t.standingOf(w, need)
+	switch {
+	case standing == hasNoQuota && p.isPromoted(w): // busy teams would otherwise starve it
+		return usesQuota
+	case standing == hasNoQuota:
+		return lacksQuota
+	case !w.mayBorrow: // it only ever starts within the quota, so it keeps its turn while its team is full
+		return usesQuota
+	case standing == wouldBorrow:
+		return lacksQuota
+	}
+	preemptible := t.held.All.Minus(t.held.Firm)
+	if exceedsQuota(t.limits, preemptible.Plus(t.firmSoon).Plus(need), need) {
+		return losesQuota
+	}
+	return usesQuota
+}
+
+// countFirmSoon sets firmSoon of each team. It adds each waiting firm world that still fits in the
+// quota, in the order of the entries.
+func (p *pass) countFirm() {
+	for _, w := range p.entries {
+		if w.mayBorrow || w.hasClaim {
+			continue
+		}
+		t := p.teamOf(w.team)
+		need := p.likelyNeed(w)
+		firm := t.firmSoon.Max(t.held.Firm).Plus(need)
+		if !exceedsQuota(t.limits, firm, need) {
+			t.firmSoon = firm
+		}
+	}
+}
+
+// usagePositions returns the position of each account by rules 4 and 5, counted from 0. Accounts
+// that those rules do not tell apart have the same position. size is the room of all hosts.
+func (p *Pool) turns(nowNs int64, size fsm.Room) []int {
+	accounts := p.accountsAt(nowNs)
+	teams := map[string]amounts{}
+	for _, a := range accounts {
+		teams[a.team] = teams[a.team].plus(a.used, 1)
+	}
+	type score struct {
+		team, owner float64
+		account     int
+	}
+	scores := make([]score, len(accounts))
+	for i, a := range accounts {
+		weight := float64(max(p.limits[a.team].GetWeight(), 1))
+		scores[i] = score{team: teams[a.team].shareOf(size) / weight, owner: a.used.shareOf(size), account: i}
+	}
+	compare := func(a, b score) int { return cmp.Or(cmp.Compare(a.team, b.team), cmp.Compare(a.owner, b.owner)) }
+	slices.SortFunc(scores, compare)
+	positions := make([]int, len(accounts))
+	for i, s := range scores {
+		if i > 0 && compare(scores[i-1], s) == 0 {
+			positions[s.account] = positions[scores[i-1].account]
+		} else {
+			positions[s.account] = i
+		}
+	}
+	return positions
+}
+
+// accountsAt returns a copy of the accounts, with the usage of running worlds that the state has
+// not recorded yet. That usage decays as well, so its time is the integral of the decay.
+func (p *Pool) accountsAt(nowNs int64) []account {
+	const meanLifeMs = float64(halfLifeDays*fsm.DayMs) / math.Ln2
+	accounts := slices.Clone(p.usage.accounts)
+	for _, w := range p.running {
+		if w.chargedNs == 0 {
+			continue
+		}
+		unrecordedMs := float64(max(nowNs-w.chargedNs, 0)) / float64(time.Millisecond)
+		decayedMs := -meanLifeMs * math.Expm1(-unrecordedMs/meanLifeMs)
+		accounts[w.account].used = accounts[w.account].used.plus(amountsOf(w.Held), decayedMs)
+	}
+	return accounts
+}
+
+// Recorded usage. The state has a record for each day, team and owner. The Pool sums them up in an
+// account for each team and owner.
+
 const (
 	halfLifeDays = 7
-	// usageDays is how far the fair order looks back. Earlier days would add a thousandth.
+	// usageDays is how many past days the fair order counts. Earlier days would add a thousandth.
 	usageDays = 10 * halfLifeDays
 )
 
 // usage is the recent usage of each owner in each team.
 type usage struct {
-	indexes  map[accountKey]int
+	indexes  map[accountKey]int // into accounts
 	accounts []account
 	records  map[recordKey]*musterv1.Usage // the latest version of each
-	today    uint32
+	today    uint32                        // the day whose records have the weight 1
 }
 
 type accountKey struct{ team, owner string }
@@ -31,10 +222,70 @@ type recordKey struct {
 	account int
 }
 
-// account has amounts times milliseconds. Each earlier day counts less.
+// account is the weighted sum of the records of one owner in one team.
 type account struct {
 	team string
-	used amounts
+	used amounts // times milliseconds
+}
+
+func newUsage() usage {
+	return usage{indexes: map[accountKey]int{}, records: map[recordKey]*musterv1.Usage{}}
+}
+
+// AddUsage stores records of the state, at a wall clock in Unix milliseconds. It ignores a record
+// if it has a later version already.
+func (p *Pool) AddUsage(records []*musterv1.Usage, wallMs int64) {
+	u := &p.usage
+	today := uint32(max(wallMs, 0) / fsm.DayMs)
+	if today != u.today {
+		u.setToday(today)
+	}
+	for _, r := range records {
+		key := recordKey{r.Day, u.accountOf(r.Team, r.Owner)}
+		if old := u.records[key]; old == nil || old.SlotMs < r.SlotMs { // the amounts only grow
+			u.count(key, old, -1)
+			u.count(key, r, +1)
+			u.records[key] = r
+		}
+	}
+}
+
+// setToday sums up the accounts again with the weights of another day, and drops the records that
+// are too old.
+func (u *usage) setToday(today uint32) {
+	u.today = today
+	for i := range u.accounts {
+		u.accounts[i].used = amounts{}
+	}
+	for key, r := range u.records {
+		u.count(key, r, +1)
+		if key.day+usageDays < today {
+			delete(u.records, key)
+		}
+	}
+}
+
+// accountOf returns the index of an account, which it creates if necessary.
+func (u *usage) accountOf(team, owner string) int {
+	key := accountKey{team, owner}
+	i, ok := u.indexes[key]
+	if !ok {
+		i = len(u.accounts)
+		u.indexes[key] = i
+		u.accounts = append(u.accounts, account{team: team})
+	}
+	return i
+}
+
+// addRecord adds a record, which may be nil, to its account, or with by = -1 subtracts it. Days
+// after tomorrow do not count, since a wrong clock has recorded them.
+func (u *usage) count(key recordKey, r *musterv1.Usage, by float64) {
+	if key.day > u.today+1 || key.day+usageDays < u.today {
+		return
+	}
+	weight := by * math.Exp2((float64(key.day)-float64(u.today))/halfLifeDays)
+	used := amounts{float64(r.GetGpuMs()), float64(r.GetSlotMs()), float64(r.GetCpuMs()), float64(r.GetMemoryGibMs())}
+	u.accounts[key.account].used = u.accounts[key.account].used.plus(used, weight)
 }
 
 // amounts are GPUs, slots, processors and GiB of memory.
@@ -51,7 +302,7 @@ func (a amounts) plus(more amounts, times float64) amounts {
 	return a
 }
 
-// shareOf returns the greatest of the four shares.
+// shareOf divides each amount by the same amount of size, and returns the greatest of the shares.
 func (a amounts) shareOf(size fsm.Room) (share float64) {
 	for i, all := range amountsOf(size) {
 		if all > 0 {
@@ -59,162 +310,4 @@ func (a amounts) shareOf(size fsm.Room) (share float64) {
 		}
 	}
 	return share
-}
-
-func newUsage() usage {
-	return usage{indexes: map[accountKey]int{}, records: map[recordKey]*musterv1.Usage{}}
-}
-
-func (u *usage) accountOf(team, owner string) int {
-	i, ok := u.indexes[accountKey{team, owner}]
-	if !ok {
-		i = len(u.accounts)
-		u.indexes[accountKey{team, owner}], u.accounts = i, append(u.accounts, account{team: team})
-	}
-	return i
-}
-
-// AddUsage stores records of the state, at a wall clock in Unix milliseconds. It ignores those of
-// which it has a later version.
-func (p *Pool) AddUsage(records []*musterv1.Usage, wallMs int64) {
-	u := &p.usage
-	if today := uint32(max(wallMs, 0) / fsm.DayMs); today != u.today {
-		u.today = today
-		for i := range u.accounts {
-			u.accounts[i].used = amounts{}
-		}
-		for key, r := range u.records {
-			if u.count(key, r, +1); key.day+usageDays < today {
-				delete(u.records, key)
-			}
-		}
-	}
-	for _, r := range records {
-		key := recordKey{r.Day, u.accountOf(r.Team, r.Owner)}
-		if old := u.records[key]; old == nil || old.SlotMs < r.SlotMs {
-			u.count(key, old, -1)
-			u.count(key, r, +1)
-			u.records[key] = r
-		}
-	}
-}
-
-// count adds a record, which may be nil, to its account. by is +1 or -1. Days that a wrong clock
-// has put into the future do not count.
-func (u *usage) count(key recordKey, r *musterv1.Usage, by float64) {
-	if key.day <= u.today+1 && key.day+usageDays >= u.today {
-		weight := by * math.Exp2((float64(key.day)-float64(u.today))/halfLifeDays)
-		used := amounts{float64(r.GetGpuMs()), float64(r.GetSlotMs()), float64(r.GetCpuMs()), float64(r.GetMemoryGibMs())}
-		u.accounts[key.account].used = u.accounts[key.account].used.plus(used, weight)
-	}
-}
-
-// isFair reports whether the order is by usage.
-func (p *Pool) isFair() bool { return len(p.limits) > 0 }
-
-// isPromoted reports whether w has waited so long that only its age counts.
-func (p *pass) isPromoted(w *world) bool {
-	return w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), fsm.DefaultPromoteAfterNs)
-}
-
-// tier is a part of the queue within a priority.
-type tier uint8
-
-const (
-	usesQuota tier = iota
-	// losesQuota is for a preemptible world whose quota waiting worlds of its team are about to take.
-	losesQuota
-	lacksQuota
-)
-
-// tierOf returns the tier of w. A world that is not preemptible only ever starts within the quota,
-// so it keeps its turn while its team is full.
-func (p *pass) tierOf(w *world) tier {
-	t, need := p.teamOf(w.team), p.likelyNeed(w)
-	if w.hasClaim { // the team's holding includes that
-		t = &team{limits: t.limits, held: p.pool.held[w.team], firmSoon: t.firmSoon}
-	}
-	switch standing := t.standingOf(w, need); {
-	case standing == hasNoQuota && p.isPromoted(w): // else busy teams would starve it
-	case standing == hasNoQuota || standing == wouldBorrow && w.mayBorrow:
-		return lacksQuota
-	case w.mayBorrow && exceedsQuota(t.limits, t.held.All.Minus(t.held.Firm).Plus(t.firmSoon).Plus(need), need):
-		return losesQuota
-	}
-	return usesQuota
-}
-
-// countFirm sets firmSoon of the teams.
-func (p *pass) countFirm() {
-	for _, w := range p.entries {
-		if !w.mayBorrow && !w.hasClaim {
-			t, need := p.teamOf(w.team), p.likelyNeed(w)
-			if more := t.firmSoon.Max(t.held.Firm).Plus(need); !exceedsQuota(t.limits, more, need) {
-				t.firmSoon = more
-			}
-		}
-	}
-}
-
-// order returns the queue. In each tier the promoted go by age, and then the others by usage.
-func (p *pass) order() []Waiting {
-	entries, queue := p.entries, make([]Waiting, len(p.entries))
-	if !p.pool.isFair() {
-		for i, w := range entries {
-			queue[i] = Waiting{world: w, tier: lacksQuota}
-		}
-		return queue
-	}
-	// Numbers sort several times faster than worlds. Each has the tier, the turn, and the index.
-	const firstTurn = 1 << 29
-	p.countFirm()
-	turns, keys := p.pool.turns(p.nowNs, p.size), make([]uint64, len(entries))
-	for from, to := 0, 0; from < len(keys); from = to {
-		for ; to < len(keys) && entries[to].priority == entries[from].priority; to++ {
-			w := entries[to]
-			turn := firstTurn + int64(turns[w.account])
-			if p.isPromoted(w) {
-				turn = max(firstTurn-1-(p.nowNs/int64(time.Second)-w.attemptSinceNs/int64(time.Second)), 0)
-			}
-			keys[to] = uint64(p.tierOf(w))<<62 | uint64(turn)<<32 | uint64(to)
-		}
-		slices.Sort(keys[from:to])
-	}
-	for i, key := range keys {
-		queue[i] = Waiting{world: entries[uint32(key)], tier: tier(key >> 62)}
-	}
-	return queue
-}
-
-// turns returns a number for each account, which is less for those that have used less.
-func (p *Pool) turns(nowNs int64, size fsm.Room) []int {
-	const meanLifeMs = float64(halfLifeDays*fsm.DayMs) / math.Ln2
-	accounts := slices.Clone(p.usage.accounts)
-	for _, w := range p.running {
-		if since := w.chargedNs; since != 0 {
-			ms := -meanLifeMs * math.Expm1(-float64(max(nowNs-since, 0))/float64(time.Millisecond)/meanLifeMs)
-			accounts[w.account].used = accounts[w.account].used.plus(amountsOf(w.Held), ms)
-		}
-	}
-	teams := map[string]amounts{}
-	for _, a := range accounts {
-		teams[a.team] = teams[a.team].plus(a.used, 1)
-	}
-	type score struct {
-		team, owner float64
-		account     int
-	}
-	scores := make([]score, len(accounts))
-	for i, a := range accounts {
-		scores[i] = score{teams[a.team].shareOf(size) / float64(max(p.limits[a.team].GetWeight(), 1)), a.used.shareOf(size), i}
-	}
-	compare := func(a, b score) int { return cmp.Or(cmp.Compare(a.team, b.team), cmp.Compare(a.owner, b.owner)) }
-	slices.SortFunc(scores, compare)
-	turns := make([]int, len(accounts))
-	for i, s := range scores {
-		if turns[s.account] = i; i > 0 && compare(scores[i-1], s) == 0 {
-			turns[s.account] = turns[scores[i-1].account]
-		}
-	}
-	return turns
 }

@@ -8,10 +8,18 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A team may limit the GPUs and slots of each of its users. team.refuses checks that limit with the
+// team's other limits.
+//
 // A world that waits for the limit of its owner keeps nothing from other users: no hosts, and no
-// room in the team.
+// room in the team. After reserve-after it keeps room from its owner's later worlds, since the
+// owner's small worlds could otherwise starve a large one. For that reservation the owner counts as
+// a team of one, which has only the limits per user.
+//
+// See TestPlan_NoUserExceedsTheLimit and the tests TestUserLimit_*.
 
-// holdingOf returns what a team holds, by owner if that matters. A Result may keep it.
+// holdingOf returns the allocation of a team, by owner if the team limits its users. The result
+// shares nothing with the Pool, so a Result may keep it.
 func (p *Pool) holdingOf(team string) fsm.Holding {
 	if !fsm.LimitsUsers(p.limits[team]) {
 		return p.held[team]
@@ -19,10 +27,11 @@ func (p *Pool) holdingOf(team string) fsm.Holding {
 	return p.held[team].ByOwner(maps.Clone(p.owned[team]))
 }
 
+// hasOwnerOf reports whether two worlds have the same owner and team.
 func (w *world) hasOwnerOf(o *world) bool { return w.account == o.account }
 
-// keepForOwner keeps room within the owner's limit for w, if it is that owner's first world to ask.
-// Otherwise the owner's small worlds could starve a large one. For that the owner is a team of one.
+// keepForOwner reserves room for w within its owner's limit, if w is that owner's first world to
+// ask. A world that exceeds a limit all by itself gets no reservation.
 func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
 	if t.keptFor[w.Record.Owner] != nil || w.exceeds(t.limits, fsm.Holding{}, need) != (fsm.Limit{}) {
 		return
@@ -31,11 +40,13 @@ func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
 		t.keptFor = map[string]*team{}
 	}
 	limits := &musterv1.TeamLimits{MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser}
-	t.keptFor[w.Record.Owner] = &team{limits: limits, held: t.held, isOfOwner: true}
-	p.reserveInTeam(w, t.keptFor[w.Record.Owner], need, nil, true)
+	own := &team{limits: limits, held: t.held, isOfOwner: true}
+	t.keptFor[w.Record.Owner] = own
+	p.reserveInTeam(w, own, need, nil, true)
 }
 
-// printUserLimit says how a need exceeds the limit of a user.
+// printUserLimit describes how a need exceeds the limit of a user. needs is the subject and the
+// verb, such as "it needs".
 func printUserLimit(w *world, l fsm.Limit, needs string, need int64) string {
 	name := "max-slots-per-user"
 	if l.Unit == "GPU" {

@@ -8,77 +8,24 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// These bound a pass, so that its entry is applied quickly and a change does not wait long for the
-// next pass.
-const (
-	maxPlaced    = 32
-	maxPostponed = 128
-	maxVisited   = 200_000 // hosts, by searches for a layout
-)
-
-// pass is one visit of the queue.
-type pass struct {
-	nowNs    int64
-	number   uint64
-	settings *musterv1.Settings
-	levels   int // of the topology
-
-	size      fsm.Room // of all hosts
-	nodes     []node
-	inOrder   []*node
-	byNumber  []*node
-	domains   []int32 // see domainOf
-	ownsHosts map[string]bool
-	running   []*world // by compareEnds, with those that this pass has placed
-	victims   []*world // of claims, each with the room that its claim does not need
-	claims    map[*world]claim
-	entries   []*world // see Pool.entries
-	queue     []Waiting
-	teams     map[string]*team
-	pool      *Pool // only until Plan returns
-
-	commands                   []*musterv1.Command
-	placed, postponed, visited int
-	cut                        bool // the rest of the queue is left to the next pass
-	reservations               []*reservation
-	prospects                  int   // among those
-	dueNs                      int64 // see Result
-	needs                      needs
-
-	// Caches and buffers.
-	kinds       map[unique.Handle[kind]]*verdict
-	choices     map[choiceKey]*choice
-	byLabel     map[string]map[string][]*node
-	values      map[string]int
-	ports       map[hostPort]uint64
-	candidates  *candidates
-	loans       map[uint64][]*world // by lender
-	stuck       []stuckWorld
-	jobs        stuckJobs
-	freed       []fsm.Room
-	offerBuffer []offer
-	placeBuffer []int
-	restraints  map[restraintKey]restraints
-}
-
-// verdict is what a pass knows about the worlds of one kind.
-type verdict struct {
-	choice *choice
-	team   *team
-	// variant is that of the first world. variants has the verdicts of those that differ.
-	variant  variant
-	variants map[variant]*verdict
-	// noRoom is set if they do not fit in the free room. refused is set if those that end at
-	// refusedFromNs or later, and need refusedStopNs or more to stop, may not have it.
-	noRoom, refused              *reason
-	refusedFromNs, refusedStopNs int64
-	// Steps that were tried for them in vain.
-	cannotPreempt, noneGivesWay bool
-	noJobGivesWay               bool
-	cannotReserve               [2]bool // before and after reserve-after
-	everFits                    *bool
-	idleRanks                   *int
-}
+// A pass first sets aside the room that the state keeps for growths and claims. Then it visits the
+// waiting worlds in the order of the queue, and counts the room of each decision as taken. At the
+// end it gives the room that is left to elastic worlds.
+//
+// For each world, the first case that applies decides (visit):
+//
+//	it has a claim             it starts, or waits for its victims (followClaim)
+//	it is suspended            it waits
+//	it has no program          it gets the hosts that are reserved for it (placeOnReservedHosts)
+//	its tier has become worse  the pass is cut, since the next pass has another order
+//	any other world            it takes the four steps that doc.go lists (consider)
+//
+// A pass is cut when it reaches a bound, or when a decision changes the pool in a way that the pass
+// does not track. The rest of the queue is then left to the next pass, which follows the commands.
+//
+// A pass never gives the same room twice (TestPlan_GivesNothingTwice), and does not change the pool
+// (TestPlan_IsAFunctionOfTheState). TestPlan_RunsEveryWorldThatCouldEverFit shows that a world
+// which could fit runs in the end.
 
 // Plan decides for the waiting worlds of a pool at a time of the cluster clock. It does not change
 // the pool.
@@ -92,47 +39,95 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	p.queue = p.order()
 	p.judgeStuckJobs()
 	for i := range p.queue {
-		if p.cut = p.cut || p.placed >= maxPlaced || p.placed > 0 && p.visited > maxVisited; p.cut {
+		if p.cut || p.hasReachedBound(p.placed) {
+			p.cut = true
 			break
 		}
-		switch waiting := &p.queue[i]; {
-		case waiting.world.hasClaim:
-			waiting.reason = p.followClaim(waiting.world, p.claims[waiting.world])
-		case waiting.world.isHeld:
-			if waiting.reason = (&reason{kind: regroups}); waiting.world.Unannounced {
-				p.postpone(waiting.world, musterv1.Postpone_HOSTS_UNSPECIFIED)
-			}
-		case !waiting.world.hasProgram:
-			waiting.reason = p.takeReserved(waiting.world)
-		case p.placed > 0 && waiting.tier < lacksQuota && p.tierOf(waiting.world) > waiting.tier: // the next pass has another order
-			p.cut = true
-		default:
-			waiting.reason = p.consider(waiting.world, i)
-		}
+		p.queue[i].reason = p.visit(i)
 	}
 	p.grow()
+
 	p.pool = nil
 	queue := slices.DeleteFunc(p.queue, func(w Waiting) bool { return w.reason == started })
 	if pool.inGangs > 0 {
 		queue = listMembers(queue)
 	}
-	return &Result{Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, DueNs: p.dueNs, pass: p}
+	return &Result{
+		Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, DueNs: p.dueNs, pass: p,
+	}
+}
+
+// pass is one visit of the queue.
+type pass struct {
+	nowNs    int64
+	number   uint64 // see Pool.Number
+	settings *musterv1.Settings
+	levels   int // the number of keys in the setting topology
+
+	size      fsm.Room        // the room of all hosts together
+	nodes     []node          // by compareHosts
+	inOrder   []*node         // pointers to nodes
+	byNumber  []*node         // see nodeOf
+	domains   []int32         // see domainOf
+	ownsHosts map[string]bool // the teams that have hosts of their own
+	running   []*world        // by compareEnds, with the worlds that this pass has placed
+	victims   []*world        // the victims of claims, each with the room that its claim does not need
+	claims    map[*world]claim
+	entries   []*world // see Pool.entries
+	queue     []Waiting
+	teams     map[string]*team
+	pool      *Pool // nil once Plan has returned
+
+	commands          []*musterv1.Command
+	placed, postponed int  // numbers of worlds
+	visited           int  // the number of hosts that searches for a layout have visited
+	cut               bool // the rest of the queue is left to the next pass
+	reservations      []*reservation
+	prospects         int   // how many of the reservations are prospects
+	dueNs             int64 // see Result.DueNs
+	needs             needs
+
+	// Caches and buffers.
+	kinds       map[unique.Handle[kind]]*verdict
+	choices     map[choiceKey]*choice
+	byLabel     map[string]map[string][]*node // see labelled
+	values      map[string]int                // see valueOf
+	ports       map[hostPort]uint64           // see isPortTaken
+	candidates  *candidates
+	loans       map[uint64][]*world // by the generation of the lender
+	stuck       []stuckWorld
+	jobs        stuckJobs
+	freed       []fsm.Room // see freedView
+	offerBuffer []offer
+	placeBuffer []int
+	restraints  map[restraintKey]restraints
 }
 
 func newPass(pool *Pool, nowNs int64) *pass {
 	p := &pass{
-		nowNs: nowNs, number: pool.Number, settings: pool.settings, levels: len(pool.topology), pool: pool, dueNs: never,
-		nodes: make([]node, len(pool.inOrder)), inOrder: make([]*node, len(pool.inOrder)), running: slices.Clone(pool.running),
-		ownsHosts: map[string]bool{}, teams: map[string]*team{}, choices: map[choiceKey]*choice{},
-		byLabel: map[string]map[string][]*node{}, values: map[string]int{},
+		nowNs:     nowNs,
+		number:    pool.Number,
+		settings:  pool.settings,
+		levels:    len(pool.topology),
+		nodes:     make([]node, len(pool.inOrder)),
+		inOrder:   make([]*node, len(pool.inOrder)),
+		ownsHosts: map[string]bool{},
+		running:   slices.Clone(pool.running),
+		teams:     map[string]*team{},
+		pool:      pool,
+		dueNs:     never,
+		choices:   map[choiceKey]*choice{},
+		byLabel:   map[string]map[string][]*node{},
+		values:    map[string]int{},
 	}
 	for i, h := range pool.inOrder {
 		p.nodes[i] = node{host: h, index: i, free: h.Free}
-		number := h.number
-		if number >= len(p.byNumber) {
-			p.byNumber = append(p.byNumber, make([]*node, max(number+1, len(p.nodes))-len(p.byNumber))...)
+		if h.number >= len(p.byNumber) {
+			missing := max(h.number+1, len(p.nodes)) - len(p.byNumber)
+			p.byNumber = append(p.byNumber, make([]*node, missing)...)
 		}
-		p.inOrder[i], p.byNumber[number], p.size = &p.nodes[i], &p.nodes[i], p.size.Plus(h.size)
+		p.inOrder[i], p.byNumber[h.number] = &p.nodes[i], &p.nodes[i]
+		p.size = p.size.Plus(h.size)
 		if h.hasTeam {
 			p.ownsHosts[h.Record.Team] = true
 		}
@@ -143,32 +138,77 @@ func newPass(pool *Pool, nowNs int64) *pass {
 	return p
 }
 
-// verdictOf returns what is known about w and its kind.
-func (p *pass) verdictOf(w *world) *verdict {
-	v := p.kinds[w.kind]
-	if v == nil {
-		if v = (&verdict{choice: p.choiceOf(w), team: p.teamOf(w.team)}); w.isPlain() {
-			p.kinds[w.kind] = v
-		}
-	}
-	return p.variantOf(w, v)
+// These constants bound a pass, so that its entry is applied quickly and a change does not wait
+// long for the next pass.
+const (
+	maxPlaced    = 32
+	maxPostponed = 128
+	maxVisited   = 200_000
+)
+
+// hasReachedBound reports whether the pass must be cut after a number of decisions. Long searches
+// only cut a pass that has decided something, since the next pass would else repeat them.
+func (p *pass) hasReachedBound(decisions int) bool {
+	hasSearchedLong := decisions > 0 && p.visited > maxVisited
+	return decisions >= maxPlaced || hasSearchedLong
 }
 
-// consider decides for a world with a program, at a position in the queue.
-func (p *pass) consider(w *world, position int) *reason {
-	v, job := p.verdictOf(w), p.jobs.byPosition[position]
-	why := p.start(w, v, len(w.Places) > 0 || p.mayOvertake(job, v))
+// visit decides for the world at a position in the queue. It returns started, or why the world
+// waits, or nil if the world is left to the next pass.
+func (p *pass) visit(position int) *reason {
+	waiting := &p.queue[position]
+	w := waiting.world
 	switch {
-	case why == started:
+	case w.hasClaim:
+		return p.followClaim(w, p.claims[w])
+	case w.isHeld:
+		if w.Unannounced {
+			p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
+		}
+		return &reason{kind: regroups}
+	case !w.hasProgram:
+		return p.takeReserved(w)
+	case p.hasLostTier(waiting):
+		p.cut = true
+		return nil
+	}
+	return p.consider(w, position)
+}
+
+// hasLostTier reports whether the worlds that this pass has placed move a waiting world to a later
+// tier of the queue.
+func (p *pass) hasLostTier(waiting *Waiting) bool {
+	return p.placed > 0 && waiting.tier < lacksQuota && p.tierOf(waiting.world) > waiting.tier
+}
+
+// consider takes the four steps for a world with a program, at a position in the queue. It returns
+// started, or why the world waits.
+func (p *pass) consider(w *world, position int) *reason {
+	v := p.verdictOf(w)
+	job := p.jobs.byPosition[position] // nil unless a stuck job lacks w
+
+	// Step 1: start.
+	hasHosts := len(w.Places) > 0 || p.mayOvertake(job, v)
+	why := p.start(w, v, hasHosts)
+	if why == started {
 		return why
-	case w.isPaused: // a lost host may return meanwhile
+	}
+
+	// Step 2: keep or release its hosts. But if w could use the room of growths, it first tries that
+	// room in the next pass.
+	if w.isPaused { // a lost host may return meanwhile
 		return &reason{kind: pauses}
-	case p.reclaimGrowths(w, v):
+	}
+	hasReclaimed := p.reclaimGrowths(w, v)
+	if hasReclaimed {
 		return why
-	case len(w.Places) > 0 && w.RunsNothing:
+	}
+	if len(w.Places) > 0 && w.RunsNothing {
 		p.postpone(w, musterv1.Postpone_HOSTS_RELEASE)
 		return why
 	}
+
+	// Step 3: make room.
 	victims, prospect := p.preempt(w, v, why)
 	if victims != nil {
 		p.cut = true // the next pass sees the claim
@@ -180,36 +220,80 @@ func (p *pass) consider(w *world, position int) *reason {
 	if prospect != nil {
 		return p.keepProspect(w, v, prospect, why)
 	}
-	if p.breakDeadlock(w, v, position) || p.breakJobDeadlock(w, v, position) {
+	hasBrokenDeadlock := p.breakDeadlock(w, v, position) || p.breakJobDeadlock(w, v, position)
+	if hasBrokenDeadlock {
 		p.cut = true
 		return why
 	}
-	if job != nil && job.isHopeless { // it would reserve the hosts of its own job
+
+	// Step 4: reserve.
+	if job != nil && job.isHopeless { // w would reserve the hosts of its own job
 		return why
 	}
 	return p.reserve(w, v, why)
 }
 
-// start places a world, or returns why it cannot. No reservation binds one that holds hosts, by
-// itself or through its job, since those would idle.
-func (p *pass) start(w *world, v *verdict, holdsHosts bool) *reason {
+// verdict is what a pass has found out about the worlds of one kind. Room only shrinks during a
+// pass, so a step that has failed for one of them is not tried for the others.
+type verdict struct {
+	choice *choice
+	team   *team
+	// variant is the variant of the first world. variants has the verdicts for all other variants.
+	variant  variant
+	variants map[variant]*verdict
+	// noRoom is set if the worlds do not fit in the free room.
+	noRoom *reason
+	// refused is why one of them could not start. It also applies to each world that ends at
+	// refusedFromNs or later, and needs refusedStopNs or more to stop.
+	refused                      *reason
+	refusedFromNs, refusedStopNs int64
+	// These record the steps that were tried in vain.
+	cannotPreempt, noneGivesWay bool
+	noJobGivesWay               bool
+	cannotReserve               [2]bool // before and after reserve-after
+	// everFits is whether the worlds fit in idle hosts, and idleRanks is how many of their ranks do.
+	// Each is nil until it is needed.
+	everFits  *bool
+	idleRanks *int
+}
+
+// verdictOf returns the verdict for w. A world without a kind gets a new verdict at each call.
+func (p *pass) verdictOf(w *world) *verdict {
+	v := p.kinds[w.kind]
+	if v == nil {
+		v = &verdict{choice: p.choiceOf(w), team: p.teamOf(w.team)}
+		if w.isPlain() {
+			p.kinds[w.kind] = v
+		}
+	}
+	return p.variantOf(w, v)
+}
+
+// start places a world and returns started, or returns why it cannot. No reservation binds a world
+// that has hosts, by itself or through its job, since those hosts would idle.
+func (p *pass) start(w *world, v *verdict, hasHosts bool) *reason {
 	endNs := w.endFrom(p.nowNs)
-	if holdsHosts {
-		endNs = 0
+	if hasHosts {
+		endNs = 0 // it counts as ending before every reservation
 	}
 	if v.refused != nil && endNs >= v.refusedFromNs && w.stopNs >= v.refusedStopNs {
 		return v.refused
 	}
 	why := p.tryToStart(w, v, endNs)
-	if why != started {
-		v.refused, v.refusedFromNs, v.refusedStopNs = why, endNs, w.stopNs
-		if why.kind == lacksRoom || why.kind == overLimit {
-			v.refusedFromNs, v.refusedStopNs = 0, 0
-		}
+	if why == started {
+		return why
+	}
+	v.refused = why
+	if why.kind == lacksRoom || why.kind == overLimit { // a shorter world would be refused as well
+		v.refusedFromNs, v.refusedStopNs = 0, 0
+	} else {
+		v.refusedFromNs, v.refusedStopNs = endNs, w.stopNs
 	}
 	return why
 }
 
+// tryToStart is start for a world that ends at endNs. It checks the team, then the free room, and
+// then the reservations.
 func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 	if why := p.startElastic(w, v, endNs); why != nil {
 		return why
@@ -224,20 +308,33 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 	if v.noRoom != nil {
 		return v.noRoom
 	}
+
+	// The world takes the first view in which it fits: the room that is not reserved, that room with
+	// loans, or the room that its quota opens to it.
 	q.room = unreserved(freeView, endNs)
-	needsLoan := len(p.reservations) > 0 && !p.fits(q)
-	if needsLoan {
-		if q.room = p.withLoans(w, endNs); !w.isPreemptible || !p.fits(q) {
-			if q.room, needsLoan = p.openTo(w, freeView, endNs), false; !p.fits(q) {
-				return &reason{kind: isBehind}
-			}
-		}
+	if len(p.reservations) == 0 || p.fits(q) {
+		return p.startIn(q, v.team, endNs, false)
 	}
+	q.room = p.withLoans(w, endNs)
+	if w.isPreemptible && p.fits(q) {
+		return p.startIn(q, v.team, endNs, true)
+	}
+	q.room = p.openTo(w, freeView, endNs)
+	if p.fits(q) {
+		return p.startIn(q, v.team, endNs, false)
+	}
+	return &reason{kind: isBehind}
+}
+
+// startIn places the world of a search in its best layout, or returns why it cannot. It checks the
+// team again, since the slots of that layout may bring GPUs.
+func (p *pass) startIn(q search, t *team, endNs int64, needsLoan bool) *reason {
+	w := q.w
 	l := p.bestLayout(q)
 	if l == nil {
 		return p.lackOfRoom(q)
 	}
-	if why := v.team.refuses(w, l.total(w), l.givesUp(w), endNs); why != nil { // its slots have brought GPUs
+	if why := t.refuses(w, l.total(w), l.givesUp(w), endNs); why != nil {
 		return why
 	}
 	var lenders []uint64
@@ -249,25 +346,69 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 	return started
 }
 
-// bestLayout chooses anew for a world that may. But the ranks on its other hosts stay there if that
-// is as good.
+// bestLayout returns the layout with which a world starts; nil if there is none. A world that has
+// some hosts and may start anew keeps its ranks on them, if its vacant places fit. But a new layout
+// wins if there is a topology, or if it divides the ranks better.
 func (p *pass) bestLayout(q search) *layout {
 	w := q.w
 	l := p.fit(q, w.request())
-	if !w.Anew || len(w.Places) == 0 || p.levels > 0 && l != nil {
+	if !w.Anew || len(w.Places) == 0 {
 		return l
 	}
-	rec := w.Record
-	isEqual := len(rec.FirstRanks) == 0 && fsm.Size(rec.Spec)%max(rec.Spec.ProcsPerHost, 1) == 0
-	if l == nil || !rec.ProcsPerHostChosen || isEqual && int(fsm.PlacesOf(rec)) <= len(l.nodes) || slices.Min(l.sizes) < slices.Max(l.sizes) {
-		if kept := p.fit(q, w.vacantRequest()); kept != nil {
-			return kept
+	if l != nil {
+		if p.levels > 0 || l.dividesBetterThan(w.Record) {
+			return l
 		}
+	}
+	if vacant := p.fit(q, w.vacantRequest()); vacant != nil {
+		return vacant
 	}
 	return l
 }
 
-// place decides for a layout, and counts its room as taken.
+// dividesBetterThan reports whether the places of l are equal, while those in a record are unequal
+// or more. It returns false if the user has given the size of the places.
+func (l *layout) dividesBetterThan(rec *musterv1.WorldRecord) bool {
+	if !rec.ProcsPerHostChosen {
+		return false
+	}
+	wasEqual := len(rec.FirstRanks) == 0 && fsm.Size(rec.Spec)%max(rec.Spec.ProcsPerHost, 1) == 0
+	if wasEqual && int(fsm.PlacesOf(rec)) <= len(l.nodes) {
+		return false
+	}
+	return slices.Min(l.sizes) == slices.Max(l.sizes)
+}
+
+// placeOnReservedHosts gives a world without a program the hosts that are reserved for it, as they
+// come. Each host gets one place, and the other places stay vacant.
+func (p *pass) takeReserved(w *world) *reason {
+	want := w.vacantRequest()
+	past := p.pastOf(w)
+	l := &layout{}
+	for _, c := range p.reservedFor(w) {
+		i := len(l.nodes)
+		if i == len(want.sizes) {
+			break
+		}
+		hasHosts := i > 0 || len(w.Places) > 0
+		if hasHosts && c.value != past.value { // the first host sets the value of the label `same`
+			continue
+		}
+		if past.places[c.node].count > 0 || c.free.Slots < int64(want.sizes[i]) {
+			continue
+		}
+		l.nodes = append(l.nodes, c.node)
+		l.firstRanks, l.sizes = want.firstRanks[:i+1], want.sizes[:i+1]
+		past.value = c.value
+	}
+	if len(l.nodes) == 0 {
+		return &reason{kind: lacksRoom}
+	}
+	p.place(w, l)
+	return started
+}
+
+// place adds the command that gives w a layout, and takes that room from the hosts and the team.
 func (p *pass) place(w *world, l *layout) {
 	if w.gang != nil {
 		p.placeGang(l)
@@ -275,57 +416,46 @@ func (p *pass) place(w *world, l *layout) {
 	}
 	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Place{Place: p.message(w, l)}})
 	p.placed++
-	now := w.running(l, p.nowNs)
+	placed := w.running(l, p.nowNs)
 	l.eachPlace(w, func(n *node, r fsm.Room) {
-		if n.free = n.free.Minus(r); n.kept != nil && !n.kept.outlasts(now.endNs) {
+		n.free = n.free.Minus(r)
+		if n.kept != nil && !n.kept.outlasts(placed.endNs) {
 			n.spare = n.spare.Minus(r)
 		}
 	})
-	p.teamOf(w.team).take(w, now.Held.Minus(l.givesUp(w)), now.endNs)
+	p.teamOf(w.team).take(w, placed.Held.Minus(l.givesUp(w)), placed.endNs)
 	if len(w.Places) > 0 {
-		p.cut = true // the next pass knows all of its places, and the room that it has left
+		p.cut = true // only the next pass sees all places of w, and the room that w has given up
 		return
 	}
-	p.running = replace(p.running, nil, now, compareEnds)
-	p.notePort(now)
+	p.running = replace(p.running, nil, placed, compareEnds)
+	p.notePort(placed)
 }
 
-// running returns a waiting world as it is once it has got a layout at a time.
+// asRunning returns a copy of a waiting world that has had the places of a layout since a time.
+// Each place has its first rank for a number, since a pass only checks whether that number is 0.
 func (w *world) running(l *layout, sinceNs int64) *world {
-	now := *w
-	now.endNs, now.Places, now.Held = w.endFrom(sinceNs), nil, l.total(w)
+	placed := *w
+	placed.endNs = w.endFrom(sinceNs)
+	placed.Held = l.total(w)
+	placed.Places = nil
 	l.eachPlace(w, func(n *node, r fsm.Room) {
-		place := l.firstRanks[len(now.Places)] // only whether it is 0 matters
-		now.Places = append(now.Places, fsm.PoolPlace{Place: place, Host: n.Record.Number, Room: r})
+		firstRank := l.firstRanks[len(placed.Places)]
+		placed.Places = append(placed.Places, fsm.PoolPlace{Place: firstRank, Host: n.Record.Number, Room: r})
 	})
-	return &now
+	return &placed
 }
 
+// postpone adds the command that makes w wait, and keep or give up its hosts. It drops the command
+// if the pass has postponed maxPostponed worlds already.
 func (p *pass) postpone(w *world, hosts musterv1.Postpone_Hosts) {
 	if w.gang != nil {
 		p.postponeGang(w.gang)
 		return
 	}
-	if p.postponed++; p.postponed <= maxPostponed {
+	p.postponed++
+	if p.postponed <= maxPostponed {
 		m := &musterv1.Postpone{Generation: w.generation, Attempt: w.Record.Attempt, Hosts: hosts}
 		p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Postpone{Postpone: m}})
 	}
-}
-
-// takeReserved gives a world without a program the hosts that are reserved for it, as they come.
-func (p *pass) takeReserved(w *world) *reason {
-	want, past := w.vacantRequest(), p.pastOf(w)
-	l := &layout{}
-	for _, c := range p.reservedFor(w) {
-		i := len(l.nodes)
-		isOther := (i > 0 || len(w.Places) > 0) && c.value != past.value
-		if i < len(want.sizes) && !isOther && past.places[c.node].count == 0 && c.free.Slots >= int64(want.sizes[i]) {
-			l.nodes, l.firstRanks, l.sizes, past.value = append(l.nodes, c.node), want.firstRanks[:i+1], want.sizes[:i+1], c.value
-		}
-	}
-	if len(l.nodes) == 0 {
-		return &reason{kind: lacksRoom}
-	}
-	p.place(w, l)
-	return started
 }

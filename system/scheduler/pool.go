@@ -10,49 +10,75 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// pageCost bounds one Update, which holds the state's lock: each host, world and place costs 1.
-const pageCost = 2000
+// The Pool lets the scheduler plan without the state's lock. Its user repeats these steps:
+//
+//  1. It takes the changes of the state, or Everything for a new Pool.
+//  2. It calls Update until all changes are read, and then AddUsage.
+//  3. It calls Plan, if TakeChanged or the passing of time gives a reason.
+//
+// A stored host or world never changes: an update replaces it. So a Result can keep the versions
+// that its pass has seen. Each update also keeps the sorted lists and the teams' allocations
+// current, so that a pass need not compute them.
+//
+// A Pool that has followed the changes gives the same plan as a Pool that is built anew, apart from
+// rounding in the sums of usage (TestPlan_IsAFunctionOfTheState).
 
 // Pool is the scheduler's copy of the state. Create it with NewPool. It is not safe for concurrent
 // use, but a Result does not depend on its later changes.
 type Pool struct {
-	// Number is that of the state when the last changes were taken from it.
+	// Number is the state's number when the last changes were taken from it.
 	Number uint64
 
 	settings *musterv1.Settings
-	topology []string
-	lends    bool // the rules allow loans
-	limits   map[string]*musterv1.TeamLimits
+	topology []string                        // the keys of that setting, the widest first
+	lends    bool                            // the rules allow loans
+	limits   map[string]*musterv1.TeamLimits // by team
 
-	hosts   map[uint32]*host
-	inOrder []*host // by compareHosts
+	hosts   map[uint32]*host // by number
+	inOrder []*host          // by compareHosts
 
-	worlds  map[uint64]*world
-	running []*world // those with hosts, by compareEnds
-	waiting []*world // those that want some, by compareWaiting
-	inGangs int      // how many of those are in a gang
-	growing []*world // see ifGrowing; by compareWaiting
-	held    map[string]fsm.Holding
-	owned   fsm.Owned
+	// A world that has some hosts and wants more is both running and waiting.
+	worlds  map[uint64]*world      // by generation
+	running []*world               // the worlds with hosts, by compareEnds
+	waiting []*world               // the worlds that want hosts, by compareWaiting
+	inGangs int                    // how many waiting worlds are in a gang
+	growing []*world               // see ifGrowing; by compareWaiting
+	held    map[string]fsm.Holding // the allocation of each team
+	owned   fsm.Owned              // the allocation of each owner
 	usage   usage
 
-	changed bool
+	changed bool // see TakeChanged
 }
 
 // NewPool returns an empty Pool.
 func NewPool() *Pool {
-	return &Pool{hosts: map[uint32]*host{}, worlds: map[uint64]*world{}, held: map[string]fsm.Holding{}, owned: fsm.Owned{}, usage: newUsage()}
+	return &Pool{
+		hosts:  map[uint32]*host{},
+		worlds: map[uint64]*world{},
+		held:   map[string]fsm.Holding{},
+		owned:  fsm.Owned{},
+		usage:  newUsage(),
+	}
 }
 
 // Everything returns the changes that fill an empty Pool from a state.
 func Everything(s *fsm.State) fsm.PoolChanges {
 	all := s.WholePool()
-	all.Usage = s.RecordedUsage(uint32(max(s.WallMs()/fsm.DayMs-usageDays, 0)))
+	firstDay := uint32(max(s.WallMs()/fsm.DayMs-usageDays, 0))
+	all.Usage = s.RecordedUsage(firstDay)
 	return all
 }
 
+// pageCost bounds one Update, which holds the state's lock. The other constants are what it costs
+// to read a host and a world. Each place of a world costs 1 more.
+const (
+	pageCost      = 2000
+	hostReadCost  = 2
+	worldReadCost = 5
+)
+
 // Update reads some of the changes from the state, and removes them from the lists. Call it until
-// it returns false, and then AddUsage.
+// it returns false, and then call AddUsage.
 func (p *Pool) Update(s *fsm.State, c *fsm.PoolChanges) (more bool) {
 	if c.Rules {
 		p.SetRules(s.Settings(), s.TeamRecords())
@@ -63,17 +89,18 @@ func (p *Pool) Update(s *fsm.State, c *fsm.PoolChanges) (more bool) {
 	for ; len(c.Hosts) > 0 && cost < pageCost; c.Hosts = c.Hosts[1:] {
 		h, _ := s.PoolHost(c.Hosts[0])
 		p.SetHost(c.Hosts[0], h)
-		cost += 2
+		cost += hostReadCost
 	}
 	for ; len(c.Worlds) > 0 && cost < pageCost; c.Worlds = c.Worlds[1:] {
 		w, _ := s.PoolWorld(c.Worlds[0])
 		p.SetWorld(c.Worlds[0], w)
-		cost += 5 + len(w.Places)
+		cost += worldReadCost + len(w.Places)
 	}
 	return len(c.Hosts)+len(c.Worlds) > 0
 }
 
-// TakeChanged reports whether a plan may differ from that at the last call, at the same time.
+// TakeChanged reports whether the Pool has changed since the last call, so that a plan for the same
+// time may differ.
 func (p *Pool) TakeChanged() bool {
 	changed := p.changed
 	p.changed = false
@@ -82,38 +109,42 @@ func (p *Pool) TakeChanged() bool {
 
 // SetRules replaces the settings and the limits of all teams.
 func (p *Pool) SetRules(settings *musterv1.Settings, teams []*musterv1.TeamRecord) {
-	p.limits, p.changed = map[string]*musterv1.TeamLimits{}, true
+	p.changed = true
+	p.limits = map[string]*musterv1.TeamLimits{}
 	for _, t := range teams {
 		p.limits[t.Team] = t.Limits
 	}
 	if proto.Equal(settings, p.settings) {
 		return
 	}
+	// The order of the hosts and the ends of the worlds depend on the settings.
 	p.settings, p.topology = settings, fsm.Topology(settings)
 	for i, h := range p.inOrder {
 		p.inOrder[i] = newHost(h.PoolHost, p.topology)
 		p.hosts[h.Record.Number] = p.inOrder[i]
 	}
 	slices.SortFunc(p.inOrder, compareHosts)
-	for _, w := range slices.Concat(p.running, p.waiting) { // their ends depend on the settings
+	for _, w := range slices.Concat(p.running, p.waiting) {
 		p.SetWorld(w.Record.Generation, w.PoolWorld)
 	}
 }
 
-// SetHost stores a host. One without a record is removed.
+// SetHost stores a host. If from has no record, SetHost removes the host.
 func (p *Pool) SetHost(number uint32, from fsm.PoolHost) {
 	var h *host
 	if from.Record != nil {
 		h = newHost(from, p.topology)
 	}
 	p.inOrder = replace(p.inOrder, p.hosts[number], h, compareHosts)
-	if p.hosts[number] = h; h == nil {
+	if h == nil {
 		delete(p.hosts, number)
+	} else {
+		p.hosts[number] = h
 	}
 	p.changed = true
 }
 
-// SetWorld stores a world. One without a record is removed.
+// SetWorld stores a world. If from has no record, SetWorld removes the world.
 func (p *Pool) SetWorld(generation uint64, from fsm.PoolWorld) {
 	old := p.worlds[generation]
 	var w *world
@@ -132,45 +163,56 @@ func (p *Pool) SetWorld(generation uint64, from fsm.PoolWorld) {
 	p.growing = replace(p.growing, old.ifGrowing(), w.ifGrowing(), compareWaiting)
 	p.hold(old, -1)
 	p.hold(w, +1)
-	if p.worlds[generation] = w; w == nil {
+	if w == nil {
 		delete(p.worlds, generation)
+	} else {
+		p.worlds[generation] = w
 	}
 	p.changed = p.changed || !old.runsAs(w) || !old.growsAs(w)
 }
 
-// hold counts what a world, which may be nil, holds for its team. by is +1 or -1.
+// addAllocation adds the room of a world, which may be nil, to the allocations of its team and its
+// owner. With by = -1 it subtracts that room.
 func (p *Pool) hold(w *world, by int) {
 	if w == nil {
 		return
 	}
-	p.owned.Add(w.Record, w.Held.Times(by))
+	room := w.Held.Times(by)
+	p.owned.Add(w.Record, room)
 	team := w.Record.Team
-	if p.held[team] = p.held[team].With(w.Record, w.Held.Times(by)); p.held[team] == (fsm.Holding{}) {
+	p.held[team] = p.held[team].With(w.Record, room)
+	if p.held[team] == (fsm.Holding{}) {
 		delete(p.held, team)
 	}
 }
 
-// replace removes old from a sorted list and adds now. Either may be nil.
-func replace[T any](list []*T, old, now *T, compare func(a, b *T) int) []*T {
+// replace removes old from a sorted list and inserts item. Either may be nil.
+func replace[T any](list []*T, old, item *T, compare func(a, b *T) int) []*T {
 	if old != nil {
 		i, _ := slices.BinarySearchFunc(list, old, compare)
-		if now != nil && compare(old, now) == 0 {
-			list[i] = now
+		if item != nil && compare(old, item) == 0 {
+			list[i] = item
 			return list
 		}
 		list = slices.Delete(list, i, i+1)
 	}
-	if now != nil {
-		i, _ := slices.BinarySearchFunc(list, now, compare)
-		list = slices.Insert(list, i, now)
+	if item != nil {
+		i, _ := slices.BinarySearchFunc(list, item, compare)
+		list = slices.Insert(list, i, item)
 	}
 	return list
 }
 
+// compareEnds puts the world first that ends earlier.
 func compareEnds(a, b *world) int {
 	return cmp.Or(cmp.Compare(a.endNs, b.endNs), cmp.Compare(a.generation, b.generation))
 }
 
+// compareWaiting puts the higher priority first, and then the earlier arrival in the queue.
 func compareWaiting(a, b *world) int {
-	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.turn, b.turn), cmp.Compare(a.generation, b.generation))
+	return cmp.Or(
+		cmp.Compare(b.priority, a.priority),
+		cmp.Compare(a.turn, b.turn),
+		cmp.Compare(a.generation, b.generation),
+	)
 }

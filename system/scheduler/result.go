@@ -13,73 +13,96 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Result is the decisions of a pass, and the queue that is left. Safe for concurrent use.
+// A Result has the commands of a pass, and a reason for each world that still waits. The pass only
+// stores the kind of the reason and a few numbers. The text is composed when a caller asks for it,
+// which may take further searches. So the Result keeps the pass, and a lock for those searches.
+//
+// The kind of the reason selects the text (Result.why). If hosts lack room, the first of these that
+// applies is the explanation (Result.whyLacksRoom):
+//
+//  1. The room is free, but a restraint keeps the world from it (restraint.go).
+//  2. Even idle hosts could not run the world (Result.whyNever).
+//  3. Too little is free, or the free room is on hosts that cannot take the world's places.
+//
+// No text names another world, since the reader may belong to another team. Only the reason of a
+// gang may name its members (gang_result.go).
+//
+// See the tests TestWhy_* and TestTeams_ALowerLimitStopsNothing.
+
+// Result is the decisions of a pass, and the queue that is left. It is safe for concurrent use.
 type Result struct {
 	// Commands must be applied in this order.
 	Commands []*musterv1.Command
 	Queue    []Waiting
 	// Fair is true if the order is by usage.
 	Fair bool
-	// Cut is true if the pass has left worlds to the next one, which follows its commands.
+	// Cut is true if the pass has left worlds to the next pass, which follows its commands.
 	Cut bool
 	// NowNs is the time of the plan.
 	NowNs int64
 	// DueNs is when a waiting world must preempt to start in time. It is only set with a Queue.
 	DueNs int64
 
-	mu   sync.Mutex // for pass, which finds some reasons only when they are read
+	mu   sync.Mutex // guards pass, whose searches write to its caches and buffers
 	pass *pass
 }
 
 // Waiting is a world in the queue.
 type Waiting struct {
 	world  *world
-	reason *reason // nil if the pass was cut before it
+	reason *reason // nil if the pass was cut before it decided for the world
 	tier   tier    // when the pass began
 }
 
 // Record returns the record of the world.
 func (w Waiting) Record() *musterv1.WorldRecord { return w.world.Record }
 
-// Reservation reports whether room is kept for the world, and when it starts at the latest, on the
-// cluster clock; 0 if that is unknown.
+// Reservation reports whether room is kept for the world. startsByNs is when the world starts at
+// the latest, on the cluster clock; 0 if that is unknown.
 func (w Waiting) Reservation() (startsByNs int64, ok bool) {
-	if w.reason == nil || !w.reason.isReserved || w.reason.startsNs == never {
-		return 0, w.reason != nil && w.reason.isReserved
+	switch {
+	case w.reason == nil || !w.reason.isReserved:
+		return 0, false
+	case w.reason.startsNs == never:
+		return 0, true
 	}
 	return w.reason.startsNs, true
 }
 
-// LacksHosts reports whether hosts alone are why the world waits, which the state can explain.
+// LacksHosts reports whether the world waits only for lack of hosts, which the state can explain.
 func (w Waiting) LacksHosts() bool {
-	return w.reason == nil || w.reason.kind == lacksRoom && !w.reason.awaitsMinRun && w.reason.together == nil && w.reason.restraints == 0 &&
-		!w.reason.victimsAreReserved
+	why := w.reason
+	if why == nil {
+		return true
+	}
+	waitsForPolicy := why.awaitsMinRun || why.restraints != 0 || why.victimsAreReserved
+	return why.kind == lacksRoom && why.together == nil && !waitsForPolicy
 }
 
 type reasonKind uint8
 
 const (
-	lacksRoom reasonKind = iota
-	overLimit
-	isBehind       // the free room is reserved
-	isBehindInTeam // so is the room within the limits of its team
-	isBehindOwn    // or within those of its owner
-	hasVictims
-	pauses
-	regroups
-	awaitsMore // of the hosts that are reserved for an elastic world
-	isPlaced
+	lacksRoom      reasonKind = iota // the hosts have too little room
+	overLimit                        // the world would exceed a limit of its team
+	isBehind                         // the free room is reserved
+	isBehindInTeam                   // the room within the limits of its team is reserved
+	isBehindOwn                      // the room within the limit of its owner is reserved
+	hasVictims                       // the worlds that it has preempted have not ended
+	pauses                           // it is in the pause before a restart
+	regroups                         // see world.isSuspended
+	awaitsMore                       // it is elastic, and waits for more of its reserved hosts
+	isPlaced                         // see started
 )
 
 // reason is why a world waits. Worlds of one kind may share it.
 type reason struct {
 	kind       reasonKind
-	isReserved bool
-	startsNs   int64
+	isReserved bool  // room is kept for the world
+	startsNs   int64 // with isReserved: when it starts at the latest; may be never
 
-	ranks         int       // with lacksRoom: how many would fit in the free room
+	ranks         int       // with lacksRoom: how many ranks would fit in the free room
 	lacksSlotGPUs bool      // with lacksRoom: slots are free, but not their GPUs
-	awaitsMinRun  bool      // with lacksRoom
+	awaitsMinRun  bool      // with lacksRoom: min-run still protects its victims
 	limit         fsm.Limit // with overLimit
 	need          fsm.Room  // with overLimit
 	victims       int       // with hasVictims
@@ -91,18 +114,24 @@ type reason struct {
 	together *together // nil unless the world is in a gang
 }
 
-// started stands for a world that waits no longer.
+// started is the reason of a world that the pass has placed. Such worlds are not in Result.Queue.
 var started = &reason{kind: isPlaced}
 
+// lackOfRoom returns the reason for a search that has failed.
 func (p *pass) lackOfRoom(q search) *reason {
 	if by := p.whyRestrained(q); by != 0 {
 		return &reason{kind: lacksRoom, restraints: by}
 	}
 	lacksGPU := func(c feasibleHost) bool { return q.w.eachOn(c.node).GPUs > 0 && c.free.GPUs < c.free.Slots }
-	return &reason{kind: lacksRoom, ranks: p.countRanks(q), lacksSlotGPUs: q.w.demand.SlotGPUs && slices.ContainsFunc(q.hosts, lacksGPU)}
+	return &reason{
+		kind:          lacksRoom,
+		ranks:         p.countRanks(q),
+		lacksSlotGPUs: q.w.demand.SlotGPUs && slices.ContainsFunc(q.hosts, lacksGPU),
+	}
 }
 
-// countRanks returns how many ranks fit in all hosts of a search together.
+// countRanks returns how many ranks fit in all hosts of a search together, whatever the sizes of
+// their places.
 func (p *pass) countRanks(q search) (ranks int) {
 	q = p.restrain(q)
 	for _, hosts := range [][]feasibleHost{p.reservedFor(q.w), q.hosts} {
@@ -116,19 +145,20 @@ func (p *pass) countRanks(q search) (ranks int) {
 // View describes the world at an index of the queue. wallMs is the wall clock at nowNs.
 func (r *Result) View(i int, nowNs, wallMs int64) *musterv1.QueuedWorld {
 	w, rec := r.Queue[i].world, r.Queue[i].Record()
+	startsByNs, isReserved := r.Queue[i].Reservation()
 	v := &musterv1.QueuedWorld{
-		Position: uint32(i + 1), World: rec.World, Generation: rec.Generation, Owner: rec.Owner, Team: rec.Team, Priority: w.priority,
-		Slots: uint32(w.ranks), Gpus: uint32(w.need().GPUs), WaitedNs: w.waitedNs(nowNs), Why: r.Why(i),
+		Position: uint32(i + 1), World: rec.World, Generation: rec.Generation, Owner: rec.Owner, Team: rec.Team,
+		Priority: w.priority, Slots: uint32(w.ranks), Gpus: uint32(w.need().GPUs),
+		WaitedNs: w.waitedNs(nowNs), Why: r.Why(i), Reserved: isReserved,
 	}
-	var startsNs int64
-	if startsNs, v.Reserved = r.Queue[i].Reservation(); startsNs != 0 {
-		v.StartsByUnixMs = wallMs + max(startsNs-nowNs, 0)/int64(time.Millisecond)
+	if startsByNs != 0 {
+		v.StartsByUnixMs = wallMs + max(startsByNs-nowNs, 0)/int64(time.Millisecond)
 	}
 	return v
 }
 
-// Why says why the world at an index of the queue waits. It names no other world, since the reader
-// may be of another team.
+// Why explains why the world at an index of the queue waits. It names no other world, since the
+// reader may belong to another team.
 func (r *Result) Why(i int) string {
 	w, why := r.Queue[i].world, r.Queue[i].reason
 	if why == nil {
@@ -147,7 +177,8 @@ func (r *Result) why(w *world, why *reason) string {
 	case isBehind:
 		return "the free room is reserved for an earlier world" + r.adviseBackfill(w)
 	case isBehindInTeam:
-		return fmt.Sprintf("the room of team %s is reserved for an earlier world of it", w.Record.Team) + r.adviseBackfill(w)
+		text := fmt.Sprintf("the room of team %s is reserved for an earlier world of it", w.Record.Team)
+		return text + r.adviseBackfill(w)
 	case isBehindOwn:
 		return "the room within the limit per user is kept for an earlier world of " + w.Record.Owner
 	case hasVictims:
@@ -155,15 +186,63 @@ func (r *Result) why(w *world, why *reason) string {
 	case pauses:
 		return "pauses before its next attempt"
 	case regroups:
-		if fsm.Rests(w.Record) && w.isPaused {
-			return "pauses before its next attempt"
-		} else if fsm.Rests(w.Record) {
-			return "gets hosts again when the roles that it waits for are live"
-		}
-		return "its job has given way, and other worlds of it must stop or get their hosts first"
+		return whySuspended(w)
 	case awaitsMore:
 		return "has its least number of hosts, and waits a moment for more"
 	}
+	return r.whyLacksRoom(w, why)
+}
+
+// whyLimited describes the limit that w would exceed.
+func (r *Result) whyLimited(w *world, why *reason) string {
+	l := why.limit
+	room := why.need
+	needs := "it needs"
+	if w.gang != nil {
+		needs = "they need"
+		if l.IsQuota { // only the firm members must fit in the quota
+			room = w.gang.firmPart(room)
+		}
+	}
+	need := room.Slots
+	if l.Unit == "GPU" {
+		need = room.GPUs
+	}
+	if l.PerUser {
+		return printUserLimit(w, l, needs, need)
+	}
+	text := printTeamLimit(w.Record.Team, l, needs, need)
+	if l.IsQuota {
+		return text + r.adviseBorrowing(w)
+	}
+	return text + ", and may borrow no more"
+}
+
+// printTeamLimit is like printUserLimit, for the quota or the maximum of a team.
+func printTeamLimit(team string, l fsm.Limit, needs string, need int64) string {
+	most := plural(int(l.Most), l.Unit)
+	switch {
+	case need > l.Most:
+		return fmt.Sprintf("%s %s, and team %s may hold %d", needs, plural(int(need), l.Unit), team, l.Most)
+	case l.Held > l.Most:
+		return fmt.Sprintf("team %s holds %d, above its %s", team, l.Held, most)
+	case l.Held == l.Most:
+		return fmt.Sprintf("team %s holds its %s", team, most)
+	}
+	return fmt.Sprintf("team %s holds %d of its %s", team, l.Held, most)
+}
+
+func whySuspended(w *world) string {
+	switch {
+	case !fsm.Rests(w.Record):
+		return "its job has given way, and other worlds of it must stop or get their hosts first"
+	case w.isPaused:
+		return "pauses before its next attempt"
+	}
+	return "gets hosts again when the roles that it waits for are live"
+}
+
+func (r *Result) whyLacksRoom(w *world, why *reason) string {
 	if why.restraints != 0 {
 		return why.restraints.describe(w) + printReservation(why)
 	}
@@ -180,19 +259,8 @@ func (r *Result) why(w *world, why *reason) string {
 	return text + printReservation(why)
 }
 
-func printReservation(why *reason) (text string) {
-	if why.isReserved {
-		text += "; reserved"
-	} else if why.victimsAreReserved {
-		text += "; the room of worlds that it may preempt is reserved for an earlier world"
-	}
-	if why.awaitsMinRun {
-		text += "; min-run still protects worlds that it may preempt"
-	}
-	return text
-}
-
-// whyNever says why even idle hosts could not run w; empty if they could.
+// whyNever explains why even idle hosts could not run w. It returns "" if they could. For a world
+// that only runs on reserved hosts it always returns a text.
 func (r *Result) whyNever(w *world) string {
 	if w.onlyReserved {
 		return "too few of the hosts that are reserved for it have room"
@@ -215,7 +283,8 @@ func (r *Result) whyNever(w *world) string {
 	case len(v.choice.all) == 0:
 		return "no open host suits it; see `muster explain " + w.Record.World + "`"
 	case len(w.lacking) > 0:
-		return "its program or directory is missing on " + strings.Join(w.lacking, " and ") + ", and no other open host can run it"
+		hosts := strings.Join(w.lacking, " and ")
+		return "its program or directory is missing on " + hosts + ", and no other open host can run it"
 	case ranks == 0:
 		return "no host has " + printEach(w.demand.Each)
 	case ranks < w.ranks:
@@ -224,66 +293,53 @@ func (r *Result) whyNever(w *world) string {
 	return "even idle hosts could not take its places; see `muster explain " + w.Record.World + "`"
 }
 
-// printRoom says for how much of what w needs there is room.
-func printRoom(w *world, ranks int, one, many string) string {
+// printReservation returns the clauses on reservations and min-run that end a text; often none.
+func printReservation(why *reason) (text string) {
+	if why.isReserved {
+		text += "; reserved"
+	} else if why.victimsAreReserved {
+		text += "; the room of worlds that it may preempt is reserved for an earlier world"
+	}
+	if why.awaitsMinRun {
+		text += "; min-run still protects worlds that it may preempt"
+	}
+	return text
+}
+
+// printRoom compares the room for some ranks with the need of w, as in "2 of 4 GPUs are free". It
+// counts ranks if w asks for processors or memory, else GPUs if w asks for those, else slots.
+func printRoom(w *world, ranks int, singularVerb, pluralVerb string) string {
 	each := w.demand.Each
 	if each.MilliCPUs+each.Memory > 0 {
-		return fmt.Sprintf("room for %d of %s %s", ranks, plural(w.ranks, "rank"), one)
+		return fmt.Sprintf("room for %d of %s %s", ranks, plural(w.ranks, "rank"), singularVerb)
 	}
-	n, unit := 1, "slot"
+	perRank, unit := 1, "slot"
 	if each.GPUs > 0 {
-		n, unit = int(each.GPUs), "GPU"
+		perRank, unit = int(each.GPUs), "GPU"
 	}
-	if ranks*n == 1 || w.ranks*n == 1 {
-		many = one
+	free, needed := ranks*perRank, w.ranks*perRank
+	verb := pluralVerb
+	if free == 1 || needed == 1 {
+		verb = singularVerb
 	}
-	return fmt.Sprintf("%d of %s %s", ranks*n, plural(w.ranks*n, unit), many)
+	return fmt.Sprintf("%d of %s %s", free, plural(needed, unit), verb)
 }
 
 // printEach describes the room of one rank.
 func printEach(each fsm.Room) (text string) {
 	add := func(amount int64, part string) {
-		if amount > 0 && text != "" {
+		if amount <= 0 {
+			return
+		}
+		if text != "" {
 			text += " and "
 		}
-		if amount > 0 {
-			text += part
-		}
+		text += part
 	}
 	add(each.GPUs, plural(int(each.GPUs), "GPU"))
 	add(each.MilliCPUs, fsm.PrintCPUs(each.MilliCPUs))
 	add(each.Memory, fsm.PrintMemory(each.Memory)+" of memory")
 	return cmp.Or(text, "a slot")
-}
-
-func (r *Result) whyLimited(w *world, why *reason) string {
-	l, team, room, needs := why.limit, w.Record.Team, why.need, "it needs"
-	if w.gang != nil {
-		if needs = "they need"; l.IsQuota {
-			room = w.gang.firmPart(room)
-		}
-	}
-	need := room.Slots
-	if l.Unit == "GPU" {
-		need = room.GPUs
-	}
-	if l.PerUser {
-		return printUserLimit(w, l, needs, need)
-	}
-	most := plural(int(l.Most), l.Unit)
-	text := fmt.Sprintf("team %s holds %d of its %s", team, l.Held, most)
-	switch {
-	case need > l.Most:
-		text = fmt.Sprintf("%s %s, and team %s may hold %d", needs, plural(int(need), l.Unit), team, l.Most)
-	case l.Held > l.Most:
-		text = fmt.Sprintf("team %s holds %d, above its %s", team, l.Held, most)
-	case l.Held == l.Most:
-		text = fmt.Sprintf("team %s holds its %s", team, most)
-	}
-	if l.IsQuota {
-		return text + r.adviseBorrowing(w)
-	}
-	return text + ", and may borrow no more"
 }
 
 func plural(n int, thing string) string {
@@ -297,16 +353,21 @@ func plural(n int, thing string) string {
 type TeamQueue struct {
 	Team                string
 	Worlds, Slots, GPUs int
-	LongestNs           int64
+	LongestNs           int64 // the longest wait
 }
 
-// Teams sums up the queue at a time, by the names of the teams.
+// Teams sums up the queue at a time. The result is sorted by the names of the teams.
 func (r *Result) Teams(nowNs int64) []TeamQueue {
 	sums := map[string]TeamQueue{}
 	for _, waiting := range r.Queue {
 		w := waiting.world
-		t := sums[w.Record.Team]
-		sums[w.Record.Team] = TeamQueue{w.Record.Team, t.Worlds + 1, t.Slots + w.ranks, t.GPUs + int(w.need().GPUs), max(t.LongestNs, w.waitedNs(nowNs))}
+		sum := sums[w.Record.Team]
+		sum.Team = w.Record.Team
+		sum.Worlds++
+		sum.Slots += w.ranks
+		sum.GPUs += int(w.need().GPUs)
+		sum.LongestNs = max(sum.LongestNs, w.waitedNs(nowNs))
+		sums[w.Record.Team] = sum
 	}
 	return slices.SortedFunc(maps.Values(sums), func(a, b TeamQueue) int { return cmp.Compare(a.Team, b.Team) })
 }

@@ -5,22 +5,42 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A team may have three sorts of limits, each for GPUs and for slots. Its quota bounds its firm
+// worlds. Its maximum bounds all its worlds, so preemptible worlds may borrow up to the maximum.
+// Its limit per user bounds the worlds of each owner (owners.go). Worlds that only run on reserved
+// hosts count toward no limit.
+//
+// A team refuses a world some room for the first of these reasons (refuses):
+//
+//	overLimit       the room would exceed a limit
+//	isBehindOwn     an earlier world of the same owner has reserved it within the limit per user
+//	isBehindInTeam  an earlier world of the team has reserved it within the team's limits
+//
+// As on hosts, a reservation does not bind a world that ends before the room is needed.
+//
+// The standing of a waiting world is whether its team would stay within the quota. The standing
+// decides the world's tier in the queue (order.go) and whom it may preempt (candidates.go).
+//
+// See the tests TestTeams_* and TestReservation_HoldsRoomWithinTheTeam.
+
 // team is a team during a pass.
 type team struct {
 	limits *musterv1.TeamLimits // may be nil
-	held   fsm.Holding          // with what this pass has given it, and its claims
+	// held is its allocation, with its claims, its growths and what this pass has given it.
+	held fsm.Holding
 	// promised is the room of its prospects.
 	promised fsm.Room
-	// firmSoon is held.Firm with the waiting worlds that its quota allows; zero if there are none.
+	// firmSoon is held.Firm plus the waiting firm worlds that the quota allows. It is zero if there
+	// are no such worlds.
 	firmSoon fsm.Room
 
-	// kept is the reservation of its first world that has one. then is what the team holds at that
-	// time, with that world.
+	// reservation is the room that is kept within the limits, for the team's first world with a
+	// reservation. heldThen is the team's allocation at the time of the reservation, with that world.
 	kept *reservation
 	then fsm.Holding
 
 	keptFor   map[string]*team // by owner; see keepForOwner
-	isOfOwner bool             // it is one of those
+	isOfOwner bool             // this team stands for one owner, in the ownerTeams of a real team
 }
 
 func (p *pass) teamOf(name string) *team {
@@ -30,15 +50,15 @@ func (p *pass) teamOf(name string) *team {
 	return p.teams[name]
 }
 
-// refuses returns why a world that ends at a time may not have some room in place of other room;
-// nil if it may.
-func (t *team) refuses(w *world, room, instead fsm.Room, endNs int64) *reason {
+// refuses returns why w may not have some room until endNs; nil if it may. givenUp is the room that
+// w would give up in return.
+func (t *team) refuses(w *world, room, givenUp fsm.Room, endNs int64) *reason {
 	if t.limits == nil {
 		return nil
 	}
 	held := t.held
-	if instead != (fsm.Room{}) {
-		held = held.With(w.Record, instead.Times(-1))
+	if givenUp != (fsm.Room{}) {
+		held = held.With(w.Record, givenUp.Times(-1))
 	}
 	if limit := w.exceeds(t.limits, held, room); limit != (fsm.Limit{}) {
 		return &reason{kind: overLimit, limit: limit, need: room}
@@ -52,14 +72,22 @@ func (t *team) refuses(w *world, room, instead fsm.Room, endNs int64) *reason {
 	return nil
 }
 
-// keepsFrom reports whether t, which may be nil, has reserved room that w wants until a time.
+// keepsFrom reports whether the reservation of t needs the room that w wants until endNs. t may be
+// nil. An endNs of 0 stands for a world that no reservation binds.
 func (t *team) keepsFrom(w *world, room fsm.Room, endNs int64) bool {
-	return t != nil && t.kept != nil && endNs != 0 && !t.kept.outlasts(endNs) && w.exceeds(t.limits, t.then, room) != fsm.Limit{}
+	if t == nil || t.kept == nil {
+		return false
+	}
+	if endNs == 0 || t.kept.outlasts(endNs) {
+		return false
+	}
+	return w.exceeds(t.limits, t.then, room) != fsm.Limit{}
 }
 
-// take counts the room of a world that ends at a time.
+// allocate adds room that w has until endNs to the allocation of the team, and of w's owner.
 func (t *team) take(w *world, room fsm.Room, endNs int64) {
-	if t.held = t.held.With(w.Record, room); t.kept != nil && !t.kept.outlasts(endNs) {
+	t.held = t.held.With(w.Record, room)
+	if t.kept != nil && !t.kept.outlasts(endNs) {
 		t.then = t.then.With(w.Record, room)
 	}
 	if own := t.keptFor[w.Record.Owner]; own != nil {
@@ -67,40 +95,53 @@ func (t *team) take(w *world, room fsm.Room, endNs int64) {
 	}
 }
 
-// awaits reports whether t, which may be nil, has a reservation without a time that lacks room of
-// the kind that its running world v holds.
+// awaitsEndOf reports whether t has a reservation without a time that lacks room of a sort which
+// its running world v has. t may be nil.
 func (t *team) awaits(v *world) bool {
-	return t != nil && t.kept != nil && t.kept.atNs == never &&
-		t.then.With(v.Record, v.Held.Times(-1)).Exceeds(t.limits, v.Record, v.Held) != fsm.Limit{}
+	if t == nil || t.kept == nil || t.kept.atNs != never {
+		return false
+	}
+	others := t.then.With(v.Record, v.Held.Times(-1))
+	return others.Exceeds(t.limits, v.Record, v.Held) != fsm.Limit{}
 }
 
-// exceedsQuota reports whether a team that holds so much is above its quota in something of which
-// part has some. limits may be nil.
-func exceedsQuota(limits *musterv1.TeamLimits, held, part fsm.Room) bool {
-	return limits != nil && (limits.Gpus != nil && part.GPUs > 0 && held.GPUs > int64(*limits.Gpus) ||
-		limits.Slots != nil && part.Slots > 0 && held.Slots > int64(*limits.Slots))
-}
-
-// standing is where a waiting world stands with the quota of its team.
+// standing is how a waiting world relates to the quota of its team.
 type standing uint8
 
 const (
-	hasNoQuota standing = iota
-	isWithin
-	wouldBorrow
+	hasNoQuota  standing = iota // the team has no quota for anything that the world needs
+	isWithin                    // the team would stay within its quota
+	wouldBorrow                 // the team would exceed its quota
 )
 
-// standingOf returns the standing of a world that needs some room.
+// standingOf returns the standing of a world that needs some room. For a firm world only the other
+// firm worlds count, since those come first in the quota.
 func (t *team) standingOf(w *world, need fsm.Room) standing {
-	held := t.held.Firm // a world that is not preemptible comes first in the quota
+	if t.limits == nil {
+		return hasNoQuota
+	}
+	hasGPUQuota := t.limits.Gpus != nil && need.GPUs != 0
+	if t.limits.Slots == nil && !hasGPUQuota {
+		return hasNoQuota
+	}
+	held := t.held.Firm
 	if w.mayBorrow {
 		held = t.held.All
 	}
-	switch {
-	case t.limits == nil || t.limits.Slots == nil && (t.limits.Gpus == nil || need.GPUs == 0):
-		return hasNoQuota
-	case exceedsQuota(t.limits, held.Plus(need), need):
+	if exceedsQuota(t.limits, held.Plus(need), need) {
 		return wouldBorrow
 	}
 	return isWithin
+}
+
+// exceedsQuota reports whether the allocation held is above a team's quota. GPUs only count if part
+// has GPUs, and slots only if part has slots. limits may be nil.
+func exceedsQuota(limits *musterv1.TeamLimits, held, part fsm.Room) bool {
+	if limits == nil {
+		return false
+	}
+	if limits.Gpus != nil && part.GPUs > 0 && held.GPUs > int64(*limits.Gpus) {
+		return true
+	}
+	return limits.Slots != nil && part.Slots > 0 && held.Slots > int64(*limits.Slots)
 }

@@ -11,50 +11,127 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const (
-	// never is the end of a world without a time limit.
-	never = math.MaxInt64
-	// mostPausesNs bounds the pauses that are expected of a world, so that sums do not overflow.
-	mostPausesNs = int64(365 * 24 * time.Hour)
-)
+// The Pool derives two things from the record of a world, once for each change.
+//
+// The kind of a waiting world is all that decides whether it fits and whom it may preempt. Worlds
+// of one kind share a verdict (plan.go). A world with a kind is plain. A world has no kind if
+// something of its own limits its choice, such as hosts that it has already.
+//
+// The end of a world is the latest time at which it has given up its hosts. Reservations and
+// backfill rely on ends, so an end includes everything that may delay it. The length of a world is
+// the sum of:
+//
+//   - the rest of its time limit,
+//   - the pauses before the restarts that it has left, as far as it keeps its hosts through them,
+//   - its grace and the stop margin.
+//
+// A world without a time limit has the length and the end never.
+//
+// TestBackfill_StartsWorldsThatEndInTime shows each part of the length, and
+// TestPauses_KeepHostsOnlyForAWorldThatRuns shows the bound on pauses.
 
 // world is a world with what the scheduler derives from it. It does not change.
 //
 // A pass over all worlds mostly waits for memory. So the fields that it reads come first, and some
 // repeat what the record has.
 type world struct {
-	team                                          string // the worlds of a team share its bytes
-	account                                       int    // see usage
-	chargedNs, attemptSinceNs                     int64
-	priority                                      int32
-	hasClaim, hasProgram, isPreemptible, isPaused bool
-	onlyReserved, recalls, hasEnd, distinct       bool
-	// isHeld is true while it may get no hosts, since its job gives way or it rests.
+	team                      string // the worlds of a team share its bytes
+	account                   int    // an index into usage.accounts
+	chargedNs, attemptSinceNs int64
+	priority                  int32
+	hasClaim, hasProgram      bool
+	isPreemptible             bool // never true together with onlyReserved
+	isPaused                  bool // it is in the pause before a restart
+	onlyReserved              bool // see fsm.OnlyReserved
+	recalls                   bool // it has recalled loans, so it may have victims without a claim
+	hasEnd                    bool // it stops for good
+	distinct                  bool // no host may have two of its places; see deriveDemand
+	// isSuspended is true while the world may get no hosts, since its job gives way or it rests (see
+	// fsm.Rests).
 	isHeld bool
-	// mayBorrow is isPreemptible, but for a gang one such member suffices.
+	// mayBorrow equals isPreemptible, except that one preemptible member suffices for a gang.
 	mayBorrow bool
-	// gang is nil unless this stands for all worlds of a gang, during a pass.
+	// gang is nil unless this world stands for all worlds of a gang, during a pass.
 	gang *gang
 
-	// Set while it waits, or if it is elastic.
-	// kind is zero if the world has hosts, reserved hosts or a past that limit its choice.
-	kind    unique.Handle[kind]
-	filter  unique.Handle[string]
-	ranks   int // without a host
+	// These fields are only set while the world waits, or if it is elastic.
+	kind    unique.Handle[kind]   // zero unless the world is plain
+	filter  unique.Handle[string] // see filterOf
+	ranks   int                   // how many of its ranks have no host
 	demand  fsm.Demand
-	lacking []string // hosts on which its program is missing
+	lacking []string // the hosts on which its program is missing
 
 	generation uint64
-	turn       uint64 // see fsm.TurnOf
-	lenders    []uint64
-	perHost    uint32 // the size of its places; 0 if the scheduler chooses that
+	turn       uint64   // see fsm.TurnOf
+	lenders    []uint64 // the generations of the worlds in whose reserved room it has started
+	perHost    uint32   // the size of its places; 0 if the scheduler chooses the size
 	placedNs   int64
-	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up
-	// those that it has. Both may be never.
+	// lengthNs is how long the world may keep hosts once it runs again. endNs is when it has given up
+	// its present hosts. Both may be never.
 	lengthNs, endNs int64
-	// stopNs is how long it may take to stop at its time limit or for another world.
+	// stopNs is how long the world may take to stop at its time limit or for another world.
 	stopNs int64
 	fsm.PoolWorld
+}
+
+func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
+	rec, spec := from.Record, from.Record.Spec
+	onlyReserved := fsm.OnlyReserved(spec)
+	isPreemptible := spec.GetPreemptible() && !onlyReserved
+	rests := fsm.Rests(rec) && len(from.Vacant) > 0
+	w := &world{
+		team:           unique.Make(rec.Team).Value(),
+		chargedNs:      rec.ChargedNs,
+		attemptSinceNs: rec.AttemptSinceNs,
+		priority:       spec.GetPriority(),
+		hasClaim:       rec.Claim != nil,
+		hasProgram:     spec.GetExec() != nil,
+		isPreemptible:  isPreemptible,
+		isPaused:       rec.PausedUntilNs != 0,
+		onlyReserved:   onlyReserved,
+		recalls:        rec.Recalls,
+		hasEnd:         rec.End != nil,
+		isHeld:         fsm.AwaitsRegrouping(rec) || rests,
+		mayBorrow:      isPreemptible,
+		generation:     rec.Generation,
+		turn:           fsm.TurnOf(rec),
+		lenders:        rec.Lenders,
+		placedNs:       rec.PlacedNs,
+		lengthNs:       lengthOf(rec, spec.GetTimeLimitNs(), settings),
+		stopNs:         fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs(),
+		PoolWorld:      from,
+	}
+	if !rec.ProcsPerHostChosen {
+		w.perHost = min(spec.GetProcsPerHost(), fsm.Size(spec))
+	}
+	w.endNs = w.endWith(w.lengthNs)
+	if len(w.Vacant) > 0 || spec.GetElastic() != nil {
+		w.deriveDemand()
+	}
+	return w
+}
+
+// deriveDemand sets the fields that a search for hosts needs. Only newWorld calls it.
+func (w *world) deriveDemand() {
+	rec, spec := w.Record, w.Record.Spec
+	w.demand = fsm.DemandOf(rec)
+	w.lacking = fsm.Lacking(rec)
+	w.filter = unique.Make(filterOf(&w.demand))
+	w.distinct = spec.GetDistinctHosts()
+	w.ranks = int(fsm.Size(spec))
+	if len(w.Vacant) < int(fsm.PlacesOf(rec)) {
+		w.ranks = w.vacantRequest().ranks
+	}
+
+	hasOwnHosts := len(w.Places) > 0 || len(w.Reserved) > 0 || spec.GetReservedOnly()
+	avoidsHosts := len(w.lacking) > 0 || len(rec.HostsWithoutUser) > 0 || fsm.FledGPU(rec)
+	if w.Anew && !hasOwnHosts && !avoidsHosts {
+		w.kind = unique.Make(kind{
+			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.perHost,
+			priority: w.priority, slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts,
+			preemptible: spec.Preemptible,
+		})
+	}
 }
 
 // kind is all that decides whether a world without hosts fits, and whom it may preempt.
@@ -68,37 +145,11 @@ type kind struct {
 	slotGPUs, distinct, preemptible bool
 }
 
-func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
-	rec, spec := from.Record, from.Record.Spec
-	w := &world{PoolWorld: from, generation: rec.Generation, priority: spec.GetPriority(), hasClaim: rec.Claim != nil}
-	w.hasProgram, w.isPreemptible = spec.GetExec() != nil, spec.GetPreemptible() && !fsm.OnlyReserved(spec)
-	w.chargedNs, w.attemptSinceNs, w.isPaused = rec.ChargedNs, rec.AttemptSinceNs, rec.PausedUntilNs != 0
-	w.isHeld, w.turn = fsm.AwaitsRegrouping(rec) || fsm.Rests(rec) && len(w.Vacant) > 0, fsm.TurnOf(rec)
-	w.stopNs, w.mayBorrow, w.lenders = fsm.GrantedGrace(rec, settings)+settings.GetStopMarginNs(), w.isPreemptible, rec.Lenders
-	w.onlyReserved, w.recalls, w.hasEnd, w.placedNs = fsm.OnlyReserved(spec), rec.Recalls, rec.End != nil, rec.PlacedNs
-	if w.team = unique.Make(rec.Team).Value(); !rec.ProcsPerHostChosen {
-		w.perHost = min(spec.GetProcsPerHost(), fsm.Size(spec))
-	}
-	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
-	w.endNs = w.endWith(w.lengthNs)
-	if len(w.Vacant) == 0 && spec.GetElastic() == nil {
-		return w
-	}
-	w.demand, w.lacking = fsm.DemandOf(rec), fsm.Lacking(rec)
-	w.filter, w.distinct = unique.Make(filterOf(&w.demand)), spec.GetDistinctHosts()
-	if w.ranks = int(fsm.Size(spec)); len(w.Vacant) < int(fsm.PlacesOf(rec)) {
-		w.ranks = w.vacantRequest().ranks
-	}
-	if w.Anew && len(w.Places)+len(w.Reserved)+len(w.lacking)+len(rec.HostsWithoutUser) == 0 && !spec.ReservedOnly && !fsm.FledGPU(rec) {
-		w.kind = unique.Make(kind{
-			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.perHost, priority: w.priority,
-			slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts, preemptible: spec.Preemptible,
-		})
-	}
-	return w
-}
+// isPlain reports whether w has a kind.
+func (w *world) isPlain() bool { return w.kind != unique.Handle[kind]{} }
 
-// filterOf returns a text that is equal for demands which the same hosts suit, apart from teams.
+// filterOf returns a text for the labels and features of a demand. The same hosts suit all demands
+// with that text, apart from hosts that belong to a team.
 func filterOf(d *fsm.Demand) string {
 	if len(d.On)+len(d.Needs)+len(d.Same) == 0 {
 		return ""
@@ -111,62 +162,8 @@ func filterOf(d *fsm.Demand) string {
 	return text.String()
 }
 
-// lengthOf returns how long a world with a time limit may hold its hosts from the start of its
-// present or next run: the rest of that limit, the pauses of its restarts, and its last stop.
-func lengthOf(rec *musterv1.WorldRecord, limitNs int64, settings *musterv1.Settings) int64 {
-	if limitNs == 0 {
-		return never
-	}
-	policy, pauses := rec.Spec.GetRestart(), int64(0)
-	left := int64(policy.GetMaxRestarts() - min(rec.Restarts, policy.GetMaxRestarts()))
-	pause := policy.GetPauseNs()
-	if rec.Restarts > 0 {
-		pause = max(pause, min(2*rec.PauseNs, policy.GetMaxPauseNs()))
-	}
-	for ; left > 0 && pause > 0 && pause < policy.GetMaxPauseNs(); left-- {
-		pauses, pause = pauses+pause, min(2*pause, policy.GetMaxPauseNs())
-	}
-	if pause > 0 {
-		pauses += min(left, mostPausesNs/pause+1) * pause
-	}
-	if most, ok := fsm.MaxGrace(settings); ok && !fsm.OnlyReserved(rec.Spec) {
-		kept := fsm.PausesLeft(rec, most, limitNs)
-		if rec.IdleSinceNs != 0 && rec.PausedUntilNs != 0 {
-			kept -= rec.PausedUntilNs - rec.IdleSinceNs
-		}
-		pauses = min(pauses, max(kept, 0))
-	}
-	return max(limitNs-rec.RanNs, 0) + min(pauses, mostPausesNs) + fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs()
-}
-
-// endWith returns when the world has given up its hosts, if it has that length.
-func (w *world) endWith(lengthNs int64) int64 {
-	rec := w.Record
-	switch {
-	case rec.Preemption != nil || len(w.Vacant) > 0: // its room is claimed, or its time may stand still
-		return never
-	case rec.End != nil:
-		return w.StopsByNs
-	case lengthNs == never || rec.AwaitsRoles: // its time has not begun
-		return never
-	case rec.RunningSinceNs != 0:
-		return rec.RunningSinceNs + lengthNs
-	}
-	return max(rec.PausedUntilNs, w.StopsByNs) + lengthNs
-}
-
-// endFrom returns when a waiting world has ended if it gets its hosts at a time.
-func (w *world) endFrom(nowNs int64) int64 {
-	if w.lengthNs == never {
-		return never
-	}
-	if w.isPaused {
-		nowNs = max(nowNs, w.Record.PausedUntilNs)
-	}
-	return nowNs + w.lengthNs
-}
-
-// need returns the least room that its ranks without a host need. Their slots may bring GPUs.
+// need returns the least room for the ranks of w that have no host. Their slots may bring GPUs in
+// addition.
 func (w *world) need() fsm.Room {
 	if w.gang != nil {
 		return w.gang.need
@@ -174,7 +171,7 @@ func (w *world) need() fsm.Room {
 	return w.demand.Each.Times(w.ranks)
 }
 
-// eachOn returns the room of one rank on a host, if it can without a read of the host's record.
+// eachOn returns the room of one rank on a host. It only reads the host's record if it must.
 func (w *world) eachOn(n *node) fsm.Room {
 	if !w.demand.SlotGPUs {
 		return w.demand.Each
@@ -182,9 +179,85 @@ func (w *world) eachOn(n *node) fsm.Room {
 	return w.demand.EachOn(n.Record.Spec)
 }
 
-func (w *world) isPlain() bool { return w.kind != unique.Handle[kind]{} }
+const (
+	// never is the end of a world without a time limit.
+	never = math.MaxInt64
+	// mostPausesNs bounds the pauses that are expected of a world, so that sums do not overflow.
+	mostPausesNs = int64(365 * 24 * time.Hour)
+)
 
-// waitedNs returns how long it has waited for hosts.
+// lengthOf returns how long a world with some time limit may keep its hosts, from the start of its
+// present or next run.
+func lengthOf(rec *musterv1.WorldRecord, limitNs int64, settings *musterv1.Settings) int64 {
+	if limitNs == 0 {
+		return never
+	}
+	pausesNs := restartPausesOf(rec)
+	// With max-grace, a world keeps its hosts through only so much of its pauses.
+	if maxGraceNs, ok := fsm.MaxGrace(settings); ok && !fsm.OnlyReserved(rec.Spec) {
+		allowedNs := fsm.PausesLeft(rec, maxGraceNs, limitNs)
+		if rec.IdleSinceNs != 0 && rec.PausedUntilNs != 0 { // the present pause counts too
+			allowedNs -= rec.PausedUntilNs - rec.IdleSinceNs
+		}
+		pausesNs = min(pausesNs, max(allowedNs, 0))
+	}
+	runNs := max(limitNs-rec.RanNs, 0)
+	stopNs := fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs()
+	return runNs + min(pausesNs, mostPausesNs) + stopNs
+}
+
+// restartPausesOf returns the sum of the pauses before all restarts that a world has left. Each
+// pause is twice as long as the last, up to the maximum of the restart policy.
+func restartPausesOf(rec *musterv1.WorldRecord) (sumNs int64) {
+	policy := rec.Spec.GetRestart()
+	restartsLeft := int64(policy.GetMaxRestarts() - min(rec.Restarts, policy.GetMaxRestarts()))
+	pauseNs, maxPauseNs := policy.GetPauseNs(), policy.GetMaxPauseNs()
+	if rec.Restarts > 0 {
+		pauseNs = max(pauseNs, min(2*rec.PauseNs, maxPauseNs))
+	}
+	for ; restartsLeft > 0 && pauseNs > 0 && pauseNs < maxPauseNs; restartsLeft-- {
+		sumNs += pauseNs
+		pauseNs = min(2*pauseNs, maxPauseNs)
+	}
+	if pauseNs > 0 { // all further pauses are equal
+		sumNs += min(restartsLeft, mostPausesNs/pauseNs+1) * pauseNs
+	}
+	return sumNs
+}
+
+// endWith returns when w has given up its present hosts, if it has some length.
+func (w *world) endWith(lengthNs int64) int64 {
+	rec := w.Record
+	switch {
+	case rec.Preemption != nil: // its room is for the world that preempts it
+		return never
+	case len(w.Vacant) > 0: // its time may stand still while it waits
+		return never
+	case rec.End != nil:
+		return w.StopsByNs
+	case lengthNs == never:
+		return never
+	case rec.AwaitsRoles: // its time has not begun
+		return never
+	case rec.RunningSinceNs != 0:
+		return rec.RunningSinceNs + lengthNs
+	}
+	// The world runs again after its pause and its stop.
+	return max(rec.PausedUntilNs, w.StopsByNs) + lengthNs
+}
+
+// endFrom returns when a waiting world has ended if it gets its hosts at a time.
+func (w *world) endFrom(startNs int64) int64 {
+	if w.lengthNs == never {
+		return never
+	}
+	if w.isPaused {
+		startNs = max(startNs, w.Record.PausedUntilNs)
+	}
+	return startNs + w.lengthNs
+}
+
+// waitedNs returns how long w has waited for hosts; 0 during a pause.
 func (w *world) waitedNs(nowNs int64) int64 {
 	if w.isPaused {
 		return 0
@@ -209,11 +282,15 @@ func (w *world) ifWaiting() *world {
 }
 
 // runsAs reports whether two versions of a world, which may be nil, differ in nothing that is a
-// reason to plan again. Most changes of a running world are steps. Its hosts report other places.
+// reason to plan again. Most changes of a running world only record its steps. runsAs need not
+// compare places, since other places also change the hosts.
 func (w *world) runsAs(o *world) bool {
 	if w == nil || o == nil {
 		return w == o
 	}
-	return len(w.Vacant)+len(o.Vacant) == 0 && w.endNs == o.endNs && w.priority == o.priority &&
-		(w.Record.Preemption == nil) == (o.Record.Preemption == nil)
+	if len(w.Vacant) > 0 || len(o.Vacant) > 0 {
+		return false
+	}
+	samePreemption := (w.Record.Preemption == nil) == (o.Record.Preemption == nil)
+	return w.endNs == o.endNs && w.priority == o.priority && samePreemption
 }
