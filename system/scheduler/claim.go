@@ -7,17 +7,37 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// claim is the room that the state keeps for a waiting world.
+// A claim is room that the state keeps for a waiting world, and that no other world may use. A
+// world gets one when it preempts others (preempt.go). It also gets one for a host that it has left
+// after failures, in case there is no other host.
+//
+// Before a pass visits the queue, keepClaims checks each claim, and takes its room from the hosts
+// and the team. At the world's turn, followClaim does the first of these that applies:
+//
+//	the claim is no longer valid     it withdraws the claim
+//	the world may start anywhere     it places the world there, and the state spares the victims
+//	all victims have gone            it places the world in the claimed room
+//	otherwise                        the world waits for its victims
+//
+// A claim is valid while the world wants the same places, their hosts suit it, and hosts and team
+// will have the room. Reservations count on the sequel of a valid claim: its victims end, and then
+// its world runs. The end of this file computes when a victim is gone.
+//
+// Tests: TestVictims_ThatSaveComeFirstAndKeepTheRoomMeanwhile,
+// TestVictims_AreSparedIfOtherRoomAppears. Scripts in fsm/testdata: preempt_withdrawn.txt,
+// preempt_failover.txt, place_reserved_later.txt, upgrade_shared_host.txt.
+
+// claim is what a pass knows about the claim of one world.
 type claim struct {
-	layout  *layout // nil if the world can no longer get that room
+	layout  *layout // nil if the claim is no longer valid
 	victims []*world
 	// kept is the part of the layout that is free already. The victims have the rest.
 	kept     map[*node]fsm.Room
-	isPlaced bool
+	isPlaced bool // keepClaims has placed the world
 }
 
 // keepClaims takes the claimed room from the hosts and teams, before any world is visited. A world
-// whose victims have gone starts there at once, since no other one may have that room.
+// that starts anew is placed at once if its victims have gone, since no other may have that room.
 func (p *pass) keepClaims() {
 	var victims map[uint64][]*world
 	var expected []*world
@@ -26,34 +46,195 @@ func (p *pass) keepClaims() {
 			continue
 		}
 		if victims == nil {
-			victims, p.claims = map[uint64][]*world{}, map[*world]claim{}
-			for _, v := range p.pool.running[len(p.limited()):] {
-				if by := v.Record.Preemption; by != nil {
-					victims[by.ForGeneration] = append(victims[by.ForGeneration], v)
-				}
-			}
+			victims = p.victimsByPreemptor()
+			p.claims = map[*world]claim{}
 		}
-		if !w.hasClaim {
+		if !w.hasClaim { // it has recalled loans, which keeps no room
 			expected = append(expected, p.expectVictims(victims[w.generation], map[*node]fsm.Room{})...)
 			continue
 		}
-		c := claim{layout: p.claimed(w), victims: victims[w.generation]}
-		switch {
-		case c.layout == nil || !p.measure(w, &c):
-			c.layout = nil
-		case c.layout.anew && len(c.victims) == 0 && p.placed < maxPlaced:
-			p.place(w, c.layout)
-			c.isPlaced = true
-		default:
-			p.keep(w, c, +1)
-			expected = append(expected, p.expect(w, c)...)
+		c := p.readClaim(w, victims[w.generation])
+		if c.layout != nil {
+			if c.layout.anew && len(c.victims) == 0 && p.placed < maxPlaced {
+				p.place(w, c.layout)
+				c.isPlaced = true
+			} else {
+				p.keep(w, c, +1)
+				expected = append(expected, p.expect(w, c)...)
+			}
 		}
 		p.claims[w] = c
 	}
 	p.addRunning(expected)
 }
 
-// addRunning merges worlds into those that run. Victims among them replace their earlier versions.
+// victimsByPreemptor returns the victims in the pool, by the generation of their preemptor. Call it
+// before the pass has placed any world.
+func (p *pass) victimsByPreemptor() map[uint64][]*world {
+	victims := map[uint64][]*world{}
+	for _, v := range p.pool.running[len(p.limited()):] { // the endNs of a victim is never
+		if by := v.Record.Preemption; by != nil {
+			victims[by.ForGeneration] = append(victims[by.ForGeneration], v)
+		}
+	}
+	return victims
+}
+
+// readClaim returns the claim of w. Its layout is nil if the claim is no longer valid.
+func (p *pass) readClaim(w *world, victims []*world) claim {
+	l := p.claimed(w)
+	if l == nil {
+		return claim{victims: victims}
+	}
+	kept, hasRoom := p.measure(w, l, victims)
+	if !hasRoom {
+		return claim{victims: victims}
+	}
+	return claim{layout: l, victims: victims, kept: kept}
+}
+
+// claimedLayout returns the layout in the claim of w. It returns nil unless w still wants those
+// places, and may still have them on those hosts.
+func (p *pass) claimed(w *world) *layout {
+	if w.gang != nil {
+		return p.claimedByGang(w.gang)
+	}
+	m := w.Record.Claim
+	l := &layout{request: w.claimedRequest()}
+	if len(m.Hosts) == 0 || !slices.Equal(l.firstRanks, m.FirstRanks) {
+		return nil
+	}
+	if m.Anew && !w.Anew {
+		return nil
+	}
+	value := p.pastOf(w).value // of the label `same`, which all its hosts must share
+	for i, number := range m.Hosts {
+		n := p.nodeOf(number)
+		if n == nil {
+			return nil
+		}
+		c, suits := p.feasible(w, n)
+		hasValue := i > 0 || len(w.Places) > 0
+		hasOtherValue := hasValue && c.value != value
+		isForOthers := n.reserved && !slices.Contains(w.Reserved, number)
+		if !suits || hasOtherValue || isForOthers {
+			return nil
+		}
+		l.nodes = append(l.nodes, n)
+		value = c.value
+	}
+	if p.sharesWrongly(w, l.nodes, m.Anew) {
+		return nil
+	}
+	return l
+}
+
+// claimedRequest returns the places that the claim of w must cover. These are its vacant places,
+// unless the claim divides all ranks anew.
+func (w *world) claimedRequest() request {
+	m := w.Record.Claim
+	if !m.Anew {
+		return w.vacantRequest()
+	}
+	want := request{anew: true, firstRanks: m.FirstRanks}
+	for i, first := range m.FirstRanks {
+		end := fsm.Size(w.Record.Spec)
+		if i+1 < len(m.FirstRanks) {
+			end = m.FirstRanks[i+1]
+		}
+		want.sizes = append(want.sizes, int(end)-int(first))
+	}
+	return want
+}
+
+// sharesWrongly reports whether further places on some hosts would give w two where it may have
+// only one. A host can become reserved after its room was kept. A world can also claim again the
+// places that rules of version 1 have put on one host.
+func (p *pass) sharesWrongly(w *world, nodes []*node, anew bool) bool {
+	mayShare := fsm.MayShareHosts(w.Record)
+	if mayShare && len(w.Reserved) == 0 {
+		return false
+	}
+	present := p.pastOf(w).places
+	seen := map[*node]bool{}
+	for _, n := range nodes {
+		if n.reserved || !mayShare {
+			keepsPlaceHere := !anew && present[n].count > 0
+			if seen[n] || keepsPlaceHere {
+				return true
+			}
+		}
+		seen[n] = true
+	}
+	return false
+}
+
+// measureClaim reports whether hosts and team have room for a claimed layout once the victims have
+// gone. If so, kept is the part of the layout that the victims do not provide.
+func (p *pass) measure(w *world, l *layout, victims []*world) (kept map[*node]fsm.Room, hasRoom bool) {
+	teamThen := *p.teamOf(w.Record.Team)
+	coming := map[*node]fsm.Room{}
+	for _, v := range victims {
+		for _, place := range v.Places {
+			if n := p.nodeOf(place.Host); n != nil {
+				coming[n] = coming[n].Plus(place.Room)
+			}
+		}
+		if v.Record.Team == w.Record.Team {
+			teamThen.held = teamThen.held.With(v.Record, v.Held.Times(-1))
+		}
+	}
+	kept = l.byNode(w)
+	for n, need := range kept {
+		if !n.free.Plus(coming[n]).Min(n.size).Covers(need) {
+			return nil, false
+		}
+		kept[n] = need.Minus(coming[n]).Max(fsm.Room{})
+	}
+	return kept, teamThen.refuses(w, l.total(w), fsm.Room{}, 0) == nil
+}
+
+// keepClaim takes the room of a claim from hosts and team, or with by = -1 gives it back.
+func (p *pass) keep(w *world, c claim, by int) {
+	for n, room := range c.kept {
+		n.free = n.free.Minus(room.Times(by))
+	}
+	for _, part := range c.layout.partsOf(w) {
+		p.teamOf(w.Record.Team).take(part.w, part.total(part.w).Times(by), never)
+	}
+}
+
+// expectAfterClaim returns the running worlds that reservations can expect from a claim. Its
+// victims end, and return the room that the claim does not need. Then w runs.
+func (p *pass) expect(w *world, c claim) []*world {
+	running := p.expectVictims(c.victims, c.layout.byNode(w))
+	startsNs := p.awaits(c.victims).startsNs
+	for _, part := range c.layout.partsOf(w) {
+		running = append(running, part.w.running(part.layout, startsNs))
+	}
+	return running
+}
+
+// expectVictims returns copies of some victims that have their ends, and only the room that a claim
+// does not need. It also adds the copies to p.victims, and subtracts the other room from needs.
+func (p *pass) expectVictims(victims []*world, needs map[*node]fsm.Room) (running []*world) {
+	for _, v := range victims {
+		rest := *v
+		rest.endNs = p.goneNs(v)
+		rest.Places = slices.Clone(v.Places)
+		for i, place := range rest.Places {
+			n := p.nodeOf(place.Host)
+			needed := place.Room.Min(needs[n])
+			rest.Places[i].Room = place.Room.Minus(needed)
+			needs[n] = needs[n].Minus(needed)
+		}
+		running = append(running, &rest)
+		p.victims = append(p.victims, &rest)
+	}
+	return running
+}
+
+// addRunning merges worlds into p.running. Copies of victims among them replace their originals.
 func (p *pass) addRunning(more []*world) {
 	if len(more) == 0 {
 		return
@@ -67,153 +248,44 @@ func (p *pass) addRunning(more []*world) {
 	slices.SortFunc(more, compareEnds)
 	for _, w := range more {
 		i, _ := slices.BinarySearchFunc(rest, w, compareEnds)
-		merged, rest = append(append(merged, rest[:i]...), w), rest[i:]
+		merged = append(merged, rest[:i]...)
+		merged = append(merged, w)
+		rest = rest[i:]
 	}
 	p.running = append(merged, rest...)
 }
 
-// claimed returns the layout in the claim of w; nil unless w still wants it and its hosts suit w.
-func (p *pass) claimed(w *world) *layout {
-	if w.gang != nil {
-		return p.claimedByGang(w.gang)
-	}
-	m, l := w.Record.Claim, &layout{request: w.vacantRequest()}
-	if m.Anew {
-		l.request = request{anew: true, firstRanks: m.FirstRanks}
-		for i, first := range m.FirstRanks {
-			end := fsm.Size(w.Record.Spec)
-			if i+1 < len(m.FirstRanks) {
-				end = m.FirstRanks[i+1]
-			}
-			l.sizes = append(l.sizes, int(end)-int(first))
-		}
-	}
-	if len(m.Hosts) == 0 || m.Anew && !w.Anew || !slices.Equal(l.firstRanks, m.FirstRanks) {
-		return nil
-	}
-	value := p.pastOf(w).value
-	for i, number := range m.Hosts {
-		n := p.nodeOf(number)
-		if n == nil {
-			return nil
-		}
-		c, suits := p.feasible(w, n)
-		isOther := (i > 0 || len(w.Places) > 0) && c.value != value
-		if !suits || isOther || n.reserved && !slices.Contains(w.Reserved, number) {
-			return nil
-		}
-		l.nodes, value = append(l.nodes, n), c.value
-	}
-	if p.sharesWrongly(w, l.nodes, m.Anew) {
-		return nil
-	}
-	return l
-}
-
-// sharesWrongly reports whether further places on some hosts would give w two where it may have
-// only one. A host can become reserved after its room was kept, and a world can claim again the
-// places that rules of version 1 have put on one host.
-func (p *pass) sharesWrongly(w *world, nodes []*node, anew bool) bool {
-	mayShare := fsm.MayShareHosts(w.Record)
-	if mayShare && len(w.Reserved) == 0 {
-		return false
-	}
-	present, seen := p.pastOf(w).places, map[*node]bool{}
-	for _, n := range nodes {
-		if (n.reserved || !mayShare) && (seen[n] || !anew && present[n].count > 0) {
-			return true
-		}
-		seen[n] = true
-	}
-	return false
-}
-
-// measure finds the free part of a claim, and reports whether hosts and team still have its room.
-func (p *pass) measure(w *world, c *claim) bool {
-	t, coming := *p.teamOf(w.Record.Team), map[*node]fsm.Room{}
-	for _, v := range c.victims {
-		for _, place := range v.Places {
-			if n := p.nodeOf(place.Host); n != nil {
-				coming[n] = coming[n].Plus(place.Room)
-			}
-		}
-		if v.Record.Team == w.Record.Team {
-			t.held = t.held.With(v.Record, v.Held.Times(-1))
-		}
-	}
-	kept := c.layout.byNode(w)
-	for n, need := range kept {
-		if !n.free.Plus(coming[n]).Min(n.size).Covers(need) {
-			return false
-		}
-		kept[n] = need.Minus(coming[n]).Max(fsm.Room{})
-	}
-	c.kept = kept
-	return t.refuses(w, c.layout.total(w), fsm.Room{}, 0) == nil
-}
-
-// expect returns what follows a claim, so that reservations can count on it. Its victims end, and
-// return the room that it does not need. Then its world runs.
-func (p *pass) expect(w *world, c claim) (running []*world) {
-	running, startsNs := p.expectVictims(c.victims, c.layout.byNode(w)), p.awaits(c.victims).startsNs
-	for _, part := range c.layout.partsOf(w) {
-		running = append(running, part.w.running(part.layout, startsNs))
-	}
-	return running
-}
-
-// expectVictims returns victims with their ends, and without the room that a claim needs.
-func (p *pass) expectVictims(victims []*world, needs map[*node]fsm.Room) (running []*world) {
-	for _, v := range victims {
-		rest := *v
-		rest.endNs, rest.Places = p.goneNs(v), slices.Clone(v.Places)
-		for i, place := range rest.Places {
-			n := p.nodeOf(place.Host)
-			needed := place.Room.Min(needs[n])
-			rest.Places[i].Room, needs[n] = place.Room.Minus(needed), needs[n].Minus(needed)
-		}
-		running, p.victims = append(running, &rest), append(p.victims, &rest)
-	}
-	return running
-}
-
-// keep takes the room of a claim, or with by = -1 gives it back.
-func (p *pass) keep(w *world, c claim, by int) {
-	for n, room := range c.kept {
-		n.free = n.free.Minus(room.Times(by))
-	}
-	for _, part := range c.layout.partsOf(w) {
-		p.teamOf(w.Record.Team).take(part.w, part.total(part.w).Times(by), never)
-	}
-}
-
-// followClaim places a world with a claim wherever it may start now, or lets it wait for its
-// victims. If the claim ends, the next pass knows what has become of its room.
+// followClaim decides for a world with a claim at its turn, and returns why the world waits. If it
+// ends the claim, it cuts the pass. The next pass then reads what has become of the room.
 func (p *pass) followClaim(w *world, c claim) *reason {
 	if c.isPlaced {
 		return started
 	}
 	if c.layout == nil {
-		m := &musterv1.Preempt{Place: p.message(w, &layout{})}
-		p.commands, p.cut = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Preempt{Preempt: m}}), true
+		p.addPreempt(&musterv1.Preempt{Place: p.message(w, &layout{})}) // without hosts it withdraws the claim
+		p.cut = true
 		return nil
 	}
 	p.keep(w, c, -1)
-	switch {
-	case p.start(w, &verdict{choice: p.choiceOf(w), team: p.teamOf(w.Record.Team)}, false) == started: // the state spares the victims
-	case len(c.victims) == 0:
-		p.place(w, c.layout)
-	default:
-		if p.keep(w, c, +1); w.Unannounced {
-			p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
-		}
-		return p.awaits(c.victims)
+	why := p.start(w, &verdict{choice: p.choiceOf(w), team: p.teamOf(w.Record.Team)}, false)
+	if why == started { // the state spares the victims
+		p.cut = true
+		return started
 	}
-	p.cut = true
-	return started
+	if len(c.victims) == 0 {
+		p.place(w, c.layout)
+		p.cut = true
+		return started
+	}
+	p.keep(w, c, +1)
+	if w.Unannounced {
+		p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
+	}
+	return p.awaits(c.victims)
 }
 
-// awaits returns the reason of a world that waits for its victims.
+// reasonForVictims returns the reason of a world that waits for its victims. The world starts when
+// the last of them has gone.
 func (p *pass) awaits(victims []*world) *reason {
 	why := &reason{kind: hasVictims, isReserved: true, startsNs: p.nowNs, victims: len(victims)}
 	for _, v := range victims {
@@ -222,19 +294,21 @@ func (p *pass) awaits(victims []*world) *reason {
 	return why
 }
 
-// goneNs returns when a victim has ended at the latest, or a world that becomes one as soon as it
-// may.
+// goneNs returns when a victim has given up its hosts at the latest. For any other world it assumes
+// a preemption at the earliest time.
 func (p *pass) goneNs(v *world) int64 {
-	switch by := v.Record.Preemption; {
-	case v.StopsByNs != 0 && (by != nil || p.isEnding(v)):
+	preemption := v.Record.Preemption
+	isStopping := v.StopsByNs != 0
+	switch {
+	case isStopping && preemption != nil, isStopping && p.isEnding(v):
 		return v.StopsByNs
-	case by != nil:
-		return by.DeadlineNs + v.stopNs
+	case preemption != nil: // it may still save
+		return preemption.DeadlineNs + v.stopNs
 	}
 	return p.protectedNs(v) + p.yieldNs(v)
 }
 
-// protectedNs returns until when min-run protects a world, and at least the present time.
+// protectedUntilNs returns until when min-run protects a world, and at least the present time.
 func (p *pass) protectedNs(v *world) int64 {
 	if p.isEnding(v) {
 		return p.nowNs
@@ -242,10 +316,11 @@ func (p *pass) protectedNs(v *world) int64 {
 	return max(p.nowNs, v.placedNs+p.settings.GetMinRunNs())
 }
 
-// yieldNs returns how long a world may keep its hosts once it is preempted.
+// yieldNs returns how long a world may keep its hosts once it is preempted: to save, and to stop.
 func (p *pass) yieldNs(v *world) int64 { return p.settings.GetPreemptWaitNs() + v.stopNs }
 
-// isEnding reports whether v stops for good, and a preemption would not make that quicker.
+// isEnding reports whether v stops for good, and a preemption would not make that quicker. A
+// preemption only shortens a stop if the setting max-grace exists.
 func (p *pass) isEnding(v *world) bool {
 	if !v.hasEnd {
 		return false

@@ -7,75 +7,109 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A world that restarts single ranks keeps its other hosts while it waits for one. Two of them can
-// each hold what the other lacks.
+// A world that restarts single ranks keeps its other hosts while it waits for one. Two such worlds
+// can each have the host that the other lacks, and would wait for ever.
+//
+// A world is stuck if it has waited for reserve-after while some of its ranks run without progress.
+// A stuck world can give way: it ends its attempt, which uses no restart, and gives up its hosts.
+//
+// For an overdue world that cannot start, breakDeadlock does the first of these that makes it fit:
+//
+//  1. Other stuck worlds give way, the last in the queue first. A world that is earlier in the
+//     queue only gives way if it is hopeless.
+//  2. The world gives way itself, if it is stuck and the free room has other places for it.
+//
+// Test: TestPlaces_TheLaterOfTwoStuckWorldsGivesWay. Script in fsm/testdata: hosts_give_way.txt.
 
-// stuckWorld has waited for reserve-after while some of its ranks run without progress.
+// stuckWorld is a stuck world with its position in the queue.
 type stuckWorld struct {
 	*world
 	position int
-	// isHopeless is true if it would not fit even if all other hosts were idle.
+	// isHopeless is true if the world would not fit even if all other hosts were idle.
 	isHopeless bool
 }
 
-func (p *pass) isOverdue(w *world) bool {
-	return !w.isPaused && w.waitedNs(p.nowNs) >= p.settings.GetReserveAfterNs()
-}
-
-// findStuck returns the stuck worlds, the last in the queue first. The result is not nil.
-func (p *pass) findStuck() []stuckWorld {
-	stuck := []stuckWorld{}
-	for i, waiting := range slices.Backward(p.queue) {
-		w := waiting.world
-		isStuck := len(w.Places) > 0 && !w.RunsNothing && w.Record.Claim == nil && p.isOverdue(w) && !fsm.MakesProgress(w.Record, p.nowNs)
-		if isStuck && w.Record.Spec.Restart != nil {
-			stuck = append(stuck, stuckWorld{w, i, !p.everFits(w, p.verdictOf(w))})
-		}
-	}
-	return stuck
-}
-
-// breakDeadlock ends the attempts of stuck worlds if w then fits: later ones, hopeless ones, or w
-// itself if it fits with other places. It reports whether it has ended any.
+// breakDeadlock lets stuck worlds give way if w, at a position in the queue, then fits. It reports
+// whether any world gives way.
 func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 	if p.stuck == nil {
 		p.stuck = p.findStuck()
 	}
-	if len(p.stuck) == 0 || v.noneGivesWay || !p.isOverdue(w) || v.team.refuses(w, w.need(), fsm.Room{}, 0) != nil {
+	if len(p.stuck) == 0 || v.noneGivesWay || !p.isOverdue(w) {
+		return false
+	}
+	if v.team.refuses(w, w.need(), fsm.Room{}, 0) != nil { // hosts would not help
 		return false
 	}
 	v.noneGivesWay = true
+
 	q := search{w: w, hosts: v.choice.all, room: p.freedView}
-	if len(w.Places) == 0 {
+	if len(w.Places) == 0 { // reservations only bind a world without hosts
 		q.room = unreserved(p.freedView, w.endFrom(p.nowNs))
 	}
-	others, isStuck := without{p: p}, false
+	others := without{p: p}
+	isStuck := false
 	for _, s := range p.stuck {
-		if isStuck = isStuck || s.world == w; s.world != w && (s.position > position || s.isHopeless) {
+		if s.world == w {
+			isStuck = true
+		} else if s.position > position || s.isHopeless {
 			others.worlds = append(others.worlds, s.world)
 		}
 	}
 	defer others.set(0)
-	if others.fewest(func() bool { return p.fits(q) }) && others.gone > 0 {
+	fits := others.fewest(func() bool { return p.fits(q) })
+	if fits && others.gone > 0 {
 		if l := p.fit(q, w.request()); l != nil {
 			return p.giveWay(others.worlds[:others.gone], l.byNode(w))
 		}
 	}
+
 	others.set(0)
-	if q.room = unreserved(freeView, never); isStuck && p.fit(q, w.wholeRequest()) != nil {
+	q.room = unreserved(freeView, never)
+	if isStuck && p.fit(q, w.wholeRequest()) != nil {
 		p.postpone(w, musterv1.Postpone_HOSTS_GIVE_WAY)
 		return true
 	}
 	return false
 }
 
-// giveWay ends the attempts of those worlds that have a place on some hosts.
-func (p *pass) giveWay(worlds []*world, hosts map[*node]fsm.Room) (any bool) {
-	for _, w := range worlds {
-		if slices.ContainsFunc(w.Places, func(place fsm.PoolPlace) bool { return hosts[p.nodeOf(place.Host)].Slots > 0 }) {
-			p.postpone(w, musterv1.Postpone_HOSTS_GIVE_WAY)
-			any = true
+// findStuckWorlds returns the stuck worlds, the last in the queue first. The result is not nil, so
+// that a pass searches only once.
+func (p *pass) findStuck() []stuckWorld {
+	stuck := []stuckWorld{}
+	for i, waiting := range slices.Backward(p.queue) {
+		if w := waiting.world; p.isStuckWorld(w) {
+			isHopeless := !p.everFits(w, p.verdictOf(w))
+			stuck = append(stuck, stuckWorld{world: w, position: i, isHopeless: isHopeless})
 		}
 	}
-	return any
+	return stuck
+}
+
+// isStuckWorld reports whether a waiting world is stuck. The state only lets it give way if it has
+// a restart policy. A world with a claim is about to get its hosts.
+func (p *pass) isStuckWorld(w *world) bool {
+	runsSomeRanks := len(w.Places) > 0 && !w.RunsNothing
+	if !runsSomeRanks || w.Record.Claim != nil || !p.isOverdue(w) {
+		return false
+	}
+	return !fsm.MakesProgress(w.Record, p.nowNs) && w.Record.Spec.Restart != nil
+}
+
+// isOverdue reports whether w has waited for reserve-after. A world in a pause is not overdue.
+func (p *pass) isOverdue(w *world) bool {
+	return !w.isPaused && w.waitedNs(p.nowNs) >= p.settings.GetReserveAfterNs()
+}
+
+// giveWayOnHosts lets those of some worlds give way that have a place on a needed host. It reports
+// whether there are any.
+func (p *pass) giveWay(worlds []*world, needs map[*node]fsm.Room) (found bool) {
+	isOnNeededHost := func(place fsm.PoolPlace) bool { return needs[p.nodeOf(place.Host)].Slots > 0 }
+	for _, w := range worlds {
+		if slices.ContainsFunc(w.Places, isOnNeededHost) {
+			p.postpone(w, musterv1.Postpone_HOSTS_GIVE_WAY)
+			found = true
+		}
+	}
+	return found
 }

@@ -7,127 +7,209 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A job gives way as a world does (deadlock.go), but with all its roles. A pass decides that only
-// if it has decided nothing else, so the jobs are as the pool has them.
+// Two jobs can each have room that a role of the other needs. A stuck job (stuck_job.go) then gives
+// way as a world does (deadlock.go), but with all its roles. Its worlds end their attempts, and
+// wait again as a gang.
+//
+// Before a pass visits the queue, classifyStuckJobs finds the jobs that may give way. The missing
+// world of a blocked job may take reserved room if the reservation waits for blocked jobs anyway
+// (mayOvertake). For a world that still cannot start, breakJobDeadlock does the first of these:
+//
+//  1. If it is the missing world of a job, the idle roles that wait for it release their hosts.
+//  2. If the other worlds of that job are in its way, and other places would help, the job gives
+//     way itself.
+//  3. If the world is overdue, as few other jobs give way as make it fit. A job that is earlier in
+//     the queue only gives way if it is hopeless. A job whose programs expect no restart only gives
+//     way in a true deadlock.
+//
+// A pass does this only if it has decided nothing else, so the jobs are as the pool has them.
+//
+// Scripts in fsm/testdata: jobs_give_way.txt, jobs_give_way_harm.txt, jobs_overtake.txt.
 
 // stuckJobs is what a pass knows about stuck jobs.
 type stuckJobs struct {
-	byPosition map[int]*stuckJob
-	// mayYield has those that may end their attempts, the last in the queue first.
+	byPosition map[int]*stuckJob // by the position of the missing world in the queue
+	// mayGiveWay has the jobs that may end their attempts for others, the last in the queue first.
 	mayYield []*stuckJob
-	blocked  []fsm.Room // what the blocked ones hold, for each node
+	blocked  []fsm.Room // the allocations of the blocked jobs, by the index of the node
 }
 
-// judgeStuckJobs finds the stuck jobs, and which of them may end their attempts.
+// classifyStuckJobs fills p.jobs.
 func (p *pass) judgeStuckJobs() {
 	for _, j := range slices.Backward(p.findStuckJobs()) {
 		if p.jobs.byPosition == nil {
-			p.jobs.byPosition, p.jobs.blocked = map[int]*stuckJob{}, make([]fsm.Room, len(p.nodes))
+			p.jobs.byPosition = map[int]*stuckJob{}
+			p.jobs.blocked = make([]fsm.Room, len(p.nodes))
 		}
-		if p.jobs.byPosition[j.position] = j; j.works(p.nowNs) {
-			continue
-		}
-		j.isBlocked = true
-		w, own := p.queue[j.position].world, make([]fsm.Room, len(p.nodes))
-		for _, other := range j.placed {
-			p.addRoom(own, other, +1)
-			p.addRoom(p.jobs.blocked, other, +1)
-		}
-		j.isHopeless = !p.fitsIn(w, func(n *node) fsm.Room { return n.size.Minus(own[n.index]) })
-		j.fitsAnew = j.isHopeless && p.fitsIn(j.asGang(p.settings), idleView)
-		// A later role that never fits beside the earlier ones may still run after them.
-		mustFollow := j.isHopeless && !j.fitsAnew && !j.lacks.Role.WasLive && p.fitsIn(w, idleView)
-		if j.isSettled() && !mustFollow {
-			p.jobs.mayYield = append(p.jobs.mayYield, j)
+		p.jobs.byPosition[j.position] = j
+		if !j.works(p.nowNs) {
+			p.classifyBlockedJob(j)
 		}
 	}
 }
 
+// classifyBlockedJob counts the room of a blocked job, and decides whether it may give way.
+func (p *pass) classifyBlockedJob(j *stuckJob) {
+	j.isBlocked = true
+	entry := p.queue[j.position].world // the missing world, or its gang
+	own := make([]fsm.Room, len(p.nodes))
+	for _, w := range j.placed {
+		p.addRoom(own, w, +1)
+		p.addRoom(p.jobs.blocked, w, +1)
+	}
+	j.isHopeless = !p.fitsIn(entry, func(n *node) fsm.Room { return n.size.Minus(own[n.index]) })
+	j.fitsAnew = j.isHopeless && p.fitsIn(j.asGang(p.settings), idleView)
+	// A later role that never fits beside the earlier ones may still run after them.
+	neverFitsBeside := j.isHopeless && !j.fitsAnew
+	mustFollow := neverFitsBeside && !j.lacks.Role.WasLive && p.fitsIn(entry, idleView)
+	if j.isSettled() && !mustFollow {
+		p.jobs.mayYield = append(p.jobs.mayYield, j)
+	}
+}
+
+// fitsIn reports whether w fits in a view of all hosts that suit it.
 func (p *pass) fitsIn(w *world, room view) bool {
 	return p.fits(search{w: w, hosts: p.choiceOf(w).all, room: room})
 }
 
-// mayOvertake reports whether j, which may be nil, may take reserved room: only if the reservation
-// would otherwise wait for it in turn. One with a time does not, so that promise is kept.
+// mayOvertake reports whether the missing world of j, with verdict v, may take reserved room. j may
+// be nil. The world may do so only if a reservation would otherwise wait for blocked jobs in turn.
+// A reservation with a time does not wait for them, so its promise is kept.
 func (p *pass) mayOvertake(j *stuckJob, v *verdict) bool {
-	hasTime := func(r *reservation) bool { return r != nil && r.atNs != never }
-	if j == nil || !j.isBlocked || hasTime(v.team.kept) ||
-		slices.ContainsFunc(v.choice.all, func(one feasibleHost) bool { return hasTime(one.kept) }) {
+	if j == nil || !j.isBlocked {
 		return false
 	}
-	return slices.ContainsFunc(p.reservations, p.awaitsBlockedJobs) || slices.ContainsFunc(j.placed, func(w *world) bool {
-		return v.team.awaits(w) || v.team.keptFor[w.Record.Owner].awaits(w)
-	})
+	hasTime := func(r *reservation) bool { return r != nil && r.atNs != never }
+	isPromised := func(one feasibleHost) bool { return hasTime(one.kept) }
+	if hasTime(v.team.kept) || slices.ContainsFunc(v.choice.all, isPromised) {
+		return false
+	}
+	isAwaitedInTeam := func(w *world) bool { return v.team.awaits(w) || v.team.keptFor[w.Record.Owner].awaits(w) }
+	return slices.ContainsFunc(p.reservations, p.awaitsBlockedJobs) || slices.ContainsFunc(j.placed, isAwaitedInTeam)
 }
 
-// awaitsBlockedJobs reports whether a host of r cannot do without the room of blocked jobs, or
-// lacks nothing else. They count together, since they may wait for each other.
+// awaitsBlockedJobs reports whether a reservation without a time waits for blocked jobs on one of
+// its hosts. Those jobs count together, since they may wait for each other.
 func (p *pass) awaitsBlockedJobs(r *reservation) bool {
+	if r.atNs != never {
+		return false
+	}
 	for n, need := range r.layout.byNode(r.world) {
-		held := p.jobs.blocked[n.index]
-		if r.atNs == never && (!n.size.Minus(held).Covers(need) || !n.free.Covers(need) && n.free.Plus(held).Covers(need)) {
+		blocked := p.jobs.blocked[n.index]
+		needsTheirRoom := !n.size.Minus(blocked).Covers(need)
+		lacksOnlyTheirRoom := !n.free.Covers(need) && n.free.Plus(blocked).Covers(need)
+		if needsTheirRoom || lacksOnlyTheirRoom {
 			return true
 		}
 	}
 	return false
 }
 
-// breakJobDeadlock lets jobs give way for w, which does not fit. It reports whether any does.
+// breakJobDeadlock lets jobs give way for w, which does not fit. It reports whether any job does.
 func (p *pass) breakJobDeadlock(w *world, v *verdict, position int) bool {
-	own := p.jobs.byPosition[position]
-	switch {
-	case len(p.commands) > 0:
+	if len(p.commands) > 0 {
 		return false
-	case own != nil && p.releaseIdleRoles(own):
-		return true
-	case own != nil && own.fitsAnew && own.isSettled(): // its other roles are in its way
-		p.regroup(own, own.together, own.spare)
-		return true
-	case len(p.jobs.mayYield) == 0 || own == nil && (v.noJobGivesWay || !p.isOverdue(w)):
+	}
+	own := p.jobs.byPosition[position] // nil unless a stuck job misses w
+	if own != nil {
+		hasReleased := p.releaseIdleRoles(own)
+		if hasReleased {
+			return true
+		}
+		if own.fitsAnew && own.isSettled() { // its other roles are in the way of w
+			p.regroup(own, own.together, own.spare)
+			return true
+		}
+	}
+	if len(p.jobs.mayYield) == 0 {
+		return false
+	}
+	if own == nil && (v.noJobGivesWay || !p.isOverdue(w)) {
 		return false
 	}
 	v.noJobGivesWay = true
+
 	room := unreserved(p.freedView, w.endFrom(p.nowNs))
-	if p.mayOvertake(own, v) || len(w.Places) > 0 {
+	if p.mayOvertake(own, v) || len(w.Places) > 0 { // no reservation binds w
 		room = p.freedView
 	}
-	// Programs without a restart policy lose their work, so they end only if nothing else can help.
-	isBlocked := own != nil && own.isBlocked || len(w.Places) > 0 && !fsm.MakesProgress(w.Record, p.nowNs)
-	isDeadlock := isBlocked && !p.fitsWithout(w, p.freedView, p.endingByThemselves(w))
-	var jobs, lastResort []*stuckJob
-	for _, j := range p.jobs.mayYield {
-		switch {
-		case j == own || j.position < position && !j.isHopeless:
-		case j.expectsRestarts():
-			jobs = append(jobs, j)
-		case isDeadlock:
-			lastResort = append(lastResort, j)
-		}
-	}
-	for _, j := range p.fewestJobs(w, room, append(jobs, lastResort...)) {
+	for _, j := range p.fewestJobs(w, room, p.jobsToGiveWay(w, own, position)) {
 		p.regroup(j, j.together, j.spare)
 	}
 	return len(p.commands) > 0
 }
 
-// endingByThemselves returns the running worlds on whose end a waiting one can count.
+// releaseIdleRoles takes the hosts of the worlds that cannot start before the missing world of j.
+// It reports whether there are any. No program ends for that.
+func (p *pass) releaseIdleRoles(j *stuckJob) bool {
+	waitsInVain := func(w *world) bool { return w.isIdle() && w.Role.Awaits&j.lacks.Role.Self != 0 }
+	if len(j.lacks.Places) > 0 || !slices.ContainsFunc(j.placed, waitsInVain) || !j.isSettled() {
+		return false
+	}
+	stays := func(w *world) bool { return len(w.Places) > 0 && !waitsInVain(w) }
+	together := slices.DeleteFunc(slices.Clone(j.together), stays)
+	spare := slices.DeleteFunc(slices.Clone(j.spare), stays)
+	p.regroup(j, together, spare)
+	return true
+}
+
+// regroup lets some worlds of j give up their hosts. Those in together then wait as a gang, and the
+// spare ones wait until that gang has its hosts.
+func (p *pass) regroup(j *stuckJob, together, spare []*world) {
+	m := &musterv1.Postpone{
+		Generation: j.lacks.generation,
+		Attempt:    j.lacks.Record.Attempt,
+		Together:   sortedGenerations(together),
+		Spare:      sortedGenerations(spare),
+	}
+	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Postpone{Postpone: m}})
+}
+
+// jobsToGiveWay returns the jobs that may give way for w, the preferred ones first. own is the
+// stuck job that misses w, or nil. Programs that expect no restart lose their work, so their jobs
+// come last, and only if nothing else can help.
+func (p *pass) jobsToGiveWay(w *world, own *stuckJob, position int) []*stuckJob {
+	hasBlockedJob := own != nil && own.isBlocked
+	idlesOwnHosts := len(w.Places) > 0 && !fsm.MakesProgress(w.Record, p.nowNs)
+	isBlocked := hasBlockedJob || idlesOwnHosts
+	isDeadlock := isBlocked && !p.fitsWithout(w, p.freedView, p.endingByThemselves(w))
+
+	var jobs, lastResort []*stuckJob
+	for _, j := range p.jobs.mayYield {
+		comesFirst := j.position < position && !j.isHopeless
+		if j == own || comesFirst {
+			continue
+		}
+		if j.expectsRestarts() {
+			jobs = append(jobs, j)
+		} else if isDeadlock {
+			lastResort = append(lastResort, j)
+		}
+	}
+	return append(jobs, lastResort...)
+}
+
+// endingByThemselves returns the running worlds on whose end a waiting world can count. That
+// excludes possible services, and the worlds of blocked jobs.
 func (p *pass) endingByThemselves(waiting *world) []*world {
-	isStuck := map[uint64]bool{}
+	isBlocked := map[uint64]bool{} // by the generation of the job
 	for _, j := range p.jobs.byPosition {
-		isStuck[j.lacks.Record.Replica.Generation] = j.isBlocked
+		isBlocked[j.lacks.Record.Replica.Generation] = j.isBlocked
 	}
 	return slices.DeleteFunc(slices.Clone(p.pool.running), func(w *world) bool {
-		return p.mayBeService(w, waiting) || isStuck[w.Record.Replica.GetGeneration()]
+		return p.mayBeService(w, waiting) || isBlocked[w.Record.Replica.GetGeneration()]
 	})
 }
 
-// fewestJobs returns those of some jobs whose room w needs, preferably the first; nil if all of
-// them are not enough. It counts on the room of worlds that are leaving already.
+// fewestJobs returns those of some jobs whose room w needs, and prefers the first ones. It counts
+// on the room of worlds that are leaving already. It returns nil if w needs no job, or if all of
+// them are not enough.
 func (p *pass) fewestJobs(w *world, room view, jobs []*stuckJob) []*stuckJob {
 	if len(jobs) == 0 {
 		return nil
 	}
-	leaving := slices.DeleteFunc(slices.Clone(p.pool.running), func(o *world) bool { return !o.isHeld && o.Record.End == nil })
+	stays := func(o *world) bool { return !o.isHeld && o.Record.End == nil }
+	leaving := slices.DeleteFunc(slices.Clone(p.pool.running), stays)
 	suffice := func(jobs []*stuckJob) bool {
 		gone := slices.Clone(leaving)
 		for _, j := range jobs {
@@ -146,36 +228,12 @@ func (p *pass) fewestJobs(w *world, room view, jobs []*stuckJob) []*stuckJob {
 	return jobs
 }
 
-// fitsWithout reports whether hosts and team have room for w once some worlds have gone.
+// fitsWithout reports whether hosts and team have room for w once some worlds have gone. It ignores
+// reservations within the team.
 func (p *pass) fitsWithout(w *world, room view, gone []*world) bool {
 	others := without{p: p, worlds: gone}
 	others.set(len(gone))
 	defer others.set(0)
-	s := victimSearch{q: search{w: w}, team: p.teamOf(w.Record.Team)}
-	return s.teamAllows(gone, p.likelyNeed(w)) && p.fitsIn(w, room)
-}
-
-// releaseIdleRoles takes the hosts of the worlds that cannot start before the one that j lacks. It
-// reports whether there are any. No program ends for that.
-func (p *pass) releaseIdleRoles(j *stuckJob) bool {
-	waitsInVain := func(w *world) bool { return w.isIdle() && w.Role.Awaits&j.lacks.Role.Self != 0 }
-	if len(j.lacks.Places) > 0 || !slices.ContainsFunc(j.placed, waitsInVain) || !j.isSettled() {
-		return false
-	}
-	stays := func(w *world) bool { return len(w.Places) > 0 && !waitsInVain(w) }
-	p.regroup(j, slices.DeleteFunc(slices.Clone(j.together), stays), slices.DeleteFunc(slices.Clone(j.spare), stays))
-	return true
-}
-
-func (p *pass) regroup(j *stuckJob, together, spare []*world) {
-	generations := func(worlds []*world) (all []uint64) {
-		for _, w := range worlds {
-			all = append(all, w.generation)
-		}
-		slices.Sort(all)
-		return all
-	}
-	m := &musterv1.Postpone{Generation: j.lacks.generation, Attempt: j.lacks.Record.Attempt}
-	m.Together, m.Spare = generations(together), generations(spare)
-	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Postpone{Postpone: m}})
+	t := p.teamOf(w.Record.Team)
+	return t.allowsWhenGone(w, gone, p.likelyNeed(w), 0) && p.fitsIn(w, room)
 }

@@ -7,14 +7,29 @@ import (
 	"muster/fsm"
 )
 
-// together is what the members of a waiting gang share in a Result.
+// Users know the members of a gang by name, and not the world that stands for them. So a Result
+// lists the members, and all of them share one explanation. It is composed when it is first read,
+// since that may take a search.
+//
+// If the gang lacks room on hosts, the first of these that applies is the explanation (whyNoRoom):
+//
+//  1. A member would not fit even alone in an idle pool.
+//  2. The members could never fit together, or the search for a division has given up.
+//  3. They would have too many places.
+//  4. The free room is too little at present.
+//
+// Any other reason is explained as for a single world.
+//
+// Tests: TestGang_WaitsUntilAllFit, TestGang_SaysWhyItCanNeverRun.
+
+// gangExplanation is what the members of a waiting gang share in a Result.
 type together struct {
 	w    *world // stands for the gang
 	once sync.Once
 	text string
 }
 
-// listMembers replaces each gang in a queue with its members, which users know by name.
+// listMembers replaces each gang in a queue with its members.
 func listMembers(queue []Waiting) (listed []Waiting) {
 	for _, entry := range queue {
 		if entry.world.gang == nil {
@@ -22,8 +37,9 @@ func listMembers(queue []Waiting) (listed []Waiting) {
 			continue
 		}
 		if entry.reason != nil {
-			why := *entry.reason
-			why.together, entry.reason = &together{w: entry.world}, &why
+			why := *entry.reason // other gangs of its kind may share the original
+			why.together = &together{w: entry.world}
+			entry.reason = &why
 		}
 		for _, m := range entry.world.gang.members {
 			listed = append(listed, Waiting{world: m, reason: entry.reason})
@@ -32,11 +48,12 @@ func listMembers(queue []Waiting) (listed []Waiting) {
 	return listed
 }
 
-// whyTogether says why a gang waits. It may name a member, since all have the same owner.
+// whyTogether explains why a gang waits. It may name a member, since all have the same owner.
 func (r *Result) whyTogether(why *reason) string {
 	t := why.together
 	t.once.Do(func() {
-		if t.text = fmt.Sprintf("%d worlds start together: ", len(t.w.gang.members)); why.kind == lacksRoom && why.restraints == 0 {
+		t.text = fmt.Sprintf("%d worlds start together: ", len(t.w.gang.members))
+		if why.kind == lacksRoom && why.restraints == 0 {
 			t.text += r.whyNoRoom(t.w, why)
 		} else {
 			t.text += r.why(t.w, why)
@@ -45,7 +62,7 @@ func (r *Result) whyTogether(why *reason) string {
 	return t.text
 }
 
-// whyNoRoom describes the room that a gang lacks, now or for ever.
+// whyNoRoom describes the room that a gang lacks, at present or for ever.
 func (r *Result) whyNoRoom(w *world, why *reason) string {
 	var need fsm.Room
 	for _, members := range w.gang.groups {
@@ -61,7 +78,8 @@ func (r *Result) whyNoRoom(w *world, why *reason) string {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch d := r.pass.divide(search{w: w, hosts: r.pass.choiceOf(w).all, room: idleView}, w.gang.groups); {
+	d := r.pass.divide(search{w: w, hosts: r.pass.choiceOf(w).all, room: idleView}, w.gang.groups)
+	switch {
 	case d.isImpossible:
 		return fmt.Sprintf("each would fit alone, but they could never fit together, even if all hosts were idle; they need %s", sum)
 	case !d.fits:

@@ -8,120 +8,105 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// victimSearch is the search for the victims of one world.
+// A world that cannot start may preempt eligible candidates (candidates.go), but only if it then
+// fits in the hosts and in the limits of its team. It gets a claim on that room (claim.go).
+//
+// preempt first checks that the world would fit without all eligible candidates. Then the first of
+// these cases decides (victimsOrProspect):
+//
+//	earlier prospects change the world's standing with its quota    nothing
+//	time limits make room before any candidate could be gone        a prospect (prospect.go)
+//	no set of victims makes room                                    nothing
+//	time limits make room before the chosen victims would be gone   a prospect
+//	all chosen victims are ending anyway                            nothing
+//	min-run still protects a chosen victim                          a prospect
+//	otherwise                                                       the victims are preempted
+//
+// The search for victims has four layers, each of which calls the next:
+//
+//  1. bestVictims tries two orders of the candidates, and takes the result with fewer victims.
+//  2. victimsWithinQuotas keeps the victims from taking a team too far below its quota.
+//  3. minimalVictims spares each victim without which some other layout would fit.
+//  4. victimsInTheWay removes candidates in order until the world fits, and chooses a layout.
+//
+// The search counts on worlds that are ending anyway. Those in the way are listed as victims too,
+// so that the claim keeps their room. It takes no room that is reserved for an earlier world.
+//
+// Tests: TestVictims_AreFew, TestPlan_NeedsEachVictim, TestPreempt_LeavesATeamItsQuota,
+// TestPreempt_TakesNoRoomThatIsReservedForAnEarlierWorld, TestUserLimit_PreemptsOnlyThatUser.
+// Scripts in fsm/testdata: preempt_at_once.txt, preempt_lost_device.txt.
+
+// victimSearch is the search for the victims of one world, which is q.w.
 type victimSearch struct {
 	*pass
 	preemptor
 	q     search
 	team  *team
-	need  fsm.Room
-	endNs int64 // of the world, if it waits for victims
+	need  fsm.Room // see likelyNeed
+	endNs int64    // when the world ends if it first waits for victims
 }
 
-// preempt makes room for a world that waits for a reason, if it then fits. It returns the victims,
-// or a prospect, or neither.
+// preempt makes room for a world that waits for a reason, if it then fits. It returns the victims
+// that it has preempted, or a prospect, or neither.
 func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservation) {
 	hasLoans := len(p.loansOf(w)) > 0
-	if v.cannotPreempt && !hasLoans || why.limit.IsQuota || w.onlyReserved { // no victim counts toward that limit
+	switch {
+	case v.cannotPreempt && !hasLoans: // an earlier world of its kind has tried
+		return nil, nil
+	case why.limit.IsQuota: // only worlds that are not preemptible count toward that limit
+		return nil, nil
+	case w.onlyReserved:
 		return nil, nil
 	}
 	v.cannotPreempt = true
 	if p.candidates == nil {
 		p.candidates = p.findCandidates()
 	}
-	s := victimSearch{
-		pass: p, preemptor: preemptor{priority: w.priority},
-		team: v.team, need: p.likelyNeed(w), endNs: w.endFrom(p.candidates.goneNs),
-	}
-	if s.standing = v.team.standingOf(w, s.need); s.standing == wouldBorrow {
-		s.preemptor.team = w.team
-	}
-	// A borrower only recalls its loans. With a claim it would overtake worlds within their quota.
-	if s.needsGPUs = s.need.GPUs > 0; hasLoans && s.standing != wouldBorrow {
-		s.lender = w
-	}
+	s := p.newVictimSearch(w, v.team, hasLoans)
 	e := p.eligibleFor(s.preemptor)
 	if len(e.worlds)+len(e.young) == 0 {
 		return nil, nil
 	}
+
+	// Check whether the world would fit if all eligible candidates were gone.
 	s.q = search{w: w, hosts: v.choice.all, room: e.view}
 	if len(w.Places) == 0 {
 		s.q.hosts = e.hostsOf(v.choice)
 	}
-	t := *v.team
-	if why.limit.PerUser && slices.ContainsFunc(e.worlds, w.hasOwnerOf) {
-		t.held = t.held.ByOwner(nil) // the search finds out whether those suffice
-	}
-	if t.held.All = t.held.All.Minus(e.held[w.team]); t.refuses(w, w.need(), fsm.Room{}, s.endNs) != nil || !p.fits(s.q) {
+	if !s.teamMayAllow(e, why) || !p.fits(s.q) {
 		return nil, nil
 	}
-	s.q.room, s.q.slack = p.openTo(w, p.freedView, s.endNs), mostFreeFirst
+
+	s.q.room = p.openTo(w, p.freedView, s.endNs)
+	s.q.slack = mostFreeFirst
 	victims, l, prospect := s.decide(e)
-	if l == nil {
-		if prospect == nil && len(p.reservations) > 0 {
-			why.victimsAreReserved = !p.fits(search{w: w, hosts: s.q.hosts, room: p.openTo(w, e.view, s.endNs)})
-		}
-		return nil, prospect
+	if l != nil {
+		p.addPreempt(p.preemptMessage(w, l, victims))
+		return victims, nil
 	}
-	places := p.messages(l.partsOf(w))
-	m := &musterv1.Preempt{Place: places[0], Others: places[1:]}
-	for _, victim := range victims {
-		m.Victims = append(m.Victims, victim.generation)
+	if prospect == nil && len(p.reservations) > 0 {
+		why.victimsAreReserved = !p.fits(search{w: w, hosts: s.q.hosts, room: p.openTo(w, e.view, s.endNs)})
 	}
-	slices.Sort(m.Victims)
-	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Preempt{Preempt: m}})
-	return victims, nil
+	return nil, prospect
 }
 
-// decide returns victims with the layout that they make room for, or a prospect, or neither.
-func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospect *reservation) {
-	w := s.q.w
-	if s.team.standingOf(w, s.need.Plus(s.team.promised)) != s.standing { // earlier worlds will use the quota
-		return nil, nil, nil
+// newVictimSearch returns a search for w, which is in team t. The caller sets q.
+func (p *pass) newVictimSearch(w *world, t *team, hasLoans bool) victimSearch {
+	need := p.likelyNeed(w)
+	by := preemptor{priority: w.priority, standing: t.standingOf(w, need), needsGPUs: need.GPUs > 0}
+	if by.standing == wouldBorrow {
+		by.team = w.team
 	}
-	if prospect = s.awaitSoonest(); prospect != nil {
-		return nil, nil, prospect
+	// A lender that would borrow only recalls its loans. With a claim it would overtake worlds that
+	// are within their quota.
+	if hasLoans && by.standing != wouldBorrow {
+		by.lender = w
 	}
-	atOnce, mayWait := s.mayFit(true), s.prospects < maxMinRunProspects
-	if !atOnce && !(mayWait && s.mayFit(false)) {
-		return nil, nil, nil
-	}
-	old, young := s.useful(e)
-	if atOnce {
-		if victims, l = s.best(old); l == nil {
-			s.candidates.vainAt = len(s.reservations) + 1
-		}
-	}
-	if l == nil && len(young) > 0 && mayWait {
-		victims, l, _ = s.among(append(old, young...))
-	}
-	if l == nil {
-		s.candidates.vainAt = len(s.reservations) + 1
-		return nil, nil, nil
-	}
-	fromNs, goneNs, ends := s.nowNs, s.nowNs, s.limitedFor(w)
-	for _, v := range victims {
-		fromNs = max(fromNs, s.protectedNs(v))
-	}
-	for _, v := range victims {
-		if goneNs = max(goneNs, s.goneNs(v)); !s.isEnding(v) {
-			goneNs = max(goneNs, fromNs+s.yieldNs(v))
-		}
-		if fromNs == s.nowNs && v.isLoanOf(s.lender) { // a claim is surer than a recall
-			ends = s.limited()
-		}
-	}
-	ends = endingBy(ends, goneNs)
-	switch prospect = s.awaitEnds(ends, s.hostsAfter(ends)); {
-	case prospect != nil || !slices.ContainsFunc(victims, func(v *world) bool { return !s.isEnding(v) }):
-		return nil, nil, prospect
-	case fromNs > s.nowNs:
-		return nil, nil, s.awaitMinRun(victims, l, fromNs)
-	}
-	return victims, l, nil
+	return victimSearch{pass: p, preemptor: by, team: t, need: need, endNs: w.endFrom(p.candidates.goneNs)}
 }
 
-// likelyNeed returns the room that w needs, with the GPUs that its slots may bring.
+// likelyNeed returns the room that w needs within the limits of its team, with the GPUs that its
+// slots may bring.
 func (p *pass) likelyNeed(w *world) (need fsm.Room) {
 	if w.gang != nil {
 		for _, m := range w.gang.members {
@@ -131,15 +116,159 @@ func (p *pass) likelyNeed(w *world) (need fsm.Room) {
 		}
 		return need
 	}
-	if need = w.need(); w.demand.SlotGPUs && p.choiceOf(w).hasSlotGPUs {
+	need = w.need()
+	if w.demand.SlotGPUs && p.choiceOf(w).hasSlotGPUs {
 		need.GPUs = need.Slots
 	}
 	return need
 }
 
-// best returns few victims, and the layout that they make room for; nil if there is none. It tries
-// those that lose the least work first. If that takes several, it also tries large ones first, but
-// none for being larger than the world needs.
+// teamMayAllow returns false if the team would refuse the world even without all eligible
+// candidates. why is the reason for which the world waits.
+func (s *victimSearch) teamMayAllow(e *eligible, why *reason) bool {
+	w := s.q.w
+	t := *s.team
+	if why.limit.PerUser && slices.ContainsFunc(e.worlds, w.hasOwnerOf) {
+		// Assume that the owner has no allocation. The search checks whether its candidates suffice.
+		t.held = t.held.ByOwner(nil)
+	}
+	t.held.All = t.held.All.Minus(e.held[w.team])
+	return t.refuses(w, w.need(), fsm.Room{}, s.endNs) == nil
+}
+
+// preemptMessage returns the command that preempts some victims, and claims a layout for w.
+func (p *pass) preemptMessage(w *world, l *layout, victims []*world) *musterv1.Preempt {
+	places := p.messages(l.partsOf(w))
+	return &musterv1.Preempt{Place: places[0], Others: places[1:], Victims: sortedGenerations(victims)}
+}
+
+func sortedGenerations(worlds []*world) (generations []uint64) {
+	for _, w := range worlds {
+		generations = append(generations, w.generation)
+	}
+	slices.Sort(generations)
+	return generations
+}
+
+func (p *pass) addPreempt(m *musterv1.Preempt) {
+	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Preempt{Preempt: m}})
+}
+
+// victimsOrProspect returns victims with the layout that they make room for, or a prospect, or
+// neither.
+func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospect *reservation) {
+	w := s.q.w
+	if s.team.standingOf(w, s.need.Plus(s.team.promised)) != s.standing { // earlier worlds will use the quota
+		return nil, nil, nil
+	}
+	prospect = s.awaitSoonest()
+	if prospect != nil {
+		return nil, nil, prospect
+	}
+	victims, l = s.findVictims(e)
+	if l == nil {
+		return nil, nil, nil
+	}
+
+	fromNs, goneNs := s.preemptionTimes(victims)
+	ends := s.limitedFor(w)
+	isLoan := func(v *world) bool { return v.isLoanOf(s.lender) }
+	if fromNs == s.nowNs && slices.ContainsFunc(victims, isLoan) {
+		ends = s.limited() // count on no recall, since a claim is surer
+	}
+	ends = endingBy(ends, goneNs)
+	prospect = s.awaitEnds(ends, s.hostsAfter(ends))
+
+	wouldGoOn := func(v *world) bool { return !s.isEnding(v) }
+	switch {
+	case prospect != nil:
+		return nil, nil, prospect
+	case !slices.ContainsFunc(victims, wouldGoOn):
+		return nil, nil, nil
+	case fromNs > s.nowNs:
+		return nil, nil, s.awaitMinRun(victims, l, fromNs)
+	}
+	return victims, l, nil
+}
+
+// preemptionTimes returns when some victims can be preempted together, and when all are then gone.
+func (p *pass) preemptionTimes(victims []*world) (fromNs, goneNs int64) {
+	fromNs, goneNs = p.nowNs, p.nowNs
+	for _, v := range victims {
+		fromNs = max(fromNs, p.protectedNs(v))
+	}
+	for _, v := range victims {
+		goneNs = max(goneNs, p.goneNs(v))
+		if !p.isEnding(v) {
+			goneNs = max(goneNs, fromNs+p.yieldNs(v))
+		}
+	}
+	return fromNs, goneNs
+}
+
+// findVictims returns victims, and the layout that they make room for. The layout is nil if it
+// finds none. It only considers young candidates if the others do not suffice.
+func (s *victimSearch) findVictims(e *eligible) (victims []*world, l *layout) {
+	mayFitAtOnce := s.mayFit(true)
+	mayAwaitMinRun := s.prospects < maxMinRunProspects
+	if !mayFitAtOnce {
+		mayFitLater := mayAwaitMinRun && s.mayFit(false)
+		if !mayFitLater {
+			return nil, nil
+		}
+	}
+	old, young := s.useful(e)
+	if mayFitAtOnce {
+		victims, l = s.best(old)
+		if l != nil {
+			return victims, l
+		}
+		s.noteFailedSearch()
+	}
+	if len(young) > 0 && mayAwaitMinRun {
+		victims, l, _ = s.among(append(old, young...))
+		if l != nil {
+			return victims, l
+		}
+	}
+	s.noteFailedSearch()
+	return nil, nil
+}
+
+// noteFailedSearch makes mayFit check the later worlds of the queue.
+func (s *victimSearch) noteFailedSearch() { s.candidates.vainAt = len(s.reservations) + 1 }
+
+// usefulCandidates returns the eligible candidates whose end could give the world a host, or room
+// in its team. It may also narrow s.q to the hosts that could then take a place.
+func (s *victimSearch) useful(e *eligible) (old, young []*world) {
+	w := s.q.w
+	if w.gang == nil && w.isPlain() {
+		smallestPlace := cmp.Or(w.ranks%w.placeSize(), w.placeSize())
+		s.q.hosts = slices.DeleteFunc(slices.Clone(s.q.hosts), func(c feasibleHost) bool {
+			return !e.view(c.node).Covers(w.eachOn(c.node).Times(smallestPlace))
+		})
+	}
+	isOffered := s.marks(s.q.hosts)
+	needsRoomInTeam := !s.teamAllows(nil, s.need)
+	isOnUsableHost := func(place fsm.PoolPlace) bool {
+		n := s.nodeOf(place.Host)
+		return n != nil && (isOffered[n.index] || n.reserved)
+	}
+	isUseless := func(v *world) bool {
+		switch {
+		case v == w:
+			return true
+		case needsRoomInTeam && v.team == w.team:
+			return false
+		}
+		return !slices.ContainsFunc(v.Places, isOnUsableHost)
+	}
+	return slices.DeleteFunc(slices.Clone(e.worlds), isUseless), slices.DeleteFunc(slices.Clone(e.young), isUseless)
+}
+
+// bestVictims returns few victims, and the layout that they make room for. The layout is nil if it
+// finds none. It first tries the candidates that lose the least work. If that takes several, it
+// also tries large ones first. A candidate that is larger than the need gets no such preference.
 func (s *victimSearch) best(byWork []*world) (victims []*world, l *layout) {
 	victims, l, possible := s.among(byWork)
 	if !possible || len(victims) == 1 {
@@ -155,38 +284,45 @@ func (s *victimSearch) best(byWork []*world) (victims []*world, l *layout) {
 	slices.SortStableFunc(bySize, func(a, b *world) int {
 		return cmp.Or(cmp.Compare(a.priority, b.priority), compareRooms(size(b), size(a)))
 	})
-	if others, other, _ := s.among(s.allowed(bySize, false)); other != nil && (l == nil || len(others) < len(victims)) {
-		return others, other
+	large, otherLayout, _ := s.among(s.allowed(bySize, false))
+	if otherLayout == nil {
+		return victims, l
+	}
+	if l == nil || len(large) < len(victims) {
+		return large, otherLayout
 	}
 	return victims, l
 }
 
-// useful returns the eligible worlds whose end could give the world a host, or room in its team. It
-// narrows the search to such hosts.
-func (s *victimSearch) useful(e *eligible) (old, young []*world) {
-	w := s.q.w
-	if w.gang == nil && w.isPlain() {
-		least := cmp.Or(w.ranks%w.placeSize(), w.placeSize())
-		s.q.hosts = slices.DeleteFunc(slices.Clone(s.q.hosts), func(c feasibleHost) bool {
-			return !e.view(c.node).Covers(w.eachOn(c.node).Times(least))
-		})
+// victimsWithinQuotas chooses victims in the order of a list. possible is false if even all of the
+// list would not suffice.
+//
+// At first any borrower will do, so that the victims can be those of one host. But together they
+// must not take a team further below its quota than the largest of them does. If they would, the
+// search is repeated with only as many borrowers as bring each team down to its quota.
+func (s *victimSearch) among(worlds []*world) (victims []*world, l *layout, possible bool) {
+	victims, l = s.least(worlds)
+	if l == nil {
+		return nil, nil, false
 	}
-	isOffered, isLimited := s.marks(s.q.hosts), !s.teamAllows(nil, s.need)
-	isUseless := func(v *world) bool {
-		return v == w || !(isLimited && v.team == w.team) && !slices.ContainsFunc(v.Places, func(place fsm.PoolPlace) bool {
-			n := s.nodeOf(place.Host)
-			return n != nil && (isOffered[n.index] || n.reserved)
-		})
+	smallestFirst := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
+	slices.SortStableFunc(smallestFirst, func(a, b *world) int { return compareRooms(a.Held, b.Held) })
+	if len(s.allowed(smallestFirst, true)) < len(smallestFirst) {
+		victims, l = s.least(s.allowed(worlds, true))
 	}
-	return slices.DeleteFunc(slices.Clone(e.worlds), isUseless), slices.DeleteFunc(slices.Clone(e.young), isUseless)
+	if l == nil { // try the youngest, which have taken their teams above the quota
+		victims, l = s.least(s.allowed(slices.SortedFunc(slices.Values(worlds), youngestFirst), true))
+	}
+	return victims, l, true
 }
 
 func youngestFirst(a, b *world) int {
 	return cmp.Or(cmp.Compare(b.placedNs, a.placedNs), cmp.Compare(b.generation, a.generation))
 }
 
-// allowed returns those of some worlds that may be preempted: first borrowers, then the others,
-// each in their order. With inTurn, a team ceases to borrow when the earlier ones have gone.
+// filterEligible returns the eligible ones among some candidates: first the borrowers, then the
+// others, each in their order. With inTurn, a candidate only counts as a borrower if its team is
+// still above the quota without the earlier borrowers.
 func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 	var borrowers, others []*world
 	gone := map[string]fsm.Room{}
@@ -195,8 +331,10 @@ func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 		borrows := exceedsQuota(s.pool.limits[team], s.candidates.staying[team].Minus(gone[team]), v.Held)
 		switch {
 		case !s.takes(s.preemptor, v, borrows):
+			continue
 		case borrows:
-			if borrowers = append(borrowers, v); inTurn {
+			borrowers = append(borrowers, v)
+			if inTurn {
 				gone[team] = gone[team].Plus(v.Held)
 			}
 		default:
@@ -206,39 +344,8 @@ func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 	return append(borrowers, others...)
 }
 
-// teamAllows reports whether the world may have some room when some worlds have gone.
-func (s *victimSearch) teamAllows(gone []*world, need fsm.Room) bool {
-	w, t := s.q.w, *s.team
-	if t.limits == nil {
-		return true
-	}
-	for _, v := range gone {
-		if v.team == w.team {
-			t.held = t.held.With(v.Record, v.Held.Times(-1))
-		}
-	}
-	return t.refuses(w, need, fsm.Room{}, s.endNs) == nil
-}
-
-// among chooses victims in the order of a list. possible is false if even all of them would not do.
-// Any borrower will do at first, so that the victims can be those of one host. But they must not
-// take a team further below its quota than the largest of them does.
-func (s *victimSearch) among(worlds []*world) (victims []*world, l *layout, possible bool) {
-	if victims, l = s.least(worlds); l == nil {
-		return nil, nil, false
-	}
-	chosen := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
-	slices.SortStableFunc(chosen, func(a, b *world) int { return compareRooms(a.Held, b.Held) })
-	if len(s.allowed(chosen, true)) < len(chosen) {
-		victims, l = s.least(s.allowed(worlds, true))
-	}
-	if l == nil { // those that have taken their teams above the quota
-		victims, l = s.least(s.allowed(slices.SortedFunc(slices.Values(worlds), youngestFirst), true))
-	}
-	return victims, l, true
-}
-
-// least returns victims among the first of some worlds, and none without which the world would fit.
+// minimalVictims returns victims among the first of some candidates. It spares each victim without
+// which the world would fit in another layout.
 func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
 	victims, l = s.inTheWay(worlds)
 	needed := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
@@ -246,67 +353,118 @@ func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
 	if all < 2 {
 		return victims, l
 	}
-	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, needed)}
+	needed = s.dropNeedlessVictims(needed, l)
+	if len(needed) == all {
+		return victims, l
+	}
+	fewer, otherLayout := s.inTheWay(needed)
+	if otherLayout == nil {
+		return victims, l
+	}
+	return fewer, otherLayout
+}
+
+// dropNeedlessVictims lets each victim stay in turn, and drops it from the list if the world still
+// fits somewhere. The team must still allow the room of layout l. The result overwrites the list.
+func (s *victimSearch) dropNeedlessVictims(victims []*world, l *layout) []*world {
+	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, victims)}
 	leaving.set(len(leaving.worlds))
 	q := s.q
 	if len(q.w.Places) == 0 {
-		q.hosts = slices.DeleteFunc(slices.Clone(q.hosts), func(c feasibleHost) bool { return !q.room(c.node).Covers(q.w.demand.Each) })
+		q.hosts = slices.DeleteFunc(slices.Clone(q.hosts), func(c feasibleHost) bool {
+			return !q.room(c.node).Covers(q.w.demand.Each)
+		})
 	}
-	needed = slices.DeleteFunc(needed, func(v *world) bool { // another layout may do without it
-		if s.leave(v, -1); s.fits(q) {
-			if others := slices.DeleteFunc(slices.Clone(leaving.worlds), v.is); s.teamAllows(others, l.total(q.w)) {
-				leaving.worlds, leaving.gone = others, len(others)
-				return true
+	needed := victims[:0]
+	for _, v := range victims {
+		s.leave(v, -1)
+		if s.fits(q) {
+			others := slices.DeleteFunc(slices.Clone(leaving.worlds), v.is)
+			if s.teamAllows(others, l.total(q.w)) {
+				leaving.worlds, leaving.gone = others, len(others) // v keeps its room
+				continue
 			}
 		}
 		s.leave(v, +1)
-		return false
-	})
-	if leaving.set(0); len(needed) < all {
-		if fewer, other := s.inTheWay(needed); other != nil {
-			return fewer, other
-		}
+		needed = append(needed, v)
 	}
-	return victims, l
+	leaving.set(0)
+	return needed
 }
 
-// inTheWay lets worlds go in their order until the world fits, and then spares each that its layout
-// does not need.
+// victimsInTheWay removes the ending worlds and then some candidates in their order, until the
+// world fits. It returns a layout in that room, and the removed worlds that this layout needs.
 func (s *victimSearch) inTheWay(worlds []*world) (victims []*world, l *layout) {
 	w := s.q.w
 	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, worlds)}
 	defer leaving.set(0)
-	if !leaving.fewest(func() bool { return s.teamAllows(leaving.worlds[:leaving.gone], w.need()) && s.fits(s.q) }) {
+	isEnough := func() bool { return s.teamAllows(leaving.worlds[:leaving.gone], w.need()) && s.fits(s.q) }
+	fits := leaving.fewest(isEnough)
+	if !fits {
 		return nil, nil
 	}
-	if l = s.fit(s.q, w.request()); l == nil || len(l.nodes) > fsm.MaxClaimed {
+	l = s.fit(s.q, w.request())
+	if l == nil || len(l.nodes) > fsm.MaxClaimed {
 		return nil, nil
 	}
-	rooms, total, gone := l.byNode(w), l.total(w), leaving.worlds[:leaving.gone]
-	if s.team.standingOf(w, total) != s.standing {
-		return nil, nil // its slots bring other GPUs than expected
+	total := l.total(w)
+	if s.team.standingOf(w, total) != s.standing { // its slots bring other GPUs than expected
+		return nil, nil
 	}
+	victims = s.victimsOfLayout(l, total, leaving.worlds[:leaving.gone])
+	if !s.teamAllows(victims, total) {
+		return nil, nil
+	}
+	return victims, l
+}
+
+// victimsOfLayout returns those of the gone worlds that a layout with some total room needs. The
+// view must be without the gone worlds, and is so again afterwards.
+func (s *victimSearch) victimsOfLayout(l *layout, total fsm.Room, gone []*world) (victims []*world) {
+	w := s.q.w
+	needs := l.byNode(w)
 	isInTheWay := func(place fsm.PoolPlace) bool {
 		n := s.nodeOf(place.Host)
-		need, ok := rooms[n]
+		need, ok := needs[n]
 		return ok && !s.q.room(n).Covers(need)
 	}
+	// Put the worlds back, the last first. A world is a victim if a host then lacks room.
 	var spared []*world
 	for _, v := range slices.Backward(gone) {
-		if s.leave(v, -1); slices.ContainsFunc(v.Places, isInTheWay) {
+		s.leave(v, -1)
+		if slices.ContainsFunc(v.Places, isInTheWay) {
 			s.leave(v, +1)
 			victims = append(victims, v)
 		} else {
 			spared = append(spared, v)
 		}
 	}
+	// Remove the spared worlds again. Those of the world's team are victims until its limits suffice.
 	for _, v := range slices.Backward(spared) {
-		if s.leave(v, +1); v.team == w.team && !s.teamAllows(victims, total) {
+		s.leave(v, +1)
+		if v.team == w.team && !s.teamAllows(victims, total) {
 			victims = append(victims, v)
 		}
 	}
-	if !s.teamAllows(victims, total) {
-		return nil, nil
+	return victims
+}
+
+// teamAllows reports whether the world may have some room once some other worlds have gone.
+func (s *victimSearch) teamAllows(gone []*world, need fsm.Room) bool {
+	return s.team.allowsWhenGone(s.q.w, gone, need, s.endNs)
+}
+
+// allowsWhenGone reports whether w may have some room until a time, once some other worlds have
+// gone. Those may be of any team.
+func (t *team) allowsWhenGone(w *world, gone []*world, need fsm.Room, endNs int64) bool {
+	if t.limits == nil {
+		return true
 	}
-	return victims, l
+	later := *t
+	for _, v := range gone {
+		if v.team == w.team {
+			later.held = later.held.With(v.Record, v.Held.Times(-1))
+		}
+	}
+	return later.refuses(w, need, fsm.Room{}, endNs) == nil
 }

@@ -6,28 +6,46 @@ import (
 	"muster/fsm"
 )
 
-// A world that could preempt others may have to wait a little: for their min-run, or for time
-// limits that make a preemption vain. It then gets a prospect: a short reservation, even on hosts
-// that earlier worlds could use. Otherwise new borrowers would take the room, and renew min-run.
+// A prospect is a short reservation for a world that could preempt others, but waits a little
+// instead. preempt.go decides that, for one of two reasons:
+//
+//   - Time limits make room before victims would be gone, so a preemption would be in vain
+//     (awaitSoonest, awaitEnds).
+//   - min-run still protects a victim (awaitMinRun).
+//
+// Unlike other reservations, a prospect may be on hosts that earlier worlds could use, and its room
+// is not lent. Otherwise new borrowers would take the room, and min-run would protect them in turn.
+//
+// Tests: TestPreempt_NotWithinMinRun, TestPreempt_NewBorrowersDoNotRenewMinRun,
+// TestPreempt_TwoWorldsDoNotAwaitOneTimeLimit, TestPreempt_AtOnceForManySmallWorlds.
 
-// maxProspects bounds the prospects of a pass. Only the first few may wait for min-run, since each
-// of those takes a search for victims.
-const maxProspects, maxMinRunProspects = 512, 32
+const (
+	// maxProspects bounds the prospects of a pass.
+	maxProspects = 512
+	// maxMinRunProspects is how many of the first prospects may wait for min-run. Each of those takes
+	// a search for victims.
+	maxMinRunProspects = 32
+)
 
-// endingBy returns those of some worlds that end by a time. They are in the order of their ends.
+// awaitSoonest returns a prospect if time limits make room before any candidate could be gone; else
+// nil. Many worlds of a pass try this, so they share the list of hosts.
+func (s *victimSearch) awaitSoonest() *reservation {
+	w, found := s.q.w, s.candidates
+	worlds := endingBy(s.limited(), found.soonestNs)
+	// The hosts depend only on the choice, and on whether the ranks need any GPUs.
+	key := sizedChoice{s.choiceOf(w), fsm.Room{GPUs: min(w.demand.Each.GPUs, 1)}}
+	if _, ok := found.soonFree[key]; !ok {
+		found.soonFree[key] = s.hostsAfter(worlds)
+	}
+	return s.awaitEnds(worlds, found.soonFree[key])
+}
+
+// endingBy returns the worlds that end by a time, of a list that is in the order of their ends.
 func endingBy(worlds []*world, byNs int64) []*world {
 	if i := slices.IndexFunc(worlds, func(v *world) bool { return v.endNs > byNs }); i >= 0 {
 		return worlds[:i]
 	}
 	return worlds
-}
-
-// awaitEnds returns the first room that some worlds leave on some hosts; nil if that is too little.
-func (s *victimSearch) awaitEnds(worlds []*world, hosts []feasibleHost) *reservation {
-	q := s.q
-	q.hosts = hosts
-	q.restraints, _ = s.restraintsToReserve(q.w)
-	return s.earliest(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, q.w.need()) })
 }
 
 // hostsAfter returns the hosts that may have room for the world once some others have gone. In a
@@ -50,18 +68,17 @@ func (s *victimSearch) hostsAfter(worlds []*world) (hosts []feasibleHost) {
 	return hosts
 }
 
-// awaitSoonest is awaitEnds for the time in which no victim would have gone. Many worlds of a pass
-// try it, so they share its hosts.
-func (s *victimSearch) awaitSoonest() *reservation {
-	w, found := s.q.w, s.candidates
-	worlds, key := endingBy(s.limited(), found.soonestNs), sizedChoice{s.choiceOf(w), fsm.Room{GPUs: min(w.demand.Each.GPUs, 1)}}
-	if _, ok := found.soonFree[key]; !ok {
-		found.soonFree[key] = s.hostsAfter(worlds)
-	}
-	return s.awaitEnds(worlds, found.soonFree[key])
+// awaitEnds returns a prospect of the earliest room that the ends of some worlds leave on some
+// hosts. It returns nil if they leave too little, there or in the team.
+func (s *victimSearch) awaitEnds(worlds []*world, hosts []feasibleHost) *reservation {
+	q := s.q
+	q.hosts = hosts
+	q.restraints, _ = s.restraintsToReserve(q.w)
+	return s.earliest(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, q.w.need()) })
 }
 
-// awaitMinRun returns the room of some victims, which it may preempt at a time.
+// awaitMinRun returns a prospect of a layout whose victims the world may preempt at a time. It
+// makes a plan due at that time.
 func (s *victimSearch) awaitMinRun(victims []*world, l *layout, atNs int64) *reservation {
 	leaving := without{p: s.pass, worlds: victims}
 	leaving.set(len(victims))
@@ -72,8 +89,10 @@ func (s *victimSearch) awaitMinRun(victims []*world, l *layout, atNs int64) *res
 
 // keepProspect keeps the room of a prospect, and returns the reason why w waits.
 func (p *pass) keepProspect(w *world, v *verdict, r *reservation, why *reason) *reason {
-	p.prospects, v.team.promised = p.prospects+1, v.team.promised.Plus(r.layout.total(w))
-	v.cannotPreempt = p.prospects >= maxProspects // the next of its kind needs other room
+	p.prospects++
+	v.team.promised = v.team.promised.Plus(r.layout.total(w))
+	// The next world of this kind needs other room, so it searches again until the bound is reached.
+	v.cannotPreempt = p.prospects >= maxProspects
 	p.keepReserved(w, v.team, r, false)
 	return p.withReservation(w, why, r)
 }

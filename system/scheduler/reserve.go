@@ -7,50 +7,84 @@ import (
 	"muster/fsm"
 )
 
-// This is EASY backfill. The first world that does not fit gets the hosts on which it can start
-// earliest, by the time limits of running worlds. Later worlds may use that room only if they end
-// before. Each pass reserves anew, and the room of the last one is still there, so the time never
-// gets later by backfill.
+// Reservations implement EASY backfill. The first world that does not fit gets the hosts on which
+// it can start earliest, by the time limits of running worlds. Later worlds may use that room only
+// if they end before then. Each pass reserves anew, and the room of the last pass is still there,
+// so backfill never makes the time later.
+//
+// The reason for which a world waits decides what it reserves (reserve):
+//
+//	room on hosts            hosts that no earlier world with a reservation could use, and the
+//	                         same room within the limits of its team (reserveHosts)
+//	the limit of its owner   room within that limit, once the world is overdue (owners.go)
+//	a limit of its team      room within that limit, and hosts only if backfill has filled the
+//	                         team (awaitTeam)
+//	reserved room            nothing, since an earlier world comes first
+//
+// Only one world of a team reserves room within its limits. A world that would not even fit in an
+// idle pool reserves nothing.
+//
+// If the worlds in the way have no time limits, the time of a reservation is never. A world only
+// gets such a reservation once it is overdue, which means that it has waited for reserve-after or
+// is promoted. Its hosts and its time are then estimates (estimate.go).
+//
+// Result.Delays checks whether another time limit for a running world would delay a reservation.
+//
+// Tests: TestBackfill_* and TestReservation_* in queue_test.go, TestDelays_*,
+// TestPlan_BackfillNeverDelaysTheReservation. Script in fsm/testdata: hosts_backfill.txt.
 
-// maxReservations bounds the reservations of hosts. Further ones are for parts of the pool that the
-// earlier worlds cannot use.
-const maxReservations = fsm.MaxLenders
-
-// reservation is room that is kept for a world.
+// reservation is room that is kept for a world, on hosts or within the limits of a team.
 type reservation struct {
 	world *world
-	// atNs is when it can start, or never if the worlds in its way have no limit.
+	// atNs is when the world can start, or never if the worlds in its way have no limit.
 	atNs int64
 	// ending are the running worlds that have ended by then.
 	ending []*world
-	// victims is set if the world can only preempt those at that time, and starts later.
+	// victims is only set in a prospect that waits for min-run. The world can preempt these at atNs,
+	// and starts later.
 	victims []*world
-	// guessNs stands in for a time that is never: worlds whose limits end by then may use the room.
+	// guessNs stands in for an atNs that is never. Worlds whose limits end by then may use the room.
 	guessNs int64
 
 	// These are only set for hosts.
 	layout *layout
-	spare  map[*node]fsm.Room // what the hosts of the layout have left over at that time
+	spare  map[*node]fsm.Room // what the hosts of the layout have left over at atNs
 	lender uint64             // the generation of the world; 0 if the room is not lent
-	under  *reservation       // in node.kept: the earlier one on the same host
+	under  *reservation       // in node.reservation: the earlier reservation on the same host
 }
 
-// outlasts reports whether a world that ends at a time is gone when the room is needed. 0 is the
-// end of a world that no reservation binds.
+// outlasts reports whether a world that ends at a time is gone before r, and each reservation under
+// r, needs the room. Callers pass 0 for a world that no reservation binds.
 func (r *reservation) outlasts(endNs int64) bool {
-	return (endNs <= r.guessNs || r.atNs != never && endNs <= r.atNs) && (r.under == nil || r.under.outlasts(endNs))
+	endsBeforeStart := r.atNs != never && endNs <= r.atNs
+	if !endsBeforeStart && endNs > r.guessNs {
+		return false
+	}
+	return r.under == nil || r.under.outlasts(endNs)
 }
 
-// countsOn reports whether the room of v may be part of a reservation, which may be nil.
+// countsOn reports whether the room of v may be part of r, or of a reservation under r. r may be
+// nil.
 func (r *reservation) countsOn(v *world) bool {
-	return r != nil && (r.victims == nil && (v.endNs <= r.atNs || len(v.lenders) > 0 && slices.ContainsFunc(r.ending, v.is)) ||
-		slices.ContainsFunc(r.victims, v.is) || r.under.countsOn(v))
+	if r == nil {
+		return false
+	}
+	if r.victims == nil {
+		if v.endNs <= r.atNs {
+			return true
+		}
+		if len(v.lenders) > 0 && slices.ContainsFunc(r.ending, v.is) { // a recall ends it in time
+			return true
+		}
+	}
+	return slices.ContainsFunc(r.victims, v.is) || r.under.countsOn(v)
 }
 
+// is reports whether v and o are the same world. A pass makes copies, so pointers may differ.
 func (v *world) is(o *world) bool { return v.generation == o.generation }
 
-// addSpare lets reserved hosts spare the room of a world that leaves unexpectedly, or with by = -1
-// takes it back.
+// addSpare adds the room of a leaving world to what reserved hosts can spare, or with by = -1 takes
+// it back. It skips the hosts whose reservations count on that room already.
 func (p *pass) addSpare(v *world, by int) {
 	for _, place := range v.Places {
 		if n := p.nodeOf(place.Host); n != nil && n.kept != nil && !n.kept.countsOn(v) {
@@ -59,17 +93,19 @@ func (p *pass) addSpare(v *world, by int) {
 	}
 }
 
-// reserve keeps room for a world that waits for a reason, if it is the first. It returns the reason
-// with what it has decided.
+// reserve keeps room for a world that waits for a reason, unless earlier worlds come first. It
+// returns the reason, with the reservation of hosts if it has made one.
 func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
-	isOverdue, tried := p.isOverdue(w) || p.isPromoted(w), &v.cannotReserve[0]
+	isOverdue := p.isOverdue(w) || p.isPromoted(w)
+	tried := &v.cannotReserve[0]
 	if isOverdue {
 		tried = &v.cannotReserve[1]
 	}
 	if *tried || w.onlyReserved {
 		return why
 	}
-	*tried = true // if this one gets a reservation, the others of its kind come after it
+	*tried = true // if w gets a reservation, the others of its kind come after it
+
 	var r *reservation
 	switch {
 	case why.kind == lacksRoom:
@@ -87,42 +123,6 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 	return p.withReservation(w, why, r)
 }
 
-func (p *pass) withReservation(w *world, why *reason, r *reservation) *reason {
-	reserved := *why
-	reserved.isReserved, reserved.startsNs = true, r.atNs
-	if _, isSure := p.restraintsToReserve(w); !isSure {
-		reserved.startsNs = never
-	}
-	if r.victims != nil {
-		reserved.startsNs, reserved.awaitsMinRun = never, true
-	}
-	return &reserved
-}
-
-// awaitTeam keeps room within its team for a world that waits for that. A team at its limit must
-// not keep hosts from others. But backfill must not cost a world its hosts, so it gets a
-// reservation if only worlds that have started during its wait are in its way.
-func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *reservation {
-	t := v.team
-	if t.kept != nil || w.exceeds(t.limits, t.held, need).PerUser {
-		return nil
-	}
-	if p.reserveInTeam(w, t, need, nil, isOverdue); t.kept == nil || t.kept.atNs == never {
-		return nil
-	}
-	held := t.held
-	for _, o := range p.limited() {
-		isLater := o.placedNs == 0 || o.placedNs > w.Record.AttemptSinceNs // 0 if this pass has placed it
-		if isLater && o.team == w.team {
-			held = held.With(o.Record, o.Held.Times(-1))
-		}
-	}
-	if w.exceeds(t.limits, held, need) != (fsm.Limit{}) {
-		return nil
-	}
-	return p.reserveHosts(w, v, false, t.kept.atNs)
-}
-
 // everFits reports whether w would fit if all hosts were idle.
 func (p *pass) everFits(w *world, v *verdict) bool {
 	if v.everFits == nil {
@@ -132,21 +132,41 @@ func (p *pass) everFits(w *world, v *verdict) bool {
 	return *v.everFits
 }
 
-// reserveHosts returns the reservation that it has made for w, if any. teamNs is when its team has
-// room; 0 if that is now.
-func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) *reservation {
-	c := v.choice
-	if c.reservations != len(p.reservations) {
-		c.uncontested = slices.DeleteFunc(slices.Clone(c.uncontested), func(one feasibleHost) bool { return one.contested })
-		c.reservations = len(p.reservations)
+// withReservation returns a copy of a reason that reports a reservation. It only promises a time of
+// start that is sure.
+func (p *pass) withReservation(w *world, why *reason, r *reservation) *reason {
+	reserved := *why
+	reserved.isReserved = true
+	reserved.startsNs = r.atNs
+	_, isSure := p.restraintsToReserve(w)
+	if !isSure {
+		reserved.startsNs = never
 	}
-	q := search{w: w, hosts: c.uncontested, room: idleView}
+	if r.victims != nil {
+		reserved.startsNs = never
+		reserved.awaitsMinRun = true
+	}
+	return &reserved
+}
+
+// Reservations of hosts.
+
+// maxReservations bounds the reservations of hosts, apart from prospects. Those after the first are
+// for parts of the pool that the earlier worlds cannot use.
+const maxReservations = fsm.MaxLenders
+
+// reserveHosts reserves hosts for w, and returns that reservation; nil if it makes none. teamNs is
+// when its team has room, or 0 if the team has room already.
+func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) *reservation {
+	q := search{w: w, hosts: p.uncontestedHosts(v.choice), room: idleView}
 	if len(p.reservations)-p.prospects == maxReservations || len(q.hosts) == 0 {
 		return nil
 	}
-	if q.restraints, _ = p.restraintsToReserve(w); !p.fits(q) {
+	q.restraints, _ = p.restraintsToReserve(w)
+	if !p.fits(q) {
 		return nil
 	}
+
 	q.room = p.freedView
 	p.inheritLoans(w)
 	r := p.earliest(q, p.limitedFor(w), teamNs, func([]*world) bool { return true })
@@ -156,56 +176,64 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 	if r == nil {
 		return nil
 	}
-	if why := v.team.refuses(w, r.layout.total(w), r.layout.givesUp(w), 0); why != nil && teamNs == 0 { // its slots would bring GPUs
+	// The slots of the layout may bring GPUs for which the team has no room.
+	why := v.team.refuses(w, r.layout.total(w), r.layout.givesUp(w), 0)
+	if why != nil && teamNs == 0 {
 		return p.awaitTeam(w, v, why.need, isOverdue)
 	}
+
 	if p.pool.lends {
 		r.lender = w.generation
 	}
 	p.keepReserved(w, v.team, r, isOverdue)
 	for _, one := range q.hosts {
-		one.contested = one.contested || one.size.Fit(w.eachOn(one.node)) > 0
+		if !one.contested && one.size.Fit(w.eachOn(one.node)) > 0 {
+			one.contested = true
+		}
 	}
 	return r
 }
 
-// keepReserved keeps the room of a reservation from later worlds, on its hosts and in its team.
-func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
-	if r.world = w; r.victims == nil {
-		p.recall(w, r)
+// uncontestedHosts returns the hosts of a choice that no world with a reservation could use.
+func (p *pass) uncontestedHosts(c *choice) []feasibleHost {
+	if c.reservations != len(p.reservations) {
+		isContested := func(one feasibleHost) bool { return one.contested }
+		c.uncontested = slices.DeleteFunc(slices.Clone(c.uncontested), isContested)
+		c.reservations = len(p.reservations)
 	}
-	p.reserveInTeam(w, t, r.layout.total(w), r, isOverdue)
-	for n, room := range r.spare {
-		kept := *r
-		kept.under = n.kept
-		n.kept, n.spare, n.contested = &kept, room, true
-	}
-	p.reservations = append(p.reservations, r)
+	return c.uncontested
 }
 
-// limited returns the running worlds whose ends are known, earliest first.
+// withKnownEnds returns the running worlds whose ends are known, earliest first.
 func (p *pass) limited() []*world {
-	n, _ := slices.BinarySearchFunc(p.running, int64(never), func(w *world, ns int64) int { return cmp.Compare(w.endNs, ns) })
+	compareEnd := func(w *world, ns int64) int { return cmp.Compare(w.endNs, ns) }
+	n, _ := slices.BinarySearchFunc(p.running, int64(never), compareEnd)
 	return p.running[:n]
 }
 
-// earliest returns the room that is free first, from a time on, as some worlds end in their order;
-// nil if they never make room. allows must also hold for those that have ended.
+// earliestRoom returns a reservation of the first room that appears as some worlds end in their
+// order. Its time is fromNs or later, and allows must accept the worlds that have to end for it.
+// It returns nil if the worlds never make room, or if fromNs is 0 and none of them has to end.
 func (p *pass) earliest(q search, worlds []*world, fromNs int64, allows func(gone []*world) bool) *reservation {
+	if len(worlds) == 0 {
+		return nil
+	}
 	ending := without{p: p, worlds: worlds}
 	defer ending.set(0)
-	isEnough := func() bool { return allows(worlds[:ending.gone]) && p.fits(q) }
-	if len(worlds) == 0 || !ending.fewest(isEnough) || ending.gone == 0 && fromNs == 0 {
+	fits := ending.fewest(func() bool { return allows(worlds[:ending.gone]) && p.fits(q) })
+	awaitsNothing := ending.gone == 0 && fromNs == 0
+	if !fits || awaitsNothing {
 		return nil
 	}
 	atNs := max(fromNs, p.nowNs)
 	if ending.gone > 0 {
 		atNs = max(atNs, worlds[ending.gone-1].endNs)
 	}
+	// The layout may use the room of all worlds that end by then.
 	for ending.gone < len(worlds) && worlds[ending.gone].endNs <= atNs {
 		ending.set(ending.gone + 1)
 	}
-	q.slack = freeRanks // it keeps little of what is free now
+	q.slack = freeRanks // so the reservation takes little of the room that is free already
 	l := p.fit(q, q.w.request())
 	if l == nil {
 		return nil
@@ -213,7 +241,20 @@ func (p *pass) earliest(q search, worlds []*world, fromNs int64, allows func(gon
 	return &reservation{atNs: atNs, ending: slices.Clone(worlds[:ending.gone]), layout: l, spare: p.spareBeside(q.w, l)}
 }
 
-// spareBeside returns what the hosts of a layout have left over in the freed view.
+// freeRanks is a search.slack that prefers the hosts with the least free room for w.
+func freeRanks(w *world, n *node) int64 { return int64(n.free.Fit(w.eachOn(n))) }
+
+// mostFreeFirst is a search.slack that prefers the hosts with the most free room for w.
+func mostFreeFirst(w *world, n *node) int64 { return -freeRanks(w, n) }
+
+// compareRooms orders rooms by GPUs, then by slots, memory and processors.
+func compareRooms(a, b fsm.Room) int {
+	return cmp.Or(cmp.Compare(a.GPUs, b.GPUs), cmp.Compare(a.Slots, b.Slots),
+		cmp.Compare(a.Memory, b.Memory), cmp.Compare(a.MilliCPUs, b.MilliCPUs))
+}
+
+// spareBeside returns what the hosts of a layout have left over, beside that layout and earlier
+// reservations. The worlds that end for the layout must be gone from the view.
 func (p *pass) spareBeside(w *world, l *layout) map[*node]fsm.Room {
 	spare := l.byNode(w)
 	for n, room := range spare {
@@ -222,46 +263,95 @@ func (p *pass) spareBeside(w *world, l *layout) map[*node]fsm.Room {
 	return spare
 }
 
-func freeRanks(w *world, n *node) int64 { return int64(n.free.Fit(w.eachOn(n))) }
-
-func mostFreeFirst(w *world, n *node) int64 { return -freeRanks(w, n) }
-
-func compareRooms(a, b fsm.Room) int {
-	return cmp.Or(cmp.Compare(a.GPUs, b.GPUs), cmp.Compare(a.Slots, b.Slots),
-		cmp.Compare(a.Memory, b.Memory), cmp.Compare(a.MilliCPUs, b.MilliCPUs))
+// keepReserved keeps the room of a reservation from later worlds, on its hosts and in its team. It
+// first recalls the loans that are in the way.
+func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
+	r.world = w
+	if r.victims == nil {
+		p.recall(w, r)
+	}
+	p.reserveInTeam(w, t, r.layout.total(w), r, isOverdue)
+	for n, room := range r.spare {
+		kept := *r // each host has a copy, which links to its own earlier reservations
+		kept.under = n.kept
+		n.kept = &kept
+		n.spare = room
+		n.contested = true
+	}
+	p.reservations = append(p.reservations, r)
 }
 
-// reserveInTeam keeps some room within the limits of a team for its first world, so that its later
-// ones do not take that. r is the world's reservation of hosts; nil if it waits for the limits.
+// Reservations within the limits of a team.
+
+// awaitTeam keeps room within the limits of its team for a world that waits for that room. A team
+// at its limit must not keep hosts from others, but backfill must not cost a world its hosts. So w
+// also gets hosts if only worlds that started during its wait are in its way. The result is that
+// reservation of hosts, or nil.
+func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *reservation {
+	t := v.team
+	if t.kept != nil || w.exceeds(t.limits, t.held, need).PerUser {
+		return nil
+	}
+	p.reserveInTeam(w, t, need, nil, isOverdue)
+	if t.kept == nil || t.kept.atNs == never {
+		return nil
+	}
+	withoutBackfill := t.held
+	for _, o := range p.limited() {
+		startedLater := o.placedNs == 0 || o.placedNs > w.Record.AttemptSinceNs // 0 if this pass has placed o
+		if startedLater && o.team == w.team {
+			withoutBackfill = withoutBackfill.With(o.Record, o.Held.Times(-1))
+		}
+	}
+	if w.exceeds(t.limits, withoutBackfill, need) != (fsm.Limit{}) {
+		return nil
+	}
+	return p.reserveHosts(w, v, false, t.kept.atNs)
+}
+
+// reserveInTeam keeps some room within the limits of a team for the first world that requests it,
+// so that later worlds do not take it. r is the world's reservation of hosts, and gives the time.
+// If r is nil, the time is when enough worlds of the team have ended.
 func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, isOverdue bool) {
 	allows := func(held fsm.Holding) bool { return w.exceeds(t.limits, held, need) == fsm.Limit{} }
 	if t.limits == nil || t.kept != nil || !allows(fsm.Holding{}) {
 		return
 	}
-	kept, then := &reservation{world: w, atNs: never}, t.held
+	kept := &reservation{world: w, atNs: never}
 	if r != nil {
 		kept.atNs = r.atNs
 	}
+	hostsHaveNoTime := r != nil && r.atNs == never
+
+	then := t.held // the allocation of the team at kept.atNs
 	for _, v := range p.limited() {
-		isLater := kept.atNs != never && v.endNs > kept.atNs
-		if isLater || r != nil && r.atNs == never {
+		endsLater := kept.atNs != never && v.endNs > kept.atNs
+		if endsLater || hostsHaveNoTime {
 			break
 		}
-		if v.team == w.team && (!t.isOfOwner || w.hasOwnerOf(v)) {
-			kept.ending, then = append(kept.ending, v), then.With(v.Record, v.Held.Times(-1))
-			if kept.atNs == never && allows(then) {
-				kept.atNs = max(v.endNs, p.nowNs)
-			}
+		isOfOtherOwner := t.isOfOwner && !w.hasOwnerOf(v)
+		if v.team != w.team || isOfOtherOwner {
+			continue
+		}
+		kept.ending = append(kept.ending, v)
+		then = then.With(v.Record, v.Held.Times(-1))
+		if kept.atNs == never && allows(then) {
+			kept.atNs = max(v.endNs, p.nowNs)
 		}
 	}
-	if kept.atNs == never {
-		if kept.ending, then = nil, t.held; !isOverdue {
+	if kept.atNs == never { // the reservation counts on no end
+		if !isOverdue {
 			return
 		}
+		kept.ending = nil
 		kept.guessNs = p.guessFor(w)
+		then = t.held
 	}
-	t.kept, t.then = kept, w.addTo(then, need)
+	t.kept = kept
+	t.then = w.addTo(then, need)
 }
+
+// Changes of time limits.
 
 // Delays reports whether a running world would delay a reservation if it had another time limit.
 func (r *Result) Delays(generation uint64, limitNs int64) bool {
@@ -277,26 +367,47 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	defer r.mu.Unlock()
 	w := p.running[i]
 	endNs := w.endWith(lengthOf(w.Record, limitNs, p.settings))
-	outlives := func(kept *reservation) bool {
-		switch {
-		case kept == nil || w.Record.Preemption != nil || slices.ContainsFunc(p.loans[kept.lender], w.is):
-			return false
-		case kept.atNs == never: // its limit may have let it start in that room
-			return w.Record.PlacedNs > kept.world.attemptSinceNs && endNs > max(w.endNs, kept.guessNs)
-		}
-		return endNs > kept.atNs && slices.ContainsFunc(kept.ending, w.is)
-	}
 	for _, kept := range p.reservations {
-		if outlives(kept) && slices.ContainsFunc(w.Places, func(place fsm.PoolPlace) bool {
-			n := p.nodeOf(place.Host)
-			return n != nil && slices.Contains(kept.layout.nodes, n) && !n.spare.Covers(place.Room)
-		}) {
+		if p.overstaysReservation(w, endNs, kept) && p.occupiesReservedRoom(w, kept) {
 			return true
 		}
 	}
-	delays := func(t *team) bool {
-		return t != nil && outlives(t.kept) && (t.awaits(w) || t.kept.atNs != never && t.keepsFrom(w, w.Held, endNs))
-	}
 	t := p.teams[w.team]
-	return t != nil && (delays(t) || delays(t.keptFor[w.Record.Owner]))
+	if t == nil {
+		return false
+	}
+	return p.delaysInTeam(w, endNs, t) || p.delaysInTeam(w, endNs, t.keptFor[w.Record.Owner])
+}
+
+// overstaysReservation reports whether the running world w, with a new end, would stay longer than
+// a reservation expects. kept may be nil. Victims and loans leave in time whatever their limits.
+func (p *pass) overstaysReservation(w *world, endNs int64, kept *reservation) bool {
+	switch {
+	case kept == nil || w.Record.Preemption != nil || slices.ContainsFunc(p.loans[kept.lender], w.is):
+		return false
+	case kept.atNs == never: // the old limit may have let w start in that room
+		startedLater := w.Record.PlacedNs > kept.world.attemptSinceNs
+		return startedLater && endNs > max(w.endNs, kept.guessNs)
+	}
+	return endNs > kept.atNs && slices.ContainsFunc(kept.ending, w.is)
+}
+
+// occupiesReservedRoom reports whether w has a place that a host of a reservation cannot spare.
+func (p *pass) occupiesReservedRoom(w *world, kept *reservation) bool {
+	return slices.ContainsFunc(w.Places, func(place fsm.PoolPlace) bool {
+		n := p.nodeOf(place.Host)
+		return n != nil && slices.Contains(kept.layout.nodes, n) && !n.spare.Covers(place.Room)
+	})
+}
+
+// delaysInTeam reports whether the running world w, with a new end, would delay the reservation
+// within the limits of t. t may be nil.
+func (p *pass) delaysInTeam(w *world, endNs int64, t *team) bool {
+	if t == nil || !p.overstaysReservation(w, endNs, t.kept) {
+		return false
+	}
+	if t.kept.atNs == never {
+		return t.awaits(w)
+	}
+	return t.keepsFrom(w, w.Held, endNs)
 }

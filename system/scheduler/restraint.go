@@ -9,114 +9,66 @@ import (
 	"muster/fsm"
 )
 
-// A restraint keeps a world from room that the state would give it. It is lifted if the world
-// could not fit otherwise even in an idle pool.
+// A restraint keeps a world from free room that the state would give it. There are two purposes:
+//
+//   - Ranks without GPUs leave each free GPU a slot, and its share of the host's processors and
+//     memory. Otherwise the GPU would idle. This ends when the world is urgent (isUrgent), since
+//     other hosts may never become free.
+//   - A task stays away from the suspects of its array, which are the hosts on which its tasks only
+//     fail (shouldAvoidSuspects).
+//
+// wantedRestraints returns the restraints that a world should have. They are lifted as far as the
+// world could not fit otherwise, even in an idle pool (bearableRestraints). So a restraint may
+// delay a world, but does not make it impossible. restrain stores the result in a search, and
+// ranksIn applies it to the room of each host.
+//
+// Where ranks without GPUs do need hosts with GPUs, leaveGPUHosts puts as few there as it can.
+//
+// Tests: restraint_test.go, TestWithoutGPUs_LeavesHalfOfTheShareIfAllHostsHaveGPUs. Scripts in
+// fsm/testdata: jobs_bad_host.txt, jobs_bad_host_waits.txt.
 
-// restraints is a set. In a search, 0 stands for those that apply to its world.
+// restraints is a set. In a search, 0 stands for the restraints that apply to its world.
 type restraints uint8
 
+// The order of these bits matters: a lower one is lifted before a higher one.
 const (
-	// unrestrained is part of every set.
+	// unrestrained is part of every set, so that no set is 0.
 	unrestrained restraints = 1 << iota
-	// sparesWholeShares adds the other half to sparesGPUs. It is the first to be lifted.
+	// sparesWholeShares raises the half share of sparesGPUs to a whole one.
 	sparesWholeShares
 	// sparesGPUs makes ranks without GPUs leave each free GPU a slot, and half its share of the host's
-	// processors and memory. It ends after promote-after, since other hosts may never become free.
+	// processors and memory.
 	sparesGPUs
-	// needsSureRoom adds that they use nothing of a GPU host but its allowance. The rest shrinks when
-	// a GPU becomes free, so a reservation cannot count on it.
+	// needsSureRoom adds that those ranks use nothing of a GPU host but its allowance of slots. The
+	// other room shrinks when a GPU becomes free, so a reservation cannot count on it.
 	needsSureRoom
-	// avoidsSuspects keeps a task from the hosts that its array avoids. It is the last to be lifted.
+	// avoidsSuspects keeps a task from the suspects of its array.
 	avoidsSuspects
 )
 
-// longestRestraint replaces promote-after where that is off.
-const longestRestraint = 24 * time.Hour
-
-// longestDoubt is how long an array that has only failed, and on one host, waits for another.
-const longestDoubt = time.Hour
-
-// variant is what distinguishes the verdicts of worlds of one kind.
-type variant struct {
-	owner      string // if the team limits users
-	array      uint64 // see avoidingArray
-	restraints restraints
-}
-
-// variantOf returns the verdict for w, given that of its kind.
-func (p *pass) variantOf(w *world, v *verdict) *verdict {
-	key := variant{array: w.avoidingArray(), restraints: p.wantedRestraints(w)}
-	if fsm.LimitsUsers(v.team.limits) {
-		key.owner = w.Record.Owner
-	}
-	if v.variant = cmp.Or(v.variant, key); key == v.variant {
-		return v
-	}
-	if v.variants == nil {
-		v.variants = map[variant]*verdict{}
-	}
-	if v.variants[key] == nil {
-		v.variants[key] = &verdict{choice: v.choice, team: v.team}
-	}
-	return v.variants[key]
-}
-
-// avoidingArray returns the generation of the array of w if that has suspects; else 0.
-func (w *world) avoidingArray() uint64 {
-	if len(w.Suspects.Hosts) == 0 {
-		return 0
-	}
-	return w.Record.Replica.GetGeneration()
-}
-
-// wantedRestraints returns those that apply to w if the pool is large enough.
-func (p *pass) wantedRestraints(w *world) restraints {
-	wanted := unrestrained
-	if p.avoids(w) {
-		wanted |= avoidsSuspects
-	}
-	if w.demand.Each.GPUs == 0 && !w.demand.SeesAllGPUs && !p.isUrgent(w) {
-		wanted |= sparesGPUs | sparesWholeShares
-	}
-	return wanted
-}
-
-// avoids reports whether w stays away from the suspects of its array. Promotion does not end that
-// while other tasks run, since most tasks of a long array wait for so long.
-func (p *pass) avoids(w *world) bool {
-	s := &w.Suspects
-	isInDoubt := s.OnlySinceNs != 0 && p.nowNs-s.OnlySinceNs < int64(longestDoubt)
-	return s.RunsElsewhere || (s.CompletedElsewhere || isInDoubt) && !p.isPromoted(w)
-}
-
-// isUrgent reports whether w has waited for very long, or waits while its other hosts idle.
-func (p *pass) isUrgent(w *world) bool {
-	if len(w.Vacant) == 0 && w.gang == nil { // it only grows
-		return false
-	}
-	return len(w.Places) > 0 && !w.MayResize || w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), int64(longestRestraint))
-}
-
+// restraintKey is all that decides which restraints a world can bear.
 type restraintKey struct {
 	kind       unique.Handle[kind]
-	generation uint64 // of a world without a kind
-	array      uint64
-	isGang     bool
+	generation uint64 // set only for a world without a kind
+	isGang     bool   // a gang has the generation of its first member
+	array      uint64 // see avoidingArray
 	wanted     restraints
 }
 
-// restrain returns a search with the restraints that apply to its world.
+// restrain returns a search with the restraints that apply to its world, unless it has some.
 func (p *pass) restrain(q search) search {
 	if q.restraints != 0 {
 		return q
 	}
 	w := q.w
-	if q.restraints = p.wantedRestraints(w); q.restraints == unrestrained {
+	q.restraints = p.wantedRestraints(w)
+	if q.restraints == unrestrained {
 		return q
 	}
 	key := restraintKey{kind: w.kind, array: w.avoidingArray(), wanted: q.restraints}
 	if !w.isPlain() {
-		key.generation, key.isGang = w.generation, w.gang != nil
+		key.generation = w.generation
+		key.isGang = w.gang != nil
 	}
 	if p.restraints == nil {
 		p.restraints = map[restraintKey]restraints{}
@@ -128,21 +80,78 @@ func (p *pass) restrain(q search) search {
 	return q
 }
 
-// bearable returns as many of some restraints as let w fit in the idle pool.
+// avoidingArray returns the generation of the array of w if that array has suspects; else 0.
+func (w *world) avoidingArray() uint64 {
+	if len(w.Suspects.Hosts) == 0 {
+		return 0
+	}
+	return w.Record.Replica.GetGeneration()
+}
+
+// wantedRestraints returns the restraints that apply to w if the pool is large enough.
+func (p *pass) wantedRestraints(w *world) restraints {
+	wanted := unrestrained
+	if p.avoids(w) {
+		wanted |= avoidsSuspects
+	}
+	if w.demand.Each.GPUs == 0 && !w.demand.SeesAllGPUs && !p.isUrgent(w) {
+		wanted |= sparesGPUs | sparesWholeShares
+	}
+	return wanted
+}
+
+// longestWaitForOtherHost is how long an array waits for another host if all its failures were on
+// one host. Its program may be at fault instead.
+const longestDoubt = time.Hour
+
+// shouldAvoidSuspects reports whether w stays away from the suspects of its array. Promotion ends
+// that, unless other tasks run elsewhere: most tasks of a long array wait until they are promoted.
+func (p *pass) avoids(w *world) bool {
+	s := &w.Suspects
+	if s.RunsElsewhere {
+		return true
+	}
+	awaitsOtherHost := s.OnlySinceNs != 0 && p.nowNs-s.OnlySinceNs < int64(longestDoubt)
+	if s.CompletedElsewhere || awaitsOtherHost {
+		return !p.isPromoted(w)
+	}
+	return false
+}
+
+// longestRestraint stands in for promote-after while that is not set.
+const longestRestraint = 24 * time.Hour
+
+// isUrgent reports whether w has waited for promote-after, or waits while its other hosts idle.
+func (p *pass) isUrgent(w *world) bool {
+	if len(w.Vacant) == 0 && w.gang == nil { // it runs, and only seeks room to grow
+		return false
+	}
+	if len(w.Places) > 0 && !w.MayResize {
+		return true
+	}
+	return w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), int64(longestRestraint))
+}
+
+// bearableRestraints returns the strictest subset of the wanted restraints with which w fits in the
+// idle pool.
 func (p *pass) bearable(w *world, wanted restraints) restraints {
 	c := p.choiceOf(w)
-	if !c.hasLooseGPUs && (!c.hasSlotGPUs || w.demand.SlotGPUs) { // no rank would be without a GPU beside one
+	skipsSlotGPUs := c.hasSlotGPUs && !w.demand.SlotGPUs
+	if !c.hasLooseGPUs && !skipsSlotGPUs { // no rank without a GPU would run on a host with GPUs
 		wanted &^= sparesGPUs | sparesWholeShares
 	}
+	// Counting down visits the subsets so that the higher bits stay longest.
 	for some := wanted; some > unrestrained; some-- {
-		if some&wanted|unrestrained == some && p.fitsAtLeast(search{w: w, hosts: c.all, room: idleView, restraints: some}) {
+		isSubset := (some&wanted)|unrestrained == some
+		if isSubset && p.fitsAtLeast(search{w: w, hosts: c.all, room: idleView, restraints: some}) {
 			return some
 		}
 	}
 	return unrestrained
 }
 
-// fitsAtLeast is fits, but for the minimum of an elastic world, which may be running.
+// fitsAtLeast reports whether a world fits. For an elastic world, which may be running, it checks
+// the minimum size.
 func (p *pass) fitsAtLeast(q search) bool {
 	spec := q.w.Record.Spec
 	if spec.Elastic == nil || q.w.isPlain() {
@@ -153,63 +162,114 @@ func (p *pass) fitsAtLeast(q search) bool {
 	return p.fit(q, want) != nil
 }
 
-// restraintsToReserve returns the restraints for w's reservation, and whether its time is sure.
+// restraintsToReserve returns the restraints for a reservation of w, and whether its time is sure.
+// A world that spares GPUs reserves only sure room, if the idle pool has enough of that.
 func (p *pass) restraintsToReserve(w *world) (_ restraints, isSure bool) {
 	q := p.restrain(search{w: w, hosts: p.choiceOf(w).all, room: idleView})
-	r := q.restraints
-	if q.restraints |= needsSureRoom; r&sparesGPUs == 0 || !p.fits(q) {
-		return r, r&sparesGPUs == 0
+	usual := q.restraints
+	if usual&sparesGPUs == 0 {
+		return usual, true
+	}
+	q.restraints |= needsSureRoom
+	if !p.fits(q) {
+		return usual, false
 	}
 	return q.restraints, true
 }
 
 // ranksIn returns how many ranks of w may use some room of a host.
 func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
-	if room.Slots <= 0 || room.GPUs < w.demand.Each.GPUs && w.demand.Each.GPUs > 0 { // most hosts of a full pool
+	// Most hosts of a full pool lack a slot or a GPU.
+	if room.Slots <= 0 {
+		return 0
+	}
+	if w.demand.Each.GPUs > 0 && room.GPUs < w.demand.Each.GPUs {
 		return 0
 	}
 	each := w.eachOn(n)
-	if len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name) || r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name) {
+	switch {
+	case len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name): // its program is missing there
 		return 0
-	}
-	if !w.isPlain() && fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World) {
+	case r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name):
 		return 0
-	}
-	if each.GPUs > 0 || n.size.GPUs == 0 {
+	case !w.isPlain() && fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World):
+		return 0 // after a GPU's fault, its ranks would wait there for runs that SIGKILL has not ended
+	case each.GPUs > 0 || n.size.GPUs == 0:
 		return room.Fit(each)
 	}
-	if r&needsSureRoom != 0 && w.idlesGPUsOf(n) && (n.Allowance == 0 || each.MilliCPUs+each.Memory > 0) {
-		return 0
+
+	// The host has GPUs, and the ranks get none.
+	if r&needsSureRoom != 0 && w.idlesGPUsOf(n) {
+		needsMoreThanAllowance := n.Allowance == 0 || each.MilliCPUs+each.Memory > 0
+		if needsMoreThanAllowance {
+			return 0
+		}
 	}
-	kept := fsm.Room{Slots: w.demand.ClosedSlots(room, n.Allowance)}
+	kept := fsm.Room{Slots: w.demand.ClosedSlots(room, n.Allowance)} // the state refuses these slots
 	if r&sparesGPUs != 0 && room.GPUs > 0 && w.idlesGPUsOf(n) {
 		parts := n.size.GPUs
 		if r&sparesWholeShares == 0 {
 			parts *= 2
 		}
-		kept = fsm.Room{Slots: 1, MilliCPUs: n.size.MilliCPUs / parts, Memory: n.size.Memory / parts}.Times(int(room.GPUs))
+		perGPU := fsm.Room{Slots: 1, MilliCPUs: n.size.MilliCPUs / parts, Memory: n.size.Memory / parts}
+		kept = perGPU.Times(int(room.GPUs))
 	}
 	return room.Minus(kept).Fit(each)
 }
 
-// idlesGPUsOf reports whether a host of the pool has GPUs, and ranks of w would use none of them.
+// idlesGPUsOf reports whether n is a host of the pool with GPUs, and ranks of w would use none.
 func (w *world) idlesGPUsOf(n *node) bool {
-	return n.size.GPUs > 0 && !n.reserved && !w.demand.SeesAllGPUs && w.eachOn(n).GPUs == 0
+	if n.size.GPUs <= 0 || n.reserved {
+		return false
+	}
+	return !w.demand.SeesAllGPUs && w.eachOn(n).GPUs == 0
 }
 
-// whyRestrained returns the restraint because of which a search has failed; 0 if it lacks room.
+// variant is what distinguishes the verdicts of worlds of one kind. No variant is zero.
+type variant struct {
+	owner      string // set only if the team limits users
+	array      uint64 // see avoidingArray
+	restraints restraints
+}
+
+// variantOf returns the verdict for w, given the verdict v of its kind. The first variant that
+// appears uses v itself.
+func (p *pass) variantOf(w *world, v *verdict) *verdict {
+	key := variant{array: w.avoidingArray(), restraints: p.wantedRestraints(w)}
+	if fsm.LimitsUsers(v.team.limits) {
+		key.owner = w.Record.Owner
+	}
+	if v.variant == (variant{}) {
+		v.variant = key
+	}
+	if key == v.variant {
+		return v
+	}
+	if v.variants == nil {
+		v.variants = map[variant]*verdict{}
+	}
+	if v.variants[key] == nil {
+		v.variants[key] = &verdict{choice: v.choice, team: v.team}
+	}
+	return v.variants[key]
+}
+
+// whyRestrained returns the restraint that has made a search fail. It returns 0 if the world would
+// not fit without restraints either.
 func (p *pass) whyRestrained(q search) restraints {
 	all := p.restrain(q).restraints
-	if q.restraints = unrestrained; all == unrestrained || !p.fits(q) {
+	q.restraints = unrestrained
+	if all == unrestrained || !p.fits(q) {
 		return 0
 	}
-	if q.restraints = all &^ sparesGPUs; all&avoidsSuspects != 0 && !p.fits(q) {
+	q.restraints = all &^ sparesGPUs
+	if all&avoidsSuspects != 0 && !p.fits(q) {
 		return avoidsSuspects
 	}
 	return sparesGPUs
 }
 
-// describe says why a world does not get free room.
+// describe returns the explanation for a result of whyRestrained.
 func (r restraints) describe(w *world) string {
 	if r == avoidsSuspects {
 		return "its array " + fsm.DescribeAvoided(w.Suspects.Hosts)
@@ -223,38 +283,56 @@ func (p *pass) leaveGPUHosts(w *world, seats []seat, offers []*offer, want reque
 	if !slices.ContainsFunc(seats, func(s seat) bool { return w.idlesGPUsOf(s.node) }) {
 		return seats
 	}
-	size, mayShare := 1, fsm.MayShareHosts(w.Record)
-	if want.sizes != nil {
-		size = slices.Max(want.sizes)
-	}
-	rooms, left := map[*offer]int{}, want.ranks
-	for _, o := range offers {
-		if o.cost > costOfPool || o.value != seats[0].value || o.room < size || w.idlesGPUsOf(o.node) {
-			continue
-		}
-		if rooms[o] = o.room / size * size; want.sizes != nil && !mayShare {
-			rooms[o] = size
-		}
-		left -= rooms[o]
-	}
-	if len(rooms) == 0 {
+	fewer := offersAwayFromGPUs(w, seats, offers, want)
+	if len(fewer) == 0 {
 		return seats
 	}
-	for _, s := range seats {
-		if more := min(s.ranks, left); more > 0 && (s.cost > costOfPool || w.idlesGPUsOf(s.node)) {
-			rooms[s.offer], left = rooms[s.offer]+more, left-more
-		}
-	}
-	var fewer []*offer
-	for _, o := range offers {
-		if rooms[o] > 0 {
-			less := *o
-			less.room, fewer = rooms[o], append(fewer, &less)
-		}
-	}
 	var b best
-	if p.arrange(&b, fewer, want, mayShare); b.seats == nil {
+	p.arrange(&b, fewer, want, fsm.MayShareHosts(w.Record))
+	if b.seats == nil {
 		return seats
 	}
 	return b.seats
+}
+
+// offersAwayFromGPUs returns copies of the cheap offers on which w idles no GPU. It adds just
+// enough room of the other seats for the remaining ranks. It returns nil if no such offer exists.
+func offersAwayFromGPUs(w *world, seats []seat, offers []*offer, want request) (fewer []*offer) {
+	size := 1 // of the largest place
+	if want.sizes != nil {
+		size = slices.Max(want.sizes)
+	}
+	onePlacePerHost := want.sizes != nil && !fsm.MayShareHosts(w.Record)
+	isUnwanted := func(o *offer) bool { return o.cost > costOfPool || w.idlesGPUsOf(o.node) }
+
+	ranksOn := map[*offer]int{}
+	left := want.ranks
+	for _, o := range offers {
+		if o.value != seats[0].value || o.room < size || isUnwanted(o) {
+			continue
+		}
+		ranks := o.room / size * size
+		if onePlacePerHost {
+			ranks = size
+		}
+		ranksOn[o] = ranks
+		left -= ranks
+	}
+	if len(ranksOn) == 0 {
+		return nil
+	}
+	for _, s := range seats {
+		if more := min(s.ranks, left); more > 0 && isUnwanted(s.offer) {
+			ranksOn[s.offer] += more
+			left -= more
+		}
+	}
+	for _, o := range offers {
+		if ranksOn[o] > 0 {
+			smaller := *o
+			smaller.room = ranksOn[o]
+			fewer = append(fewer, &smaller)
+		}
+	}
+	return fewer
 }
