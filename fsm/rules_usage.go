@@ -1,61 +1,40 @@
 package fsm
 
 import (
-	"cmp"
 	"iter"
-	"slices"
 
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Usage is recorded when a world's places change, when its trouble begins or ends, and when it
-// ends. Readers add what living worlds have used since then. So a world that runs for weeks needs
-// no entries for it.
+// Usage is the allocation of a world multiplied by time: GPUs, slots, processors and memory. The
+// state sums it up by day in UTC, team and owner, and the sums outlive the worlds (store_teams.go).
+// Worlds that take only reserved hosts have no usage.
+//
+// To charge a world is to record its usage from WorldRecord.ChargedNs up to now. The rules charge a
+// world before its places change, when its trouble begins or ends, and when it ends. So between two
+// charges a world has one allocation, and is either in trouble or not. The usage of a world in
+// trouble also counts as lost.
+//
+// Readers add the usage that living worlds have had since their last charge. So a world that runs
+// for weeks needs no log entries for its usage.
+//
+// The end of this file is about another kind of usage: the memory and processor time that a host
+// has measured for one run of a rank.
+//
+// Script: usage.txt.
 
 const (
+	millisecond = second / 1000
 	// DayMs is the length of a day of Usage.
 	DayMs = day / millisecond
-	// usageDays is the number of days that are kept. Only days with usage count, so a leader with a
-	// wrong date does not erase the others.
-	usageDays = 400
-	// maxUsage bounds the records. Beyond it the oldest day goes earlier.
-	maxUsage = 400_000
+	// maxUsageUnixMs is the latest date of any usage. A later wall clock counts as this date.
+	maxUsageUnixMs = int64(maxSeed / 1000)
 
-	// MaxUsageTotals and maxUsageDays bound the rows of an answer.
+	// MaxUsageTotals and maxUsageDayRows bound the two lists of a UsageResponse.
 	MaxUsageTotals, maxUsageDays = 5000, 20_000
-
-	millisecond = second / 1000
 )
 
-func dayOf(unixMs int64) uint32 { return uint32(min(max(unixMs, 0), int64(maxSeed/1000)) / DayMs) }
-
-// uncharged yields what a world that holds some room has used since it was last charged, from the
-// latest day back.
-func (c calendar) uncharged(rec *musterv1.WorldRecord, held Room) iter.Seq[*musterv1.Usage] {
-	return func(yield func(*musterv1.Usage) bool) {
-		if rec.ChargedNs == 0 || held.Slots == 0 {
-			return
-		}
-		left := min(c.clockNs/millisecond-rec.ChargedNs/millisecond, usageDays*DayMs)
-		for end := min(c.wallMs, int64(maxSeed/1000)); left > 0; {
-			today, ms := max(end-1, 0)/DayMs, left
-			if today > 0 {
-				ms = min(left, end-today*DayMs)
-			}
-			u := &musterv1.Usage{Day: uint32(today), Team: rec.Team, Owner: rec.Owner, GpuMs: uint64(held.GPUs * ms), SlotMs: uint64(held.Slots * ms)}
-			u.CpuMs, u.MemoryGibMs = uint64(held.MilliCPUs*ms)/1000, uint64((held.Memory>>20)*ms)>>10
-			if rec.InTrouble {
-				u.LostGpuMs, u.LostSlotMs = u.GpuMs, u.SlotMs
-			}
-			if !yield(u) {
-				return
-			}
-			left, end = left-ms, end-ms
-		}
-	}
-}
-
-// charge records the usage of w up to now.
+// chargeUsage records the usage of w up to now, and adds it to the totals of w.
 func (s *State) charge(w *world) {
 	now := nonZero(s.core.ClockNs)
 	if !s.follows(teamsAreCharged) || OnlyReserved(w.rec.Spec) || w.rec.ChargedNs == now {
@@ -75,33 +54,66 @@ func (s *State) charge(w *world) {
 	})
 }
 
-// usageFrom returns the index of the first record from a day on.
-func (s *State) usageFrom(day uint32) int {
-	i, _ := slices.BinarySearchFunc(s.usage, day, func(u *musterv1.Usage, day uint32) int { return cmp.Compare(u.Day, day) })
-	return i
-}
-
-func (s *State) countUsageDays() (days int) {
-	for i := 0; i < len(s.usage); i = s.usageFrom(s.usage[i].Day + 1) {
-		days++
+// unchargedUsage yields the usage of a world since its last charge, one record for each day, the
+// latest first. The cluster clock gives the length of that time, and the wall clock dates its end.
+func (c calendar) uncharged(rec *musterv1.WorldRecord, allocation Room) iter.Seq[*musterv1.Usage] {
+	return func(yield func(*musterv1.Usage) bool) {
+		if rec.ChargedNs == 0 || allocation.Slots == 0 {
+			return
+		}
+		leftMs := min(c.clockNs/millisecond-rec.ChargedNs/millisecond, usageDays*DayMs)
+		endUnixMs := min(c.wallMs, maxUsageUnixMs)
+		for leftMs > 0 {
+			lastDay := max(endUnixMs-1, 0) / DayMs // of the last millisecond that is left
+			ms := leftMs
+			if lastDay > 0 { // day 0 takes all the rest, since there is no earlier day
+				ms = min(leftMs, endUnixMs-lastDay*DayMs)
+			}
+			if !yield(usageOnDay(rec, allocation, uint32(lastDay), ms)) {
+				return
+			}
+			leftMs -= ms
+			endUnixMs -= ms
+		}
 	}
-	return days
 }
 
-// checkUsageRecord checks a record that is loaded.
-func (s *State) checkUsageRecord(u *musterv1.Usage) error {
-	if len(s.usage) == maxUsage || int64(u.Day) > int64(maxSeed/1000)/DayMs || !fits(u, 2*MaxName) {
-		return errBounds
+// usageOnDay returns the usage of a world that had an allocation for ms milliseconds of a day.
+func usageOnDay(rec *musterv1.WorldRecord, allocation Room, day uint32, ms int64) *musterv1.Usage {
+	memoryMiB := allocation.Memory >> 20
+	u := &musterv1.Usage{
+		Day:         day,
+		Team:        rec.Team,
+		Owner:       rec.Owner,
+		GpuMs:       uint64(allocation.GPUs * ms),
+		SlotMs:      uint64(allocation.Slots * ms),
+		CpuMs:       uint64(allocation.MilliCPUs*ms) / 1000,
+		MemoryGibMs: uint64(memoryMiB*ms) >> 10,
 	}
-	return nil
+	if rec.InTrouble {
+		u.LostGpuMs, u.LostSlotMs = u.GpuMs, u.SlotMs
+	}
+	return u
 }
 
-// The state has the usage of a run only after its end. Until then the leader's memory has it.
+// dayOf returns the Usage.Day of a date.
+func dayOf(unixMs int64) uint32 { return uint32(min(max(unixMs, 0), maxUsageUnixMs) / DayMs) }
 
-// MaxProcesses bounds Resources.MaxProcesses. It is the most that Linux has.
+// The measured usage of a run. The state gets it with the exit. While the program runs, only the
+// leader's memory has it.
+
+// MaxProcesses bounds Resources.MaxProcesses. It is the greatest number of processes on Linux.
 const MaxProcesses = 1 << 22
 
-// usageNumbers are the peak of a run in KiB, and its processor time in milliseconds.
+// keptUsage returns the usage in an exit, rounded down as the state stores it; nil for none.
+func (s *State) keptUsage(reported *musterv1.Exit) *musterv1.RankUsage {
+	if !s.follows(exitsKeepUsage) {
+		return nil
+	}
+	return usageNumbersOf(reported).message()
+}
+
+// usageNumbers are the peak memory of a run in KiB, and its processor time in milliseconds.
 type usageNumbers [2]int64
 
 func usageNumbersOf(exit *musterv1.Exit) usageNumbers {
@@ -109,18 +121,10 @@ func usageNumbersOf(exit *musterv1.Exit) usageNumbers {
 	return usageNumbers{int64(u.GetPeakMemoryBytes() >> 10), int64(u.GetCpuNs() / 1e6)}
 }
 
-// message returns nil if both numbers are 0.
+// message converts the numbers back to bytes and nanoseconds. It returns nil if both are 0.
 func (n usageNumbers) message() *musterv1.RankUsage {
 	if n == (usageNumbers{}) {
 		return nil
 	}
 	return &musterv1.RankUsage{PeakMemoryBytes: uint64(n[0]) << 10, CpuNs: uint64(n[1]) * 1e6}
-}
-
-// keptUsage returns what the state stores of the usage in an exit.
-func (s *State) keptUsage(reported *musterv1.Exit) *musterv1.RankUsage {
-	if !s.follows(exitsKeepUsage) {
-		return nil
-	}
-	return usageNumbersOf(reported).message()
 }

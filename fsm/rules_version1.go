@@ -10,163 +10,169 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Under rules of version 1 the state decides by itself which waiting world gets which hosts. The
-// files v1_*.go stay for old logs, and for clusters in an upgrade. Their results must not change.
+// Under the rules of version 1 there is no scheduler: Apply itself decides which waiting world gets
+// which hosts. This file stays for old logs, and for clusters in an upgrade. Its results must not
+// change.
+//
+// Whenever a waiting world may have come to fit, fillPlaces makes a pass over the waiting worlds,
+// by priority and then by age. tryToPlace takes these steps for each:
+//
+//  1. The world gives up its hosts if only another value of its label `same` has room for it.
+//  2. If the state chose its procs per host, and no hosts could run those, the state chooses again.
+//  3. The world gets hosts if it fits. A world with a program gets all that it lacks, or none. A
+//     world without a program gets the hosts that are reserved for it, as they come.
+//  4. If it still waits, it takes the hosts of later worlds that are partly placed, if that helps.
+//  5. If it still waits, it becomes Pending, unless it has been Live or has no program.
+//
+// Smaller worlds may overtake a world that does not fit, until it has waited for reserve-after.
+// From then on the hosts that it could use are kept for it (overdueDemandBefore). Kept hosts are
+// not reserved hosts: a host is reserved if its own spec names the worlds that it runs.
+//
+// A pass must be short, although thousands of worlds may wait. So the state maintains how many
+// places of each demand fit in the pool (countedDemand), and searches for hosts only if that number
+// suffices. A pass that has searched too long in vain resumes in a later entry.
+//
+// Scripts: hosts_waiting.txt, hosts_kept.txt, hosts_per_host.txt, upgrade_scheduler.txt.
 
-// maxSearched bounds the host classes that one pass over the waiting worlds visits in vain. That
-// happens while hosts are kept for another world, and for worlds that no procs per host would let
-// run.
-const maxSearched = 2_000
+// A pass over the waiting worlds.
 
-// fillPlaces gives hosts to the waiting worlds that fit now, in their order. A world with a program
-// gets all its hosts at once, or none.
+// fillPlaces makes a pass from the first waiting world on, if any may have come to fit. It does
+// nothing under later rules.
 func (s *State) fillPlaces() {
 	grown := s.pool.grown
-	if s.pool.grown = false; !grown || s.follows(LeaderSchedules) {
+	s.pool.grown = false
+	if !grown || s.follows(LeaderSchedules) {
 		return
 	}
-	rest := s.placeFrom(0)
-	// An unfinished pass keeps its turn, or a pool that changes all the time would starve the last
-	// worlds.
+	resumeAt := s.placeFrom(0)
+	// If an earlier pass is unfinished too, it keeps its position, and a whole pass follows it.
+	// Otherwise a pool that changes all the time would starve the last worlds.
 	unfinished := s.byGeneration[s.core.PlaceFrom]
-	if s.core.PlaceAgain = rest != 0 && unfinished != nil && len(unfinished.vacant) > 0; !s.core.PlaceAgain {
-		s.postponePlacement(rest)
+	s.core.PlaceAgain = resumeAt != 0 && unfinished != nil && len(unfinished.vacant) > 0
+	if !s.core.PlaceAgain {
+		s.postponePlacement(resumeAt)
 	}
 }
 
-// resumePlacement continues an unfinished pass.
+// resumePlacement continues an unfinished pass. If the pass ends, and the pool has changed during
+// it, the next fillPlaces begins another one.
 func (s *State) resumePlacement() {
-	s.postponePlacement(s.placeFrom(s.core.PlaceFrom))
-	s.pool.grown = s.pool.grown || s.core.PlaceFrom == 0 && s.core.PlaceAgain
+	resumeAt := s.placeFrom(s.core.PlaceFrom)
+	s.postponePlacement(resumeAt)
+	if resumeAt == 0 && s.core.PlaceAgain {
+		s.pool.grown = true
+	}
 }
 
-// postponePlacement leaves the waiting worlds from a generation on to a later entry; none for 0.
+// postponePlacement stores the generation of the world at which a later entry resumes the pass.
+// Generation 0 means that the pass is complete.
 func (s *State) postponePlacement(generation uint64) {
-	if s.core.PlaceFrom = generation; generation != 0 {
+	s.core.PlaceFrom = generation
+	if generation != 0 {
 		s.timer(Timer{Kind: TimerPlacement, ID: generation})
 	}
 }
 
-// placeFrom passes over the waiting worlds, from the one with a generation or from the first. If it
-// has searched for too long, it returns the generation of the world at which it must resume.
-func (s *State) placeFrom(generation uint64) (rest uint64) {
+// maxClassesSearched bounds the host classes that one pass visits in vain. Searches fail while
+// hosts are kept for another world, and for worlds that no number of procs per host would let run.
+const maxSearched = 2_000
+
+// version1Pass is the progress of one pass over the waiting worlds.
+type version1Pass struct {
+	// searched counts the host classes that the pass has visited in vain.
+	searched int
+	// missed has, for each demand, the fewest places for which a search has found too few hosts.
+	missed map[*countedDemand]int
+	// partlyPlaced and partlyPlacedRanks are the results of partlyPlacedWorlds when the pass began.
+	// The pass assumes that each of those ranks would make room for one place at most.
+	partlyPlaced      []*world
+	partlyPlacedRanks int
+}
+
+func (p *version1Pass) maySearch() bool { return p.searched < maxSearched }
+
+// placeWaitingFrom makes a pass that begins at the world of a generation. If no such world waits,
+// it begins at the first. It returns the generation of the first world for which it could no longer
+// search; 0 if the pass is complete.
+func (s *State) placeFrom(generation uint64) (resumeAt uint64) {
 	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
 		return 0
 	}
-	searched, missed := 0, map[*countedDemand]int{} // the fewest places for which a search found too few hosts
-	queue := s.pool.queue[:0]                       // a copy, since worlds leave the list
-	s.pool.waiting.Scan(func(w *world) bool { queue = append(queue, w); return true })
+	queue := s.pool.queue[:0] // a copy, since worlds leave the list during the pass
+	s.pool.waiting.Scan(func(w *world) bool {
+		queue = append(queue, w)
+		return true
+	})
 	s.pool.queue = queue
 	defer clear(queue)
-	holders, held := holdersOf(queue)
-	for _, w := range queue[max(slices.Index(queue, s.byGeneration[generation]), 0):] {
-		maySearch := searched < maxSearched
-		if !maySearch && rest == 0 { // before the shortcut, which a loaded state does not take
-			rest = w.rec.Generation
+
+	pass := version1Pass{missed: map[*countedDemand]int{}}
+	pass.partlyPlaced, pass.partlyPlacedRanks = holdersOf(queue)
+	first := max(slices.Index(queue, s.byGeneration[generation]), 0)
+	for _, w := range queue[first:] {
+		// resumeAt must not depend on isBlocked, since a loaded state does not take that shortcut.
+		if !pass.maySearch() && resumeAt == 0 {
+			resumeAt = w.rec.Generation
 		}
-		if w.isBlocked(held) {
-			continue
-		}
-		s.leaveValue(w)
-		if maySearch {
-			searched += s.chooseAgain(w)
-		}
-		isNew, fewest := w.demand == nil, missed[w.demand]
-		if fewest > 0 && len(w.vacant) >= fewest && w.reserved.Len() == 0 {
-			continue
-		}
-		s.countDemandFor(w) // every world that waits has counts, also in a state that was loaded
-		if (maySearch || isNew) && s.mayFit(w) {
-			if hosts := s.choose(w); len(hosts) > 0 {
-				s.fill(w, hosts)
-			} else if !isNew {
-				searched += len(s.pool.classes)
-				missed[w.demand] = len(w.vacant)
-			}
-		}
-		if len(w.vacant) > 0 && (w.reserved.Len() > 0 || len(w.vacant) <= w.demand.free.most+held) && s.makeWay(w, holders) {
-			if hosts := s.choose(w); len(hosts) > 0 {
-				s.fill(w, hosts)
-			}
-		}
-		if len(w.vacant) > 0 {
-			s.beginPending(w)
-			if !w.rec.ProcsPerHostChosen {
-				w.queued = w.rec
-			}
+		if !w.isBlocked(pass.partlyPlacedRanks) {
+			s.tryToPlace(w, &pass)
 		}
 	}
-	return rest
+	return resumeAt
 }
 
-// isBlocked reports whether w surely keeps waiting as it is, even if it got more places. It reads
-// no record, since thousands of worlds may wait. The state is the same without this shortcut.
-func (w *world) isBlocked(more int) bool {
-	return w.queued == w.rec && w.places.Len() == 0 && w.reserved.Len() == 0 && w.demand != nil && len(w.vacant) > w.demand.free.most+more
-}
-
-// holdersOf returns the worlds that have hosts and wait for more before they start, the last one
-// first, and how many ranks their places have together.
-func holdersOf(waiting []*world) (all []*world, ranks int) {
-	for _, w := range slices.Backward(waiting) {
-		if w.places.Len() > 0 && w.supervised == 0 && w.rec.Spec.GetExec() != nil {
-			all = append(all, w)
-			ranks += w.places.Len() * int(w.rec.Spec.ProcsPerHost)
-		}
-	}
-	return all, ranks
-}
-
-// makeWay takes the hosts back from holders that come after w, if w fits then. Without that, two
-// worlds that each have hosts could wait for each other. It reports whether it has taken any.
-func (s *State) makeWay(w *world, holders []*world) (taken bool) {
-	later := slices.DeleteFunc(slices.Clone(holders), func(v *world) bool { return !compareWaiting(w, v) || s.isAnyRunning(v, nil) })
-	if len(later) == 0 || !s.fitsWithout(later, w) {
+// isBlocked reports whether tryToPlace would surely leave w as it is, even if morePlaces further
+// places fitted in the pool. It is only a shortcut, and the state is the same without it. It reads
+// no field of a record, since thousands of worlds may wait.
+func (w *world) isBlocked(morePlaces int) bool {
+	isUnchanged := w.queued == w.rec // since the last tryToPlace
+	if !isUnchanged || w.places.Len() > 0 || w.reserved.Len() > 0 {
 		return false
 	}
-	for _, v := range later {
-		if s.mayFit(w) {
-			break
-		}
-		taken = true
-		s.leaveHosts(v)
-	}
-	return taken
+	return w.demand != nil && len(w.vacant) > w.demand.free.most+morePlaces
 }
 
-// fitsWithout reports whether w would fit if some other worlds had no hosts.
-func (s *State) fitsWithout(others []*world, w *world) bool {
-	free := w.demand.free.clone()
-	rooms := map[uint32]Room{} // without those worlds, by number of the host
-	roomOf := func(h *host) Room { return cmp.Or(rooms[h.rec.Number], h.free) }
-	for _, v := range others {
-		for _, p := range v.places.Values() {
-			h := s.hostAt(p.Host)
-			if h.size.Slots == 0 {
-				continue
-			}
-			before := roomOf(h)
-			now := before.Plus(roomOfPlace(v.rec, p))
-			rooms[p.Host] = now
-			if value, ok := w.demand.suits(h); ok && !h.isReserved() {
-				free.add(value, w.demand.places(h, now)-w.demand.places(h, before))
-			}
+// tryToPlace takes the five steps from the top of this file for one waiting world. A pass that has
+// searched too long skips step 2. It also skips step 3, except for a world that has just begun to
+// wait.
+func (s *State) tryToPlace(w *world, pass *version1Pass) {
+	maySearch := pass.maySearch()
+	s.leaveValue(w)
+	if maySearch {
+		pass.searched += s.chooseAgain(w)
+	}
+	isNew := w.demand == nil
+	fewest := pass.missed[w.demand]
+	if fewest > 0 && len(w.vacant) >= fewest && w.reserved.Len() == 0 {
+		return // a search has failed for a world with the same demand that needed no more places
+	}
+	s.countDemandFor(w) // every world that waits has counts, also in a state that was loaded
+	mayChoose := maySearch || isNew
+	if mayChoose && s.mayFit(w) {
+		if hosts := s.choose(w); len(hosts) > 0 {
+			s.fill(w, hosts)
+		} else if !isNew {
+			pass.searched += len(s.pool.classes)
+			pass.missed[w.demand] = len(w.vacant)
 		}
 	}
-	return s.fits(w, &free, roomOf)
-}
-
-// leaveHosts takes all hosts back from a world that runs nothing.
-func (s *State) leaveHosts(w *world) {
-	for _, p := range w.places.Values() {
-		s.takeBack(w, p)
+	if len(w.vacant) > 0 {
+		s.placeOnHostsOfLater(w, pass)
+	}
+	if len(w.vacant) > 0 {
+		s.beginPending(w)
+		if !w.rec.ProcsPerHostChosen { // otherwise each pass must take step 2, so there is no shortcut
+			w.queued = w.rec
+		}
 	}
 }
 
-// leaveValue lets w leave its hosts if no other one with their value of the label `same` has room,
-// but there is another value with room for all places.
+// Taking hosts back from waiting worlds.
+
+// abandonLabelValue takes the hosts back from a world that has not started, if too few hosts with
+// their value of the label `same` have room. Some value must have room for all its places.
 func (s *State) leaveValue(w *world) {
-	if w.places.Len() == 0 || w.rec.Spec.GetSame() == "" || w.supervised > 0 || w.rec.Spec.GetExec() == nil {
+	if !w.isPartlyPlaced() || w.rec.Spec.GetSame() == "" {
 		return
 	}
 	s.countDemandFor(w)
@@ -175,61 +181,177 @@ func (s *State) leaveValue(w *world) {
 	}
 }
 
-// mayFit reports whether there is room for w, hosts that are kept for another world included.
+// isPartlyPlaced reports whether a waiting world has a program and some hosts, but no supervised
+// member yet.
+func (w *world) isPartlyPlaced() bool {
+	return w.places.Len() > 0 && w.supervised == 0 && w.rec.Spec.GetExec() != nil
+}
+
+// partlyPlacedWorlds returns the waiting worlds that are partly placed, the last one first.
+// It also returns how many ranks their places have together.
+func holdersOf(waiting []*world) (worlds []*world, ranks int) {
+	for _, w := range slices.Backward(waiting) {
+		if w.isPartlyPlaced() {
+			worlds = append(worlds, w)
+			ranks += w.places.Len() * int(w.rec.Spec.ProcsPerHost)
+		}
+	}
+	return worlds, ranks
+}
+
+// placeOnHostsOfLater places w on hosts that it takes from later, partly placed worlds. Otherwise
+// two worlds that each have some hosts could wait for each other for ever.
+func (s *State) placeOnHostsOfLater(w *world, pass *version1Pass) {
+	couldFit := w.reserved.Len() > 0 || len(w.vacant) <= w.demand.free.most+pass.partlyPlacedRanks
+	if !couldFit {
+		return
+	}
+	taken := s.makeWay(w, pass.partlyPlaced)
+	if !taken {
+		return
+	}
+	if hosts := s.choose(w); len(hosts) > 0 {
+		s.fill(w, hosts)
+	}
+}
+
+// takeHostsFromLater takes the hosts back from partly placed worlds that come after w and run
+// nothing, one world at a time, until w fits. It takes none if all of them would not suffice. It
+// reports whether it has taken any.
+func (s *State) makeWay(w *world, partlyPlaced []*world) (taken bool) {
+	keepsHosts := func(other *world) bool { return !compareWaiting(w, other) || s.isAnyRunning(other, nil) }
+	later := slices.DeleteFunc(slices.Clone(partlyPlaced), keepsHosts)
+	if len(later) == 0 || !s.fitsWithout(later, w) {
+		return false
+	}
+	for _, other := range later {
+		if s.mayFit(w) {
+			break
+		}
+		taken = true
+		s.leaveHosts(other)
+	}
+	return taken
+}
+
+// takeBackAllPlaces takes the hosts back from a world that runs nothing.
+func (s *State) leaveHosts(w *world) {
+	for _, p := range w.places.Values() {
+		s.takeBack(w, p)
+	}
+}
+
+// Whether a world fits.
+
+// mayFit reports whether the free room suffices for w. Hosts that are kept for another world count
+// too, so chooseHosts can still fail.
 func (s *State) mayFit(w *world) bool {
 	return s.fits(w, &w.demand.free, func(h *host) Room { return h.free })
 }
 
-// fits reports whether w fits, given how many places fit in the hosts that are not reserved.
-func (s *State) fits(w *world, unreserved *tally, of func(*host) Room) bool {
-	if w.reserved.Len() == 0 && (w.places.Len() == 0 || w.rec.Spec.GetSame() == "") { // most worlds, and there may be thousands
+// neverFits reports whether the present hosts could not run w even if they were idle. It returns
+// false while w has no counts.
+func (s *State) neverFits(w *world) bool {
+	if w.demand == nil {
+		return false
+	}
+	return !s.fits(w, &w.demand.size, func(h *host) Room { return h.size })
+}
+
+// fitsWithout reports whether w would fit if some other worlds had no hosts.
+func (s *State) fitsWithout(others []*world, w *world) bool {
+	free := w.demand.free.clone()
+	rooms := map[uint32]Room{} // the free room without those worlds, by number of the host
+	roomOf := func(h *host) Room { return cmp.Or(rooms[h.rec.Number], h.free) }
+	for _, other := range others {
+		for _, p := range other.places.Values() {
+			h := s.hostAt(p.Host)
+			if h.size.Slots == 0 {
+				continue // a closed host gains no room
+			}
+			before := roomOf(h)
+			after := before.Plus(roomOfPlace(other.rec, p))
+			rooms[p.Host] = after
+			if value, ok := w.demand.suits(h); ok && !h.isReserved() {
+				free.add(value, w.demand.places(h, after)-w.demand.places(h, before))
+			}
+		}
+	}
+	return s.fits(w, &free, roomOf)
+}
+
+// fitsInCounts reports whether w fits. unreserved counts the places that fit in the hosts that are
+// not reserved, and roomOf returns the room of a host that is reserved for w.
+func (s *State) fits(w *world, unreserved *tally, roomOf func(*host) Room) bool {
+	// Most worlds need only the greatest count, and thousands of them may wait.
+	mayTakeAnyValue := w.places.Len() == 0 || w.rec.Spec.GetSame() == ""
+	if mayTakeAnyValue && w.reserved.Len() == 0 {
 		return unreserved.most >= len(w.vacant) && !OnlyReserved(w.rec.Spec)
 	}
-	_, ok := s.valueFor(w, unreserved, of)
+	_, ok := s.valueFor(w, unreserved, roomOf)
 	return ok
 }
 
-// valueFor returns the value of the label `same` under which w fits. That is the one of the hosts
-// that it has, if any. Otherwise it prefers the one with the least room, and of these the first.
-func (s *State) valueFor(w *world, unreserved *tally, of func(*host) Room) (value string, ok bool) {
+// labelValueFor returns a value of the label `same` whose hosts have room for w. A world that has
+// hosts must keep their value. Any other gets the value with the least room that suffices, and of
+// several such values the first in sorted order. The arguments are those of fitsInCounts.
+func (s *State) valueFor(w *world, unreserved *tally, roomOf func(*host) Room) (best string, ok bool) {
 	need := len(w.vacant)
 	if w.rec.Spec.GetExec() == nil {
-		need = 1
+		need = 1 // the world takes its hosts as they come
 	}
+	counts := s.placesByLabelValue(w, unreserved, roomOf)
+	present, isBound := s.presentValue(w)
+	least := 0
+	for _, value := range unsortedKeys(counts) {
+		n := counts[value]
+		isAllowed := !isBound || value == present
+		if !isAllowed || n < need {
+			continue
+		}
+		winsTie := n == least && value < best
+		if !ok || n < least || winsTie {
+			best, least, ok = value, n, true
+		}
+	}
+	return best, ok
+}
+
+// placesByLabelValue returns how many places w could get for each value of the label `same`. A host
+// that is reserved for w takes one of its places at most. The caller must not change the result.
+func (s *State) placesByLabelValue(w *world, unreserved *tally, roomOf func(*host) Room) map[string]int {
 	counts := unreserved.of
 	if OnlyReserved(w.rec.Spec) {
 		counts = nil
 	}
-	if w.reserved.Len() > 0 {
-		counts = maps.Clone(counts)
-		if counts == nil {
-			counts = map[string]int{}
-		}
-		asks := demandOf(w)
-		w.reserved.Scan(func(_ string, h *host) bool {
-			if v, suits := asks.suits(h); suits && asks.places(h, of(h)) > 0 && !s.hasPlaceOf(h, w) {
-				counts[v]++
-			}
-			return true
-		})
+	if w.reserved.Len() == 0 {
+		return counts
 	}
-	present, isBound := s.presentValue(w)
-	least := 0
-	for _, v := range unsortedKeys(counts) {
-		if n := counts[v]; n >= need && (!isBound || v == present) && (!ok || n < least || n == least && v < value) {
-			value, least, ok = v, n, true
-		}
+	counts = maps.Clone(counts)
+	if counts == nil {
+		counts = map[string]int{}
 	}
-	return value, ok
+	asks := demandOf(w)
+	w.reserved.Scan(func(_ string, h *host) bool {
+		if value, suits := asks.suits(h); suits && asks.places(h, roomOf(h)) > 0 && !s.hasPlaceOf(h, w) {
+			counts[value]++
+		}
+		return true
+	})
+	return counts
 }
 
-// choose returns a host for each vacant place of w; none if there are too few. Hosts that are
-// reserved for w come first. A host takes several places only if there are not enough hosts.
+// Choosing hosts.
+
+// chooseHosts returns a host for each vacant place of w, or none if there are too few. Hosts that
+// are reserved for w come first. A world without a program gets only those, however few they are.
 func (s *State) choose(w *world) []*host {
-	need, asks, partial := len(w.vacant), demandOf(w), w.rec.Spec.GetExec() == nil
-	kept, free := s.keptFor(w), &w.demand.free
-	if kept != nil {
-		free = s.countBeside(kept, asks)
+	need := len(w.vacant)
+	asks := demandOf(w)
+	overdue := s.keptFor(w)
+	free := &w.demand.free
+	if overdue != nil {
+		free = s.countBeside(overdue, asks)
 	}
 	value, ok := s.valueFor(w, free, func(h *host) Room { return h.free })
 	if !ok {
@@ -237,16 +359,16 @@ func (s *State) choose(w *world) []*host {
 	}
 	var chosen []*host
 	w.reserved.Scan(func(_ string, h *host) bool {
-		if v, ok := asks.suits(h); ok && v == value && asks.places(h, h.free) > 0 && !s.hasPlaceOf(h, w) {
+		if asks.fitsWithLabelValue(h, value) && !s.hasPlaceOf(h, w) {
 			chosen = append(chosen, h)
 		}
 		return len(chosen) < need
 	})
-	if partial {
+	if w.rec.Spec.GetExec() == nil {
 		return chosen
 	}
 	if len(chosen) < need && !w.rec.Spec.GetReservedOnly() {
-		chosen = append(chosen, s.chooseOpen(asks, kept, value, need-len(chosen))...)
+		chosen = append(chosen, s.chooseOpen(asks, overdue, value, need-len(chosen))...)
 	}
 	if len(chosen) < need {
 		return nil
@@ -254,57 +376,56 @@ func (s *State) choose(w *world) []*host {
 	return chosen
 }
 
-// chooseOpen returns up to need hosts that are not reserved; some several times if there are fewer.
-func (s *State) chooseOpen(asks, kept *demand, value string, need int) []*host {
+// chooseOpenHosts returns a host for each of up to need places, the fullest hosts first. It omits
+// those that are reserved, or kept for the overdue demand. A host takes several places only if
+// there are too few hosts.
+func (s *State) chooseOpen(asks, overdue *demand, value string, need int) []*host {
 	var hosts []*host
-	s.pool.open.Ascend(&host{free: Room{Slots: int64(asks.ranks)}}, func(h *host) bool {
-		if v, ok := asks.suits(h); ok && v == value && asks.places(h, h.free) > 0 && !kept.couldUse(h) {
+	smallest := &host{free: Room{Slots: int64(asks.ranks)}} // a key for the search: slots for one place
+	s.pool.open.Ascend(smallest, func(h *host) bool {
+		if asks.fitsWithLabelValue(h, value) && !overdue.couldUse(h) {
 			hosts = append(hosts, h)
 		}
 		return len(hosts) < need
 	})
-	left := need - len(hosts)
+	lacking := need - len(hosts)
 	var chosen []*host
 	for _, h := range hosts {
-		more := min(left, asks.places(h, h.free)-1)
-		left -= more
-		chosen = append(chosen, slices.Repeat([]*host{h}, 1+more)...)
+		extra := min(lacking, asks.places(h, h.free)-1)
+		lacking -= extra
+		chosen = append(chosen, slices.Repeat([]*host{h}, 1+extra)...)
 	}
 	return chosen
 }
 
-// countBeside returns how many places fit in the hosts that are neither reserved nor kept.
-func (s *State) countBeside(kept, asks *demand) *tally {
-	free := newTally()
-	for h, hosts := range s.pool.samples {
-		if value, ok := asks.suits(h); ok && !h.isReserved() && !kept.couldUse(h) {
-			free.add(value, hosts*asks.places(h, h.free))
-		}
-	}
-	return &free
+// fitsWithLabelValue reports whether a host can take a place now, and has a given value of the
+// label `same`.
+func (d *demand) fitsWithLabelValue(h *host, value string) bool {
+	ofHost, suits := d.suits(h)
+	return suits && ofHost == value && d.places(h, h.free) > 0
 }
 
-// keptFor returns what the first world asks for that has waited for too long, if w comes later. The
-// hosts that it could use are kept for it; without that, a large world could wait forever. A world
-// that the pool could not run at all gets nothing. The result is nil if no hosts are kept.
-func (s *State) keptFor(w *world) (kept *demand) {
-	s.pool.waiting.Scan(func(first *world) bool {
-		if first == w {
+// overdueDemandBefore returns the demand of the first world ahead of w that has waited for
+// reserve-after and that the pool could run; nil if there is none. The hosts that this world could
+// use are kept for it, since a large world could otherwise wait for ever.
+func (s *State) keptFor(w *world) (overdue *demand) {
+	s.pool.waiting.Scan(func(ahead *world) bool {
+		if ahead == w {
 			return false
 		}
-		if first.demand == nil || s.core.ClockNs-first.rec.AttemptSinceNs < s.core.Settings.GetReserveAfterNs() {
+		if ahead.demand == nil || s.core.ClockNs-ahead.rec.AttemptSinceNs < s.core.Settings.GetReserveAfterNs() {
 			return true
 		}
-		if OnlyReserved(first.rec.Spec) || s.neverFits(first) {
-			return true
+		if OnlyReserved(ahead.rec.Spec) || s.neverFits(ahead) {
+			return true // kept hosts would not help this world
 		}
-		kept = first.demand.demand
+		overdue = ahead.demand.demand
 		return false
 	})
-	return kept
+	return overdue
 }
 
-// couldUse reports whether a host could take a place if it were idle. A nil demand uses none.
+// couldUse reports whether a host could take a place if it were idle. A nil demand uses no host.
 func (d *demand) couldUse(h *host) bool {
 	if d == nil {
 		return false
@@ -313,59 +434,25 @@ func (d *demand) couldUse(h *host) bool {
 	return ok && d.places(h, h.size) > 0
 }
 
-// neverFits reports whether the hosts that are there could not run w even if they were idle.
-func (s *State) neverFits(w *world) bool {
-	if w.demand == nil {
-		return false
-	}
-	return !s.fits(w, &w.demand.size, func(h *host) Room { return h.size })
-}
-
-// chooseProcsPerHost returns the greatest number of procs per host with which a new world fits now.
-// If there is none, it is one with which the world fits once all hosts are idle, or else one for
-// which a host is large enough.
-func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32 {
-	n, _ := wanted(spec)
-	highest := max(min(mostChosen, n), 1)
-	if OnlyReserved(spec) {
-		return highest
-	}
-	type offer struct {
-		value string // of the label `same`
-		room  Room
-	}
-	now, idle := map[offer]int{}, map[offer]int{} // how many hosts have it
-	kind := DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
+// countPlacesNotKept counts the places of the demand asks that fit in the hosts that are neither
+// reserved nor kept for the overdue demand.
+func (s *State) countBeside(overdue, asks *demand) *tally {
+	free := newTally()
 	for h, hosts := range s.pool.samples {
-		if value, ok := kind.suits(h); ok && !h.isReserved() {
-			now[offer{value, h.free}] += hosts
-			idle[offer{value, h.size}] += hosts
+		if value, ok := asks.suits(h); ok && !h.isReserved() && !overdue.couldUse(h) {
+			free.add(value, hosts*asks.places(h, h.free))
 		}
 	}
-	for _, try := range []struct {
-		hosts map[offer]int
-		whole bool
-	}{{now, true}, {idle, true}, {idle, false}} {
-		for perHost := highest; perHost > 0; perHost-- {
-			places, need := map[string]int{}, 1
-			for _, o := range unsortedKeys(try.hosts) {
-				places[o.value] += try.hosts[o] * (o.room.Fit(kind.Each) / int(perHost))
-			}
-			if try.whole {
-				need = int((n + perHost - 1) / perHost)
-			}
-			if most(places) >= need {
-				return perHost
-			}
-		}
-	}
-	return highest
+	return &free
 }
 
-// chooseAgain chooses the procs per host of w anew, if that was left open and the hosts that are
-// there cannot run it. It returns how many host classes it has visited.
+// Choosing the procs per host.
+
+// reviseProcsPerHost chooses the procs per host of w again, if the request left them open and the
+// present hosts could never run w. It returns how many host classes it has visited.
 func (s *State) chooseAgain(w *world) (visited int) {
-	if !w.rec.ProcsPerHostChosen || w.places.Len() > 0 || w.supervised > 0 || !s.neverFits(w) {
+	hasHostsOrMembers := w.places.Len() > 0 || w.supervised > 0
+	if !w.rec.ProcsPerHostChosen || hasHostsOrMembers || !s.neverFits(w) {
 		return 0
 	}
 	if n := s.chooseProcsPerHost(w.rec.Spec, w.rec.Team); n != w.rec.Spec.ProcsPerHost {
@@ -376,31 +463,72 @@ func (s *State) chooseAgain(w *world) (visited int) {
 	return len(s.pool.classes)
 }
 
-// countedDemand is a demand with the number of its places that fit. Under rules of version 1, the
-// waiting worlds that ask for the same share one.
+// labelledRoom is some room of a host, and the host's value of the label `same`.
+type labelledRoom struct {
+	value string
+	room  Room
+}
+
+// chooseProcsPerHost returns the greatest number of procs per host with which a world fits now. If
+// there is none, it tries the same with idle hosts. Failing that, it settles for a number with
+// which one place fits on an idle host.
+func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32 {
+	ranks, _ := wanted(spec)
+	highest := max(min(mostChosen, ranks), 1)
+	if OnlyReserved(spec) {
+		return highest
+	}
+	now, idle := map[labelledRoom]int{}, map[labelledRoom]int{} // how many hosts have each room
+	asks := DemandOf(&musterv1.WorldRecord{Spec: spec, Team: team})
+	for h, hosts := range s.pool.samples {
+		if value, ok := asks.suits(h); ok && !h.isReserved() {
+			now[labelledRoom{value, h.free}] += hosts
+			idle[labelledRoom{value, h.size}] += hosts
+		}
+	}
+	if perHost, ok := greatestProcsPerHost(now, asks.Each, ranks, highest); ok {
+		return perHost
+	}
+	if perHost, ok := greatestProcsPerHost(idle, asks.Each, ranks, highest); ok {
+		return perHost
+	}
+	if perHost, ok := greatestProcsPerHost(idle, asks.Each, 1, highest); ok { // one rank needs one place
+		return perHost
+	}
+	return highest
+}
+
+// greatestProcsPerHost returns the greatest size of a place, up to highest, with which hosts of one
+// label value have enough places for some ranks. each is the room of one rank.
+func greatestProcsPerHost(hosts map[labelledRoom]int, each Room, ranks, highest uint32) (perHost uint32, ok bool) {
+	for perHost = highest; perHost > 0; perHost-- {
+		places := map[string]int{}
+		for _, kind := range unsortedKeys(hosts) {
+			places[kind.value] += hosts[kind] * (kind.room.Fit(each) / int(perHost))
+		}
+		need := int((ranks + perHost - 1) / perHost)
+		if most(places) >= need {
+			return perHost, true
+		}
+	}
+	return 0, false
+}
+
+// The counts of places that fit.
+
+// countedDemand is a demand with the number of its places that fit in the pool. All waiting worlds
+// with the same demand share one, and each change of a host updates it.
 type countedDemand struct {
 	*demand
 
-	worlds int // that wait with it
-	// Places that hosts could take now, and could if all of them were idle, by the value of the
-	// label `same`. Reserved hosts do not count.
+	worlds int // how many wait with this demand
+	// free counts the places that the hosts could take now, and size those that they could take if
+	// they were idle. Reserved hosts do not count.
 	free, size tally
 }
 
-func (d *demand) equal(o *demand) bool {
-	return d.ranks == o.ranks && d.Each == o.Each && d.Same == o.Same && d.Team == o.Team && slices.Equal(d.Needs, o.Needs) &&
-		slices.EqualFunc(d.On, o.On, func(a, b *musterv1.Label) bool { return a.Key == b.Key && a.Value == b.Value })
-}
-
-// count adds a number of hosts like h to the counts, or removes them.
-func (d *countedDemand) count(h *host, by int) {
-	if value, ok := d.suits(h); ok {
-		d.free.add(value, by*d.places(h, h.free))
-		d.size.add(value, by*d.places(h, h.size))
-	}
-}
-
-// countDemandFor makes sure that w has counts. New counts take a visit of every host class.
+// countDemandFor gives w the counts of its demand, unless w has them or later rules apply. The
+// first world with a demand costs a visit of every host class.
 func (s *State) countDemandFor(w *world) {
 	if w.demand != nil || s.follows(LeaderSchedules) {
 		return
@@ -410,9 +538,9 @@ func (s *State) countDemandFor(w *world) {
 	if i < 0 {
 		i = len(s.pool.demands)
 		counted := &countedDemand{demand: asks, free: newTally(), size: newTally()}
-		for h, n := range s.pool.samples {
+		for h, hosts := range s.pool.samples {
 			if !h.isReserved() {
-				counted.count(h, n)
+				counted.count(h, hosts)
 			}
 		}
 		s.pool.demands = append(s.pool.demands, counted)
@@ -421,22 +549,42 @@ func (s *State) countDemandFor(w *world) {
 	w.demand.worlds++
 }
 
-// dropDemand ends the share of w in its counts, if it has any.
+// equal reports whether two demands can share their counts.
+func (d *demand) equal(other *demand) bool {
+	if d.ranks != other.ranks || d.Each != other.Each || d.Same != other.Same || d.Team != other.Team {
+		return false
+	}
+	isSameLabel := func(a, b *musterv1.Label) bool { return a.Key == b.Key && a.Value == b.Value }
+	return slices.Equal(d.Needs, other.Needs) && slices.EqualFunc(d.On, other.On, isSameLabel)
+}
+
+// addHosts adds the places of n hosts like h to the counts. A negative n removes them.
+func (d *countedDemand) count(h *host, n int) {
+	if value, ok := d.suits(h); ok {
+		d.free.add(value, n*d.places(h, h.free))
+		d.size.add(value, n*d.places(h, h.size))
+	}
+}
+
+// dropDemand undoes countDemandFor, if w has counts. The counts go with the last world that uses
+// them.
 func (s *State) dropDemand(w *world) {
 	if w.demand == nil {
 		return
 	}
-	s.pool.grown = true // hosts may have been kept for it
-	if w.demand.worlds--; w.demand.worlds == 0 {
+	s.pool.grown = true // hosts may have been kept for w
+	w.demand.worlds--
+	if w.demand.worlds == 0 {
 		s.pool.demands = slices.DeleteFunc(s.pool.demands, func(d *countedDemand) bool { return d == w.demand })
 	}
 	w.demand = nil
 }
 
-// tally has a count for each value of a label, and the greatest of them.
+// placeCounts has a number of places for each value of the label `same`, and the greatest of those
+// numbers. A demand without that label has only the empty value.
 type tally struct {
-	of   map[string]int // no counts of 0, so that it stays small
-	with map[int]int    // how many values have a count
+	of   map[string]int // has no counts of 0, so that it stays small
+	with map[int]int    // how many values have each count
 	most int
 }
 
@@ -446,40 +594,51 @@ func (t *tally) clone() tally {
 	return tally{of: maps.Clone(t.of), with: maps.Clone(t.with), most: t.most}
 }
 
-// add adds n to a count.
+// add adds n, which may be negative, to the count of a value.
 func (t *tally) add(value string, n int) {
 	if n == 0 {
 		return
 	}
 	before := t.of[value]
-	now := before + n
-	if t.with[before]--; t.with[before] <= 0 {
+	after := before + n
+	t.with[before]--
+	if t.with[before] <= 0 {
 		delete(t.with, before)
 	}
-	if t.of[value] = now; now == 0 {
+	if after == 0 {
 		delete(t.of, value)
 	} else {
-		t.with[now]++
+		t.of[value] = after
+		t.with[after]++
 	}
-	for t.most = max(t.most, now); t.most > 0 && t.with[t.most] == 0; {
-		t.most-- // at most n times: this count is not smaller
+	// If the greatest count has shrunk, search downwards. The search cannot pass the new count, so
+	// it takes at most -n steps.
+	t.most = max(t.most, after)
+	for t.most > 0 && t.with[t.most] == 0 {
+		t.most--
 	}
 }
+
+// The settings of version 1, and the upgrade.
 
 // version1Settings returns the settings that a cluster of version 1 has without flags.
 func version1Settings() *musterv1.Settings {
-	s := DefaultSettings()
-	s.UnrequestedDevices, s.MinRunNs, s.PreemptWaitNs = "", 0, 0
-	return s
+	settings := DefaultSettings()
+	settings.UnrequestedDevices = ""
+	settings.MinRunNs, settings.PreemptWaitNs = 0, 0
+	return settings
 }
 
 // leaveVersion1 hands a state that followed version 1 to the scheduler. Worlds keep their hosts and
-// their turn, and their time and usage count from now. unrequested-devices stays as it was.
+// their turn, and their time and usage count from now. The settings min-run and preempt-wait get
+// their defaults, and unrequested-devices stays as it was.
 func (s *State) leaveVersion1() {
-	settings, defaults := proto.CloneOf(s.core.Settings), DefaultSettings()
+	settings := proto.CloneOf(s.core.Settings)
+	defaults := DefaultSettings()
 	settings.MinRunNs, settings.PreemptWaitNs = defaults.MinRunNs, defaults.PreemptWaitNs
 	s.core.Settings = settings
-	s.core.PlaceFrom, s.core.PlaceAgain, s.pool.demands = 0, false, nil
+	s.core.PlaceFrom, s.core.PlaceAgain = 0, false
+	s.pool.demands = nil
 	for _, w := range s.worldsFrom("") {
 		w.demand, w.queued = nil, nil
 		if w.places.Len() > 0 {
@@ -496,12 +655,9 @@ func (s *State) seedNewSettings(flags *musterv1.Settings) {
 		return
 	}
 	settings := proto.CloneOf(s.core.Settings)
-	settings.MinRunNs, settings.PreemptWaitNs, settings.Topology = flags.MinRunNs, flags.PreemptWaitNs, flags.Topology
+	settings.MinRunNs, settings.PreemptWaitNs = flags.MinRunNs, flags.PreemptWaitNs
+	settings.Topology = flags.Topology
 	settings.UploadLimitBytes, settings.UploadSpaceBytes = flags.UploadLimitBytes, flags.UploadSpaceBytes
 	settings.NotifyAllow = flags.NotifyAllow
 	s.core.Settings = settings
-}
-
-func refuseVersion1() *musterv1.Outcome {
-	return refuse(musterv1.Reason_REASON_UNSUPPORTED, "this requires rules of version 2; see 'muster cluster upgrade-check'")
 }

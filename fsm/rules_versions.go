@@ -1,10 +1,25 @@
 package fsm
 
+import musterv1 "muster/proto/muster/v1"
+
+// Nodes replay old entries, and nodes of different releases run together. So a released rule never
+// changes. A new behaviour gets a gate instead: a constant whose value is the version of the rules
+// that introduced the behaviour. The code keeps both paths, and State.follows chooses between them.
+//
+// The state moves to a newer version at the start of a term, once all voters know that version
+// (applyTermStart). It never moves back. A job keeps the version under which it was created, and
+// job.follows decides the gates that must not change in the middle of a job.
+//
+// Only this file names a version. All other code names a gate. A new gate belongs to the open
+// version, and its comment says what the rules did before it. "How to change a rule" in doc.go has
+// the rest.
+//
+// The golden logs in testdata/golden fix the results of each released version. The scripts
+// upgrade_*.txt show clusters that move to the next one.
+
 // MachineVersion is the newest version of the rules that this binary knows.
 const MachineVersion = version4
 
-// Only this file names a version. Other code names a gate: a behaviour, whose value is the version
-// that has introduced it.
 const (
 	version2 = 2
 	version3 = 3
@@ -14,116 +29,211 @@ const (
 // follows reports whether the behaviour of a gate applies.
 func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate }
 
-// follows reports whether a job was created under a gate of version 3 or later.
+// follows reports whether the behaviour of a gate applied when j was created. It works only for
+// gates of version 3 or later, since older jobs have not stored their version.
 func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
+
+// refuseVersion1 refuses a request that the rules of version 1 do not support.
+func refuseVersion1() *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_UNSUPPORTED,
+		"this requires rules of version 2; see 'muster cluster upgrade-check'")
+}
+
+// refuseVersion2 refuses a request that the rules up to version 2 do not support.
+func refuseVersion2() *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_UNSUPPORTED,
+		"this requires rules of version 3; see 'muster cluster upgrade-check'")
+}
 
 // The gates of version 4, which is open.
 const (
+	// Before, a job restarted after the fault of a host only if a role asked for job restarts.
 	jobsOutliveHosts = version4
 )
 
 // The gates of version 3, which is released and closed.
 const (
-	arraysAvoidBadHosts    = version3
-	arraysGiveUp           = version3
-	BoundsHolding          = version3
-	drainsMayBePlanned     = version3
-	execsResume            = version3
-	execServesSSH          = version3
-	exitsNameTheirHost     = version3
-	gpusFail               = version3
-	hostsDrainThemselves   = version3
-	hostsHaveAllowances    = version3
-	jobsAwaitOrders        = version3
-	jobsAwaitParts         = version3
-	jobsGiveWay            = version3
-	jobsLeaveHistory       = version3
-	jobsRestartLikeWorlds  = version3
-	jobsRunAgain           = version3
-	limitsRequeue          = version3
-	lostHostNamesRefusal   = version3
+	// Before, an array did not record on which hosts its tasks had failed, and avoided none.
+	arraysAvoidBadHosts = version3
+	// Before, an array ignored max_failed, and ran all its tasks however many had failed.
+	arraysGiveUp = version3
+	// Before, no max-grace bounded a stop, and runs that survived SIGKILL took no room.
+	BoundsHolding = version3
+	// Before, by_ns was ignored, so every drain began at once.
+	drainsMayBePlanned = version3
+	// Before, the commands of an exec could not be resumed, for example under a later leader.
+	execsResume = version3
+	// Before, an exec that asked for an SSH server was refused.
+	execServesSSH = version3
+	// Before, the text of an exit did not mention that the host had stopped the program.
+	exitsNameTheirHost = version3
+	// Before, reports about GPUs were ignored, and a cordon always applied to the whole host.
+	gpusFail = version3
+	// Before, a host could not request its own drain: only an operator could.
+	hostsDrainThemselves = version3
+	// Before, a host had no additional slots for ranks without GPUs.
+	hostsHaveAllowances = version3
+	// Before, a world of a job could end while a host might still start its ranks.
+	jobsAwaitOrders = version3
+	// Before, a dependency on a task or replica meant its present world, which had to exist.
+	jobsAwaitParts = version3
+	// Before, the worlds of a job did not give up their hosts together when one lacked hosts.
+	jobsGiveWay = version3
+	// Before, worlds and jobs had no totals, and left no summary when they were forgotten.
+	jobsLeaveHistory = version3
+	// Before, a job restarted without a pause, and counted all failures in one number.
+	jobsRestartLikeWorlds = version3
+	// Before, Again was refused, as was the retry of an array that ended while it awaited others.
+	jobsRunAgain = version3
+	// Before, requeue_at_limit was ignored, so a world always ended at its time limit.
+	limitsRequeue = version3
+	// Before, a lost host was blamed on no refusal but an expiry, even one after the host's death.
+	lostHostNamesRefusal = version3
+	// Before, a world whose program could not be started did not wait for other, busy hosts.
 	missingPathsAwaitHosts = version3
-	numbersGoAnywhere      = version3
-	pauseNeedsSpec         = version3
-	prioritiesChange       = version3
-	ranksGetUlimits        = version3
-	ranksWriteLogFiles     = version3
-	reservedRoomIsLent     = version3
-	retriesOutlastRights   = version3
-	tasksMayBeWithdrawn    = version3
-	undoneStopsAreFree     = version3
-	untakenGrowthIsKept    = version3
-	upgradeSeedsSettings   = version3
-	usageHasBusyGPUs       = version3
-	usageHasFourShares     = version3
-	usersHaveLimits        = version3
-	worldsArePromoted      = version3
-	worldsMayBePrivate     = version3
+	// Before, after_number was ignored, so the number always ended a numbered name.
+	numbersGoAnywhere = version3
+	// Before, the pause timer also ran for a world without a spec, which an edited file can pause.
+	pauseNeedsSpec = version3
+	// Before, a request to change the priority of a world or job was refused.
+	prioritiesChange = version3
+	// Before, other ulimits made a repeated request differ, and capped ones were not noted.
+	ranksGetUlimits = version3
+	// Before, the state did not note that a rank could not write its log file.
+	ranksWriteLogFiles = version3
+	// Before, reserved room was not lent: the state stored no lenders, and recalled no loans.
+	reservedRoomIsLent = version3
+	// Before, a retry was refused if its caller had lost the right to make the request.
+	retriesOutlastRights = version3
+	// Before, a task that waited for its turn, and so had no world, could not be stopped alone.
+	tasksMayBeWithdrawn = version3
+	// Before, a run failed or completed as usual if a restore had undone the stop that ended it.
+	undoneStopsAreFree = version3
+	// Before, a growth that a world could not take was dropped, and offered again at once.
+	untakenGrowthIsKept = version3
+	// Before, an upgrade from version 1 took no new settings from the leader's flags.
+	upgradeSeedsSettings = version3
+	// Before, the leader did not survey how busy GPUs were, and stop-idle-after was refused.
+	usageHasBusyGPUs = version3
+	// Before, the recorded usage had only GPUs and slots, and neither processors nor memory.
+	usageHasFourShares = version3
+	// Before, a limit for each user of a team was refused.
+	usersHaveLimits = version3
+	// Before, the setting promote-after could not be changed.
+	worldsArePromoted = version3
+	// Before, a private world or job was refused.
+	worldsMayBePrivate = version3
 )
 
 // The gates of version 2, which is released and closed.
 const (
 	// Access.
 
+	// Before, lifetimes ran only on the cluster clock, which stands still without a leader.
 	CredentialsExpireByDate = version2
-	lostHostNamesExpiry     = version2
-	usersOwnWorlds          = version2
-	namesMayBeMail          = version2
-	grantsHaveUnixUsers     = version2
+	// Before, the cause of a lost host did not mention that its credential had expired.
+	lostHostNamesExpiry = version2
+	// Before, there was no role user, worlds had no owner, and an update was allowed like a restart.
+	usersOwnWorlds = version2
+	// Before, the name of an identity could not be a mail address.
+	namesMayBeMail = version2
+	// Before, the Unix user in an invitation was ignored.
+	grantsHaveUnixUsers = version2
 
 	// The pool.
 
-	LeaderSchedules         = version2
-	teamsHaveLimits         = version2
-	teamsAreCharged         = version2
-	worldsHaveTimeLimits    = version2
-	preemptionAwaitsSaves   = version2
-	ordersHideOtherDevices  = version2
+	// Before, Apply itself chose the hosts of waiting worlds, as in rules_version1.go.
+	LeaderSchedules = version2
+	// Before, a request to set the limits of a team was refused.
+	teamsHaveLimits = version2
+	// Before, the state recorded no usage of teams and owners.
+	teamsAreCharged = version2
+	// Before, the state did not count how long a world ran, and no time limit ended a world.
+	worldsHaveTimeLimits = version2
+	// Before, the state did not record when a program had last finished a save.
+	preemptionAwaitsSaves = version2
+	// Before, the order for a rank with devices did not tell the host to hide all other GPUs.
+	ordersHideOtherDevices = version2
+	// Before, the view of a rank that waited for a new host named its former one.
 	waitingRankHasNoMachine = version2
 
 	// Hosts.
 
-	HostsDeclareFeatures       = version2
-	hostsMayRename             = version2
-	hostsMayChangeAddress      = version2
-	unwellHostsAreSetAside     = version2
-	drainVacatesIdlePlaces     = version2
-	cordonNeedsOwnFailures     = version2
+	// Before, the features, processors and memory in the hello of a host were ignored.
+	HostsDeclareFeatures = version2
+	// Before, a host could not keep its ranks under a new name.
+	hostsMayRename = version2
+	// Before, the address in the hello of a host was ignored, so only a join changed it.
+	hostsMayChangeAddress = version2
+	// Before, the state ignored that a host was unwell, and cordoned one that reported being unfit.
+	unwellHostsAreSetAside = version2
+	// Before, a drain also stopped a world whose ranks on that host had all ended.
+	drainVacatesIdlePlaces = version2
+	// Before, failures cordoned a host even if others had them too, or the pool needed the host.
+	cordonNeedsOwnFailures = version2
+	// Before, a rank that its host had accepted but not started was not lost with that host.
 	startingRankIsLostWithHost = version2
-	lostEventsSplitByCause     = version2
+	// Before, members that were lost together shared one event, with the cause of the first.
+	lostEventsSplitByCause = version2
 
 	// Restarts and stops.
 
-	restartAwaitsOrders        = version2
+	// Before, a restart did not wait for a host that might still start a rank of the last attempt.
+	restartAwaitsOrders = version2
+	// Before, a restart of the failed ranks also restarted those that were still being started.
 	restartSparesStartingRanks = version2
-	firstRestartMaySkipPause   = version2
-	shutdownTakesTheBlame      = version2
-	repeatedLossesCount        = version2
-	restartsCountPerRank       = version2
-	freeRestartRecounts        = version2
-	failuresTryOtherHosts      = version2
-	withheldDevicesMovePlace   = version2
+	// Before, first_at_once was ignored, so the first restart had a pause, too.
+	firstRestartMaySkipPause = version2
+	// Before, a program kept the blame if its failure was reported ahead of a host's shutdown.
+	shutdownTakesTheBlame = version2
+	// Before, a world that kept losing its programs restarted for ever, and without a pause.
+	repeatedLossesCount = version2
+	// Before, ranks that restarted singly were not independent: one's steps stood for all.
+	restartsCountPerRank = version2
+	// Before, a restart that did not count kept the old count, even if the program had got further.
+	freeRestartRecounts = version2
+	// Before, a world stayed on a host on which its program kept failing or could not be started.
+	failuresTryOtherHosts = version2
+	// Before, the neighbours of a failed rank ran on, even if their place had lost a device.
+	withheldDevicesMovePlace = version2
+	// Before, exit code 126 or 127 in the first attempt failed a world even if its program had run.
 	onlyUnstartedGivesUpAtOnce = version2
-	restartPrecedesEviction    = version2
-	stopWidensPartialRestart   = version2
-	stopHastensOnlyItsWorld    = version2
+	// Before, a world with a lost host was evicted even if its restart was due as well.
+	restartPrecedesEviction = version2
+	// Before, a stop during a restart of some ranks neither stopped nor awaited the other ranks.
+	stopWidensPartialRestart = version2
+	// Before, a shorter timeout for one world applied to all worlds of its stop operation.
+	stopHastensOnlyItsWorld = version2
 
 	// Worlds and jobs.
 
-	runsJobs            = version2
-	StoresUploads       = version2
-	allowsExec          = version2
-	relaysPMI           = version2
-	numbersWorlds       = version2
-	labelsNeedNoSpec    = version2
+	// Before, requests to submit or change a job were refused.
+	runsJobs = version2
+	// Before, uploads were refused, and upload-limit and upload-space could not be changed.
+	StoresUploads = version2
+	// Before, every exec was refused.
+	allowsExec = version2
+	// Before, orders did not let hosts use PMI, so the ranks of an MPI program did not form one job.
+	relaysPMI = version2
+	// Before, the flag numbered was ignored, so a world got exactly the name in its spec.
+	numbersWorlds = version2
+	// Before, labels_only was ignored, so a request that added labels had to repeat the spec.
+	labelsNeedNoSpec = version2
+	// Before, a host's warnings of an unreadable progress file or an overdue first step were dropped.
 	progressHasWarnings = version2
-	exitsKeepUsage      = version2
+	// Before, the peak memory and the processor time in an exit were dropped.
+	exitsKeepUsage = version2
 
 	// Events and the digest.
 
-	eventsOutliveWorlds       = version2
-	countsSkippedEvents       = version2
-	limitsReceivers           = version2
-	dropsDescribeWorlds       = version2
+	// Before, events that the receiver had not confirmed were dropped with their world's record.
+	eventsOutliveWorlds = version2
+	// Before, the state did not count the events that a receiver had missed.
+	countsSkippedEvents = version2
+	// Before, the setting notify-allow could not be changed.
+	limitsReceivers = version2
+	// Before, the event of a forgotten world had no WorldDrop, by which hosts delete its logs.
+	dropsDescribeWorlds = version2
+	// Before, the digest hashed the record of a world at each write.
 	hashesWorldOncePerCommand = version2
 )

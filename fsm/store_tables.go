@@ -10,22 +10,41 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A cluster can have a million members, and every join and report touches the containers in this
+// file. They contain no rules. Each member has a Slot, which is its index in all columns.
+//
+//	column      one value for each slot, such as the member's record or its last report
+//	rankTable   the slot of each rank of one world
+//	interner    one copy of each string that many members share
+//
+// A snapshot must not delay Apply, so it does not copy the members. It freezes the columns and the
+// rank tables instead. A frozen copy shares its memory with the original and never changes: the
+// original copies a shared part before it overwrites anything there.
+//
+// Most commands are heartbeats of adjacent ranks. Applying one needs neither a hash table nor the
+// members' records: rankTable.dense has the slots, and State.alive has the incarnations that are
+// Alive. Only storeMember and dropMember write those two, so they always agree with the records.
+//
+// The tests are in container_column_test.go and container_ranks_test.go.
+
+// Columns.
+
 // pageSize is the number of values in a page. After a snapshot, the first write to a page copies
-// it, so pages are small. A snapshot copies the list of pages, so a million members must not have
-// more than about two thousand.
+// the page, so pages must be small. But a snapshot copies the list of pages, so a million members
+// must not need more than about two thousand.
 const pageSize = 512
 
-// pages is a read-only column: one value per slot.
+// pages is the read-only part of a column, and the type of a frozen one.
 type pages[T any] struct {
-	list [][]T // of pageSize each
-	n    int
+	list [][]T // each page has pageSize values
+	n    int   // the number of slots
 }
 
 func (p *pages[T]) len() int { return p.n }
 
 func (p *pages[T]) at(slot Slot) T { return p.list[slot/pageSize][slot%pageSize] }
 
-// all yields every slot with its value. The current value may be set during the walk.
+// all yields every slot with its value. The caller may set the current value during the walk.
 func (p *pages[T]) all() iter.Seq2[Slot, T] {
 	return func(yield func(Slot, T) bool) {
 		for slot := range Slot(p.n) {
@@ -36,13 +55,14 @@ func (p *pages[T]) all() iter.Seq2[Slot, T] {
 	}
 }
 
-// column has one value per slot and can be frozen cheaply. A frozen copy shares its pages; the
-// first later write to a page copies it. One goroutine may write or freeze at a time; others may
-// read while it freezes.
+// column has one value per slot and can be frozen cheaply. One goroutine at a time may write or
+// freeze. Others may read during a freeze.
+//
+// Each freeze begins a new epoch. A page from an earlier epoch may be shared, so set copies it.
 type column[T any] struct {
 	pages[T]
-	made   []uint64 // per page: the value of frozen when the page was made
-	frozen uint64   // how often the column was frozen
+	made   []uint64 // for each page, the epoch in which it was made
+	frozen uint64   // the present epoch
 }
 
 func (c *column[T]) set(slot Slot, value T) {
@@ -56,18 +76,20 @@ func (c *column[T]) set(slot Slot, value T) {
 // add appends a value and returns its slot.
 func (c *column[T]) add(value T) Slot {
 	slot := Slot(c.n)
-	if c.n++; int(slot/pageSize) == len(c.list) {
-		c.list, c.made = append(c.list, make([]T, pageSize)), append(c.made, c.frozen)
+	c.n++
+	if int(slot/pageSize) == len(c.list) {
+		c.list = append(c.list, make([]T, pageSize))
+		c.made = append(c.made, c.frozen)
 	}
 	c.set(slot, value)
 	return slot
 }
 
-// fill sets every value. It takes time per page, not per value, since all pages are one until they
-// are written.
+// setAll sets every value. It takes time per page and not per value, since all pages share one
+// array until they are written.
 func (c *column[T]) fill(value T) {
 	page := slices.Repeat([]T{value}, pageSize)
-	c.frozen++ // the next write to a page copies it
+	c.frozen++ // so that the next write to each page copies it
 	for i := range c.list {
 		c.list[i] = page
 	}
@@ -79,12 +101,14 @@ func (c *column[T]) freeze() pages[T] {
 	return pages[T]{list: slices.Clone(c.list), n: c.n}
 }
 
-// maxInterned limits the size of an interner. When it is full, it starts empty again, which costs
+// Shared strings.
+
+// maxInterned bounds the strings in an interner. A full interner starts empty again, which costs
 // memory but changes no result.
 const maxInterned = 1 << 16
 
-// interner keeps one copy of strings that many members share, such as the names of machines. Each
-// join and each record of a file brings a copy of its own.
+// interner keeps one copy of strings that many members share, such as the names of machines.
+// Without it, the state would keep the copy that each join and each record of a file brings.
 type interner struct {
 	known map[string]*string
 }
@@ -105,7 +129,7 @@ func (i *interner) pointer(s string) *string {
 	return &kept
 }
 
-// pointerTo does what pointer does for bytes, which it copies only if they are new.
+// pointerToBytes is pointer for a slice of bytes. It copies the bytes only if they are new.
 func (i *interner) pointerTo(text []byte) *string {
 	if shared, ok := i.known[string(text)]; ok {
 		return shared
@@ -113,7 +137,7 @@ func (i *interner) pointerTo(text []byte) *string {
 	return i.pointer(string(text))
 }
 
-// pointedAt returns the string that was passed to pointer.
+// internedString returns the string for which interner.pointer has returned p.
 func pointedAt(p *string) string {
 	if p == nil {
 		return ""
@@ -121,41 +145,42 @@ func pointedAt(p *string) string {
 	return *p
 }
 
-// labels interns keys and values in place. Nothing else may have read the labels yet.
+// internLabels replaces keys and values by their shared copies. It changes the labels in place, so
+// no other code may have read them yet.
 func (i *interner) labels(labels []*musterv1.Label) {
 	for _, l := range labels {
 		l.Key, l.Value = pointedAt(i.pointer(l.Key)), pointedAt(i.pointer(l.Value))
 	}
 }
 
-// Most commands are heartbeats of adjacent ranks. Applying one needs neither a hash table nor the
-// members' records: rankTable.dense has the slots, and State.alive has the incarnations that are
-// Alive. storeMember and dropMember alone write both.
+// Ranks.
 
-// rankTable maps the ranks of one world, or the numbers of hosts, to slots, in order of rank. Low
-// ranks are in a slice, all others in a tree.
+// rankTable maps the ranks of one world, or the numbers of hosts, to slots, in order of rank. The
+// ranks below len(dense) are in a slice, which is fast. All others are in a tree, so that a few
+// high ranks need little memory. As the world fills, ranks move from the tree to the slice.
 type rankTable struct {
 	dense      []Slot                  // by rank: the slot plus one, or 0 if the rank is vacant
-	denseCount int                     // ranks in dense that are not vacant
+	denseCount int                     // how many ranks in dense are not vacant
 	sparse     btree.Map[uint32, Slot] // ranks from len(dense) on
-	shared     bool                    // a frozen copy has the array of dense, so it may only be appended to
+	shared     bool                    // a frozen copy has the array of dense: append, but do not overwrite
 }
 
 const (
-	// dense has at most denseMin + denseShare*members entries, so its memory is in proportion to the
-	// members, whatever their ranks are.
+	// rankTable.dense grows to at most denseMin + denseShare*members entries. So its memory is in
+	// proportion to the members, whatever their ranks are.
 	denseShare = 4
 	denseMin   = 64
-	// maxMoved limits how many ranks move from sparse to dense when one member joins.
+	// maxMovedToDense bounds the ranks that move from sparse to dense when one member joins.
 	maxMoved = 1024
 )
 
 func (r *rankTable) len() int { return r.denseCount + r.sparse.Len() }
 
+// at returns the slot of a rank. If the rank is vacant, ok is false and the slot means nothing.
 func (r *rankTable) at(rank uint32) (slot Slot, ok bool) {
 	if uint64(rank) < uint64(len(r.dense)) {
-		filled := r.dense[rank]
-		return filled - 1, filled != 0
+		entry := r.dense[rank]
+		return entry - 1, entry != 0
 	}
 	if r.sparse.Len() == 0 {
 		return 0, false
@@ -168,8 +193,10 @@ func (r *rankTable) has(rank uint32) bool {
 	return ok
 }
 
+// set adds a rank, or replaces its slot.
 func (r *rankTable) set(rank uint32, slot Slot) {
-	if int(rank) == len(r.dense) && r.sparse.Len() == 0 && int(rank) < denseShare*(r.len()+1)+denseMin { // the common case: ranks join in order
+	joinsInOrder := int(rank) == len(r.dense) && r.sparse.Len() == 0 // the common case
+	if joinsInOrder && int(rank) < denseShare*(r.len()+1)+denseMin {
 		r.dense = append(r.dense, slot+1)
 		r.denseCount++
 		return
@@ -183,29 +210,25 @@ func (r *rankTable) set(rank uint32, slot Slot) {
 			r.denseCount++
 		}
 	}
-	if !present && r.sparse.Len() > 0 { // a replacement moves nothing, since it can happen during a walk
+	// A replacement moves no ranks, since it can happen during a walk.
+	if !present && r.sparse.Len() > 0 {
 		r.extendDense(rank)
 	}
 }
 
-func (r *rankTable) setDense(rank uint32, filled Slot) {
-	if r.dense[rank] == filled {
+// setDense overwrites an entry of dense. It first copies the array if a frozen copy shares it.
+func (r *rankTable) setDense(rank uint32, entry Slot) {
+	if r.dense[rank] == entry {
 		return
 	}
 	if r.shared {
 		r.dense, r.shared = slices.Clone(r.dense), false
 	}
-	r.dense[rank] = filled
+	r.dense[rank] = entry
 }
 
-// freeze returns a copy that does not change, in constant time. Others may read r meanwhile.
-func (r *rankTable) freeze() rankTable {
-	r.shared = true
-	return rankTable{dense: r.dense, denseCount: r.denseCount, sparse: *r.sparse.Copy()}
-}
-
-// extendDense moves ranks from sparse to dense: those up to a new rank, and those that follow it
-// without a gap. It moves at most maxMoved ranks; later members move the rest.
+// extendDense moves ranks from sparse to dense: those up to a rank that has just joined, and those
+// that follow without a gap. It moves at most maxMovedToDense ranks, and later joins move the rest.
 func (r *rankTable) extendDense(rank uint32) {
 	limit := denseShare*r.len() + denseMin
 	if int(rank) >= limit {
@@ -213,15 +236,21 @@ func (r *rankTable) extendDense(rank uint32) {
 	}
 	for range maxMoved {
 		next, _, ok := r.sparse.Min()
-		if !ok || int(next) >= limit || next > rank && int(next) > len(r.dense) {
+		if !ok || int(next) >= limit {
+			return
+		}
+		gap := int(next) - len(r.dense)
+		if next > rank && gap > 0 {
 			return
 		}
 		_, slot, _ := r.sparse.PopMin()
-		r.dense = append(append(r.dense, make([]Slot, int(next)-len(r.dense))...), slot+1)
+		r.dense = append(r.dense, make([]Slot, gap)...)
+		r.dense = append(r.dense, slot+1)
 		r.denseCount++
 	}
 }
 
+// drop makes a rank vacant. The dense part never shrinks.
 func (r *rankTable) drop(rank uint32) {
 	switch {
 	case int(rank) >= len(r.dense):
@@ -232,11 +261,17 @@ func (r *rankTable) drop(rank uint32) {
 	}
 }
 
-// next returns the first member from a rank on.
+// freeze returns a copy that does not change, in constant time. Others may read r meanwhile.
+func (r *rankTable) freeze() rankTable {
+	r.shared = true
+	return rankTable{dense: r.dense, denseCount: r.denseCount, sparse: *r.sparse.Copy()}
+}
+
+// next returns the member with the lowest rank from first on.
 func (r *rankTable) next(first uint32) (rank uint32, slot Slot, ok bool) {
 	for at := uint64(first); at < uint64(len(r.dense)); at++ {
-		if filled := r.dense[at]; filled != 0 {
-			return uint32(at), filled - 1, true
+		if entry := r.dense[at]; entry != 0 {
+			return uint32(at), entry - 1, true
 		}
 	}
 	r.sparse.Ascend(first, func(key uint32, value Slot) bool {
@@ -246,40 +281,44 @@ func (r *rankTable) next(first uint32) (rank uint32, slot Slot, ok bool) {
 	return rank, slot, ok
 }
 
-// from yields the members from a rank on, in order of rank. During the walk any member may be
-// replaced, and the current one dropped.
+// from yields the members from a rank on, in order of rank. During the walk the caller may replace
+// any member, and drop the current one.
 func (r *rankTable) from(first uint32) iter.Seq2[uint32, Slot] {
 	return func(yield func(uint32, Slot) bool) {
 		rank := first
 		for ; int(rank) < len(r.dense); rank++ {
-			if filled := r.dense[rank]; filled != 0 && !yield(rank, filled-1) {
+			if entry := r.dense[rank]; entry != 0 && !yield(rank, entry-1) {
 				return
 			}
 		}
-		for rank, slot, ok := r.next(rank); ok && yield(rank, slot); {
-			rank, slot, ok = r.next(rank + 1)
+		for { // each step searches the tree again, since the caller may have changed it
+			next, slot, ok := r.next(rank)
+			if !ok || !yield(next, slot) {
+				return
+			}
+			rank = next + 1
 		}
 	}
 }
 
-// aliveRun counts up to limit adjacent ranks from first on that are dense and Alive. alive is
-// State.alive.
+// countAliveFrom counts the adjacent ranks from first on that are in dense and Alive, up to limit.
+// The argument alive is State.alive.
 func (r *rankTable) aliveRun(alive []uint64, first uint32, limit int) int {
-	run := r.dense[min(int(first), len(r.dense)):]
-	run = run[:min(len(run), limit)]
-	for i, filled := range run {
-		if filled == 0 || alive[filled-1] == 0 {
+	entries := r.dense[min(int(first), len(r.dense)):]
+	entries = entries[:min(len(entries), limit)]
+	for i, entry := range entries {
+		if entry == 0 || alive[entry-1] == 0 {
 			return i
 		}
 	}
-	return len(run)
+	return len(entries)
 }
 
 // check returns an error if a count is wrong or a rank is in the wrong part.
 func (r *rankTable) check() error {
 	n := 0
-	for _, filled := range r.dense {
-		if filled != 0 {
+	for _, entry := range r.dense {
+		if entry != 0 {
 			n++
 		}
 	}
@@ -292,10 +331,11 @@ func (r *rankTable) check() error {
 	return nil
 }
 
-// empty reports whether nobody cares for w: it has no members, and no host is reserved for it.
+// isUnused reports whether w has no members, and no host is reserved for it.
 func (w *world) empty() bool { return w.members.len() == 0 && w.reserved.Len() == 0 }
 
-// aliveIncarnation returns the entry of State.alive for a member.
+// aliveIncarnation returns the entry of State.alive for a member: its incarnation if it is Alive,
+// and otherwise 0.
 func aliveIncarnation(rec *record) uint64 {
 	if rec.health != musterv1.Health_HEALTH_ALIVE {
 		return 0

@@ -6,6 +6,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// State.archives has the records of uploaded archives, which rules_uploads.go explains. The key is
+// the team and the hash, so two teams that upload the same content have a record each.
+
 func archiveKey(team string, hash []byte) string { return team + "\x00" + string(hash) }
 
 func keyOfArchive(rec *musterv1.ArchiveRecord) string { return archiveKey(rec.Team, rec.Archive.Hash) }
@@ -26,6 +29,7 @@ func (s *State) dropArchive(rec *musterv1.ArchiveRecord) {
 	s.entry.digest.dropped("archive", rec)
 }
 
+// loadArchive adds a record from a file, unless the record is out of bounds or the table is full.
 func (s *State) loadArchive(rec *musterv1.ArchiveRecord) error {
 	isBounded := len(rec.Uploaders) <= maxUploaders && fits(rec, (maxUploaders+1)*2*MaxName) && s.arePast(rec.UsedNs)
 	if !isBounded || ValidateArchive(rec.Archive) != nil || s.archives.Len() == maxArchives {
