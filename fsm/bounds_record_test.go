@@ -57,7 +57,7 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 	w.GpuCause = &musterv1.Cause{Text: text(4 * MaxName)}
 	w.GpuStrikes = slices.Repeat([]*musterv1.GPUFault{{Host: text(MaxName), Device: text(maxGPUText), Xid: math.MaxUint32, AtNs: -1,
 		Kind: musterv1.GPUNews_KIND_XID, AtUnixMs: -1}},
-		maxStrikes)
+		maxIncidentFaults)
 	w.Counted = slices.Repeat([]*musterv1.CountedRestart{widest(t, &musterv1.CountedRestart{})}, maxCounted)
 	w.Stalled.ProtoReflect().SetUnknown(make([]byte, MaxName+maxPhaseName+maxLines)) // in place of its texts
 	w.FirstRanks, w.FormerHosts = slices.Repeat([]uint32{rank}, MaxUnequalPlaces), slices.Repeat([]uint32{host}, maxFormerHosts)

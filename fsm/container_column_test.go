@@ -52,9 +52,9 @@ func TestColumn_Fill(t *testing.T) {
 		c.add(i)
 	}
 	before := c.freeze()
-	c.fill(7)
+	c.setAll(7)
 	filled := c.freeze()
-	c.fill(8)
+	c.setAll(8)
 	c.set(1, 9)
 	c.set(pageSize+1, 10)
 	added := c.add(11)

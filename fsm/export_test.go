@@ -49,7 +49,7 @@ func (s *State) CheckPlacement(before Given) (Given, error) {
 				return nil, fmt.Errorf("place %d of world %s went to host %s, which does not fit", p.Place, name, h.name)
 			}
 		}
-		if !s.follows(LeaderSchedules) && len(w.vacant) > 0 && s.core.PlaceFrom == 0 && s.core.Phase == musterv1.Phase_PHASE_RUNNING && len(s.choose(w)) > 0 {
+		if !s.follows(LeaderSchedules) && len(w.vacant) > 0 && s.core.PlaceFrom == 0 && s.core.Phase == musterv1.Phase_PHASE_RUNNING && len(s.chooseHosts(w)) > 0 {
 			return nil, fmt.Errorf("world %s waits although it fits", name)
 		}
 	}

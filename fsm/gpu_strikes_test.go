@@ -16,6 +16,6 @@ func TestStrikes_OfALargeWorldExpireSooner(t *testing.T) {
 			Spec:       &musterv1.WorldSpec{Elastic: &musterv1.Elastic{MinProcs: gpus}, Exec: &musterv1.Exec{DevicesPerProc: 1}},
 			GpuStrikes: []*musterv1.GPUFault{{AtNs: hour}, {AtNs: 9 * hour}},
 		}
-		require.Len(t, s.strikesOf(w), kept, gpus)
+		require.Len(t, s.recentIncidentFaults(w), kept, gpus)
 	}
 }

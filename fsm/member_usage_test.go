@@ -26,7 +26,7 @@ func TestUsage_OutlivesTheWorldWithoutFatesOfItsOwn(t *testing.T) {
 	end(s, w)
 	parts := s.outcomes.from(w.rec.Generation, 0)
 	for _, part := range parts {
-		require.True(t, isPart(part))
+		require.True(t, isValidPart(part))
 		require.Len(t, part.Fates, 1)
 		require.Less(t, len(part.Usages), 8*maxPartRanks)
 	}
@@ -45,7 +45,7 @@ func TestUsage_OutlivesTheWorldWithoutFatesOfItsOwn(t *testing.T) {
 	for _, usages := range [][]byte{{0}, append(parts[0].Usages, 0x80)} {
 		damaged := proto.CloneOf(parts[0])
 		damaged.Usages = usages
-		require.False(t, isPart(damaged))
+		require.False(t, isValidPart(damaged))
 	}
 }
 

@@ -52,7 +52,7 @@ func TestLoader_InvalidSeat(t *testing.T) {
 	for kind, record := range kinds {
 		load := func(p *musterv1.ProcRef) error {
 			l := newLoader(MachineVersion)
-			l.key = recordKey{kind: coreKind}
+			l.lastKey = recordKey{kind: coreKind}
 			w := newWorld()
 			w.rec = &musterv1.WorldRecord{World: "w", Condition: &musterv1.Condition{}, Timeouts: &musterv1.Timeouts{}}
 			l.s.addWorld("w", 1, w)

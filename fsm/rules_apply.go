@@ -57,7 +57,7 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 	termStart := onlyTermStart(e)
 	switch {
 	case termStart != nil:
-		s.entry.wallMs = int64(seed(termStart.UnixMicros) / 1000)
+		s.entry.wallMs = int64(seedNumber(termStart.UnixMicros) / 1000)
 		if err := s.applyTermStart(termStart, raftTerm); err != nil {
 			return Applied{}, fmt.Errorf("entry %d: %w", index, err)
 		}
@@ -308,7 +308,7 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 	case *musterv1.Command_Place:
 		return s.applyPlace(c.Place)
 	case *musterv1.Command_PlaceGang:
-		return s.placeTogether(c.PlaceGang.GetPlaces())
+		return s.placeGang(c.PlaceGang.GetPlaces())
 	case *musterv1.Command_Preempt:
 		return s.applyPreempt(c.Preempt)
 	case *musterv1.Command_Grow:
@@ -420,7 +420,7 @@ func (s *State) commonMachineVersion(voters []string) uint32 {
 // from the first leader.
 func (s *State) bootstrapCluster(t *musterv1.TermStart) {
 	s.core.ClusterId = t.ClusterId
-	s.core.Epoch = max(seed(t.UnixMicros), 1) // 0 means that there is no cluster yet
+	s.core.Epoch = max(seedNumber(t.UnixMicros), 1) // 0 means that there is no cluster yet
 	s.core.Number = s.core.Epoch
 	s.core.ExecutionId = t.ExecutionId
 	defaults := DefaultSettings()
@@ -432,7 +432,7 @@ func (s *State) bootstrapCluster(t *musterv1.TermStart) {
 }
 
 // maxNodeBytes limits the record of a node.
-const maxNode = 8 * MaxName
+const maxNodeBytes = 8 * MaxName
 
 // applyNodeStart registers a node that has started. Its record has the newest version of the rules
 // that it knows.
@@ -441,8 +441,8 @@ func (s *State) applyNodeStart(start *musterv1.NodeStart) *musterv1.Outcome {
 	if rec.GetServerId() == "" {
 		return refuseField(musterv1.Reason_REASON_INVALID, "node.server_id", "missing")
 	}
-	if size := proto.Size(rec); size > maxNode {
-		return refuseField(musterv1.Reason_REASON_INVALID, "node", "has %d bytes: at most %d", size, maxNode)
+	if size := proto.Size(rec); size > maxNodeBytes {
+		return refuseField(musterv1.Reason_REASON_INVALID, "node", "has %d bytes: at most %d", size, maxNodeBytes)
 	}
 	// A node that has lost its disk has a new server id, so its earlier record is obsolete.
 	for serverID, old := range sorted(s.nodes) {
@@ -470,11 +470,11 @@ func (s *State) stopEverything(timeout int64, reason string) uint64 {
 	case musterv1.Phase_PHASE_STOPPED:
 		return 0
 	case musterv1.Phase_PHASE_STOPPING:
-		s.hasten(s.stops[s.core.SystemStop], s.procTimeout(timeout, nil))
+		s.shortenStop(s.stops[s.core.SystemStop], s.procTimeout(timeout, nil))
 		return s.core.SystemStop
 	}
 	s.setPhase(musterv1.Phase_PHASE_STOPPING, reason)
-	end := stopped("the system was stopped: " + reason)
+	end := stoppedCondition("the system was stopped: " + reason)
 	s.endAllJobs(end)
 	var running []*world
 	for _, w := range s.worldsFrom("") {
@@ -483,8 +483,8 @@ func (s *State) stopEverything(timeout int64, reason string) uint64 {
 			continue
 		}
 		// The world stops or restarts already. It keeps that operation, and ends after it.
-		s.endInstead(w, end)
-		s.hastenWorld(s.stops[w.rec.Stop], w, s.procTimeout(timeout, w), timeout != 0)
+		s.endInsteadOfRestart(w, end)
+		s.shortenWorldStop(s.stops[w.rec.Stop], w, s.procTimeout(timeout, w), timeout != 0)
 	}
 	return s.beginStop(endAll(running, end), true, timeout, reason)
 }

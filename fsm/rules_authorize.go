@@ -99,29 +99,29 @@ func keepsMembership(request proto.Message) bool {
 // hosts and identities from the state.
 func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	hasAnyRole := r.Role != roleNone
-	isNode := r.is(musterv1.Caller_KIND_NODE)
-	isAnonymous := r.is(musterv1.Caller_KIND_UNSPECIFIED) // so the cluster is open
+	isNode := r.isKind(musterv1.Caller_KIND_NODE)
+	isAnonymous := r.isKind(musterv1.Caller_KIND_UNSPECIFIED) // so the cluster is open
 	switch q := request.(type) {
 	// Reads.
 	case *musterv1.FindLeaderRequest:
 		return nil
 	case *musterv1.StatusRequest, *musterv1.WhoAmIRequest:
-		return r.need(hasAnyRole || isNode, "query the cluster", roleReader)
+		return r.permitIf(hasAnyRole || isNode, "query the cluster", roleReader)
 	case *musterv1.ViewRequest, *musterv1.ViewStopRequest: // they omit what the caller may not see
-		return r.need(hasAnyRole, "read worlds", roleReader)
+		return r.permitIf(hasAnyRole, "read worlds", roleReader)
 	case *musterv1.WatchRequest:
 		mayWatch := hasAnyRole
 		if q.GetAccess() { // the audit events concern all teams
 			mayWatch = r.SeesAll()
 		}
-		return r.need(mayWatch, "watch these events", roleReader)
+		return r.permitIf(mayWatch, "watch these events", roleReader)
 	case *musterv1.HostsRequest:
 		return cmp.Or(
-			r.need(r.has(roleReader) || r.has(roleHost), "list hosts", roleReader),
+			r.permitIf(r.hasRole(roleReader) || r.hasRole(roleHost), "list hosts", roleReader),
 			s.permitRead(r, q.GetWorld()),
 		)
 	case *musterv1.QueueRequest, *musterv1.UsageRequest, *musterv1.TeamsRequest: // they omit other teams
-		return r.need(r.has(roleReader) && r.World == "", "read the queue, usage or teams", roleReader)
+		return r.permitIf(r.hasRole(roleReader) && r.World == "", "read the queue, usage or teams", roleReader)
 	case *musterv1.HistoryRequest:
 		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
 	case *musterv1.RanksRequest:
@@ -140,7 +140,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitUpsert(r, q)
 	case *musterv1.StopRequest:
 		if q.GetEverything() {
-			return r.need(r.IsAdmin(), "stop everything", roleOperator)
+			return r.permitIf(r.IsAdmin(), "stop everything", roleOperator)
 		}
 		return cmp.Or(s.permitChange(r, "stop", q.GetWorlds()...), s.permitWithdrawal(r, q.GetWorlds()))
 	case *musterv1.RestartRequest:
@@ -153,13 +153,13 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	case *musterv1.SetPriorityRequest:
 		return s.permitSetPriority(r, q)
 	case *musterv1.SetTeamRequest:
-		return r.need(r.IsAdmin(), "change the limits of a team", roleOperator)
+		return r.permitIf(r.IsAdmin(), "change the limits of a team", roleOperator)
 	case *musterv1.SignalRequest:
 		return s.permitChange(r, "signal", q.GetWorld())
 	case *musterv1.ExecRequest:
 		return s.permitExec(r, q)
 	case *musterv1.ServeExecRequest:
-		return r.need(r.has(roleHost), "serve a command", roleHost)
+		return r.permitIf(r.hasRole(roleHost), "serve a command", roleHost)
 	case *musterv1.ExecRecord:
 		return s.permitControl(r, "exec into", q.GetWorld())
 	case *musterv1.DeleteWorldRequest:
@@ -174,7 +174,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitChangeJob(r, q)
 	case *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest,
 		*musterv1.ListJobsRequest, *musterv1.FindJobRequest: // they omit what the caller may not see
-		return r.need(hasAnyRole, "read jobs", roleReader)
+		return r.permitIf(hasAnyRole, "read jobs", roleReader)
 
 	// Members.
 	case *musterv1.JoinRequest:
@@ -185,14 +185,14 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return cmp.Or(
 			s.permitUserJoin(r, q.GetWorld()),
 			s.permitRank(r, id.Worker(q.GetWorld(), q.GetRank())),
-			r.need(!manages || r.IsAdmin(), "manage the system", roleOperator),
+			r.permitIf(!manages || r.IsAdmin(), "manage the system", roleOperator),
 		)
 	case *musterv1.LeaveRequest:
 		return s.permitMember(r, q.GetProc())
 	case *musterv1.Hello:
 		return s.permitHello(r, q)
 	case *musterv1.SessionRequest, *musterv1.Answers: // they concern only the members of the session's hello
-		return r.need(r.mayBeRank() || r.has(roleHost), "have a session", roleProc)
+		return r.permitIf(r.mayBeRank() || r.hasRole(roleHost), "have a session", roleProc)
 	case *musterv1.Endpoint: // of a post, or of a query for an address
 		m := id.SeatOf(q.GetProc())
 		if !r.mayBeRank() || !s.coversSeat(r, m) || s.isClosedTo(r, m) {
@@ -203,12 +203,12 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	// The cluster, uploads, and the calls between nodes.
 	case *musterv1.StartRequest, *musterv1.SetRequest, *musterv1.ReleaseAlarmRequest,
 		*musterv1.TransferLeaderRequest, *musterv1.RejoinNodeRequest, *musterv1.RemoveNodeRequest:
-		return r.need(r.IsAdmin(), "change the cluster", roleOperator)
+		return r.permitIf(r.IsAdmin(), "change the cluster", roleOperator)
 	case *musterv1.SaveStateRequest, *musterv1.RestoreStateRequest,
 		*musterv1.RestoreBegin, *musterv1.RestoreChunk, *musterv1.RestoreCommit:
-		return r.need(r.IsAdmin(), "save or restore the state", roleOperator)
+		return r.permitIf(r.IsAdmin(), "save or restore the state", roleOperator)
 	case *musterv1.FindArchiveRequest, *musterv1.UploadArchiveRequest, *musterv1.KeepArchive:
-		return r.need(r.MayCreateWorlds(), "upload a directory", roleUser)
+		return r.permitIf(r.MayCreateWorlds(), "upload a directory", roleUser)
 	case *musterv1.DownloadArchiveRequest:
 		return s.permitDownload(r, q)
 	case *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest,
@@ -233,7 +233,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	// Such a caller must not leave an identity for the time after the cluster is secured.
 	case *musterv1.InviteRequest:
 		return cmp.Or(
-			r.need(!isAnonymous && r.has(roleOperator), "invite "+q.GetName(), roleOperator),
+			r.permitIf(!isAnonymous && r.hasRole(roleOperator), "invite "+q.GetName(), roleOperator),
 			s.permitInvite(r, q),
 		)
 	case *musterv1.TakeRequest:
@@ -246,27 +246,27 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return nil
 	case *musterv1.ListRequest:
-		return r.need(!isAnonymous && r.has(roleOperator), "list identities", roleOperator)
+		return r.permitIf(!isAnonymous && r.hasRole(roleOperator), "list identities", roleOperator)
 	case *musterv1.RevokeRequest:
 		rec := s.access.get(q.GetName())
-		if rec != nil && r.has(roleOperator) && !r.covers(rec.Grant.Team) {
+		if rec != nil && r.hasRole(roleOperator) && !r.covers(rec.Grant.Team) {
 			return refuseNoIdentity(q.GetName()).GetRefusal()
 		}
-		return r.need(!isAnonymous && r.has(roleOperator), "revoke "+q.GetName(), roleOperator)
+		return r.permitIf(!isAnonymous && r.hasRole(roleOperator), "revoke "+q.GetName(), roleOperator)
 	case *musterv1.SecureRequest:
-		isRootWithoutBrowser := r.is(musterv1.Caller_KIND_ROOT) && len(r.caller.Browser) == 0
+		isRootWithoutBrowser := r.isKind(musterv1.Caller_KIND_ROOT) && len(r.caller.Browser) == 0
 		if q.GetOff() && !isRootWithoutBrowser {
 			return notAllowed("cannot open the cluster: only root may; run this where you can read the cluster's secret")
 		}
-		return r.need(!isAnonymous && r.IsAdmin(), "secure the cluster", roleOperator)
+		return r.permitIf(!isAnonymous && r.IsAdmin(), "secure the cluster", roleOperator)
 	case *musterv1.RotateRequest, *musterv1.RetireRequest:
-		return r.need(!isAnonymous && r.IsAdmin(), "change the secret", roleOperator)
+		return r.permitIf(!isAnonymous && r.IsAdmin(), "change the secret", roleOperator)
 	}
 	return notAllowed("no caller may send %T", request)
 }
 
 // permitIf returns nil if ok. Otherwise it refuses an action, as refuseAction does.
-func (r Rights) need(ok bool, action string, role musterv1.Grant_Role) *musterv1.Refusal {
+func (r Rights) permitIf(ok bool, action string, role musterv1.Grant_Role) *musterv1.Refusal {
 	if ok {
 		return nil
 	}
@@ -279,17 +279,17 @@ func (r Rights) refuseAction(action string, role musterv1.Grant_Role) *musterv1.
 	name := CallerName(r.caller)
 	isOfGroup := strings.Contains(name, "/") // no invitation can name a member of a group
 	switch {
-	case r.is(musterv1.Caller_KIND_UNSPECIFIED):
+	case r.isKind(musterv1.Caller_KIND_UNSPECIFIED):
 		return notAllowed("cannot %s without a credential; give all nodes a secret, and run this without --insecure", action)
-	case r.is(musterv1.Caller_KIND_INVITATION):
+	case r.isKind(musterv1.Caller_KIND_INVITATION):
 		return notAllowed("cannot %s with an invitation; run 'muster login' with it first", action)
-	case r.is(musterv1.Caller_KIND_NODE):
+	case r.isKind(musterv1.Caller_KIND_NODE):
 		return notAllowed("cannot %s as %s: a node has no rights of its own", action, name)
-	case r.is(musterv1.Caller_KIND_PASS):
+	case r.isKind(musterv1.Caller_KIND_PASS):
 		return notAllowed("cannot %s with the pass of %s; give the program a token in MUSTER_TOKEN_FILE", action, name)
 	case r.Role == roleUser: // with another role, the caller would cease to be a user
 		return notAllowed("cannot %s: %s is only %s; ask an operator", action, name, GrantText(r.Grant()))
-	case r.has(role) || isOfGroup:
+	case r.hasRole(role) || isOfGroup:
 		return notAllowed("cannot %s: %s is only %s; ask an operator without a team", action, name, GrantText(r.Grant()))
 	}
 	return notAllowed("cannot %s: %s is %s; ask an operator to run: muster access add %s --role %s",
@@ -316,7 +316,7 @@ func (s *State) permitRead(r Rights, name string) *musterv1.Refusal {
 	if rec != nil && !s.sees(r, rec) {
 		return noWorld(name)
 	}
-	return r.need(r.Role != roleNone, "read worlds", roleReader)
+	return r.permitIf(r.Role != roleNone, "read worlds", roleReader)
 }
 
 // permitGeneration is permitRead for a request that may name a generation. A team still reads its
@@ -336,7 +336,7 @@ func (s *State) permitGeneration(r Rights, name string, generation uint64) *must
 // an administrator may give it a priority above 0, also when the world runs again.
 func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.Refusal {
 	name := s.requestedName(q)
-	if r.has(roleUser) && !s.coversName(r, name) {
+	if r.hasRole(roleUser) && !s.coversName(r, name) {
 		return nameTaken("create world", name)
 	}
 	spec := q.GetSpec()
@@ -344,14 +344,14 @@ func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1
 		spec = s.latestEnded(name).GetSpec()
 	}
 	return cmp.Or(
-		r.need(r.has(roleUser), "create world "+name, s.leastCreator()),
+		r.permitIf(r.hasRole(roleUser), "create world "+name, s.leastRoleToCreate()),
 		s.permitName(r, q),
-		r.need(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator),
+		r.permitIf(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator),
 	)
 }
 
 // leastRoleToCreate returns the role that a refusal suggests for the creation of worlds.
-func (s *State) leastCreator() musterv1.Grant_Role {
+func (s *State) leastRoleToCreate() musterv1.Grant_Role {
 	if s.follows(usersOwnWorlds) {
 		return roleUser
 	}
@@ -379,7 +379,7 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 	case q.GetAgain():
 		return cmp.Or(r.permitOwn("rerun", rec), r.permitActAs("rerun", rec))
 	case comparesSpecs && r.PermitPrivate("create", rec) != nil: // the answer would confirm a guess of the spec
-		return privateName("create world", rec)
+		return privateNameTaken("create world", rec)
 	case q.GetLabelsOnly() || addsLabels:
 		return r.permitOwn("change", rec)
 	case r.Role == roleUser && !r.ownsWorld(rec):
@@ -394,7 +394,7 @@ func (s *State) permitChange(r Rights, verb string, names ...string) *musterv1.R
 	if r.IsAdmin() {
 		return nil
 	}
-	refusal := r.need(r.has(roleUser), verb+" world "+strings.Join(names, ", "), roleOperator)
+	refusal := r.permitIf(r.hasRole(roleUser), verb+" world "+strings.Join(names, ", "), roleOperator)
 	for _, name := range names {
 		refusal = cmp.Or(refusal, s.permitRead(r, name), r.permitOwn(verb, s.latestRecord(name)))
 	}
@@ -423,19 +423,19 @@ func (s *State) permitScheduleHost(r Rights, q *musterv1.ScheduleHostRequest) *m
 	if s.drainsItself(r, h, q) {
 		return nil
 	}
-	isOperator := r.has(roleOperator)
+	isOperator := r.hasRole(roleOperator)
 	if h != nil && isOperator && !r.seesHost(h) {
 		return refuseNoHost(q.GetHost()).GetRefusal()
 	}
 	isUnknownOrCovered := h == nil || r.covers(h.rec.Team)
-	return r.need(isOperator && isUnknownOrCovered, "open or close host "+q.GetHost(), roleOperator)
+	return r.permitIf(isOperator && isUnknownOrCovered, "open or close host "+q.GetHost(), roleOperator)
 }
 
 // Members.
 
 // permitHost checks the name, the key and the reserved worlds of a host that joins.
 func (s *State) permitHost(r Rights, j *musterv1.JoinRequest) *musterv1.Refusal {
-	if !r.has(roleHost) {
+	if !r.hasRole(roleHost) {
 		return r.refuseAction("be a host", roleHost)
 	}
 	// The identity of a single host and the name of that host are bound to each other: see bindHost.
@@ -443,12 +443,12 @@ func (s *State) permitHost(r Rights, j *musterv1.JoinRequest) *musterv1.Refusal 
 		return notAllowed("cannot join as host %s: %s is host %s; give --machine %[3]s, or log in with a new invitation",
 			j.Machine, r.owner(), boundName)
 	}
-	if bound := s.access.byHost[j.Machine]; bound != nil && bound != r.record && s.isValid(bound) {
+	if bound := s.access.byHost[j.Machine]; bound != nil && bound != r.record && s.isValidIdentity(bound) {
 		return hostTaken(j.Machine)
 	}
 	present := s.pool.byName[j.Machine]
 	for _, h := range []*host{present, s.pool.byKey[j.Key]} {
-		if h != nil && !r.owns(h) && !s.inherits(r, h, j) {
+		if h != nil && !r.ownsHost(h) && !s.mayInheritHost(r, h, j) {
 			return hostTaken(j.Machine)
 		}
 	}
@@ -464,8 +464,8 @@ func (s *State) permitHost(r Rights, j *musterv1.JoinRequest) *musterv1.Refusal 
 
 // mayInheritHost reports whether the caller may become the owner of a host that has no owner, or
 // whose owner is no longer valid.
-func (s *State) inherits(r Rights, h *host, j *musterv1.JoinRequest) bool {
-	if h.rec.Owner == rootOwner || s.isValid(s.access.get(h.rec.Owner)) {
+func (s *State) mayInheritHost(r Rights, h *host, j *musterv1.JoinRequest) bool {
+	if h.rec.Owner == rootOwner || s.isValidIdentity(s.access.get(h.rec.Owner)) {
 		return false
 	}
 	if rec := s.hostRecord(h); rec.key() != j.Key && rec.isAlive() { // another agent is still at work
@@ -495,7 +495,7 @@ func (s *State) permitUserJoin(r Rights, name string) *musterv1.Refusal {
 
 // permitRank refuses a caller that may not be the member in a seat of a world.
 func (s *State) permitRank(r Rights, m id.Seat) *musterv1.Refusal {
-	isPassOfOtherRank := r.is(musterv1.Caller_KIND_PASS) && r.caller.Rank != m.Rank
+	isPassOfOtherRank := r.isKind(musterv1.Caller_KIND_PASS) && r.caller.Rank != m.Rank
 	isBoundElsewhere := r.isBoundToOtherWorld(m.World) || isPassOfOtherRank
 	if !r.mayBeRank() || isBoundElsewhere || s.isClosedTo(r, m) {
 		return r.refuseAction("join as "+m.String(), roleProc)
@@ -527,13 +527,13 @@ func (s *State) permitMember(r Rights, p *musterv1.ProcRef) *musterv1.Refusal {
 		manages := rec != nil && rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM
 		return cmp.Or(
 			s.permitRank(r, id.SeatOf(p)),
-			r.need(!manages || r.IsAdmin(), "manage the system", roleOperator),
+			r.permitIf(!manages || r.IsAdmin(), "manage the system", roleOperator),
 		)
 	}
-	if !r.has(roleHost) {
+	if !r.hasRole(roleHost) {
 		return r.refuseAction("be a host", roleHost)
 	}
-	if rec != nil && !r.owns(s.hostAt(rec.rank)) {
+	if rec != nil && !r.ownsHost(s.hostAt(rec.rank)) {
 		return hostTaken(rec.machine())
 	}
 	return nil
@@ -548,7 +548,7 @@ func (s *State) permitHello(r Rights, h *musterv1.Hello) *musterv1.Refusal {
 		}
 	}
 	isOfRanks := r.mayBeRank() && len(h.GetRanks()) == 0
-	return r.need(r.has(roleHost) || isOfRanks, "be a host", roleHost)
+	return r.permitIf(r.hasRole(roleHost) || isOfRanks, "be a host", roleHost)
 }
 
 // The proofs of members.
@@ -562,7 +562,7 @@ func (s *State) joinedAs(p *musterv1.ProcRef) *record {
 }
 
 // isHostOfRun reports whether an incarnation of a host may report about a run of a rank.
-func (s *State) isHost(host, rank *musterv1.ProcRef, order uint64) bool {
+func (s *State) isHostOfRun(host, rank *musterv1.ProcRef, order uint64) bool {
 	present := s.HostOfRun(rank, order)
 	return present != nil && id.SeatOf(present) == id.SeatOf(host) && present.Incarnation == host.GetIncarnation()
 }
@@ -573,7 +573,7 @@ func (s *State) isHost(host, rank *musterv1.ProcRef, order uint64) bool {
 func (s *State) HostOfRun(rank *musterv1.ProcRef, order uint64) *musterv1.ProcRef {
 	m := id.SeatOf(rank)
 	if _, rec := s.lookup(m); rec.spawnedBy() != order {
-		if op, i := s.unreported(s.endedAt(m.World, order), m, order); op != nil {
+		if op, i := s.unreportedTarget(s.endedAt(m.World, order), m, order); op != nil {
 			return s.hostRecord(s.hostAt(op.targets[i].Via.GetRank())).ref()
 		}
 	}

@@ -34,14 +34,14 @@ import (
 
 // cordonFailingHost cordons the host on which w's trouble began, if trouble has begun there too
 // often. Call it only when the cause is final, since a correction may withdraw the failure.
-func (s *State) cordonOffender(w *world) {
+func (s *State) cordonFailingHost(w *world) {
 	h := s.pool.byName[w.rec.FirstCause.GetMachine()]
 	limit := int(s.core.Settings.GetMaxHostFailures())
 	if h == nil || limit == 0 {
 		return
 	}
 	if s.follows(cordonNeedsOwnFailures) {
-		s.acquit(h, s.signatureOf(w, w.rec.FirstCause), limit)
+		s.reopenHostsWithSameFailure(h, s.failureSignature(w, w.rec.FirstCause), limit)
 	}
 	failures := s.recentFailures(h)
 	if len(failures) < limit || h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
@@ -49,7 +49,7 @@ func (s *State) cordonOffender(w *world) {
 	}
 	if s.follows(cordonNeedsOwnFailures) {
 		failures = s.ownFailures(h)
-		if len(failures) < limit || !s.canSpare(h) {
+		if len(failures) < limit || !s.poolCanSpareHost(h) {
 			return
 		}
 	}
@@ -64,7 +64,7 @@ func (s *State) cordonOffender(w *world) {
 
 // reopenHostsWithSameFailure reviews the hosts that were cordoned for a failure which has happened
 // on h as well. It opens each that is left with fewer than limit failures of its own.
-func (s *State) acquit(h *host, signature uint64, limit int) {
+func (s *State) reopenHostsWithSameFailure(h *host, signature uint64, limit int) {
 	if signature == 0 || !s.pool.hasClosed(isCordoned) {
 		return
 	}
@@ -87,11 +87,11 @@ func (s *State) acquit(h *host, signature uint64, limit int) {
 }
 
 // hostFailureWindowNs is how long a failure counts against its host.
-const failuresNs = day
+const hostFailureWindowNs = day
 
 // recentFailures returns a copy of the failures of h in the last 24 hours.
 func (s *State) recentFailures(h *host) []*musterv1.HostFailure {
-	hasExpired := func(f *musterv1.HostFailure) bool { return s.core.ClockNs-f.AtNs > failuresNs }
+	hasExpired := func(f *musterv1.HostFailure) bool { return s.core.ClockNs-f.AtNs > hostFailureWindowNs }
 	return slices.DeleteFunc(slices.Clone(h.rec.Failures), hasExpired)
 }
 
@@ -104,7 +104,7 @@ func (s *State) ownFailures(h *host) []*musterv1.HostFailure {
 			continue
 		}
 		for _, theirs := range other.rec.Failures {
-			isRecent := s.core.ClockNs-theirs.AtNs <= failuresNs
+			isRecent := s.core.ClockNs-theirs.AtNs <= hostFailureWindowNs
 			if isRecent && theirs.Signature != 0 {
 				isAlike := func(f *musterv1.HostFailure) bool { return f.Signature == theirs.Signature }
 				own = slices.DeleteFunc(own, isAlike)
@@ -115,11 +115,11 @@ func (s *State) ownFailures(h *host) []*musterv1.HostFailure {
 }
 
 // hostsPerFailureCordon is the number of hosts in the pool for each one that failures may cordon.
-const hostsPerOffender = 4
+const hostsPerFailureCordon = 4
 
 // poolCanSpareHost reports whether h may be cordoned for its failures, besides the hosts that are
 // so already. Hosts that are reserved, or closed for another reason, do not count toward the pool.
-func (s *State) canSpare(h *host) bool {
+func (s *State) poolCanSpareHost(h *host) bool {
 	if h.isReserved() {
 		return false
 	}
@@ -135,7 +135,7 @@ func (s *State) canSpare(h *host) bool {
 		}
 	}
 	poolSize := open + cordoned + 1 // with h
-	maxCordoned := max(1, poolSize/hostsPerOffender)
+	maxCordoned := max(1, poolSize/hostsPerFailureCordon)
 	return open > 0 && cordoned < maxCordoned
 }
 
@@ -143,11 +143,11 @@ func (s *State) canSpare(h *host) bool {
 
 // maxListedHostFailures is the number of failures that the record of a host lists. So it is also
 // the greatest value of the setting max-host-failures.
-const maxFailures = 16
+const maxListedHostFailures = 16
 
 // noteHostFailure records that the trouble of w began on h. Equal failures at one moment count
 // once, so a lost host is one failure, however many worlds it ran.
-func (s *State) noteFailure(h *host, w *world, cause *musterv1.Cause) {
+func (s *State) noteHostFailure(h *host, w *world, cause *musterv1.Cause) {
 	earlier := h.rec.Failures
 	if len(earlier) > 0 {
 		last := earlier[len(earlier)-1]
@@ -155,17 +155,17 @@ func (s *State) noteFailure(h *host, w *world, cause *musterv1.Cause) {
 			return
 		}
 	}
-	kept := earlier[max(0, len(earlier)-maxFailures+1):]
+	kept := earlier[max(0, len(earlier)-maxListedHostFailures+1):]
 	s.updateHost(h, func(rec *musterv1.HostRecord) {
 		rec.Failures = append(slices.Clone(kept), &musterv1.HostFailure{
-			World: w.rec.World, Text: cause.Text, Signature: s.signatureOf(w, cause),
+			World: w.rec.World, Text: cause.Text, Signature: s.failureSignature(w, cause),
 			AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
 		})
 	})
 }
 
 // withdrawHostFailure removes the failure that noteHostFailure has recorded for w at a time.
-func (s *State) withdrawFailure(h *host, w *world, atNs int64) {
+func (s *State) withdrawHostFailure(h *host, w *world, atNs int64) {
 	s.updateHost(h, func(rec *musterv1.HostRecord) {
 		rec.Failures = slices.DeleteFunc(rec.Failures, func(f *musterv1.HostFailure) bool {
 			return f.World == w.rec.World && f.AtNs == atNs
@@ -176,7 +176,7 @@ func (s *State) withdrawFailure(h *host, w *world, atNs int64) {
 // failureSignature returns the HostFailure.signature of a cause: a hash of the program and of how
 // it has ended. The hash omits arguments and the digits of the description, in which the jobs of a
 // sweep differ. The signature is 0 if the program is not at fault, and then matches no other.
-func (s *State) signatureOf(w *world, cause *musterv1.Cause) uint64 {
+func (s *State) failureSignature(w *world, cause *musterv1.Cause) uint64 {
 	if !s.follows(cordonNeedsOwnFailures) || cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
 		return 0
 	}
@@ -213,7 +213,7 @@ const (
 func (s *State) noteTaskHosts(w *world, status musterv1.Status) {
 	r, _ := s.roleOf(w.rec)
 	isTask := r != nil && r.job.isArray()
-	if !isTask || !s.follows(arraysAvoidBadHosts) || isOfGPU(w.rec.FirstCause) {
+	if !isTask || !s.follows(arraysAvoidBadHosts) || isGPUAtFault(w.rec.FirstCause) {
 		return
 	}
 	h := s.pool.byName[w.rec.FirstCause.GetMachine()] // on which its trouble began

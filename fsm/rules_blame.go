@@ -49,7 +49,7 @@ import (
 //	    has crashed
 //	10  a GPU's fault arrives late    a failure of a rank, also   host        blameLateGPUFault
 //	                                  in a world that has ended
-//	11  the program has provoked the  a cause that lies in a GPU  program     expectFailure
+//	11  the program has provoked the  a cause that lies in a GPU  program     expectGPUFailure
 //	    fault of a GPU
 //
 //	The cause of a job
@@ -77,7 +77,7 @@ import (
 //     asked for its end. No correction revives a world or a job that has ended.
 //   - In rows 2 and 10, the program stays at fault if the GPU's fault is not fatal, or was
 //     provoked. The cause then only mentions the GPU. A GPU of a reserved host spares no restart.
-//   - Blame passes between worlds only in a job that shares the rules of worlds (sharingRole).
+//   - Blame passes between worlds only in a job that shares the rules of worlds (roleInWorldLikeJob).
 //     Rows 13 and 14 apply only during the job's episode, while its worlds end.
 //
 // Rules that end an attempt for reasons of their own store the cause with setFirstCause. Examples
@@ -103,20 +103,20 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 		return
 	}
 	fault := s.faultOf(w, rec, exit)
-	if fault == musterv1.Cause_FAULT_UNSPECIFIED && beginsEpisode && s.triesElsewhere(w, rec.rank, exit) {
+	if fault == musterv1.Cause_FAULT_UNSPECIFIED && beginsEpisode && s.mayTryOtherHost(w, rec.rank, exit) {
 		fault = musterv1.Cause_FAULT_HOST // the program is missing there, and another host may have it
 	}
-	s.cordonOffender(w) // the cause that is being replaced is final
+	s.cordonFailingHost(w) // the cause that is being replaced is final
 	cause := s.newCause(fault, text)
 	cause.Rank, cause.Machine, cause.Exit = rec.rank, rec.machine(), exit
 	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && s.countsAgainstHost(w, cause) {
-		s.noteFailure(h, w, cause)
+		s.noteHostFailure(h, w, cause)
 	}
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
-		keepCause(wrec, wrec.FirstCause)
+		addEarlierCause(wrec, wrec.FirstCause)
 		wrec.FirstCause = cause
 	})
-	s.blameGPU(w)
+	s.blameKnownGPUFault(w)
 }
 
 // faultOf decides whose fault it is that a rank has ended or is lost. The first case that applies
@@ -127,11 +127,11 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 		return musterv1.Cause_FAULT_REQUEST
 	case exit.GetLost() && !s.isLostTooOften(w, exit): // the host reports the fault as its own
 		return musterv1.Cause_FAULT_HOST
-	case rec.isHosted() && isLost(rec) && !rec.claimed: // the rank was lost with its host
+	case rec.isHosted() && isLost(rec) && !rec.programJoined: // the rank was lost with its host
 		return musterv1.Cause_FAULT_HOST
 	case s.missesPeers(w, exit): // another host could not start the ranks that this rank needs
 		return musterv1.Cause_FAULT_HOST
-	case w.isOfEpisode(rec) && len(Lacking(w.rec)) == 0:
+	case w.isOfPreviousEpisode(rec) && len(Lacking(w.rec)) == 0:
 		// An episode for a missing program is not counted and has no pause, so it excuses nothing.
 		return musterv1.Cause_FAULT_EARLIER
 	default:
@@ -142,8 +142,8 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 // If hosts have lost a program maxLosses times within lossWindowNs, the program itself is at fault.
 // For example, it may kill its keeper.
 const (
-	mostLosses = 10
-	lossesNs   = 600 * second
+	maxLosses    = 10
+	lossWindowNs = 600 * second
 )
 
 // isLostTooOften reports whether exit is the loss of a running program, and w has had too many such
@@ -153,7 +153,7 @@ func (s *State) isLostTooOften(w *world, exit *musterv1.Exit) bool {
 		return false
 	}
 	causes := slices.Clip(w.rec.EarlierCauses)
-	if r := s.sharingRole(w.rec); r != nil { // the worlds of a job may take turns at being lost
+	if r := s.roleInWorldLikeJob(w.rec); r != nil { // the worlds of a job may take turns at being lost
 		for _, failure := range r.job.rec.Failures {
 			if failure.World != w.rec.World {
 				causes = append(causes, failure.Cause)
@@ -162,11 +162,11 @@ func (s *State) isLostTooOften(w *world, exit *musterv1.Exit) bool {
 	}
 	losses := 0
 	for _, c := range causes {
-		if isLossOfRunningProgram(c.Exit) && s.core.ClockNs-c.AtNs < lossesNs {
+		if isLossOfRunningProgram(c.Exit) && s.core.ClockNs-c.AtNs < lossWindowNs {
 			losses++
 		}
 	}
-	return losses >= mostLosses
+	return losses >= maxLosses
 }
 
 // isLossOfRunningProgram reports whether a program ran and then failed, and its host reports the
@@ -181,7 +181,7 @@ func (s *State) countsAgainstHost(w *world, cause *musterv1.Cause) bool {
 	if cause.Fault == musterv1.Cause_FAULT_EARLIER || cause.Exit.GetOrdered() {
 		return false
 	}
-	return !s.missesPeers(w, cause.Exit) && !isMissing(cause)
+	return !s.missesPeers(w, cause.Exit) && !isMissingPath(cause)
 }
 
 // newCause returns a cause with the present time and number. It names no rank.
@@ -193,7 +193,7 @@ func (s *State) newCause(fault musterv1.Cause_Fault, text string) *musterv1.Caus
 }
 
 // setFirstCause replaces the first cause of w. It does not keep the old cause, and decides nothing.
-func (s *State) blame(w *world, cause *musterv1.Cause) {
+func (s *State) setFirstCause(w *world, cause *musterv1.Cause) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.FirstCause = cause })
 }
 
@@ -205,7 +205,7 @@ func endTrouble(rec *musterv1.WorldRecord, previous *musterv1.Condition) {
 	if cause == nil && previous.WasLive { // a world that was not Live before was only starting
 		cause = &musterv1.Cause{Text: previous.Reason, AtNs: previous.SinceNs, AtUnixMs: previous.SinceUnixMs}
 	}
-	keepCause(rec, cause)
+	addEarlierCause(rec, cause)
 }
 
 const (
@@ -217,7 +217,7 @@ const (
 
 // addEarlierCause appends a copy of cause to the earlier causes of rec, and drops the oldest if the
 // list is full. cause may be nil.
-func keepCause(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
+func addEarlierCause(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
 	if cause == nil {
 		return
 	}
@@ -231,22 +231,22 @@ func keepCause(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
 
 // blameKnownGPUFault corrects the new first cause of w if the fault of a GPU has preceded it
 // (row 2).
-func (s *State) blameGPU(w *world) {
+func (s *State) blameKnownGPUFault(w *world) {
 	old := w.rec.FirstCause
-	gpu := s.chargeable(w, s.expectedCause(w.rec))
-	corrected := explainedBy(old, gpu)
+	gpu := s.chargeableGPUCause(w, s.expectedGPUCause(w.rec))
+	corrected := explainedByGPU(old, gpu)
 	if corrected == old {
 		return
 	}
-	s.blame(w, corrected)
-	if isOfGPU(corrected) {
-		s.clearHost(w.rec, old)
+	s.setFirstCause(w, corrected)
+	if isGPUAtFault(corrected) {
+		s.withdrawBlameFromHost(w.rec, old)
 	}
 }
 
 // blamePeerWorld spares w a restart if another world of its job explains its failure (row 4). A
 // world without a restart policy has no restarts to spare, and keeps its cause.
-func (s *State) blamePeer(w *world) {
+func (s *State) blamePeerWorld(w *world) {
 	t := s.troubleOf(w.rec)
 	policy := w.rec.Spec.GetRestart()
 	if t.role == nil || policy == nil || !mayFollowPeer(t.cause, policy) {
@@ -256,8 +256,8 @@ func (s *State) blamePeer(w *world) {
 	if !isExplained {
 		return
 	}
-	s.clearHost(w.rec, t.cause)
-	s.blame(w, withPeerFault(t.cause))
+	s.withdrawBlameFromHost(w.rec, t.cause)
+	s.setFirstCause(w, withPeerFault(t.cause))
 }
 
 // mayFollowPeer reports whether a cause can be the result of a broken connection. It must be the
@@ -303,13 +303,13 @@ func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
 	old := w.rec.FirstCause
 	decidesAnew := s.isEpisodeDecidedByCause(w)
 	if oldHost := s.hostOf(w, old.Rank); oldHost != nil && oldHost != h {
-		s.withdrawFailure(oldHost, w, old.AtNs)
+		s.withdrawHostFailure(oldHost, w, old.AtNs)
 	}
 	if h != nil {
-		s.noteFailure(h, w, cause)
+		s.noteHostFailure(h, w, cause)
 	}
 	cause.AtNs, cause.AtUnixMs, cause.Number = old.AtNs, old.AtUnixMs, old.Number
-	s.blame(w, cause)
+	s.setFirstCause(w, cause)
 	if decidesAnew {
 		s.decideEpisodeAnew(w, cause.Text)
 	}
@@ -321,12 +321,12 @@ func (s *State) isEpisodeDecidedByCause(w *world) bool {
 	if w.rec.Stop == 0 || w.rec.EndAsked {
 		return false
 	}
-	return w.rec.End == nil || proto.Equal(w.rec.End, s.judge(w))
+	return w.rec.End == nil || proto.Equal(w.rec.End, s.afterFailure(w))
 }
 
 // decideEpisodeAnew lets w restart or fail by its corrected cause, when its ranks have ended.
 func (s *State) decideEpisodeAnew(w *world, reason string) {
-	end := s.judge(w)
+	end := s.afterFailure(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.End = end
 		if end != nil {
@@ -347,8 +347,8 @@ func (s *State) decideEpisodeAnew(w *world, reason string) {
 
 // blameLostHost blames h, a lost host of w, for the failures since its last report (row 5). It
 // corrects the cause of w, then the other worlds of its job, and then the job.
-func (s *State) blameHost(w *world, h *host, text string) {
-	isResult := func(c *musterv1.Cause) bool { return s.followsSilence(c, h) }
+func (s *State) blameLostHost(w *world, h *host, text string) {
+	isResult := func(c *musterv1.Cause) bool { return s.isFailureSinceLastReport(c, h) }
 	causeFor := func(w *world) *musterv1.Cause {
 		return &musterv1.Cause{
 			Rank: s.firstRankOn(w, h), Machine: h.name, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST,
@@ -357,7 +357,7 @@ func (s *State) blameHost(w *world, h *host, text string) {
 	if isResult(w.rec.FirstCause) {
 		s.correctCause(w, h, causeFor(w))
 	}
-	r := s.sharingRole(w.rec)
+	r := s.roleInWorldLikeJob(w.rec)
 	if r == nil {
 		return
 	}
@@ -368,19 +368,19 @@ func (s *State) blameHost(w *world, h *host, text string) {
 		if peer == w {
 			continue
 		}
-		s.refund(peer, isResult)
+		s.refundRestarts(peer, isResult)
 		if peer.rec.Stop != 0 && isResult(peer.rec.FirstCause) {
 			s.correctCause(peer, h, causeFor(peer))
 		}
 	}
 	if isResult(r.job.rec.FirstCause) {
-		s.blameJobOnHost(r, w.rec, causeFor(w))
+		s.blameHostForJob(r, w.rec, causeFor(w))
 	}
 }
 
 // isFailureSinceLastReport reports whether c is a failure of a program since the last report of h.
 // c may be nil.
-func (s *State) followsSilence(c *musterv1.Cause, h *host) bool {
+func (s *State) isFailureSinceLastReport(c *musterv1.Cause, h *host) bool {
 	return c != nil && c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.AtNs >= s.lastReport.at(h.slot)
 }
 
@@ -401,7 +401,7 @@ func (s *State) firstRankOn(w *world, h *host) uint32 {
 // witnessed is true if the host has reported the end, and false if the program has only vanished. A
 // witness reports the fault as its own only if it had asked the program to end before the episode
 // did.
-func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text string, witnessed bool) {
+func (s *State) blameHostShutdown(w *world, rec *record, exit *musterv1.Exit, text string, witnessed bool) {
 	h := s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
 	if !s.follows(shutdownTakesTheBlame) || h == nil || op == nil {
@@ -422,8 +422,8 @@ func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text strin
 	if old := w.rec.FirstCause; old.GetExit() != nil && old.Fault == musterv1.Cause_FAULT_UNSPECIFIED {
 		s.correctCause(w, h, cause)
 	}
-	if r := s.sharingRole(w.rec); r != nil && r.job.rec.FirstCause.GetExit() != nil {
-		s.blameJobOnHost(r, w.rec, proto.CloneOf(cause))
+	if r := s.roleInWorldLikeJob(w.rec); r != nil && r.job.rec.FirstCause.GetExit() != nil {
+		s.blameHostForJob(r, w.rec, proto.CloneOf(cause))
 	}
 }
 
@@ -432,7 +432,7 @@ func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text strin
 // code. Such a rank may also explain an exit in another world of the job (row 14).
 //
 // ordered is true if the host reports that the cluster had asked for this end.
-func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text string, ordered bool) {
+func (s *State) blameKilledRank(w *world, rec *record, exit *musterv1.Exit, text string, ordered bool) {
 	h := s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
 	if h == nil || op == nil {
@@ -446,7 +446,7 @@ func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text str
 		if exitCode(exit) != codeOfSIGKILL {
 			return // the program has obeyed, or has crashed while it ended
 		}
-		if s.core.ClockNs >= target.DueNs+s.timeoutOf(op, i, w) {
+		if s.core.ClockNs >= target.DueNs+s.targetTimeout(op, i, w) {
 			return // the host has killed the program because it did not end in time
 		}
 	}
@@ -458,7 +458,7 @@ func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text str
 	// that of the stop.
 	exitedByItself := !ordered && exitCode(exit) < signalCodeBase
 	if wasKilled(exit) || exitedByItself {
-		s.blameJobOnCrash(w, rec, exit, text)
+		s.blameLateCrashForJob(w, rec, exit, text)
 	}
 }
 
@@ -485,10 +485,10 @@ func isErrorExit(exit *musterv1.Exit) bool {
 // blameProgramThatRan keeps w from trying another host for a missing program, if the exit of
 // another rank shows that the program has run (row 8). Without a restart policy it must not run
 // again. The cause stays the same, but becomes the program's fault.
-func (s *State) blameProgram(w *world, rec *record, exit *musterv1.Exit) {
+func (s *State) blameProgramThatRan(w *world, rec *record, exit *musterv1.Exit) {
 	old := w.rec.FirstCause
 	h := s.hostOf(w, rec.rank)
-	if !isMissing(old) || h == nil || s.isRestarted(w.rec) {
+	if !isMissingPath(old) || h == nil || s.isRestarted(w.rec) {
 		return
 	}
 	hasRun := exit.Failure == ""
@@ -499,7 +499,7 @@ func (s *State) blameProgram(w *world, rec *record, exit *musterv1.Exit) {
 
 // blameLateCrash blames the crash of w for the exits that have overtaken it (row 9). It visits the
 // worlds of the job that need the role of w and have a restart policy, and spares their restarts.
-func (s *State) excuseDependents(w *world) {
+func (s *State) blameLateCrash(w *world) {
 	crash := s.troubleOf(w.rec)
 	if crash.role == nil {
 		return
@@ -510,7 +510,7 @@ func (s *State) excuseDependents(w *world) {
 		}
 		for _, peer := range r.worlds.Values() {
 			isResult := func(c *musterv1.Cause) bool { return crash.wasOvertakenBy(r, peer.rec.World, c) }
-			s.refund(peer, isResult)
+			s.refundRestarts(peer, isResult)
 			if peer.rec.Stop != 0 && isResult(peer.rec.FirstCause) {
 				s.correctCause(peer, nil, withPeerFault(peer.rec.FirstCause))
 			}
@@ -524,25 +524,25 @@ func (s *State) excuseDependents(w *world) {
 // blameLateGPUFault corrects the failures since sinceNs that the fault of a GPU explains (row 10).
 // generation names a living or ended world that has used the GPU. It corrects the earlier causes of
 // that world, then its first cause, and then its job.
-func (s *State) blameGPULate(generation uint64, gpu *musterv1.Cause, sinceNs int64) {
+func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceNs int64) {
 	w := s.byGeneration[generation]         // nil if the world has ended
 	rec := s.recordOfGeneration(generation) // stays as it was before the corrections
 	if w != nil {
-		gpu = proto.CloneOf(s.chargeable(w, gpu))
+		gpu = proto.CloneOf(s.chargeableGPUCause(w, gpu))
 		gpu.Rank = s.firstRankOn(w, s.pool.byName[gpu.Machine])
 	}
-	firstNumber := s.firstExplained(rec, gpu)
+	firstNumber := s.firstNumberExplained(rec, gpu)
 	isResult := func(c *musterv1.Cause) bool {
 		// If a cause names a GPU's fault already, the driver's log has explained it in time. Another Xid
 		// changes it only while it is the first cause of the living world.
 		isPresentCause := w != nil && c == rec.FirstCause
-		if c.GetGpu() != nil && !isVerdict(gpu.Gpu) && !isPresentCause {
+		if c.GetGpu() != nil && !isDriverDiagnosis(gpu.Gpu) && !isPresentCause {
 			return false
 		}
 		isRecent := c.GetAtNs() >= sinceNs && c.GetNumber() >= firstNumber
-		return isRecent && explainedBy(c, gpu) != c && s.mayDependOnGPU(rec, c, gpu)
+		return isRecent && explainedByGPU(c, gpu) != c && s.mayDependOnGPU(rec, c, gpu)
 	}
-	refunds := isOfGPU(gpu) && !s.isOfKeptGPU(gpu)
+	refunds := isGPUAtFault(gpu) && !s.isReservedGPUAtFault(gpu)
 
 	for i, c := range rec.EarlierCauses {
 		if isResult(c) {
@@ -552,13 +552,13 @@ func (s *State) blameGPULate(generation uint64, gpu *musterv1.Cause, sinceNs int
 	if isResult(rec.FirstCause) {
 		s.explainFirstCause(w, rec, gpu)
 	}
-	r := s.sharingRole(rec)
+	r := s.roleInWorldLikeJob(rec)
 	if r == nil || !refunds || r.job.hasEnded() {
 		return
 	}
-	s.refundJob(r.job, gpu, isResult)
+	s.refundJobRestarts(r.job, gpu, isResult)
 	if c := r.job.rec.FirstCause; isResult(c) {
-		s.blameJobOnHost(r, rec, explainedBy(c, gpu))
+		s.blameHostForJob(r, rec, explainedByGPU(c, gpu))
 	}
 }
 
@@ -578,12 +578,12 @@ func (s *State) recordOfGeneration(generation uint64) *musterv1.WorldRecord {
 // A fault without an Xid comes from a poll, which may lag behind many crashes. An Xid comes from
 // the driver's log, which does not lag. So it explains only the latest crash of a world and of its
 // job.
-func (s *State) firstExplained(rec *musterv1.WorldRecord, gpu *musterv1.Cause) uint64 {
+func (s *State) firstNumberExplained(rec *musterv1.WorldRecord, gpu *musterv1.Cause) uint64 {
 	if gpu.Gpu.Xid == 0 {
 		return 0
 	}
 	var ofJob []*musterv1.Cause
-	if r := s.sharingRole(rec); r != nil {
+	if r := s.roleInWorldLikeJob(rec); r != nil {
 		for _, failure := range r.job.rec.Failures {
 			ofJob = append(ofJob, failure.Cause)
 		}
@@ -601,7 +601,7 @@ func (s *State) numberAfterOlderCrashes(
 ) uint64 {
 	var afterOlder, latest uint64
 	for _, c := range causes {
-		isCrash := mayFollowPeer(c, nil) || isOfGPU(c)
+		isCrash := mayFollowPeer(c, nil) || isGPUAtFault(c)
 		if isCrash && s.mayDependOnGPU(rec, c, gpu) && c.Number > latest {
 			afterOlder = latest + 1
 			latest = c.Number
@@ -621,17 +621,17 @@ func (s *State) mayDependOnGPU(rec *musterv1.WorldRecord, c, gpu *musterv1.Cause
 // ended.
 func (s *State) explainEarlierCause(w *world, rec *musterv1.WorldRecord, i int, gpu *musterv1.Cause, refunds bool) {
 	old := rec.EarlierCauses[i]
-	corrected := explainedBy(old, gpu)
-	s.updateRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
+	corrected := explainedByGPU(old, gpu)
+	s.updateWorldRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
 		rec.EarlierCauses[i] = corrected
 		if refunds && !isInheritedCause(rec, old) {
-			uncount(&rec.Restarts, &rec.Counted)
+			uncountLastRestart(&rec.Restarts, &rec.Counted)
 		}
-		rec.Condition = reworded(rec.Condition, old, corrected)
+		rec.Condition = withCorrectedReason(rec.Condition, old, corrected)
 	})
 	if refunds {
-		s.clearHost(rec, old)
-		s.cutPause(w)
+		s.withdrawBlameFromHost(rec, old)
+		s.endPauseNow(w)
 	}
 }
 
@@ -639,24 +639,24 @@ func (s *State) explainEarlierCause(w *world, rec *musterv1.WorldRecord, i int, 
 // ended (w is nil), or if the program stays at fault, it only rewrites the cause and the reasons.
 func (s *State) explainFirstCause(w *world, rec *musterv1.WorldRecord, gpu *musterv1.Cause) {
 	old := rec.FirstCause
-	corrected := explainedBy(old, gpu)
-	if isOfGPU(gpu) {
-		s.clearHost(rec, old)
+	corrected := explainedByGPU(old, gpu)
+	if isGPUAtFault(gpu) {
+		s.withdrawBlameFromHost(rec, old)
 	}
-	if w != nil && isOfGPU(gpu) {
+	if w != nil && isGPUAtFault(gpu) {
 		s.correctCause(w, nil, corrected)
 		return
 	}
-	s.updateRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
+	s.updateWorldRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
 		rec.FirstCause = corrected
-		rec.End = reworded(rec.End, old, corrected)
-		rec.Condition = reworded(rec.Condition, old, corrected)
+		rec.End = withCorrectedReason(rec.End, old, corrected)
+		rec.Condition = withCorrectedReason(rec.Condition, old, corrected)
 	})
 }
 
 // withCorrectedReason returns a copy of a condition whose reason quotes the corrected cause instead
 // of the old cause. The condition may be nil.
-func reworded(condition *musterv1.Condition, old, corrected *musterv1.Cause) *musterv1.Condition {
+func withCorrectedReason(condition *musterv1.Condition, old, corrected *musterv1.Cause) *musterv1.Condition {
 	condition = proto.CloneOf(condition)
 	if condition != nil && !strings.Contains(condition.Reason, corrected.Text) {
 		condition.Reason = clip(strings.Replace(condition.Reason, old.Text, corrected.Text, 1))
@@ -666,7 +666,7 @@ func reworded(condition *musterv1.Condition, old, corrected *musterv1.Cause) *mu
 
 // noteGPUsLeftInTrouble records w as the last user of the GPUs of a place that it gives up, if it
 // does so in trouble. A fault of those GPUs that arrives late then still finds the world.
-func (s *State) noteLeaver(w *world, p *musterv1.PlaceRecord, h *host) {
+func (s *State) noteGPUsLeftInTrouble(w *world, p *musterv1.PlaceRecord, h *host) {
 	if len(h.rec.Gpus) == 0 || len(p.Devices) == 0 {
 		return
 	}
@@ -696,7 +696,7 @@ type trouble struct {
 // troubleOf returns the present trouble of a world. Its role is nil unless the world belongs to a
 // job that shares the rules of worlds.
 func (s *State) troubleOf(w *musterv1.WorldRecord) trouble {
-	return trouble{s.sharingRole(w), w, w.FirstCause}
+	return trouble{s.roleInWorldLikeJob(w), w, w.FirstCause}
 }
 
 // String returns the reason that a job stores for the trouble.
@@ -787,7 +787,7 @@ func (s *State) troubleBefore(t trouble, policy *musterv1.RestartPolicy) trouble
 		return t
 	}
 	first := t
-	needed := t.role.upstream(0)
+	needed := t.role.addNeededRoles(0)
 	attemptNumber := max(t.world.Created, t.world.AttemptNumber)
 	consider := func(other trouble) {
 		isOfAttempt := other.cause.GetNumber() > attemptNumber && other.cause.AtNs >= t.world.AttemptSinceNs
@@ -800,7 +800,7 @@ func (s *State) troubleBefore(t trouble, policy *musterv1.RestartPolicy) trouble
 	}
 	j := t.role.job
 	var ended map[*role]map[uint32]*musterv1.WorldRecord
-	if slices.ContainsFunc(j.roles, func(r *role) bool { return r.tally.lost() > 0 }) {
+	if slices.ContainsFunc(j.roles, func(r *role) bool { return r.tally.failedOrStopped() > 0 }) {
 		ended = s.endedReplicas(j) // only if needed, since it visits all ended worlds
 	}
 	for _, r := range j.roles {
@@ -827,7 +827,7 @@ const aftermathNs = 600 * second
 func (t trouble) canExplain(failure trouble, needed uint64) bool {
 	isNeeded := needed&t.role.setBit() != 0
 	switch fault := t.cause.Fault; {
-	case isMissing(t.cause), fault == musterv1.Cause_FAULT_PEER, fault == musterv1.Cause_FAULT_TIME_LIMIT:
+	case isMissingPath(t.cause), fault == musterv1.Cause_FAULT_PEER, fault == musterv1.Cause_FAULT_TIME_LIMIT:
 		return false
 	case fault == musterv1.Cause_FAULT_HOST, fault == musterv1.Cause_FAULT_PREEMPTION:
 		return isNeeded || failure.cause.AtNs-t.cause.AtNs <= aftermathNs
@@ -837,13 +837,13 @@ func (t trouble) canExplain(failure trouble, needed uint64) bool {
 }
 
 // needs reports whether r waits for another role, directly or through further roles.
-func (r *role) needs(other *role) bool { return r.upstream(0)&other.setBit() != 0 }
+func (r *role) needs(other *role) bool { return r.addNeededRoles(0)&other.setBit() != 0 }
 
 // addNeededRoles returns a set of roles with all those added that r needs.
-func (r *role) upstream(set uint64) uint64 {
+func (r *role) addNeededRoles(set uint64) uint64 {
 	for _, after := range r.spec().After {
 		if other := r.job.role(after.Role); set&other.setBit() == 0 {
-			set = other.upstream(set | other.setBit())
+			set = other.addNeededRoles(set | other.setBit())
 		}
 	}
 	return set
@@ -895,7 +895,7 @@ func (t trouble) wasOvertakenBy(r *role, worldName string, c *musterv1.Cause) bo
 // blameHostForJob is correctCause for a job whose worlds are ending (row 13). The new cause lies in
 // a host of w, which is a world of role r. The next worlds get no pause, and a job that was failing
 // restarts instead if it survives the fault of a host.
-func (s *State) blameJobOnHost(r *role, w *musterv1.WorldRecord, cause *musterv1.Cause) {
+func (s *State) blameHostForJob(r *role, w *musterv1.WorldRecord, cause *musterv1.Cause) {
 	j := r.job
 	old := j.rec.FirstCause
 	if j.rec.Episode == nil || old.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
@@ -923,8 +923,8 @@ func (s *State) blameJobOnHost(r *role, w *musterv1.WorldRecord, cause *musterv1
 // blameLateCrashForJob corrects the cause of a job whose worlds are ending (row 14). A rank of w
 // has crashed before it was asked to end. If the job's cause has only overtaken that crash, the
 // crash decides anew whether the job restarts, and the role of w pays.
-func (s *State) blameJobOnCrash(w *world, rec *record, exit *musterv1.Exit, text string) {
-	r := s.sharingRole(w.rec)
+func (s *State) blameLateCrashForJob(w *world, rec *record, exit *musterv1.Exit, text string) {
+	r := s.roleInWorldLikeJob(w.rec)
 	if r == nil || r.job.rec.Episode == nil {
 		return
 	}
@@ -951,15 +951,15 @@ func (s *State) blameJobOnCrash(w *world, rec *record, exit *musterv1.Exit, text
 	}
 
 	s.withdrawFailureOfWorld(j.rec.FailedWorld, j.rec.FirstCause)
-	s.noteFailure(s.hostOf(w, rec.rank), w, cause)
-	s.blame(w, cause)
+	s.noteHostFailure(s.hostOf(w, rec.rank), w, cause)
+	s.setFirstCause(w, cause)
 	s.updateJob(j, func(rec *musterv1.JobRecord) { // undo the first decision
 		rec.End = nil
 		if j.isRestarting() {
 			rec.Restarts--
 		}
 	})
-	s.judgeTrouble(crash, crash, policy, crash.String())
+	s.restartOrFailJob(crash, crash, policy, crash.String())
 }
 
 // Refunds. When the evidence arrives, a failure may already have used a restart, begun a pause, and
@@ -967,7 +967,7 @@ func (s *State) blameJobOnCrash(w *world, rec *record, exit *musterv1.Exit, text
 
 // refundRestarts returns the restarts that w has used for failures that began elsewhere in its job
 // (row 15). isResult selects those failures among the earlier causes of w.
-func (s *State) refund(w *world, isResult func(*musterv1.Cause) bool) {
+func (s *State) refundRestarts(w *world, isResult func(*musterv1.Cause) bool) {
 	for i, c := range w.rec.EarlierCauses {
 		if w.rec.Restarts == 0 || !isResult(c) {
 			continue
@@ -975,10 +975,10 @@ func (s *State) refund(w *world, isResult func(*musterv1.Cause) bool) {
 		if isInheritedCause(w.rec, c) || !mayFollowPeer(c, nil) {
 			continue
 		}
-		s.clearHost(w.rec, c)
+		s.withdrawBlameFromHost(w.rec, c)
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.EarlierCauses[i].Fault = musterv1.Cause_FAULT_PEER
-			uncount(&rec.Restarts, &rec.Counted)
+			uncountLastRestart(&rec.Restarts, &rec.Counted)
 		})
 	}
 }
@@ -989,7 +989,7 @@ func isInheritedCause(w *musterv1.WorldRecord, c *musterv1.Cause) bool { return 
 
 // refundJobRestarts returns the restarts that a job has used for the fault of a GPU (row 17). It
 // then corrects the job's living worlds, and ends the pause that those restarts have given them.
-func (s *State) refundJob(j *job, gpu *musterv1.Cause, isResult func(*musterv1.Cause) bool) {
+func (s *State) refundJobRestarts(j *job, gpu *musterv1.Cause, isResult func(*musterv1.Cause) bool) {
 	jobWasCharged := false
 	for i, failure := range j.rec.Failures {
 		failedWorld := s.latestRecord(failure.World)
@@ -997,29 +997,29 @@ func (s *State) refundJob(j *job, gpu *musterv1.Cause, isResult func(*musterv1.C
 			continue
 		}
 		jobWasCharged = true
-		r := s.sharingRole(failedWorld)
+		r := s.roleInWorldLikeJob(failedWorld)
 		roleHasPast := r != nil && r.job == j && r.progress().Past != nil
 		s.updateJob(j, func(rec *musterv1.JobRecord) {
-			rec.Failures[i].Cause = explainedBy(failure.Cause, gpu)
+			rec.Failures[i].Cause = explainedByGPU(failure.Cause, gpu)
 			if roleHasPast {
 				past := rec.Roles[r.index].Past
-				uncount(&past.Restarts, &past.Counted)
+				uncountLastRestart(&past.Restarts, &past.Counted)
 			}
 		})
 	}
 	for _, peer := range j.worlds() {
-		s.refund(peer, isResult)
+		s.refundRestarts(peer, isResult)
 		if peer.rec.Stop != 0 && isResult(peer.rec.FirstCause) {
-			s.correctCause(peer, nil, explainedBy(peer.rec.FirstCause, gpu))
+			s.correctCause(peer, nil, explainedByGPU(peer.rec.FirstCause, gpu))
 		}
 		if jobWasCharged {
-			s.cutPause(peer)
+			s.endPauseNow(peer)
 		}
 	}
 }
 
 // uncountLastRestart takes back the last restart that a world or a role has counted, if it has any.
-func uncount(restarts *uint32, counted *[]*musterv1.CountedRestart) {
+func uncountLastRestart(restarts *uint32, counted *[]*musterv1.CountedRestart) {
 	if *restarts > 0 {
 		*restarts--
 	}
@@ -1029,7 +1029,7 @@ func uncount(restarts *uint32, counted *[]*musterv1.CountedRestart) {
 }
 
 // endPauseNow lets the pause of w end at the present time, if it has one. w may be nil.
-func (s *State) cutPause(w *world) {
+func (s *State) endPauseNow(w *world) {
 	if w != nil && w.rec.PausedUntilNs > s.core.ClockNs {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.PausedUntilNs = nonZero(s.core.ClockNs) })
 		s.armTimer(TimerPause, w.rec)
@@ -1038,7 +1038,7 @@ func (s *State) cutPause(w *world) {
 
 // withdrawBlameFromHost removes a failure of w's program from the list of the host on which it
 // happened, since the trouble began elsewhere. It ignores causes that are not the program's fault.
-func (s *State) clearHost(w *musterv1.WorldRecord, c *musterv1.Cause) {
+func (s *State) withdrawBlameFromHost(w *musterv1.WorldRecord, c *musterv1.Cause) {
 	s.withdrawFailureOfWorld(w.World, c)
 }
 

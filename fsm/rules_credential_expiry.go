@@ -55,13 +55,13 @@ func dateAfter(unixMs, ns int64) int64 {
 }
 
 // isValidIdentity reports whether an identity exists, and is neither revoked nor expired.
-func (s *State) isValid(rec *musterv1.AccessRecord) bool {
-	return s.lasts(rec) && !s.isOverdue(rec)
+func (s *State) isValidIdentity(rec *musterv1.AccessRecord) bool {
+	return s.isValidByClusterTime(rec) && !s.isOverdue(rec)
 }
 
 // isValidByClusterTime reports whether an identity exists, and has not ended for good. Its date may
 // have passed.
-func (s *State) lasts(rec *musterv1.AccessRecord) bool {
+func (s *State) isValidByClusterTime(rec *musterv1.AccessRecord) bool {
 	if rec == nil || rec.RevokedBy != "" {
 		return false
 	}
@@ -104,7 +104,7 @@ func (s *State) dateCredentials(nowUnixMs int64) {
 	date := func(untilNs int64) int64 { return dateAfter(nowUnixMs, untilNs-s.core.ClockNs) }
 	for _, rec := range s.access.byName.Values() {
 		hasDeadline := rec.UntilNs != 0 || rec.Invitation != nil
-		if !s.lasts(rec) || !hasDeadline {
+		if !s.isValidByClusterTime(rec) || !hasDeadline {
 			continue
 		}
 		s.updateAccess(rec, func(rec *musterv1.AccessRecord) {
@@ -127,22 +127,22 @@ func (s *State) dateCredentials(nowUnixMs int64) {
 
 // lostHostText returns why a host no longer responds. observed describes the silence or the failed
 // connection. If the host's credential has ended, the text names that too, or instead.
-func (s *State) blameRefusal(h *host, observed string) string {
+func (s *State) lostHostText(h *host, observed string) string {
 	if !s.follows(lostHostNamesRefusal) {
-		return s.blameExpiry(h, observed)
+		return s.lostHostTextOfExpiry(h, observed)
 	}
-	why := s.whyRefused(h)
+	why := s.whyHostIsRefused(h)
 	if why == "" {
 		return observed
 	}
 	owner := s.access.get(h.rec.Owner)
 	// A living host may be late once, so it counts as silent after two intervals.
 	silentNs := s.lastReport.at(h.slot) + 2*s.hostRecord(h).timeouts.GetReportIntervalNs()
-	wasSilentBeforeExpiry := !s.isValid(owner) && silentNs < s.core.ClockNs+s.timeLeft(owner)
+	wasSilentBeforeExpiry := !s.isValidIdentity(owner) && silentNs < s.core.ClockNs+s.timeLeft(owner)
 	switch {
 	case wasSilentBeforeExpiry:
 		return observed
-	case s.lasts(owner): // the end of the session is not known, so the machine may have failed too
+	case s.isValidByClusterTime(owner): // the end of the session is not known, so the machine may have failed too
 		return observed + ", and " + why
 	}
 	return why
@@ -150,13 +150,13 @@ func (s *State) blameRefusal(h *host, observed string) string {
 
 // lostHostTextOfExpiry is lostHostText under earlier rules. Version 2 knows only the expiry of an
 // identity, and names it even if the host had died before. Version 1 names no credential.
-func (s *State) blameExpiry(h *host, observed string) string {
+func (s *State) lostHostTextOfExpiry(h *host, observed string) string {
 	owner := s.access.get(h.rec.Owner)
-	if !s.follows(lostHostNamesExpiry) || owner == nil || s.isValid(owner) {
+	if !s.follows(lostHostNamesExpiry) || owner == nil || s.isValidIdentity(owner) {
 		return observed
 	}
 	expired := "the access of " + groupOf(owner.Name) + " has expired"
-	if s.lasts(owner) { // the session was still accepted, so the machine may have failed too
+	if s.isValidByClusterTime(owner) { // the session was still accepted, so the machine may have failed too
 		return observed + ", and " + expired
 	}
 	return expired
@@ -164,14 +164,14 @@ func (s *State) blameExpiry(h *host, observed string) string {
 
 // whyHostIsRefused returns why the credential with which a host has joined no longer lets it join.
 // The text is empty if the credential still works, or if the host has no identity.
-func (s *State) whyRefused(h *host) string {
+func (s *State) whyHostIsRefused(h *host) string {
 	owner := s.access.get(h.rec.Owner)
 	if owner == nil {
 		return ""
 	}
 	name := groupOf(h.rec.Owner)
 	switch {
-	case !s.isValid(owner), owner.Credential == nil: // nil: a new invitation has dropped the expired token
+	case !s.isValidIdentity(owner), owner.Credential == nil: // nil: a new invitation has dropped the expired token
 		return "the access of " + name + " has expired"
 	case owner.Grant.Role != roleHost && owner.Grant.Role != roleOperator:
 		return name + " no longer has the role host"
@@ -216,8 +216,8 @@ func (s *State) permitOpenBrowser(r Rights, q *musterv1.OpenBrowserRequest) *mus
 	shown := s.browserOf(r.caller)
 	switch {
 	case shown == nil:
-		hasCredential := !r.is(musterv1.Caller_KIND_UNSPECIFIED)
-		return r.need(r.has(roleReader) && hasCredential, "use the console", roleReader)
+		hasCredential := !r.isKind(musterv1.Caller_KIND_UNSPECIFIED)
+		return r.permitIf(r.hasRole(roleReader) && hasCredential, "use the console", roleReader)
 	case shown.Ticket && !q.GetTicket():
 		return nil
 	}

@@ -71,12 +71,12 @@ func (s *State) drainsItself(r Rights, h *host, q *musterv1.ScheduleHostRequest)
 	}
 	if !r.Single { // a credential that several hosts share does not prove which of them calls
 		for _, other := range unsorted(nil, s.pool.hosts) {
-			if other != h && r.owns(other) {
+			if other != h && r.ownsHost(other) {
 				return false
 			}
 		}
 	}
-	return r.owns(h)
+	return r.ownsHost(h)
 }
 
 // changeHostScheduling gives h the state that a request asks for, at once. A request that repeats
@@ -92,7 +92,7 @@ func (s *State) changeHostScheduling(h *host, q *musterv1.ScheduleHostRequest) *
 	case musterv1.Scheduling_STATE_UNSPECIFIED:
 		s.hostOpened(h)
 	case musterv1.Scheduling_STATE_DRAINING:
-		answer.Operation, answer.Worlds = s.drain(h, q.GetReason(), q.GetProcTimeoutNs())
+		answer.Operation, answer.Worlds = s.drainHost(h, q.GetReason(), q.GetProcTimeoutNs())
 	}
 	s.settle()
 	answer.Scheduling = h.rec.Scheduling
@@ -107,7 +107,7 @@ func (s *State) hostOpened(h *host) {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Failures = nil })
 	}
 	hasLeft := s.hostRecord(h).health == musterv1.Health_HEALTH_STOPPED
-	if hasLeft && !slices.ContainsFunc(h.rec.Gpus, isBarred) {
+	if hasLeft && !slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) {
 		s.removeHost(h, "is forgotten")
 	}
 }
@@ -123,10 +123,10 @@ func (s *State) putScheduling(h *host, next *musterv1.Scheduling) {
 	reason := next.Reason
 	next.Reason = clip(reason)
 	next.SinceNs, next.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling = next })
-	s.offer(h)
-	s.forgetLater(h)
+	s.offerRoom(h)
+	s.armForgetHost(h)
 	s.reviewMoves(h)
 
 	text := SchedulingName(next.State)
@@ -156,9 +156,9 @@ func SchedulingName(state musterv1.Scheduling_State) string {
 // operation and the names of its worlds, or 0 and nil if there are none. A world that is stopping
 // already stays in its own operation, which the drain may shorten. graceNs is the time for each
 // program to end. If it is 0, each world has its own.
-func (s *State) drain(h *host, reason string, graceNs int64) (operation uint64, names []string) {
-	s.vacateIdle(h)
-	s.grantGrace(h, graceNs)
+func (s *State) drainHost(h *host, reason string, graceNs int64) (operation uint64, names []string) {
+	s.vacateEndedPlaces(h)
+	s.setDrainGrace(h, graceNs)
 	var endings []ending
 	for i, p := range h.places {
 		if i > 0 && h.places[i-1].World == p.World { // the places of a world are adjacent
@@ -170,7 +170,7 @@ func (s *State) drain(h *host, reason string, graceNs int64) (operation uint64, 
 			continue
 		}
 		names = append(names, p.World)
-		endings = append(endings, s.leave(w, h, reason))
+		endings = append(endings, s.blameDrain(w, h, reason))
 	}
 	if len(endings) == 0 {
 		return 0, nil
@@ -181,20 +181,20 @@ func (s *State) drain(h *host, reason string, graceNs int64) (operation uint64, 
 
 // vacateEndedPlaces takes from h the places in which all programs have ended, so that a drain does
 // not stop their worlds. A world that is stopping keeps its places.
-func (s *State) vacateIdle(h *host) {
+func (s *State) vacateEndedPlaces(h *host) {
 	if !s.follows(drainVacatesIdlePlaces) {
 		return
 	}
 	for _, p := range slices.Clone(h.places) {
-		if w := s.worlds[p.World]; w.rec.Stop == 0 && s.hasEnded(w, p) {
-			s.vacate(w, p)
-			s.wait(w)
+		if w := s.worlds[p.World]; w.rec.Stop == 0 && s.placeHasEnded(w, p) {
+			s.vacatePlace(w, p)
+			s.updateWaiting(w)
 		}
 	}
 }
 
 // placeHasEnded reports whether the programs of all ranks of a place have ended.
-func (s *State) hasEnded(w *world, p *musterv1.PlaceRecord) bool {
+func (s *State) placeHasEnded(w *world, p *musterv1.PlaceRecord) bool {
 	from, to := RanksOf(w.rec, p.Place)
 	for rank := from; rank < to; rank++ {
 		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() != musterv1.Assignment_STATE_ENDED {
@@ -206,18 +206,18 @@ func (s *State) hasEnded(w *world, p *musterv1.PlaceRecord) bool {
 
 // setDrainGrace stores when the grace of a drain ends, if the drain has one. The stored time counts
 // from the start of the drain, which is earlier than a repeated request.
-func (s *State) grantGrace(h *host, graceNs int64) {
+func (s *State) setDrainGrace(h *host, graceNs int64) {
 	if graceNs == 0 || !s.follows(BoundsHolding) {
 		return
 	}
-	endNs := s.allowedGrace(graceNs + s.core.ClockNs - h.rec.Scheduling.SinceNs)
+	endNs := s.allowedDrainGrace(graceNs + s.core.ClockNs - h.rec.Scheduling.SinceNs)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.GraceNs = min(endNs, maxClock) })
 }
 
 // allowedDrainGrace cuts the grace of a drain to max-grace if the caller is a host or belongs to a
 // team. The worlds on the caller's host may occupy other hosts, too. Any other caller, such as an
 // administrator, may ask for any grace.
-func (s *State) allowedGrace(graceNs int64) int64 {
+func (s *State) allowedDrainGrace(graceNs int64) int64 {
 	maxGrace := s.strayGrace() // 0 if there is no bound
 	r := s.entry.rights
 	isBounded := !r.covers("") || r.Role == roleHost
@@ -230,14 +230,14 @@ func (s *State) allowedGrace(graceNs int64) int64 {
 // blameDrain makes the drain of h the first cause of w, and returns how w leaves the host. A world
 // with a restart policy starts its ranks again on other hosts, and any other world is Stopped. The
 // caller begins the stop operation.
-func (s *State) leave(w *world, h *host, why string) ending {
+func (s *State) blameDrain(w *world, h *host, why string) ending {
 	reason := fmt.Sprintf("host %s is drained", h.name)
 	if why != "" {
 		reason += ": " + why
 	}
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_HOST, reason))
+	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_HOST, reason))
 	if w.rec.Spec.GetRestart() == nil {
-		return ending{world: w, end: stopped(reason)}
+		return ending{world: w, end: stoppedCondition(reason)}
 	}
 	return ending{world: w, restarting: s.ranksToRenew(w)}
 }
@@ -261,10 +261,10 @@ func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Ou
 			Reason:       q.Reason,
 			Caller:       s.entry.caller,
 			DrainByNs:    q.ByNs,
-			DrainGraceNs: s.allowedGrace(q.ProcTimeoutNs),
+			DrainGraceNs: s.allowedDrainGrace(q.ProcTimeoutNs),
 		})
 		s.armDrain(h)
-		s.vacateIdle(h)
+		s.vacateEndedPlaces(h)
 	}
 	s.settle()
 	answer := &musterv1.ScheduleHostResponse{
@@ -295,7 +295,7 @@ func (s *State) drainIn(h *host) time.Duration {
 // armDrain arms the timer for the planned drain of h, if it has one.
 func (s *State) armDrain(h *host) {
 	if at, ok := h.drainAt(); ok {
-		s.timer(Timer{AtNs: at, Kind: TimerDrain, ID: uint64(h.rec.Number)})
+		s.reportTimer(Timer{AtNs: at, Kind: TimerDrain, ID: uint64(h.rec.Number)})
 	}
 }
 
@@ -308,7 +308,7 @@ func (s *State) beginDueDrains(numbers []uint32) {
 		h := s.hostAt(number)
 		plan := h.rec.Scheduling
 		s.setScheduling(h, musterv1.Scheduling_STATE_DRAINING, plan.Reason, plan.Caller)
-		s.drain(h, plan.Reason, plan.DrainGraceNs)
+		s.drainHost(h, plan.Reason, plan.DrainGraceNs)
 	}
 }
 
@@ -357,7 +357,7 @@ func (s *State) settleMove(w *world) {
 		s.setMove(w, deadline, notice) // only the deadline may have changed
 	default:
 		s.setMove(w, deadline, now) // the notice is renewed, so that one save causes one move
-		leaving := s.leave(w, h, h.rec.Scheduling.Reason)
+		leaving := s.blameDrain(w, h, h.rec.Scheduling.Reason)
 		s.beginStop([]ending{leaving}, false, h.rec.Scheduling.DrainGraceNs, w.rec.FirstCause.Text)
 	}
 }
@@ -369,7 +369,7 @@ func (s *State) nextDrained(w *world) (next *host, atNs int64) {
 		h := s.hostAt(p.Host)
 		at, isPlanned := h.drainAt()
 		isEarliest := next == nil || at < atNs
-		if isPlanned && isEarliest && !s.hasEnded(w, p) {
+		if isPlanned && isEarliest && !s.placeHasEnded(w, p) {
 			next, atNs = h, nonZero(at)
 		}
 		return true

@@ -43,39 +43,39 @@ func (s *State) settleSize(w *world) {
 	}
 	s.worldChanged(w) // The scheduler must see it: the world may grow to any host reserved for it.
 	switch {
-	case len(w.vacant) > 0 && w.hasOrdered():
+	case len(w.vacant) > 0 && w.hasSpawnOrders():
 		// The ranks that run already have the size, and would wait for the missing ones.
 		s.restartForResize(w, musterv1.Cause_FAULT_HOST, "a host has gone before it started its ranks")
 	case w.places.Len() == 0 && Size(w.rec.Spec) > e.MinProcs && s.mayResize(w):
 		s.resize(w, e.MinProcs)
-		s.wait(w)
+		s.updateWaiting(w)
 	}
 	s.settleGrowth(w)
 }
 
 // restartForResize stops all ranks of w, so that its next attempt can have another size.
 func (s *State) restartForResize(w *world, fault musterv1.Cause_Fault, why string) {
-	s.blame(w, s.newCause(fault, why))
+	s.setFirstCause(w, s.newCause(fault, why))
 	s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, why)
 }
 
 // hasSpawnOrders reports whether a host has got an order in the present attempt of w, and with it
 // the size. The address of the master is stored with the first order.
-func (w *world) hasOrdered() bool { return w.rec.MasterAddress != "" }
+func (w *world) hasSpawnOrders() bool { return w.rec.MasterAddress != "" }
 
 // mayResize reports whether w is elastic, and no rank depends on its size.
 func (s *State) mayResize(w *world) bool {
 	if w.rec.Spec.GetElastic() == nil || w.rec.Stop != 0 {
 		return false
 	}
-	return !w.hasOrdered() && s.mayStartAnew(w)
+	return !w.hasSpawnOrders() && s.mayStartAnew(w)
 }
 
 // sizeAfterPlace returns the size that w has after a Place. The size only changes if the Place
 // divides the ranks anew, into a number of places that the world may have.
-func (s *State) sizeWith(w *world, p *musterv1.Place) uint32 {
+func (s *State) sizeAfterPlace(w *world, p *musterv1.Place) uint32 {
 	size := uint64(len(p.FirstRanks)) * uint64(w.rec.Spec.GetProcsPerHost())
-	if p.Anew && s.mayResize(w) && isInRange(w.rec.Spec, size) {
+	if p.Anew && s.mayResize(w) && isElasticSize(w.rec.Spec, size) {
 		return uint32(size)
 	}
 	return Size(w.rec.Spec)
@@ -89,11 +89,11 @@ func (s *State) resize(w *world, size uint32) {
 		return
 	}
 	for _, slot := range w.members.from(size) {
-		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+		s.sendVerdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 		s.dropMember(w, slot)
 	}
 	if size < before {
-		s.dateRemoval(w)
+		s.noteMemberRemoval(w)
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Shape = shapeOf(size) })
 	text := fmt.Sprintf("attempt %d has %s instead of %d", w.rec.Attempt, plural(size, "rank"), before)
@@ -155,7 +155,7 @@ func (s *State) checkGrow(w *world, g *musterv1.Grow) error {
 	// The further places must pass the checks of a Place, in a pool that no world leaves.
 	further := &musterv1.Place{Number: g.Number, Hosts: g.Hosts}
 	sizes := slices.Repeat([]int{int(w.rec.Spec.ProcsPerHost)}, len(g.Hosts))
-	presentPool := &balance{more: s.freedBy(nil), held: s.holdingOf(w.rec.Team)}
+	presentPool := &planBalance{extraRoom: s.freedBy(nil), allocation: s.holdingOf(w.rec.Team)}
 	_, err := s.checkHostsOf(w, further, sizes, presentPool)
 	return err
 }
@@ -169,7 +169,7 @@ func MayGrow(w *musterv1.WorldRecord) bool {
 // fitsGrowth reports whether the range of an elastic world allows one more place on each of hosts.
 func fitsGrowth(spec *musterv1.WorldSpec, hosts []uint32) bool {
 	size := uint64(Size(spec)) + uint64(len(hosts))*uint64(spec.ProcsPerHost)
-	return len(hosts) > 0 && len(hosts) <= MaxClaimed && isInRange(spec, size)
+	return len(hosts) > 0 && len(hosts) <= MaxClaimed && isElasticSize(spec, size)
 }
 
 // growsTo returns the size that a world would have with its growth; 0 if it has no growth.
@@ -249,7 +249,7 @@ func (*State) growthDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 
 // markGrowthOverdue acts at the growthDeadline. settleGrowth then ends the attempt, unless the
 // first save is in progress.
-func (s *State) growUnsaved(w *world) {
+func (s *State) markGrowthOverdue(w *world) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth.Overdue = true })
 	s.touch(w)
 }
@@ -290,13 +290,13 @@ func (s *State) takeGrowth(w *world) {
 	for i := range p.Hosts {
 		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
 	}
-	poolWithoutWorld := &balance{
-		more: s.freedBy([]*world{w}),
-		held: s.holdingOf(w.rec.Team).With(w.rec, w.held.Times(-1)),
+	poolWithoutWorld := &planBalance{
+		extraRoom:  s.freedBy([]*world{w}),
+		allocation: s.holdingOf(w.rec.Team).With(w.rec, w.allocation.Times(-1)),
 	}
 	hosts, err := s.checkPlace(w, p, poolWithoutWorld)
 	if err == nil && len(hosts) >= int(PlacesOf(w.rec)) {
-		s.place(w, p, hosts)
+		s.placeWorld(w, p, hosts)
 	}
 }
 
@@ -313,7 +313,7 @@ func minSize(spec *musterv1.WorldSpec) uint32 {
 }
 
 // isElasticSize reports whether an elastic world with a valid spec can have a size.
-func isInRange(spec *musterv1.WorldSpec, size uint64) bool {
+func isElasticSize(spec *musterv1.WorldSpec, size uint64) bool {
 	withinRange := size >= uint64(spec.Elastic.MinProcs) && size <= uint64(spec.Elastic.MaxProcs)
 	return withinRange && size%uint64(spec.ProcsPerHost) == 0
 }
@@ -335,7 +335,7 @@ func (w *world) canDoWithout(h *host) bool {
 // withElasticShape replaces the shape in the request for an elastic world. The new shape is that of
 // the living world w, which may be nil, or else the minimum. So a repeated request is equal to the
 // stored spec, whatever size the world has.
-func withSize(w *world, u *musterv1.UpsertWorldRequest) *musterv1.UpsertWorldRequest {
+func withElasticShape(w *world, u *musterv1.UpsertWorldRequest) *musterv1.UpsertWorldRequest {
 	e := u.GetSpec().GetElastic()
 	if e == nil || checkElastic(u.Spec) != nil { // checkSpec refuses an invalid range later.
 		return u
@@ -354,7 +354,7 @@ func withSize(w *world, u *musterv1.UpsertWorldRequest) *musterv1.UpsertWorldReq
 func shapeOf(size uint32) *musterv1.Shape { return &musterv1.Shape{Dims: []uint32{size}} }
 
 // spareBytesForShape returns how many bytes a spec may gain when the size of its world changes.
-func roomForShape(spec *musterv1.WorldSpec) int {
+func spareBytesForShape(spec *musterv1.WorldSpec) int {
 	if spec.GetElastic() == nil {
 		return 0
 	}

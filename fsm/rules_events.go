@@ -30,11 +30,11 @@ import (
 // Script: shared_events.txt.
 
 // emit gives an event a number and the time, truncates its text, and stores it.
-func (s *State) emit(e *musterv1.Event) { s.emitOf(e, true) }
+func (s *State) emit(e *musterv1.Event) { s.emitEvent(e, true) }
 
 // emitEvent is emit for any world. worldHasRing is false if the event's world has no record, and so
 // no ring for its events.
-func (s *State) emitOf(e *musterv1.Event, worldHasRing bool) {
+func (s *State) emitEvent(e *musterv1.Event, worldHasRing bool) {
 	s.emitGathered()
 	e.Number = s.draw()
 	s.storeEvent(e, worldHasRing)
@@ -47,7 +47,7 @@ func (s *State) emitWorld(w *world, kind musterv1.Event_Kind, text string) {
 
 // emitMember emits an event about one member of w.
 func (s *State) emitMember(w *world, kind musterv1.Event_Kind, rec *record, text string) {
-	e, _ := eventOf(w.rec, kind, rec)
+	e, _ := eventOfMembers(w.rec, kind, rec)
 	e.Text = text
 	s.emit(e)
 }
@@ -65,24 +65,24 @@ func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
 	e := &musterv1.Event{
 		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team,
 		Text: "world " + rec.World + " " + what,
-		Drop: s.dropOf(rec),
+		Drop: s.describeWorldDrop(rec),
 		Job:  rec.Replica.GetJob(),
 	}
-	s.emitOf(e, false)
+	s.emitEvent(e, false)
 }
 
 // Events that ranks share.
 
 // gathering is an open event, which more ranks of its world can join.
 type gathering struct {
-	common  change
+	common  rankChange
 	world   *world
 	number  uint64 // the number that the last rank has drawn
 	members []*record
 }
 
 // rankChange is what the ranks of a shared event have in common.
-type change struct {
+type rankChange struct {
 	kind          musterv1.Event_Kind
 	health        musterv1.Health
 	exit          exitKey
@@ -91,8 +91,8 @@ type change struct {
 
 // gatherEvent adds a rank to the open event of its world, or opens an event. The text of the event
 // names the machines of its ranks between before and after.
-func (s *State) gather(w *world, kind musterv1.Event_Kind, rec *record, before, after string) {
-	c := change{kind: kind, health: rec.health, exit: exitKeyOf(rec.extras().exit), before: before, after: after}
+func (s *State) gatherEvent(w *world, kind musterv1.Event_Kind, rec *record, before, after string) {
+	c := rankChange{kind: kind, health: rec.health, exit: exitKeyOf(rec.extras().exit), before: before, after: after}
 	if w.gathering != nil && !w.gathering.accepts(c, rec) {
 		s.emitGathered()
 	}
@@ -106,7 +106,7 @@ func (s *State) gather(w *world, kind musterv1.Event_Kind, rec *record, before, 
 
 // accepts reports whether a rank with the change c may join the event. Failed ranks share an event
 // only if they are on the same machine.
-func (g *gathering) accepts(c change, rec *record) bool {
+func (g *gathering) accepts(c rankChange, rec *record) bool {
 	if g.common != c {
 		return false
 	}
@@ -120,7 +120,7 @@ func (s *State) emitGathered() {
 	slices.SortFunc(open, func(a, b *gathering) int { return cmp.Compare(a.number, b.number) })
 	for _, g := range open {
 		g.world.gathering = nil
-		e, machines := eventOf(g.world.rec, g.common.kind, g.members...)
+		e, machines := eventOfMembers(g.world.rec, g.common.kind, g.members...)
 		e.Number = g.number
 		e.Text = g.common.before + printNames(machines) + g.common.after
 		s.storeEvent(e, true)
@@ -142,7 +142,7 @@ func sharesEvents(c *musterv1.Command) bool {
 // eventOfMembers returns an event without a text about members that have the same health and exit.
 // It also returns their machines, sorted. The event names a machine or an incarnation only if there
 // is just one.
-func eventOf(
+func eventOfMembers(
 	w *musterv1.WorldRecord, kind musterv1.Event_Kind, members ...*record,
 ) (e *musterv1.Event, machines []string) {
 	ranks := make([]uint32, len(members))

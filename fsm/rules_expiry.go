@@ -94,10 +94,10 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 	if present.role() == musterv1.Role_ROLE_HOST {
 		return s.loseHostAndRanks(slot, present, health, cause)
 	}
-	s.verdict(present.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
+	s.sendVerdict(present.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
 	w := s.worlds[present.world()]
 	text := fmt.Sprintf("rank %d on %s: %s", present.rank, present.machine(), cause)
-	rec := s.loseProc(w, slot, present, health, cause, text)
+	rec := s.loseWorker(w, slot, present, health, cause, text)
 	outcome := "expired"
 	if health == musterv1.Health_HEALTH_CONNECTION_FAILURE {
 		outcome = "could not be reached"
@@ -109,18 +109,18 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 // loseHostAndRanks is loseMember for a host.
 func (s *State) loseHostAndRanks(slot Slot, present *record, health musterv1.Health, cause string) []*record {
 	h := s.hostAt(present.rank)
-	cause = s.blameRefusal(h, cause) // the cluster may have refused the credential of the agent
+	cause = s.lostHostText(h, cause) // the cluster may have refused the credential of the agent
 
 	// A lost host offers no room, so the indexes of the pool change with its record.
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	rec := present.clone()
 	rec.setHealth(health, cause)
 	s.replaceMember(s.pool.members, slot, rec)
-	s.offer(h)
+	s.offerRoom(h)
 
-	s.verdict(rec.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
+	s.sendVerdict(rec.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
 	s.hostTargetsDone(h, true)
-	s.forgetLater(h)
+	s.armForgetHost(h)
 
 	lost := []*record{rec}
 	text := fmt.Sprintf("host %s was lost: %s", h.name, cause)
@@ -129,18 +129,18 @@ func (s *State) loseHostAndRanks(slot Slot, present *record, health musterv1.Hea
 		if !rank.isHosted() {
 			continue
 		}
-		if rank.claimed {
+		if rank.programJoined {
 			if isLost(rank) { // the program was lost before its host
-				s.replaceMember(w, rankSlot, s.returned(rank))
+				s.replaceMember(w, rankSlot, s.handedBackToHost(rank))
 			}
 		} else if rank.isAlive() || s.awaitsStart(rank) {
-			lost = append(lost, s.loseProc(w, rankSlot, rank, health, "its host was lost: "+cause, text))
+			lost = append(lost, s.loseWorker(w, rankSlot, rank, health, "its host was lost: "+cause, text))
 		}
 	}
 	for _, p := range slices.Clone(h.places) {
 		w := s.worlds[p.World]
-		s.blameHost(w, h, text)
-		s.takeBack(w, p)
+		s.blameLostHost(w, h, text)
+		s.takeBackPlace(w, p)
 	}
 	return lost
 }
@@ -154,11 +154,11 @@ func (s *State) awaitsStart(rec *record) bool {
 
 // loseWorker stores a worker as lost, and returns its new record. The record gets cause. If the
 // loss begins the trouble of w, the first cause of w gets text.
-func (s *State) loseProc(w *world, slot Slot, present *record, health musterv1.Health, cause, text string) *record {
+func (s *State) loseWorker(w *world, slot Slot, present *record, health musterv1.Health, cause, text string) *record {
 	rec := present.clone()
 	host := s.hostRecord(s.hostOf(w, rec.rank))
-	if rec.claimed && !host.isAlive() { // the host was lost before the program
-		rec = s.returned(rec)
+	if rec.programJoined && !host.isAlive() { // the host was lost before the program
+		rec = s.handedBackToHost(rec)
 	}
 	rec.setHealth(health, clip(cause))
 	s.replaceMember(w, slot, rec)
@@ -193,8 +193,8 @@ func (s *State) areLostAlike(a, b *record) bool {
 // managed it.
 func (s *State) emitLostAlike(kind musterv1.Event_Kind, what string, lost []*record) {
 	first := lost[0]
-	w := s.home(first.seat())
-	e, machines := eventOf(w.rec, kind, lost...)
+	w := s.worldOrPool(first.seat())
+	e, machines := eventOfMembers(w.rec, kind, lost...)
 	var text string
 	if first.role() == musterv1.Role_ROLE_HOST {
 		text = fmt.Sprintf("host %s %s: %s", printNames(machines), what, first.cause())
@@ -207,15 +207,15 @@ func (s *State) emitLostAlike(kind musterv1.Event_Kind, what string, lost []*rec
 	}
 	e.Text = text
 	s.emit(e)
-	s.because(w, text)
+	s.noteUnhealthyReason(w, text)
 	for _, rec := range lost {
-		s.managerLost(rec, "has "+what)
+		s.stopSystemIfManager(rec, "has "+what)
 	}
 }
 
 // stopSystemIfManager stops the system if rec, which is lost or has failed, has managed it. The
 // argument what describes the fate of rec, such as "has expired".
-func (s *State) managerLost(rec *record, what string) {
+func (s *State) stopSystemIfManager(rec *record, what string) {
 	if rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM && s.core.Phase == musterv1.Phase_PHASE_RUNNING {
 		s.stopEverything(0, fmt.Sprintf("%s, which manages the system, %s", rec.seat(), what))
 	}

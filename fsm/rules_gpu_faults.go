@@ -38,7 +38,7 @@ import (
 // The stories in gpu_test.go show these rules. They have no script in testdata.
 
 // observedGPUFault is a new fault of a GPU, with its host and its times on the cluster clock.
-type gpuTrouble struct {
+type observedGPUFault struct {
 	host    *host
 	fault   *musterv1.GPUFault
 	seenNs  int64 // when the agent saw the fault
@@ -46,25 +46,25 @@ type gpuTrouble struct {
 }
 
 // applyNewGPUFault applies a fault of a GPU that had none, by the table at the top of this file.
-func (s *State) gpuFailed(observed gpuTrouble, boot string) {
+func (s *State) applyNewGPUFault(observed observedGPUFault, boot string) {
 	h, f := observed.host, observed.fault
 	places := s.placesOnGPU(h, f.Device)
 	users := s.usersOfFailedGPU(observed, places)
-	isFatal := s.classOf(f) >= needsReset
+	isFatal := s.classOfGPUFault(f) >= needsReset
 	isFatalInPool := isFatal && !h.isReserved()
 
 	// Decide whose fault it is.
 	var provokers []uint64 // by generation
 	if isFatalInPool {
 		for _, generation := range users {
-			hasProvoked := s.strike(s.recordOfGeneration(generation), observed)
+			hasProvoked := s.recordIncident(s.recordOfGeneration(generation), observed)
 			if hasProvoked {
 				provokers = append(provokers, generation)
 			}
 		}
 	}
 	isProvoked := len(provokers) > 0
-	mayBeUnusable := !isProvoked || isVerdict(f)
+	mayBeUnusable := !isProvoked || isDriverDiagnosis(f)
 	goesOut := isFatalInPool && mayBeUnusable
 	cause := s.gpuCause(h, f)
 	if !isFatal || isProvoked {
@@ -73,7 +73,7 @@ func (s *State) gpuFailed(observed gpuTrouble, boot string) {
 
 	// Explain the failures that have happened, and those that will follow.
 	for _, generation := range users {
-		s.blameGPULate(generation, cause, observed.sinceNs)
+		s.blameLateGPUFault(generation, cause, observed.sinceNs)
 	}
 	for _, p := range places {
 		w := s.worlds[p.World]
@@ -81,24 +81,24 @@ func (s *State) gpuFailed(observed gpuTrouble, boot string) {
 		if s.mayRunPlace(w, p) && concernsAttempt {
 			ownCause := proto.CloneOf(cause)
 			ownCause.Rank, _ = RanksOf(w.rec, p.Place)
-			s.expectFailure(w, ownCause, slices.Contains(provokers, w.rec.Generation))
+			s.expectGPUFailure(w, ownCause, slices.Contains(provokers, w.rec.Generation))
 		}
 	}
 
 	if !goesOut {
 		return
 	}
-	s.takeOut(h, f, boot)
+	s.takeGPUOut(h, f, boot)
 	for _, generation := range provokers {
 		if rec := s.recordOfGeneration(generation); rec != nil {
-			s.endCulprit(rec, cause)
+			s.failProvokingWorld(rec, cause)
 		}
 	}
 }
 
 // usersOfFailedGPU returns the generations of the worlds that a fault may have hit. These are the
 // worlds of the places on the GPU, and a world that has just given the GPU up in trouble.
-func (s *State) usersOfFailedGPU(observed gpuTrouble, places []*musterv1.PlaceRecord) []uint64 {
+func (s *State) usersOfFailedGPU(observed observedGPUFault, places []*musterv1.PlaceRecord) []uint64 {
 	var generations []uint64
 	for _, p := range places {
 		generations = append(generations, s.worlds[p.World].rec.Generation)
@@ -123,44 +123,44 @@ func (s *State) usersOfFailedGPU(observed gpuTrouble, places []*musterv1.PlaceRe
 
 const (
 	// incidentsToBlameProgram is the number of incidents that show a fault to be provoked.
-	strikesToConvict = 3
+	incidentsToBlameProgram = 3
 	// wideIncidentsToBlameProgram is that number for incidents that each hit several GPUs.
 	wideIncidentsToBlameProgram = 2
 	// incidentWindowNs is how long a fault counts.
-	strikesNs = day
+	incidentWindowNs = day
 	// incidentWindowGPUs is the size of a world, in GPUs, for which that window is meant. A larger
 	// world meets real faults sooner, so its window shrinks in proportion.
-	strikesGPUs = 256
+	incidentWindowGPUs = 256
 	// maxIncidentFaults bounds the faults that a job or world lists.
-	maxStrikes = 16
+	maxIncidentFaults = 16
 )
 
 // recordIncident counts a fatal fault against a world or its job, and reports whether the program
 // has provoked it. If that holds for an Xid, the GPUs return that the same Xid has taken out.
-func (s *State) strike(w *musterv1.WorldRecord, observed gpuTrouble) (provoked bool) {
+func (s *State) recordIncident(w *musterv1.WorldRecord, observed observedGPUFault) (provoked bool) {
 	h, f := observed.host, observed.fault
 	if f.Kind == musterv1.GPUNews_KIND_SWITCH {
 		return false
 	}
 	g := h.gpu(f.Device)
-	if isVerdict(f) && g.GetReturnedNs() != 0 && s.mayRelapse(g) {
+	if isDriverDiagnosis(f) && g.GetReturnedNs() != 0 && s.hasFailedRecently(g) {
 		return false // An operator may have returned a GPU that was still broken.
 	}
 
-	faults := s.withFault(s.strikesOf(w), w, observed)
+	faults := s.addIncidentFault(s.recentIncidentFaults(w), w, observed)
 	if r, _ := s.roleOf(w); r != nil {
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.GpuStrikes = faults })
 	} else {
-		s.updateRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.GpuStrikes = faults })
+		s.updateWorldRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.GpuStrikes = faults })
 	}
 
-	if isVerdict(f) {
+	if isDriverDiagnosis(f) {
 		// Any provoked fault of this GPU decides: the diagnosis itself, or an Xid that has preceded it.
 		return slices.ContainsFunc(faults, func(listed *musterv1.GPUFault) bool {
-			return listed.Host == h.name && listed.Device == f.Device && convicting(faults, listed) != nil
+			return listed.Host == h.name && listed.Device == f.Device && provokedFaults(faults, listed) != nil
 		})
 	}
-	provokedXids := convicting(faults, f)
+	provokedXids := provokedFaults(faults, f)
 	for _, xid := range provokedXids {
 		s.returnGPUOfProvokedXid(xid)
 	}
@@ -169,13 +169,13 @@ func (s *State) strike(w *musterv1.WorldRecord, observed gpuTrouble) (provoked b
 
 // recentIncidentFaults returns a copy of the faults that still count against a world, or against
 // its job if it has one.
-func (s *State) strikesOf(w *musterv1.WorldRecord) []*musterv1.GPUFault {
+func (s *State) recentIncidentFaults(w *musterv1.WorldRecord) []*musterv1.GPUFault {
 	faults := w.GpuStrikes
 	if r, _ := s.roleOf(w); r != nil {
 		faults = r.job.rec.GpuStrikes
 	}
 	_, gpus := sizeOfSpec(w.Spec)
-	windowNs := strikesNs / int64(max(gpus/strikesGPUs, 1))
+	windowNs := incidentWindowNs / int64(max(gpus/incidentWindowGPUs, 1))
 	hasExpired := func(f *musterv1.GPUFault) bool { return s.core.ClockNs-f.AtNs > windowNs }
 	return slices.DeleteFunc(slices.Clone(faults), hasExpired)
 }
@@ -183,15 +183,15 @@ func (s *State) strikesOf(w *musterv1.WorldRecord) []*musterv1.GPUFault {
 // addIncidentFault adds a new fault of w to a list, which it may change in place. The fault joins
 // the present incident of its host, or else begins another. If a GPU fails alike again, the new
 // fault replaces the old one in its incident. So one broken GPU never makes several incidents.
-func (s *State) withFault(
-	faults []*musterv1.GPUFault, w *musterv1.WorldRecord, observed gpuTrouble,
+func (s *State) addIncidentFault(
+	faults []*musterv1.GPUFault, w *musterv1.WorldRecord, observed observedGPUFault,
 ) []*musterv1.GPUFault {
 	f := proto.CloneOf(observed.fault)
 	f.Host = observed.host.name
 	sinceNs := s.incidentSinceNs(w, observed)
 	setIncidentID(f, unusedIncidentID(faults, f.AtUnixMs))
 	for i, old := range faults {
-		if old.Host != f.Host || !areAlike(old, f) {
+		if old.Host != f.Host || !areAlikeFaults(old, f) {
 			continue
 		}
 		if old.Device == f.Device {
@@ -202,20 +202,20 @@ func (s *State) withFault(
 			setIncidentID(f, incidentID(old))
 		}
 	}
-	kept := faults[max(0, len(faults)-maxStrikes+1):]
+	kept := faults[max(0, len(faults)-maxIncidentFaults+1):]
 	return append(kept, f)
 }
 
 // incidentSinceNs returns the time after which an earlier fault of the same host belongs to the
 // same incident as a new fault of w.
-func (s *State) incidentSinceNs(w *musterv1.WorldRecord, observed gpuTrouble) int64 {
+func (s *State) incidentSinceNs(w *musterv1.WorldRecord, observed observedGPUFault) int64 {
 	isOwn := func(p *musterv1.PlaceRecord) bool { return p.World == w.World }
 	if w.Ended == 0 && !slices.ContainsFunc(s.placesOnGPU(observed.host, observed.fault.Device), isOwn) {
 		return observed.sinceNs // The attempt that had the GPU is over.
 	}
 	if r, _ := s.roleOf(w); r != nil && r.job.isArray() {
 		// Tasks share no attempt, so only faults within a few seconds belong together.
-		return max(w.AttemptSinceNs, observed.fault.AtNs-lateGPUNs)
+		return max(w.AttemptSinceNs, observed.fault.AtNs-lateGPUFaultNs)
 	}
 	return w.AttemptSinceNs
 }
@@ -239,11 +239,11 @@ func unusedIncidentID(faults []*musterv1.GPUFault, nowUnixMs int64) int64 {
 
 // areAlikeFaults reports whether two faults are the same Xid, or the same diagnosis from any
 // source.
-func areAlike(a, b *musterv1.GPUFault) bool {
+func areAlikeFaults(a, b *musterv1.GPUFault) bool {
 	if a.Kind != b.Kind {
 		return false
 	}
-	return isVerdict(a) || a.Xid == b.Xid
+	return isDriverDiagnosis(a) || a.Xid == b.Xid
 }
 
 // provokedFaults returns the listed faults that are like f, if they form enough incidents to blame
@@ -251,8 +251,8 @@ func areAlike(a, b *musterv1.GPUFault) bool {
 //
 // Two incidents suffice if each hit several GPUs, since a large job may not fit a third time. That
 // excludes the diagnoses that all GPUs of a broken host get: all but the request for a reset.
-func convicting(faults []*musterv1.GPUFault, f *musterv1.GPUFault) []*musterv1.GPUFault {
-	differs := func(listed *musterv1.GPUFault) bool { return !areAlike(listed, f) }
+func provokedFaults(faults []*musterv1.GPUFault, f *musterv1.GPUFault) []*musterv1.GPUFault {
+	differs := func(listed *musterv1.GPUFault) bool { return !areAlikeFaults(listed, f) }
 	alike := slices.DeleteFunc(slices.Clone(faults), differs)
 	gpusByIncident := map[int64]int{}
 	wideIncidents := 0
@@ -262,9 +262,9 @@ func convicting(faults []*musterv1.GPUFault, f *musterv1.GPUFault) []*musterv1.G
 			wideIncidents++
 		}
 	}
-	mayShowBrokenHost := isVerdict(f) && f.Kind != musterv1.GPUNews_KIND_NEEDS_RESET
+	mayShowBrokenHost := isDriverDiagnosis(f) && f.Kind != musterv1.GPUNews_KIND_NEEDS_RESET
 	switch {
-	case len(gpusByIncident) >= strikesToConvict:
+	case len(gpusByIncident) >= incidentsToBlameProgram:
 		return alike
 	case wideIncidents >= wideIncidentsToBlameProgram && !mayShowBrokenHost:
 		return alike
@@ -281,7 +281,7 @@ func (s *State) returnGPUOfProvokedXid(xid *musterv1.GPUFault) {
 		return
 	}
 	g := h.gpu(xid.Device)
-	isOutForXid := g.GetOut() != nil && areAlike(g.Out, xid) && g.Out.AtNs == xid.AtNs
+	isOutForXid := g.GetOut() != nil && areAlikeFaults(g.Out, xid) && g.Out.AtNs == xid.AtNs
 	if isOutForXid && !g.NeedsOperator {
 		s.updateGPU(h, xid.Device, func(g *musterv1.GPUState) {
 			g.Out = nil
@@ -292,7 +292,7 @@ func (s *State) returnGPUOfProvokedXid(xid *musterv1.GPUFault) {
 
 // failProvokingWorld ends a world that has provoked a diagnosis, or its whole job. Each further
 // attempt or task would cost another GPU. The world may have ended already.
-func (s *State) endCulprit(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
+func (s *State) failProvokingWorld(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
 	end := failed("it has left several GPUs unusable: " + cause.Text)
 	w := s.byGeneration[rec.Generation]
 	r, _ := s.roleOf(rec)
@@ -300,7 +300,7 @@ func (s *State) endCulprit(rec *musterv1.WorldRecord, cause *musterv1.Cause) {
 	case r != nil && !r.job.hasEnded():
 		s.stopJob(r.job, end, 0)
 	case w != nil && w.rec.Stop != 0:
-		s.endInstead(w, end)
+		s.endInsteadOfRestart(w, end)
 	case w != nil:
 		s.beginStop(endAll([]*world{w}, end), false, 0, end.Reason)
 	}
@@ -317,14 +317,14 @@ func (s *State) gpuCause(h *host, f *musterv1.GPUFault) *musterv1.Cause {
 }
 
 // isGPUAtFault reports whether a cause blames a GPU, and not the program. c may be nil.
-func isOfGPU(c *musterv1.Cause) bool {
+func isGPUAtFault(c *musterv1.Cause) bool {
 	return c.GetGpu() != nil && c.Fault == musterv1.Cause_FAULT_HOST
 }
 
 // isReservedGPUAtFault reports whether a cause blames a GPU of a reserved host. The next attempt
 // would get that GPU again. c may be nil.
-func (s *State) isOfKeptGPU(c *musterv1.Cause) bool {
-	if !isOfGPU(c) {
+func (s *State) isReservedGPUAtFault(c *musterv1.Cause) bool {
+	if !isGPUAtFault(c) {
 		return false
 	}
 	h := s.pool.byName[c.Machine]
@@ -334,14 +334,14 @@ func (s *State) isOfKeptGPU(c *musterv1.Cause) bool {
 // expectGPUFailure stores the fault of a GPU on which w runs, as the cause of its next failure. It
 // begins the episode if the fault is provoked or is fatal on a reserved host, and w restarts after
 // failures. For a GPU that goes out, restartForFailedGPU does so when w is settled.
-func (s *State) expectFailure(w *world, cause *musterv1.Cause, provoked bool) {
+func (s *State) expectGPUFailure(w *world, cause *musterv1.Cause, provoked bool) {
 	if provoked {
 		cause.Text += "; this job has had that on several GPUs, so it counts as its own fault"
 	}
 
 	// The first fault remains the cause, unless a fatal one changes who is at fault.
-	known := s.expectedCause(w.rec)
-	isFatal := provoked || isOfGPU(cause)
+	known := s.expectedGPUCause(w.rec)
+	isFatal := provoked || isGPUAtFault(cause)
 	shiftsBlame := known != nil && isFatal && known.Fault != cause.Fault
 	if known == nil || shiftsBlame {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = cause })
@@ -349,31 +349,31 @@ func (s *State) expectFailure(w *world, cause *musterv1.Cause, provoked bool) {
 	}
 
 	// A diagnosis may be old, and concern a GPU that a world without a number of GPUs never uses.
-	mayBeIrrelevant := isVerdict(cause.Gpu) && !namesGPUs(w.rec.Spec)
-	mayHang := s.isOfKeptGPU(cause) && !mayBeIrrelevant
+	mayBeIrrelevant := isDriverDiagnosis(cause.Gpu) && !namesGPUs(w.rec.Spec)
+	mayHang := s.isReservedGPUAtFault(cause) && !mayBeIrrelevant
 	endsAttempt := provoked || mayHang
 	s.touch(w)
 	switch {
-	case provoked && isOfGPU(w.rec.FirstCause):
+	case provoked && isGPUAtFault(w.rec.FirstCause):
 		// The present trouble was blamed on a GPU, but the program is at fault after all.
 		s.correctCause(w, nil, proto.CloneOf(cause))
 	case endsAttempt && w.rec.Stop == 0 && s.isRestarted(w.rec):
-		s.blame(w, s.chargeable(w, cause))
+		s.setFirstCause(w, s.chargeableGPUCause(w, cause))
 		s.beginEpisode(w, false)
 	}
 }
 
 // expectedGPUCause returns the fault of a GPU that would explain a failure of a world at present;
 // nil if there is none.
-func (s *State) expectedCause(w *musterv1.WorldRecord) *musterv1.Cause {
+func (s *State) expectedGPUCause(w *musterv1.WorldRecord) *musterv1.Cause {
 	c := w.GpuCause
 	isOfThisAttempt := c.GetNumber() > w.AttemptNumber
 	switch {
-	case isOfThisAttempt && isOfGPU(c):
+	case isOfThisAttempt && isGPUAtFault(c):
 		return c
 	case isOfThisAttempt && s.core.ClockNs-c.AtNs <= aftermathNs:
 		return c // A fault of the program explains only a failure that follows soon.
-	case s.isOfKeptGPU(c) && w.Step <= w.EarlierStep:
+	case s.isReservedGPUAtFault(c) && w.Step <= w.EarlierStep:
 		return c // The world still has that GPU, and has got no further than earlier attempts.
 	default:
 		return nil
@@ -384,8 +384,8 @@ func (s *State) expectedCause(w *musterv1.WorldRecord) *musterv1.Cause {
 //
 // A world on a reserved host gets the same GPU again, so its restarts must not be free. The fault
 // therefore counts as the program's while w has restarts left. The last failure blames the GPU.
-func (s *State) chargeable(w *world, gpu *musterv1.Cause) *musterv1.Cause {
-	if !s.isOfKeptGPU(gpu) || !s.isRestarted(w.rec) {
+func (s *State) chargeableGPUCause(w *world, gpu *musterv1.Cause) *musterv1.Cause {
+	if !s.isReservedGPUAtFault(gpu) || !s.isRestarted(w.rec) {
 		return gpu
 	}
 	policy := w.rec.Spec.GetRestart() // nil if only its job restarts w
@@ -402,11 +402,11 @@ const GPUCauseSeparator = ", and "
 
 // explainedByGPU returns a copy of the cause c as the result of gpu, the fault of a GPU. If that
 // fault cannot explain c, it returns c itself, so callers compare the pointers. Both may be nil.
-func explainedBy(c, gpu *musterv1.Cause) *musterv1.Cause {
+func explainedByGPU(c, gpu *musterv1.Cause) *musterv1.Cause {
 	if gpu == nil || !mayFollowPeer(c, nil) {
 		return c
 	}
-	isProgramAtFault := !isOfGPU(gpu)
+	isProgramAtFault := !isGPUAtFault(gpu)
 	if isProgramAtFault && c.Gpu != nil {
 		return c // The text names a fault already.
 	}
@@ -428,7 +428,7 @@ func explainedBy(c, gpu *musterv1.Cause) *musterv1.Cause {
 
 // restartForFailedGPU begins an episode if ranks of w run on a GPU that is out for a fault, and w
 // restarts after failures.
-func (s *State) leaveFailedGPU(w *world) {
+func (s *State) restartForFailedGPU(w *world) {
 	if w.rec.GpuCause == nil || w.rec.Stop != 0 || !s.isRestarted(w.rec) {
 		return
 	}
@@ -437,15 +437,15 @@ func (s *State) leaveFailedGPU(w *world) {
 		if f == nil || !s.mayRunPlace(w, p) {
 			continue
 		}
-		if !isOfGPU(w.rec.FirstCause) {
+		if !isGPUAtFault(w.rec.FirstCause) {
 			cause := s.gpuCause(s.hostAt(p.Host), f)
 			cause.Rank, _ = RanksOf(w.rec, p.Place)
-			s.blame(w, cause)
+			s.setFirstCause(w, cause)
 		}
 		s.beginEpisode(w, false)
 		return
 	}
-	if s.expectedCause(w.rec) == nil {
+	if s.expectedGPUCause(w.rec) == nil {
 		// Forget the fault, so that later commands do not visit the places of w.
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = nil })
 	}
@@ -467,9 +467,9 @@ func (s *State) failedGPU(p *musterv1.PlaceRecord) *musterv1.GPUFault {
 type gpuClass int
 
 const (
-	unknownXid    gpuClass = iota // leads only to events
-	harmlessXid                   // is ignored
-	ofApplication                 // is an error of the program, and leaves the GPU usable
+	unknownXid     gpuClass = iota // leads only to events
+	harmlessXid                    // is ignored
+	applicationXid                 // is an error of the program, and leaves the GPU usable
 	needsReset
 	needsReboot
 	needsRepair // only an operator returns the GPU
@@ -477,7 +477,7 @@ const (
 
 // classOfGPUFault returns the class of a fault. The setting xid-classes overrides the built-in
 // class of an Xid, but not that of any other fault.
-func (s *State) classOf(f *musterv1.GPUFault) gpuClass {
+func (s *State) classOfGPUFault(f *musterv1.GPUFault) gpuClass {
 	overrides, _ := parseXidClasses(s.core.Settings.GetXidClasses()) // checked when it was set
 	if class, ok := overrides[f.Xid]; ok && f.Kind == musterv1.GPUNews_KIND_XID {
 		return class
@@ -487,7 +487,7 @@ func (s *State) classOf(f *musterv1.GPUFault) gpuClass {
 
 // isDriverDiagnosis reports whether a fault is the driver's statement that the GPU is unusable,
 // whatever has caused that.
-func isVerdict(f *musterv1.GPUFault) bool {
+func isDriverDiagnosis(f *musterv1.GPUFault) bool {
 	return f.Kind != musterv1.GPUNews_KIND_XID && f.Kind != musterv1.GPUNews_KIND_SWITCH
 }
 
@@ -529,7 +529,7 @@ func builtInSymptom(f *musterv1.GPUFault) gpuSymptom {
 	if symptom, ok := otherSymptoms[f.Kind]; ok {
 		return symptom
 	}
-	for _, row := range xids {
+	for _, row := range xidSymptoms {
 		if slices.Contains(row.numbers, f.Xid) {
 			return row.gpuSymptom
 		}
@@ -538,16 +538,16 @@ func builtInSymptom(f *musterv1.GPUFault) gpuSymptom {
 }
 
 // xidSymptoms follows NVIDIA's catalogue of Xids. Apply reads it, so a change needs a gate.
-var xids = []struct {
+var xidSymptoms = []struct {
 	gpuSymptom
 	numbers []uint32
 }{
 	// Xid 154 carries a diagnosis, which the agent reports as news of the matching kind.
 	{gpuSymptom{harmlessXid, "has reported an error"}, []uint32{63, 92, 154}},
-	{gpuSymptom{ofApplication, "has reported an error of the program"}, []uint32{8, 11, 13, 25, 32, 43, 45, 68, 69}},
-	{gpuSymptom{ofApplication, "has reported a bad memory access"}, []uint32{31}},
-	{gpuSymptom{ofApplication, "has contained a memory error"}, []uint32{94}},
-	{gpuSymptom{ofApplication, "has timed out in a context switch"}, []uint32{109}},
+	{gpuSymptom{applicationXid, "has reported an error of the program"}, []uint32{8, 11, 13, 25, 32, 43, 45, 68, 69}},
+	{gpuSymptom{applicationXid, "has reported a bad memory access"}, []uint32{31}},
+	{gpuSymptom{applicationXid, "has contained a memory error"}, []uint32{94}},
+	{gpuSymptom{applicationXid, "has timed out in a context switch"}, []uint32{109}},
 	{gpuSymptom{needsReset, "has a memory error"}, []uint32{48, 64, 95, 140}},
 	{gpuSymptom{needsReset, "has an error in its firmware"}, []uint32{62, 119, 120}},
 	{gpuSymptom{needsReset, "has failed"}, []uint32{46, 110, 136, 143, 155, 156, 158}},

@@ -42,10 +42,10 @@ func (s *State) applyGPUFindings(findings *musterv1.GPUFindings) *musterv1.Outco
 	}
 	for _, idle := range findings.GetIdle() {
 		w := s.byGeneration[idle.Generation]
-		if w == nil || s.steadyGPUs(w, findings.Number) == 0 {
+		if w == nil || s.gpusOfIdleGroup(w, findings.Number) == 0 {
 			continue
 		}
-		report, stop := s.judgeIdle(w, idle.IdleNs)
+		report, stop := s.idleActionsDue(w, idle.IdleNs)
 		if report {
 			s.reportIdle(w)
 		}
@@ -58,17 +58,17 @@ func (s *State) applyGPUFindings(findings *musterv1.GPUFindings) *musterv1.Outco
 
 // gpusOfIdleGroup counts the GPUs in the idle group of w. It returns 0 if a world of the group is
 // stopping, or has begun an attempt since the state had surveyNumber.
-func (s *State) steadyGPUs(w *world, surveyNumber uint64) (gpus int64) {
+func (s *State) gpusOfIdleGroup(w *world, surveyNumber uint64) (gpus int64) {
 	group := []*world{w}
 	if j := s.jobAbove(w); j != nil && !j.isArray() {
-		group = slices.DeleteFunc(j.worlds(), func(replica *world) bool { return replica.held.GPUs == 0 })
+		group = slices.DeleteFunc(j.worlds(), func(replica *world) bool { return replica.allocation.GPUs == 0 })
 	}
 	for _, w := range group {
 		attemptBegan := max(w.rec.Created, w.rec.AttemptNumber)
 		if w.rec.Stop != 0 || attemptBegan > surveyNumber {
 			return 0
 		}
-		gpus += w.held.GPUs
+		gpus += w.allocation.GPUs
 	}
 	return gpus
 }
@@ -86,7 +86,7 @@ const reportIdleAfter = 30 * 60 * second
 
 // idleActionsDue reports whether the event and the stop are due after the group of w has been idle
 // for idleNs.
-func (s *State) judgeIdle(w *world, idleNs int64) (report, stop bool) {
+func (s *State) idleActionsDue(w *world, idleNs int64) (report, stop bool) {
 	j := s.jobAbove(w)
 	jobWasReported := j != nil && j.rec.IdleReported
 	report = idleNs >= reportIdleAfter && !w.rec.IdleReported && !jobWasReported
@@ -123,8 +123,8 @@ func (s *State) stopIdle(w *world) {
 	limit := nanoseconds(s.idleLimit(w))
 	reason := fmt.Sprintf("its GPUs were idle for %v (stop-idle-after of team %s)", limit, w.rec.Team)
 	if j := s.jobAbove(w); j != nil && !j.isArray() {
-		s.stopJob(j, stopped(reason), 0)
+		s.stopJob(j, stoppedCondition(reason), 0)
 	} else {
-		s.beginStop(endAll([]*world{w}, stopped(reason)), false, 0, reason)
+		s.beginStop(endAll([]*world{w}, stoppedCondition(reason)), false, 0, reason)
 	}
 }

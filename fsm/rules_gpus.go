@@ -42,7 +42,7 @@ import (
 // The stories in gpu_test.go show these rules. They have no script in testdata.
 
 // applyGPUReport applies what a host has observed of its GPUs: first the inventory, then the news.
-func (s *State) reportGPUs(r *musterv1.GPUReport) {
+func (s *State) applyGPUReport(r *musterv1.GPUReport) {
 	member := s.joinedAs(r.GetHost())
 	isFromHost := member != nil && member.role() == musterv1.Role_ROLE_HOST
 	if !s.follows(gpusFail) || !isFromHost || ValidateGPUReport(r) != nil {
@@ -50,7 +50,7 @@ func (s *State) reportGPUs(r *musterv1.GPUReport) {
 	}
 	h := s.hostAt(member.rank)
 	if len(r.Gpus) > 0 {
-		s.updateGPUs(h, func(rec *musterv1.HostRecord) { rec.Gpus = withInventory(rec.Gpus, r.Gpus) })
+		s.updateGPUs(h, func(rec *musterv1.HostRecord) { rec.Gpus = mergeGPUInventory(rec.Gpus, r.Gpus) })
 	}
 	if len(r.News) > 0 {
 		s.applyUnseenGPUNews(h, r)
@@ -71,7 +71,7 @@ func ValidateGPUReport(r *musterv1.GPUReport) error {
 	case len(r.GetGpus()) > maxGPUs,
 		len(r.GetNews()) > maxGPUs,
 		len(r.GetBoot()) > maxGPUText,
-		slices.ContainsFunc(r.GetGpus(), isOversized),
+		slices.ContainsFunc(r.GetGpus(), isOversizedGPU),
 		slices.ContainsFunc(r.GetNews(), hasLongDevice):
 		return fmt.Errorf("too large: at most %d GPUs and news, with texts of %d bytes", maxGPUs, maxGPUText)
 	}
@@ -80,7 +80,7 @@ func ValidateGPUReport(r *musterv1.GPUReport) error {
 
 // isOversizedGPU reports whether the description of a GPU is too large to store. Unknown fields
 // count as too large, since nothing bounds them.
-func isOversized(g *musterv1.GPU) bool {
+func isOversizedGPU(g *musterv1.GPU) bool {
 	longest := max(len(g.GetDevice()), len(g.GetUuid()), len(g.GetPciAddress()),
 		len(g.GetModel()), len(g.GetOutsider()))
 	return longest > maxGPUText || len(g.ProtoReflect().GetUnknown()) > 0
@@ -90,7 +90,7 @@ func isOversized(g *musterv1.GPU) bool {
 
 // mergeGPUInventory returns the states of a host's GPUs after an inventory. The listed GPUs come
 // first. An unlisted GPU follows if it has a fault or a cordon, and its name is still free.
-func withInventory(before []*musterv1.GPUState, inventory []*musterv1.GPU) (merged []*musterv1.GPUState) {
+func mergeGPUInventory(before []*musterv1.GPUState, inventory []*musterv1.GPU) (merged []*musterv1.GPUState) {
 	unlisted := slices.DeleteFunc(slices.Clone(before), func(g *musterv1.GPUState) bool {
 		return slices.ContainsFunc(inventory, func(gpu *musterv1.GPU) bool { return haveSameUUID(gpu, g.Gpu) })
 	})
@@ -106,7 +106,7 @@ func withInventory(before []*musterv1.GPUState, inventory []*musterv1.GPU) (merg
 		merged = append(merged, g)
 	}
 	for _, g := range unlisted {
-		if isBarred(g) && gpuIn(merged, g.Gpu.Device) == nil && len(merged) < maxGPUs {
+		if hasFaultOrCordon(g) && gpuIn(merged, g.Gpu.Device) == nil && len(merged) < maxGPUs {
 			merged = append(merged, g)
 		}
 	}
@@ -159,7 +159,7 @@ func (s *State) applyUnseenGPUNews(h *host, r *musterv1.GPUReport) {
 }
 
 // lateGPUFaultNs is how long after a crash the fault of a GPU still explains that crash.
-const lateGPUNs = 10 * second
+const lateGPUFaultNs = 10 * second
 
 // applyGPUNews applies one piece of news to one GPU, by the table at the top of this file. boot
 // identifies the present boot of the machine.
@@ -167,7 +167,7 @@ func (s *State) applyGPUNews(h *host, device string, news *musterv1.GPUNews, boo
 	g := h.gpu(device) // nil if the GPU has no state yet
 	now := s.core.ClockNs
 	f := &musterv1.GPUFault{Device: device, Kind: news.Kind, Xid: news.Xid, AtNs: now, AtUnixMs: s.entry.wallMs}
-	class := s.classOf(f)
+	class := s.classOfGPUFault(f)
 	seenNs := now - boundedGPUDelay(news.AgeNs)
 
 	isSoundAfterReboot := news.Kind == musterv1.GPUNews_KIND_PRESENT && boot != g.GetBoot()
@@ -180,14 +180,14 @@ func (s *State) applyGPUNews(h *host, device string, news *musterv1.GPUNews, boo
 		s.returnRecoveredGPU(h, device, boot)
 	case !isFault, class == harmlessXid:
 		return
-	case precedesReturn && news.AgeNs < lateGPUNs:
+	case precedesReturn && news.AgeNs < lateGPUFaultNs:
 		return // The agent had held back a repetition of the fault that an operator has ended since.
 	case class == unknownXid:
 		s.noteUnknownXid(h, f)
 	case g.GetOut() == nil:
 		earliestNs := seenNs - boundedGPUDelay(news.WithinNs)
-		observed := gpuTrouble{host: h, fault: f, seenNs: seenNs, sinceNs: earliestNs - lateGPUNs}
-		s.gpuFailed(observed, boot)
+		observed := observedGPUFault{host: h, fault: f, seenNs: seenNs, sinceNs: earliestNs - lateGPUFaultNs}
+		s.applyNewGPUFault(observed, boot)
 	default:
 		s.applyFurtherGPUFault(h, f, class, boot)
 	}
@@ -205,12 +205,12 @@ func (s *State) returnRecoveredGPU(h *host, device, boot string) {
 	if g.Out.Kind == musterv1.GPUNews_KIND_SWITCH && boot == g.Boot {
 		return // A failed switch needs a reboot.
 	}
-	s.updateGPU(h, device, endFault)
+	s.updateGPU(h, device, endGPUFault)
 }
 
 // endGPUFault ends the fault of a GPU, if it has one. The time of that fault remains, so that a
 // second fault within a week is recognized.
-func endFault(g *musterv1.GPUState) {
+func endGPUFault(g *musterv1.GPUState) {
 	if g.Out != nil {
 		g.FailedNs = nonZero(g.Out.AtNs)
 	}
@@ -221,8 +221,8 @@ func endFault(g *musterv1.GPUState) {
 
 // A GPU gets events for at most maxNotedXids different unknown Xids within notedXidsWindowNs.
 const (
-	maxNotedXids = 4
-	notedNs      = 600 * second
+	maxNotedXids      = 4
+	notedXidsWindowNs = 600 * second
 )
 
 // noteUnknownXid emits events about an Xid without a class, for the host and for the worlds that
@@ -230,7 +230,7 @@ const (
 func (s *State) noteUnknownXid(h *host, f *musterv1.GPUFault) {
 	noted := h.gpu(f.Device).GetNotedXids()
 	sinceNs := h.gpu(f.Device).GetNotedNs()
-	if len(noted) == 0 || f.AtNs-sinceNs > notedNs { // A new window begins.
+	if len(noted) == 0 || f.AtNs-sinceNs > notedXidsWindowNs { // A new window begins.
 		noted = nil
 		sinceNs = f.AtNs
 	}
@@ -252,11 +252,11 @@ func (s *State) noteUnknownXid(h *host, f *musterv1.GPUFault) {
 func (s *State) applyFurtherGPUFault(h *host, f *musterv1.GPUFault, class gpuClass, boot string) {
 	g := h.gpu(f.Device)
 	newlyNeedsRepair := class == needsRepair && !g.NeedsOperator
-	confirmsXid := isVerdict(f) && g.Out.Kind == musterv1.GPUNews_KIND_XID
+	confirmsXid := isDriverDiagnosis(f) && g.Out.Kind == musterv1.GPUNews_KIND_XID
 	switch {
 	case class >= needsReset && g.Boot != boot:
 		// The reboot has not helped, so this is a second fault.
-		s.takeOut(h, f, boot)
+		s.takeGPUOut(h, f, boot)
 	case f.Kind == musterv1.GPUNews_KIND_SWITCH && !g.NeedsOperator:
 		// From here on, a reset is not enough.
 		s.updateGPU(h, f.Device, func(g *musterv1.GPUState) { g.Out.Kind, g.Out.Xid = f.Kind, f.Xid })
@@ -270,24 +270,24 @@ func (s *State) applyFurtherGPUFault(h *host, f *musterv1.GPUFault, class gpuCla
 }
 
 // takeGPUOut stores the fault that keeps a GPU out, and whether only an operator can end it.
-func (s *State) takeOut(h *host, f *musterv1.GPUFault, boot string) {
+func (s *State) takeGPUOut(h *host, f *musterv1.GPUFault, boot string) {
 	s.updateGPU(h, f.Device, func(g *musterv1.GPUState) {
-		needsOperator := g.NeedsOperator || s.classOf(f) == needsRepair
-		endFault(g) // A present fault becomes the earlier one, which hasFailedRecently checks below.
+		needsOperator := g.NeedsOperator || s.classOfGPUFault(f) == needsRepair
+		endGPUFault(g) // A present fault becomes the earlier one, which hasFailedRecently checks below.
 		g.Out = f
 		g.Boot = boot
-		g.NeedsOperator = needsOperator || s.mayRelapse(g)
+		g.NeedsOperator = needsOperator || s.hasFailedRecently(g)
 		g.Faults++
 	})
 }
 
 // repeatedGPUFaultNs is the time after a fault in which a second fault keeps a GPU out until an
 // operator returns it.
-const relapseNs = 7 * day
+const repeatedGPUFaultNs = 7 * day
 
 // hasFailedRecently reports whether a GPU has returned from a fault that is less than a week old.
-func (s *State) mayRelapse(g *musterv1.GPUState) bool {
-	return g.FailedNs != 0 && s.core.ClockNs-g.FailedNs < relapseNs
+func (s *State) hasFailedRecently(g *musterv1.GPUState) bool {
+	return g.FailedNs != 0 && s.core.ClockNs-g.FailedNs < repeatedGPUFaultNs
 }
 
 // The requests of operators.
@@ -352,7 +352,7 @@ func (s *State) uncordonGPU(h *host, device string) {
 		}
 		g.Cordon = nil
 		g.Gpu.Avoided = false
-		endFault(g)
+		endGPUFault(g)
 	})
 }
 
@@ -371,10 +371,10 @@ func (s *State) updateGPU(h *host, device string, change func(g *musterv1.GPUSta
 // updateGPUs is updateHost for a change that may take GPUs out or return them.
 func (s *State) updateGPUs(h *host, change func(rec *musterv1.HostRecord)) {
 	before := h.rec.Gpus
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.updateHost(h, change)
-	s.offer(h)
-	s.forgetLater(h) // A lost host is kept longer while one of its GPUs has a fault or a cordon.
+	s.offerRoom(h)
+	s.armForgetHost(h) // A lost host is kept longer while one of its GPUs has a fault or a cordon.
 	s.emitGPUChanges(h, before)
 	for _, p := range h.places {
 		w := s.worlds[p.World]
@@ -389,8 +389,8 @@ func (s *State) updateGPUs(h *host, change func(rec *musterv1.HostRecord)) {
 // reason than before.
 func (s *State) emitGPUChanges(h *host, before []*musterv1.GPUState) {
 	for _, g := range h.rec.Gpus {
-		why := s.whyOut(g)
-		if why == s.whyOut(gpuIn(before, g.Gpu.Device)) {
+		why := s.whyGPUIsOut(g)
+		if why == s.whyGPUIsOut(gpuIn(before, g.Gpu.Device)) {
 			continue
 		}
 		if why == "" {
@@ -403,9 +403,9 @@ func (s *State) emitGPUChanges(h *host, before []*musterv1.GPUState) {
 
 // whyGPUIsOut returns GPUState.why_out: the reason, and the remedy for a fault. It returns an empty
 // text for a GPU in service. g may be nil.
-func (s *State) whyOut(g *musterv1.GPUState) string {
+func (s *State) whyGPUIsOut(g *musterv1.GPUState) string {
 	switch {
-	case !isOut(g):
+	case !isGPUOut(g):
 		return ""
 	case g.Out != nil:
 		symptom := cmp.Or(xidName(g.Out), "it "+builtInSymptom(g.Out).text)
@@ -419,7 +419,7 @@ func (s *State) whyOut(g *musterv1.GPUState) string {
 
 // gpuRemedy returns what an operator must do about a GPU that is out for a fault.
 func (s *State) gpuRemedy(g *musterv1.GPUState) string {
-	class := s.classOf(g.Out)
+	class := s.classOfGPUFault(g.Out)
 	switch {
 	case class == needsRepair || g.Cordon != nil:
 		return "repair it, then uncordon it with --gpu"
@@ -436,8 +436,8 @@ func (s *State) gpuRemedy(g *musterv1.GPUState) string {
 // the pause before an attempt. The world then waits for a host again.
 func (s *State) vacateIfNotOrdered(w *world, p *musterv1.PlaceRecord) {
 	if w.rec.Stop == 0 && !s.mayRunPlace(w, p) && s.wantsHost(w, p.Place) {
-		s.vacate(w, p)
-		s.wait(w)
+		s.vacatePlace(w, p)
+		s.updateWaiting(w)
 	}
 }
 
@@ -468,23 +468,23 @@ func (h *host) tracksGPU(device string) bool {
 }
 
 // isGPUOut reports whether a GPU is out for any reason. g may be nil.
-func isOut(g *musterv1.GPUState) bool { return isBarred(g) || g.GetGpu().GetAvoided() }
+func isGPUOut(g *musterv1.GPUState) bool { return hasFaultOrCordon(g) || g.GetGpu().GetAvoided() }
 
 // hasFaultOrCordon reports whether a GPU is out for a reason that outlasts its agent. g may be nil.
-func isBarred(g *musterv1.GPUState) bool { return g.GetOut() != nil || g.GetCordon() != nil }
+func hasFaultOrCordon(g *musterv1.GPUState) bool { return g.GetOut() != nil || g.GetCordon() != nil }
 
 // hasGPUTrouble reports whether a host must stay known while its agent is gone, as in a reboot.
 // Otherwise the cluster would forget the faults and cordons of its GPUs.
 func (s *State) hasGPUTrouble(h *host) bool {
 	return slices.ContainsFunc(h.rec.Gpus, func(g *musterv1.GPUState) bool {
-		return isBarred(g) || s.mayRelapse(g)
+		return hasFaultOrCordon(g) || s.hasFailedRecently(g)
 	})
 }
 
 // RoomOut counts the GPUs that are out among some devices of a host.
 func RoomOut(host *musterv1.HostRecord, devices []string) (room Room) {
 	for _, g := range host.Gpus {
-		if isOut(g) && slices.Contains(devices, g.Gpu.GetDevice()) {
+		if isGPUOut(g) && slices.Contains(devices, g.Gpu.GetDevice()) {
 			room.GPUs++
 		}
 	}

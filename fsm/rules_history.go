@@ -79,7 +79,7 @@ const (
 
 // shortenSummary cuts a summary to the size of a record, and marks it as one. It keeps or omits
 // each label as a whole, since a cut value would match the wrong selections.
-func shorten(v *musterv1.JobSummary) {
+func shortenSummary(v *musterv1.JobSummary) {
 	v.Reason = cutText(v.Reason, maxPastReason)
 	v.Hosts = cutText(v.Hosts, maxPastHosts)
 	var kept []*musterv1.Label
@@ -99,11 +99,11 @@ func shorten(v *musterv1.JobSummary) {
 
 // maxHistoryDrops is how many records one entry drops for their age. Readers skip the other records
 // that are too old.
-const maxExpired = 256
+const maxHistoryDrops = 256
 
 // dropOldHistory drops some records that are too old. It runs before the commands of an entry.
 func (s *State) dropOldHistory() {
-	for range maxExpired {
+	for range maxHistoryDrops {
 		oldest, ok := s.history.byEnd.Min()
 		if !ok || s.keepsHistoryOf(oldest.jobHead) {
 			return
@@ -157,7 +157,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		totals = s.totalsWithHosts(w)
 		joinedRanks = w.joined
-		allocatedGPUs = uint32(w.held.GPUs)
+		allocatedGPUs = uint32(w.allocation.GPUs)
 	} else {
 		totals = s.totalsOf(rec, Room{})
 	}
@@ -171,10 +171,10 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	v.RanNs = s.runTime(rec)
 	v.ExitCode = ExitCodeOf(v.Status, rec.FirstCause)
 	v.Reason = rec.Condition.Reason
-	if hasFailedOf(rec.Condition, rec.FirstCause) {
+	if isFailureQuoting(rec.Condition, rec.FirstCause) {
 		v.Reason = rec.FirstCause.Text
 	}
-	addStep(v, rec)
+	raiseSummaryStep(v, rec)
 	return v
 }
 
@@ -189,7 +189,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 	allocatedGPUs := uint32(0)
 	for _, w := range worlds {
 		j.addTotals(totals, s.totalsWithHosts(w), s.runTime(w.rec))
-		allocatedGPUs += uint32(w.held.GPUs)
+		allocatedGPUs += uint32(w.allocation.GPUs)
 	}
 
 	first := j.roles[0].spec()
@@ -204,7 +204,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 		// A world may have the default time limit of its team, or a limit that was changed later.
 		v.TimeLimitNs = max(v.TimeLimitNs, w.rec.Spec.TimeLimitNs)
 		if !j.isArray() {
-			addStep(v, w.rec)
+			raiseSummaryStep(v, w.rec)
 		}
 	}
 	v.RanNs = s.runTimeOfJob(j, totals, v.EndedUnixMs)
@@ -215,7 +215,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 	}
 	v.ExitCode = ExitCodeOf(v.Status, cause)
 	v.Reason = j.rec.Condition.Reason
-	if !j.isArray() && hasFailedOf(j.rec.Condition, cause) {
+	if !j.isArray() && isFailureQuoting(j.rec.Condition, cause) {
 		v.Reason = j.rec.FailedWorld + ": " + cause.Text
 	}
 	return v
@@ -279,7 +279,7 @@ func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *muster
 // sizeOfSpec returns the ranks and GPUs that a spec asks for. Both are 0 for an open world. The
 // spec of an elastic role need not have a shape, so it counts with at least its minimum.
 func sizeOfSpec(spec *musterv1.WorldSpec) (ranks, gpus uint32) {
-	ranks, _ = wanted(spec)
+	ranks, _ = wantedSize(spec)
 	ranks = max(ranks, spec.GetElastic().GetMinProcs())
 	return ranks, ranks * uint32(roomOfRank(spec).GPUs)
 }
@@ -306,14 +306,14 @@ func ExitCodeOf(status musterv1.Status, cause *musterv1.Cause) uint32 {
 
 // isFailureQuoting reports whether a condition is a failure whose reason quotes a cause, which may
 // be nil. A summary then shows that cause in place of the longer reason.
-func hasFailedOf(c *musterv1.Condition, cause *musterv1.Cause) bool {
+func isFailureQuoting(c *musterv1.Condition, cause *musterv1.Cause) bool {
 	hasFailed := c.Status == musterv1.Status_STATUS_FAILED
 	return hasFailed && cause.GetText() != "" && strings.Contains(c.Reason, cause.Text)
 }
 
 // raiseSummaryStep raises the step of a summary to the furthest step of a world's present attempt.
 // If that attempt has reported no step, the furthest step of the earlier attempts counts.
-func addStep(v *musterv1.JobSummary, rec *musterv1.WorldRecord) {
+func raiseSummaryStep(v *musterv1.JobSummary, rec *musterv1.WorldRecord) {
 	if step := cmp.Or(rec.Step, rec.EarlierStep); step > v.GetStep() {
 		v.Step = &step
 	}
@@ -422,7 +422,7 @@ func (s *State) totalsOf(rec *musterv1.WorldRecord, allocation Room) *musterv1.T
 	if t.StartedUnixMs == 0 && rec.PlacedNs != 0 {
 		t.StartedUnixMs = max(unixMs(rec.PlacedNs), t.SubmittedUnixMs)
 	}
-	for usage := range s.calendar().uncharged(rec, allocation) {
+	for usage := range s.calendar().unchargedUsage(rec, allocation) {
 		t.GpuMs += usage.GpuMs
 	}
 	// Each attempt is a restart, except for the first attempt and those that follow a requeue.
@@ -434,7 +434,7 @@ func (s *State) totalsOf(rec *musterv1.WorldRecord, allocation Room) *musterv1.T
 
 // totalsWithHosts returns the totals of a living world up to now, with its present hosts.
 func (s *State) totalsWithHosts(w *world) *musterv1.Totals {
-	t := s.totalsOf(w.rec, w.held)
+	t := s.totalsOf(w.rec, w.allocation)
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
 		addHostName(t, s.hostAt(p.Host).name)
 		return !t.MoreHosts
@@ -469,7 +469,7 @@ func hostBytes(names []string) (n int) {
 
 // keepPeakMemory stores the peak memory of a run that has ended, if it is the greatest of its
 // world. The exit also has that number, but the next attempt replaces the exit.
-func (s *State) notePeak(w *world, usage *musterv1.RankUsage) {
+func (s *State) keepPeakMemory(w *world, usage *musterv1.RankUsage) {
 	if s.follows(jobsLeaveHistory) && usage.GetPeakMemoryBytes() > w.rec.Totals.GetPeakMemoryBytes() {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.Totals = s.totalsOf(rec, Room{})

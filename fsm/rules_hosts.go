@@ -49,7 +49,7 @@ func (s *State) joinPool(j *musterv1.JoinRequest) *musterv1.Outcome {
 	h := s.pool.byName[j.Machine]
 	present := s.hostRecord(h)
 	if present != nil && present.joinedWith(j.Nonce) {
-		return s.joined(0, present)
+		return s.answerJoin(0, present)
 	}
 	if out := s.checkHostJoin(h, j); out != nil {
 		return out
@@ -136,7 +136,7 @@ func (s *State) checkFreeHostName(j *musterv1.JoinRequest, isRename bool) *muste
 	if len(s.pool.hosts) >= maxHosts {
 		return refuse(musterv1.Reason_REASON_FULL, "there are %d hosts: let some leave", len(s.pool.hosts))
 	}
-	hostsOfTeam := countOf(s.pool.hosts, func(h *host) string { return h.rec.Team })
+	hostsOfTeam := teamCounter(s.pool.hosts, func(h *host) string { return h.rec.Team })
 	return s.checkShare("hosts", 1, len(s.pool.hosts), maxHosts, hostsOfTeam)
 }
 
@@ -234,8 +234,8 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.supersede(s.pool.members, earlier)
 		hostRec = proto.CloneOf(h.rec)
 		hostRec.Spec = j.Host
-		s.withdraw(h)
-		s.dropHost(h)
+		s.withdrawRoom(h)
+		s.unindexHost(h)
 	}
 	hostRec.Owner = s.entry.rights.owner()
 	hostRec.Team = s.entry.rights.Team
@@ -247,7 +247,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		member.setHighestOrder(earlier.highestOrder())
 	}
 	s.putAlive(s.pool.members, member)
-	admitted := s.addHost(hostRec)
+	admitted := s.indexHost(hostRec)
 	if h != nil {
 		admitted.places, admitted.used = h.places, h.used
 	}
@@ -257,7 +257,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 
 	// Apply the effects on worlds. The agent may offer less than its predecessor.
 	for _, r := range j.Host.Worlds {
-		s.reserve(admitted, r)
+		s.noteReservedWorld(admitted, r)
 	}
 	switch {
 	case resumes:
@@ -265,10 +265,10 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	case h != nil:
 		s.hostRestarted(admitted)
 	}
-	s.offer(admitted)
+	s.offerRoom(admitted)
 	s.offeredDevicesChanged(admitted)
-	s.leaveUnfit(admitted.places)
-	return s.joined(0, member)
+	s.takeBackUnsuitable(admitted.places)
+	return s.answerJoin(0, member)
 }
 
 // freeHostNumber returns the lowest number that no host has.
@@ -285,17 +285,17 @@ func (s *State) freeHostNumber() uint32 {
 
 // noteReservedWorld links a joining host to a world that it is reserved for. Unless the host names
 // a generation, an unknown world is created, and a world without an owner goes to the host's team.
-func (s *State) reserve(h *host, r *musterv1.ReservedWorld) {
+func (s *State) noteReservedWorld(h *host, r *musterv1.ReservedWorld) {
 	w := s.worlds[r.World]
 	if r.Generation == 0 {
-		s.own(w)
+		s.giveToCallersTeam(w)
 		if w == nil && s.mayCreateReservedWorld(r.World) {
 			w = s.createWorld(r.World, s.core.Number, nil)
 		}
 	}
 	if w != nil && h.isReservedFor(w.rec) {
 		w.reserved.Set(h.name, h)
-		s.wait(w)
+		s.updateWaiting(w)
 		s.touch(w)
 	}
 }
@@ -323,7 +323,7 @@ func (s *State) hostReturned(h *host, earlier *record) {
 		}
 	}
 	if len(s.pending[h.seat()]) > 0 {
-		s.announce(rec)
+		s.announceOrders(rec)
 	}
 }
 
@@ -331,7 +331,7 @@ func (s *State) hostReturned(h *host, earlier *record) {
 // that agent had not accepted get a new incarnation and a new order, because it may have acted on
 // the old ones.
 func (s *State) hostRestarted(h *host) {
-	s.endRanksOf(h, "its host was restarted", s.unassign)
+	s.endRanksOf(h, "its host was restarted", s.unassignRank)
 	if s.follows(restartAwaitsOrders) {
 		// A stop may wait for ranks that mayStillStart, but the new agent never had their orders.
 		s.hostTargetsDone(h, false)
@@ -373,10 +373,10 @@ func (s *State) declareFeatures(hm *musterv1.HelloMember) {
 	if s.checkHostRecord(rec) != nil {
 		return
 	}
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.putHost(h, rec)
-	s.offer(h)
-	s.leaveUnfit(h.places)
+	s.offerRoom(h)
+	s.takeBackUnsuitable(h.places)
 }
 
 // declareAddress stores the address from the hello of a host. If the host has rank 0 of a world,
@@ -411,9 +411,9 @@ func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
 	if slices.EqualFunc(h.rec.Survivors, survivors, isSame) {
 		return
 	}
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Survivors = survivors })
-	s.offer(h)
+	s.offerRoom(h)
 	s.offeredDevicesChanged(h)
 }
 
@@ -445,32 +445,32 @@ func (s *State) hostLeft(rec *record) {
 		s.removeHost(h, "left")
 		return
 	}
-	s.releasePlaces(h, "left")
-	s.withdraw(h)
+	s.vacateHost(h, "left")
+	s.withdrawRoom(h)
 	left := rec.clone()
 	left.setHealth(musterv1.Health_HEALTH_STOPPED, "left")
 	s.replaceMember(s.pool.members, h.slot, left)
-	s.offer(h)
-	s.forgetLater(h)
+	s.offerRoom(h)
+	s.armForgetHost(h)
 }
 
 // removeHost removes a host and all that is known of it. why is as for vacateHost.
 func (s *State) removeHost(h *host, why string) {
-	s.releasePlaces(h, why)
-	s.withdraw(h)
+	s.vacateHost(h, why)
+	s.withdrawRoom(h)
 	s.dropHostRecords(h)
 	s.core.LastHostRemoval = s.core.Number
 }
 
 // vacateHost ends the ranks of a host that has gone, and takes all its places. Other hosts can get
 // the places whose ranks were not started. why continues a sentence about the host, such as "left".
-func (s *State) releasePlaces(h *host, why string) {
+func (s *State) vacateHost(h *host, why string) {
 	s.hostTargetsDone(h, false)
-	s.endRanksOf(h, "its host "+why, s.unassign)
+	s.endRanksOf(h, "its host "+why, s.unassignRank)
 	for _, p := range slices.Clone(h.places) {
 		w := s.worlds[p.World]
-		s.vacate(w, p)
-		s.wait(w)
+		s.vacatePlace(w, p)
+		s.updateWaiting(w)
 	}
 	s.emitHost(h, musterv1.Event_KIND_PROC_LEFT, why)
 }
@@ -509,12 +509,12 @@ func (s *State) ranksOn(h *host) func(func(id.Seat, *world) bool) {
 
 // armForgetHost arms the timer after which h is forgotten. It does nothing while h is alive or has
 // places.
-func (s *State) forgetLater(h *host) {
+func (s *State) armForgetHost(h *host) {
 	rec := s.recs.at(h.slot)
 	t := Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}
 	if at, ok := s.Deadline(t); ok && !rec.isAlive() {
 		t.AtNs = at
-		s.timer(t)
+		s.reportTimer(t)
 	}
 }
 
@@ -526,8 +526,8 @@ func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
 		since = max(since, h.rec.Scheduling.SinceNs)
 	}
 	retention := s.core.Settings.GetRetentionNs()
-	if slices.ContainsFunc(h.rec.Gpus, isBarred) { // the repair of a GPU takes days
-		retention = max(retention, relapseNs)
+	if slices.ContainsFunc(h.rec.Gpus, hasFaultOrCordon) { // the repair of a GPU takes days
+		retention = max(retention, repeatedGPUFaultNs)
 	}
 	return since + retention, len(h.places) == 0
 }

@@ -71,7 +71,7 @@ func (s *State) permitInvite(r Rights, q *musterv1.InviteRequest) *musterv1.Refu
 // its token until the new invitation is used.
 func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		hash, out := s.credentialOf(q)
+		hash, out := s.checkInviteFields(q)
 		if out != nil {
 			return out
 		}
@@ -82,7 +82,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 		s.addInviters(rec)
 		team := cmp.Or(q.Grant.Team, rec.Grant.GetTeam(), s.entry.rights.Team)
 		grant := &musterv1.Grant{Role: q.Grant.Role, World: q.Grant.World, Team: team}
-		if out := cmp.Or(s.checkInvite(rec, grant, q), s.checkNewCredential(q.Name, team, hash)); out != nil {
+		if out := cmp.Or(s.checkInviteFits(rec, grant, q), s.checkNewCredential(q.Name, team, hash)); out != nil {
 			return out
 		}
 		if out := s.grantUnixUser(rec, grant, q); out != nil {
@@ -110,7 +110,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 
 // checkInviteFields refuses a malformed request. It returns the hash of the one credential that the
 // request brings.
-func (s *State) credentialOf(q *musterv1.InviteRequest) ([]byte, *musterv1.Outcome) {
+func (s *State) checkInviteFields(q *musterv1.InviteRequest) ([]byte, *musterv1.Outcome) {
 	// All hashes together must be as long as one. The hash of a token must be whole or absent, so that
 	// two parts do not add up to that length.
 	hash, size := slices.Concat(q.InvitationHash, q.TokenHash), sha256.Size
@@ -142,10 +142,10 @@ func CertificateHash(uri string) []byte {
 // isRenewedBy reports whether a request changes an identity instead of replacing it. A new lifetime
 // also renews a host whose date has passed, since that host still has its session. rec may be nil.
 func (s *State) isRenewedBy(rec *musterv1.AccessRecord, q *musterv1.InviteRequest) bool {
-	if s.isValid(rec) {
+	if s.isValidIdentity(rec) {
 		return true
 	}
-	if !s.lasts(rec) || q.TtlNs == 0 {
+	if !s.isValidByClusterTime(rec) || q.TtlNs == 0 {
 		return false
 	}
 	return rec.Grant.Role == roleHost && q.Grant.Role == roleHost
@@ -163,7 +163,7 @@ func (s *State) addInviters(rec *musterv1.AccessRecord) {
 
 // checkInviteFits refuses a request that contradicts the cluster or the identity. rec still has its
 // earlier grant, or none if it is new.
-func (s *State) checkInvite(rec *musterv1.AccessRecord, grant *musterv1.Grant, q *musterv1.InviteRequest) *musterv1.Outcome {
+func (s *State) checkInviteFits(rec *musterv1.AccessRecord, grant *musterv1.Grant, q *musterv1.InviteRequest) *musterv1.Outcome {
 	const contradicts = musterv1.Reason_REASON_CONTRADICTS
 	exists := rec.Grant != nil
 	isGroup, asksForGroup := rec.Invitation.GetUses() > 1, q.Uses > 1
@@ -194,7 +194,7 @@ func (s *State) checkNewCredential(name, team string, hash []byte) *musterv1.Out
 		return nil
 	}
 	total := s.access.byName.Len()
-	exceedsShare := team != "" && !WithinShare(s.access.held[team]+1, total+1, maxIdentities)
+	exceedsShare := team != "" && !WithinShare(s.access.recordsOfTeam[team]+1, total+1, maxIdentities)
 	if total >= maxIdentities || exceedsShare {
 		return refuse(musterv1.Reason_REASON_FULL,
 			"there are %d identities; revoke some, or use the name of a revoked one", total)
@@ -328,14 +328,14 @@ const maxUnixUser = 64
 // permitUnixUser refuses an invitation by which the operator of a team could get a Unix user. It
 // may neither set one, nor invite an identity again that has one.
 func (s *State) permitUnixUser(r Rights, q *musterv1.InviteRequest) *musterv1.Refusal {
-	isOperatorOfTeam := r.has(roleOperator) && !r.IsAdmin()
+	isOperatorOfTeam := r.hasRole(roleOperator) && !r.IsAdmin()
 	if !isOperatorOfTeam || !s.follows(grantsHaveUnixUsers) {
 		return nil
 	}
 	if q.GetGrant().GetUnixUser() != "" {
 		return r.refuseAction("set a Unix user", roleOperator)
 	}
-	if rec := s.access.get(q.GetName()); s.isValid(rec) && rec.Grant.UnixUser != "" {
+	if rec := s.access.get(q.GetName()); s.isValidIdentity(rec) && rec.Grant.UnixUser != "" {
 		return r.refuseAction("invite "+rec.Name+" again, who has a Unix user", roleOperator)
 	}
 	return nil
@@ -397,7 +397,7 @@ func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant,
 // permitTake refuses an invitation that is used up or too old. Servers authorize a request before
 // they propose it, so such an invitation cannot even write to the log.
 func (s *State) permitTake(r Rights, q *musterv1.TakeRequest) *musterv1.Refusal {
-	if !r.is(musterv1.Caller_KIND_INVITATION) {
+	if !r.isKind(musterv1.Caller_KIND_INVITATION) {
 		return notAllowed("cannot log in: the call shows no invitation")
 	}
 	name, isRetry := s.invitee(r.record, q)
@@ -416,7 +416,7 @@ func (s *State) permitTake(r Rights, q *musterv1.TakeRequest) *musterv1.Refusal 
 			invitation.FirstUser, plural(invitation.Used-1, "other"))
 	case s.timeLeft(invitation) < 0:
 		why = "it is older than a day; ask for a new one"
-	case present != r.record && s.isValid(present): // a member of the group has this name
+	case present != r.record && s.isValidIdentity(present): // a member of the group has this name
 		why = name + " has already used it; give this machine another name, or ask an operator to revoke that one"
 	case present.GetRevoked() > invitation.Credential.Serial:
 		why = name + " was revoked since; ask for a new one"
@@ -434,7 +434,7 @@ func (s *State) invitee(invited *musterv1.AccessRecord, q *musterv1.TakeRequest)
 		name += "/" + q.GetMachine()
 	}
 	rec := s.access.get(name)
-	return name, s.isValid(rec) && rec.Credential != nil && bytes.Equal(rec.Credential.Hash, q.GetTokenHash())
+	return name, s.isValidIdentity(rec) && rec.Credential != nil && bytes.Equal(rec.Credential.Hash, q.GetTokenHash())
 }
 
 // applyTake registers the token of an invited caller. The same hash gets the same answer again.
@@ -515,14 +515,14 @@ func (s *State) applyRevoke(q *musterv1.RevokeRequest) *musterv1.Outcome {
 			case isNamedInRevocation(rec, q) && rec.RevokedBy == "" && s.entry.rights.covers(rec.Grant.Team):
 				names = append(names, rec.Name)
 				s.revokeIdentity(rec)
-			case !s.isValid(rec) && rec.UntilNs+revokedRetention < s.core.ClockNs:
+			case !s.isValidIdentity(rec) && rec.UntilNs+revokedRetention < s.core.ClockNs:
 				s.dropAccess(rec)
 			}
 		}
 		if len(names) > 0 {
 			s.emitAccess("revoked: %s", strings.Join(names, ", "))
 		}
-		notes := s.noteOpenInvitation(q.Name)
+		notes := s.warnOfOpenInvitation(q.Name)
 		lostHostNotes := s.removeRevokedHosts()
 		notes = append(notes, lostHostNotes...)
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Revoke{Revoke: &musterv1.RevokeResponse{
@@ -560,10 +560,10 @@ func (s *State) revokeIdentity(rec *musterv1.AccessRecord) {
 }
 
 // warnOfOpenInvitation warns that a revoked member of a group could return under another name.
-func (s *State) noteOpenInvitation(name string) []string {
+func (s *State) warnOfOpenInvitation(name string) []string {
 	group := groupOf(name)
 	rec := s.access.get(group)
-	if !s.isValid(rec) {
+	if !s.isValidIdentity(rec) {
 		return nil
 	}
 	if i := rec.Invitation; i.GetUsed() >= i.GetUses() || s.timeLeft(i) < 0 {
@@ -613,7 +613,7 @@ func (s *State) restoreAccess(file *State) (names []string) {
 			rec.Invitation.UntilNs = -1
 		}
 		s.putAccess(rec)
-		if s.isValid(rec) {
+		if s.isValidIdentity(rec) {
 			names = append(names, rec.Name)
 		}
 	}

@@ -97,7 +97,7 @@ func (s *State) stopJobOnRequest(j *job, q *musterv1.ChangeJobRequest_Stop) (aff
 	for _, r := range j.roles {
 		affected += r.size - r.tally.all()
 	}
-	s.stopJob(j, stopped(cmp.Or(q.GetReason(), "asked for")), timeout)
+	s.stopJob(j, stoppedCondition(cmp.Or(q.GetReason(), "asked for")), timeout)
 	return affected, nil
 }
 
@@ -175,7 +175,7 @@ func (s *State) scaleRole(r *role, n uint32) (affected uint32, _ *musterv1.Outco
 	s.emitJob(j, 0, text)
 	s.clearOutcomes(r, func(position uint32, _ byte) bool { return position >= n })
 	removed := slices.DeleteFunc(r.worlds.Values(), func(w *world) bool { return w.rec.Replica.Number < n })
-	s.dismiss(removed, text)
+	s.dismissWorlds(removed, text)
 	s.touchJob(j)
 	return affected, nil
 }
@@ -242,7 +242,7 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 			"cannot retry job %s: it ended while it waited for others; submit it again", j.name())
 	}
 
-	affected = r.tally.lost()
+	affected = r.tally.failedOrStopped()
 	if j.hasEnded() { // The tasks that never got an outcome count too.
 		affected = r.size - r.tally.completed
 	}
@@ -337,7 +337,7 @@ func (s *State) runJobAgain(j *job) *musterv1.Outcome {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run job %s again before its dependency: %s",
 			j.name(), clipTo(failure, maxText/2))
 	}
-	s.holdEnvironment(signed.Spec) // This comes first, since dropJob may release the last other use.
+	s.addEnvironmentReference(signed.Spec) // This comes first, since dropJob may release the last other use.
 	s.dropJob(j, "was replaced")
 	s.createJob(spec, signed, awaited, "")
 	return nil
@@ -357,7 +357,7 @@ func (s *State) deleteJob(j *job) (affected uint32, _ *musterv1.Outcome) {
 		rec := s.ended[i]
 		isOfJob := rec.Replica.GetJob() == j.name() && rec.Team == j.rec.Team
 		if isOfJob && s.entry.rights.mayChange(rec) {
-			s.dropEnded(i)
+			s.moveEndedToHistory(i)
 			affected++
 		}
 	}
@@ -398,7 +398,7 @@ func (s *State) permitWithdrawal(rights Rights, names []string) *musterv1.Refusa
 			continue
 		}
 		if refusal := rights.permitOwn("change", p.role.job.asWorld()); refusal != nil {
-			return aboutJob(refusal)
+			return rewordForJob(refusal)
 		}
 	}
 	return nil

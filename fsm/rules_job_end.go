@@ -48,7 +48,7 @@ func (s *State) stopJob(j *job, end *musterv1.Condition, timeout int64) {
 // endJobLater decides how j ends when it has no world left, unless that is decided already. In both
 // cases it closes the episode of j, so that no late report can restart the job.
 func (s *State) endJobLater(j *job, end *musterv1.Condition) {
-	s.closeEpisode(j)
+	s.closeJobEpisode(j)
 	if j.isEnding() {
 		return
 	}
@@ -67,7 +67,7 @@ func (s *State) endAllJobs(end *musterv1.Condition) {
 }
 
 // dismissWorlds stops worlds of a job so that their replicas get no outcome.
-func (s *State) dismiss(worlds []*world, reason string) {
+func (s *State) dismissWorlds(worlds []*world, reason string) {
 	for _, w := range worlds {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Dismissed = true })
 	}
@@ -83,14 +83,14 @@ func (s *State) stopReplicas(worlds []*world, timeout int64, reason string) {
 			running = append(running, w)
 			continue
 		}
-		s.endInstead(w, stopped(reason))
+		s.endInsteadOfRestart(w, stoppedCondition(reason))
 		op := s.stops[w.rec.Stop]
 		if timeout != 0 && s.entry.rights.covers(op.rec.Team) {
-			s.hastenWorld(op, w, timeout, false)
+			s.shortenWorldStop(op, w, timeout, false)
 		}
 	}
 	if len(running) > 0 {
-		s.beginStop(endAll(running, stopped(reason)), false, timeout, reason)
+		s.beginStop(endAll(running, stoppedCondition(reason)), false, timeout, reason)
 	}
 }
 
@@ -110,7 +110,7 @@ func (s *State) endJob(j *job) {
 // The records of ended jobs.
 
 // maxEndedBlocks bounds the outcomes of all ended jobs, to those of about 16 million tasks.
-const maxEndedParts = 1 << 15
+const maxEndedBlocks = 1 << 15
 
 // dropOldJobs drops the ended jobs that are too old, too many, or have too many outcomes. It runs
 // before the commands of an entry.
@@ -121,21 +121,21 @@ func (s *State) dropOldJobs() {
 		s.dropJob(t.ended[0], "was forgotten")
 	}
 	for len(t.ended) > int(settings.GetEndedWorlds()) {
-		s.dropJob(t.surplus(func(*job) int { return 1 }), "was forgotten")
+		s.dropJob(t.firstToForget(func(*job) int { return 1 }), "was forgotten")
 	}
-	for t.endedParts > maxEndedParts {
-		s.dropJob(t.surplus((*job).parts), "was forgotten")
+	for t.endedBlocks > maxEndedBlocks {
+		s.dropJob(t.firstToForget((*job).countOutcomeBlocks), "was forgotten")
 	}
 }
 
 // firstToForget returns the oldest ended job of the team whose ended jobs weigh the most. It skips
 // jobs without weight, since dropping them would not help.
-func (t *jobTable) surplus(weight func(*job) int) *job {
+func (t *jobTable) firstToForget(weight func(*job) int) *job {
 	weightOfTeam := map[string]int{}
 	for _, j := range t.ended {
 		weightOfTeam[j.rec.Team] += weight(j)
 	}
-	greatest := most(weightOfTeam)
+	greatest := greatestCount(weightOfTeam)
 	i := slices.IndexFunc(t.ended, func(j *job) bool { return weightOfTeam[j.rec.Team] == greatest && weight(j) > 0 })
 	return t.ended[i]
 }
@@ -204,10 +204,10 @@ func (s *State) findDependencies(
 				spec.Job, d.Name)
 		}
 		if isFinal(condition.Status) {
-			if satisfies(d, condition) {
+			if satisfiesDependency(d, condition) {
 				continue
 			}
-			failure = cmp.Or(failure, whyNever(kind, d, condition))
+			failure = cmp.Or(failure, whyDependencyFailed(kind, d, condition))
 		}
 		a.Index = uint32(i)
 		awaited = append(awaited, a)
@@ -255,17 +255,17 @@ func isFinal(status musterv1.Status) bool {
 }
 
 // satisfiesDependency reports whether a dependency has ended in the way that d requires.
-func satisfies(d *musterv1.Dependency, end *musterv1.Condition) bool {
+func satisfiesDependency(d *musterv1.Dependency, end *musterv1.Condition) bool {
 	return d.AnyEnd || end.Status == musterv1.Status_STATUS_COMPLETED
 }
 
 // whyDependencyFailed returns the reason of a job that fails because an end does not satisfy d.
-func whyNever(kind string, d *musterv1.Dependency, end *musterv1.Condition) string {
+func whyDependencyFailed(kind string, d *musterv1.Dependency, end *musterv1.Condition) string {
 	return fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason)
 }
 
 // whyJobWaits returns the reason of a job that is Pending because of its dependencies.
-func whyDependent(j *job) string {
+func whyJobWaits(j *job) string {
 	var names []string
 	for _, a := range j.rec.Awaited {
 		names = append(names, j.rec.Spec.After[a.Index].Name)
@@ -275,12 +275,12 @@ func whyDependent(j *job) string {
 
 // resolveDependents reports the end of a whole job or world to the jobs that wait for it.
 func (s *State) resolveDependents(kind string, generation uint64, end *musterv1.Condition) {
-	s.reportEnd(kind, generation, "", end)
+	s.reportEndToDependents(kind, generation, "", end)
 }
 
 // reportEndToDependents reports an end to the jobs that wait for it. Each of them stops waiting for
 // it, or fails. partName is empty for the end of a whole job or world.
-func (s *State) reportEnd(kind string, generation uint64, partName string, end *musterv1.Condition) {
+func (s *State) reportEndToDependents(kind string, generation uint64, partName string, end *musterv1.Condition) {
 	waiting := s.jobs.dependents[generation][partName]
 	s.setDependents(generation, partName, nil)
 	for _, j := range waiting {
@@ -288,8 +288,8 @@ func (s *State) reportEnd(kind string, generation uint64, partName string, end *
 			return a.Generation == generation && j.awaitedPart(a) == partName
 		})
 		d := j.rec.Spec.After[j.rec.Awaited[i].Index]
-		if !satisfies(d, end) {
-			s.endJobLater(j, failed(whyNever(kind, d, end)))
+		if !satisfiesDependency(d, end) {
+			s.endJobLater(j, failed(whyDependencyFailed(kind, d, end)))
 			continue
 		}
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Awaited = slices.Delete(rec.Awaited, i, i+1) })
@@ -315,7 +315,7 @@ func (s *State) resolveParts(j *job) {
 // resolvePart reports the outcome of p to the jobs that wait for it, if that outcome is final.
 func (s *State) resolvePart(p jobPart) {
 	if end := s.conditionOfPart(p); isFinal(end.Status) {
-		s.reportEnd(p.kind(), p.role.job.rec.Generation, p.name(), end)
+		s.reportEndToDependents(p.kind(), p.role.job.rec.Generation, p.name(), end)
 	}
 }
 
@@ -327,9 +327,9 @@ func (s *State) conditionOfPart(p jobPart) *musterv1.Condition {
 	rec := s.latestRecord(p.name())
 	switch {
 	case !p.exists() && !p.hasWorld():
-		return stopped("its role has fewer replicas now")
+		return stoppedCondition("its role has fewer replicas now")
 	case o.kind == noOutcome && j.hasEnded():
-		return stopped(fmt.Sprintf("job %s has ended without it: %s", j.name(), j.rec.Condition.Reason))
+		return stoppedCondition(fmt.Sprintf("job %s has ended without it: %s", j.name(), j.rec.Condition.Reason))
 	case o.kind == noOutcome:
 		return &musterv1.Condition{Status: musterv1.Status_STATUS_PENDING, Reason: "waits for its turn"}
 	case p.role.mayRunAgain():
@@ -342,7 +342,7 @@ func (s *State) conditionOfPart(p jobPart) *musterv1.Condition {
 	case o.kind == outcomeCompleted:
 		return &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: "every rank completed"}
 	case o.kind == outcomeStopped:
-		return stopped("it was stopped or withdrawn")
+		return stoppedCondition("it was stopped or withdrawn")
 	case o.kind == outcomeExited:
 		return failed(fmt.Sprintf("it exited with code %d", o.code))
 	}

@@ -44,22 +44,22 @@ import (
 
 // decideAfterLoss restarts or fails the job of r after the failure of w has left r with too few
 // replicas. reason describes that loss, and the job has the cause of w as its first cause.
-func (s *State) judgeLoss(r *role, w *musterv1.WorldRecord, reason string) {
+func (s *State) decideAfterLoss(r *role, w *musterv1.WorldRecord, reason string) {
 	loss := trouble{r, w, r.job.rec.FirstCause}
 	first, policy := s.firstTrouble(loss)
 	if first.world != w { // The failure of w is only a result, so it does not count against its host.
 		reason = first.String()
-		s.clearHost(w, loss.cause)
+		s.withdrawBlameFromHost(w, loss.cause)
 	}
-	s.judgeTrouble(first, loss, policy, reason)
+	s.restartOrFailJob(first, loss, policy, reason)
 }
 
 // restartOrFailJob restarts or fails a job by a policy, which may be nil, and begins an episode.
 // first is the trouble that has led to the loss, and may be the loss itself.
-func (s *State) judgeTrouble(first, loss trouble, policy *musterv1.RestartPolicy, reason string) {
+func (s *State) restartOrFailJob(first, loss trouble, policy *musterv1.RestartPolicy, reason string) {
 	j := first.role.job
 	standIn := standInForTrouble(first, loss, policy, reason)
-	end := s.judge(standIn) // nil means a restart
+	end := s.afterFailure(standIn) // nil means a restart
 	lossForbidsRestart := forbidsRestart(loss.world) && first.cause.Fault != musterv1.Cause_FAULT_HOST
 	if lossForbidsRestart || policy == nil || forbidsRestart(first.world) {
 		end = failed(reason)
@@ -86,7 +86,7 @@ func (s *State) judgeTrouble(first, loss trouble, policy *musterv1.RestartPolicy
 func standInForTrouble(first, loss trouble, policy *musterv1.RestartPolicy, reason string) *world {
 	cause := proto.CloneOf(first.cause)
 	cause.Text = reason
-	standIn := first.role.asWorld(policy, cause)
+	standIn := first.role.asStandInWorld(policy, cause)
 	rec := standIn.rec
 	rec.Attempt = first.world.Attempt
 	rec.AttemptSinceNs = first.world.AttemptSinceNs
@@ -102,7 +102,7 @@ func standInForTrouble(first, loss trouble, policy *musterv1.RestartPolicy, reas
 // asStandInWorld presents r to the rules of worlds, so that they decide on and count the restarts
 // of its job. The result is never stored. It has the Past of r and the furthest step of its
 // replicas, and restarts all ranks by a policy, which may be nil.
-func (r *role) asWorld(policy *musterv1.RestartPolicy, cause *musterv1.Cause) *world {
+func (r *role) asStandInWorld(policy *musterv1.RestartPolicy, cause *musterv1.Cause) *world {
 	policy = proto.CloneOf(policy)
 	if policy != nil {
 		policy.Ranks = musterv1.RestartPolicy_RANKS_ALL
@@ -173,16 +173,16 @@ func (s *State) restartJob(j *job, reason string) {
 		rec.Restarts++
 	})
 	s.setJobCondition(j, musterv1.Status_STATUS_RESTARTING, reason)
-	s.dismiss(j.worlds(), fmt.Sprintf("job %s restarts: %s", j.name(), reason))
+	s.dismissWorlds(j.worlds(), fmt.Sprintf("job %s restarts: %s", j.name(), reason))
 }
 
 // addToPastOfRole adds a world that has ended to the Past of its role, if the job can restart. The
 // Past has the greatest attempt and step of the ended worlds. It also has the used time and the
 // time limit of the world that has run longest.
-func (s *State) keepPast(r *role, w *musterv1.WorldRecord) {
+func (s *State) addToPastOfRole(r *role, w *musterv1.WorldRecord) {
 	mayOutliveHost := r.job.follows(jobsOutliveHosts) && r.spec().World.Restart != nil
 	mayRestart := mayOutliveHost || r.job.asksForRestarts()
-	if !r.job.sharesRules() || !mayRestart {
+	if !r.job.restartsLikeWorld() || !mayRestart {
 		return
 	}
 	past := cmp.Or(proto.CloneOf(r.progress().Past), &musterv1.JobRecord_Past{})
@@ -262,7 +262,7 @@ func (s *State) countRestartOfRole(r *role, rec *musterv1.JobRecord) {
 		past.PauseNs = rec.Episode.PauseNs
 	}
 	policy := cmp.Or(r.jobPolicy(), r.spec().World.Restart)
-	past.Restarts, past.Counted = s.countRestart(r.asWorld(policy, cause))
+	past.Restarts, past.Counted = s.countRestart(r.asStandInWorld(policy, cause))
 
 	maxOfRole := maxCountedOfJob / len(r.job.roles)
 	past.Counted = past.Counted[max(0, len(past.Counted)-maxOfRole):]
@@ -273,7 +273,7 @@ func (s *State) countRestartOfRole(r *role, rec *musterv1.JobRecord) {
 // inheritPastOfRole lets a new world continue where the worlds of its role were before the job
 // restarted. A world that is created outside an episode is an added replica, and inherits only the
 // number of its attempt.
-func (s *State) inherit(r *role, w *world) {
+func (s *State) inheritPastOfRole(r *role, w *world) {
 	jobRec := r.job.rec
 	past := r.progress().Past
 	if past == nil || jobRec.Restarts == 0 {
@@ -311,7 +311,7 @@ func inheritTimeOfRole(rec *musterv1.WorldRecord, past *musterv1.JobRecord_Past)
 func (s *State) inheritFailuresOfJob(rec *musterv1.WorldRecord, jobRec *musterv1.JobRecord) {
 	for _, failure := range jobRec.Failures {
 		if failure.World == rec.World {
-			keepCause(rec, failure.Cause)
+			addEarlierCause(rec, failure.Cause)
 		}
 	}
 	if rec.World == jobRec.FailedWorld {
@@ -323,7 +323,7 @@ func (s *State) inheritFailuresOfJob(rec *musterv1.WorldRecord, jobRec *musterv1
 }
 
 // closeJobEpisode ends the episode of j, if it has one, and so makes its first cause final.
-func (s *State) closeEpisode(j *job) {
+func (s *State) closeJobEpisode(j *job) {
 	if j.rec.Episode != nil {
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Episode = nil })
 	}
@@ -333,12 +333,12 @@ func (s *State) closeEpisode(j *job) {
 
 // restartsLikeWorld reports whether the roles of j restart and take the blame as the ranks of a
 // world do.
-func (j *job) sharesRules() bool { return j.follows(jobsRestartLikeWorlds) && !j.isArray() }
+func (j *job) restartsLikeWorld() bool { return j.follows(jobsRestartLikeWorlds) && !j.isArray() }
 
 // roleInWorldLikeJob returns the role of a world if restartsLikeWorld is true of its job. Otherwise
 // it returns nil.
-func (s *State) sharingRole(rec *musterv1.WorldRecord) *role {
-	if r, _ := s.roleOf(rec); r != nil && r.job.sharesRules() {
+func (s *State) roleInWorldLikeJob(rec *musterv1.WorldRecord) *role {
+	if r, _ := s.roleOf(rec); r != nil && r.job.restartsLikeWorld() {
 		return r
 	}
 	return nil
@@ -379,7 +379,7 @@ func (r *role) preventsRestart() bool {
 		return false
 	}
 	runsOnce := r.spec().World.Restart == nil && !r.restartsJob()
-	tooManyWereStopped := r.size < r.least()+r.tally.stopped
+	tooManyWereStopped := r.size < r.minReplicas()+r.tally.stopped
 	return runsOnce || tooManyWereStopped
 }
 
@@ -388,9 +388,9 @@ func (s *State) isRestarted(rec *musterv1.WorldRecord) bool {
 	if rec.Spec.GetRestart() != nil {
 		return true
 	}
-	r := s.sharingRole(rec)
+	r := s.roleInWorldLikeJob(rec)
 	return r != nil && r.restartsJob()
 }
 
 // canSpare reports whether the job goes on if n more replicas of r fail for good.
-func (r *role) canSpare(n uint32) bool { return r.size >= r.least()+r.tally.lost()+n }
+func (r *role) canSpare(n uint32) bool { return r.size >= r.minReplicas()+r.tally.failedOrStopped()+n }

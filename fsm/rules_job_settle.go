@@ -47,22 +47,22 @@ import (
 // with the rights of its team, and not with those of the caller.
 func (s *State) settleJobs() {
 	rights, caller := s.entry.rights, s.entry.caller
-	for len(s.entry.jobs) > 0 {
-		j := s.entry.jobs[0]
+	for len(s.entry.touchedJobs) > 0 {
+		j := s.entry.touchedJobs[0]
 		s.entry.rights = Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}
 		s.entry.caller = ""
 
 		s.settleJob(j)
 		s.suspectsChanged(j)
-		s.regroup(j)
+		s.settleRegrouping(j)
 		s.resolveParts(j)
 
 		j.touched = false
 		j.loss = nil
-		s.entry.jobs = s.entry.jobs[1:]
+		s.entry.touchedJobs = s.entry.touchedJobs[1:]
 	}
 	s.entry.rights, s.entry.caller = rights, caller
-	s.entry.jobs = nil
+	s.entry.touchedJobs = nil
 }
 
 // settleJob takes the next step of a living job, and ends the job if its end is decided and its
@@ -74,7 +74,7 @@ func (s *State) settleJob(j *job) {
 	if !j.isEnding() {
 		switch {
 		case len(j.rec.Awaited) > 0:
-			s.setJobCondition(j, musterv1.Status_STATUS_PENDING, whyDependent(j))
+			s.setJobCondition(j, musterv1.Status_STATUS_PENDING, whyJobWaits(j))
 		case j.isArray():
 			s.settleArray(j)
 		default:
@@ -91,7 +91,7 @@ func (s *State) settleJob(j *job) {
 func (s *State) touchJob(j *job) {
 	if !j.touched {
 		j.touched = true
-		s.entry.jobs = append(s.entry.jobs, j)
+		s.entry.touchedJobs = append(s.entry.touchedJobs, j)
 	}
 }
 
@@ -100,32 +100,32 @@ func (s *State) touchJob(j *job) {
 func (s *State) touchJobOf(w *world) {
 	r, position := s.roleOf(w.rec)
 	if r != nil && s.byGeneration[w.rec.Generation] == w {
-		r.link(position, w)
+		r.indexWorld(position, w)
 		s.touchJob(r.job)
 	}
 }
 
 // clearTouchedJobs empties the list of touched jobs after a rule has panicked.
 func (s *State) clearTouchedJobs() {
-	for _, j := range s.entry.jobs {
+	for _, j := range s.entry.touchedJobs {
 		j.touched = false
 		j.loss = nil
 	}
-	s.entry.jobs = nil
+	s.entry.touchedJobs = nil
 }
 
 // The end of a replica or task.
 
 // noteEndOfReplica stores the outcome of a world that has just ended, if it belongs to a job. It
 // also notes a loss, or the first failure of an array. The job reacts when it is settled.
-func (s *State) endReplica(rec *musterv1.WorldRecord) {
+func (s *State) noteEndOfReplica(rec *musterv1.WorldRecord) {
 	r, position := s.roleOf(rec)
 	if r == nil {
 		return
 	}
 	j := r.job
-	s.noteAddress(r, position, rec)
-	s.keepPast(r, rec)
+	s.noteRoleAddress(r, position, rec)
+	s.addToPastOfRole(r, rec)
 	r.worlds.Delete(position)
 	r.queued.Delete(position)
 	s.touchJob(j)
@@ -169,7 +169,7 @@ func (s *State) isFirstLoss(j *job, rec *musterv1.WorldRecord) bool {
 	if j.loss == nil {
 		return true
 	}
-	if !j.sharesRules() || rec.FirstCause == nil || j.loss.FirstCause == nil {
+	if !j.restartsLikeWorld() || rec.FirstCause == nil || j.loss.FirstCause == nil {
 		return false
 	}
 	return s.troubleOf(rec).precedes(s.troubleOf(j.loss))
@@ -190,7 +190,7 @@ func (s *State) blameReplica(j *job, w *musterv1.WorldRecord) {
 // and is not ending.
 func (s *State) settleRoles(j *job) {
 	// Completion comes before a loss, since other roles may fail because the primary ones are gone.
-	if end := j.completion(); end != nil {
+	if end := j.endByCompletion(); end != nil {
 		s.stopJob(j, end, 0)
 		return
 	}
@@ -208,24 +208,24 @@ func (s *State) settleRoles(j *job) {
 	}
 
 	for _, r := range j.roles {
-		s.noteProgress(r)
+		s.noteRoleProgress(r)
 	}
 	s.followRequeue(j)
 	s.startRoles(j)
-	s.closeEpisode(j)
+	s.closeJobEpisode(j)
 	if j.isEnding() { // A world could not be created.
 		return
 	}
 	for _, r := range j.roles {
-		s.releaseReplicas(r)
+		s.startAwaitingReplicas(r)
 	}
-	status, reason := j.condition()
+	status, reason := j.conditionOfRoles()
 	s.setJobCondition(j, status, reason)
 }
 
 // endByCompletion returns how a job ends whose primary roles are all complete. It returns nil until
 // they are.
-func (j *job) completion() *musterv1.Condition {
+func (j *job) endByCompletion() *musterv1.Condition {
 	primary := j.rec.Spec.Primary // If it is empty, every role is primary.
 	var names []string
 	completed := uint32(0)
@@ -247,16 +247,16 @@ func (j *job) completion() *musterv1.Condition {
 
 // isComplete reports whether every replica of r has an outcome, and enough have completed. That is
 // final: a restart of the job leaves a complete role alone.
-func (r *role) isComplete() bool { return r.isOver() && !r.hasTooFew() }
+func (r *role) isComplete() bool { return r.hasAllOutcomes() && !r.hasTooFew() }
 
 // hasAllOutcomes reports whether every replica or task of r has an outcome.
-func (r *role) isOver() bool { return r.tally.all() == r.size }
+func (r *role) hasAllOutcomes() bool { return r.tally.all() == r.size }
 
 // hasTooFew reports whether more replicas of r have failed or were stopped than it can spare.
-func (r *role) hasTooFew() bool { return r.size-r.tally.lost() < r.least() }
+func (r *role) hasTooFew() bool { return r.size-r.tally.failedOrStopped() < r.minReplicas() }
 
 // minReplicas returns how many replicas of r must neither fail nor be stopped.
-func (r *role) least() uint32 {
+func (r *role) minReplicas() uint32 {
 	if least := r.spec().MinReplicas; least != nil {
 		return *least
 	}
@@ -272,12 +272,12 @@ func (s *State) handleLoss(j *job, w *musterv1.WorldRecord) {
 	// any other stop, a restart would defy the caller that has asked for the stop.
 	wasDrained := w.FirstCause.GetFault() == musterv1.Cause_FAULT_HOST && !w.EndAsked
 	if w.Condition.Status == musterv1.Status_STATUS_STOPPED && !wasDrained {
-		s.stopJob(j, stopped(reason), 0)
+		s.stopJob(j, stoppedCondition(reason), 0)
 		return
 	}
 	s.blameReplica(j, w)
-	if j.sharesRules() {
-		s.judgeLoss(r, w, reason)
+	if j.restartsLikeWorld() {
+		s.decideAfterLoss(r, w, reason)
 	} else {
 		s.restartOrFailOldJob(r, w, reason)
 	}
@@ -290,16 +290,16 @@ func (r *role) reasonOfLoss(w *musterv1.WorldRecord) string {
 		how = "was stopped"
 	}
 	reason := fmt.Sprintf("world %s %s: %s", w.World, how, w.Condition.Reason)
-	if r.least() < r.size {
+	if r.minReplicas() < r.size {
 		return fmt.Sprintf("role %s has fewer than %s left, since %s",
-			r.spec().Name, plural(r.least(), "replica"), reason)
+			r.spec().Name, plural(r.minReplicas(), "replica"), reason)
 	}
 	return reason
 }
 
 // conditionOfRoles returns the status of a job whose roles run. The job is Pending until each role
 // that has started has been live. It stays Live while its worlds restart by their own policies.
-func (j *job) condition() (_ musterv1.Status, reason string) {
+func (j *job) conditionOfRoles() (_ musterv1.Status, reason string) {
 	var queued, starting, running []string
 	for _, r := range j.roles {
 		if !r.progress().Started || r.isComplete() {
@@ -330,7 +330,7 @@ func (j *job) condition() (_ musterv1.Status, reason string) {
 // the worlds of the next tasks. The array is Pending until a task has hosts, and then stays Live.
 func (s *State) settleArray(j *job) {
 	r := j.roles[0]
-	if r.isOver() {
+	if r.hasAllOutcomes() {
 		s.endJobLater(j, r.endOfArray())
 		return
 	}
@@ -353,7 +353,7 @@ func (s *State) settleArray(j *job) {
 
 // endOfArray returns how an array ends with the outcomes that its tasks have so far.
 func (r *role) endOfArray() *musterv1.Condition {
-	if r.tally.lost() == 0 {
+	if r.tally.failedOrStopped() == 0 {
 		return &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: "every task completed"}
 	}
 	reason := fmt.Sprintf("%d of %s failed", r.tally.failed, plural(r.size, "task"))
@@ -398,7 +398,7 @@ func (s *State) mayQueueTask(r *role) bool {
 		return true
 	}
 	// Further worlds leave half of the table of worlds to others.
-	if len(s.worlds)+s.jobs.claimed.worlds >= maxWorlds/2 {
+	if len(s.worlds)+s.jobs.footprint.worlds >= maxWorlds/2 {
 		return false
 	}
 	return s.checkMemberShare(hostedRanks(r.spec().World)) == nil

@@ -63,7 +63,7 @@ func ValidateJob(spec *musterv1.JobSpec) *musterv1.Refusal {
 		return invalidJob("spec.roles", "the job has %d roles: must be 1 to %d", n, MaxRoles)
 	}
 	checks := []func(*musterv1.JobSpec) *musterv1.Refusal{
-		checkRoleNames, checkArray, checkRoles, checkPrivateRoles, checkCircles, checkPrimary, checkDependencyNames,
+		checkRoleNames, checkArray, checkRoles, checkPrivateRoles, checkRoleCycles, checkPrimary, checkDependencyNames,
 	}
 	for _, check := range checks {
 		if refusal := check(spec); refusal != nil {
@@ -151,11 +151,11 @@ func checkArrayRanges(ranges []*musterv1.Array_Range) *musterv1.Refusal {
 		switch {
 		case r == nil || r.Last < r.First:
 			return invalidJob(field, "the range %d-%d ends before it begins", r.GetFirst(), r.GetLast())
-		case i > 0 && r.First <= lastOf(ranges[i-1]):
+		case i > 0 && r.First <= lastIndexOfRange(ranges[i-1]):
 			return invalidJob(field, "index %d follows %d: ranges must ascend, without overlap",
-				r.First, lastOf(ranges[i-1]))
+				r.First, lastIndexOfRange(ranges[i-1]))
 		}
-		tasks += sizeOf(r)
+		tasks += sizeOfRange(r)
 	}
 	if tasks > MaxTasks {
 		return invalidJob("spec.array", "the array has %d tasks: at most %d; let each task do more", tasks, MaxTasks)
@@ -201,7 +201,7 @@ func checkRoles(spec *musterv1.JobSpec) *musterv1.Refusal {
 // checkRoleSettings runs the remaining checks of the i-th role, which is known to have a command.
 func checkRoleSettings(spec *musterv1.JobSpec, i int) *musterv1.Refusal {
 	role := spec.Roles[i]
-	refusal := cmp.Or(checkReplicaNames(spec, role), checkConditions(spec, i), checkPlaceholders(spec, i))
+	refusal := cmp.Or(checkReplicaNames(spec, role), checkRoleConditions(spec, i), checkPlaceholders(spec, i))
 	if refusal != nil {
 		return refusal
 	}
@@ -239,7 +239,7 @@ const (
 
 // checkRoleConditions refuses a condition of the i-th role that names an unknown role or state. It
 // also refuses a second condition about the same role.
-func checkConditions(spec *musterv1.JobSpec, i int) *musterv1.Refusal {
+func checkRoleConditions(spec *musterv1.JobSpec, i int) *musterv1.Refusal {
 	role := spec.Roles[i]
 	for k, c := range role.After {
 		field := roleField(i, fmt.Sprintf("after[%d]", k))
@@ -249,7 +249,7 @@ func checkConditions(spec *musterv1.JobSpec, i int) *musterv1.Refusal {
 				role.Name, c.GetRole(), roleNames(spec))
 		case c.Until != untilLive && c.Until != untilCompleted:
 			return invalidJob(field, "role %s must wait until %s is live or completed", role.Name, c.Role)
-		case waitsFor(role.After[:k], c.Role):
+		case waitsForRole(role.After[:k], c.Role):
 			return invalidJob(field, "role %s waits for %s twice: give one condition", role.Name, c.Role)
 		}
 	}
@@ -257,7 +257,7 @@ func checkConditions(spec *musterv1.JobSpec, i int) *musterv1.Refusal {
 }
 
 // waitsForRole reports whether one of the conditions names a role.
-func waitsFor(conditions []*musterv1.RoleCondition, role string) bool {
+func waitsForRole(conditions []*musterv1.RoleCondition, role string) bool {
 	return slices.ContainsFunc(conditions, func(c *musterv1.RoleCondition) bool { return c.Role == role })
 }
 
@@ -268,7 +268,7 @@ func checkPlaceholders(spec *musterv1.JobSpec, i int) *musterv1.Refusal {
 	role := spec.Roles[i]
 	for _, other := range spec.Roles {
 		field := placeholderField(role.World.Exec, other.Name)
-		if field != "" && !waitsFor(role.After, other.Name) {
+		if field != "" && !waitsForRole(role.After, other.Name) {
 			return invalidJob(roleField(i, "world.exec."+field),
 				"role %s uses the address or port of %s, but does not wait for it: add `after: {%[2]s: live}`",
 				role.Name, other.Name)
@@ -313,7 +313,7 @@ func checkJobRestartPolicy(role *musterv1.RoleSpec, i int) *musterv1.Refusal {
 
 // checkRoleCycles refuses roles that wait for each other. It follows the conditions depth first,
 // and names the condition that closes the cycle.
-func checkCircles(spec *musterv1.JobSpec) *musterv1.Refusal {
+func checkRoleCycles(spec *musterv1.JobSpec) *musterv1.Refusal {
 	leadsToNoCycle := make([]bool, len(spec.Roles))
 	// path has the names of the roles through which the search has reached the i-th role.
 	var visit func(i int, path []string) *musterv1.Refusal
@@ -415,7 +415,7 @@ func ReplicaName(spec *musterv1.JobSpec, role *musterv1.RoleSpec, number uint32)
 
 // splitReplicaName undoes ReplicaName. ok is false if the name has another form, for example if its
 // number has a leading zero.
-func cutNumber(name string) (stem string, number uint32, ok bool) {
+func splitReplicaName(name string) (stem string, number uint32, ok bool) {
 	dash := strings.LastIndexByte(name, '-')
 	if dash < 0 {
 		return "", 0, false
@@ -434,15 +434,15 @@ func cutNumber(name string) (stem string, number uint32, ok bool) {
 func stepOf(r *musterv1.Array_Range) uint32 { return max(r.Step, 1) }
 
 // sizeOfRange returns the number of indexes in a range. That may be one more than a uint32 holds.
-func sizeOf(r *musterv1.Array_Range) uint64 { return uint64((r.Last-r.First)/stepOf(r)) + 1 }
+func sizeOfRange(r *musterv1.Array_Range) uint64 { return uint64((r.Last-r.First)/stepOf(r)) + 1 }
 
 // lastIndexOfRange returns the greatest index in a range. It is below r.Last if the steps miss it.
-func lastOf(r *musterv1.Array_Range) uint32 { return r.Last - (r.Last-r.First)%stepOf(r) }
+func lastIndexOfRange(r *musterv1.Array_Range) uint32 { return r.Last - (r.Last-r.First)%stepOf(r) }
 
 // TasksOf returns the number of tasks of a valid array; 0 if the array is nil.
 func TasksOf(array *musterv1.Array) (n uint32) {
 	for _, r := range array.GetRanges() {
-		n += uint32(sizeOf(r))
+		n += uint32(sizeOfRange(r))
 	}
 	return n
 }
@@ -450,10 +450,10 @@ func TasksOf(array *musterv1.Array) (n uint32) {
 // indexOfTask returns the index of the task at a position, which must exist.
 func indexOfTask(array *musterv1.Array, position uint32) uint32 {
 	for _, r := range array.Ranges {
-		if uint64(position) < sizeOf(r) {
+		if uint64(position) < sizeOfRange(r) {
 			return r.First + position*stepOf(r)
 		}
-		position -= uint32(sizeOf(r))
+		position -= uint32(sizeOfRange(r))
 	}
 	panic("the array has no task at this position")
 }
@@ -465,7 +465,7 @@ func positionOfTask(array *musterv1.Array, index uint32) (position uint32, found
 		if index < r.First {
 			return position, false
 		}
-		if index <= lastOf(r) {
+		if index <= lastIndexOfRange(r) {
 			offset := index - r.First
 			position += offset / stepOf(r)
 			if offset%stepOf(r) != 0 { // the index lies between two tasks of the range
@@ -473,7 +473,7 @@ func positionOfTask(array *musterv1.Array, index uint32) (position uint32, found
 			}
 			return position, true
 		}
-		position += uint32(sizeOf(r))
+		position += uint32(sizeOfRange(r))
 	}
 	return position, false
 }

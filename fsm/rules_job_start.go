@@ -32,13 +32,13 @@ import (
 // startRoles admits the roles that are next, and creates the worlds of their replicas. It also
 // creates the worlds of replicas that were added to roles that have started.
 func (s *State) startRoles(j *job) {
-	admitted := j.admitted()
+	admitted := j.rolesToAdmit()
 	gang := s.admitRoles(j, admitted)
 	for _, r := range j.roles {
 		gangOfRole := gang
 		_, hasWaiting := r.nextWaiting()
 		if hasWaiting && !slices.Contains(admitted, r) {
-			gangOfRole = s.openGang(r)
+			gangOfRole = s.widenWaitingGang(r)
 		}
 		ok := s.createWaitingReplicas(r, gangOfRole)
 		if !ok {
@@ -48,7 +48,7 @@ func (s *State) startRoles(j *job) {
 }
 
 // rolesToAdmit returns the roles that have not started, and have no completion left to wait for.
-func (j *job) admitted() (roles []*role) {
+func (j *job) rolesToAdmit() (roles []*role) {
 	if !slices.ContainsFunc(j.roles, func(r *role) bool { return !r.progress().Started }) {
 		return nil
 	}
@@ -95,10 +95,10 @@ func (s *State) admitRoles(j *job, admitted []*role) (gang uint64) {
 
 // widenWaitingGang returns the gang in which r still waits for hosts, so that added replicas wait
 // with it. That gang loses its claims, which would be too small. Without a gang the result is 0.
-func (s *State) openGang(r *role) uint64 {
+func (s *State) widenWaitingGang(r *role) uint64 {
 	for _, w := range r.worlds.Values() {
 		if w.rec.Gang != 0 {
-			s.dropClaims(w)
+			s.dropGangClaims(w)
 			return w.rec.Gang
 		}
 	}
@@ -154,8 +154,8 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.AwaitsRoles = len(r.awaitedRoles()) > 0
 	})
 	s.emitCreated(w, spec)
-	s.inherit(r, w)
-	r.link(position, w)
+	s.inheritPastOfRole(r, w)
+	r.indexWorld(position, w)
 	return true
 }
 
@@ -163,9 +163,9 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 
 // noteRoleProgress stores the address of a role. It also marks the role as live when each of its
 // replicas is Live or has an outcome.
-func (s *State) noteProgress(r *role) {
+func (s *State) noteRoleProgress(r *role) {
 	if position, w, ok := r.worlds.Min(); ok {
-		s.noteAddress(r, position, w.rec)
+		s.noteRoleAddress(r, position, w.rec)
 	}
 	if !r.progress().Started || r.progress().WasLive {
 		return
@@ -187,7 +187,7 @@ func (s *State) noteProgress(r *role) {
 // noteRoleAddress stores the address of a world as the address of its role, if the world is the
 // first replica in r.worlds. The role keeps its last address while that world has none. An array
 // has no address.
-func (s *State) noteAddress(r *role, position uint32, w *musterv1.WorldRecord) {
+func (s *State) noteRoleAddress(r *role, position uint32, w *musterv1.WorldRecord) {
 	first, _, _ := r.worlds.Min()
 	if position != first || r.job.isArray() {
 		return
@@ -233,7 +233,7 @@ func (s *State) awaitRoles(w *world) {
 
 // startAwaitingReplicas starts the worlds of r that have waited for other roles, once no such role
 // is left. Their attempts and their start timeouts begin now.
-func (s *State) releaseReplicas(r *role) {
+func (s *State) startAwaitingReplicas(r *role) {
 	if len(r.spec().After) == 0 || len(r.awaitedRoles()) > 0 {
 		return
 	}
@@ -246,7 +246,7 @@ func (s *State) releaseReplicas(r *role) {
 			rec.AttemptSinceNs = s.core.ClockNs
 			if isStarting(rec.Condition) {
 				// The time in trouble counts from Condition.SinceNs too, so it is added up first.
-				rec.LostNs = s.lostNs(rec)
+				rec.LostNs = s.timeInTrouble(rec)
 				rec.Condition.SinceNs, rec.Condition.SinceUnixMs = s.core.ClockNs, s.entry.wallMs
 				rec.StartUsedNs = 0
 			}
@@ -297,7 +297,7 @@ func (s *State) poolRole(w *world) PoolRole {
 		Restarts: w.rec.Spec.GetRestart() != nil || r.job.asksForRestarts(),
 	}
 	if pr.WasLive && r.spec().MinReplicas != nil {
-		pr.Needed = r.least()
+		pr.Needed = r.minReplicas()
 	}
 	return pr
 }

@@ -140,7 +140,7 @@ func (s *State) upsertOfRole(
 	u := &musterv1.UpsertWorldRequest{Spec: proto.CloneOf(role.World)}
 	u.Spec.World = ReplicaName(spec, role, 0)
 	u.Spec.Environment = spec.Environment
-	u = withSize(nil, u)
+	u = withElasticShape(nil, u)
 	u, chosen = s.withProcsPerHost(nil, u)
 	return s.withTimeLimit(nil, team, u), chosen
 }
@@ -153,14 +153,14 @@ func (s *State) confirmLivingJob(j *job, spec *musterv1.JobSpec) *musterv1.Outco
 		// A repeated request may have other ulimits.
 		role.World = s.withUlimitsOf(stored.World, role.World)
 		// Clients leave JobRestart out under older rules, and send it after the upgrade.
-		if s.follows(jobsRestartLikeWorlds) && stored.JobRestart == nil && !j.sharesRules() {
+		if s.follows(jobsRestartLikeWorlds) && stored.JobRestart == nil && !j.restartsLikeWorld() {
 			role.JobRestart = nil
 		}
 	}
 	if out := checkSameJob(j, spec); out != nil {
 		return out
 	}
-	return s.submitted(j, false)
+	return s.answerSubmitJob(j, false)
 }
 
 // checkSameJob refuses a repeated submission if the living job is about to end, or has another
@@ -187,13 +187,13 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	if out := cmp.Or(unknownDependency, nameIsTaken, lacksRoom); out != nil {
 		return out
 	}
-	s.holdEnvironment(&musterv1.WorldSpec{Environment: q.Spec.Environment})
+	s.addEnvironmentReference(&musterv1.WorldSpec{Environment: q.Spec.Environment})
 	if replaced != nil {
 		s.dropJob(replaced, "was replaced")
 	}
 	j := s.createJob(spec, s.entry.rights.signJob(spec), awaited, failure)
 	s.settle()
-	return s.submitted(j, true)
+	return s.answerSubmitJob(j, true)
 }
 
 // signJob returns the fields that make the caller the owner of a new job. Rights.sign fills them
@@ -203,7 +203,7 @@ func (r Rights) signJob(spec *musterv1.JobSpec) *musterv1.WorldRecord {
 	signed := &musterv1.WorldRecord{
 		Spec: &musterv1.WorldSpec{Exec: first.Exec, Environment: spec.Environment, Private: first.Private},
 	}
-	r.sign(signed)
+	r.setOwnerOf(signed)
 	return signed
 }
 
@@ -249,7 +249,7 @@ func (s *State) createJob(
 
 // answerSubmitJob returns the answer to an accepted submission. Its note explains why the job does
 // not start: it has failed at once, or it waits for a dependency.
-func (s *State) submitted(j *job, changed bool) *musterv1.Outcome {
+func (s *State) answerSubmitJob(j *job, changed bool) *musterv1.Outcome {
 	answer := &musterv1.SubmitJobResponse{
 		Job: j.name(), Generation: j.rec.Generation, Changed: changed, Number: s.core.Number,
 	}
@@ -319,7 +319,7 @@ func (s *State) takenName(spec *musterv1.JobSpec, replaced *job, replaceEnded bo
 // isWorldNameOfJob reports whether a job with this spec can ever have a world of a name. stems has
 // the stems of all its roles.
 func isWorldNameOfJob(spec *musterv1.JobSpec, stems map[string]bool, name string) bool {
-	stem, number, ok := cutNumber(name)
+	stem, number, ok := splitReplicaName(name)
 	if !ok || !stems[stem] {
 		return false
 	}
@@ -349,7 +349,7 @@ func (s *State) takenWithPrefix(prefix string, needs func(name string) bool) (ta
 	from := prefix
 	for more := true; more; {
 		more = false
-		s.inOrder.Ascend(id.Worker(from, 0), func(seat id.Seat) bool {
+		s.detachedInOrder.Ascend(id.Worker(from, 0), func(seat id.Seat) bool {
 			more = visit(seat.World, "a Detached member")
 			from = seat.World + "\x00" // the least string after that name
 			return false
@@ -401,7 +401,7 @@ const maxLivingTasks = 16 * MaxTasks
 // is the record of a job that is scaled or retried, and nil for a new job. Only the growth beyond a
 // living record needs room in the tables.
 func (s *State) checkJobRoom(team string, present *musterv1.JobRecord, spec *musterv1.JobSpec) *musterv1.Outcome {
-	more := claimOf(&musterv1.JobRecord{Spec: spec}).plus(claimOf(present), -1)
+	more := footprintOfJob(&musterv1.JobRecord{Spec: spec}).plus(footprintOfJob(present), -1)
 	moreRanks := 0
 	for i, role := range spec.Roles {
 		moreReplicas := int(replicasOf(role))
@@ -419,7 +419,7 @@ func (s *State) checkJobRoom(team string, present *musterv1.JobRecord, spec *mus
 // checkMoreTasks refuses more tasks if they exceed maxLivingTasks, or the share of the caller's
 // team in it.
 func (s *State) checkMoreTasks(more int) *musterv1.Outcome {
-	total := s.jobs.claimed.tasks
+	total := s.jobs.footprint.tasks
 	if total+more > maxLivingTasks {
 		return refuse(musterv1.Reason_REASON_FULL,
 			"the living arrays have %d tasks, and may have %d: wait until some have ended", total, maxLivingTasks)
@@ -427,7 +427,7 @@ func (s *State) checkMoreTasks(more int) *musterv1.Outcome {
 	if more <= 0 {
 		return nil
 	}
-	tasksOfTeam := func(team string) int { return s.claimOfTeam(team).tasks }
+	tasksOfTeam := func(team string) int { return s.footprintOfTeam(team).tasks }
 	return s.checkShare("tasks", more, total, maxLivingTasks, tasksOfTeam)
 }
 
@@ -526,8 +526,8 @@ func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64)
 // priorities of the spec.
 func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv1.Refusal {
 	name := s.requestedJobName(q)
-	if !r.has(roleUser) {
-		return r.need(false, "submit job "+name, s.leastCreator())
+	if !r.hasRole(roleUser) {
+		return r.permitIf(false, "submit job "+name, s.leastRoleToCreate())
 	}
 	if !s.coversName(r, name) {
 		return nameTaken("submit job", name)
@@ -540,7 +540,7 @@ func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv
 		}
 		// The answer to a repeated submission would confirm a guess of a private spec.
 		if !j.hasEnded() && r.PermitPrivate("submit", rec) != nil {
-			return privateName("submit job", rec)
+			return privateNameTaken("submit job", rec)
 		}
 	}
 	return r.permitPriorities(q.GetSpec())
@@ -551,7 +551,7 @@ func (r Rights) permitPriorities(spec *musterv1.JobSpec) *musterv1.Refusal {
 	isUrgent := slices.ContainsFunc(spec.GetRoles(), func(role *musterv1.RoleSpec) bool {
 		return role.GetWorld().GetPriority() > 0
 	})
-	return r.need(!isUrgent || r.IsAdmin(), "set a priority above 0", roleOperator)
+	return r.permitIf(!isUrgent || r.IsAdmin(), "set a priority above 0", roleOperator)
 }
 
 // permitChangeJob refuses a caller that may not change a job. A caller that does not see the job
@@ -559,17 +559,17 @@ func (r Rights) permitPriorities(spec *musterv1.JobSpec) *musterv1.Refusal {
 func (s *State) permitChangeJob(r Rights, q *musterv1.ChangeJobRequest) *musterv1.Refusal {
 	j := s.job(q.GetJob())
 	switch {
-	case !r.has(roleUser):
-		return r.need(false, "change job "+q.GetJob(), roleOperator)
+	case !r.hasRole(roleUser):
+		return r.permitIf(false, "change job "+q.GetJob(), roleOperator)
 	case j == nil:
 		return nil // the command itself refuses an unknown name
 	case !r.seesJob(j.rec.Team, j.rec.Generation):
 		return refuseNoJob(q.GetJob()).GetRefusal()
 	case q.GetRetry() != nil || q.GetAgain() != nil:
 		// These changes start programs as the owner, so they need the rights to run a world again.
-		return aboutJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld())))
+		return rewordForJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld())))
 	}
-	return aboutJob(r.permitOwn("change", j.asWorld()))
+	return rewordForJob(r.permitOwn("change", j.asWorld()))
 }
 
 // asWorld returns a job as the record of a world, so that the rules about the owners of worlds
@@ -587,7 +587,7 @@ func (j *job) asWorld() *musterv1.WorldRecord {
 
 // rewordForJob changes the refusal of a rule about worlds so that it speaks of a job. The refusal
 // may be nil.
-func aboutJob(refusal *musterv1.Refusal) *musterv1.Refusal {
+func rewordForJob(refusal *musterv1.Refusal) *musterv1.Refusal {
 	if refusal != nil {
 		refusal.Message = strings.Replace(refusal.Message, " world ", " job ", 1)
 	}
@@ -597,10 +597,10 @@ func aboutJob(refusal *musterv1.Refusal) *musterv1.Refusal {
 // seesJob reports whether the caller may read a generation of a job. A pass reads only its own job.
 // Any other caller that is restricted to one world reads no job.
 func (r Rights) seesJob(team string, generation uint64) bool {
-	if r.is(musterv1.Caller_KIND_PASS) {
+	if r.isKind(musterv1.Caller_KIND_PASS) {
 		return r.job == generation
 	}
-	mayRead := r.has(roleReader) || r.Role == roleProc
+	mayRead := r.hasRole(roleReader) || r.Role == roleProc
 	return mayRead && r.covers(team) && r.World == ""
 }
 
@@ -650,7 +650,7 @@ func (s *State) resealJob(q *musterv1.Reseal) {
 	for _, w := range records {
 		i := slices.IndexFunc(w.Spec.GetExec().GetSecrets(), isOld)
 		if i >= 0 && w.Replica.GetGeneration() == j.rec.Generation {
-			s.updateRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.Spec.Exec.Secrets[i] = q.After })
+			s.updateWorldRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.Spec.Exec.Secrets[i] = q.After })
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_RANK_OUT_OF_RANGE, "rank",
 			"rank %d: must be below %d", m.Rank, id.MaxProcs)
 	}
-	if out := checkJoiner(j); out != nil {
+	if out := checkJoinSize(j); out != nil {
 		return out
 	}
 	if j.Issued == 0 { // the table of requests must then store when this nonce first arrived
@@ -56,7 +56,7 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 			return out
 		}
 	}
-	j = s.numbered(j, number)
+	j = s.withIssuedNumber(j, number)
 	if j.Role == musterv1.Role_ROLE_HOST {
 		return s.joinPool(j)
 	}
@@ -77,7 +77,7 @@ func (s *State) joinAsWorker(j *musterv1.JoinRequest, m id.Seat, number uint64) 
 		return s.refusePhase()
 	}
 	if _, present := s.lookup(m); present.isHosted() {
-		return s.joinAssigned(w, present, j)
+		return s.joinHostedRank(w, present, j)
 	}
 	if j.Issued < s.core.RestoreEpoch {
 		return s.refuseStale(m) // the join belongs to a history that a restore has replaced
@@ -124,10 +124,10 @@ func (s *State) isWorldNamedByJoin(w *world, j *musterv1.JoinRequest) bool {
 // returns nil for any other join.
 func (s *State) repeatedJoin(m id.Seat, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if _, present := s.lookup(m); present != nil && present.joinedWith(j.Nonce) {
-		return s.joined(s.worlds[m.World].rec.Generation, present)
+		return s.answerJoin(s.worlds[m.World].rec.Generation, present)
 	}
 	if present := s.detached[m]; present != nil && present.joinedWith(j.Nonce) {
-		return s.joined(0, present)
+		return s.answerJoin(0, present)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (s *State) refuseStale(m id.Seat) *musterv1.Outcome {
 // joinByItself applies the join of a process that no host runs. If w is nil, the join creates a
 // world without a spec, at the number that the command has drawn.
 func (s *State) joinByItself(w *world, j *musterv1.JoinRequest, m id.Seat, number uint64) *musterv1.Outcome {
-	if out := s.checkJoin(w, j, m); out != nil {
+	if out := s.checkWorldAllowsJoin(w, j, m); out != nil {
 		return out
 	}
 	if out := s.checkSeat(w, j, m); out != nil {
@@ -166,13 +166,13 @@ func (s *State) joinByItself(w *world, j *musterv1.JoinRequest, m id.Seat, numbe
 		}
 		w = s.createWorld(m.World, number, nil)
 	}
-	s.own(w)
-	return s.admit(w, m, j)
+	s.giveToCallersTeam(w)
+	return s.admitWorker(w, m, j)
 }
 
 // checkWorldAllowsJoin refuses a join if its world is stopping or does not have the rank. If w is
 // nil, it refuses a name that belongs to an ended world or to a job.
-func (s *State) checkJoin(w *world, j *musterv1.JoinRequest, m id.Seat) *musterv1.Outcome {
+func (s *State) checkWorldAllowsJoin(w *world, j *musterv1.JoinRequest, m id.Seat) *musterv1.Outcome {
 	if w == nil {
 		if old := s.latestEnded(m.World); old != nil {
 			return refuse(musterv1.Reason_REASON_WORLD_ENDED,
@@ -184,7 +184,7 @@ func (s *State) checkJoin(w *world, j *musterv1.JoinRequest, m id.Seat) *musterv
 	if w.rec.Stop != 0 {
 		return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: no process may join it", m.World)
 	}
-	if size, definite := wanted(w.rec.Spec); definite && m.Rank >= size {
+	if size, definite := wantedSize(w.rec.Spec); definite && m.Rank >= size {
 		return refuseField(musterv1.Reason_REASON_RANK_OUT_OF_RANGE, "rank",
 			"rank %d is outside world %s, whose shape has ranks 0 to %d", m.Rank, m.World, size-1)
 	}
@@ -234,7 +234,7 @@ func (s *State) seatChangedSince(w *world, m id.Seat, present *record, number ui
 }
 
 // admitWorker gives a seat to the caller, under a new incarnation.
-func (s *State) admit(w *world, m id.Seat, j *musterv1.JoinRequest) *musterv1.Outcome {
+func (s *State) admitWorker(w *world, m id.Seat, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if _, present := s.lookup(m); present != nil {
 		s.supersede(w, present)
 	}
@@ -245,11 +245,11 @@ func (s *State) admit(w *world, m id.Seat, j *musterv1.JoinRequest) *musterv1.Ou
 	}
 	rec := s.recordOfJoin(m, mode, j, w.rec.Timeouts)
 	s.putAlive(w, rec)
-	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, "on ", "")
+	s.gatherEvent(w, musterv1.Event_KIND_PROC_JOINED, rec, "on ", "")
 	if mode == musterv1.Mode_MODE_MANAGING_SYSTEM { // such a member does not count toward Live
-		s.because(w, fmt.Sprintf("rank %d was taken by a member that manages the system", m.Rank))
+		s.noteUnhealthyReason(w, fmt.Sprintf("rank %d was taken by a member that manages the system", m.Rank))
 	}
-	return s.joined(w.rec.Generation, rec)
+	return s.answerJoin(w.rec.Generation, rec)
 }
 
 // supersede ends the present incarnation of a seat with an event and a verdict. The caller must
@@ -263,7 +263,7 @@ func (s *State) supersede(w *world, present *record) {
 		}
 	}
 	s.emitMember(w, musterv1.Event_KIND_PROC_SUPERSEDED, present, text)
-	s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+	s.sendVerdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 }
 
 // recordOfJoin returns the record of a caller that joins, with a new incarnation and sorted labels.
@@ -272,7 +272,7 @@ func (s *State) recordOfJoin(
 ) *record {
 	labels := slices.Clone(j.Labels)
 	slices.SortFunc(labels, func(a, b *musterv1.Label) int { return strings.Compare(a.Key, b.Key) })
-	s.shared.labels(labels)
+	s.shared.internLabels(labels)
 	rec := s.newRecord(m, mode, timeouts)
 	rec.machineName = s.shared.pointer(j.Machine)
 	rec.health = musterv1.Health_HEALTH_ALIVE
@@ -285,12 +285,12 @@ func (s *State) recordOfJoin(
 func (s *State) putAlive(w *world, rec *record) {
 	rec.health = musterv1.Health_HEALTH_ALIVE
 	slot := s.putMember(w, rec, s.core.ClockNs)
-	s.timer(Timer{AtNs: s.expiryDeadline(rec, s.core.ClockNs), Kind: TimerMember, Slot: slot, ID: rec.incarnation})
+	s.reportTimer(Timer{AtNs: s.expiryDeadline(rec, s.core.ClockNs), Kind: TimerMember, Slot: slot, ID: rec.incarnation})
 }
 
 // answerJoin returns the answer to the join that has made rec. It settles first, since the answer
 // contains the number of the state. The generation is 0 for a host or a Detached member.
-func (s *State) joined(generation uint64, rec *record) *musterv1.Outcome {
+func (s *State) answerJoin(generation uint64, rec *record) *musterv1.Outcome {
 	s.settle()
 	// Every join needs an answer, so all parts of the answer share one allocation.
 	parts := &struct {
@@ -327,29 +327,29 @@ func (s *State) joined(generation uint64, rec *record) *musterv1.Outcome {
 
 // joinHostedRank applies a join as a rank that a host runs. Only the program of the present run may
 // join, and it proves that with the pass from its spawn order.
-func (s *State) joinAssigned(w *world, present *record, j *musterv1.JoinRequest) *musterv1.Outcome {
+func (s *State) joinHostedRank(w *world, present *record, j *musterv1.JoinRequest) *musterv1.Outcome {
 	m := present.seat()
 	if present.assigned() == musterv1.Assignment_STATE_ENDED || !s.hasPass(w, present, j.Pass) {
 		return refuse(musterv1.Reason_REASON_ALREADY_EXISTS,
 			"%s is run by host %q (incarnation %d): only the program that the host started may join as it",
 			m, present.machine(), present.incarnation)
 	}
-	if out := s.checkJoin(w, j, m); out != nil {
+	if out := s.checkWorldAllowsJoin(w, j, m); out != nil {
 		return out
 	}
 	if hasFinalHealth(present) {
 		return refuse(musterv1.Reason_REASON_SUPERSEDED,
 			"%s is already %s: its program can no longer join", m, HealthName(present.health))
 	}
-	if j.Issued < max(present.extras().claimNumber, s.core.RestoreEpoch) {
+	if j.Issued < max(present.extras().joinOrLeaveNumber, s.core.RestoreEpoch) {
 		return s.refuseStale(m)
 	}
-	return s.claim(w, present, j)
+	return s.admitProgram(w, present, j)
 }
 
 // admitProgram lets a program speak for its rank. The rank keeps its incarnation, unless it was
 // lost.
-func (s *State) claim(w *world, present *record, j *musterv1.JoinRequest) *musterv1.Outcome {
+func (s *State) admitProgram(w *world, present *record, j *musterv1.JoinRequest) *musterv1.Outcome {
 	s.cancelSpawn(w, present) // the join can overtake the host's confirmation of that order
 	rec := present.clone()
 	text := "its program, on "
@@ -364,10 +364,10 @@ func (s *State) claim(w *world, present *record, j *musterv1.JoinRequest) *muste
 	rec.setTexts("", j.Address, j.Nonce)
 	rec.setLabels(j.Labels)
 	rec.setHighestOrder(max(rec.highestOrder(), rec.order))
-	rec.setClaimed(true, s.core.Number)
+	rec.setProgramJoined(true, s.core.Number)
 	s.putAlive(w, rec)
-	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, text, "")
-	return s.joined(w.rec.Generation, rec)
+	s.gatherEvent(w, musterv1.Event_KIND_PROC_JOINED, rec, text, "")
+	return s.answerJoin(w.rec.Generation, rec)
 }
 
 // A Detached member only has an address. It belongs to no world, and is not supervised.
@@ -396,12 +396,12 @@ func (s *State) joinDetached(j *musterv1.JoinRequest, m id.Seat) *musterv1.Outco
 			return out
 		}
 	} else {
-		s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+		s.sendVerdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 	}
 	rec := s.recordOfJoin(m, musterv1.Mode_MODE_DETACHED, j, s.core.Settings.GetTimeouts())
 	rec.setTeam(s.entry.rights.Team)
 	s.putDetached(rec)
-	return s.joined(0, rec)
+	return s.answerJoin(0, rec)
 }
 
 // checkDetachedCount refuses one more Detached member if their table is full, or if the caller's
@@ -410,7 +410,7 @@ func (s *State) checkDetachedCount() *musterv1.Outcome {
 	if len(s.detached) >= maxDetached {
 		return refuse(musterv1.Reason_REASON_FULL, "there are %d detached members: let some leave", len(s.detached))
 	}
-	countOfTeam := countOf(s.detached, func(rec *record) string { return rec.extras().team })
+	countOfTeam := teamCounter(s.detached, func(rec *record) string { return rec.extras().team })
 	return s.checkShare("detached members", 1, len(s.detached), maxDetached, countOfTeam)
 }
 
@@ -418,7 +418,7 @@ func (s *State) checkDetachedCount() *musterv1.Outcome {
 func (s *State) supersedeDetached(m id.Seat) {
 	if old := s.detached[m]; old != nil {
 		s.dropDetached(m)
-		s.verdict(old.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+		s.sendVerdict(old.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 	}
 }
 
@@ -458,16 +458,16 @@ func (s *State) endMembership(rec *record) {
 		s.dropDetached(rec.seat())
 		s.targetDone(nil, rec.ref(), "left")
 	case rec.isHosted():
-		s.unclaim(s.worlds[rec.world()], rec)
+		s.programLeft(s.worlds[rec.world()], rec)
 	default:
-		s.removeMember(s.worlds[rec.world()], rec)
+		s.workerLeft(s.worlds[rec.world()], rec)
 	}
 }
 
 // programLeft gives a rank back to its host when its program leaves. The program keeps running, and
 // its host reports how it ends. A stop order that the program has not answered goes to the host.
-func (s *State) unclaim(w *world, present *record) {
-	rec := s.returned(present)
+func (s *State) programLeft(w *world, present *record) {
+	rec := s.handedBackToHost(present)
 	host := s.hostRecord(s.hostOf(w, rec.rank))
 	if rec.isAlive() && !host.isAlive() { // the rank lives by the lease of its host again
 		rec.setHealth(musterv1.Health_HEALTH_EXPIRED, "its host was lost")
@@ -481,15 +481,15 @@ func (s *State) unclaim(w *world, present *record) {
 
 // handedBackToHost returns a copy of a hosted rank whose program no longer speaks for it. The copy
 // has no nonce, so the program must join again before it can speak for the rank.
-func (s *State) returned(present *record) *record {
+func (s *State) handedBackToHost(present *record) *record {
 	rec := present.clone()
-	rec.setClaimed(false, s.core.Number)
+	rec.setProgramJoined(false, s.core.Number)
 	rec.setTexts(rec.key(), rec.address(), nil)
 	return rec
 }
 
 // workerLeft removes a worker that has joined by itself from its world.
-func (s *State) removeMember(w *world, rec *record) {
+func (s *State) workerLeft(w *world, rec *record) {
 	m := rec.seat()
 	slot, _ := s.lookup(m)
 	s.dropMember(w, slot)
@@ -498,13 +498,13 @@ func (s *State) removeMember(w *world, rec *record) {
 		text = "left, was " + HealthName(rec.health)
 	}
 	s.emitMember(w, musterv1.Event_KIND_PROC_LEFT, rec, text)
-	s.dateRemoval(w)
+	s.noteMemberRemoval(w)
 	s.targetDone(w, rec.ref(), "left")
-	s.because(w, fmt.Sprintf("rank %d left", m.Rank))
+	s.noteUnhealthyReason(w, fmt.Sprintf("rank %d left", m.Rank))
 }
 
 // noteMemberRemoval stores the number at which a member of w was last removed. Older joins for the
 // vacant seats of w are then stale.
-func (s *State) dateRemoval(w *world) {
+func (s *State) noteMemberRemoval(w *world) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LastRemoval = s.core.Number })
 }

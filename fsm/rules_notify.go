@@ -35,7 +35,7 @@ import (
 
 // applyNotified records which events a receiver has confirmed, or the leader has given up.
 func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
-	f := s.feed(n.Generation)
+	f := s.notifyFeed(n.Generation)
 	if f == nil {
 		return &musterv1.Outcome{} // the world was forgotten meanwhile
 	}
@@ -53,7 +53,7 @@ func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
 		if n.Skipped {
 			skipped = f.Skipped + covered
 		}
-		s.noteLoss(f.World, min(n.Lost, covered), n.Cause)
+		s.noteLostEvents(f.World, min(n.Lost, covered), n.Cause)
 	}
 	s.advanceFeed(n.Generation, n.Position, skipped)
 	return &musterv1.Outcome{}
@@ -69,7 +69,7 @@ func (s *State) advanceFeed(generation, position, skipped uint64) {
 		s.core.Notified = position
 		s.core.NotifySkipped = skipped
 	default:
-		s.updateRecord(generation, func(rec *musterv1.WorldRecord) {
+		s.updateWorldRecord(generation, func(rec *musterv1.WorldRecord) {
 			rec.Notified = position
 			rec.NotifySkipped = skipped
 		})
@@ -78,7 +78,7 @@ func (s *State) advanceFeed(generation, position, skipped uint64) {
 
 // noteLostEvents records that a receiver will never get some events. It emits no event about that,
 // since a receiver that refuses this event too would cause the next one.
-func (s *State) noteLoss(world string, events uint64, cause string) {
+func (s *State) noteLostEvents(world string, events uint64, cause string) {
 	if events == 0 {
 		return
 	}
@@ -93,7 +93,7 @@ func (s *State) noteLoss(world string, events uint64, cause string) {
 // notifyFeed returns the feed of a world, or with generation 0 that of the cluster. Every feed has
 // the form of a Backlog, whose URL is empty if there is no receiver. notifyFeed returns nil for an
 // unknown generation.
-func (s *State) feed(generation uint64) *musterv1.Backlog {
+func (s *State) notifyFeed(generation uint64) *musterv1.Backlog {
 	if generation == 0 {
 		return &musterv1.Backlog{
 			Url: s.core.Settings.GetNotify(), Events: s.events.cluster,
@@ -101,7 +101,7 @@ func (s *State) feed(generation uint64) *musterv1.Backlog {
 		}
 	}
 	if rec := s.worldRecord(generation); rec != nil {
-		return s.feedOf(rec)
+		return s.feedOfWorld(rec)
 	}
 	if i, found := s.backlogIndex(generation); found {
 		return s.backlogs[i]
@@ -110,7 +110,7 @@ func (s *State) feed(generation uint64) *musterv1.Backlog {
 }
 
 // feedOfWorld returns the feed of a living or ended world.
-func (s *State) feedOf(rec *musterv1.WorldRecord) *musterv1.Backlog {
+func (s *State) feedOfWorld(rec *musterv1.WorldRecord) *musterv1.Backlog {
 	return &musterv1.Backlog{
 		Generation: rec.Generation, World: rec.World, Team: rec.Team,
 		Url: rec.Spec.GetNotify(), Events: s.events.worlds[rec.Generation],
@@ -120,7 +120,7 @@ func (s *State) feedOf(rec *musterv1.WorldRecord) *musterv1.Backlog {
 
 // unconfirmedEvents returns the events of a feed that its receiver has yet to get. The feed may be
 // nil, or have no receiver.
-func unconfirmed(f *musterv1.Backlog) []*musterv1.Event {
+func unconfirmedEvents(f *musterv1.Backlog) []*musterv1.Event {
 	if f.GetUrl() == "" {
 		return nil
 	}
@@ -131,19 +131,19 @@ func unconfirmed(f *musterv1.Backlog) []*musterv1.Event {
 }
 
 // announceEvent reports to the leader which receivers must get an event that was just stored.
-func (s *State) notifyLater(e *musterv1.Event) {
+func (s *State) announceEvent(e *musterv1.Event) {
 	if s.core.Settings.GetNotify() != "" {
-		s.entry.effects.notify(0)
+		s.entry.effects.addNotify(0)
 	}
 	isInWorldRing := e.WorldPosition != 0
 	if isInWorldRing && s.worldRecord(e.Generation).GetSpec().GetNotify() != "" {
-		s.entry.effects.notify(e.Generation)
+		s.entry.effects.addNotify(e.Generation)
 	}
 }
 
 // addNotify adds a feed to e.Notify, unless it is one of the last two there. That avoids most
 // duplicates, since successive events of a world name the same two feeds.
-func (e *Effects) notify(generation uint64) {
+func (e *Effects) addNotify(generation uint64) {
 	lastTwo := e.Notify[max(0, len(e.Notify)-2):]
 	if !slices.Contains(lastTwo, generation) {
 		e.Notify = append(e.Notify, generation)
@@ -153,7 +153,7 @@ func (e *Effects) notify(generation uint64) {
 // skipEventsWithoutReceiver runs when the settings change, and before are the old ones. If the
 // cluster had no receiver, its earlier events count as confirmed, so a new receiver gets only later
 // ones. A receiver that replaces another continues where the other has stopped.
-func (s *State) beginNotify(before *musterv1.Settings) {
+func (s *State) skipEventsWithoutReceiver(before *musterv1.Settings) {
 	if before.GetNotify() == "" {
 		s.core.Notified = lastPosition(s.events.cluster, 0)
 		s.core.NotifySkipped = 0
@@ -161,7 +161,7 @@ func (s *State) beginNotify(before *musterv1.Settings) {
 }
 
 // maxReceiverBytes limits the URL of a receiver.
-const maxReceiver = 1024
+const maxReceiverBytes = 1024
 
 // ValidateReceiver returns an error if url cannot be the URL of a receiver of events. The empty URL
 // means that there is no receiver. The URL is not parsed, since builds may parse differently and
@@ -172,10 +172,10 @@ func ValidateReceiver(url string) error {
 	}
 	isPrintable := !strings.ContainsFunc(url, func(r rune) bool { return r <= ' ' || r >= 0x7f })
 	isHTTP := strings.HasPrefix(url, "http://") || strings.HasPrefix(url, "https://")
-	if len(url) > maxReceiver || !isPrintable || !isHTTP {
+	if len(url) > maxReceiverBytes || !isPrintable || !isHTTP {
 		return fmt.Errorf(
 			"%.80q: must be a URL that begins with http:// or https:// and has at most %d characters of ASCII",
-			url, maxReceiver)
+			url, maxReceiverBytes)
 	}
 	return nil
 }

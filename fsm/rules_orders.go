@@ -125,7 +125,7 @@ func (s *State) refreshMasterAddress(w *world, port uint32) bool {
 // those orders for the host of the place.
 func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 	var host *record // nil until a rank needs an order
-	orders := make([]pendingOrder, 0, mostChosen)
+	orders := make([]pendingOrder, 0, maxChosenPerHost)
 	from, to := RanksOf(w.rec, p.Place)
 	for rank := from; rank < to; rank++ {
 		slot, ok := w.members.at(rank)
@@ -147,7 +147,7 @@ func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 		orders = append(orders, order)
 	}
 	if host != nil {
-		s.schedule(host.seat(), orders...)
+		s.scheduleOrders(host.seat(), orders...)
 	}
 }
 
@@ -159,7 +159,7 @@ func (s *State) cancelSpawn(w *world, rec *record) {
 		return
 	}
 	if h := s.hostOf(w, rec.rank); h != nil {
-		s.cancel(h.seat(), order.id)
+		s.cancelOrder(h.seat(), order.id)
 	}
 }
 
@@ -192,15 +192,15 @@ func pendingStop(operation uint64, t *musterv1.StopTarget) (addressee id.Seat, o
 
 // scheduleOrders adds pending orders for an addressee, and announces them to the leader. Their ids
 // must have just been drawn, so that the orders of the addressee still ascend.
-func (s *State) schedule(addressee id.Seat, orders ...pendingOrder) {
+func (s *State) scheduleOrders(addressee id.Seat, orders ...pendingOrder) {
 	s.setPending(addressee, append(s.pending[addressee], orders...))
 	if rec := s.holder(addressee); rec != nil {
-		s.announce(rec)
+		s.announceOrders(rec)
 	}
 }
 
 // cancelOrder removes an order from the index, if the order is pending.
-func (s *State) cancel(addressee id.Seat, orderID uint64) {
+func (s *State) cancelOrder(addressee id.Seat, orderID uint64) {
 	orders := s.pending[addressee]
 	i, found := slices.BinarySearchFunc(orders, pendingOrder{id: orderID}, comparePending)
 	if found {
@@ -210,7 +210,7 @@ func (s *State) cancel(addressee id.Seat, orderID uint64) {
 
 // announceOrders reports to the leader that a member has pending orders, and when the oldest must
 // be delivered. A Detached member has no such deadline.
-func (s *State) announce(rec *record) {
+func (s *State) announceOrders(rec *record) {
 	announced := s.entry.effects.Orders
 	if n := len(announced); n > 0 && announced[n-1].Incarnation == rec.incarnation {
 		return // the previous announcement of this entry was for the same member
@@ -218,7 +218,7 @@ func (s *State) announce(rec *record) {
 	s.entry.effects.Orders = append(announced, rec.ref())
 	if slot, present := s.lookup(rec.seat()); present != nil {
 		if t, ok := s.DeliveryTimer(slot); ok {
-			s.timer(t)
+			s.reportTimer(t)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func (s *State) announceNotices(w *world) {
 
 // confirmOrders notes that p has accepted its orders up to highest. It ignores an incarnation that
 // has lost its seat, a repeated confirmation, and a number that the state has not drawn yet.
-func (s *State) confirm(p *musterv1.ProcRef, highest uint64) {
+func (s *State) confirmOrders(p *musterv1.ProcRef, highest uint64) {
 	present := s.joinedAs(p)
 	if present == nil || highest <= present.highestOrder() || highest > s.core.Number {
 		return
@@ -246,14 +246,14 @@ func (s *State) confirm(p *musterv1.ProcRef, highest uint64) {
 		s.putDetached(rec)
 	} else {
 		slot, _ := s.lookup(m)
-		s.replaceMember(s.home(m), slot, rec)
+		s.replaceMember(s.worldOrPool(m), slot, rec)
 	}
-	s.accepted(m, highest)
+	s.markOrdersAccepted(m, highest)
 }
 
 // markOrdersAccepted removes the orders up to highest from the index. It marks them as accepted in
 // the records from which they follow.
-func (s *State) accepted(addressee id.Seat, highest uint64) {
+func (s *State) markOrdersAccepted(addressee id.Seat, highest uint64) {
 	orders := s.pending[addressee]
 	n, _ := slices.BinarySearchFunc(orders, pendingOrder{id: highest + 1}, comparePending)
 	if n == 0 {

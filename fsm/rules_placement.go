@@ -38,12 +38,12 @@ import (
 
 // applyPlace gives a waiting world its hosts.
 func (s *State) applyPlace(p *musterv1.Place) *musterv1.Outcome {
-	return s.placeTogether([]*musterv1.Place{p})
+	return s.placeGang([]*musterv1.Place{p})
 }
 
 // placeGang gives hosts to all worlds of a gang, or to none. The gang ends with that.
-func (s *State) placeTogether(places []*musterv1.Place) *musterv1.Outcome {
-	worlds, hosts, err := s.checkTogether(places, nil)
+func (s *State) placeGang(places []*musterv1.Place) *musterv1.Outcome {
+	worlds, hosts, err := s.checkGangPlan(places, nil)
 	if err != nil {
 		return refusePlan(err)
 	}
@@ -51,7 +51,7 @@ func (s *State) placeTogether(places []*musterv1.Place) *musterv1.Outcome {
 		if w.rec.Gang != 0 {
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Gang = 0 })
 		}
-		s.place(w, places[i], hosts[i])
+		s.placeWorld(w, places[i], hosts[i])
 	}
 	return &musterv1.Outcome{}
 }
@@ -62,7 +62,7 @@ func refusePlan(err error) *musterv1.Outcome {
 
 // checkGangPlan checks that a plan names a whole gang, and that the gang fits once the victims have
 // gone. It returns the world and the hosts of each Place.
-func (s *State) checkTogether(places []*musterv1.Place, victims []*world) (worlds []*world, hosts [][]*host, _ error) {
+func (s *State) checkGangPlan(places []*musterv1.Place, victims []*world) (worlds []*world, hosts [][]*host, _ error) {
 	if len(places) == 0 {
 		return nil, nil, errors.New("it names no world")
 	}
@@ -139,17 +139,17 @@ func (s *State) gangOf(w *world) []*world {
 
 // A planBalance is the running account of a plan under check. It assumes that the leaving worlds
 // have gone, and that the places which were checked so far have their hosts.
-type balance struct {
-	more map[uint32]Room // what each host has beyond its unused room, by number; may be negative
-	held Holding         // the whole allocation of the team
+type planBalance struct {
+	extraRoom  map[uint32]Room // what each host has beyond its unused room, by number; may be negative
+	allocation Holding         // the whole allocation of the team
 }
 
 // balanceWithout returns the balance for a plan of a team, once some worlds have left their hosts.
-func (s *State) balanceWithout(leaving []*world, team string) balance {
-	b := balance{more: s.freedBy(leaving), held: s.holdingOf(team)}
+func (s *State) balanceWithout(leaving []*world, team string) planBalance {
+	b := planBalance{extraRoom: s.freedBy(leaving), allocation: s.holdingOf(team)}
 	for _, w := range leaving {
 		if w.rec.Team == team {
-			b.held = b.held.With(w.rec, w.held.Times(-1))
+			b.allocation = b.allocation.With(w.rec, w.allocation.Times(-1))
 		}
 	}
 	return b
@@ -168,7 +168,7 @@ func (s *State) freedBy(worlds []*world) map[uint32]Room {
 }
 
 // checkPlace returns the hosts of a Place if w may have them, and counts their room in b.
-func (s *State) checkPlace(w *world, p *musterv1.Place, b *balance) ([]*host, error) {
+func (s *State) checkPlace(w *world, p *musterv1.Place, b *planBalance) ([]*host, error) {
 	sizes, err := s.checkLayout(w, p)
 	if err != nil {
 		return nil, err
@@ -190,8 +190,8 @@ func (s *State) checkLayout(w *world, p *musterv1.Place) (sizes []int, _ error) 
 // checkNewLayout is checkLayout for a Place that is anew. The places must follow procs_per_host,
 // unless the request for the world has left that open.
 func (s *State) checkNewLayout(w *world, p *musterv1.Place) (sizes []int, _ error) {
-	ranks := s.sizeWith(w, p)
-	greatest, regular := divide(p.FirstRanks, ranks)
+	ranks := s.sizeAfterPlace(w, p)
+	greatest, regular := measureLayout(p.FirstRanks, ranks)
 	if greatest == 0 {
 		return nil, wantsOtherPlaces(w)
 	}
@@ -203,7 +203,7 @@ func (s *State) checkNewLayout(w *world, p *musterv1.Place) (sizes []int, _ erro
 		return nil, wantsOtherPlaces(w)
 	}
 	for i, from := range p.FirstRanks {
-		sizes = append(sizes, int(endOf(p.FirstRanks, i, ranks)-from))
+		sizes = append(sizes, int(endOfPlace(p.FirstRanks, i, ranks)-from))
 	}
 	return sizes, nil
 }
@@ -243,12 +243,12 @@ func (s *State) mayStartAnew(w *world) bool {
 
 // checkHostsOf returns the hosts of p if each can take a place of w, and counts their room in b.
 // The place on the i-th host has sizes[i] ranks, whichever ranks those are.
-func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *balance) ([]*host, error) {
+func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *planBalance) ([]*host, error) {
 	// The places that w keeps count as well. The first host fixes the value of the label `same`.
 	placesOn := map[uint32]int{} // by the number of the host
 	sameValue, isValueFixed := "", false
 	if !p.Anew {
-		sameValue, isValueFixed = s.presentValue(w)
+		sameValue, isValueFixed = s.presentSameValue(w)
 		for _, kept := range w.places.Values() {
 			placesOn[kept.Host]++
 		}
@@ -278,24 +278,24 @@ func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *balanc
 		}
 
 		need := asks.EachOn(h.rec.Spec).Times(sizes[i])
-		if !h.unused().Plus(b.more[number]).Covers(need) {
+		if !h.unused().Plus(b.extraRoom[number]).Covers(need) {
 			return nil, fmt.Errorf("host %s has no room for %s", h.name, plural(uint32(sizes[i]), "rank"))
 		}
-		b.more[number] = b.more[number].Minus(need)
+		b.extraRoom[number] = b.extraRoom[number].Minus(need)
 		total = total.Plus(need)
 		hosts[i] = h
 	}
 
-	if b.held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{}) {
+	if b.allocation.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{}) {
 		return nil, fmt.Errorf("world %s would exceed a limit of team %s", w.rec.World, w.rec.Team)
 	}
-	b.held = b.held.With(w.rec, total)
+	b.allocation = b.allocation.With(w.rec, total)
 	return hosts, nil
 }
 
 // presentSameValue returns the value of the label `same` on the first host of w. ok is false if w
 // has no host or names no such label, or if that host has ceased to suit w.
-func (s *State) presentValue(w *world) (value string, ok bool) {
+func (s *State) presentSameValue(w *world) (value string, ok bool) {
 	_, first, hasHost := w.places.Min()
 	if !hasHost || w.rec.Spec.GetSame() == "" {
 		return "", false
@@ -309,7 +309,7 @@ func MayShareHosts(w *musterv1.WorldRecord) bool {
 }
 
 // placeWorld applies a Place that checkPlace has accepted.
-func (s *State) place(w *world, p *musterv1.Place, hosts []*host) {
+func (s *State) placeWorld(w *world, p *musterv1.Place, hosts []*host) {
 	s.noteLenders(w, p)
 	if p.Anew {
 		s.divideRanksAnew(w, p)
@@ -321,10 +321,10 @@ func (s *State) place(w *world, p *musterv1.Place, hosts []*host) {
 // are vacant afterwards.
 func (s *State) divideRanksAnew(w *world, p *musterv1.Place) {
 	for _, old := range w.places.Values() {
-		s.vacate(w, old)
+		s.vacatePlace(w, old)
 	}
-	s.resize(w, s.sizeWith(w, p))
-	greatest, regular := divide(p.FirstRanks, Size(w.rec.Spec))
+	s.resize(w, s.sizeAfterPlace(w, p))
+	greatest, regular := measureLayout(p.FirstRanks, Size(w.rec.Spec))
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.FormerHosts = nil
 		if rec.ProcsPerHostChosen {
@@ -336,7 +336,7 @@ func (s *State) divideRanksAnew(w *world, p *musterv1.Place) {
 			rec.FirstRanks = p.FirstRanks
 		}
 	})
-	s.wait(w)
+	s.updateWaiting(w)
 }
 
 // Worlds that get no hosts.
@@ -354,11 +354,11 @@ func (s *State) applyPostpone(p *musterv1.Postpone) *musterv1.Outcome {
 	case p.Hosts == musterv1.Postpone_HOSTS_UNSPECIFIED || w.places.Len() == 0:
 		s.beginPending(w)
 	case p.Hosts == musterv1.Postpone_HOSTS_RELEASE && s.runsNothing(w):
-		s.release(w)
-		s.wait(w)
+		s.releaseHosts(w)
+		s.updateWaiting(w)
 		s.beginPending(w)
 	case p.Hosts == musterv1.Postpone_HOSTS_GIVE_WAY && w.rec.Spec.GetRestart() != nil:
-		s.yield(w, musterv1.RestartPolicy_RANKS_ALL, "it gives up its hosts, since it lacks some and makes no progress")
+		s.yieldHosts(w, musterv1.RestartPolicy_RANKS_ALL, "it gives up its hosts, since it lacks some and makes no progress")
 	default:
 		return refusePlan(fmt.Errorf("world %s cannot give up its hosts", w.rec.World))
 	}
@@ -395,11 +395,11 @@ func (r *record) mayRun() bool {
 const maxFormerHosts = 2048
 
 // releaseHosts takes all hosts from a world that runs nothing, and stores which hosts they were.
-func (s *State) release(w *world) {
+func (s *State) releaseHosts(w *world) {
 	var former []uint32
 	for _, p := range w.places.Values() {
 		former = append(former, p.Host)
-		s.vacate(w, p)
+		s.vacatePlace(w, p)
 	}
 	slices.Sort(former)
 	former = slices.Compact(former)
@@ -409,20 +409,20 @@ func (s *State) release(w *world) {
 // The claims of gangs. rules_preemption.go has the rules for their victims.
 
 // claimForGang gives claims to all worlds of a gang if they fit without the victims, or to none.
-func (s *State) claimTogether(places []*musterv1.Place, victims []*world) error {
-	worlds, _, err := s.checkTogether(places, victims)
+func (s *State) claimForGang(places []*musterv1.Place, victims []*world) error {
+	worlds, _, err := s.checkGangPlan(places, victims)
 	if err != nil {
 		return err
 	}
 	for i, w := range worlds {
-		s.keepRoom(w, places[i])
+		s.setClaim(w, places[i])
 		s.beginPending(w)
 	}
 	return nil
 }
 
 // dropGangClaims ends the claims of w and of the other worlds of its gang.
-func (s *State) dropClaims(w *world) {
+func (s *State) dropGangClaims(w *world) {
 	for _, each := range s.gangOf(w) {
 		s.dropClaim(each)
 	}
@@ -435,7 +435,7 @@ func (s *State) leaveGang(w *world) {
 		return
 	}
 	if w.rec.Claim != nil {
-		s.dropClaims(w)
+		s.dropGangClaims(w)
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Gang = 0 })
 }

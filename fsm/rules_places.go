@@ -41,12 +41,12 @@ const (
 	MaxUnequalPlaces = 4096
 	// maxChosenPerHost is the greatest procs_per_host of a world that leaves it open and has had no
 	// hosts.
-	mostChosen = 8
+	maxChosenPerHost = 8
 )
 
 // Size returns the number of ranks that a spec asks for, or 0 if that is open or unknown.
 func Size(spec *musterv1.WorldSpec) uint32 {
-	n, _ := wanted(spec)
+	n, _ := wantedSize(spec)
 	return n
 }
 
@@ -76,7 +76,7 @@ func RanksOf(w *musterv1.WorldRecord, place uint32) (from, to uint32) {
 		if uint64(place) >= uint64(len(first)) {
 			return 0, 0
 		}
-		return first[place], endOf(first, int(place), uint32(size))
+		return first[place], endOfPlace(first, int(place), uint32(size))
 	}
 	perHost := uint64(w.Spec.GetProcsPerHost())
 	if perHost == 0 || uint64(place)*perHost >= size {
@@ -86,7 +86,7 @@ func RanksOf(w *musterv1.WorldRecord, place uint32) (from, to uint32) {
 }
 
 // endOfPlace returns the rank after the i-th place, in a world of some size.
-func endOf(firstRanks []uint32, i int, size uint32) uint32 {
+func endOfPlace(firstRanks []uint32, i int, size uint32) uint32 {
 	if i+1 < len(firstRanks) {
 		return firstRanks[i+1]
 	}
@@ -117,13 +117,13 @@ func (s *State) hostOf(w *world, rank uint32) *host {
 // measureLayout returns the number of ranks in the greatest place, and whether the layout is
 // regular. It returns 0 unless firstRanks divides a world of this size into places that a host can
 // have.
-func divide(firstRanks []uint32, size uint32) (greatest uint32, regular bool) {
+func measureLayout(firstRanks []uint32, size uint32) (greatest uint32, regular bool) {
 	if len(firstRanks) == 0 || len(firstRanks) > maxPlaces || firstRanks[0] != 0 {
 		return 0, false
 	}
 	regular = true
 	for i, from := range firstRanks {
-		to := endOf(firstRanks, i, size)
+		to := endOfPlace(firstRanks, i, size)
 		if to <= from || to-from > maxPerHost {
 			return 0, false
 		}
@@ -142,7 +142,7 @@ func hasValidLayout(w *musterv1.WorldRecord) bool {
 	if len(w.FirstRanks) == 0 {
 		return true
 	}
-	greatest, _ := divide(w.FirstRanks, Size(w.Spec))
+	greatest, _ := measureLayout(w.FirstRanks, Size(w.Spec))
 	return greatest != 0 && greatest == w.Spec.GetProcsPerHost() && len(w.FirstRanks) <= MaxUnequalPlaces
 }
 
@@ -226,7 +226,7 @@ func (s *State) fill(w *world, hosts []*host) {
 	if len(ranks) > 0 {
 		s.emitAssignedRanks(w, ranks, names)
 	}
-	s.wait(w)
+	s.updateWaiting(w)
 	s.endPending(w)
 	if placesRankZero && s.masterMoved(w) {
 		s.startOthersAgain(w)
@@ -255,7 +255,7 @@ func (s *State) startOthersAgain(w *world) {
 			s.restartRank(w, rank)
 			restarted = append(restarted, rank)
 		case rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order != 0:
-			s.unassign(w, slot, rec)
+			s.unassignRank(w, slot, rec)
 		}
 	}
 	if len(restarted) > 0 {
@@ -296,7 +296,7 @@ func (s *State) endPending(w *world) {
 	if w.rec.Condition.Status == musterv1.Status_STATUS_PENDING && len(w.vacant) == 0 {
 		s.setCondition(w, musterv1.Status_STATUS_STARTING, "starting")
 		s.settleStart(w)
-		s.timer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
+		s.reportTimer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
 	}
 }
 
@@ -304,7 +304,7 @@ func (s *State) endPending(w *world) {
 // change for the scheduler, and touches w so that the clock of its time limit follows.
 func (s *State) beforePlacesChange(w *world) {
 	if s.follows(LeaderSchedules) {
-		s.charge(w)
+		s.chargeUsage(w)
 		s.worldChanged(w)
 		s.touch(w)
 	}
@@ -314,10 +314,10 @@ func (s *State) beforePlacesChange(w *world) {
 
 // takeBackUnsuitable takes back each of the places that has not begun, and has ceased to fit its
 // host.
-func (s *State) leaveUnfit(places []*musterv1.PlaceRecord) {
+func (s *State) takeBackUnsuitable(places []*musterv1.PlaceRecord) {
 	for _, p := range places {
 		if w := s.worlds[p.World]; !s.stillFits(w, p) {
-			s.takeBack(w, p)
+			s.takeBackPlace(w, p)
 		}
 	}
 }
@@ -356,7 +356,7 @@ func (h *host) isOverfullFor(each Room) bool {
 }
 
 // takeBackPlace lets another host have a place, unless the present host has accepted a rank there.
-func (s *State) takeBack(w *world, p *musterv1.PlaceRecord) {
+func (s *State) takeBackPlace(w *world, p *musterv1.PlaceRecord) {
 	from, to := RanksOf(w.rec, p.Place)
 	for rank := from; rank < to; rank++ {
 		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() > musterv1.Assignment_STATE_ASSIGNED {
@@ -365,16 +365,16 @@ func (s *State) takeBack(w *world, p *musterv1.PlaceRecord) {
 	}
 	for rank := from; rank < to; rank++ {
 		if slot, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.isHosted() {
-			s.unassign(w, slot, rec)
+			s.unassignRank(w, slot, rec)
 		}
 	}
-	s.vacate(w, p)
-	s.wait(w)
+	s.vacatePlace(w, p)
+	s.updateWaiting(w)
 }
 
 // unassignRank takes a rank that has not begun back from its host. The rank waits for a new order.
 // It gets a new incarnation, since the host may have acted on the old order.
-func (s *State) unassign(w *world, slot Slot, rec *record) {
+func (s *State) unassignRank(w *world, slot Slot, rec *record) {
 	s.cancelSpawn(w, rec)
 	fresh := rec.clone()
 	fresh.incarnation = s.draw()
@@ -386,10 +386,10 @@ func (s *State) unassign(w *world, slot Slot, rec *record) {
 
 // vacatePlace takes a place from its host, and bounds the programs that may still run there. It
 // does not change the ranks. If w may want another host, the caller then calls updateWaiting.
-func (s *State) vacate(w *world, p *musterv1.PlaceRecord) {
+func (s *State) vacatePlace(w *world, p *musterv1.PlaceRecord) {
 	h := s.hostAt(p.Host)
 	s.dropPlace(w, p, h)
 	s.entry.effects.Vacated = append(s.entry.effects.Vacated, Vacated{w.rec.Generation, s.hostRecord(h).ref()})
 	s.endStrays(w, p, h)
-	s.forgetLater(h) // a lost host is not forgotten while it has places
+	s.armForgetHost(h) // a lost host is not forgotten while it has places
 }

@@ -39,10 +39,10 @@ func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 		return refusePlan(err)
 	}
 	if p.Recall && s.StoresLoans() {
-		return s.recall(w, p)
+		return s.recallLoans(w, p)
 	}
 	if len(p.Place.Hosts) == 0 {
-		s.dropClaims(w)
+		s.dropGangClaims(w)
 		return &musterv1.Outcome{}
 	}
 	victims, err := s.checkVictims(w, p)
@@ -50,7 +50,7 @@ func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 		return refusePlan(err)
 	}
 	places := append([]*musterv1.Place{p.Place}, p.Others...)
-	if err := s.claimTogether(places, victims); err != nil {
+	if err := s.claimForGang(places, victims); err != nil {
 		return refusePlan(err)
 	}
 	return s.markVictims(w, victims)
@@ -92,7 +92,7 @@ func mayBecomeVictim(w *world) bool {
 
 // setClaim gives w a claim on some places. It copies only the fields that a claim needs, so that
 // the record stays within its bounds.
-func (s *State) keepRoom(w *world, p *musterv1.Place) {
+func (s *State) setClaim(w *world, p *musterv1.Place) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Claim = &musterv1.Place{FirstRanks: p.FirstRanks, Hosts: p.Hosts, Anew: p.Anew}
 	})
@@ -156,20 +156,20 @@ func (s *State) settlePreemption(w *world) {
 		return
 	}
 	if !s.awaitsSave(w) {
-		s.preempt(w)
+		s.stopVictim(w)
 	}
 }
 
 // stopVictim ends the attempt of a victim. The reason names the world that gets the room, unless
 // the victim has a team and that world does not belong to it.
-func (s *State) preempt(w *world) {
+func (s *State) stopVictim(w *world) {
 	forWhom := "a world of another team"
 	if other := s.byGeneration[w.rec.Preemption.ForGeneration]; other != nil {
 		if other.rec.Team == w.rec.Team || w.rec.Team == "" {
 			forWhom = "world " + other.rec.World
 		}
 	}
-	s.yield(w, s.ranksToYield(w), "preempted for "+forWhom)
+	s.yieldHosts(w, s.ranksToYield(w), "preempted for "+forWhom)
 }
 
 // ranksToYield returns which ranks of w start again after it has given up its hosts. If the ranks
@@ -184,8 +184,8 @@ func (s *State) ranksToYield(w *world) musterv1.RestartPolicy_Ranks {
 
 // yieldHosts stops all ranks of w, with a cause that uses no restart. nextAttempt releases the
 // hosts because of that cause.
-func (s *State) yield(w *world, ranks musterv1.RestartPolicy_Ranks, why string) {
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_PREEMPTION, why))
+func (s *State) yieldHosts(w *world, ranks musterv1.RestartPolicy_Ranks, why string) {
+	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_PREEMPTION, why))
 	s.beginStop([]ending{{world: w, restarting: ranks, allFailed: true}}, false, 0, why)
 }
 
@@ -287,7 +287,7 @@ func (s *State) noteLenders(w *world, p *musterv1.Place) {
 // recallLoans preempts worlds that have borrowed the reserved room of w. It makes no claim, since
 // other worlds use the rest of that room until their time limits. Each victim needs a lender, but
 // that need not be w, which may have inherited the loan.
-func (s *State) recall(w *world, p *musterv1.Preempt) *musterv1.Outcome {
+func (s *State) recallLoans(w *world, p *musterv1.Preempt) *musterv1.Outcome {
 	victims, err := s.checkVictims(w, p)
 	if err != nil {
 		return refusePlan(err)
@@ -352,7 +352,7 @@ func (s *State) setRegrouping(w *world, to musterv1.WorldRecord_Regrouping) {
 }
 
 // settleRegrouping takes the next step for the worlds of j that regroup.
-func (s *State) regroup(j *job) {
+func (s *State) settleRegrouping(j *job) {
 	worlds := s.collectRegrouping(j)
 	anyIsStopping := false
 	gangLacksHosts := false // The gang has yet to form, or to be placed.
@@ -405,17 +405,17 @@ func (s *State) collectRegrouping(j *job) (worlds []*world) {
 // first. It takes no hosts from a world that has a stop operation.
 func (s *State) giveUpHosts(w *world) {
 	if w.rec.Claim != nil || w.rec.Recalls {
-		s.dropClaims(w)
+		s.dropGangClaims(w)
 	}
 	if w.rec.Stop != 0 || w.places.Len() == 0 {
 		return
 	}
 	if !s.runsNothing(w) {
-		s.yield(w, s.ranksToYield(w), "it gives up its hosts, since its job lacks some and makes no progress")
+		s.yieldHosts(w, s.ranksToYield(w), "it gives up its hosts, since its job lacks some and makes no progress")
 		return
 	}
-	s.release(w)
-	s.wait(w)
+	s.releaseHosts(w)
+	s.updateWaiting(w)
 	s.beginPending(w)
 }
 

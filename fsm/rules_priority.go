@@ -41,7 +41,7 @@ func (s *State) permitSetPriority(r Rights, q *musterv1.SetPriorityRequest) *mus
 		return refusal
 	}
 	needsAdmin := raises && priority > 0
-	return r.need(!needsAdmin || r.IsAdmin(), "set a priority above 0", roleOperator)
+	return r.permitIf(!needsAdmin || r.IsAdmin(), "set a priority above 0", roleOperator)
 }
 
 // jobToPrioritize returns the job that a request names, if the caller may read it. Otherwise it

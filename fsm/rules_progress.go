@@ -38,9 +38,9 @@ import (
 
 // applyProgress applies the report of a host about the progress of a program. That is also a report
 // that the host has the run. It returns a verdict if the host must end the program.
-func (s *State) reportProgress(host *musterv1.ProcRef, report *musterv1.RankProgress) *musterv1.Verdict {
+func (s *State) applyProgress(host *musterv1.ProcRef, report *musterv1.RankProgress) *musterv1.Verdict {
 	run := &musterv1.HeldRank{Proc: report.GetProc(), Order: report.GetOrder()}
-	v := s.reportHeld(run, s.isHost(host, run.Proc, run.Order))
+	v := s.applyRunReport(run, s.isHostOfRun(host, run.Proc, run.Order))
 	if v != nil {
 		return v
 	}
@@ -61,7 +61,7 @@ func (s *State) reportProgress(host *musterv1.ProcRef, report *musterv1.RankProg
 	rec = rec.clone()
 	rec.setProgress(progress)
 	s.replaceMember(w, slot, rec)
-	s.advance(w, progress)
+	s.noteFurthestStep(w, progress)
 	s.noteStall(w, rec, report, progress)
 	s.emitWarnings(w, rec, progress)
 	return nil
@@ -79,7 +79,7 @@ func (s *State) fitsProgress(p *musterv1.Progress) bool {
 
 // noteFurthestStep stores the furthest step of w. It does so at most twice in a report interval,
 // since many hosts report the same steps.
-func (s *State) advance(w *world, p *musterv1.Progress) {
+func (s *State) noteFurthestStep(w *world, p *musterv1.Progress) {
 	nextUpdateNs := w.rec.StepNs + w.rec.Timeouts.GetReportIntervalNs()/2
 	if w.rec.StepNs != 0 && p.AtNs < nextUpdateNs {
 		return
@@ -94,7 +94,7 @@ func (s *State) advance(w *world, p *musterv1.Progress) {
 // Stalls.
 
 // stallWindowNs is how long hosts have to report further stalled ranks after the first one.
-const stallPatience = second / 2
+const stallWindowNs = second / 2
 
 // noteStall updates the candidate of w with a report about rec. A stall becomes the candidate if
 // there is none, or if it is likelier to be the first. A world that is stopping collects no stalls.
@@ -159,7 +159,7 @@ func compareStalled(a, b *musterv1.Stalled) int {
 // putStallCandidate stores the candidate of w, and sets the timer that will name it.
 func (s *State) putStallCandidate(w *world, stalled *musterv1.Stalled) {
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
-	s.timer(Timer{AtNs: stalled.FirstNs + stallPatience, Kind: TimerStall, ID: w.rec.Generation})
+	s.reportTimer(Timer{AtNs: stalled.FirstNs + stallWindowNs, Kind: TimerStall, ID: w.rec.Generation})
 }
 
 // nameStalled is the action of TimerStall. It names the candidate of w as the rank that has stalled
@@ -172,7 +172,7 @@ func (s *State) nameStalled(w *world) {
 		return
 	}
 	stalled := proto.CloneOf(w.rec.Stalled)
-	if until := s.phaseEnds(w); until > s.core.ClockNs {
+	if until := s.lastPhaseDeadline(w); until > s.core.ClockNs {
 		// The stalled ranks may only wait for a rank that is within the limit of its phase. So the
 		// decision waits until that limit has passed.
 		stalled.FirstNs = until
@@ -191,7 +191,7 @@ func (s *State) nameStalled(w *world) {
 // lastPhaseDeadline returns the latest time until which a rank of w may stay in its present phase.
 // It returns 0 if no rank is in a phase with a limit, or if the ranks do not wait for each other.
 // It visits all ranks.
-func (s *State) phaseEnds(w *world) (atNs int64) {
+func (s *State) lastPhaseDeadline(w *world) (atNs int64) {
 	if s.areIndependent(w.rec) {
 		return 0
 	}
@@ -233,9 +233,9 @@ func (s *State) beginEpisodeForStall(w *world, rec *record, text, stack string) 
 		AtUnixMs: s.entry.wallMs,
 	}
 	if h := s.hostOf(w, rec.rank); h != nil {
-		s.noteFailure(h, w, cause)
+		s.noteHostFailure(h, w, cause)
 	}
-	s.blame(w, cause)
+	s.setFirstCause(w, cause)
 	s.beginEpisode(w, false)
 }
 
@@ -274,7 +274,7 @@ func (s *State) emitWarnings(w *world, rec *record, p *musterv1.Progress) {
 // steps.
 func (s *State) lacksStep(w *world, rec *record) bool {
 	isOverdue := rec.extras().progress.GetNoStepSinceNs() != 0
-	return isOverdue && w.rec.Stop == 0 && !s.firstReportsForAll(w)
+	return isOverdue && w.rec.Stop == 0 && !s.rankZeroReportsForAll(w)
 }
 
 // sampledRanks is how many ranks, from rank 0 on, show whether most ranks report their steps.
@@ -282,7 +282,7 @@ const sampledRanks = 16
 
 // rankZeroReportsForAll reports whether rank 0 reports the steps of w, and at most half of the
 // sampled ranks do. Many programs are written that way, so their other ranks need no warning.
-func (s *State) firstReportsForAll(w *world) bool {
+func (s *State) rankZeroReportsForAll(w *world) bool {
 	_, rankZero := s.lookup(id.Worker(w.rec.World, 0))
 	if rankZero == nil || !reportsItsSteps(rankZero) {
 		return false

@@ -41,10 +41,10 @@ import (
 func (s *State) applyReport(b *musterv1.ReportBatch) *musterv1.Outcome {
 	var verdicts verdictList
 	for _, g := range b.Groups {
-		s.reportGroup(g, &verdicts)
+		s.applyReportGroup(g, &verdicts)
 	}
 	for _, r := range b.Reports {
-		verdicts.add(s.reportOne(r))
+		verdicts.add(s.applyProcReport(r))
 	}
 	return verdicts.outcome()
 }
@@ -52,9 +52,9 @@ func (s *State) applyReport(b *musterv1.ReportBatch) *musterv1.Outcome {
 // applyReportGroup renews the leases of a set of ranks. A group has no incarnations: the leader has
 // checked them when the state was at g.Number. Incarnations are numbers of the state, so an
 // incarnation above g.Number has taken its seat since, and the report is not about it.
-func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
+func (s *State) applyReportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
 	m := id.Seat{World: g.GetRanks().GetWorld(), Role: id.RoleOf(g.GetRanks().GetRole())}
-	w := s.home(m)
+	w := s.worldOrPool(m)
 	for from, to := range id.Intervals(g.GetRanks().GetRuns()) {
 		for m.Rank = from; m.Rank < to; m.Rank++ {
 			var slot Slot
@@ -65,9 +65,9 @@ func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
 			switch {
 			case present && s.alive[slot] != 0 && s.alive[slot] <= g.Number:
 				// Nearly every report takes this branch, which reads no record of a worker.
-				s.noteReport(slot, m.Role)
+				s.renewLease(slot, m.Role)
 			case present:
-				verdicts.add(s.reportMember(g, w, slot))
+				verdicts.add(s.applyGroupMember(g, w, slot))
 			default:
 				verdicts.add(s.unknownOrEnded(m, g.Number, 0))
 			}
@@ -77,24 +77,24 @@ func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
 
 // applyGroupMember applies the report of a group to one member that is not Alive, or that has taken
 // its seat after the leader checked the group.
-func (s *State) reportMember(g *musterv1.ReportGroup, w *world, slot Slot) *musterv1.Verdict {
+func (s *State) applyGroupMember(g *musterv1.ReportGroup, w *world, slot Slot) *musterv1.Verdict {
 	rec := s.recs.at(slot)
 	if rec.incarnation > g.Number {
 		return &musterv1.Verdict{Proc: rec.seat().Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED}
 	}
-	return s.renew(w, slot, rec)
+	return s.renewIfAlive(w, slot, rec)
 }
 
 // applyProcReport applies the report of one incarnation, or of a host about the actors of one run.
 // It returns the verdict; nil if the reporter may continue.
-func (s *State) reportOne(r *musterv1.ProcReport) *musterv1.Verdict {
+func (s *State) applyProcReport(r *musterv1.ProcReport) *musterv1.Verdict {
 	m := id.SeatOf(r.Proc)
-	w := s.home(m)
+	w := s.worldOrPool(m)
 	slot, rec := s.lookup(m)
 	if r.HeldOrder != 0 { // a host reports failed actors, until the program speaks for itself
 		v := s.HeldVerdict(r.Proc, r.HeldOrder)
-		if v == nil && rec.isAlive() && !rec.claimed {
-			s.actorsFailed(w, slot, rec, r.FailedActors)
+		if v == nil && rec.isAlive() && !rec.programJoined {
+			s.noteFailedActors(w, slot, rec, r.FailedActors)
 		}
 		return v
 	}
@@ -109,34 +109,34 @@ func (s *State) reportOne(r *musterv1.ProcReport) *musterv1.Verdict {
 	case r.Health != musterv1.Health_HEALTH_UNSPECIFIED && r.Health == rec.health:
 		return nil // it repeats the report of its end
 	}
-	v := s.renew(w, slot, rec)
+	v := s.renewIfAlive(w, slot, rec)
 	if v != nil {
 		return v
 	}
-	rec = s.actorsFailed(w, slot, rec, r.FailedActors)
-	s.memberEnded(w, slot, rec, r)
+	rec = s.noteFailedActors(w, slot, rec, r.FailedActors)
+	s.applyOwnEnd(w, slot, rec, r)
 	return nil
 }
 
 // renewIfAlive renews the lease of a member that is Alive. It returns a verdict for a member that
 // is lost or has ended.
-func (s *State) renew(w *world, slot Slot, rec *record) *musterv1.Verdict {
+func (s *State) renewIfAlive(w *world, slot Slot, rec *record) *musterv1.Verdict {
 	switch rec.health {
 	case musterv1.Health_HEALTH_ALIVE:
-		s.noteReport(slot, rec.role())
+		s.renewLease(slot, rec.role())
 		return nil
 	case musterv1.Health_HEALTH_UNSPECIFIED:
 		return nil // the rank has not begun
 	case musterv1.Health_HEALTH_EXPIRED, musterv1.Health_HEALTH_CONNECTION_FAILURE:
 		return &musterv1.Verdict{Proc: rec.ref(), Kind: musterv1.Verdict_KIND_EXPIRED}
 	default:
-		return &musterv1.Verdict{Proc: rec.ref(), Kind: musterv1.Verdict_KIND_ENDED, Status: w.status()}
+		return &musterv1.Verdict{Proc: rec.ref(), Kind: musterv1.Verdict_KIND_ENDED, Status: w.expectedStatus()}
 	}
 }
 
 // renewLease starts the lease of a member anew. It also counts late hosts for the leader. A report
 // is late if it arrives nearer to the end of the lease than to the time when it was due.
-func (s *State) noteReport(slot Slot, role musterv1.Role) {
+func (s *State) renewLease(slot Slot, role musterv1.Role) {
 	if role == musterv1.Role_ROLE_HOST {
 		t := s.recs.at(slot).timeouts
 		silentNs := s.core.ClockNs - s.lastReport.at(slot)
@@ -153,7 +153,7 @@ const maxFailedActors = 64
 // noteFailedActors stores the first cause of each failed actor, and returns the present record of
 // the member. One failed actor makes the member unhealthy. Only the first new actor of a report
 // gets an event.
-func (s *State) actorsFailed(w *world, slot Slot, rec *record, reported []*musterv1.FailedActor) *record {
+func (s *State) noteFailedActors(w *world, slot Slot, rec *record, reported []*musterv1.FailedActor) *record {
 	actors := slices.Clone(rec.failedActors())
 	count := rec.failedActorCount()
 	var firstNew *musterv1.FailedActor
@@ -199,13 +199,13 @@ func (s *State) emitFailedActor(w *world, rec *record, actor *musterv1.FailedAct
 	s.emitMember(w, musterv1.Event_KIND_ACTOR_FAILED, rec, text)
 	what := fmt.Sprintf("rank %d: %s", rec.rank, text)
 	s.noteCause(w, rec, nil, what)
-	s.because(w, what)
+	s.noteUnhealthyReason(w, what)
 }
 
 // applyOwnEnd applies the report of a living worker that it has completed or failed, and ignores
 // other reports. A worker that its world has asked to stop is Stopped in both cases. A hosted rank
 // cannot complete this way, since only its host sees the exit of the program.
-func (s *State) memberEnded(w *world, slot Slot, present *record, r *musterv1.ProcReport) {
+func (s *State) applyOwnEnd(w *world, slot Slot, present *record, r *musterv1.ProcReport) {
 	if present.role() != musterv1.Role_ROLE_WORKER || !present.isAlive() {
 		return
 	}
@@ -264,15 +264,15 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 		}
 		proven[rec.seat()] = true
 	}
-	v := s.reportOne(&musterv1.ProcReport{Proc: member.Proc})
+	v := s.applyProcReport(&musterv1.ProcReport{Proc: member.Proc})
 	if v != nil {
 		return v
 	}
-	s.greet(member.Proc)
-	s.confirm(member.Proc, member.HighestOrder)
+	s.markGreeted(member.Proc)
+	s.confirmOrders(member.Proc, member.HighestOrder)
 	// The leader splits a long hello into several entries. Only the first one describes the host.
 	if member.Proc.GetRole() == musterv1.Role_ROLE_HOST && !member.Again {
-		s.failLostRanks(member)
+		s.endVanishedRuns(member)
 		s.declareFeatures(member)
 		s.noteUnwell(member)
 		s.noteSurvivors(member)
@@ -283,7 +283,7 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 
 // markGreeted notes that a session has opened for a member. Only such members count as agents for
 // the mass-expiry brake.
-func (s *State) greet(p *musterv1.ProcRef) {
+func (s *State) markGreeted(p *musterv1.ProcRef) {
 	m := id.SeatOf(p)
 	slot, rec := s.lookup(m)
 	if rec == nil || rec.greeted {
@@ -291,7 +291,7 @@ func (s *State) greet(p *musterv1.ProcRef) {
 	}
 	rec = rec.clone()
 	rec.greeted = true
-	s.replaceMember(s.home(m), slot, rec)
+	s.replaceMember(s.worldOrPool(m), slot, rec)
 }
 
 // applyHelloRun applies a run that a hello lists. The run has an effect only if its host is among
@@ -303,7 +303,7 @@ func (s *State) applyHelloRun(run *musterv1.HeldRank, proven map[id.Seat]bool) *
 		port := &musterv1.MasterPort{World: run.Proc.GetWorld(), Order: run.Order, Port: run.MasterPort}
 		s.setMasterPort(s.hostAt(host.Rank), port)
 	}
-	return s.reportHeld(run, byItsHost)
+	return s.applyRunReport(run, byItsHost)
 }
 
 // Answers.
@@ -322,10 +322,10 @@ func (s *State) applyAnswers(a *musterv1.Answers) *musterv1.Outcome {
 		case *musterv1.Answer_Exited:
 			verdicts.add(s.applyExited(answer.Host, body.Exited))
 		case *musterv1.Answer_Gpus:
-			s.reportGPUs(body.Gpus)
+			s.applyGPUReport(body.Gpus)
 		case *musterv1.Answer_Progress:
 			for _, rank := range body.Progress.GetRanks() {
-				verdicts.add(s.reportProgress(body.Progress.GetHost(), rank))
+				verdicts.add(s.applyProgress(body.Progress.GetHost(), rank))
 			}
 		}
 	}
@@ -335,7 +335,7 @@ func (s *State) applyAnswers(a *musterv1.Answers) *musterv1.Outcome {
 // applyConfirm applies that a member has accepted orders. A host also names the ports that it has
 // chosen for the worlds whose rank 0 it runs.
 func (s *State) applyConfirm(c *musterv1.Confirm) {
-	s.confirm(c.Proc, c.HighestOrder)
+	s.confirmOrders(c.Proc, c.HighestOrder)
 	if rec := s.joinedAs(c.Proc); rec != nil && rec.role() == musterv1.Role_ROLE_HOST {
 		for _, port := range c.MasterPorts {
 			s.setMasterPort(s.hostAt(rec.rank), port)
@@ -352,7 +352,7 @@ func (s *State) applyStarted(host *musterv1.ProcRef, started *musterv1.Started) 
 		Capped:       started.GetCapped(),
 		LogFileError: started.GetLogFileError(),
 	}
-	return s.reportHeld(run, s.isHost(host, run.Proc, run.Order))
+	return s.applyRunReport(run, s.isHostOfRun(host, run.Proc, run.Order))
 }
 
 // applyExited applies the report of a host that a program has ended, or could not be started.
@@ -362,7 +362,7 @@ func (s *State) applyExited(host *musterv1.ProcRef, exited *musterv1.Exited) *mu
 		exit = &musterv1.Exit{} // a run without an exit would count as still running
 	}
 	run := &musterv1.HeldRank{Proc: exited.GetProc(), Order: exited.GetOrder(), Exit: exit}
-	return s.reportHeld(run, s.isHost(host, run.Proc, run.Order))
+	return s.applyRunReport(run, s.isHostOfRun(host, run.Proc, run.Order))
 }
 
 // Verdicts.
@@ -390,7 +390,7 @@ func (s *State) unknownOrEnded(m id.Seat, number, incarnation uint64) *musterv1.
 
 // expectedStatus returns the status with which w will end, if that is decided. Otherwise it returns
 // the present status.
-func (w *world) status() musterv1.Status {
+func (w *world) expectedStatus() musterv1.Status {
 	if w.rec.End != nil {
 		return w.rec.End.Status
 	}
@@ -399,7 +399,7 @@ func (w *world) status() musterv1.Status {
 
 // sendVerdict asks the leader to send a verdict at once. The member would otherwise get it with its
 // next report.
-func (s *State) verdict(p *musterv1.ProcRef, kind musterv1.Verdict_Kind, status musterv1.Status) {
+func (s *State) sendVerdict(p *musterv1.ProcRef, kind musterv1.Verdict_Kind, status musterv1.Status) {
 	v := &musterv1.Verdict{Proc: p, Kind: kind, Status: status}
 	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, v)
 }

@@ -20,7 +20,7 @@ import (
 // The rule of a request runs inside the function once. The first case that applies decides:
 //
 //	the request                                  answer                   remembered
-//	is too large (checkRequest)                  INVALID                  no
+//	is too large (checkRequestSize)                  INVALID                  no
 //	has a known id, the same body and caller     the first answer         already
 //	has a known id otherwise                     REQUEST_ID_REUSED        no
 //	was issued before the last dropped record    REQUEST_TOO_OLD          no
@@ -44,14 +44,14 @@ import (
 // also if that was a refusal. Every call draws a number.
 func (s *State) once(meta *musterv1.RequestMeta, body proto.Message, apply func() *musterv1.Outcome) *musterv1.Outcome {
 	number := s.draw()
-	if out := checkRequest(meta.GetId(), proto.Size(body)); out != nil {
+	if out := checkRequestSize(meta.GetId(), proto.Size(body)); out != nil {
 		return out
 	}
 	sum := requestSum(s.entry.rights, body)
 	if answered := s.requests.byID[string(meta.GetId())]; answered != nil {
-		return s.repeated(answered, sum)
+		return s.answerKnownRequest(answered, sum)
 	}
-	if out := s.refuseOld(meta); out != nil {
+	if out := s.refuseOldRequest(meta); out != nil {
 		return out
 	}
 	if overShare := s.checkRequestShare(); overShare != nil {
@@ -63,7 +63,7 @@ func (s *State) once(meta *musterv1.RequestMeta, body proto.Message, apply func(
 	outcome := apply()
 	asksForRetry := outcome.GetRefusal().GetReason() == musterv1.Reason_REASON_DROPPED
 	if !asksForRetry {
-		s.remember(meta.GetId(), sum, outcome, number)
+		s.rememberRequest(meta.GetId(), sum, outcome, number)
 	}
 	return outcome
 }
@@ -97,7 +97,7 @@ func encoded(m proto.Message) []byte {
 
 // answerKnownRequest returns the remembered answer, or a refusal if the id was used for another
 // request. sum is the checksum of the present request.
-func (s *State) repeated(answered *musterv1.RequestRecord, sum []byte) *musterv1.Outcome {
+func (s *State) answerKnownRequest(answered *musterv1.RequestRecord, sum []byte) *musterv1.Outcome {
 	if !bytes.Equal(answered.Body, sum) {
 		return refuseField(musterv1.Reason_REASON_REQUEST_ID_REUSED, "meta.id",
 			"the request id was used before for another request: draw a new one")
@@ -111,7 +111,7 @@ func (s *State) repeated(answered *musterv1.RequestRecord, sum []byte) *musterv1
 
 // refuseOldRequest refuses a request whose record may have been dropped. It returns nil for other
 // requests.
-func (s *State) refuseOld(meta *musterv1.RequestMeta) *musterv1.Outcome {
+func (s *State) refuseOldRequest(meta *musterv1.RequestMeta) *musterv1.Outcome {
 	if issued := meta.GetIssued(); issued == 0 || issued >= s.core.LastRequestDropped {
 		return nil
 	}
@@ -127,7 +127,7 @@ func (s *State) isRetry(r Rights, request proto.Message) bool {
 	switch {
 	case !hasID:
 		return false
-	case r.is(musterv1.Caller_KIND_INVITATION):
+	case r.isKind(musterv1.Caller_KIND_INVITATION):
 		return false // an invitation has the name of its identity, so the name does not prove the caller
 	case r.owner() == "" && !r.IsAdmin():
 		return false // no pass has a name, so the checksum does not distinguish passes
@@ -138,7 +138,7 @@ func (s *State) isRetry(r Rights, request proto.Message) bool {
 
 // withIssuedNumber returns j, or a copy with Issued set if that is 0. The copy gets the number of
 // the command in which its nonce first arrived. number is that of the present command.
-func (s *State) numbered(j *musterv1.JoinRequest, number uint64) *musterv1.JoinRequest {
+func (s *State) withIssuedNumber(j *musterv1.JoinRequest, number uint64) *musterv1.JoinRequest {
 	if j.Issued != 0 {
 		return j
 	}
@@ -148,7 +148,7 @@ func (s *State) numbered(j *musterv1.JoinRequest, number uint64) *musterv1.JoinR
 		return j
 	}
 	j.Issued = number
-	s.remember(j.Nonce, nil, &musterv1.Outcome{}, number)
+	s.rememberRequest(j.Nonce, nil, &musterv1.Outcome{}, number)
 	return j
 }
 

@@ -43,8 +43,8 @@ import (
 
 // beginEpisodeIfDue begins an episode if a rank of w has failed, or is lost and has had its time to
 // return. Until that time is over, it only sets a timer. It runs whenever w is settled.
-func (s *State) heal(w *world) {
-	s.leaveFailedGPU(w)
+func (s *State) beginEpisodeIfDue(w *world) {
+	s.restartForFailedGPU(w)
 	if w.rec.Stop != 0 || !stopsOnFailure(w.rec.Spec) {
 		return
 	}
@@ -55,7 +55,7 @@ func (s *State) heal(w *world) {
 	case w.failed > 0 || lossIsFinal:
 		s.beginEpisode(w, false)
 	case hasDeadline:
-		s.timer(Timer{AtNs: deadline, Kind: TimerLost, ID: w.rec.Generation})
+		s.reportTimer(Timer{AtNs: deadline, Kind: TimerLost, ID: w.rec.Generation})
 	}
 }
 
@@ -76,7 +76,7 @@ func (s *State) noteLostSince(w *world) {
 
 // replaceAfterWithoutPolicy is how long a lost host keeps its ranks by default, if its world would
 // not be restarted.
-const keptWithoutPolicy = 30 * second
+const replaceAfterWithoutPolicy = 30 * second
 
 // lostDeadline returns when the lost ranks of a world count as failed. ok is false if no rank is
 // lost, or if only the world's eviction timeout decides.
@@ -101,7 +101,7 @@ func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	case isRestarted:
 		waitNs = 0
 	default:
-		waitNs = keptWithoutPolicy
+		waitNs = replaceAfterWithoutPolicy
 	}
 	if onlyProgramsAreSilent { // their host may be dead as well, and expire soon
 		waitNs = max(waitNs, rec.Timeouts.LeaseNs)
@@ -124,14 +124,14 @@ func nextStepNs(rec *musterv1.WorldRecord) int64 {
 // beginEpisode decides whether w restarts or fails, and stops the ranks that must end first. With
 // allFailed, every rank that still runs must end, even if the policy restarts single ranks.
 func (s *State) beginEpisode(w *world, allFailed bool) {
-	s.blameGPU(w) // the cause of a stall has not passed through noteCause
+	s.blameKnownGPUFault(w) // the cause of a stall has not passed through noteCause
 	requeued := s.requeueWarned(w)
 	if requeued {
 		return
 	}
-	s.blamePeer(w)
-	s.excuseDependents(w)
-	e := ending{world: w, end: s.judge(w), allFailed: allFailed, notBeforeNs: s.leasesEnd(w)}
+	s.blamePeerWorld(w)
+	s.blameLateCrash(w)
+	e := ending{world: w, end: s.afterFailure(w), allFailed: allFailed, notBeforeNs: s.leasesEnd(w)}
 	if e.end == nil {
 		e.restarting = s.ranksToRenew(w)
 	}
@@ -140,7 +140,7 @@ func (s *State) beginEpisode(w *world, allFailed bool) {
 
 // afterFailure decides by the first cause of w whether the world restarts or fails. It returns nil
 // for a restart, and otherwise the condition in which w ends. The first case that applies decides.
-func (s *State) judge(w *world) *musterv1.Condition {
+func (s *State) afterFailure(w *world) *musterv1.Condition {
 	policy := w.rec.Spec.GetRestart()
 	cause := w.rec.FirstCause
 	exit := cause.GetExit()
@@ -151,13 +151,13 @@ func (s *State) judge(w *world) *musterv1.Condition {
 		text += "; it could not be started on " + printNames(lacking) + " either"
 	}
 	switch {
-	case isMissing(cause):
+	case isMissingPath(cause):
 		return nil // another host may have the program, and trying it needs no policy
 	case policy == nil:
 		return failed(text)
-	case exit.GetUnwell() && !w.mayMove():
+	case exit.GetUnwell() && !w.mayMoveOffUnwellHost():
 		return failed(text) // the world cannot leave a host that is unwell
-	case s.isOfKeptGPU(cause):
+	case s.isReservedGPUAtFault(cause):
 		return failed(text) // the next attempt would get the failed GPU again
 	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
 		return nil // the program is not at fault, so the restart is free
@@ -239,12 +239,12 @@ func (s *State) rankZeroChangesHost(w *world) bool {
 	if h == nil || !s.hostRecord(h).isAlive() {
 		return true
 	}
-	return w.mustLeave(h) || s.masterMoved(w)
+	return w.mustMoveOffHost(h) || s.masterMoved(w)
 }
 
 // mustEndInPartialRestart reports whether a rank must end in an episode that lets other ranks go
 // on.
-func (s *State) mustMove(w *world, rank uint32) bool {
+func (s *State) mustEndInPartialRestart(w *world, rank uint32) bool {
 	cause := w.rec.FirstCause
 	namesRank := cause.GetMachine() != ""
 	p, placed := w.places.Get(placeOf(w.rec, rank))
@@ -254,7 +254,7 @@ func (s *State) mustMove(w *world, rank uint32) bool {
 		return true // a rank of its place has failed, and the host no longer offers their devices
 	case placed && s.failedGPU(p) != nil:
 		return true // a GPU of its place has failed
-	case w.mustLeave(s.hostOf(w, rank)):
+	case w.mustMoveOffHost(s.hostOf(w, rank)):
 		return true // its host is drained, is unwell, or lacks the program
 	case namesRank && cause.Rank == rank:
 		// The rank is the cause, but may still run because it is only stalled or silent.
@@ -269,7 +269,7 @@ func (s *State) mustMove(w *world, rank uint32) bool {
 // nextAttempt ends the episode of w, once all ranks have ended that had to. It renews those ranks,
 // and gives up the hosts that w cannot keep. The ranks start after a pause, if there is one.
 func (s *State) nextAttempt(w *world) {
-	s.cordonOffender(w) // the cause is final
+	s.cordonFailingHost(w) // the cause is final
 	all := w.rec.Restarting == musterv1.RestartPolicy_RANKS_ALL
 	pauseNs := s.nextPause(w)
 	cause := w.rec.FirstCause
@@ -298,7 +298,7 @@ func (s *State) nextAttempt(w *world) {
 	s.takeGrowth(w)
 
 	if h := s.drainedHost(w); h != nil { // its drain began during the episode
-		e := s.leave(w, h, "") // stores the drain as the first cause
+		e := s.blameDrain(w, h, "") // stores the drain as the first cause
 		s.beginStop([]ending{e}, false, 0, w.rec.FirstCause.Text)
 		return
 	}
@@ -326,7 +326,7 @@ func (s *State) nextPause(w *world) int64 {
 
 // pausesToResetBackoff is how many times as long as its pause an attempt must live, so that the
 // backoff starts afresh.
-const pausesLived = 10
+const pausesToResetBackoff = 10
 
 // backoffAfterFailure returns the pause after a failure of the program, in nanoseconds. It doubles
 // with each restart, and starts afresh after an attempt that has lived long enough.
@@ -336,11 +336,11 @@ func (s *State) backoffAfterFailure(w *world, policy *musterv1.RestartPolicy) in
 	livedNs := w.rec.FirstCause.GetAtNs() - w.rec.AttemptSinceNs
 	if policy.FirstAtOnce && s.follows(firstRestartMaySkipPause) {
 		// The previous pause may be 0, which any attempt outlives. So the policy's pause counts, too.
-		if isFirstRestart || livedNs >= pausesLived*max(previousNs, policy.PauseNs) {
+		if isFirstRestart || livedNs >= pausesToResetBackoff*max(previousNs, policy.PauseNs) {
 			return 0
 		}
 	}
-	if isFirstRestart || livedNs >= pausesLived*previousNs {
+	if isFirstRestart || livedNs >= pausesToResetBackoff*previousNs {
 		return policy.PauseNs
 	}
 	return max(policy.PauseNs, min(2*previousNs, policy.MaxPauseNs))
@@ -353,12 +353,12 @@ func (s *State) startsAgainInPartialRestart(w *world, rec *record) bool {
 	if s.isStopTarget(w, rec) {
 		return true
 	}
-	return !rec.isAlive() && !isHealthy(rec) && !s.isOnItsWay(w, rec)
+	return !rec.isAlive() && !isHealthy(rec) && !s.isBeingStarted(w, rec)
 }
 
 // isBeingStarted reports whether a rank has an order to start on a host that w keeps. The program
 // may run already, so the failure of another rank is no reason to start it again.
-func (s *State) isOnItsWay(w *world, rec *record) bool {
+func (s *State) isBeingStarted(w *world, rec *record) bool {
 	if !s.follows(restartSparesStartingRanks) || hasBegun(rec) || rec.order == 0 {
 		return false
 	}
@@ -391,7 +391,7 @@ func (s *State) advanceAttempt(w *world, pauseNs int64) {
 		rec.Restarting = musterv1.RestartPolicy_RANKS_UNSPECIFIED
 		rec.LostSinceNs = 0
 		rec.Stalled = nil
-		keepCause(rec, rec.FirstCause)
+		addEarlierCause(rec, rec.FirstCause)
 		rec.FirstCause = nil
 	})
 }
@@ -405,7 +405,7 @@ func (s *State) renewRanks(w *world, ranks []uint32) {
 			s.restartRank(w, rank)
 		} else if !rec.isAlive() {
 			s.dropMember(w, slot)
-			s.dateRemoval(w)
+			s.noteMemberRemoval(w)
 		}
 	}
 	for _, p := range w.places.Values() {
@@ -422,21 +422,21 @@ func (s *State) giveUpHostsAfterEpisode(w *world, cause *musterv1.Cause, all boo
 	endedBeforePreemption := all && w.rec.Preemption != nil // a pending preemption has nothing left to end
 	gaveUpAll = isRequeued || isPreempted || endedBeforePreemption
 	if gaveUpAll {
-		s.release(w)
+		s.releaseHosts(w)
 		s.setPreemption(w, nil)
 	}
-	s.leaveClosedHosts(w)
-	s.leaveFailingHost(w, cause)
+	s.vacateClosedHosts(w)
+	s.vacateFailingHost(w, cause)
 	return gaveUpAll
 }
 
 // vacateClosedHosts gives up the places of w whose hosts are lost, closed or no longer fit. A place
 // stays while a program is alive there.
-func (s *State) leaveClosedHosts(w *world) {
+func (s *State) vacateClosedHosts(w *world) {
 	for _, p := range w.places.Values() {
 		isUnusable := s.hostAt(p.Host).size.Slots == 0 || !s.stillFits(w, p)
 		if isUnusable && !s.isAnyAlive(w, p) {
-			s.vacate(w, p)
+			s.vacatePlace(w, p)
 		}
 	}
 }
@@ -457,9 +457,9 @@ func (s *State) beginPause(w *world) {
 	pause := time.Duration(w.rec.PausedUntilNs - s.core.ClockNs)
 	reason := fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, pause)
 	s.setCondition(w, musterv1.Status_STATUS_RESTARTING, reason)
-	s.timer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
-	s.wait(w)
-	s.restThrough(w, int64(pause))
+	s.reportTimer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
+	s.updateWaiting(w)
+	s.giveUpHostsForPause(w, int64(pause))
 }
 
 // beginAttempt ends the pause of w, and lets its ranks start. The start timeout counts from here.
@@ -470,16 +470,16 @@ func (s *State) beginAttempt(w *world) {
 		rec.AttemptSinceNs = s.core.ClockNs
 	})
 	s.setCondition(w, musterv1.Status_STATUS_STARTING, fmt.Sprintf("attempt %d is starting", w.rec.Attempt))
-	s.timer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
+	s.reportTimer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
 	s.armTimer(TimerFinish, w.rec)
-	s.wait(w)
+	s.updateWaiting(w)
 	s.touch(w)
 	s.scheduleSpawns(w)
 }
 
 // isOfPreviousEpisode reports whether the failure of a rank still belongs to the previous episode.
 // It does if the rank was started before the present attempt, and the world was not Live since.
-func (w *world) isOfEpisode(rec *record) bool {
+func (w *world) isOfPreviousEpisode(rec *record) bool {
 	isOfEarlierAttempt := rec.spawnedBy() != 0 && rec.spawnedBy() < w.rec.AttemptNumber
 	return isOfEarlierAttempt && !w.rec.Condition.WasLive
 }
@@ -566,7 +566,7 @@ func (s *State) stepOf(w *world, rank uint32) uint64 {
 
 // noteCompletedSince stores the time at which the first rank of w completed, if w limits the time
 // of the others. It clears that time when w has no completed rank.
-func (s *State) limitFinish(w *world) {
+func (s *State) noteCompletedSince(w *world) {
 	hasCompletedRanks := w.completed > 0
 	isNoted := w.rec.CompletedSinceNs != 0
 	if w.rec.Spec.GetFinishWithinNs() == 0 || hasCompletedRanks == isNoted {
@@ -590,7 +590,7 @@ func (s *State) finishDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) 
 }
 
 // failUnfinishedRanks begins an episode because some ranks of w have not completed in time.
-func (s *State) finishLate(w *world) {
+func (s *State) failUnfinishedRanks(w *world) {
 	var late []uint32
 	for rank, slot := range w.members.from(0) {
 		if s.recs.at(slot).health != musterv1.Health_HEALTH_COMPLETED {
@@ -599,6 +599,6 @@ func (s *State) finishLate(w *world) {
 	}
 	text := fmt.Sprintf("%s had not completed %v after the first rank",
 		printRanks(late), nanoseconds(w.rec.Spec.FinishWithinNs))
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, text))
+	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, text))
 	s.beginEpisode(w, true)
 }

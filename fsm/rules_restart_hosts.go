@@ -64,15 +64,15 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 	}
 	isLastOfPlace := ordered == 1
 	// The cordon of an unfit host is an event already.
-	needsEvent := s.isUnwell(exit) || lacksUser(w, exit)
+	needsEvent := s.isUnwellExit(exit) || isMissingUserExit(w, exit)
 	if isLastOfPlace && needsEvent {
 		text := "because " + rec.machine() + " could not start it: " + exit.Failure
 		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, text)
 	}
-	s.unassign(w, slot, rec)
+	s.unassignRank(w, slot, rec)
 	if isLastOfPlace {
-		s.vacate(w, p)
-		s.wait(w)
+		s.vacatePlace(w, p)
+		s.updateWaiting(w)
 	}
 	return true
 }
@@ -82,13 +82,13 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 func (s *State) noteHostRefusal(w *world, p *musterv1.PlaceRecord, exit *musterv1.Exit) (mayMove bool) {
 	h := s.hostAt(p.Host)
 	switch {
-	case lacksUser(w, exit):
+	case isMissingUserExit(w, exit):
 		return true // The host stays open, since other worlds can run there.
-	case s.isUnwell(exit):
+	case s.isUnwellExit(exit):
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-			rec.Refusals = min(rec.Refusals, w.mostRefusals()) + 1 // The count stops just beyond the bound.
+			rec.Refusals = min(rec.Refusals, w.maxUnwellRefusals()) + 1 // The count stops just beyond the bound.
 		})
-		if !w.mayMove() {
+		if !w.mayMoveOffUnwellHost() {
 			return false
 		}
 		if w.rec.Spec.GetRestart() != nil {
@@ -121,7 +121,7 @@ func (s *State) countOrderedRanksOfPlace(w *world, p *musterv1.PlaceRecord) (ord
 
 // retryRefusedRanks orders a host again to start the ranks of a place that it has refused. Call it
 // when a rank of that place has started or ended, since the place then stays on that host.
-func (s *State) orderRefused(w *world, rank uint32) {
+func (s *State) retryRefusedRanks(w *world, rank uint32) {
 	p, ok := w.places.Get(placeOf(w.rec, rank))
 	if !ok {
 		return
@@ -143,12 +143,12 @@ func (s *State) orderRefused(w *world, rank uint32) {
 
 // mustMoveOffHost reports whether the ranks of w on h must move in its episode. They must if h is
 // drained or about to be, or if the episode began because h could not start a rank. h may be nil.
-func (w *world) mustLeave(h *host) bool {
+func (w *world) mustMoveOffHost(h *host) bool {
 	if h.isDraining() || w.movesFrom(h) {
 		return true
 	}
 	c := w.rec.FirstCause
-	couldNotStart := c.GetExit().GetUnwell() || isMissing(c)
+	couldNotStart := c.GetExit().GetUnwell() || isMissingPath(c)
 	return h != nil && couldNotStart && c.Machine == h.name
 }
 
@@ -162,7 +162,9 @@ func (w *world) mustLeave(h *host) bool {
 const maxHostsWithoutUser = 256
 
 // isMissingUserExit reports whether an exit says that the host lacks the Unix user of w.
-func lacksUser(w *world, exit *musterv1.Exit) bool { return exit.GetNoUser() && w.rec.UnixUser != "" }
+func isMissingUserExit(w *world, exit *musterv1.Exit) bool {
+	return exit.GetNoUser() && w.rec.UnixUser != ""
+}
 
 // hostLacksUser applies the refusal of a host that lacks the Unix user of w. The place moves to
 // another host, or the world fails if the other hosts are too few. hostLacksUser returns false if
@@ -177,12 +179,12 @@ func (s *State) hostLacksUser(w *world, slot Slot, rec *record, exit *musterv1.E
 			wrec.HostsWithoutUser = append(wrec.HostsWithoutUser, h.rec.Number)
 		})
 	}
-	if len(w.rec.HostsWithoutUser) < maxHostsWithoutUser && s.fitsOtherHosts(w) {
+	if len(w.rec.HostsWithoutUser) < maxHostsWithoutUser && s.couldRunOnHostsWithUser(w) {
 		return s.hostRefused(w, slot, rec, exit)
 	}
 	reason := describeMissingUser(w.rec, h, exit)
-	s.unassign(w, slot, rec)
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, reason))
+	s.unassignRank(w, slot, rec)
+	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, reason))
 	end := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}
 	s.beginStop(endAll([]*world{w}, end), false, 0, reason)
 	return true
@@ -195,7 +197,7 @@ func LacksUser(w *musterv1.WorldRecord, host uint32) bool {
 
 // couldRunOnHostsWithUser reports whether the hosts that may have the Unix user could run w if they
 // were idle. Closed hosts count, since they may open again, but lost hosts do not.
-func (s *State) fitsOtherHosts(w *world) bool {
+func (s *State) couldRunOnHostsWithUser(w *world) bool {
 	asks := DemandOf(w.rec)
 	ranks := 0
 	for _, h := range unsorted(nil, s.pool.hosts) {
@@ -248,7 +250,7 @@ func withUserFeature(needs []string, rec *musterv1.WorldRecord) []string {
 
 // hasValidUserFields reports whether the fields of a world that concern its user are within their
 // bounds.
-func (s *State) fitsUser(w *musterv1.WorldRecord) bool {
+func (s *State) hasValidUserFields(w *musterv1.WorldRecord) bool {
 	hasValidName := w.UnixUser == "" || IsUnixUser(w.UnixUser)
 	return hasValidName && len(w.HostsWithoutUser) <= maxHostsWithoutUser && s.areDrawn(w.OwnerSerial)
 }
@@ -268,9 +270,9 @@ func (s *State) noteUnwell(hello *musterv1.HelloMember) {
 		return
 	}
 	wasWell := h.rec.Unwell == ""
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Unwell = why })
-	s.offer(h)
+	s.offerRoom(h)
 	switch {
 	case why == "":
 		s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "can start programs again")
@@ -281,26 +283,26 @@ func (s *State) noteUnwell(hello *musterv1.HelloMember) {
 
 // isUnwellExit reports whether an exit says that the host was unwell. Rules of version 1 ignore
 // that mark.
-func (s *State) isUnwell(exit *musterv1.Exit) bool {
+func (s *State) isUnwellExit(exit *musterv1.Exit) bool {
 	return exit.GetUnwell() && s.follows(unwellHostsAreSetAside)
 }
 
 // maxUnwellMoves is how often a world with one place moves off unwell hosts before it fails. After
 // that, the reason is more likely something in the world that the hosts do not recognize.
-const maxMoves = 10
+const maxUnwellMoves = 10
 
 // mayMoveOffUnwellHost reports whether w may try another host after one was unwell. The world of
 // `muster run` has no other hosts.
-func (w *world) mayMove() bool {
-	return !w.rec.Spec.GetReservedOnly() && w.rec.Refusals <= w.mostRefusals()
+func (w *world) mayMoveOffUnwellHost() bool {
+	return !w.rec.Spec.GetReservedOnly() && w.rec.Refusals <= w.maxUnwellRefusals()
 }
 
 // maxUnwellRefusals returns how many ranks of w unwell hosts may refuse. That allows maxUnwellMoves
 // moves of one place, and one move of each further place.
-func (w *world) mostRefusals() uint32 {
-	ranks, _ := wanted(w.rec.Spec)
+func (w *world) maxUnwellRefusals() uint32 {
+	ranks, _ := wantedSize(w.rec.Spec)
 	ranksOfPlace := min(ranks, w.rec.Spec.GetProcsPerHost())
-	return ranks + (maxMoves-1)*ranksOfPlace
+	return ranks + (maxUnwellMoves-1)*ranksOfPlace
 }
 
 // mayHaveStarted reports whether a rank of w has started, so that a move could run a program twice.
@@ -334,15 +336,15 @@ func (s *State) missesPeers(w *world, exit *musterv1.Exit) bool {
 // host up. The world may have to wait for a host that is busy.
 
 // maxMissingPathRetries is the number of other hosts on which a missing path is tried.
-const maxLacking = 2
+const maxMissingPathRetries = 2
 
 // mayTryOtherHost reports whether a rank that could not be started gets another host.
-func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool {
+func (s *State) mayTryOtherHost(w *world, rank uint32, exit *musterv1.Exit) bool {
 	p, placed := w.places.Get(placeOf(w.rec, rank))
 	if !s.follows(failuresTryOtherHosts) || !placed || !wasNotStarted(exit) {
 		return false
 	}
-	if !stopsOnFailure(w.rec.Spec) || len(Lacking(w.rec)) >= maxLacking {
+	if !stopsOnFailure(w.rec.Spec) || len(Lacking(w.rec)) >= maxMissingPathRetries {
 		return false
 	}
 	// Without a restart policy no program may run twice, so none must have started.
@@ -356,7 +358,7 @@ func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool 
 
 // isMissingPath reports whether a cause is a missing program or directory that is tried on another
 // host. c may be nil.
-func isMissing(c *musterv1.Cause) bool {
+func isMissingPath(c *musterv1.Cause) bool {
 	return c.GetFault() == musterv1.Cause_FAULT_HOST && wasNotStarted(c.Exit) && !c.Exit.Lost
 }
 
@@ -364,7 +366,7 @@ func isMissing(c *musterv1.Cause) bool {
 // its program or directory. The oldest comes first.
 func Lacking(w *musterv1.WorldRecord) (hosts []string) {
 	for _, c := range slices.Backward(w.EarlierCauses) {
-		if !isMissing(c) {
+		if !isMissingPath(c) {
 			break
 		}
 		hosts = append(hosts, c.Machine)
@@ -378,7 +380,7 @@ func Lacking(w *musterv1.WorldRecord) (hosts []string) {
 func (s *State) mayAwaitOtherHost(w *world, p *musterv1.PlaceRecord) bool {
 	present := s.hostAt(p.Host)
 	// After a limit was lowered, w may exceed it even if its team has no other allocation.
-	isOverLimit := Holding{}.Exceeds(s.limitsOf(w.rec.Team), w.rec, w.held) != Limit{}
+	isOverLimit := Holding{}.Exceeds(s.limitsOf(w.rec.Team), w.rec, w.allocation) != Limit{}
 	if !s.follows(missingPathsAwaitHosts) || present.isReserved() || isOverLimit {
 		return false
 	}
@@ -451,7 +453,7 @@ const FailuresToMove = 2
 //   - The program has failed there FailuresToMove times, w has all its hosts, and another host has
 //     room. Then w claims the room that it gives up. So it does not lose that room to other worlds
 //     if the scheduler finds no better host.
-func (s *State) leaveFailingHost(w *world, cause *musterv1.Cause) {
+func (s *State) vacateFailingHost(w *world, cause *musterv1.Cause) {
 	h := s.pool.byName[cause.GetMachine()]
 	if !s.follows(failuresTryOtherHosts) || h == nil {
 		return
@@ -459,7 +461,7 @@ func (s *State) leaveFailingHost(w *world, cause *musterv1.Cause) {
 	failures := FailuresOn(w.rec, cause.GetMachine())
 	failsOften := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && failures >= FailuresToMove
 	prefersOtherHost := failsOften && w.places.Len() >= int(PlacesOf(w.rec))
-	if !isMissing(cause) && !prefersOtherHost {
+	if !isMissingPath(cause) && !prefersOtherHost {
 		return
 	}
 	othersRun := w.alive.all > 0 || s.mayRunAny(w, 0, Size(w.rec.Spec))
@@ -481,11 +483,11 @@ func (s *State) leaveFailingHost(w *world, cause *musterv1.Cause) {
 		if len(vacated.Hosts) < MaxClaimed {
 			vacated.FirstRanks = append(vacated.FirstRanks, from)
 			vacated.Hosts = append(vacated.Hosts, p.Host)
-			s.vacate(w, p)
+			s.vacatePlace(w, p)
 		}
 	}
 	if failsOften && len(vacated.Hosts) > 0 {
-		s.keepRoom(w, vacated)
+		s.setClaim(w, vacated)
 	}
 }
 
@@ -500,7 +502,7 @@ func FailuresOn(w *musterv1.WorldRecord, host string) (n int) {
 }
 
 // maxOtherHostsSearched bounds the hosts that hasOtherHost visits.
-const maxLookedAt = 1000
+const maxOtherHostsSearched = 1000
 
 // hasOtherHost reports whether another host of the pool could take the place p at once. That host
 // must have no place of w yet, and w must have failed there fewer than failureLimit times.
@@ -528,7 +530,7 @@ func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failureLimit int
 		hasRoom := suits && matchesPeers && asks.ranksIn(h, h.free) >= ranks
 		found = hasRoom && !s.hasPlaceOf(h, w) && !worldAvoidsHost(w.rec, h, lacking, failureLimit)
 		visited++
-		return !found && visited < maxLookedAt
+		return !found && visited < maxOtherHostsSearched
 	})
 	return found
 }

@@ -98,7 +98,7 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 	}
 	cause := s.newCause(musterv1.Cause_FAULT_REQUEST, text)
 	cause.Caller = s.entry.caller
-	s.blame(w, cause)
+	s.setFirstCause(w, cause)
 	s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, text)
 	s.settle()
 	return s.restartAnswer(hosted)
@@ -122,7 +122,7 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 	if len(ranks) == 0 {
 		return s.restartAnswer(0)
 	}
-	if s.leavesOthers(w, ranks) {
+	if s.wouldSeparateRanks(w, ranks) {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS,
 			"rank 0 of world %s has or needs another host than when its ranks were started, so restarted ranks could not meet the others: restart all ranks",
 			w.rec.World)
@@ -130,11 +130,11 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 	for _, rank := range ranks {
 		s.restartRank(w, rank)
 	}
-	s.leaveLostHosts(w)
-	s.leaveUnfit(w.places.Values())
+	s.vacateLostHosts(w)
+	s.takeBackUnsuitable(w.places.Values())
 	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, "by an operator")
 	s.scheduleSpawns(w)
-	s.because(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))
+	s.noteUnhealthyReason(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))
 	s.settle()
 	return s.restartAnswer(uint32(len(ranks)))
 }
@@ -144,7 +144,7 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 // have failed, were stopped or are lost.
 func (s *State) ranksToRestart(w *world, q *musterv1.RestartRequest) ([]uint32, *musterv1.Outcome) {
 	if len(q.GetRanks()) > 0 {
-		return q.Ranks, s.checkRestart(w, q.Ranks)
+		return q.Ranks, s.checkRanksToRestart(w, q.Ranks)
 	}
 	var ranks []uint32
 	for rank, slot := range w.members.from(0) {
@@ -159,8 +159,8 @@ func (s *State) ranksToRestart(w *world, q *musterv1.RestartRequest) ([]uint32, 
 }
 
 // checkRanksToRestart refuses a list of ranks unless they ascend, and a host runs each of them.
-func (s *State) checkRestart(w *world, ranks []uint32) *musterv1.Outcome {
-	size, definite := wanted(w.rec.Spec)
+func (s *State) checkRanksToRestart(w *world, ranks []uint32) *musterv1.Outcome {
+	size, definite := wantedSize(w.rec.Spec)
 	for i, rank := range ranks {
 		if i > 0 && rank <= ranks[i-1] {
 			return refuseField(musterv1.Reason_REASON_INVALID, "ranks", "must ascend, each rank once")
@@ -180,7 +180,7 @@ func (s *State) checkRestart(w *world, ranks []uint32) *musterv1.Outcome {
 // wouldSeparateRanks reports whether a restart of some ranks leaves others running that could not
 // meet them. That happens if rank 0 has another host than when they were started, or gets one by
 // this restart. ranks ascend, and are not empty.
-func (s *State) leavesOthers(w *world, ranks []uint32) bool {
+func (s *State) wouldSeparateRanks(w *world, ranks []uint32) bool {
 	firstPlace, placed := w.places.Get(0)
 	_, endOfFirstPlace := RanksOf(w.rec, 0)
 	restartsInFirstPlace := ranks[0] < endOfFirstPlace
@@ -208,7 +208,7 @@ func (s *State) restartRank(w *world, rank uint32) {
 	if present.isAlive() {
 		s.supersede(w, present)
 	} else { // its end has had an event already
-		s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
+		s.sendVerdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 	}
 	s.cancelSpawn(w, present)
 	rec := s.newRecord(present.seat(), present.mode(), w.rec.Timeouts)
@@ -220,7 +220,7 @@ func (s *State) restartRank(w *world, rank uint32) {
 // vacateLostHosts gives up the places of w on lost hosts, if a rank there is to be started. The
 // other ranks of such a place were lost as well, and start again with it. A place stays if one of
 // its programs has joined, and still reports by itself.
-func (s *State) leaveLostHosts(w *world) {
+func (s *State) vacateLostHosts(w *world) {
 	for _, p := range w.places.Values() {
 		if s.hostRecord(s.hostAt(p.Host)).isAlive() || !s.wantsHost(w, p.Place) || s.isAnyAlive(w, p) {
 			continue
@@ -231,12 +231,12 @@ func (s *State) leaveLostHosts(w *world) {
 			if rec.isRunning() {
 				s.restartRank(w, rank)
 			} else if rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order != 0 {
-				s.unassign(w, slot, rec) // the host had not accepted the order to start it
+				s.unassignRank(w, slot, rec) // the host had not accepted the order to start it
 			}
 		}
-		s.vacate(w, p)
+		s.vacatePlace(w, p)
 	}
-	s.wait(w)
+	s.updateWaiting(w)
 }
 
 // isAnyAlive reports whether a place has a living rank that its host runs.
@@ -310,7 +310,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 func (s *State) checkNewProgram(w *world, q *musterv1.RestartRequest, exec *musterv1.Exec) *musterv1.Outcome {
 	have := w.rec.Spec.GetExec()
 	specBytes := proto.Size(w.rec.Spec) - proto.Size(have) + proto.Size(exec)
-	if specBytes+roomForShape(w.rec.Spec) > MaxRequest {
+	if specBytes+spareBytesForShape(w.rec.Spec) > MaxRequest {
 		return refuseField(musterv1.Reason_REASON_INVALID, "exec",
 			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
 	}
@@ -327,7 +327,7 @@ func (s *State) checkNewProgram(w *world, q *musterv1.RestartRequest, exec *must
 	if out := s.checkSignalTo(w, exec); out != nil {
 		return out
 	}
-	return checkKeptStartup(w, exec)
+	return checkStartupUpdate(w, exec)
 }
 
 // MaxSecrets bounds the secret variables of a program.

@@ -37,12 +37,12 @@ import (
 func (s *State) applyRestoreBegin(b *musterv1.RestoreBegin) *musterv1.Outcome {
 	s.draw()
 	if r := s.requests.byID[string(b.GetMeta().GetId())]; r != nil {
-		return s.repeated(r, restoreSum(b)) // only committed restores are remembered
+		return s.answerKnownRequest(r, restoreSum(b)) // only committed restores are remembered
 	}
-	if out := s.refuseOld(b.GetMeta()); out != nil {
+	if out := s.refuseOldRequest(b.GetMeta()); out != nil {
 		return out
 	}
-	if out := checkRequest(b.GetMeta().GetId(), proto.Size(b)); out != nil {
+	if out := checkRequestSize(b.GetMeta().GetId(), proto.Size(b)); out != nil {
 		return out
 	}
 	h := b.GetHeader()
@@ -55,7 +55,7 @@ func (s *State) applyRestoreBegin(b *musterv1.RestoreBegin) *musterv1.Outcome {
 		return refuseFile("the file is from cluster %s, but this cluster, %s, has had worlds of its own: set `adopt` to replace its state anyway",
 			h.GetClusterId(), s.core.ClusterId)
 	}
-	if most := s.mostRestored(b.GetUnixMicros()); h.GetNumber() > most {
+	if most := s.maxRestorableNumber(b.GetUnixMicros()); h.GetNumber() > most {
 		return refuseFile("the file has number %d, and at most %d can be restored now: the file was altered, or the leader's wall clock is wrong",
 			h.GetNumber(), most)
 	}
@@ -78,7 +78,7 @@ func refuseFile(format string, args ...any) *musterv1.Outcome {
 // the restore.
 func (s *State) applyRestoreChunk(c *musterv1.RestoreChunk) *musterv1.Outcome {
 	if !s.isStaged(c.GetRestoreId()) {
-		return refuseEnded()
+		return refuseEndedRestore()
 	}
 	if lastSeq := s.staged.seq; c.GetSeq() != lastSeq+1 {
 		s.staged = nil
@@ -97,7 +97,7 @@ func (s *State) isStaged(restoreID []byte) bool {
 	return s.staged != nil && bytes.Equal(s.staged.begin.RestoreId, restoreID)
 }
 
-func refuseEnded() *musterv1.Outcome {
+func refuseEndedRestore() *musterv1.Outcome {
 	return refuseFile("this restore is no longer in progress: a leader change, another restore or a pause of %v ends it; start it again",
 		nanoseconds(stagedTimeout))
 }
@@ -149,7 +149,7 @@ func refuseDuringRestore() *musterv1.Outcome {
 // restore ends in either case.
 func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome {
 	if !s.isStaged(c.GetRestoreId()) {
-		return refuseEnded()
+		return refuseEndedRestore()
 	}
 	begin, reader := s.staged.begin, s.staged.file
 	s.staged = nil
@@ -162,7 +162,7 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 	if s.isBeingRebuiltFrom(file) {
 		identities = s.restoreAccess(file)
 	}
-	s.adopt(file, begin.UnixMicros)
+	s.replaceByFile(file, begin.UnixMicros)
 	s.hashRestoredFile(c.GetTrailer())
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RESTORED, Text: "the state was restored from a file"})
 	s.reviewAllowances()   // the file may have followed older rules
@@ -176,7 +176,7 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 		Identities:    uint32(len(identities)),
 		IdentityNames: identities[:min(len(identities), maxNotes)],
 	}}}
-	s.remember(begin.Meta.GetId(), restoreSum(begin), out, s.core.Number)
+	s.rememberRequest(begin.Meta.GetId(), restoreSum(begin), out, s.core.Number)
 	s.entry.effects.Restored = true
 	return out
 }
@@ -190,7 +190,7 @@ func (s *State) isBeingRebuiltFrom(file *State) bool {
 
 // replaceByFile replaces the state by that of a file, except for the parts that the cluster keeps.
 // unixMicros is the leader's wall clock. replaceByFile does not visit every member.
-func (s *State) adopt(file *State, unixMicros uint64) {
+func (s *State) replaceByFile(file *State, unixMicros uint64) {
 	// continueCore overwrites the clock and the version of the file, so both are read first.
 	shiftNs := s.core.ClockNs - file.core.ClockNs
 	leavesVersion1 := s.follows(LeaderSchedules) && !file.follows(LeaderSchedules)
@@ -203,7 +203,7 @@ func (s *State) adopt(file *State, unixMicros uint64) {
 	*s = *file
 
 	s.shiftTimes(shiftNs)
-	s.lastReport.fill(s.core.ClockNs) // a new lease for every member; a loaded state has no free slots
+	s.lastReport.setAll(s.core.ClockNs) // a new lease for every member; a loaded state has no free slots
 	if leavesVersion1 {
 		s.leaveVersion1()
 	}
@@ -224,7 +224,7 @@ func continueCore(core, present *musterv1.CoreRecord, unixMicros uint64) {
 
 	// The new epoch begins above all numbers of both states. A request that was first sent earlier is
 	// refused as too old, unless the cluster remembers its answer.
-	core.Number = max(core.Number, present.Number, seed(unixMicros)) + 1
+	core.Number = max(core.Number, present.Number, seedNumber(unixMicros)) + 1
 	core.Epoch = core.Number
 	core.RestoreEpoch = core.Epoch
 	core.LastRequestDropped = core.Epoch

@@ -142,7 +142,7 @@ func (s *State) checkCredential(c *musterv1.Caller, rec *musterv1.AccessRecord) 
 		return unknownCaller(false, "%s no longer has this credential"+remedy, c.Name)
 	case rec.RevokedBy != "":
 		return unknownCaller(true, "%s was revoked by %s"+remedy, c.Name, rec.RevokedBy)
-	case !s.lasts(rec):
+	case !s.isValidByClusterTime(rec):
 		return unknownCaller(true, "the access of %s has expired"+remedy, c.Name)
 	}
 	return nil
@@ -177,7 +177,7 @@ func isSingleHost(rec *musterv1.AccessRecord) bool {
 // Roles.
 
 // hasRole reports whether the caller has the rights of a role.
-func (r Rights) has(role musterv1.Grant_Role) bool {
+func (r Rights) hasRole(role musterv1.Grant_Role) bool {
 	if r.Role == role || r.Role == roleOperator {
 		return true
 	}
@@ -185,19 +185,19 @@ func (r Rights) has(role musterv1.Grant_Role) bool {
 }
 
 // isKind reports whether the caller has shown a kind of credential.
-func (r Rights) is(kind musterv1.Caller_Kind) bool { return r.caller.GetKind() == kind }
+func (r Rights) isKind(kind musterv1.Caller_Kind) bool { return r.caller.GetKind() == kind }
 
 // IsAdmin reports whether the caller is an operator without a team.
 func (r Rights) IsAdmin() bool { return r.Role == roleOperator && r.Team == "" }
 
 // SeesAll reports whether the caller may read all worlds and hosts.
-func (r Rights) SeesAll() bool { return r.has(roleReader) && r.Team == "" }
+func (r Rights) SeesAll() bool { return r.hasRole(roleReader) && r.Team == "" }
 
 // MayCreateWorlds reports whether the caller is a user or an operator.
-func (r Rights) MayCreateWorlds() bool { return r.has(roleUser) }
+func (r Rights) MayCreateWorlds() bool { return r.hasRole(roleUser) }
 
 // mayBeRank reports whether the caller's role lets it join some worlds.
-func (r Rights) mayBeRank() bool { return r.has(roleProc) || r.Role == roleUser }
+func (r Rights) mayBeRank() bool { return r.hasRole(roleProc) || r.Role == roleUser }
 
 // isBoundToOtherWorld reports whether the caller's rights apply only to a world of another name.
 func (r Rights) isBoundToOtherWorld(name string) bool { return r.World != "" && r.World != name }
@@ -214,7 +214,7 @@ func (r Rights) covers(team string) bool { return r.Team == team || r.coversAllT
 
 // coversAllTeams reports whether no team restricts the caller. The pass of a world without a team
 // covers no team.
-func (r Rights) coversAllTeams() bool { return r.Team == "" && !r.is(musterv1.Caller_KIND_PASS) }
+func (r Rights) coversAllTeams() bool { return r.Team == "" && !r.isKind(musterv1.Caller_KIND_PASS) }
 
 // coversName reports whether the name of a world is free, or belongs to a team that the caller
 // covers.
@@ -222,7 +222,7 @@ func (s *State) coversName(r Rights, name string) bool {
 	if r.coversAllTeams() {
 		return true
 	}
-	team, taken := s.ownerOf(name)
+	team, taken := s.teamOfName(name)
 	return !taken || r.covers(team)
 }
 
@@ -237,7 +237,7 @@ func (s *State) coversSeat(r Rights, m id.Seat) bool {
 
 // teamOfName returns the team to which the name of a world belongs. The first of these that exists
 // decides: the living world, the job, the last ended world, the first Detached member.
-func (s *State) ownerOf(name string) (team string, taken bool) {
+func (s *State) teamOfName(name string) (team string, taken bool) {
 	if w := s.worlds[name]; w != nil {
 		return w.rec.Team, !w.isUnowned()
 	}
@@ -247,7 +247,7 @@ func (s *State) ownerOf(name string) (team string, taken bool) {
 	if old := s.latestEnded(name); old != nil {
 		return old.Team, true
 	}
-	s.inOrder.Ascend(id.Worker(name, 0), func(first id.Seat) bool {
+	s.detachedInOrder.Ascend(id.Worker(name, 0), func(first id.Seat) bool {
 		if first.World == name {
 			team, taken = s.detached[first].extras().team, true
 		}
@@ -262,10 +262,10 @@ func (w *world) isUnowned() bool {
 }
 
 // giveToCallersTeam gives w to the caller's team if w is unowned. w may be nil.
-func (s *State) own(w *world) {
+func (s *State) giveToCallersTeam(w *world) {
 	if team := s.entry.rights.Team; w != nil && team != "" && w.isUnowned() {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Team = team })
-		s.findReserved(w)
+		s.indexReservedHosts(w)
 	}
 }
 
@@ -288,14 +288,14 @@ func (s *State) sees(r Rights, of readable) bool {
 	}
 	living := s.byGeneration[of.GetGeneration()]
 	switch {
-	case r.is(musterv1.Caller_KIND_PASS):
+	case r.isKind(musterv1.Caller_KIND_PASS):
 		return living != nil
 	case r.Role == roleHost:
 		h := s.pool.byName[r.record.Host]
 		isOwnHost := h != nil && h.rec.Owner == r.owner()
 		return living != nil && isOwnHost && s.hasPlaceOf(h, living)
 	}
-	return r.has(roleReader) || r.Role == roleProc
+	return r.hasRole(roleReader) || r.Role == roleProc
 }
 
 // seesHost reports whether the caller may read a host. The role host sees only its own hosts.
@@ -304,7 +304,7 @@ func (r Rights) seesHost(h *host) bool {
 		return h.rec.Owner == r.owner()
 	}
 	isSharedOrCovered := h.rec.Team == "" || r.covers(h.rec.Team)
-	return r.has(roleReader) && isSharedOrCovered
+	return r.hasRole(roleReader) && isSharedOrCovered
 }
 
 // Owners.
@@ -314,7 +314,7 @@ const rootOwner = "root"
 
 // owner returns the name under which the state stores the caller's worlds and hosts.
 func (r Rights) owner() string {
-	if r.is(musterv1.Caller_KIND_ROOT) {
+	if r.isKind(musterv1.Caller_KIND_ROOT) {
 		return rootOwner
 	}
 	return r.record.GetName()
@@ -326,7 +326,7 @@ func (r Rights) Owner() string { return r.owner() }
 // setOwnerOf makes the caller the owner of a world that has just got its spec. It also fixes as
 // whom the program runs, and the proof that permitActAs requires. Later changes of the identity do
 // not reach the world.
-func (r Rights) sign(rec *musterv1.WorldRecord) {
+func (r Rights) setOwnerOf(rec *musterv1.WorldRecord) {
 	rec.Owner = r.owner()
 	if rec.Spec.GetExec() == nil {
 		return
@@ -347,7 +347,7 @@ func (r Rights) ownsWorld(rec *musterv1.WorldRecord) bool {
 }
 
 // ownsHost reports whether the caller has the name and the team with which a host has joined.
-func (r Rights) owns(h *host) bool { return h.rec.Owner == r.owner() && h.rec.Team == r.Team }
+func (r Rights) ownsHost(h *host) bool { return h.rec.Owner == r.owner() && h.rec.Team == r.Team }
 
 // mayChange reports whether the caller may change a world that it sees.
 func (r Rights) mayChange(rec *musterv1.WorldRecord) bool {

@@ -79,15 +79,15 @@ func (r Room) Covers(need Room) bool { return r.Max(Room{}).Min(need) == need }
 // Fit returns how many times r covers each.
 func (r Room) Fit(each Room) int {
 	return int(min(
-		times(r.Slots, each.Slots),
-		times(r.GPUs, each.GPUs),
-		times(r.MilliCPUs, each.MilliCPUs),
-		times(r.Memory, each.Memory),
+		timesCovered(r.Slots, each.Slots),
+		timesCovered(r.GPUs, each.GPUs),
+		timesCovered(r.MilliCPUs, each.MilliCPUs),
+		timesCovered(r.Memory, each.Memory),
 	))
 }
 
 // timesCovered is Fit for one resource. A resource that is not needed sets no limit.
-func times(have, each int64) int64 {
+func timesCovered(have, each int64) int64 {
 	switch {
 	case each <= 0:
 		return math.MaxInt32
@@ -317,8 +317,8 @@ func (s *State) allowanceOf(h *host) int64 {
 func (s *State) reviewAllowances() {
 	for number := range s.pool.members.members.from(0) {
 		if h := s.hostAt(number); h.allowance != s.allowanceOf(h) {
-			s.withdraw(h)
-			s.offer(h)
+			s.withdrawRoom(h)
+			s.offerRoom(h)
 		}
 	}
 }
@@ -380,7 +380,7 @@ func (h *host) withholds(p *musterv1.PlaceRecord) bool {
 
 // offersDevice reports whether the agent lists a device, no survivor has it, and it is not out.
 func (h *host) offersDevice(device string) bool {
-	return slices.Contains(h.rec.Spec.GetDevices(), device) && !h.survivorHas(device) && !isOut(h.gpu(device))
+	return slices.Contains(h.rec.Spec.GetDevices(), device) && !h.survivorHas(device) && !isGPUOut(h.gpu(device))
 }
 
 // survivorHas reports whether a survivor on h has a device.

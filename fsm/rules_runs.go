@@ -44,7 +44,7 @@ import (
 
 // applyRunReport applies a report about a run. It returns a verdict if the reporter must end the
 // program. The report changes nothing unless byItsHost is true.
-func (s *State) reportHeld(run *musterv1.HeldRank, byItsHost bool) *musterv1.Verdict {
+func (s *State) applyRunReport(run *musterv1.HeldRank, byItsHost bool) *musterv1.Verdict {
 	m := id.SeatOf(run.GetProc())
 	v := s.HeldVerdict(run.GetProc(), run.GetOrder())
 	if v == nil && byItsHost {
@@ -53,7 +53,7 @@ func (s *State) reportHeld(run *musterv1.HeldRank, byItsHost bool) *musterv1.Ver
 	}
 	if run.Exit != nil {
 		if byItsHost {
-			s.exitedLate(run)
+			s.applyLateExit(run)
 		}
 		return nil // the program has ended, so the reporter has nothing to end
 	}
@@ -77,7 +77,7 @@ func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict
 	}
 	var v *musterv1.Verdict
 	if isPresentRun {
-		v = &musterv1.Verdict{Kind: musterv1.Verdict_KIND_ENDED, Status: s.worlds[m.World].status()}
+		v = &musterv1.Verdict{Kind: musterv1.Verdict_KIND_ENDED, Status: s.worlds[m.World].expectedStatus()}
 	} else {
 		v = s.unknownOrEnded(m, order, 0)
 		hasLaterIncarnation := order != 0 && rec != nil && order < rec.incarnation
@@ -113,7 +113,7 @@ func (s *State) updatePresentRun(m id.Seat, run *musterv1.HeldRank) {
 	// A rank that was lost with its host returns when its program runs. Older rules do not wait for
 	// the start. A program that has joined must join again instead.
 	programRuns := rec.assigned() == musterv1.Assignment_STATE_STARTED || !s.follows(startingRankIsLostWithHost)
-	wasLostWithHost := isLost(rec) && !rec.claimed
+	wasLostWithHost := isLost(rec) && !rec.programJoined
 	if programRuns && wasLostWithHost && w.rec.Stop == 0 {
 		s.rankReturned(w, slot, rec)
 	}
@@ -129,8 +129,8 @@ func (s *State) rankStarted(w *world, slot Slot, present *record) *record {
 		rec.health = musterv1.Health_HEALTH_ALIVE
 	}
 	s.replaceMember(w, slot, rec)
-	s.gather(w, musterv1.Event_KIND_STARTED, rec, "on ", "")
-	s.orderRefused(w, rec.rank)
+	s.gatherEvent(w, musterv1.Event_KIND_STARTED, rec, "on ", "")
+	s.retryRefusedRanks(w, rec.rank)
 	return rec
 }
 
@@ -143,19 +143,19 @@ func (s *State) rankReturned(w *world, slot Slot, present *record) {
 	rec.setHealth(musterv1.Health_HEALTH_ALIVE, "")
 	rec.setFailedActors(nil, 0)
 	s.replaceMember(w, slot, rec)
-	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, "again, on ", "")
+	s.gatherEvent(w, musterv1.Event_KIND_PROC_JOINED, rec, "again, on ", "")
 }
 
 // The end of a run.
 
 // rankEnded ends a run with the exit that its host has reported.
 func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
-	s.endRank(w, slot, present, asReported(w.rec, reported), true)
+	s.endRank(w, slot, present, withoutPrivateFailure(w.rec, reported), true)
 }
 
 // endVanishedRuns ends the runs whose orders a host has accepted, but which its hello does not
 // list. That happens when a restored state is older than the state of the host.
-func (s *State) failLostRanks(member *musterv1.HelloMember) {
+func (s *State) endVanishedRuns(member *musterv1.HelloMember) {
 	h := s.hostAt(member.Proc.GetRank())
 	for m, w := range s.ranksOn(h) {
 		slot, rec := s.lookup(m)
@@ -174,13 +174,13 @@ func (s *State) rankVanished(w *world, slot Slot, present *record, why string) {
 // endRank ends the present run of a rank, by the table at the top of this file. If witnessed is
 // true, the host has seen the exit. Otherwise the state has inferred it.
 func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1.Exit, witnessed bool) {
-	if lacksUser(w, reported) && hostMayRefuse(w, present) {
+	if isMissingUserExit(w, reported) && hostMayRefuse(w, present) {
 		handled := s.hostLacksUser(w, slot, present, reported)
 		if handled {
 			return
 		}
 	}
-	isUnfitOrUnwell := reported.GetUnfit() || s.isUnwell(reported)
+	isUnfitOrUnwell := reported.GetUnfit() || s.isUnwellExit(reported)
 	refused := isUnfitOrUnwell && hostMayRefuse(w, present)
 	if refused {
 		handled := s.hostRefused(w, slot, present, reported)
@@ -191,7 +191,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 
 	s.cancelSpawn(w, present)
 	exit, causeExit := s.exitsToStore(w, present, reported, refused)
-	s.notePeak(w, exit.Usage)
+	s.keepPeakMemory(w, exit.Usage)
 	text := clip(s.describeEnd(w, exit))
 	rec := present.clone()
 	rec.setExit(exit)
@@ -200,9 +200,9 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 		case s.isStopTarget(w, rec):
 			// This exit may show that the trouble of w has another cause than the stored one.
 			what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
-			s.blameLost(w, rec, causeExit, what, witnessed)
-			s.blameKilled(w, rec, causeExit, what, reported.GetOrdered())
-			s.blameProgram(w, rec, causeExit)
+			s.blameHostShutdown(w, rec, causeExit, what, witnessed)
+			s.blameKilledRank(w, rec, causeExit, what, reported.GetOrdered())
+			s.blameProgramThatRan(w, rec, causeExit)
 			rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
 			text = stoppedText(text)
 		case text == completedText:
@@ -214,10 +214,10 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	s.putEnded(w, slot, rec, text, causeExit)
 
 	// The stop of w may have given this run up already. Its target then gets the real outcome.
-	if op, i := s.unreported(w.rec, rec.seat(), rec.order); op != nil {
-		s.reportedLate(op, i, text)
+	if op, i := s.unreportedTarget(w.rec, rec.seat(), rec.order); op != nil {
+		s.storeLateOutcome(op, i, text)
 	}
-	s.orderRefused(w, rec.rank)
+	s.retryRefusedRanks(w, rec.rank)
 }
 
 // hostMayRefuse reports whether the exit of a rank can count as a refusal to start it. The rank
@@ -274,31 +274,31 @@ func (s *State) isUndoneStop(w *world, rec *record, exit *musterv1.Exit) bool {
 // a sentence that begins with "rank 3 on b".
 func (s *State) putEnded(w *world, slot Slot, rec *record, text string, exit *musterv1.Exit) {
 	s.replaceMember(w, slot, rec)
-	s.gather(w, musterv1.Event_KIND_ENDED, rec, "on ", ": "+text)
+	s.gatherEvent(w, musterv1.Event_KIND_ENDED, rec, "on ", ": "+text)
 	what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
-	s.because(w, what)
+	s.noteUnhealthyReason(w, what)
 	s.targetDone(w, rec.ref(), text)
 	if rec.health == musterv1.Health_HEALTH_FAILED {
 		s.noteCause(w, rec, exit, what)
-		s.managerLost(rec, text)
+		s.stopSystemIfManager(rec, text)
 	}
 }
 
 // applyLateExit applies an exit that arrives after the end of its world. The stop of that world may
 // have given the run up, for example because its host was lost. Then the exit corrects the target
 // of the stop and the outcome of the rank. Any other late exit is ignored.
-func (s *State) exitedLate(run *musterv1.HeldRank) {
+func (s *State) applyLateExit(run *musterv1.HeldRank) {
 	m := id.SeatOf(run.GetProc())
 	ended := s.endedAt(m.World, run.Order)
-	op, i := s.unreported(ended, m, run.Order)
+	op, i := s.unreportedTarget(ended, m, run.Order)
 	if op == nil {
 		return
 	}
-	exit := clipExit(asReported(ended, run.Exit), maxText)
+	exit := clipExit(withoutPrivateFailure(ended, run.Exit), maxText)
 	exit.Usage = s.keptUsage(run.Exit)
-	text := stoppedText(describeExit(quotable(ended, exit)))
+	text := stoppedText(describeExit(quotableExit(ended, exit)))
 	machine := s.hostAt(op.targets[i].Via.Rank).name
-	s.reportedLate(op, i, text)
+	s.storeLateOutcome(op, i, text)
 	s.correctOutcome(ended, m.Rank, exit)
 
 	e := eventOfRanks(ended, musterv1.Event_KIND_ENDED, m.Role, []uint32{m.Rank})

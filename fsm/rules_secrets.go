@@ -161,7 +161,7 @@ func (s *State) applyReseal(q *musterv1.Reseal) *musterv1.Outcome {
 			continue
 		}
 		if i := slices.IndexFunc(w.GetSpec().GetExec().GetSecrets(), isAsRead); i >= 0 {
-			s.updateRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.Spec.Exec.Secrets[i] = q.After })
+			s.updateWorldRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.Spec.Exec.Secrets[i] = q.After })
 		}
 	}
 	return &musterv1.Outcome{}
@@ -227,7 +227,7 @@ func isSealed(e *musterv1.Environment) bool {
 }
 
 // specAsStored returns a spec as the record of a world has it: with only the id of its environment.
-func asStored(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
+func specAsStored(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 	if len(spec.GetEnvironment().GetSealed()) == 0 {
 		return spec
 	}
@@ -241,7 +241,7 @@ func asStored(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 func (s *State) resealEnvironment(after *musterv1.Environment) {
 	e, known := s.environments.Get(string(after.GetId()))
 	if known && isSealed(after) && after.Fingerprint == s.core.Security.GetFingerprint() {
-		s.putEnvironment(environment{after, e.uses}, true)
+		s.putEnvironment(environment{after, e.references}, true)
 	}
 }
 
@@ -264,7 +264,7 @@ func (s *State) checkEnvironments() error {
 	references := s.countEnvironments()
 	agrees := len(references) == s.environments.Len()
 	for _, e := range s.environments.Values() {
-		agrees = agrees && e.uses > 0 && e.uses == references[string(e.rec.Id)]
+		agrees = agrees && e.references > 0 && e.references == references[string(e.rec.Id)]
 	}
 	if !agrees {
 		return errors.New("an environment is missing, or no world names it")
@@ -346,7 +346,7 @@ func (r Rights) PermitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.
 	if !rec.GetSpec().GetPrivate() || r.IsAdmin() {
 		return nil
 	}
-	isPassOfWorld := r.is(musterv1.Caller_KIND_PASS) && r.generation == rec.Generation
+	isPassOfWorld := r.isKind(musterv1.Caller_KIND_PASS) && r.generation == rec.Generation
 	isPassOfJob := r.job != 0 && r.job == rec.Replica.GetGeneration()
 	switch {
 	case isPassOfWorld || isPassOfJob:
@@ -359,7 +359,7 @@ func (r Rights) PermitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.
 	return nil
 }
 
-func privateName(action string, rec *musterv1.WorldRecord) *musterv1.Refusal {
+func privateNameTaken(action string, rec *musterv1.WorldRecord) *musterv1.Refusal {
 	return notAllowed("cannot %s %s: the name belongs to a private job of %s; choose another name",
 		action, rec.World, rec.Owner)
 }
@@ -367,7 +367,7 @@ func privateName(action string, rec *musterv1.WorldRecord) *musterv1.Refusal {
 // withoutPrivateFailure returns the exit of a rank as the rules take it. In a private world, the
 // text of a failure moves to the last lines, which Conceal removes. A text that only describes the
 // host stays.
-func asReported(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
+func withoutPrivateFailure(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
 	if !w.Spec.GetPrivate() || exit.Failure == "" {
 		return exit
 	}
@@ -383,7 +383,7 @@ func asReported(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
 
 // quotableExit returns the part of an exit that a sentence may quote. For a private world, that
 // part has no last lines. exit may be nil.
-func quotable(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
+func quotableExit(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
 	if w.Spec.GetPrivate() {
 		return exitKeyOf(exit).message()
 	}

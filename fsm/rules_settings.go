@@ -46,7 +46,7 @@ func (s *State) applySet(q *musterv1.SetRequest) *musterv1.Outcome {
 		changed := proto.CloneOf(s.core.Settings)
 		var names []string
 		for _, c := range q.GetChanges() {
-			if err := applyChange(changed, c, s.core.MachineVersion); err != nil {
+			if err := applySettingChange(changed, c, s.core.MachineVersion); err != nil {
 				return refuseField(musterv1.Reason_REASON_INVALID, "changes", "%v", err)
 			}
 			names = append(names, c.GetName())
@@ -65,7 +65,7 @@ func (s *State) applySet(q *musterv1.SetRequest) *musterv1.Outcome {
 // replaceSettings puts valid settings in force, and adapts the state to them. names lists the
 // settings that the request has named.
 func (s *State) replaceSettings(changed *musterv1.Settings, names []string) {
-	s.beginNotify(s.core.Settings)
+	s.skipEventsWithoutReceiver(s.core.Settings)
 	s.core.Settings = changed
 	s.entry.effects.Pool.Rules = true
 	s.reviewAllowances()
@@ -75,9 +75,9 @@ func (s *State) replaceSettings(changed *musterv1.Settings, names []string) {
 		s.armTimer(TimerRetention, rec)
 	}
 	for _, h := range sorted(s.pool.hosts) {
-		s.forgetLater(h)
+		s.armForgetHost(h)
 	}
-	s.graceTimers()
+	s.reportTimersInGrace()
 	if slices.Contains(names, MaxGraceSetting) {
 		s.applyMaxGrace()
 	}
@@ -164,7 +164,7 @@ func MaxGrace(s *musterv1.Settings) (ns int64, ok bool) {
 
 // resolveTimeouts returns the timeouts of a world: those that its spec asks for, and the cluster's
 // defaults where the spec has 0. asked may be nil.
-func resolve(asked, defaults *musterv1.Timeouts) *musterv1.Timeouts {
+func resolveTimeouts(asked, defaults *musterv1.Timeouts) *musterv1.Timeouts {
 	return &musterv1.Timeouts{
 		ReportIntervalNs: cmp.Or(asked.GetReportIntervalNs(), defaults.ReportIntervalNs),
 		LeaseNs:          cmp.Or(asked.GetLeaseNs(), defaults.LeaseNs),
@@ -202,7 +202,7 @@ type Setting struct {
 }
 
 // settingRow describes one setting.
-type settable struct {
+type settingRow struct {
 	name        string
 	least, most int64 // the range of a duration, count or size
 
@@ -214,19 +214,19 @@ type settable struct {
 	list     func(*musterv1.Settings) *string
 	size     func(*musterv1.Settings) *int64
 
-	unset    int64       // with size or duration: the default, for which the field has 0
-	listKind SettingKind // with list: SettingList, SettingKeys or SettingChoice
-	since    uint32      // the gate that has added the setting; 0 if all rules have it
+	defaultValue int64       // with size or duration: the default, for which the field has 0
+	listKind     SettingKind // with list: SettingList, SettingKeys or SettingChoice
+	since        uint32      // the gate that has added the setting; 0 if all rules have it
 }
 
 const (
-	evictionTimeout = "eviction-timeout"
-	orphanStop      = "orphan-stop"
+	evictionTimeoutSetting = "eviction-timeout"
+	orphanStopSetting      = "orphan-stop"
 )
 
 // timeoutRows has the settings that a world may override, and the grace, which must agree with
 // them.
-var timeouts = []settable{{
+var timeoutRows = []settingRow{{
 	name: "report-interval", least: second / 10, most: day,
 	duration: func(s *musterv1.Settings) *int64 { return &s.Timeouts.ReportIntervalNs },
 }, {
@@ -242,7 +242,7 @@ var timeouts = []settable{{
 	name: "start-timeout", least: second, most: year,
 	duration: func(s *musterv1.Settings) *int64 { return &s.Timeouts.StartNs },
 }, {
-	name: evictionTimeout, least: second, most: year,
+	name: evictionTimeoutSetting, least: second, most: year,
 	duration: func(s *musterv1.Settings) *int64 { return &s.Timeouts.EvictionNs },
 }, {
 	name: "proc-timeout", least: second / 10, most: day,
@@ -250,14 +250,14 @@ var timeouts = []settable{{
 }}
 
 // settingRows has all settings, in the order in which they are listed and checked.
-var settings = slices.Concat(timeouts, []settable{{
+var settingRows = slices.Concat(timeoutRows, []settingRow{{
 	name: "stop-margin", most: hour,
 	duration: func(s *musterv1.Settings) *int64 { return &s.StopMarginNs },
 }, {
 	name: "reserve-after", most: year,
 	duration: func(s *musterv1.Settings) *int64 { return &s.ReserveAfterNs },
 }, {
-	name: "max-host-failures", most: maxFailures,
+	name: "max-host-failures", most: maxListedHostFailures,
 	count: func(s *musterv1.Settings) *uint32 { return &s.MaxHostFailures },
 }, {
 	name: "shared-members", least: 2, most: 1 << 30,
@@ -266,7 +266,7 @@ var settings = slices.Concat(timeouts, []settable{{
 	name: "orphan-timeout", most: year,
 	duration: func(s *musterv1.Settings) *int64 { return &s.OrphanNs },
 }, {
-	name: orphanStop,
+	name: orphanStopSetting,
 }, {
 	name: "brake-percent", least: 1, most: 100,
 	count: func(s *musterv1.Settings) *uint32 { return &s.BrakePercent },
@@ -313,16 +313,16 @@ var settings = slices.Concat(timeouts, []settable{{
 }, {
 	name: MaxGraceSetting, since: BoundsHolding, most: day,
 }, {
-	name: "upload-limit", since: StoresUploads, least: 1 << 10, most: maxUploadLimit, unset: defaultUploadLimit,
+	name: "upload-limit", since: StoresUploads, least: 1 << 10, most: maxUploadLimit, defaultValue: defaultUploadLimit,
 	size: func(s *musterv1.Settings) *int64 { return &s.UploadLimitBytes },
 }, {
-	name: "upload-space", since: StoresUploads, least: 1 << 10, most: 1 << 40, unset: defaultUploadSpace,
+	name: "upload-space", since: StoresUploads, least: 1 << 10, most: 1 << 40, defaultValue: defaultUploadSpace,
 	size: func(s *musterv1.Settings) *int64 { return &s.UploadSpaceBytes },
 }, {
-	name: "promote-after", since: worldsArePromoted, least: second, most: year, unset: DefaultPromoteAfterNs,
+	name: "promote-after", since: worldsArePromoted, least: second, most: year, defaultValue: DefaultPromoteAfterNs,
 	duration: func(s *musterv1.Settings) *int64 { return &s.PromoteAfterNs },
 }, {
-	name: "history", since: jobsLeaveHistory, most: 10 * year, unset: defaultHistoryNs,
+	name: "history", since: jobsLeaveHistory, most: 10 * year, defaultValue: defaultHistoryNs,
 	duration: func(s *musterv1.Settings) *int64 { return &s.HistoryNs },
 }, {
 	name: xidClassesSetting, since: gpusFail, listKind: SettingKeys,
@@ -330,7 +330,7 @@ var settings = slices.Concat(timeouts, []settable{{
 }})
 
 // kind returns the kind of the setting's value.
-func (row settable) kind() SettingKind {
+func (row settingRow) kind() SettingKind {
 	switch {
 	case row.duration != nil || row.name == MaxGraceSetting:
 		return SettingDuration
@@ -349,10 +349,10 @@ func (row settable) kind() SettingKind {
 // Reading and writing one setting.
 
 // explicitZero stores a duration of 0 in a field whose 0 stands for the default.
-const chosenZero = math.MinInt64
+const explicitZero = math.MinInt64
 
 // read returns the setting with the value that it has in s.
-func (row settable) of(s *musterv1.Settings) Setting {
+func (row settingRow) read(s *musterv1.Settings) Setting {
 	setting := Setting{Name: row.name, Kind: row.kind()}
 	switch setting.Kind {
 	case SettingDuration:
@@ -360,7 +360,7 @@ func (row settable) of(s *musterv1.Settings) Setting {
 	case SettingCount:
 		setting.Value = int64(*row.count(s))
 	case SettingSize:
-		setting.Value = cmp.Or(*row.size(s), row.unset)
+		setting.Value = cmp.Or(*row.size(s), row.defaultValue)
 	case SettingSwitch:
 		if s.OrphanStop {
 			setting.Value = 1
@@ -374,21 +374,21 @@ func (row settable) of(s *musterv1.Settings) Setting {
 }
 
 // readDuration returns the value that a SettingDuration has in s.
-func (row settable) readDuration(s *musterv1.Settings) int64 {
+func (row settingRow) readDuration(s *musterv1.Settings) int64 {
 	if row.name == MaxGraceSetting {
 		ns, _ := MaxGrace(s)
 		return ns
 	}
 	stored := *row.duration(s)
-	if row.unset != 0 && stored == chosenZero {
+	if row.defaultValue != 0 && stored == explicitZero {
 		return 0
 	}
-	return cmp.Or(stored, row.unset)
+	return cmp.Or(stored, row.defaultValue)
 }
 
 // applySettingChange is ApplyChange for the settings that a version of the rules has. It returns an
 // error if there is no such setting, or if its field cannot store the value.
-func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32) error {
+func applySettingChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32) error {
 	row, err := findSettingRow(c.GetName(), version)
 	if err != nil {
 		return err
@@ -399,7 +399,7 @@ func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32
 		return row.writeDuration(s, value)
 	case kind == SettingCount && value >= 0 && value <= math.MaxUint32:
 		*row.count(s) = uint32(value)
-	case kind == SettingSize && value == row.unset: // so that equal settings are equal messages
+	case kind == SettingSize && value == row.defaultValue: // so that equal settings are equal messages
 		*row.size(s) = 0
 	case kind == SettingSize && value > 0:
 		*row.size(s) = value
@@ -422,9 +422,9 @@ func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32
 }
 
 // findSettingRow returns the row of a name, among the settings that a version of the rules has.
-func findSettingRow(name string, version uint32) (settable, error) {
+func findSettingRow(name string, version uint32) (settingRow, error) {
 	var known []string
-	for _, row := range settings {
+	for _, row := range settingRows {
 		if row.since > version {
 			continue
 		}
@@ -433,20 +433,20 @@ func findSettingRow(name string, version uint32) (settable, error) {
 		}
 		known = append(known, row.name)
 	}
-	return settable{}, fmt.Errorf("there is no setting %q: choose from %s", name, strings.Join(known, ", "))
+	return settingRow{}, fmt.Errorf("there is no setting %q: choose from %s", name, strings.Join(known, ", "))
 }
 
 // writeDuration stores the value of a SettingDuration in s.
-func (row settable) writeDuration(s *musterv1.Settings, ns int64) error {
+func (row settingRow) writeDuration(s *musterv1.Settings, ns int64) error {
 	switch {
 	case row.name == MaxGraceSetting:
 		s.MaxGraceNs = &ns
-	case ns == row.unset: // the default, or 0 for a setting without one
+	case ns == row.defaultValue: // the default, or 0 for a setting without one
 		*row.duration(s) = 0
 	case ns != 0:
 		*row.duration(s) = ns
 	case row.least == 0:
-		*row.duration(s) = chosenZero
+		*row.duration(s) = explicitZero
 	default: // 0 is outside the range, and the field would read as the default
 		return fmt.Errorf("%s 0s: must be %v to %v", row.name, nanoseconds(row.least), nanoseconds(row.most))
 	}
@@ -469,7 +469,7 @@ func ValidateSettings(s *musterv1.Settings) error {
 			"orphan timeout %v and lease %v collide: it must be longer than the lease and at most lease plus eviction timeout",
 			nanoseconds(s.OrphanNs), nanoseconds(s.Timeouts.LeaseNs))
 	}
-	return checkRanges(s, settings[len(timeouts):])
+	return checkSettingRows(s, settingRows[len(timeoutRows):])
 }
 
 // isValidOrphanTimeout checks the time after which a member without a leader ends itself. That must
@@ -486,7 +486,7 @@ func isValidOrphanTimeout(orphanNs int64, t *musterv1.Timeouts) bool {
 // expire after a leader change. A lease must not be longer than the delivery timeout: a silent
 // member must expire before its orders count as undeliverable.
 func ValidateTimeouts(t *musterv1.Timeouts, graceNs int64) error {
-	if err := checkRanges(&musterv1.Settings{Timeouts: t, GraceNs: graceNs}, timeouts); err != nil {
+	if err := checkSettingRows(&musterv1.Settings{Timeouts: t, GraceNs: graceNs}, timeoutRows); err != nil {
 		return err
 	}
 	switch {
@@ -502,9 +502,9 @@ func ValidateTimeouts(t *musterv1.Timeouts, graceNs int64) error {
 }
 
 // checkSettingRows returns an error that names the first of rows whose value in s is not allowed.
-func checkRanges(s *musterv1.Settings, rows []settable) error {
+func checkSettingRows(s *musterv1.Settings, rows []settingRow) error {
 	for _, row := range rows {
-		if err := row.check(row.of(s)); err != nil {
+		if err := row.check(row.read(s)); err != nil {
 			return err
 		}
 	}
@@ -512,7 +512,7 @@ func checkRanges(s *musterv1.Settings, rows []settable) error {
 }
 
 // check returns an error if the row does not allow the value of setting.
-func (row settable) check(setting Setting) error {
+func (row settingRow) check(setting Setting) error {
 	switch setting.Kind {
 	case SettingSwitch:
 		return nil
@@ -522,7 +522,7 @@ func (row settable) check(setting Setting) error {
 		}
 		return nil
 	case SettingList, SettingKeys, SettingChoice:
-		return checkList(setting)
+		return checkSettingList(setting)
 	default:
 		return row.checkRange(setting)
 	}
@@ -530,13 +530,13 @@ func (row settable) check(setting Setting) error {
 
 // checkRange returns an error if a duration, count or size is outside its range. The error prints
 // the values with Setting.String, so that function is part of the rules.
-func (row settable) checkRange(setting Setting) error {
+func (row settingRow) checkRange(setting Setting) error {
 	if setting.Value >= row.least && setting.Value <= row.most {
 		return nil
 	}
 	orNever := "" // stays empty if the setting cannot be Never
 	switch row.name {
-	case evictionTimeout:
+	case evictionTimeoutSetting:
 		orNever = ", or -1ns for never"
 	case MaxGraceSetting:
 		orNever = ", or never"
@@ -551,18 +551,18 @@ func (row settable) checkRange(setting Setting) error {
 
 const (
 	// maxSettingListBytes limits a value in the field Setting.List.
-	maxList = 2048
+	maxSettingListBytes = 2048
 	// maxTopologyLevels limits the keys of the setting topology.
-	maxLevels = 8
+	maxTopologyLevels = 8
 )
 
 // checkSettingList checks a setting whose value is in the field List. The empty value is always
 // allowed. Of the addresses in a SettingList, only the length is checked.
-func checkList(setting Setting) error {
+func checkSettingList(setting Setting) error {
 	name, list := setting.Name, setting.List
 	switch {
-	case len(list) > maxList:
-		return fmt.Errorf("%s has %d bytes: at most %d", name, len(list), maxList)
+	case len(list) > maxSettingListBytes:
+		return fmt.Errorf("%s has %d bytes: at most %d", name, len(list), maxSettingListBytes)
 	case list == "":
 		return nil
 	case name == xidClassesSetting:
@@ -572,14 +572,14 @@ func checkList(setting Setting) error {
 		return fmt.Errorf("%s %+.80q: use %s or %s", name, list, DevicesBySlot, DevicesAll)
 	case setting.Kind == SettingKeys && !areTopologyKeys(strings.Split(list, ",")):
 		return fmt.Errorf("%s %+.80q: name up to %d keys of labels, each once and the widest first, such as zone,rack",
-			name, list, maxLevels)
+			name, list, maxTopologyLevels)
 	}
 	return nil
 }
 
 // areTopologyKeys reports whether keys are at most maxTopologyLevels different keys of labels.
 func areTopologyKeys(keys []string) bool {
-	if len(keys) > maxLevels {
+	if len(keys) > maxTopologyLevels {
 		return false
 	}
 	for i, key := range keys {

@@ -92,7 +92,7 @@ func (s *State) stopWorlds(
 		case generation != 0 && w.rec.Generation != generation:
 			r.Result = musterv1.WorldStop_RESULT_ALREADY_ENDED
 		case w.rec.Stop != 0:
-			s.endInstead(w, stopped(reason))
+			s.endInsteadOfRestart(w, stoppedCondition(reason))
 			op := s.stops[w.rec.Stop]
 			if !s.entry.rights.covers(op.rec.Team) {
 				continue // The caller may not shorten an operation that has worlds of other teams.
@@ -100,14 +100,14 @@ func (s *State) stopWorlds(
 			if !slices.Contains(names[:i], name) {
 				namedTargets[op] += op.open[w.rec.Generation]
 			}
-			isForAll := timeout != 0 && namedTargets[op] == op.left
-			s.hastenWorld(op, w, s.procTimeout(timeout, w), isForAll)
+			isForAll := timeout != 0 && namedTargets[op] == op.openInAll
+			s.shortenWorldStop(op, w, s.procTimeout(timeout, w), isForAll)
 		case !slices.Contains(running, w):
 			running = append(running, w)
 		}
 	}
 	if len(running) > 0 {
-		operation = s.beginStop(endAll(running, stopped(reason)), false, timeout, reason)
+		operation = s.beginStop(endAll(running, stoppedCondition(reason)), false, timeout, reason)
 	}
 	for _, r := range results {
 		if w := s.worlds[r.World]; w != nil {
@@ -133,13 +133,13 @@ func (s *State) stopAbsentWorld(name string, generation uint64, reason string) m
 }
 
 // stoppedCondition returns the condition with which a world ends as Stopped.
-func stopped(reason string) *musterv1.Condition {
+func stoppedCondition(reason string) *musterv1.Condition {
 	return &musterv1.Condition{Status: musterv1.Status_STATUS_STOPPED, Reason: clip(reason)}
 }
 
 // endInsteadOfRestart makes sure that w, which has an operation, ends when its targets are done. A
 // world that is ending already keeps its own end, so a failing world remains Failed.
-func (s *State) endInstead(w *world, end *musterv1.Condition) {
+func (s *State) endInsteadOfRestart(w *world, end *musterv1.Condition) {
 	wasRestarting := w.rec.End == nil
 	wasPartial := w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
@@ -156,14 +156,14 @@ func (s *State) endInstead(w *world, end *musterv1.Condition) {
 	s.setCondition(w, musterv1.Status_STATUS_STOPPING, end.Reason)
 	s.touch(w)
 	if op := s.stops[w.rec.Stop]; wasPartial && !op.rec.Done && s.follows(stopWidensPartialRestart) {
-		s.targetRest(op, w)
+		s.targetSparedRanks(op, w)
 	}
 }
 
 // targetSparedRanks adds the ranks that a partial restart of w has spared to its operation. Their
 // timeout begins now, so the deadline of the operation may move later. cutStop still bounds them.
-func (s *State) targetRest(op *stop, w *world) {
-	openBefore := op.left
+func (s *State) targetSparedRanks(op *stop, w *world) {
+	openBefore := op.openInAll
 	for _, slot := range w.members.from(0) {
 		member := s.recs.at(slot)
 		if _, isTarget := op.index[member.seat()]; !isTarget {
@@ -171,8 +171,8 @@ func (s *State) targetRest(op *stop, w *world) {
 		}
 	}
 	deadline := s.core.ClockNs + s.procTimeout(op.rec.ProcTimeoutNs, w) + s.core.Settings.GetStopMarginNs()
-	if op.left > openBefore && deadline > op.rec.DeadlineNs {
-		s.moveDeadline(op, deadline, op.rec.ProcTimeoutNs)
+	if op.openInAll > openBefore && deadline > op.rec.DeadlineNs {
+		s.moveStopDeadline(op, deadline, op.rec.ProcTimeoutNs)
 	}
 	s.cutStop(w)
 }
@@ -185,7 +185,7 @@ type ending struct {
 	// end is the final condition of the world. It is nil if the world restarts.
 	end *musterv1.Condition
 	// restarting selects the ranks that start again if the world restarts. RANKS_FAILED is a partial
-	// restart: the operation spares the ranks that still run, unless mustMove selects them.
+	// restart: the operation spares the ranks that still run, unless mustEndInPartialRestart selects them.
 	restarting musterv1.RestartPolicy_Ranks
 	// allFailed counts the ranks that still run as failed, so a partial restart spares none.
 	allFailed bool
@@ -236,7 +236,7 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 		Kind: musterv1.Event_KIND_STOP_BEGUN,
 		Text: fmt.Sprintf("operation %d: %s", operation, reason),
 	})
-	s.timer(Timer{AtNs: deadline, Kind: TimerStop, ID: operation})
+	s.reportTimer(Timer{AtNs: deadline, Kind: TimerStop, ID: operation})
 	for _, e := range endings {
 		s.cutStop(e.world)
 	}
@@ -272,7 +272,7 @@ func (s *State) addWorldToStop(op *stop, e ending, reason string) {
 	s.endWait(w)
 	stopsAllRanks := e.restarting != musterv1.RestartPolicy_RANKS_FAILED || e.allFailed
 	for rank, slot := range w.members.from(0) {
-		if stopsAllRanks || s.mustMove(w, rank) {
+		if stopsAllRanks || s.mustEndInPartialRestart(w, rank) {
 			s.targetWorker(op, w, s.recs.at(slot))
 		}
 	}
@@ -293,12 +293,12 @@ func (s *State) targetWorker(op *stop, w *world, member *record) {
 	case hasBegun(member) && !member.isAlive():
 		// The target is done at once if the host is still lost. It lets the host report later how
 		// the program has ended.
-		wasLostWithHost := member.isHosted() && !member.claimed && isLost(member)
+		wasLostWithHost := member.isHosted() && !member.programJoined && isLost(member)
 		if wasLostWithHost && w.rec.End != nil {
 			i := s.addTarget(op, w, member)
 			s.stopThroughHost(op, w, i)
 		}
-	case !member.isHosted() || member.claimed:
+	case !member.isHosted() || member.programJoined:
 		i := s.addTarget(op, w, member)
 		s.scheduleStop(op, i)
 	case member.assigned() == musterv1.Assignment_STATE_ASSIGNED:
@@ -377,14 +377,14 @@ func (s *State) scheduleStop(op *stop, i int) {
 		t.DueNs = s.core.ClockNs
 		t.Accepted = false
 	})
-	s.schedule(pendingStop(op.rec.Operation, op.targets[i]))
+	s.scheduleOrders(pendingStop(op.rec.Operation, op.targets[i]))
 }
 
 // cancelStop cancels the order of a target, unless its addressee has accepted it.
 func (s *State) cancelStop(t *musterv1.StopTarget) {
 	if isStopPending(t) {
 		addressee, order := pendingStop(t.Operation, t)
-		s.cancel(addressee, order.id)
+		s.cancelOrder(addressee, order.id)
 	}
 }
 
@@ -464,7 +464,7 @@ func (s *State) finishTarget(op *stop, w *world, i int, outcome string) {
 		t.Done = true
 		t.Outcome = clip(outcome)
 	})
-	op.count(w, -1)
+	op.countOpen(w, -1)
 	if w != nil {
 		s.touch(w)
 	}
@@ -472,7 +472,7 @@ func (s *State) finishTarget(op *stop, w *world, i int, outcome string) {
 
 // finishStop marks an operation done if it has no open target. op may be nil.
 func (s *State) finishStop(op *stop) {
-	if op == nil || op.rec.Done || op.left > 0 {
+	if op == nil || op.rec.Done || op.openInAll > 0 {
 		return
 	}
 	rec := proto.CloneOf(op.rec)
@@ -518,7 +518,7 @@ func (s *State) hostTargetsDone(h *host, silent bool) {
 
 // finishWithoutHost finishes a target whose host is gone.
 func (s *State) finishWithoutHost(op *stop, w *world, i int) {
-	s.expectReport(op, i)
+	s.expectLateReport(op, i)
 	s.finishTarget(op, w, i, OutcomeHostGone)
 }
 
@@ -529,14 +529,14 @@ func (s *State) stopTimedOut(op *stop) {
 			continue
 		}
 		s.cancelStop(t)
-		s.expectReport(op, i)
+		s.expectLateReport(op, i)
 		s.updateTarget(op, i, func(t *musterv1.StopTarget) {
 			t.Done = true
 			t.Outcome = OutcomeNoAnswer
 		})
 	}
 	clear(op.open)
-	op.left = 0
+	op.openInAll = 0
 	for _, w := range s.worldsFrom("") {
 		if w.rec.Stop == op.rec.Operation {
 			s.touch(w)
@@ -546,7 +546,7 @@ func (s *State) stopTimedOut(op *stop) {
 
 // expectLateReport notes that the host of a target may still report how its program has ended. It
 // does nothing if the order went to the member itself.
-func (s *State) expectReport(op *stop, i int) {
+func (s *State) expectLateReport(op *stop, i int) {
 	if op.targets[i].Via == nil {
 		return
 	}
@@ -556,7 +556,7 @@ func (s *State) expectReport(op *stop, i int) {
 
 // unreportedTarget returns the target that expects a late report about a run of a rank of w. order
 // is the spawn order of that run. The operation is nil if there is no such target, or if w is nil.
-func (s *State) unreported(w *musterv1.WorldRecord, seat id.Seat, order uint64) (op *stop, i int) {
+func (s *State) unreportedTarget(w *musterv1.WorldRecord, seat id.Seat, order uint64) (op *stop, i int) {
 	op = s.stops[w.GetStop()]
 	if op == nil || order == 0 {
 		return nil, 0
@@ -569,7 +569,7 @@ func (s *State) unreported(w *musterv1.WorldRecord, seat id.Seat, order uint64) 
 }
 
 // storeLateOutcome replaces the outcome of a target with the late report of its host.
-func (s *State) reportedLate(op *stop, i int, outcome string) {
+func (s *State) storeLateOutcome(op *stop, i int, outcome string) {
 	s.updateTarget(op, i, func(t *musterv1.StopTarget) {
 		t.Unreported = 0
 		t.Outcome = clip(outcome)

@@ -74,7 +74,7 @@ func (s *State) procTimeout(given int64, w *world) int64 {
 // targetTimeout returns how long a target of w has to stop, from the time of its order. That is the
 // timeout of the operation, unless the leave-by time of w or a further stop has shortened it. w is
 // nil for a Detached member.
-func (s *State) timeoutOf(op *stop, i int, w *world) int64 {
+func (s *State) targetTimeout(op *stop, i int, w *world) int64 {
 	t := op.targets[i]
 	timeout := s.procTimeout(op.rec.ProcTimeoutNs, w)
 	if w != nil && w.rec.LeaveByNs != 0 {
@@ -93,13 +93,13 @@ func (s *State) timeoutOf(op *stop, i int, w *world) int64 {
 // The operation may wait for other worlds too, as that of a drain does. Those keep their time, so
 // the operation keeps its deadline. Only the targets of w get the shorter timeout, and their hosts
 // enforce it.
-func (s *State) hastenWorld(op *stop, w *world, timeout int64, isForAll bool) {
+func (s *State) shortenWorldStop(op *stop, w *world, timeout int64, isForAll bool) {
 	if isForAll || s.mustShortenWholeStop(op, w) {
-		s.hasten(op, timeout)
+		s.shortenStop(op, timeout)
 		return
 	}
 	for _, i := range s.openTargets(op, w) {
-		if timeout >= s.timeoutOf(op, i, w) {
+		if timeout >= s.targetTimeout(op, i, w) {
 			continue
 		}
 		s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.ProcTimeoutNs = timeout })
@@ -133,12 +133,12 @@ func (s *State) openTargets(op *stop, w *world) (open []int) {
 
 // shortenStop gives an operation a timeout that counts from now, if that makes its deadline
 // earlier. Open targets that have an order get a new order with that timeout.
-func (s *State) hasten(op *stop, timeout int64) {
+func (s *State) shortenStop(op *stop, timeout int64) {
 	deadline := s.core.ClockNs + timeout + s.core.Settings.GetStopMarginNs()
 	if op.rec.Done || deadline >= op.rec.DeadlineNs {
 		return
 	}
-	s.moveDeadline(op, deadline, timeout)
+	s.moveStopDeadline(op, deadline, timeout)
 	for i, t := range op.targets {
 		if !t.Done && t.Order != 0 {
 			s.scheduleStop(op, i)
@@ -148,12 +148,12 @@ func (s *State) hasten(op *stop, timeout int64) {
 
 // moveStopDeadline stores a new deadline and timeout of an operation. It notifies the scheduler,
 // since the hosts of the operation's worlds become free at another time.
-func (s *State) moveDeadline(op *stop, deadline, timeout int64) {
+func (s *State) moveStopDeadline(op *stop, deadline, timeout int64) {
 	rec := proto.CloneOf(op.rec)
 	rec.DeadlineNs = deadline
 	rec.ProcTimeoutNs = timeout
 	s.putStop(op, rec)
-	s.timer(Timer{AtNs: deadline, Kind: TimerStop, ID: rec.Operation})
+	s.reportTimer(Timer{AtNs: deadline, Kind: TimerStop, ID: rec.Operation})
 	for generation := range sorted(op.open) {
 		if w := s.byGeneration[generation]; w != nil {
 			s.worldChanged(w)
@@ -188,7 +188,7 @@ func (s *State) cutStop(w *world) {
 // targets of w. A target whose timeout would end after the leave-by time gets a new order.
 func (s *State) setLeaveBy(op *stop, w *world, by int64) {
 	for _, i := range s.openTargets(op, w) {
-		if t := op.targets[i]; t.Order != 0 && t.DueNs+s.timeoutOf(op, i, w) > by {
+		if t := op.targets[i]; t.Order != 0 && t.DueNs+s.targetTimeout(op, i, w) > by {
 			s.scheduleStop(op, i)
 		}
 	}
@@ -203,7 +203,7 @@ func (s *State) setLeaveBy(op *stop, w *world, by int64) {
 		rec.GiveUpNs = nonZero(giveUp)
 	})
 	if op.awaitsOnly(w) && giveUp < op.rec.DeadlineNs {
-		s.moveDeadline(op, giveUp, op.rec.ProcTimeoutNs)
+		s.moveStopDeadline(op, giveUp, op.rec.ProcTimeoutNs)
 	}
 }
 
@@ -276,7 +276,7 @@ func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 	if rec.GiveUpNs == 0 || rec.Stop == 0 {
 		return 0, false
 	}
-	if len(s.claimedTargets(s.byGeneration[rec.Generation])) > 0 {
+	if len(s.joinedTargets(s.byGeneration[rec.Generation])) > 0 {
 		return rec.LeaveByNs, true
 	}
 	return rec.GiveUpNs, true
@@ -287,7 +287,7 @@ func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 // w, as stopTimedOut does for a whole operation.
 func (s *State) endOverstay(w *world) {
 	op := s.stops[w.rec.Stop]
-	for _, i := range s.claimedTargets(w) {
+	for _, i := range s.joinedTargets(w) {
 		s.stopThroughHost(op, w, i)
 	}
 	s.touch(w)
@@ -296,14 +296,14 @@ func (s *State) endOverstay(w *world) {
 		return
 	}
 	for _, i := range s.openTargets(op, w) {
-		s.expectReport(op, i)
+		s.expectLateReport(op, i)
 		s.finishTarget(op, w, i, OutcomeNoAnswer)
 	}
 }
 
 // joinedTargets returns the open targets of w that a host runs, but that got their orders
 // themselves because they have joined. It returns none if w has no max-grace.
-func (s *State) claimedTargets(w *world) []int {
+func (s *State) joinedTargets(w *world) []int {
 	if _, hasMaxGrace := s.maxGraceOf(w.rec); !hasMaxGrace {
 		return nil
 	}
@@ -320,7 +320,7 @@ func (s *State) claimedTargets(w *world) []int {
 // begun.
 func (s *State) applyMaxGrace() {
 	for _, w := range s.worldsFrom("") {
-		s.keepTime(w)
+		s.trackRunTime(w)
 		s.cutStop(w)
 		s.armTimer(TimerIdle, w.rec)
 	}

@@ -27,7 +27,7 @@ import (
 func WithinShare(held, total, capacity int) bool { return held <= capacity-total }
 
 // hasTeams reports whether at least two teams have identities that are not revoked.
-func (s *State) hasTeams() bool { return len(s.access.teams) > 1 }
+func (s *State) hasTeams() bool { return len(s.access.unrevokedOfTeam) > 1 }
 
 // checkShare refuses more of a table if the caller's team would exceed its share. total and ofTeam
 // give the present use. ofTeam may be slow, since it is only called beyond half of the capacity.
@@ -43,7 +43,7 @@ func (s *State) checkShare(table string, more, total, capacity int, ofTeam func(
 }
 
 // teamCounter returns a function for checkShare that counts a team's values in a map.
-func countOf[K comparable, V any](m map[K]V, teamOf func(V) string) func(string) int {
+func teamCounter[K comparable, V any](m map[K]V, teamOf func(V) string) func(string) int {
 	return func(team string) (n int) {
 		for _, v := range unsorted(nil, m) {
 			if teamOf(v) == team {
@@ -100,18 +100,18 @@ func hostedRanks(spec *musterv1.WorldSpec) int {
 // of others. Both the number of requests and the bytes of their answers count.
 func (s *State) checkRequestShare() *musterv1.Outcome {
 	t := &s.requests
-	account := s.entry.rights.account()
+	account := s.entry.rights.requestAccount()
 	capacity := int(s.core.Settings.GetRequestTableSize())
 	return cmp.Or(
-		s.checkShare("recent requests", 1, len(t.oldest), capacity, func(string) int { return t.held[account] }),
-		s.checkShare("bytes of answers", 1, t.bytes, maxRequestBytes, func(string) int { return t.heldBytes[account] }),
+		s.checkShare("recent requests", 1, len(t.byAge), capacity, func(string) int { return t.recordsByAccount[account] }),
+		s.checkShare("bytes of answers", 1, t.bytes, maxRequestBytes, func(string) int { return t.bytesByAccount[account] }),
 	)
 }
 
 // requestAccount returns the name under which the caller's requests count. The members and the
 // users of a team have accounts of their own, so that neither can keep others from stopping a
 // world.
-func (r Rights) account() string {
+func (r Rights) requestAccount() string {
 	switch r.Role {
 	case roleOperator:
 		return r.Team
@@ -125,9 +125,9 @@ func (r Rights) account() string {
 // worlds of the teams that have the most, or all worlds if there are no teams to share among. The
 // oldest candidate goes first. If most candidates are completed tasks, the oldest of those goes. So
 // a large array displaces neither its own failures nor everything else.
-func (s *State) surplusEnded() int {
+func (s *State) firstEndedToForget() int {
 	hasTeams := s.hasTeams()
-	greatest := most(s.endedOfTeam)
+	greatest := greatestCount(s.endedOfTeam)
 	isCandidate := func(team string) bool { return !hasTeams || s.endedOfTeam[team] == greatest }
 	var candidates, completedTasks int
 	for _, team := range unsortedKeys(s.endedOfTeam) {

@@ -145,7 +145,7 @@ func checkTeamRecord(rec *musterv1.TeamRecord) error {
 // viewTeam returns the limits and the allocation of a team. The answer to SetTeam contains the
 // result, so this function is part of the rules.
 func (s *State) viewTeam(name string) *musterv1.TeamView {
-	all := s.held[name].All
+	all := s.allocationByTeam[name].All
 	return &musterv1.TeamView{Team: name, Limits: s.limitsOf(name), Gpus: uint32(all.GPUs), Slots: uint32(all.Slots)}
 }
 
@@ -159,7 +159,7 @@ func (s *State) limitsOf(team string) *musterv1.TeamLimits {
 
 // defaultTimeLimit returns the time limit that a world of a team gets if its spec names none. That
 // is the team's default, or else its maximum. The result 0 means no limit.
-func (s *State) defaultTime(team string, spec *musterv1.WorldSpec) int64 {
+func (s *State) defaultTimeLimit(team string, spec *musterv1.WorldSpec) int64 {
 	if OnlyReserved(spec) {
 		return 0
 	}
@@ -215,9 +215,9 @@ type Holding struct {
 // result is valid until a place changes.
 func (s *State) holdingOf(team string) Holding {
 	if !LimitsUsers(s.limitsOf(team)) {
-		return s.held[team]
+		return s.allocationByTeam[team]
 	}
-	return s.held[team].ByOwner(s.owned[team])
+	return s.allocationByTeam[team].ByOwner(s.owned[team])
 }
 
 // With returns the holding after one of the team's worlds has got more room. more is negative if

@@ -133,7 +133,7 @@ func PrintMemory(bytes int64) string {
 // code of its own would otherwise seem to have failed by itself. A world with reserved_only, as
 // under `muster run`, keeps the plain text.
 func (s *State) describeEnd(w *world, e *musterv1.Exit) string {
-	text := describeExit(quotable(w.rec, e))
+	text := describeExit(quotableExit(w.rec, e))
 	if !s.follows(exitsNameTheirHost) {
 		return text
 	}

@@ -47,9 +47,9 @@ func (s *State) whyWaiting(w *world) string {
 	c := s.takeCensus(w, need)
 
 	// All hosts of a world have one value of the label `same`. Any value will do until it has a host.
-	available := most(c.fit)
-	if value, ok := s.presentValue(w); ok {
-		available = c.fit[value]
+	available := greatestCount(c.placesNow)
+	if value, ok := s.presentSameValue(w); ok {
+		available = c.placesNow[value]
 	}
 	if available >= need.places && s.follows(LeaderSchedules) {
 		return WaitsForTurn
@@ -124,23 +124,23 @@ func demandOf(w *world) *demand {
 }
 
 // placesIn returns how many places fit in some room of a host.
-func (d *demand) places(h *host, room Room) int { return d.ranksIn(h, room) / d.ranks }
+func (d *demand) placesIn(h *host, room Room) int { return d.ranksIn(h, room) / d.ranks }
 
 // census counts the hosts that a waiting world could have, and the places that fit on them.
 type census struct {
 	hosts     int
-	largest   int64            // the most slots that one host has for the world
+	mostSlots int64            // the most slots that one host has for the world
 	obstacles map[obstacle]int // the number of hosts with each obstacle
 	// The places that fit now, and those that would fit if the hosts of the pool were idle. The key
 	// is the value of the label `same`, or empty if the world names no such label.
-	fit, idle map[string]int
+	placesNow, placesIfIdle map[string]int
 }
 
 // takeCensus counts the hosts that serve the team of w, or only its reserved hosts if w takes no
 // others. To be fast in a large pool, it counts whole host classes. It then corrects the counts for
 // the single hosts that w must treat differently from their classes.
 func (s *State) takeCensus(w *world, need waitingNeed) census {
-	c := census{obstacles: map[obstacle]int{}, fit: map[string]int{}, idle: map[string]int{}}
+	c := census{obstacles: map[obstacle]int{}, placesNow: map[string]int{}, placesIfIdle: map[string]int{}}
 	usesPool := !OnlyReserved(w.rec.Spec)
 	for sample, hosts := range s.pool.samples {
 		if sample.serves(w.rec.Team) && usesPool {
@@ -164,20 +164,20 @@ func (c *census) addHosts(need waitingNeed, h *host, n int, own bool) {
 	asks := need.asks
 	value, suits := asks.suits(h)
 	c.hosts += n
-	c.largest = max(c.largest, asks.slotsOf(h))
+	c.mostSlots = max(c.mostSlots, asks.slotsOf(h))
 	switch o := asks.obstacleOf(h, suits, own); {
 	case o != noObstacle:
 		c.obstacles[o] += n
 	case own:
-		c.fit[value] += n * min(asks.places(h, h.free), need.perOwnHost)
+		c.placesNow[value] += n * min(asks.placesIn(h, h.free), need.perOwnHost)
 	default:
-		c.fit[value] += n * min(asks.places(h, h.free), need.perPoolHost)
-		if asks.places(h, h.size) < asks.places(h, h.offered()) { // more would fit with all its GPUs
+		c.placesNow[value] += n * min(asks.placesIn(h, h.free), need.perPoolHost)
+		if asks.placesIn(h, h.size) < asks.placesIn(h, h.offered()) { // more would fit with all its GPUs
 			c.obstacles[hasGPUsOut] += n
 		}
 	}
 	if suits && !h.isReserved() {
-		c.idle[value] += n * min(asks.places(h, h.offered()), need.perPoolHost)
+		c.placesIfIdle[value] += n * min(asks.placesIn(h, h.offered()), need.perPoolHost)
 	}
 }
 
@@ -198,28 +198,28 @@ func (s *State) describeCensus(w *world, need waitingNeed, c census, available i
 			text += fmt.Sprintf(", %d %s", hosts, need.asks.printObstacle(o))
 		}
 	}
-	fitsIfIdle := most(c.idle) >= need.places
-	allHaveSomeRoom := len(c.obstacles) == 0 && len(c.fit) == 1
+	fitsIfIdle := greatestCount(c.placesIfIdle) >= need.places
+	allHaveSomeRoom := len(c.obstacles) == 0 && len(c.placesNow) == 1
 	if allHaveSomeRoom && fitsIfIdle && s.follows(LeaderSchedules) {
 		text += ", partly busy"
 	}
 	switch {
 	case available >= need.places: // only under the rules of version 1
 		text += "; those with room are kept for a world that has waited for longer"
-	case most(c.fit) > available || len(c.fit) > 1:
+	case greatestCount(c.placesNow) > available || len(c.placesNow) > 1:
 		text += "; those with room differ in " + need.asks.Same
 	}
 	if !fitsIfIdle && !OnlyReserved(w.rec.Spec) {
 		text += "; even if all were idle they could not run it"
-		if c.largest > 0 && c.largest < int64(need.asks.ranks) {
-			text += fmt.Sprintf(": create it with --procs-per-host %d", c.largest)
+		if c.mostSlots > 0 && c.mostSlots < int64(need.asks.ranks) {
+			text += fmt.Sprintf(": create it with --procs-per-host %d", c.mostSlots)
 		}
 	}
 	return text
 }
 
 // greatestCount returns the greatest value of a map; 0 if the map is empty.
-func most(counts map[string]int) int {
+func greatestCount(counts map[string]int) int {
 	n := 0
 	for _, count := range unsorted(nil, counts) {
 		n = max(n, count)
@@ -287,7 +287,7 @@ func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 		return lacksLabel + obstacle(d.firstMissingLabel(h))
 	case d.slotsOf(h) < need.Slots:
 		return hasFewSlots
-	case d.places(h, h.size) == 0 && d.places(h, h.offered()) > 0: // a place would fit with all its GPUs
+	case d.placesIn(h, h.size) == 0 && d.placesIn(h, h.offered()) > 0: // a place would fit with all its GPUs
 		return hasGPUsOut
 	case h.size.GPUs < need.GPUs:
 		return hasFewDevices
@@ -295,7 +295,7 @@ func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 		return hasFewCPUs
 	case h.size.Memory < need.Memory:
 		return hasLittleMemory
-	case d.places(h, h.free) == 0:
+	case d.placesIn(h, h.free) == 0:
 		return isBusy
 	}
 	return noObstacle
@@ -341,7 +341,7 @@ func (d *demand) printObstacle(o obstacle) string {
 	case hasFewSlots:
 		return "with fewer than " + plural(uint32(need.Slots), "slot")
 	case hasFewDevices:
-		return d.printGPUs(uint32(need.GPUs))
+		return d.printTooFewGPUs(uint32(need.GPUs))
 	case hasGPUsOut:
 		return "with GPUs out (`muster hosts` says why)"
 	case hasFewCPUs:
@@ -369,7 +369,7 @@ func (d *demand) printObstacle(o obstacle) string {
 }
 
 // printTooFewGPUs describes hosts with fewer than n GPUs, in the word that the spec uses for them.
-func (d *demand) printGPUs(n uint32) string {
+func (d *demand) printTooFewGPUs(n uint32) string {
 	switch {
 	case d.inDevices:
 		return "with fewer than " + plural(n, "device")

@@ -33,14 +33,14 @@ import (
 // Scripts in testdata: time_limit.txt, requeue.txt, requeue_team.txt and max_grace_idle.txt.
 
 // trackRunTime stores since when w has hosts, since when it runs, and since when it is idle.
-func (s *State) keepTime(w *world) {
+func (s *State) trackRunTime(w *world) {
 	if !s.follows(worldsHaveTimeLimits) || w.rec.Spec.GetExec() == nil {
 		return
 	}
 	_, hasMaxGrace := s.maxGraceOf(w.rec)
 	placed := w.places.Len() > 0
 	runs := placed && s.countsAsRunning(w, hasMaxGrace)
-	s.keepIdleTime(w, hasMaxGrace && placed && !runs)
+	s.trackIdleTime(w, hasMaxGrace && placed && !runs)
 
 	wasPlaced := w.rec.PlacedNs != 0
 	wasRunning := w.rec.RunningSinceNs != 0
@@ -48,7 +48,7 @@ func (s *State) keepTime(w *world) {
 		return
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		s.stopClock(rec)
+		s.stopRunClock(rec)
 		if runs {
 			rec.RunningSinceNs = nonZero(s.core.ClockNs)
 		}
@@ -73,7 +73,7 @@ func (s *State) countsAsRunning(w *world, hasMaxGrace bool) bool {
 
 // stopRunClock adds the present period of running to the time that a world has used, and ends that
 // period. rec must be a copy that the caller stores.
-func (s *State) stopClock(rec *musterv1.WorldRecord) {
+func (s *State) stopRunClock(rec *musterv1.WorldRecord) {
 	rec.RanNs = TimeUsed(rec, s.core.ClockNs)
 	rec.RunningSinceNs = 0
 }
@@ -115,7 +115,7 @@ func (s *State) warningDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool)
 }
 
 // warnOfTimeLimit notifies the hosts of w that its programs must get the signal of its warning.
-func (s *State) warn(w *world) {
+func (s *State) warnOfTimeLimit(w *world) {
 	leftNs := max(w.rec.Spec.TimeLimitNs-TimeUsed(w.rec, s.core.ClockNs), 0)
 	left := nanoseconds(leftNs).Round(nanoseconds(second))
 	s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT,
@@ -132,7 +132,7 @@ func (s *State) endAtTimeLimit(w *world) {
 	if requeued {
 		return
 	}
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, reason))
+	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, reason))
 	failed := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}
 	s.beginStop(endAll([]*world{w}, failed), false, 0, reason)
 }
@@ -238,9 +238,9 @@ func (s *State) requeue(w *world, why string) bool {
 		return false
 	}
 	why = fmt.Sprintf("is requeued (%d of %d): %s", w.rec.Requeues+1, allowed, why)
-	if r := s.sharingRole(w.rec); r != nil {
+	if r := s.roleInWorldLikeJob(w.rec); r != nil {
 		s.requeueJob(r.job, w, why)
-		s.awaitPeers(w)
+		s.regroupForRequeue(w)
 	}
 	s.endTurn(w, "it "+why)
 	return true
@@ -253,7 +253,7 @@ func (s *State) requeue(w *world, why string) bool {
 func (s *State) requeueWarned(w *world) bool {
 	cause := w.rec.FirstCause
 	policy := w.rec.Spec.GetRestart()
-	if r := s.sharingRole(w.rec); r != nil && policy == nil {
+	if r := s.roleInWorldLikeJob(w.rec); r != nil && policy == nil {
 		policy = r.jobPolicy()
 	}
 	if w.rec.Warned == 0 || !mayFollowPeer(cause, policy) {
@@ -261,7 +261,7 @@ func (s *State) requeueWarned(w *world) bool {
 	}
 	requeued := s.requeue(w, "after the warning of its time limit, "+cause.Text)
 	if requeued {
-		s.clearHost(w.rec, cause)
+		s.withdrawBlameFromHost(w.rec, cause)
 	}
 	return requeued
 }
@@ -296,7 +296,7 @@ func (s *State) followRequeue(j *job) {
 		if w.rec.Stop != 0 && w.places.Len() == 0 {
 			continue // The world follows when its stop is over.
 		}
-		s.awaitPeers(w)
+		s.regroupForRequeue(w)
 		switch {
 		case w.rec.Stop != 0:
 			continue // The world takes its new turn in nextAttempt.
@@ -311,7 +311,7 @@ func (s *State) followRequeue(j *job) {
 // regroupForRequeue lets w get its next hosts together with the other worlds of its job that have
 // hosts now. A world without hosts comes after those worlds, since it may never fit beside them.
 // rules_preemption.go explains regrouping.
-func (s *State) awaitPeers(w *world) {
+func (s *State) regroupForRequeue(w *world) {
 	switch {
 	case AwaitsRegrouping(w.rec):
 		return
@@ -324,7 +324,7 @@ func (s *State) awaitPeers(w *world) {
 
 // endTurn stops the ranks of w for a requeue.
 func (s *State) endTurn(w *world, why string) {
-	s.blame(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, why))
+	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, why))
 	s.beginStop([]ending{{world: w, restarting: s.ranksToYield(w), allFailed: true}}, false, 0, why)
 }
 
@@ -353,7 +353,7 @@ func (s *State) takeNewTurn(w *world, cause *musterv1.Cause) bool {
 // jobRequeues returns how often the job of a world was requeued. It returns 0 if the world shares
 // no requeues with a job.
 func (s *State) jobRequeues(w *musterv1.WorldRecord) uint32 {
-	if r := s.sharingRole(w); r != nil {
+	if r := s.roleInWorldLikeJob(w); r != nil {
 		return r.job.rec.Requeues
 	}
 	return 0
@@ -363,7 +363,7 @@ func (s *State) jobRequeues(w *musterv1.WorldRecord) uint32 {
 
 // trackIdleTime stores since when w is idle, and how long it was idle before. That sum starts at 0
 // again once w has no hosts.
-func (s *State) keepIdleTime(w *world, idle bool) {
+func (s *State) trackIdleTime(w *world, idle bool) {
 	placed := w.places.Len() > 0
 	wasIdle := w.rec.IdleSinceNs != 0
 	mustReset := !placed && w.rec.IdledNs != 0
@@ -397,14 +397,14 @@ const longPause = 60 * second
 
 // giveUpHostsForPause takes the hosts of w at the start of a pause, if w may not keep them until
 // the end of that pause.
-func (s *State) restThrough(w *world, pauseNs int64) {
+func (s *State) giveUpHostsForPause(w *world, pauseNs int64) {
 	maxGrace, ok := s.maxGraceOf(w.rec)
 	if !ok {
 		return
 	}
 	left := PausesLeft(w.rec, maxGrace, TimeUsed(w.rec, s.core.ClockNs))
 	if pauseNs > min(left, longPause) {
-		s.rest(w)
+		s.giveUpIdleHosts(w)
 	}
 }
 
@@ -417,7 +417,7 @@ func PausesLeft(w *musterv1.WorldRecord, maxGraceNs, ranNs int64) int64 {
 }
 
 // giveUpIdleHosts takes the hosts of w and lets it rest, unless it still runs a program there.
-func (s *State) rest(w *world) {
+func (s *State) giveUpIdleHosts(w *world) {
 	s.touch(w)
 	if !s.runsNothing(w) {
 		return

@@ -156,7 +156,7 @@ func (s *State) withGrace(deadlineNs int64) int64 {
 // reportTimersInGrace follows a change of the settings during a grace. A shorter grace makes the
 // postponed deadlines earlier, so they are reported again. Members are many, so only the postponed
 // leases are reported, but all other timers are.
-func (s *State) graceTimers() {
+func (s *State) reportTimersInGrace() {
 	if s.core.GraceUntilNs <= s.core.ClockNs {
 		return
 	}
@@ -167,18 +167,18 @@ func (s *State) graceTimers() {
 		}
 		leaseEndNs := s.lastReport.at(slot) + s.recs.at(slot).timeouts.GetLeaseNs()
 		if leaseEndNs < s.core.GraceUntilNs {
-			s.timer(t)
+			s.reportTimer(t)
 		}
 	}
 	for t := range s.OtherTimers() {
-		s.timer(t)
+		s.reportTimer(t)
 	}
 }
 
 // How the leader learns deadlines.
 
 // reportTimer reports to the leader a deadline that is new or earlier than before.
-func (s *State) timer(t Timer) { s.entry.effects.Timers = append(s.entry.effects.Timers, t) }
+func (s *State) reportTimer(t Timer) { s.entry.effects.Timers = append(s.entry.effects.Timers, t) }
 
 // Slots returns the number of slots. MemberTimer and DeliveryTimer accept any slot below it.
 func (s *State) Slots() Slot { return Slot(s.recs.len()) }

@@ -102,7 +102,7 @@ func (s *State) admitArchive(r Rights, a *musterv1.Archive) (displaced []*muster
 		return nil, refuseField(musterv1.Reason_REASON_INVALID, "archive.bytes",
 			"the archive has %s, and the limit is %s: %s", roughSize(a.Bytes), roughSize(limit), remedy)
 	}
-	return s.makeRoom(r, a)
+	return s.findArchiveSpace(r, a)
 }
 
 // ValidateArchive refuses a description that no archive can have.
@@ -129,7 +129,7 @@ func (s *State) UploadSpace() uint64 {
 // findArchiveSpace returns the records that must be dropped so that a new archive fits, or refuses
 // the archive. It takes only released archives of the caller's team that no world names, the least
 // recently used first. So a team that deletes its ended worlds gains space at once.
-func (s *State) makeRoom(r Rights, a *musterv1.Archive) (displaced []*musterv1.ArchiveRecord, _ *musterv1.Outcome) {
+func (s *State) findArchiveSpace(r Rights, a *musterv1.Archive) (displaced []*musterv1.ArchiveRecord, _ *musterv1.Outcome) {
 	var all, own archiveLoad // of all teams, and of the caller's
 	var released []*musterv1.ArchiveRecord
 	for _, rec := range s.archives.Values() {
@@ -257,7 +257,7 @@ func (s *State) ArchiveOf(w *musterv1.WorldRecord) *musterv1.Archive {
 }
 
 // hasValidUpload reports whether a world has no upload, or else has a program and a stored archive.
-func (s *State) hasArchiveOf(w *musterv1.WorldRecord) bool {
+func (s *State) hasValidUpload(w *musterv1.WorldRecord) bool {
 	if w.Spec.GetUpload() == nil {
 		return true
 	}
@@ -270,17 +270,17 @@ func (s *State) hasArchiveOf(w *musterv1.WorldRecord) bool {
 // the callers that may act as its program.
 func (s *State) permitDownload(r Rights, q *musterv1.DownloadArchiveRequest) *musterv1.Refusal {
 	const verb = "read the upload of"
-	if refusal := r.need(r.has(roleUser) || r.has(roleHost), verb+" a world", roleUser); refusal != nil {
+	if refusal := r.permitIf(r.hasRole(roleUser) || r.hasRole(roleHost), verb+" a world", roleUser); refusal != nil {
 		return refusal
 	}
 	if q.GetWorld() == "" {
 		return nil // a request without a world is the start of a stream
 	}
 	rec := s.Record(AllRights(), q.World, q.Generation)
-	if rec != nil && r.has(roleHost) && s.runsWorld(r, s.byGeneration[rec.Generation]) {
+	if rec != nil && r.hasRole(roleHost) && s.isAgentOfWorld(r, s.byGeneration[rec.Generation]) {
 		return nil
 	}
-	if rec == nil || !r.has(roleUser) || !s.sees(r, rec) {
+	if rec == nil || !r.hasRole(roleUser) || !s.sees(r, rec) {
 		return noWorld(q.World)
 	}
 	if refusal := r.permitOwn(verb, rec); refusal != nil {
@@ -290,17 +290,17 @@ func (s *State) permitDownload(r Rights, q *musterv1.DownloadArchiveRequest) *mu
 }
 
 // isAgentOfWorld reports whether the caller is the agent of a host of w. w may be nil.
-func (s *State) runsWorld(r Rights, w *world) (found bool) {
+func (s *State) isAgentOfWorld(r Rights, w *world) (found bool) {
 	if w == nil {
 		return false
 	}
 	// If the identity names its host, one lookup suffices. Otherwise each host of a large world would
 	// visit all places.
 	if h := s.pool.byName[r.record.GetHost()]; h != nil {
-		return r.owns(h) && s.hasPlaceOf(h, w)
+		return r.ownsHost(h) && s.hasPlaceOf(h, w)
 	}
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
-		found = r.owns(s.hostAt(p.Host))
+		found = r.ownsHost(s.hostAt(p.Host))
 		return !found
 	})
 	return found
@@ -333,7 +333,7 @@ const (
 	// archiveLifetime is how long an archive stays after its last use, if no world names it.
 	archiveLifetime = day
 	// archiveSweepInterval is the period of the search for archives whose lifetime is over.
-	sweepInterval = 600 * second
+	archiveSweepInterval = 600 * second
 )
 
 // releaseArchive renews the lifetime of the archive of a world that is being forgotten, and marks
@@ -351,7 +351,7 @@ func (s *State) releaseArchive(w *musterv1.WorldRecord) {
 // commands of an entry, and beforeNs is the clock before that entry. It searches only when the
 // clock has reached another multiple of archiveSweepInterval.
 func (s *State) dropOldArchives(beforeNs int64) {
-	if s.archives.Len() == 0 || beforeNs/sweepInterval == s.core.ClockNs/sweepInterval {
+	if s.archives.Len() == 0 || beforeNs/archiveSweepInterval == s.core.ClockNs/archiveSweepInterval {
 		return
 	}
 	inUse := s.archivesInUse()

@@ -31,16 +31,16 @@ const (
 	maxUsageUnixMs = int64(maxSeed / 1000)
 
 	// MaxUsageTotals and maxUsageDayRows bound the two lists of a UsageResponse.
-	MaxUsageTotals, maxUsageDays = 5000, 20_000
+	MaxUsageTotals, maxUsageDayRows = 5000, 20_000
 )
 
 // chargeUsage records the usage of w up to now, and adds it to the totals of w.
-func (s *State) charge(w *world) {
+func (s *State) chargeUsage(w *world) {
 	now := nonZero(s.core.ClockNs)
 	if !s.follows(teamsAreCharged) || OnlyReserved(w.rec.Spec) || w.rec.ChargedNs == now {
 		return
 	}
-	for u := range s.calendar().uncharged(w.rec, w.held) {
+	for u := range s.calendar().unchargedUsage(w.rec, w.allocation) {
 		if !s.follows(usageHasFourShares) {
 			u.CpuMs, u.MemoryGibMs = 0, 0
 		}
@@ -48,7 +48,7 @@ func (s *State) charge(w *world) {
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		if s.follows(jobsLeaveHistory) {
-			rec.Totals = s.totalsOf(rec, w.held)
+			rec.Totals = s.totalsOf(rec, w.allocation)
 		}
 		rec.ChargedNs = now
 	})
@@ -56,12 +56,12 @@ func (s *State) charge(w *world) {
 
 // unchargedUsage yields the usage of a world since its last charge, one record for each day, the
 // latest first. The cluster clock gives the length of that time, and the wall clock dates its end.
-func (c calendar) uncharged(rec *musterv1.WorldRecord, allocation Room) iter.Seq[*musterv1.Usage] {
+func (c calendar) unchargedUsage(rec *musterv1.WorldRecord, allocation Room) iter.Seq[*musterv1.Usage] {
 	return func(yield func(*musterv1.Usage) bool) {
 		if rec.ChargedNs == 0 || allocation.Slots == 0 {
 			return
 		}
-		leftMs := min(c.clockNs/millisecond-rec.ChargedNs/millisecond, usageDays*DayMs)
+		leftMs := min(c.clockNs/millisecond-rec.ChargedNs/millisecond, maxUsageDaysKept*DayMs)
 		endUnixMs := min(c.wallMs, maxUsageUnixMs)
 		for leftMs > 0 {
 			lastDay := max(endUnixMs-1, 0) / DayMs // of the last millisecond that is left

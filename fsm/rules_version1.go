@@ -44,7 +44,7 @@ func (s *State) fillPlaces() {
 	if !grown || s.follows(LeaderSchedules) {
 		return
 	}
-	resumeAt := s.placeFrom(0)
+	resumeAt := s.placeWaitingFrom(0)
 	// If an earlier pass is unfinished too, it keeps its position, and a whole pass follows it.
 	// Otherwise a pool that changes all the time would starve the last worlds.
 	unfinished := s.byGeneration[s.core.PlaceFrom]
@@ -57,7 +57,7 @@ func (s *State) fillPlaces() {
 // resumePlacement continues an unfinished pass. If the pass ends, and the pool has changed during
 // it, the next fillPlaces begins another one.
 func (s *State) resumePlacement() {
-	resumeAt := s.placeFrom(s.core.PlaceFrom)
+	resumeAt := s.placeWaitingFrom(s.core.PlaceFrom)
 	s.postponePlacement(resumeAt)
 	if resumeAt == 0 && s.core.PlaceAgain {
 		s.pool.grown = true
@@ -69,13 +69,13 @@ func (s *State) resumePlacement() {
 func (s *State) postponePlacement(generation uint64) {
 	s.core.PlaceFrom = generation
 	if generation != 0 {
-		s.timer(Timer{Kind: TimerPlacement, ID: generation})
+		s.reportTimer(Timer{Kind: TimerPlacement, ID: generation})
 	}
 }
 
 // maxClassesSearched bounds the host classes that one pass visits in vain. Searches fail while
 // hosts are kept for another world, and for worlds that no number of procs per host would let run.
-const maxSearched = 2_000
+const maxClassesSearched = 2_000
 
 // version1Pass is the progress of one pass over the waiting worlds.
 type version1Pass struct {
@@ -89,12 +89,12 @@ type version1Pass struct {
 	partlyPlacedRanks int
 }
 
-func (p *version1Pass) maySearch() bool { return p.searched < maxSearched }
+func (p *version1Pass) maySearch() bool { return p.searched < maxClassesSearched }
 
 // placeWaitingFrom makes a pass that begins at the world of a generation. If no such world waits,
 // it begins at the first. It returns the generation of the first world for which it could no longer
 // search; 0 if the pass is complete.
-func (s *State) placeFrom(generation uint64) (resumeAt uint64) {
+func (s *State) placeWaitingFrom(generation uint64) (resumeAt uint64) {
 	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
 		return 0
 	}
@@ -107,7 +107,7 @@ func (s *State) placeFrom(generation uint64) (resumeAt uint64) {
 	defer clear(queue)
 
 	pass := version1Pass{missed: map[*countedDemand]int{}}
-	pass.partlyPlaced, pass.partlyPlacedRanks = holdersOf(queue)
+	pass.partlyPlaced, pass.partlyPlacedRanks = partlyPlacedWorlds(queue)
 	first := max(slices.Index(queue, s.byGeneration[generation]), 0)
 	for _, w := range queue[first:] {
 		// resumeAt must not depend on isBlocked, since a loaded state does not take that shortcut.
@@ -137,9 +137,9 @@ func (w *world) isBlocked(morePlaces int) bool {
 // wait.
 func (s *State) tryToPlace(w *world, pass *version1Pass) {
 	maySearch := pass.maySearch()
-	s.leaveValue(w)
+	s.abandonLabelValue(w)
 	if maySearch {
-		pass.searched += s.chooseAgain(w)
+		pass.searched += s.reviseProcsPerHost(w)
 	}
 	isNew := w.demand == nil
 	fewest := pass.missed[w.demand]
@@ -149,7 +149,7 @@ func (s *State) tryToPlace(w *world, pass *version1Pass) {
 	s.countDemandFor(w) // every world that waits has counts, also in a state that was loaded
 	mayChoose := maySearch || isNew
 	if mayChoose && s.mayFit(w) {
-		if hosts := s.choose(w); len(hosts) > 0 {
+		if hosts := s.chooseHosts(w); len(hosts) > 0 {
 			s.fill(w, hosts)
 		} else if !isNew {
 			pass.searched += len(s.pool.classes)
@@ -171,13 +171,13 @@ func (s *State) tryToPlace(w *world, pass *version1Pass) {
 
 // abandonLabelValue takes the hosts back from a world that has not started, if too few hosts with
 // their value of the label `same` have room. Some value must have room for all its places.
-func (s *State) leaveValue(w *world) {
+func (s *State) abandonLabelValue(w *world) {
 	if !w.isPartlyPlaced() || w.rec.Spec.GetSame() == "" {
 		return
 	}
 	s.countDemandFor(w)
 	if !s.mayFit(w) && w.demand.free.most >= int(PlacesOf(w.rec)) && !s.isAnyRunning(w, nil) {
-		s.leaveHosts(w)
+		s.takeBackAllPlaces(w)
 	}
 }
 
@@ -189,7 +189,7 @@ func (w *world) isPartlyPlaced() bool {
 
 // partlyPlacedWorlds returns the waiting worlds that are partly placed, the last one first.
 // It also returns how many ranks their places have together.
-func holdersOf(waiting []*world) (worlds []*world, ranks int) {
+func partlyPlacedWorlds(waiting []*world) (worlds []*world, ranks int) {
 	for _, w := range slices.Backward(waiting) {
 		if w.isPartlyPlaced() {
 			worlds = append(worlds, w)
@@ -206,11 +206,11 @@ func (s *State) placeOnHostsOfLater(w *world, pass *version1Pass) {
 	if !couldFit {
 		return
 	}
-	taken := s.makeWay(w, pass.partlyPlaced)
+	taken := s.takeHostsFromLater(w, pass.partlyPlaced)
 	if !taken {
 		return
 	}
-	if hosts := s.choose(w); len(hosts) > 0 {
+	if hosts := s.chooseHosts(w); len(hosts) > 0 {
 		s.fill(w, hosts)
 	}
 }
@@ -218,7 +218,7 @@ func (s *State) placeOnHostsOfLater(w *world, pass *version1Pass) {
 // takeHostsFromLater takes the hosts back from partly placed worlds that come after w and run
 // nothing, one world at a time, until w fits. It takes none if all of them would not suffice. It
 // reports whether it has taken any.
-func (s *State) makeWay(w *world, partlyPlaced []*world) (taken bool) {
+func (s *State) takeHostsFromLater(w *world, partlyPlaced []*world) (taken bool) {
 	keepsHosts := func(other *world) bool { return !compareWaiting(w, other) || s.isAnyRunning(other, nil) }
 	later := slices.DeleteFunc(slices.Clone(partlyPlaced), keepsHosts)
 	if len(later) == 0 || !s.fitsWithout(later, w) {
@@ -229,15 +229,15 @@ func (s *State) makeWay(w *world, partlyPlaced []*world) (taken bool) {
 			break
 		}
 		taken = true
-		s.leaveHosts(other)
+		s.takeBackAllPlaces(other)
 	}
 	return taken
 }
 
 // takeBackAllPlaces takes the hosts back from a world that runs nothing.
-func (s *State) leaveHosts(w *world) {
+func (s *State) takeBackAllPlaces(w *world) {
 	for _, p := range w.places.Values() {
-		s.takeBack(w, p)
+		s.takeBackPlace(w, p)
 	}
 }
 
@@ -246,7 +246,7 @@ func (s *State) leaveHosts(w *world) {
 // mayFit reports whether the free room suffices for w. Hosts that are kept for another world count
 // too, so chooseHosts can still fail.
 func (s *State) mayFit(w *world) bool {
-	return s.fits(w, &w.demand.free, func(h *host) Room { return h.free })
+	return s.fitsInCounts(w, &w.demand.free, func(h *host) Room { return h.free })
 }
 
 // neverFits reports whether the present hosts could not run w even if they were idle. It returns
@@ -255,7 +255,7 @@ func (s *State) neverFits(w *world) bool {
 	if w.demand == nil {
 		return false
 	}
-	return !s.fits(w, &w.demand.size, func(h *host) Room { return h.size })
+	return !s.fitsInCounts(w, &w.demand.size, func(h *host) Room { return h.size })
 }
 
 // fitsWithout reports whether w would fit if some other worlds had no hosts.
@@ -273,35 +273,35 @@ func (s *State) fitsWithout(others []*world, w *world) bool {
 			after := before.Plus(roomOfPlace(other.rec, p))
 			rooms[p.Host] = after
 			if value, ok := w.demand.suits(h); ok && !h.isReserved() {
-				free.add(value, w.demand.places(h, after)-w.demand.places(h, before))
+				free.add(value, w.demand.placesIn(h, after)-w.demand.placesIn(h, before))
 			}
 		}
 	}
-	return s.fits(w, &free, roomOf)
+	return s.fitsInCounts(w, &free, roomOf)
 }
 
 // fitsInCounts reports whether w fits. unreserved counts the places that fit in the hosts that are
 // not reserved, and roomOf returns the room of a host that is reserved for w.
-func (s *State) fits(w *world, unreserved *tally, roomOf func(*host) Room) bool {
+func (s *State) fitsInCounts(w *world, unreserved *placeCounts, roomOf func(*host) Room) bool {
 	// Most worlds need only the greatest count, and thousands of them may wait.
 	mayTakeAnyValue := w.places.Len() == 0 || w.rec.Spec.GetSame() == ""
 	if mayTakeAnyValue && w.reserved.Len() == 0 {
 		return unreserved.most >= len(w.vacant) && !OnlyReserved(w.rec.Spec)
 	}
-	_, ok := s.valueFor(w, unreserved, roomOf)
+	_, ok := s.labelValueFor(w, unreserved, roomOf)
 	return ok
 }
 
 // labelValueFor returns a value of the label `same` whose hosts have room for w. A world that has
 // hosts must keep their value. Any other gets the value with the least room that suffices, and of
 // several such values the first in sorted order. The arguments are those of fitsInCounts.
-func (s *State) valueFor(w *world, unreserved *tally, roomOf func(*host) Room) (best string, ok bool) {
+func (s *State) labelValueFor(w *world, unreserved *placeCounts, roomOf func(*host) Room) (best string, ok bool) {
 	need := len(w.vacant)
 	if w.rec.Spec.GetExec() == nil {
 		need = 1 // the world takes its hosts as they come
 	}
 	counts := s.placesByLabelValue(w, unreserved, roomOf)
-	present, isBound := s.presentValue(w)
+	present, isBound := s.presentSameValue(w)
 	least := 0
 	for _, value := range unsortedKeys(counts) {
 		n := counts[value]
@@ -319,8 +319,8 @@ func (s *State) valueFor(w *world, unreserved *tally, roomOf func(*host) Room) (
 
 // placesByLabelValue returns how many places w could get for each value of the label `same`. A host
 // that is reserved for w takes one of its places at most. The caller must not change the result.
-func (s *State) placesByLabelValue(w *world, unreserved *tally, roomOf func(*host) Room) map[string]int {
-	counts := unreserved.of
+func (s *State) placesByLabelValue(w *world, unreserved *placeCounts, roomOf func(*host) Room) map[string]int {
+	counts := unreserved.byValue
 	if OnlyReserved(w.rec.Spec) {
 		counts = nil
 	}
@@ -333,7 +333,7 @@ func (s *State) placesByLabelValue(w *world, unreserved *tally, roomOf func(*hos
 	}
 	asks := demandOf(w)
 	w.reserved.Scan(func(_ string, h *host) bool {
-		if value, suits := asks.suits(h); suits && asks.places(h, roomOf(h)) > 0 && !s.hasPlaceOf(h, w) {
+		if value, suits := asks.suits(h); suits && asks.placesIn(h, roomOf(h)) > 0 && !s.hasPlaceOf(h, w) {
 			counts[value]++
 		}
 		return true
@@ -345,15 +345,15 @@ func (s *State) placesByLabelValue(w *world, unreserved *tally, roomOf func(*hos
 
 // chooseHosts returns a host for each vacant place of w, or none if there are too few. Hosts that
 // are reserved for w come first. A world without a program gets only those, however few they are.
-func (s *State) choose(w *world) []*host {
+func (s *State) chooseHosts(w *world) []*host {
 	need := len(w.vacant)
 	asks := demandOf(w)
-	overdue := s.keptFor(w)
+	overdue := s.overdueDemandBefore(w)
 	free := &w.demand.free
 	if overdue != nil {
-		free = s.countBeside(overdue, asks)
+		free = s.countPlacesNotKept(overdue, asks)
 	}
-	value, ok := s.valueFor(w, free, func(h *host) Room { return h.free })
+	value, ok := s.labelValueFor(w, free, func(h *host) Room { return h.free })
 	if !ok {
 		return nil
 	}
@@ -368,7 +368,7 @@ func (s *State) choose(w *world) []*host {
 		return chosen
 	}
 	if len(chosen) < need && !w.rec.Spec.GetReservedOnly() {
-		chosen = append(chosen, s.chooseOpen(asks, overdue, value, need-len(chosen))...)
+		chosen = append(chosen, s.chooseOpenHosts(asks, overdue, value, need-len(chosen))...)
 	}
 	if len(chosen) < need {
 		return nil
@@ -379,7 +379,7 @@ func (s *State) choose(w *world) []*host {
 // chooseOpenHosts returns a host for each of up to need places, the fullest hosts first. It omits
 // those that are reserved, or kept for the overdue demand. A host takes several places only if
 // there are too few hosts.
-func (s *State) chooseOpen(asks, overdue *demand, value string, need int) []*host {
+func (s *State) chooseOpenHosts(asks, overdue *demand, value string, need int) []*host {
 	var hosts []*host
 	smallest := &host{free: Room{Slots: int64(asks.ranks)}} // a key for the search: slots for one place
 	s.pool.open.Ascend(smallest, func(h *host) bool {
@@ -391,7 +391,7 @@ func (s *State) chooseOpen(asks, overdue *demand, value string, need int) []*hos
 	lacking := need - len(hosts)
 	var chosen []*host
 	for _, h := range hosts {
-		extra := min(lacking, asks.places(h, h.free)-1)
+		extra := min(lacking, asks.placesIn(h, h.free)-1)
 		lacking -= extra
 		chosen = append(chosen, slices.Repeat([]*host{h}, 1+extra)...)
 	}
@@ -402,13 +402,13 @@ func (s *State) chooseOpen(asks, overdue *demand, value string, need int) []*hos
 // label `same`.
 func (d *demand) fitsWithLabelValue(h *host, value string) bool {
 	ofHost, suits := d.suits(h)
-	return suits && ofHost == value && d.places(h, h.free) > 0
+	return suits && ofHost == value && d.placesIn(h, h.free) > 0
 }
 
 // overdueDemandBefore returns the demand of the first world ahead of w that has waited for
 // reserve-after and that the pool could run; nil if there is none. The hosts that this world could
 // use are kept for it, since a large world could otherwise wait for ever.
-func (s *State) keptFor(w *world) (overdue *demand) {
+func (s *State) overdueDemandBefore(w *world) (overdue *demand) {
 	s.pool.waiting.Scan(func(ahead *world) bool {
 		if ahead == w {
 			return false
@@ -431,16 +431,16 @@ func (d *demand) couldUse(h *host) bool {
 		return false
 	}
 	_, ok := d.suits(h)
-	return ok && d.places(h, h.size) > 0
+	return ok && d.placesIn(h, h.size) > 0
 }
 
 // countPlacesNotKept counts the places of the demand asks that fit in the hosts that are neither
 // reserved nor kept for the overdue demand.
-func (s *State) countBeside(overdue, asks *demand) *tally {
-	free := newTally()
+func (s *State) countPlacesNotKept(overdue, asks *demand) *placeCounts {
+	free := newPlaceCounts()
 	for h, hosts := range s.pool.samples {
 		if value, ok := asks.suits(h); ok && !h.isReserved() && !overdue.couldUse(h) {
-			free.add(value, hosts*asks.places(h, h.free))
+			free.add(value, hosts*asks.placesIn(h, h.free))
 		}
 	}
 	return &free
@@ -450,7 +450,7 @@ func (s *State) countBeside(overdue, asks *demand) *tally {
 
 // reviseProcsPerHost chooses the procs per host of w again, if the request left them open and the
 // present hosts could never run w. It returns how many host classes it has visited.
-func (s *State) chooseAgain(w *world) (visited int) {
+func (s *State) reviseProcsPerHost(w *world) (visited int) {
 	hasHostsOrMembers := w.places.Len() > 0 || w.supervised > 0
 	if !w.rec.ProcsPerHostChosen || hasHostsOrMembers || !s.neverFits(w) {
 		return 0
@@ -458,7 +458,7 @@ func (s *State) chooseAgain(w *world) (visited int) {
 	if n := s.chooseProcsPerHost(w.rec.Spec, w.rec.Team); n != w.rec.Spec.ProcsPerHost {
 		s.endWait(w)
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.ProcsPerHost = n })
-		s.wait(w)
+		s.updateWaiting(w)
 	}
 	return len(s.pool.classes)
 }
@@ -473,8 +473,8 @@ type labelledRoom struct {
 // there is none, it tries the same with idle hosts. Failing that, it settles for a number with
 // which one place fits on an idle host.
 func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32 {
-	ranks, _ := wanted(spec)
-	highest := max(min(mostChosen, ranks), 1)
+	ranks, _ := wantedSize(spec)
+	highest := max(min(maxChosenPerHost, ranks), 1)
 	if OnlyReserved(spec) {
 		return highest
 	}
@@ -507,7 +507,7 @@ func greatestProcsPerHost(hosts map[labelledRoom]int, each Room, ranks, highest 
 			places[kind.value] += hosts[kind] * (kind.room.Fit(each) / int(perHost))
 		}
 		need := int((ranks + perHost - 1) / perHost)
-		if most(places) >= need {
+		if greatestCount(places) >= need {
 			return perHost, true
 		}
 	}
@@ -524,7 +524,7 @@ type countedDemand struct {
 	worlds int // how many wait with this demand
 	// free counts the places that the hosts could take now, and size those that they could take if
 	// they were idle. Reserved hosts do not count.
-	free, size tally
+	free, size placeCounts
 }
 
 // countDemandFor gives w the counts of its demand, unless w has them or later rules apply. The
@@ -537,10 +537,10 @@ func (s *State) countDemandFor(w *world) {
 	i := slices.IndexFunc(s.pool.demands, func(d *countedDemand) bool { return d.equal(asks) })
 	if i < 0 {
 		i = len(s.pool.demands)
-		counted := &countedDemand{demand: asks, free: newTally(), size: newTally()}
+		counted := &countedDemand{demand: asks, free: newPlaceCounts(), size: newPlaceCounts()}
 		for h, hosts := range s.pool.samples {
 			if !h.isReserved() {
-				counted.count(h, hosts)
+				counted.addHosts(h, hosts)
 			}
 		}
 		s.pool.demands = append(s.pool.demands, counted)
@@ -559,10 +559,10 @@ func (d *demand) equal(other *demand) bool {
 }
 
 // addHosts adds the places of n hosts like h to the counts. A negative n removes them.
-func (d *countedDemand) count(h *host, n int) {
+func (d *countedDemand) addHosts(h *host, n int) {
 	if value, ok := d.suits(h); ok {
-		d.free.add(value, n*d.places(h, h.free))
-		d.size.add(value, n*d.places(h, h.size))
+		d.free.add(value, n*d.placesIn(h, h.free))
+		d.size.add(value, n*d.placesIn(h, h.size))
 	}
 }
 
@@ -582,39 +582,41 @@ func (s *State) dropDemand(w *world) {
 
 // placeCounts has a number of places for each value of the label `same`, and the greatest of those
 // numbers. A demand without that label has only the empty value.
-type tally struct {
-	of   map[string]int // has no counts of 0, so that it stays small
-	with map[int]int    // how many values have each count
-	most int
+type placeCounts struct {
+	byValue         map[string]int // has no counts of 0, so that it stays small
+	valuesWithCount map[int]int    // how many values have each count
+	most            int
 }
 
-func newTally() tally { return tally{of: map[string]int{}, with: map[int]int{}} }
+func newPlaceCounts() placeCounts {
+	return placeCounts{byValue: map[string]int{}, valuesWithCount: map[int]int{}}
+}
 
-func (t *tally) clone() tally {
-	return tally{of: maps.Clone(t.of), with: maps.Clone(t.with), most: t.most}
+func (t *placeCounts) clone() placeCounts {
+	return placeCounts{byValue: maps.Clone(t.byValue), valuesWithCount: maps.Clone(t.valuesWithCount), most: t.most}
 }
 
 // add adds n, which may be negative, to the count of a value.
-func (t *tally) add(value string, n int) {
+func (t *placeCounts) add(value string, n int) {
 	if n == 0 {
 		return
 	}
-	before := t.of[value]
+	before := t.byValue[value]
 	after := before + n
-	t.with[before]--
-	if t.with[before] <= 0 {
-		delete(t.with, before)
+	t.valuesWithCount[before]--
+	if t.valuesWithCount[before] <= 0 {
+		delete(t.valuesWithCount, before)
 	}
 	if after == 0 {
-		delete(t.of, value)
+		delete(t.byValue, value)
 	} else {
-		t.of[value] = after
-		t.with[after]++
+		t.byValue[value] = after
+		t.valuesWithCount[after]++
 	}
 	// If the greatest count has shrunk, search downwards. The search cannot pass the new count, so
 	// it takes at most -n steps.
 	t.most = max(t.most, after)
-	for t.most > 0 && t.with[t.most] == 0 {
+	for t.most > 0 && t.valuesWithCount[t.most] == 0 {
 		t.most--
 	}
 }
@@ -642,8 +644,8 @@ func (s *State) leaveVersion1() {
 	for _, w := range s.worldsFrom("") {
 		w.demand, w.queued = nil, nil
 		if w.places.Len() > 0 {
-			s.charge(w)
-			s.keepTime(w)
+			s.chargeUsage(w)
+			s.trackRunTime(w)
 		}
 	}
 }

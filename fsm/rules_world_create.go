@@ -78,7 +78,7 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	}
 
 	// Fill in what the request leaves open.
-	u = withSize(w, u)
+	u = withElasticShape(w, u)
 	u, procsPerHostChosen := s.withProcsPerHost(w, u)
 	u = s.withTimeLimit(w, team, u)
 	spec := u.GetSpec()
@@ -101,19 +101,19 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	}
 
 	// Store the spec and the labels.
-	s.own(w)
+	s.giveToCallersTeam(w)
 	note := ""
 	if setsSpec {
 		if w == nil {
 			w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
 		} else {
-			s.specify(w, spec)
+			s.setWorldSpec(w, spec)
 		}
 		if procsPerHostChosen {
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.ProcsPerHostChosen = true })
 		}
 		s.fillPlaces()
-		note = s.notePending(w)
+		note = s.pendingNote(w)
 	}
 	addsLabels := len(labels) > len(w.rec.Labels)
 	if addsLabels {
@@ -139,7 +139,7 @@ func (w *world) hasSpec() bool { return w != nil && w.rec.Spec != nil }
 // withProcsPerHost fills in the number of procs per host if a request leaves it open, and reports
 // whether it did. w is the living world of that name, and may be nil.
 func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *musterv1.UpsertWorldRequest, chosen bool) {
-	_, definite := wanted(u.GetSpec())
+	_, definite := wantedSize(u.GetSpec())
 	if !definite || u.Spec.ProcsPerHost != 0 || u.Spec.Elastic != nil {
 		return u, false
 	}
@@ -149,7 +149,7 @@ func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *m
 		u.Spec.ProcsPerHost = w.rec.Spec.ProcsPerHost
 	case s.follows(LeaderSchedules):
 		// This value only lasts until the scheduler divides the ranks.
-		u.Spec.ProcsPerHost = max(min(mostChosen, Size(u.Spec)), 1)
+		u.Spec.ProcsPerHost = max(min(maxChosenPerHost, Size(u.Spec)), 1)
 	default:
 		u.Spec.ProcsPerHost = s.chooseProcsPerHost(u.Spec, s.entry.rights.Team)
 	}
@@ -159,7 +159,7 @@ func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *m
 // withTimeLimit fills in the time limit if a request has a program and names no limit. The limit
 // comes from the spec of the living world w, which may be nil, or else from the team's default.
 func (s *State) withTimeLimit(w *world, team string, u *musterv1.UpsertWorldRequest) *musterv1.UpsertWorldRequest {
-	limit := s.defaultTime(team, u.GetSpec())
+	limit := s.defaultTimeLimit(team, u.GetSpec())
 	if w.hasSpec() {
 		limit = w.rec.Spec.TimeLimitNs
 	}
@@ -187,8 +187,8 @@ func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.
 			return out
 		}
 	} else {
-		requested := s.withUlimitsOf(w.rec.Spec, asStored(u.Spec))
-		if field := specDiffers(w.rec.Spec, requested); field != "" {
+		requested := s.withUlimitsOf(w.rec.Spec, specAsStored(u.Spec))
+		if field := firstDifferingField(w.rec.Spec, requested); field != "" {
 			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
 				"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
 				name, w.rec.Generation, field, field)
@@ -232,18 +232,18 @@ func (s *State) checkWorldCount() *musterv1.Outcome {
 // checkMoreWorlds refuses a number of new worlds beyond maxWorlds or the share of the caller's
 // team. It also counts the worlds that jobs may create later, since no rule can refuse those then.
 func (s *State) checkMoreWorlds(more int) *musterv1.Outcome {
-	total := len(s.worlds) + s.jobs.claimed.worlds
+	total := len(s.worlds) + s.jobs.footprint.worlds
 	if total+more > maxWorlds {
 		return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", total)
 	}
-	livingOfTeam := countOf(s.worlds, func(w *world) string { return w.rec.Team })
-	totalOfTeam := func(team string) int { return livingOfTeam(team) + s.claimOfTeam(team).worlds }
+	livingOfTeam := teamCounter(s.worlds, func(w *world) string { return w.rec.Team })
+	totalOfTeam := func(team string) int { return livingOfTeam(team) + s.footprintOfTeam(team).worlds }
 	return s.checkShare("worlds", more, total, maxWorlds, totalOfTeam)
 }
 
 // checkMembersFit refuses a spec that has no room for the members that have joined already.
 func (w *world) checkMembersFit(spec *musterv1.WorldSpec) *musterv1.Outcome {
-	if size, definite := wanted(spec); definite {
+	if size, definite := wantedSize(spec); definite {
 		var outside []uint32
 		for rank := range w.members.from(size) {
 			outside = append(outside, rank)
@@ -286,7 +286,7 @@ func withLabels(world string, have, added []*musterv1.Label) ([]*musterv1.Label,
 	for _, l := range labels {
 		size += len(l.Key) + len(l.Value)
 	}
-	if size > id.MaxLabelBytes || !fitLabels(labels) {
+	if size > id.MaxLabelBytes || !fitsLabels(labels) {
 		return nil, refuseField(musterv1.Reason_REASON_INVALID, "labels",
 			"world %s would have %d labels of %d bytes: at most %d of %d bytes",
 			world, len(labels), size, id.MaxLabels, id.MaxLabelBytes)
@@ -325,7 +325,7 @@ func (s *State) addNewWorld(name string, created uint64, spec *musterv1.WorldSpe
 		Created:       created,
 		LabelRevision: created,
 		Team:          s.entry.rights.Team,
-		Timeouts:      resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts()),
+		Timeouts:      resolveTimeouts(spec.GetTimeouts(), s.core.Settings.GetTimeouts()),
 		// All members of earlier worlds of this name had left by this number, so an older join is
 		// refused. The last drop of any world stands in for the worlds that have no record.
 		LastRemoval: max(s.latestEnded(name).GetEnded(), s.core.LastWorldDropped),
@@ -336,15 +336,15 @@ func (s *State) addNewWorld(name string, created uint64, spec *musterv1.WorldSpe
 			Reason:      "members have joined, but the world has not been created",
 		},
 	})
-	s.findReserved(w)
+	s.indexReservedHosts(w)
 	if spec != nil {
-		s.specify(w, spec)
+		s.setWorldSpec(w, spec)
 	}
 	return w
 }
 
 // indexReservedHosts adds the hosts that are reserved for w to w.reserved.
-func (s *State) findReserved(w *world) {
+func (s *State) indexReservedHosts(w *world) {
 	for _, h := range unsorted(nil, s.pool.reserved) {
 		if h.isReservedFor(w.rec) {
 			w.reserved.Set(h.name, h)
@@ -354,21 +354,21 @@ func (s *State) findReserved(w *world) {
 
 // setWorldSpec gives w its spec, and begins its first attempt. The world becomes Starting, its
 // start timeout begins, and it joins the queue if it needs hosts.
-func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
-	s.holdEnvironment(spec)
+func (s *State) setWorldSpec(w *world, spec *musterv1.WorldSpec) {
+	s.addEnvironmentReference(spec)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Spec = asStored(spec)
+		rec.Spec = specAsStored(spec)
 		rec.Attempt = 1
 		rec.AttemptSinceNs = s.core.ClockNs
 		rec.Totals = s.newTotals()
 		if s.follows(usersOwnWorlds) {
-			s.entry.rights.sign(rec)
+			s.entry.rights.setOwnerOf(rec)
 		}
 		if s.follows(LeaderSchedules) {
 			slotsBringGPUs := s.core.Settings.GetUnrequestedDevices() == DevicesBySlot
 			rec.SlotGpus = slotsBringGPUs && !OnlyReserved(spec) && !namesGPUs(spec)
 		}
-		rec.Timeouts = resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts())
+		rec.Timeouts = resolveTimeouts(spec.GetTimeouts(), s.core.Settings.GetTimeouts())
 		rec.Condition = &musterv1.Condition{
 			Status:      musterv1.Status_STATUS_STARTING,
 			SinceNs:     s.core.ClockNs,
@@ -377,27 +377,27 @@ func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 		}
 	})
 	s.hosted += hostedRanks(spec)
-	s.forgetSecrets(w.rec.World)
-	s.movedWorld(w.rec)
-	s.wait(w)
+	s.dropPredecessorSecrets(w.rec.World)
+	s.announceWorldAddresses(w.rec)
+	s.updateWaiting(w)
 	s.touch(w)
-	s.timer(Timer{AtNs: w.rec.AttemptSinceNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
+	s.reportTimer(Timer{AtNs: w.rec.AttemptSinceNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
 }
 
 // dropPredecessorSecrets drops the ciphertexts of the last ended world of a name, once that world
 // has a successor. They were only kept so that the ended world could run again.
-func (s *State) forgetSecrets(name string) {
+func (s *State) dropPredecessorSecrets(name string) {
 	old := s.latestEnded(name)
 	if !HasCiphertexts(old.GetSpec()) {
 		return
 	}
-	s.releaseEnvironment(old.Spec)
-	s.updateRecord(old.Generation, func(rec *musterv1.WorldRecord) { rec.Spec = withoutSecrets(rec.Spec) })
+	s.dropEnvironmentReference(old.Spec)
+	s.updateWorldRecord(old.Generation, func(rec *musterv1.WorldRecord) { rec.Spec = withoutSecrets(rec.Spec) })
 }
 
 // emitCreated emits the event of the creation of w, which names its size. spec may be nil.
 func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
-	size, definite := wanted(spec)
+	size, definite := wantedSize(spec)
 	var text string
 	switch {
 	case spec == nil:
@@ -416,7 +416,7 @@ func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
 
 // pendingNote explains why a new world is Pending, and is empty for any other status. Only the
 // rules of version 1 make a world Pending in the command that creates it.
-func (s *State) notePending(w *world) string {
+func (s *State) pendingNote(w *world) string {
 	if w.rec.Condition.Status != musterv1.Status_STATUS_PENDING {
 		return ""
 	}
@@ -578,7 +578,7 @@ func (s *State) requestedName(u *musterv1.UpsertWorldRequest) string {
 // isFreeForNumbering reports whether no world, job or Detached member has a name. Even an unowned
 // world counts, since a numbered request must create a new world.
 func (s *State) isFreeForNumbering(name string) bool {
-	_, taken := s.ownerOf(name)
+	_, taken := s.teamOfName(name)
 	return !taken && s.worlds[name] == nil
 }
 

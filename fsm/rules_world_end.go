@@ -28,13 +28,13 @@ import (
 // keeps the record among those of the ended worlds.
 func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	// Record what has happened, while the world still has its hosts and its members.
-	s.cordonOffender(w)
+	s.cordonFailingHost(w)
 	s.noteTaskHosts(w, status)
 	s.keepOutcomes(w)
 
 	// Notify the members and the hosts, and give up the room that is kept for the world.
 	for _, slot := range w.members.from(0) {
-		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_ENDED, status)
+		s.sendVerdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_ENDED, status)
 		s.dropMember(w, slot)
 	}
 	s.announceEnd(w, status)
@@ -43,7 +43,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.dropGrowth(w)
 
 	// Build the final record, without the fields that only a living world needs.
-	s.charge(w)
+	s.chargeUsage(w)
 	totals := s.closeTotals(w)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
@@ -52,17 +52,17 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	rec.Preemption = nil
 	rec.FormerHosts = nil
 	rec.HostsWithoutUser = nil
-	s.stopClock(rec)
+	s.stopRunClock(rec)
 
 	// Replace the living world by that record.
 	s.dropWorld(w)
-	s.movedWorld(rec)
+	s.announceWorldAddresses(rec)
 	s.putEndedWorld(rec)
 	s.armTimer(TimerRetention, rec)
 
 	// Report the end to the world's job and to dependent jobs. Then enforce the limits on what the
 	// state keeps of ended worlds.
-	s.endReplica(rec)
+	s.noteEndOfReplica(rec)
 	s.resolveDependents("world", rec.Generation, rec.Condition)
 	s.dropSurplusEnded()
 	s.dropSurplusOutcomes()
@@ -104,7 +104,7 @@ func (s *State) removeWorld(w *world) {
 // dropSurplusEnded drops records of ended worlds until no more remain than the settings allow.
 func (s *State) dropSurplusEnded() {
 	for len(s.ended) > int(s.core.Settings.GetEndedWorlds()) {
-		s.dropEnded(s.surplusEnded())
+		s.moveEndedToHistory(s.firstEndedToForget())
 	}
 }
 
@@ -139,7 +139,7 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 
 // describeWorldDrop describes an ended world whose record was just dropped, so that hosts can
 // delete its logs. It returns nil for a world that has not ended.
-func (s *State) dropOf(rec *musterv1.WorldRecord) *musterv1.WorldDrop {
+func (s *State) describeWorldDrop(rec *musterv1.WorldRecord) *musterv1.WorldDrop {
 	if rec.Ended == 0 || !s.follows(dropsDescribeWorlds) {
 		return nil
 	}

@@ -152,7 +152,7 @@ const (
 
 // checkStartupUpdate refuses an update that adds mpirun or jax, since the hosts were not chosen for
 // them. An update that omits these options keeps them, so it must not contradict them either.
-func checkKeptStartup(w *world, exec *musterv1.Exec) *musterv1.Outcome {
+func checkStartupUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 	have := w.rec.Spec.GetExec()
 	addsMpirun := exec.Mpirun && !have.Mpirun
 	addsJAX := exec.Jax && !have.Jax
@@ -186,7 +186,7 @@ func (s *State) finishMpirun(w *world) {
 // permitLaunch allows only the program of a world to launch a daemon in it. An operator could use a
 // launch to get around --no-exec, and to run a command without an event.
 func (s *State) permitLaunch(r Rights, world string) *musterv1.Refusal {
-	if r.is(musterv1.Caller_KIND_UNSPECIFIED) { // An open cluster cannot distinguish its callers.
+	if r.isKind(musterv1.Caller_KIND_UNSPECIFIED) { // An open cluster cannot distinguish its callers.
 		return nil
 	}
 	if s.runsMpirun(r) && r.World == world {
@@ -201,7 +201,7 @@ func (s *State) permitLaunch(r Rights, world string) *musterv1.Refusal {
 
 // runsMpirun reports whether the caller is rank 0 of a world with mpirun.
 func (s *State) runsMpirun(r Rights) bool {
-	isRankZero := r.is(musterv1.Caller_KIND_PASS) && r.caller.Rank == 0
+	isRankZero := r.isKind(musterv1.Caller_KIND_PASS) && r.caller.Rank == 0
 	return isRankZero && s.worlds[r.World].rec.Spec.GetExec().GetMpirun()
 }
 

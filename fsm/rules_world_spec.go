@@ -45,11 +45,11 @@ func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if err := ValidateShape(spec.GetShape()); err != nil {
 		return refuseField(invalid, "spec.shape", "%v", err)
 	}
-	timeouts := resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts())
+	timeouts := resolveTimeouts(spec.GetTimeouts(), s.core.Settings.GetTimeouts())
 	if err := ValidateTimeouts(timeouts, s.core.Settings.GetGraceNs()); err != nil {
 		return refuseField(invalid, "spec.timeouts", "%v", err)
 	}
-	if len(spec.GetOn()) > id.MaxLabels || !fitLabels(spec.GetOn()) || len(spec.GetSame()) > MaxName {
+	if len(spec.GetOn()) > id.MaxLabels || !fitsLabels(spec.GetOn()) || len(spec.GetSame()) > MaxName {
 		return refuseField(invalid, "spec.on",
 			"too many labels, or too long: at most %d of %d bytes", id.MaxLabels, id.MaxLabelBytes)
 	}
@@ -264,7 +264,7 @@ func checkElastic(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	case e.MaxProcs/perHost > maxPlaces:
 		return refuseField(invalid, "spec.elastic",
 			"%d places: at most %d, so put more procs on a host", e.MaxProcs/perHost, maxPlaces)
-	case len(spec.Shape.GetDims()) != 1 || !isInRange(spec, uint64(Size(spec))):
+	case len(spec.Shape.GetDims()) != 1 || !isElasticSize(spec, uint64(Size(spec))):
 		return refuseField(contradicts, "spec.shape",
 			"an elastic world needs one dimension within its range, such as %d", e.MinProcs)
 	}
@@ -309,7 +309,7 @@ func checkMPI(exec *musterv1.Exec, policy *musterv1.RestartPolicy) *musterv1.Out
 // checkProcsPerHost refuses a spec whose places are too large for any host, or too many.
 func checkProcsPerHost(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	const invalid = musterv1.Reason_REASON_INVALID
-	size, definite := wanted(spec)
+	size, definite := wantedSize(spec)
 	if largestPlace := min(size, spec.GetProcsPerHost()); definite && largestPlace > maxPerHost {
 		return refuseField(invalid, "spec.procs_per_host",
 			"a host of world %s would run %d procs: at most %d", spec.GetWorld(), largestPlace, maxPerHost)
@@ -327,7 +327,7 @@ func checkProcsPerHost(spec *musterv1.WorldSpec) *musterv1.Outcome {
 
 // wantedSize returns how many ranks a spec asks for. definite is false if the world is open, or has
 // no spec because it awaits its creation.
-func wanted(spec *musterv1.WorldSpec) (n uint32, definite bool) {
+func wantedSize(spec *musterv1.WorldSpec) (n uint32, definite bool) {
 	if spec == nil || spec.GetShape().GetOpen() {
 		return 0, false
 	}
@@ -348,7 +348,7 @@ func namesGPUs(spec *musterv1.WorldSpec) bool {
 
 // firstDifferingField returns the name of the first field in which two specs differ. The name is
 // empty if they are equal.
-func specDiffers(have, want *musterv1.WorldSpec) string {
+func firstDifferingField(have, want *musterv1.WorldSpec) string {
 	if proto.Equal(have, want) {
 		return ""
 	}

@@ -47,7 +47,7 @@ func (s *State) touch(w *world) {
 
 // noteUnhealthyReason notes what has just happened to w. The first event after which w must become
 // Unhealthy is the reason of that condition.
-func (s *State) because(w *world, what string) {
+func (s *State) noteUnhealthyReason(w *world, what string) {
 	if w.reason != "" {
 		return
 	}
@@ -63,7 +63,7 @@ func (s *State) because(w *world, what string) {
 // touch further worlds, so it repeats until nothing is left. A command calls it before it returns
 // the status of a world or the state's number.
 func (s *State) settle() {
-	for round := 0; len(s.entry.touched) > 0 || s.pool.grown || len(s.entry.jobs) > 0; round++ {
+	for round := 0; len(s.entry.touched) > 0 || s.pool.grown || len(s.entry.touchedJobs) > 0; round++ {
 		if round > MaxTasks {
 			// The panic becomes a refusal. An endless loop would hang all servers, and each replay.
 			panic("the worlds do not settle: two rules undo each other")
@@ -99,8 +99,8 @@ func (s *State) clearTouched() {
 func (s *State) settleWorld(w *world) {
 	// These rules may begin a stop operation, at once or through a timer.
 	s.finishMpirun(w)
-	s.heal(w)
-	s.limitFinish(w)
+	s.beginEpisodeIfDue(w)
+	s.noteCompletedSince(w)
 	s.settlePreemption(w)
 	s.settleMove(w)
 	s.settleSize(w)
@@ -118,7 +118,7 @@ func (s *State) settleWorld(w *world) {
 		}
 	case hasStop:
 		s.endWorld(w, w.rec.End.Status, w.rec.End.Reason)
-	case w.rec.Spec == nil && w.empty():
+	case w.rec.Spec == nil && w.isUnused():
 		s.removeWorld(w)
 	case w.rec.Spec == nil:
 		s.settleUseOfHosts(w)
@@ -133,7 +133,7 @@ func (s *State) settleWorld(w *world) {
 // isComplete reports whether all ranks of w have completed. An open world has no fixed size, so
 // those that have joined count, and there must be at least one.
 func (w *world) isComplete() bool {
-	if n, definite := wanted(w.rec.Spec); definite {
+	if n, definite := wantedSize(w.rec.Spec); definite {
 		return w.completed == n
 	}
 	return w.joined > 0 && w.completed == w.joined
@@ -142,7 +142,7 @@ func (w *world) isComplete() bool {
 // isLive reports whether all ranks of w have joined and are healthy. An open world needs at least
 // one rank.
 func (w *world) isLive() bool {
-	if n, definite := wanted(w.rec.Spec); definite {
+	if n, definite := wantedSize(w.rec.Spec); definite {
 		return w.joined == n && w.healthy == n
 	}
 	return w.joined > 0 && w.healthy == w.joined
@@ -175,7 +175,7 @@ func (s *State) settleStatusOfAttempt(w *world) {
 	case hasStatusLive:
 		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
 		if timeout := w.rec.Timeouts.EvictionNs; timeout != Never {
-			s.timer(Timer{AtNs: s.core.ClockNs + timeout, Kind: TimerEviction, ID: w.rec.Generation})
+			s.reportTimer(Timer{AtNs: s.core.ClockNs + timeout, Kind: TimerEviction, ID: w.rec.Generation})
 		}
 	}
 }
@@ -214,7 +214,7 @@ func (s *State) settleStart(w *world) {
 func (s *State) settleUseOfHosts(w *world) {
 	// The vacant places change when a process takes a rank by itself, or leaves it.
 	if w.rec.Stop == 0 && !slices.Equal(s.vacantPlaces(w), w.vacant) {
-		s.wait(w)
+		s.updateWaiting(w)
 		s.endPending(w)
 	}
 	if len(w.vacant) == 0 {
@@ -223,7 +223,7 @@ func (s *State) settleUseOfHosts(w *world) {
 	} else {
 		s.worldChanged(w) // Its ranks decide whether the scheduler can take its hosts.
 	}
-	s.keepTime(w)
+	s.trackRunTime(w)
 }
 
 // setCondition gives w a new status, and emits the event of that change.
@@ -235,13 +235,13 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 	}
 	isLive := status == musterv1.Status_STATUS_LIVE
 	if isLive {
-		s.cordonOffender(w) // The cause of its trouble is final.
+		s.cordonFailingHost(w) // The cause of its trouble is final.
 	}
 	if isInTrouble(w.rec, status) != w.rec.InTrouble {
-		s.charge(w) // Usage in trouble is counted separately.
+		s.chargeUsage(w) // Usage in trouble is counted separately.
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.LostNs = s.lostNs(rec)
+		rec.LostNs = s.timeInTrouble(rec)
 		rec.InTrouble = isInTrouble(rec, status)
 		wasLiveInAttempt := was.WasLive && status != musterv1.Status_STATUS_RESTARTING
 		rec.Condition = &musterv1.Condition{
@@ -304,7 +304,7 @@ func restartBeginsTrouble(fault musterv1.Cause_Fault) bool {
 }
 
 // timeInTrouble returns how long a world has been in trouble in all, in nanoseconds.
-func (s *State) lostNs(rec *musterv1.WorldRecord) int64 {
+func (s *State) timeInTrouble(rec *musterv1.WorldRecord) int64 {
 	if !rec.InTrouble {
 		return rec.LostNs
 	}
@@ -347,7 +347,7 @@ func (s *State) startTimeoutIncludesWait(rec *musterv1.WorldRecord) bool {
 
 // evictUnstarted evicts a world whose start timeout has passed. The reason names what it lacks.
 func (s *State) evictUnstarted(w *world) {
-	n, _ := wanted(w.rec.Spec)
+	n, _ := wantedSize(w.rec.Spec)
 	missing := s.whyWaiting(w)
 	switch {
 	case n == 0:

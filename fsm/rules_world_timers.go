@@ -126,7 +126,7 @@ func init() {
 		brake:    waitsForBrake,
 		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Finishes }),
 		deadline: (*State).finishDeadline,
-		act:      onLiving((*State).finishLate),
+		act:      onLiving((*State).failUnfinishedRanks),
 		explain:  fixedText("ranks that have not completed by then have failed"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{ifSet(&rec.CompletedSinceNs), attemptSince(rec)}
@@ -137,7 +137,7 @@ func init() {
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Hangs }),
 		deadline: func(_ *State, rec *musterv1.WorldRecord) (int64, bool) {
 			isRankUnknown := rec.Stalled != nil && !rec.Stalled.Named
-			return rec.Stalled.GetFirstNs() + stallPatience, isRankUnknown
+			return rec.Stalled.GetFirstNs() + stallWindowNs, isRankUnknown
 		},
 		act:     onLiving((*State).nameStalled),
 		explain: fixedText(""), // explainRestart reports a stall once the rank is known
@@ -155,7 +155,7 @@ func init() {
 		deadline: func(s *State, rec *musterv1.WorldRecord) (int64, bool) {
 			return rec.Condition.SinceNs + s.core.Settings.GetRetentionNs(), true
 		},
-		act:     func(s *State, rec *musterv1.WorldRecord) { s.dropEnded(s.endedIndex(rec.Generation)) },
+		act:     func(s *State, rec *musterv1.WorldRecord) { s.moveEndedToHistory(s.endedIndex(rec.Generation)) },
 		explain: fixedText("it is forgotten"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{&rec.Condition.SinceNs}
@@ -165,7 +165,7 @@ func init() {
 		brake:    ignoresBrake,
 		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Warnings }),
 		deadline: (*State).warningDeadline,
-		act:      onLiving((*State).warn),
+		act:      onLiving((*State).warnOfTimeLimit),
 		explain: func(rec *musterv1.WorldRecord, _ int64) string {
 			signal := SignalName(rec.Spec.GetWarn().GetSignal())
 			return fmt.Sprintf("its programs get %s, since its time limit is near", signal)
@@ -202,7 +202,7 @@ func init() {
 		brake:    waitsForBrake,
 		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Growths }),
 		deadline: (*State).growthDeadline,
-		act:      onLiving((*State).growUnsaved),
+		act:      onLiving((*State).markGrowthOverdue),
 		explain:  fixedText("its ranks end so that it grows, unless it has reported a save before"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			if rec.Growth == nil {
@@ -225,7 +225,7 @@ func init() {
 		brake:    ignoresBrake,
 		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Idle }),
 		deadline: (*State).idleDeadline,
-		act:      onLiving((*State).rest),
+		act:      onLiving((*State).giveUpIdleHosts),
 		explain:  fixedText("it gives up its hosts unless it runs by then, because of the cluster's max-grace"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{ifSet(&rec.IdleSinceNs)}
@@ -286,7 +286,7 @@ func timesOfLimit(rec *musterv1.WorldRecord) worldTimes {
 // armTimer reports the present deadline of a world's timer to the leader, if the timer has one.
 func (s *State) armTimer(kind TimerKind, rec *musterv1.WorldRecord) {
 	if atNs, ok := worldTimerOf(kind).deadline(s, rec); ok {
-		s.timer(Timer{AtNs: atNs, Kind: kind, ID: rec.Generation})
+		s.reportTimer(Timer{AtNs: atNs, Kind: kind, ID: rec.Generation})
 	}
 }
 

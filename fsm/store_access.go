@@ -23,12 +23,12 @@ import (
 
 // accessTable has the identities and the browsers. All fields but byName and browsers are derived.
 type accessTable struct {
-	byName   btree.Map[string, *musterv1.AccessRecord]
-	browsers btree.Map[string, *musterv1.BrowserRecord] // by hash
-	byHash   map[string]*musterv1.AccessRecord          // of credentials and of invitations
-	byHost   map[string]*musterv1.AccessRecord          // by AccessRecord.Host, unless that is empty
-	held     map[string]int                             // also revoked ones
-	teams    map[string]int                             // has no entry for the empty team
+	byName          btree.Map[string, *musterv1.AccessRecord]
+	browsers        btree.Map[string, *musterv1.BrowserRecord] // by hash
+	byHash          map[string]*musterv1.AccessRecord          // of credentials and of invitations
+	byHost          map[string]*musterv1.AccessRecord          // by AccessRecord.Host, unless that is empty
+	recordsOfTeam   map[string]int                             // also revoked ones
+	unrevokedOfTeam map[string]int                             // has no entry for the empty team
 	// lastExpiryNs is no earlier than the UntilNs of any identity or browser. It also counts records
 	// that were dropped since the state was loaded. So it differs between replicas, and no rule uses
 	// it.
@@ -37,10 +37,10 @@ type accessTable struct {
 
 func newAccessTable() *accessTable {
 	return &accessTable{
-		byHash: map[string]*musterv1.AccessRecord{},
-		byHost: map[string]*musterv1.AccessRecord{},
-		held:   map[string]int{},
-		teams:  map[string]int{},
+		byHash:          map[string]*musterv1.AccessRecord{},
+		byHost:          map[string]*musterv1.AccessRecord{},
+		recordsOfTeam:   map[string]int{},
+		unrevokedOfTeam: map[string]int{},
 	}
 }
 
@@ -98,9 +98,9 @@ func (t *accessTable) remove(name string) {
 
 // count adds a record to the counts of its team, or subtracts it.
 func (t *accessTable) count(rec *musterv1.AccessRecord, by int) {
-	addCount(t.held, rec.Grant.Team, by)
+	addCount(t.recordsOfTeam, rec.Grant.Team, by)
 	if rec.Grant.Team != "" && rec.RevokedBy == "" {
-		addCount(t.teams, rec.Grant.Team, by)
+		addCount(t.unrevokedOfTeam, rec.Grant.Team, by)
 	}
 }
 

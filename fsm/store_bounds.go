@@ -66,7 +66,7 @@ func fits(part proto.Message, textBytes int) bool { return proto.Size(part) <= t
 func fitsWorldName(name string) bool { return name != "" && len(name) <= MaxName }
 
 // fitsLabels reports whether a record may have so many labels of such a size.
-func fitLabels(labels []*musterv1.Label) bool {
+func fitsLabels(labels []*musterv1.Label) bool {
 	const framing = 8 // bytes that a label may take besides its key and value
 	size := 0
 	for _, l := range labels {
@@ -100,7 +100,7 @@ func nonZero(ns int64) int64 { return cmp.Or(ns, -1) }
 
 // seedNumber returns the number that a wall clock stands for, or 0 if the clock is out of range. A
 // new cluster and a restored state count on from at least that number.
-func seed(unixMicros uint64) uint64 {
+func seedNumber(unixMicros uint64) uint64 {
 	if unixMicros > maxSeed {
 		return 0
 	}
@@ -111,13 +111,13 @@ func seed(unixMicros uint64) uint64 {
 // clock. The limit does not depend on earlier files, so no sequence of files exhausts the numbers.
 // It grows faster than the state's number, so another cluster can restore a state that is saved
 // later.
-func (s *State) mostRestored(unixMicros uint64) uint64 {
-	return max(s.core.Number, seed(unixMicros)+maxSeed)
+func (s *State) maxRestorableNumber(unixMicros uint64) uint64 {
+	return max(s.core.Number, seedNumber(unixMicros)+maxSeed)
 }
 
 // checkRequestSize refuses a request that is too large to be stored. The refusal needs no record,
 // since a retry is refused in the same way.
-func checkRequest(requestID []byte, size int) *musterv1.Outcome {
+func checkRequestSize(requestID []byte, size int) *musterv1.Outcome {
 	if len(requestID) > MaxName || size > MaxRequest {
 		return refuseField(musterv1.Reason_REASON_INVALID, "request", "%d bytes, and %d of its id: at most %d and %d",
 			size, len(requestID), MaxRequest, MaxName)
@@ -127,10 +127,10 @@ func checkRequest(requestID []byte, size int) *musterv1.Outcome {
 
 // checkJoinSize refuses a join with a part that is too large to be stored. It also refuses a join
 // without a world, unless a host joins.
-func checkJoiner(j *musterv1.JoinRequest) *musterv1.Outcome {
+func checkJoinSize(j *musterv1.JoinRequest) *musterv1.Outcome {
 	hasBadWorld := j.Role != musterv1.Role_ROLE_HOST && !fitsWorldName(j.World)
 	longestName := max(len(j.Key), len(j.Machine), len(j.Address), len(j.Nonce))
-	if hasBadWorld || longestName > MaxName || !fitLabels(j.Labels) {
+	if hasBadWorld || longestName > MaxName || !fitsLabels(j.Labels) {
 		return refuse(musterv1.Reason_REASON_INVALID,
 			"the join names no world, or its world, key, machine, address, nonce or labels are too long: at most %d bytes each, and %d for all labels",
 			MaxName, id.MaxLabelBytes)
@@ -150,7 +150,7 @@ func (s *State) checkCore() error {
 		s.areDrawn(c.Epoch, c.RestoreEpoch, c.Generation, c.SystemStop, c.Security.GetNumber()) &&
 		s.areDrawn(c.LastWorldDropped, c.LastRequestDropped, c.EventsDropped, c.AuditDropped) &&
 		s.areDrawn(c.LastDetachedRemoval, c.LastHostRemoval) &&
-		fits(c, 7*MaxName+maxReceiver+3*maxList)
+		fits(c, 7*MaxName+maxReceiverBytes+3*maxSettingListBytes)
 	if !ok {
 		return fmt.Errorf("the core record: %w", errBounds)
 	}
@@ -165,8 +165,8 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		s.fitsWorldTrouble(w) &&
 		s.fitsScheduling(w) &&
 		s.fitsMove(w.Move) &&
-		s.fitsUser(w) &&
-		s.hasArchiveOf(w) &&
+		s.hasValidUserFields(w) &&
+		s.hasValidUpload(w) &&
 		s.fitsElastic(w) &&
 		fitsTotals(w.Totals)
 	if !ok {
@@ -182,7 +182,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 func fitsWorldTexts(w *musterv1.WorldRecord) bool {
 	return fitsWorldName(w.World) &&
 		proto.Size(w.Spec) <= MaxRequest &&
-		fitLabels(w.Labels) &&
+		fitsLabels(w.Labels) &&
 		fits(w.Condition, maxText) &&
 		fits(w.End, maxText) &&
 		fits(w.Replica, 2*MaxName) &&
@@ -259,7 +259,7 @@ func (s *State) fitsGPUTrouble(faults []*musterv1.GPUFault, cause *musterv1.Caus
 			return false
 		}
 	}
-	return len(faults) <= maxStrikes &&
+	return len(faults) <= maxIncidentFaults &&
 		fits(cause, 3*MaxName) &&
 		s.arePast(cause.GetAtNs()) &&
 		s.areDrawn(cause.GetNumber())
@@ -304,10 +304,10 @@ func (s *State) checkMemberRecord(rec *record, lastReportNs int64) error {
 		len(x.team) <= MaxName &&
 		len(x.cause) <= maxText &&
 		len(x.failedActors) <= maxFailedActors &&
-		fitLabels(x.labels) &&
+		fitsLabels(x.labels) &&
 		fits(x.exit, 2*maxText) &&
 		s.fitsProgress(x.progress) &&
-		s.areDrawn(rec.incarnation, rec.highestOrder(), rec.order, x.claimNumber) &&
+		s.areDrawn(rec.incarnation, rec.highestOrder(), rec.order, x.joinOrLeaveNumber) &&
 		s.arePast(lastReportNs)
 	if !ok {
 		return errBounds
@@ -330,7 +330,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		s.arePast(rec.Scheduling.GetSinceNs()) &&
 		isSpanUpTo(rec.Scheduling.GetGraceNs(), maxClock) &&
 		fitsDrainPlan(rec.Scheduling) &&
-		len(rec.Failures) <= maxFailures &&
+		len(rec.Failures) <= maxListedHostFailures &&
 		len(rec.Owner) <= MaxName &&
 		len(rec.Team) <= MaxName &&
 		len(rec.Unwell) <= maxText &&
@@ -351,7 +351,7 @@ func (s *State) fitsGPUs(gpus []*musterv1.GPUState) bool {
 	for i, g := range gpus {
 		ok := g.Gpu != nil &&
 			gpuIn(gpus[:i], g.Gpu.Device) == nil &&
-			!isOversized(g.Gpu) &&
+			!isOversizedGPU(g.Gpu) &&
 			len(g.NotedXids) <= maxNotedXids &&
 			len(g.Out.GetDevice()) <= maxGPUText &&
 			fits(g, 7*maxGPUText+maxGPUReason+MaxName) &&
@@ -411,7 +411,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		s.fitsStoredCause(rec.FirstCause) &&
 		fitsAwaited(rec) &&
 		s.fitsJobRoles(rec) &&
-		s.fitsRestarts(rec) &&
+		s.fitsJobRestarts(rec) &&
 		fitsTaskHosts(rec.TaskHosts) &&
 		fitsTotals(rec.Totals)
 	if !ok {
@@ -467,11 +467,11 @@ func (s *State) fitsJobRoles(rec *musterv1.JobRecord) bool {
 	}
 	for i, spec := range rec.Spec.Roles {
 		progress := rec.Roles[i]
-		asWorld := &musterv1.WorldRecord{Team: rec.Team, Spec: spec.World} // hasArchiveOf reads no other field
+		asWorld := &musterv1.WorldRecord{Team: rec.Team, Spec: spec.World} // hasValidUpload reads no other field
 		ok := fits(progress, MaxName+proto.Size(progress.Past)) &&
-			fitLabels(spec.Labels) &&
+			fitsLabels(spec.Labels) &&
 			ValidateShape(spec.World.Shape) == nil &&
-			s.hasArchiveOf(asWorld)
+			s.hasValidUpload(asWorld)
 		if !ok {
 			return false
 		}
@@ -480,7 +480,7 @@ func (s *State) fitsJobRoles(rec *musterv1.JobRecord) bool {
 }
 
 // fitsJobRestarts checks the parts of a job's record that concern its restarts.
-func (s *State) fitsRestarts(rec *musterv1.JobRecord) bool {
+func (s *State) fitsJobRestarts(rec *musterv1.JobRecord) bool {
 	for _, f := range rec.Failures {
 		ok := f.Cause != nil &&
 			fits(f, 2*MaxName+2*maxText) &&

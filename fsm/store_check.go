@@ -44,23 +44,23 @@ type checker struct {
 	stages []func() (more bool, err error) // that have not finished; each call is one step
 
 	// These counts and pending orders follow from the members and stop targets visited so far.
-	members int
-	counted State             // only its counts are used
-	worlds  map[string]*world // by name; only their counts are used
-	pending map[id.Seat][]pendingOrder
+	members       int
+	counted       State             // only its counts are used
+	countedWorlds map[string]*world // by name; only their counts are used
+	pending       map[id.Seat][]pendingOrder
 
 	// The stages of several steps resume here.
 	nextMember   Slot
 	nextWorlds   []string
 	nextStops    []uint64
 	nextTarget   int            // of the first of nextStops
-	open         map[uint64]int // visited targets of that stop that are not done, by generation
+	openTargets  map[uint64]int // visited targets of that stop that are not done, by generation
 	nextPending  []id.Seat      // addressees; nil until checkPending begins
 	pendingCount int            // orders of the addressees visited so far
 }
 
 func newChecker(s *State) *checker {
-	c := &checker{s: s, worlds: map[string]*world{}, pending: map[id.Seat][]pendingOrder{}}
+	c := &checker{s: s, countedWorlds: map[string]*world{}, pending: map[id.Seat][]pendingOrder{}}
 	for name := range sorted(s.worlds) {
 		c.nextWorlds = append(c.nextWorlds, name)
 	}
@@ -82,7 +82,7 @@ func newChecker(s *State) *checker {
 		inOneStep(s.checkPhase),
 		// All three checks run, and the first error counts.
 		inOneStep(func() error { return cmp.Or(s.checkEnded(), s.checkEnvironments(), s.checkJobs()) }),
-		inOneStep(s.checkRequests),
+		inOneStep(s.checkRequestTable),
 		inOneStep(s.checkEvents),
 		inOneStep(s.checkNotified),
 	}
@@ -130,7 +130,7 @@ func (c *checker) checkMembers() (more bool, err error) {
 // order, so that later stages can compare.
 func (c *checker) checkMember(slot Slot, rec *record) error {
 	s, seat := c.s, rec.seat()
-	w := s.home(seat)
+	w := s.worldOrPool(seat)
 	if w == nil {
 		return fmt.Errorf("%s is in slot %d, but its world does not exist", seat, slot)
 	}
@@ -148,7 +148,7 @@ func (c *checker) checkMember(slot Slot, rec *record) error {
 		return fmt.Errorf("%s has incarnation %d, but its world was created at %d, and the number is %d",
 			seat, rec.incarnation, w.rec.Created, s.core.Number)
 	}
-	size, definite := wanted(w.rec.Spec)
+	size, definite := wantedSize(w.rec.Spec)
 	if definite && seat.Role == musterv1.Role_ROLE_WORKER && seat.Rank >= size {
 		return fmt.Errorf("%s is outside the shape of %d", seat, size)
 	}
@@ -157,10 +157,10 @@ func (c *checker) checkMember(slot Slot, rec *record) error {
 	}
 
 	c.members++
-	if c.worlds[seat.World] == nil {
-		c.worlds[seat.World] = &world{rec: w.rec}
+	if c.countedWorlds[seat.World] == nil {
+		c.countedWorlds[seat.World] = &world{rec: w.rec}
 	}
-	c.counted.count(c.worlds[seat.World], rec, +1)
+	c.counted.countMember(c.countedWorlds[seat.World], rec, +1)
 	if seat.Role == musterv1.Role_ROLE_HOST {
 		return nil // checkHosts does the rest
 	}
@@ -225,10 +225,10 @@ func (c *checker) checkTotals() error {
 
 // checkDetached checks the Detached members and their sorted index.
 func (s *State) checkDetached() error {
-	if s.inOrder.Len() != len(s.detached) {
-		return fmt.Errorf("there are %d Detached members, but %d in their order", len(s.detached), s.inOrder.Len())
+	if s.detachedInOrder.Len() != len(s.detached) {
+		return fmt.Errorf("there are %d Detached members, but %d in their order", len(s.detached), s.detachedInOrder.Len())
 	}
-	for _, seat := range s.inOrder.Items() {
+	for _, seat := range s.detachedInOrder.Items() {
 		rec := s.detached[seat]
 		if rec == nil {
 			return fmt.Errorf("%s is in the order of Detached members, but does not exist", seat)
@@ -284,7 +284,7 @@ func (s *State) checkPoolHost(number uint32, h *host) error {
 	if err := s.checkHostRecord(h.rec); err != nil {
 		return fmt.Errorf("host %d: %w", number, err)
 	}
-	if err := s.checkRoom(h); err != nil {
+	if err := s.checkHostRoom(h); err != nil {
 		return fmt.Errorf("host %d: %w", number, err)
 	}
 	isOfferIndexed := h.closed == s.whyClosed(h) &&
@@ -300,7 +300,7 @@ func (s *State) checkPoolHost(number uint32, h *host) error {
 
 // checkHostRoom checks the places of a host, and that no slot or device is given twice. The places
 // may exceed the host's room, since it may have joined again with less to offer.
-func (s *State) checkRoom(h *host) error {
+func (s *State) checkHostRoom(h *host) error {
 	used := Room{}
 	isGiven := map[string]bool{} // by device
 	for _, p := range h.places {
@@ -363,8 +363,8 @@ func (s *State) checkPlacesOfWorlds(placesOfHosts int) error {
 			allocations[w.rec.Team] = allocations[w.rec.Team].With(w.rec, roomOfPlace(w.rec, p))
 		}
 	}
-	for _, team := range append(unsortedKeys(allocations), unsortedKeys(s.held)...) {
-		if allocations[team] != s.held[team] {
+	for _, team := range append(unsortedKeys(allocations), unsortedKeys(s.allocationByTeam)...) {
+		if allocations[team] != s.allocationByTeam[team] {
 			return errors.New("a team holds other room than its worlds")
 		}
 	}
@@ -422,7 +422,7 @@ func (c *checker) checkWorld(name string, w *world) error {
 
 // checkWorldCounts compares the counts of a world with those that checkMembers has found.
 func (c *checker) checkWorldCounts(name string, w *world) error {
-	counted := c.worlds[name]
+	counted := c.countedWorlds[name]
 	if counted == nil { // the world has no members
 		counted = &world{}
 	}
@@ -476,7 +476,7 @@ func (s *State) isStatusPossible(w *world) bool {
 	isBeingStopped := op != nil && !op.rec.Done
 	switch rec.Condition.Status {
 	case musterv1.Status_STATUS_AWAITING_CREATION:
-		return hasNoStop && !isCreated && !w.empty()
+		return hasNoStop && !isCreated && !w.isUnused()
 	case musterv1.Status_STATUS_PENDING:
 		waitsForHosts := rec.Spec.GetExec() != nil && len(w.vacant) > 0
 		return hasNoStop && waitsForHosts && !wasLive
@@ -505,7 +505,7 @@ func (c *checker) checkStops() (more bool, err error) {
 		operation := c.nextStops[0]
 		op := c.s.stops[operation]
 		if c.nextTarget == 0 {
-			c.open = map[uint64]int{}
+			c.openTargets = map[uint64]int{}
 			if err := c.s.checkStopRecord(op.rec); err != nil {
 				return false, fmt.Errorf("stop %d: %w", operation, err)
 			}
@@ -520,7 +520,7 @@ func (c *checker) checkStops() (more bool, err error) {
 		if c.nextTarget < len(op.targets) {
 			return true, nil // the step is used up
 		}
-		if err := checkOpen(operation, op, c.open); err != nil {
+		if err := checkOpenTargets(operation, op, c.openTargets); err != nil {
 			return false, err
 		}
 		c.nextStops, c.nextTarget = c.nextStops[1:], 0
@@ -553,18 +553,18 @@ func (c *checker) checkTarget(operation uint64, op *stop, i int) error {
 	} else if c.s.detached[seat] == nil {
 		return fmt.Errorf("stop %d waits for %s, which does not exist", operation, seat)
 	}
-	c.open[generation]++
+	c.openTargets[generation]++
 	return nil
 }
 
 // checkOpenTargets compares the counts of a stop with open, its targets that are not done.
-func checkOpen(operation uint64, op *stop, open map[uint64]int) error {
+func checkOpenTargets(operation uint64, op *stop, open map[uint64]int) error {
 	total := 0
 	for _, n := range sorted(open) {
 		total += n
 	}
-	if total != op.left {
-		return fmt.Errorf("stop %d waits for %d targets, counted %d", operation, total, op.left)
+	if total != op.openInAll {
+		return fmt.Errorf("stop %d waits for %d targets, counted %d", operation, total, op.openInAll)
 	}
 	for generation, n := range sorted(op.open) {
 		if open[generation] != n {
@@ -652,14 +652,14 @@ func (s *State) checkJobs() error {
 		}
 	}
 	isLiving := map[uint64]bool{} // by generation, for each job
-	footprint := claim{}
+	footprint := jobFootprint{}
 	for _, j := range s.jobs.byName.Values() {
 		isLiving[j.rec.Generation] = !j.hasEnded()
-		footprint = footprint.plus(claimOf(j.rec), +1)
+		footprint = footprint.plus(footprintOfJob(j.rec), +1)
 	}
-	if len(isLiving) != s.jobs.byName.Len() || footprint != s.jobs.claimed {
+	if len(isLiving) != s.jobs.byName.Len() || footprint != s.jobs.footprint {
 		return fmt.Errorf("%d jobs have %d generations and claim %+v, counted %+v",
-			s.jobs.byName.Len(), len(isLiving), footprint, s.jobs.claimed)
+			s.jobs.byName.Len(), len(isLiving), footprint, s.jobs.footprint)
 	}
 	for _, j := range s.jobs.byName.Values() {
 		waitsInVain := slices.ContainsFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
@@ -702,13 +702,13 @@ func (s *State) agreesWithJob(w *world) bool {
 }
 
 // checkRequestTable checks the order, the index, the bounds and the size of the stored answers.
-func (s *State) checkRequests() error {
-	if len(s.requests.byID) != len(s.requests.oldest) {
-		return fmt.Errorf("%d requests by id, %d by age", len(s.requests.byID), len(s.requests.oldest))
+func (s *State) checkRequestTable() error {
+	if len(s.requests.byID) != len(s.requests.byAge) {
+		return fmt.Errorf("%d requests by id, %d by age", len(s.requests.byID), len(s.requests.byAge))
 	}
 	lastNumber := uint64(0)
 	bytes := 0
-	for _, r := range s.requests.oldest {
+	for _, r := range s.requests.byAge {
 		if r.Number <= lastNumber || r.Number > s.core.Number || s.requests.byID[string(r.Id)] != r {
 			return fmt.Errorf("request %d follows %d, the number is %d, or another request has its id",
 				r.Number, lastNumber, s.core.Number)

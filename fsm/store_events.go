@@ -38,13 +38,13 @@ import (
 func (s *State) storeEvent(e *musterv1.Event, worldHasRing bool) {
 	s.completeEvent(e, worldHasRing)
 	surplus := len(s.events.cluster) + 1 - int(s.core.Settings.GetEvents())
-	s.noteDropped(s.events.cluster, surplus)
+	s.noteDroppedEvents(s.events.cluster, surplus)
 	s.events.add(e, s.core.Settings, worldHasRing)
 	switch e.Kind {
 	case musterv1.Event_KIND_ACCESS, musterv1.Event_KIND_SETTINGS, musterv1.Event_KIND_RESTORED:
 		s.addAuditEvent(e)
 	}
-	s.notifyLater(e)
+	s.announceEvent(e)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
 }
 
@@ -72,21 +72,21 @@ func (s *State) completeEvent(e *musterv1.Event, worldHasRing bool) {
 
 // noteDroppedEvents records that the cluster's ring loses the first n events of a list. It does
 // nothing unless n is positive.
-func (s *State) noteDropped(events []*musterv1.Event, n int) {
+func (s *State) noteDroppedEvents(events []*musterv1.Event, n int) {
 	if n > 0 {
 		s.core.EventsDropped = max(s.core.EventsDropped, events[n-1].Number)
 	}
 }
 
 // maxAuditEvents is the size of the audit ring.
-const maxAudit = 1000
+const maxAuditEvents = 1000
 
 // addAuditEvent appends e to the audit ring.
 func (s *State) addAuditEvent(e *musterv1.Event) {
-	if len(s.audit) == maxAudit {
+	if len(s.audit) == maxAuditEvents {
 		s.core.AuditDropped = s.audit[0].Number
 	}
-	s.audit = ringAppend(s.audit, e, maxAudit)
+	s.audit = ringAppend(s.audit, e, maxAuditEvents)
 }
 
 // resizeEvents fits the rings to changed settings. The rings become those of a state that is saved
@@ -97,7 +97,7 @@ func (s *State) resizeEvents() {
 		isEnded[rec.Generation] = true
 	}
 	all := s.events.all()
-	s.noteDropped(all, len(all)-int(s.core.Settings.GetEvents()))
+	s.noteDroppedEvents(all, len(all)-int(s.core.Settings.GetEvents()))
 	s.events = newEventLog()
 	for _, e := range all {
 		worldHasRing := isEnded[e.Generation] || s.byGeneration[e.Generation] != nil
@@ -189,8 +189,8 @@ const (
 
 // keepBacklog keeps the unconfirmed events of a world whose record is dropped.
 func (s *State) keepBacklog(rec *musterv1.WorldRecord) {
-	b := s.feedOf(rec)
-	events := unconfirmed(b)
+	b := s.feedOfWorld(rec)
+	events := unconfirmedEvents(b)
 	if !s.follows(eventsOutliveWorlds) || len(events) == 0 {
 		return
 	}
@@ -232,12 +232,12 @@ func (s *State) dropSurplusBacklog() {
 	for _, b := range s.backlogs {
 		countByTeam[b.Team]++
 	}
-	greatest := most(countByTeam)
+	greatest := greatestCount(countByTeam)
 	i := slices.IndexFunc(s.backlogs, func(b *musterv1.Backlog) bool { return countByTeam[b.Team] == greatest })
 	b := s.backlogs[i]
 	last := lastPosition(b.Events, b.Generation)
 	cause := fmt.Sprintf("the events of more than %d forgotten worlds waited for receivers", maxBacklogs)
-	s.noteLoss(b.World, last-b.Notified, cause)
+	s.noteLostEvents(b.World, last-b.Notified, cause)
 	s.advanceBacklog(i, last, 0)
 }
 
@@ -254,7 +254,7 @@ func (s *State) advanceBacklog(i int, position, skipped uint64) {
 	b := proto.CloneOf(s.backlogs[i])
 	b.Notified = position
 	b.Skipped = skipped
-	b.Events = unconfirmed(b)
+	b.Events = unconfirmedEvents(b)
 	if len(b.Events) == 0 {
 		s.backlogs = slices.Delete(s.backlogs, i, i+1)
 		s.entry.digest.dropped("backlog", b)

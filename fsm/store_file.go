@@ -94,52 +94,52 @@ type fileWriter struct {
 
 // begin writes all that precedes the records.
 func (w *fileWriter) begin(header *musterv1.SnapshotHeader) {
-	w.raw([]byte(fileMagic))
-	w.frame(header)
+	w.writeBytes([]byte(fileMagic))
+	w.writeMessage(header)
 }
 
 // record writes the next record.
 func (w *fileWriter) record(r *musterv1.Record) {
-	w.frame(r)
+	w.writeMessage(r)
 	w.sum.add(w.buf)
 }
 
 // member writes a member as the next record, whose kind is procKind or detachedKind.
-func (w *fileWriter) member(rec *record, lastReportNs int64, field kind) {
+func (w *fileWriter) member(rec *record, lastReportNs int64, field recordKind) {
 	w.buf = appendMember(w.buf[:0], rec, lastReportNs, field)
-	w.body()
+	w.writeFrame()
 	w.sum.add(w.buf)
 }
 
 // end writes the end mark and the trailer. The caller flushes w.w.
 func (w *fileWriter) end() {
-	w.raw(make([]byte, frameHeadBytes)) // length 0, CRC 0
-	w.frame(w.sum.trailer())
+	w.writeBytes(make([]byte, frameHeadBytes)) // length 0, CRC 0
+	w.writeMessage(w.sum.trailer())
 }
 
 // writeMessage encodes m into buf, and writes it as a frame.
-func (w *fileWriter) frame(m proto.Message) {
+func (w *fileWriter) writeMessage(m proto.Message) {
 	if w.err != nil {
 		return
 	}
 	w.buf, w.err = deterministic.MarshalAppend(w.buf[:0], m)
 	if w.err == nil {
-		w.body()
+		w.writeFrame()
 	}
 }
 
 // writeFrame writes buf as a frame.
-func (w *fileWriter) body() {
+func (w *fileWriter) writeFrame() {
 	if w.err == nil && len(w.buf) > maxRecord {
 		w.err = fmt.Errorf("a record of %d bytes: at most %d", len(w.buf), maxRecord)
 	}
 	binary.LittleEndian.PutUint32(w.head[:], uint32(len(w.buf)))
 	binary.LittleEndian.PutUint32(w.head[4:], crc32.Checksum(w.buf, castagnoli))
-	w.raw(w.head[:])
-	w.raw(w.buf)
+	w.writeBytes(w.head[:])
+	w.writeBytes(w.buf)
 }
 
-func (w *fileWriter) raw(b []byte) {
+func (w *fileWriter) writeBytes(b []byte) {
 	if w.err != nil {
 		return
 	}
@@ -172,7 +172,7 @@ func NewFileReader(r io.Reader) (*FileReader, error) {
 		return nil, fmt.Errorf("%w: does not begin with %q: this is no state file", ErrStateFile, fileMagic)
 	}
 	f.header = &musterv1.SnapshotHeader{}
-	if err := f.message("header", f.header); err != nil {
+	if err := f.readMessage("header", f.header); err != nil {
 		return nil, err
 	}
 	if f.header.Format != fileFormat {
@@ -197,7 +197,7 @@ func (f *FileReader) Next() ([]byte, error) {
 	if f.trailer != nil {
 		return nil, io.EOF
 	}
-	body, err := f.frame()
+	body, err := f.readFrame()
 	if err != nil {
 		return nil, err
 	}
@@ -215,7 +215,7 @@ func (f *FileReader) Next() ([]byte, error) {
 // the end of the file.
 func (f *FileReader) readTrailer() error {
 	t := &musterv1.SnapshotTrailer{}
-	if err := f.message("trailer", t); err != nil {
+	if err := f.readMessage("trailer", t); err != nil {
 		return err
 	}
 	if err := f.sum.check(t); err != nil {
@@ -229,8 +229,8 @@ func (f *FileReader) readTrailer() error {
 }
 
 // readMessage decodes the next frame into m. An error calls the frame by name.
-func (f *FileReader) message(name string, m proto.Message) error {
-	body, err := f.frame()
+func (f *FileReader) readMessage(name string, m proto.Message) error {
+	body, err := f.readFrame()
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (f *FileReader) message(name string, m proto.Message) error {
 }
 
 // readFrame returns the body of the next frame, after it has verified the CRC.
-func (f *FileReader) frame() ([]byte, error) {
+func (f *FileReader) readFrame() ([]byte, error) {
 	f.offset = f.next
 	var head [frameHeadBytes]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {

@@ -37,7 +37,7 @@ const MaxHistory = 200_000
 // putPast shortens the summary of an ended job, and adds it to the history. signed has the owner's
 // Unix user and token, which the record of a private job keeps.
 func (s *State) putPast(h jobHead, v *musterv1.JobSummary, signed *musterv1.WorldRecord, deleted bool) {
-	shorten(v)
+	shortenSummary(v)
 	v.Deleted = deleted
 	encoded, err := deterministic.Marshal(v)
 	p := &pastJob{jobHead: h, encoded: encoded}
@@ -50,7 +50,7 @@ func (s *State) putPast(h jobHead, v *musterv1.JobSummary, signed *musterv1.Worl
 	s.history.add(p)
 	s.entry.digest.message(p.record())
 	if s.history.byEnd.Len() > MaxHistory {
-		s.dropPast(s.history.surplus())
+		s.dropPast(s.history.firstToDrop())
 	}
 }
 
@@ -85,7 +85,7 @@ func (s *State) fitsPast(p *pastJob) bool {
 	if !isBounded || !hasEnded || !hasDrawnNumbers {
 		return false
 	}
-	return p.private == nil || s.fitsUser(p.asWorld())
+	return p.private == nil || s.hasValidUserFields(p.asWorld())
 }
 
 // pastJob is a record of the history. Its summary stays encoded, which takes less memory and gives
@@ -179,7 +179,7 @@ type jobHead struct {
 func headOfWorld(rec *musterv1.WorldRecord) jobHead {
 	h := jobHead{name: rec.World, owner: rec.Owner, team: rec.Team, generation: rec.Generation}
 	h.kind = musterv1.JobSummary_KIND_WORLD
-	return h.with(rec.Condition, rec.Ended)
+	return h.withCondition(rec.Condition, rec.Ended)
 }
 
 // head returns the head of a living or ended job. The record of a job stays Live when its worlds
@@ -190,7 +190,7 @@ func (j *job) head() jobHead {
 	if j.isArray() {
 		h.kind = musterv1.JobSummary_KIND_ARRAY
 	}
-	h = h.with(j.rec.Condition, j.rec.Ended)
+	h = h.withCondition(j.rec.Condition, j.rec.Ended)
 	if h.status == musterv1.Status_STATUS_LIVE && j.isWhollyQueued() {
 		h.status = musterv1.Status_STATUS_PENDING
 	}
@@ -199,7 +199,7 @@ func (j *job) head() jobHead {
 
 // withCondition returns h with the status of a condition. If ended is not 0, the job has ended at
 // that number, and the condition has the time of the end.
-func (h jobHead) with(c *musterv1.Condition, ended uint64) jobHead {
+func (h jobHead) withCondition(c *musterv1.Condition, ended uint64) jobHead {
 	h.status = c.Status
 	if ended != 0 {
 		h.ended = ended
@@ -282,7 +282,7 @@ func (t *historyTable) add(p *pastJob) {
 	t.byOwner.Set(p)
 	t.byName.Set(p)
 	t.byGeneration[p.generation] = p
-	t.count(p.owner, +1)
+	t.countOwner(p.owner, +1)
 }
 
 // remove undoes add.
@@ -291,11 +291,11 @@ func (t *historyTable) remove(p *pastJob) {
 	t.byOwner.Delete(p)
 	t.byName.Delete(p)
 	delete(t.byGeneration, p.generation)
-	t.count(p.owner, -1)
+	t.countOwner(p.owner, -1)
 }
 
 // countOwner changes the number of records of an owner, and moves the owner in the ranking.
-func (t *historyTable) count(owner string, by int) {
+func (t *historyTable) countOwner(owner string, by int) {
 	t.ranking.Delete(ownerCount{owner, t.counts[owner]})
 	addCount(t.counts, owner, by)
 	if t.counts[owner] > 0 {
@@ -305,7 +305,7 @@ func (t *historyTable) count(owner string, by int) {
 
 // firstToDrop returns the oldest record of the owner that has the most. Among owners with equally
 // many, the greatest name loses a record.
-func (t *historyTable) surplus() (oldest *pastJob) {
+func (t *historyTable) firstToDrop() (oldest *pastJob) {
 	top, _ := t.ranking.Max()
 	t.byOwner.Ascend(&pastJob{jobHead: jobHead{owner: top.owner}}, func(p *pastJob) bool {
 		oldest = p

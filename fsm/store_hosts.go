@@ -147,7 +147,7 @@ func (h *host) isReservedFor(w *musterv1.WorldRecord) bool {
 
 // indexHost adds a host to the indexes, except to those of its room. Its member record must be
 // stored already.
-func (s *State) addHost(rec *musterv1.HostRecord) *host {
+func (s *State) indexHost(rec *musterv1.HostRecord) *host {
 	slot, _ := s.pool.members.members.at(rec.Number)
 	member := s.recs.at(slot)
 	h := &host{rec: rec, slot: slot, name: member.machine(), labels: member.labels()}
@@ -167,7 +167,7 @@ func (s *State) addHost(rec *musterv1.HostRecord) *host {
 }
 
 // unindexHost undoes indexHost. The room of h must be withdrawn already.
-func (s *State) dropHost(h *host) {
+func (s *State) unindexHost(h *host) {
 	delete(s.pool.hosts, h.rec.Number)
 	delete(s.pool.reserved, h.rec.Number)
 	delete(s.pool.byName, h.name)
@@ -177,7 +177,7 @@ func (s *State) dropHost(h *host) {
 	for _, r := range h.rec.Spec.GetWorlds() {
 		if w := s.worlds[r.World]; w != nil {
 			w.reserved.Delete(h.name)
-			s.wait(w)
+			s.updateWaiting(w)
 			s.touch(w)
 		}
 	}
@@ -199,7 +199,7 @@ func (s *State) updateHost(h *host, change func(rec *musterv1.HostRecord)) {
 
 // dropHostRecords drops both records of a host that has no places, and whose room is withdrawn.
 func (s *State) dropHostRecords(h *host) {
-	s.dropHost(h)
+	s.unindexHost(h)
 	s.dropMember(s.pool.members, h.slot)
 	s.entry.digest.dropped("host", h.rec)
 }
@@ -221,20 +221,20 @@ func (h *host) unused() Room {
 func (h *host) freeDevices() []string {
 	isUnavailable := func(device string) bool {
 		hasDevice := func(p *musterv1.PlaceRecord) bool { return slices.Contains(p.Devices, device) }
-		return h.survivorHas(device) || isOut(h.gpu(device)) || slices.ContainsFunc(h.places, hasDevice)
+		return h.survivorHas(device) || isGPUOut(h.gpu(device)) || slices.ContainsFunc(h.places, hasDevice)
 	}
 	return slices.DeleteFunc(slices.Clone(h.rec.Spec.GetDevices()), isUnavailable)
 }
 
 // withdrawRoom takes the room of h out of the indexes. Call it before anything that may change that
 // room, and call offerRoom afterwards.
-func (s *State) withdraw(h *host) {
-	s.account(h, -1)
-	s.pool.delist(h)
+func (s *State) withdrawRoom(h *host) {
+	s.countHostRoom(h, -1)
+	s.pool.removeFromClass(h)
 }
 
 // offerRoom computes the room that h has at present, and adds it to the indexes.
-func (s *State) offer(h *host) {
+func (s *State) offerRoom(h *host) {
 	oldFree, oldSize := h.free, h.size
 	h.free, h.size = Room{}, Room{}
 	h.allowance = s.allowanceOf(h)
@@ -243,8 +243,8 @@ func (s *State) offer(h *host) {
 		h.size = h.offered().Minus(h.roomOut())
 		h.free = h.unused().Max(Room{})
 	}
-	s.account(h, +1)
-	s.pool.enlist(h)
+	s.countHostRoom(h, +1)
+	s.pool.addToClass(h)
 	s.hostChanged(h)
 
 	// Rules of version 1 visit the waiting worlds again if there is more room. They also do if the
@@ -258,7 +258,7 @@ func (s *State) offer(h *host) {
 
 // countHostRoom adds h to pool.open and to the counts of the demands if by is +1, and removes it if
 // by is -1. Reserved hosts and closed hosts are in neither.
-func (s *State) account(h *host, by int) {
+func (s *State) countHostRoom(h *host, by int) {
 	if h.isReserved() || h.size.Slots == 0 {
 		return
 	}
@@ -268,7 +268,7 @@ func (s *State) account(h *host, by int) {
 		s.pool.open.Delete(h)
 	}
 	for _, d := range s.pool.demands {
-		d.count(h, by)
+		d.addHosts(h, by)
 	}
 }
 
@@ -310,8 +310,8 @@ func (h *host) profile() profile {
 }
 
 // addToClass moves h to the class of its present profile. The first host creates the class.
-func (p *pool) enlist(h *host) {
-	p.delist(h)
+func (p *pool) addToClass(h *host) {
+	p.removeFromClass(h)
 	profile := h.profile()
 	h.class = p.classes[profile]
 	if h.class == nil {
@@ -330,7 +330,7 @@ func (p *pool) enlist(h *host) {
 }
 
 // removeFromClass removes h from its class, if it has one. The class ends with its last host.
-func (p *pool) delist(h *host) {
+func (p *pool) removeFromClass(h *host) {
 	class := h.class
 	if class == nil {
 		return
@@ -373,19 +373,19 @@ func (s *State) putPlace(w *world, place uint32, h *host) {
 		rec.Devices = h.freeDevices()[:gpus]
 	}
 	s.beforePlacesChange(w)
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.linkPlace(w, rec, h)
-	s.offer(h)
+	s.offerRoom(h)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Place{Place: rec}})
 }
 
 // dropPlace undoes putPlace. Rules call it through vacatePlace.
 func (s *State) dropPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
 	s.beforePlacesChange(w)
-	s.withdraw(h)
+	s.withdrawRoom(h)
 	s.unlinkPlace(w, rec, h)
-	s.noteLeaver(w, rec, h)
-	s.offer(h)
+	s.noteGPUsLeftInTrouble(w, rec, h)
+	s.offerRoom(h)
 	s.entry.digest.dropped("place", rec)
 }
 
@@ -396,7 +396,7 @@ func (s *State) linkPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
 	i, _ := slices.BinarySearchFunc(h.places, rec, comparePlaces)
 	h.places = slices.Insert(h.places, i, rec)
 	h.used = h.used.Plus(room)
-	s.hold(w, room)
+	s.addTeamAllocation(w, room)
 }
 
 // unlinkPlace undoes linkPlace. It copies h.places, since a caller may be ranging over them.
@@ -407,7 +407,7 @@ func (s *State) unlinkPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
 		h.places = slices.Delete(slices.Clone(h.places), i, i+1)
 	}
 	h.used = h.used.Minus(room)
-	s.hold(w, room.Times(-1))
+	s.addTeamAllocation(w, room.Times(-1))
 }
 
 // comparePlaces orders places by the name of their world, and then by their index.
@@ -427,7 +427,7 @@ func (s *State) hasPlaceOf(h *host, w *world) bool {
 
 // updateWaiting computes the vacant places of w. It puts w among the waiting worlds if there are
 // any, and removes it otherwise. A world has no vacant places during a stop operation.
-func (s *State) wait(w *world) {
+func (s *State) updateWaiting(w *world) {
 	w.vacant = nil
 	if w.rec.Stop == 0 {
 		w.vacant = s.vacantPlaces(w)

@@ -33,12 +33,12 @@ import (
 
 // jobTable has the living and the ended jobs. All fields but byName are derived.
 type jobTable struct {
-	byName     btree.Map[string, *job]
-	byStem     map[string]*role      // by the name of its worlds without their number; see stemOf
-	dependents map[uint64]dependents // by the generation that they wait for
-	ended      []*job                // oldest end first
-	endedParts int                   // number of the blocks of outcomes that the ended jobs have
-	claimed    claim                 // the sum over the living jobs
+	byName      btree.Map[string, *job]
+	byStem      map[string]*role      // by the name of its worlds without their number; see stemOf
+	dependents  map[uint64]dependents // by the generation that they wait for
+	ended       []*job                // oldest end first
+	endedBlocks int                   // number of the blocks of outcomes that the ended jobs have
+	footprint   jobFootprint          // the sum over the living jobs
 }
 
 func newJobTable() jobTable {
@@ -62,8 +62,8 @@ type role struct {
 	index int    // in job.roles
 	size  uint32 // number of replicas or tasks
 
-	parts btree.Map[uint32, *musterv1.JobOutcomes] // the blocks of outcomes, by their first position
-	tally outcomeCounts                            // of the outcomes in those blocks
+	outcomeBlocks btree.Map[uint32, *musterv1.JobOutcomes] // the blocks of outcomes, by their first position
+	tally         outcomeCounts                            // of the outcomes in those blocks
 
 	worlds btree.Map[uint32, *world] // by position; also dismissed ones beyond size, until they end
 	queued btree.Set[uint32]         // the positions of the worlds that wait for hosts and have none
@@ -205,7 +205,7 @@ type jobPart struct {
 // partWithName returns the part whose worlds have a name. The part may lie beyond the present size
 // of its role.
 func (s *State) partWithName(name string) (_ jobPart, ok bool) {
-	stem, number, ok := cutNumber(name)
+	stem, number, ok := splitReplicaName(name)
 	r := s.jobs.byStem[stem]
 	if !ok || r == nil {
 		return jobPart{}, false
@@ -247,8 +247,8 @@ func (p jobPart) awaitsTurn() bool {
 // r.next to that position, so that the next search starts there.
 func (r *role) nextWaiting() (position uint32, ok bool) {
 	for r.next < r.size {
-		first, outcomes := r.partAt(r.next)
-		endOfBlock := min(first+partOutcomes, r.size)
+		first, outcomes := r.outcomeBlockAt(r.next)
+		endOfBlock := min(first+outcomesPerBlock, r.size)
 		for ; r.next < endOfBlock; r.next++ {
 			i := int(r.next-first) * outcomeBytes
 			if i < len(outcomes) && outcomes[i] != noOutcome {
@@ -285,7 +285,7 @@ func (s *State) updateJob(j *job, change func(rec *musterv1.JobRecord)) {
 
 // putJob stores the record of j. It updates the footprint of all jobs, and the sizes of j's roles.
 func (s *State) putJob(j *job, rec *musterv1.JobRecord) {
-	s.jobs.claimed = s.jobs.claimed.plus(claimOf(j.rec), -1).plus(claimOf(rec), +1)
+	s.jobs.footprint = s.jobs.footprint.plus(footprintOfJob(j.rec), -1).plus(footprintOfJob(rec), +1)
 	j.rec = rec
 	for _, r := range j.roles {
 		r.size = sizeOfRole(rec.Spec, r.spec())
@@ -332,7 +332,7 @@ func (s *State) emitJob(j *job, status musterv1.Status, text string) {
 }
 
 // indexWorld adds a living world to the indexes of its role, or updates them.
-func (r *role) link(position uint32, w *world) {
+func (r *role) indexWorld(position uint32, w *world) {
 	r.worlds.Set(position, w)
 	r.regrouping.Delete(w.rec.Generation)
 	if w.rec.Regrouping != 0 {
@@ -348,13 +348,13 @@ func (r *role) link(position uint32, w *world) {
 // addEnded adds j to the list of ended jobs. Its outcomes must not change while it is listed.
 func (t *jobTable) addEnded(j *job) {
 	t.ended = append(t.ended, j)
-	t.endedParts += j.parts()
+	t.endedBlocks += j.countOutcomeBlocks()
 }
 
 // removeEnded undoes addEnded.
 func (t *jobTable) removeEnded(j *job) {
 	t.ended = slices.DeleteFunc(t.ended, func(other *job) bool { return other == j })
-	t.endedParts -= j.parts()
+	t.endedBlocks -= j.countOutcomeBlocks()
 }
 
 // wasDeleted is the reason for dropJob that marks the job as deleted in the history.
@@ -370,7 +370,7 @@ func (s *State) dropJob(j *job, why string) {
 		delete(s.jobs.byStem, stemOf(j.rec.Spec, r.spec()))
 		s.releaseArchive(r.template())
 	}
-	s.releaseEnvironment(&musterv1.WorldSpec{Environment: j.rec.Spec.Environment})
+	s.dropEnvironmentReference(&musterv1.WorldSpec{Environment: j.rec.Spec.Environment})
 	s.entry.digest.dropped("job", j.rec)
 	s.emitJob(j, 0, why)
 }
@@ -379,16 +379,16 @@ func (s *State) dropJob(j *job, why string) {
 
 // jobFootprint is what living jobs may take of the tables of the state. It counts from the
 // submission of a job to its end, so the job never finds the table of worlds full.
-type claim struct{ worlds, tasks int }
+type jobFootprint struct{ worlds, tasks int }
 
 // plus returns f with a multiple of another footprint added. times is -1 to subtract it.
-func (f claim) plus(other claim, times int) claim {
-	return claim{worlds: f.worlds + times*other.worlds, tasks: f.tasks + times*other.tasks}
+func (f jobFootprint) plus(other jobFootprint, times int) jobFootprint {
+	return jobFootprint{worlds: f.worlds + times*other.worlds, tasks: f.tasks + times*other.tasks}
 }
 
 // footprintOfJob returns the footprint of a job, which is zero if the job is nil or has ended. It
 // has a world for each replica of the roles. An array is sure of only one world.
-func claimOf(rec *musterv1.JobRecord) (f claim) {
+func footprintOfJob(rec *musterv1.JobRecord) (f jobFootprint) {
 	if rec == nil || rec.Ended != 0 {
 		return f
 	}
@@ -400,10 +400,10 @@ func claimOf(rec *musterv1.JobRecord) (f claim) {
 }
 
 // footprintOfTeam returns the sum of the footprints of a team's jobs. It visits all jobs.
-func (s *State) claimOfTeam(team string) (f claim) {
+func (s *State) footprintOfTeam(team string) (f jobFootprint) {
 	for _, j := range s.jobs.byName.Values() {
 		if j.rec.Team == team {
-			f = f.plus(claimOf(j.rec), +1)
+			f = f.plus(footprintOfJob(j.rec), +1)
 		}
 	}
 	return f
@@ -413,8 +413,8 @@ func (s *State) claimOfTeam(team string) (f claim) {
 // size. A block is one JobOutcomes, and ends with its last outcome.
 
 const (
-	partOutcomes = 512 // the number of positions that one block covers
-	outcomeBytes = 2   // the kind, and then the code
+	outcomesPerBlock = 512 // the number of positions that one block covers
+	outcomeBytes     = 2   // the kind, and then the code
 )
 
 // outcome is how a replica or task has ended, as in JobOutcomes. The zero value is none.
@@ -432,9 +432,9 @@ const (
 // outcomeCounts counts outcomes. failed includes those with an exit code.
 type outcomeCounts struct{ completed, failed, stopped uint32 }
 
-func (t outcomeCounts) lost() uint32 { return t.failed + t.stopped }
+func (t outcomeCounts) failedOrStopped() uint32 { return t.failed + t.stopped }
 
-func (t outcomeCounts) all() uint32 { return t.completed + t.lost() }
+func (t outcomeCounts) all() uint32 { return t.completed + t.failedOrStopped() }
 
 // tallyOf counts the outcomes in the bytes of a block.
 func tallyOf(outcomes []byte) (t outcomeCounts) {
@@ -453,7 +453,7 @@ func tallyOf(outcomes []byte) (t outcomeCounts) {
 
 // outcomeAt returns the outcome at a position, which is zero if there is none.
 func (r *role) outcomeAt(position uint32) outcome {
-	first, outcomes := r.partAt(position)
+	first, outcomes := r.outcomeBlockAt(position)
 	if i := int(position-first) * outcomeBytes; i < len(outcomes) {
 		return outcome{kind: outcomes[i], code: outcomes[i+1]}
 	}
@@ -462,16 +462,16 @@ func (r *role) outcomeAt(position uint32) outcome {
 
 // outcomeBlockAt returns the first position and the bytes of the block that covers a position. The
 // bytes may end before that position.
-func (r *role) partAt(position uint32) (first uint32, outcomes []byte) {
-	first = position - position%partOutcomes
-	block, _ := r.parts.Get(first)
+func (r *role) outcomeBlockAt(position uint32) (first uint32, outcomes []byte) {
+	first = position - position%outcomesPerBlock
+	block, _ := r.outcomeBlocks.Get(first)
 	return first, block.GetOutcomes()
 }
 
 // countOutcomeBlocks returns the number of blocks that the roles of j have.
-func (j *job) parts() (n int) {
+func (j *job) countOutcomeBlocks() (n int) {
 	for _, r := range j.roles {
-		n += r.parts.Len()
+		n += r.outcomeBlocks.Len()
 	}
 	return n
 }
@@ -479,12 +479,12 @@ func (j *job) parts() (n int) {
 // putOutcome stores the outcome at a position. The outcome of a task is reported at once to the
 // jobs that wait for it, since resolveParts skips living arrays.
 func (s *State) putOutcome(r *role, position uint32, o outcome) {
-	first, old := r.partAt(position)
+	first, old := r.outcomeBlockAt(position)
 	i := int(position-first) * outcomeBytes
 	outcomes := make([]byte, max(len(old), i+outcomeBytes))
 	copy(outcomes, old)
 	outcomes[i], outcomes[i+1] = o.kind, o.code
-	s.putPart(r, first, outcomes)
+	s.putOutcomeBlock(r, first, outcomes)
 	if r.job.isArray() && s.jobs.dependents[r.job.rec.Generation] != nil {
 		s.resolvePart(jobPart{r, position})
 	}
@@ -492,7 +492,7 @@ func (s *State) putOutcome(r *role, position uint32, o outcome) {
 
 // clearOutcomes removes the outcomes of r that clears selects, so that their parts wait again.
 func (s *State) clearOutcomes(r *role, clears func(position uint32, kind byte) bool) {
-	for _, block := range r.parts.Values() {
+	for _, block := range r.outcomeBlocks.Values() {
 		outcomes := bytes.Clone(block.Outcomes)
 		for i := 0; i < len(outcomes); i += outcomeBytes {
 			position := block.First + uint32(i/outcomeBytes)
@@ -501,18 +501,18 @@ func (s *State) clearOutcomes(r *role, clears func(position uint32, kind byte) b
 			}
 		}
 		if !bytes.Equal(outcomes, block.Outcomes) {
-			s.putPart(r, block.First, outcomes)
+			s.putOutcomeBlock(r, block.First, outcomes)
 		}
 	}
 	r.next = 0
 }
 
 // putOutcomeBlock replaces a block, or drops it if it has no outcome. It updates the tally of r.
-func (s *State) putPart(r *role, first uint32, outcomes []byte) {
+func (s *State) putOutcomeBlock(r *role, first uint32, outcomes []byte) {
 	for len(outcomes) > 0 && outcomes[len(outcomes)-outcomeBytes] == noOutcome {
 		outcomes = outcomes[:len(outcomes)-outcomeBytes]
 	}
-	_, old := r.partAt(first)
+	_, old := r.outcomeBlockAt(first)
 	before, after := tallyOf(old), tallyOf(outcomes)
 	// A difference may wrap around, since the counts are unsigned. The sum is right all the same.
 	r.tally.completed += after.completed - before.completed
@@ -520,9 +520,9 @@ func (s *State) putPart(r *role, first uint32, outcomes []byte) {
 	r.tally.stopped += after.stopped - before.stopped
 	block := &musterv1.JobOutcomes{Job: r.job.name(), Role: uint32(r.index), First: first, Outcomes: outcomes}
 	if len(outcomes) == 0 {
-		r.parts.Delete(first)
+		r.outcomeBlocks.Delete(first)
 	} else {
-		r.parts.Set(first, block)
+		r.outcomeBlocks.Set(first, block)
 	}
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_JobOutcomes{JobOutcomes: block}})
 }

@@ -61,10 +61,10 @@ func (f *FileReader) Decode(visit func(body []byte) error) (*State, error) {
 
 // loader builds a State from records in the order of a file.
 type loader struct {
-	knows   uint32 // the newest rules that a file may follow
-	s       *State
-	key     recordKey // of the last record; zero before the first
-	members memberReader
+	maxVersion uint32 // the newest rules that a file may follow
+	s          *State
+	lastKey    recordKey // of the last record; zero before the first
+	members    memberReader
 
 	endedGenerations map[uint64]bool // of the ended worlds loaded so far
 	environmentUses  map[string]int  // by id; nil before the first environment
@@ -72,14 +72,14 @@ type loader struct {
 	// Hosts report the progress again.
 	restoring bool
 
-	checker *checker // nil until deriveIndexes has run
-	fault   error    // the first error of deriveIndexes or the checker
+	checker  *checker // nil until deriveIndexes has run
+	checkErr error    // the first error of deriveIndexes or the checker
 }
 
 func newLoader(maxVersion uint32) *loader {
 	s := New()
 	return &loader{
-		knows:            maxVersion,
+		maxVersion:       maxVersion,
 		s:                s,
 		members:          memberReader{shared: &s.shared},
 		endedGenerations: map[uint64]bool{},
@@ -88,16 +88,16 @@ func newLoader(maxVersion uint32) *loader {
 
 // add decodes and loads the next record of the file.
 func (l *loader) add(body []byte) error {
-	l.checker, l.fault = nil, nil // a check that has begun must start again
+	l.checker, l.checkErr = nil, nil // a check that has begun must start again
 
 	// Most records are members, which memberReader decodes without protobuf.
 	rec, lastReportNs := l.members.read(body)
 	if rec != nil {
 		seat := rec.seat()
-		if err := l.follow(recordKey{procKind, seat.World, uint64(seat.Role), uint64(seat.Rank)}); err != nil {
+		if err := l.advanceTo(recordKey{procKind, seat.World, uint64(seat.Role), uint64(seat.Rank)}); err != nil {
 			return err
 		}
-		return l.member(rec, lastReportNs)
+		return l.loadMember(rec, lastReportNs)
 	}
 
 	r := &musterv1.Record{}
@@ -108,7 +108,7 @@ func (l *loader) add(body []byte) error {
 	if len(r.ProtoReflect().GetUnknown()) > 0 || r.Body == nil {
 		return fmt.Errorf("%w: a record of a kind this binary does not know: use a newer one", ErrStateFile)
 	}
-	if err := l.follow(keyOf(r)); err != nil {
+	if err := l.advanceTo(keyOf(r)); err != nil {
 		return err
 	}
 	if err := checkSeatAndMode(r); err != nil {
@@ -121,10 +121,10 @@ func (l *loader) add(body []byte) error {
 
 // recordKind is the field number of a record in Record's oneof. A file has its records in the order
 // of their kinds.
-type kind int
+type recordKind int
 
 const (
-	coreKind kind = 1 + iota
+	coreKind recordKind = 1 + iota
 	nodeKind
 	worldKind
 	procKind
@@ -140,20 +140,20 @@ const (
 	auditKind
 	browserKind
 	endedRanksKind
-	teamKind    kind = 200
-	usageKind   kind = 201
-	backlogKind kind = 240
-	archiveKind kind = 265
+	teamKind    recordKind = 200
+	usageKind   recordKind = 201
+	backlogKind recordKind = 240
+	archiveKind recordKind = 265
 
-	environmentKind kind = 285
-	jobKind         kind = 290
-	jobOutcomesKind kind = 291
-	pastJobKind     kind = 360
+	environmentKind recordKind = 285
+	jobKind         recordKind = 290
+	jobOutcomesKind recordKind = 291
+	pastJobKind     recordKind = 360
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
 type recordKey struct {
-	kind          kind
+	kind          recordKind
 	name          string
 	first, second uint64
 }
@@ -169,7 +169,7 @@ func (k recordKey) compare(other recordKey) int {
 
 // keyOf returns the key of a record, as Record in snapshot.proto defines it.
 func keyOf(r *musterv1.Record) recordKey {
-	ofSeat := func(k kind, p *musterv1.ProcRef) recordKey {
+	ofSeat := func(k recordKind, p *musterv1.ProcRef) recordKey {
 		return recordKey{k, p.GetWorld(), uint64(p.GetRole()), uint64(p.GetRank())}
 	}
 	switch b := r.Body.(type) {
@@ -227,15 +227,15 @@ func keyOf(r *musterv1.Record) recordKey {
 }
 
 // advanceTo notes the key of the next record. It returns an error if that record is out of order.
-func (l *loader) follow(key recordKey) error {
-	if l.key.compare(key) >= 0 {
+func (l *loader) advanceTo(key recordKey) error {
+	if l.lastKey.compare(key) >= 0 {
 		return fmt.Errorf("%w: records are out of order", ErrStateFile)
 	}
-	isFirst, isCore := l.key.kind == 0, key.kind == coreKind
+	isFirst, isCore := l.lastKey.kind == 0, key.kind == coreKind
 	if isFirst != isCore {
 		return fmt.Errorf("%w: exactly one core record must come first", ErrStateFile)
 	}
-	l.key = key
+	l.lastKey = key
 	return nil
 }
 
@@ -244,9 +244,9 @@ func (l *loader) follow(key recordKey) error {
 // checkSeatAndMode refuses a record about a member if its seat, incarnation or mode is impossible.
 // Later checks could not find that, because converting the record loses an invalid role or mode.
 func checkSeatAndMode(r *musterv1.Record) error {
-	if p, ok := seatOf(r); ok {
+	if p, ok := procRefOf(r); ok {
 		seat := id.Seat{World: p.GetWorld(), Role: p.GetRole(), Rank: p.GetRank()} // id.SeatOf would repair the role
-		if !isSeat(seat, p.GetIncarnation()) {
+		if !isValidSeat(seat, p.GetIncarnation()) {
 			return fmt.Errorf("%w: a record of a member without world, role, rank or incarnation", ErrStateFile)
 		}
 	}
@@ -259,7 +259,7 @@ func checkSeatAndMode(r *musterv1.Record) error {
 
 // procRefOf returns the reference to the member that a record is about. The reference is nil if the
 // record lacks it. ok is false for the kinds of records that are about no member.
-func seatOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
+func procRefOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
 	switch b := r.Body.(type) {
 	case *musterv1.Record_Proc:
 		return b.Proc.Proc, true
@@ -273,7 +273,7 @@ func seatOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
 
 // isValidSeat reports whether a member can have this seat and incarnation. A worker has a world,
 // and a host has none.
-func isSeat(seat id.Seat, incarnation uint64) bool {
+func isValidSeat(seat id.Seat, incarnation uint64) bool {
 	role := musterv1.Role_ROLE_WORKER
 	if seat.World == "" {
 		role = musterv1.Role_ROLE_HOST
@@ -292,15 +292,15 @@ func (l *loader) load(r *musterv1.Record) error {
 	case *musterv1.Record_World:
 		return l.loadWorld(b.World)
 	case *musterv1.Record_Proc:
-		return l.member(s.shared.recordOf(b.Proc), b.Proc.LastReportNs)
+		return l.loadMember(s.shared.recordOf(b.Proc), b.Proc.LastReportNs)
 	case *musterv1.Record_Detached:
-		s.keepDetached(s.shared.recordOf(b.Detached))
+		s.storeDetached(s.shared.recordOf(b.Detached))
 	case *musterv1.Record_Stop:
 		op := newStop()
 		op.rec = b.Stop
 		s.stops[b.Stop.Operation] = op
 	case *musterv1.Record_StopTarget:
-		return l.stopTarget(b.StopTarget)
+		return l.loadStopTarget(b.StopTarget)
 	case *musterv1.Record_Ended:
 		return l.loadEnded(b.Ended)
 	case *musterv1.Record_Request:
@@ -309,9 +309,9 @@ func (l *loader) load(r *musterv1.Record) error {
 		hasWorld := s.byGeneration[b.Event.Generation] != nil || l.endedGenerations[b.Event.Generation]
 		s.events.add(b.Event, s.core.Settings, hasWorld)
 	case *musterv1.Record_Host:
-		return l.host(b.Host)
+		return l.loadHost(b.Host)
 	case *musterv1.Record_Place:
-		return l.place(b.Place)
+		return l.loadPlace(b.Place)
 	case *musterv1.Record_Access:
 		return l.loadIdentity(b.Access)
 	case *musterv1.Record_Audit:
@@ -343,9 +343,9 @@ func (l *loader) load(r *musterv1.Record) error {
 // loadCore loads the core record. Only in a file does that record contain the digest.
 func (l *loader) loadCore(core *musterv1.CoreRecord) error {
 	s := l.s
-	if core.MachineVersion > l.knows {
+	if core.MachineVersion > l.maxVersion {
 		return fmt.Errorf("%w: follows rules of version %d, this binary knows %d: use a newer one",
-			ErrStateFile, core.MachineVersion, l.knows)
+			ErrStateFile, core.MachineVersion, l.maxVersion)
 	}
 	if core.Settings == nil || len(core.Digest) != len(s.digest) {
 		return fmt.Errorf("%w: core record without settings or digest", ErrStateFile)
@@ -381,8 +381,8 @@ func (l *loader) loadWorld(rec *musterv1.WorldRecord) error {
 }
 
 // loadMember loads a member of a world, or the member record of a host.
-func (l *loader) member(rec *record, lastReportNs int64) error {
-	w := l.s.home(rec.seat())
+func (l *loader) loadMember(rec *record, lastReportNs int64) error {
+	w := l.s.worldOrPool(rec.seat())
 	if w == nil || rec.timeouts == nil {
 		return fmt.Errorf("%w: a proc without timeouts, or of a world that is not in the file", ErrStateFile)
 	}
@@ -409,7 +409,7 @@ func sameTimeouts(a, b *musterv1.Timeouts) bool {
 
 // loadStopTarget adds a target to its operation, and indexes its pending order. All worlds and
 // members precede the target in the file.
-func (l *loader) stopTarget(t *musterv1.StopTarget) error {
+func (l *loader) loadStopTarget(t *musterv1.StopTarget) error {
 	s := l.s
 	op := s.stops[t.Operation]
 	if op == nil {
@@ -423,7 +423,7 @@ func (l *loader) stopTarget(t *musterv1.StopTarget) error {
 		if _, rec := s.lookup(seat); rec != nil {
 			w = s.worlds[seat.World]
 		}
-		op.count(w, +1)
+		op.countOpen(w, +1)
 	}
 	if isStopPending(t) {
 		s.loadPending(pendingStop(t.Operation, t))
@@ -441,7 +441,7 @@ func (l *loader) loadEnded(rec *musterv1.WorldRecord) error {
 }
 
 // loadHost loads the record of a host, whose member record precedes it.
-func (l *loader) host(rec *musterv1.HostRecord) error {
+func (l *loader) loadHost(rec *musterv1.HostRecord) error {
 	s := l.s
 	_, member := s.lookup(id.Host(rec.Number))
 	ok := member != nil &&
@@ -451,13 +451,13 @@ func (l *loader) host(rec *musterv1.HostRecord) error {
 	if !ok {
 		return fmt.Errorf("%w: a host that is no member, or two hosts with one name or key", ErrStateFile)
 	}
-	s.addHost(rec)
+	s.indexHost(rec)
 	return nil
 }
 
 // loadPlace loads a place of a world. It also indexes the pending spawn orders of the place's
 // ranks, since their addressee is the place's host.
-func (l *loader) place(rec *musterv1.PlaceRecord) error {
+func (l *loader) loadPlace(rec *musterv1.PlaceRecord) error {
 	s := l.s
 	w, h := s.worlds[rec.World], s.hostAt(rec.Host)
 	ok := w != nil &&
@@ -494,7 +494,7 @@ func (l *loader) loadIdentity(rec *musterv1.AccessRecord) error {
 
 func (l *loader) loadAuditEvent(e *musterv1.Event) error {
 	s := l.s
-	if len(s.audit) == maxAudit || !s.areDrawn(e.Number) || !fits(e, MaxName+maxText) {
+	if len(s.audit) == maxAuditEvents || !s.areDrawn(e.Number) || !fits(e, MaxName+maxText) {
 		return fmt.Errorf("%w: an audit event: %w", ErrStateFile, errBounds)
 	}
 	s.audit = append(s.audit, e)
@@ -529,7 +529,7 @@ func (s *State) loadJob(rec *musterv1.JobRecord) error {
 		}
 	}
 	if e, known := s.environments.Get(string(rec.Spec.Environment.GetId())); known {
-		s.putEnvironment(environment{e.rec, e.uses + 1}, false)
+		s.putEnvironment(environment{e.rec, e.references + 1}, false)
 	}
 	s.addJob(rec)
 	return nil
@@ -542,7 +542,7 @@ func (s *State) loadJobOutcomes(block *musterv1.JobOutcomes) error {
 	if !hasRole || !isValidOutcomeBlock(block, j.roles[block.Role].size) {
 		return fmt.Errorf("%w: the outcomes of job %.80q: %w", ErrStateFile, block.Job, errBounds)
 	}
-	s.putPart(j.roles[block.Role], block.First, block.Outcomes)
+	s.putOutcomeBlock(j.roles[block.Role], block.First, block.Outcomes)
 	return nil
 }
 
@@ -556,10 +556,10 @@ func isValidOutcomeBlock(block *musterv1.JobOutcomes, roleSize uint32) bool {
 			return false
 		}
 	}
-	return n > 0 && n <= partOutcomes &&
+	return n > 0 && n <= outcomesPerBlock &&
 		len(block.Outcomes) == n*outcomeBytes &&
 		kindAt(n-1) != noOutcome &&
-		block.First%partOutcomes == 0 &&
+		block.First%outcomesPerBlock == 0 &&
 		uint64(block.First)+uint64(n) <= uint64(roleSize) &&
 		len(block.ProtoReflect().GetUnknown()) == 0
 }
@@ -568,29 +568,29 @@ func isValidOutcomeBlock(block *musterv1.JobOutcomes, roleSize uint32) bool {
 
 // finish does all that remains after the last record, and returns the state if it is valid.
 func (l *loader) finish() (*State, error) {
-	if l.key.kind == 0 {
+	if l.lastKey.kind == 0 {
 		return nil, fmt.Errorf("%w: holds no record", ErrStateFile)
 	}
 	if l.checker == nil {
 		l.deriveIndexes()
 	}
-	if l.fault == nil {
-		l.fault = l.checker.finish()
+	if l.checkErr == nil {
+		l.checkErr = l.checker.finish()
 	}
-	if l.fault != nil {
-		return nil, fmt.Errorf("%w: %w", ErrStateFile, l.fault)
+	if l.checkErr != nil {
+		return nil, fmt.Errorf("%w: %w", ErrStateFile, l.checkErr)
 	}
 	return l.s, nil
 }
 
 // checkNext does a small part of the work of finish in advance. Call it when all records are
 // loaded. Only finish returns an error that checkNext has found.
-func (l *loader) check() {
+func (l *loader) checkNext() {
 	switch {
 	case l.checker == nil:
 		l.deriveIndexes()
-	case l.fault == nil:
-		_, l.fault = l.checker.step()
+	case l.checkErr == nil:
+		_, l.checkErr = l.checker.step()
 	}
 }
 
@@ -599,27 +599,27 @@ func (l *loader) deriveIndexes() {
 	s := l.s
 	slices.SortFunc(s.ended, func(a, b *musterv1.WorldRecord) int { return cmp.Compare(a.Ended, b.Ended) })
 	s.sortPending()
-	l.openPool()
-	s.linkJobs()
+	l.derivePool()
+	s.deriveJobIndexes()
 	s.entry.effects = Effects{} // no entry has caused them
 	l.checker = newChecker(s)
 }
 
 // derivePool computes the room of the hosts, and which worlds wait for hosts.
-func (l *loader) openPool() {
+func (l *loader) derivePool() {
 	s := l.s
 	for number := range s.pool.members.members.from(0) {
 		if h := s.hostAt(number); h != nil {
-			s.offer(h)
+			s.offerRoom(h)
 		}
 	}
 	for name, w := range s.worldsFrom("") {
 		// The shape cannot wait for the checker: the list of vacant places might not fit in memory.
 		if err := ValidateShape(w.rec.Spec.GetShape()); err != nil {
-			l.fault = fmt.Errorf("world %s: %w", name, err)
+			l.checkErr = fmt.Errorf("world %s: %w", name, err)
 			return
 		}
-		s.wait(w)
+		s.updateWaiting(w)
 		if len(w.vacant) > 0 {
 			s.countDemandFor(w)
 		}
@@ -630,7 +630,7 @@ func (l *loader) openPool() {
 
 // deriveJobIndexes lists the ended jobs, the dependencies of the others, and the worlds of each
 // role.
-func (s *State) linkJobs() {
+func (s *State) deriveJobIndexes() {
 	for _, j := range s.jobs.byName.Values() {
 		if j.hasEnded() {
 			s.jobs.addEnded(j)
@@ -641,7 +641,7 @@ func (s *State) linkJobs() {
 	slices.SortStableFunc(s.jobs.ended, func(a, b *job) int { return cmp.Compare(a.rec.Ended, b.rec.Ended) })
 	for _, w := range s.worldsFrom("") {
 		if r, position := s.roleOf(w.rec); r != nil {
-			r.link(position, w)
+			r.indexWorld(position, w)
 		}
 	}
 }
@@ -650,7 +650,7 @@ func (s *State) linkJobs() {
 
 // stagedRestore is a restore in progress. It is part of the state but of no snapshot, so no
 // snapshot is taken until it ends.
-type staged struct {
+type stagedRestore struct {
 	begin  *musterv1.RestoreBegin
 	seq    uint64 // of the last chunk
 	lastNs int64  // clock at the last chunk, or at the beginning
@@ -660,7 +660,7 @@ type staged struct {
 // putStagedRestore stages a restore, in place of any other. Its file may follow rules up to
 // maxVersion.
 func (s *State) putStagedRestore(b *musterv1.RestoreBegin, maxVersion uint32) {
-	s.staged = &staged{begin: b, lastNs: s.core.ClockNs, file: newChunkReader(maxVersion)}
+	s.staged = &stagedRestore{begin: b, lastNs: s.core.ClockNs, file: newChunkReader(maxVersion)}
 	s.entry.digest.message(b)
 }
 
@@ -710,7 +710,7 @@ func (c *chunkReader) add(packed []byte) error {
 		return fmt.Errorf("%w: a chunk cannot be unpacked: send the file again", ErrStateFile)
 	}
 	if len(records) == 0 {
-		c.loader.check()
+		c.loader.checkNext()
 	}
 	for _, body := range records {
 		if err := c.loader.add(body); err != nil {

@@ -42,35 +42,35 @@ import (
 // 80 bytes of this struct are a size class of Go's allocator. State files and the digest use
 // protobuf's encoding, see appendMember.
 type record struct {
-	worldName   *string // interned; nil for a host
-	incarnation uint64
-	timeouts    *musterv1.Timeouts // shared with the world
-	extra       *extras            // nil if all extras are zero
-	machineName *string            // interned; nil if the name is empty
-	texts       string             // the key, the address and the nonce, in one allocation
-	order       uint64             // the spawn order of a hosted rank; 0 while it is not due
-	rank        uint32             // for a host, its number
-	health      musterv1.Health
-	keyLength   uint16 // the key is the start of texts
-	nonceLength uint16 // the nonce is the end of texts
-	joinMode    uint8  // the musterv1.Mode
-	greeted     bool   // a session has sent a hello for the member
-	claimed     bool   // the program of a hosted rank has joined as that rank
-	run         uint8  // the musterv1.Assignment_State of a hosted rank; 0 for other members
+	worldName     *string // interned; nil for a host
+	incarnation   uint64
+	timeouts      *musterv1.Timeouts // shared with the world
+	extra         *extras            // nil if all extras are zero
+	machineName   *string            // interned; nil if the name is empty
+	texts         string             // the key, the address and the nonce, in one allocation
+	order         uint64             // the spawn order of a hosted rank; 0 while it is not due
+	rank          uint32             // for a host, its number
+	health        musterv1.Health
+	keyLength     uint16 // the key is the start of texts
+	nonceLength   uint16 // the nonce is the end of texts
+	joinMode      uint8  // the musterv1.Mode
+	greeted       bool   // a session has sent a hello for the member
+	programJoined bool   // the program of a hosted rank has joined as that rank
+	runState      uint8  // the musterv1.Assignment_State of a hosted rank; 0 for other members
 }
 
 // extras are the fields of a record that few members use.
 type extras struct {
-	labels           []*musterv1.Label
-	cause            string                  // why the member has its health
-	team             string                  // of a Detached member
-	failedActors     []*musterv1.FailedActor // in the order of compareActors
-	failedActorCount uint32                  // maxFailedActors+1 if more have failed than are listed
-	sinceMs          int64                   // the wall time since which the member is not Alive
-	highestOrder     uint64                  // the highest order that the member has accepted
-	claimNumber      uint64                  // see setProgramJoined
-	exit             *musterv1.Exit          // of a hosted rank
-	progress         *musterv1.Progress      // of a hosted rank
+	labels            []*musterv1.Label
+	cause             string                  // why the member has its health
+	team              string                  // of a Detached member
+	failedActors      []*musterv1.FailedActor // in the order of compareActors
+	failedActorCount  uint32                  // maxFailedActors+1 if more have failed than are listed
+	sinceMs           int64                   // the wall time since which the member is not Alive
+	highestOrder      uint64                  // the highest order that the member has accepted
+	joinOrLeaveNumber uint64                  // see setProgramJoined
+	exit              *musterv1.Exit          // of a hosted rank
+	progress          *musterv1.Progress      // of a hosted rank
 }
 
 // newRecord returns a record with a new incarnation. It has no health yet.
@@ -87,7 +87,7 @@ func (s *State) newRecord(m id.Seat, mode musterv1.Mode, timeouts *musterv1.Time
 // recordOf converts a message, which must have a seat and an incarnation. It omits the time of the
 // last report, which is not part of a record.
 func (i *interner) recordOf(p *musterv1.ProcRecord) *record {
-	i.labels(p.Labels)
+	i.internLabels(p.Labels)
 	r := &record{
 		worldName:   i.pointer(p.Proc.World),
 		rank:        p.Proc.Rank,
@@ -142,9 +142,9 @@ func (r *record) role() musterv1.Role {
 
 func (r *record) mode() musterv1.Mode { return musterv1.Mode(r.joinMode) }
 
-func (r *record) world() string { return pointedAt(r.worldName) }
+func (r *record) world() string { return internedString(r.worldName) }
 
-func (r *record) machine() string { return pointedAt(r.machineName) }
+func (r *record) machine() string { return internedString(r.machineName) }
 
 func (r *record) key() string { return r.texts[:r.keyLength] }
 
@@ -196,7 +196,7 @@ func isSupervised(rec *record) bool {
 
 // speaksForItself reports whether a member has joined. That holds for all members but the hosted
 // ranks whose programs have not joined. Their hosts speak for them.
-func speaksForItself(rec *record) bool { return !rec.isHosted() || rec.claimed }
+func speaksForItself(rec *record) bool { return !rec.isHosted() || rec.programJoined }
 
 // hasLease reports whether a member must report to stay Alive.
 func hasLease(rec *record) bool { return isSupervised(rec) && speaksForItself(rec) }
@@ -220,17 +220,17 @@ func (r *record) setHealth(health musterv1.Health, cause string) {
 
 // isHosted reports whether r is a rank whose program a host runs, ran or will run. It returns false
 // if r is nil.
-func (r *record) isHosted() bool { return r != nil && r.run != 0 }
+func (r *record) isHosted() bool { return r != nil && r.runState != 0 }
 
 // assigned returns the state of the run; 0 if r is nil or not hosted.
 func (r *record) assigned() musterv1.Assignment_State {
 	if r == nil {
 		return 0
 	}
-	return musterv1.Assignment_State(r.run)
+	return musterv1.Assignment_State(r.runState)
 }
 
-func (r *record) setAssigned(state musterv1.Assignment_State) { r.run = uint8(state) }
+func (r *record) setAssigned(state musterv1.Assignment_State) { r.runState = uint8(state) }
 
 // isRunning reports whether a host has accepted the order to run r, and the run has not ended. It
 // returns false if r is nil.
@@ -248,10 +248,10 @@ func (r *record) spawnedBy() uint64 {
 
 // setProgramJoined notes that the program begins or ceases to speak for its rank, at a number of
 // the state. Joins that were issued before that number are stale.
-func (r *record) setClaimed(joined bool, number uint64) {
-	r.claimed = joined
+func (r *record) setProgramJoined(joined bool, number uint64) {
+	r.programJoined = joined
 	x := r.extras()
-	x.claimNumber = number
+	x.joinOrLeaveNumber = number
 	r.setExtras(x)
 }
 
@@ -272,8 +272,8 @@ func (r *record) assignment() *musterv1.Assignment {
 	return &musterv1.Assignment{
 		State:       r.assigned(),
 		Order:       r.order,
-		Claimed:     r.claimed,
-		ClaimNumber: x.claimNumber,
+		Claimed:     r.programJoined,
+		ClaimNumber: x.joinOrLeaveNumber,
 		Exit:        x.exit,
 	}
 }
@@ -281,10 +281,10 @@ func (r *record) assignment() *musterv1.Assignment {
 // setAssignment sets the run from a message, which is nil for a member that is not hosted.
 func (r *record) setAssignment(a *musterv1.Assignment) {
 	r.order = a.GetOrder()
-	r.claimed = a.GetClaimed()
+	r.programJoined = a.GetClaimed()
 	r.setAssigned(a.GetState())
 	x := r.extras()
-	x.claimNumber = a.GetClaimNumber()
+	x.joinOrLeaveNumber = a.GetClaimNumber()
 	x.exit = a.GetExit()
 	r.setExtras(x)
 }
@@ -317,7 +317,7 @@ func (x *extras) empty() bool {
 		x.failedActorCount == 0 &&
 		x.sinceMs == 0 &&
 		x.highestOrder == 0 &&
-		x.claimNumber == 0 &&
+		x.joinOrLeaveNumber == 0 &&
 		x.exit == nil &&
 		x.progress == nil
 }
@@ -376,7 +376,7 @@ type Slot uint32
 
 // worldOrPool returns the world of a seat, which for a host is the pool. It returns nil if there is
 // no such world.
-func (s *State) home(m id.Seat) *world {
+func (s *State) worldOrPool(m id.Seat) *world {
 	switch {
 	case m.Role != musterv1.Role_ROLE_HOST:
 		return s.worlds[m.World]
@@ -390,7 +390,7 @@ func (s *State) home(m id.Seat) *world {
 // lookup returns the worker or the host in a seat. The record is nil if the seat is vacant, or if
 // its holder is Detached.
 func (s *State) lookup(m id.Seat) (Slot, *record) {
-	w := s.home(m)
+	w := s.worldOrPool(m)
 	if w == nil {
 		return 0, nil
 	}
@@ -417,8 +417,8 @@ func (s *State) putMember(w *world, rec *record, lastReport int64) Slot {
 	}
 	slot, before := s.storeMember(w, rec, lastReport)
 	s.touch(w)
-	if hasMoved(before, rec) {
-		s.moved(rec)
+	if changesAddress(before, rec) {
+		s.announceAddress(rec)
 	}
 	s.entry.digest.member(rec)
 	return slot
@@ -437,7 +437,7 @@ func (s *State) storeMember(w *world, rec *record, lastReport int64) (slot Slot,
 	switch {
 	case present:
 		before = s.recs.at(slot)
-		s.count(w, before, -1)
+		s.countMember(w, before, -1)
 	case len(s.free) > 0:
 		slot = s.free[len(s.free)-1]
 		s.free = s.free[:len(s.free)-1]
@@ -450,7 +450,7 @@ func (s *State) storeMember(w *world, rec *record, lastReport int64) (slot Slot,
 	s.recs.set(slot, rec)
 	s.lastReport.set(slot, lastReport)
 	s.alive[slot] = aliveIncarnation(rec)
-	s.count(w, rec, +1)
+	s.countMember(w, rec, +1)
 	return slot, before
 }
 
@@ -460,7 +460,7 @@ func (s *State) dropMember(w *world, slot Slot) {
 	rec := s.recs.at(slot)
 	m := rec.seat()
 	s.touch(w)
-	s.count(w, rec, -1)
+	s.countMember(w, rec, -1)
 	w.members.drop(m.Rank)
 	s.recs.set(slot, nil)
 	s.lastReport.set(slot, 0)
@@ -468,13 +468,13 @@ func (s *State) dropMember(w *world, slot Slot) {
 	s.free = append(s.free, slot)
 	s.setPending(m, nil)
 	s.cancelSpawn(w, rec)
-	s.moved(rec)
+	s.announceAddress(rec)
 	s.entry.digest.dropped("proc", rec.ref())
 }
 
 // countMember adds a member to the counts of its world if by is +1, and removes it if by is -1. The
 // counts let a world be settled without a visit of its members.
-func (s *State) count(w *world, rec *record, by int) {
+func (s *State) countMember(w *world, rec *record, by int) {
 	countIf := func(counter *uint32, applies bool) {
 		if applies {
 			*counter = uint32(int(*counter) + by)
@@ -484,7 +484,7 @@ func (s *State) count(w *world, rec *record, by int) {
 	isLostRun := rec.isHosted() && isLost(rec)
 	countIf(&w.failed, rec.role() == musterv1.Role_ROLE_WORKER && rec.health == musterv1.Health_HEALTH_FAILED)
 	countIf(&w.lost, isLostRun)
-	countIf(&w.hostless, isLostRun && !rec.claimed)
+	countIf(&w.hostless, isLostRun && !rec.programJoined)
 	if rec.isAlive() {
 		countIf(&w.alive.all, true)
 		countIf(&w.alive.started, rec.assigned() == musterv1.Assignment_STATE_STARTED)
@@ -508,17 +508,17 @@ func (s *State) count(w *world, rec *record, by int) {
 
 // putDetached stores the record of a Detached member.
 func (s *State) putDetached(rec *record) {
-	if hasMoved(s.detached[rec.seat()], rec) {
-		s.moved(rec)
+	if changesAddress(s.detached[rec.seat()], rec) {
+		s.announceAddress(rec)
 	}
-	s.keepDetached(rec)
+	s.storeDetached(rec)
 	s.entry.digest.detached(rec)
 }
 
 // storeDetached updates the tables, which is the part of putDetached that loading needs, too.
-func (s *State) keepDetached(rec *record) {
+func (s *State) storeDetached(rec *record) {
 	s.detached[rec.seat()] = rec
-	s.inOrder.Set(rec.seat())
+	s.detachedInOrder.Set(rec.seat())
 }
 
 // dropDetached removes the Detached member in a seat, and its pending orders. It notes the number
@@ -526,10 +526,10 @@ func (s *State) keepDetached(rec *record) {
 func (s *State) dropDetached(m id.Seat) {
 	rec := s.detached[m]
 	delete(s.detached, m)
-	s.inOrder.Delete(m)
+	s.detachedInOrder.Delete(m)
 	s.setPending(m, nil)
 	s.core.LastDetachedRemoval = s.core.Number
-	s.moved(rec)
+	s.announceAddress(rec)
 	s.entry.digest.dropped("detached", rec.ref())
 }
 
@@ -537,13 +537,13 @@ func (s *State) dropDetached(m id.Seat) {
 
 // changesAddress reports whether a record gives its seat another address or incarnation. The
 // earlier record is nil if the seat was vacant.
-func hasMoved(before, after *record) bool {
+func changesAddress(before, after *record) bool {
 	return before == nil || before.incarnation != after.incarnation || before.address() != after.address()
 }
 
 // announceAddress reports to the leader that the address or the incarnation in the seat of rec has
 // changed. It ignores hosts.
-func (s *State) moved(rec *record) {
+func (s *State) announceAddress(rec *record) {
 	if rec.role() != musterv1.Role_ROLE_HOST {
 		s.entry.effects.Moved = append(s.entry.effects.Moved, rec.ref())
 	}
@@ -551,7 +551,7 @@ func (s *State) moved(rec *record) {
 
 // announceWorldAddresses is announceAddress for all workers of a world that gets its spec or ends.
 // It does nothing unless that spec has an address.
-func (s *State) movedWorld(rec *musterv1.WorldRecord) {
+func (s *State) announceWorldAddresses(rec *musterv1.WorldRecord) {
 	if rec.Spec.GetAddress() != "" {
 		s.entry.effects.MovedWorlds = append(s.entry.effects.MovedWorlds, rec.World)
 	}

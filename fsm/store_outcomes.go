@@ -41,7 +41,7 @@ const (
 	// is enough for a million ranks.
 	maxOutcomeBytes = 32 << 20
 	// maxDetailedFailures is how many failed ranks of a world keep their own cause and last lines.
-	maxDetailed = 100
+	maxDetailedFailures = 100
 	// maxBriefFailure limits Exit.failure of the other ranks, in bytes.
 	maxBriefFailure = 128
 )
@@ -89,11 +89,11 @@ func (t *outcomeTable) from(generation uint64, rank uint32) []*musterv1.EndedRan
 // keepOutcomes stores the outcomes of the ranks of w, which is ending. The first case that applies
 // decides the fate of a rank.
 func (s *State) keepOutcomes(w *world) {
-	p := newPacker(w.rec.Generation)
+	p := newPartPacker(w.rec.Generation)
 	cause := w.rec.FirstCause
 	detailed := 0
 	for _, slot := range w.members.from(0) {
-		if p.full() {
+		if p.isFull() {
 			s.putOutcomePart(p.finish())
 			if s.outcomes.worlds[w.rec.Generation].bytes >= maxOutcomeBytes/2 {
 				return
@@ -116,7 +116,7 @@ func (s *State) keepOutcomes(w *world) {
 			f.health = musterv1.Health_HEALTH_STOPPED
 			f.cause = "its end was not reported"
 			sinceMs = s.entry.wallMs
-		case rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailed:
+		case rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailedFailures:
 			detailed++ // The fate keeps its texts.
 		default:
 			f = f.brief()
@@ -141,8 +141,8 @@ func (s *State) correctOutcome(w *musterv1.WorldRecord, rank uint32, exit *muste
 		return
 	}
 	old := s.outcomes.from(w.Generation, rank)[0]
-	p := newPacker(w.Generation)
-	for rec := range unpack(w, old, 0) {
+	p := newPartPacker(w.Generation)
+	for rec := range unpackPart(w, old, 0) {
 		f := fateOf(rec)
 		if rec.rank == rank {
 			rec.setExit(exit) // The packer takes the usage from the record.
@@ -205,7 +205,7 @@ func (s *State) dropSurplusOutcomes() {
 func (s *State) outcomesFrom(w *musterv1.WorldRecord, from uint32) iter.Seq[*record] {
 	return func(yield func(*record) bool) {
 		for _, part := range s.outcomes.from(w.Generation, from) {
-			for rec := range unpack(w, part, from) {
+			for rec := range unpackPart(w, part, from) {
 				if !yield(rec) {
 					return
 				}
@@ -270,7 +270,7 @@ func (f fate) brief() fate {
 type rankNumbers [3]int64
 
 // partPacker builds the parts of one world, one after the other.
-type packer struct {
+type partPacker struct {
 	part  *musterv1.EndedRanks // the part in progress, which finish completes
 	ranks []uint32
 	fates []fate
@@ -282,15 +282,15 @@ type packer struct {
 }
 
 // newPartPacker returns a packer for the first part of a world.
-func newPacker(generation uint64) *packer {
-	return &packer{part: &musterv1.EndedRanks{Generation: generation}}
+func newPartPacker(generation uint64) *partPacker {
+	return &partPacker{part: &musterv1.EndedRanks{Generation: generation}}
 }
 
 // isFull reports whether the part in progress takes no more ranks.
-func (p *packer) full() bool { return len(p.ranks) == maxPartRanks || p.texts >= maxPartTexts }
+func (p *partPacker) isFull() bool { return len(p.ranks) == maxPartRanks || p.texts >= maxPartTexts }
 
 // add adds a rank to the part in progress. The rank must be greater than the earlier ones.
-func (p *packer) add(rec *record, f fate, sinceMs int64) {
+func (p *partPacker) add(rec *record, f fate, sinceMs int64) {
 	p.ranks = append(p.ranks, rec.rank)
 	isNewFate := addIndexed(&p.fates, &p.part.FateIndexes, f)
 	if isNewFate {
@@ -332,7 +332,7 @@ func addIndexed[T comparable](table *[]T, indexes *[]byte, v T) bool {
 }
 
 // finish returns the part in progress, and begins the next one.
-func (p *packer) finish() *musterv1.EndedRanks {
+func (p *partPacker) finish() *musterv1.EndedRanks {
 	part := p.part
 	part.Ranks = id.AppendRuns(nil, p.ranks)
 	if !p.hasUsage {
@@ -346,12 +346,12 @@ func (p *packer) finish() *musterv1.EndedRanks {
 		part.Fates = append(part.Fates,
 			&musterv1.EndedRanks_Fate{Health: f.health, State: f.state, Cause: f.cause, Exit: exit})
 	}
-	*p = packer{part: &musterv1.EndedRanks{Generation: part.Generation}, ranks: p.ranks[:0], fates: p.fates[:0]}
+	*p = partPacker{part: &musterv1.EndedRanks{Generation: part.Generation}, ranks: p.ranks[:0], fates: p.fates[:0]}
 	return part
 }
 
 // unpackPart yields the outcomes in a part of w as new records of members, beginning at a rank.
-func unpack(w *musterv1.WorldRecord, part *musterv1.EndedRanks, from uint32) iter.Seq[*record] {
+func unpackPart(w *musterv1.WorldRecord, part *musterv1.EndedRanks, from uint32) iter.Seq[*record] {
 	return func(yield func(*record) bool) {
 		var numbers rankNumbers
 		var usage usageNumbers
@@ -376,7 +376,7 @@ func unpack(w *musterv1.WorldRecord, part *musterv1.EndedRanks, from uint32) ite
 				rank:        rank,
 				machineName: &part.Machines[part.MachineIndexes[i]],
 				health:      f.Health,
-				run:         uint8(f.State),
+				runState:    uint8(f.State),
 				incarnation: uint64(numbers[0]),
 				order:       uint64(numbers[1]),
 				extra:       &extras{cause: f.Cause, exit: exit, sinceMs: numbers[2]},
@@ -416,7 +416,7 @@ func (l *loader) endedRanks(part *musterv1.EndedRanks) error {
 			previousEnd = to
 		}
 	}
-	if !l.endedGenerations[part.Generation] || !isPart(part) || firstRank(part) < previousEnd {
+	if !l.endedGenerations[part.Generation] || !isValidPart(part) || firstRank(part) < previousEnd {
 		return fmt.Errorf("%w: outcomes of ranks that are malformed, or of a world that has not ended", ErrStateFile)
 	}
 	l.s.outcomes.add(part)
@@ -424,7 +424,7 @@ func (l *loader) endedRanks(part *musterv1.EndedRanks) error {
 }
 
 // isValidPart reports whether a part from a file is well formed and within its bounds.
-func isPart(part *musterv1.EndedRanks) bool {
+func isValidPart(part *musterv1.EndedRanks) bool {
 	ranks := 0
 	for from, to := range id.Intervals(part.Ranks) {
 		ranks += int(to - from)

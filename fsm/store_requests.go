@@ -24,28 +24,28 @@ import (
 
 // requestTable has the records of answered requests.
 type requestTable struct {
-	byID   map[string]*musterv1.RequestRecord
-	oldest []*musterv1.RequestRecord // in the order of their numbers, oldest first
-	bytes  int                       // the total size of the answers
+	byID  map[string]*musterv1.RequestRecord
+	byAge []*musterv1.RequestRecord // in the order of their numbers, oldest first
+	bytes int                       // the total size of the answers
 
-	held      map[string]int // the number of records of each account
-	heldBytes map[string]int // the size of the answers of each account
+	recordsByAccount map[string]int // the number of records of each account
+	bytesByAccount   map[string]int // the size of the answers of each account
 }
 
 func newRequestTable() requestTable {
 	return requestTable{
-		byID:      map[string]*musterv1.RequestRecord{},
-		held:      map[string]int{},
-		heldBytes: map[string]int{},
+		byID:             map[string]*musterv1.RequestRecord{},
+		recordsByAccount: map[string]int{},
+		bytesByAccount:   map[string]int{},
 	}
 }
 
 // rememberRequest stores the answer to a request of the present caller. sum is the checksum of the
 // request, and number is the number that its command has drawn.
-func (s *State) remember(id, sum []byte, outcome *musterv1.Outcome, number uint64) {
+func (s *State) rememberRequest(id, sum []byte, outcome *musterv1.Outcome, number uint64) {
 	r := &musterv1.RequestRecord{
 		Id: id, Body: sum, Outcome: encoded(outcome),
-		Number: number, ClockNs: s.core.ClockNs, Team: s.entry.rights.account(),
+		Number: number, ClockNs: s.core.ClockNs, Team: s.entry.rights.requestAccount(),
 	}
 	s.requests.add(r)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Request{Request: r}})
@@ -54,15 +54,15 @@ func (s *State) remember(id, sum []byte, outcome *musterv1.Outcome, number uint6
 // add appends a record, which must be the newest one.
 func (t *requestTable) add(r *musterv1.RequestRecord) {
 	t.byID[string(r.Id)] = r
-	t.oldest = append(t.oldest, r)
+	t.byAge = append(t.byAge, r)
 	t.count(r, +1)
 }
 
 // count adds a record to the totals, or subtracts it. by is +1 or -1.
 func (t *requestTable) count(r *musterv1.RequestRecord, by int) {
 	t.bytes += by * len(r.Outcome)
-	addCount(t.held, r.Team, by)
-	addCount(t.heldBytes, r.Team, by*len(r.Outcome))
+	addCount(t.recordsByAccount, r.Team, by)
+	addCount(t.bytesByAccount, r.Team, by*len(r.Outcome))
 }
 
 // maxRequestBytes limits the total size of the answers, each of which can be as large as a record.
@@ -75,9 +75,9 @@ func (s *State) dropOldRequests() {
 	windowNs := s.core.Settings.GetRequestWindowNs()
 	maxRecords := int(s.core.Settings.GetRequestTableSize())
 	dropped := 0
-	for _, r := range t.oldest {
+	for _, r := range t.byAge {
 		isTooOld := r.ClockNs+windowNs < s.core.ClockNs
-		isTableTooLarge := len(t.oldest)-dropped > maxRecords || t.bytes > maxRequestBytes
+		isTableTooLarge := len(t.byAge)-dropped > maxRecords || t.bytes > maxRequestBytes
 		if !isTooOld && !isTableTooLarge {
 			break
 		}
@@ -87,6 +87,6 @@ func (s *State) dropOldRequests() {
 		s.core.LastRequestDropped = max(s.core.LastRequestDropped, r.Number)
 		dropped++
 	}
-	clear(t.oldest[:dropped])
-	t.oldest = t.oldest[dropped:] // the next reallocation frees the memory
+	clear(t.byAge[:dropped])
+	t.byAge = t.byAge[dropped:] // the next reallocation frees the memory
 }

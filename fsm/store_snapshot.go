@@ -34,32 +34,32 @@ var ErrRestoreStaged = errors.New("a restore is staged: no snapshot until it has
 // Frozen is a copy of the state that does not change. It shares the State's records, which never
 // change either. One goroutine may use it while others use the State.
 type Frozen struct {
-	header     *musterv1.SnapshotHeader
-	core       *musterv1.CoreRecord
-	nodes      []*musterv1.NodeRecord
-	sealed     []*musterv1.Environment // by id
-	worlds     []*musterv1.WorldRecord
-	members    []rankTable // the hosts, and then the procs of each world
-	recs       pages[*record]
-	lastReport pages[int64]
-	detached   []*record // unsorted
-	stops      []*musterv1.StopRecord
-	targets    [][]*musterv1.StopTarget // of each stop
-	ended      []*musterv1.WorldRecord  // by their ends, unlike in a file
-	requests   []*musterv1.RequestRecord
-	events     []*musterv1.Event        // the ring of the cluster
-	rings      [][]*musterv1.Event      // the rings of worlds, unsorted
-	hosts      []*musterv1.HostRecord   // by number
-	places     []*musterv1.PlaceRecord  // in order of (world, place)
-	access     []*musterv1.AccessRecord // by name
-	audit      []*musterv1.Event
-	browsers   []*musterv1.BrowserRecord // by hash
-	outcomes   []worldOutcomes           // unsorted
-	backlogs   []*musterv1.Backlog       // by generation
-	archives   []*musterv1.ArchiveRecord // by team and hash
-	teams      []*musterv1.TeamRecord    // by name
-	usage      []*musterv1.Usage         // by day, team and owner
-	jobs       frozenJobs
+	header       *musterv1.SnapshotHeader
+	core         *musterv1.CoreRecord
+	nodes        []*musterv1.NodeRecord
+	environments []*musterv1.Environment // by id
+	worlds       []*musterv1.WorldRecord
+	members      []rankTable // the hosts, and then the procs of each world
+	recs         pages[*record]
+	lastReport   pages[int64]
+	detached     []*record // unsorted
+	stops        []*musterv1.StopRecord
+	targets      [][]*musterv1.StopTarget // of each stop
+	ended        []*musterv1.WorldRecord  // by their ends, unlike in a file
+	requests     []*musterv1.RequestRecord
+	events       []*musterv1.Event        // the ring of the cluster
+	rings        [][]*musterv1.Event      // the rings of worlds, unsorted
+	hosts        []*musterv1.HostRecord   // by number
+	places       []*musterv1.PlaceRecord  // in order of (world, place)
+	access       []*musterv1.AccessRecord // by name
+	audit        []*musterv1.Event
+	browsers     []*musterv1.BrowserRecord // by hash
+	outcomes     []worldOutcomes           // unsorted
+	backlogs     []*musterv1.Backlog       // by generation
+	archives     []*musterv1.ArchiveRecord // by team and hash
+	teams        []*musterv1.TeamRecord    // by name
+	usage        []*musterv1.Usage         // by day, team and owner
+	jobs         frozenJobs
 }
 
 // Freeze returns the present state. It copies the lists of worlds and of pages, but neither members
@@ -70,24 +70,24 @@ func (s *State) Freeze() (*Frozen, error) {
 		return nil, ErrRestoreStaged
 	}
 	f := &Frozen{
-		core:       proto.CloneOf(s.core),
-		sealed:     s.Environments(),
-		recs:       s.recs.freeze(),
-		lastReport: s.lastReport.freeze(),
-		detached:   unsorted(nil, s.detached),
-		ended:      slices.Clone(s.ended),
-		requests:   slices.Clone(s.requests.oldest),
-		events:     s.events.cluster,
-		rings:      unsorted(nil, s.events.worlds),
-		access:     s.access.byName.Values(),
-		audit:      s.audit,
-		browsers:   s.access.browsers.Values(),
-		outcomes:   unsorted(nil, s.outcomes.worlds),
-		backlogs:   slices.Clone(s.backlogs),
-		archives:   s.archives.Values(),
-		teams:      s.teams.Values(),
-		usage:      slices.Clone(s.usage),
-		jobs:       s.freezeJobs(),
+		core:         proto.CloneOf(s.core),
+		environments: s.Environments(),
+		recs:         s.recs.freeze(),
+		lastReport:   s.lastReport.freeze(),
+		detached:     unsorted(nil, s.detached),
+		ended:        slices.Clone(s.ended),
+		requests:     slices.Clone(s.requests.byAge),
+		events:       s.events.cluster,
+		rings:        unsorted(nil, s.events.worlds),
+		access:       s.access.byName.Values(),
+		audit:        s.audit,
+		browsers:     s.access.browsers.Values(),
+		outcomes:     unsorted(nil, s.outcomes.worlds),
+		backlogs:     slices.Clone(s.backlogs),
+		archives:     s.archives.Values(),
+		teams:        s.teams.Values(),
+		usage:        slices.Clone(s.usage),
+		jobs:         s.freezeJobs(),
 	}
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
@@ -115,9 +115,9 @@ func (s *State) Freeze() (*Frozen, error) {
 
 // frozenJobs has the jobs, their outcomes and the history, each in the order of a file.
 type frozenJobs struct {
-	jobs  []*musterv1.JobRecord
-	parts []*musterv1.JobOutcomes
-	past  *btree.BTreeG[*pastJob]
+	jobs     []*musterv1.JobRecord
+	outcomes []*musterv1.JobOutcomes
+	past     *btree.BTreeG[*pastJob]
 }
 
 func (s *State) freezeJobs() (f frozenJobs) {
@@ -125,7 +125,7 @@ func (s *State) freezeJobs() (f frozenJobs) {
 	for _, j := range s.jobs.byName.Values() {
 		f.jobs = append(f.jobs, j.rec)
 		for _, r := range j.roles {
-			f.parts = append(f.parts, r.parts.Values()...)
+			f.outcomes = append(f.outcomes, r.outcomeBlocks.Values()...)
 		}
 	}
 	return f
@@ -149,7 +149,7 @@ func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	f.sortRecords()
 	fw := &fileWriter{w: bufio.NewWriterSize(w, 32<<10), sum: newRecordSum()}
 	fw.begin(f.header)
-	f.records(fw)
+	f.writeRecords(fw)
 	fw.end()
 	if fw.err == nil {
 		fw.err = fw.w.Flush()
@@ -172,7 +172,7 @@ func (f *Frozen) sortRecords() {
 }
 
 // writeRecords writes every record in the order of a file, which recordKey defines.
-func (f *Frozen) records(w *fileWriter) {
+func (f *Frozen) writeRecords(w *fileWriter) {
 	w.record(&musterv1.Record{Body: &musterv1.Record_Core{Core: f.core}})
 	for _, n := range f.nodes {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Node{Node: n}})
@@ -237,7 +237,7 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, a := range f.archives {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Archive{Archive: a}})
 	}
-	for _, e := range f.sealed {
+	for _, e := range f.environments {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e}})
 	}
 	f.jobs.write(w)
@@ -247,7 +247,7 @@ func (f frozenJobs) write(w *fileWriter) {
 	for _, rec := range f.jobs {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Job{Job: rec}})
 	}
-	for _, part := range f.parts {
+	for _, part := range f.outcomes {
 		w.record(&musterv1.Record{Body: &musterv1.Record_JobOutcomes{JobOutcomes: part}})
 	}
 	for p := range f.past.Scan {
@@ -272,7 +272,7 @@ func WriteFile(w io.Writer, header *musterv1.SnapshotHeader, records func(write 
 // FitSettings moves each setting to the nearest value that ValidateSettings accepts. s must have
 // timeouts.
 func FitSettings(s *musterv1.Settings) {
-	fitRanges(s, settings)
+	clampSettings(s, settingRows)
 	t := s.Timeouts
 	FitTimeouts(t)
 	s.GraceNs = min(s.GraceNs, t.LeaseNs-2*t.ReportIntervalNs)
@@ -283,17 +283,17 @@ func FitSettings(s *musterv1.Settings) {
 
 // FitTimeouts moves each timeout of a world or member into its range.
 func FitTimeouts(t *musterv1.Timeouts) {
-	fitRanges(&musterv1.Settings{Timeouts: t}, timeouts)
+	clampSettings(&musterv1.Settings{Timeouts: t}, timeoutRows)
 	t.ReportIntervalNs = min(t.ReportIntervalNs, t.LeaseNs/2)
 }
 
 // clampSettings moves each of the listed durations and counts into its range. An eviction timeout
 // may also be Never.
-func fitRanges(s *musterv1.Settings, listed []settable) {
+func clampSettings(s *musterv1.Settings, listed []settingRow) {
 	for _, setting := range listed {
-		value := setting.of(s).Value
+		value := setting.read(s).Value
 		clamped := min(max(value, setting.least), setting.most)
-		neverEvicts := setting.name == evictionTimeout && value == Never
+		neverEvicts := setting.name == evictionTimeoutSetting && value == Never
 		if clamped == value || neverEvicts {
 			continue
 		}
@@ -321,7 +321,7 @@ func CanPlace(spec *musterv1.WorldSpec) bool {
 }
 
 // CanHaveLabels reports whether a member or world may have all these labels.
-func CanHaveLabels(labels []*musterv1.Label) bool { return fitLabels(labels) }
+func CanHaveLabels(labels []*musterv1.Label) bool { return fitsLabels(labels) }
 
 // OutcomePacker packs the ranks of ended worlds, within the limits for all of them.
 type OutcomePacker struct {
@@ -334,7 +334,7 @@ type OutcomePacker struct {
 func (o *OutcomePacker) Pack(
 	generation uint64, procs []*musterv1.ProcRecord,
 ) (parts []*musterv1.EndedRanks, complete bool) {
-	p := newPacker(generation)
+	p := newPartPacker(generation)
 	detailed := 0
 	for i, proc := range procs {
 		if o.bytes+maxPartBytes > maxOutcomeBytes {
@@ -342,13 +342,13 @@ func (o *OutcomePacker) Pack(
 		}
 		rec := o.shared.recordOf(proc)
 		f := fateOf(rec)
-		if rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailed {
+		if rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailedFailures {
 			detailed++
 		} else {
 			f = f.brief()
 		}
 		p.add(rec, f, proc.SinceUnixMs)
-		if p.full() || i == len(procs)-1 {
+		if p.isFull() || i == len(procs)-1 {
 			part := p.finish()
 			parts = append(parts, part)
 			o.bytes += proto.Size(part)

@@ -37,14 +37,14 @@ type State struct {
 	pool         pool
 
 	// Teams.
-	teams btree.Map[string, *musterv1.TeamRecord] // the teams that have limits, by name
-	held  map[string]Holding                      // derived: each team's allocation, unless it is zero
-	owned Owned                                   // derived: each owner's allocation, by team
-	usage []*musterv1.Usage                       // in the order of compareUsage
+	teams            btree.Map[string, *musterv1.TeamRecord] // the teams that have limits, by name
+	allocationByTeam map[string]Holding                      // derived: each team's allocation, unless it is zero
+	owned            Owned                                   // derived: each owner's allocation, by team
+	usage            []*musterv1.Usage                       // in the order of compareUsage
 
 	// Detached members.
-	detached map[id.Seat]*record
-	inOrder  *btree.BTreeG[id.Seat] // their seats, in order
+	detached        map[id.Seat]*record
+	detachedInOrder *btree.BTreeG[id.Seat] // their seats, in order
 
 	stops map[uint64]*stop // the stop operations, by number
 
@@ -62,7 +62,7 @@ type State struct {
 	events       eventLog
 	backlogs     []*musterv1.Backlog                        // in the order of their generations
 	archives     btree.Map[string, *musterv1.ArchiveRecord] // by archiveKey
-	staged       *staged                                    // the restore in progress, or nil
+	staged       *stagedRestore                             // the restore in progress, or nil
 	access       *accessTable
 	audit        []*musterv1.Event // the audit events, oldest first
 
@@ -84,42 +84,42 @@ type State struct {
 
 // entryContext is valid while an entry is applied.
 type entryContext struct {
-	wallMs   int64        // the leader's wall clock, in Unix milliseconds
-	stampNs  int64        // the entry's time, with which deadlines are compared; the clock may be later
-	rights   Rights       // the rights of the present command's caller
-	caller   string       // the name of that caller, if events name it
-	effects  Effects      // see Applied.Effects
-	broken   []string     // see Applied.Broken
-	digest   digester     // hashes the writes of the entry
-	touched  []*world     // the worlds that must be settled
-	jobs     []*job       // the jobs that must be settled
-	gathered []*gathering // the events that more ranks can still join
+	wallMs      int64        // the leader's wall clock, in Unix milliseconds
+	stampNs     int64        // the entry's time, with which deadlines are compared; the clock may be later
+	rights      Rights       // the rights of the present command's caller
+	caller      string       // the name of that caller, if events name it
+	effects     Effects      // see Applied.Effects
+	broken      []string     // see Applied.Broken
+	digest      digester     // hashes the writes of the entry
+	touched     []*world     // the worlds that must be settled
+	touchedJobs []*job       // the jobs that must be settled
+	gathered    []*gathering // the events that more ranks can still join
 }
 
 // New returns an empty state. Its first entry must be a TermStart, which makes it a cluster.
 func New() *State {
 	isBefore := func(a, b id.Seat) bool { return a.Compare(b) < 0 }
 	return &State{
-		core:         &musterv1.CoreRecord{},
-		nodes:        map[string]*musterv1.NodeRecord{},
-		worlds:       map[string]*world{},
-		byGeneration: map[uint64]*world{},
-		detached:     map[id.Seat]*record{},
-		inOrder:      btree.NewBTreeGOptions(isBefore, btree.Options{NoLocks: true}),
-		stops:        map[uint64]*stop{},
-		endedNames:   map[string]int{},
-		endedOfTeam:  map[string]int{},
-		endedTasks:   map[string]int{},
-		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
-		pool:         newPool(),
-		jobs:         newJobTable(),
-		history:      newHistoryTable(),
-		held:         map[string]Holding{},
-		owned:        Owned{},
-		requests:     newRequestTable(),
-		events:       newEventLog(),
-		access:       newAccessTable(),
-		pending:      map[id.Seat][]pendingOrder{},
+		core:             &musterv1.CoreRecord{},
+		nodes:            map[string]*musterv1.NodeRecord{},
+		worlds:           map[string]*world{},
+		byGeneration:     map[uint64]*world{},
+		detached:         map[id.Seat]*record{},
+		detachedInOrder:  btree.NewBTreeGOptions(isBefore, btree.Options{NoLocks: true}),
+		stops:            map[uint64]*stop{},
+		endedNames:       map[string]int{},
+		endedOfTeam:      map[string]int{},
+		endedTasks:       map[string]int{},
+		outcomes:         outcomeTable{worlds: map[uint64]worldOutcomes{}},
+		pool:             newPool(),
+		jobs:             newJobTable(),
+		history:          newHistoryTable(),
+		allocationByTeam: map[string]Holding{},
+		owned:            Owned{},
+		requests:         newRequestTable(),
+		events:           newEventLog(),
+		access:           newAccessTable(),
+		pending:          map[id.Seat][]pendingOrder{},
 	}
 }
 

@@ -14,18 +14,18 @@ import (
 // An operation has one record, and one more for each target: a member that it waits or has waited
 // for. Targets are only appended, so the rules identify a target by its position. A target is open
 // until it is done. The index and the counts of open targets are derived from the records, and
-// checkOpen verifies the counts.
+// checkOpenTargets verifies the counts.
 //
 // An operation that is done stays in the state while the record of an ended world refers to it. A
 // host may still report how one of its programs has ended (testdata/hosts_stop_dead_agent.txt).
 
 // stop is a stop operation.
 type stop struct {
-	rec     *musterv1.StopRecord
-	targets []*musterv1.StopTarget
-	index   map[id.Seat]int // the position of each member in targets
-	open    map[uint64]int  // the number of open targets by generation, 0 for Detached members
-	left    int             // the number of all open targets
+	rec       *musterv1.StopRecord
+	targets   []*musterv1.StopTarget
+	index     map[id.Seat]int // the position of each member in targets
+	open      map[uint64]int  // the number of open targets by generation, 0 for Detached members
+	openInAll int             // the number of all open targets
 }
 
 func newStop() *stop {
@@ -48,22 +48,22 @@ func (s *State) addTarget(op *stop, w *world, member *record) int {
 		Proc:      member.ref(),
 		Place:     uint32(i + 1),
 	})
-	op.count(w, +1)
+	op.countOpen(w, +1)
 	return i
 }
 
 // countOpen changes the number of open targets of w by +1 or -1. w is nil for Detached members.
-func (op *stop) count(w *world, by int) {
+func (op *stop) countOpen(w *world, by int) {
 	generation := uint64(0)
 	if w != nil {
 		generation = w.rec.Generation
 	}
 	op.open[generation] += by
-	op.left += by
+	op.openInAll += by
 }
 
 // awaitsOnly reports whether all open targets of the operation are members of w.
-func (op *stop) awaitsOnly(w *world) bool { return op.open[w.rec.Generation] == op.left }
+func (op *stop) awaitsOnly(w *world) bool { return op.open[w.rec.Generation] == op.openInAll }
 
 // updateTarget stores a changed copy of a target.
 func (s *State) updateTarget(op *stop, i int, change func(t *musterv1.StopTarget)) {

@@ -61,14 +61,14 @@ func (p *pages[T]) all() iter.Seq2[Slot, T] {
 // Each freeze begins a new epoch. A page from an earlier epoch may be shared, so set copies it.
 type column[T any] struct {
 	pages[T]
-	made   []uint64 // for each page, the epoch in which it was made
-	frozen uint64   // the present epoch
+	pageEpochs []uint64 // for each page, the epoch in which it was made
+	epoch      uint64   // the present epoch
 }
 
 func (c *column[T]) set(slot Slot, value T) {
 	page := slot / pageSize
-	if c.made[page] != c.frozen {
-		c.list[page], c.made[page] = slices.Clone(c.list[page]), c.frozen
+	if c.pageEpochs[page] != c.epoch {
+		c.list[page], c.pageEpochs[page] = slices.Clone(c.list[page]), c.epoch
 	}
 	c.list[page][slot%pageSize] = value
 }
@@ -79,7 +79,7 @@ func (c *column[T]) add(value T) Slot {
 	c.n++
 	if int(slot/pageSize) == len(c.list) {
 		c.list = append(c.list, make([]T, pageSize))
-		c.made = append(c.made, c.frozen)
+		c.pageEpochs = append(c.pageEpochs, c.epoch)
 	}
 	c.set(slot, value)
 	return slot
@@ -87,9 +87,9 @@ func (c *column[T]) add(value T) Slot {
 
 // setAll sets every value. It takes time per page and not per value, since all pages share one
 // array until they are written.
-func (c *column[T]) fill(value T) {
+func (c *column[T]) setAll(value T) {
 	page := slices.Repeat([]T{value}, pageSize)
-	c.frozen++ // so that the next write to each page copies it
+	c.epoch++ // so that the next write to each page copies it
 	for i := range c.list {
 		c.list[i] = page
 	}
@@ -97,7 +97,7 @@ func (c *column[T]) fill(value T) {
 
 // freeze returns a copy that does not change.
 func (c *column[T]) freeze() pages[T] {
-	c.frozen++
+	c.epoch++
 	return pages[T]{list: slices.Clone(c.list), n: c.n}
 }
 
@@ -130,7 +130,7 @@ func (i *interner) pointer(s string) *string {
 }
 
 // pointerToBytes is pointer for a slice of bytes. It copies the bytes only if they are new.
-func (i *interner) pointerTo(text []byte) *string {
+func (i *interner) pointerToBytes(text []byte) *string {
 	if shared, ok := i.known[string(text)]; ok {
 		return shared
 	}
@@ -138,7 +138,7 @@ func (i *interner) pointerTo(text []byte) *string {
 }
 
 // internedString returns the string for which interner.pointer has returned p.
-func pointedAt(p *string) string {
+func internedString(p *string) string {
 	if p == nil {
 		return ""
 	}
@@ -147,9 +147,9 @@ func pointedAt(p *string) string {
 
 // internLabels replaces keys and values by their shared copies. It changes the labels in place, so
 // no other code may have read them yet.
-func (i *interner) labels(labels []*musterv1.Label) {
+func (i *interner) internLabels(labels []*musterv1.Label) {
 	for _, l := range labels {
-		l.Key, l.Value = pointedAt(i.pointer(l.Key)), pointedAt(i.pointer(l.Value))
+		l.Key, l.Value = internedString(i.pointer(l.Key)), internedString(i.pointer(l.Value))
 	}
 }
 
@@ -171,7 +171,7 @@ const (
 	denseShare = 4
 	denseMin   = 64
 	// maxMovedToDense bounds the ranks that move from sparse to dense when one member joins.
-	maxMoved = 1024
+	maxMovedToDense = 1024
 )
 
 func (r *rankTable) len() int { return r.denseCount + r.sparse.Len() }
@@ -234,7 +234,7 @@ func (r *rankTable) extendDense(rank uint32) {
 	if int(rank) >= limit {
 		return
 	}
-	for range maxMoved {
+	for range maxMovedToDense {
 		next, _, ok := r.sparse.Min()
 		if !ok || int(next) >= limit {
 			return
@@ -303,7 +303,7 @@ func (r *rankTable) from(first uint32) iter.Seq2[uint32, Slot] {
 
 // countAliveFrom counts the adjacent ranks from first on that are in dense and Alive, up to limit.
 // The argument alive is State.alive.
-func (r *rankTable) aliveRun(alive []uint64, first uint32, limit int) int {
+func (r *rankTable) countAliveFrom(alive []uint64, first uint32, limit int) int {
 	entries := r.dense[min(int(first), len(r.dense)):]
 	entries = entries[:min(len(entries), limit)]
 	for i, entry := range entries {
@@ -332,7 +332,7 @@ func (r *rankTable) check() error {
 }
 
 // isUnused reports whether w has no members, and no host is reserved for it.
-func (w *world) empty() bool { return w.members.len() == 0 && w.reserved.Len() == 0 }
+func (w *world) isUnused() bool { return w.members.len() == 0 && w.reserved.Len() == 0 }
 
 // aliveIncarnation returns the entry of State.alive for a member: its incarnation if it is Alive,
 // and otherwise 0.

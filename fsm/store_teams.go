@@ -30,22 +30,22 @@ func (s *State) dropTeam(rec *musterv1.TeamRecord) {
 
 // addTeamAllocation adds room to the allocations of w, of its owner and of its team. delta is
 // negative if w has given up a place.
-func (s *State) hold(w *world, delta Room) {
-	w.held = w.held.Plus(delta)
+func (s *State) addTeamAllocation(w *world, delta Room) {
+	w.allocation = w.allocation.Plus(delta)
 	s.owned.Add(w.rec, delta)
 	team := w.rec.Team
-	s.held[team] = s.held[team].With(w.rec, delta)
-	if s.held[team] == (Holding{}) {
-		delete(s.held, team)
+	s.allocationByTeam[team] = s.allocationByTeam[team].With(w.rec, delta)
+	if s.allocationByTeam[team] == (Holding{}) {
+		delete(s.allocationByTeam, team)
 	}
 }
 
 const (
 	// maxUsageDaysKept bounds the days in the table of usage. Only days with usage count, so a leader
 	// with a wrong date does not erase the others.
-	usageDays = 400
+	maxUsageDaysKept = 400
 	// maxUsageRecords bounds the records in that table.
-	maxUsage = 400_000
+	maxUsageRecords = 400_000
 )
 
 // recordUsage adds u to the record of its day, team and owner. Stored records never change, so u
@@ -64,12 +64,12 @@ func (s *State) recordUsage(u *musterv1.Usage) {
 
 // insertUsage inserts a record at index i, and drops the oldest day if the table gets too large.
 func (s *State) insertUsage(i int, u *musterv1.Usage) {
-	isNewDay := s.usageFrom(u.Day) == s.usageFrom(u.Day+1)
+	isNewDay := s.usageIndexFrom(u.Day) == s.usageIndexFrom(u.Day+1)
 	s.usage = slices.Insert(s.usage, i, u)
-	hasTooManyDays := isNewDay && s.countUsageDays() > usageDays
-	if hasTooManyDays || len(s.usage) > maxUsage {
+	hasTooManyDays := isNewDay && s.countUsageDays() > maxUsageDaysKept
+	if hasTooManyDays || len(s.usage) > maxUsageRecords {
 		oldestDay := s.usage[0].Day
-		s.usage = slices.Delete(s.usage, 0, s.usageFrom(oldestDay+1))
+		s.usage = slices.Delete(s.usage, 0, s.usageIndexFrom(oldestDay+1))
 	}
 }
 
@@ -92,7 +92,7 @@ func addUsage(sum, more *musterv1.Usage) {
 
 // usageIndexFrom returns the index of the first record of a day or of a later one; the length of
 // the table if there is none.
-func (s *State) usageFrom(day uint32) int {
+func (s *State) usageIndexFrom(day uint32) int {
 	compareDay := func(u *musterv1.Usage, day uint32) int { return cmp.Compare(u.Day, day) }
 	i, _ := slices.BinarySearchFunc(s.usage, day, compareDay)
 	return i
@@ -100,7 +100,7 @@ func (s *State) usageFrom(day uint32) int {
 
 // countUsageDays returns the number of days that have records.
 func (s *State) countUsageDays() (days int) {
-	for i := 0; i < len(s.usage); i = s.usageFrom(s.usage[i].Day + 1) {
+	for i := 0; i < len(s.usage); i = s.usageIndexFrom(s.usage[i].Day + 1) {
 		days++
 	}
 	return days
@@ -108,7 +108,7 @@ func (s *State) countUsageDays() (days int) {
 
 // checkUsageRecord returns an error if a record from a file is out of bounds, or the table is full.
 func (s *State) checkUsageRecord(u *musterv1.Usage) error {
-	if len(s.usage) == maxUsage || int64(u.Day) > maxUsageUnixMs/DayMs || !fits(u, 2*MaxName) {
+	if len(s.usage) == maxUsageRecords || int64(u.Day) > maxUsageUnixMs/DayMs || !fits(u, 2*MaxName) {
 		return errBounds
 	}
 	return nil

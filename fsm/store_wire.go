@@ -29,7 +29,7 @@ import (
 // fields come first, and fieldWriter.wrap then inserts the tag and the length before them.
 
 // appendMember appends a Record that holds a member. field is procKind or detachedKind.
-func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte {
+func appendMember(b []byte, rec *record, lastReportNs int64, field recordKind) []byte {
 	x := rec.extras()
 	w := fieldWriter{buf: b}
 	start := len(w.buf)
@@ -104,18 +104,18 @@ type memberReader struct {
 // read decodes a Record of procKind. It returns nil if body has another kind, another encoding than
 // that of appendMember, or an invalid seat or mode. The caller must then decode body with protobuf.
 func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
-	whole := fieldReader{left: body}                                   // a Record
-	proc := fieldReader{left: whole.bytes(protowire.Number(procKind))} // a ProcRecord
-	ref := fieldReader{left: proc.bytes(1)}                            // a ProcRef
+	whole := fieldReader{unread: body}                                   // a Record
+	proc := fieldReader{unread: whole.bytes(protowire.Number(procKind))} // a ProcRecord
+	ref := fieldReader{unread: proc.bytes(1)}                            // a ProcRef
 
-	rec = &record{worldName: r.shared.pointerTo(ref.text(1))}
+	rec = &record{worldName: r.shared.pointerToBytes(ref.text(1))}
 	role := musterv1.Role(ref.number(2))
 	rec.rank = uint32(ref.number(3))
 	rec.incarnation = ref.number(4)
 
 	nonce := proc.bytes(2)
 	key := proc.text(3)
-	rec.machineName = r.shared.pointerTo(proc.text(4))
+	rec.machineName = r.shared.pointerToBytes(proc.text(4))
 	address := proc.text(5)
 	r.texts = append(r.texts[:0], key...)
 	r.texts = append(r.texts, address...)
@@ -124,38 +124,38 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 	rec.keyLength, rec.nonceLength = uint16(len(key)), uint16(len(nonce))
 
 	x := rec.extras()
-	for proc.more(6) {
+	for proc.isNext(6) {
 		label := &musterv1.Label{}
 		proc.message(6, label)
 		x.labels = append(x.labels, label)
 	}
-	r.shared.labels(x.labels)
+	r.shared.internLabels(x.labels)
 	mode := proc.number(7)
 	rec.joinMode = uint8(mode)
 	rec.health = musterv1.Health(proc.number(8))
 	x.cause = string(proc.text(9))
-	rec.timeouts = r.timeoutsOf(&proc, 10)
+	rec.timeouts = r.readTimeouts(&proc, 10)
 	lastReportNs = int64(proc.number(11))
 	x.highestOrder = proc.number(12)
 	rec.greeted = protowire.DecodeBool(proc.number(13))
 
-	run := fieldReader{left: proc.bytes(14)} // an Assignment
-	rec.run = uint8(run.number(1))
+	run := fieldReader{unread: proc.bytes(14)} // an Assignment
+	rec.runState = uint8(run.number(1))
 	rec.order = run.number(2)
-	rec.claimed = protowire.DecodeBool(run.number(3))
-	x.claimNumber = run.number(4)
-	if run.more(5) {
+	rec.programJoined = protowire.DecodeBool(run.number(3))
+	x.joinOrLeaveNumber = run.number(4)
+	if run.isNext(5) {
 		x.exit = &musterv1.Exit{}
 		run.message(5, x.exit)
 	}
 
-	for proc.more(15) {
+	for proc.isNext(15) {
 		actor := &musterv1.FailedActor{}
 		proc.message(15, actor)
 		x.failedActors = append(x.failedActors, actor)
 	}
 	x.failedActorCount = uint32(proc.number(16))
-	if proc.more(17) {
+	if proc.isNext(17) {
 		x.progress = &musterv1.Progress{}
 		proc.message(17, x.progress)
 	}
@@ -165,7 +165,7 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 
 	hasReadAll := whole.done() && proc.done() && ref.done() && run.done()
 	seat := id.Seat{World: rec.world(), Role: role, Rank: rec.rank}
-	if !hasReadAll || mode > math.MaxUint8 || !isSeat(seat, rec.incarnation) {
+	if !hasReadAll || mode > math.MaxUint8 || !isValidSeat(seat, rec.incarnation) {
 		return nil, 0
 	}
 	return rec, lastReportNs
@@ -173,8 +173,8 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 
 // readTimeouts reads the timeouts of a member. Most members have the same timeouts as the previous
 // member, and share its message.
-func (r *memberReader) timeoutsOf(proc *fieldReader, field protowire.Number) *musterv1.Timeouts {
-	if !proc.more(field) {
+func (r *memberReader) readTimeouts(proc *fieldReader, field protowire.Number) *musterv1.Timeouts {
+	if !proc.isNext(field) {
 		return nil
 	}
 	encoded := proc.bytes(field)
@@ -283,10 +283,10 @@ func (w *fieldWriter) assignment(field protowire.Number, rec *record) {
 	}
 	x := rec.extras()
 	start := len(w.buf)
-	w.number(1, uint64(rec.run))
+	w.number(1, uint64(rec.runState))
 	w.number(2, rec.order)
-	w.number(3, protowire.EncodeBool(rec.claimed))
-	w.number(4, x.claimNumber)
+	w.number(3, protowire.EncodeBool(rec.programJoined))
+	w.number(4, x.joinOrLeaveNumber)
 	if x.exit != nil {
 		w.message(5, x.exit)
 	}
@@ -296,20 +296,20 @@ func (w *fieldWriter) assignment(field protowire.Number, rec *record) {
 // fieldReader decodes the fields of a message in the order of their numbers. A field that is not
 // next counts as absent. So an unknown or misplaced field stays unread, and done returns false.
 type fieldReader struct {
-	left  []byte
-	fault bool // a field is malformed, so all results are useless
+	unread []byte
+	fault  bool // a field is malformed, so all results are useless
 }
 
 // done reports whether the whole message was read without a fault.
-func (r *fieldReader) done() bool { return !r.fault && len(r.left) == 0 }
+func (r *fieldReader) done() bool { return !r.fault && len(r.unread) == 0 }
 
 // consumeTag reports whether a field is next, and if so consumes its tag.
-func (r *fieldReader) next(field protowire.Number, typ protowire.Type) bool {
-	n, t, size := protowire.ConsumeTag(r.left)
+func (r *fieldReader) consumeTag(field protowire.Number, typ protowire.Type) bool {
+	n, t, size := protowire.ConsumeTag(r.unread)
 	if n != field || t != typ || size < 0 {
 		return false
 	}
-	r.left = r.left[size:]
+	r.unread = r.unread[size:]
 	return true
 }
 
@@ -318,29 +318,29 @@ func (r *fieldReader) next(field protowire.Number, typ protowire.Type) bool {
 func (r *fieldReader) consume(size int) {
 	if size < 0 {
 		r.fault = true
-		size = len(r.left)
+		size = len(r.unread)
 	}
-	r.left = r.left[size:]
+	r.unread = r.unread[size:]
 }
 
 // number reads an integer, a bool or an enum.
 func (r *fieldReader) number(field protowire.Number) uint64 {
-	isPresent := r.next(field, protowire.VarintType)
+	isPresent := r.consumeTag(field, protowire.VarintType)
 	if !isPresent {
 		return 0
 	}
-	v, size := protowire.ConsumeVarint(r.left)
+	v, size := protowire.ConsumeVarint(r.unread)
 	r.consume(size)
 	return v
 }
 
 // bytes reads bytes or an encoded message. The result shares memory with the input.
 func (r *fieldReader) bytes(field protowire.Number) []byte {
-	isPresent := r.next(field, protowire.BytesType)
+	isPresent := r.consumeTag(field, protowire.BytesType)
 	if !isPresent {
 		return nil
 	}
-	v, size := protowire.ConsumeBytes(r.left)
+	v, size := protowire.ConsumeBytes(r.unread)
 	r.consume(size)
 	return v
 }
@@ -353,9 +353,9 @@ func (r *fieldReader) text(field protowire.Number) []byte {
 }
 
 // isNext reports whether a field of bytes, or a message, is next. It consumes nothing.
-func (r *fieldReader) more(field protowire.Number) bool {
+func (r *fieldReader) isNext(field protowire.Number) bool {
 	ahead := *r
-	return ahead.next(field, protowire.BytesType)
+	return ahead.consumeTag(field, protowire.BytesType)
 }
 
 // message decodes a nested message with protobuf. It consumes the field even after a fault, so that

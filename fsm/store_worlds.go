@@ -41,7 +41,7 @@ type world struct {
 	// vacant lists the places that want a host, ascending. The world waits if there are any.
 	vacant []uint32
 	// allocation is the room that the places take on their hosts.
-	held Room
+	allocation Room
 
 	// Only the rules of version 1 use these two fields (rules_version1.go). demand is set while the
 	// world waits, unless the wait began with this command. queued equals rec as long as placement
@@ -109,7 +109,7 @@ func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
 // dropWorld frees the hosts of a living world, and removes the world from the indexes.
 func (s *State) dropWorld(w *world) {
 	for _, p := range w.places.Values() {
-		s.vacate(w, p)
+		s.vacatePlace(w, p)
 	}
 	s.endWait(w)
 	s.hosted -= hostedRanks(w.rec.Spec)
@@ -159,7 +159,7 @@ func (s *State) countEnded(rec *musterv1.WorldRecord, by int) {
 }
 
 // moveEndedToHistory drops s.ended[i], and leaves its summary in the history.
-func (s *State) dropEnded(i int) {
+func (s *State) moveEndedToHistory(i int) {
 	s.recordWorld(s.ended[i], false)
 	s.deleteEnded(i)
 }
@@ -172,7 +172,7 @@ func (s *State) deleteEnded(i int) {
 	s.countEnded(rec, -1)
 	s.core.LastWorldDropped = s.core.Number
 	s.entry.digest.dropped("ended", rec)
-	s.releaseEnvironment(rec.Spec)
+	s.dropEnvironmentReference(rec.Spec)
 	s.outcomes.drop(rec.Generation)
 	s.keepBacklog(rec)
 	s.releaseArchive(rec)
@@ -233,7 +233,7 @@ func (s *State) worldRecord(generation uint64) *musterv1.WorldRecord {
 }
 
 // updateWorldRecord is updateWorld for a world that may have ended. Its record must exist.
-func (s *State) updateRecord(generation uint64, change func(rec *musterv1.WorldRecord)) {
+func (s *State) updateWorldRecord(generation uint64, change func(rec *musterv1.WorldRecord)) {
 	if w := s.byGeneration[generation]; w != nil {
 		s.updateWorld(w, change)
 		return
@@ -248,8 +248,8 @@ func (s *State) updateRecord(generation uint64, change func(rec *musterv1.WorldR
 // each living or ended world whose spec has its id is one reference. The ciphertext is dropped with
 // its last reference.
 type environment struct {
-	rec  *musterv1.Environment
-	uses int // derived: the loader counts the references again
+	rec        *musterv1.Environment
+	references int // derived: the loader counts the references again
 }
 
 // environmentID returns the key of a spec's environment in s.environments; empty if it has none.
@@ -263,7 +263,7 @@ func (s *State) environmentOf(spec *musterv1.WorldSpec) *musterv1.Environment {
 
 // addEnvironmentReference counts one more reference to the environment of a spec, if it has one.
 // The first reference stores the ciphertext, which that spec must contain.
-func (s *State) holdEnvironment(spec *musterv1.WorldSpec) {
+func (s *State) addEnvironmentReference(spec *musterv1.WorldSpec) {
 	if spec.GetEnvironment() == nil {
 		return
 	}
@@ -271,19 +271,19 @@ func (s *State) holdEnvironment(spec *musterv1.WorldSpec) {
 	if !known {
 		e.rec = spec.Environment
 	}
-	e.uses++
+	e.references++
 	s.putEnvironment(e, !known)
 }
 
 // dropEnvironmentReference counts one reference less to the environment of a spec, if it has one.
 // It drops the ciphertext with the last reference.
-func (s *State) releaseEnvironment(spec *musterv1.WorldSpec) {
+func (s *State) dropEnvironmentReference(spec *musterv1.WorldSpec) {
 	e, known := s.environments.Get(environmentID(spec))
 	if !known {
 		return
 	}
-	e.uses--
-	if e.uses > 0 {
+	e.references--
+	if e.references > 0 {
 		s.putEnvironment(e, false)
 		return
 	}

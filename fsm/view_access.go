@@ -59,7 +59,7 @@ func (s *State) Identities(r Rights, q *musterv1.ListRequest) *musterv1.ListResp
 	const pageSize = DefaultPage / 4
 	page := &musterv1.ListResponse{ClockNs: s.core.ClockNs}
 	s.access.byName.Ascend(q.GetPageToken(), func(name string, rec *musterv1.AccessRecord) bool {
-		if !r.covers(rec.Grant.Team) || !s.isValid(rec) {
+		if !r.covers(rec.Grant.Team) || !s.isValidIdentity(rec) {
 			return true
 		}
 		if len(page.Identities) == pageSize {
@@ -129,7 +129,7 @@ func (s *State) ExpiringHosts(within time.Duration) []*ExpiringHosts {
 	byName := map[string]*ExpiringHosts{}
 	for _, h := range unsorted(nil, s.pool.hosts) {
 		owner := s.access.get(h.rec.Owner)
-		if !s.lasts(owner) || owner.UntilNs == 0 {
+		if !s.isValidByClusterTime(owner) || owner.UntilNs == 0 {
 			continue
 		}
 		left := time.Duration(s.timeLeft(owner))

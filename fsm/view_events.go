@@ -158,7 +158,7 @@ func (s *State) History(r Rights, world string) *musterv1.HistoryResponse {
 	bytes := 0
 	for _, rec := range slices.Backward(latest) {
 		g := &musterv1.HistoryResponse_Generation{
-			World:  s.noted(r, rec).view(),
+			World:  s.captureWorld(r, rec).view(),
 			Events: slices.Clone(s.events.worlds[rec.Generation]),
 		}
 		bytes += proto.Size(g)
@@ -230,8 +230,8 @@ const (
 // NextNotice returns the next events for the receiver of a world, or with generation 0 for that of
 // the cluster. It returns nil if there are no such events, or if there is no receiver.
 func (s *State) NextNotice(generation uint64) *Notice {
-	f := s.feed(generation)
-	events := unconfirmed(f)
+	f := s.notifyFeed(generation)
+	events := unconfirmedEvents(f)
 	if len(events) == 0 {
 		return nil
 	}

@@ -74,22 +74,22 @@ func (s *State) ExecRanks(generation uint64, from uint32) (ranks []uint32, next 
 
 // ExecTarget returns the run of a rank, or the problem that keeps a command from starting there.
 func (s *State) ExecTarget(generation uint64, rank uint32) ExecTarget {
-	return s.targetWith(featureExec, generation, rank)
+	return s.execTargetWithFeature(featureExec, generation, rank)
 }
 
 // SSHTarget is ExecTarget for an SSH server. It requires the feature of the host, since an older
 // agent would start a shell instead.
 func (s *State) SSHTarget(generation uint64, rank uint32) ExecTarget {
-	return s.targetWith(featureSSH, generation, rank)
+	return s.execTargetWithFeature(featureSSH, generation, rank)
 }
 
 // LaunchTarget is ExecTarget for a launch, which also reaches hosts that refuse exec.
 func (s *State) LaunchTarget(generation uint64, rank uint32) ExecTarget {
-	return s.targetWith(featureMpirun, generation, rank)
+	return s.execTargetWithFeature(featureMpirun, generation, rank)
 }
 
 // execTargetWithFeature is execTarget for a world that may have ended since the exec began.
-func (s *State) targetWith(feature string, generation uint64, rank uint32) ExecTarget {
+func (s *State) execTargetWithFeature(feature string, generation uint64, rank uint32) ExecTarget {
 	w := s.byGeneration[generation]
 	if w == nil {
 		return ExecTarget{Rank: rank, Problem: "its world has ended"}
@@ -144,7 +144,7 @@ func (s *State) HostsRank(r Rights, c *musterv1.ExecClaim) bool {
 		return false
 	}
 	h := s.hostOf(w, c.GetRank())
-	return h != nil && r.owns(h)
+	return h != nil && r.ownsHost(h)
 }
 
 // PMIAttempt is the present attempt of a world.

@@ -56,7 +56,7 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 	}
 
 	w := s.worlds[q.GetWorld()] // nil if the world has ended
-	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rights, rec).view()}
+	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.captureWorld(rights, rec).view()}
 	if !q.GetOmitEvents() {
 		events := s.Events(rec.Generation, 0)
 		r.Events = events[max(0, len(events)-maxExplainedEvents):]
@@ -74,14 +74,14 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 		}
 		return r, 0
 	default:
-		s.explainRefused(r, rights, rec)
+		s.explainRefusedHost(r, rights, rec)
 		return r, s.explainWorld(r, w)
 	}
 }
 
 // explainWorld explains a living world as a whole. Its result is that of ExplainMore.
 func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32) {
-	if size, definite := wanted(w.rec.Spec); definite {
+	if size, definite := wantedSize(w.rec.Spec); definite {
 		r.MissingCount = size - w.joined
 	}
 	if runsOnHosts := w.reserved.Len() > 0 || w.rec.Spec.GetExec() != nil; runsOnHosts {
@@ -117,7 +117,7 @@ func (s *State) ExplainMore(r *musterv1.ExplainResponse, from uint32) (next uint
 // listMissing visits explainStep ranks, and adds the missing ones to r. Its result is that of
 // ExplainMore.
 func (s *State) listMissing(r *musterv1.ExplainResponse, w *world, from uint32) (next uint32) {
-	size, _ := wanted(w.rec.Spec) // 0 in an open world, where no rank is missing
+	size, _ := wantedSize(w.rec.Spec) // 0 in an open world, where no rank is missing
 	to := from + explainStep
 	limit := min(int(r.MissingCount), maxExplainedRanks)
 	missing := slices.Collect(id.Ranks(r.Missing))
@@ -138,7 +138,7 @@ func (s *State) listMissing(r *musterv1.ExplainResponse, w *world, from uint32) 
 func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Seat) bool {
 	slot, rec := s.lookup(m)
 	if rec == nil {
-		size, definite := wanted(w.rec.Spec)
+		size, definite := wantedSize(w.rec.Spec)
 		if !definite || m.Rank >= size {
 			return false
 		}
@@ -173,7 +173,7 @@ func (s *State) explainHostedRank(r *musterv1.ExplainResponse, w *world, rec *re
 		s.explainWaiting(r, w)
 	}
 	if !hasBegun(rec) && rec.assigned() == musterv1.Assignment_STATE_STARTED {
-		note(r, "its program runs, but has not joined yet (ready: join)")
+		addNote(r, "its program runs, but has not joined yet (ready: join)")
 	}
 	s.explainWarningsOf(r, w, rec)
 }
@@ -184,7 +184,7 @@ func (s *State) explainHost(r *musterv1.ExplainResponse, h *host) {
 	rec := s.hostRecord(h)
 	if !rec.isAlive() {
 		cause, _ := s.describeLoss(h)
-		note(r, "its host %s is %s: %s", h.name, strings.ToLower(HealthName(rec.health)), cause)
+		addNote(r, "its host %s is %s: %s", h.name, strings.ToLower(HealthName(rec.health)), cause)
 		return
 	}
 	expiry := Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}
@@ -196,7 +196,7 @@ func (s *State) explainEndedWorld(
 	r *musterv1.ExplainResponse, rights Rights, q *musterv1.ExplainRequest, rec *musterv1.WorldRecord,
 ) {
 	r.Next = s.nextActions(rec)
-	s.explainRefused(r, rights, rec)
+	s.explainRefusedHost(r, rights, rec)
 	s.explainUnconfirmed(r, rec)
 	s.explainNextRun(r, rights)
 	if q.GetOneRank() {
@@ -207,9 +207,9 @@ func (s *State) explainEndedWorld(
 // explainOutcome explains one rank of an ended world.
 func (s *State) explainOutcome(r *musterv1.ExplainResponse, w *musterv1.WorldRecord, rank uint32) {
 	if rec := s.outcomeOf(w, rank); rec != nil {
-		r.Procs = append(r.Procs, notedMember{rec: rec, ended: true}.view(s.calendar()))
+		r.Procs = append(r.Procs, capturedMember{rec: rec, ended: true}.view(s.calendar()))
 	} else {
-		note(r, "the rank was no member when the world ended, or its outcome is no longer kept")
+		addNote(r, "the rank was no member when the world ended, or its outcome is no longer kept")
 	}
 }
 
@@ -223,7 +223,7 @@ func (s *State) explainPart(rights Rights, q *musterv1.ExplainRequest) *musterv1
 	j := p.role.job.rec
 	view := &musterv1.WorldView{World: p.name(), Team: j.Team, Owner: j.Owner, Condition: s.conditionOfPart(p)}
 	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
-	note(r, "it is a %s of job %s, and has no world now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
+	addNote(r, "it is a %s of job %s, and has no world now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
 	return r
 }
 
@@ -279,7 +279,7 @@ func (s *State) explainAllOrders(r *musterv1.ExplainResponse, w *world) {
 	for rank, slot := range w.members.from(0) {
 		visited++
 		if visited > explainStep {
-			note(r, "the world is large: the orders are those of its first %d ranks; explain a rank to see its own",
+			addNote(r, "the world is large: the orders are those of its first %d ranks; explain a rank to see its own",
 				explainStep)
 			break
 		}
@@ -295,11 +295,11 @@ func (s *State) explainAllOrders(r *musterv1.ExplainResponse, w *world) {
 // oldestOrders collects the maxExplained oldest pending orders and counts all of them.
 type oldestOrders struct {
 	count  uint32
-	oldest []addressed // oldest first
+	oldest []addressedOrder // oldest first
 }
 
 // addressedOrder is a pending order with its addressee.
-type addressed struct {
+type addressedOrder struct {
 	to id.Seat
 	pendingOrder
 }
@@ -307,13 +307,13 @@ type addressed struct {
 // add adds pending orders of one addressee, which must be sorted with the oldest first.
 func (o *oldestOrders) add(to id.Seat, pending []pendingOrder) {
 	o.count += uint32(len(pending))
-	byAge := func(a addressed, b pendingOrder) int { return comparePending(a.pendingOrder, b) }
+	byAge := func(a addressedOrder, b pendingOrder) int { return comparePending(a.pendingOrder, b) }
 	for _, order := range pending {
 		i, _ := slices.BinarySearchFunc(o.oldest, order, byAge)
 		if i == maxExplained {
 			return // the remaining orders are even newer
 		}
-		o.oldest = slices.Insert(o.oldest, i, addressed{to, order})
+		o.oldest = slices.Insert(o.oldest, i, addressedOrder{to, order})
 		o.oldest = o.oldest[:min(len(o.oldest), maxExplained)]
 	}
 }

@@ -32,7 +32,7 @@ import (
 // See drain_by.txt, requeue.txt, restart_warnings.txt, elastic_grows.txt, explain_topology.txt,
 // restart_standby.txt, lifetime_causes.txt and jobs_bad_host.txt in testdata.
 
-func note(r *musterv1.ExplainResponse, format string, args ...any) {
+func addNote(r *musterv1.ExplainResponse, format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }
 
@@ -40,10 +40,10 @@ func note(r *musterv1.ExplainResponse, format string, args ...any) {
 // evictions in the whole cluster. The brake only concerns a living world.
 func (s *State) explainSuspendedTimers(r *musterv1.ExplainResponse, isLiving bool) {
 	if s.staged != nil {
-		note(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
+		addNote(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
 	}
 	if s.Braked() && isLiving {
-		note(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
+		addNote(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
 			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
 	}
 }
@@ -51,18 +51,18 @@ func (s *State) explainSuspendedTimers(r *musterv1.ExplainResponse, isLiving boo
 // explainStoredNotes adds the notes that the rules have stored in the record of a world.
 func explainStoredNotes(r *musterv1.ExplainResponse, rec *musterv1.WorldRecord) {
 	if rec.UlimitsNote != "" {
-		note(r, "%s", rec.UlimitsNote)
+		addNote(r, "%s", rec.UlimitsNote)
 	}
 	if rec.LogFileNote != "" {
-		note(r, "%s", rec.LogFileNote)
+		addNote(r, "%s", rec.LogFileNote)
 	}
 }
 
 // explainRefusedHost notes one lost host that concerns a world and needs a new credential.
-func (s *State) explainRefused(r *musterv1.ExplainResponse, rights Rights, rec *musterv1.WorldRecord) {
+func (s *State) explainRefusedHost(r *musterv1.ExplainResponse, rights Rights, rec *musterv1.WorldRecord) {
 	if h := s.refusedHostOfWorld(rights, rec); h != nil {
 		text, _ := s.describeLoss(h)
-		note(r, "host %s is lost: %s", h.name, text)
+		addNote(r, "host %s is lost: %s", h.name, text)
 	}
 }
 
@@ -123,7 +123,7 @@ func (s *State) describeLoss(h *host) (text string, refused bool) {
 	if !isLost(rec) {
 		return text, false
 	}
-	why := s.whyRefused(h)
+	why := s.whyHostIsRefused(h)
 	if why == "" {
 		return text, false
 	}
@@ -154,15 +154,15 @@ func (s *State) addNotesOnWorld(r *musterv1.ExplainResponse, w *world) {
 // explainRestart notes a restart in progress, the rank that has stalled, and the stragglers.
 func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
 	if isRestarting := w.rec.Stop != 0 && w.rec.End == nil; isRestarting {
-		note(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
+		addNote(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
 	}
 	if stalled := w.rec.Stalled; stalled.GetNamed() {
 		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
-			note(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
+			addNote(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
 		}
 	}
 	for _, straggler := range s.stragglersOf(w) {
-		note(r, "%v", straggler)
+		addNote(r, "%v", straggler)
 	}
 }
 
@@ -183,7 +183,7 @@ func (s *State) explainDrain(r *musterv1.ExplainResponse, w *world) {
 	default:
 		effect = "it moves then, since it has reported no save"
 	}
-	note(r, "its host %s is drained in %v; %s", h.name, s.drainIn(h), effect)
+	addNote(r, "its host %s is drained in %v; %s", h.name, s.drainIn(h), effect)
 }
 
 // explainRequeues notes what happens at the time limit of a world that has asked for requeues.
@@ -191,10 +191,10 @@ func explainRequeues(r *musterv1.ExplainResponse, w *musterv1.WorldRecord) {
 	allowed := w.Spec.GetRequeueAtLimit()
 	switch {
 	case w.Requeues < allowed:
-		note(r, "at its time limit it goes to the back of the queue with a fresh limit; it has used %d of %s",
+		addNote(r, "at its time limit it goes to the back of the queue with a fresh limit; it has used %d of %s",
 			w.Requeues, plural(allowed, "requeue"))
 	case allowed > 0:
-		note(r, "it has used its %s, so it fails at its time limit", plural(allowed, "requeue"))
+		addNote(r, "it has used its %s, so it fails at its time limit", plural(allowed, "requeue"))
 	}
 }
 
@@ -233,15 +233,15 @@ func (s *State) explainWarningsOf(r *musterv1.ExplainResponse, w *world, recs ..
 		}
 	}
 	if len(unreadable) > 0 {
-		note(r, "%s %s", nameFirst(unreadable), describeUnreadable(unreadable[0].extras().progress))
+		addNote(r, "%s %s", nameFirstRank(unreadable), describeUnreadable(unreadable[0].extras().progress))
 	}
 	if len(overdue) > 0 && s.lacksStep(w, overdue[0]) {
-		note(r, "%s %s", nameFirst(overdue), s.describeNoStep(w, overdue[0].extras().progress))
+		addNote(r, "%s %s", nameFirstRank(overdue), s.describeNoStep(w, overdue[0].extras().progress))
 	}
 }
 
 // nameFirstRank returns "rank 3 on b" for the first of some ranks, and counts the others.
-func nameFirst(recs []*record) string {
+func nameFirstRank(recs []*record) string {
 	name := fmt.Sprintf("rank %d on %s", recs[0].rank, recs[0].machine())
 	if len(recs) > 1 {
 		name += fmt.Sprintf(" (like %d more)", len(recs)-1)
@@ -254,14 +254,14 @@ func (s *State) explainWaiting(r *musterv1.ExplainResponse, w *world) {
 	s.explainWhyNotStarted(r, w)
 	c := w.rec.Condition
 	if c.Status == musterv1.Status_STATUS_UNHEALTHY && c.WasLive && w.rec.Timeouts.EvictionNs == Never {
-		note(r, "its eviction timeout is off: it stays unhealthy until its members recover or an operator stops it")
+		addNote(r, "its eviction timeout is off: it stays unhealthy until its members recover or an operator stops it")
 	}
 }
 
 // explainWhyNotStarted notes the first reason why hosts do not start the ranks of w.
 func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 	if w.rec.Spec == nil {
-		note(r, "members have joined, but the world has not been created: nothing is started or evicted")
+		addNote(r, "members have joined, but the world has not been created: nothing is started or evicted")
 		return
 	}
 	if w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 {
@@ -270,18 +270,18 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 	hasProgram := w.rec.Spec.GetExec() != nil
 	switch {
 	case len(w.vacant) > 0:
-		note(r, "it %s", s.whyWaiting(w))
+		addNote(r, "it %s", s.whyWaiting(w))
 	case w.rec.AwaitsRoles:
-		note(r, "it has its hosts, and %s", s.whyAwaiting(w))
+		addNote(r, "it has its hosts, and %s", s.describeAwaitedRoles(w))
 	case hasProgram && w.rec.MasterPort == 0:
-		note(r, "the other hosts wait until that of rank 0 has reported the port at which the procs meet")
+		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the procs meet")
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:
-		note(r, "the world has no program: its procs join by themselves")
+		addNote(r, "the world has no program: its procs join by themselves")
 	}
 }
 
 // describeAwaitedRoles names the roles of its job that w waits for.
-func (s *State) whyAwaiting(w *world) string {
+func (s *State) describeAwaitedRoles(w *world) string {
 	r, _ := s.roleOf(w.rec)
 	return "starts when these roles are live: " + printNames(r.awaitedRoles())
 }
@@ -293,7 +293,7 @@ func (s *State) explainUnixUser(r *musterv1.ExplainResponse, w *world) {
 		names = append(names, h.name)
 	}
 	if len(names) > 0 {
-		note(r, "it avoids %s, which cannot run programs as the Unix user %s", printNames(names), w.rec.UnixUser)
+		addNote(r, "it avoids %s, which cannot run programs as the Unix user %s", printNames(names), w.rec.UnixUser)
 	}
 }
 
@@ -314,7 +314,7 @@ func (s *State) explainSize(r *musterv1.ExplainResponse, w *world) {
 	case MayGrow(w.rec):
 		text += ", and grows when there is room that no waiting world needs"
 	}
-	note(r, "%s", text)
+	addNote(r, "%s", text)
 }
 
 // explainPlaces notes two layouts that some programs do not expect: places of unequal sizes that
@@ -331,11 +331,11 @@ func explainPlaces(r *musterv1.ExplainResponse, w *world) {
 		return places < explainStep
 	})
 	if w.rec.ProcsPerHostChosen && w.rec.Spec.GetExec() != nil && least < greatest {
-		note(r, "its places are unequal, with %d to %d ranks, since no equal ones fitted; Lightning refuses that, and --procs-per-host prevents it",
+		addNote(r, "its places are unequal, with %d to %d ranks, since no equal ones fitted; Lightning refuses that, and --procs-per-host prevents it",
 			least, greatest)
 	}
 	if len(hosts) < places {
-		note(r, "its %d places share %s, since no more had room: each acts as a node of its own, so LOCAL_RANK repeats; "+
+		addNote(r, "its %d places share %s, since no more had room: each acts as a node of its own, so LOCAL_RANK repeats; "+
 			"--distinct-hosts prevents that", places, plural(uint32(len(hosts)), "host"))
 	}
 }
@@ -351,7 +351,7 @@ func (s *State) explainTopology(r *musterv1.ExplainResponse, w *world) {
 		h := s.hostAt(p.Host)
 		for _, key := range keys {
 			if _, ok := LabelValue(h.labels, key); !ok {
-				note(r, "its host %s lacks the label %s of the setting topology; all such hosts count as one domain, however far apart",
+				addNote(r, "its host %s lacks the label %s of the setting topology; all such hosts count as one domain, however far apart",
 					h.name, key)
 				return false
 			}
@@ -374,7 +374,7 @@ func (s *State) explainStandby(r *musterv1.ExplainResponse, w *world) {
 	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) bool {
 		h := s.hostAt(p.Host)
 		if h.lacks(featureStandby) {
-			note(r, "its ranks on %s start cold, since that agent lacks the feature %s; upgrade it, or use --needs %[2]s",
+			addNote(r, "its ranks on %s start cold, since that agent lacks the feature %s; upgrade it, or use --needs %[2]s",
 				h.name, featureStandby)
 			return false
 		}
@@ -385,13 +385,13 @@ func (s *State) explainStandby(r *musterv1.ExplainResponse, w *world) {
 // explainGPUs notes a fault of a GPU that w has survived so far. If such a fault has ended the last
 // attempt, it notes that w avoids the host while an old rank still runs there.
 func (s *State) explainGPUs(r *musterv1.ExplainResponse, w *world) {
-	if c := s.expectedCause(w.rec); c != nil && w.rec.Stop == 0 {
-		note(r, "%s; the program runs on, and may hang", c.Text)
+	if c := s.expectedGPUCause(w.rec); c != nil && w.rec.Stop == 0 {
+		addNote(r, "%s; the program runs on, and may hang", c.Text)
 	}
 	if len(w.vacant) > 0 && FledGPU(w.rec) {
 		lastCause := w.rec.EarlierCauses[len(w.rec.EarlierCauses)-1]
 		if h := s.pool.byName[lastCause.Machine]; h != nil && HasSurvivorOf(h.rec, w.rec.World) {
-			note(r, "it avoids host %s, where SIGKILL has not ended one of its ranks", h.name)
+			addNote(r, "it avoids host %s, where SIGKILL has not ended one of its ranks", h.name)
 		}
 	}
 }
@@ -414,7 +414,7 @@ func (s *State) explainUnconfirmed(r *musterv1.ExplainResponse, w *musterv1.Worl
 		}
 	}
 	if count > 0 {
-		note(r, "its stop has timed out: %s did not answer and may still run, such as rank %d",
+		addNote(r, "its stop has timed out: %s did not answer and may still run, such as rank %d",
 			plural(count, "rank"), first)
 	}
 }
@@ -422,7 +422,7 @@ func (s *State) explainUnconfirmed(r *musterv1.ExplainResponse, w *musterv1.Worl
 // explainNextRun notes that a job will create another world with the name of the ended world.
 func (s *State) explainNextRun(r *musterv1.ExplainResponse, rights Rights) {
 	if p, ok := s.visiblePart(rights, r.World.World); ok && p.awaitsTurn() {
-		note(r, "this is an earlier run: the %s of job %s with this name waits for its turn",
+		addNote(r, "this is an earlier run: the %s of job %s with this name waits for its turn",
 			p.kind(), p.role.job.name())
 	}
 }
@@ -481,7 +481,7 @@ func (s *State) avoidedHosts(j *job) []string {
 
 // arraysByAvoidedHost returns, by the name of a host, the living arrays that avoid the host. It
 // lists only arrays that the reader may see, and at most maxAvoidedBy for each host.
-func (s *State) avoiders(r Rights) map[string][]string {
+func (s *State) arraysByAvoidedHost(r Rights) map[string][]string {
 	arrays := map[string][]string{}
 	s.jobs.byName.Scan(func(name string, j *job) bool {
 		if j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {

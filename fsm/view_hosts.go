@@ -54,7 +54,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 
 // listNamedHosts returns the hosts that a request names, in its order. It skips unknown names.
 func (s *State) listNamedHosts(rights Rights, q *musterv1.HostsRequest) (views []*musterv1.HostView) {
-	avoiders := s.avoiders(rights)
+	avoiders := s.arraysByAvoidedHost(rights)
 	for _, name := range q.Hosts {
 		if h := s.pool.byName[name]; h != nil && s.isHostListed(rights, q, h) {
 			views = append(views, s.viewHost(rights, h, avoiders))
@@ -66,7 +66,7 @@ func (s *State) listNamedHosts(rights Rights, q *musterv1.HostsRequest) (views [
 // listHostsOfWorld returns the first hosts that have a place of the requested world or are reserved
 // for it, in the order of their numbers.
 func (s *State) listHostsOfWorld(rights Rights, q *musterv1.HostsRequest) (views []*musterv1.HostView) {
-	avoiders := s.avoiders(rights)
+	avoiders := s.arraysByAvoidedHost(rights)
 	for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
 		if len(views) < MaxPage && s.isHostListed(rights, q, h) {
 			views = append(views, s.viewHost(rights, h, avoiders))
@@ -78,7 +78,7 @@ func (s *State) listHostsOfWorld(rights Rights, q *musterv1.HostsRequest) (views
 // listPageOfHosts returns the hosts from a number on, and the token of the next page. A page ends
 // when it is full or has cost too much. So it may be empty although more hosts follow.
 func (s *State) listPageOfHosts(rights Rights, q *musterv1.HostsRequest, from uint32) ([]*musterv1.HostView, string) {
-	avoiders := s.avoiders(rights)
+	avoiders := s.arraysByAvoidedHost(rights)
 	size := min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage)
 	budget := pageCost
 	var views []*musterv1.HostView
@@ -183,7 +183,7 @@ func (s *State) viewGPUs(r Rights, h *host) (views []*musterv1.GPUState) {
 		v := &musterv1.GPUState{
 			Gpu:           g.Gpu,
 			Out:           g.Out,
-			WhyOut:        s.whyOut(g),
+			WhyOut:        s.whyGPUIsOut(g),
 			NeedsOperator: g.NeedsOperator,
 			Cordon:        g.Cordon,
 			Faults:        g.Faults,

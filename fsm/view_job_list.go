@@ -119,7 +119,7 @@ func (l *JobList) Answer() *musterv1.ListJobsResponse {
 }
 
 // isStepOver reports whether the present step has done enough work, or the page is full.
-func (l *JobList) isSpent() bool { return l.cost >= pageCost || l.bytes >= pageBytes }
+func (l *JobList) isStepOver() bool { return l.cost >= pageCost || l.bytes >= pageBytes }
 
 // listLivingJobs continues section 0. It stops only at a job that the caller sees, since the token
 // of the next page reveals the name of that job.
@@ -129,7 +129,7 @@ func (s *State) listLivingJobs(r Rights, l *JobList) (done bool) {
 		if j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {
 			return true
 		}
-		if l.isSpent() {
+		if l.isStepOver() {
 			l.name = name
 			done = false
 			return false
@@ -145,7 +145,7 @@ func (s *State) listLivingWorlds(r Rights, l *JobList) (done bool) {
 	done = true
 	s.generations.Ascend(l.number, func(generation uint64) (more bool) {
 		l.number = generation
-		if l.isSpent() {
+		if l.isStepOver() {
 			done = false
 			return false
 		}
@@ -194,7 +194,7 @@ type retainedCursor struct{ world, job int }
 // listRetained lists the worlds and jobs that have ended after a number and are not yet in the
 // history, the latest end first. It returns false once the step is over, even if none is left.
 func (s *State) listRetained(r Rights, l *JobList, next *retainedCursor, after uint64) (caughtUp bool) {
-	for !l.isSpent() {
+	for !l.isStepOver() {
 		var worldEnd, jobEnd uint64 // 0 if none is left
 		if next.world >= 0 {
 			worldEnd = s.ended[next.world].Ended
@@ -220,7 +220,7 @@ func (s *State) listRetained(r Rights, l *JobList, next *retainedCursor, after u
 
 // listJob adds an array or a job of roles, if the request selects it and the caller sees it.
 func (s *State) listJob(r Rights, l *JobList, j *job) {
-	isSelected := l.wants(r, j.head())
+	isSelected := l.selects(r, j.head())
 	if isSelected && r.seesJob(j.rec.Team, j.rec.Generation) {
 		v := s.summarizeJob(j)
 		l.add(v, s.QueuedWorld(v))
@@ -231,7 +231,7 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 // listWorld adds a world that is a job of its own, if the request selects it and the caller sees
 // it.
 func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
-	isSelected := l.wants(r, headOfWorld(rec))
+	isSelected := l.selects(r, headOfWorld(rec))
 	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
 		v := s.summarizeWorld(rec)
 		l.add(v, s.QueuedWorld(v))
@@ -240,7 +240,7 @@ func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 
 // listPast adds a record of the history, if the request selects it and the caller sees it.
 func (s *State) listPast(r Rights, l *JobList, p *pastJob) {
-	isSelected := l.wants(r, p.jobHead)
+	isSelected := l.selects(r, p.jobHead)
 	if isSelected && s.seesPast(r, p) {
 		l.add(p.summary(), 0)
 	}
@@ -249,11 +249,11 @@ func (s *State) listPast(r Rights, l *JobList, p *pastJob) {
 // selects reports whether a job meets the conditions of the request, and adds that work to the cost
 // of the step. A head has no labels, so JobList.add checks those. Mine does not restrict a pass,
 // which owns nothing and sees only its own job anyway.
-func (l *JobList) wants(r Rights, h jobHead) bool {
+func (l *JobList) selects(r Rights, h jobHead) bool {
 	q := l.q
 	l.cost += labelCost
 	switch {
-	case q.Mine && h.owner != r.owner() && !r.is(musterv1.Caller_KIND_PASS):
+	case q.Mine && h.owner != r.owner() && !r.isKind(musterv1.Caller_KIND_PASS):
 		return false
 	case q.Owner != "" && q.Owner != h.owner:
 		return false
@@ -264,12 +264,12 @@ func (l *JobList) wants(r Rights, h jobHead) bool {
 	case h.ended != 0 && l.nowMs-h.endedMs > q.EndedWithinNs/millisecond:
 		return false
 	}
-	return l.matches(h.name)
+	return l.matchesPattern(h.name)
 }
 
 // matchesPattern reports whether a name matches one of the patterns of the request, or the request
 // has none. Each comparison adds to the cost of the step.
-func (l *JobList) matches(name string) bool {
+func (l *JobList) matchesPattern(name string) bool {
 	if len(l.patterns) == 0 {
 		return true
 	}
@@ -286,7 +286,7 @@ const (
 	// summaryCost is the cost of one summary, in the units of pageCost.
 	summaryCost = 50
 	// maxQueueReason is the number of bytes that a page leaves for each reason from the scheduler.
-	maxWhy = 256
+	maxQueueReason = 256
 )
 
 // add adds a summary to the page, if it has the labels of the request. queued is the generation of
@@ -305,7 +305,7 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	l.bytes += proto.Size(v)
 	if queued != 0 {
 		l.Queued[queued] = v
-		l.bytes += maxWhy
+		l.bytes += maxQueueReason
 	}
 }
 

@@ -60,7 +60,7 @@ func (s *State) Jobs(r Rights, q *musterv1.JobsRequest) *musterv1.JobsResponse {
 		for _, role := range j.roles {
 			cost += worldCost + role.worlds.Len()
 		}
-		page.Jobs = append(page.Jobs, s.recountedView(j))
+		page.Jobs = append(page.Jobs, s.viewJob(j))
 		return true
 	})
 	return page
@@ -69,13 +69,13 @@ func (s *State) Jobs(r Rights, q *musterv1.JobsRequest) *musterv1.JobsResponse {
 // viewJob returns the view of j without its spec and its worlds. It adds to job.view the facts that
 // need the rest of the state: the avoided hosts, and the restarts that count now. Restarts that
 // have left their window no longer count for a living job.
-func (s *State) recountedView(j *job) *musterv1.JobView {
+func (s *State) viewJob(j *job) *musterv1.JobView {
 	v := j.view()
 	v.AvoidedHosts = s.avoidedHosts(j)
 	for i, r := range j.roles {
 		if len(r.progress().Past.GetCounted()) > 0 && !j.hasEnded() {
 			policy := cmp.Or(r.jobPolicy(), r.spec().World.Restart)
-			v.Roles[i].Restarts = s.restartsUsed(r.asWorld(policy, nil))
+			v.Roles[i].Restarts = s.restartsUsed(r.asStandInWorld(policy, nil))
 		}
 	}
 	return v
@@ -83,7 +83,7 @@ func (s *State) recountedView(j *job) *musterv1.JobView {
 
 // viewJobInFull returns the view of j with its spec and its worlds.
 func (s *State) viewJobInFull(rights Rights, j *job) *musterv1.JobView {
-	v := s.recountedView(j)
+	v := s.viewJob(j)
 	v.Spec = viewJobSpec(rights, j)
 	ended := s.endedReplicas(j)
 	for i, r := range j.roles {
@@ -149,7 +149,7 @@ func (s *State) Tasks(rights Rights, q *musterv1.TasksRequest) (*musterv1.TasksR
 	pageStart, _ := positionOfTask(j.rec.Spec.Array, q.FromIndex)
 	rangeStart := uint32(0) // a position, as are pageStart and rangeEnd
 	for _, indexes := range j.rec.Spec.Array.Ranges {
-		rangeEnd := rangeStart + uint32(sizeOf(indexes))
+		rangeEnd := rangeStart + uint32(sizeOfRange(indexes))
 		for position := max(rangeStart, pageStart); position < rangeEnd; position++ {
 			index := indexes.First + (position-rangeStart)*stepOf(indexes)
 			if len(page.Tasks) == maxViewedTasks || position-pageStart == maxVisitedTasks {
@@ -411,6 +411,6 @@ func (s *State) explainPast(rights Rights, q *musterv1.ExplainRequest) *musterv1
 		TimeUsedNs: summary.RanNs,
 	}
 	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
-	note(r, "only its record in the history is left; `muster jobs --since` lists it")
+	addNote(r, "only its record in the history is left; `muster jobs --since` lists it")
 	return r
 }

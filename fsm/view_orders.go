@@ -38,7 +38,7 @@ func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
 	}
 	orders := make([]*musterv1.Order, len(pending))
 	for i, order := range pending {
-		orders[i] = s.order(p, order)
+		orders[i] = s.orderMessage(p, order)
 	}
 	return orders
 }
@@ -47,7 +47,7 @@ func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
 func (s *State) PendingOrders() int { return s.pendingCount }
 
 // orderMessage returns the message for a pending order.
-func (s *State) order(addressee *musterv1.ProcRef, pending pendingOrder) *musterv1.Order {
+func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) *musterv1.Order {
 	order := &musterv1.Order{Id: pending.id, Proc: addressee}
 	w := s.worlds[pending.subject.World]
 	_, rec := s.lookup(pending.subject)
@@ -60,7 +60,7 @@ func (s *State) order(addressee *musterv1.ProcRef, pending pendingOrder) *muster
 			Proc:          rec.ref(),
 			SpawnedBy:     rec.spawnedBy(),
 			Operation:     pending.operation,
-			ProcTimeoutNs: s.timeoutOf(op, op.index[pending.subject], w),
+			ProcTimeoutNs: s.targetTimeout(op, op.index[pending.subject], w),
 			Reason:        op.rec.Reason,
 		}}
 	case orderStop:
@@ -70,7 +70,7 @@ func (s *State) order(addressee *musterv1.ProcRef, pending pendingOrder) *muster
 		}
 		order.What = &musterv1.Order_Stop{Stop: &musterv1.StopOrder{
 			Operation:     pending.operation,
-			ProcTimeoutNs: s.timeoutOf(op, op.index[pending.subject], w),
+			ProcTimeoutNs: s.targetTimeout(op, op.index[pending.subject], w),
 			Reason:        op.rec.Reason,
 		}}
 	}
@@ -82,7 +82,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 	spec := w.rec.Spec
 	place := placeOf(w.rec, rec.rank)
 	from, to := RanksOf(w.rec, place)
-	worldSize, _ := wanted(spec)
+	worldSize, _ := wantedSize(spec)
 	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
 	return describeMpirun(w, &musterv1.SpawnOrder{
 		// The identity of the run.

@@ -57,7 +57,7 @@ func (s *State) RunningOutput(generation uint64, from, to uint32, limit int) (ru
 // HasRank reports whether a world with a spec can have a rank. Any rank is possible if the world is
 // open or the spec is nil.
 func HasRank(spec *musterv1.WorldSpec, rank uint32) bool {
-	_, definite := wanted(spec)
+	_, definite := wantedSize(spec)
 	return !definite || rank < MaxSize(spec)
 }
 
@@ -109,8 +109,8 @@ func (s *State) LogFates(host *musterv1.ProcRef, worlds []*musterv1.LogFatesQuer
 		LastDropped:     s.core.LastWorldDropped,
 		ExpiredBeforeNs: s.core.ClockNs - s.core.Settings.GetRetentionNs(),
 	}
-	records := s.recordsOf(worlds)
-	drops := s.dropsOf(worlds, records)
+	records := s.recordsByGeneration(worlds)
+	drops := s.dropEventsByGeneration(worlds, records)
 	for _, asked := range worlds {
 		kind, endedByNs := s.fateOfLogs(h, asked, records[asked.GetGeneration()], drops[asked.GetGeneration()])
 		out.Fates = append(out.Fates, &musterv1.LogFates_Fate{Kind: kind, EndedByNs: endedByNs})
@@ -156,7 +156,7 @@ func (s *State) fateOfLogs(
 
 // recordsByGeneration returns an entry for the generation of each world: the record of the living
 // or ended world, or nil.
-func (s *State) recordsOf(worlds []*musterv1.LogFatesQuery_World) map[uint64]*musterv1.WorldRecord {
+func (s *State) recordsByGeneration(worlds []*musterv1.LogFatesQuery_World) map[uint64]*musterv1.WorldRecord {
 	if len(worlds) == 0 {
 		return nil
 	}
@@ -177,7 +177,7 @@ func (s *State) recordsOf(worlds []*musterv1.LogFatesQuery_World) map[uint64]*mu
 
 // dropEventsByGeneration returns the events that dropped the worlds whose entries in records are
 // nil. It searches from the newest event, and stops when it has found them all.
-func (s *State) dropsOf(
+func (s *State) dropEventsByGeneration(
 	worlds []*musterv1.LogFatesQuery_World, records map[uint64]*musterv1.WorldRecord,
 ) map[uint64]*musterv1.Event {
 	withoutRecord := 0

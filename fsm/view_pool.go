@@ -113,7 +113,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	pw := PoolWorld{
 		Record:       w.rec,
 		Places:       make([]PoolPlace, 0, w.places.Len()),
-		Held:         w.held,
+		Held:         w.allocation,
 		Role:         s.poolRole(w),
 		Vacant:       w.vacant,
 		KeepsMinimum: s.keepsMinimum(w),
@@ -211,7 +211,7 @@ func IsAttended(w *musterv1.WorldRecord) bool {
 // Sees reports whether a reader may know of a world.
 func (r Rights) Sees(w *musterv1.WorldRecord) bool {
 	coversWorld := r.World == "" || r.World == w.World
-	return r.has(roleReader) && r.covers(w.Team) && coversWorld
+	return r.hasRole(roleReader) && r.covers(w.Team) && coversWorld
 }
 
 // Generation returns the generation of the living world with a name, or 0 if there is none.

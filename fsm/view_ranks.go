@@ -46,8 +46,8 @@ type Roll struct {
 	states       spans[rankState]
 	machines     spans[string]
 	bytes        int     // the most that the spans add to the answer
-	most         int     // the limit on the length of answer.Earliest
-	sinceMs      []int64 // for each rank in answer.Earliest, when it failed or was lost
+	maxEarliest  int     // the limit on the length of answer.Earliest
+	earliestMs   []int64 // for each rank in answer.Earliest, when it failed or was lost
 }
 
 // rankState is what the ranks of a group have in common.
@@ -69,7 +69,7 @@ func (s *State) Roll(rights Rights, q *musterv1.RanksRequest) *Roll {
 	r := &Roll{
 		answer:       &musterv1.RanksResponse{Generation: rec.Generation, Number: s.core.Number, NextRank: q.FromRank},
 		withMachines: q.Machines,
-		most:         int(q.Earliest),
+		maxEarliest:  int(q.Earliest),
 	}
 	s.ContinueRoll(r)
 	return r
@@ -110,7 +110,7 @@ func (s *State) rollMembers(r *Roll, w *world, from uint32) {
 		}
 		for i, rec := range batch[:batched] {
 			r.add(rec.rank, states[i], rec.machineName)
-			if r.lists(states[i].health) {
+			if r.mayListAsEarliest(states[i].health) {
 				r.addEarliest(rec.rank, rec.extras().sinceMs)
 			}
 		}
@@ -130,7 +130,7 @@ func (s *State) rollMembers(r *Roll, w *world, from uint32) {
 			flush() // ranks must be added in order
 			r.add(rank, aliveState, nil)
 			// The Alive ranks that follow without a gap join the same span.
-			following := w.members.aliveRun(s.alive, rank+1, rollStep-visited)
+			following := w.members.countAliveFrom(s.alive, rank+1, rollStep-visited)
 			rank += uint32(following)
 			visited += following
 			r.states[len(r.states)-1].to = rank + 1
@@ -176,7 +176,7 @@ func (r *Roll) addOutcomes(part *musterv1.EndedRanks, from uint32) {
 	var sinceMs int64
 	i := 0
 	for rank := range id.Ranks(part.Ranks) {
-		if r.most > 0 {
+		if r.maxEarliest > 0 {
 			// Each rank has three varints. The last is its time, as the difference from the
 			// previous rank, so the ranks below from must be decoded too.
 			var difference int64
@@ -189,7 +189,7 @@ func (r *Roll) addOutcomes(part *musterv1.EndedRanks, from uint32) {
 		}
 		if rank >= from {
 			f := part.Fates[part.FateIndexes[i]]
-			if r.lists(f.Health) {
+			if r.mayListAsEarliest(f.Health) {
 				r.addEarliest(rank, sinceMs)
 			}
 			r.add(rank, rankState{health: f.Health, state: f.State}, &part.Machines[part.MachineIndexes[i]])
@@ -205,7 +205,7 @@ func (r *Roll) add(rank uint32, state rankState, machine *string) {
 		r.states = append(r.states, span[rankState]{state, rank, rank + 1})
 		r.bytes += spanBytes
 	}
-	if !r.withMachines || pointedAt(machine) == "" {
+	if !r.withMachines || internedString(machine) == "" {
 		return
 	}
 	extended = r.machines.extend(rank, *machine)
@@ -217,10 +217,10 @@ func (r *Roll) add(rank uint32, state rankState, machine *string) {
 
 // mayListAsEarliest reports whether the request asks for the ranks that failed or were lost first,
 // and a rank with this health is such a rank.
-func (r *Roll) lists(h musterv1.Health) bool {
+func (r *Roll) mayListAsEarliest(h musterv1.Health) bool {
 	switch h {
 	case musterv1.Health_HEALTH_FAILED, musterv1.Health_HEALTH_EXPIRED, musterv1.Health_HEALTH_CONNECTION_FAILURE:
-		return r.most > 0
+		return r.maxEarliest > 0
 	default:
 		return false
 	}
@@ -229,12 +229,12 @@ func (r *Roll) lists(h musterv1.Health) bool {
 // addEarliest inserts a rank into answer.Earliest, after the ranks with the same or an earlier
 // time. A full list drops its latest rank.
 func (r *Roll) addEarliest(rank uint32, sinceMs int64) {
-	i, _ := slices.BinarySearch(r.sinceMs, sinceMs+1)
-	if i >= r.most {
+	i, _ := slices.BinarySearch(r.earliestMs, sinceMs+1)
+	if i >= r.maxEarliest {
 		return
 	}
-	keep := min(len(r.sinceMs), r.most-1)
-	r.sinceMs = slices.Insert(r.sinceMs[:keep], i, sinceMs)
+	keep := min(len(r.earliestMs), r.maxEarliest-1)
+	r.earliestMs = slices.Insert(r.earliestMs[:keep], i, sinceMs)
 	r.answer.Earliest = slices.Insert(r.answer.Earliest[:keep], i, rank)
 }
 
@@ -297,7 +297,7 @@ func (s spans[T]) grouped() (values []T, runs [][]byte) {
 type Supervision struct {
 	answer   *musterv1.WorldSupervisionResponse
 	calendar calendar
-	members  []notedMember // Answer omits those that are not supervised
+	members  []capturedMember // Answer omits those that are not supervised
 }
 
 // Supervision lists the unhealthy members of a world, or every supervised member if all is true.
@@ -324,12 +324,12 @@ func (s *State) Supervision(name string, all bool) *Supervision {
 	if all {
 		members, count = w.members.from(0), w.members.len()
 	}
-	v.members = make([]notedMember, 0, min(count, MaxPage))
+	v.members = make([]capturedMember, 0, min(count, MaxPage))
 	for _, slot := range members {
 		if len(v.members) == MaxPage {
 			break
 		}
-		v.members = append(v.members, s.noteMember(w, slot))
+		v.members = append(v.members, s.captureMember(w, slot))
 	}
 	return v
 }
@@ -371,7 +371,7 @@ func (s *State) ViewStop(rights Rights, q *musterv1.ViewStopRequest) *musterv1.V
 	r := &musterv1.ViewStopResponse{
 		Done: op.rec.Done, DeadlineNs: op.rec.DeadlineNs, ClockNs: s.core.ClockNs, Number: s.core.Number,
 	}
-	if readsTeam := rights.has(roleReader) && rights.covers(op.rec.Team); !readsTeam {
+	if readsTeam := rights.hasRole(roleReader) && rights.covers(op.rec.Team); !readsTeam {
 		if !s.seesWorldOfStop(rights, op.rec.Operation) {
 			return nil
 		}

@@ -162,7 +162,7 @@ type Members struct {
 // Members returns the members of a world that have a role, without Detached ones. An unknown world
 // has none.
 func (s *State) Members(world string, role musterv1.Role) Members {
-	w := s.home(id.Seat{World: world, Role: id.RoleOf(role)})
+	w := s.worldOrPool(id.Seat{World: world, Role: id.RoleOf(role)})
 	if w == nil {
 		return Members{s, &rankTable{}}
 	}
@@ -188,7 +188,7 @@ const MaxDetached = 4096
 // list begins after the given member, or at the first member if after is nil.
 func (s *State) DetachedMembers(after *musterv1.ProcRef) []*musterv1.ProcRef {
 	var out []*musterv1.ProcRef
-	s.inOrder.Ascend(id.SeatOf(after), func(m id.Seat) bool {
+	s.detachedInOrder.Ascend(id.SeatOf(after), func(m id.Seat) bool {
 		if after == nil || m != id.SeatOf(after) {
 			out = append(out, s.detached[m].ref())
 		}
@@ -230,7 +230,7 @@ func (s *State) Addressee(p *musterv1.ProcRef) (to *musterv1.ProcRef, delivery m
 		case musterv1.Health_HEALTH_FAILED, musterv1.Health_HEALTH_COMPLETED, musterv1.Health_HEALTH_STOPPED:
 			return nil, musterv1.Delivery_DELIVERY_ENDED, fmt.Sprintf("%s is %s", m, HealthName(rec.health))
 		}
-		if rec.isHosted() && !rec.claimed {
+		if rec.isHosted() && !rec.programJoined {
 			return nil, musterv1.Delivery_DELIVERY_NOT_JOINED,
 				fmt.Sprintf("a host runs %s, and its program has not joined", m)
 		}
@@ -387,8 +387,8 @@ func (s *State) Settings() *musterv1.Settings { return s.core.Settings }
 // ListSettings returns all settings with their values. s must have timeouts.
 func ListSettings(s *musterv1.Settings) []Setting {
 	var out []Setting
-	for _, t := range settings {
-		out = append(out, t.of(s))
+	for _, t := range settingRows {
+		out = append(out, t.read(s))
 	}
 	return out
 }
@@ -420,27 +420,27 @@ func (s Setting) String() string {
 
 // KindOfSetting returns the kind of a setting; ok is false if there is no setting of that name.
 func KindOfSetting(name string) (kind SettingKind, ok bool) {
-	i := slices.IndexFunc(settings, func(t settable) bool { return t.name == name })
+	i := slices.IndexFunc(settingRows, func(t settingRow) bool { return t.name == name })
 	if i < 0 {
 		return 0, false
 	}
-	return settings[i].kind(), true
+	return settingRows[i].kind(), true
 }
 
 // VersionOfSetting returns the oldest version of the rules that has a setting, and 1 for an unknown
 // name.
 func VersionOfSetting(name string) uint32 {
-	i := slices.IndexFunc(settings, func(t settable) bool { return t.name == name })
+	i := slices.IndexFunc(settingRows, func(t settingRow) bool { return t.name == name })
 	if i < 0 {
 		return 1
 	}
-	return max(settings[i].since, 1)
+	return max(settingRows[i].since, 1)
 }
 
 // ApplyChange changes one setting in s, under the newest rules. It returns an error if there is no
 // such setting, or the value is of another kind. ValidateSettings checks the ranges.
 func ApplyChange(s *musterv1.Settings, c *musterv1.SettingChange) error {
-	return applyChange(s, c, MachineVersion)
+	return applySettingChange(s, c, MachineVersion)
 }
 
 // Topology returns the keys of the setting topology, from the widest domain to the narrowest.

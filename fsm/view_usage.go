@@ -28,13 +28,13 @@ import (
 // UsageReport is the usage as of one number. It refers to records, which never change, so a reader
 // can release its lock before it builds the Answer.
 type UsageReport struct {
-	rights   Rights
-	team     string // empty = all teams
-	from     uint32 // the first day
-	number   uint64
-	calendar calendar
-	recorded []*musterv1.Usage
-	holders  []allocatedWorld
+	rights    Rights
+	team      string // empty = all teams
+	from      uint32 // the first day
+	number    uint64
+	calendar  calendar
+	recorded  []*musterv1.Usage
+	allocated []allocatedWorld
 }
 
 // allocatedWorld is a living world with its allocation, whose latest usage is not recorded yet.
@@ -55,8 +55,8 @@ func (s *State) Usage(r Rights, q *musterv1.UsageRequest) *UsageReport {
 		recorded: s.RecordedUsage(from),
 	}
 	for _, w := range unsorted(nil, s.worlds) {
-		if w.held.Slots > 0 {
-			report.holders = append(report.holders, allocatedWorld{w.rec, w.held})
+		if w.allocation.Slots > 0 {
+			report.allocated = append(report.allocated, allocatedWorld{w.rec, w.allocation})
 		}
 	}
 	return report
@@ -65,7 +65,7 @@ func (s *State) Usage(r Rights, q *musterv1.UsageRequest) *UsageReport {
 // RecordedUsage returns the records from a day on. They lack what living worlds have used since
 // they were last charged.
 func (s *State) RecordedUsage(day uint32) []*musterv1.Usage {
-	return slices.Clone(s.usage[s.usageFrom(day):])
+	return slices.Clone(s.usage[s.usageIndexFrom(day):])
 }
 
 // Answer adds the usage up in two ways: for each team and owner, and for each day and team. If the
@@ -81,17 +81,17 @@ func (u *UsageReport) Answer() *musterv1.UsageResponse {
 	for _, one := range u.recorded {
 		add(one)
 	}
-	for _, w := range u.holders {
-		for one := range u.calendar.uncharged(w.rec, w.allocation) {
+	for _, w := range u.allocated {
+		for one := range u.calendar.unchargedUsage(w.rec, w.allocation) {
 			add(one)
 		}
 	}
 	r := &musterv1.UsageResponse{Number: u.number, Totals: unsorted(nil, totals), Days: unsorted(nil, days)}
 	slices.SortFunc(r.Totals, compareUsage)
 	slices.SortFunc(r.Days, compareUsage)
-	r.Truncated = len(r.Totals) > MaxUsageTotals || len(r.Days) > maxUsageDays
+	r.Truncated = len(r.Totals) > MaxUsageTotals || len(r.Days) > maxUsageDayRows
 	r.Totals = r.Totals[:min(len(r.Totals), MaxUsageTotals)]
-	r.Days = r.Days[max(len(r.Days)-maxUsageDays, 0):]
+	r.Days = r.Days[max(len(r.Days)-maxUsageDayRows, 0):]
 	return r
 }
 
@@ -120,7 +120,7 @@ func (sums usageSums) add(key usageSumKey, one *musterv1.Usage) {
 
 // Teams returns the teams that have limits or an allocation, as far as the caller may see them.
 func (s *State) Teams(r Rights) (teams []*musterv1.TeamView) {
-	names := append(s.teams.Keys(), unsortedKeys(s.held)...)
+	names := append(s.teams.Keys(), unsortedKeys(s.allocationByTeam)...)
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if r.covers(name) {
@@ -162,10 +162,10 @@ type GPUSurvey struct {
 	// Loads has the present load of each owner with a sample.
 	Loads map[GPUOwner]GPULoad
 
-	usageOf func(host *musterv1.ProcRef) *musterv1.HostUsage
-	hosts   []uint32             // the numbers of the hosts that are still to be visited
-	units   map[uint64]*idleUnit // by the generation of the job of roles, or else of the world
-	open    []*idleUnit          // the groups that are still to be checked
+	usageOf   func(host *musterv1.ProcRef) *musterv1.HostUsage
+	hosts     []uint32              // the numbers of the hosts that are still to be visited
+	groups    map[uint64]*idleGroup // by the generation of the job of roles, or else of the world
+	unchecked []*idleGroup          // the groups that are still to be checked
 }
 
 // GPUOwner is a user in a team.
@@ -182,7 +182,7 @@ type IdleJobs map[uint64]struct {
 }
 
 // idleGroup is the sum of the idle places that a survey has found of one group.
-type idleUnit struct {
+type idleGroup struct {
 	world  uint64 // the generation of one world of the group
 	gpus   int64
 	idleNs int64 // the least among those places
@@ -196,10 +196,10 @@ func (s *State) NewGPUSurvey(usageOf func(host *musterv1.ProcRef) *musterv1.Host
 		Idle:    IdleJobs{},
 		Loads:   map[GPUOwner]GPULoad{},
 		usageOf: usageOf,
-		units:   map[uint64]*idleUnit{},
+		groups:  map[uint64]*idleGroup{},
 	}
 	hasGPUs := func(team Holding) bool { return team.All.GPUs > 0 }
-	if s.follows(usageHasBusyGPUs) && slices.ContainsFunc(unsorted(nil, s.held), hasGPUs) {
+	if s.follows(usageHasBusyGPUs) && slices.ContainsFunc(unsorted(nil, s.allocationByTeam), hasGPUs) {
 		v.hosts = unsortedKeys(s.pool.hosts)
 		slices.Sort(v.hosts)
 	}
@@ -216,9 +216,9 @@ func (s *State) SurveyGPUs(v *GPUSurvey) (more bool) {
 		case len(v.hosts) > 0:
 			s.surveyHost(v, s.hostAt(v.hosts[0]))
 			v.hosts = v.hosts[1:]
-		case len(v.open) > 0:
-			s.surveyUnit(v, v.open[0])
-			v.open = v.open[1:]
+		case len(v.unchecked) > 0:
+			s.surveyIdleGroup(v, v.unchecked[0])
+			v.unchecked = v.unchecked[1:]
 		default:
 			return false
 		}
@@ -241,7 +241,7 @@ func (s *State) surveyHost(v *GPUSurvey, h *host) {
 			continue // The world is outside the pool, and no team pays for it.
 		}
 		idleNs := s.surveyPlace(v, w, p, sampledRunsOf(reported, p.World))
-		v.addIdle(w.rec, len(p.Devices), idleNs)
+		v.addIdlePlace(w.rec, len(p.Devices), idleNs)
 	}
 }
 
@@ -303,7 +303,7 @@ func gpuSampleOf(rec *record, runs *musterv1.HostUsage_World) *musterv1.GPUUsage
 }
 
 // addIdlePlace adds a place of w to its idle group, unless the place is not idle.
-func (v *GPUSurvey) addIdle(w *musterv1.WorldRecord, gpus int, idleNs int64) {
+func (v *GPUSurvey) addIdlePlace(w *musterv1.WorldRecord, gpus int, idleNs int64) {
 	if idleNs == 0 {
 		return
 	}
@@ -311,11 +311,11 @@ func (v *GPUSurvey) addIdle(w *musterv1.WorldRecord, gpus int, idleNs int64) {
 	if w.Replica != nil && !w.Replica.IsTask {
 		key = w.Replica.Generation
 	}
-	group := v.units[key]
+	group := v.groups[key]
 	if group == nil {
-		group = &idleUnit{world: w.Generation, idleNs: idleNs}
-		v.units[key] = group
-		v.open = append(v.open, group)
+		group = &idleGroup{world: w.Generation, idleNs: idleNs}
+		v.groups[key] = group
+		v.unchecked = append(v.unchecked, group)
 	}
 	group.gpus += int64(gpus)
 	group.idleNs = min(group.idleNs, idleNs)
@@ -323,13 +323,13 @@ func (v *GPUSurvey) addIdle(w *musterv1.WorldRecord, gpus int, idleNs int64) {
 
 // surveyIdleGroup checks whether all GPUs of a group are idle. If so, it adds the group to Due if
 // its event or its stop is due, and to Idle if it has been idle long enough.
-func (s *State) surveyUnit(v *GPUSurvey, group *idleUnit) {
+func (s *State) surveyIdleGroup(v *GPUSurvey, group *idleGroup) {
 	w := s.byGeneration[group.world]
 	allHaveCompleted := group.idleNs == maxClock
-	if w == nil || allHaveCompleted || group.gpus != s.steadyGPUs(w, v.Number) {
+	if w == nil || allHaveCompleted || group.gpus != s.gpusOfIdleGroup(w, v.Number) {
 		return
 	}
-	report, stop := s.judgeIdle(w, group.idleNs)
+	report, stop := s.idleActionsDue(w, group.idleNs)
 	if report || stop {
 		v.Due = append(v.Due, &musterv1.GPUFindings_Idle{Generation: group.world, IdleNs: group.idleNs})
 	}

@@ -55,9 +55,9 @@ type Page struct {
 
 // pageWorld is a world on a page, with those of its members that the page shows.
 type pageWorld struct {
-	world   notedWorld
+	world   capturedWorld
 	at      cursor // where this page begins to show the world
-	members []notedMember
+	members []capturedMember
 }
 
 // View returns the Answer of a Page with all rights.
@@ -83,14 +83,14 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 	p := &Page{calendar: s.calendar(), answer: &musterv1.ViewResponse{
 		ExecutionId: s.core.ExecutionId, Phase: s.core.Phase, Number: s.core.Number, ClockNs: s.core.ClockNs,
 	}}
-	b := &budget{procs: min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage), cost: pageCost}
+	b := &pageBudget{procs: min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage), cost: pageCost}
 	matches := worldFilter(q)
 	for at, rec := range s.viewOrder(q, from) {
 		// This check precedes that of the budget, since the token of the next page names a world.
 		if !s.sees(r, rec) {
 			continue
 		}
-		if b.spent() {
+		if b.isSpent() {
 			p.endAt(at)
 			break
 		}
@@ -98,7 +98,7 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 		if !matches(rec) || !belongsInViewSection(q, rec, at.section) {
 			continue
 		}
-		more := s.addWorldToPage(p, q, pageWorld{world: s.noted(r, rec), at: at}, b)
+		more := s.addWorldToPage(p, q, pageWorld{world: s.captureWorld(r, rec), at: at}, b)
 		if more != nil {
 			p.endAt(*more)
 			break
@@ -109,11 +109,11 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 
 // addWorldToPage adds w with its members, unless the request omits w. If the budget ends among the
 // members, more is where the next page continues; else it is nil.
-func (s *State) addWorldToPage(p *Page, q *musterv1.ViewRequest, w pageWorld, b *budget) (more *cursor) {
+func (s *State) addWorldToPage(p *Page, q *musterv1.ViewRequest, w pageWorld, b *pageBudget) (more *cursor) {
 	if q.GetWithPlaces() && len(q.GetWorlds()) == 1 && w.at.isAtStartOfWorld() {
 		w.world.places = s.viewPlaces(w.world.rec.Generation)
 	}
-	more, shown := s.noteMembers(q, &w, b)
+	more, shown := s.captureMembers(q, &w, b)
 	if shown {
 		p.worlds = append(p.worlds, w)
 		if q.GetOmitProcs() {
@@ -157,7 +157,7 @@ func (p *Page) endAt(c cursor) *musterv1.ViewResponse {
 }
 
 // pageBudget is what a page may still use.
-type budget struct {
+type pageBudget struct {
 	procs int // of the page size
 	cost  int // of pageCost
 }
@@ -172,7 +172,7 @@ const (
 	searchCost = 40 // of finding such a rank
 )
 
-func (b *budget) spent() bool { return b.procs <= 0 || b.cost <= 0 }
+func (b *pageBudget) isSpent() bool { return b.procs <= 0 || b.cost <= 0 }
 
 // Cursors.
 
@@ -235,7 +235,7 @@ func (c cursor) atRank(rank uint32) *cursor {
 
 // atWorld returns where a page that begins at c begins to show a world. That is c itself if c
 // points into this world, and else the start of the world.
-func (c cursor) enter(section uint64, rec *musterv1.WorldRecord) cursor {
+func (c cursor) atWorld(section uint64, rec *musterv1.WorldRecord) cursor {
 	start := cursor{section: section, world: rec.World, generation: rec.Generation}
 	if start.compare(c) == 0 {
 		return c
@@ -259,7 +259,7 @@ func (s *State) viewOrder(q *musterv1.ViewRequest, from cursor) iter.Seq2[cursor
 		firstName := from.world
 		for section := from.section; section < endedSection; section++ {
 			for _, w := range s.livingFrom(q, firstName) {
-				if !yield(from.enter(section, w.rec), w.rec) {
+				if !yield(from.atWorld(section, w.rec), w.rec) {
 					return
 				}
 			}
@@ -270,7 +270,7 @@ func (s *State) viewOrder(q *musterv1.ViewRequest, from cursor) iter.Seq2[cursor
 			return cmp.Or(strings.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
 		})
 		for _, rec := range ended {
-			at := from.enter(endedSection, rec)
+			at := from.atWorld(endedSection, rec)
 			if at.compare(from) < 0 {
 				continue // it belongs to an earlier page
 			}
@@ -302,7 +302,7 @@ func (s *State) newestFirst(q *musterv1.ViewRequest, from cursor) iter.Seq2[curs
 		wantsMore := true
 		show := func(rec *musterv1.WorldRecord) {
 			if wantsMore {
-				wantsMore = yield(from.enter(0, rec), rec)
+				wantsMore = yield(from.atWorld(0, rec), rec)
 			}
 		}
 		s.generations.Descend(newestInIndex, func(generation uint64) bool {
@@ -388,7 +388,7 @@ func belongsInViewSection(q *musterv1.ViewRequest, rec *musterv1.WorldRecord, se
 const HiddenURL = "(hidden)"
 
 // capturedWorld is a world's record, and the values of its view that the record lacks.
-type notedWorld struct {
+type capturedWorld struct {
 	rec             *musterv1.WorldRecord
 	joined, healthy uint32
 	hidesURL        bool
@@ -400,11 +400,11 @@ type notedWorld struct {
 }
 
 // captureWorld reads all that the view of a living or ended world needs from the state.
-func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
-	c := notedWorld{
+func (s *State) captureWorld(r Rights, rec *musterv1.WorldRecord) capturedWorld {
+	c := capturedWorld{
 		rec:        rec,
 		hidesURL:   rec.Spec.GetNotify() != "" && !r.mayChange(rec),
-		lostNs:     s.lostNs(rec),
+		lostNs:     s.timeInTrouble(rec),
 		restarts:   rec.Restarts,
 		timeUsedNs: TimeUsed(rec, s.core.ClockNs),
 	}
@@ -413,7 +413,7 @@ func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
 	}
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		c.joined, c.healthy = w.joined, w.healthy
-		c.gpus = uint32(w.held.GPUs)
+		c.gpus = uint32(w.allocation.GPUs)
 		if len(rec.Counted) > 0 { // some restarts may have ceased to count
 			c.restarts = s.restartsUsed(w)
 		}
@@ -422,7 +422,7 @@ func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
 }
 
 // view returns the world without its members. It needs no lock.
-func (c notedWorld) view() *musterv1.WorldView {
+func (c capturedWorld) view() *musterv1.WorldView {
 	rec := c.rec
 	v := &musterv1.WorldView{
 		World: rec.World, Generation: rec.Generation, Replica: rec.Replica,
@@ -437,7 +437,7 @@ func (c notedWorld) view() *musterv1.WorldView {
 		Step: rec.Step, TimeUsedNs: c.timeUsedNs, LostNs: c.lostNs,
 		Stop: rec.Stop, StoppedBy: rec.StoppedBy, PreemptedAtNs: rec.Preemption.GetDeadlineNs(),
 	}
-	v.Wanted, _ = wanted(rec.Spec)
+	v.Wanted, _ = wantedSize(rec.Spec)
 	if c.hidesURL {
 		v.Spec = proto.CloneOf(v.Spec)
 		v.Spec.Notify = HiddenURL
@@ -452,7 +452,7 @@ func (c notedWorld) view() *musterv1.WorldView {
 //
 // shown is false if the page must omit the world. A world without a matching member on this page is
 // omitted if the request omits empty worlds, or if an earlier page has shown the world.
-func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (more *cursor, shown bool) {
+func (s *State) captureMembers(q *musterv1.ViewRequest, w *pageWorld, b *pageBudget) (more *cursor, shown bool) {
 	if q.GetOmitProcs() && !q.GetOmitEmpty() {
 		return nil, true
 	}
@@ -461,7 +461,7 @@ func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (m
 	}
 	hasFilter := len(q.GetProcLabels()) > 0 || q.GetMachineContains() != ""
 	for m := range s.viewedMembers(w.world.rec, w.at.rank, q.GetRanks(), b) {
-		if b.spent() {
+		if b.isSpent() {
 			more = w.at.atRank(m.rec.rank)
 			break
 		}
@@ -489,32 +489,32 @@ func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (m
 
 // viewedMembers yields the members of a living or ended world from a rank on. If ranks is not
 // empty, it yields only the members with those ranks, which must ascend.
-func (s *State) viewedMembers(rec *musterv1.WorldRecord, from uint32, ranks []uint32, b *budget) iter.Seq[notedMember] {
+func (s *State) viewedMembers(rec *musterv1.WorldRecord, from uint32, ranks []uint32, b *pageBudget) iter.Seq[capturedMember] {
 	w := s.byGeneration[rec.Generation] // nil if the world has ended
-	return func(yield func(notedMember) bool) {
+	return func(yield func(capturedMember) bool) {
 		first, _ := slices.BinarySearch(ranks, from)
 		switch {
 		case w != nil && len(ranks) == 0:
 			for _, slot := range w.members.from(from) {
-				if !yield(s.noteMember(w, slot)) {
+				if !yield(s.captureMember(w, slot)) {
 					return
 				}
 			}
 		case w != nil:
 			for _, rank := range ranks[first:] {
-				if slot, ok := w.members.at(rank); ok && !yield(s.noteMember(w, slot)) {
+				if slot, ok := w.members.at(rank); ok && !yield(s.captureMember(w, slot)) {
 					return
 				}
 			}
 		case len(ranks) == 0:
 			for m := range s.outcomesFrom(rec, from) {
-				if !yield(notedMember{rec: m, ended: true}) {
+				if !yield(capturedMember{rec: m, ended: true}) {
 					return
 				}
 			}
 		default:
 			for _, rank := range ranks[first:] {
-				if m := s.outcomeOf(rec, rank); m != nil && !yield(notedMember{rec: m, ended: true}) {
+				if m := s.outcomeOf(rec, rank); m != nil && !yield(capturedMember{rec: m, ended: true}) {
 					return
 				}
 				b.cost -= searchCost
@@ -524,37 +524,37 @@ func (s *State) viewedMembers(rec *musterv1.WorldRecord, from uint32, ranks []ui
 }
 
 // capturedMember is a member's record, and the values of its view that the record lacks.
-type notedMember struct {
+type capturedMember struct {
 	rec        *record
 	lastReport int64
-	waits      bool // the rank has no host, since its world has given up the machine that rec names
+	lacksHost  bool // the rank has no host, since its world has given up the machine that rec names
 	ended      bool // its world has ended, so it has no last report
 }
 
 // captureMember reads a member of w. A host reports for its rank unless the program has joined, so
 // such a rank shows the last report of its host.
-func (s *State) noteMember(w *world, slot Slot) notedMember {
-	m := notedMember{rec: s.recs.at(slot), lastReport: s.lastReport.at(slot)}
-	if !m.rec.isHosted() || m.rec.claimed {
+func (s *State) captureMember(w *world, slot Slot) capturedMember {
+	m := capturedMember{rec: s.recs.at(slot), lastReport: s.lastReport.at(slot)}
+	if !m.rec.isHosted() || m.rec.programJoined {
 		return m
 	}
 	if h := s.hostOf(w, m.rec.rank); h != nil {
 		m.lastReport = s.lastReport.at(h.slot)
 	} else {
-		m.waits = s.follows(waitingRankHasNoMachine) && m.rec.assigned() == musterv1.Assignment_STATE_ASSIGNED
+		m.lacksHost = s.follows(waitingRankHasNoMachine) && m.rec.assigned() == musterv1.Assignment_STATE_ASSIGNED
 	}
 	return m
 }
 
 // view returns the member as a message. It needs no lock.
-func (m notedMember) view(c calendar) *musterv1.ProcView {
+func (m capturedMember) view(c calendar) *musterv1.ProcView {
 	rec := m.rec
 	v := &musterv1.ProcView{
 		Proc: rec.ref(), Mode: rec.mode(), Address: rec.address(), Machine: rec.machine(), Labels: rec.labels(),
 		Health: rec.health, Cause: rec.cause(), SinceUnixMs: rec.extras().sinceMs,
 		FailedActors: rec.failedActors(), FailedActorCount: rec.failedActorCount(), Assignment: rec.assignment(),
 	}
-	if m.waits {
+	if m.lacksHost {
 		v.Machine = ""
 	}
 	if !m.ended {
@@ -565,5 +565,5 @@ func (m notedMember) view(c calendar) *musterv1.ProcView {
 
 // viewProc returns the view of a member of w at once, for answers that have few members.
 func (s *State) viewProc(w *world, slot Slot) *musterv1.ProcView {
-	return s.noteMember(w, slot).view(s.calendar())
+	return s.captureMember(w, slot).view(s.calendar())
 }

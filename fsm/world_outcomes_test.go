@@ -102,12 +102,12 @@ func TestOutcomes_OfEveryRankInFewBytes(t *testing.T) {
 		want.Mode, want.ReportAgeNs, want.ReportUnixMs = 0, 0, 0
 		if rank%oneIn != 1 {
 			want.Assignment.Exit.LastLines = ""
-		} else if rank/oneIn >= maxDetailed {
+		} else if rank/oneIn >= maxDetailedFailures {
 			want.Assignment.Exit.LastLines, want.Cause = "", "failed"
 		}
 		require.True(t, want.SinceUnixMs != 0 && proto.Equal(want, after[rank]), "%v, want %v", after[rank], want)
 	}
-	s.dropEnded(0)
+	s.moveEndedToHistory(0)
 	require.Empty(t, s.outcomes.worlds)
 }
 

@@ -53,7 +53,7 @@ type candidates struct {
 	eligible map[preemptor]*eligible
 	// failedAt is 1 more than the number of reservations when a search for victims last failed. It is
 	// 0 if no search has failed.
-	vainAt int
+	failedAt int
 }
 
 // findCandidates sorts the worlds that ran when the pass began into the lists of candidates.
@@ -163,7 +163,7 @@ type preemptor struct {
 }
 
 // mayPreempt reports whether v is eligible for a preemptor. borrows is true if v is a borrower.
-func (p *pass) takes(by preemptor, v *world, borrows bool) bool {
+func (p *pass) mayPreempt(by preemptor, v *world, borrows bool) bool {
 	if v.isLoanOf(by.lender) {
 		return true
 	}
@@ -196,8 +196,8 @@ type eligible struct {
 	hosts map[*choice][]feasibleHost // the cache of hostsOf
 	// unreservedRoom is the room of the eligible and ending worlds on which no reservation counted.
 	// It was computed when candidates.failedAt had the value of failedAt.
-	spared []fsm.Room
-	vainAt int
+	unreservedRoom []fsm.Room
+	failedAt       int
 }
 
 // eligibleFor returns the eligible candidates of a preemptor. Equal preemptors share the result.
@@ -211,7 +211,7 @@ func (p *pass) eligibleFor(by preemptor) *eligible {
 	e.worlds = p.appendEligible(nil, by, found.borrowers, true)
 	e.worlds = p.appendEligible(e.worlds, by, found.others, false)
 	e.young = slices.DeleteFunc(slices.Clone(found.young), func(v *world) bool {
-		return by.atOnce || !p.takes(by, v, exceedsQuota(p.pool.limits[v.team], found.staying[v.team], v.Held))
+		return by.atOnce || !p.mayPreempt(by, v, exceedsQuota(p.pool.limits[v.team], found.staying[v.team], v.Held))
 	})
 	if len(e.worlds)+len(e.young) == 0 && !by.atOnce { // preempt gives up, and reads no sums
 		return e
@@ -234,7 +234,7 @@ func (p *pass) eligibleFor(by preemptor) *eligible {
 func (p *pass) appendEligible(list []*world, by preemptor, sorted []*world, borrow bool) []*world {
 	needsLowerPriority := by.standing != isWithin && by.lender == nil
 	for _, v := range sorted {
-		if p.takes(by, v, borrow) {
+		if p.mayPreempt(by, v, borrow) {
 			list = append(list, v)
 		} else if needsLowerPriority && v.priority >= by.priority {
 			break // no later candidate has a lower priority
@@ -265,28 +265,28 @@ func (e *eligible) hostsOf(c *choice) []feasibleHost {
 // reservations. atOnce is as in preemptor.
 func (s *victimSearch) mayFit(atOnce bool) bool {
 	w := s.q.w
-	if s.candidates.vainAt == 0 || len(w.Places) > 0 {
+	if s.candidates.failedAt == 0 || len(w.Places) > 0 {
 		return true
 	}
 	by := s.preemptor
 	by.atOnce = atOnce
 	e := s.eligibleFor(by)
-	if e.vainAt != s.candidates.vainAt {
+	if e.failedAt != s.candidates.failedAt {
 		s.countUnreservedRoom(e)
 	}
 	open := s.openTo(w, idleView, s.endNs)
-	most := func(n *node) fsm.Room { return open(n).Plus(e.spared[n.index]).Min(e.view(n)) }
+	most := func(n *node) fsm.Room { return open(n).Plus(e.unreservedRoom[n.index]).Min(e.view(n)) }
 	return s.fits(search{w: w, hosts: e.hostsOf(s.choiceOf(w)), room: most, restraints: unrestrained})
 }
 
 // countUnreservedRoom computes e.unreservedRoom for the present reservations.
 func (p *pass) countUnreservedRoom(e *eligible) {
-	e.vainAt = p.candidates.vainAt
-	e.spared = append(e.spared[:0], make([]fsm.Room, len(p.nodes))...) // zeroes the old buffer
+	e.failedAt = p.candidates.failedAt
+	e.unreservedRoom = append(e.unreservedRoom[:0], make([]fsm.Room, len(p.nodes))...) // zeroes the old buffer
 	for _, v := range slices.Concat(e.worlds, e.young, p.candidates.ending) {
 		for _, place := range v.Places {
-			if n := p.nodeOf(place.Host); n != nil && !n.kept.countsOn(v) {
-				e.spared[n.index] = e.spared[n.index].Plus(place.Room)
+			if n := p.nodeOf(place.Host); n != nil && !n.reservation.countsOn(v) {
+				e.unreservedRoom[n.index] = e.unreservedRoom[n.index].Plus(place.Room)
 			}
 		}
 	}

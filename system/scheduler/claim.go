@@ -59,8 +59,8 @@ func (p *pass) keepClaims() {
 				p.place(w, c.layout)
 				c.isPlaced = true
 			} else {
-				p.keep(w, c, +1)
-				expected = append(expected, p.expect(w, c)...)
+				p.keepClaim(w, c, +1)
+				expected = append(expected, p.expectAfterClaim(w, c)...)
 			}
 		}
 		p.claims[w] = c
@@ -72,7 +72,7 @@ func (p *pass) keepClaims() {
 // before the pass has placed any world.
 func (p *pass) victimsByPreemptor() map[uint64][]*world {
 	victims := map[uint64][]*world{}
-	for _, v := range p.pool.running[len(p.limited()):] { // the endNs of a victim is never
+	for _, v := range p.pool.running[len(p.withKnownEnds()):] { // the endNs of a victim is never
 		if by := v.Record.Preemption; by != nil {
 			victims[by.ForGeneration] = append(victims[by.ForGeneration], v)
 		}
@@ -82,11 +82,11 @@ func (p *pass) victimsByPreemptor() map[uint64][]*world {
 
 // readClaim returns the claim of w. Its layout is nil if the claim is no longer valid.
 func (p *pass) readClaim(w *world, victims []*world) claim {
-	l := p.claimed(w)
+	l := p.claimedLayout(w)
 	if l == nil {
 		return claim{victims: victims}
 	}
-	kept, hasRoom := p.measure(w, l, victims)
+	kept, hasRoom := p.measureClaim(w, l, victims)
 	if !hasRoom {
 		return claim{victims: victims}
 	}
@@ -95,9 +95,9 @@ func (p *pass) readClaim(w *world, victims []*world) claim {
 
 // claimedLayout returns the layout in the claim of w. It returns nil unless w still wants those
 // places, and may still have them on those hosts.
-func (p *pass) claimed(w *world) *layout {
+func (p *pass) claimedLayout(w *world) *layout {
 	if w.gang != nil {
-		return p.claimedByGang(w.gang)
+		return p.claimedGangLayout(w.gang)
 	}
 	m := w.Record.Claim
 	l := &layout{request: w.claimedRequest()}
@@ -171,7 +171,7 @@ func (p *pass) sharesWrongly(w *world, nodes []*node, anew bool) bool {
 
 // measureClaim reports whether hosts and team have room for a claimed layout once the victims have
 // gone. If so, kept is the part of the layout that the victims do not provide.
-func (p *pass) measure(w *world, l *layout, victims []*world) (kept map[*node]fsm.Room, hasRoom bool) {
+func (p *pass) measureClaim(w *world, l *layout, victims []*world) (kept map[*node]fsm.Room, hasRoom bool) {
 	teamThen := *p.teamOf(w.Record.Team)
 	coming := map[*node]fsm.Room{}
 	for _, v := range victims {
@@ -195,22 +195,22 @@ func (p *pass) measure(w *world, l *layout, victims []*world) (kept map[*node]fs
 }
 
 // keepClaim takes the room of a claim from hosts and team, or with by = -1 gives it back.
-func (p *pass) keep(w *world, c claim, by int) {
+func (p *pass) keepClaim(w *world, c claim, by int) {
 	for n, room := range c.kept {
 		n.free = n.free.Minus(room.Times(by))
 	}
 	for _, part := range c.layout.partsOf(w) {
-		p.teamOf(w.Record.Team).take(part.w, part.total(part.w).Times(by), never)
+		p.teamOf(w.Record.Team).allocate(part.w, part.total(part.w).Times(by), never)
 	}
 }
 
 // expectAfterClaim returns the running worlds that reservations can expect from a claim. Its
 // victims end, and return the room that the claim does not need. Then w runs.
-func (p *pass) expect(w *world, c claim) []*world {
+func (p *pass) expectAfterClaim(w *world, c claim) []*world {
 	running := p.expectVictims(c.victims, c.layout.byNode(w))
-	startsNs := p.awaits(c.victims).startsNs
+	startsNs := p.reasonForVictims(c.victims).startsNs
 	for _, part := range c.layout.partsOf(w) {
-		running = append(running, part.w.running(part.layout, startsNs))
+		running = append(running, part.w.asRunning(part.layout, startsNs))
 	}
 	return running
 }
@@ -262,11 +262,11 @@ func (p *pass) followClaim(w *world, c claim) *reason {
 		return started
 	}
 	if c.layout == nil {
-		p.addPreempt(&musterv1.Preempt{Place: p.message(w, &layout{})}) // without hosts it withdraws the claim
+		p.addPreempt(&musterv1.Preempt{Place: p.placeMessage(w, &layout{})}) // without hosts it withdraws the claim
 		p.cut = true
 		return nil
 	}
-	p.keep(w, c, -1)
+	p.keepClaim(w, c, -1)
 	why := p.start(w, &verdict{choice: p.choiceOf(w), team: p.teamOf(w.Record.Team)}, false)
 	if why == started { // the state spares the victims
 		p.cut = true
@@ -277,16 +277,16 @@ func (p *pass) followClaim(w *world, c claim) *reason {
 		p.cut = true
 		return started
 	}
-	p.keep(w, c, +1)
+	p.keepClaim(w, c, +1)
 	if w.Unannounced {
 		p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
 	}
-	return p.awaits(c.victims)
+	return p.reasonForVictims(c.victims)
 }
 
 // reasonForVictims returns the reason of a world that waits for its victims. The world starts when
 // the last of them has gone.
-func (p *pass) awaits(victims []*world) *reason {
+func (p *pass) reasonForVictims(victims []*world) *reason {
 	why := &reason{kind: hasVictims, isReserved: true, startsNs: p.nowNs, victims: len(victims)}
 	for _, v := range victims {
 		why.startsNs = max(why.startsNs, p.goneNs(v))
@@ -305,11 +305,11 @@ func (p *pass) goneNs(v *world) int64 {
 	case preemption != nil: // it may still save
 		return preemption.DeadlineNs + v.stopNs
 	}
-	return p.protectedNs(v) + p.yieldNs(v)
+	return p.protectedUntilNs(v) + p.yieldNs(v)
 }
 
 // protectedUntilNs returns until when min-run protects a world, and at least the present time.
-func (p *pass) protectedNs(v *world) int64 {
+func (p *pass) protectedUntilNs(v *world) int64 {
 	if p.isEnding(v) {
 		return p.nowNs
 	}

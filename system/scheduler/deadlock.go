@@ -33,7 +33,7 @@ type stuckWorld struct {
 // whether any world gives way.
 func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 	if p.stuck == nil {
-		p.stuck = p.findStuck()
+		p.stuck = p.findStuckWorlds()
 	}
 	if len(p.stuck) == 0 || v.noneGivesWay || !p.isOverdue(w) {
 		return false
@@ -47,7 +47,7 @@ func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 	if len(w.Places) == 0 { // reservations only bind a world without hosts
 		q.room = unreserved(p.freedView, w.endFrom(p.nowNs))
 	}
-	others := without{p: p}
+	others := viewWithout{p: p}
 	isStuck := false
 	for _, s := range p.stuck {
 		if s.world == w {
@@ -56,15 +56,15 @@ func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 			others.worlds = append(others.worlds, s.world)
 		}
 	}
-	defer others.set(0)
-	fits := others.fewest(func() bool { return p.fits(q) })
+	defer others.setGone(0)
+	fits := others.findFewest(func() bool { return p.fits(q) })
 	if fits && others.gone > 0 {
 		if l := p.fit(q, w.request()); l != nil {
-			return p.giveWay(others.worlds[:others.gone], l.byNode(w))
+			return p.giveWayOnHosts(others.worlds[:others.gone], l.byNode(w))
 		}
 	}
 
-	others.set(0)
+	others.setGone(0)
 	q.room = unreserved(freeView, never)
 	if isStuck && p.fit(q, w.wholeRequest()) != nil {
 		p.postpone(w, musterv1.Postpone_HOSTS_GIVE_WAY)
@@ -75,7 +75,7 @@ func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 
 // findStuckWorlds returns the stuck worlds, the last in the queue first. The result is not nil, so
 // that a pass searches only once.
-func (p *pass) findStuck() []stuckWorld {
+func (p *pass) findStuckWorlds() []stuckWorld {
 	stuck := []stuckWorld{}
 	for i, waiting := range slices.Backward(p.queue) {
 		if w := waiting.world; p.isStuckWorld(w) {
@@ -103,7 +103,7 @@ func (p *pass) isOverdue(w *world) bool {
 
 // giveWayOnHosts lets those of some worlds give way that have a place on a needed host. It reports
 // whether there are any.
-func (p *pass) giveWay(worlds []*world, needs map[*node]fsm.Room) (found bool) {
+func (p *pass) giveWayOnHosts(worlds []*world, needs map[*node]fsm.Room) (found bool) {
 	isOnNeededHost := func(place fsm.PoolPlace) bool { return needs[p.nodeOf(place.Host)].Slots > 0 }
 	for _, w := range worlds {
 		if slices.ContainsFunc(w.Places, isOnNeededHost) {

@@ -30,19 +30,19 @@ import (
 type stuckJobs struct {
 	byPosition map[int]*stuckJob // by the position of the missing world in the queue
 	// mayGiveWay has the jobs that may end their attempts for others, the last in the queue first.
-	mayYield []*stuckJob
-	blocked  []fsm.Room // the allocations of the blocked jobs, by the index of the node
+	mayGiveWay []*stuckJob
+	blocked    []fsm.Room // the allocations of the blocked jobs, by the index of the node
 }
 
 // classifyStuckJobs fills p.jobs.
-func (p *pass) judgeStuckJobs() {
+func (p *pass) classifyStuckJobs() {
 	for _, j := range slices.Backward(p.findStuckJobs()) {
 		if p.jobs.byPosition == nil {
 			p.jobs.byPosition = map[int]*stuckJob{}
 			p.jobs.blocked = make([]fsm.Room, len(p.nodes))
 		}
 		p.jobs.byPosition[j.position] = j
-		if !j.works(p.nowNs) {
+		if !j.isWorking(p.nowNs) {
 			p.classifyBlockedJob(j)
 		}
 	}
@@ -61,9 +61,9 @@ func (p *pass) classifyBlockedJob(j *stuckJob) {
 	j.fitsAnew = j.isHopeless && p.fitsIn(j.asGang(p.settings), idleView)
 	// A later role that never fits beside the earlier ones may still run after them.
 	neverFitsBeside := j.isHopeless && !j.fitsAnew
-	mustFollow := neverFitsBeside && !j.lacks.Role.WasLive && p.fitsIn(entry, idleView)
-	if j.isSettled() && !mustFollow {
-		p.jobs.mayYield = append(p.jobs.mayYield, j)
+	mustFollow := neverFitsBeside && !j.missing.Role.WasLive && p.fitsIn(entry, idleView)
+	if j.isStable() && !mustFollow {
+		p.jobs.mayGiveWay = append(p.jobs.mayGiveWay, j)
 	}
 }
 
@@ -80,11 +80,11 @@ func (p *pass) mayOvertake(j *stuckJob, v *verdict) bool {
 		return false
 	}
 	hasTime := func(r *reservation) bool { return r != nil && r.atNs != never }
-	isPromised := func(one feasibleHost) bool { return hasTime(one.kept) }
-	if hasTime(v.team.kept) || slices.ContainsFunc(v.choice.all, isPromised) {
+	isPromised := func(one feasibleHost) bool { return hasTime(one.reservation) }
+	if hasTime(v.team.reservation) || slices.ContainsFunc(v.choice.all, isPromised) {
 		return false
 	}
-	isAwaitedInTeam := func(w *world) bool { return v.team.awaits(w) || v.team.keptFor[w.Record.Owner].awaits(w) }
+	isAwaitedInTeam := func(w *world) bool { return v.team.awaitsEndOf(w) || v.team.ownerTeams[w.Record.Owner].awaitsEndOf(w) }
 	return slices.ContainsFunc(p.reservations, p.awaitsBlockedJobs) || slices.ContainsFunc(j.placed, isAwaitedInTeam)
 }
 
@@ -116,12 +116,12 @@ func (p *pass) breakJobDeadlock(w *world, v *verdict, position int) bool {
 		if hasReleased {
 			return true
 		}
-		if own.fitsAnew && own.isSettled() { // its other roles are in the way of w
+		if own.fitsAnew && own.isStable() { // its other roles are in the way of w
 			p.regroup(own, own.together, own.spare)
 			return true
 		}
 	}
-	if len(p.jobs.mayYield) == 0 {
+	if len(p.jobs.mayGiveWay) == 0 {
 		return false
 	}
 	if own == nil && (v.noJobGivesWay || !p.isOverdue(w)) {
@@ -142,8 +142,8 @@ func (p *pass) breakJobDeadlock(w *world, v *verdict, position int) bool {
 // releaseIdleRoles takes the hosts of the worlds that cannot start before the missing world of j.
 // It reports whether there are any. No program ends for that.
 func (p *pass) releaseIdleRoles(j *stuckJob) bool {
-	waitsInVain := func(w *world) bool { return w.isIdle() && w.Role.Awaits&j.lacks.Role.Self != 0 }
-	if len(j.lacks.Places) > 0 || !slices.ContainsFunc(j.placed, waitsInVain) || !j.isSettled() {
+	waitsInVain := func(w *world) bool { return w.isIdle() && w.Role.Awaits&j.missing.Role.Self != 0 }
+	if len(j.missing.Places) > 0 || !slices.ContainsFunc(j.placed, waitsInVain) || !j.isStable() {
 		return false
 	}
 	stays := func(w *world) bool { return len(w.Places) > 0 && !waitsInVain(w) }
@@ -157,8 +157,8 @@ func (p *pass) releaseIdleRoles(j *stuckJob) bool {
 // spare ones wait until that gang has its hosts.
 func (p *pass) regroup(j *stuckJob, together, spare []*world) {
 	m := &musterv1.Postpone{
-		Generation: j.lacks.generation,
-		Attempt:    j.lacks.Record.Attempt,
+		Generation: j.missing.generation,
+		Attempt:    j.missing.Record.Attempt,
 		Together:   sortedGenerations(together),
 		Spare:      sortedGenerations(spare),
 	}
@@ -175,7 +175,7 @@ func (p *pass) jobsToGiveWay(w *world, own *stuckJob, position int) []*stuckJob 
 	isDeadlock := isBlocked && !p.fitsWithout(w, p.freedView, p.endingByThemselves(w))
 
 	var jobs, lastResort []*stuckJob
-	for _, j := range p.jobs.mayYield {
+	for _, j := range p.jobs.mayGiveWay {
 		comesFirst := j.position < position && !j.isHopeless
 		if j == own || comesFirst {
 			continue
@@ -194,7 +194,7 @@ func (p *pass) jobsToGiveWay(w *world, own *stuckJob, position int) []*stuckJob 
 func (p *pass) endingByThemselves(waiting *world) []*world {
 	isBlocked := map[uint64]bool{} // by the generation of the job
 	for _, j := range p.jobs.byPosition {
-		isBlocked[j.lacks.Record.Replica.Generation] = j.isBlocked
+		isBlocked[j.missing.Record.Replica.Generation] = j.isBlocked
 	}
 	return slices.DeleteFunc(slices.Clone(p.pool.running), func(w *world) bool {
 		return p.mayBeService(w, waiting) || isBlocked[w.Record.Replica.GetGeneration()]
@@ -208,7 +208,7 @@ func (p *pass) fewestJobs(w *world, room view, jobs []*stuckJob) []*stuckJob {
 	if len(jobs) == 0 {
 		return nil
 	}
-	stays := func(o *world) bool { return !o.isHeld && o.Record.End == nil }
+	stays := func(o *world) bool { return !o.isSuspended && o.Record.End == nil }
 	leaving := slices.DeleteFunc(slices.Clone(p.pool.running), stays)
 	suffice := func(jobs []*stuckJob) bool {
 		gone := slices.Clone(leaving)
@@ -231,9 +231,9 @@ func (p *pass) fewestJobs(w *world, room view, jobs []*stuckJob) []*stuckJob {
 // fitsWithout reports whether hosts and team have room for w once some worlds have gone. It ignores
 // reservations within the team.
 func (p *pass) fitsWithout(w *world, room view, gone []*world) bool {
-	others := without{p: p, worlds: gone}
-	others.set(len(gone))
-	defer others.set(0)
+	others := viewWithout{p: p, worlds: gone}
+	others.setGone(len(gone))
+	defer others.setGone(0)
 	t := p.teamOf(w.Record.Team)
 	return t.allowsWhenGone(w, gone, p.likelyNeed(w), 0) && p.fitsIn(w, room)
 }

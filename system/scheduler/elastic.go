@@ -33,10 +33,10 @@ func (p *pass) startElastic(w *world, v *verdict, endNs int64) *reason {
 	spec := w.Record.Spec
 	least, most := int(spec.Elastic.MinProcs/spec.ProcsPerHost), w.mostPlaces()
 	kept := p.keptNodes(w)
-	l := p.largest(w, v, kept, most, w.endFrom(p.nowNs))
+	l := p.largestLayout(w, v, kept, most, w.endFrom(p.nowNs))
 	if len(l.nodes) < least && endNs == 0 {
 		// Its minimum may use reserved room, so that its other hosts do not idle.
-		l = p.largest(w, v, kept, least, 0)
+		l = p.largestLayout(w, v, kept, least, 0)
 	}
 	places := len(l.nodes)
 	if places < least {
@@ -47,7 +47,7 @@ func (p *pass) startElastic(w *world, v *verdict, endNs int64) *reason {
 		return &reason{kind: pauses}
 	}
 	expectsMoreHosts := places < most && spec.ReservedOnly && len(w.Places) == 0
-	if expectsMoreHosts && w.waitedNs(p.nowNs) < w.lastCallNs() {
+	if expectsMoreHosts && w.waitedNs(p.nowNs) < w.arrivalTimeoutNs() {
 		return &reason{kind: awaitsMore}
 	}
 	p.place(w, l)
@@ -65,12 +65,12 @@ func (w *world) mostPlaces() int {
 
 // arrivalTimeout is how long a world waits for more of its reserved hosts once it was created. The
 // machines of one `muster run` seldom arrive at once, and growth would take minutes.
-const lastCall = 10 * time.Second
+const arrivalTimeout = 10 * time.Second
 
 // arrivalTimeoutNs returns arrivalTimeout, or less if w would grow sooner or has a short start
 // timeout.
-func (w *world) lastCallNs() int64 {
-	return min(int64(lastCall), fsm.GrowAfterNs(w.Record.Spec.Elastic), w.Record.Timeouts.GetStartNs()/2)
+func (w *world) arrivalTimeoutNs() int64 {
+	return min(int64(arrivalTimeout), fsm.GrowAfterNs(w.Record.Spec.Elastic), w.Record.Timeouts.GetStartNs()/2)
 }
 
 // keptNodes returns the host of each place of w that may stay, in the order of the ranks. A place
@@ -114,7 +114,7 @@ func (p *pass) admits(w *world, n *node, value int) bool {
 
 // largestLayout returns a whole layout with as many places as the hosts and the team allow, up to
 // most. The hosts that w keeps come first. The layout may have fewer places than w needs.
-func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64) *layout {
+func (p *pass) largestLayout(w *world, v *verdict, kept []*node, most int, endNs int64) *layout {
 	teamAllows := func(nodes []*node, endNs int64) bool {
 		return v.team.refuses(w, w.wholeLayout(nodes).total(w), w.Held, endNs) == nil
 	}
@@ -133,7 +133,7 @@ func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64
 			return free(n).Minus(extra)
 		}
 	}
-	more := p.further(q, len(kept), most-len(kept), func(more []*node) bool {
+	more := p.furtherHosts(q, len(kept), most-len(kept), func(more []*node) bool {
 		all := slices.Concat(kept, more)
 		l := w.wholeLayout(all)
 		if !teamAllows(all, endNs) {
@@ -147,7 +147,7 @@ func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64
 
 // furtherHosts returns the hosts for as many further places as fit and are allowed, up to most.
 // first is the number of the first of those places.
-func (p *pass) further(q search, first, most int, allows func([]*node) bool) (nodes []*node) {
+func (p *pass) furtherHosts(q search, first, most int, allows func([]*node) bool) (nodes []*node) {
 	roomForPlaces := p.countRanks(q) / int(q.w.Record.Spec.ProcsPerHost)
 	greatest(min(most, roomForPlaces), func(places int) bool {
 		l := p.fit(q, q.w.equalRequest(first, places))
@@ -181,7 +181,7 @@ func (p *pass) borrowsTooSoon(w *world, more fsm.Room) bool {
 	}
 	return slices.ContainsFunc(p.queue, func(later Waiting) bool {
 		o := later.world
-		awaitsTurn := later.reason == nil && later.tier < lacksQuota && !o.isHeld
+		awaitsTurn := later.reason == nil && later.tier < lacksQuota && !o.isSuspended
 		if !awaitsTurn || slices.ContainsFunc(o.members(), w.is) {
 			return false
 		}
@@ -192,7 +192,7 @@ func (p *pass) borrowsTooSoon(w *world, more fsm.Room) bool {
 // enlargeMembers adds as many places as fit to the elastic members of a gang that has just got its
 // room, unless the gang has preempted others for that room. It returns the new parts. The caller
 // replaces the commands that enlargeMembers adds to the pass.
-func (p *pass) enlarge(parts []part) []part {
+func (p *pass) enlargeMembers(parts []part) []part {
 	parts = slices.Clone(parts)
 	placesLeft := fsm.MaxClaimed // so that the command stays small
 	for _, member := range parts {
@@ -205,9 +205,9 @@ func (p *pass) enlarge(parts []part) []part {
 		}
 		endNs := w.endFrom(p.nowNs)
 		t := p.teamOf(w.Record.Team)
-		placed := w.running(member.layout, p.nowNs)
+		placed := w.asRunning(member.layout, p.nowNs)
 		q := search{w: placed, hosts: p.choiceOf(w).withSlot, room: unreserved(freeView, endNs)}
-		more := p.further(q, len(have), min(w.mostPlaces()-len(have), placesLeft), func(nodes []*node) bool {
+		more := p.furtherHosts(q, len(have), min(w.mostPlaces()-len(have), placesLeft), func(nodes []*node) bool {
 			room := w.wholeLayout(nodes).total(w)
 			return t.refuses(w, room, fsm.Room{}, endNs) == nil && !p.borrowsTooSoon(w, room)
 		})

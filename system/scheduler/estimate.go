@@ -23,11 +23,11 @@ import (
 
 // likeliestReservation returns a reservation without a time for the world of a search, whose view
 // must be freedView. It returns nil if it finds no layout even after all other worlds have ended.
-func (p *pass) likeliest(q search) *reservation {
+func (p *pass) likeliestReservation(q search) *reservation {
 	w := q.w
 	// Room that returns soon counts as free, since loans and backfill must not drive w to other hosts.
 	soonFree := make([]fsm.Room, len(p.nodes))
-	for _, v := range p.limitedFor(w) {
+	for _, v := range p.withKnownEndsFor(w) {
 		if p.mayRecall(w, v) || v.endNs <= p.nowNs+w.waitedNs(p.nowNs) {
 			p.addRoom(soonFree, v, +1)
 		}
@@ -37,15 +37,15 @@ func (p *pass) likeliest(q search) *reservation {
 	others := slices.DeleteFunc(slices.Clone(p.running), func(v *world) bool { return v.generation == w.generation })
 	noServices := slices.DeleteFunc(slices.Clone(others), func(v *world) bool { return p.mayBeService(v, w) })
 	for _, worlds := range [][]*world{noServices, others} {
-		ending := without{p: p, worlds: worlds}
-		ending.set(len(worlds))
+		ending := viewWithout{p: p, worlds: worlds}
+		ending.setGone(len(worlds))
 		var l *layout
 		if p.fits(q) {
 			l = p.fit(q, w.request())
 		}
-		ending.set(0)
+		ending.setGone(0)
 		if l != nil {
-			return &reservation{atNs: never, guessNs: p.guessFor(w), layout: l, spare: p.besideBlockers(w, l, worlds)}
+			return &reservation{atNs: never, guessNs: p.guessFor(w), layout: l, spare: p.spareBesideBlockers(w, l, worlds)}
 		}
 	}
 	return nil
@@ -72,7 +72,7 @@ func (p *pass) guessFor(w *world) int64 {
 // spareBesideBlockers returns the room that each host of a layout can spare. On a host, w must wait
 // for some of the ending worlds in any case, and then gets all their room. For example, a GPU comes
 // free together with the slot of its rank.
-func (p *pass) besideBlockers(w *world, l *layout, ending []*world) map[*node]fsm.Room {
+func (p *pass) spareBesideBlockers(w *world, l *layout, ending []*world) map[*node]fsm.Room {
 	rooms := l.byNode(w) // first what w needs, and in the end what is spare
 	blockers := map[*node][]fsm.Room{}
 	for _, v := range ending {
@@ -105,7 +105,7 @@ func (p *pass) openTo(w *world, room view, endNs int64) view {
 		return notReserved
 	}
 	return func(n *node) fsm.Room {
-		r := n.kept
+		r := n.reservation
 		hasGuess := r != nil && r.guessNs != 0
 		if hasGuess && r.world.priority <= w.priority && r.world.team != w.team {
 			return room(n)

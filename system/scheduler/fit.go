@@ -79,7 +79,7 @@ func (p *pass) fit(q search, want request) *layout {
 		return p.fitGang(q)
 	}
 	offers := p.offers(q, want)
-	seats := p.cheapest(q.w, offers, want)
+	seats := p.cheapestSeats(q.w, offers, want)
 	if seats == nil {
 		return nil
 	}
@@ -140,7 +140,7 @@ func (p *pass) offers(q search, want request) []*offer {
 
 // cheapestSeats returns the best seats among the cheapest offers that suffice; nil if all offers
 // together do not suffice.
-func (p *pass) cheapest(w *world, offers []*offer, want request) []seat {
+func (p *pass) cheapestSeats(w *world, offers []*offer, want request) []seat {
 	var costs []int
 	for _, o := range offers {
 		if !slices.Contains(costs, o.cost) {
@@ -153,12 +153,12 @@ func (p *pass) cheapest(w *world, offers []*offer, want request) []seat {
 		if i < len(costs)-1 {
 			cheap = slices.DeleteFunc(slices.Clone(offers), func(o *offer) bool { return o.cost > cost })
 		}
-		var b best
+		var b bestSeats
 		for from, to := 0, 0; from < len(cheap); from = to { // once for each value of the label `same`
 			for to < len(cheap) && cheap[to].value == cheap[from].value {
 				to++
 			}
-			p.arrange(&b, cheap[from:to], want, fsm.MayShareHosts(w.Record))
+			p.arrangeSeats(&b, cheap[from:to], want, fsm.MayShareHosts(w.Record))
 		}
 		if b.seats != nil {
 			return p.leaveGPUHosts(w, b.seats, cheap, want)
@@ -281,10 +281,10 @@ func (p *pass) avoidTakenPort(w *world, seats []seat, offers []*offer, want requ
 	if want.sizes != nil && want.firstRanks[0] != 0 { // rank 0 is not part of the request
 		return seats
 	}
-	isTaken := func(o *offer) bool { return p.listens(o.node, port, w) }
+	isTaken := func(o *offer) bool { return p.isPortTaken(o.node, port, w) }
 	firstFree := slices.IndexFunc(seats, func(s seat) bool { return !isTaken(s.offer) })
 	if firstFree < 0 {
-		if others := p.cheapest(w, slices.DeleteFunc(offers, isTaken), want); others != nil {
+		if others := p.cheapestSeats(w, slices.DeleteFunc(offers, isTaken), want); others != nil {
 			return others
 		}
 		return seats
@@ -304,7 +304,7 @@ type hostPort struct{ host, port uint32 }
 
 // isPortTaken reports whether rank 0 of a world other than w has a port on a host. The first call
 // fills p.ports.
-func (p *pass) listens(n *node, port uint32, w *world) bool {
+func (p *pass) isPortTaken(n *node, port uint32, w *world) bool {
 	if p.ports == nil {
 		p.ports = map[hostPort]uint64{}
 		for _, running := range p.running {

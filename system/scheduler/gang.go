@@ -112,11 +112,11 @@ func standFor(members []*world) *world {
 		w.stopNs = max(w.stopNs, m.stopNs)
 		w.hasClaim = w.hasClaim || m.hasClaim
 		w.Unannounced = w.Unannounced || m.Unannounced
-		w.isHeld = w.isHeld || m.isHeld
+		w.isSuspended = w.isSuspended || m.isSuspended
 		w.mayBorrow = w.mayBorrow || m.isPreemptible
 		w.isPreemptible = w.isPreemptible && m.isPreemptible
 		reservedOnly = reservedOnly && m.Record.Spec.ReservedOnly
-		g.count(m)
+		g.addNeed(m)
 	}
 	spec := &musterv1.WorldSpec{Exec: first.Record.Spec.Exec, Preemptible: w.mayBorrow, ReservedOnly: reservedOnly}
 	w.Record = &musterv1.WorldRecord{
@@ -124,7 +124,7 @@ func standFor(members []*world) *world {
 		Team: first.Record.Team, Owner: first.Record.Owner, Spec: spec,
 	}
 	w.onlyReserved = fsm.OnlyReserved(spec)
-	w.filter, w.kind = g.keys()
+	w.filter, w.kind = g.filterAndKind()
 	return w
 }
 
@@ -158,7 +158,7 @@ func groupsOf(members []*world) (groups []group) {
 }
 
 // addNeed adds the room that a member needs within the limits of the team.
-func (g *gang) count(m *world) {
+func (g *gang) addNeed(m *world) {
 	if m.onlyReserved {
 		return
 	}
@@ -177,7 +177,7 @@ func (g *gang) count(m *world) {
 // filterAndKind returns the filter and the kind of the world that stands for g. Equal gangs, such
 // as the jobs of a sweep, get equal results, and so share their hosts and their verdict. A gang
 // only has a kind if all its members have one.
-func (g *gang) keys() (unique.Handle[string], unique.Handle[kind]) {
+func (g *gang) filterAndKind() (unique.Handle[string], unique.Handle[kind]) {
 	var filters, kinds strings.Builder
 	isPlain := true
 	for _, group := range g.groups {
@@ -283,7 +283,7 @@ func (p *pass) placeGang(l *layout) {
 	for _, part := range l.parts {
 		p.place(part.w, part.layout)
 	}
-	parts := p.enlarge(l.parts)
+	parts := p.enlargeMembers(l.parts)
 	m := &musterv1.PlaceGang{Places: p.messages(parts)}
 	p.commands = append(p.commands[:before], &musterv1.Command{Body: &musterv1.Command_PlaceGang{PlaceGang: m}})
 }
@@ -299,13 +299,13 @@ func (p *pass) postponeGang(g *gang) {
 
 // claimedGangLayout returns the layout in the claims of all members. It returns nil unless each
 // member has a claim, and still wants those places.
-func (p *pass) claimedByGang(g *gang) *layout {
+func (p *pass) claimedGangLayout(g *gang) *layout {
 	var parts []part
 	for _, m := range g.members {
 		if !m.hasClaim {
 			return nil
 		}
-		l := p.claimed(m)
+		l := p.claimedLayout(m)
 		if l == nil {
 			return nil
 		}

@@ -27,9 +27,9 @@ import (
 
 const (
 	// maxDivisionSteps bounds the hosts that one round tries after its first failure.
-	maxSteps = 10_000
+	maxDivisionSteps = 10_000
 	// maxDivisionRounds bounds the orders of the groups that a search tries.
-	maxRounds = 4
+	maxDivisionRounds = 4
 )
 
 // division is the search for a share for each member of a gang, and its result.
@@ -73,13 +73,13 @@ type portion struct {
 
 // divide searches for a division of the room among some groups of the gang in q.
 func (p *pass) divide(q search, groups []group) *division {
-	if !hasEnough(q, groups) {
+	if !hasEnoughInSum(q, groups) {
 		return &division{isImpossible: true}
 	}
 	q = p.restrain(q)
 	d := &division{room: q.room, restraints: q.restraints, taken: make([]fsm.Room, len(p.nodes))}
 	requests := make([]*groupRequest, len(groups))
-	isOffered := p.marks(q.hosts)
+	isOffered := p.markHosts(q.hosts)
 	for i, members := range groups {
 		requests[i] = p.requestOf(members, p.searchFor(members[0], q, isOffered))
 		if !d.hasRoomFor(requests[i]) {
@@ -87,10 +87,10 @@ func (p *pass) divide(q search, groups []group) *division {
 			return d
 		}
 	}
-	for range maxRounds {
+	for range maxDivisionRounds {
 		d.beginRound(requests)
-		d.fits = d.serve(0)
-		d.isImpossible = !d.fits && d.steps < maxSteps // the round has tried everything
+		d.fits = d.assignShares(0)
+		d.isImpossible = !d.fits && d.steps < maxDivisionSteps // the round has tried everything
 		p.visited += d.steps
 		if d.fits || d.isImpossible {
 			break
@@ -106,7 +106,7 @@ func (p *pass) divide(q search, groups []group) *division {
 
 // hasEnoughInSum reports whether the room of all hosts together covers the need of some groups. It
 // skips groups with reserved hosts. Most gangs of a full pool fail this check.
-func hasEnough(q search, groups []group) bool {
+func hasEnoughInSum(q search, groups []group) bool {
 	var need, room fsm.Room
 	for _, members := range groups {
 		if len(members[0].Reserved) == 0 {
@@ -175,15 +175,15 @@ func (d *division) beginRound(requests []*groupRequest) {
 
 // countStep counts a host that is tried, and reports whether the round may go on. Steps before the
 // first failure are free. Each loop of the search calls this last in its condition.
-func (d *division) step() bool {
+func (d *division) countStep() bool {
 	if d.failed >= 0 {
 		d.steps++
 	}
-	return d.steps < maxSteps
+	return d.steps < maxDivisionSteps
 }
 
 // assignShares finds room for the shares from index i on. If it fails, it has taken nothing.
-func (d *division) serve(i int) bool {
+func (d *division) assignShares(i int) bool {
 	if i == len(d.shares) {
 		return true
 	}
@@ -194,13 +194,13 @@ func (d *division) serve(i int) bool {
 		// Equal members could swap their shares, so s need not begin before its predecessor.
 		s.set, from = d.shares[i-1].set, d.shares[i-1].portions[0].at
 	}
-	for ; s.set < len(s.sets) && d.step(); s.set++ {
+	for ; s.set < len(s.sets) && d.countStep(); s.set++ {
 		places := 0
-		for at := from; at < len(s.sets[s.set]) && places < s.places && d.step(); at++ {
+		for at := from; at < len(s.sets[s.set]) && places < s.places && d.countStep(); at++ {
 			places += d.placesOn(s, s.sets[s.set][at])
 		}
 		if places >= s.places {
-			allFit := d.seat(i, from, s.places)
+			allFit := d.assignPlaces(i, from, s.places)
 			if allFit {
 				return true
 			}
@@ -213,20 +213,20 @@ func (d *division) serve(i int) bool {
 
 // assignPlaces puts some equal places of share i on the hosts of its set from an index on, as many
 // as possible on the first. It reports whether everything after those places fits as well.
-func (d *division) seat(i, from, places int) bool {
+func (d *division) assignPlaces(i, from, places int) bool {
 	if places == 0 {
-		return d.seatRest(i)
+		return d.assignRest(i)
 	}
 	s := &d.shares[i]
 	hosts := s.sets[s.set]
-	for at := from; at < len(hosts) && d.step(); at++ {
-		for n := min(places, d.placesOn(s, hosts[at])); n > 0 && d.step(); n-- {
-			d.take(s, at, n*s.size)
-			allFit := d.seat(i, at+1, places-n)
+	for at := from; at < len(hosts) && d.countStep(); at++ {
+		for n := min(places, d.placesOn(s, hosts[at])); n > 0 && d.countStep(); n-- {
+			d.addPortion(s, at, n*s.size)
+			allFit := d.assignPlaces(i, at+1, places-n)
 			if allFit {
 				return true
 			}
-			d.giveBack(s)
+			d.dropLastPortion(s)
 		}
 	}
 	return false
@@ -234,13 +234,13 @@ func (d *division) seat(i, from, places int) bool {
 
 // assignRest finds a host for the smaller place of share i, if it has one. It reports whether the
 // later shares fit as well.
-func (d *division) seatRest(i int) bool {
+func (d *division) assignRest(i int) bool {
 	s := &d.shares[i]
 	if s.rest == 0 {
-		return d.serve(i + 1)
+		return d.assignShares(i + 1)
 	}
 	hosts := s.sets[s.set]
-	for at := 0; at < len(hosts) && d.step(); at++ {
+	for at := 0; at < len(hosts) && d.countStep(); at++ {
 		if d.ranksOn(s.w, hosts[at]) < s.rest {
 			continue
 		}
@@ -248,12 +248,12 @@ func (d *division) seatRest(i int) bool {
 		if takesOnePlace(s.w, hosts[at]) && slices.ContainsFunc(s.portions, isHere) {
 			continue
 		}
-		d.take(s, at, s.rest)
-		allFit := d.serve(i + 1)
+		d.addPortion(s, at, s.rest)
+		allFit := d.assignShares(i + 1)
 		if allFit {
 			return true
 		}
-		d.giveBack(s)
+		d.dropLastPortion(s)
 	}
 	d.failed = max(d.failed, i)
 	return false
@@ -283,14 +283,14 @@ func takesOnePlace(w *world, host feasibleHost) bool {
 }
 
 // addPortion gives a share some ranks on the host at an index of its set.
-func (d *division) take(s *share, at, ranks int) {
+func (d *division) addPortion(s *share, at, ranks int) {
 	host := s.sets[s.set][at]
 	d.taken[host.index] = d.taken[host.index].Plus(s.w.eachOn(host.node).Times(ranks))
 	s.portions = append(s.portions, portion{host, at, ranks})
 }
 
 // dropLastPortion undoes the last addPortion of a share.
-func (d *division) giveBack(s *share) {
+func (d *division) dropLastPortion(s *share) {
 	last := s.portions[len(s.portions)-1]
 	d.taken[last.index] = d.taken[last.index].Minus(s.w.eachOn(last.node).Times(last.ranks))
 	s.portions = s.portions[:len(s.portions)-1]

@@ -59,7 +59,7 @@ func (p *pass) chooseInTurn(q search, groups []group) (parts []part, rest []grou
 	left.room = func(n *node) fsm.Room { return q.room(n).Minus(taken[n.index]) }
 	// The loop notes the ports of layouts that may not be used, so that cache must be built again.
 	defer func() { p.ports = nil }()
-	isOffered := p.marks(q.hosts)
+	isOffered := p.markHosts(q.hosts)
 	for i, members := range groups {
 		own := p.searchFor(members[0], left, isOffered)
 		for j, m := range members {
@@ -72,7 +72,7 @@ func (p *pass) chooseInTurn(q search, groups []group) (parts []part, rest []grou
 				return parts, append([]group{members[j:]}, groups[i+1:]...), left
 			}
 			l.eachPlace(m, func(n *node, r fsm.Room) { taken[n.index] = taken[n.index].Plus(r) })
-			p.notePort(m.running(l, p.nowNs))
+			p.notePort(m.asRunning(l, p.nowNs))
 			parts = append(parts, part{m, l})
 		}
 	}
@@ -80,7 +80,7 @@ func (p *pass) chooseInTurn(q search, groups []group) (parts []part, rest []grou
 }
 
 // markHosts returns for the index of each node whether it is among some hosts.
-func (p *pass) marks(hosts []feasibleHost) []bool {
+func (p *pass) markHosts(hosts []feasibleHost) []bool {
 	marks := make([]bool, len(p.nodes))
 	for _, c := range hosts {
 		marks[c.index] = true
@@ -171,7 +171,7 @@ func totalOf(parts []part) (sum fsm.Room) {
 // messages returns a Place for each part.
 func (p *pass) messages(parts []part) (places []*musterv1.Place) {
 	for _, part := range parts {
-		places = append(places, p.message(part.w, part.layout))
+		places = append(places, p.placeMessage(part.w, part.layout))
 	}
 	return places
 }

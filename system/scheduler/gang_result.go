@@ -23,7 +23,7 @@ import (
 // Tests: TestGang_WaitsUntilAllFit, TestGang_SaysWhyItCanNeverRun.
 
 // gangExplanation is what the members of a waiting gang share in a Result.
-type together struct {
+type gangExplanation struct {
 	w    *world // stands for the gang
 	once sync.Once
 	text string
@@ -38,7 +38,7 @@ func listMembers(queue []Waiting) (listed []Waiting) {
 		}
 		if entry.reason != nil {
 			why := *entry.reason // other gangs of its kind may share the original
-			why.together = &together{w: entry.world}
+			why.together = &gangExplanation{w: entry.world}
 			entry.reason = &why
 		}
 		for _, m := range entry.world.gang.members {

@@ -48,7 +48,7 @@ func (p *pass) keepGrowth(w *world, nodes []*node, by int) {
 	for _, n := range nodes {
 		room := w.placeOn(n).Times(by)
 		n.free = n.free.Minus(room)
-		p.teamOf(w.Record.Team).take(w, room, never)
+		p.teamOf(w.Record.Team).allocate(w, room, never)
 	}
 }
 
@@ -123,7 +123,7 @@ func (p *pass) isNeeded(w *world, nodes []*node) bool {
 // planGrowths gives the room that is left to elastic worlds, in the order of their priority and
 // age. It waits for a pass that decides nothing else, since only such a pass sees the whole pool. A
 // growth only changes if it has become invalid, or if a larger one fits.
-func (p *pass) grow() {
+func (p *pass) planGrowths() {
 	if p.cut || len(p.commands) > 0 || len(p.pool.growing) == 0 {
 		return
 	}
@@ -135,7 +135,7 @@ func (p *pass) grow() {
 		p.keepGrowth(w, growth, -1)
 		isValid := len(growth) == len(w.Record.Growth.GetHosts()) // the pool has all its hosts
 		if isValid && len(growth) > 0 {
-			isValid = p.mayKeep(w, growth)
+			isValid = p.mayKeepGrowth(w, growth)
 		}
 		best := p.bestGrowth(w)
 		if !isValid || len(best) > len(growth) {
@@ -151,7 +151,7 @@ func (p *pass) grow() {
 }
 
 // mayKeepGrowth reports whether w may have a further place on each of some hosts.
-func (p *pass) mayKeep(w *world, nodes []*node) bool {
+func (p *pass) mayKeepGrowth(w *world, nodes []*node) bool {
 	if p.sharesWrongly(w, nodes, false) {
 		return false
 	}
@@ -184,7 +184,7 @@ func (p *pass) bestGrowth(w *world) []*node {
 	places := int(fsm.PlacesOf(w.Record))
 	most := min(w.mostPlaces()-places, fsm.MaxClaimed)
 	q := search{w: w, hosts: p.choiceOf(w).withSlot, room: unreserved(unneeded, never)}
-	return p.further(q, places, most, func(nodes []*node) bool { return p.mayKeep(w, nodes) })
+	return p.furtherHosts(q, places, most, func(nodes []*node) bool { return p.mayKeepGrowth(w, nodes) })
 }
 
 // setGrowth adds the command that replaces the growth of w. Without nodes it withdraws the growth.

@@ -34,8 +34,8 @@ type node struct {
 
 	// reservation is the reservation that needs the host, if any. Worlds that end after its time may
 	// only use spare.
-	kept  *reservation
-	spare fsm.Room
+	reservation *reservation
+	spare       fsm.Room
 	// contested is true if a world with a reservation could use the host.
 	contested bool
 }
@@ -92,7 +92,7 @@ func (p *pass) choiceOf(w *world) *choice {
 	c := &choice{all: make([]feasibleHost, 0, len(nodes))}
 	value, suits := 0, false
 	for i, n := range nodes {
-		if i == 0 || n.look != nodes[i-1].look { // otherwise the last answer still applies
+		if i == 0 || n.signature != nodes[i-1].signature { // otherwise the last answer still applies
 			text, ok := w.demand.Suits(n.Record, n.Labels)
 			value, suits = p.valueOf(text), ok
 		}
@@ -121,7 +121,7 @@ func (p *pass) nodesByLabelValue(key string) map[string][]*node {
 	byValue := map[string][]*node{}
 	value, hasLabel := "", false
 	for i, n := range p.inOrder {
-		if i == 0 || n.look != p.inOrder[i-1].look {
+		if i == 0 || n.signature != p.inOrder[i-1].signature {
 			value, hasLabel = fsm.LabelValue(n.Labels, key)
 		}
 		if hasLabel {
@@ -204,7 +204,7 @@ func idleView(n *node) fsm.Room { return n.size }
 // unreserved limits a view to the room that reservations leave to a world that ends at endNs.
 func unreserved(v view, endNs int64) view {
 	return func(n *node) fsm.Room {
-		if n.kept == nil || n.kept.outlasts(endNs) {
+		if n.reservation == nil || n.reservation.outlasts(endNs) {
 			return v(n)
 		}
 		return v(n).Min(n.spare)
@@ -221,7 +221,7 @@ func (p *pass) freedView(n *node) fsm.Room {
 }
 
 // addFreedRoom assumes that a running world is gone, or with by = -1 takes that assumption back.
-func (p *pass) leave(w *world, by int) {
+func (p *pass) addFreedRoom(w *world, by int) {
 	if p.freed == nil {
 		p.freed = make([]fsm.Room, len(p.nodes))
 	}
@@ -240,7 +240,7 @@ func (p *pass) addRoom(rooms []fsm.Room, w *world, by int) {
 }
 
 // viewWithout makes freedView assume that the first of some running worlds are gone.
-type without struct {
+type viewWithout struct {
 	p      *pass
 	worlds []*world
 	gone   int // how many of them are assumed to be gone
@@ -248,36 +248,36 @@ type without struct {
 
 // setGone assumes that the first n worlds are gone, and no others. Call it with 0 at the end, since
 // all such views of a pass share freedView.
-func (v *without) set(n int) {
+func (v *viewWithout) setGone(n int) {
 	for ; v.gone < n; v.gone++ {
-		v.p.leave(v.worlds[v.gone], +1)
+		v.p.addFreedRoom(v.worlds[v.gone], +1)
 	}
 	for ; v.gone > n; v.gone-- {
-		v.p.leave(v.worlds[v.gone-1], -1)
+		v.p.addFreedRoom(v.worlds[v.gone-1], -1)
 	}
 }
 
 // findFewest assumes that as few of the first worlds are gone as make enough true. If even all of
 // them are too few, it returns false and leaves them gone.
-func (v *without) fewest(enough func() bool) bool {
+func (v *viewWithout) findFewest(enough func() bool) bool {
 	// Mostly few of many worlds are enough, so the range of the binary search grows from the front.
 	low, high := 0, min(len(v.worlds), 16)
-	v.set(high)
+	v.setGone(high)
 	for !enough() {
 		if high == len(v.worlds) {
 			return false
 		}
 		low, high = high+1, min(len(v.worlds), 8*high)
-		v.set(high)
+		v.setGone(high)
 	}
 	for low < high {
-		v.set((low + high) / 2)
+		v.setGone((low + high) / 2)
 		if enough() {
 			high = v.gone
 		} else {
 			low = v.gone + 1
 		}
 	}
-	v.set(high)
+	v.setGone(high)
 	return true
 }

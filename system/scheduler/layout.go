@@ -100,13 +100,13 @@ type seat struct {
 }
 
 // bestSeats keeps the best seats that rateSeats has seen, with their score.
-type best struct {
+type bestSeats struct {
 	seats []seat
 	score []int
 }
 
 // arrangeSeats finds seats among offers that may run a world together, and keeps the best in b.
-func (p *pass) arrange(b *best, offers []*offer, want request, mayShare bool) {
+func (p *pass) arrangeSeats(b *bestSeats, offers []*offer, want request, mayShare bool) {
 	room, largest := 0, 0
 	for _, o := range offers {
 		room += o.room
@@ -116,9 +116,9 @@ func (p *pass) arrange(b *best, offers []*offer, want request, mayShare bool) {
 		return
 	}
 	if want.sizes != nil {
-		seats := p.seat(offers, want.sizes, mayShare)
+		seats := p.seatPlaces(offers, want.sizes, mayShare)
 		sharesHosts := slices.ContainsFunc(seats, func(s seat) bool { return s.places+s.given > 1 })
-		p.rate(b, seats, sharesHosts, room)
+		p.rateSeats(b, seats, sharesHosts, room)
 		return
 	}
 	hasEqualSeats := false
@@ -126,25 +126,25 @@ func (p *pass) arrange(b *best, offers []*offer, want request, mayShare bool) {
 		if want.ranks%size != 0 || want.ranks/size > len(offers) {
 			continue
 		}
-		seats := p.seat(offers, slices.Repeat([]int{size}, want.ranks/size), false)
+		seats := p.seatPlaces(offers, slices.Repeat([]int{size}, want.ranks/size), false)
 		if seats == nil {
 			continue
 		}
-		p.rate(b, seats, false, room)
+		p.rateSeats(b, seats, false, room)
 		hasEqualSeats = true
 		if p.levels == 0 || len(seats) == 1 { // smaller places cannot be better
 			break
 		}
 	}
 	if !hasEqualSeats {
-		p.rate(b, p.seatUnequally(offers, want.ranks), true, room)
+		p.rateSeats(b, p.seatUnequally(offers, want.ranks), true, room)
 	}
 }
 
 // seatPlaces gives places of some sizes to different hosts, the large places first. If there are
 // too few hosts and mayShare is true, hosts take further places in turn. It returns nil if the
 // places do not fit.
-func (p *pass) seat(offers []*offer, sizes []int, mayShare bool) (seats []seat) {
+func (p *pass) seatPlaces(offers []*offer, sizes []int, mayShare bool) (seats []seat) {
 	for _, o := range offers {
 		o.units = 1
 		o.taken, o.given = 0, 0
@@ -166,7 +166,7 @@ func (p *pass) seat(offers []*offer, sizes []int, mayShare bool) (seats []seat) 
 		}
 		chosen := able
 		if len(able) > need {
-			chosen = p.pick(able, 0, need)
+			chosen = p.pickOffers(able, 0, need)
 		}
 		for _, o := range chosen {
 			o.taken += size
@@ -210,7 +210,7 @@ func (p *pass) seatUnequally(offers []*offer, ranks int) (seats []seat) {
 	}
 	// The hosts with little room take their share first, and the others divide what is left. Among
 	// equal hosts the earlier one comes last, and so gets the larger place.
-	chosen := slices.Clone(p.pick(offers, 0, ranks))
+	chosen := slices.Clone(p.pickOffers(offers, 0, ranks))
 	slices.SortFunc(chosen, func(a, b *offer) int { return cmp.Or(a.room-b.room, b.index-a.index) })
 	left := ranks
 	for i, o := range chosen {
@@ -230,7 +230,7 @@ func (p *pass) seatUnequally(offers []*offer, ranks int) (seats []seat) {
 func (p *pass) seatRegularly(offers []*offer, ranks, largest int) []seat {
 	for size := largest; size > 1; size-- {
 		places := (ranks + size - 1) / size
-		seats := p.seat(offers, slices.Repeat([]int{size}, places), false)
+		seats := p.seatPlaces(offers, slices.Repeat([]int{size}, places), false)
 		if seats != nil {
 			slices.SortFunc(seats, func(x, y seat) int { return x.index - y.index })
 			seats[len(seats)-1].ranks = ranks - size*(len(seats)-1)
@@ -242,7 +242,7 @@ func (p *pass) seatRegularly(offers []*offer, ranks, largest int) []seat {
 
 // rateSeats sorts seats, which may be nil, in the order of their hosts. It keeps them in b if they
 // are better than the seats there. room is how many ranks fit in the offers that were considered.
-func (p *pass) rate(b *best, seats []seat, flawed bool, room int) {
+func (p *pass) rateSeats(b *bestSeats, seats []seat, flawed bool, room int) {
 	if seats == nil {
 		return
 	}
@@ -353,7 +353,7 @@ func (l *layout) givesUp(w *world) fsm.Room {
 }
 
 // placeMessage returns the message that gives w a layout.
-func (p *pass) message(w *world, l *layout) *musterv1.Place {
+func (p *pass) placeMessage(w *world, l *layout) *musterv1.Place {
 	m := &musterv1.Place{
 		Generation: w.generation, Attempt: w.Record.Attempt, Number: p.number, FirstRanks: l.firstRanks, Anew: l.anew,
 	}

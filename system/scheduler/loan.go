@@ -32,7 +32,7 @@ func (p *pass) withLoans(w *world, endNs int64) view {
 	withoutLoans := unreserved(freeView, endNs)
 	backNs := p.nowNs + p.settings.GetMinRunNs() + p.yieldNs(w) + recallLeadNs
 	return func(n *node) fsm.Room {
-		if n.kept != nil && n.kept.lender != 0 && backNs < n.kept.atNs {
+		if n.reservation != nil && n.reservation.lender != 0 && backNs < n.reservation.atNs {
 			return n.free
 		}
 		return withoutLoans(n)
@@ -43,7 +43,7 @@ func (p *pass) withLoans(w *world, endNs int64) view {
 func lendersOf(w *world, l *layout, endNs int64) (lenders []uint64) {
 	for n, need := range l.byNode(w) {
 		if !unreserved(freeView, endNs)(n).Covers(need) {
-			lenders = append(lenders, n.kept.lender)
+			lenders = append(lenders, n.reservation.lender)
 		}
 	}
 	slices.Sort(lenders)
@@ -120,12 +120,12 @@ func (p *pass) loanHasOvertaken(v, w *world) bool {
 
 // withKnownEndsFor returns the running worlds whose ends w can count on, earliest first. It assumes
 // that w recalls its loans as soon as it may.
-func (p *pass) limitedFor(w *world) []*world {
+func (p *pass) withKnownEndsFor(w *world) []*world {
 	loans := p.loansOf(w)
 	if len(loans) == 0 {
-		return p.limited()
+		return p.withKnownEnds()
 	}
-	worlds := slices.DeleteFunc(slices.Clone(p.limited()), func(v *world) bool { return p.mayRecall(w, v) })
+	worlds := slices.DeleteFunc(slices.Clone(p.withKnownEnds()), func(v *world) bool { return p.mayRecall(w, v) })
 	for _, v := range loans {
 		recalled := *v
 		recalled.endNs = min(v.endNs, p.goneNs(v))
@@ -136,8 +136,8 @@ func (p *pass) limitedFor(w *world) []*world {
 
 // recallLoans preempts the loans that are in the way of w's reservation, as late as its time
 // allows. For a loan that may still run, it makes a plan due at that time.
-func (p *pass) recall(w *world, r *reservation) {
-	m := &musterv1.Preempt{Place: p.message(w, &layout{}), Recall: true}
+func (p *pass) recallLoans(w *world, r *reservation) {
+	m := &musterv1.Preempt{Place: p.placeMessage(w, &layout{}), Recall: true}
 	for _, v := range p.loansOf(w) {
 		if v.endNs <= r.atNs { // it ends by itself, or the reservation has no time
 			continue
@@ -145,11 +145,11 @@ func (p *pass) recall(w *world, r *reservation) {
 		if p.goneNs(v) > r.atNs { // the reservation does not count on its room
 			continue
 		}
-		isSpared := p.spares(r, v)
+		isSpared := p.trySpareLoan(r, v)
 		if isSpared {
 			continue
 		}
-		dueNs := max(p.protectedNs(v), r.atNs-p.yieldNs(v)-recallLeadNs)
+		dueNs := max(p.protectedUntilNs(v), r.atNs-p.yieldNs(v)-recallLeadNs)
 		if dueNs > p.nowNs {
 			p.dueNs = min(p.dueNs, dueNs)
 		} else {
@@ -165,7 +165,7 @@ func (p *pass) recall(w *world, r *reservation) {
 
 // trySpareLoan reports whether a reservation can do without the end of v. If so, it takes the room
 // of v from what the reservation can spare.
-func (p *pass) spares(r *reservation, v *world) bool {
+func (p *pass) trySpareLoan(r *reservation, v *world) bool {
 	used := map[*node]fsm.Room{}
 	for _, place := range v.Places {
 		n := p.nodeOf(place.Host)

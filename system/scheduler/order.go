@@ -52,8 +52,8 @@ func (p *pass) order() []Waiting {
 		}
 		return queue
 	}
-	p.countFirm()
-	positions := p.pool.turns(p.nowNs, p.size)
+	p.countFirmSoon()
+	positions := p.pool.usagePositions(p.nowNs, p.size)
 	keys := make([]uint64, len(entries))
 	for from, to := 0, 0; from < len(keys); from = to { // once for each priority
 		for ; to < len(keys) && entries[to].priority == entries[from].priority; to++ {
@@ -138,7 +138,7 @@ func (p *pass) tierOf(w *world) tier {
 
 // countFirmSoon sets firmSoon of each team. It adds each waiting firm world that still fits in the
 // quota, in the order of the entries.
-func (p *pass) countFirm() {
+func (p *pass) countFirmSoon() {
 	for _, w := range p.entries {
 		if w.mayBorrow || w.hasClaim {
 			continue
@@ -154,7 +154,7 @@ func (p *pass) countFirm() {
 
 // usagePositions returns the position of each account by rules 4 and 5, counted from 0. Accounts
 // that those rules do not tell apart have the same position. size is the room of all hosts.
-func (p *Pool) turns(nowNs int64, size fsm.Room) []int {
+func (p *Pool) usagePositions(nowNs int64, size fsm.Room) []int {
 	accounts := p.accountsAt(nowNs)
 	teams := map[string]amounts{}
 	for _, a := range accounts {
@@ -243,8 +243,8 @@ func (p *Pool) AddUsage(records []*musterv1.Usage, wallMs int64) {
 	for _, r := range records {
 		key := recordKey{r.Day, u.accountOf(r.Team, r.Owner)}
 		if old := u.records[key]; old == nil || old.SlotMs < r.SlotMs { // the amounts only grow
-			u.count(key, old, -1)
-			u.count(key, r, +1)
+			u.addRecord(key, old, -1)
+			u.addRecord(key, r, +1)
 			u.records[key] = r
 		}
 	}
@@ -258,7 +258,7 @@ func (u *usage) setToday(today uint32) {
 		u.accounts[i].used = amounts{}
 	}
 	for key, r := range u.records {
-		u.count(key, r, +1)
+		u.addRecord(key, r, +1)
 		if key.day+usageDays < today {
 			delete(u.records, key)
 		}
@@ -279,7 +279,7 @@ func (u *usage) accountOf(team, owner string) int {
 
 // addRecord adds a record, which may be nil, to its account, or with by = -1 subtracts it. Days
 // after tomorrow do not count, since a wrong clock has recorded them.
-func (u *usage) count(key recordKey, r *musterv1.Usage, by float64) {
+func (u *usage) addRecord(key recordKey, r *musterv1.Usage, by float64) {
 	if key.day > u.today+1 || key.day+usageDays < u.today {
 		return
 	}

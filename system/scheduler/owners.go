@@ -33,15 +33,15 @@ func (w *world) hasOwnerOf(o *world) bool { return w.account == o.account }
 // keepForOwner reserves room for w within its owner's limit, if w is that owner's first world to
 // ask. A world that exceeds a limit all by itself gets no reservation.
 func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
-	if t.keptFor[w.Record.Owner] != nil || w.exceeds(t.limits, fsm.Holding{}, need) != (fsm.Limit{}) {
+	if t.ownerTeams[w.Record.Owner] != nil || w.exceeds(t.limits, fsm.Holding{}, need) != (fsm.Limit{}) {
 		return
 	}
-	if t.keptFor == nil {
-		t.keptFor = map[string]*team{}
+	if t.ownerTeams == nil {
+		t.ownerTeams = map[string]*team{}
 	}
 	limits := &musterv1.TeamLimits{MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser}
 	own := &team{limits: limits, held: t.held, isOfOwner: true}
-	t.keptFor[w.Record.Owner] = own
+	t.ownerTeams[w.Record.Owner] = own
 	p.reserveInTeam(w, own, need, nil, true)
 }
 

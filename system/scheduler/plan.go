@@ -37,7 +37,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	p.keepGrowths()
 	p.keepClaims()
 	p.queue = p.order()
-	p.judgeStuckJobs()
+	p.classifyStuckJobs()
 	for i := range p.queue {
 		if p.cut || p.hasReachedBound(p.placed) {
 			p.cut = true
@@ -45,7 +45,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 		}
 		p.queue[i].reason = p.visit(i)
 	}
-	p.grow()
+	p.planGrowths()
 
 	p.pool = nil
 	queue := slices.DeleteFunc(p.queue, func(w Waiting) bool { return w.reason == started })
@@ -161,13 +161,13 @@ func (p *pass) visit(position int) *reason {
 	switch {
 	case w.hasClaim:
 		return p.followClaim(w, p.claims[w])
-	case w.isHeld:
+	case w.isSuspended:
 		if w.Unannounced {
 			p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
 		}
-		return &reason{kind: regroups}
+		return &reason{kind: staysSuspended}
 	case !w.hasProgram:
-		return p.takeReserved(w)
+		return p.placeOnReservedHosts(w)
 	case p.hasLostTier(waiting):
 		p.cut = true
 		return nil
@@ -212,7 +212,7 @@ func (p *pass) consider(w *world, position int) *reason {
 	victims, prospect := p.preempt(w, v, why)
 	if victims != nil {
 		p.cut = true // the next pass sees the claim
-		return p.awaits(victims)
+		return p.reasonForVictims(victims)
 	}
 	if w.Unannounced {
 		p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
@@ -381,7 +381,7 @@ func (l *layout) dividesBetterThan(rec *musterv1.WorldRecord) bool {
 
 // placeOnReservedHosts gives a world without a program the hosts that are reserved for it, as they
 // come. Each host gets one place, and the other places stay vacant.
-func (p *pass) takeReserved(w *world) *reason {
+func (p *pass) placeOnReservedHosts(w *world) *reason {
 	want := w.vacantRequest()
 	past := p.pastOf(w)
 	l := &layout{}
@@ -414,16 +414,16 @@ func (p *pass) place(w *world, l *layout) {
 		p.placeGang(l)
 		return
 	}
-	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Place{Place: p.message(w, l)}})
+	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Place{Place: p.placeMessage(w, l)}})
 	p.placed++
-	placed := w.running(l, p.nowNs)
+	placed := w.asRunning(l, p.nowNs)
 	l.eachPlace(w, func(n *node, r fsm.Room) {
 		n.free = n.free.Minus(r)
-		if n.kept != nil && !n.kept.outlasts(placed.endNs) {
+		if n.reservation != nil && !n.reservation.outlasts(placed.endNs) {
 			n.spare = n.spare.Minus(r)
 		}
 	})
-	p.teamOf(w.team).take(w, placed.Held.Minus(l.givesUp(w)), placed.endNs)
+	p.teamOf(w.team).allocate(w, placed.Held.Minus(l.givesUp(w)), placed.endNs)
 	if len(w.Places) > 0 {
 		p.cut = true // only the next pass sees all places of w, and the room that w has given up
 		return
@@ -434,7 +434,7 @@ func (p *pass) place(w *world, l *layout) {
 
 // asRunning returns a copy of a waiting world that has had the places of a layout since a time.
 // Each place has its first rank for a number, since a pass only checks whether that number is 0.
-func (w *world) running(l *layout, sinceNs int64) *world {
+func (w *world) asRunning(l *layout, sinceNs int64) *world {
 	placed := *w
 	placed.endNs = w.endFrom(sinceNs)
 	placed.Held = l.total(w)

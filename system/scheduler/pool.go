@@ -29,10 +29,10 @@ type Pool struct {
 	// Number is the state's number when the last changes were taken from it.
 	Number uint64
 
-	settings *musterv1.Settings
-	topology []string                        // the keys of that setting, the widest first
-	lends    bool                            // the rules allow loans
-	limits   map[string]*musterv1.TeamLimits // by team
+	settings    *musterv1.Settings
+	topology    []string                        // the keys of that setting, the widest first
+	allowsLoans bool                            // the rules allow loans
+	limits      map[string]*musterv1.TeamLimits // by team
 
 	hosts   map[uint32]*host // by number
 	inOrder []*host          // by compareHosts
@@ -84,7 +84,7 @@ func (p *Pool) Update(s *fsm.State, c *fsm.PoolChanges) (more bool) {
 		p.SetRules(s.Settings(), s.TeamRecords())
 		c.Rules = false
 	}
-	p.lends = s.StoresLoans()
+	p.allowsLoans = s.StoresLoans()
 	cost := 0
 	for ; len(c.Hosts) > 0 && cost < pageCost; c.Hosts = c.Hosts[1:] {
 		h, _ := s.PoolHost(c.Hosts[0])
@@ -161,8 +161,8 @@ func (p *Pool) SetWorld(generation uint64, from fsm.PoolWorld) {
 		p.inGangs++
 	}
 	p.growing = replace(p.growing, old.ifGrowing(), w.ifGrowing(), compareWaiting)
-	p.hold(old, -1)
-	p.hold(w, +1)
+	p.addAllocation(old, -1)
+	p.addAllocation(w, +1)
 	if w == nil {
 		delete(p.worlds, generation)
 	} else {
@@ -173,7 +173,7 @@ func (p *Pool) SetWorld(generation uint64, from fsm.PoolWorld) {
 
 // addAllocation adds the room of a world, which may be nil, to the allocations of its team and its
 // owner. With by = -1 it subtracts that room.
-func (p *Pool) hold(w *world, by int) {
+func (p *Pool) addAllocation(w *world, by int) {
 	if w == nil {
 		return
 	}

@@ -79,7 +79,7 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservatio
 
 	s.q.room = p.openTo(w, p.freedView, s.endNs)
 	s.q.slack = mostFreeFirst
-	victims, l, prospect := s.decide(e)
+	victims, l, prospect := s.victimsOrProspect(e)
 	if l != nil {
 		p.addPreempt(p.preemptMessage(w, l, victims))
 		return victims, nil
@@ -156,7 +156,7 @@ func (p *pass) addPreempt(m *musterv1.Preempt) {
 
 // victimsOrProspect returns victims with the layout that they make room for, or a prospect, or
 // neither.
-func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospect *reservation) {
+func (s *victimSearch) victimsOrProspect(e *eligible) (victims []*world, l *layout, prospect *reservation) {
 	w := s.q.w
 	if s.team.standingOf(w, s.need.Plus(s.team.promised)) != s.standing { // earlier worlds will use the quota
 		return nil, nil, nil
@@ -171,10 +171,10 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 	}
 
 	fromNs, goneNs := s.preemptionTimes(victims)
-	ends := s.limitedFor(w)
+	ends := s.withKnownEndsFor(w)
 	isLoan := func(v *world) bool { return v.isLoanOf(s.lender) }
 	if fromNs == s.nowNs && slices.ContainsFunc(victims, isLoan) {
-		ends = s.limited() // count on no recall, since a claim is surer
+		ends = s.withKnownEnds() // count on no recall, since a claim is surer
 	}
 	ends = endingBy(ends, goneNs)
 	prospect = s.awaitEnds(ends, s.hostsAfter(ends))
@@ -195,7 +195,7 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 func (p *pass) preemptionTimes(victims []*world) (fromNs, goneNs int64) {
 	fromNs, goneNs = p.nowNs, p.nowNs
 	for _, v := range victims {
-		fromNs = max(fromNs, p.protectedNs(v))
+		fromNs = max(fromNs, p.protectedUntilNs(v))
 	}
 	for _, v := range victims {
 		goneNs = max(goneNs, p.goneNs(v))
@@ -217,16 +217,16 @@ func (s *victimSearch) findVictims(e *eligible) (victims []*world, l *layout) {
 			return nil, nil
 		}
 	}
-	old, young := s.useful(e)
+	old, young := s.usefulCandidates(e)
 	if mayFitAtOnce {
-		victims, l = s.best(old)
+		victims, l = s.bestVictims(old)
 		if l != nil {
 			return victims, l
 		}
 		s.noteFailedSearch()
 	}
 	if len(young) > 0 && mayAwaitMinRun {
-		victims, l, _ = s.among(append(old, young...))
+		victims, l, _ = s.victimsWithinQuotas(append(old, young...))
 		if l != nil {
 			return victims, l
 		}
@@ -236,11 +236,11 @@ func (s *victimSearch) findVictims(e *eligible) (victims []*world, l *layout) {
 }
 
 // noteFailedSearch makes mayFit check the later worlds of the queue.
-func (s *victimSearch) noteFailedSearch() { s.candidates.vainAt = len(s.reservations) + 1 }
+func (s *victimSearch) noteFailedSearch() { s.candidates.failedAt = len(s.reservations) + 1 }
 
 // usefulCandidates returns the eligible candidates whose end could give the world a host, or room
 // in its team. It may also narrow s.q to the hosts that could then take a place.
-func (s *victimSearch) useful(e *eligible) (old, young []*world) {
+func (s *victimSearch) usefulCandidates(e *eligible) (old, young []*world) {
 	w := s.q.w
 	if w.gang == nil && w.isPlain() {
 		smallestPlace := cmp.Or(w.ranks%w.placeSize(), w.placeSize())
@@ -248,7 +248,7 @@ func (s *victimSearch) useful(e *eligible) (old, young []*world) {
 			return !e.view(c.node).Covers(w.eachOn(c.node).Times(smallestPlace))
 		})
 	}
-	isOffered := s.marks(s.q.hosts)
+	isOffered := s.markHosts(s.q.hosts)
 	needsRoomInTeam := !s.teamAllows(nil, s.need)
 	isOnUsableHost := func(place fsm.PoolPlace) bool {
 		n := s.nodeOf(place.Host)
@@ -269,8 +269,8 @@ func (s *victimSearch) useful(e *eligible) (old, young []*world) {
 // bestVictims returns few victims, and the layout that they make room for. The layout is nil if it
 // finds none. It first tries the candidates that lose the least work. If that takes several, it
 // also tries large ones first. A candidate that is larger than the need gets no such preference.
-func (s *victimSearch) best(byWork []*world) (victims []*world, l *layout) {
-	victims, l, possible := s.among(byWork)
+func (s *victimSearch) bestVictims(byWork []*world) (victims []*world, l *layout) {
+	victims, l, possible := s.victimsWithinQuotas(byWork)
 	if !possible || len(victims) == 1 {
 		return victims, l
 	}
@@ -284,7 +284,7 @@ func (s *victimSearch) best(byWork []*world) (victims []*world, l *layout) {
 	slices.SortStableFunc(bySize, func(a, b *world) int {
 		return cmp.Or(cmp.Compare(a.priority, b.priority), compareRooms(size(b), size(a)))
 	})
-	large, otherLayout, _ := s.among(s.allowed(bySize, false))
+	large, otherLayout, _ := s.victimsWithinQuotas(s.filterEligible(bySize, false))
 	if otherLayout == nil {
 		return victims, l
 	}
@@ -300,18 +300,18 @@ func (s *victimSearch) best(byWork []*world) (victims []*world, l *layout) {
 // At first any borrower will do, so that the victims can be those of one host. But together they
 // must not take a team further below its quota than the largest of them does. If they would, the
 // search is repeated with only as many borrowers as bring each team down to its quota.
-func (s *victimSearch) among(worlds []*world) (victims []*world, l *layout, possible bool) {
-	victims, l = s.least(worlds)
+func (s *victimSearch) victimsWithinQuotas(worlds []*world) (victims []*world, l *layout, possible bool) {
+	victims, l = s.minimalVictims(worlds)
 	if l == nil {
 		return nil, nil, false
 	}
 	smallestFirst := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
 	slices.SortStableFunc(smallestFirst, func(a, b *world) int { return compareRooms(a.Held, b.Held) })
-	if len(s.allowed(smallestFirst, true)) < len(smallestFirst) {
-		victims, l = s.least(s.allowed(worlds, true))
+	if len(s.filterEligible(smallestFirst, true)) < len(smallestFirst) {
+		victims, l = s.minimalVictims(s.filterEligible(worlds, true))
 	}
 	if l == nil { // try the youngest, which have taken their teams above the quota
-		victims, l = s.least(s.allowed(slices.SortedFunc(slices.Values(worlds), youngestFirst), true))
+		victims, l = s.minimalVictims(s.filterEligible(slices.SortedFunc(slices.Values(worlds), youngestFirst), true))
 	}
 	return victims, l, true
 }
@@ -323,14 +323,14 @@ func youngestFirst(a, b *world) int {
 // filterEligible returns the eligible ones among some candidates: first the borrowers, then the
 // others, each in their order. With inTurn, a candidate only counts as a borrower if its team is
 // still above the quota without the earlier borrowers.
-func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
+func (s *victimSearch) filterEligible(worlds []*world, inTurn bool) []*world {
 	var borrowers, others []*world
 	gone := map[string]fsm.Room{}
 	for _, v := range worlds {
 		team := v.team
 		borrows := exceedsQuota(s.pool.limits[team], s.candidates.staying[team].Minus(gone[team]), v.Held)
 		switch {
-		case !s.takes(s.preemptor, v, borrows):
+		case !s.mayPreempt(s.preemptor, v, borrows):
 			continue
 		case borrows:
 			borrowers = append(borrowers, v)
@@ -346,8 +346,8 @@ func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 
 // minimalVictims returns victims among the first of some candidates. It spares each victim without
 // which the world would fit in another layout.
-func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
-	victims, l = s.inTheWay(worlds)
+func (s *victimSearch) minimalVictims(worlds []*world) (victims []*world, l *layout) {
+	victims, l = s.victimsInTheWay(worlds)
 	needed := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
 	all := len(needed)
 	if all < 2 {
@@ -357,7 +357,7 @@ func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
 	if len(needed) == all {
 		return victims, l
 	}
-	fewer, otherLayout := s.inTheWay(needed)
+	fewer, otherLayout := s.victimsInTheWay(needed)
 	if otherLayout == nil {
 		return victims, l
 	}
@@ -367,8 +367,8 @@ func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
 // dropNeedlessVictims lets each victim stay in turn, and drops it from the list if the world still
 // fits somewhere. The team must still allow the room of layout l. The result overwrites the list.
 func (s *victimSearch) dropNeedlessVictims(victims []*world, l *layout) []*world {
-	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, victims)}
-	leaving.set(len(leaving.worlds))
+	leaving := viewWithout{p: s.pass, worlds: slices.Concat(s.candidates.ending, victims)}
+	leaving.setGone(len(leaving.worlds))
 	q := s.q
 	if len(q.w.Places) == 0 {
 		q.hosts = slices.DeleteFunc(slices.Clone(q.hosts), func(c feasibleHost) bool {
@@ -377,7 +377,7 @@ func (s *victimSearch) dropNeedlessVictims(victims []*world, l *layout) []*world
 	}
 	needed := victims[:0]
 	for _, v := range victims {
-		s.leave(v, -1)
+		s.addFreedRoom(v, -1)
 		if s.fits(q) {
 			others := slices.DeleteFunc(slices.Clone(leaving.worlds), v.is)
 			if s.teamAllows(others, l.total(q.w)) {
@@ -385,21 +385,21 @@ func (s *victimSearch) dropNeedlessVictims(victims []*world, l *layout) []*world
 				continue
 			}
 		}
-		s.leave(v, +1)
+		s.addFreedRoom(v, +1)
 		needed = append(needed, v)
 	}
-	leaving.set(0)
+	leaving.setGone(0)
 	return needed
 }
 
 // victimsInTheWay removes the ending worlds and then some candidates in their order, until the
 // world fits. It returns a layout in that room, and the removed worlds that this layout needs.
-func (s *victimSearch) inTheWay(worlds []*world) (victims []*world, l *layout) {
+func (s *victimSearch) victimsInTheWay(worlds []*world) (victims []*world, l *layout) {
 	w := s.q.w
-	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, worlds)}
-	defer leaving.set(0)
+	leaving := viewWithout{p: s.pass, worlds: slices.Concat(s.candidates.ending, worlds)}
+	defer leaving.setGone(0)
 	isEnough := func() bool { return s.teamAllows(leaving.worlds[:leaving.gone], w.need()) && s.fits(s.q) }
-	fits := leaving.fewest(isEnough)
+	fits := leaving.findFewest(isEnough)
 	if !fits {
 		return nil, nil
 	}
@@ -431,9 +431,9 @@ func (s *victimSearch) victimsOfLayout(l *layout, total fsm.Room, gone []*world)
 	// Put the worlds back, the last first. A world is a victim if a host then lacks room.
 	var spared []*world
 	for _, v := range slices.Backward(gone) {
-		s.leave(v, -1)
+		s.addFreedRoom(v, -1)
 		if slices.ContainsFunc(v.Places, isInTheWay) {
-			s.leave(v, +1)
+			s.addFreedRoom(v, +1)
 			victims = append(victims, v)
 		} else {
 			spared = append(spared, v)
@@ -441,7 +441,7 @@ func (s *victimSearch) victimsOfLayout(l *layout, total fsm.Room, gone []*world)
 	}
 	// Remove the spared worlds again. Those of the world's team are victims until its limits suffice.
 	for _, v := range slices.Backward(spared) {
-		s.leave(v, +1)
+		s.addFreedRoom(v, +1)
 		if v.team == w.team && !s.teamAllows(victims, total) {
 			victims = append(victims, v)
 		}

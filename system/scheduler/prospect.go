@@ -31,7 +31,7 @@ const (
 // nil. Many worlds of a pass try this, so they share the list of hosts.
 func (s *victimSearch) awaitSoonest() *reservation {
 	w, found := s.q.w, s.candidates
-	worlds := endingBy(s.limited(), found.soonestNs)
+	worlds := endingBy(s.withKnownEnds(), found.soonestNs)
 	// The hosts depend only on the choice, and on whether the ranks need any GPUs.
 	key := sizedChoice{s.choiceOf(w), fsm.Room{GPUs: min(w.demand.Each.GPUs, 1)}}
 	if _, ok := found.soonFree[key]; !ok {
@@ -52,7 +52,7 @@ func endingBy(worlds []*world, byNs int64) []*world {
 // full pool those are few.
 func (s *victimSearch) hostsAfter(worlds []*world) (hosts []feasibleHost) {
 	c := s.choiceOf(s.q.w)
-	hasRoom := s.marks(c.withRoom(s.q.w))
+	hasRoom := s.markHosts(c.withRoom(s.q.w))
 	for _, v := range worlds {
 		for _, place := range v.Places {
 			if n := s.nodeOf(place.Host); n != nil && place.Room != (fsm.Room{}) {
@@ -74,15 +74,15 @@ func (s *victimSearch) awaitEnds(worlds []*world, hosts []feasibleHost) *reserva
 	q := s.q
 	q.hosts = hosts
 	q.restraints, _ = s.restraintsToReserve(q.w)
-	return s.earliest(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, q.w.need()) })
+	return s.earliestRoom(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, q.w.need()) })
 }
 
 // awaitMinRun returns a prospect of a layout whose victims the world may preempt at a time. It
 // makes a plan due at that time.
 func (s *victimSearch) awaitMinRun(victims []*world, l *layout, atNs int64) *reservation {
-	leaving := without{p: s.pass, worlds: victims}
-	leaving.set(len(victims))
-	defer leaving.set(0)
+	leaving := viewWithout{p: s.pass, worlds: victims}
+	leaving.setGone(len(victims))
+	defer leaving.setGone(0)
 	s.dueNs = min(s.dueNs, atNs)
 	return &reservation{atNs: atNs, victims: victims, layout: l, spare: s.spareBeside(s.q.w, l)}
 }

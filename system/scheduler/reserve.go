@@ -87,7 +87,7 @@ func (v *world) is(o *world) bool { return v.generation == o.generation }
 // it back. It skips the hosts whose reservations count on that room already.
 func (p *pass) addSpare(v *world, by int) {
 	for _, place := range v.Places {
-		if n := p.nodeOf(place.Host); n != nil && n.kept != nil && !n.kept.countsOn(v) {
+		if n := p.nodeOf(place.Host); n != nil && n.reservation != nil && !n.reservation.countsOn(v) {
 			n.spare = n.spare.Plus(place.Room.Times(by))
 		}
 	}
@@ -114,7 +114,7 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 		if isOverdue && p.everFits(w, v) {
 			p.keepForOwner(w, v.team, why.need)
 		}
-	case why.kind == overLimit && v.team.kept == nil && p.everFits(w, v):
+	case why.kind == overLimit && v.team.reservation == nil && p.everFits(w, v):
 		r = p.awaitTeam(w, v, why.need, isOverdue)
 	}
 	if r == nil {
@@ -169,9 +169,9 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 
 	q.room = p.freedView
 	p.inheritLoans(w)
-	r := p.earliest(q, p.limitedFor(w), teamNs, func([]*world) bool { return true })
+	r := p.earliestRoom(q, p.withKnownEndsFor(w), teamNs, func([]*world) bool { return true })
 	if r == nil && isOverdue {
-		r = p.likeliest(q)
+		r = p.likeliestReservation(q)
 	}
 	if r == nil {
 		return nil
@@ -182,7 +182,7 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		return p.awaitTeam(w, v, why.need, isOverdue)
 	}
 
-	if p.pool.lends {
+	if p.pool.allowsLoans {
 		r.lender = w.generation
 	}
 	p.keepReserved(w, v.team, r, isOverdue)
@@ -205,7 +205,7 @@ func (p *pass) uncontestedHosts(c *choice) []feasibleHost {
 }
 
 // withKnownEnds returns the running worlds whose ends are known, earliest first.
-func (p *pass) limited() []*world {
+func (p *pass) withKnownEnds() []*world {
 	compareEnd := func(w *world, ns int64) int { return cmp.Compare(w.endNs, ns) }
 	n, _ := slices.BinarySearchFunc(p.running, int64(never), compareEnd)
 	return p.running[:n]
@@ -214,13 +214,13 @@ func (p *pass) limited() []*world {
 // earliestRoom returns a reservation of the first room that appears as some worlds end in their
 // order. Its time is fromNs or later, and allows must accept the worlds that have to end for it.
 // It returns nil if the worlds never make room, or if fromNs is 0 and none of them has to end.
-func (p *pass) earliest(q search, worlds []*world, fromNs int64, allows func(gone []*world) bool) *reservation {
+func (p *pass) earliestRoom(q search, worlds []*world, fromNs int64, allows func(gone []*world) bool) *reservation {
 	if len(worlds) == 0 {
 		return nil
 	}
-	ending := without{p: p, worlds: worlds}
-	defer ending.set(0)
-	fits := ending.fewest(func() bool { return allows(worlds[:ending.gone]) && p.fits(q) })
+	ending := viewWithout{p: p, worlds: worlds}
+	defer ending.setGone(0)
+	fits := ending.findFewest(func() bool { return allows(worlds[:ending.gone]) && p.fits(q) })
 	awaitsNothing := ending.gone == 0 && fromNs == 0
 	if !fits || awaitsNothing {
 		return nil
@@ -231,7 +231,7 @@ func (p *pass) earliest(q search, worlds []*world, fromNs int64, allows func(gon
 	}
 	// The layout may use the room of all worlds that end by then.
 	for ending.gone < len(worlds) && worlds[ending.gone].endNs <= atNs {
-		ending.set(ending.gone + 1)
+		ending.setGone(ending.gone + 1)
 	}
 	q.slack = freeRanks // so the reservation takes little of the room that is free already
 	l := p.fit(q, q.w.request())
@@ -268,13 +268,13 @@ func (p *pass) spareBeside(w *world, l *layout) map[*node]fsm.Room {
 func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
 	r.world = w
 	if r.victims == nil {
-		p.recall(w, r)
+		p.recallLoans(w, r)
 	}
 	p.reserveInTeam(w, t, r.layout.total(w), r, isOverdue)
 	for n, room := range r.spare {
 		kept := *r // each host has a copy, which links to its own earlier reservations
-		kept.under = n.kept
-		n.kept = &kept
+		kept.under = n.reservation
+		n.reservation = &kept
 		n.spare = room
 		n.contested = true
 	}
@@ -289,15 +289,15 @@ func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
 // reservation of hosts, or nil.
 func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *reservation {
 	t := v.team
-	if t.kept != nil || w.exceeds(t.limits, t.held, need).PerUser {
+	if t.reservation != nil || w.exceeds(t.limits, t.held, need).PerUser {
 		return nil
 	}
 	p.reserveInTeam(w, t, need, nil, isOverdue)
-	if t.kept == nil || t.kept.atNs == never {
+	if t.reservation == nil || t.reservation.atNs == never {
 		return nil
 	}
 	withoutBackfill := t.held
-	for _, o := range p.limited() {
+	for _, o := range p.withKnownEnds() {
 		startedLater := o.placedNs == 0 || o.placedNs > w.Record.AttemptSinceNs // 0 if this pass has placed o
 		if startedLater && o.team == w.team {
 			withoutBackfill = withoutBackfill.With(o.Record, o.Held.Times(-1))
@@ -306,7 +306,7 @@ func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *r
 	if w.exceeds(t.limits, withoutBackfill, need) != (fsm.Limit{}) {
 		return nil
 	}
-	return p.reserveHosts(w, v, false, t.kept.atNs)
+	return p.reserveHosts(w, v, false, t.reservation.atNs)
 }
 
 // reserveInTeam keeps some room within the limits of a team for the first world that requests it,
@@ -314,7 +314,7 @@ func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *r
 // If r is nil, the time is when enough worlds of the team have ended.
 func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, isOverdue bool) {
 	allows := func(held fsm.Holding) bool { return w.exceeds(t.limits, held, need) == fsm.Limit{} }
-	if t.limits == nil || t.kept != nil || !allows(fsm.Holding{}) {
+	if t.limits == nil || t.reservation != nil || !allows(fsm.Holding{}) {
 		return
 	}
 	kept := &reservation{world: w, atNs: never}
@@ -324,7 +324,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 	hostsHaveNoTime := r != nil && r.atNs == never
 
 	then := t.held // the allocation of the team at kept.atNs
-	for _, v := range p.limited() {
+	for _, v := range p.withKnownEnds() {
 		endsLater := kept.atNs != never && v.endNs > kept.atNs
 		if endsLater || hostsHaveNoTime {
 			break
@@ -347,8 +347,8 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 		kept.guessNs = p.guessFor(w)
 		then = t.held
 	}
-	t.kept = kept
-	t.then = w.addTo(then, need)
+	t.reservation = kept
+	t.heldThen = w.addTo(then, need)
 }
 
 // Changes of time limits.
@@ -376,7 +376,7 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	if t == nil {
 		return false
 	}
-	return p.delaysInTeam(w, endNs, t) || p.delaysInTeam(w, endNs, t.keptFor[w.Record.Owner])
+	return p.delaysInTeam(w, endNs, t) || p.delaysInTeam(w, endNs, t.ownerTeams[w.Record.Owner])
 }
 
 // overstaysReservation reports whether the running world w, with a new end, would stay longer than
@@ -403,11 +403,11 @@ func (p *pass) occupiesReservedRoom(w *world, kept *reservation) bool {
 // delaysInTeam reports whether the running world w, with a new end, would delay the reservation
 // within the limits of t. t may be nil.
 func (p *pass) delaysInTeam(w *world, endNs int64, t *team) bool {
-	if t == nil || !p.overstaysReservation(w, endNs, t.kept) {
+	if t == nil || !p.overstaysReservation(w, endNs, t.reservation) {
 		return false
 	}
-	if t.kept.atNs == never {
-		return t.awaits(w)
+	if t.reservation.atNs == never {
+		return t.awaitsEndOf(w)
 	}
 	return t.keepsFrom(w, w.Held, endNs)
 }

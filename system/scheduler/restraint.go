@@ -74,7 +74,7 @@ func (p *pass) restrain(q search) search {
 		p.restraints = map[restraintKey]restraints{}
 	}
 	if p.restraints[key] == 0 {
-		p.restraints[key] = p.bearable(w, key.wanted)
+		p.restraints[key] = p.bearableRestraints(w, key.wanted)
 	}
 	q.restraints = p.restraints[key]
 	return q
@@ -91,7 +91,7 @@ func (w *world) avoidingArray() uint64 {
 // wantedRestraints returns the restraints that apply to w if the pool is large enough.
 func (p *pass) wantedRestraints(w *world) restraints {
 	wanted := unrestrained
-	if p.avoids(w) {
+	if p.shouldAvoidSuspects(w) {
 		wanted |= avoidsSuspects
 	}
 	if w.demand.Each.GPUs == 0 && !w.demand.SeesAllGPUs && !p.isUrgent(w) {
@@ -102,16 +102,16 @@ func (p *pass) wantedRestraints(w *world) restraints {
 
 // longestWaitForOtherHost is how long an array waits for another host if all its failures were on
 // one host. Its program may be at fault instead.
-const longestDoubt = time.Hour
+const longestWaitForOtherHost = time.Hour
 
 // shouldAvoidSuspects reports whether w stays away from the suspects of its array. Promotion ends
 // that, unless other tasks run elsewhere: most tasks of a long array wait until they are promoted.
-func (p *pass) avoids(w *world) bool {
+func (p *pass) shouldAvoidSuspects(w *world) bool {
 	s := &w.Suspects
 	if s.RunsElsewhere {
 		return true
 	}
-	awaitsOtherHost := s.OnlySinceNs != 0 && p.nowNs-s.OnlySinceNs < int64(longestDoubt)
+	awaitsOtherHost := s.OnlySinceNs != 0 && p.nowNs-s.OnlySinceNs < int64(longestWaitForOtherHost)
 	if s.CompletedElsewhere || awaitsOtherHost {
 		return !p.isPromoted(w)
 	}
@@ -134,7 +134,7 @@ func (p *pass) isUrgent(w *world) bool {
 
 // bearableRestraints returns the strictest subset of the wanted restraints with which w fits in the
 // idle pool.
-func (p *pass) bearable(w *world, wanted restraints) restraints {
+func (p *pass) bearableRestraints(w *world, wanted restraints) restraints {
 	c := p.choiceOf(w)
 	skipsSlotGPUs := c.hasSlotGPUs && !w.demand.SlotGPUs
 	if !c.hasLooseGPUs && !skipsSlotGPUs { // no rank without a GPU would run on a host with GPUs
@@ -287,8 +287,8 @@ func (p *pass) leaveGPUHosts(w *world, seats []seat, offers []*offer, want reque
 	if len(fewer) == 0 {
 		return seats
 	}
-	var b best
-	p.arrange(&b, fewer, want, fsm.MayShareHosts(w.Record))
+	var b bestSeats
+	p.arrangeSeats(&b, fewer, want, fsm.MayShareHosts(w.Record))
 	if b.seats == nil {
 		return seats
 	}

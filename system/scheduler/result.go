@@ -89,7 +89,7 @@ const (
 	isBehindOwn                      // the room within the limit of its owner is reserved
 	hasVictims                       // the worlds that it has preempted have not ended
 	pauses                           // it is in the pause before a restart
-	regroups                         // see world.isSuspended
+	staysSuspended                   // see world.isSuspended
 	awaitsMore                       // it is elastic, and waits for more of its reserved hosts
 	isPlaced                         // see started
 )
@@ -111,7 +111,7 @@ type reason struct {
 
 	victimsAreReserved bool // with lacksRoom: only reservations keep it from preempting
 
-	together *together // nil unless the world is in a gang
+	together *gangExplanation // nil unless the world is in a gang
 }
 
 // started is the reason of a world that the pass has placed. Such worlds are not in Result.Queue.
@@ -185,7 +185,7 @@ func (r *Result) why(w *world, why *reason) string {
 		return plural(why.victims, "preempted world") + " must end first"
 	case pauses:
 		return "pauses before its next attempt"
-	case regroups:
+	case staysSuspended:
 		return whySuspended(w)
 	case awaitsMore:
 		return "has its least number of hosts, and waits a moment for more"

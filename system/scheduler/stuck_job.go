@@ -24,7 +24,7 @@ import (
 
 // stuckJob is a stuck job during a pass.
 type stuckJob struct {
-	lacks    *world
+	missing  *world
 	position int      // of the missing world in the queue
 	placed   []*world // the worlds with hosts
 	// together are the needed partners, which must run at the same time. The missing world is among
@@ -70,7 +70,7 @@ func (p *pass) isOverdueRole(w *world) bool {
 	if w.Role.Self == 0 {
 		return false
 	}
-	return !w.isHeld && !w.hasClaim && p.isOverdue(w)
+	return !w.isSuspended && !w.hasClaim && p.isOverdue(w)
 }
 
 // placedJobs returns all worlds of each job of roles that has hosts, by the job's generation.
@@ -126,7 +126,7 @@ func neededOf(worlds []*world) map[*world]bool {
 }
 
 func newStuckJob(missing *world, position int, worlds []*world, needed map[*world]bool) *stuckJob {
-	j := &stuckJob{lacks: missing, position: position}
+	j := &stuckJob{missing: missing, position: position}
 	for _, w := range worlds {
 		if len(w.Places) > 0 {
 			j.placed = append(j.placed, w)
@@ -142,7 +142,7 @@ func newStuckJob(missing *world, position int, worlds []*world, needed map[*worl
 
 // isPartner reports whether w may never end without the missing world of j.
 func (j *stuckJob) isPartner(w *world) bool {
-	missing := j.lacks.Role
+	missing := j.missing.Role
 	if missing.Partners&w.Role.Self != 0 {
 		return true
 	}
@@ -152,14 +152,14 @@ func (j *stuckJob) isPartner(w *world) bool {
 
 // isWorking reports whether j makes progress, or runs a role that can end without the missing
 // world. A job that is not working is blocked.
-func (j *stuckJob) works(nowNs int64) bool {
+func (j *stuckJob) isWorking(nowNs int64) bool {
 	return slices.ContainsFunc(j.placed, func(w *world) bool {
 		return !j.isPartner(w) || fsm.MakesProgress(w.Record, nowNs)
 	})
 }
 
 // isStable reports whether no world of j is about to lose or to get hosts anyway.
-func (j *stuckJob) isSettled() bool {
+func (j *stuckJob) isStable() bool {
 	return !slices.ContainsFunc(slices.Concat(j.together, j.spare), func(w *world) bool {
 		return w.Record.Stop != 0 || w.Record.Preemption != nil || w.hasClaim
 	})

@@ -36,11 +36,11 @@ type team struct {
 
 	// reservation is the room that is kept within the limits, for the team's first world with a
 	// reservation. heldThen is the team's allocation at the time of the reservation, with that world.
-	kept *reservation
-	then fsm.Holding
+	reservation *reservation
+	heldThen    fsm.Holding
 
-	keptFor   map[string]*team // by owner; see keepForOwner
-	isOfOwner bool             // this team stands for one owner, in the ownerTeams of a real team
+	ownerTeams map[string]*team // by owner; see keepForOwner
+	isOfOwner  bool             // this team stands for one owner, in the ownerTeams of a real team
 }
 
 func (p *pass) teamOf(name string) *team {
@@ -63,7 +63,7 @@ func (t *team) refuses(w *world, room, givenUp fsm.Room, endNs int64) *reason {
 	if limit := w.exceeds(t.limits, held, room); limit != (fsm.Limit{}) {
 		return &reason{kind: overLimit, limit: limit, need: room}
 	}
-	if t.keptFor != nil && t.keptFor[w.Record.Owner].keepsFrom(w, room, endNs) {
+	if t.ownerTeams != nil && t.ownerTeams[w.Record.Owner].keepsFrom(w, room, endNs) {
 		return &reason{kind: isBehindOwn}
 	}
 	if t.keepsFrom(w, room, endNs) {
@@ -75,33 +75,33 @@ func (t *team) refuses(w *world, room, givenUp fsm.Room, endNs int64) *reason {
 // keepsFrom reports whether the reservation of t needs the room that w wants until endNs. t may be
 // nil. An endNs of 0 stands for a world that no reservation binds.
 func (t *team) keepsFrom(w *world, room fsm.Room, endNs int64) bool {
-	if t == nil || t.kept == nil {
+	if t == nil || t.reservation == nil {
 		return false
 	}
-	if endNs == 0 || t.kept.outlasts(endNs) {
+	if endNs == 0 || t.reservation.outlasts(endNs) {
 		return false
 	}
-	return w.exceeds(t.limits, t.then, room) != fsm.Limit{}
+	return w.exceeds(t.limits, t.heldThen, room) != fsm.Limit{}
 }
 
 // allocate adds room that w has until endNs to the allocation of the team, and of w's owner.
-func (t *team) take(w *world, room fsm.Room, endNs int64) {
+func (t *team) allocate(w *world, room fsm.Room, endNs int64) {
 	t.held = t.held.With(w.Record, room)
-	if t.kept != nil && !t.kept.outlasts(endNs) {
-		t.then = t.then.With(w.Record, room)
+	if t.reservation != nil && !t.reservation.outlasts(endNs) {
+		t.heldThen = t.heldThen.With(w.Record, room)
 	}
-	if own := t.keptFor[w.Record.Owner]; own != nil {
-		own.take(w, room, endNs)
+	if own := t.ownerTeams[w.Record.Owner]; own != nil {
+		own.allocate(w, room, endNs)
 	}
 }
 
 // awaitsEndOf reports whether t has a reservation without a time that lacks room of a sort which
 // its running world v has. t may be nil.
-func (t *team) awaits(v *world) bool {
-	if t == nil || t.kept == nil || t.kept.atNs != never {
+func (t *team) awaitsEndOf(v *world) bool {
+	if t == nil || t.reservation == nil || t.reservation.atNs != never {
 		return false
 	}
-	others := t.then.With(v.Record, v.Held.Times(-1))
+	others := t.heldThen.With(v.Record, v.Held.Times(-1))
 	return others.Exceeds(t.limits, v.Record, v.Held) != fsm.Limit{}
 }
 

@@ -28,7 +28,7 @@ import (
 
 // pickOffers returns offers that have need units together, in few domains from a level on. The
 // caller must make sure that the offers have enough units.
-func (p *pass) pick(offers []*offer, level, need int) []*offer {
+func (p *pass) pickOffers(offers []*offer, level, need int) []*offer {
 	for l := p.levels; l >= level; l-- {
 		d := p.tightestDomain(offers, l, need)
 		if d.offers == nil {
@@ -37,7 +37,7 @@ func (p *pass) pick(offers []*offer, level, need int) []*offer {
 		if l == p.levels { // a single host
 			return d.offers
 		}
-		return p.pick(d.offers, l+1, need)
+		return p.pickOffers(d.offers, l+1, need)
 	}
 
 	var domains []domain
@@ -59,7 +59,7 @@ func (p *pass) pick(offers []*offer, level, need int) []*offer {
 			rest = append(rest, d.offers...)
 		}
 	}
-	return append(taken, p.pick(rest, level, need)...)
+	return append(taken, p.pickOffers(rest, level, need)...)
 }
 
 // domain is the adjacent offers of one domain.
@@ -124,7 +124,7 @@ func (p *pass) domainOf(n *node, level int) int {
 func (p *pass) numberDomains() {
 	p.domains = make([]int32, len(p.nodes)*p.levels)
 	for i := range p.nodes {
-		if i > 0 && p.nodes[i].look == p.nodes[i-1].look && !p.nodes[i-1].reserved { // the same path
+		if i > 0 && p.nodes[i].signature == p.nodes[i-1].signature && !p.nodes[i-1].reserved { // the same path
 			copy(p.domains[i*p.levels:], p.domains[(i-1)*p.levels:i*p.levels])
 			continue
 		}
@@ -163,7 +163,7 @@ type host struct {
 	path []string
 	// signature is equal for hosts with the same labels, features and team, as those of a rack often
 	// have. Such hosts suit the same worlds.
-	look unique.Handle[string]
+	signature unique.Handle[string]
 }
 
 func newHost(from fsm.PoolHost, topology []string) *host {
@@ -179,7 +179,7 @@ func newHost(from fsm.PoolHost, topology []string) *host {
 	h.size = h.size.Minus(fsm.RoomOut(rec, spec.GetDevices()))
 	h.hasSlotGPUs = fsm.RoomOf(spec).GPUs == h.size.Slots-h.Allowance
 	// This is no real demand: filterOf only serves to encode the labels, the features and the team.
-	h.look = unique.Make(filterOf(&fsm.Demand{On: h.Labels, Needs: spec.GetFeatures(), Same: rec.Team}))
+	h.signature = unique.Make(filterOf(&fsm.Demand{On: h.Labels, Needs: spec.GetFeatures(), Same: rec.Team}))
 	for _, key := range topology {
 		value, _ := fsm.LabelValue(h.Labels, key)
 		if h.reserved { // the user has ordered such hosts, so the topology does not apply

@@ -48,7 +48,7 @@ type world struct {
 	distinct                  bool // no host may have two of its places; see deriveDemand
 	// isSuspended is true while the world may get no hosts, since its job gives way or it rests (see
 	// fsm.Rests).
-	isHeld bool
+	isSuspended bool
 	// mayBorrow equals isPreemptible, except that one preemptible member suffices for a gang.
 	mayBorrow bool
 	// gang is nil unless this world stands for all worlds of a gang, during a pass.
@@ -91,7 +91,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 		onlyReserved:   onlyReserved,
 		recalls:        rec.Recalls,
 		hasEnd:         rec.End != nil,
-		isHeld:         fsm.AwaitsRegrouping(rec) || rests,
+		isSuspended:    fsm.AwaitsRegrouping(rec) || rests,
 		mayBorrow:      isPreemptible,
 		generation:     rec.Generation,
 		turn:           fsm.TurnOf(rec),
