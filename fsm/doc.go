@@ -13,8 +13,8 @@
 // A world is a named group of processes with ranks. A process joins it as a member, or a host runs
 // the process. A host is an agent on a machine, and a member of the pool. Each rank and each name
 // of a host is a seat with one holder at a time, and each new holder gets a new incarnation.
-// Members report regularly. One that is silent for longer than its lease expires. The ranks of a
-// host live by its lease.
+// Members report regularly. A member that is silent for longer than its lease expires, and is then
+// lost. The ranks of a host live by its lease.
 //
 // A place is the ranks of a world that run on one host together. A world waits until there are
 // hosts for all its places, and starts then. The state does not choose them. The leader's scheduler
@@ -28,32 +28,173 @@
 // them from one counter, so a greater number is always later. The cluster clock is the latest time
 // that a leader has written to an entry. It never goes back.
 //
-// # Where to find a rule
+// # Words
 //
-// The prefix of a file is its subject. Start at apply.go, which has the function of each command.
+//	generation  tells worlds or jobs of the same name apart
+//	order       asks a host to start or stop a rank, or a member to stop; it is sent until accepted
+//	verdict     tells a member or a host that an incarnation or a run no longer counts
+//	run         one process of a rank on a host; the number of its spawn order names it
+//	attempt     one try of a whole world; each restart begins the next
+//	episode     the stop of ranks after a failure; the next attempt or the world's end follows
+//	cause       the event that began a trouble, with its fault: the program's, a host's or another
+//	incident    a failure of a GPU under a program; several of them put the blame on the program
+//	room        an amount of slots, GPUs, processors and memory
+//	allocation  the room that a world or a team has
+//	claim       room that is kept for a waiting world, such as while its victims end
+//	gang        worlds that get their hosts together or not at all
+//	cordoned    a host that gets no new places; a drained host also loses its present ones
+//	unfit       a host that has failed its --check; it is cordoned
+//	unwell      a host that reports that it cannot start programs; it gets no places meanwhile
+//	touch       to note that a world or a job has changed during a command
+//	settle      to derive its status and its next step, when the command is over
+//	gate        the name of a behaviour that applies only from some version of the rules on
 //
-//	spec_*      which specs of worlds and jobs are valid, whatever the pool has
-//	world*      how worlds are created, change their status, stop and end; timers, time limits, size
-//	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
-//	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption
-//	job*        jobs of several worlds: roles, arrays, dependencies, their names and their end
-//	history*    the totals and summaries of jobs, and the records that outlast them
-//	team_*      the limits of teams, and their usage
-//	archive*    the records of uploaded directories: who may use them, their space and their end
-//	recovery_*  what follows a failure: its cause, the episode, the policy, the next attempt
-//	access_*    identities and their lifetimes, rights, secrets, and the shares of teams in the tables
-//	query_*     what callers read: views, status, explanations, watches; the scheduler's pool
-//	persist_*   how a state is saved, loaded, restored, checked and compared with those of others
-//	events*     the histories of worlds and of the cluster, and who is notified
-//	timers*     how the leader learns deadlines, and reports those that have passed
-//	container_* tables and sorted walks, without rules
-//	v1_*        the placement of version 1, for old logs and upgrades; its results must not change
+// # Layers
 //
-// The other files serve all subjects: state.go, settings.go, phase.go (the stop and start of the
-// system), requests.go (no request is applied twice), bounds.go, refuse.go and names.go.
+// The name of a file begins with its layer:
 //
-// Records of members are encoded by hand, in persist_wire.go. With protobuf messages, joins take
-// 13 % more processor time (muster bench joins).
+//	store_  Records, tables, indexes and files. Only the store feeds the digest, by which replicas
+//	        are compared. A change must keep the digest and the files as they are.
+//	rules_  All that Apply reaches. A change needs a gate, also a change of a text.
+//	view_   All that only callers read. A view stores nothing, so it needs no gate.
+//
+// Rules and views use the store, and views may call rules. Apply reaches no view. TestLayers in
+// cmd/testing/lint holds that, and that only the store feeds the digest.
+//
+// # Chapters
+//
+// Each file is a chapter on one subject, and opens with its model. Start at rules_apply.go, which
+// lists the function of each command. Then read rules_world_status.go, rules_stop.go and
+// rules_restart.go. The scripts in testdata show the rules at work.
+//
+// Entries, time and events:
+//
+//	rules_apply.go              entries and commands; terms, nodes, the system's phase
+//	rules_requests.go           no request is applied twice; refusals
+//	rules_versions.go           the gates, and what the rules did before each
+//	rules_settings.go           the settings, their ranges, and how they change
+//	rules_timers.go             deadlines, the grace, and how the leader learns them
+//	rules_world_timers.go       the table of the timers of a world
+//	rules_events.go             how events are emitted, and shared by ranks
+//	rules_notify.go             receivers of events, and what they have confirmed
+//	rules_texts.go              words in stored texts: names, lists, amounts, exits
+//	rules_texts_waiting.go      the stored text on why a world lacks hosts
+//	rules_restore.go            how a file replaces the state of a running cluster
+//
+// Worlds:
+//
+//	rules_world_spec.go         which specs of worlds are valid
+//	rules_world_create.go       how worlds are created, labelled and run again
+//	rules_world_status.go       touch and settle; the status of a world; evictions
+//	rules_world_end.go          how worlds end, and when they are forgotten
+//	rules_world_options.go      the master's address, MPI, log files and ulimits
+//	rules_stop.go               stop operations: their targets, orders and end
+//	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace
+//	rules_time_limit.go         time limits, warnings, requeues and idle hosts
+//	rules_elastic.go            how elastic worlds shrink and grow
+//	rules_exec.go               commands beside ranks: rights, checks and events
+//
+// Members and runs:
+//
+//	rules_join.go               which member gets a seat, and how it leaves
+//	rules_reports.go            reports, hellos and answers, and their verdicts
+//	rules_expiry.go             members that are lost; the mass-expiry brake
+//	rules_orders.go             spawn orders; all orders until they are accepted
+//	rules_runs.go               how the run of a hosted rank starts and ends
+//	rules_progress.go           steps of programs; which rank has stalled first
+//
+// Failures:
+//
+//	rules_blame.go              whose fault a failure was; corrections and refunds
+//	rules_restart.go            episodes, the restart policy, pauses, the next attempt
+//	rules_restart_request.go    restarts on request, and updates of the program
+//	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
+//	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
+//	rules_gpus.go               which GPUs are in service: inventory, news, cordons
+//	rules_gpu_faults.go         what the fault of a GPU means for worlds; incidents
+//
+// The pool:
+//
+//	rules_hosts.go              how hosts join, change their offer, and leave
+//	rules_drain.go              cordons, drains, planned drains and moves
+//	rules_room.go               what hosts offer, what worlds demand, and what fits
+//	rules_places.go             how ranks form places, which get and lose hosts
+//	rules_placement.go          how the scheduler's plans are checked; gangs
+//	rules_preemption.go         victims, claims, saves, loans; jobs that give way
+//	rules_priority.go           changing the priority of a world or job
+//	rules_teams.go              the limits of teams on room and time
+//	rules_usage.go              how worlds are charged; the measured usage of a run
+//	rules_gpu_idle.go           the event and the stop for idle GPUs
+//	rules_version1.go           placement under version 1; its results must not change
+//
+// Jobs:
+//
+//	rules_job_spec.go           valid specs of jobs; the names of their worlds
+//	rules_job_submit.go         the submission of a job: its names, room and rights
+//	rules_job_start.go          how roles are admitted, get worlds and await others
+//	rules_job_settle.go         what a job does when a replica or task ends
+//	rules_job_restart.go        whether and how a job restarts after a loss
+//	rules_job_change.go         stop, scale, retry, repeat, delete; withdrawn tasks
+//	rules_job_end.go            how jobs end, and the jobs that wait for an end
+//	rules_history.go            totals, summaries, and what the history keeps
+//
+// Access:
+//
+//	rules_rights.go             callers, roles, teams and the owners of worlds
+//	rules_authorize.go          the rights that each request needs; proofs of members
+//	rules_identities.go         invitations, logins, Unix users and revocations
+//	rules_credential_expiry.go  lifetimes of credentials; sessions of browsers
+//	rules_secrets.go            the secret, encrypted variables, private worlds
+//	rules_table_shares.go       the share of each team in the state's tables
+//	rules_uploads.go            uploaded archives: rights, space and lifetime
+//
+// The tables of the store:
+//
+//	store_state.go              the State and its tables; numbers and nodes
+//	store_worlds.go             living and ended worlds, and their environments
+//	store_members.go            records and tables of members; pending orders
+//	store_outcomes.go           the packed outcomes of the ranks of ended worlds
+//	store_stops.go              stop operations and their targets
+//	store_hosts.go              the pool: hosts, places, room and waiting worlds
+//	store_jobs.go               jobs, roles, outcomes, footprints and dependents
+//	store_history.go            the records of forgotten jobs, and their indexes
+//	store_teams.go              the limits, allocations and usage of teams
+//	store_access.go             identities and browsers
+//	store_uploads.go            the records of archives
+//	store_events.go             the rings of events; backlogs of forgotten worlds
+//	store_requests.go           remembered answers
+//	store_tables.go             columns, rank tables and shared strings of members
+//	store_sorted.go             the only walks over maps
+//
+// The digest and the files of the store:
+//
+//	store_digest.go             the hash by which replicas are compared
+//	store_file.go               the format of state files and of chunks
+//	store_wire.go               the encoding of members, written by hand
+//	store_snapshot.go           how a state is frozen and written; aids for migration
+//	store_load.go               how records and chunks become a state
+//	store_bounds.go             the bounds of each field of each record
+//	store_check.go              the invariants of a state, checked in steps
+//
+// Views:
+//
+//	view_status.go              short reads: totals, seats, deadlines, settings
+//	view_worlds.go              pages of worlds and their members
+//	view_ranks.go               rolls of ranks, supervision, stop targets, stragglers
+//	view_hosts.go               listings of hosts, and where ranks run
+//	view_bad_hosts.go           the hosts that an array avoids
+//	view_jobs.go                jobs, tasks, addresses; what a name or number means
+//	view_job_list.go            the listing of all jobs, collected in short steps
+//	view_explain.go             explain: missing ranks, orders and next actions
+//	view_explain_notes.go       the notes of explain
+//	view_events.go              watches, histories of worlds, notices for receivers
+//	view_usage.go               the usage of teams, and the survey of GPU samples
+//	view_output.go              which host has a run's output; when logs may go
+//	view_access.go              reads of credentials, ciphertexts and uploads
+//	view_private.go             how answers conceal private worlds
+//	view_pool.go                what the leader's scheduler and queue read
+//	view_orders.go              the orders and notices that the leader delivers
+//	view_exec.go                what the leader reads to relay exec and PMI
 //
 // # Concurrency
 //
@@ -71,9 +212,9 @@
 //     counts and the digest up to date. They also note which worlds have changed. When the command
 //     is over, those get their status or end. Call settle before you return a status or the
 //     state's number.
-//  4. Store a new fact in a record of snapshot.proto. Write it in persist_snapshot.go, read it in
-//     persist_load.go, bound it in bounds.go and check it in persist_check.go. Facts about members
-//     are fields of record (member_record.go, persist_wire.go).
+//  4. Store a new fact in a record of snapshot.proto. Write it in store_snapshot.go, read it in
+//     store_load.go, bound it in store_bounds.go and check it in store_check.go. Facts about
+//     members are fields of record (store_members.go, store_wire.go).
 //  5. Let the generator in generate_test.go draw the command, and test it in a script in testdata.
 //
 // # How to add a timer
@@ -82,9 +223,9 @@
 // has passed. Apply checks the deadline again, and then acts. For a timer of a world:
 //
 //  1. Add a TimerKind, and a list of generations to Due in entry.proto. If the timer counts from a
-//     new time, add that to WorldRecord and bound it in bounds.go.
-//  2. Add a row at the end of worldTimers in world_timers.go. It has the deadline, the action, the
-//     explanation, the shift at a restore, and the effect of the mass-expiry brake.
+//     new time, add that to WorldRecord and bound it in store_bounds.go.
+//  2. Add a row at the end of worldTimers in rules_world_timers.go. It has the deadline, the
+//     action, the explanation, the shift at a restore, and the effect of the mass-expiry brake.
 //  3. Call State.armTimer in each rule that sets the deadline or makes it earlier. The leader finds
 //     a later deadline by itself.
 //  4. Let the generator reach the timer. TestHistories then finds a missing call of armTimer, and
@@ -96,7 +237,7 @@
 //
 // Nodes replay old entries, and nodes of different versions run together. So once a rule was
 // released, it must keep its effect on the entries that follow it. A changed rule gets a gate of
-// the open version in versions.go, and applies only if State.follows that gate. The state moves to
-// a version when all voters know it. Texts that are stored (reasons, causes, events, answers) are
-// part of the rules. TestGolden fails if a rule changes without a gate.
+// the open version in rules_versions.go, and applies only if State.follows that gate. The state
+// moves to a version when all voters know it. Texts that are stored (reasons, causes, events,
+// answers) are part of the rules. TestGolden fails if a rule changes without a gate.
 package fsm

@@ -164,11 +164,11 @@ func (s *State) noteHostFailure(h *host, w *world, cause *musterv1.Cause) {
 	})
 }
 
-// withdrawHostFailure removes the failure that noteHostFailure has recorded for w at a time.
-func (s *State) withdrawHostFailure(h *host, w *world, atNs int64) {
+// withdrawHostFailure removes the failure that noteHostFailure has recorded for a world at a time.
+func (s *State) withdrawHostFailure(h *host, worldName string, atNs int64) {
 	s.updateHost(h, func(rec *musterv1.HostRecord) {
 		rec.Failures = slices.DeleteFunc(rec.Failures, func(f *musterv1.HostFailure) bool {
-			return f.World == w.rec.World && f.AtNs == atNs
+			return f.World == worldName && f.AtNs == atNs
 		})
 	})
 }
@@ -323,11 +323,3 @@ func fitsTaskHosts(t *musterv1.TaskHosts) bool {
 	const maxBytes = maxHosts/8 + maxFailingHosts*(MaxName+16)
 	return len(t.GetFailing()) <= maxFailingHosts && fits(t, maxBytes)
 }
-
-// The bounds of lists in the view of a host.
-const (
-	// maxAvoidedBy bounds HostView.avoided_by: the arrays that avoid the host.
-	maxAvoidedBy = 8
-	// maxListedPlaces bounds HostView.places.
-	maxListedPlaces = 1000
-)

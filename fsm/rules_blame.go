@@ -77,8 +77,9 @@ import (
 //     asked for its end. No correction revives a world or a job that has ended.
 //   - In rows 2 and 10, the program stays at fault if the GPU's fault is not fatal, or was
 //     provoked. The cause then only mentions the GPU. A GPU of a reserved host spares no restart.
-//   - Blame passes between worlds only in a job that shares the rules of worlds (roleInWorldLikeJob).
-//     Rows 13 and 14 apply only during the job's episode, while its worlds end.
+//   - Blame passes between worlds only in a job that restarts like a world
+//     (roleInWorldLikeJob). Rows 13 and 14 apply only during the job's episode, while its worlds
+//     end.
 //
 // Rules that end an attempt for reasons of their own store the cause with setFirstCause. Examples
 // are a drain, a preemption, a time limit, a stall and a request.
@@ -240,7 +241,7 @@ func (s *State) blameKnownGPUFault(w *world) {
 	}
 	s.setFirstCause(w, corrected)
 	if isGPUAtFault(corrected) {
-		s.withdrawBlameFromHost(w.rec, old)
+		s.withdrawBlameFromHost(w.rec.World, old)
 	}
 }
 
@@ -256,7 +257,7 @@ func (s *State) blamePeerWorld(w *world) {
 	if !isExplained {
 		return
 	}
-	s.withdrawBlameFromHost(w.rec, t.cause)
+	s.withdrawBlameFromHost(w.rec.World, t.cause)
 	s.setFirstCause(w, withPeerFault(t.cause))
 }
 
@@ -303,7 +304,7 @@ func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
 	old := w.rec.FirstCause
 	decidesAnew := s.isEpisodeDecidedByCause(w)
 	if oldHost := s.hostOf(w, old.Rank); oldHost != nil && oldHost != h {
-		s.withdrawHostFailure(oldHost, w, old.AtNs)
+		s.withdrawHostFailure(oldHost, w.rec.World, old.AtNs)
 	}
 	if h != nil {
 		s.noteHostFailure(h, w, cause)
@@ -525,8 +526,8 @@ func (s *State) blameLateCrash(w *world) {
 // generation names a living or ended world that has used the GPU. It corrects the earlier causes of
 // that world, then its first cause, and then its job.
 func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceNs int64) {
-	w := s.byGeneration[generation]         // nil if the world has ended
-	rec := s.recordOfGeneration(generation) // stays as it was before the corrections
+	w := s.byGeneration[generation]  // nil if the world has ended
+	rec := s.worldRecord(generation) // stays as it was before the corrections
 	if w != nil {
 		gpu = proto.CloneOf(s.chargeableGPUCause(w, gpu))
 		gpu.Rank = s.firstRankOn(w, s.pool.byName[gpu.Machine])
@@ -560,17 +561,6 @@ func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceN
 	if c := r.job.rec.FirstCause; isResult(c) {
 		s.blameHostForJob(r, rec, explainedByGPU(c, gpu))
 	}
-}
-
-// recordOfGeneration returns the record of a living or ended world, or nil if it is forgotten.
-func (s *State) recordOfGeneration(generation uint64) *musterv1.WorldRecord {
-	if w := s.byGeneration[generation]; w != nil {
-		return w.rec
-	}
-	if i := s.endedIndex(generation); i >= 0 {
-		return s.ended[i]
-	}
-	return nil
 }
 
 // firstNumberExplained returns the least Cause.number that the fault of a GPU can explain.
@@ -630,7 +620,7 @@ func (s *State) explainEarlierCause(w *world, rec *musterv1.WorldRecord, i int, 
 		rec.Condition = withCorrectedReason(rec.Condition, old, corrected)
 	})
 	if refunds {
-		s.withdrawBlameFromHost(rec, old)
+		s.withdrawBlameFromHost(rec.World, old)
 		s.endPauseNow(w)
 	}
 }
@@ -641,7 +631,7 @@ func (s *State) explainFirstCause(w *world, rec *musterv1.WorldRecord, gpu *must
 	old := rec.FirstCause
 	corrected := explainedByGPU(old, gpu)
 	if isGPUAtFault(gpu) {
-		s.withdrawBlameFromHost(rec, old)
+		s.withdrawBlameFromHost(rec.World, old)
 	}
 	if w != nil && isGPUAtFault(gpu) {
 		s.correctCause(w, nil, corrected)
@@ -901,7 +891,7 @@ func (s *State) blameHostForJob(r *role, w *musterv1.WorldRecord, cause *musterv
 	if j.rec.Episode == nil || old.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
 		return
 	}
-	s.withdrawFailureOfWorld(j.rec.FailedWorld, old)
+	s.withdrawBlameFromHost(j.rec.FailedWorld, old)
 	cause.AtNs, cause.AtUnixMs, cause.Number = old.AtNs, old.AtUnixMs, old.Number
 	reason := trouble{r, w, cause}.String()
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
@@ -950,7 +940,7 @@ func (s *State) blameLateCrashForJob(w *world, rec *record, exit *musterv1.Exit,
 		return
 	}
 
-	s.withdrawFailureOfWorld(j.rec.FailedWorld, j.rec.FirstCause)
+	s.withdrawBlameFromHost(j.rec.FailedWorld, j.rec.FirstCause)
 	s.noteHostFailure(s.hostOf(w, rec.rank), w, cause)
 	s.setFirstCause(w, cause)
 	s.updateJob(j, func(rec *musterv1.JobRecord) { // undo the first decision
@@ -975,7 +965,7 @@ func (s *State) refundRestarts(w *world, isResult func(*musterv1.Cause) bool) {
 		if isInheritedCause(w.rec, c) || !mayFollowPeer(c, nil) {
 			continue
 		}
-		s.withdrawBlameFromHost(w.rec, c)
+		s.withdrawBlameFromHost(w.rec.World, c)
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.EarlierCauses[i].Fault = musterv1.Cause_FAULT_PEER
 			uncountLastRestart(&rec.Restarts, &rec.Counted)
@@ -1036,22 +1026,12 @@ func (s *State) endPauseNow(w *world) {
 	}
 }
 
-// withdrawBlameFromHost removes a failure of w's program from the list of the host on which it
-// happened, since the trouble began elsewhere. It ignores causes that are not the program's fault.
-func (s *State) withdrawBlameFromHost(w *musterv1.WorldRecord, c *musterv1.Cause) {
-	s.withdrawFailureOfWorld(w.World, c)
-}
-
-// withdrawFailureOfWorld is withdrawBlameFromHost for the name of a world. A job keeps only the
-// name of its failed world, whose record may be gone.
-func (s *State) withdrawFailureOfWorld(worldName string, c *musterv1.Cause) {
+// withdrawBlameFromHost removes a failure from the list of the host on which it happened, since the
+// trouble began elsewhere. It ignores causes that are not the program's fault. It takes the name of
+// the world, since a job keeps no more of its failed world.
+func (s *State) withdrawBlameFromHost(worldName string, c *musterv1.Cause) {
 	h := s.pool.byName[c.Machine]
-	if h == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
-		return
+	if h != nil && c.Fault == musterv1.Cause_FAULT_UNSPECIFIED {
+		s.withdrawHostFailure(h, worldName, c.AtNs)
 	}
-	s.updateHost(h, func(rec *musterv1.HostRecord) {
-		rec.Failures = slices.DeleteFunc(rec.Failures, func(f *musterv1.HostFailure) bool {
-			return f.World == worldName && f.AtNs == c.AtNs
-		})
-	})
 }

@@ -57,7 +57,7 @@ func (s *State) applyNewGPUFault(observed observedGPUFault, boot string) {
 	var provokers []uint64 // by generation
 	if isFatalInPool {
 		for _, generation := range users {
-			hasProvoked := s.recordIncident(s.recordOfGeneration(generation), observed)
+			hasProvoked := s.recordIncident(s.worldRecord(generation), observed)
 			if hasProvoked {
 				provokers = append(provokers, generation)
 			}
@@ -90,7 +90,7 @@ func (s *State) applyNewGPUFault(observed observedGPUFault, boot string) {
 	}
 	s.takeGPUOut(h, f, boot)
 	for _, generation := range provokers {
-		if rec := s.recordOfGeneration(generation); rec != nil {
+		if rec := s.worldRecord(generation); rec != nil {
 			s.failProvokingWorld(rec, cause)
 		}
 	}
@@ -105,7 +105,7 @@ func (s *State) usersOfFailedGPU(observed observedGPUFault, places []*musterv1.P
 	}
 	g := observed.host.gpu(observed.fault.Device)
 	wasJustLeft := g.GetLeftBy() != 0 && g.LeftNs >= observed.sinceNs
-	if wasJustLeft && s.recordOfGeneration(g.LeftBy) != nil {
+	if wasJustLeft && s.worldRecord(g.LeftBy) != nil {
 		generations = slices.Compact(append(generations, g.LeftBy))
 	}
 	return generations

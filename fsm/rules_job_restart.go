@@ -49,7 +49,7 @@ func (s *State) decideAfterLoss(r *role, w *musterv1.WorldRecord, reason string)
 	first, policy := s.firstTrouble(loss)
 	if first.world != w { // The failure of w is only a result, so it does not count against its host.
 		reason = first.String()
-		s.withdrawBlameFromHost(w, loss.cause)
+		s.withdrawBlameFromHost(w.World, loss.cause)
 	}
 	s.restartOrFailJob(first, loss, policy, reason)
 }

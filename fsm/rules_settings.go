@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -529,7 +530,7 @@ func (row settingRow) check(setting Setting) error {
 }
 
 // checkRange returns an error if a duration, count or size is outside its range. The error prints
-// the values with Setting.String, so that function is part of the rules.
+// the values with Setting.String.
 func (row settingRow) checkRange(setting Setting) error {
 	if setting.Value >= row.least && setting.Value <= row.most {
 		return nil
@@ -588,4 +589,29 @@ func areTopologyKeys(keys []string) bool {
 		}
 	}
 	return true
+}
+
+// String returns the value as `muster cluster set` accepts it.
+func (s Setting) String() string {
+	switch s.Kind {
+	case SettingURL:
+		return cmp.Or(s.Text, "none")
+	case SettingList:
+		return cmp.Or(s.List, "any")
+	case SettingKeys:
+		return cmp.Or(s.List, "none")
+	case SettingChoice:
+		return cmp.Or(s.List, DevicesAll)
+	case SettingSwitch:
+		return strconv.FormatBool(s.Value == 1)
+	case SettingCount:
+		return strconv.FormatInt(s.Value, 10)
+	case SettingSize:
+		return exactSize(s.Value)
+	default: // SettingDuration
+		if s.Value == Never {
+			return "never"
+		}
+		return time.Duration(s.Value).String()
+	}
 }

@@ -185,7 +185,8 @@ type ending struct {
 	// end is the final condition of the world. It is nil if the world restarts.
 	end *musterv1.Condition
 	// restarting selects the ranks that start again if the world restarts. RANKS_FAILED is a partial
-	// restart: the operation spares the ranks that still run, unless mustEndInPartialRestart selects them.
+	// restart: the operation spares the ranks that still run, unless mustEndInPartialRestart selects
+	// them.
 	restarting musterv1.RestartPolicy_Ranks
 	// allFailed counts the ranks that still run as failed, so a partial restart spares none.
 	allFailed bool

@@ -261,7 +261,7 @@ func (s *State) requeueWarned(w *world) bool {
 	}
 	requeued := s.requeue(w, "after the warning of its time limit, "+cause.Text)
 	if requeued {
-		s.withdrawBlameFromHost(w.rec, cause)
+		s.withdrawBlameFromHost(w.rec.World, cause)
 	}
 	return requeued
 }

@@ -393,3 +393,13 @@ func (s *State) UploadWorlds() iter.Seq[*musterv1.WorldRecord] {
 		}
 	}
 }
+
+// exactSize formats a number of bytes in the greatest unit that divides it.
+func exactSize(n int64) string {
+	unit := 0
+	for n != 0 && n%1024 == 0 && unit < len(sizeUnits)-1 {
+		n /= 1024
+		unit++
+	}
+	return fmt.Sprintf("%d%s", n, sizeUnits[unit])
+}

@@ -14,7 +14,8 @@ import (
 )
 
 // State files and digests consist mostly of members, and a state may have a million. So this file
-// encodes and decodes their records by hand, without protobuf messages.
+// encodes and decodes their records by hand. With protobuf messages, joins take 13 % more processor
+// time (muster bench joins).
 //
 //   - appendMember and appendJoined write exactly the bytes that protobuf writes. The digest hashes
 //     those bytes, so they must never change.

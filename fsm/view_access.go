@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -208,14 +207,4 @@ func (s *State) AdmitArchive(caller *musterv1.Caller, a *musterv1.Archive) *must
 	}
 	_, out := s.admitArchive(r, a)
 	return out.GetRefusal()
-}
-
-// exactSize formats a number of bytes in the greatest unit that divides it.
-func exactSize(n int64) string {
-	unit := 0
-	for n != 0 && n%1024 == 0 && unit < len(sizeUnits)-1 {
-		n /= 1024
-		unit++
-	}
-	return fmt.Sprintf("%d%s", n, sizeUnits[unit])
 }

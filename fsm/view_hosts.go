@@ -247,6 +247,14 @@ func viewSurvivors(r Rights, h *host, v *musterv1.HostView) {
 
 // Counts over the pool.
 
+// The bounds of lists in the view of a host.
+const (
+	// maxAvoidedBy bounds HostView.avoided_by: the arrays that avoid the host.
+	maxAvoidedBy = 8
+	// maxListedPlaces bounds HostView.places.
+	maxListedPlaces = 1000
+)
+
 // HostCount returns the number of hosts, including those that are not alive.
 func (s *State) HostCount() int { return len(s.pool.hosts) }
 

@@ -294,3 +294,20 @@ func noticeDeadline(w *musterv1.WorldRecord) (atNs int64, ok bool) {
 		return 0, false
 	}
 }
+
+// describeMpirun adapts the spawn order of a rank if its world uses mpirun, and returns the order.
+// In such a world only rank 0 runs the program, and the other ranks keep places for its daemons.
+func describeMpirun(w *world, order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
+	if !order.Exec.GetMpirun() {
+		return order
+	}
+	if order.Proc.Rank > 0 {
+		order.Hang = nil // this rank may never report progress
+		return order
+	}
+	for place := range order.Places {
+		from, to := RanksOf(w.rec, place)
+		order.MpirunSlots = append(order.MpirunSlots, to-from)
+	}
+	return order
+}

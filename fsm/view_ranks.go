@@ -27,8 +27,6 @@ import (
 // equal states into spans. So the answer for a large, healthy world has a few bytes. The state can
 // change between two steps of a roll, so its ranks are not all as of one number.
 //
-// The last function, describeMpirun, completes the spawn order of a rank for view_orders.go.
-//
 // See shared_events.txt, supervision.txt, hosts_stop.txt and restart_stragglers.txt in testdata.
 
 const (
@@ -511,21 +509,4 @@ func roundStep(ns int64) time.Duration {
 		unit *= 10
 	}
 	return d.Round(unit)
-}
-
-// describeMpirun adapts the spawn order of a rank if its world uses mpirun, and returns the order.
-// In such a world only rank 0 runs the program, and the other ranks keep places for its daemons.
-func describeMpirun(w *world, order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
-	if !order.Exec.GetMpirun() {
-		return order
-	}
-	if order.Proc.Rank > 0 {
-		order.Hang = nil // this rank may never report progress
-		return order
-	}
-	for place := range order.Places {
-		from, to := RanksOf(w.rec, place)
-		order.MpirunSlots = append(order.MpirunSlots, to-from)
-	}
-	return order
 }

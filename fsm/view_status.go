@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -391,31 +389,6 @@ func ListSettings(s *musterv1.Settings) []Setting {
 		out = append(out, t.read(s))
 	}
 	return out
-}
-
-// String returns the value as `muster cluster set` accepts it.
-func (s Setting) String() string {
-	switch s.Kind {
-	case SettingURL:
-		return cmp.Or(s.Text, "none")
-	case SettingList:
-		return cmp.Or(s.List, "any")
-	case SettingKeys:
-		return cmp.Or(s.List, "none")
-	case SettingChoice:
-		return cmp.Or(s.List, DevicesAll)
-	case SettingSwitch:
-		return strconv.FormatBool(s.Value == 1)
-	case SettingCount:
-		return strconv.FormatInt(s.Value, 10)
-	case SettingSize:
-		return exactSize(s.Value)
-	default: // SettingDuration
-		if s.Value == Never {
-			return "never"
-		}
-		return time.Duration(s.Value).String()
-	}
 }
 
 // KindOfSetting returns the kind of a setting; ok is false if there is no setting of that name.

@@ -43,6 +43,16 @@ func TestLayers(t *testing.T) {
 	}
 }
 
+// TestLayers_AreInTheTableOfContents: a reader finds each chapter in doc.go.
+func TestLayers_AreInTheTableOfContents(t *testing.T) {
+	contents := textFiles(t)["fsm/doc.go"]
+	for _, name := range goFiles(t) {
+		if path.Dir(name) == "fsm" && name != "fsm/doc.go" {
+			assert.True(t, strings.Contains(contents, "//\t"+path.Base(name)+" "), "add %s to fsm/doc.go", name)
+		}
+	}
+}
+
 func TestLayers_Snippets(t *testing.T) {
 	const store = `type digester struct{}; func (digester) add() {}
 		type State struct{ digest digester }; func (s *State) put() { s.digest.add() }`
@@ -58,6 +68,7 @@ func TestLayers_Snippets(t *testing.T) {
 		{"a table that init fills", `func (*State) Apply() { f() }; var f func(); func init() { f = v }`, `func v() {}`, "init > v"},
 		{"a generic method", `func (*State) Apply() { t[int]{}.v() }; type t[T any] struct{}`, `func (t[T]) v() {}`, "Apply > v"},
 		{"an interface", `func (*State) Apply() { i(nil).v() }; type i interface{ v() }`, `type t int; func (t) v() {}`, "reaches v "},
+		{"a printed value", `func (*State) Apply() { _ = t(0) }; type t int`, `func (t) String() string { return "" }`, "Apply > String"},
 		{"a rule feeds the digest", `func (s *State) Apply() { s.digest.add() }`, ``, "Apply uses the digest"},
 		{"a view feeds the digest", `func (*State) Apply() {}`, `func (s *State) v() { _ = &s.digest }`, "v uses the digest"},
 		{"no Apply", ``, ``, "there is no Apply"},
@@ -177,10 +188,25 @@ func meantBy(object types.Object, byObject map[types.Object]*declaration, all []
 		}
 		object = function.Origin()
 	}
-	if d := byObject[object]; d != nil {
-		return []*declaration{d}
+	d := byObject[object]
+	if d == nil {
+		return nil
 	}
-	return nil
+	return append(printingMethods(object, byObject), d)
+}
+
+// printingMethods returns the methods that package fmt may call for the values of a type.
+func printingMethods(object types.Object, byObject map[types.Object]*declaration) (found []*declaration) {
+	named, isNamed := object.Type().(*types.Named)
+	if !isNamed {
+		return nil
+	}
+	for method := range named.Origin().Methods() {
+		if d := byObject[method]; d != nil && (d.name == "String" || d.name == "Error") {
+			found = append(found, d)
+		}
+	}
+	return found
 }
 
 // reachedFromApply returns all that Apply can run or read, the nearest first. That includes init,
