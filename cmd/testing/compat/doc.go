@@ -42,11 +42,11 @@
 //
 // Some stored bytes do not come from generated code, so buf cannot see them:
 //
-//	members in snapshots (fsm/store_wire.go)    fsm.TestAppendMember_EncodesLikeProtobuf
-//	frames of state files, digests, ranks   fsm.TestGolden
-//	node.json, votes, checksums of the log  process.TestFormats_OfAllReleases
-//	files of agents and keepers             process.TestFormats_AgentsOfAllReleases
-//	login files                             process.TestFormats_LoginsOfAllReleases
+//	members in snapshots (fsm/store_wire.go)  fsm.TestAppendMember_EncodesLikeProtobuf
+//	frames of state files, digests, ranks     fsm.TestGolden
+//	node.json, votes, checksums of the log    process.TestFormats_OfAllReleases
+//	files of agents and keepers               process.TestFormats_AgentsOfAllReleases
+//	login files                               process.TestFormats_LoginsOfAllReleases
 //
 // # A new release
 //
