@@ -4,11 +4,13 @@ package simulation
 const onlyGPUs = "gpus"
 
 var gpuMutants = []mutant{
-	{"a place gets a GPU that is out", "gpu-out", "fsm/host_pool.go", []string{
-		"isOut(h.gpu(device))", "false",
+	{"a place gets a GPU that is out", "gpu-out", "fsm/store_hosts.go", []string{
+		"isGPUOut(h.gpu(device))", "false",
 	}},
-	{"a late fault of a GPU returns no restart", "gpu-charge", "fsm/gpu_blame_late.go", []string{
-		"max(*restarts, 1)-1", "*restarts",
+	{"a late fault of a GPU returns no restart", "gpu-charge", "fsm/rules_blame.go", []string{
+		"*restarts--", "",
+		// refundRestarts shares that code, but still returns the restart for the failure of a peer.
+		"rec.EarlierCauses[i].Fault = musterv1.Cause_FAULT_PEER", "rec.EarlierCauses[i].Fault = musterv1.Cause_FAULT_PEER\nrec.Restarts--",
 	}},
 }
 

@@ -5,13 +5,13 @@ const planTest = "system/scheduler.TestPlan_"
 // planMutants break the promises of the scheduler.
 var planMutants = []mutant{
 	{"a borrower goes before a world within its quota", planTest + "GivesATeamItsQuota", "system/scheduler/order.go", []string{
-		"case standing == hasNoQuota ||", "case true ||",
+		"case standing == hasNoQuota:", "case true:",
 	}},
 	{"no world is promoted", planTest + "PromotesAHeavyUser", "system/scheduler/order.go", []string{
 		"if p.isPromoted(w) {", "if false {",
 	}},
 	{"reserved room is not lent", planTest + "LendsReservedRoomAndGetsItBack", "system/scheduler/reserve.go", []string{
-		"if p.pool.lends {", "if false {",
+		"if p.pool.allowsLoans {", "if false {",
 	}},
 	{"a loan is recalled too late", planTest + "LendsReservedRoomAndGetsItBack", "system/scheduler/loan.go", []string{
 		"r.atNs-p.yieldNs(v)-recallLeadNs", "r.atNs",

@@ -48,41 +48,41 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, streamMutant
 		}`,
 		"err := s.closeGap(logs)", "err := s.closeGap(nil)",
 	}},
-	{"a request id is forgotten", "linearizable", "fsm/requests.go", []string{
-		"s.remember(meta.GetId(), sum, outcome, number)", "_ = number",
+	{"a request id is forgotten", "linearizable", "fsm/rules_requests.go", []string{
+		"s.rememberRequest(meta.GetId(), sum, outcome, number)", "_ = number",
 	}},
-	{"a Place is not verified", "devices", "fsm/host_place.go", []string{
+	{"a Place is not verified", "devices", "fsm/rules_placement.go", []string{
 		" || h.closed != noObstacle", "",
-		"!h.unused().Plus(more[number]).Covers(need)", "false",
-		"b.held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
+		"!h.unused().Plus(b.extraRoom[number]).Covers(need)", "false",
+		"b.allocation.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
 	}},
 	{"a free GPU loses its share", "system/scheduler.TestPlan_FreeGPUsKeepTheirShare", "system/scheduler/restraint.go", []string{
 		"r&sparesGPUs != 0 && room.GPUs > 0", "r&sparesGPUs != 0 && room.GPUs > 1",
 	}},
-	{"a user's limit forgets a GPU", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/team_limits.go", []string{
-		"own.GPUs, more.GPUs", "own.GPUs-1, more.GPUs",
+	{"a user's limit forgets a GPU", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/rules_teams.go", []string{
+		"ofOwner, more)", "ofOwner.Minus(Room{GPUs: 1}), more)",
 	}},
 	{"a device is freed before its process has ended", "devices", "transport/client/rank.go", []string{
 		" || other.competesWith(r)", "",
 	}},
-	{"a lost host is counted as a restart", "restarts", "fsm/recovery_count.go", []string{
-		"counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED",
-		`counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || cause.GetMachine() != ""`,
+	{"a lost host is counted as a restart", "restarts", "fsm/rules_restart.go", []string{
+		"isFree := cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED",
+		`isFree := cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED && cause.GetMachine() == ""`,
 	}},
-	{"every role pays for a restart of its job", "restarts", "fsm/job_restart.go", []string{
+	{"every role pays for a restart of its job", "restarts", "fsm/rules_job_restart.go", []string{
 		"&musterv1.Cause{Fault: musterv1.Cause_FAULT_PEER}", "&musterv1.Cause{}",
 	}},
-	{"roles that have left their hosts together never queue again", "progress", "fsm/host_regroup.go", []string{
-		"case !isStopping && ", "case false && !isStopping && ",
+	{"roles that have left their hosts together never queue again", "progress", "fsm/rules_preemption.go", []string{
+		"case !anyIsStopping && ", "case false && !anyIsStopping && ",
 	}},
-	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/recovery_cause.go", []string{
+	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/rules_blame.go", []string{
 		"case exit.GetOrdered():", "case false:",
 	}},
-	{"a preemption is counted as a restart", "restarts", "fsm/host_preempt.go", []string{
+	{"a preemption is counted as a restart", "restarts", "fsm/rules_preemption.go", []string{
 		"s.newCause(musterv1.Cause_FAULT_PREEMPTION, why)", "s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, why)",
 	}},
-	{"hosts of an elastic world get different sizes", "size", "fsm/member_orders.go", []string{
-		"WorldSize: n,", "WorldSize: max(n, min(place, 1)*MaxSize(w.rec.Spec)),",
+	{"hosts of an elastic world get different sizes", "size", "fsm/view_orders.go", []string{
+		"worldSize, _ := wantedSize(spec)", "worldSize, _ := wantedSize(spec)\nworldSize = max(worldSize, min(place, 1)*MaxSize(spec))",
 	}},
 	{"a program is killed before its grace period has ended", "outcome", "cmd/internal/host/agent/runs.go", []string{
 		"one.program.StopNow(timeout)", "one.program.StopNow(timeout / 2)",
@@ -109,8 +109,8 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, streamMutant
 	{"a watch goes on from now after a reconnect", "watch", "transport/client/watch.go", []string{
 		"pause.reset()", "pause.reset()\nnext.From = 0",
 	}},
-	{"the state machine reads a clock", "replicas", "fsm/recovery_attempt.go", []string{
-		"rec.PausedUntilNs = s.core.ClockNs + pause", "rec.PausedUntilNs = s.core.ClockNs + pause - time.Now().UnixMilli()%100",
+	{"the state machine reads a clock", "replicas", "fsm/rules_restart.go", []string{
+		"rec.PausedUntilNs = s.core.ClockNs + pauseNs", "rec.PausedUntilNs = s.core.ClockNs + pauseNs - time.Now().UnixMilli()%100",
 	}},
 	{"an order that has waited for a new lease is never executed", "progress", "transport/client/receive.go", []string{
 		"m.host.confirmed(s.round)", "",
