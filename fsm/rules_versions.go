@@ -165,7 +165,7 @@ const (
 	hostsMayRename = version2
 	// Before, the address in the hello of a host was ignored, so only a join changed it.
 	hostsMayChangeAddress = version2
-	// Before, the state ignored that a host was unwell, and cordoned one that reported being unfit.
+	// Before, unwell was ignored, and a refused rank that could not move was the program's fault.
 	unwellHostsAreSetAside = version2
 	// Before, a drain also stopped a world whose ranks on that host had all ended.
 	drainVacatesIdlePlaces = version2
