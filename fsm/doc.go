@@ -34,9 +34,15 @@
 //	order       asks a host to start or stop a rank, or a member to stop; it is sent until accepted
 //	verdict     tells a member or a host that an incarnation or a run no longer counts
 //	run         one process of a rank on a host; the number of its spawn order names it
+//	begun       a member has a health; a hosted rank has none until it starts (with `ready: join`,
+//	            until it joins), is lost or ends
+//	exit code   as a shell reports it: a program that signal n has ended has 128 + n (exitCode)
 //	attempt     one try of a whole world; each restart begins the next
 //	episode     the stop of ranks after a failure; the next attempt or the world's end follows
-//	cause       the event that began a trouble, with its fault: the program's, a host's or another
+//	cause       the event that began a trouble, with its fault
+//	fault       the party that a cause blames, such as a host; FAULT_UNSPECIFIED is the program
+//	restarted   a world has a restart policy, or its role restarts the job, whether or not any
+//	            restart has happened or is left (isRestarted)
 //	incident    a failure of a GPU under a program; several of them put the blame on the program
 //	room        an amount of slots, GPUs, processors and memory
 //	allocation  the room that a world or a team has

@@ -19,9 +19,13 @@ import (
 //
 // The first failure that arrives is not always the cause. Hosts report at different speeds, a dead
 // host is lost only after its lease, and a GPU's fault may show after the crash. So later evidence
-// corrects the cause. In the table, a "failure" is a cause that is the program's fault. An "exit"
-// is a failure with an exit code other than 0 that does not stand for a kill (isErrorExit). A role
-// "needs" the roles in its `after`, and those that they need.
+// corrects the cause. Each row of the table names some evidence, the stored cause that it
+// overrides, and the fault that results. The table uses these words in a narrow sense:
+//
+//	failure   a cause that is the program's fault
+//	killed    ended by SIGKILL, SIGSEGV, SIGBUS, SIGILL or SIGFPE (wasKilled)
+//	exit      a failure with an exit code other than 0 that does not stand for a kill (isErrorExit)
+//	needed    a role needs the roles in its `after`, and those that they need
 //
 //	    evidence                      overrides                   new fault   decided by
 //
@@ -41,8 +45,10 @@ import (
 //	                                  report, in the whole job
 //	 6  a host has ended a rank, as   a failure of a rank that    host        blameHostShutdown
 //	    in a shutdown                 has ended or stalled
-//	 7  a rank was killed, and not    an exit                     program     blameKilledRank
-//	    by the episode
+//	 7  a rank was killed; once its   an exit                     program     blameKilledRank
+//	    host has accepted the order
+//	    to stop it, only by SIGKILL
+//	    and before its timeout
 //	 8  another rank has run, and     a program that is missing   program     blameProgramThatRan
 //	    nothing may run twice         on a host
 //	 9  a world of a needed role      an exit just before         peer        blameLateCrash
@@ -75,11 +81,11 @@ import (
 //     3, 12 and 14 store a cause with its own time.
 //   - A correction during an episode decides anew whether the world restarts, unless a caller has
 //     asked for its end. No correction revives a world or a job that has ended.
-//   - In rows 2 and 10, the program stays at fault if the GPU's fault is not fatal, or was
-//     provoked. The cause then only mentions the GPU. A GPU of a reserved host spares no restart.
-//   - Blame passes between worlds only in a job that restarts like a world
-//     (roleInWorldLikeJob). Rows 13 and 14 apply only during the job's episode, while its worlds
-//     end.
+//   - If a GPU's fault (rows 2 and 10) is not fatal, or was provoked, the program stays at fault.
+//     The cause then only mentions the GPU. A GPU of a reserved host spares no restart.
+//   - Blame passes between worlds only in a job that restarts like a world (roleInWorldLikeJob).
+//     That is every job but arrays, and jobs that were created before version 3 of the rules.
+//   - The cause of a job is corrected (rows 13 and 14) only in its episode, while its worlds end.
 //
 // Rules that end an attempt for reasons of their own store the cause with setFirstCause. Examples
 // are a drain, a preemption, a time limit, a stall and a request.
@@ -133,7 +139,8 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 	case s.missesPeers(w, exit): // another host could not start the ranks that this rank needs
 		return musterv1.Cause_FAULT_HOST
 	case w.isOfPreviousEpisode(rec) && len(Lacking(w.rec)) == 0:
-		// An episode for a missing program is not counted and has no pause, so it excuses nothing.
+		// The previous episode covers this failure, unless it was for a missing program. Such an
+		// episode has cost no restart and no pause, so the failure must count by itself.
 		return musterv1.Cause_FAULT_EARLIER
 	default:
 		return musterv1.Cause_FAULT_UNSPECIFIED
@@ -399,9 +406,10 @@ func (s *State) firstRankOn(w *world, h *host) uint32 {
 // blameHostShutdown blames the host of a rank that has ended during a stop of w, if that end was
 // the host's fault (row 6). It corrects the causes of w and of its job.
 //
-// witnessed is true if the host has reported the end, and false if the program has only vanished. A
-// witness reports the fault as its own only if it had asked the program to end before the episode
-// did.
+// witnessed is true if the host has reported the exit. A host reports an exit as its own fault only
+// if it had asked the program to end before the episode did, so it takes the blame. witnessed is
+// false if the program has vanished, as in a reboot. Then the host takes the blame only if it had
+// not accepted the order to stop.
 func (s *State) blameHostShutdown(w *world, rec *record, exit *musterv1.Exit, text string, witnessed bool) {
 	h := s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
@@ -492,6 +500,7 @@ func (s *State) blameProgramThatRan(w *world, rec *record, exit *musterv1.Exit) 
 	if !isMissingPath(old) || h == nil || s.isRestarted(w.rec) {
 		return
 	}
+	// This is stricter than !wasNotStarted, which also holds for a rank that has only vanished.
 	hasRun := exit.Failure == ""
 	if hasRun {
 		s.correctCause(w, h, &musterv1.Cause{Rank: old.Rank, Machine: old.Machine, Exit: old.Exit, Text: old.Text})
@@ -534,8 +543,8 @@ func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceN
 	}
 	firstNumber := s.firstNumberExplained(rec, gpu)
 	isResult := func(c *musterv1.Cause) bool {
-		// If a cause names a GPU's fault already, the driver's log has explained it in time. Another Xid
-		// changes it only while it is the first cause of the living world.
+		// A cause that names a GPU's fault has its explanation already. A diagnosis may still
+		// change that cause, but another Xid may change only the first cause of a living world.
 		isPresentCause := w != nil && c == rec.FirstCause
 		if c.GetGpu() != nil && !isDriverDiagnosis(gpu.Gpu) && !isPresentCause {
 			return false
@@ -593,7 +602,7 @@ func (s *State) numberAfterOlderCrashes(
 	for _, c := range causes {
 		isCrash := mayFollowPeer(c, nil) || isGPUAtFault(c)
 		if isCrash && s.mayDependOnGPU(rec, c, gpu) && c.Number > latest {
-			afterOlder = latest + 1
+			afterOlder = latest + 1 // latest is still the crash before c, or 0
 			latest = c.Number
 		}
 	}
@@ -675,6 +684,10 @@ func (s *State) noteGPUsLeftInTrouble(w *world, p *musterv1.PlaceRecord, h *host
 
 // The cause of a job. The programs of a job talk to each other, so trouble in one world leads to
 // failures in others. Only the trouble that began first counts.
+//
+// The role with that first trouble pays for the job's restart, and only if its program is at fault
+// (countRestartOfRole). The policy gives the limit and the pause, and may come from another role.
+// A role has a jobPolicy only if it asks for restarts of the job, as with job_restarts.
 
 // trouble is a cause in a living or ended world of a role.
 type trouble struct {
@@ -698,7 +711,8 @@ func (t trouble) String() string {
 }
 
 // firstTrouble returns the trouble that has led to the loss of a replica (row 12), and the policy
-// by which the job restarts. The policy is nil if the job fails.
+// by which the job restarts. The policy is nil if the job fails. The role of the returned trouble
+// is the one that may pay, and need not be the role of loss.
 func (s *State) firstTrouble(loss trouble) (trouble, *musterv1.RestartPolicy) {
 	first := s.firstFatalTrouble(loss)
 	if first.cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
@@ -740,7 +754,7 @@ func (w *world) isFailingReplica() bool {
 }
 
 // policyAfterInterruption returns the policy by which a job restarts if t, which is no program's
-// fault, has led to loss. It returns nil if the job fails.
+// fault, has led to loss. It returns nil if the job fails. No role pays for such a restart.
 func (t trouble) policyAfterInterruption(loss trouble) *musterv1.RestartPolicy {
 	if policy := t.role.jobPolicy(); policy != nil {
 		return policy
@@ -749,6 +763,7 @@ func (t trouble) policyAfterInterruption(loss trouble) *musterv1.RestartPolicy {
 		return policy
 	}
 	// Neither role restarts the job, but the world of t may have been about to recover by itself.
+	// Its own policy then serves, if all unfinished roles may run again (outlivesHosts).
 	isRecovering := t != loss && t.world.End == nil
 	if isRecovering && t.role.job.outlivesHosts() {
 		return t.world.Spec.Restart
@@ -757,10 +772,11 @@ func (t trouble) policyAfterInterruption(loss trouble) *musterv1.RestartPolicy {
 }
 
 // policyAfter returns the policy by which t restarts its job, if t has brought down another role.
-// otherPolicy is the policy by which that role restarts the job, and may be nil.
+// otherPolicy is the jobPolicy of that other role. It returns nil if neither role has a jobPolicy.
 //
-// The role of t pays for the restart, even if its worlds only restart by themselves. The job's new
-// worlds get new budgets, so nothing else would limit its failures.
+// The role of t pays for the restart, even if only the other role asks for it. Its limit is then
+// that of its world's own policy, or else that of otherPolicy. The job's new worlds get new
+// budgets, so nothing else would limit its failures.
 func (t trouble) policyAfter(otherPolicy *musterv1.RestartPolicy) *musterv1.RestartPolicy {
 	if otherPolicy == nil {
 		return t.role.jobPolicy()
@@ -842,8 +858,9 @@ func (r *role) addNeededRoles(set uint64) uint64 {
 // setBit returns the bit that stands for r in a set of its job's roles.
 func (r *role) setBit() uint64 { return 1 << r.index }
 
-// precedes reports whether t began before another trouble. The order of arrival decides, unless an
-// exit has overtaken the crash that caused it.
+// precedes reports whether t began before other. It did if t arrived first, unless t is an exit
+// that the crash in other has caused. It also did if t arrived second, but has caused the exit in
+// other.
 func (t trouble) precedes(other trouble) bool {
 	arrivedFirst := t.cause.Number < other.cause.Number
 	if arrivedFirst && !other.wasOvertakenBy(t.role, t.world.World, t.cause) {
@@ -861,8 +878,8 @@ const (
 	lateExitNs = second / 4
 )
 
-// wasOvertakenBy reports whether t is a crash that has caused an exit, although that exit arrived
-// first. c is the cause with that exit, in the named world of role r. c may be nil.
+// wasOvertakenBy reports whether the crash t has caused the exit c, although c arrived first and t
+// second. c is a cause in the named world of role r, and may be nil.
 func (t trouble) wasOvertakenBy(r *role, worldName string, c *musterv1.Cause) bool {
 	crash := t.cause
 	delayNs := crash.GetAtNs() - c.GetAtNs()
@@ -930,7 +947,7 @@ func (s *State) blameLateCrashForJob(w *world, rec *record, exit *musterv1.Exit,
 	policy := r.jobPolicy()
 	if w.rec.Spec.Restart != nil || r.canSpare(1) {
 		// By itself, the crash would not have ended the job. So it becomes the cause only if the
-		// blamed role needs r, and if the job then restarts.
+		// role that was blamed so far needs r, and if the job then restarts. Still r pays.
 		policy = crash.policyAfter(blamedRole.jobPolicy())
 		if policy == nil || !blamedRole.needs(r) {
 			return

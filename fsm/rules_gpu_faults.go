@@ -18,17 +18,21 @@ import (
 // A fatal fault is provoked if the same job keeps meeting it, on one GPU after another. The
 // hardware is then unlikely to be the reason. See the section on incidents for the numbers.
 //
-// applyNewGPUFault decides. The first row that applies gives the result:
+// A further fault of a GPU that is out blames no world, and is no incident. It may only change what
+// it takes to return the GPU (applyFurtherGPUFault). For any other GPU, applyNewGPUFault decides.
+// The first row that applies gives the result:
 //
 //	fault                  the GPU            at fault      the world
 //	not fatal              stays in service   the program   goes on
-//	on a reserved host     stays in service   the host      restarts at once, and that counts
+//	on a reserved host     stays in service   see below     restarts at once, and that counts
 //	not provoked           goes out           the host      restarts at once, for free
 //	a provoked Xid         stays in service   the program   restarts at once, and that counts
 //	a provoked diagnosis   goes out           the program   fails, with its whole job
 //
-// A reserved host has no spare GPUs, so none goes out there, and restarts count. A provoked Xid
-// also returns the GPUs that it has taken out before.
+// A reserved host has no spare GPUs, so none goes out there. The fault is charged to the program
+// while the world has restarts left, so that they count. With none left, the world fails, and its
+// cause blames the GPU (chargeableGPUCause). A provoked Xid also returns the GPUs that it has taken
+// out before.
 //
 // A world stores the fault in WorldRecord.gpu_cause, as the cause of the failure that will follow.
 // A world that restarts after failures does not wait for that failure, since its program may hang.
@@ -38,6 +42,8 @@ import (
 // The stories in gpu_test.go show these rules. They have no script in testdata.
 
 // observedGPUFault is a new fault of a GPU, with its host and its times on the cluster clock.
+// sinceNs lies 10 seconds (lateGPUFaultNs) before the earliest time at which, by the agent's
+// report, the fault may have happened.
 type observedGPUFault struct {
 	host    *host
 	fault   *musterv1.GPUFault
@@ -45,7 +51,8 @@ type observedGPUFault struct {
 	sinceNs int64 // failures of programs from this time on are results of the fault
 }
 
-// applyNewGPUFault applies a fault of a GPU that had none, by the table at the top of this file.
+// applyNewGPUFault applies a fault of a GPU that is not out for a fault, by the table at the top of
+// this file. Earlier faults that have left the GPU in service do not keep a fault from being new.
 func (s *State) applyNewGPUFault(observed observedGPUFault, boot string) {
 	h, f := observed.host, observed.fault
 	places := s.placesOnGPU(h, f.Device)
@@ -115,7 +122,8 @@ func (s *State) usersOfFailedGPU(observed observedGPUFault, places []*musterv1.P
 //
 // A program can provoke a fatal Xid wherever it runs. Each restart would then be free, and take
 // another GPU out. So each job, and each world without a job, lists the fatal faults of its GPUs in
-// the field gpu_strikes.
+// the field gpu_strikes. Only new faults on hosts of the pool count. The failure of a switch does
+// not, nor does a diagnosis of a GPU that an operator has returned and that failed within a week.
 //
 // Faults that are alike and hit one host in one attempt form one incident, since a board fails as a
 // whole. The program has provoked a fault if the last day has three incidents of that fault, or two
@@ -155,7 +163,8 @@ func (s *State) recordIncident(w *musterv1.WorldRecord, observed observedGPUFaul
 	}
 
 	if isDriverDiagnosis(f) {
-		// Any provoked fault of this GPU decides: the diagnosis itself, or an Xid that has preceded it.
+		// The diagnosis counts as provoked if any listed fault of this GPU is. That may be an
+		// earlier Xid, even if the diagnosis has too few incidents of its own.
 		return slices.ContainsFunc(faults, func(listed *musterv1.GPUFault) bool {
 			return listed.Host == h.name && listed.Device == f.Device && provokedFaults(faults, listed) != nil
 		})
@@ -211,7 +220,8 @@ func (s *State) addIncidentFault(
 func (s *State) incidentSinceNs(w *musterv1.WorldRecord, observed observedGPUFault) int64 {
 	isOwn := func(p *musterv1.PlaceRecord) bool { return p.World == w.World }
 	if w.Ended == 0 && !slices.ContainsFunc(s.placesOnGPU(observed.host, observed.fault.Device), isOwn) {
-		return observed.sinceNs // The attempt that had the GPU is over.
+		// w lives, but has given the GPU up. Its AttemptSinceNs may belong to a later attempt.
+		return observed.sinceNs
 	}
 	if r, _ := s.roleOf(w); r != nil && r.job.isArray() {
 		// Tasks share no attempt, so only faults within a few seconds belong together.
@@ -249,8 +259,9 @@ func areAlikeFaults(a, b *musterv1.GPUFault) bool {
 // provokedFaults returns the listed faults that are like f, if they form enough incidents to blame
 // the program. Otherwise it returns nil.
 //
-// Two incidents suffice if each hit several GPUs, since a large job may not fit a third time. That
-// excludes the diagnoses that all GPUs of a broken host get: all but the request for a reset.
+// Two incidents suffice if each hit several GPUs, since a large job may not fit a third time. But a
+// broken host gives all its GPUs the same diagnosis. So a diagnosis always needs three incidents,
+// unless it is the request for a reset.
 func provokedFaults(faults []*musterv1.GPUFault, f *musterv1.GPUFault) []*musterv1.GPUFault {
 	differs := func(listed *musterv1.GPUFault) bool { return !areAlikeFaults(listed, f) }
 	alike := slices.DeleteFunc(slices.Clone(faults), differs)
@@ -274,7 +285,8 @@ func provokedFaults(faults []*musterv1.GPUFault, f *musterv1.GPUFault) []*muster
 }
 
 // returnGPUOfProvokedXid returns a GPU to service if it is still out for this very Xid, and needs
-// no operator. The Xid does not count as the GPU's first fault in a week.
+// no operator. A second fault within a week keeps a GPU out until an operator returns it
+// (takeGPUOut), but this Xid does not count as the first.
 func (s *State) returnGPUOfProvokedXid(xid *musterv1.GPUFault) {
 	h := s.pool.byName[xid.Host]
 	if h == nil {
@@ -331,9 +343,12 @@ func (s *State) isReservedGPUAtFault(c *musterv1.Cause) bool {
 	return h != nil && h.isReserved()
 }
 
-// expectGPUFailure stores the fault of a GPU on which w runs, as the cause of its next failure. It
-// begins the episode if the fault is provoked or is fatal on a reserved host, and w restarts after
-// failures. For a GPU that goes out, restartForFailedGPU does so when w is settled.
+// expectGPUFailure stores the fault of a GPU on which w runs, as the cause of its next failure.
+//
+// Two kinds of fault end the attempt even if the GPU stays in service, since the program may hang:
+// a provoked one, and a fatal one on a reserved host. The episode begins here, if w restarts after
+// failures and has no stop yet. If w blames a GPU already, a provoked fault corrects that cause
+// instead. For a GPU that goes out, restartForFailedGPU begins the episode when w is settled.
 func (s *State) expectGPUFailure(w *world, cause *musterv1.Cause, provoked bool) {
 	if provoked {
 		cause.Text += "; this job has had that on several GPUs, so it counts as its own fault"
@@ -348,7 +363,8 @@ func (s *State) expectGPUFailure(w *world, cause *musterv1.Cause, provoked bool)
 		s.emitWorld(w, musterv1.Event_KIND_GPU, cause.Text)
 	}
 
-	// A diagnosis may be old, and concern a GPU that a world without a number of GPUs never uses.
+	// On a reserved host, a world that names no number of GPUs counts as a user of all. A diagnosis
+	// may be old, and concern a GPU that this world never uses, so it does not end the attempt.
 	mayBeIrrelevant := isDriverDiagnosis(cause.Gpu) && !namesGPUs(w.rec.Spec)
 	mayHang := s.isReservedGPUAtFault(cause) && !mayBeIrrelevant
 	endsAttempt := provoked || mayHang
@@ -403,6 +419,7 @@ const GPUCauseSeparator = ", and "
 // explainedByGPU returns a copy of the cause c as the result of gpu, the fault of a GPU. If that
 // fault cannot explain c, it returns c itself, so callers compare the pointers. Both may be nil.
 func explainedByGPU(c, gpu *musterv1.Cause) *musterv1.Cause {
+	// Like a lost peer, a GPU explains only a failure of a rank that was started.
 	if gpu == nil || !mayFollowPeer(c, nil) {
 		return c
 	}

@@ -27,7 +27,16 @@ import (
 //	                                 have waited for a completion may start (rules_job_start.go).
 //	the world was stopped            The job is stopped, unless a drain has stopped the world.
 //	the world failed or was drained  The job restarts if the role's job_restarts allows that, and
-//	                                 else fails. rules_job_restart.go has the exceptions.
+//	                                 else fails.
+//
+// The last row has exceptions (rules_job_restart.go). Earlier trouble in another world may take the
+// blame, and then that role pays (firstTrouble). Only the program's fault uses up job_restarts. A
+// world that ends at its time limit, or with a code of its own give_up_on, fails the job despite
+// job_restarts (forbidsRestart), unless that earlier trouble was a host's fault.
+//
+// A restart leaves complete roles alone. All replicas of the other roles run again, even completed
+// and stopped ones (resetRoles). But a job whose roles ask for no restarts may still restart after
+// the fault of a host (outlivesHosts). Then completed and stopped replicas keep their outcomes.
 //
 // The tasks of an array are independent, and an array never restarts. When a task ends, the first
 // case that applies decides (settleArray):
@@ -37,9 +46,14 @@ import (
 //	max_failed tasks have failed     The array fails. Stopped tasks do not count.
 //	otherwise                        The next tasks get worlds, as far as mayQueueTask allows.
 //
-// A job that completes, fails or is stopped first stops its remaining worlds, and ends after the
-// last of them (rules_job_end.go). A job that is ending or restarting ignores further losses. Once
-// it is settled, a living job either has worlds, or waits for its dependencies and has none.
+// A job that completes, fails or is stopped is Stopping until its remaining worlds have ended.
+// stopJob stops them, and its argument 0 gives each world its own timeout. Their replicas count as
+// stopped, unless a world was failing already. So does any replica or task still without a world.
+//
+// A job that is ending or restarting ignores further losses of replicas. But while the worlds of a
+// failing job end, a lost host can still take the blame, and turn the failure into a restart
+// (blameHostForJob). Once it is settled, a living job either has worlds, or waits for its
+// dependencies and has none.
 //
 // See jobs_roles.txt, jobs_arrays.txt, jobs_max_failed.txt and jobs_room.txt in testdata.
 
@@ -53,9 +67,9 @@ func (s *State) settleJobs() {
 		s.entry.caller = ""
 
 		s.settleJob(j)
-		s.suspectsChanged(j)
-		s.settleRegrouping(j)
-		s.resolveParts(j)
+		s.suspectsChanged(j)  // If an array suspects hosts, the scheduler rereads its tasks.
+		s.settleRegrouping(j) // Worlds that gave way or were requeued wait for hosts as a gang.
+		s.resolveParts(j)     // Jobs that await a replica or task of j receive its final outcome.
 
 		j.touched = false
 		j.loss = nil
@@ -148,7 +162,8 @@ func (s *State) noteEndOfReplica(rec *musterv1.WorldRecord) {
 	}
 }
 
-// outcomeOfWorld returns the outcome of an ended world.
+// outcomeOfWorld returns the outcome of an ended world. A failure keeps the exit code of its first
+// cause, which is 128 + n for signal n.
 func outcomeOfWorld(rec *musterv1.WorldRecord) outcome {
 	code := exitCode(rec.FirstCause.GetExit())
 	switch {
@@ -211,7 +226,7 @@ func (s *State) settleRoles(j *job) {
 		s.noteRoleProgress(r)
 	}
 	s.followRequeue(j)
-	s.startRoles(j)
+	s.startRoles(j) // It creates worlds. Ranks that await other roles start in the loop below.
 	s.closeJobEpisode(j)
 	if j.isEnding() { // A world could not be created.
 		return
@@ -299,6 +314,9 @@ func (r *role) reasonOfLoss(w *musterv1.WorldRecord) string {
 
 // conditionOfRoles returns the status of a job whose roles run. The job is Pending until each role
 // that has started has been live. It stays Live while its worlds restart by their own policies.
+//
+// A role has started once it awaits no completion of another role, and so gets its worlds. Its
+// ranks may still wait for hosts, or for another role to be live.
 func (j *job) conditionOfRoles() (_ musterv1.Status, reason string) {
 	var queued, starting, running []string
 	for _, r := range j.roles {

@@ -33,6 +33,9 @@ import (
 //	request    no                             none
 //	any other  no                             the rest of a pause that has begun already
 //
+// The last row includes FAULT_EARLIER: a rank that a partial restart has spared fails before the
+// world is Live again. That failure still belongs to the previous episode (isOfPreviousEpisode).
+//
 // A restart is counted only in step 4, so a correction during the episode needs no refund. It
 // ceases to count when the program gets further than before, or when it leaves the policy's window.
 //
@@ -89,8 +92,9 @@ func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 		return 0, false
 	}
 	w := s.byGeneration[rec.Generation]
-	isRestarted := s.isRestarted(rec)
-	onlyProgramsAreSilent := w.hostless == 0 // they have joined, and so have leases of their own
+	isRestarted := s.isRestarted(rec) // w or its job has a policy to restart it
+	// If no rank was lost with its host, the lost programs have joined and missed their own leases.
+	onlyProgramsAreSilent := w.hostless == 0
 	if !isRestarted && onlyProgramsAreSilent {
 		return 0, false
 	}
@@ -140,12 +144,17 @@ func (s *State) beginEpisode(w *world, allFailed bool) {
 
 // afterFailure decides by the first cause of w whether the world restarts or fails. It returns nil
 // for a restart, and otherwise the condition in which w ends. The first case that applies decides.
+//
+// Two cases concern a program that could not be started. If another host may be tried
+// (mayTryOtherHost), the cause blames the host, and isMissingPath holds. Otherwise it blames the
+// program, and cannotBeExecuted fails a first attempt at once, even with restarts left.
 func (s *State) afterFailure(w *world) *musterv1.Condition {
 	policy := w.rec.Spec.GetRestart()
 	cause := w.rec.FirstCause
 	exit := cause.GetExit()
+	// lacking has a host for each recent attempt that missed the program. Those do not count.
 	lacking := Lacking(w.rec)
-	isFirstAttempt := w.rec.Attempt == 1+uint32(len(lacking)) // not counting those that missed the program
+	isFirstAttempt := w.rec.Attempt == 1+uint32(len(lacking))
 	text := cause.GetText()
 	if wasNotStarted(exit) && len(lacking) > 0 {
 		text += "; it could not be started on " + printNames(lacking) + " either"
@@ -223,8 +232,9 @@ func (s *State) leasesEnd(w *world) (atNs int64) {
 }
 
 // ranksToRenew returns which ranks of w start again. Its policy decides, unless rank 0 changes its
-// host. Then all ranks start again, since they must meet there. Independent ranks that have
-// outlived the host of rank 0 need not meet again.
+// host. Then all ranks start again, since they must meet there, even if the policy restarts single
+// ranks. Such a policy still decides in one case: w no longer has a host for rank 0, and all ranks
+// of that place had completed (outlivesMaster).
 func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
 	if !s.outlivesMaster(w) && s.rankZeroChangesHost(w) {
 		return musterv1.RestartPolicy_RANKS_ALL
@@ -283,7 +293,9 @@ func (s *State) nextAttempt(w *world) {
 	s.renewRanks(w, ranks)
 
 	gaveUpAllHosts := s.giveUpHostsAfterEpisode(w, cause, all)
-	if w.rec.LeaveByNs != 0 { // not earlier, since endStrays reads it for each host that w gives up
+	// The leave-by time of the stop is cleared only now. The call above needs it to limit the
+	// programs that still run on the hosts that w gives up (endStrays).
+	if w.rec.LeaveByNs != 0 {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LeaveByNs, rec.GiveUpNs = 0, 0 })
 	}
 	s.armTimeLimit(w)
@@ -353,6 +365,7 @@ func (s *State) startsAgainInPartialRestart(w *world, rec *record) bool {
 	if s.isStopTarget(w, rec) {
 		return true
 	}
+	// A rank that is not Alive is healthy only if it has completed.
 	return !rec.isAlive() && !isHealthy(rec) && !s.isBeingStarted(w, rec)
 }
 
@@ -378,8 +391,8 @@ func (s *State) advanceAttempt(w *world, pauseNs int64) {
 		}
 		rec.PausedUntilNs = s.core.ClockNs + pauseNs
 
-		// If the failure belongs to the previous episode, the attempt after that episode has not run
-		// yet, and keeps its number.
+		// With FAULT_EARLIER the failure belongs to the previous episode. That episode has advanced
+		// the number already, and the world has not been Live since.
 		if fault != musterv1.Cause_FAULT_EARLIER {
 			rec.Attempt++
 		}
@@ -533,9 +546,11 @@ func (s *State) countedRestarts(w *world) (n uint32, listed []*musterv1.CountedR
 	if gotFurther && !independent {
 		return 0, nil
 	}
+	// Unlisted restarts have no entry in Counted: the world needs no list, the list has dropped
+	// them, or version 1 has counted them. They have no time, so no window clears them.
 	unlisted := rec.Restarts - min(rec.Restarts, uint32(len(rec.Counted)))
 	if gotFurther && len(rec.Counted) < maxCounted {
-		unlisted = 0 // the list has dropped none, so these are from version 1, which stored no ranks
+		unlisted = 0 // the list has dropped none, so they are from version 1: any rank clears them
 	}
 	windowNs := rec.Spec.GetRestart().GetWindowNs()
 	listed = slices.DeleteFunc(slices.Clone(rec.Counted), func(restart *musterv1.CountedRestart) bool {

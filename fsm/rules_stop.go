@@ -24,20 +24,29 @@ import (
 //	the member                            what the operation does
 //	its program has ended                 nothing
 //	it has begun, and is not Alive        nothing, unless it was lost with its host and the world
-//	                                      ends: then the operation stops it through its host
+//	                                      ends: then its host is to stop it (see below)
 //	no host runs it, or it has joined     sends the order to the member
 //	its host has not accepted its start   cancels the start; see cancelUnstartedTarget
 //	its host runs it                      sends the order to the host
+//
+// In the second row the program may have outlived its agent. If the host is still lost, it gets no
+// order, and the target is done at once. The target only serves to store a late report of the end.
 //
 // A target is open until one of these events makes it done:
 //
 //	the member answers its order                applyStopResult
 //	the member exits, leaves or expires         targetDone
+//	its start was cancelled, and its host       markStopAccepted
+//	accepts the order to stop
 //	the host that must stop it is gone          stopThroughHost, hostTargetsDone
 //	the deadline of the operation passes        stopTimedOut
 //	its world has kept its hosts for too long   endOverstay
 //
 // In the last three cases the end is not confirmed, so the host may still report it later.
+//
+// The first deadline is the present time plus the longest timeout of the worlds plus the setting
+// stop-margin (firstStopDeadline). After a failure, or if the ranks may run again, the operation
+// also waits for the present leases of its hosts, plus that margin. So a silent host is lost first.
 //
 // A request for a world that has an operation begins no second one. It cancels a restart, and may
 // shorten the time to stop. rules_stop_deadline.go has the rules of that time.
@@ -82,7 +91,8 @@ func (s *State) stopWorlds(
 	names []string, generation uint64, timeout int64, reason string,
 ) (operation uint64, results []*musterv1.WorldStop) {
 	var running []*world
-	namedTargets := map[*stop]int{} // how many open targets belong to the worlds named so far
+	// For each existing operation, namedTargets counts the open targets of the worlds named so far.
+	namedTargets := map[*stop]int{}
 	for i, name := range names {
 		r := &musterv1.WorldStop{World: name, Result: musterv1.WorldStop_RESULT_STOPPING}
 		results = append(results, r)
@@ -100,6 +110,8 @@ func (s *State) stopWorlds(
 			if !slices.Contains(names[:i], name) {
 				namedTargets[op] += op.open[w.rec.Generation]
 			}
+			// If the request has a timeout, and has named every world that op waits for, it
+			// shortens the whole operation. Otherwise the other worlds should keep their time.
 			isForAll := timeout != 0 && namedTargets[op] == op.openInAll
 			s.shortenWorldStop(op, w, s.procTimeout(timeout, w), isForAll)
 		case !slices.Contains(running, w):
@@ -161,7 +173,8 @@ func (s *State) endInsteadOfRestart(w *world, end *musterv1.Condition) {
 }
 
 // targetSparedRanks adds the ranks that a partial restart of w has spared to its operation. Their
-// timeout begins now, so the deadline of the operation may move later. cutStop still bounds them.
+// timeout begins now, so the deadline of the operation may move later. If w must leave its hosts
+// by a certain time, as in a drain, cutStop shortens their timeout to that time.
 func (s *State) targetSparedRanks(op *stop, w *world) {
 	openBefore := op.openInAll
 	for _, slot := range w.members.from(0) {
@@ -190,7 +203,8 @@ type ending struct {
 	restarting musterv1.RestartPolicy_Ranks
 	// allFailed counts the ranks that still run as failed, so a partial restart spares none.
 	allFailed bool
-	// notBeforeNs is a lower bound for the deadline of the operation.
+	// notBeforeNs is a lower bound for the deadline of the operation. beginEpisode sets it to the
+	// end of the hosts' leases, so that a silent host can still take the blame for the failure.
 	notBeforeNs int64
 }
 
@@ -318,7 +332,8 @@ const notStarted = "was not started"
 //
 // But if the rank may run again and the host may still start it, the target stays open. It is done
 // when the host has accepted the order to stop, or is lost. Otherwise the old attempt could start
-// on that host after the next attempt has run elsewhere.
+// on that host after the next attempt has run elsewhere. The deadline ends this target too, but
+// firstStopDeadline puts it after the end of the host's present lease.
 func (s *State) cancelUnstartedTarget(op *stop, w *world, member *record) {
 	i := s.addTarget(op, w, member)
 	s.cancelRank(w, member, op.rec.Reason)
@@ -501,7 +516,7 @@ const (
 // Programs outlive a silent agent, and the next agent reports how they have ended. So a target
 // stays open if the silent agent has accepted its order, with two exceptions. A world that restarts
 // does not wait, since another host takes the place. Neither does a world that has only reserved
-// hosts: those are the agents of `muster run`, which no agent follows.
+// hosts: those are the agents of `muster run`, so no next agent will report.
 func (s *State) hostTargetsDone(h *host, silent bool) {
 	for seat, w := range s.ranksOn(h) {
 		_, rec := s.lookup(seat)
@@ -510,7 +525,7 @@ func (s *State) hostTargetsDone(h *host, silent bool) {
 			continue
 		}
 		nextAgentWillReport := silent && op.targets[i].Accepted && !w.rec.Spec.GetReservedOnly()
-		if nextAgentWillReport && w.rec.End != nil {
+		if nextAgentWillReport && w.rec.End != nil { // A world without an End restarts.
 			continue
 		}
 		s.finishWithoutHost(op, w, i)

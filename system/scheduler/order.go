@@ -21,8 +21,13 @@ import (
 //  5. The owner with less recent usage in that owner's team.
 //  6. The earlier arrival in the queue (fsm.TurnOf).
 //
-// Rules 2 to 5 are the fair order. They only apply once the limits of any team are set. A gang is
-// one entry of the queue, with the lowest priority of its members (gang.go).
+// Rules 2 to 5 are the fair order. They apply to all worlds once any team has limits, even if that
+// is only a weight. A gang is one entry of the queue, with the lowest priority of its members
+// (gang.go).
+//
+// Rule 3 measures the wait and the age from the same time, the beginning of the present attempt. So
+// a restart resets both, and a world is not promoted during its pause. Rule 6 uses the turn
+// instead, which a world keeps until it is requeued.
 //
 // The first row that applies gives the tier of a world (tierOf):
 //
@@ -30,8 +35,13 @@ import (
 //	no quota covers the world                                     third   lacksQuota
 //	it is firm (a gang: all its members are)                      first   usesQuota
 //	it would take its team above the quota                        third   lacksQuota
-//	it would do so after the team's waiting firm worlds start     second  losesQuota
+//	it fits in the quota now, but not beside the team's waiting   second  losesQuota
+//	firm worlds
 //	it stays within the quota                                     first   usesQuota
+//
+// The last three rows are for preemptible worlds. Each counts the world itself and the room that
+// its team holds, firm or preemptible. The second tier adds the waiting firm worlds that fit in the
+// quota (countFirmSoon). Other waiting preemptible worlds count only with their claims.
 //
 // A quota of slots covers all worlds of a team. A quota of GPUs covers those that need GPUs.
 //
@@ -89,6 +99,7 @@ const (
 func (p *pass) queueKey(w *world, positions []int, index int) uint64 {
 	position := firstUsagePosition + int64(positions[w.account])
 	if p.isPromoted(w) {
+		// This is waitedNs in whole seconds of the clock, so that ties do not depend on nowNs.
 		waitedSeconds := p.nowNs/int64(time.Second) - w.attemptSinceNs/int64(time.Second)
 		position = max(firstUsagePosition-1-waitedSeconds, 0)
 	}
@@ -115,7 +126,8 @@ const (
 func (p *pass) tierOf(w *world) tier {
 	t := p.teamOf(w.team)
 	need := p.likelyNeed(w)
-	if w.hasClaim { // t.held includes the claim, which must not count twice
+	// t.held includes the claim of w, which need would count again. p.pool.held has no claims.
+	if w.hasClaim {
 		t = &team{limits: t.limits, held: p.pool.held[w.team], firmSoon: t.firmSoon}
 	}
 	standing := t.standingOf(w, need)
@@ -136,8 +148,9 @@ func (p *pass) tierOf(w *world) tier {
 	return usesQuota
 }
 
-// countFirmSoon sets firmSoon of each team. It adds each waiting firm world that still fits in the
-// quota, in the order of the entries.
+// countFirmSoon sets firmSoon of each team. It starts from the firm room that the team holds, with
+// its claims. It adds each other waiting firm world that still fits in the quota, in the order of
+// the entries. firmSoon stays zero until a world is added.
 func (p *pass) countFirmSoon() {
 	for _, w := range p.entries {
 		if w.mayBorrow || w.hasClaim {
