@@ -182,6 +182,8 @@ func (s *State) applyCommands(e *musterv1.Entry) []*musterv1.Outcome {
 				"the state was restored just before: send the request again")
 			continue
 		}
+		// Successive commands of members may add their ranks to one event. Any other command first
+		// closes the open events.
 		if i > 0 {
 			eventsStayOpen := sharesEvents(c) && sharesEvents(e.Commands[i-1])
 			if !eventsStayOpen {

@@ -126,7 +126,11 @@ func (s *State) dateCredentials(nowUnixMs int64) {
 // Hosts whose credentials have ended.
 
 // lostHostText returns why a host no longer responds. observed describes the silence or the failed
-// connection. If the host's credential has ended, the text names that too, or instead.
+// connection. If the cluster refuses the host's credential, the first case that fits applies:
+//
+//   - The host was silent before the credential expired: the text is observed alone.
+//   - The credential has not ended for good: the text is observed and the refusal.
+//   - Otherwise the text is the refusal alone.
 func (s *State) lostHostText(h *host, observed string) string {
 	if !s.follows(lostHostNamesRefusal) {
 		return s.lostHostTextOfExpiry(h, observed)
@@ -138,6 +142,7 @@ func (s *State) lostHostText(h *host, observed string) string {
 	owner := s.access.get(h.rec.Owner)
 	// A living host may be late once, so it counts as silent after two intervals.
 	silentNs := s.lastReport.at(h.slot) + 2*s.hostRecord(h).timeouts.GetReportIntervalNs()
+	// After the expiry timeLeft is negative, so the clock plus timeLeft is the time of the expiry.
 	wasSilentBeforeExpiry := !s.isValidIdentity(owner) && silentNs < s.core.ClockNs+s.timeLeft(owner)
 	switch {
 	case wasSilentBeforeExpiry:

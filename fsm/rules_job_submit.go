@@ -196,7 +196,7 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	return s.answerSubmitJob(j, true)
 }
 
-// signJob returns the fields that make the caller the owner of a new job. Rights.sign fills them
+// signJob returns the fields that make the caller the owner of a new job. setOwnerOf fills them
 // into the record of a world, so signJob passes a record with just the parts that it reads.
 func (r Rights) signJob(spec *musterv1.JobSpec) *musterv1.WorldRecord {
 	first := spec.Roles[0].World

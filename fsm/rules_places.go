@@ -18,7 +18,7 @@ import (
 // waits for hosts while it has vacant places.
 //
 //	function             effect on a place
-//	fillVacantPlaces     it gets a host, which is ordered to start its ranks
+//	fill                 it gets a host, which is ordered to start its ranks
 //	takeBackPlace        it loses its host, unless that host has accepted one of its ranks
 //	takeBackUnsuitable   the same, if its host has changed so that the place does not fit
 //	vacatePlace          it loses its host in any case; the caller handles its ranks
@@ -175,6 +175,8 @@ func (s *State) vacantPlaces(w *world) []uint32 {
 		return everyPlace[:most:most]
 	}
 
+	// The loop collects each place that has no host and wants one. To save memory, the result is a
+	// prefix of everyPlace until the loop skips a place.
 	vacant := everyPlace[:0:0]
 	for p := uint32(0); p < places && len(vacant) < most; p++ {
 		if _, hasHost := w.places.Get(p); hasHost || !s.wantsHost(w, p) {
@@ -209,8 +211,8 @@ func (s *State) wantsHost(w *world, place uint32) bool {
 	return false
 }
 
-// fillVacantPlaces puts the i-th vacant place of w on the i-th host, and orders the hosts to start
-// the ranks. The caller has checked that the places fit.
+// fill puts the i-th vacant place of w on the i-th host, and orders the hosts to start the ranks.
+// The caller has checked that the places fit.
 func (s *State) fill(w *world, hosts []*host) {
 	placesRankZero := w.vacant[0] == 0
 	var ranks []uint32

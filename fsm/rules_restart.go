@@ -231,10 +231,9 @@ func (s *State) leasesEnd(w *world) (atNs int64) {
 	return atNs
 }
 
-// ranksToRenew returns which ranks of w start again. Its policy decides, unless rank 0 changes its
-// host. Then all ranks start again, since they must meet there, even if the policy restarts single
-// ranks. Such a policy still decides in one case: w no longer has a host for rank 0, and all ranks
-// of that place had completed (outlivesMaster).
+// ranksToRenew returns which ranks of w start again. If rank 0 changes its host, all ranks do,
+// since they must meet there. Otherwise the policy decides. It also decides if independent ranks go
+// on without the host of rank 0, whose own ranks have completed (outlivesMaster).
 func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
 	if !s.outlivesMaster(w) && s.rankZeroChangesHost(w) {
 		return musterv1.RestartPolicy_RANKS_ALL
@@ -503,8 +502,8 @@ func (w *world) isOfPreviousEpisode(rec *record) bool {
 // maxCounted is the number of restarts that a world lists, and so the greatest limit with a window.
 const maxCounted = 256
 
-// countRestart returns what countedRestarts will be after the present episode of w. It stores
-// nothing. Call it before the ranks are renewed, since that forgets their steps.
+// countRestart returns the result of countedRestarts, plus the present restart if the program is at
+// fault. It stores nothing. Call it before the ranks are renewed, since that forgets their steps.
 func (s *State) countRestart(w *world) (n uint32, listed []*musterv1.CountedRestart) {
 	n, listed = s.countedRestarts(w)
 	cause := w.rec.FirstCause
@@ -519,6 +518,8 @@ func (s *State) countRestart(w *world) (n uint32, listed []*musterv1.CountedRest
 	if !needsList {
 		return n + 1, listed
 	}
+	// The new entry has the furthest known step of the failed rank. If the ranks are independent,
+	// the restart ceases to count when that rank passes this step.
 	rank := cause.GetRank()
 	furthestStep := s.stepOf(w, rank)
 	for _, earlier := range listed {
@@ -537,8 +538,11 @@ func (s *State) restartsUsed(w *world) uint32 {
 }
 
 // countedRestarts returns the number of restarts that count at present, and those of them that w
-// lists. A step beyond all earlier attempts clears all restarts, unless the ranks are independent.
-// Then each rank clears only its own.
+// lists. A restart ceases to count in these cases:
+//
+//   - It is listed, and is older than the policy's window.
+//   - The ranks need each other, and the program has passed the steps of all earlier attempts.
+//   - The ranks are independent, and the rank that failed has passed the step of that restart.
 func (s *State) countedRestarts(w *world) (n uint32, listed []*musterv1.CountedRestart) {
 	rec := w.rec
 	independent := s.areIndependent(rec)

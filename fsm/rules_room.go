@@ -323,8 +323,9 @@ func (s *State) reviewAllowances() {
 	}
 }
 
-// ClosedSlots returns how many slots in some room of a host the ranks of the world may not use,
-// because those slots are for the other sort of ranks.
+// ClosedSlots returns how many slots of room the ranks of the world may not use. Only a host with
+// an allowance closes slots. It keeps the allowance for ranks that use no GPU, and one slot for
+// each free GPU.
 func (d *Demand) ClosedSlots(room Room, allowance int64) int64 {
 	switch {
 	case allowance == 0:

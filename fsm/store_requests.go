@@ -17,8 +17,8 @@ import (
 // CoreRecord.LastRequestDropped is the greatest number of a dropped record. A request that was
 // first sent before that number, and is not in the table, may have been applied already.
 //
-// The table counts the records of each account (Rights.account), so that checkRequestShare can keep
-// one team from displacing the records of others.
+// The table counts the records of each account (Rights.requestAccount), so that checkRequestShare
+// can keep one team from displacing the records of others.
 //
 // The script requests.txt and TestRequests_TableOverflows show the table at work.
 

@@ -41,8 +41,9 @@ func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 	if v.team.refuses(w, w.need(), fsm.Room{}, 0) != nil { // hosts would not help
 		return false
 	}
-	v.noneGivesWay = true
+	v.noneGivesWay = true // a pass tries this once for each kind of world
 
+	// Step 1: find the fewest other stuck worlds whose room lets w fit.
 	q := search{w: w, hosts: v.choice.all, room: p.freedView}
 	if len(w.Places) == 0 { // reservations only bind a world without hosts
 		q.room = unreserved(p.freedView, w.endFrom(p.nowNs))
@@ -64,6 +65,7 @@ func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 		}
 	}
 
+	// Step 2: w gives way itself, if all its ranks fit in free room that is not reserved.
 	others.setGone(0)
 	q.room = unreserved(freeView, never)
 	if isStuck && p.fit(q, w.wholeRequest()) != nil {

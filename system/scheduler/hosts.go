@@ -257,8 +257,8 @@ func (v *viewWithout) setGone(n int) {
 	}
 }
 
-// findFewest assumes that as few of the first worlds are gone as make enough true. If even all of
-// them are too few, it returns false and leaves them gone.
+// findFewest finds the least n for which enough returns true when the first n worlds are gone. It
+// leaves those n worlds gone. If there is no such n, it returns false and leaves all worlds gone.
 func (v *viewWithout) findFewest(enough func() bool) bool {
 	// Mostly few of many worlds are enough, so the range of the binary search grows from the front.
 	low, high := 0, min(len(v.worlds), 16)

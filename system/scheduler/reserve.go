@@ -63,8 +63,9 @@ func (r *reservation) outlasts(endNs int64) bool {
 	return r.under == nil || r.under.outlasts(endNs)
 }
 
-// countsOn reports whether the room of v may be part of r, or of a reservation under r. r may be
-// nil.
+// countsOn reports whether r, or a reservation under r, expects to get the room of the running
+// world v. A reservation with victims expects only their room. Any other expects the room of the
+// worlds that end by its time, and of the loans that a recall ends by then. r may be nil.
 func (r *reservation) countsOn(v *world) bool {
 	if r == nil {
 		return false
@@ -97,6 +98,7 @@ func (p *pass) addSpare(v *world, by int) {
 // returns the reason, with the reservation of hosts if it has made one.
 func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 	isOverdue := p.isOverdue(w) || p.isPromoted(w)
+	// Worlds of one kind get two tries in a pass: one for the overdue, and one for the others.
 	tried := &v.cannotReserve[0]
 	if isOverdue {
 		tried = &v.cannotReserve[1]
@@ -167,6 +169,7 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		return nil
 	}
 
+	// w would fit if these hosts were idle. Find out when running worlds leave it enough room.
 	q.room = p.freedView
 	p.inheritLoans(w)
 	r := p.earliestRoom(q, p.withKnownEndsFor(w), teamNs, func([]*world) bool { return true })
@@ -176,7 +179,8 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 	if r == nil {
 		return nil
 	}
-	// The slots of the layout may bring GPUs for which the team has no room.
+	// The slots of the layout may bring GPUs for which the team has no room. Then w waits for its
+	// team. awaitTeam may call reserveHosts again, but with a teamNs, which ends the recursion.
 	why := v.team.refuses(w, r.layout.total(w), r.layout.givesUp(w), 0)
 	if why != nil && teamNs == 0 {
 		return p.awaitTeam(w, v, why.need, isOverdue)
@@ -186,6 +190,7 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		r.lender = w.generation
 	}
 	p.keepReserved(w, v.team, r, isOverdue)
+	// Later reservations must avoid every host that could run a rank of w.
 	for _, one := range q.hosts {
 		if !one.contested && one.size.Fit(w.eachOn(one.node)) > 0 {
 			one.contested = true
@@ -211,8 +216,8 @@ func (p *pass) withKnownEnds() []*world {
 	return p.running[:n]
 }
 
-// earliestRoom returns a reservation of the first room that appears as some worlds end in their
-// order. Its time is fromNs or later, and allows must accept the worlds that have to end for it.
+// earliestRoom assumes that the worlds end one by one, until q fits and allows accepts the worlds
+// that have ended. It returns a reservation for that time, or for fromNs if that is later.
 // It returns nil if the worlds never make room, or if fromNs is 0 and none of them has to end.
 func (p *pass) earliestRoom(q search, worlds []*world, fromNs int64, allows func(gone []*world) bool) *reservation {
 	if len(worlds) == 0 {
@@ -283,10 +288,11 @@ func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
 
 // Reservations within the limits of a team.
 
-// awaitTeam keeps room within the limits of its team for a world that waits for that room. A team
-// at its limit must not keep hosts from others, but backfill must not cost a world its hosts. So w
-// also gets hosts if only worlds that started during its wait are in its way. The result is that
-// reservation of hosts, or nil.
+// awaitTeam reserves room for w within the limits of its team. It usually reserves no hosts and
+// returns nil, since a team at its limit must not keep hosts from others.
+//
+// The exception is a team that backfill has filled: w would be within the limits without the worlds
+// that started during its wait. Then awaitTeam also reserves hosts, and returns that reservation.
 func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *reservation {
 	t := v.team
 	if t.reservation != nil || w.exceeds(t.limits, t.held, need).PerUser {
@@ -311,7 +317,8 @@ func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *r
 
 // reserveInTeam keeps some room within the limits of a team for the first world that requests it,
 // so that later worlds do not take it. r is the world's reservation of hosts, and gives the time.
-// If r is nil, the time is when enough worlds of the team have ended.
+// If r is nil, the time is when enough worlds of the team have ended. If the time is unknown, only
+// an overdue world gets the reservation.
 func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, isOverdue bool) {
 	allows := func(held fsm.Holding) bool { return w.exceeds(t.limits, held, need) == fsm.Limit{} }
 	if t.limits == nil || t.reservation != nil || !allows(fsm.Holding{}) {
@@ -323,6 +330,8 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 	}
 	hostsHaveNoTime := r != nil && r.atNs == never
 
+	// The loop subtracts the team's worlds that end by kept.atNs. If r is nil, it also sets that
+	// time to the first end after which the limits allow w.
 	then := t.held // the allocation of the team at kept.atNs
 	for _, v := range p.withKnownEnds() {
 		endsLater := kept.atNs != never && v.endNs > kept.atNs

@@ -207,6 +207,8 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 	}
 	kept := fsm.Room{Slots: w.demand.ClosedSlots(room, n.Allowance)} // the state refuses these slots
 	if r&sparesGPUs != 0 && room.GPUs > 0 && w.idlesGPUsOf(n) {
+		// Each free GPU keeps a slot, and its share of the host's processors and memory. Without
+		// sparesWholeShares it keeps half of that share.
 		parts := n.size.GPUs
 		if r&sparesWholeShares == 0 {
 			parts *= 2
@@ -262,6 +264,7 @@ func (p *pass) whyRestrained(q search) restraints {
 	if all == unrestrained || !p.fits(q) {
 		return 0
 	}
+	// If the world still does not fit when it need not spare GPUs, the suspects are the obstacle.
 	q.restraints = all &^ sparesGPUs
 	if all&avoidsSuspects != 0 && !p.fits(q) {
 		return avoidsSuspects
@@ -295,8 +298,9 @@ func (p *pass) leaveGPUHosts(w *world, seats []seat, offers []*offer, want reque
 	return b.seats
 }
 
-// offersAwayFromGPUs returns copies of the cheap offers on which w idles no GPU. It adds just
-// enough room of the other seats for the remaining ranks. It returns nil if no such offer exists.
+// offersAwayFromGPUs returns copies of offers whose room leaves few ranks on hosts with GPUs. It
+// prefers the offers that cost at most costOfPool, and on which w idles no GPU. It returns nil if
+// none of those has room for the largest place.
 func offersAwayFromGPUs(w *world, seats []seat, offers []*offer, want request) (fewer []*offer) {
 	size := 1 // of the largest place
 	if want.sizes != nil {
@@ -305,6 +309,7 @@ func offersAwayFromGPUs(w *world, seats []seat, offers []*offer, want request) (
 	onePlacePerHost := want.sizes != nil && !fsm.MayShareHosts(w.Record)
 	isUnwanted := func(o *offer) bool { return o.cost > costOfPool || w.idlesGPUsOf(o.node) }
 
+	// The preferred offers take as many whole places as they can.
 	ranksOn := map[*offer]int{}
 	left := want.ranks
 	for _, o := range offers {
@@ -321,6 +326,7 @@ func offersAwayFromGPUs(w *world, seats []seat, offers []*offer, want request) (
 	if len(ranksOn) == 0 {
 		return nil
 	}
+	// The ranks that are left stay on their present seats.
 	for _, s := range seats {
 		if more := min(s.ranks, left); more > 0 && isUnwanted(s.offer) {
 			ranksOn[s.offer] += more
