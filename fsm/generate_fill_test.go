@@ -11,21 +11,21 @@ import (
 
 // fillMessage sets all fields of m outside oneofs, at any depth.
 func fillMessage[M proto.Message](t testing.TB, m M) M {
-	fillVacantPlaces(t, m.ProtoReflect())
+	fill(t, m.ProtoReflect())
 	return m
 }
 
-func fillVacantPlaces(t testing.TB, m protoreflect.Message) {
+func fill(t testing.TB, m protoreflect.Message) {
 	for i := range m.Descriptor().Fields().Len() {
 		f := m.Descriptor().Fields().Get(i)
 		switch {
 		case f.ContainingOneof() != nil:
 		case f.IsList() && f.Kind() == protoreflect.MessageKind:
-			fillVacantPlaces(t, m.Mutable(f).List().AppendMutable().Message())
+			fill(t, m.Mutable(f).List().AppendMutable().Message())
 		case f.IsList():
 			m.Mutable(f).List().Append(value(t, f))
 		case f.Kind() == protoreflect.MessageKind:
-			fillVacantPlaces(t, m.Mutable(f).Message())
+			fill(t, m.Mutable(f).Message())
 		default:
 			m.Set(f, value(t, f))
 		}

@@ -314,7 +314,7 @@ func (s *State) placeWorld(w *world, p *musterv1.Place, hosts []*host) {
 	if p.Anew {
 		s.divideRanksAnew(w, p)
 	}
-	s.fill(w, hosts)
+	s.fillVacantPlaces(w, hosts)
 }
 
 // divideRanksAnew takes all hosts from w, and gives it the size and the places of p. Those places

@@ -18,7 +18,7 @@ import (
 // waits for hosts while it has vacant places.
 //
 //	function             effect on a place
-//	fill                 it gets a host, which is ordered to start its ranks
+//	fillVacantPlaces     it gets a host, which is ordered to start its ranks
 //	takeBackPlace        it loses its host, unless that host has accepted one of its ranks
 //	takeBackUnsuitable   the same, if its host has changed so that the place does not fit
 //	vacatePlace          it loses its host in any case; the caller handles its ranks
@@ -211,9 +211,9 @@ func (s *State) wantsHost(w *world, place uint32) bool {
 	return false
 }
 
-// fill puts the i-th vacant place of w on the i-th host, and orders the hosts to start the ranks.
-// The caller has checked that the places fit.
-func (s *State) fill(w *world, hosts []*host) {
+// fillVacantPlaces puts the i-th vacant place of w on the i-th host, and orders the hosts to start
+// the ranks. The caller has checked that the places fit.
+func (s *State) fillVacantPlaces(w *world, hosts []*host) {
 	placesRankZero := w.vacant[0] == 0
 	var ranks []uint32
 	var names []string

@@ -150,7 +150,7 @@ func (s *State) tryToPlace(w *world, pass *version1Pass) {
 	mayChoose := maySearch || isNew
 	if mayChoose && s.mayFit(w) {
 		if hosts := s.chooseHosts(w); len(hosts) > 0 {
-			s.fill(w, hosts)
+			s.fillVacantPlaces(w, hosts)
 		} else if !isNew {
 			pass.searched += len(s.pool.classes)
 			pass.missed[w.demand] = len(w.vacant)
@@ -211,7 +211,7 @@ func (s *State) placeOnHostsOfLater(w *world, pass *version1Pass) {
 		return
 	}
 	if hosts := s.chooseHosts(w); len(hosts) > 0 {
-		s.fill(w, hosts)
+		s.fillVacantPlaces(w, hosts)
 	}
 }
 
