@@ -601,10 +601,13 @@ func (s *State) noteCompletedSince(w *world) {
 }
 
 // finishDeadline returns when the last ranks of a world must have completed. Ranks that start again
-// get the whole time in their new attempt.
+// get the whole time in their new attempt. Only an edited file sets CompletedSinceNs in a world
+// without finish_within, which may not even have a spec.
 func (s *State) finishDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	sinceNs := max(rec.CompletedSinceNs, rec.AttemptSinceNs)
-	ok = rec.CompletedSinceNs != 0 && rec.Stop == 0 && rec.PausedUntilNs == 0
+	runs := rec.Stop == 0 && rec.PausedUntilNs == 0
+	isLimited := rec.Spec.GetFinishWithinNs() != 0 || !s.follows(finishNeedsLimit)
+	ok = rec.CompletedSinceNs != 0 && runs && isLimited
 	return s.withGrace(sinceNs + rec.Spec.GetFinishWithinNs()), ok
 }
 

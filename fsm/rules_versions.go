@@ -49,6 +49,8 @@ func refuseVersion2() *musterv1.Outcome {
 const (
 	// Before, a job restarted after the fault of a host only if a role asked for job restarts.
 	jobsOutliveHosts = version4
+	// Before, an edited file could start the timer of --finish-within in a world without that limit.
+	finishNeedsLimit = version4
 )
 
 // The gates of version 3, which is released and closed.

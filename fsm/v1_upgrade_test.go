@@ -29,3 +29,16 @@ func TestPauseTimer_NeedsASpec(t *testing.T) {
 		require.Equal(t, isSet, ok, "version %d", version)
 	}
 }
+
+// An edited file can say since when a rank has completed in any world, also in one that awaits its
+// creation. Without finish_within, the other ranks need not follow in time.
+func TestFinishDeadline_NeedsALimit(t *testing.T) {
+	for version, isSet := range map[uint32]bool{version3: true, finishNeedsLimit: false} {
+		s := New()
+		s.core.MachineVersion = version
+		for _, spec := range []*musterv1.WorldSpec{nil, {World: "w"}} {
+			_, ok := s.finishDeadline(&musterv1.WorldRecord{Spec: spec, CompletedSinceNs: 1})
+			require.Equal(t, isSet, ok, "version %d, spec %v", version, spec)
+		}
+	}
+}
