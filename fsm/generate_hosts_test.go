@@ -106,8 +106,8 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 }
 
 var allFeatures = []string{
-	"default-slots", "exec", "f", "g", "gpus", "jax", "mpirun", "notices", "pmi", "signal-group", "ssh", "standby",
-	"unix-users", "unprivileged", "upload",
+	"default-slots", "exec", "f", "g", "gpus", "jax", "mpirun", "no-torchrun", "notices", "pmi", "signal-group",
+	"ssh", "standby", "unix-users", "unprivileged", "upload",
 }
 
 // features returns those of a host. Most hosts have all.

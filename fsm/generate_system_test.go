@@ -54,6 +54,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 	if !shape.Open && g.rng.IntN(2) == 0 {
 		u.Spec.Exec = &musterv1.Exec{Program: "p", ReadyJoin: g.rng.IntN(3) == 0, MasterPort: 7000 * g.rng.Uint32N(2), SignalTo: g.signalTo()}
 		u.Spec.Exec.Mpirun, u.Spec.Exec.Jax = g.State.Number()%7 == 0 && !u.Spec.Exec.ReadyJoin, g.State.Number()%31 == 0
+		u.Spec.Exec.NoTorchrun = g.State.MachineVersion() >= 4 && g.State.Number()%29 == 0
 		u.Spec.Exec.Mpi = g.mpi()
 		u.Spec.OnFailure, u.Spec.Needs = musterv1.FailurePolicy(g.rng.IntN(3)), []string{"f", "g"}[min(len(g.features()), 2):]
 		u.Spec.Priority, u.Spec.ReservedOnly = int32(g.rng.IntN(3)-1), g.rng.IntN(12) == 0

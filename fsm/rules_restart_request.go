@@ -291,6 +291,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 	}
 	exec.Mpirun = have.Mpirun
 	exec.Jax = have.Jax
+	exec.NoTorchrun = have.NoTorchrun
 	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
 	exec.Standby = exec.Standby || have.Standby
 	if out := s.checkMPIUpdate(w, exec); out != nil {

@@ -228,6 +228,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	addIf(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
 	addIf(spec.GetExec().GetMpirun(), featureMpirun)
 	addIf(spec.GetExec().GetJax(), featureJAX)
+	addIf(spec.GetExec().GetNoTorchrun(), featureNoTorchrun)
 	addIf(spec.GetExec().GetMpi(), featurePMI)
 	addIf(spec.GetWarn() != nil, featureNotices)
 	addIf(spec.GetUpload() != nil, featureUpload)

@@ -21,8 +21,8 @@ import (
 //	the log file   a file that also gets the output of a rank          hosts_log_file.txt
 //	ulimits        the umask and the limits of the submitter           hosts_ulimits.txt
 //
-// An agent declares a feature for each option that it supports. A world with --mpi, --mpirun, --jax
-// or a log file only gets hosts with that feature. A world with ulimits also gets other hosts.
+// An agent declares a feature for each option that it supports. A world only gets hosts with the
+// features of its options, except that a world with ulimits also gets other hosts.
 //
 // A log file that cannot be written, or a limit that cannot be set, does not fail a rank. The world
 // gets a note instead. The first affected rank of an attempt writes that note, which outlasts the
@@ -148,10 +148,12 @@ const (
 	featureMpirun = "mpirun"
 	// featureJAX means that an agent supports Exec.Jax.
 	featureJAX = "jax"
+	// featureNoTorchrun means that an agent supports Exec.NoTorchrun.
+	featureNoTorchrun = "no-torchrun"
 )
 
-// checkStartupUpdate refuses an update that adds mpirun or jax, since the hosts were not chosen for
-// them. An update that omits these options keeps them, so it must not contradict them either.
+// checkStartupUpdate refuses an update that adds an option for which the hosts were not chosen. An
+// update that omits these options keeps them, so it must not contradict them either.
 func checkStartupUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 	have := w.rec.Spec.GetExec()
 	addsMpirun := exec.Mpirun && !have.Mpirun
@@ -159,6 +161,10 @@ func checkStartupUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 	if addsMpirun || addsJAX {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
 			"world %s cannot get --mpirun or --jax by an update: create another world for that", w.rec.World)
+	}
+	if exec.NoTorchrun && !have.NoTorchrun {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
+			"job %s cannot get --no-torchrun by an update: submit another job for that", w.rec.World)
 	}
 	// Of the settings that exclude mpirun, an update can change only ReadyJoin. So a spec with these
 	// two fields suffices for the check.

@@ -124,6 +124,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Exec:         s.programOf(w),
 		Upload:       s.ArchiveOf(w.rec),
 		Environment:  s.environmentOf(spec),
+		Owner:        w.rec.Owner,
 		UnixUser:     w.rec.UnixUser,
 		Unprivileged: w.rec.Unprivileged,
 

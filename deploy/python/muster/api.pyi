@@ -147,7 +147,8 @@ class Exec(Message):
     mpirun: b.bool
     jax: b.bool
     standby: b.bool
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ...) -> None: ...
+    no_torchrun: b.bool
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
@@ -2228,7 +2229,8 @@ class SpawnOrder(Message):
     shares_log_file: b.bool
     place_devices: t.MutableSequence[b.str]
     private: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ...) -> None: ...
+    owner: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

@@ -960,7 +960,10 @@ type SpawnOrder struct {
 	// place.
 	PlaceDevices []string `protobuf:"bytes,352,rep,name=place_devices,json=placeDevices,proto3" json:"place_devices,omitempty"`
 	// As WorldSpec.private. HelloMember.unwell must not quote why this run could not start.
-	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	// As WorldView.owner, so that the host can tell the jobs of two people apart. Empty from an older
+	// leader.
+	Owner         string `protobuf:"bytes,440,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1217,6 +1220,13 @@ func (x *SpawnOrder) GetPrivate() bool {
 		return x.Private
 	}
 	return false
+}
+
+func (x *SpawnOrder) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -4172,7 +4182,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xfb\b\n" +
+	"\x04what\"\x92\t\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -4214,7 +4224,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\blog_file\x18\xde\x02 \x01(\tR\alogFile\x12'\n" +
 	"\x0fshares_log_file\x18\xdf\x02 \x01(\bR\rsharesLogFile\x12$\n" +
 	"\rplace_devices\x18\xe0\x02 \x03(\tR\fplaceDevices\x12\x19\n" +
-	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\"\xb4\x01\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x12\x15\n" +
+	"\x05owner\x18\xb8\x03 \x01(\tR\x05owner\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +

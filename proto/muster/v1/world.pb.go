@@ -1087,7 +1087,10 @@ type Exec struct {
 	Jax bool `protobuf:"varint,248,opt,name=jax,proto3" json:"jax,omitempty"`
 	// Hosts park a second process beside each rank, which becomes the rank at its next start. The
 	// world needs a restart policy. A host without the feature "standby" starts its ranks cold.
-	Standby       bool `protobuf:"varint,249,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby bool `protobuf:"varint,249,opt,name=standby,proto3" json:"standby,omitempty"`
+	// The ranks do not get the variables of torchrun, since the program starts its own workers. The
+	// world needs hosts with the feature "no-torchrun".
+	NoTorchrun    bool `protobuf:"varint,430,opt,name=no_torchrun,json=noTorchrun,proto3" json:"no_torchrun,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1216,6 +1219,13 @@ func (x *Exec) GetJax() bool {
 func (x *Exec) GetStandby() bool {
 	if x != nil {
 		return x.Standby
+	}
+	return false
+}
+
+func (x *Exec) GetNoTorchrun() bool {
+	if x != nil {
+		return x.NoTorchrun
 	}
 	return false
 }
@@ -3480,7 +3490,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xc3\x04\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xe5\x04\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -3498,7 +3508,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tsignal_to\x18\xd2\x01 \x01(\x0e2\x18.muster.v1.Exec.SignalToR\bsignalTo\x12\x17\n" +
 	"\x06mpirun\x18\xf7\x01 \x01(\bR\x06mpirun\x12\x11\n" +
 	"\x03jax\x18\xf8\x01 \x01(\bR\x03jax\x12\x19\n" +
-	"\astandby\x18\xf9\x01 \x01(\bR\astandby\"Q\n" +
+	"\astandby\x18\xf9\x01 \x01(\bR\astandby\x12 \n" +
+	"\vno_torchrun\x18\xae\x03 \x01(\bR\n" +
+	"noTorchrun\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
