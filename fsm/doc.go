@@ -85,6 +85,7 @@
 //	rules_notify.go             receivers of events, and what they have confirmed
 //	rules_texts.go              words in stored texts: names, lists, amounts, exits
 //	rules_texts_waiting.go      the stored text on why a world lacks hosts
+//	rules_texts_words.go        "job" and "rank" in texts that older rules word otherwise
 //	rules_restore.go            how a file replaces the state of a running cluster
 //	rules_restore_numbers.go    the gap in the numbers of jobs after a restore
 //

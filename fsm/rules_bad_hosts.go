@@ -55,7 +55,7 @@ func (s *State) cordonFailingHost(w *world) {
 	}
 	last := failures[len(failures)-1]
 	count := plural(uint32(len(failures)), "failure")
-	reason := fmt.Sprintf("%s within 24 hours, the last in world %s: %s", count, last.World, last.Text)
+	reason := s.jobText("%s within 24 hours, the last in world %s: %s", count, last.World, last.Text)
 	s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, reason, "")
 	if s.follows(cordonNeedsOwnFailures) {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.ForFailures = true })

@@ -707,12 +707,13 @@ func (s *State) troubleOf(w *musterv1.WorldRecord) trouble {
 	return trouble{s.roleInWorldLikeJob(w), w, w.FirstCause}
 }
 
-// String returns the reason that a job stores for the trouble.
-func (t trouble) String() string {
+// describeTrouble returns the reason that a job stores for the trouble.
+func (s *State) describeTrouble(t trouble) string {
+	subject := s.reworded("world ", "") + t.world.World
 	if isProgramAtFault(t.cause) || t.cause.Fault == musterv1.Cause_FAULT_TIME_LIMIT {
-		return fmt.Sprintf("world %s failed: %s", t.world.World, t.cause.Text)
+		return fmt.Sprintf("%s failed: %s", subject, t.cause.Text)
 	}
-	return fmt.Sprintf("world %s was interrupted: %s", t.world.World, t.cause.Text)
+	return fmt.Sprintf("%s was interrupted: %s", subject, t.cause.Text)
 }
 
 // firstTrouble returns the trouble that has led to the loss of a replica (row 12), and the policy
@@ -915,7 +916,7 @@ func (s *State) blameHostForJob(r *role, w *musterv1.WorldRecord, cause *musterv
 	}
 	s.withdrawBlameFromHost(j.rec.FailedWorld, old)
 	cause.AtNs, cause.AtUnixMs, cause.Number = old.AtNs, old.AtUnixMs, old.Number
-	reason := trouble{r, w, cause}.String()
+	reason := s.describeTrouble(trouble{r, w, cause})
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		rec.FirstCause = cause
 		rec.FailedWorld = w.World
@@ -971,7 +972,7 @@ func (s *State) blameLateCrashForJob(w *world, rec *record, exit *musterv1.Exit,
 			rec.Restarts--
 		}
 	})
-	s.restartOrFailJob(crash, crash, policy, crash.String())
+	s.restartOrFailJob(crash, crash, policy, s.describeTrouble(crash))
 }
 
 // Refunds. When the evidence arrives, a failure may already have used a restart, begun a pause, and

@@ -125,7 +125,7 @@ func (s *State) applyGrow(g *musterv1.Grow) *musterv1.Outcome {
 	if len(g.Hosts) == 0 {
 		s.dropGrowth(w)
 		if before != 0 {
-			s.emitWorld(w, musterv1.Event_KIND_SIZE, "it keeps its size: the room has gone, or a waiting world needs it")
+			s.emitWorld(w, musterv1.Event_KIND_SIZE, s.jobText("it keeps its size: the room has gone, or a waiting world needs it"))
 		}
 		return &musterv1.Outcome{}
 	}

@@ -64,7 +64,7 @@ func (s *State) emitMembers(w *world, kind musterv1.Event_Kind, role musterv1.Ro
 func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
 	e := &musterv1.Event{
 		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team,
-		Text: "world " + rec.World + " " + what,
+		Text: s.jobText("world %s %s", rec.World, what),
 		Drop: s.describeWorldDrop(rec),
 		Job:  rec.Replica.GetJob(),
 	}

@@ -38,7 +38,7 @@ func (s *State) permitExec(r Rights, q *musterv1.ExecRequest) *musterv1.Refusal 
 	start := q.GetStart()
 	switch {
 	case start == nil:
-		return r.permitIf(r.hasRole(roleUser) || s.runsMpirun(r), "exec into worlds", roleUser)
+		return r.permitIf(r.hasRole(roleUser) || s.runsMpirun(r), "exec into jobs", roleUser)
 	case start.GetLaunch() != "":
 		return s.permitLaunch(r, start.GetWorld())
 	default:
@@ -73,20 +73,20 @@ func (s *State) checkExec(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 	case !s.follows(allowsExec):
 		return refuseVersion1()
 	case w == nil && s.latestEnded(name) != nil:
-		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "world %s has ended; see 'muster logs %[1]s'", name)
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_ENDED, "world %s has ended; see 'muster logs %[1]s'", name)
 	case w == nil:
 		return s.refuseNoWorld(name)
 	case q.Rank != nil && Size(w.rec.Spec) != 0 && q.GetRank() >= Size(w.rec.Spec):
-		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "rank", "world %s has no rank %d", name, q.GetRank())
+		return s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "rank", "world %s has no rank %d", name, q.GetRank())
 	case w.rec.Spec.GetExec() == nil && w.places.Len() == 0:
 		return refuseField(contradicts, "world", "no host runs world %s: it has no program", name)
 	case w.places.Len() == 0:
-		return refuseField(contradicts, "world", "world %s has no hosts now; see 'muster explain %[1]s'", name)
+		return s.refuseJobField(contradicts, "world", "world %s has no hosts now; see 'muster explain %[1]s'", name)
 	}
 	if q.Rank != nil {
 		target := s.execTarget(w, q.GetRank(), featureExec)
 		if target.Problem != "" {
-			return refuseField(contradicts, "rank", "rank %d of world %s: %s", q.GetRank(), name, target.Problem)
+			return s.refuseJobField(contradicts, "rank", "rank %d of world %s: %s", q.GetRank(), name, target.Problem)
 		}
 	}
 	return checkGeneration(w.rec, q.GetGeneration())

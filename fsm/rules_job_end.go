@@ -188,8 +188,8 @@ func (s *State) findDependencies(
 		kind, a, condition := s.findDependency(d.Name)
 		if condition == nil {
 			return nil, "", refuseField(musterv1.Reason_REASON_NOT_FOUND, fmt.Sprintf("spec.after[%d]", i),
-				"job %s cannot wait for %s: there is no such job or world, or it was deleted; check the name",
-				spec.Job, d.Name)
+				"job %s cannot wait for %s: there is no such %s, or it was deleted; check the name",
+				spec.Job, d.Name, s.reworded("job or world", "job"))
 		}
 		if isFinal(condition.Status) {
 			if satisfiesDependency(d, condition) {
@@ -219,7 +219,7 @@ func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_
 		return p.kind(), &musterv1.JobRecord_Awaited{Generation: generation, IsPart: true}, s.conditionOfPart(p)
 	}
 	if rec := s.latestRecord(name); rec.GetSpec() != nil && s.sees(s.entry.rights, rec) {
-		return "world", &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
+		return s.jobText("world"), &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
 	}
 	if past := s.findPast(s.entry.rights, name, 0); past != nil {
 		return "job", &musterv1.JobRecord_Awaited{Generation: past.generation}, past.condition()

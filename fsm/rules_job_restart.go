@@ -48,7 +48,7 @@ func (s *State) decideAfterLoss(r *role, w *musterv1.WorldRecord, reason string)
 	loss := trouble{r, w, r.job.rec.FirstCause}
 	first, policy := s.firstTrouble(loss)
 	if first.world != w { // The failure of w is only a result, so it does not count against its host.
-		reason = first.String()
+		reason = s.describeTrouble(first)
 		s.withdrawBlameFromHost(w.World, loss.cause)
 	}
 	s.restartOrFailJob(first, loss, policy, reason)

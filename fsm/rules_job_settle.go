@@ -332,7 +332,7 @@ func (r *role) minReplicas() uint32 {
 // replicas.
 func (s *State) handleLoss(j *job, w *musterv1.WorldRecord) {
 	r, _ := s.roleOf(w)
-	reason := r.reasonOfLoss(w)
+	reason := s.reasonOfLoss(r, w)
 	// A drain stops a world that has no restart policy, and the job treats that as a failure. After
 	// any other stop, a restart would defy the caller that has asked for the stop.
 	if w.Condition.Status == musterv1.Status_STATUS_STOPPED && !isEndedByMachine(w) {
@@ -353,12 +353,12 @@ func isEndedByMachine(w *musterv1.WorldRecord) bool {
 }
 
 // reasonOfLoss describes how the end of w has left r with too few replicas.
-func (r *role) reasonOfLoss(w *musterv1.WorldRecord) string {
+func (s *State) reasonOfLoss(r *role, w *musterv1.WorldRecord) string {
 	how := "failed"
 	if w.Condition.Status == musterv1.Status_STATUS_STOPPED {
 		how = "was stopped"
 	}
-	reason := fmt.Sprintf("world %s %s: %s", w.World, how, w.Condition.Reason)
+	reason := s.reworded("world ", "") + fmt.Sprintf("%s %s: %s", w.World, how, w.Condition.Reason)
 	if r.minReplicas() < r.size {
 		return fmt.Sprintf("role %s has fewer than %s left, since %s",
 			r.spec().Name, plural(r.minReplicas(), "replica"), reason)

@@ -131,7 +131,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 	spec.World = ReplicaName(jobRec.Spec, r.spec(), number)
 	invalid := checkSpecUnder(spec, terms.Timeouts, terms.GraceNs)
 	if out := cmp.Or(invalid, s.checkMemberShare(hostedRanks(spec))); out != nil {
-		s.stopJob(r.job, failed("cannot create world "+spec.World+": "+out.GetRefusal().Message), 0)
+		s.stopJob(r.job, failed(s.jobText("cannot create world %s: %s", spec.World, out.GetRefusal().Message)), 0)
 		return false
 	}
 	labels, _ := withLabels(spec.World, nil, r.spec().Labels) // checkJobSpec has accepted them.

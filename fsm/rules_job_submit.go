@@ -294,7 +294,7 @@ func (s *State) takenName(spec *musterv1.JobSpec, replaced *job, replaceEnded bo
 		return spec.Job, "job " + other.name()
 	}
 	if s.latestRecord(spec.Job) != nil {
-		return spec.Job, "a world until that is deleted"
+		return spec.Job, s.jobText("a world until that is deleted")
 	}
 	stems := map[string]bool{}
 	for _, role := range spec.Roles {
@@ -308,7 +308,7 @@ func (s *State) takenName(spec *musterv1.JobSpec, replaced *job, replaceEnded bo
 		}
 		mayReplace := replaceEnded && r.covers(rec.Team) && r.mayChange(rec)
 		if !mayReplace {
-			return rec.World, "an ended world until that is deleted or replaced"
+			return rec.World, s.jobText("an ended world until that is deleted or replaced")
 		}
 	}
 	for _, role := range spec.Roles {
@@ -350,7 +350,7 @@ func (s *State) takenWithPrefix(prefix string, needs func(name string) bool) (ta
 		}
 		return taken == "" && strings.HasPrefix(name, prefix)
 	}
-	s.names.Ascend(prefix, func(name string) bool { return visit(name, "a world") })
+	s.names.Ascend(prefix, func(name string) bool { return visit(name, s.jobText("a world")) })
 	s.jobs.byName.Ascend(prefix, func(name string, _ *job) bool { return visit(name, "a job") })
 	// A name may have many Detached ranks. So each round visits one seat, and then skips that name.
 	from := prefix
@@ -394,7 +394,7 @@ func (s *State) refuseNameOfJob(name string) *musterv1.Outcome {
 	case j.hasEnded():
 		remedy = "delete that job, or choose another name"
 	}
-	return refuseField(musterv1.Reason_REASON_ALREADY_EXISTS, "world",
+	return s.refuseJobField(musterv1.Reason_REASON_ALREADY_EXISTS, "world",
 		"cannot create world %s: the name belongs to job %s; %s", name, j.name(), remedy)
 }
 
@@ -574,9 +574,9 @@ func (s *State) permitChangeJob(r Rights, q *musterv1.ChangeJobRequest) *musterv
 		return refuseNoJob(q.GetJob()).GetRefusal()
 	case q.GetRetry() != nil || q.GetAgain() != nil:
 		// These changes start programs as the owner, so they need the rights to run a world again.
-		return rewordForJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld())))
+		return cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld()))
 	}
-	return rewordForJob(r.permitOwn("change", j.asWorld()))
+	return r.permitOwn("change", j.asWorld())
 }
 
 // asWorld returns a job as the record of a world, so that the rules about the owners of worlds
@@ -590,15 +590,6 @@ func (j *job) asWorld() *musterv1.WorldRecord {
 		OwnerSerial: j.rec.OwnerSerial,
 		Spec:        &musterv1.WorldSpec{Environment: j.rec.Spec.Environment, Private: j.isPrivate()},
 	}
-}
-
-// rewordForJob changes the refusal of a rule about worlds so that it speaks of a job. The refusal
-// may be nil.
-func rewordForJob(refusal *musterv1.Refusal) *musterv1.Refusal {
-	if refusal != nil {
-		refusal.Message = strings.Replace(refusal.Message, " world ", " job ", 1)
-	}
-	return refusal
 }
 
 // seesJob reports whether the caller may read a generation of a job. A pass reads only its own job.

@@ -135,7 +135,8 @@ func (s *State) repeatedJoin(m id.Seat, j *musterv1.JoinRequest) *musterv1.Outco
 // refusePhase refuses a request that needs a running system.
 func (s *State) refusePhase() *musterv1.Outcome {
 	return refuse(musterv1.Reason_REASON_SYSTEM_STOPPING,
-		"the system is %s: no member may join, and no world may be created", PhaseName(s.core.Phase))
+		"the system is %s: %s", PhaseName(s.core.Phase),
+		s.reworded("no member may join, and no world may be created", "nothing may start or join until 'muster start'"))
 }
 
 // refuseStale refuses a join that may be a delayed copy. The refusal contains the number with which

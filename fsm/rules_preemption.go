@@ -163,10 +163,10 @@ func (s *State) settlePreemption(w *world) {
 // stopVictim ends the attempt of a victim. The reason names the world that gets the room, unless
 // the victim has a team and that world does not belong to it.
 func (s *State) stopVictim(w *world) {
-	forWhom := "a world of another team"
+	forWhom := s.jobText("a world of another team")
 	if other := s.byGeneration[w.rec.Preemption.ForGeneration]; other != nil {
 		if other.rec.Team == w.rec.Team || w.rec.Team == "" {
-			forWhom = "world " + other.rec.World
+			forWhom = s.jobText("world %s", other.rec.World)
 		}
 	}
 	s.yieldHosts(w, s.ranksToYield(w), "preempted for "+forWhom)
@@ -342,7 +342,7 @@ func (s *State) giveWayWithJob(w *world, p *musterv1.Postpone) *musterv1.Outcome
 			return refusePlan(fmt.Errorf("generation %d cannot give way with world %s", generation, w.rec.World))
 		}
 	}
-	s.emitJob(r.job, 0, fmt.Sprintf("gives up hosts, since world %s has waited for long", w.rec.World))
+	s.emitJob(r.job, 0, s.jobText("gives up hosts, since world %s has waited for long", w.rec.World))
 	for _, generation := range p.Together {
 		leaving := s.byGeneration[generation]
 		s.leaveGang(leaving)

@@ -121,18 +121,18 @@ func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *muste
 	case w == nil:
 		return s.refuseNoWorld(q.GetName())
 	case w.rec.End != nil:
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_STOPPING,
 			"world %s is stopping: its priority cannot be changed", q.Name)
 	case w.rec.Spec.GetExec() == nil:
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
 			"world %s has no program, so a priority has no effect on it", q.Name)
 	case proto.Size(w.rec.Spec)+proto.Size(&musterv1.WorldSpec{Priority: q.Priority}) > MaxRequest:
-		return refuse(musterv1.Reason_REASON_FULL,
+		return s.refuseJob(musterv1.Reason_REASON_FULL,
 			"cannot update world %s: its spec would be too large; submit a shorter one", q.Name)
 	case w.rec.Replica != nil && !w.rec.Replica.IsTask:
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
-			"cannot change the priority of world %s alone: it waits and restarts with its job; name job %s",
-			q.Name, w.rec.Replica.Job)
+			"cannot change the priority of %s alone: it waits and restarts with its job; name job %s",
+			s.reworded("world ", "")+q.Name, w.rec.Replica.Job)
 	}
 	if out := checkGeneration(w.rec, q.Generation); out != nil {
 		return out

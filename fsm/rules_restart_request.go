@@ -56,7 +56,7 @@ func (s *State) applyRestartOnce(q *musterv1.RestartRequest) *musterv1.Outcome {
 		return out
 	}
 	if w.rec.End != nil {
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_STOPPING,
 			"world %s is stopping: its ranks cannot be restarted", w.rec.World)
 	}
 	if q.GetExec() != nil {
@@ -132,7 +132,7 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 		return s.restartAnswer(0)
 	}
 	if s.wouldSeparateRanks(w, ranks) {
-		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+		return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,
 			"rank 0 of world %s has or needs another host than when its ranks were started, so restarted ranks could not meet the others: restart all ranks",
 			w.rec.World)
 	}
@@ -175,7 +175,7 @@ func (s *State) checkRanksToRestart(w *world, ranks []uint32) *musterv1.Outcome 
 			return refuseField(musterv1.Reason_REASON_INVALID, "ranks", "must ascend, each rank once")
 		}
 		if definite && rank >= size {
-			return refuseField(musterv1.Reason_REASON_RANK_OUT_OF_RANGE, "ranks",
+			return s.refuseJobField(musterv1.Reason_REASON_RANK_OUT_OF_RANGE, "ranks",
 				"rank %d is outside world %s, whose shape has ranks 0 to %d", rank, w.rec.World, size-1)
 		}
 		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); !rec.isHosted() {
@@ -275,7 +275,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 		var err error
 		exec, dropped, err = MergeExec(have, q, s.canDecrypt)
 		if err != nil {
-			return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec", "world %s %v", w.rec.World, err)
+			return nil, s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "exec", "world %s %v", w.rec.World, err)
 		}
 	}
 	if out := s.checkNewProgram(w, q, exec); out != nil {
@@ -321,7 +321,7 @@ func (s *State) checkNewProgram(w *world, q *musterv1.RestartRequest, exec *must
 	have := w.rec.Spec.GetExec()
 	specBytes := proto.Size(w.rec.Spec) - proto.Size(have) + proto.Size(exec)
 	if specBytes+spareBytesForShape(w.rec.Spec) > MaxRequest {
-		return refuseField(musterv1.Reason_REASON_INVALID, "exec",
+		return s.refuseJobField(musterv1.Reason_REASON_INVALID, "exec",
 			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
 	}
 	if have.DevicesPerProc != exec.DevicesPerProc {

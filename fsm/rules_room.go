@@ -250,7 +250,7 @@ func (s *State) checkSignalTo(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 	}
 	for _, p := range w.places.Values() {
 		if h := s.hostAt(p.Host); h.lacks(featureSignalGroup) {
-			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.signal_to",
+			return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "exec.signal_to",
 				"world %s runs on host %s, whose agent lacks the feature %s: upgrade that agent first",
 				w.rec.World, h.name, featureSignalGroup)
 		}

@@ -189,7 +189,7 @@ func (s *State) checkTeamLimits(team string, spec *musterv1.WorldSpec) *musterv1
 	if exceeded.IsQuota {
 		remedy = "add --preemptible to borrow, or ask for fewer"
 	}
-	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape",
+	return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape",
 		"world %s could never start: it needs %s, and %s may hold %d; %s",
 		spec.World, plural(uint32(needed), exceeded.Unit), exceeded.Holder(team), exceeded.Most, remedy)
 }
@@ -202,7 +202,7 @@ func (s *State) checkTeamTime(field, team string, spec *musterv1.WorldSpec, limi
 	if maxNs == 0 || isWithin || OnlyReserved(spec) {
 		return nil
 	}
-	return refuseField(musterv1.Reason_REASON_CONTRADICTS, field,
+	return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, field,
 		"worlds of team %s may run for %v at most: give a --time within that", team, nanoseconds(maxNs))
 }
 

@@ -10,7 +10,7 @@ import (
 
 // This file builds the text that explains in numbers why a world has too few hosts:
 //
-//	waits for 1 of 2 hosts: 3 in the pool, 1 busy, 1 with fewer than 4 slots
+//	waits for 1 of 2 hosts; the pool has 3 hosts: 1 busy, 1 with fewer than 4 slots
 //
 // The text reaches the digest, so its wording and its numbers are part of the rules, and a change
 // needs a gate. Two rules store the text. pendingNote puts it in the answer to the request that
@@ -55,22 +55,30 @@ func (s *State) whyWaiting(w *world) string {
 		return WaitsForTurn
 	}
 
-	format := "waits for %d of %d hosts"
-	if need.inRanks {
-		format = "waits for hosts for %d of %d ranks"
-	}
-	text := fmt.Sprintf(format, max(need.places-available, 1), need.places)
+	text := s.printShortage(need, max(need.places-available, 1))
+	remarks := s.describeCensus(w, need, c, available)
 	switch {
 	case w.rec.Spec.GetReservedOnly():
-		text += fmt.Sprintf(" that are reserved for it: the pool has %d", c.hosts)
+		return text + fmt.Sprintf(" that are reserved for it: the pool has %d", c.hosts) + remarks
 	case OnlyReserved(w.rec.Spec): // it has no program
-		text += fmt.Sprintf(" that run `muster host --world %s`: the pool has %d", w.rec.World, c.hosts)
+		return text + fmt.Sprintf(" that run `muster host --world %s`: the pool has %d", w.rec.World, c.hosts) + remarks
 	case c.hosts == 0:
-		return text + ": the pool has none; run `muster host` on a machine"
-	default:
-		text += fmt.Sprintf(": %d in the pool", c.hosts)
+		return text + ": the pool has " + s.reworded("none", "no host") + "; run `muster host` on a machine"
+	case !s.follows(textsSpeakOfJobs):
+		return text + fmt.Sprintf(": %d in the pool", c.hosts) + remarks
 	}
-	return text + s.describeCensus(w, need, c, available)
+	if counts, hasCounts := strings.CutPrefix(remarks, ", "); hasCounts {
+		remarks = ": " + counts
+	}
+	return text + "; the pool has " + plural(uint32(c.hosts), "host") + remarks
+}
+
+// printShortage returns the beginning of the text, for a world that lacks some of its places.
+func (s *State) printShortage(need waitingNeed, missing int) string {
+	if !need.inRanks {
+		return fmt.Sprintf("waits for %d of %d hosts", missing, need.places)
+	}
+	return fmt.Sprintf("waits for %s for %d of %d ranks", s.reworded("hosts", "room"), missing, need.places)
 }
 
 // waitingNeed is the room that a waiting world lacks, in places of equal size.
@@ -110,7 +118,7 @@ func (s *State) needOfWaiting(w *world) waitingNeed {
 type demand struct {
 	Demand
 	ranks     int  // in the place
-	inDevices bool // the spec asks for devices, not for GPUs; only texts depend on this
+	inDevices bool // the spec asks for devices, not for GPUs; only older texts depend on this
 }
 
 // demandOf returns the demand of the largest place of w.
@@ -220,7 +228,7 @@ func (c *census) excludeHosts(need waitingNeed, hosts []*host, o obstacle) {
 func (s *State) describeCensus(w *world, need waitingNeed, c census, available int) (text string) {
 	for o, hosts := range sorted(c.obstacles) {
 		if hosts > 0 {
-			text += fmt.Sprintf(", %d %s", hosts, need.asks.printObstacle(o))
+			text += fmt.Sprintf(", %d %s", hosts, s.printObstacle(need.asks, o))
 		}
 	}
 	fitsIfIdle := greatestCount(c.placesIfIdle) >= need.places
@@ -237,7 +245,7 @@ func (s *State) describeCensus(w *world, need waitingNeed, c census, available i
 	if !fitsIfIdle && !OnlyReserved(w.rec.Spec) {
 		text += "; even if all were idle they could not run it"
 		if c.mostSlots > 0 && c.mostSlots < int64(need.asks.ranks) {
-			text += fmt.Sprintf(": create it with --procs-per-host %d", c.mostSlots)
+			text += fmt.Sprintf(": %s --procs-per-host %d", s.reworded("create it with", "give"), c.mostSlots)
 		}
 	}
 	return text
@@ -350,13 +358,13 @@ func hasLabels(have, want []*musterv1.Label) bool {
 }
 
 // printObstacle returns the words that follow the number of hosts with an obstacle.
-func (d *demand) printObstacle(o obstacle) string {
+func (s *State) printObstacle(d *demand, o obstacle) string {
 	need := d.Each.Times(d.ranks)
 	switch o {
 	case isLostHost:
 		return "lost"
 	case isReservedHost:
-		return "reserved for other worlds"
+		return s.jobText("reserved for other worlds")
 	case isCordoned:
 		return "cordoned"
 	case isDraining:
@@ -366,7 +374,7 @@ func (d *demand) printObstacle(o obstacle) string {
 	case hasFewSlots:
 		return "with fewer than " + plural(uint32(need.Slots), "slot")
 	case hasFewDevices:
-		return d.printTooFewGPUs(uint32(need.GPUs))
+		return s.printTooFewGPUs(d, uint32(need.GPUs))
 	case hasGPUsOut:
 		return "with GPUs out (`muster hosts` says why)"
 	case hasFewCPUs:
@@ -393,10 +401,10 @@ func (d *demand) printObstacle(o obstacle) string {
 	return "without " + d.Same
 }
 
-// printTooFewGPUs describes hosts with fewer than n GPUs, in the word that the spec uses for them.
-func (d *demand) printTooFewGPUs(n uint32) string {
+// printTooFewGPUs describes hosts with fewer than n GPUs.
+func (s *State) printTooFewGPUs(d *demand, n uint32) string {
 	switch {
-	case d.inDevices:
+	case d.inDevices && !s.follows(textsSpeakOfJobs):
 		return "with fewer than " + plural(n, "device")
 	case n == 1:
 		return "without a GPU"

@@ -174,7 +174,7 @@ func (s *State) checkSetTimeLimit(w *world, q *musterv1.SetTimeLimitRequest) *mu
 	case w == nil:
 		return s.refuseNoWorld(q.GetWorld())
 	case w.rec.End != nil:
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_STOPPING,
 			"world %s is stopping: its time limit cannot be changed", w.rec.World)
 	case w.rec.Spec.GetExec() == nil:
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "world",
@@ -293,7 +293,7 @@ func (s *State) requeueJob(j *job, w *world, why string) {
 	if j.rec.Requeues > w.rec.Requeues {
 		return
 	}
-	s.emitJob(j, 0, clip(fmt.Sprintf("queues again, since world %s %s", w.rec.World, why)))
+	s.emitJob(j, 0, clip(s.jobText("queues again, since world %s %s", w.rec.World, why)))
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		rec.Requeues++
 		for _, r := range rec.Roles {

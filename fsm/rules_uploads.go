@@ -194,7 +194,7 @@ func (s *State) refuseArchiveSpace(r Rights, a *musterv1.Archive, all, own archi
 		why = fmt.Sprintf("your team has %s in %s, and may have no more than remains free for others",
 			roughSize(uint64(own.bytes)), plural(uint32(own.count), "upload"))
 	}
-	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "archive",
+	return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "archive",
 		"no room for an upload of %s: %s; delete ended worlds with `muster world delete`, or ask an administrator to raise upload-space",
 		roughSize(a.Bytes), why)
 }
@@ -244,7 +244,7 @@ func (s *State) checkUploadTeam(team string, spec *musterv1.WorldSpec) *musterv1
 	if upload := spec.GetUpload(); upload == nil || s.archive(team, upload.Hash) != nil {
 		return nil
 	}
-	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.upload",
+	return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "spec.upload",
 		"world %s belongs to team %s, which does not have this upload: choose another name", spec.World, team)
 }
 
@@ -270,7 +270,7 @@ func (s *State) hasValidUpload(w *musterv1.WorldRecord) bool {
 // the callers that may act as its program.
 func (s *State) permitDownload(r Rights, q *musterv1.DownloadArchiveRequest) *musterv1.Refusal {
 	const verb = "read the upload of"
-	if refusal := r.permitIf(r.hasRole(roleUser) || r.hasRole(roleHost), verb+" a world", roleUser); refusal != nil {
+	if refusal := r.permitIf(r.hasRole(roleUser) || r.hasRole(roleHost), verb+" a job", roleUser); refusal != nil {
 		return refusal
 	}
 	if q.GetWorld() == "" {

@@ -94,6 +94,9 @@ const (
 
 	// Before, a restored state drew the numbers again that jobs had got since the save.
 	restoresSkipNumbers = version4
+
+	// Before, the stored texts about jobs spoke of worlds, places and procs.
+	textsSpeakOfJobs = version4
 )
 
 // The gates of version 3, which is released and closed.

@@ -183,7 +183,7 @@ func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.
 	}
 	name := u.Spec.GetWorld()
 	if w.rec.End != nil {
-		return refuse(musterv1.Reason_REASON_WORLD_STOPPING,
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_STOPPING,
 			"world %s is stopping: wait until it has ended, then replace it", name)
 	}
 	if w.rec.Spec == nil {
@@ -193,7 +193,7 @@ func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.
 	} else {
 		requested := s.withUlimitsOf(w.rec.Spec, specAsStored(u.Spec))
 		if field := firstDifferingField(w.rec.Spec, requested); field != "" {
-			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
+			return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
 				"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
 				name, w.rec.Generation, field, field)
 		}
@@ -213,9 +213,9 @@ func (s *State) checkUpsertOfNewWorld(u *musterv1.UpsertWorldRequest) *musterv1.
 		return out
 	}
 	if old := s.latestEnded(name); old != nil && !u.ReplaceEnded {
-		return refuse(musterv1.Reason_REASON_WORLD_ENDED,
-			"world %s has ended (%s, generation %d): say `replace ended` to create it again",
-			name, StatusName(old.Condition.Status), old.Generation)
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_ENDED, "world %s has ended (%s, generation %d): %s",
+			name, StatusName(old.Condition.Status), old.Generation,
+			s.reworded("say `replace ended` to create it again", "replace it, or choose another name"))
 	}
 	if u.LabelRevision != 0 {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "label_revision",
@@ -238,11 +238,11 @@ func (s *State) checkWorldCount() *musterv1.Outcome {
 func (s *State) checkMoreWorlds(more int) *musterv1.Outcome {
 	total := len(s.worlds) + s.jobs.footprint.worlds
 	if total+more > maxWorlds {
-		return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", total)
+		return s.refuseJob(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", total)
 	}
 	livingOfTeam := teamCounter(s.worlds, func(w *world) string { return w.rec.Team })
 	totalOfTeam := func(team string) int { return livingOfTeam(team) + s.footprintOfTeam(team).worlds }
-	return s.checkShare("worlds", more, total, maxWorlds, totalOfTeam)
+	return s.checkShare(s.jobText("worlds"), more, total, maxWorlds, totalOfTeam)
 }
 
 // checkMembersFit refuses a spec that has no room for the members that have joined already.
@@ -407,9 +407,9 @@ func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
 	case spec == nil:
 		text = "by a member's join"
 	case spec.Elastic != nil:
-		text = fmt.Sprintf("with %d to %d procs", spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
+		text = s.jobText("with %d to %d procs", spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
 	case definite:
-		text = fmt.Sprintf("with %d procs", size)
+		text = s.jobText("with %d procs", size)
 	default:
 		text = "open"
 	}
@@ -476,13 +476,13 @@ func (s *State) checkWorldMayRunAgain(name string, old *musterv1.WorldRecord, ge
 	// A living world is no obstacle if it awaits its creation, and is unowned or has the same team.
 	if w := s.worlds[name]; w != nil && !w.isUnowned() {
 		if w.rec.Spec != nil || w.rec.Team != old.GetTeam() {
-			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,
 				"cannot run world %s again: it is %s; wait for its end, or restart its ranks",
 				name, StatusName(w.rec.Condition.Status))
 		}
 	}
 	if old == nil || !s.entry.rights.covers(old.Team) {
-		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no ended world %s", name)
+		return s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no ended world %s", name)
 	}
 	if old.Spec == nil {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS,
@@ -493,13 +493,13 @@ func (s *State) checkWorldMayRunAgain(name string, old *musterv1.WorldRecord, ge
 	}
 	for _, secret := range old.Spec.GetExec().GetSecrets() {
 		if !s.canDecrypt(secret) {
-			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,
 				"cannot run world %s again: the cluster is open, or can no longer decrypt %s; create the world with that variable",
 				name, secret.Name)
 		}
 	}
 	if old.Spec.Environment != nil && !s.hasSecret(s.environmentOf(old.Spec).GetFingerprint()) {
-		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+		return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,
 			"cannot run world %s again: the cluster is open, or can no longer decrypt its environment; submit it again",
 			name)
 	}
@@ -533,7 +533,7 @@ func (s *State) createNumbered(u *musterv1.UpsertWorldRequest) *musterv1.Outcome
 	prefix := u.GetSpec().GetWorld()
 	name := s.requestedName(u)
 	if !s.isFreeForNumbering(name) || u.Spec == nil {
-		return refuseField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.world",
+		return s.refuseJobField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.world",
 			"found no free name that begins with %.80q: name the world", prefix)
 	}
 	u = proto.CloneOf(u)

@@ -63,7 +63,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	// Report the end to the world's job and to dependent jobs. Then enforce the limits on what the
 	// state keeps of ended worlds.
 	s.noteEndOfReplica(rec)
-	s.resolveDependents("world", rec.Generation, rec.Condition)
+	s.resolveDependents(s.jobText("world"), rec.Generation, rec.Condition)
 	s.dropSurplusEnded()
 	s.dropSurplusOutcomes()
 }
@@ -114,7 +114,7 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		name := q.GetWorld()
 		if w := s.worlds[name]; w != nil {
-			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,
 				"world %s is %s: stop it first, and delete it when it has ended",
 				name, StatusName(w.rec.Condition.Status))
 		}
@@ -129,7 +129,7 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 			}
 		}
 		if deleted == 0 {
-			return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
+			return s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
 		}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_DeleteWorld{DeleteWorld: &musterv1.DeleteWorldResponse{
 			Generations: deleted, Number: s.core.Number,
@@ -155,9 +155,9 @@ func (s *State) describeWorldDrop(rec *musterv1.WorldRecord) *musterv1.WorldDrop
 // world from an unknown name.
 func (s *State) refuseNoWorld(name string) *musterv1.Outcome {
 	if old := s.latestEnded(name); old != nil {
-		return refuse(musterv1.Reason_REASON_WORLD_ENDED,
-			"world %s has ended (%s, generation %d): create it again with `replace ended`",
-			name, StatusName(old.Condition.Status), old.Generation)
+		return s.refuseJob(musterv1.Reason_REASON_WORLD_ENDED, "world %s has ended (%s, generation %d): %s",
+			name, StatusName(old.Condition.Status), old.Generation,
+			s.reworded("create it again with `replace ended`", "'muster again' repeats it"))
 	}
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
+	return s.refuseJobField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name)
 }

@@ -131,7 +131,7 @@ func (s *State) checkMPIUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome 
 	}
 	for _, p := range w.places.Values() {
 		if h := s.hostAt(p.Host); h.lacks(featurePMI) {
-			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.mpi",
+			return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "exec.mpi",
 				"world %s runs on host %s, whose agent lacks the feature %s: upgrade that agent first",
 				w.rec.World, h.name, featurePMI)
 		}

@@ -169,7 +169,7 @@ func (s *State) settleStatusOfAttempt(w *world) {
 	switch {
 	case w.isLive():
 		if !hasStatusLive {
-			s.setCondition(w, musterv1.Status_STATUS_LIVE, "every wanted rank is there and healthy")
+			s.setCondition(w, musterv1.Status_STATUS_LIVE, s.reworded("every wanted rank is there and healthy", "all ranks are healthy"))
 			s.armTimer(TimerGrowth, w.rec)
 		}
 	case isStarting(w.rec.Condition):

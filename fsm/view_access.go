@@ -195,7 +195,7 @@ func (s *State) Download(caller *musterv1.Caller, q *musterv1.DownloadArchiveReq
 	if a := s.ArchiveOf(s.Record(AllRights(), q.GetWorld(), q.GetGeneration())); a != nil {
 		return a, nil
 	}
-	return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "world %s has no upload", q.GetWorld()).GetRefusal()
+	return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "job %s has no upload", q.GetWorld()).GetRefusal()
 }
 
 // AdmitArchive returns the refusal that KeepArchive would get now, or nil. Servers check this

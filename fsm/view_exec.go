@@ -92,7 +92,7 @@ func (s *State) LaunchTarget(generation uint64, rank uint32) ExecTarget {
 func (s *State) execTargetWithFeature(feature string, generation uint64, rank uint32) ExecTarget {
 	w := s.byGeneration[generation]
 	if w == nil {
-		return ExecTarget{Rank: rank, Problem: "its world has ended"}
+		return ExecTarget{Rank: rank, Problem: "its job has ended"}
 	}
 	return s.execTarget(w, rank, feature)
 }

@@ -209,7 +209,7 @@ func (s *State) explainOutcome(r *musterv1.ExplainResponse, w *musterv1.WorldRec
 	if rec := s.outcomeOf(w, rank); rec != nil {
 		r.Procs = append(r.Procs, capturedMember{rec: rec, ended: true}.view(s.calendar()))
 	} else {
-		addNote(r, "the rank was no member when the world ended, or its outcome is no longer kept")
+		addNote(r, "the rank did not exist at the end, or its outcome is no longer kept")
 	}
 }
 
@@ -223,7 +223,7 @@ func (s *State) explainPart(rights Rights, q *musterv1.ExplainRequest) *musterv1
 	j := p.role.job.rec
 	view := &musterv1.WorldView{World: p.name(), Team: j.Team, Owner: j.Owner, Condition: s.conditionOfPart(p)}
 	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
-	addNote(r, "it is a %s of job %s, and has no world now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
+	addNote(r, "it is a %s of job %s, and does not run now; see `muster job get %[2]s`", p.kind(), j.Spec.Job)
 	return r
 }
 
@@ -234,7 +234,7 @@ func (s *State) explainPart(rights Rights, q *musterv1.ExplainRequest) *musterv1
 func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAction) {
 	ended := s.byGeneration[rec.Generation] == nil
 	if at, ok := s.Deadline(Timer{Kind: TimerStop, ID: rec.Stop}); ok && !ended {
-		then := "the world ends"
+		then := "the job ends"
 		if rec.End == nil {
 			then = fmt.Sprintf("attempt %d begins", rec.Attempt+1)
 		}
@@ -279,7 +279,7 @@ func (s *State) explainAllOrders(r *musterv1.ExplainResponse, w *world) {
 	for rank, slot := range w.members.from(0) {
 		visited++
 		if visited > explainStep {
-			addNote(r, "the world is large: the orders are those of its first %d ranks; explain a rank to see its own",
+			addNote(r, "the job is large: the orders are those of its first %d ranks; explain a rank to see its own",
 				explainStep)
 			break
 		}

@@ -40,7 +40,7 @@ func (s *State) explainSuspendedTimers(r *musterv1.ExplainResponse, isLiving boo
 		addNote(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
 	}
 	if s.Braked() && isLiving {
-		addNote(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
+		addNote(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no job is evicted "+
 			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
 	}
 }
@@ -292,7 +292,7 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 	case w.rec.AwaitsRoles:
 		addNote(r, "it has its hosts, and %s", s.describeAwaitedRoles(w))
 	case hasProgram && w.rec.MasterPort == 0:
-		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the procs meet")
+		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:
 		addNote(r, "the world has no program: its procs join by themselves")
 	}
@@ -330,7 +330,7 @@ func (s *State) explainSize(r *musterv1.ExplainResponse, w *world) {
 	case w.rec.Growth != nil:
 		text += ", and " + describeGrowth(w.rec)
 	case MayGrow(w.rec):
-		text += ", and grows when there is room that no waiting world needs"
+		text += ", and grows when there is room that no waiting job needs"
 	}
 	addNote(r, "%s", text)
 }
@@ -349,11 +349,11 @@ func explainPlaces(r *musterv1.ExplainResponse, w *world) {
 		return places < explainStep
 	})
 	if w.rec.ProcsPerHostChosen && w.rec.Spec.GetExec() != nil && least < greatest {
-		addNote(r, "its places are unequal, with %d to %d ranks, since no equal ones fitted; Lightning refuses that, and --procs-per-host prevents it",
+		addNote(r, "its nodes are unequal, with %d to %d ranks, since no equal ones fitted; Lightning refuses that, and --procs-per-host prevents it",
 			least, greatest)
 	}
 	if len(hosts) < places {
-		addNote(r, "its %d places share %s, since no more had room: each acts as a node of its own, so LOCAL_RANK repeats; "+
+		addNote(r, "its %d groups of ranks share %s, since no more had room: each acts as a node of its own, so LOCAL_RANK repeats; "+
 			"--distinct-hosts prevents that", places, plural(uint32(len(hosts)), "host"))
 	}
 }

@@ -88,7 +88,8 @@ func reasonForHost(op *stop, w *world) string {
 	reason := cmp.Or(w.rec.End.GetReason(), w.rec.FirstCause.GetText(), op.rec.Reason)
 	isCanceled := w.rec.End.GetStatus() == musterv1.Status_STATUS_STOPPED
 	if isCanceled && w.rec.StoppedBy != "" {
-		return "canceled by " + w.rec.StoppedBy + ": " + reason
+		// Without --reason, `muster cancel` gives the bare word.
+		return "canceled by " + w.rec.StoppedBy + strings.TrimSuffix(": "+reason, ": canceled")
 	}
 	return reason
 }

@@ -91,7 +91,7 @@ func (p *parser) proc() ProcID {
 
 // procArg reads world[rank] or world/rank.
 func (p *parser) procArg() ProcID {
-	id := ProcID{World: WorldID(p.name("world"))}
+	id := ProcID{World: WorldID(p.name("job"))}
 	rest, slash := strings.CutPrefix(p.rest, "/")
 	if !slash {
 		id.Rank = uint32(p.index("rank", MaxRank))

@@ -26,7 +26,7 @@ func ParseProcID(text string) (ProcID, error) {
 // ParseProcArg parses world[rank] or world/rank. Use it for command lines only: shells treat
 // brackets as a pattern. Nothing is printed with a slash.
 func ParseProcArg(text string) (ProcID, error) {
-	return parse("proc", "world[rank] or world/rank", text, (*parser).procArg)
+	return parse("argument", "JOB[RANK] or JOB/RANK", text, (*parser).procArg)
 }
 
 // Validate returns an error that names the rule p breaks, or nil.

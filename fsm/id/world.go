@@ -24,7 +24,7 @@ func ParseWorldID(text string) (WorldID, error) {
 // Validate returns an error that names the rule w breaks, or nil.
 func (w WorldID) Validate() error {
 	if err := validateName(string(w)); err != nil {
-		return fmt.Errorf("world id %s: %w", quote(string(w)), err)
+		return fmt.Errorf("invalid name %s: %w", quote(string(w)), err)
 	}
 	return nil
 }

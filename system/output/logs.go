@@ -68,7 +68,7 @@ func (s *Service) Logs(ctx context.Context, w *musterv1.WorldRecord, q *musterv1
 	more := p.fill(ctx)
 	r := &musterv1.LogsResponse{Chunks: p.chunks, Notes: p.notes.sentences(), More: more, Ended: !more && !c.Open}
 	if w.Spec.GetExec() == nil && len(c.Positions) == 0 {
-		r.Notes = append(r.Notes, "the world has no program that hosts run, so the cluster has no output of it")
+		r.Notes = append(r.Notes, "the job has no program that hosts run, so the cluster has no output of it")
 	}
 	if q.Attempt != 0 && uint64(q.Attempt)+maxRuns <= uint64(w.Attempt) && !more && len(c.Positions) == 0 && !c.Overflowed {
 		r.Notes = append(r.Notes, fmt.Sprintf("attempt %d has no output that is kept: a rank keeps its %d newest runs", q.Attempt, maxRuns))

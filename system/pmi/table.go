@@ -91,7 +91,7 @@ func (t *Table) attempt(generation uint64, of fsm.PMIAttempt) *attempt {
 	a = &attempt{number: of.Number, size: of.Size, behind: of.Size, team: fsm.Rights{Team: of.Team, Shares: of.Team != ""}, hosts: map[uint32]*host{}}
 	t.attempts[generation] = a
 	if of.Size > maxRanks {
-		t.fail(a, fmt.Sprintf(cannotContinue+"the world has more than %d ranks", maxRanks))
+		t.fail(a, fmt.Sprintf(cannotContinue+"the job has more than %d ranks", maxRanks))
 	} else if t.charge(a, int(of.Size)*overhead) {
 		a.ranks = make([]rank, of.Size)
 	}
@@ -155,7 +155,7 @@ func (t *Table) charge(a *attempt, bytes int) bool {
 	switch {
 	case a.failure != "":
 	case a.bytes+bytes > maxAttemptBytes:
-		t.fail(a, fmt.Sprintf(cannotContinue+"the world has more than %d MiB of PMI keys", maxAttemptBytes>>20))
+		t.fail(a, fmt.Sprintf(cannotContinue+"the job has more than %d MiB of PMI keys", maxAttemptBytes>>20))
 	case t.bytes+bytes > maxBytes || !t.teams.Take(a.team, bytes, maxBytes):
 		t.fail(a, cannotContinue+"the leader has no room for more PMI keys; try again when other MPI programs have ended")
 	default:

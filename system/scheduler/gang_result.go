@@ -55,7 +55,7 @@ func listMembers(queue []Waiting) (listed []Waiting) {
 func (r *Result) whyTogether(why *reason) string {
 	t := why.together
 	t.once.Do(func() {
-		t.text = fmt.Sprintf("%d worlds start together: ", len(t.w.gang.members))
+		t.text = fmt.Sprintf("%d replicas start together: ", len(t.w.gang.members))
 		if why.kind == lacksRoom && why.restraints == 0 {
 			t.text += r.whyNoRoom(t.w, why)
 		} else {
@@ -88,7 +88,7 @@ func (r *Result) whyNoRoom(w *world, why *reason) string {
 	case !d.fits:
 		return fmt.Sprintf("each would fit alone, but no way was found to fit them together, even if all hosts were idle; they need %s", sum)
 	case d.places() > maxGangPlaces:
-		return fmt.Sprintf("they would have %d places: at most %d, so put more procs on a host", d.places(), maxGangPlaces)
+		return fmt.Sprintf("they would have %d groups of ranks: at most %d, so raise --procs-per-host", d.places(), maxGangPlaces)
 	}
 	return fmt.Sprintf("they need %s, and the free room cannot take them all", sum) + printReservation(why)
 }

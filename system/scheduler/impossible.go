@@ -76,7 +76,7 @@ func withoutReference(text string) string {
 // whyGangIsImpossible explains why a member, or all members together, could never run. It returns
 // "" if they could.
 func (r *Result) whyGangIsImpossible(w *world) string {
-	prefix := fmt.Sprintf("%d worlds start together: ", len(w.gang.members))
+	prefix := fmt.Sprintf("%d replicas start together: ", len(w.gang.members))
 	for _, members := range w.gang.groups {
 		if text, _ := r.whyImpossible(members[0]); text != "" {
 			return fmt.Sprintf("%s%s cannot run: %s", prefix, members[0].Record.World, text)

@@ -176,7 +176,7 @@ func (r *Result) Why(i int) string {
 		return text
 	}
 	if why == nil {
-		return "earlier worlds are getting their hosts"
+		return "earlier jobs are getting their hosts"
 	}
 	if why.together != nil {
 		return r.whyTogether(why)
@@ -189,14 +189,14 @@ func (r *Result) why(w *world, why *reason) string {
 	case overLimit:
 		return r.whyLimited(w, why)
 	case isBehind:
-		return "the free room is reserved for an earlier world" + r.adviseBackfill(w)
+		return "the free room is reserved for an earlier job" + r.adviseBackfill(w)
 	case isBehindInTeam:
-		text := fmt.Sprintf("the room of team %s is reserved for an earlier world of it", w.Record.Team)
+		text := fmt.Sprintf("the room of team %s is reserved for an earlier job of that team", w.Record.Team)
 		return text + r.adviseBackfill(w)
 	case isBehindOwn:
-		return "the room within the limit per user is kept for an earlier world of " + w.Record.Owner
+		return "the room within the limit per user is kept for an earlier job of " + w.Record.Owner
 	case hasVictims:
-		return plural(why.victims, "preempted world") + " must end first"
+		return plural(why.victims, "preempted job") + " must end first"
 	case pauses:
 		return "pauses before its next attempt"
 	case staysSuspended:
@@ -229,27 +229,25 @@ func (r *Result) whyLimited(w *world, why *reason) string {
 	if l.IsQuota {
 		return text + r.adviseBorrowing(w)
 	}
-	return text + ", and may borrow no more"
+	return text
 }
 
 // printTeamLimit is like printUserLimit, for the quota or the maximum of a team.
 func printTeamLimit(team string, l fsm.Limit, needs string, need int64) string {
-	most := plural(int(l.Most), l.Unit)
-	switch {
-	case need > l.Most:
-		return fmt.Sprintf("%s %s, and team %s may hold %d", needs, plural(int(need), l.Unit), team, l.Most)
-	case l.Held > l.Most:
-		return fmt.Sprintf("team %s holds %d, above its %s", team, l.Held, most)
-	case l.Held == l.Most:
-		return fmt.Sprintf("team %s holds its %s", team, most)
+	limit := "maximum"
+	if l.IsQuota {
+		limit = "quota"
 	}
-	return fmt.Sprintf("team %s holds %d of its %s", team, l.Held, most)
+	if need > l.Most {
+		return fmt.Sprintf("%s %s, and the %s of team %s is %d", needs, plural(int(need), l.Unit), limit, team, l.Most)
+	}
+	return fmt.Sprintf("team %s holds %s, its %s is %d, and %s %d more", team, plural(int(l.Held), l.Unit), limit, l.Most, needs, need)
 }
 
 func whySuspended(w *world) string {
 	switch {
 	case !fsm.Rests(w.Record):
-		return "its job has given way, and other worlds of it must stop or get their hosts first"
+		return "its job has given way, and other replicas of it must stop or get their hosts first"
 	case w.isPaused:
 		return "pauses before its next attempt"
 	}
@@ -265,7 +263,7 @@ func (r *Result) whyLacksRoom(w *world, why *reason) string {
 	}
 	text := printRoom(w, why.ranks, "is free", "are free")
 	if why.ranks >= w.ranks {
-		text = "enough is free, but not on hosts that can take its places"
+		text = "enough is free, but not on hosts that can take its ranks together"
 	}
 	if why.lacksSlotGPUs {
 		text += "; other slots are free but not their GPUs, and --gpus 0 needs none"
@@ -295,16 +293,16 @@ func (r *Result) whyNever(w *world) string {
 	}
 	switch ranks := *v.idleRanks; {
 	case len(v.choice.all) == 0:
-		return "no open host suits it; see `muster explain " + w.Record.World + "`"
+		return "no host in service meets its requirements; see `muster explain " + w.Record.World + "`"
 	case len(w.lacking) > 0:
 		hosts := strings.Join(w.lacking, " and ")
-		return "its program or directory is missing on " + hosts + ", and no other open host can run it"
+		return "its program or directory is missing on " + hosts + ", and no other host in service can run it"
 	case ranks == 0:
 		return "no host has " + printEach(w.demand.Each)
 	case ranks < w.ranks:
 		return "even if all hosts were idle, " + printRoom(w, ranks, "would be free", "would be free")
 	}
-	return "even idle hosts could not take its places; see `muster explain " + w.Record.World + "`"
+	return "even idle hosts could not take its ranks in the groups that it asks for; see `muster explain " + w.Record.World + "`"
 }
 
 // printReservation returns the clauses on reservations and min-run that end a text; often none.
@@ -312,10 +310,10 @@ func printReservation(why *reason) (text string) {
 	if why.isReserved {
 		text += "; reserved"
 	} else if why.victimsAreReserved {
-		text += "; the room of worlds that it may preempt is reserved for an earlier world"
+		text += "; the room of jobs that it may preempt is reserved for an earlier job"
 	}
 	if why.awaitsMinRun {
-		text += "; min-run still protects worlds that it may preempt"
+		text += "; min-run still protects jobs that it may preempt"
 	}
 	return text
 }

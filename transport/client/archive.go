@@ -76,7 +76,7 @@ func (t *transfer) upload(
 //
 // Trying again later is of no use after ErrArchiveLost, or after an error of w.
 func (c *Cluster) DownloadArchive(ctx context.Context, world string, generation uint64, w io.Writer) error {
-	t := &transfer{client: c.client, op: "download the upload of world " + world}
+	t := &transfer{client: c.client, op: "download the upload of job " + world}
 	req := &musterv1.DownloadArchiveRequest{World: world, Generation: generation}
 	return t.run(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		stream, err := musterv1grpc.NewArchiveServiceClient(conn).DownloadArchive(ctx, req)

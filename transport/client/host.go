@@ -178,6 +178,14 @@ func (h *hosting) add(r *Rank) {
 	h.worlds[r.Order.GetProc().GetWorld()] = r.Order.GetGeneration()
 }
 
+// awaitEndOf lets the next hello ask for the end of a world whose first order is still queued. The
+// present session may break, and lose that news. h.mu must be held.
+func (h *hosting) awaitEndOf(order *musterv1.SpawnOrder) {
+	if _, known := h.worlds[order.GetProc().GetWorld()]; !known {
+		h.worlds[order.GetProc().GetWorld()] = order.GetGeneration()
+	}
+}
+
 // ended ends what is left of a world, and forgets it. A spawn order of that world may still be
 // queued, so then the end waits for it.
 func (h *hosting) ended(e *musterv1.WorldEnded) {
@@ -210,7 +218,7 @@ func (h *hosting) forgetWorld(e *musterv1.WorldEnded) {
 func (h *hosting) endRunsOf(e *musterv1.WorldEnded) {
 	for _, r := range h.sorted() {
 		if r.Order.GetProc().GetWorld() == e.GetWorld() && r.Order.GetGeneration() == e.GetGeneration() {
-			h.endUnordered(r, "its world has ended")
+			h.endUnordered(r, "its job has ended")
 		}
 	}
 }
@@ -232,6 +240,7 @@ func (h *hosting) take(o *musterv1.Order, round uint64) (isNew bool) {
 		h.queued = o.GetId()
 		if o.GetSpawn() != nil {
 			h.spawnsQueued++
+			h.awaitEndOf(o.GetSpawn())
 		} else if o.GetStopRank() != nil {
 			h.noteStop(o)
 		}
@@ -353,7 +362,7 @@ func (h *hosting) begin(r *Rank) {
 	h.spawn(r)
 }
 
-const startedAgain = "the rank, or another one with its devices, is started"
+const startedAgain = "the rank, or another one with its GPUs, is started"
 
 // spawn starts a run, or reports that it cannot be started. If an earlier run is in its way, its
 // exit calls spawn again: until then no other host may get the rank.
@@ -416,7 +425,7 @@ func (h *hosting) verdict(v *musterv1.Verdict) {
 	case musterv1.Verdict_KIND_SUPERSEDED: // the order for the next run of the rank may arrive later
 		reason = startedAgain
 	case musterv1.Verdict_KIND_UNKNOWN:
-		reason = "the cluster does not know this run: it is new, its state was restored, or the world was deleted"
+		reason = "the cluster does not know this run: it is new, its state was restored, or the job was deleted"
 	}
 	if r := h.runs[v.GetHeldOrder()]; r != nil {
 		h.endWithin(r, time.Duration(v.GetWithinNs()), reason)

@@ -15,7 +15,7 @@ func (h *hosting) vacated(v *musterv1.Verdict) {
 		rank := r.Order.GetProc().GetRank()
 		isThere := rank >= place.GetFirstRank() && rank-place.GetFirstRank() < place.GetRanks()
 		if isThere && r.Order.GetGeneration() == place.GetGeneration() && r.Number <= place.GetNumber() {
-			h.endWithin(r, time.Duration(v.GetWithinNs()), "its world has left this host")
+			h.endWithin(r, time.Duration(v.GetWithinNs()), "its job has left this host")
 		}
 	}
 }

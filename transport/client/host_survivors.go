@@ -44,7 +44,7 @@ func (h *hosting) avoidSurvivors(r *Rank) {
 	for _, one := range h.survivors {
 		isShared := func(device string) bool { return slices.Contains(one.Devices, device) }
 		if slices.ContainsFunc(r.Order.GetDevices(), isShared) && h.mayStart(r) {
-			h.exited(r, &musterv1.Exit{Code: couldNotStart, Failure: "a process that SIGKILL has not ended has its devices", Unwell: true})
+			h.exited(r, &musterv1.Exit{Code: couldNotStart, Failure: "a process that SIGKILL has not ended has its GPUs", Unwell: true})
 		}
 	}
 }

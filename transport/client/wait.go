@@ -47,7 +47,7 @@ type Missed struct {
 // Error implements error.
 func (e *Missed) Error() string {
 	condition := e.World.GetCondition()
-	text := fmt.Sprintf("world %s (generation %d) will not be %s: it has ended %s",
+	text := fmt.Sprintf("job %s (generation %d) will not be %s: it has ended %s",
 		e.World.GetWorld(), e.World.GetGeneration(), e.Until, condition.GetStatus())
 	if condition.GetReason() != "" {
 		text += ": " + condition.GetReason()
@@ -78,7 +78,7 @@ func (c *Cluster) WaitWorld(ctx context.Context, world string, generation uint64
 		case err != nil:
 			return last, err
 		case now.GetGeneration() < last.GetGeneration():
-			return last, notFound("world %s (generation %d) is gone: it was deleted, or a state without it was restored",
+			return last, notFound("job %s (generation %d) is gone: it was deleted, or a state without it was restored",
 				last.GetWorld(), last.GetGeneration())
 		case now != nil:
 			last = now
@@ -88,9 +88,9 @@ func (c *Cluster) WaitWorld(ctx context.Context, world string, generation uint64
 				return now, &Missed{Until: until, World: now}
 			}
 		case generation != 0:
-			return nil, notFound("there is no world %s of generation %d: it was never created, or was deleted", world, generation)
+			return nil, notFound("there is no job %s of generation %d: it was never created, or was deleted", world, generation)
 		case until != UntilLive:
-			return nil, notFound("there is no world %s: it was never created, or was deleted", world)
+			return nil, notFound("there is no job %s: it was never created, or was deleted", world)
 		}
 		if pause.wait(ctx) != nil {
 			return last, waitError(notYet(world, last, until), contextError(ctx))
@@ -167,9 +167,9 @@ func notFound(format string, args ...any) error {
 // notYet describes a world that does not fulfil the condition yet.
 func notYet(world string, last *musterv1.WorldView, until Until) error {
 	if last == nil {
-		return fmt.Errorf("world %s is not %s: it has not been created", world, until)
+		return fmt.Errorf("job %s is not %s: it has not been created", world, until)
 	}
 	condition := last.GetCondition()
 	status := strings.ToLower(strings.TrimPrefix(condition.GetStatus().String(), "STATUS_"))
-	return fmt.Errorf("world %s is not %s: it is %s (%s)", world, until, strings.ReplaceAll(status, "_", " "), condition.GetReason())
+	return fmt.Errorf("job %s is not %s: it is %s (%s)", world, until, strings.ReplaceAll(status, "_", " "), condition.GetReason())
 }

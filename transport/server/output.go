@@ -28,14 +28,14 @@ func (v *systemService) Logs(ctx context.Context, q *musterv1.LogsRequest) (*mus
 	}
 	defer leave()
 	if q.GetAttempt() > world.Attempt {
-		return nil, notFound("attempt", "world %s has no attempt %d: the latest is %d", world.World, q.GetAttempt(), world.Attempt)
+		return nil, notFound("attempt", "job %s has no attempt %d: the latest is %d", world.World, q.GetAttempt(), world.Attempt)
 	}
 	term := v.s.cfg.System.TermContext()
 	var r *musterv1.LogsResponse
 	if !q.GetAroundFailure() {
 		r = v.s.cfg.Output.Logs(ctx, world, q, cursor)
 	} else if r = v.s.cfg.Output.AroundFailure(ctx, world, q); r == nil {
-		return nil, notFound("around_failure", "no such failure of world %s is known: see 'muster world history %[1]s'", world.World)
+		return nil, notFound("around_failure", "no such failure of job %s is known: see 'muster world history %[1]s'", world.World)
 	}
 	if term.Err() != nil { // the hosts have left for the next leader
 		return nil, errNotLeading
@@ -53,9 +53,9 @@ func (v *systemService) Dump(ctx context.Context, q *musterv1.DumpRequest) (*mus
 	case r != nil:
 		return r, nil
 	case q.Rank != nil:
-		return nil, notFound("rank", "no host runs rank %d of world %s now", q.GetRank(), q.GetWorld())
+		return nil, notFound("rank", "no host runs rank %d of job %s now", q.GetRank(), q.GetWorld())
 	}
-	return nil, notFound("world", "no host runs a rank of world %s now", q.GetWorld())
+	return nil, notFound("world", "no host runs a rank of job %s now", q.GetWorld())
 }
 
 type outputRequest interface {
@@ -76,11 +76,11 @@ func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation ui
 	}
 	switch {
 	case world == nil && generation != 0:
-		return nil, nil, notFound("generation", "there is no generation %d of world %s", generation, q.GetWorld())
+		return nil, nil, notFound("generation", "there is no generation %d of job %s", generation, q.GetWorld())
 	case world == nil:
-		return nil, nil, notFound("world", "there is no world %s", q.GetWorld())
+		return nil, nil, notFound("world", "there is no job %s", q.GetWorld())
 	case !fsm.HasRank(world.Spec, q.GetRank()):
-		return nil, nil, notFound("rank", "world %s has no rank %d", q.GetWorld(), q.GetRank())
+		return nil, nil, notFound("rank", "job %s has no rank %d", q.GetWorld(), q.GetRank())
 	}
 	own, err := s.readers.Enter(ctx, fmt.Sprint("output ", callerOf(ctx).GetKind(), callerOf(ctx).GetName()), 1, maxOwnPages)
 	if err == nil {

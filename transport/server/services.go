@@ -61,9 +61,9 @@ func (v *systemService) Ranks(ctx context.Context, q *musterv1.RanksRequest) (*m
 	case err != nil:
 		return nil, err
 	case roll == nil && q.GetGeneration() != 0:
-		return nil, notFound("generation", "there is no world %s of generation %d", q.GetWorld(), q.GetGeneration())
+		return nil, notFound("generation", "there is no job %s of generation %d", q.GetWorld(), q.GetGeneration())
 	case roll == nil:
-		return nil, notFound("world", "there is no world %s", q.GetWorld())
+		return nil, notFound("world", "there is no job %s", q.GetWorld())
 	}
 	for roll.More() {
 		v.s.local(func(st *fsm.State) { st.ContinueRoll(roll) })
@@ -94,9 +94,9 @@ func (v *systemService) Signal(ctx context.Context, q *musterv1.SignalRequest) (
 	case err != nil:
 		return nil, statusOf(err)
 	case r.Running == 0 && q.GetOneRank():
-		return nil, notFound("rank", "no host runs rank %d of world %s now", q.GetRank(), q.GetWorld())
+		return nil, notFound("rank", "no host runs rank %d of job %s now", q.GetRank(), q.GetWorld())
 	case r.Running == 0:
-		return nil, notFound("world", "no host runs a rank of world %s now", q.GetWorld())
+		return nil, notFound("world", "no host runs a rank of job %s now", q.GetWorld())
 	}
 	return r, nil
 }
@@ -120,10 +120,10 @@ func (v *systemService) ViewStop(ctx context.Context, q *musterv1.ViewStopReques
 	}
 	if page == nil && restored {
 		return nil, rpcstatus.New(musterv1.Reason_REASON_STALE, "stop operation %d is unknown since a state was restored: "+
-			"check whether the worlds that it stopped run again, and stop them again if so", q.GetOperation())
+			"check whether the jobs that it stopped run again, and stop them again if so", q.GetOperation())
 	}
 	if page == nil {
-		return nil, notFound("operation", "there is no stop operation %d: it is forgotten with the worlds that it stopped", q.GetOperation())
+		return nil, notFound("operation", "there is no stop operation %d: it is forgotten with the jobs that it stopped", q.GetOperation())
 	}
 	page.Staleness = staleness
 	return page, nil
@@ -141,10 +141,10 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 		return nil, err
 	}
 	if resp == nil && q.GetOneRank() {
-		return nil, notFound("rank", "nothing is known of rank %d of world %s: there is no such world, or it has no such rank", q.GetRank(), q.GetWorld())
+		return nil, notFound("rank", "nothing is known of rank %d of job %s: there is no such job, or it has no such rank", q.GetRank(), q.GetWorld())
 	}
 	if resp == nil {
-		return nil, notFound("world", "there is no world %s: `muster world list --ended` lists all", q.GetWorld())
+		return nil, notFound("world", "there is no job %s; see 'muster jobs --all'", q.GetWorld())
 	}
 	for q.Stale = true; next != 0; {
 		if _, err := v.s.read(ctx, q, func(st *fsm.State, _ fsm.Rights) { next = st.ExplainMore(resp, next) }); err != nil {

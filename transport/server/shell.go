@@ -33,5 +33,5 @@ func (s *Server) checkNoShellRunsAgain(ctx context.Context, q *musterv1.UpsertWo
 		return errNotLeading
 	}
 	return rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS,
-		"cannot run world %s again: it is a shell, which needs a terminal; open a new one with `muster shell`", name)
+		"cannot run job %s again: it is a shell, which needs a terminal; open a new one with `muster shell`", name)
 }

@@ -24,7 +24,10 @@ func expandDirectoryVariables() {
 }
 
 // explainFlagError rewrites the error of a boolean that cobra adds by itself, such as --help.
-func explainFlagError(_ *cobra.Command, err error) error {
+func explainFlagError(cmd *cobra.Command, err error) error {
+	if word := unknownCommand(cmd); word != "" { // the flag may be right for the command that was meant
+		return cmd.ValidateArgs([]string{word})
+	}
 	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
 	if _, ofStrconv := errors.AsType[*strconv.NumError](err); ok && ofStrconv && invalid.GetFlag().Value.Type() == "bool" {
 		return fmt.Errorf("--%s takes no value", invalid.GetFlag().Name)

@@ -64,7 +64,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	}
 	switch code {
 	case base.ExitUsage:
-		fmt.Fprintf(errs, "%sSee '%s --help'.\n", booleanHint(cmd, args), cmd.CommandPath())
+		fmt.Fprintf(errs, "%s%sSee '%s --help'.\n", commandHint(cmd), booleanHint(cmd, args), cmd.CommandPath())
 	case base.ExitNoAnswer:
 		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
 	}

@@ -22,8 +22,8 @@ func newRoot(c *base.Globals) *cobra.Command {
 Begin with 'muster login' and 'muster submit -- PROGRAM'. Then 'muster jobs' lists your jobs, 'muster logs'
 prints their output, 'muster explain' shows why one waits or has failed, and 'muster cancel' stops it.
 
-A world is the group of processes (procs) inside a job, with ranks 0 to N-1.
-A host is a machine that runs some of them; all hosts are the pool.
+The processes of a job are its ranks, 0 to N-1. A host is a machine that runs some of them, and all
+hosts are the pool. The API and 'muster world' call one group of ranks a world.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout, 5 disk hangs.`,
 		Args: cobra.NoArgs,

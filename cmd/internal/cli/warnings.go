@@ -12,6 +12,7 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/serve"
 	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
 )
@@ -37,6 +38,21 @@ func warnOfInput(c *base.Globals, cmd *cobra.Command, args []string) {
 	if offersVisibleDevices(cmd) {
 		parse.Warn(log, hardware.DevicesWarning())
 	}
+	if cmd.CommandPath() == "muster submit" && cmd.ArgsLenAtDash() == 0 && len(args) > 0 {
+		parse.Warn(log, programWarning(args[0]))
+	}
+}
+
+// programWarning returns a warning if a program is written for a shell, and so will not be found.
+func programWarning(program string) string {
+	hint := keeper.ShellHint(program)
+	if hint == "" {
+		return ""
+	}
+	if _, err := os.Stat(program); err == nil {
+		return "" // a file may have such a name
+	}
+	return fmt.Sprintf("hosts will look for a program named %.80q%s", program, hint)
 }
 
 // offersVisibleDevices reports whether a command gives ranks the devices of CUDA_VISIBLE_DEVICES.

@@ -36,6 +36,9 @@ func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
 			return path, 0, nil
 		}
 	}
+	if hint := ShellHint(s.Program); hint != "" {
+		return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH%s", s.Program, hint)
+	}
 	return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH %q of this machine", s.Program, search)
 }
 
@@ -43,7 +46,7 @@ func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
 	info, err := files.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return CodeNotFound, fmt.Errorf("program %q was not found on this machine", name)
+		return CodeNotFound, fmt.Errorf("program %q was not found on this machine%s", name, ShellHint(name))
 	case err != nil:
 		return CodeCannotRun, fmt.Errorf("program %q: %w", name, err)
 	case info.IsDir():

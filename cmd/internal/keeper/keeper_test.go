@@ -203,6 +203,8 @@ func TestProgram_CannotStart(t *testing.T) {
 		failure string
 	}{
 		"not in PATH":    {"no-such-program", CodeNotFound, "was not found in PATH"},
+		"a variable":     {"LR=1", CodeNotFound, "give it to --env"},
+		"a whole line":   {"python3 /src/x.py", CodeNotFound, "leave out the quotes"},
 		"no such file":   {"/no/such/file", CodeNotFound, "was not found on this machine"},
 		"not executable": {write("plain", "", 0o644), CodeCannotRun, "is not executable"},
 		"a directory":    {dir, CodeCannotRun, "is a directory"},

@@ -47,7 +47,8 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 		e.Line("recent events:")
 	}
 	for _, event := range events[max(0, len(events)-maxRecent):] {
-		e.Line("  %s ago: %s", e.ago(event.GetWallMs(), event.GetClockNs()), EventText(event))
+		text := strings.TrimPrefix(EventText(event), "world ") // the first line has named the subject
+		e.Line("  %s ago: %s", e.ago(event.GetWallMs(), event.GetClockNs()), text)
 	}
 }
 
@@ -61,7 +62,7 @@ func (e explanation) ago(unixMs, clockNs int64) string {
 	return agoText(e.r.GetNowUnixMs(), unixMs, e.r.GetClockNs()-clockNs)
 }
 
-// world writes, for example: world train, generation 7: Failed since … (41s ago).
+// world writes, for example: job train, generation 7: Failed since … (41s ago).
 func (e explanation) world() {
 	world := e.r.GetWorld()
 	condition := world.GetCondition()
@@ -74,7 +75,7 @@ func (e explanation) world() {
 	if condition.GetSinceUnixMs() > 0 {
 		since = UTCText(condition.GetSinceUnixMs(), "since 2006-01-02 15:04:05 UTC") + " (" + age + " ago)"
 	}
-	e.Line("world %s, generation %d: %s %s", world.GetWorld(), world.GetGeneration(), StatusText(world), since)
+	e.Line("%s %s, generation %d: %s %s", Noun(world), world.GetWorld(), world.GetGeneration(), StatusText(world), since)
 }
 
 // why writes the reason of the status and the first cause, or one of them if they agree.
@@ -152,13 +153,16 @@ func (e explanation) unhealthy() {
 }
 
 // procLine returns, for example:
-// train[3] on node-b: Failed (17), incarnation 1763, last heard 41s ago: exited with code 17.
+// train[3] on node-b: Failed (17), last heard 41s ago: exited with code 17.
 func (e explanation) procLine(proc *musterv1.ProcView) string {
 	text := procText(proc.GetProc())
 	if proc.GetMachine() != "" {
 		text += " on " + OneLine(proc.GetMachine())
 	}
-	text += fmt.Sprintf(": %s, incarnation %d", OneLine(HealthText(proc)), proc.GetProc().GetIncarnation())
+	text += ": " + OneLine(HealthText(proc))
+	if !hasProgram(e.r.GetWorld()) {
+		text += fmt.Sprintf(", incarnation %d", proc.GetProc().GetIncarnation())
+	}
 	if since := proc.GetSinceUnixMs(); since > 0 && (HasEnded(e.r.GetWorld()) || proc.GetAssignment().GetExit() != nil) {
 		text += ", ended " + agoText(e.r.GetNowUnixMs(), since, 0) + " ago"
 	} else if proc.GetHealth() != musterv1.Health_HEALTH_UNSPECIFIED {
@@ -211,7 +215,7 @@ func (e explanation) absent(ref *musterv1.ProcRef) {
 		e.Line("%s: %s", procText(ref), CauseSentence(cause))
 		e.WriteString(LastLines(cause.GetExit()))
 	default:
-		e.Line("%s: its world has ended", procText(ref))
+		e.Line("%s: its job has ended", procText(ref))
 	}
 }
 

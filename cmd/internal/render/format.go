@@ -37,7 +37,7 @@ func StatusText(world *musterv1.WorldView) string {
 	preempted := world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_PREEMPTION
 	switch {
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && preempted:
-		return "Restarting (" + attempt + "making room for another world)"
+		return "Restarting (" + attempt + "making room for another job)"
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_GROWTH:
 		return "Restarting (" + attempt + "growing)"
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
@@ -51,6 +51,24 @@ func StatusText(world *musterv1.WorldView) string {
 	}
 	return EnumText(condition.GetStatus(), "STATUS_")
 }
+
+// Noun returns what its users call a world. Only those who join it by themselves say "world".
+func Noun(world *musterv1.WorldView) string {
+	switch replica := world.GetReplica(); {
+	case replica.GetIsTask():
+		return "task"
+	case replica != nil:
+		return "replica"
+	case hasProgram(world):
+		return "job"
+	}
+	return "world"
+}
+
+func hasProgram(world *musterv1.WorldView) bool { return world.GetSpec().GetExec() != nil }
+
+// title begins a word with a capital.
+func title(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
 func joinedText(world *musterv1.WorldView) string {
 	return "(" + outOf(world.GetJoined(), world.GetWanted()) + " joined)"

@@ -37,7 +37,7 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
 		})
 	}
-	t.Table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON CPUS MEMORY OWNERS LIMITS", rows)
+	t.Table("HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS", rows)
 }
 
 // hostState returns, for example: alive, lost or cordoned.

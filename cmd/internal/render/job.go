@@ -119,7 +119,7 @@ func jobCauseText(job *musterv1.JobView) string {
 	if job.GetFirstCause() == nil {
 		return ""
 	}
-	return "world " + OneLine(job.GetFailedWorld()) + ": " + CauseSentence(job.GetFirstCause())
+	return OneLine(job.GetFailedWorld()) + ": " + CauseSentence(job.GetFirstCause())
 }
 
 func dependenciesText(spec *musterv1.JobSpec) string {
@@ -173,9 +173,9 @@ func replicaTable(t *Buffer, job *musterv1.JobView) {
 	if len(rows) == 0 {
 		return
 	}
-	header := "WORLD ROLE REPLICA STATUS"
+	header := "NAME ROLE REPLICA STATUS"
 	if job.GetIsArray() {
-		header = "WORLD ROLE INDEX STATUS"
+		header = "NAME ROLE INDEX STATUS"
 	}
 	t.Line("")
 	t.Table(header, rows[:min(len(rows), maxListedWorlds)])
@@ -217,7 +217,7 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 // JobProcTable lists the procs of the worlds of a view.
 func JobProcTable(t *Buffer, view *musterv1.ViewResponse) {
 	var rows [][]string
-	header, standby := "WORLD RANK "+procHeader+" "+usageHeader, slices.ContainsFunc(view.GetWorlds(), hasStandby)
+	header, standby := "NAME RANK "+rankHeader+" "+usageHeader, slices.ContainsFunc(view.GetWorlds(), hasStandby)
 	if standby {
 		header += standbyHeader
 	}

@@ -13,7 +13,7 @@ import (
 
 // Summaries lists jobs of all kinds, one in each row.
 func Summaries(t *Buffer, answer *musterv1.ListJobsResponse, withOwners bool) {
-	rows := [][]string{{"JOB", "OWNER", "STATUS", "GPUS", "PARTS", "RAN", "LIMIT", "WHERE OR WHY"}}
+	rows := [][]string{{"JOB", "OWNER", "STATUS", "GPUS", "RANKS/TASKS", "RAN", "LIMIT", "WHERE OR WHY"}}
 	for _, job := range answer.GetJobs() {
 		rows = append(rows, []string{
 			job.Job, job.Owner, EnumText(job.Status, "STATUS_"), unlessZero(job.Gpus), partsText(job), ranText(job),
@@ -105,7 +105,7 @@ func HistoryRecord(t *Buffer, job *musterv1.JobSummary) {
 	t.Line("why: %s\nnote: only its record in the history is left\n", OneLine(job.Reason))
 	plannedPairs(t, [][2]string{
 		{"Owner", job.Owner}, {"Team", job.Team}, {"Labels", summaryLabels(job)}, {"Program", job.Command},
-		{"Parts", partsText(job)}, {"GPUs", unlessZero(job.Gpus)}, {"Hosts", job.Hosts},
+		{"Size", partsText(job)}, {"GPUs", unlessZero(job.Gpus)}, {"Hosts", job.Hosts},
 		{"Submitted", at(job.SubmittedUnixMs)}, {"Started", at(job.StartedUnixMs)}, {"Ran", ranText(job)},
 		{"Time limit", LimitText(job.TimeLimitNs)}, {"Restarts", unlessZero(job.Restarts)}, {"Exit code", fmt.Sprint(job.ExitCode)},
 		{"GPU hours", textIf(job.GpuSeconds > 0, hoursText(1000*job.GpuSeconds))},

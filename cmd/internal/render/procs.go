@@ -12,9 +12,12 @@ import (
 // ProcTable lists the members of a world. If all is true, it also lists the missing ranks.
 func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) {
 	rows := procRows(view, world, all)
-	header := "RANK " + procHeader + " " + usageHeader
+	header := "RANK " + rankHeader + " " + usageHeader
+	if !hasProgram(world) {
+		header = "RANK " + procHeader + " " + usageHeader
+	}
 	if HasEnded(world) {
-		header = strings.Replace(header, "REPORT", "ENDED", 1)
+		header = strings.Replace(header, "LAST-REPORT", "ENDED", 1)
 	}
 	if hasStandby(world) {
 		header, rows = header+standbyHeader, withStandby(rows, world)
@@ -35,7 +38,11 @@ func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) 
 	var rows [][]string
 	for _, proc := range world.GetProcs() {
 		rank := strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)
-		rows = append(rows, slices.Concat([]string{rank}, procColumns(view, world, proc), usageColumns(proc)))
+		run := proc.GetProc().GetIncarnation()
+		if hasProgram(world) {
+			run = uint64(max(world.GetAttempt(), 1))
+		}
+		rows = append(rows, slices.Concat([]string{rank}, procColumns(view, world, proc, run), usageColumns(proc)))
 	}
 	if all {
 		health := "Missing"
@@ -52,24 +59,26 @@ func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) 
 // AbsenceText returns why a rank is not among the procs of a world.
 func AbsenceText(world *musterv1.WorldView) string {
 	if HasEnded(world) {
-		return "was no member at the end, or its outcome is no longer kept"
+		return "did not exist at the end, or its outcome is no longer kept"
 	}
 	return "has not joined"
 }
 
-const procHeader = "HEALTH INCARNATION ADDRESS HOST REPORT CAUSE"
+// The headers of procColumns. The runs of a job's rank are told apart by the attempt, and the
+// members that join by themselves by their incarnations.
+const (
+	rankHeader = "HEALTH ATTEMPT ADDRESS HOST LAST-REPORT CAUSE"
+	procHeader = "HEALTH INCARNATION ADDRESS HOST LAST-REPORT CAUSE"
+)
 
-func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView) []string {
+func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView, run uint64) []string {
 	report := agoText(view.GetNowUnixMs(), proc.GetReportUnixMs(), proc.GetReportAgeNs())
 	if HasEnded(world) {
 		report = agoText(view.GetNowUnixMs(), proc.GetSinceUnixMs(), 0)
 	} else if proc.GetHealth() == musterv1.Health_HEALTH_UNSPECIFIED {
 		report = "" // not reported yet
 	}
-	return []string{
-		HealthText(proc), strconv.FormatUint(proc.GetProc().GetIncarnation(), 10), proc.GetAddress(), proc.GetMachine(),
-		report, causeText(proc),
-	}
+	return []string{HealthText(proc), strconv.FormatUint(run, 10), proc.GetAddress(), proc.GetMachine(), report, causeText(proc)}
 }
 
 func View(t *Buffer, view *musterv1.ViewResponse) {
@@ -83,7 +92,8 @@ func View(t *Buffer, view *musterv1.ViewResponse) {
 	var rows [][]string
 	for _, world := range view.GetWorlds() {
 		for _, proc := range world.GetProcs() {
-			rows = append(rows, append([]string{procText(proc.GetProc())}, procColumns(view, world, proc)...))
+			columns := procColumns(view, world, proc, proc.GetProc().GetIncarnation())
+			rows = append(rows, append([]string{procText(proc.GetProc())}, columns...))
 		}
 	}
 	if len(rows) > 0 {

@@ -22,16 +22,16 @@ func Queue(t *Buffer, queue *musterv1.QueueResponse, named bool) {
 	}
 	switch {
 	case len(rows) > 0:
-		t.Table("# WORLD OWNER TEAM NEEDS WAITED STARTS WHY", rows)
+		t.Table("# JOB OWNER TEAM NEEDS WAITED STARTS WHY", rows)
 	case queue.GetTotal() == 0:
-		t.Line("No world waits for hosts.")
+		t.Line("No job waits for hosts.")
 	case named:
-		t.Line("None of these worlds waits for hosts.")
+		t.Line("None of these jobs waits for hosts.")
 	default:
-		t.Line("No world of your team waits for hosts.")
+		t.Line("No job of your team waits for hosts.")
 	}
 	if others := int(queue.GetTotal()) - len(rows); others > 0 && !named {
-		t.Line("\nThe queue also has %s of other teams.", Plural(uint32(others), "world"))
+		t.Line("\nThe queue also has %s of other teams.", Plural(uint32(others), "job"))
 	}
 }
 

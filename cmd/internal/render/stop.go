@@ -17,7 +17,7 @@ func StopTable(t *Buffer, answer *musterv1.StopResponse) {
 		}
 		rows = append(rows, []string{world.GetWorld(), EnumText(world.GetResult(), "RESULT_"), operation})
 	}
-	t.Table("WORLD RESULT OPERATION", rows)
+	t.Table("JOB RESULT OPERATION", rows)
 }
 
 // UnknownWorlds returns an error that names the requested worlds that do not exist. The others are
@@ -26,7 +26,7 @@ func UnknownWorlds(answer *musterv1.StopResponse) error {
 	var errs []error
 	for _, world := range answer.GetWorlds() {
 		if world.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN {
-			errs = append(errs, fmt.Errorf("there is no world %s", world.GetWorld()))
+			errs = append(errs, fmt.Errorf("there is no job %s", world.GetWorld()))
 		}
 	}
 	return errors.Join(errs...)
@@ -48,6 +48,6 @@ func OutcomeTable(t *Buffer, stop *musterv1.ViewStopResponse) {
 	}
 	if len(rows) > 0 {
 		t.Line("")
-		t.Table("PROC OUTCOME", rows)
+		t.Table("RANK OUTCOME", rows)
 	}
 }

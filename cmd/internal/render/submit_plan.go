@@ -14,7 +14,7 @@ import (
 // WorldPlan describes a world that would be submitted.
 func WorldPlan(t *Buffer, req *musterv1.UpsertWorldRequest, upload string) {
 	name := plannedName(req.Spec.World, req.Numbered, req.AfterNumber)
-	plannedPairs(t, append([][2]string{{"World", name}}, settingPairs(req.Spec, req.Labels, upload)...))
+	plannedPairs(t, append([][2]string{{"Job", name}}, settingPairs(req.Spec, req.Labels, upload)...))
 }
 
 // JobPlan describes a job that would be submitted. uploads has a directory for each role, which may
@@ -73,7 +73,7 @@ func unlessZero(n uint32) string {
 // settingPairs describes a spec as WorldDetails does, without most defaults.
 func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload string) [][2]string {
 	pairs := [][2]string{
-		{"Shape", shapeText(spec)}, {"Procs per host", unlessZero(spec.ProcsPerHost)}, {"Address", spec.Address}, {"On failure", onFailureText(spec)},
+		{"Shape", shapeText(spec)}, {"Ranks per host", unlessZero(spec.ProcsPerHost)}, {"Address", spec.Address}, {"On failure", onFailureText(spec)},
 	}
 	isZero := func(pair [2]string) bool { return pair[1] == "0" }
 	pairs = append(pairs, slices.DeleteFunc(programPairs(&musterv1.WorldView{Spec: spec}), isZero)...)
@@ -89,7 +89,7 @@ func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload str
 	timeout("Start timeout", spec.Timeouts.GetStartNs())
 	timeout("Eviction", spec.Timeouts.GetEvictionNs())
 	timeout("Delivery timeout", spec.Timeouts.GetDeliveryNs())
-	timeout("Proc timeout", spec.Timeouts.GetProcTimeoutNs())
+	timeout("Grace", spec.Timeouts.GetProcTimeoutNs())
 	return pairs
 }
 

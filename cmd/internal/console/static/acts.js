@@ -83,8 +83,8 @@ export function restart({ world, generation, wanted = 0 }, runs) {
 export const stop = ({ world = "", generation, wanted = 0, joined = 0, timeouts }) => confirm({
   verb: "Stop",
   target: world,
-  effect: `This ends the world and its ${plural(joined, "rank")}. Programs have ${limit(timeouts?.procTimeoutNs)} to exit before they are killed.`,
-  command: "muster world stop " + world,
+  effect: `This ends the job and its ${plural(joined, "rank")}. Programs have ${limit(timeouts?.procTimeoutNs)} to exit before they are killed.`,
+  command: "muster cancel " + world,
   type: Math.max(wanted, joined) > MANY && world,
   harmful: true,
   send: meta => call("SystemService/Stop", { meta, worlds: [world], generation }),
@@ -95,7 +95,7 @@ export const runAgain = ({ world, generation, wanted = 0 }) => confirm({
   verb: "Run",
   target: world + " again",
   effect: `A new generation starts ${plural(wanted, "rank")} with the same program and settings.`,
-  command: "muster world run-again " + world,
+  command: "muster again " + world,
   type: wanted > MANY && world,
   send: meta => call("SystemService/UpsertWorld", { meta, again: true, endedGeneration: generation, spec: { world } }),
 });
@@ -104,7 +104,7 @@ export const runAgain = ({ world, generation, wanted = 0 }) => confirm({
 export const stopJob = ({ job = "", generation }) => confirm({
   verb: "Stop",
   target: job,
-  effect: "This stops all worlds of the job, and starts no others.",
+  effect: "This stops all tasks and replicas of the job, and starts no others.",
   command: "muster job stop " + job,
   type: job, // a job ends whole worlds, of any size
   harmful: true,
@@ -126,7 +126,7 @@ export function schedule({ name = "", places = [] }, verb) {
   const [state, effect] = /** @type {const} */ ({
     uncordon: ["STATE_UNSPECIFIED", "The host accepts new work again."],
     cordon: ["STATE_CORDONED", "The host gets no new work. Its programs continue."],
-    drain: ["STATE_DRAINING", "The host gets no new work." + (worlds && ` These worlds stop, or restart elsewhere if they have a restart policy: ${worlds}.`)],
+    drain: ["STATE_DRAINING", "The host gets no new work." + (worlds && ` These jobs stop, or restart elsewhere if they have a restart policy: ${worlds}.`)],
   })[verb];
   confirm({
     verb: capital(verb), target: name, effect, command: `muster ${verb} ${quote(name)}`,
@@ -148,7 +148,7 @@ export const returnGPU = (host, gpu) => confirm({
 export const releaseBrake = () => confirm({
   verb: "Release",
   target: "the brake",
-  effect: "Members that have been silent for longer than their lease expire at once, and their worlds may fail.",
+  effect: "Members that have been silent for longer than their lease expire at once, and their jobs may fail.",
   command: "muster alarm release",
   harmful: true,
   send: meta => call("ClusterService/ReleaseAlarm", { meta }),

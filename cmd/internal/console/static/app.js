@@ -94,7 +94,7 @@ function draw() {
 function help() {
   set({
     dialog: () => dialog("Keys", h("h2", null, "Keys"), facts([
-      ["/", "Find a world, rank, machine or label"],
+      ["/", "Find a job, rank, machine or label"],
       ["g, then j f q u h e c", "Go to Jobs, Fleet, Queue, Usage, Hosts, Events or Cluster"],
       ["j k Enter", "Move through a list, and open an entry"],
       ["n p", "Select the next or previous rank in trouble"],

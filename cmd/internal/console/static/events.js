@@ -72,7 +72,7 @@ export const eventList = (list, most, withWorld = false) => h("ol", { class: "ev
 /** @type {[string, (line: Line) => unknown][]} */
 const KINDS = [
   ["Trouble", line => isBad(line.look.kind)],
-  ["Worlds", line => (line.e.world ?? line.e.job) && !line.runs.length],
+  ["Jobs", line => (line.e.world ?? line.e.job) && !line.runs.length],
   ["Ranks", line => line.runs.length],
   ["Hosts", line => line.e.role === "ROLE_HOST"],
   ["Cluster", line => !line.e.world && !line.e.job && line.e.role !== "ROLE_HOST"],
@@ -89,7 +89,7 @@ export function Events() {
     head("Events", plural(events.length, "event"), events.length > 0 && " since " + timeText(events[0].wallMs), ", the latest first."),
     h("div", { class: "line" },
       h("div", { class: "chips" }, chip("kind", "", "All"), KINDS.map(([name]) => chip("kind", name, name))),
-      filter("World, machine or words"),
+      filter("Job, machine or words"),
       button(ui.held ? `Resume (${count(unseen)} new)` : "Pause", togglePause)),
     eventList(shown, MAX_LINES, true),
     shown.length === 0 && notes(["No event matches."]),

@@ -14,7 +14,7 @@ function search(text) {
   const ofRanks = joinedOn(/[=/[]/.test(text) ? "" : text, MAX_RESULTS);
   const results = [
     ...(ofWorlds.data?.list ?? []).filter(w => Number(rank ?? 0) < (w.wanted ?? Infinity))
-      .map(w => ({ name: w.world + suffix, type: "world", look: worldLook(w), link: worldLink(w.world) + suffix })),
+      .map(w => ({ name: w.world + suffix, type: "job", look: worldLook(w), link: worldLink(w.world) + suffix })),
     ...(ofHosts.data?.list ?? []).map(host => ({ name: host.name, type: "host", look: hostLook(host), link: hostLink(host.name) })),
     ...(ofRanks.data ?? []).map(p => {
       const { world, rank = 0 } = p.proc ?? {};
@@ -51,7 +51,7 @@ export function find() {
       if (results.length) queueMicrotask(() => open(results[picked].link));
     }
     return dialog("Find",
-      field("World, world/rank, machine or label=value", text, value => { [text, picked] = [value, 0]; set({}); }, {
+      field("Job, job/rank, machine or label=value", text, value => { [text, picked] = [value, 0]; set({}); }, {
         onKeyDown, role: "combobox", "aria-expanded": true, "aria-controls": "results", "aria-activedescendant": results.length ? "result" + picked : undefined,
       }),
       h("ul", { id: "results", role: "listbox", "aria-label": "Results" }, results.map((r, i) =>

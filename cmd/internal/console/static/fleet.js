@@ -65,27 +65,27 @@ function worldList(all) {
   const text = option("q").trim(), statuses = ORDER.filter(s => s === option("status"));
   const shown = text || statuses.length ? worlds("filtered", { ...worldFilter(text), statuses }) : fleet();
   return h("section", null,
-    h("div", { class: "line" }, h("h2", null, "Worlds"),
+    h("div", { class: "line" }, h("h2", null, "Jobs"),
       h("div", { class: "chips" }, ORDER.slice(0, -1).map(s => {
         const n = all.list.filter(w => statusOf(w) === s).length;
         return (n > 0 || all.more || statuses.includes(s)) && chip("status", s, state(STATUS[s]), all.more ? 0 : n);
       })),
       filter("Name or label=value")),
-    !shown.data ? pending(shown) : !shown.data.list.length ? notes(["No world matches."])
-      : table("worlds", ["World", "State", "Healthy ranks", "Since", "Last failure, or program", "Labels", "Owner", "Team"],
+    !shown.data ? pending(shown) : !shown.data.list.length ? notes(["No job matches."])
+      : table("worlds", ["Job", "State", "Healthy ranks", "Since", "Last failure, or program", "Labels", "Owner", "Team"],
         [...shown.data.list].sort(byUrgency).map(row)),
-    shown.data?.more && notes(["There are more worlds. Use a filter to find them."]));
+    shown.data?.more && notes(["There are more jobs. Use a filter to find them."]));
 }
 
 export function Fleet() {
   const all = fleet().data, needs = needy(), pool = status().data?.state?.pool;
   if (!all) return [head("Fleet"), pending(fleet())];
   const running = all.list.filter(w => !ended(w)), bound = all.more ? "At least " : "";
-  const title = needs.length ? (needs.length >= PAGE ? bound : "") + plural(needs.length, "world needs", "worlds need") + " you."
+  const title = needs.length ? (needs.length >= PAGE ? bound : "") + plural(needs.length, "job needs", "jobs need") + " you."
     : status().error ? "The present state is unknown." : alarms().length ? "The cluster needs you."
-      : all.moreWaiting ? `More than ${PAGE} worlds are waiting.` : all.list.length ? "All is well." : "No worlds yet.";
+      : all.moreWaiting ? `More than ${PAGE} jobs are waiting.` : all.list.length ? "All is well." : "No jobs yet.";
   return [
-    head(title, running.length >= PAGE && bound, plural(running.length, "active world"), " with ", plural(running.reduce((n, w) => n + (w.joined ?? 0), 0), "rank"), ". ",
+    head(title, running.length >= PAGE && bound, plural(running.length, "active job"), " with ", plural(running.reduce((n, w) => n + (w.joined ?? 0), 0), "rank"), ". ",
       pool && plural(pool.open, "host accepts", "hosts accept") + " work."),
     h("ul", { class: "needs" },
       needs.slice(0, MAX_CARDS).map(need),
@@ -93,6 +93,6 @@ export function Fleet() {
         h("span", { class: "need-who" }, sign({ sign: "bang", kind: "hurt" }), h("b", null, "Cluster")), h("span", { class: "need-alarm" }, capital(alarm.text)))))),
     needs.length > MAX_CARDS && notes([`The list below has ${needs.length - MAX_CARDS} more.`]),
     all.list.length ? worldList(all)
-      : (me().mayChangeWorlds || me().mayCreateWorlds) && h("section", null, "Create one:", copy("muster world create hello --procs 2 -- sh -c 'echo hello from $RANK; sleep 60'")),
+      : (me().mayChangeWorlds || me().mayCreateWorlds) && h("section", null, "Submit one:", copy("muster submit --procs 2 -- sh -c 'echo hello from $RANK; sleep 60'")),
   ];
 }

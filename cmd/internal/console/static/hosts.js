@@ -30,7 +30,7 @@ function row(host) {
   return h("tr", { key: host.name },
     h("td", null, link(hostLink(host.name), host.name)),
     h("td", null, state(hostLook(host))),
-    h("td", { class: "num" }, slots(host), devices && dim(`, ${host.usedDevices?.length ?? 0} / ${devices.length - gpusOut(host).length} devices`)),
+    h("td", { class: "num" }, slots(host), devices && dim(`, ${host.usedDevices?.length ?? 0} / ${devices.length - gpusOut(host).length} GPUs`)),
     h("td", { class: "num ink failed" }, host.failures && plural(host.failures.length, "failure")),
     h("td", { class: "text" }, worlds.map(world => [link(worldLink(world), world), " "]), problem(host) && dim(problem(host))),
     h("td", { class: "labels" }, labels(host.labels?.slice(0, 4), "#/hosts")),
@@ -49,10 +49,10 @@ function pool() {
       slots && `${count(usedSlots)} of their ${plural(slots, "slot")} in use. `,
       counts?.gpus && `${count(counts.usedGpus)} of ${plural(counts.gpus, "GPU")} in use. `,
       Object.entries({ lost, cordoned, draining }).map(([word, n]) => n > 0 && h("b", null, `${count(n)} ${word}. `)),
-      waitingWorlds && plural(waitingWorlds, "world waits", "worlds wait") + " for hosts."),
+      waitingWorlds && plural(waitingWorlds, "job waits", "jobs wait") + " for hosts."),
     h("div", { class: "line" }, h("div", { class: "chips" }, chip("trouble", "", "All"), chip("trouble", "yes", "In trouble")), filter("Name or label=value")),
     !q.data ? pending(q)
-      : list.length ? table("hosts", ["Host", "State", "Slots in use", "Last 24 hours", "Worlds", "Labels", "Processors", "Memory"], list.map(row))
+      : list.length ? table("hosts", ["Host", "State", "Slots in use", "Last 24 hours", "Jobs", "Labels", "Processors", "Memory"], list.map(row))
         : search || onlyTrouble ? notes(["No host matches."]) : [notes(["The pool is empty. Run this on each machine:"]), copy("muster host")],
     q.data?.more && notes(["There are more hosts. Use a filter to find them."]),
   ];
@@ -70,7 +70,7 @@ function one(name) {
       h("div", { class: "stack" }, card("Host",
         facts([
           ["Slots in use", slots(host)],
-          ["Devices", host.spec?.devices?.join(", ")],
+          ["GPUs", host.spec?.devices?.join(", ")],
           ["Processors", cpus(host) && [cpus(host), dim(" requested")]],
           ["Memory", memory(host) && [memory(host), dim(" requested")]],
           ["Limits", host.spec?.features?.includes("limits") ? "Enforced" : ["Only counted", host.noLimits && dim(": ", host.noLimits)]],
@@ -86,9 +86,9 @@ function one(name) {
         gpus(host),
         card("Ranks", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
           link(worldLink(world) + "/" + firstRank, world), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", of ", owner),
-          devices && dim(", devices ", devices.join(", ")))) ?? notes(["None."])),
+          devices && dim(", GPUs ", devices.join(", ")))) ?? notes(["None."])),
         card("Failures that began here in the last 24 hours", host.failures?.map(f => h("p", { class: "item" },
-          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), f.world) : "A world of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
+          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), f.world) : "A job of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
   ];
 }
 

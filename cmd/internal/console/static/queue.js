@@ -61,17 +61,17 @@ function waiting() {
   if (!status().data) return [head("Queue"), pending(status())];
   const q = hasLeader() ? queue() : null, pool = status().data?.state?.pool;
   const unknown = q ? upgradeNote(q) : "Only a leader has the order of the queue, and there is none. ";
-  if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: "#/?status=STATUS_PENDING" }, "Show the pending worlds"));
+  if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: "#/?status=STATUS_PENDING" }, "Show the pending jobs"));
   if (!q.data || q.error) return [head("Queue"), pending(q)];
   const { worlds = [], total = 0, fair, nextPageToken } = q.data;
   return [
-    head(total ? plural(total, "world waits", "worlds wait") + " for hosts." : "No world waits for hosts.",
+    head(total ? plural(total, "job waits", "jobs wait") + " for hosts." : "No job waits for hosts.",
       pool?.gpus && `${count(pool.usedGpus)} of ${plural(pool.gpus, "GPU")} in use. `,
       pool?.slots && `${count(pool.usedSlots)} of ${plural(pool.slots, "slot")} in use. `,
       `The order is by priority, then ${fair ? "recent usage, then " : ""}age.`),
-    worlds.length > 0 && table("queue", ["World", "Needs", "Owner", "Team", "Waited", "Starts", "Why"], worlds.map(row)),
-    total > worlds.length && h("p", { class: "note" }, prose(nextPageToken ? "More worlds follow. `muster queue` lists them all."
-      : plural(total - worlds.length, "waiting world belongs", "waiting worlds belong") + " to other teams.")),
+    worlds.length > 0 && table("queue", ["Job", "Needs", "Owner", "Team", "Waited", "Starts", "Why"], worlds.map(row)),
+    total > worlds.length && h("p", { class: "note" }, prose(nextPageToken ? "More jobs follow. `muster queue` lists them all."
+      : plural(total - worlds.length, "waiting job belongs", "waiting jobs belong") + " to other teams.")),
   ];
 }
 

@@ -66,13 +66,13 @@ export function rankCard(w, rank, m) {
       first && h("span", { class: "label" }, "first cause"),
       h("a", { class: "quiet close", href: rankLink(), "aria-label": "Close" }, sign({ sign: "cross" }))),
     !q.data ? pending(q) : h("p", { class: "say" }, p ? capital(procCause(p)) : ended(w) ? "The outcome of this rank is not kept." :
-      rank < (w.wanted ?? 0) ? "This rank has not joined." : "The world has no such rank."),
+      rank < (w.wanted ?? 0) ? "This rank has not joined." : "The job has no such rank."),
     p && facts([
       ["Machine", machine(w, p.machine)],
       ["Since", p.sinceUnixMs && [timeText(p.sinceUnixMs), dim(`, ${since(p.sinceUnixMs)} ago`)]],
       ["Last report", p.health && p.reportUnixMs && [timeText(p.reportUnixMs), dim(`, ${since(p.reportUnixMs)} ago`)]],
       ...usage(w, p),
-      ["Incarnation", p.proc?.incarnation],
+      ["Incarnation", !w.spec?.exec && p.proc?.incarnation],
       ["Address", p.address],
       ["Labels", p.labels?.map(labelText).join(", ")],
       ["Failed actors", p.failedActors?.map(actor => h("p", null, h("b", null, actor.actor), " ", actor.cause))],

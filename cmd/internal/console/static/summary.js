@@ -87,7 +87,7 @@ export function jobList() {
   if (list.length > 5 * PAGE) Object.assign(q.options, { on: undefined, every: 30_000 });
   return [
     partial ? head("Jobs", "This list needs a leader of this release. For now it has only active arrays and jobs of roles, of all owners. ",
-      h("a", { href: "#/" }, "Show all worlds")) : [
+      h("a", { href: "#/" }, "Show all jobs")) : [
       head(mine ? "My jobs" : "All jobs", `Active jobs, and those that have ended within ${duration(hours * 3600e9)}.`),
       h("div", { class: "line" },
         h("div", { class: "chips" }, chip("all", "", "Mine"), chip("all", "1", "All")),
@@ -95,7 +95,7 @@ export function jobList() {
         h("div", { class: "chips" }, STATUSES.map(s => chip("status", s, state(STATUS[s])))),
         filter("Name or label=value"))],
     (!q.data || q.error) && pending(q),
-    list.length ? table("jobs", ["Job", "State", "Parts", "GPUs", "Where or why", "Ran", "Owner", "Team"], list.slice(0, PAGE).map(row))
+    list.length ? table("jobs", ["Job", "State", "Ranks or tasks", "GPUs", "Where or why", "Ran", "Owner", "Team"], list.slice(0, PAGE).map(row))
       : q.data && [notes(["No job matches."]), copy("muster submit -- echo hello")],
     list.length > PAGE && notes(["There are more jobs. Use a filter to find them."]),
   ];
@@ -122,7 +122,7 @@ export function record(name, generation) {
     card("Record", facts([
       ["Why", whereOrWhy(job)],
       ["Program", job.command],
-      ["Parts", sizeOf(job)],
+      ["Size", sizeOf(job)],
       ["GPUs", job.gpus],
       ["GPU hours", job.gpuSeconds && (Number(job.gpuSeconds) / 3600).toFixed(1)],
       ["Peak memory", job.peakMemoryBytes && bytes(job.peakMemoryBytes)],

@@ -52,7 +52,7 @@ export function timeline(lanes, from, until) {
 
 /** @param {World} w @param {import("./events.js").Line[]} lines */
 export function worldTimeline(w, lines) {
-  if (!lines.length) return notes(["The cluster has no events of this world."]);
+  if (!lines.length) return notes(["The cluster has no events of this job."]);
   const statuses = lines.filter(({ e }) => e.kind === "KIND_WORLD_STATUS" || e.kind === "KIND_WORLD_CREATED")
     .map(line => ({ ...line, look: STATUS[line.e.status ?? "STATUS_STARTING"] }))
     .filter((line, i, all) => line.look !== all[i - 1]?.look).map(line => ({ ...line, end: isFinal(line.e.status) }));
@@ -63,7 +63,7 @@ export function worldTimeline(w, lines) {
     changes: lines.filter(line => line.look.kind !== "waiting" && includes(line.runs, rank)).map(line => ({ ...line, end: line.look.kind !== "alive" })),
   }));
   return [
-    timeline([leaderLane(), { name: "world", changes: statuses }, ...lanes], lines[0].at, ended(w) ? lines.at(-1)?.at : undefined),
+    timeline([leaderLane(), { name: "job", changes: statuses }, ...lanes], lines[0].at, ended(w) ? lines.at(-1)?.at : undefined),
     troubled.length > lanes.length && notes(["More ranks were in trouble later."]),
   ];
 }

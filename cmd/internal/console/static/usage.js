@@ -101,7 +101,7 @@ function report({ totals = [], days = [], truncated }, first, length) {
         ...list.length > 1 ? [[name, h("b", null, "all users"), ...numbers(list).map(n => n && h("b", null, n))]] : [],
         ...largestFirst(group(list, u => u.owner)).map(([owner, own]) => [name, owner, ...numbers(own)]),
       ]), "figures users"),
-    notes(["Lost hours are a part of the hours held: the time from a failure until the world is Live again."]),
+    notes(["Lost hours are a part of the hours held: the time from a failure until the job is Live again."]),
     truncated && notes(["The period has more teams or users than one answer holds, so some are missing. Choose a shorter period."])),
   ];
 }
@@ -117,6 +117,6 @@ export function Usage() {
       `Since ${date(first)}. Days are in UTC.`),
     h("div", { class: "chips" }, PERIODS.map(n => chip("days", n === USUAL_PERIOD ? "" : String(n), n + " days"))),
     !q.data ? pending(q) : totals.length ? report(q.data, first, period + 1)
-      : notes(["No world has held hosts of the pool in this period. Worlds on reserved hosts do not count."]),
+      : notes(["No job has held hosts of the pool in this period. Jobs on reserved hosts do not count."]),
   ];
 }

@@ -22,7 +22,7 @@ import {
 const MAX_GROUPS = 6;
 const MAX_RUNS = 10;
 /** Headings for causes that are no failure of a rank. @type {Record<string, string>} */
-const FAULTS = { FAULT_PREEMPTION: "Made room for another world", FAULT_TIME_LIMIT: "Time limit", FAULT_GROWTH: "Grew" };
+const FAULTS = { FAULT_PREEMPTION: "Made room for another job", FAULT_TIME_LIMIT: "Time limit", FAULT_GROWTH: "Grew" };
 /** Names of the signals that usually warn, by their numbers on Linux. @type {Record<number, string>} */
 const SIGNALS = { 1: "HUP", 2: "INT", 10: "USR1", 12: "USR2", 15: "TERM" };
 
@@ -134,7 +134,7 @@ function placement(w, m, explained) {
     ["Ranks per host", !waits && sizes.length > 1 ? `${sizes[0]} to ${sizes.at(-1)}` : spec.procsPerHost],
     ["Distinct hosts", spec.distinctHosts && "Yes"],
     ["GPUs", [gpus !== undefined && gpus + " per rank", w.gpus && count(w.gpus) + " held"].filter(Boolean).join(", ")],
-    ["Devices", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per rank"],
+    ["Own GPUs", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per rank"],
     ["Processors", milliCpus && processors(milliCpus) + " per rank"],
     ["Memory", memoryBytes && bytes(memoryBytes) + " per rank"],
     ["Processes", maxProcesses && "at most " + count(maxProcesses) + " per rank"],
@@ -179,8 +179,8 @@ export function WorldPage() {
   const runs = history.data?.list ?? [], run = runs.find(w => !generation || w.generation === generation);
   if (!run) {
     if (!history.data) return [head(world), pending(history)];
-    return record(world, generation) || head(`There is no world ${world}${generation && "@" + generation}.`,
-      "It was never created, or its retention has passed. ", h("a", { href: "#/" }, "Show all worlds"));
+    return record(world, generation) || head(`There is no job ${world}${generation && "@" + generation}.`,
+      "It was never created, or its retention has passed. ", h("a", { href: "#/" }, "Show all jobs"));
   }
   // Progress causes no event, so the explanation is polled.
   const explained = ended(run) ? undefined

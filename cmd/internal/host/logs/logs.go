@@ -82,7 +82,7 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 }
 
 // ErrNameTaken is the trouble of one world, and not of its host.
-var ErrNameTaken = errors.New("belongs to another user; give the world another name, or the host a --log-dir that only root can change")
+var ErrNameTaken = errors.New("belongs to another user; give the job another name, or the host a --log-dir that only root can change")
 
 // checkName keeps root from the entry of a world if a user has made it, in a Dir such as /tmp.
 func (l Store) checkName(world string) error {
@@ -263,7 +263,7 @@ func (l Store) Latest(world string, number uint64) (generation string, err error
 		}
 	}
 	if generation == "" {
-		return "", fmt.Errorf("no logs of world %s in %s: omit --state-dir and --log-dir to read them through the cluster", world, l.Dir)
+		return "", fmt.Errorf("no logs of job %s in %s: omit --state-dir and --log-dir to read them through the cluster", world, l.Dir)
 	}
 	return generation, nil
 }

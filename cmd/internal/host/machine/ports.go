@@ -85,7 +85,7 @@ func (p *Ports) Has(g Generation, attempt uint32) bool {
 
 func (p *Ports) noneFree() error {
 	return fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
-		"or the world a --master-port", p.from, p.to)
+		"or the job a --master-port", p.from, p.to)
 }
 
 // Probe returns an error if no port is free.

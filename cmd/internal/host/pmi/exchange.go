@@ -149,7 +149,7 @@ func (h *Host) charge(x *pmiExchange, bytes int) bool {
 		total += other.bytes
 	}
 	if total > maxPMIHost {
-		x.fail(fmt.Sprintf("MPI cannot continue: the worlds on its host have more than %d MiB of PMI keys", maxPMIHost>>20))
+		x.fail(fmt.Sprintf("MPI cannot continue: the jobs on its host have more than %d MiB of PMI keys", maxPMIHost>>20))
 	}
 	if x.failure == "" {
 		x.bytes += bytes

@@ -14,7 +14,7 @@ func CheckSecrets(exec *musterv1.Exec) error {
 	for _, v := range exec.GetSecrets() {
 		if v.Value == nil {
 			return fmt.Errorf("the secret variable %s has no value: the cluster cannot decrypt it, or the agent was restarted just before the start; "+
-				"give --secret-env again with 'muster world update' or a new world", v.GetName())
+				"give --secret-env again with 'muster world update' or a new job", v.GetName())
 		}
 	}
 	return nil

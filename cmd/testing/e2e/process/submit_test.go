@@ -116,7 +116,7 @@ func TestSubmit(t *testing.T) {
 		require.Contains(t, errs, filepath.Join(s.dir, "gone")+`" does not exist on this machine; 'muster submit --upload'`)
 		s.env = append(s.env, "MUSTER_SECRET_FILE=")
 		for want, args := range map[string][]string{
-			"after --": {"true"}, "needs --name": {"--replace", "--", "true"}, "world id": {"--name", "a/b", "--", "true"},
+			"after --": {"true"}, "needs --name": {"--replace", "--", "true"}, "invalid name": {"--name", "a/b", "--", "true"},
 			"your credential": {"--export", "MUSTER_SECRET_FILE", "--", "true"},
 		} {
 			_, errs := s.exits(2, append([]string{"submit"}, args...)...)

@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/parse"
+)
+
+// unknownCommand returns the word that stands where cmd expects one of its commands; "" if there
+// is none. The flags of cmd have been parsed, at least as far as the first wrong one.
+func unknownCommand(cmd *cobra.Command) string {
+	args := cmd.Flags().Args()
+	if !cmd.HasAvailableSubCommands() || len(args) == 0 || cmd.ValidateArgs(args[:1]) == nil {
+		return ""
+	}
+	return args[0]
+}
+
+// commandHint names the command that was probably meant, if cmd was given an unknown one.
+func commandHint(cmd *cobra.Command) string {
+	word := unknownCommand(cmd)
+	if word == "" {
+		return ""
+	}
+	var names, deeper []string
+	for _, child := range availableCommands(cmd) {
+		names = append(names, child.Name())
+		for _, grandchild := range availableCommands(child) {
+			if grandchild.Name() == word {
+				deeper = append(deeper, "'"+grandchild.CommandPath()+"'")
+			}
+		}
+	}
+	if len(deeper) > 0 {
+		return "Did you mean " + strings.Join(deeper, " or ") + "?\n"
+	}
+	return fmt.Sprintf("The nearest command is '%s %s'.\n", cmd.CommandPath(), parse.Nearest(word, names))
+}
+
+// availableCommands returns the commands directly below cmd that its help lists.
+func availableCommands(cmd *cobra.Command) (available []*cobra.Command) {
+	for _, child := range cmd.Commands() {
+		if child.IsAvailableCommand() {
+			available = append(available, child)
+		}
+	}
+	return available
+}
