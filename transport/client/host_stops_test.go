@@ -86,6 +86,34 @@ func acceptSlowly(t *testing.T, takes time.Duration, later ...*musterv1.Order) [
 	return heard.all()
 }
 
+// A session breaks while the handler accepts an order, and may have lost the end of its world.
+func TestHosting_AsksForTheEndOfAWorldWhoseOrderIsQueued(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked timeline
+		f, r := newFakes(t, "n1"), newRecorder(&timeline{})
+		f.nodes["n1"].admit(501)
+		f.lead("n1", 100, 2, "n1")
+		f.nodes["n1"].session = func(s *fakeSession) error {
+			return s.serve(100, 2, func(message *musterv1.SessionRequest) error {
+				for _, member := range message.GetHello().GetMembers() {
+					asked.add("%d worlds, %d runs", len(member.GetWorlds()), len(member.GetHeld()))
+				}
+				if message.GetHello() != nil && len(asked.all()) == 1 {
+					return errors.Join(s.order(spawn(700, 0, 7)), errSessionEnds)
+				}
+				return nil
+			})
+		}
+		cfg := r.host()
+		cfg.Host = slowToAccept{r, 3 * time.Second}
+		m, err := f.client(t, "n1").Join(t.Context(), cfg)
+		require.NoError(t, err)
+		time.Sleep(5 * time.Second)
+		require.NoError(t, m.Leave(t.Context()))
+		require.Equal(t, []string{"0 worlds, 0 runs", "1 worlds, 0 runs"}, asked.all()[:2])
+	})
+}
+
 func TestHosting_SpawnsNoRunWhoseStopIsQueued(t *testing.T) {
 	heard := acceptSlowly(t, time.Second, stopRank(720, 700))
 	require.NotContains(t, heard, "spawn 700 port 7")
