@@ -1,79 +1,103 @@
 package sshd
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"math"
+	"slices"
 
-	"github.com/pkg/sftp"
-	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
 )
 
+// The SFTP server speaks version 3 (draft-ietf-secsh-filexfer-02) as OpenSSH's sftp-server does,
+// with the extensions that the file PROTOCOL of OpenSSH describes.
+//
+// It completes each request before it reads the next. Clients such as sshfs send writes,
+// truncations and renames without waiting, and one file may have several handles and names. So any
+// other order would damage files. That rules out github.com/pkg/sftp, which has parallel workers.
+
+const (
+	// sftpMaxData is the longest read that is answered in full, and the longest write.
+	sftpMaxData   = 256 << 10
+	sftpHeadroom  = 1 << 10 // for the other fields of a packet
+	sftpMaxPacket = sftpMaxData + sftpHeadroom
+	sftpMaxFiles  = 1 << 14 // that a client holds open
+)
+
+type sftpServer struct {
+	files      map[string]*sftpFile // by handle
+	lastHandle uint64
+	// A request that succeeds and leaves answer empty gets the status OK.
+	answer sftpAnswer
+}
+
 func (s *session) runSFTP() (code int, err error) {
-	server, err := sftp.NewServer(&strictRmdir{ReadWriteCloser: s.channel})
-	if err == nil {
-		err = server.Serve() // it closes the channel only after an error
-	}
-	if err != nil {
+	if err := serveSFTP(s.channel, s.channel); err != nil {
 		return 1, fmt.Errorf("sftp: %w", err)
 	}
 	return 0, nil
 }
 
-// sftpRmdir is the packet type SSH_FXP_RMDIR.
-const sftpRmdir = 15
-
-// strictRmdir appends a slash to the path of each request to remove a directory. Package sftp
-// serves it with os.Remove, which would also delete a file or a link.
-type strictRmdir struct {
-	io.ReadWriteCloser
-	packet io.Reader // the rest of the current one
-}
-
-func (r *strictRmdir) Read(p []byte) (n int, err error) {
-	if r.packet != nil {
-		if n, err = r.packet.Read(p); err != io.EOF {
-			return n, err
+// serveSFTP answers requests until its input ends. Paths are relative to the working directory.
+func serveSFTP(in io.Reader, out io.Writer) (err error) {
+	s := &sftpServer{files: map[string]*sftpFile{}}
+	defer func() {
+		for _, file := range s.files {
+			_ = file.Close()
+		}
+	}()
+	var packet []byte
+	for {
+		packet, err = readSFTPPacket(in, packet)
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if _, err := out.Write(s.respond(packet)); err != nil {
+			return err
 		}
 	}
-	if n > 0 {
-		return n, nil
-	}
-	if r.packet, err = nextPacket(r.ReadWriteCloser); err != nil {
-		return 0, err
-	}
-	return r.packet.Read(p)
 }
 
-// nextPacket reads ahead only in an rmdir. A packet begins with its length and its type.
-func nextPacket(from io.Reader) (io.Reader, error) {
-	head := make([]byte, 5)
-	if _, err := io.ReadFull(from, head); err != nil {
+// readSFTPPacket returns a packet without its length, and reuses buffer for it.
+func readSFTPPacket(in io.Reader, buffer []byte) ([]byte, error) {
+	var length uint32
+	if err := binary.Read(in, binary.BigEndian, &length); err != nil {
 		return nil, err
 	}
-	length := int64(binary.BigEndian.Uint32(head))
-	body := io.LimitReader(from, length-1)
-	if head[4] == sftpRmdir {
-		if length > math.MaxUint16 {
-			return nil, errors.New("the path for rmdir is too long")
-		}
-		var request struct {
-			ID   uint32
-			Path string
-		}
-		data, err := io.ReadAll(body)
-		if err = errors.Join(err, ssh.Unmarshal(data, &request)); err != nil {
-			return nil, fmt.Errorf("reading an rmdir: %w", err)
-		}
-		if request.Path != "" {
-			request.Path += "/"
-		}
-		data = ssh.Marshal(request)
-		binary.BigEndian.PutUint32(head, uint32(len(data)+1))
-		body = bytes.NewReader(data)
+	const typeAndID = 5
+	if length < typeAndID || length > sftpMaxPacket {
+		return nil, fmt.Errorf("a packet has %d bytes: only %d to %d are allowed", length, typeAndID, sftpMaxPacket)
 	}
-	return io.MultiReader(bytes.NewReader(head), body), nil
+	packet := slices.Grow(buffer[:0], int(length))[:length]
+	if _, err := io.ReadFull(in, packet); err != nil {
+		return nil, fmt.Errorf("a packet is incomplete: %w", err)
+	}
+	return packet, nil
+}
+
+// respond performs a request. The answer is valid until the next call.
+func (s *sftpServer) respond(packet []byte) []byte {
+	fields := sftpFields{rest: packet[1:]}
+	s.answer.reset(fields.uint32())
+	operation := sftpOperations[packet[0]]
+	if packet[0] == fxpExtended {
+		operation = sftpExtensions[string(fields.bytes())]
+	}
+	request, err := s.parse(&fields, operation)
+	if err == nil {
+		err = operation.perform(s, request)
+	}
+	// The runtime's signals interrupt calls on some network file systems.
+	for errors.Is(err, unix.EINTR) {
+		s.answer.reset(s.answer.id)
+		err = operation.perform(s, request)
+	}
+	if err != nil || s.answer.isEmpty() {
+		s.answer.status(err)
+	}
+	return s.answer.packet()
 }

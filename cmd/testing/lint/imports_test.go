@@ -122,7 +122,7 @@ var rules = []rule{
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
 	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
-	{packages: []string{in + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/pkg/sftp", "github.com/creack/pty", unix, "std"}},
+	{packages: []string{in + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/creack/pty", unix, "std"}},
 	// Each rank pays for the memory of its keeper.
 	{packages: []string{in + "keeper"}, may: []string{in + "keeper/output", in + "keeper/shm", in + "userpath", unix, "std"}},
 	{packages: []string{in + "keeper/output", in + "keeper/shm"}, may: []string{in + "userpath", unix, "std"}},

@@ -1,0 +1,100 @@
+package sshd
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// The flags of a request to open a file.
+const (
+	fxfRead = 1 << iota
+	fxfWrite
+	fxfAppend
+	fxfCreate
+	fxfTruncate
+	fxfExclusive
+)
+
+// sftpFile is an open file or directory. No request uses its name, which may have changed.
+type sftpFile struct {
+	*os.File
+	fd         int
+	appends    bool
+	listedDots bool
+}
+
+func (s *sftpServer) open(r sftpRequest) error {
+	flags := unix.O_RDONLY
+	switch r.number & (fxfRead | fxfWrite) {
+	case fxfWrite:
+		flags = unix.O_WRONLY
+	case fxfRead | fxfWrite:
+		flags = unix.O_RDWR
+	}
+	for bit, flag := range map[uint32]int{
+		fxfAppend: unix.O_APPEND, fxfCreate: unix.O_CREAT, fxfTruncate: unix.O_TRUNC, fxfExclusive: unix.O_EXCL,
+	} {
+		if r.number&bit != 0 {
+			flags |= flag
+		}
+	}
+	return s.openHandle(r.path, flags, r.attributes.modeOr(0o666))
+}
+
+func (s *sftpServer) opendir(r sftpRequest) error {
+	return s.openHandle(r.path, unix.O_RDONLY|unix.O_DIRECTORY, 0)
+}
+
+// openHandle never reuses a handle, so a late write cannot reach another file.
+func (s *sftpServer) openHandle(path string, flags int, mode uint32) error {
+	if len(s.files) >= sftpMaxFiles {
+		return fmt.Errorf("%d files are open: close some", sftpMaxFiles)
+	}
+	fd, err := unix.Open(path, flags|unix.O_CLOEXEC|unix.O_NOCTTY, mode)
+	if err != nil {
+		return err
+	}
+	s.lastHandle++
+	handle := strconv.FormatUint(s.lastHandle, 10)
+	s.files[handle] = &sftpFile{File: os.NewFile(uintptr(fd), path), fd: fd, appends: flags&unix.O_APPEND != 0}
+	s.answer.begin(fxpHandle)
+	s.answer.text(handle)
+	return nil
+}
+
+func (s *sftpServer) close(r sftpRequest) error {
+	delete(s.files, r.handle)
+	return r.file.Close()
+}
+
+// read reports an error rather than a part of the data, which sshfs would take for the file's end.
+func (s *sftpServer) read(r sftpRequest) error {
+	s.answer.begin(fxpData)
+	s.answer.uint32(0) // the length, which is not known yet
+	start, wanted := len(s.answer.buffer), int(min(r.number, sftpMaxData))
+	buffer := slices.Grow(s.answer.buffer, wanted)
+	n, err := r.file.ReadAt(buffer[start:start+wanted], r.offset)
+	binary.BigEndian.PutUint32(buffer[start-4:], uint32(n))
+	s.answer.buffer = buffer[:start+n]
+	if err == io.EOF && n > 0 {
+		return nil
+	}
+	return err
+}
+
+func (s *sftpServer) write(r sftpRequest) (err error) {
+	if r.file.appends {
+		_, err = r.file.Write(r.data)
+	} else {
+		_, err = r.file.WriteAt(r.data, r.offset)
+	}
+	return err
+}
+
+func (s *sftpServer) fsync(r sftpRequest) error { return r.file.Sync() }
