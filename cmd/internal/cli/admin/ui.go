@@ -32,14 +32,13 @@ The browser warns of the cluster's own certificate, unless the servers have a --
 		Example: "  muster ui\n  muster ui --print",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			muster, err := c.NewClient(c.Access)
-			if err != nil {
+			var link string
+			err := c.WithClient(cmd, func(muster *client.Client) (err error) {
+				ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+				defer cancel()
+				link, err = consoleLink(ctx, muster)
 				return err
-			}
-			defer muster.Close()
-			ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
-			defer cancel()
-			link, err := consoleLink(ctx, muster)
+			})
 			if err != nil {
 				return err
 			}

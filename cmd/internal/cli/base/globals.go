@@ -28,10 +28,13 @@ type Globals struct {
 	Version string   // the name of this build
 	Args    []string // the command line
 	Parsed  bool     // the command line was valid: later errors are not about usage
+
+	root *cobra.Command // has the context and the output of the command that runs
 }
 
 // Register declares the flags for cmd and all commands below it.
 func (c *Globals) Register(cmd *cobra.Command) {
+	c.root = cmd
 	// --servers is no List: one server is enough, and a second flag often overrides that of an alias.
 	flagdef.Text(cmd, &c.Servers, "servers", os.Getenv("MUSTER_SERVERS"),
 		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+DefaultServer+")")
@@ -79,10 +82,10 @@ func Request[Q any, A proto.Message](
 
 // Cluster connects to the cluster and calls do with a context that ends after --timeout.
 func (c *Globals) Cluster(cmd *cobra.Command, do func(context.Context, *client.Cluster) error) error {
-	return c.Connect(func(cluster *client.Cluster) error {
+	return c.WithClient(cmd, func(muster *client.Client) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 		defer cancel()
-		return do(ctx, cluster)
+		return do(ctx, muster.Cluster())
 	})
 }
 
@@ -111,14 +114,27 @@ func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error
 	return muster, err
 }
 
-// Connect calls do with a client of the cluster.
+// Connect calls do with a client of the cluster. It is for commands that need more than the pass of
+// a rank, such as submit.
 func (c *Globals) Connect(do func(*client.Cluster) error) error {
+	return c.WithClient(c.root, func(muster *client.Client) error {
+		c.warnIfNotOwner(muster.Cluster())
+		return do(muster.Cluster())
+	})
+}
+
+// WithClient calls do once, with a client that has the credential for cmd. pass.go describes the
+// choice inside a job.
+func (c *Globals) WithClient(cmd *cobra.Command, do func(*client.Client) error) error {
 	muster, err := c.NewClient(c.Access)
 	if err != nil {
 		return err
 	}
 	defer muster.Close()
-	return do(muster.Cluster())
+	if world, ok := c.worldOfPass(); ok {
+		return rank{c: c, cmd: cmd, world: world, pass: muster}.run(do)
+	}
+	return do(muster)
 }
 
 // Printer prints to the output of cmd in the format of --output.
