@@ -22,9 +22,10 @@ from ._job import Job
 from ._job_set import JobSet
 from ._job_spec import job_request
 from ._logs import LogLine, Reader
+from ._owner import RankTransport
 from ._resources import Span, limit_ns, since_ms
 from ._settings import MoreSettings, Procs, SubmitSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
-from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
+from ._transport import FAILURES, FIRST_ATTEMPT, NUMBER_PROBE, Transport, pauses
 from ._upload import Progress, upload_directory
 
 if TYPE_CHECKING:
@@ -51,6 +52,9 @@ class Client:
     MUSTER_TOKEN_FILE and the user's login. insecure allows an open cluster, as MUSTER_INSECURE=1
     does. A call retries for timeout seconds, and then raises Unavailable.
 
+    Inside a job, MUSTER_TOKEN has the pass of the rank. Calls that need more use the user's login, but only if it
+    is that of the job's owner.
+
     Times are seconds or a timedelta. Files, arguments and the values of variables may be Path objects.
 
     A method that takes a world also takes a job or its number. logs, procs, wait, stop, restart, signal, run_again,
@@ -66,7 +70,8 @@ class Client:
         identity = Identity(servers, token, token_file, cert, key, ca, insecure)
         # A hosted program gets the present servers from its agent.
         remember = not given and not (identity.login and identity.login.is_pass)
-        self._transport = Transport(servers or split(identity.login.servers if identity.login else ""), identity, remember)
+        transport = RankTransport if identity.is_of_rank else Transport
+        self._transport: Transport = transport(servers or split(identity.login.servers if identity.login else ""), identity, remember)
         self.timeout = seconds(timeout)
 
     def __enter__(self) -> Client:
@@ -88,7 +93,7 @@ class Client:
         """Call any unary method of the API; the type of the request selects it. meta is filled in."""
         if hasattr(request, "meta") and not self._transport.number:
             # With a recent number, servers can tell a retry from a request whose id they have forgotten.
-            self.call(api.ViewRequest(worlds=["_"], omit_procs=True))
+            self.call(NUMBER_PROBE)
         return cast(_R, self._transport.call(request, self.timeout))
 
     def _pages(self, request: api.ViewRequest | api.HostsRequest | api.QueueRequest | api.JobsRequest | api.ListJobsRequest) -> Iterator[Any]:
@@ -534,15 +539,16 @@ class Client:
         event. If that is impossible, it raises EventsLost.
         """
         worlds = tuple(_names.full_name(self, world) for world in worlds)
-        now = self.call(api.ViewRequest(worlds=worlds, omit_procs=True, page_size=1)).number
-        return self._watch(api.WatchRequest(worlds=worlds), after or now)
+        request = api.WatchRequest(worlds=worlds)
+        transport = self._transport.for_request(request, self.timeout)
+        now = self.call(api.ViewRequest(worlds=worlds, omit_procs=True, page_size=1) if worlds else NUMBER_PROBE).number
+        return self._watch(transport, request, after or now)
 
-    def _watch(self, request: api.WatchRequest, after: int) -> Iterator[api.Event]:
-        transport = self._transport
+    def _watch(self, transport: Transport, request: api.WatchRequest, after: int) -> Iterator[api.Event]:
         for address, pause in zip(transport.route(), pauses()):
             setattr(request, "from", after)
             try:
-                for answer in self._answers(address, request):
+                for answer in self._answers(transport, address, request):
                     if answer.compacted or answer.restored:
                         why = "the state was restored" if answer.restored else "they are no longer stored"
                         raise EventsLost(f"cannot watch the events after {after}: {why}; watch from now, and read the worlds again")
@@ -555,9 +561,9 @@ class Client:
             if transport.closed.wait(pause):
                 return
 
-    def _answers(self, address: str, request: api.WatchRequest) -> Iterator[api.WatchResponse]:
+    def _answers(self, transport: Transport, address: str, request: api.WatchRequest) -> Iterator[api.WatchResponse]:
         """Yield the answers of one server while its state advances."""
-        connection = self._transport.connect(address, FIRST_ATTEMPT, fresh=True)
+        connection = transport.connect(address, FIRST_ATTEMPT, fresh=True)
         stream = connection.stream(api.WatchRequest, iter([request]))
         last = None
         try:

@@ -71,6 +71,12 @@ def _logins(path: str) -> list[Login]:
     return [_parse(line, path) for line in _input.read(path).split()]
 
 
+def user_logins() -> list[Login]:
+    """Return the logins that `muster login` has stored, the latest last."""
+    path = config_path("logins")
+    return _logins(path) if os.path.exists(path) else []
+
+
 def _has_login() -> bool:
     try:
         return bool(_logins(config_path("logins")))
@@ -149,6 +155,7 @@ class Identity:
 
     def __init__(self, servers: list[str], token: str, file: str, cert: str, key: str, ca: str, insecure: bool) -> None:
         self.login: Login | None = None
+        self.is_of_rank = False  # the login is the pass in MUSTER_TOKEN, which the caller has not chosen
         self.pin = ""  # the fingerprint that servers must have
         self._authorities: dict[str, bytes] = {}  # anchors by fingerprint
         self._piped: dict[str, bytes] = {}  # the PEM of files that can be read only once, by path
@@ -161,6 +168,7 @@ class Identity:
             token, file = os.environ.get("MUSTER_TOKEN", ""), _input.local_path(os.environ.get("MUSTER_TOKEN_FILE", ""))
             if file and token.startswith(_PASS):
                 token = ""  # every program has a pass, so the file is its own choice
+            self.is_of_rank = token.startswith(_PASS) and bool(_LOGIN.match(token))
         if token:
             token = _input.decode(os.fsencode(token)).lstrip() or token
         if self._insecure and not file and not _LOGIN.match(token):
@@ -182,6 +190,10 @@ class Identity:
             if _input.is_pipe(self._file):
                 self._file = ""  # it can be neither read again nor updated
         self.pin = self.login.fingerprint
+
+    def is_of_same_cluster(self, login: Login) -> bool:
+        """Report whether the servers that this identity has reached have the authority of a login."""
+        return login.fingerprint in self._authorities
 
     def dial(self, address: str, timeout: float) -> tuple[Any, str]:
         """Return a channel and the fingerprint that it verifies. Without one it must get no token."""

@@ -48,6 +48,8 @@ _READS = {
     "Explain FindArchive FindJob FindLeader History Hosts Jobs List ListJobs Logs Queue RoleAddress Status Tasks Teams Usage View "
     "ViewStop WhoAmI WorldSupervision".split()
 }
+# A read that only serves to learn the number of the state.
+NUMBER_PROBE = api.ViewRequest(worlds=["_"], omit_procs=True)
 _BUSY = {api.REASON_FULL, api.REASON_DISK, api.REASON_RESTORING}
 _TRANSIENT = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "ABORTED"}
 _DEFINITE = {"INVALID_ARGUMENT", "PERMISSION_DENIED", "UNAUTHENTICATED", "UNIMPLEMENTED"}
@@ -161,6 +163,10 @@ class Transport:
     def close(self) -> None:
         self.closed.set()
         self._connections = {}
+
+    def for_request(self, request: Any, timeout: float) -> Transport:
+        """Return the transport that has the credential for a request. Only a rank may have a second one."""
+        return self
 
     def servers(self) -> list[str]:
         """Return all addresses. The configured ones stay, since the others may be unreachable here."""

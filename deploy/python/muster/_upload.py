@@ -47,6 +47,7 @@ def upload_directory(transport: Transport, directory: StrPath, timeout: float, o
         except Exception as error:
             raise _CallbackError(error) from None
 
+    transport = transport.for_request(api.UploadArchiveRequest(), timeout)
     path, limit = local_path(directory), _find(transport, b"", timeout).max_unpacked_bytes
     try:
         listing = Listing(path, limit)
