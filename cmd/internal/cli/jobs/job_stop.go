@@ -53,6 +53,7 @@ func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
 		}
 		return isJob
 	})
+	s.markForgotten(ctx)
 	return errors.Join(s.print(), err, render.UnknownWorlds(s.worlds))
 }
 
@@ -72,6 +73,7 @@ func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
 		if s.worlds, err = s.cluster.Stop(ctx, others); err != nil {
 			return errors.Join(s.print(), errors.Join(errs...), err)
 		}
+		s.markForgotten(ctx)
 		s.worlds.Worlds = slices.DeleteFunc(s.worlds.Worlds, func(w *musterv1.WorldStop) bool {
 			unknown := w.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN
 			if unknown {
@@ -81,6 +83,19 @@ func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
 		})
 	}
 	return errors.Join(s.print(), errors.Join(errs...))
+}
+
+// markForgotten corrects the result for the jobs that are only in the history. They have ended,
+// but the request to stop them does not look there.
+func (s *stopper) markForgotten(ctx context.Context) {
+	for _, w := range s.worlds.Worlds {
+		if w.GetResult() != musterv1.WorldStop_RESULT_UNKNOWN {
+			continue
+		}
+		if absent := lookup.FindAbsent(ctx, s.cluster, w.GetWorld(), 0); absent != nil && !absent.Waits() {
+			w.Result = musterv1.WorldStop_RESULT_ALREADY_ENDED
+		}
+	}
 }
 
 func (s *stopper) stopJob(ctx context.Context, name string) error {
