@@ -46,7 +46,7 @@ func TestAnyJob_OlderServers(t *testing.T) {
 		"cancel --mine": "or use 'muster job stop'",
 		"again train":   "or use 'muster world run-again'",
 		"ps 42":         "or use the full name",
-		"ps absent":     "there is no world absent",
+		"ps absent":     "there is no job absent",
 	} {
 		code, _, errs := muster(t, append(strings.Fields(line), "--servers", address)...)
 		assert.Equal(t, base.ExitFailed, code, line)

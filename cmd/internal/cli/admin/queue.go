@@ -56,7 +56,7 @@ start first if it does not delay that. The name or the number of a job selects i
 
 // readQueue returns the waiting worlds that some names or numbers mean, or all for none.
 func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*musterv1.QueueResponse, error) {
-	names, err := lookup.FullNames(ctx, cluster, args)
+	names, err := lookup.FullNames(ctx, cluster, args, false)
 	if err != nil {
 		return nil, err
 	}

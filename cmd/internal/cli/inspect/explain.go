@@ -37,7 +37,7 @@ in the history.
 				req.Rank = *rank
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				if req.World, err = lookup.FullName(ctx, cluster, req.World); err != nil {
+				if req.World, err = lookup.NameToRead(ctx, cluster, req.World, stale); err != nil {
 					return err
 				}
 				err := explainWorld(ctx, c.Printer(cmd), cluster, req)

@@ -55,7 +55,7 @@ takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list. A
 						return err
 					}
 					f.request.Patterns = append(f.request.Patterns, pattern)
-					if job := jobOfPart(ctx, cluster, arg); job != "" {
+					if job := jobOfPart(ctx, cluster, pattern); job != "" {
 						f.request.Patterns = append(f.request.Patterns, job)
 					}
 				}

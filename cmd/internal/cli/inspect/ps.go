@@ -67,7 +67,7 @@ func printWorldOrJobProcs(
 		// This part of a job has no world. Its list is empty, which is no error.
 		return p.Message(&musterv1.ViewResponse{}, func(t *render.Buffer) { t.Line("%v", absent) })
 	}
-	return err
+	return lookup.ForJob(err)
 }
 
 // printProcs lists one rank of a world, or all for nil.

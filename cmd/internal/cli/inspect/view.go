@@ -52,7 +52,7 @@ rest is read in pages that may be newer.`,
 
 // viewWorldsAndJobs is ViewAll for a request that may also name jobs.
 func viewWorldsAndJobs(cluster *client.Cluster, ctx context.Context, req *musterv1.ViewRequest) (view *musterv1.ViewResponse, err error) {
-	if req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds); err != nil {
+	if req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds, req.Stale); err != nil {
 		return nil, err
 	}
 	if view, err = cluster.ViewAll(ctx, req); err != nil {

@@ -61,7 +61,7 @@ MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports tha
 
 // run checks the flags, and watches the worlds once the cluster has answered.
 func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (err error) {
-	req := &musterv1.WatchRequest{Access: f.access}
+	req := &musterv1.WatchRequest{Worlds: worlds, Access: f.access}
 	if f.from != "now" {
 		req.From, err = strconv.ParseUint(f.from, 10, 64)
 		if err != nil || req.From == 0 {
@@ -75,9 +75,6 @@ func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (
 		if _, err := cluster.Status(first, &musterv1.StatusRequest{Local: true}); err != nil {
 			return err
 		}
-		if req.Worlds, err = lookup.FullNames(first, cluster, worlds); err != nil {
-			return err
-		}
 		return f.watch(ctx, c, cmd, cluster, req)
 	})
 }
@@ -86,15 +83,19 @@ func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (
 // the watch: by Ctrl-C, by closing the output, or by a --timeout that was given.
 func (f *watchFlags) watch(
 	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.WatchRequest,
-) error {
+) (err error) {
 	ctx, cancel := whileRead(ctx, cmd.OutOrStdout())
 	defer cancel()
-	err := cluster.Watch(ctx, req, func(a *musterv1.WatchResponse) error {
+	handle := func(a *musterv1.WatchResponse) error {
 		if f.command != "" {
 			return execEach(cmd.Context(), f.command, a.GetEvents(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		}
 		return printEvents(cmd.OutOrStdout(), a.GetEvents(), c.Output == "json")
-	})
+	}
+	// The lookup waits for a leader as long as the watch would.
+	if req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds, false); err == nil {
+		err = cluster.Watch(ctx, req, handle)
+	}
 	wasCanceled := errors.Is(ctx.Err(), context.Canceled)
 	reachedGivenTimeout := errors.Is(err, context.DeadlineExceeded) && cmd.Flags().Changed("timeout")
 	if wasCanceled || reachedGivenTimeout {

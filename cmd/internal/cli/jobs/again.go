@@ -34,7 +34,7 @@ run the tasks again that have failed or were canceled. A job that is only in the
 
 // runAgain repeats the job that a name or a number means, and prints the result.
 func runAgain(ctx context.Context, p render.Printer, cluster *client.Cluster, arg string) error {
-	found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
+	found, err := lookup.Find(ctx, cluster, arg)
 	if err != nil {
 		return lookup.IfTooOld(err, "'muster world run-again', or 'muster job retry' for an array")
 	}

@@ -60,11 +60,7 @@ type worldCommand[A proto.Message] struct {
 // run applies the command to the world or the job that arg means.
 func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) error {
 	return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-		nameOf := lookup.CurrentName
-		if w.onlyReads {
-			nameOf = lookup.FullName
-		}
-		name, err := nameOf(ctx, cluster, arg)
+		name, err := w.nameOf(ctx, cluster, arg)
 		if err != nil {
 			return err
 		}
@@ -78,6 +74,14 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 		}
 		return lookup.OrAbsent(ctx, cluster, err, name, 0)
 	})
+}
+
+// nameOf returns the full name of the world or the job that arg means.
+func (w worldCommand[A]) nameOf(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
+	if w.onlyReads {
+		return lookup.NameToRead(ctx, cluster, arg, w.stale)
+	}
+	return lookup.CurrentName(ctx, cluster, arg)
 }
 
 func (w worldCommand[A]) runOnWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, world string) error {

@@ -53,7 +53,7 @@ limit, or 1 if it was canceled. It is 4 after a --timeout that you give. That an
 // findAll returns what some names or numbers mean. It fails if any of them is unknown.
 func findAll(ctx context.Context, cluster *client.Cluster, names []string) (jobs []*musterv1.FindJobResponse, _ error) {
 	for _, name := range names {
-		found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
+		found, err := lookup.Find(ctx, cluster, name)
 		if err != nil {
 			return nil, err
 		}

@@ -39,7 +39,10 @@ func CheckJobs(args []string, takesPatterns bool) error {
 }
 
 // NamesOrNumbers accepts any number of names of worlds or jobs, and numbers of jobs.
-func NamesOrNumbers(_ *cobra.Command, args []string) error {
+func NamesOrNumbers(cmd *cobra.Command, args []string) error {
+	if cmd.HasParent() && cmd.Parent().Name() == "job" {
+		return CheckJobs(args, false)
+	}
 	for _, arg := range args {
 		if _, err := id.ParseWorldID(arg); err != nil && !IsNumber(arg) {
 			return &parse.UsageError{Err: err}
@@ -62,21 +65,44 @@ func ParseTarget(arg string) (name string, rank *uint32, err error) {
 	return parse.WorldOrProc(arg)
 }
 
-// FullName returns the name that a number stands for. A name needs no call, so it also works with
-// older servers.
+// FullName returns the name that a number or a short name stands for. It returns a pattern or an
+// unknown name as it is, and so any name if the servers cannot find jobs.
 func FullName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
-	if !IsNumber(arg) {
+	if IsPattern(arg) {
 		return arg, nil
 	}
-	found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
+	found, err := Find(ctx, cluster, arg)
+	if !IsNumber(arg) && (IsNotFound(err) || CannotFind(err)) {
+		return arg, nil
+	}
 	return client.FoundName(found), IfTooOld(err, "the full name")
+}
+
+// CannotFind reports whether the servers are too old for Find, or refuse the caller or the name.
+// The command's own call then works, or has the better error.
+func CannotFind(err error) bool {
+	switch client.RefusalOf(err).GetReason() {
+	case musterv1.Reason_REASON_UNSUPPORTED, musterv1.Reason_REASON_NOT_ALLOWED, musterv1.Reason_REASON_INVALID:
+		return true
+	}
+	return status.Code(err) == codes.Unimplemented
+}
+
+// NameToRead is FullName for a command that has --stale. Such a read must work without a leader,
+// so it knows no short names.
+func NameToRead(ctx context.Context, cluster *client.Cluster, arg string, stale bool) (string, error) {
+	if stale && !IsNumber(arg) {
+		return arg, nil
+	}
+	return FullName(ctx, cluster, arg)
 }
 
 // Run is FullName for a command that can act on an earlier run of a job. If arg is the number of
 // such a run, earlier is its generation. Otherwise earlier is 0.
-func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string, earlier uint64, _ error) {
+func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string, earlier uint64, err error) {
 	if !IsNumber(arg) {
-		return arg, 0, nil
+		name, err = FullName(ctx, cluster, arg)
+		return name, 0, err
 	}
 	meant, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
 	if err != nil {
@@ -103,10 +129,10 @@ func CurrentName(ctx context.Context, cluster *client.Cluster, arg string) (stri
 	return name, err
 }
 
-// FullNames is FullName for several arguments.
-func FullNames(ctx context.Context, cluster *client.Cluster, args []string) (names []string, _ error) {
+// FullNames is NameToRead for several arguments.
+func FullNames(ctx context.Context, cluster *client.Cluster, args []string, stale bool) (names []string, _ error) {
 	for _, arg := range args {
-		name, err := FullName(ctx, cluster, arg)
+		name, err := NameToRead(ctx, cluster, arg, stale)
 		if err != nil {
 			return nil, err
 		}

@@ -17,6 +17,14 @@ func (name unknownWorld) Error() string {
 	return fmt.Sprintf("there is no world %s; 'muster world list --ended' lists all", string(name))
 }
 
+// ForJob rewords the error of World for a command that takes jobs.
+func ForJob(err error) error {
+	if name, unknown := errors.AsType[unknownWorld](err); unknown {
+		return fmt.Errorf("there is no job %s; 'muster jobs --since all' lists yours", string(name))
+	}
+	return err
+}
+
 // IsNotFound reports whether err means that the cluster has nothing of a name.
 func IsNotFound(err error) bool {
 	_, unknown := errors.AsType[unknownWorld](err)
@@ -51,7 +59,7 @@ func OnlyWorld(job *musterv1.JobView) (string, error) {
 	case !HasOneWorld(job):
 		return "", SeveralWorlds(job)
 	case len(job.Roles[0].GetWorlds()) == 0:
-		return "", fmt.Errorf("job %s has no world now: see 'muster explain %[1]s'", job.GetJob())
+		return "", fmt.Errorf("job %s has no ranks now: see 'muster explain %[1]s'", job.GetJob())
 	}
 	return job.Roles[0].Worlds[0].GetWorld(), nil
 }
@@ -61,9 +69,9 @@ const maxListedWorlds = 6
 
 // SeveralWorlds returns the error for a job in a place that takes one world.
 func SeveralWorlds(job *musterv1.JobView) error {
-	example := job.GetJob() + "-INDEX"
+	parts, example := "tasks", job.GetJob()+"-INDEX"
 	if !job.GetIsArray() {
-		example = job.GetJob() + "-ROLE-REPLICA"
+		parts, example = "replicas", job.GetJob()+"-ROLE-REPLICA"
 	}
 	worlds := Replicas(job)
 	var names []string
@@ -77,8 +85,8 @@ func SeveralWorlds(job *musterv1.JobView) error {
 	case more > 0:
 		choices += fmt.Sprintf(" and %d more", more)
 	}
-	return fmt.Errorf("job %s has several worlds, each with its own ranks and attempts: name one of them, as %s; %s",
-		job.GetJob(), example, choices)
+	return fmt.Errorf("job %s has several %s, each with its own ranks and attempts: name one of them, as %s; %s",
+		job.GetJob(), parts, example, choices)
 }
 
 // NewestWorld is World for a request that names one world.

@@ -88,7 +88,7 @@ func createJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 			return nil, err
 		}
 	}
-	return cluster.SubmitJob(ctx, p.Request)
+	return sendJob(ctx, cmd, cluster, p.Request)
 }
 
 // printJob is --dry-run for a job.

@@ -107,12 +107,9 @@ var newerSettings = map[string]string{
 	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
 }
 
-// withFlag adds to a refusal the flag that has caused it, or that avoids it.
+// withFlag adds to a refusal the flag that has caused it.
 func withFlag(err error) error {
 	refusal := client.RefusalOf(err)
-	if refusal.GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
-		return fmt.Errorf("%w (--replace); 'muster again' repeats it, and %%j in --name numbers each job", err)
-	}
 	for field, words := range newerSettings {
 		if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && strings.HasSuffix(refusal.Field, field) {
 			return fmt.Errorf("cannot use %s: %w", words, err)
@@ -154,7 +151,7 @@ func createWorld(
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	specflags.WarnOfNewWorld(ctx, cmd, cluster, req.Spec)
-	return cluster.UpsertWorld(ctx, req)
+	return sendWorld(ctx, cmd, cluster, req)
 }
 
 // printWorld is --dry-run for a world.

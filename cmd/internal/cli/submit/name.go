@@ -1,0 +1,167 @@
+package submit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// This file decides which name a job with `--name lab` gets. lookup/short_name.go has the model.
+//
+//	the name                                  the request is for
+//	is the short name of the caller's lab-7   lab-7, so it repeats or replaces that job, or is refused
+//	is held by a job that the caller sees     lab, likewise
+//	is held by a job of another team          lab-%j, with lab as its short name
+//	is free                                   lab
+//
+// The third case shows only in the refusal of a request for lab. An array or a job of roles also
+// needs the names of its parts, and only the cluster can check those.
+
+// A naming is the part of a request that names its job.
+type naming struct {
+	name     string
+	numbered bool   // the cluster adds a number to the name
+	short    string // the short name; empty for none
+}
+
+// labels returns the labels of a job with that of its short name, sorted by key.
+func (n naming) labels(given []*musterv1.Label) []*musterv1.Label {
+	short := lookup.ShortNameLabel(n.short)
+	labels := slices.DeleteFunc(slices.Clone(given), func(l *musterv1.Label) bool { return l.Key == short.Key })
+	labels = append(labels, short)
+	slices.SortFunc(labels, func(a, b *musterv1.Label) int { return cmp.Compare(a.Key, b.Key) })
+	return labels
+}
+
+// sendWorld creates the world of a request. The answer has its name if that is not the given one.
+func sendWorld(
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.UpsertWorldRequest,
+) (created *musterv1.UpsertWorldResponse, err error) {
+	if given.Numbered {
+		return cluster.UpsertWorld(ctx, given)
+	}
+	err = sendNamed(ctx, cmd, cluster, given.Spec.World, func(n naming) (string, error) {
+		req := proto.CloneOf(given)
+		if n.short != "" {
+			req.Spec.World, req.Numbered = n.name, n.numbered
+			req.ReplaceEnded = req.ReplaceEnded && !n.numbered
+			req.Labels = n.labels(req.Labels)
+		}
+		created, err = cluster.UpsertWorld(ctx, req)
+		if err == nil && n.short != "" {
+			created.World = cmp.Or(created.World, n.name)
+		}
+		return created.GetWorld(), err
+	})
+	return created, err
+}
+
+// sendJob is sendWorld for an array or a job of roles, which has the labels of its first role.
+func sendJob(
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.SubmitJobRequest,
+) (created *musterv1.SubmitJobResponse, err error) {
+	if given.Numbered {
+		return cluster.SubmitJob(ctx, given)
+	}
+	err = sendNamed(ctx, cmd, cluster, given.Spec.Job, func(n naming) (string, error) {
+		req := proto.CloneOf(given)
+		if n.short != "" {
+			req.Spec.Job, req.Numbered = n.name, n.numbered
+			req.ReplaceEnded = req.ReplaceEnded && !n.numbered
+			req.Spec.Roles[0].Labels = n.labels(req.Spec.Roles[0].Labels)
+		}
+		created, err = cluster.SubmitJob(ctx, req)
+		return created.GetJob(), err
+	})
+	return created, err
+}
+
+// sendNamed submits a job under the name that the table above gives it. send makes one request,
+// and returns the name in its answer.
+func sendNamed(
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, name string, send func(naming) (string, error),
+) error {
+	found, err := lookup.FindName(ctx, cluster, name)
+	if err != nil && !lookup.IsNotFound(err) && !lookup.CannotFind(err) {
+		return err
+	}
+	isHeldVisibly := found != nil && !found.Job.GetOnlyHistory()
+	// A short name is of no use if it would mean another job, or if the servers cannot find it.
+	mayNumber := !isHeldVisibly && !lookup.CannotFind(err)
+
+	n := naming{name: name}
+	if isHeldVisibly && client.FoundName(found) != name {
+		n = naming{name: client.FoundName(found), short: name}
+	}
+	_, refused := send(n)
+	if !mayNumber || !isHeldByOtherTeam(refused) {
+		return explainTakenName(cmd, name, refused)
+	}
+
+	numbered, err := send(naming{name: lookup.Stem(name), numbered: true, short: name})
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED {
+		return fmt.Errorf("%w; nor can the job get a number: %w", refused, err)
+	}
+	if err == nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: the name %s is taken, so this job is %s; in your commands, %[1]s means this job\n",
+			name, render.OneLine(numbered))
+	}
+	return err
+}
+
+// The refusals of a taken name have no reason of their own, and released servers cannot get one. So
+// the following functions recognize them by their words.
+
+// isHeldByOtherTeam reports whether a job is refused because of one that the caller cannot see.
+func isHeldByOtherTeam(err error) bool {
+	return isAboutName(err) && strings.Contains(client.RefusalOf(err).GetMessage(), "belongs to another team;")
+}
+
+// isAboutName reports whether a job is refused because another one has a name that it needs.
+func isAboutName(err error) bool {
+	if failed, ok := errors.AsType[*client.Error](err); ok && failed.OutcomeUnknown {
+		return false // an earlier attempt may have created the job, which the error must still say
+	}
+	switch refusal := client.RefusalOf(err); refusal.GetReason() {
+	case musterv1.Reason_REASON_WORLD_ENDED, musterv1.Reason_REASON_WORLD_STOPPING, musterv1.Reason_REASON_ALREADY_EXISTS:
+		return true
+	case musterv1.Reason_REASON_NOT_ALLOWED:
+		return strings.Contains(refusal.Message, " belongs to ")
+	case musterv1.Reason_REASON_CONTRADICTS:
+		return strings.Contains(refusal.Message, " and differs")
+	}
+	return false
+}
+
+// explainTakenName rewords the refusal of a name, and adds the flags that avoid it. It returns any
+// other error as it is.
+func explainTakenName(cmd *cobra.Command, name string, err error) error {
+	if !isAboutName(err) {
+		return err
+	}
+	refusal := client.RefusalOf(err)
+	text := strings.NewReplacer("cannot create world ", "cannot submit job ", "cannot change world ", "cannot submit job ").
+		Replace(refusal.Message)
+	text = regexp.MustCompile(`(^| )world `).ReplaceAllString(text, "${1}job ")
+	text = strings.TrimSuffix(text, "; ask its owner or an operator") // about labels, which a shell always has
+	if refusal.Reason == musterv1.Reason_REASON_WORLD_ENDED {
+		subject, _, _ := strings.Cut(text, " (")
+		text = subject + ", and still has its name: add --replace to reuse the name"
+		if cmd.Name() != "shell" { // a shell cannot run again
+			text += ", or repeat the job with 'muster again " + name + "'"
+		}
+	}
+	return fmt.Errorf("%s; with --name %s-%%j, each job gets a number", render.OneLine(text), lookup.Stem(name))
+}
