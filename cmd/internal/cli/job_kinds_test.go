@@ -366,4 +366,5 @@ func (p *kindsPool) expect(t *testing.T, line string, code int, pattern string) 
 	if got != code || !want.MatchString(printed.String()) {
 		t.Errorf("muster %s: expected code %d and %q, got code %d and:\n%s", line, code, pattern, got, cmp.Or(printed.String(), "nothing"))
 	}
+	assertSpeaksOfJobs(t, line, printed.String())
 }

@@ -156,7 +156,7 @@ func (s *session) createWorlds() {
 	s.exits(1, "muster world label train team=audio")
 
 	s.command("explain")
-	s.prose("World train has just been created, and the pool has no hosts:")
+	s.prose("Job train has just been created, and the pool has no hosts:")
 	s.runs("muster explain train")
 }
 
@@ -256,7 +256,7 @@ func (s *session) restart() {
 	s.command("submit")
 	s.runs("cat train.sh")
 	s.sorted("muster submit --wait --procs 2 -- ./train.sh 2>/dev/null")
-	s.prose("Without `--wait`, the command prints the name of the world. [The guide](../../guides/submit.md) has more.")
+	s.prose("Without `--wait`, the command prints the name of the job. [The guide](../../guides/submit.md) has more.")
 	s.runs("muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh")
 	s.hidden(func() { s.runs("muster world wait baseline --for completed") })
 }
@@ -269,7 +269,7 @@ func (s *session) closeHosts() {
 	s.runs("muster world create sweep --procs 2 --priority 5 -- sleep 1000")
 	s.runs("muster explain sweep")
 	s.command("queue")
-	s.prose("World sweep needs two slots, and the only free host is cordoned:")
+	s.prose("Job sweep needs two slots, and the only free host is cordoned:")
 	s.runs("muster queue")
 	s.command("uncordon")
 	s.runs("muster uncordon node-c")

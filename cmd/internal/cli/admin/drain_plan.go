@@ -23,11 +23,11 @@ func extendDrain(c *base.Globals, cmd *cobra.Command, req *musterv1.ScheduleHost
 	cmd.Long += `
 
 With --by, the command cordons the host and returns at once. The drain begins after that time, unless
-uncordon or cordon withdraws it. Until then all worlds go on. One that restarts and reports saves moves
+uncordon or cordon withdraws it. Until then all jobs go on. One that restarts and reports saves moves
 at the end of a save: the next one if other hosts have room, and else its last before the drain. It
 stays if its time limit ends before the drain.`
 	cmd.Example += "\n  muster drain node-c --by 4h"
-	flagdef.Duration(cmd, &by, "by", 0, "time for worlds to finish or to save before the drain begins")
+	flagdef.Duration(cmd, &by, "by", 0, "time for jobs to finish or to save before the drain begins")
 	flagdef.Directory(cmd, &stateDir, "state-dir", "", "state directory of an agent on this machine, "+
 		"to drain its host with its credential; HOST is then optional")
 	oneHost, drain := cmd.Args, cmd.RunE

@@ -80,15 +80,15 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 			"A GPU that is out returns only with --gpu."
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
-		cmd.Short = "Move or stop the worlds on a host, and give it no new work"
-		cmd.Long = `Give a host no new work, and ask its ranks to end. A world with --restart starts again on other hosts
-as soon as they have room, and that does not count against --max-restarts. Any other world is
+		cmd.Short = "Move or stop the jobs on a host, and give it no new work"
+		cmd.Long = `Give a host no new work, and ask its ranks to end. A job with --restart starts again on other hosts
+as soon as they have room, and that does not count against --max-restarts. Any other job is
 stopped as a whole, also on its other hosts.
 
 The command waits until nothing runs on the host, without a time limit unless --timeout is given.`
 		cmd.Example += ` --grace 5m --reason "new disk"`
 		flagdef.Duration(cmd, &f.grace, "grace", 0,
-			"time for each proc to exit before it is killed (default: the world's)")
+			"time for each rank to exit before it is killed (default: the job's)")
 		flagdef.Bool(cmd, &f.noWait, "no-wait", false, "return without waiting for the ranks to end")
 	}
 	if verb != "drain" {

@@ -19,13 +19,13 @@ import (
 func NewQueue(c *base.Globals) *cobra.Command {
 	var owners base.OwnerFlags
 	cmd := &cobra.Command{
-		Use:   "queue [WORLD…]",
-		Short: "List the worlds that wait for hosts, and why",
-		Long: `List the worlds that wait for hosts, in the order in which they get them. The order is priority, then
+		Use:   "queue [JOB…]",
+		Short: "List the jobs that wait for hosts, and why",
+		Long: `List the jobs that wait for hosts, in the order in which they get them. The order is priority, then
 age. Once a team has limits, the recent usage of teams and their users comes before age.
 
-STARTS is the latest start in UTC that the time limits of running worlds allow. A later world may
-start first if it does not delay that. The name or the number of a job selects its worlds.`,
+STARTS is the latest start in UTC that the time limits of running jobs allow. A later job may
+start first if it does not delay that. Name an array or a job of roles to list its parts.`,
 		Example: `  muster queue
   muster queue train -o json`,
 		Args: lookup.NamesOrNumbers,

@@ -25,7 +25,7 @@ func NewTeam(c *base.Globals) *cobra.Command {
 // oneTeam accepts a single name of a team. The cluster checks its form.
 func oneTeam(cmd *cobra.Command, args []string) error {
 	if len(args) == 1 && args[0] == "" {
-		return parse.Usagef("give the name of a team: worlds without one have no limits")
+		return parse.Usagef("give the name of a team: jobs without one have no limits")
 	}
 	return base.ExactArgs("one team")(cmd, args)
 }
@@ -44,12 +44,12 @@ func newTeamSet(c *base.Globals) *cobra.Command {
 		Use:   "set TEAM",
 		Short: "Change the limits of a team",
 		Long: `Change the limits of a team. The team keeps those that you do not name, and the value none removes one.
-A world belongs to the team of the identity that has created it; see 'muster access add'.
+A job belongs to the team of the identity that has created it; see 'muster access add'.
 
-The worlds of a team may hold --gpus together. Preemptible worlds may borrow idle GPUs up to
+The jobs of a team may hold --gpus together. Preemptible jobs may borrow idle GPUs up to
 --max-gpus, and give them back when another team needs its own quota. Slots work in the same way.
-The worlds of one user may hold --max-gpus-per-user together, preemptible or not.
-Running worlds go on if you lower a limit.
+The jobs of one user may hold --max-gpus-per-user together, preemptible or not.
+Running jobs go on if you lower a limit.
 
 --stop-idle-after stops a job once all its GPUs have been at 0 % for that long, also one that runs
 already. Each task of an array counts alone. A GPU whose use is unknown is never idle.
@@ -76,15 +76,15 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 		},
 	}
 	flags := cmd.Flags()
-	flags.Var(&f.gpus, "gpus", "GPUs that the worlds of the team may hold together without borrowing (default: unchanged)")
+	flags.Var(&f.gpus, "gpus", "GPUs that the jobs of the team may hold together without borrowing (default: unchanged)")
 	flags.Var(&f.maxGPUs, "max-gpus", "GPUs that they may hold together, the borrowed ones included (default: unchanged)")
 	flags.Var(&f.slots, "slots", "as --gpus, for slots (default: unchanged)")
 	flags.Var(&f.maxSlots, "max-slots", "as --max-gpus, for slots (default: unchanged)")
-	flags.Var(&f.userGPUs, "max-gpus-per-user", "GPUs that the worlds of one user may hold together (default: unchanged)")
+	flags.Var(&f.userGPUs, "max-gpus-per-user", "GPUs that the jobs of one user may hold together (default: unchanged)")
 	flags.Var(&f.userSlots, "max-slots-per-user", "as --max-gpus-per-user, for slots (default: unchanged)")
 	flags.Var(&f.weight, "weight", "share of the team in the fair order of the queue (default: unchanged, at first 1)")
-	flags.Var(&f.defaultTime, "default-time", "time limit of new worlds without --time (default: unchanged, at first --max-time)")
-	flags.Var(&f.maxTime, "max-time", "greatest time limit of a world (default: unchanged)")
+	flags.Var(&f.defaultTime, "default-time", "time limit of new jobs without --time (default: unchanged, at first --max-time)")
+	flags.Var(&f.maxTime, "max-time", "greatest time limit of a job (default: unchanged)")
 	flags.Var(&f.stopIdleAfter, "stop-idle-after", "time after which a job with only idle GPUs is stopped (default: unchanged, at first none)")
 	return cmd
 }
@@ -115,7 +115,7 @@ func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamR
 func excess(team *musterv1.TeamView, held uint32, noun string, limits ...parse.Amount) string {
 	for _, limit := range limits {
 		if limit.Value != nil && held > *limit.Value {
-			return fmt.Sprintf("team %s holds %s, more than its new limit of %d; its running worlds go on",
+			return fmt.Sprintf("team %s holds %s, more than its new limit of %d; its running jobs go on",
 				render.OneLine(team.GetTeam()), render.Plural(held, noun), *limit.Value)
 		}
 	}
@@ -127,7 +127,7 @@ func newTeamList(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List the limits of teams, and what they hold",
-		Long:    "List the limits of teams, and what they hold. The row without a team counts the worlds that have none.",
+		Long:    "List the limits of teams, and what they hold. The row without a team counts the jobs that have none.",
 		Example: "  muster team list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -142,7 +142,7 @@ func newTeamDelete(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete TEAM",
 		Short:   "Delete all limits of a team",
-		Long:    "Delete all limits of a team, and its weight. Its identities, worlds and usage stay.",
+		Long:    "Delete all limits of a team, and its weight. Its identities, jobs and usage stay.",
 		Example: "  muster team delete vision",
 		Args:    oneTeam,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -21,11 +21,11 @@ func NewUsage(c *base.Globals) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "usage",
 		Short: "Show GPU hours and slot hours by team and user",
-		Long: `Show the GPU hours and slot hours that worlds have held, by team and user. The lost hours are the part
-between a failure and the next time that the world was live. GPU-BUSY is the share of the sampled time
+		Long: `Show the GPU hours and slot hours that jobs have held, by team and user. The lost hours are the part
+between a failure and the next time that the job was live. GPU-BUSY is the share of the sampled time
 in which the GPUs computed. The table has it once a host has reported samples.
 
-The cluster keeps usage for 400 days, also of deleted worlds. It counts by days in UTC, so the first
+The cluster keeps usage for 400 days, also of deleted jobs. It counts by days in UTC, so the first
 day counts whole. With -o csv, the table is for spreadsheets; -o json also has each day.`,
 		Example: `  muster usage --since 30d
   muster usage --since 2026-03-01 --team vision -o csv > usage.csv`,

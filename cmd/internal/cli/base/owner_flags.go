@@ -18,8 +18,8 @@ type OwnerFlags struct {
 }
 
 func (f *OwnerFlags) Register(cmd *cobra.Command) {
-	flagdef.Text(cmd, &f.owner, "owner", "", "identity whose worlds to list (default: all)")
-	flagdef.Bool(cmd, &f.mine, "mine", false, "list only your own worlds")
+	flagdef.Text(cmd, &f.owner, "owner", "", "identity whose jobs to list (default: all)")
+	flagdef.Bool(cmd, &f.mine, "mine", false, "list only your own jobs")
 }
 
 func (f *OwnerFlags) Check() error {

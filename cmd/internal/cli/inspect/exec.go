@@ -36,7 +36,7 @@ func NewExec(c *base.Globals) *cobra.Command {
 		Long: `Run a command beside a rank, with its user, directory, environment and limits. JOB alone means rank 0.
 With -t and no command, run the shell of that user. The command ends with this one and with its rank.
 It outlasts a change of the leader, a reload of the agent and a minute without a network.
-The history of the world records the program, but not its arguments.
+The history of the job records the program, but not its arguments.
 
 The exit code is that of the command, or 128 plus the signal that ended it. With --all, it is that
 of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the cluster.
@@ -75,14 +75,14 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 	q := f.start
 	if dash := cmd.ArgsLenAtDash(); dash != 1 && (dash >= 0 || len(args) > 1) {
-		return parse.Usagef("give one world or WORLD/RANK, and the program after --, such as: muster exec train/3 -- nvidia-smi")
+		return parse.Usagef("give one job or JOB/RANK, and the program after --, such as: muster exec train/3 -- nvidia-smi")
 	}
 	world, rank, err := lookup.ParseTarget(args[0])
 	switch {
 	case err != nil:
 		return err
 	case q.All && rank != nil:
-		return parse.Usagef("--all is for all ranks: give only the world %s", world)
+		return parse.Usagef("--all is for all ranks: give only the job %s", world)
 	case q.All && (f.tty || f.stdin && cmd.Flags().Changed("stdin")):
 		return parse.Usagef("--all gives the commands no input: omit --tty and --stdin, or name one rank")
 	case len(args) == 1 && !f.tty:
@@ -192,7 +192,7 @@ func printOneRank(ctx context.Context, running *client.Exec, world string, out, 
 		case err != nil:
 			return cutOff(ctx, err)
 		case exit.GetFailure() != "":
-			return base.WithCode(execCode(exit), fmt.Errorf("exec: rank %d of world %s: %s", rank, world, render.OneLine(exit.GetFailure())))
+			return base.WithCode(execCode(exit), fmt.Errorf("exec: rank %d of job %s: %s", rank, world, render.OneLine(exit.GetFailure())))
 		case exit != nil && execCode(exit) != base.ExitDone:
 			return base.SilentExit(execCode(exit))
 		case exit != nil:

@@ -112,7 +112,7 @@ func (f *forward) note(format string, args ...any) {
 }
 
 func (f *forward) find(ctx context.Context, name string) error {
-	found, err := f.cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
+	found, err := lookup.Find(ctx, f.cluster, name)
 	if status.Code(err) == codes.Unimplemented {
 		return errNoSSH
 	} else if err != nil {

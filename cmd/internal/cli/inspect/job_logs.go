@@ -54,10 +54,10 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 	case selectsRun && !lookup.HasOneWorld(job):
 		return lookup.SeveralWorlds(job)
 	case q.AroundFailure && job.GetFailedWorld() == "":
-		return fmt.Errorf("no failure of a world of job %s is known: see 'muster explain %[1]s'", job.GetJob())
+		return fmt.Errorf("no failure of a task or replica of job %s is known: see 'muster explain %[1]s'", job.GetJob())
 	case q.AroundFailure:
 		q.World, q.Generation = job.GetFailedWorld(), 0
-		fmt.Fprintln(cmd.ErrOrStderr(), "muster: the first cause is in world", render.OneLine(q.World))
+		fmt.Fprintln(cmd.ErrOrStderr(), "muster: the first cause is in", render.OneLine(q.World))
 		return f.printRemote(c, cmd, cluster)
 	}
 	logs := &jobLogs{c: c, cmd: cmd, cluster: cluster, follow: f.follow, name: job.GetJob(), generation: job.GetGeneration(), template: q}
@@ -163,7 +163,7 @@ func (l *jobLogs) noteForgotten() {
 		missed += int(role.GetCompleted() + role.GetFailed())
 	}
 	if l.listed && missed > 0 && l.cmd.Context().Err() == nil {
-		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: the output of %d worlds is missing: see the settings ended-worlds and retention\n", missed)
+		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: the output of %d tasks or replicas is missing: see the settings ended-worlds and retention\n", missed)
 	}
 }
 
@@ -310,7 +310,7 @@ func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 	for _, note := range page.GetNotes() {
 		if !w.noted[note] {
 			w.noted[note] = true
-			fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: world %s: %s\n", world, render.OneLine(note))
+			fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: %s: %s\n", world, render.OneLine(note))
 		}
 	}
 	if len(page.GetChunks()) == 0 {

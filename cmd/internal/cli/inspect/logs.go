@@ -60,14 +60,14 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(c, cmd, args[0]) },
 	}
 	flagdef.Bool(cmd, &f.follow, "follow,f", false,
-		"continue with new output, also of later attempts, until the world has ended")
+		"continue with new output, also of later attempts, until the job has ended")
 	flagdef.Int32(cmd, &f.last, "lines,n", -1, "number of last lines per rank; -1 = all")
 	flagdef.Uint32(cmd, &q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
 	flagdef.TextOf(parse.ReadTime)(cmd, &f.at, "at", "",
 		"time, such as \"2026-03-01 04:12:30 UTC\" or \"10m ago\", that selects an earlier run of each rank, or an earlier failure")
 	flagdef.Bool(cmd, &q.AroundFailure, "around-failure", false,
 		"only the ten seconds before the first cause, in the order of time (UTC)")
-	flagdef.Uint64(cmd, &q.Generation, "generation", 0, "generation of the world (default: the latest)")
+	flagdef.Uint64(cmd, &q.Generation, "generation", 0, "generation of the job (default: the latest)")
 	flagdef.Path(cmd, &f.stateDir, "state-dir", "", "state directory of a host agent on this machine")
 	flagdef.Path(cmd, &f.logDir, "log-dir", "", "log directory of a host agent on this machine")
 	return cmd

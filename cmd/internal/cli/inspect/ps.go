@@ -81,7 +81,7 @@ func printProcs(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 		return err
 	}
 	if rank != nil && len(world.Procs) == 0 {
-		return fmt.Errorf("%s[%d] %s; 'muster ps %s' lists the other procs", name, *rank, render.AbsenceText(world), name)
+		return fmt.Errorf("%s[%d] %s; 'muster ps %s' lists the other ranks", name, *rank, render.AbsenceText(world), name)
 	}
 	return p.Message(view, func(t *render.Buffer) { render.ProcTable(t, view, world, rank == nil) })
 }

@@ -53,7 +53,7 @@ var submitFlags = sync.OnceValue(func() *pflag.FlagSet {
 var topKeys = sync.OnceValue(func() jobKeys {
 	keys := jobKeys{
 		"command":      {form: formCommand, usage: "program and arguments as a list, or a script for sh"},
-		"replicas":     {usage: "number of worlds of the role (default: 1)"},
+		"replicas":     {usage: "number of replicas of the role (default: 1)"},
 		"min-replicas": {usage: "number of replicas that must not have failed for the job to go on (default: all)"},
 		"primary":      {form: formRepeated, usage: "roles whose completion completes the job (default: all)", isWholeJob: true},
 		"roles":        {form: formRoles, usage: "parts of the job, by their names (default: one role, main)", isWholeJob: true},

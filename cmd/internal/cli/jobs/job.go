@@ -118,7 +118,7 @@ func refuseSingleWorld(ctx context.Context, cluster *client.Cluster, name, actio
 	case found.GetPart() != nil:
 		return fmt.Errorf("cannot %s %s: it is only a part of a job; name job %s", action, render.FoundSubject(found), found.Job.GetJob())
 	case found.GetJob().GetKind() == musterv1.JobSummary_KIND_WORLD:
-		return fmt.Errorf("cannot %s job %s: it is a single world, without tasks or roles; %s", action, name, advice)
+		return fmt.Errorf("cannot %s job %s: it has no tasks or roles; %s", action, name, advice)
 	}
 	return nil
 }

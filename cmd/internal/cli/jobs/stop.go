@@ -26,9 +26,9 @@ type stopFlags struct {
 }
 
 func (f *stopFlags) register(cmd *cobra.Command) {
-	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
+	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each rank to exit before it is killed (default: the job's)")
 	flagdef.Text(cmd, &f.reason, "reason", "", "reason to show to people")
-	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all procs have ended, without a time limit unless --timeout is given")
+	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all ranks have ended, without a time limit unless --timeout is given")
 }
 
 func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {

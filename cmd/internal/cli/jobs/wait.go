@@ -185,7 +185,7 @@ func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, n
 	case errors.As(err, &missed):
 		return errors.Join(p.Message(world, func(*render.Buffer) {}), errors.New(missedText(missed)))
 	case errors.Is(err, context.DeadlineExceeded) && world != nil:
-		return base.TimeoutError(fmt.Sprintf("world %s is not %s yet: it is %s: %s; see 'muster explain %s'",
+		return base.TimeoutError(fmt.Sprintf("job %s is not %s yet: it is %s: %s; see 'muster explain %s'",
 			world.GetWorld(), until, render.StatusText(world), render.OneLine(world.GetCondition().GetReason()), world.GetWorld()))
 	case err != nil:
 		return err
@@ -195,7 +195,7 @@ func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, n
 		if reason := world.GetCondition().GetReason(); render.HasEnded(world) && reason != "" {
 			why = ": " + render.OneLine(reason)
 		}
-		t.Line("World %s is %s (generation %d)%s", world.GetWorld(), render.StatusText(world), world.GetGeneration(), why)
+		t.Line("Job %s is %s (generation %d)%s", world.GetWorld(), render.StatusText(world), world.GetGeneration(), why)
 	})
 	if err != nil || p.JSON || until != client.UntilEnded || world.GetStop() == 0 {
 		return err
@@ -210,7 +210,7 @@ func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, n
 // missedText returns how a world ended instead.
 func missedText(missed *client.Missed) string {
 	world := missed.World
-	text := fmt.Sprintf("world %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, render.StatusText(world))
+	text := fmt.Sprintf("job %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, render.StatusText(world))
 	if reason := world.GetCondition().GetReason(); reason != "" {
 		text += ": " + render.OneLine(reason)
 	}

@@ -62,12 +62,12 @@ func findAll(ctx context.Context, cluster *client.Cluster, names []string) (jobs
 	return jobs, nil
 }
 
-// aboutJob rewords a final refusal that calls a job or a task a world.
+// aboutJob rewords a final refusal that calls a task or a replica a job.
 func aboutJob(err error, found *musterv1.FindJobResponse) error {
 	if client.RefusalOf(err) == nil || base.ExitCode(err) != base.ExitFailed || errors.Is(err, context.Canceled) {
 		return err
 	}
-	return errors.New(strings.ReplaceAll(err.Error(), "world "+client.FoundName(found), render.FoundSubject(found)))
+	return errors.New(strings.ReplaceAll(err.Error(), "job "+client.FoundName(found), render.FoundSubject(found)))
 }
 
 // waitAll prints the end of each job. failure has the exit code of the first that has not

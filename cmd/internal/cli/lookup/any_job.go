@@ -52,7 +52,7 @@ func NamesOrNumbers(cmd *cobra.Command, args []string) error {
 }
 
 // TargetHelp ends the help of the commands that use ParseTarget.
-const TargetHelp = "JOB is a job, the number at the end of its name, a task such as sweep-42-7, or any other world."
+const TargetHelp = "JOB is a job, the number at the end of its name, or a task or replica such as sweep-42-7."
 
 // ParseTarget parses JOB or JOB/RANK. The job may be a number: see FullName.
 func ParseTarget(arg string) (name string, rank *uint32, err error) {

@@ -14,7 +14,7 @@ import (
 type unknownWorld string
 
 func (name unknownWorld) Error() string {
-	return fmt.Sprintf("there is no world %s; 'muster world list --ended' lists all", string(name))
+	return fmt.Sprintf("there is no job %s; see 'muster jobs --all'", string(name))
 }
 
 // ForJob rewords the error of World for a command that takes jobs.

@@ -36,11 +36,11 @@ func (f *Elastic) Apply(spec *musterv1.WorldSpec, flag string, size parse.CountR
 	case f.set("grow-after") && f.growAfter <= 0:
 		return parse.Usagef("--grow-after %v: give a duration above 0, such as 10m", f.growAfter)
 	case spec.Exec == nil:
-		return parse.Usagef("%s needs a program: give it after --, or use --open for any number of procs that join by themselves", given)
+		return parse.Usagef("%s needs a program: give it after --, or use --open for any number of ranks that join by themselves", given)
 	case spec.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL:
 		return parse.Usagef("%s needs --restart all, since all ranks start again when the size changes", given)
 	case each == 0 || least%each != 0 || most%each != 0:
-		return parse.Usagef("%s needs a --procs-per-host that divides %d and %d, since the size changes by whole places", given, least, most)
+		return parse.Usagef("%s needs a --procs-per-host that divides %d and %d, since the size changes by whole hosts", given, least, most)
 	}
 	spec.Elastic = &musterv1.Elastic{MinProcs: least, MaxProcs: most, GrowAfterNs: int64(f.growAfter)}
 	return nil

@@ -26,7 +26,7 @@ type Resources struct {
 
 // Register takes the defaults of --gpus and --time in words.
 func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultTime string) {
-	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank sees all GPUs of its place, "+
+	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank also sees those of the job's other ranks on its host, "+
 		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")",
 		resourcesHelp.At(10), ShortHelp.At(30), needsProgram)
 	flagdef.Var(cmd, &f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+

@@ -77,7 +77,7 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "check and print what would be submitted, without a cluster",
 		CommandLineOnly)
 	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
-	cmd.Flags().Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
+	cmd.Flags().Lookup("procs").Usage = "total number of ranks; unlike in 'muster run', not per machine"
 	base.DescribeDefault(cmd, "procs", "1")
 	_ = cmd.Flags().MarkHidden("open") // it excludes a program, and says so
 }
@@ -131,11 +131,11 @@ func (f *Submit) checkUsage(cmd *cobra.Command, command []string) error {
 	given := cmd.Flags().Changed
 	switch {
 	case cmd.ArgsLenAtDash() != 0 || len(command) == 0:
-		return parse.Usagef("give the program after --, such as: muster submit --procs 2 -- python3 train.py; --name names the world")
+		return parse.Usagef("give the program after --, such as: muster submit --procs 2 -- python3 train.py; --name names the job")
 	case given("upload") && f.Upload == "":
 		return parse.Usagef("--upload is empty: give a directory, such as .")
 	case f.world.replace && !given("name"):
-		return parse.Usagef("--replace needs --name: without it, each world gets a new name")
+		return parse.Usagef("--replace needs --name: without it, each job gets a new name")
 	case given("log-file") && f.logFile == "":
 		return parse.Usagef("--log-file is empty: give a file, such as logs/%%x-%%r.out")
 	case given("max-failed"):

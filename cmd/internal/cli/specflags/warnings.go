@@ -53,7 +53,7 @@ func warnOfGPUVariables(cmd *cobra.Command, exec *musterv1.Exec, why string) {
 }
 
 // setByRequest is the reason for warnOfGPUVariables if a world has asked for its GPUs.
-const setByRequest = "Muster selects the GPUs that the ranks of this world see"
+const setByRequest = "Muster selects the GPUs that the ranks of this job see"
 
 // hasGPUsFlag reports whether a world has --gpus, which may be 0.
 func hasGPUsFlag(spec *musterv1.WorldSpec) bool {
@@ -78,7 +78,7 @@ func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Clu
 	default:
 		status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
 		if status.GetState().GetSettings().GetUnrequestedDevices() == fsm.DevicesBySlot {
-			warnOfGPUVariables(cmd, spec.Exec, "on the hosts of the pool, a rank sees only the GPUs that its world holds; give --gpus")
+			warnOfGPUVariables(cmd, spec.Exec, "on the hosts of the pool, a rank sees only the GPUs that its job holds; give --gpus")
 		}
 	}
 }

@@ -33,46 +33,46 @@ type World struct {
 }
 
 func (f *World) Register(cmd *cobra.Command) {
-	flagdef.Shape(cmd, &f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs",
+	flagdef.Shape(cmd, &f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of ranks",
 		sizeHelp.At(30))
 	flagdef.CountRange(cmd, &f.procs, "procs",
-		"total number of procs, or MIN:MAX for as many as fit; unlike in 'muster run', not per machine",
+		"total number of ranks, or MIN:MAX for as many as fit; unlike in 'muster run', not per machine",
 		sizeHelp.At(10), ShortHelp.At(20))
 	base.DescribeDefault(cmd, "procs", "none")
 	flagdef.Bool(cmd, &f.open, "open", false, "accept any number of procs", NotForShell.At(230))
 	flagdef.Uint32(cmd, &f.procsPerHost, "procs-per-host", 0,
-		"number of ranks in each place; places share a host only if too few hosts have room "+
-			"(default: one place on each host, with few hosts and equal places if possible)", sizeHelp.At(20))
+		"number of ranks that run together on a host; such groups share a host only if too few hosts have room "+
+			"(default: one group on each host, with few hosts and equal groups if possible)", sizeHelp.At(20))
 	flagdef.Labels(cmd, &f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated",
 		resourcesHelp.At(60))
 	flagdef.Choices(cmd, &f.needs, "needs", nil,
 		"feature, such as fencing, that the agent of a host must have to run the program; may be repeated",
 		resourcesHelp.At(80))
 	flagdef.Text(cmd, &f.same, "same", "",
-		"label, such as rack, that must have the same value on all hosts of the world", resourcesHelp.At(70))
+		"label, such as rack, that must have the same value on all hosts of the job", resourcesHelp.At(70))
 	flagdef.Int32(cmd, &f.priority, "priority", 0,
-		"which waiting world gets hosts first: the one with the greatest number; 'muster queue' shows the order",
+		"which waiting job gets hosts first: the one with the greatest number; 'muster queue' shows the order",
 		orderHelp.At(30))
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value; may be repeated")
 	flagdef.Choice(cmd, &f.onFailure, "on-failure", "",
 		"action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)",
 		failuresHelp.At(80), NotForShell.At(180))
-	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) of procs that join without their own",
+	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) of ranks that join without their own",
 		NotForShell.At(250))
 	flagdef.Text(cmd, &f.notify, "notify", "", NotifyUsage)
 	flagdef.Var(cmd, &f.lease, "lease",
-		"silence after which a proc that has joined by itself expires (default: the cluster's setting)")
+		"silence after which a rank that has joined by itself expires (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.start, "start-timeout",
-		"time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)",
+		"time limit for the job to become live, from its creation (default: the cluster's setting, from when it has hosts)",
 		timeHelp.At(50))
 	f.eviction.AllowNever = true
 	flagdef.Var(cmd, &f.eviction, "eviction",
-		"time that the world may be unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
+		"time that the job may be unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
 	flagdef.Var(cmd, &f.delivery, "delivery-timeout",
 		"time limit for the delivery of an order (default: the cluster's setting)")
 	flagdef.Var(cmd, &f.procTimeout, "grace", WorldGraceUsage, timeHelp.At(40))
-	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended world of the same name with a new generation",
+	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended job of the same name with a new generation",
 		WholeJob)
 	f.program.Register(cmd)
 	f.program.RegisterStartup(cmd)
@@ -80,9 +80,9 @@ func (f *World) Register(cmd *cobra.Command) {
 	f.elastic.Register(cmd)
 	f.resources.Register(cmd, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
 	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
-		"let the world borrow beyond the quota of its team; it may be stopped for others, and then waits again",
+		"let the job borrow beyond the quota of its team; it may be stopped for others, and then waits again",
 		orderHelp.At(40), needsProgram)
-	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two places of the world on one host",
+	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two groups of --procs-per-host ranks on one host",
 		sizeHelp.At(40), needsProgram)
 	flagdef.Bool(cmd, &f.private, "private", false,
 		"show the output, stacks, command line and variables only to you and administrators, not to your team",
@@ -116,7 +116,7 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 		return nil, err
 	}
 	if cmd.Flags().Changed("time") && spec.TimeLimitNs == 0 {
-		parse.Warn(cmd.ErrOrStderr(), "--time names no limit, so the world gets the default of your team if that has one")
+		parse.Warn(cmd.ErrOrStderr(), "--time names no limit, so the job gets the default of your team if that has one")
 	}
 	spec.Preemptible = f.preemptible
 	spec.DistinctHosts = f.distinctHosts
@@ -198,8 +198,8 @@ func (f *World) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, error) {
 }
 
 // WorldGraceUsage describes --grace of the commands that create worlds.
-const WorldGraceUsage = "time for each proc to exit before it is killed " +
+const WorldGraceUsage = "time for each rank to exit before it is killed " +
 	"(default: the cluster's setting proc-timeout, initially 30s)"
 
 // NotifyUsage describes --notify of the commands that create worlds.
-const NotifyUsage = "URL that gets the events of the world by HTTP POST"
+const NotifyUsage = "URL that gets the events of the job by HTTP POST"

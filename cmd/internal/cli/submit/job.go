@@ -63,7 +63,7 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 		return withFlag(err)
 	}
 	return submission[*musterv1.JobView]{
-		noun: "job", name: created.Job, created: created, uploads: p.Uploads, wait: cluster.WaitJob, outcome: jobOutcome,
+		name: created.Job, created: created, uploads: p.Uploads, wait: cluster.WaitJob, outcome: jobOutcome,
 		follow: func() error { return inspect.FollowJob(c, cmd, cluster, created.Job, created.Generation) },
 	}.report(c, cmd, wait)
 }

@@ -50,7 +50,7 @@ func sendWorld(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.UpsertWorldRequest,
 ) (created *musterv1.UpsertWorldResponse, err error) {
 	if given.Numbered {
-		return cluster.UpsertWorld(ctx, given)
+		return submitAsWorld(ctx, cluster, given)
 	}
 	err = sendNamed(ctx, cmd, cluster, given.Spec.World, func(n naming) (string, error) {
 		req := proto.CloneOf(given)
@@ -59,12 +59,23 @@ func sendWorld(
 			req.ReplaceEnded = req.ReplaceEnded && !n.numbered
 			req.Labels = n.labels(req.Labels)
 		}
-		created, err = cluster.UpsertWorld(ctx, req)
+		created, err = submitAsWorld(ctx, cluster, req)
 		if err == nil && n.short != "" {
 			created.World = cmp.Or(created.World, n.name)
 		}
 		return created.GetWorld(), err
 	})
+	return created, err
+}
+
+// submitAsWorld is UpsertWorld, with an error that begins as that of SubmitJob does.
+func submitAsWorld(
+	ctx context.Context, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
+) (*musterv1.UpsertWorldResponse, error) {
+	created, err := cluster.UpsertWorld(ctx, req)
+	if failed, ok := errors.AsType[*client.Error](err); ok {
+		failed.Op = "submit job"
+	}
 	return created, err
 }
 
@@ -152,9 +163,7 @@ func explainTakenName(cmd *cobra.Command, name string, err error) error {
 		return err
 	}
 	refusal := client.RefusalOf(err)
-	text := strings.NewReplacer("cannot create world ", "cannot submit job ", "cannot change world ", "cannot submit job ").
-		Replace(refusal.Message)
-	text = regexp.MustCompile(`(^| )world `).ReplaceAllString(text, "${1}job ")
+	text := regexp.MustCompile(`^cannot (create|change) (job|world) `).ReplaceAllString(refusal.Message, "cannot submit job ")
 	text = strings.TrimSuffix(text, "; ask its owner or an operator") // about labels, which a shell always has
 	if refusal.Reason == musterv1.Reason_REASON_WORLD_ENDED {
 		subject, _, _ := strings.Cut(text, " (")

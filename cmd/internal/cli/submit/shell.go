@@ -38,7 +38,7 @@ A --timeout that you give limits the wait.
 The exit code is that of the shell, 124 at the time limit, or 93 if the job has ended otherwise, for
 example by a preemption or a restore. The job does not queue again.`,
 		Example: `  muster shell --gpus 1 --time 2h
-  muster shell --cpus 8 --memory 32G --dry-run | grep proc:`,
+  muster shell --cpus 8 --memory 32G --dry-run | grep 'per rank'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := shellRequest(f, cmd, args)
 			switch {

@@ -94,7 +94,7 @@ func submitWorld(
 	}
 	created.World = cmp.Or(created.World, f.Name)
 	return submission[*musterv1.WorldView]{
-		noun: "world", name: created.World, created: created, uploads: []string{f.Upload}, wait: cluster.WaitWorld, outcome: worldOutcome,
+		name: created.World, created: created, uploads: []string{f.Upload}, wait: cluster.WaitWorld, outcome: worldOutcome,
 		follow: func() error {
 			return inspect.FollowWorld(c, cmd, cluster, created.World, created.Generation, fsm.MaxSize(req.Spec))
 		},

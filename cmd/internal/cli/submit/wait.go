@@ -18,8 +18,8 @@ import (
 
 // A submission is a world or a job that the cluster has accepted. V is its view.
 type submission[V proto.Message] struct {
-	noun, name string
-	created    interface {
+	name    string
+	created interface {
 		proto.Message
 		GetChanged() bool
 		GetGeneration() uint64
@@ -37,12 +37,12 @@ func (s submission[V]) report(c *base.Globals, cmd *cobra.Command, wait bool) er
 	log := cmd.ErrOrStderr()
 	switch {
 	case !s.created.GetChanged():
-		fmt.Fprintln(log, "muster:", s.noun, s.name, "exists already, so nothing new is started")
+		fmt.Fprintln(log, "muster: job", s.name, "exists already, so nothing new is started")
 	case wait:
-		fmt.Fprintln(log, "muster:", s.noun, s.name, "is created")
+		fmt.Fprintln(log, "muster: job", s.name, "is submitted")
 	}
 	if note := s.created.GetNote(); note != "" {
-		fmt.Fprintln(log, "muster:", s.noun, s.name, render.OneLine(note))
+		fmt.Fprintln(log, "muster: job", s.name, render.OneLine(note))
 	}
 	for _, dir := range distinct(s.uploads) {
 		fmt.Fprintf(log, "muster: files that the program writes into its copy of %s stay on its host; write results to a shared file system\n",
@@ -69,7 +69,7 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 	if err == nil {
 		view, err = s.wait(ctx, s.name, s.created.GetGeneration(), client.UntilEnded)
 	}
-	goesOn := fmt.Sprintf("%s %s goes on: follow it with 'muster logs %[2]s -f', or stop it with 'muster %[1]s stop %[2]s'", s.noun, s.name)
+	goesOn := fmt.Sprintf("job %s goes on: follow it with 'muster logs %[1]s -f', or stop it with 'muster cancel %[1]s'", s.name)
 	switch signal := daemon.SignalOf(ctx); {
 	case err == nil:
 	case signal != 0:
@@ -77,7 +77,7 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 	case ctx.Err() != nil:
 		return base.TimeoutError("--timeout has passed; " + goesOn)
 	default:
-		return fmt.Errorf("wait for %s %s: %w", s.noun, s.name, err)
+		return fmt.Errorf("wait for job %s: %w", s.name, err)
 	}
 	if err := c.Printer(cmd).Message(view, func(*render.Buffer) {}); err != nil {
 		return err
@@ -125,7 +125,7 @@ type worldError struct {
 }
 
 func (e *worldError) Error() string {
-	return fmt.Sprintf("world %s: %s", e.world, render.OneLine(e.err.Error()))
+	return fmt.Sprintf("job %s: %s", e.world, render.OneLine(e.err.Error()))
 }
 
 func (e *worldError) Unwrap() error { return e.err }
