@@ -1904,7 +1904,8 @@ class HostRecord(Message):
     gpus: t.MutableSequence[GPUState]
     gpu_stream: b.int
     gpu_seq: b.int
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ...) -> None: ...
+    awaits_gpu_report: b.bool
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ...) -> None: ...
 
 class GPUState(Message):
     gpu: GPU
@@ -2329,7 +2330,8 @@ class StopOrder(Message):
     operation: b.int
     proc_timeout_ns: b.int
     reason: b.str
-    def __init__(_self, *, operation: b.int | None = ..., proc_timeout_ns: b.int | None = ..., reason: b.str | None = ...) -> None: ...
+    log_ending: b.str
+    def __init__(_self, *, operation: b.int | None = ..., proc_timeout_ns: b.int | None = ..., reason: b.str | None = ..., log_ending: b.str | None = ...) -> None: ...
 
 class StopResult(Message):
     proc: ProcRef

@@ -365,9 +365,11 @@ type HostRecord struct {
 	// GPUReport.stream of the last report.
 	GpuStream uint64 `protobuf:"fixed64,312,opt,name=gpu_stream,json=gpuStream,proto3" json:"gpu_stream,omitempty"`
 	// The last GPUNews.seq of that stream that was applied.
-	GpuSeq        uint64 `protobuf:"varint,313,opt,name=gpu_seq,json=gpuSeq,proto3" json:"gpu_seq,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	GpuSeq uint64 `protobuf:"varint,313,opt,name=gpu_seq,json=gpuSeq,proto3" json:"gpu_seq,omitempty"`
+	// Its agent may remember faults of GPUs that it has not reported yet. No rank starts on them.
+	AwaitsGpuReport bool `protobuf:"varint,420,opt,name=awaits_gpu_report,json=awaitsGpuReport,proto3" json:"awaits_gpu_report,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HostRecord) Reset() {
@@ -475,6 +477,13 @@ func (x *HostRecord) GetGpuSeq() uint64 {
 		return x.GpuSeq
 	}
 	return 0
+}
+
+func (x *HostRecord) GetAwaitsGpuReport() bool {
+	if x != nil {
+		return x.AwaitsGpuReport
+	}
+	return false
 }
 
 // GPUState is what the cluster knows of a GPU. Views omit the boot, and the fields from failed_ns
@@ -1641,7 +1650,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\x92\x03\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\xbf\x03\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1657,7 +1666,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1e\n" +
 	"\n" +
 	"gpu_stream\x18\xb8\x02 \x01(\x06R\tgpuStream\x12\x18\n" +
-	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\"\xba\x03\n" +
+	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\x12+\n" +
+	"\x11awaits_gpu_report\x18\xa4\x03 \x01(\bR\x0fawaitsGpuReport\"\xba\x03\n" +
 	"\bGPUState\x12 \n" +
 	"\x03gpu\x18\x01 \x01(\v2\x0e.muster.v1.GPUR\x03gpu\x12%\n" +
 	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +

@@ -2203,7 +2203,10 @@ type StopOrder struct {
 	// Time for the member to end, in nanoseconds.
 	ProcTimeoutNs int64 `protobuf:"varint,2,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
 	// Reason, for display.
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The last line of WorldSpec.log_file; empty without that file. A program that a host has started
+	// writes it to $MUSTER_PROGRESS.stop before it exits, since its host gets no such order.
+	LogEnding     string `protobuf:"bytes,420,opt,name=log_ending,json=logEnding,proto3" json:"log_ending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2255,6 +2258,13 @@ func (x *StopOrder) GetProcTimeoutNs() int64 {
 func (x *StopOrder) GetReason() string {
 	if x != nil {
 		return x.Reason
+	}
+	return ""
+}
+
+func (x *StopOrder) GetLogEnding() string {
+	if x != nil {
+		return x.LogEnding
 	}
 	return ""
 }
@@ -4305,11 +4315,13 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\bprogress\x18\x05 \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x12+\n" +
 	"\x04gpus\x18\xb7\x02 \x01(\v2\x14.muster.v1.GPUReportH\x00R\x04gpus\x12&\n" +
 	"\x04host\x18\x06 \x01(\v2\x12.muster.v1.ProcRefR\x04hostB\x06\n" +
-	"\x04body\"i\n" +
+	"\x04body\"\x89\x01\n" +
 	"\tStopOrder\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\x04R\toperation\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x02 \x01(\x03R\rprocTimeoutNs\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xa0\x01\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1e\n" +
+	"\n" +
+	"log_ending\x18\xa4\x03 \x01(\tR\tlogEnding\"\xa0\x01\n" +
 	"\n" +
 	"StopResult\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1c\n" +
