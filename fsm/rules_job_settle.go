@@ -115,7 +115,9 @@ func (s *State) touchJob(j *job) {
 func (s *State) touchJobOf(w *world) {
 	r, position := s.roleOf(w.rec)
 	if r != nil && s.byGeneration[w.rec.Generation] == w {
+		next := r.nextTask()
 		r.indexWorld(position, w)
+		s.passTurnOfArray(r, next)
 		s.touchJob(r.job)
 	}
 }
@@ -141,8 +143,11 @@ func (s *State) noteEndOfReplica(rec *musterv1.WorldRecord) {
 	j := r.job
 	s.noteRoleAddress(r, position, rec)
 	s.addToPastOfRole(r, rec)
+	next := r.nextTask()
 	r.worlds.Delete(position)
 	r.queued.Delete(position)
+	r.unstarted.Delete(position)
+	s.passTurnOfArray(r, next)
 	s.touchJob(j)
 	if rec.Dismissed { // The replica gets no outcome, so it waits for a world again.
 		r.next = min(r.next, position)

@@ -158,7 +158,9 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 	s.applyTerms(w, terms)
 	s.emitCreated(w, spec)
 	s.inheritPastOfRole(r, w)
+	next := r.nextTask()
 	r.indexWorld(position, w)
+	s.passTurnOfArray(r, next)
 	s.joinMoveOfJob(w)
 	return true
 }

@@ -69,6 +69,7 @@ type role struct {
 	queued btree.Set[uint32]         // the positions of the worlds that wait for hosts and have none
 	next   uint32                    // no smaller position is waiting
 
+	unstarted  btree.Set[uint32] // the part of queued that is tasks in their first attempt
 	regrouping btree.Set[uint64] // the generations of the worlds that give way
 }
 
@@ -342,6 +343,11 @@ func (r *role) indexWorld(position uint32, w *world) {
 		r.queued.Insert(position)
 	} else {
 		r.queued.Delete(position)
+	}
+	if r.job.isArray() && r.queued.Contains(position) && w.rec.Attempt <= 1 {
+		r.unstarted.Insert(position)
+	} else {
+		r.unstarted.Delete(position)
 	}
 }
 

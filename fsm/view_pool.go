@@ -96,6 +96,8 @@ type PoolWorld struct {
 	Suspects Suspects
 	// AgesSinceNs is set for a task without hosts: its array ages from the start of its latest task.
 	AgesSinceNs int64
+	// FollowsTask is true for a task whose turn only begins when an earlier task has started.
+	FollowsTask bool
 	// Replaces is true if the world waits because it or its job has lost a host or a GPU.
 	Replaces bool
 	// KeepsMinimum is true for an elastic world whose job will need room for further roles beside it.
@@ -148,6 +150,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 		pw.MayResize = s.mayResize(w)
 		pw.Suspects = s.suspectsOf(w)
 		pw.AgesSinceNs = s.taskAgesSinceNs(w)
+		pw.FollowsTask = s.followsNextTask(w)
 		pw.Replaces = s.awaitsReplacement(w)
 	}
 	return pw, true

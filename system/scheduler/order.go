@@ -28,7 +28,8 @@ import (
 //
 // Rule 3 counts from the beginning of the present attempt. So a restart resets the age, and a world
 // is not promoted during its pause. The start of a task resets the age of all tasks of its array.
-// Rule 6 uses the turn instead, which a world keeps until it is requeued.
+// Rule 6 uses the turn instead, which a world keeps until it is requeued. An array has one turn,
+// for its next task, and arrives anew with each start. Its other tasks come last by rule 6.
 //
 // A world that has lost a host or a GPU then advances within its tier (replacement.go).
 //

@@ -109,6 +109,9 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 		stopNs:         fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs(),
 		PoolWorld:      from,
 	}
+	if from.FollowsTask {
+		w.turn = math.MaxUint64 // after each world that has arrived
+	}
 	if !rec.ProcsPerHostChosen {
 		w.perHost = min(spec.GetProcsPerHost(), fsm.Size(spec))
 	}

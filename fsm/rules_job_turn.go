@@ -1,0 +1,47 @@
+package fsm
+
+import musterv1 "muster/proto/muster/v1"
+
+// An array is one job, so it has one turn in the queue, however many of its tasks wait as worlds.
+//
+// Its next task has that turn. That is the first of the waiting tasks that have not run yet. The
+// others come after all worlds that wait at present. When the next task gets hosts, the turn is
+// used, and its successor goes to the back of the queue. So a later job waits for one start of the
+// array, and the array only waits for the jobs that have arrived before its latest start.
+//
+// A task that has run, and waits again after a preemption or a failure, keeps a turn of its own.
+//
+// See jobs_turns.txt in testdata.
+
+// nextTask returns the task that has the turn of its array; nil if there is none.
+func (r *role) nextTask() *world {
+	position, ok := r.unstarted.Min()
+	if !ok {
+		return nil
+	}
+	w, _ := r.worlds.Get(position)
+	return w
+}
+
+// followsNextTask reports whether w is a task that waits for the start of an earlier one.
+func (s *State) followsNextTask(w *world) bool {
+	r, position := s.roleOf(w.rec)
+	return r != nil && s.follows(arraysAgeAsOne) && r.unstarted.Contains(position) && r.nextTask() != w
+}
+
+// passTurnOfArray must follow each change of r.unstarted. former is the next task before that
+// change, and may be nil.
+func (s *State) passTurnOfArray(r *role, former *world) {
+	next := r.nextTask()
+	if former == nil || next == nil || next == former || !s.follows(arraysAgeAsOne) {
+		return
+	}
+	s.worldChanged(former)
+	s.worldChanged(next)
+	hasUsedTurn := former.places.Len() > 0
+	othersWait := s.pool.waiting.Len() > r.queued.Len()
+	if hasUsedTurn && othersWait {
+		s.core.Generation++ // Turns are compared with generations, so they come from the same counter.
+		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = s.core.Generation })
+	}
+}
