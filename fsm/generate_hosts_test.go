@@ -98,6 +98,9 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 		j.Host.Devices = []string{"0", "1", "2", "3", "4", "5"}[:j.Host.Slots]
 	}
 	j.Host.Features = g.features()
+	if len(j.Host.Devices)%3 == 1 { // Its ranks wait until a report of its GPUs is drawn.
+		j.Host.Features = slices.Sorted(slices.Values(append(j.Host.Features, "gpu-memory")))
+	}
 	j.Host.MilliCpus, j.Host.MemoryBytes = 1000*g.rng.Uint32N(5), g.rng.Uint64N(8)<<30
 	if g.rng.IntN(5) == 0 {
 		j.Host.Worlds = []*musterv1.ReservedWorld{{World: g.world(), Generation: g.rng.Uint64N(2) * g.rng.Uint64N(20)}}

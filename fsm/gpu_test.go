@@ -19,7 +19,7 @@ import (
 //	gpu a 0 74|KIND [boot=B within=1m age=1s seq=N]
 //	cards a UUID … [busy]        the inventory; busy avoids the first GPU
 //	  [driver=N]                 GPU.driver of all GPUs
-//	  [faults=N out=XID]         the memory of the first GPU
+//	  [faults=N out=XID closes=1]  the memory of the first GPU
 //	close a 0 · return a 0       cordons a GPU; uncordons it
 //	survivor a [WORLD]           a hello of a host without runs
 //	? TEXT · ! TEXT              the summary must have a text; must not
@@ -149,6 +149,16 @@ var gpuStories = map[string]string{
 	"a restore breaks no cleared GPU": "gpu a 0 48, save A, return a 0, restore A, ! out:",
 	"a host remembers its fault": trains + ", cards a A B C D faults=1 out=48, obey, ? a/0 out: Xid 48, ? w Live #2 used 0 on a[1], " +
 		"return a 0, cards a A B C D faults=1 out=48, ! out:",
+	"no rank starts before the memory": twoHosts + ", ? w Starting, ? b[0, cards b A B C D faults=1 out=48, obey, ? w Pending #1, " +
+		hostC + ", ? w Live #1 used 0, ! b[",
+	"nor on a host that it closes": "cordon a, " + remembersB + ", " + neighbour + ", ? other Starting, " +
+		"cards b A B C D faults=1 out=79 closes=1, obey, ? other Pending #1",
+	"an empty report suffices":       twoHosts + ", cards b, obey, ? w Live #1",
+	"an older agent sends no report": twoHosts + ", join host:b slots=4 devices=0,1,2,3 features=gpus resumes, obey, ? w Live #1",
+	"ranks without GPUs do not wait": "cordon a, " + remembersB + ", upsert cpu shape=1 exec gpus=0, obey, ? cpu Live",
+	"a restore brings back a forgotten host": "cordon a, " + hostB + ", save A, leave host:b, restore A, " + neighbour +
+		", ? other Starting, " + remembersB + " resumes, obey, ? other Starting, cards b A B C D faults=1 out=48, obey, " +
+		"? other Live #1 used 0 on b[1]",
 	"a host remembers the clearing": "gpu a 0 48, cards a A B C D faults=1, ! out:, gpu a 0 48, cards a A B C D faults=1, ? a/0 out",
 }
 
@@ -174,6 +184,9 @@ const (
 	thrice    = "gpu a 0 119, obey, gpu a 1 119, obey, gpu a 2 119"
 	linkError = "GPU 0 of a has an NVLink error (Xid 74)"
 
+	remembersB = "join host:b slots=4 devices=0,1,2,3 features=gpu-memory,gpus"
+	twoHosts   = remembersB + ", upsert w shape=8 per=4 exec gpus=1, obey"
+
 	closedByGPU0    = "the driver serves no new process after the fault of GPU 0; reboot the machine"
 	thriceOffTheBus = "+1s, gpu a 0 79, obey, " + hostB + ", +1s, gpu b 0 79, obey, " + hostC + ", +1s, gpu c 0 79, obey"
 )
@@ -189,6 +202,10 @@ func TestGPUs(t *testing.T) {
 
 func TestGPUs_OlderRulesIgnoreFaults(t *testing.T) {
 	playGPUs(t, "term version=2, "+hostA+", "+trains+", gpu a 0 74, obey, ? w Live #1, ! out:")
+}
+
+func TestGPUs_RulesOfVersion3AwaitNoReport(t *testing.T) {
+	playGPUs(t, "term version=3, "+hostA+", "+twoHosts+", ? w Live #1")
 }
 
 func TestGPUs_RulesOfVersion3KeepTheHostOpen(t *testing.T) {
@@ -246,6 +263,7 @@ func (s *script) gpuCommand(words []string) *musterv1.Command {
 		}
 		if xid := uint32(o.number("out", 0)); xid > 0 {
 			r.Gpus[0].Memory.Out = &musterv1.GPUFault{Kind: musterv1.GPUNews_KIND_XID, Xid: xid}
+			r.Gpus[0].Memory.ClosesHost = o.number("closes", 0) > 0
 		}
 	case "close", "return":
 		state := map[string]musterv1.Scheduling_State{"close": musterv1.Scheduling_STATE_CORDONED}[words[0]]

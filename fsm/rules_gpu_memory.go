@@ -12,7 +12,8 @@ import (
 //	the state before a restore   keepGPUVerdicts, at once, so that no rank starts meanwhile
 //	the disk of the host         adoptGPUMemories, with each inventory
 //
-// The second one serves a cluster that has lost its state, or has forgotten the host.
+// The second one serves a cluster that has lost its state, or has forgotten the host. No rank
+// starts on its GPUs until then (rules_gpu_inventory.go).
 //
 // GPUState.faults orders two verdicts on a GPU. The one that counts more faults is later. With the
 // same count, the one without a fault is later, since that fault has been cleared. So an outdated
@@ -27,6 +28,7 @@ func (s *State) keepGPUVerdicts(before map[string]*host) {
 		return
 	}
 	for _, h := range sorted(s.pool.hosts) {
+		s.awaitGPUsAfterRestore(h, before[h.name])
 		if former := before[h.name]; former != nil && len(former.rec.Gpus) > 0 {
 			s.keepGPUVerdictsOfHost(h, former.rec)
 		}

@@ -69,6 +69,7 @@ func (s *State) applyGPUReport(r *musterv1.GPUReport) {
 	if len(r.News) > 0 {
 		s.applyUnseenGPUNews(h, r)
 	}
+	s.noteGPUReport(h)
 }
 
 const (

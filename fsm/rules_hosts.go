@@ -237,6 +237,8 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.withdrawRoom(h)
 		s.unindexHost(h)
 	}
+	wasAwaitingGPUs := hostRec.AwaitsGpuReport
+	hostRec.AwaitsGpuReport = s.promisesGPUReport(j.Host)
 	hostRec.Owner = s.entry.rights.owner()
 	hostRec.Team = s.entry.rights.Team
 	s.bindHost(j.Machine)
@@ -268,6 +270,9 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	s.offerRoom(admitted)
 	s.offeredDevicesChanged(admitted)
 	s.takeBackUnsuitable(admitted.places)
+	if wasAwaitingGPUs { // This agent may send no report.
+		s.scheduleSpawnsOfHost(admitted)
+	}
 	return s.answerJoin(0, member)
 }
 
@@ -336,9 +341,7 @@ func (s *State) hostRestarted(h *host) {
 		// A stop may wait for ranks that mayStillStart, but the new agent never had their orders.
 		s.hostTargetsDone(h, false)
 	}
-	for _, p := range h.places {
-		s.scheduleSpawns(s.worlds[p.World])
-	}
+	s.scheduleSpawnsOfHost(h)
 }
 
 // offeredDevicesChanged notes for the scheduler that the end of a world on h may free other room

@@ -76,7 +76,7 @@ func (s *State) scheduleSpawns(w *world) {
 	}
 	duePlaces := PlacesOf(w.rec)
 	if exec := w.rec.Spec.Exec; exec != nil {
-		if len(w.vacant) > 0 {
+		if len(w.vacant) > 0 || s.awaitsGPUReport(w) {
 			return
 		}
 		hasMaster := s.refreshMasterAddress(w, exec.MasterPort)

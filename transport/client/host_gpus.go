@@ -57,7 +57,8 @@ type gpuNews struct {
 }
 
 // SetGPUs describes the GPUs of this host, and identifies the present boot of its machine. Call it
-// before ReportGPU. It does not block, and sends only changes.
+// before ReportGPU. It does not block. It sends the first description, even an empty one, and then
+// only changes. The last description is sent again after each join.
 func (m *Member) SetGPUs(boot string, gpus []*musterv1.GPU) {
 	if m.host == nil {
 		return
@@ -76,7 +77,8 @@ func (m *Member) SetGPUs(boot string, gpus []*musterv1.GPU) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.boot = gpuText(boot)
-	if !slices.EqualFunc(inventory, l.inventory, func(a, b *musterv1.GPU) bool { return proto.Equal(a, b) }) {
+	isSame := slices.EqualFunc(inventory, l.inventory, func(a, b *musterv1.GPU) bool { return proto.Equal(a, b) })
+	if !isSame || l.described == 0 {
 		l.dropRememberedNews(inventory)
 		l.seq++
 		l.inventory, l.described = inventory, l.seq

@@ -84,3 +84,17 @@ func TestGPULane_NewFieldsAwaitTheirRules(t *testing.T) {
 	l.followRules(gpuDriverRules)
 	require.True(t, l.next(&gpuPace{}, nil, time.Now(), false).GetGpus()[0].Split)
 }
+
+// The cluster holds back the ranks of a host until it has a report.
+func TestSetGPUs_AnEmptyInventoryIsSentAfterEachJoin(t *testing.T) {
+	m := &Member{host: &hosting{}}
+	m.SetGPUs("boot", nil)
+	l := &m.host.gpus
+	for _, host := range []*musterv1.ProcRef{{Incarnation: 1}, {Incarnation: 2}} {
+		var pace gpuPace
+		require.NotNil(t, l.next(&pace, host, time.Now(), false))
+		l.commit(pace.sent)
+		m.SetGPUs("boot", nil)
+		require.Nil(t, l.next(&pace, host, time.Now(), false))
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
@@ -13,6 +15,10 @@ import (
 // Only a join sets labels, so the agent waits for the inventory. The wait is short if a job is
 // waiting, or lives by the lease of this host.
 const inventoryWait, shortInventoryWait = 5 * time.Second, 2 * time.Second
+
+// featureGPUMemory promises a report of the GPUs after each join, with the faults that this host
+// remembers. The cluster starts no rank on them until then.
+const featureGPUMemory = "gpu-memory"
 
 // openGPUs takes the inventory of the GPUs, and adds their model to the labels.
 func (a *Agent) openGPUs(hasRanks bool) (err error) {
@@ -33,6 +39,10 @@ func (a *Agent) openGPUs(hasRanks bool) (err error) {
 	}
 	a.gpus, err = gpu.Open(cfg)
 	a.cfg.Labels = a.gpus.WithLabel(a.cfg.Labels)
+	if a.gpus != nil && cfg.Store != nil {
+		a.cfg.Offer = proto.CloneOf(a.cfg.Offer)
+		a.cfg.Offer.Features = append(a.cfg.Offer.Features, featureGPUMemory)
+	}
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	musterv1 "muster/proto/muster/v1"
@@ -60,6 +61,12 @@ func (r memory) following(g *musterv1.GPUState, boot string) memory {
 
 // key identifies a card across reboots, so that its replacement inherits no memory.
 func (c *card) key() string { return cmp.Or(c.UUID, c.Address) }
+
+// hasUnplacedFault reports whether a fault is remembered while the driver has listed no GPU yet. An
+// inventory would lack that fault, and the cluster would start ranks on its GPU.
+func (s state) hasUnplacedFault() bool {
+	return len(s.Cards) == 0 && slices.ContainsFunc(slices.Collect(maps.Values(s.Memories)), memory.isOut)
+}
 
 // needsVerdicts reports whether the memories may be outdated. m.mu must be held.
 func (m *Monitor) needsVerdicts() bool {

@@ -156,7 +156,9 @@ func (m *Monitor) Run(ctx context.Context, cluster Cluster) {
 	}
 	next := m.snapshot()
 	m.cluster = cluster
-	m.describe()
+	if !next.hasUnplacedFault() { // otherwise the first poll sends the first inventory
+		m.describe()
+	}
 	close(m.attached)
 	for m.cfg.Store != nil {
 		text, _ := json.Marshal(next) // cannot fail

@@ -446,3 +446,17 @@ func TestAMD(t *testing.T) {
 	require.NoError(t, os.RemoveAll(dir))
 	require.Equal(t, "0 LOST", news())
 }
+
+// After a reboot, an inventory without the remembered fault would let ranks start on its GPU.
+func TestMonitor_AFaultDelaysAnEmptyInventory(t *testing.T) {
+	for stored, wantsInventory := range map[kind]bool{sound: true, needsReset: false} {
+		m := newMonitor(testConfig("0"))
+		m.state.Memories = map[string]memory{"GPU-a": {Faults: 1, Kind: stored}}
+		untouched := []*musterv1.GPU{{}}
+		cluster := &recorder{gpus: untouched}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		m.Run(ctx, cluster)
+		require.Equal(t, wantsInventory, len(cluster.gpus) == 0)
+	}
+}
