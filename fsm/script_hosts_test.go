@@ -191,7 +191,12 @@ func (s *script) printOrder(o *musterv1.Order) string {
 		return fmt.Sprintf("end %s, started by order %d, %v, %s", s.printRef(w.StopRank.Proc), w.StopRank.SpawnedBy,
 			time.Duration(w.StopRank.ProcTimeoutNs), w.StopRank.Reason)
 	}
-	return fmt.Sprintf("stop, operation %d, %v, %s", o.GetStop().Operation, time.Duration(o.GetStop().ProcTimeoutNs), o.GetStop().Reason)
+	stop := o.GetStop()
+	text := fmt.Sprintf("stop, operation %d, %v, %s", stop.Operation, time.Duration(stop.ProcTimeoutNs), stop.Reason)
+	if stop.LogEnding != "" {
+		text += "; its log ends with: " + stop.LogEnding
+	}
+	return text
 }
 
 func (s *script) explain(name string) string {

@@ -74,6 +74,9 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 			ProcTimeoutNs: s.targetTimeout(op, op.index[pending.subject], w),
 			Reason:        op.rec.Reason,
 		}}
+		if w != nil && w.rec.Spec.GetLogFile() != "" {
+			order.GetStop().LogEnding = reasonForHost(op, w)
+		}
 	}
 	return order
 }

@@ -94,6 +94,18 @@ func (f *progressFile) countSaves(text string) {
 	}
 }
 
+// noteEnding leaves the last line of the job's log file for the host, which does not see the order
+// to stop. The first order counts. text is empty if the job has no such file.
+func (f *progressFile) noteEnding(text string) {
+	if f == nil || text == "" {
+		return
+	}
+	if file, err := os.OpenFile(f.path+".stop", os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+		_, _ = file.WriteString(text) // else the log file lacks that line
+		_ = file.Close()
+	}
+}
+
 // flush writes a change that has not been written yet.
 func (f *progressFile) flush() {
 	if f == nil {

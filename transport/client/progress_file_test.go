@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
 )
 
 // The file is written a few times a second at most, and always has the last step in the end.
@@ -80,4 +82,16 @@ func BenchmarkMember_Progress(b *testing.B) {
 		m.Progress(step)
 	}
 	m.progress.flush()
+}
+
+func TestMember_LeavesTheFirstEndingForItsHost(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "progress")
+	m := &Member{progress: &progressFile{path: path}}
+	for _, ending := range []string{"", "canceled by ann: typo", "later"} {
+		m.beginStop(&musterv1.StopOrder{Reason: "typo", LogEnding: ending})
+	}
+	m.stop.limit.Stop()
+	text, err := os.ReadFile(path + ".stop")
+	require.NoError(t, err)
+	require.Equal(t, "canceled by ann: typo", string(text))
 }

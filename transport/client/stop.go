@@ -26,6 +26,7 @@ type stopping struct {
 
 // beginStop carries out a stop order that was accepted.
 func (m *Member) beginStop(order *musterv1.StopOrder) {
+	m.progress.noteEnding(order.GetLogEnding()) // first, since the Handler may exit the process
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer m.poke()

@@ -195,3 +195,18 @@ func TestLogFile_SharersWriteOneEnding(t *testing.T) {
 	left, _ := filepath.Glob(sharing.Dir + "/*")
 	require.Equal(t, []string{sharing.Dir + "/locks"}, left)
 }
+
+func TestLogFile_EndsWithTheReasonOfAJoinedProgram(t *testing.T) {
+	need.RealTime(t) // a timeout bounds each write
+	t.Parallel()
+	const file = `"${TORCHELASTIC_ERROR_FILE%/*}/progress.stop"`
+	for program, want := range map[string]string{
+		`printf 'canceled:\nopen sesame' >` + file + `; echo saved`: "saved\n[muster: canceled: open ***]\n",
+		`ln -s /etc/passwd ` + file:                                 "",
+		`mkfifo ` + file:                                            "",
+	} {
+		path := t.TempDir() + "/out"
+		run(t, program, copiedTo(LogFile{Path: path}), func(s *Spec) { s.Secrets = Strings{"sesame"} }).end()
+		require.Equal(t, want, endingsIn(path), program)
+	}
+}

@@ -8,10 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/userpath"
 )
 
 // reach is how far the stop signal has come. Each value includes those before it.
@@ -171,8 +174,32 @@ func (k *process) noteExplanation(o order) {
 	}
 }
 
+const (
+	// stopFile is $MUSTER_PROGRESS.stop. A program that has joined its world gets the order to stop
+	// instead of its host, so its SDK leaves the reason there.
+	stopFile    = "progress.stop"
+	maxStopFile = 4096
+)
+
+// readStopFile returns the reason in the stopFile; empty if there is none, or no log file needs it.
+// It follows no link, since the program controls the file.
+func readStopFile(s Spec) string {
+	dir := cmp.Or(s.SharedDir, s.Dir, s.TempDir)
+	if s.LogFile == nil || dir == "" {
+		return ""
+	}
+	file, err := userpath.Peek(s.User, filepath.Join(dir, stopFile), maxStopFile)
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(file.End))
+}
+
 // whyEnded returns why Muster has ended the program; empty if that has ended by itself.
 func (k *process) whyEnded(ended unix.WaitStatus) string {
+	if why := readStopFile(k.spec); why != "" {
+		return why
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	diedOfWarning := k.warning != 0 && diedOf(ended, k.warning)

@@ -78,6 +78,7 @@ class Member:
         self._owns_client, self._pid = client is None, os.getpid()
         self._transport, self._request = self.client._transport, request
         self._hosted = bool(getattr(request, "pass"))
+        self._progress_path = os.environ.get("MUSTER_PROGRESS", "") if self._hosted else ""
         self._highest = 0  # the highest accepted order
         self._operations: list[int] = []  # that have ordered a stop
         self._report: api.ProcReport | None = None  # of the end; only set by the program
@@ -188,6 +189,12 @@ class Member:
 
     def _lease_end(self) -> float:
         return self._contact + self._joined.timeouts.lease_ns / 1e9
+
+    def _note_ending(self, ending: str) -> None:
+        """Leave the last line of the job's log file for the host, which does not see the order. The first order counts."""
+        if ending and self._progress_path:
+            with contextlib.suppress(OSError), open(self._progress_path + ".stop", "xb") as file:
+                file.write(ending.encode())
 
     def _ask_to_stop(self, stop: Stop) -> None:
         if self._hosted:
@@ -394,6 +401,7 @@ class _Session:
             member._highest = order.id
             if order.HasField("stop") and order.stop.operation not in member._operations:
                 member._operations.append(order.stop.operation)
+                member._note_ending(order.stop.log_ending)
                 member._ask_to_stop(Stop(order.stop.reason, order.stop.proc_timeout_ns / 1e9))
         self.answers += 1
         self.send(confirm=api.Confirm(proc=self.proc, highest_order=member._highest))

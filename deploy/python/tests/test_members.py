@@ -164,6 +164,13 @@ while not muster.stopping():
         operator.wait("drained", "ended", timeout=PATIENCE)
         self.assertEqual([Path(f"saved{rank}").read_text() for rank in (0, 1)], ["drained 2 hush False", "drained 2 hush True"])
 
+    def test_log_file_ends_with_the_reason(self):
+        host("ends", "with muster.join() as me: print(me.wait().reason)", log_file="ends.log")
+        eventually(lambda: [p.assignment.claimed for p in operator.procs("ends")] == [True])
+        operator.stop("ends", reason="typo")
+        eventually(lambda: Path("ends.log").read_text().endswith(": canceled by ann: typo]\n"))
+        self.assertRegex(Path("ends.log").read_text(), r"^typo\n\[muster: stopped at .*\n$")
+
     def test_exit_code_counts(self):
         host("again", "with muster.join(): pass\nraise SystemExit(2 - muster.attempt())", restart="all")
         self.assertEqual(operator.wait("again", timeout=PATIENCE).attempt, 2)
