@@ -58,6 +58,14 @@ func variableOf(size int) []*musterv1.Label {
 	return []*musterv1.Label{{Key: "V", Value: strings.Repeat("v", size-1)}}
 }
 
+func TestCheck_NegativeRestartRanks(t *testing.T) {
+	q := goodProgram()
+	q.Spec.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_FAILED}
+	require.NoError(t, upsert(q))
+	q.Spec.Restart.Ranks = -1
+	require.ErrorContains(t, upsert(q), "no such choice")
+}
+
 func TestCheck_Exec(t *testing.T) {
 	type exec = *musterv1.Exec
 	var forms []form[*musterv1.UpsertWorldRequest]

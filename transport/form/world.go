@@ -47,6 +47,9 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 	if _, known := musterv1.FailurePolicy_name[int32(spec.GetOnFailure())]; !known {
 		return Invalid("spec.on_failure", "%d: no such policy", spec.GetOnFailure())
 	}
+	if ranks := spec.GetRestart().GetRanks(); ranks < 0 { // The state refuses the other unknown values.
+		return Invalid("spec.restart.ranks", "%d: no such choice; give RANKS_ALL or RANKS_FAILED", ranks)
+	}
 	return cmp.Or(
 		write(q, q.GetMeta()), world("spec.world", spec.GetWorld()), shape(spec), labels("labels", q.GetLabels()),
 		timeouts(spec.GetTimeouts()), exec(spec), address("spec.address", spec.GetAddress()), upload(spec), ulimits(spec),
