@@ -124,6 +124,7 @@
 //	rules_gpu_faults.go         what the fault of a GPU means for worlds; incidents
 //	rules_gpu_driver.go         advice of drivers; hosts whose GPUs are all closed
 //	rules_gpu_memory.go         verdicts on GPUs outlast a restore
+//	rules_gpu_inventory.go      no rank starts before its host has reported its GPUs
 //
 // The pool:
 //
@@ -146,6 +147,7 @@
 //	rules_job_submit.go         the submission of a job: its names, room and rights
 //	rules_job_terms.go          the defaults that a job keeps; what again repeats
 //	rules_job_start.go          how roles are admitted, get worlds and await others
+//	rules_job_turn.go           the one turn that an array has in the queue
 //	rules_job_settle.go         what a job does when a replica or task ends
 //	rules_job_restart.go        whether and how a job restarts after a loss
 //	rules_job_change.go         stop, scale, retry, repeat, delete; withdrawn tasks

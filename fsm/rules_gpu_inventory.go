@@ -26,7 +26,7 @@ const featureGPUMemory = "gpu-memory"
 // promisesGPUReport reports whether the ranks of a joining host must wait for its report of GPUs.
 // Those of a reserved host need not, since no GPU goes out there.
 func (s *State) promisesGPUReport(offer *musterv1.HostSpec) bool {
-	return s.follows(gravestVerdictStands) && len(offer.Worlds) == 0 && slices.Contains(offer.Features, featureGPUMemory)
+	return s.follows(startsAwaitGPUReport) && len(offer.Worlds) == 0 && slices.Contains(offer.Features, featureGPUMemory)
 }
 
 // awaitGPUsAfterRestore decides whether a restored host awaits its report of GPUs. former is the

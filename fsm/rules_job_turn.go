@@ -26,14 +26,14 @@ func (r *role) nextTask() *world {
 // followsNextTask reports whether w is a task that waits for the start of an earlier one.
 func (s *State) followsNextTask(w *world) bool {
 	r, position := s.roleOf(w.rec)
-	return r != nil && s.follows(arraysAgeAsOne) && r.unstarted.Contains(position) && r.nextTask() != w
+	return r != nil && s.follows(arraysHaveOneTurn) && r.unstarted.Contains(position) && r.nextTask() != w
 }
 
 // passTurnOfArray must follow each change of r.unstarted. former is the next task before that
 // change, and may be nil.
 func (s *State) passTurnOfArray(r *role, former *world) {
 	next := r.nextTask()
-	if former == nil || next == nil || next == former || !s.follows(arraysAgeAsOne) {
+	if former == nil || next == nil || next == former || !s.follows(arraysHaveOneTurn) {
 		return
 	}
 	s.worldChanged(former)

@@ -78,6 +78,8 @@ const (
 
 	// Before, each waiting task of an array aged by itself, even while other tasks kept starting.
 	arraysAgeAsOne = version4
+	// Before, each waiting task of an array had a turn of its own in the queue.
+	arraysHaveOneTurn = version4
 	// Before, the text on why a world waits drew remarks from hosts that the world cannot use.
 	remarksSkipUnusableHosts = version4
 	// Before, a planned drain moved a world after its next save, even if no other host had room.
@@ -91,6 +93,8 @@ const (
 	attemptIsOneIncident = version4
 	// Before, a later verdict on a GPU could leave a weaker remedy, and advice stopped its job.
 	gravestVerdictStands = version4
+	// Before, a rank could start on the GPUs of a host that had not reported their faults yet.
+	startsAwaitGPUReport = version4
 
 	// Before, a restored state drew the numbers again that jobs had got since the save.
 	restoresSkipNumbers = version4

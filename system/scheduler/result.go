@@ -238,10 +238,11 @@ func printTeamLimit(team string, l fsm.Limit, needs string, need int64) string {
 	if l.IsQuota {
 		limit = "quota"
 	}
+	needs += " " + plural(int(need), l.Unit)
 	if need > l.Most {
-		return fmt.Sprintf("%s %s, and the %s of team %s is %d", needs, plural(int(need), l.Unit), limit, team, l.Most)
+		return fmt.Sprintf("%s, but team %s has a %s of %d", needs, team, limit, l.Most)
 	}
-	return fmt.Sprintf("team %s holds %s, its %s is %d, and %s %d more", team, plural(int(l.Held), l.Unit), limit, l.Most, needs, need)
+	return fmt.Sprintf("%s, but team %s has a %s of %d and holds %d", needs, team, limit, l.Most, l.Held)
 }
 
 func whySuspended(w *world) string {
