@@ -13,6 +13,7 @@
 // All other commands can resume: see Resumable. Their caller and host keep all state, and each
 // calls whoever leads. Links pairs the two calls and passes on segments without reading them. The
 // host's call has a connection apart from its session, so no report or order waits behind data.
+// The leader and the host both limit the window of such a stream, and the smaller one applies.
 //
 // A host starts such a command only at the first segment of its caller, who by then has its key. A
 // caller without a key may therefore ask again, and one with a key never does: nothing runs twice.

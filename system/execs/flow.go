@@ -4,16 +4,18 @@ import (
 	"errors"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/share"
 )
 
 const (
 	// The streams that copy share allWindows, in bytes.
 	minWindow, maxWindow, allWindows = 32 << 10, 4 << 20, 8 << 20
 	// maxHeld bounds the segments that wait for their receivers, even if senders ignore their windows.
+	// Each owner gets a share. Those below bulkBytes need none, since a stream has one at a time.
 	maxHeld = 64 << 20
 	// A stream copies if it has sent a segment of bulkBytes in this second or the one before.
 	bulkBytes = 8 << 10
@@ -27,7 +29,7 @@ var ErrHeld = errors.New("too much data of commands waits for its readers")
 
 // flow divides the memory and the time of a node among streams. Safe for concurrent use.
 type flow struct {
-	held atomic.Int64
+	held share.Table // by owner, instead of team
 
 	mu           sync.Mutex
 	second       time.Time // its beginning
@@ -40,17 +42,21 @@ func (f *flow) pass(segment *musterv1.ExecSegment, from, to *side) error {
 	if to == nil {
 		return nil
 	}
-	size := int64(len(segment.GetData()))
-	if f.held.Add(size) > maxHeld && size >= bulkBytes {
-		f.held.Add(-size)
+	size := len(segment.GetData())
+	bulk := size >= bulkBytes
+	owner := fsm.Rights{Team: from.link.id.name, Shares: bulk}
+	if !f.held.Take(owner, size, maxHeld) {
 		return ErrHeld
 	}
-	var turn time.Time
-	segment.Window, turn = f.share(from, size >= bulkBytes)
+	window, turn := f.share(from, bulk)
+	if asked := segment.GetWindow(); asked != 0 { // a host that is short of memory asks for less
+		window = min(window, max(asked, minWindow))
+	}
+	segment.Window = window
 	if err := to.send(segment); err != nil {
 		to.drop(err)
 	}
-	f.held.Add(-size)
+	f.held.Release(owner, size)
 	time.Sleep(time.Until(turn))
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -22,16 +23,36 @@ func TestFlow_BoundsSegmentsForReadersThatStop(t *testing.T) {
 			<-read
 			return nil
 		}}
-		for range 100 {
-			go func() { _ = f.pass(&musterv1.ExecSegment{Data: data}, &side{}, stopped) }()
-			synctest.Wait()
+		stall := func(owner string) {
+			for range 100 {
+				go func() { _ = f.pass(&musterv1.ExecSegment{Data: data}, sideOf(owner), stopped) }()
+				synctest.Wait()
+			}
+			require.ErrorIs(t, f.pass(&musterv1.ExecSegment{Data: data}, sideOf(owner), stopped), ErrHeld)
 		}
-		require.EqualValues(t, maxHeld, waiting.Load())
-		require.ErrorIs(t, f.pass(&musterv1.ExecSegment{Data: data}, &side{}, stopped), ErrHeld)
+		stall("ann")
+		require.EqualValues(t, maxHeld/2, waiting.Load())
+		stall("bob")
+		require.EqualValues(t, maxHeld*3/4, waiting.Load())
+		reading := &side{send: func(*musterv1.ExecSegment) error { return nil }}
+		require.NoError(t, f.pass(&musterv1.ExecSegment{Data: data}, sideOf("eve"), reading))
+		require.NoError(t, f.pass(&musterv1.ExecSegment{Data: data[:1]}, sideOf("ann"), reading), "a key that is typed")
 		close(read)
 		time.Sleep(time.Second)
-		require.Zero(t, f.held.Load())
+		require.True(t, f.held.Take(fsm.Rights{Shares: true}, maxHeld/2, maxHeld), "nothing is held")
 	})
+}
+
+func sideOf(owner string) *side { return &side{link: &link{id: linkID{name: owner}}} }
+
+func TestFlow_PassesOnTheSmallerWindow(t *testing.T) {
+	var f flow
+	reading := &side{send: func(*musterv1.ExecSegment) error { return nil }}
+	for asked, want := range map[uint32]uint32{0: maxWindow, 1: minWindow, 1 << 20: 1 << 20, 1 << 30: maxWindow} {
+		segment := &musterv1.ExecSegment{Window: asked}
+		require.NoError(t, f.pass(segment, sideOf("ann"), reading))
+		require.Equal(t, want, segment.Window)
+	}
 }
 
 func TestFlow_SlowsOnlyManyStreamsThatCopy(t *testing.T) {
