@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -36,7 +37,8 @@ var errStreamBroken = errors.New("the other end of the command has broken the ru
 // execStream is one end of the stream of a command that can resume: see ExecSegment. Safe for
 // concurrent use.
 type execStream struct {
-	due chan struct{} // has an element when segment may have one
+	due     chan struct{} // has an element when segment may have one, or needsResend may be true
+	account *execAccount  // nil at the caller's end
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -52,6 +54,7 @@ type execStream struct {
 	in             bytes.Buffer
 	consumed, told uint64 // the position of in, and the last one that was sent
 	peeked         int
+	dropped        bool // data has not fitted into in
 }
 
 func newExecStream(due chan struct{}) *execStream {
@@ -81,13 +84,21 @@ func (s *execStream) awaitRoom() error {
 	if time.Since(s.ackedAt) > windowLife {
 		s.window = minExecWindow
 	}
-	for !s.closed && s.out.Len() >= s.window {
+	for !s.closed && s.out.Len() >= min(s.window, s.windowOfBudget()) {
 		s.changed.Wait()
 	}
 	if s.closed {
 		return ErrExecEnded
 	}
 	return nil
+}
+
+func (s *execStream) windowOfBudget() int {
+	if s.account == nil {
+		return maxExecWindow
+	}
+	window, _ := s.account.limits()
+	return window
 }
 
 // put does not block.
@@ -98,7 +109,7 @@ func (s *execStream) put(frame proto.Message) error {
 		return ErrExecEnded
 	}
 	_, err := protodelim.MarshalTo(&s.out, frame)
-	s.trimSoon()
+	s.resized()
 	nudge(s.due)
 	return err
 }
@@ -131,6 +142,7 @@ func (s *execStream) segment() *musterv1.ExecSegment {
 		nudge(s.due)
 	}
 	segment := &musterv1.ExecSegment{Offset: s.sent, Data: bytes.Clone(data), Consumed: s.consumed}
+	segment.Window = uint32(s.windowOfBudget())
 	s.sent, s.told, s.rewound = s.sent+uint64(len(data)), s.consumed, false
 	return segment
 }
@@ -154,11 +166,38 @@ func (s *execStream) receive(segment *musterv1.ExecSegment) error {
 	}
 	data, end := segment.GetData(), s.consumed+uint64(s.in.Len())
 	if known := end - segment.GetOffset(); segment.GetOffset() <= end && known < uint64(len(data)) {
+		if room := s.inputRoom(); len(data[known:]) > room {
+			data, s.dropped = data[:int(known)+room], true
+		}
 		s.in.Write(data[known:])
 	}
-	s.trimSoon()
+	s.resized()
 	s.changed.Broadcast()
 	return nil
+}
+
+// inputRoom returns how many more bytes may arrive. Called with mu held.
+func (s *execStream) inputRoom() int {
+	if s.account == nil {
+		return math.MaxInt
+	}
+	_, maxInput := s.account.limits()
+	return max(maxInput-s.in.Len(), 0)
+}
+
+// needsResend reports whether the reader is about to reach data that was dropped. The host then
+// calls the leader anew, upon which callers of every release send again what is not consumed.
+func (s *execStream) needsResend() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dropped && s.in.Len() < maxRecord
+}
+
+// expectResend must precede the first segment that a new call receives.
+func (s *execStream) expectResend() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropped = false
 }
 
 // peek decodes the next frame if it has arrived.
@@ -199,10 +238,18 @@ func (s *execStream) consume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.consumed, s.peeked = s.consumed+uint64(len(s.in.Next(s.peeked))), 0
-	s.trimSoon()
-	if s.owesAck() {
+	s.resized()
+	if s.owesAck() || s.dropped {
 		nudge(s.due)
 	}
+}
+
+// resized follows each change of the buffers, with mu held.
+func (s *execStream) resized() {
+	if s.account != nil {
+		s.account.hold(s.in.Len() + s.out.Len())
+	}
+	s.trimSoon()
 }
 
 // trimSoon frees what a burst has left. Otherwise each stream would keep several times its largest

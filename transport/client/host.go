@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -52,9 +51,8 @@ type hosting struct {
 	wake    chan struct{} // there are tasks
 	output  outputLane
 	gpus    gpuLane
-	// commands counts those that run, or whose output is kept.
-	commands atomic.Int32
-	kept     keptCommands
+	budget  execBudget
+	kept    keptCommands
 
 	mu     sync.Mutex
 	runs   map[uint64]*Rank        // by spawn order, until the cluster knows that they have exited

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -21,9 +20,6 @@ type ExecHandler interface {
 	// own. A command reaches the handler once, and only while the host's lease is valid.
 	Exec(ctx context.Context, c *Command) *musterv1.ExecExit
 }
-
-// maxCommands bounds the commands of a host.
-const maxCommands = 256
 
 // Command is what a caller wants to run beside a rank. Safe for concurrent use.
 type Command struct {
@@ -178,22 +174,24 @@ func (s *session) spawnCommand(id uint64, order *musterv1.ExecSpawn) error {
 		return errors.New("the lease of its host had ended when the command arrived; try again")
 	case !runs:
 		return errors.New("it has ended")
-	case h.commands.Load() >= maxCommands:
-		return fmt.Errorf("its host runs %d commands already; try again later", maxCommands)
-	case order.GetClaim() != nil:
-		h.keep(&Command{Rank: rank, Order: order}, frozenCommand{})
+	}
+	c := &Command{Rank: rank, Order: order}
+	if err := h.budget.checkRoom(c.owner()); err != nil {
+		return err
+	}
+	if order.GetClaim() != nil {
+		h.keep(c, frozenCommand{})
 		return nil
 	}
-	c := &Command{
-		Rank: rank, Order: order, id: id, reports: s.execReports, reading: make(chan struct{}, 1),
-		input: make(chan *musterv1.ExecInput, execWindow), unacked: make(chan struct{}, execWindow),
-	}
+	c.id, c.reports, c.reading = id, s.execReports, make(chan struct{}, 1)
+	c.input, c.unacked = make(chan *musterv1.ExecInput, execWindow), make(chan struct{}, execWindow)
 	c.ctx, c.cancel = context.WithCancel(s.stream.Context())
 	c.startBy, _ = s.member.leaseEnd()
 	s.commands[id] = c
-	h.commands.Add(1)
+	account := h.budget.open(c.owner())
+	account.hold(execWindow * maxExecFrame) // its input has a fixed window, and it keeps no output
 	go func() {
-		defer h.commands.Add(-1)
+		defer account.close()
 		_ = c.report(exitReport(id, handler.Exec(c.ctx, c)))
 	}()
 	return nil

@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -50,7 +51,16 @@ func (c *Command) Finish(exit *musterv1.ExecExit) {
 	})
 }
 
-// frozenCommand is read by later releases. It needs no input: the caller sends that again.
+// ExecHeir is an ExecHandler that continues the commands of the process before this one. Unlike
+// MemberConfig.Commands, it needs no second copy of their output in memory.
+type ExecHeir interface {
+	// FrozenCommands returns what Member.FreezeCommandsTo has written, or nil. It is called after a
+	// join has succeeded, and the member closes the result.
+	FrozenCommands() io.ReadCloser
+}
+
+// frozenCommand is read by other releases, from a JSON array. It needs no input: the caller sends
+// that again.
 type frozenCommand struct {
 	Order, Output, Handler []byte
 	Acked, Consumed        uint64
@@ -63,6 +73,14 @@ type frozenCommand struct {
 // save is called for those that are not finished, between their steps. It returns their
 // Command.Inherited, which is nil if they have not started, or false to leave them out.
 func (m *Member) FreezeCommands(save func(*Command) ([]byte, bool)) (state []byte, thaw func()) {
+	var all bytes.Buffer
+	_, thaw, _ = m.FreezeCommandsTo(&all, save) // a buffer accepts every write
+	return all.Bytes(), thaw
+}
+
+// FreezeCommandsTo is FreezeCommands for an ExecHeir. It writes one command at a time, and returns
+// their number. They are also frozen after an error, which is that of w.
+func (m *Member) FreezeCommandsTo(w io.Writer, save func(*Command) ([]byte, bool)) (n int, thaw func(), err error) {
 	kept, thawed := &m.host.kept, make(chan struct{})
 	kept.mu.Lock()
 	still := make(chan *Command, len(kept.byKey))
@@ -74,45 +92,100 @@ func (m *Member) FreezeCommands(save func(*Command) ([]byte, bool)) (state []byt
 			<-thawed
 		}()
 	}
-	var all []frozenCommand
+	all := arrayWriter{to: w}
 	for left := len(kept.byKey); left > 0; left-- {
 		select {
 		case c := <-still:
-			if frozen, ok := c.freeze(save); ok {
-				all = append(all, frozen)
-			}
+			c.freeze(save, &all)
 		case <-time.After(freezeTimeout):
 			left = 0
 		}
 	}
-	if len(all) > 0 {
-		state, _ = json.Marshal(all) // it has only bytes and numbers
-	}
-	return state, func() {
+	all.end()
+	thaw = func() {
 		close(thawed)
 		kept.mu.Unlock()
 	}
+	return all.elements, thaw, all.err
 }
 
-func (c *Command) freeze(save func(*Command) ([]byte, bool)) (f frozenCommand, ok bool) {
+// freeze adds the command to an array, unless it has ended or save leaves it out.
+func (c *Command) freeze(save func(*Command) ([]byte, bool), all *arrayWriter) {
 	order, err := proto.Marshal(c.Order)
-	if ok = err == nil && c.ctx.Err() == nil; ok && !c.kept.finished.Load() {
-		f.Handler, ok = save(c)
+	if err != nil || c.ctx.Err() != nil {
+		return
+	}
+	f := frozenCommand{Order: order, Finished: c.kept.finished.Load()}
+	if !f.Finished {
+		var ok bool
+		if f.Handler, ok = save(c); !ok {
+			return
+		}
 	}
 	s := c.kept.stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.Order, f.Output, f.Acked, f.Consumed, f.Finished = order, bytes.Clone(s.out.Bytes()), s.acked, s.consumed, c.kept.finished.Load()
-	return f, ok
+	f.Output, f.Acked, f.Consumed = s.out.Bytes(), s.acked, s.consumed
+	all.add(f)
 }
 
-// inherit continues frozen commands. Those that it cannot read are lost.
+// arrayWriter writes a JSON array element by element, and nothing for an empty one. It keeps the
+// first error.
+type arrayWriter struct {
+	to       io.Writer
+	elements int
+	err      error
+}
+
+func (a *arrayWriter) add(element any) {
+	if a.elements == 0 {
+		a.write("[")
+	} else {
+		a.write(",")
+	}
+	a.elements++
+	if a.err == nil {
+		a.err = json.NewEncoder(a.to).Encode(element)
+	}
+}
+
+func (a *arrayWriter) end() {
+	if a.elements > 0 {
+		a.write("]")
+	}
+}
+
+func (a *arrayWriter) write(text string) {
+	if a.err == nil {
+		_, a.err = io.WriteString(a.to, text)
+	}
+}
+
+// inherit continues the commands of MemberConfig.Commands, and those of an ExecHeir.
 func (h *hosting) inherit(state []byte) {
-	var all []frozenCommand
-	if _, offered := h.handler.(ExecHandler); !offered || json.Unmarshal(state, &all) != nil {
+	if _, offered := h.handler.(ExecHandler); !offered {
 		return
 	}
-	for _, frozen := range all {
+	h.inheritFrom(bytes.NewReader(state))
+	if heir, ok := h.handler.(ExecHeir); ok {
+		if frozen := heir.FrozenCommands(); frozen != nil {
+			defer frozen.Close()
+			h.inheritFrom(frozen)
+		}
+	}
+}
+
+// inheritFrom decodes one command at a time. Those that it cannot read are lost.
+func (h *hosting) inheritFrom(state io.Reader) {
+	all := json.NewDecoder(state)
+	if first, _ := all.Token(); first != json.Delim('[') {
+		return
+	}
+	for all.More() {
+		var frozen frozenCommand
+		if all.Decode(&frozen) != nil {
+			return
+		}
 		if c := (&Command{Order: &musterv1.ExecSpawn{}}); proto.Unmarshal(frozen.Order, c.Order) == nil {
 			h.mu.Lock()
 			c.Rank = h.runs[c.Order.GetOrder()]

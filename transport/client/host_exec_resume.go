@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -71,7 +72,9 @@ func (k *keptCommands) has(claim *musterv1.ExecClaim) bool {
 // keep serves a command from a state on, until the leader ends it or its caller stays away.
 func (h *hosting) keep(c *Command, from frozenCommand) {
 	stream, key := newExecStream(make(chan struct{}, 1)), string(c.Order.GetClaim().GetKey())
-	stream.out.Write(from.Output)
+	stream.out = *bytes.NewBuffer(from.Output)
+	stream.account = h.budget.open(c.owner())
+	stream.account.hold(stream.out.Len())
 	stream.acked, stream.sent, stream.consumed = from.Acked, from.Acked, from.Consumed
 	c.kept = &keptCommand{stream: stream, heard: make(chan struct{}, 1), rerouted: make(chan struct{}, 1), begun: from.Handler != nil}
 	c.kept.finished.Store(from.Finished)
@@ -83,10 +86,9 @@ func (h *hosting) keep(c *Command, from frozenCommand) {
 		h.kept.byKey = map[string]*Command{}
 	}
 	h.kept.byKey[key] = c
-	h.commands.Add(1)
 	go func() {
-		defer h.commands.Add(-1)
-		if !from.Finished {
+		defer stream.account.close()
+		if !c.kept.finished.Load() {
 			c.Finish(h.runKept(c))
 		}
 		<-c.ctx.Done()
@@ -157,13 +159,14 @@ func (r *execRoute) call(c *Command, away *time.Timer) (connected bool, err erro
 	if !c.kept.begun || c.kept.finished.Load() {
 		ctx = metadata.AppendToOutgoingContext(ctx, rpcstatus.IdleKey, "1")
 	}
-	call, err := newMembers(conn).ServeExec(ctx)
+	call, err := newMembers(conn).ServeExec(ctx, withSegmentCodec())
 	if err != nil {
 		return false, err
 	}
 	// Recv returns why a send has failed.
 	_ = call.Send(&musterv1.ServeExecRequest{Body: &musterv1.ServeExecRequest_Claim{Claim: c.Order.GetClaim()}})
 	stream := c.kept.stream
+	stream.expectResend()
 	for err == nil {
 		var m *musterv1.ServeExecResponse
 		m, err = call.Recv()
@@ -177,16 +180,20 @@ func (r *execRoute) call(c *Command, away *time.Timer) (connected bool, err erro
 			if !connected {
 				connected = true
 				away.Stop()
-				sending.Go(func() { sendSegments(ctx, call, stream) })
+				sending.Go(func() {
+					defer cancel()
+					sendSegments(ctx, call, stream)
+				})
 			}
 		}
 	}
 	return connected, err
 }
 
-// sendSegments sends each segment of a stream when it is due, until the context ends.
+// sendSegments sends each segment of a stream when it is due, until the context ends or the stream
+// needs a new call.
 func sendSegments(ctx context.Context, call musterv1grpc.MemberService_ServeExecClient, stream *execStream) {
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && !stream.needsResend() {
 		if segment := stream.segment(); segment != nil {
 			_ = call.Send(&musterv1.ServeExecRequest{Body: &musterv1.ServeExecRequest_Segment{Segment: segment}})
 		}

@@ -1,10 +1,10 @@
 package agent
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
-	"math"
 	"os"
 	"strconv"
 	"strings"
@@ -22,7 +22,7 @@ import (
 // nothing. If the next agent fails, the files close with it, which ends the commands.
 
 const (
-	// commandsVariable lists the descriptors. The first has the result of FreezeCommands.
+	// commandsVariable lists the descriptors. The first has the output of FreezeCommandsTo.
 	commandsVariable = "MUSTER_AGENT_COMMANDS"
 	// inheritTimeout ends the commands of an agent that does not join.
 	inheritTimeout = time.Minute
@@ -58,7 +58,8 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 	}
 	var descriptors []int
 	frozen := map[any]bool{}
-	state, thaw := m.FreezeCommands(func(c *client.Command) ([]byte, bool) {
+	file, createErr := keeper.FileInMemory("commands", nil) // without it, only the writes fail
+	count, thaw, writeErr := m.FreezeCommandsTo(file, func(c *client.Command) ([]byte, bool) {
 		frozen[c] = true
 		running, started := a.commands.Load(c)
 		if !started {
@@ -75,12 +76,11 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 			running.(*command).program.Stop(commandGrace, "the agent of its host is being replaced")
 		}
 	}
-	if state == nil || !inherits() {
-		return nil, thaw
+	if writeErr != nil {
+		a.log.Warn("the commands of 'muster exec' end with this agent", "error", cmp.Or(createErr, writeErr))
 	}
-	file, err := keeper.FileInMemory("commands", state)
-	if err != nil {
-		a.log.Warn("the commands of 'muster exec' end with this agent", "error", err)
+	if writeErr != nil || count == 0 || !inherits() {
+		closeFiles(file)
 		return nil, thaw
 	}
 	descriptors = append([]int{int(file.Fd())}, descriptors...)
@@ -119,7 +119,7 @@ func (c *command) save() (state []byte, descriptors []int, ok bool) {
 
 // Inheritance is what Bequeath has left in this process.
 type Inheritance struct {
-	state []byte
+	state *os.File
 	files sync.Map // by descriptor, until a command takes them
 }
 
@@ -135,8 +135,8 @@ func Inherit() *Inheritance {
 		unix.CloseOnExec(fd)
 		file := os.NewFile(uintptr(fd), "command")
 		if i == 0 {
-			in.state, _ = io.ReadAll(io.NewSectionReader(file, 0, math.MaxInt64)) // a part of it is not valid
-			_ = file.Close()
+			_, _ = file.Seek(0, io.SeekStart) // a failure only loses the commands
+			in.state = file
 			continue
 		}
 		in.files.Store(fd, file)
@@ -145,11 +145,16 @@ func Inherit() *Inheritance {
 	return in
 }
 
-// take returns the state once. in may be nil.
-func (in *Inheritance) take() (state []byte) {
-	if in != nil {
-		state, in.state = in.state, nil
+var _ client.ExecHeir = (*Agent)(nil)
+
+// FrozenCommands implements client.ExecHeir. It returns the state once.
+func (a *Agent) FrozenCommands() io.ReadCloser {
+	in := a.cfg.Inherited
+	if in == nil || in.state == nil {
+		return nil
 	}
+	state := in.state
+	in.state = nil
 	return state
 }
 

@@ -181,19 +181,25 @@ func TestExec_HasLimitsForCallersAndHosts(t *testing.T) {
 		all := execOf("w", 0, "sleep")
 		all.All = true
 		var last *client.Exec
-		for _, caller := range []*client.Client{cl, c.ClientAs(c.Identity("ann", Operator, ""), "ann")} {
-			for range 16 {
-				last = startExec(t, caller, all)
-			}
-			_, err := caller.Cluster().Exec(Soon(t), execOf("w", 0, "ls"))
-			require.ErrorContains(t, err, "you run 128 commands already")
+		for range 16 {
+			last = startExec(t, cl, all)
 		}
-		a.awaitRunning(c, 256)
+		_, err := cl.Cluster().Exec(Soon(t), execOf("w", 0, "ls"))
+		require.ErrorContains(t, err, "you run 128 commands already")
+		a.awaitRunning(c, 128)
+
+		ann := c.ClientAs(c.Identity("ann", Operator, ""), "ann")
+		for range 12 {
+			startExec(t, ann, all)
+		}
+		a.awaitRunning(c, 128+96)
+		const refusal = "you have your share of the commands on its host (96 of 256): end an exec"
+		require.Contains(t, runExec(t, ann, execOf("w", 0, "ls"))[0].Failure, refusal)
 		bob := c.ClientAs(c.Identity("bob", Operator, ""), "bob")
-		require.Contains(t, runExec(t, bob, execOf("w", 0, "ls"))[0].Failure, "its host runs 256 commands already")
-		last.Close()
-		a.awaitRunning(c, 248)
 		require.Equal(t, "rank 0", runExec(t, bob, execOf("w", 0, "ls"))[0].Stdout)
+		last.Close()
+		a.awaitRunning(c, 120+96)
+		require.Equal(t, "rank 0", runExec(t, ann, execOf("w", 0, "ls"))[0].Stdout)
 	})
 }
 
