@@ -15,6 +15,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/terminal"
 	"muster/transport/tlsconf"
 )
@@ -77,7 +78,7 @@ func printError(ctx context.Context, errs io.Writer, err error) {
 	printed := make(chan struct{})
 	go func() {
 		defer close(printed)
-		fmt.Fprintf(errs, "muster: %v\n", err)
+		fmt.Fprintf(errs, "muster: %s\n", render.ErrorText(err))
 	}()
 	select {
 	case <-printed:

@@ -38,3 +38,22 @@ func TestWords_OfHelp(t *testing.T) {
 		assertSpeaksOfJobs(t, command+" --help", help.String())
 	}
 }
+
+func TestWords_OfRefusedFlags(t *testing.T) {
+	t.Parallel()
+	for flags, want := range map[string]string{
+		"--array 0-99 --name " + strings.Repeat("n", 62): "too long for its tasks or replicas",
+		"--procs 1000000 --procs-per-host 1":             "groups of ranks: at most",
+		"--procs 1000000 --procs-per-host 1000000":       "would run 1000000 ranks",
+		"--procs 1:1000000 --procs-per-host 1":           "so raise --procs-per-host",
+		"--procs 99999999":                               "ranks: the product",
+		"--mpirun --devices 1":                           "use --gpus",
+		"--name 9lives":                                  `invalid name "9lives"`,
+	} {
+		line := "submit --dry-run " + flags + " -- true"
+		var printed bytes.Buffer
+		assert.Equal(t, 2, run(t.Context(), strings.Fields(line), strings.NewReader(""), &printed, &printed), line)
+		assert.Contains(t, printed.String(), want)
+		assertSpeaksOfJobs(t, line, printed.String())
+	}
+}

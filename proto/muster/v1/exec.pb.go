@@ -445,7 +445,8 @@ type ExecSegment struct {
 	// The sender has consumed so many bytes of the other direction.
 	Consumed uint64 `protobuf:"varint,4,opt,name=consumed,proto3" json:"consumed,omitempty"`
 	// Set by the leader: the receiver adds no message to its own stream while so many bytes of that
-	// are not consumed. 32 KiB to 4 MiB.
+	// are not consumed. 32 KiB to 4 MiB. The leader gives no more than the sender has put here,
+	// unless that is 0. A host drops input for which it has no room, and later calls ServeExec anew.
 	Window        uint32 `protobuf:"varint,5,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1,0 +1,26 @@
+package render
+
+import "regexp"
+
+// The checks of specs run in clients, in servers and in the rules of every version, so they have
+// only their released words. rewordings has those that a flag of submit can bring about. Each
+// pattern spans several words, so it cannot match inside a name.
+var rewordings = []struct{ pattern, plain string }{
+	{`too long for its worlds: (.+), and a world at most`, "too long for its tasks or replicas: $1, and a name at most"},
+	{`a host of world (\S+) would run (\d+) procs`, "a host of job $1 would run $2 ranks"},
+	{`world (\S+) would have (\d+) places with \d+ procs each`, "job $1 would have $2 groups of ranks"},
+	{`(\d+) places: at most`, "$1 groups of ranks: at most"},
+	{`so put more procs on a host`, "so raise --procs-per-host"},
+	{`(\d+) procs: the (minimum|product)`, "$1 ranks: the $2"},
+	{`the processes of a place share its GPUs`, "the processes on a host share its GPUs"},
+	{`use more procs, or an array`, "use more ranks in each, or an array"},
+}
+
+// ErrorText returns the text of an error. A refused spec gets the words of those who submit jobs.
+func ErrorText(err error) string {
+	text := err.Error()
+	for _, r := range rewordings {
+		text = regexp.MustCompile(r.pattern).ReplaceAllString(text, r.plain)
+	}
+	return text
+}
