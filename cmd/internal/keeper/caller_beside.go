@@ -22,8 +22,8 @@ import (
 const specTimeout = 5 * time.Second
 
 // Beside returns the Spec for a guest of the program: it has the user, the directory, the
-// variables, the limits and the control group of the program, and none of its files, ports and
-// claims.
+// variables, the limits, the control group and the Claim of the program, and none of its files and
+// ports.
 func (p *Program) Beside() (Spec, error) {
 	spec, err := p.Spec()
 	if err == nil {
@@ -35,7 +35,10 @@ func (p *Program) Beside() (Spec, error) {
 	env := slices.DeleteFunc(slices.Clone(spec.Env), func(v string) bool {
 		return v == p.mark || strings.HasPrefix(v, errorFileVariable+"=")
 	})
-	return Spec{Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Ulimits: spec.Ulimits, Group: spec.Group, Guest: true}, nil
+	return Spec{
+		Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Ulimits: spec.Ulimits,
+		Group: spec.Group, Guest: true, Claim: spec.Claim,
+	}, nil
 }
 
 // Pipes returns the agent's ends of the pipes of a guest. The guest goes on while they are open, so

@@ -85,6 +85,7 @@
 //	caller_beside.go         guests, which run beside a program
 //	caller_standby.go        how a process is parked and woken
 //	caller_find.go           keepers whose directories are unknown
+//	caller_families.go       the keeper above a process, and the sockets below a keeper
 //	caller_orphans.go        the processes that a killed keeper has left
 //	caller_processes.go      the processes of programs, and those that survive SIGKILL
 //	caller_proc_reader.go    reads in /proc that may hang

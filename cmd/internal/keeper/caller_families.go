@@ -1,0 +1,129 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"muster/cmd/internal/userpath"
+)
+
+// A keeper adopts the orphans of its program, so all processes of a program stay below it. The
+// process table thus shows whose a process is, without control groups and for any agent of the
+// machine. A program may start keepers itself, or take their name, so only the topmost one counts.
+
+// Family is a keeper with the processes below it.
+type Family struct {
+	Keeper int
+	// IsOwn means that this process has started the keeper.
+	IsOwn bool
+	// Processes is set only by Families.
+	Processes []int
+}
+
+// FamilyOf returns the family of a process, or false if it has none. It ignores the keepers above
+// this process, since an agent may itself run in a job.
+func FamilyOf(pid int) (f Family, ok bool) {
+	own := lineage(os.Getpid())
+	for _, e := range lineage(pid) {
+		if slices.ContainsFunc(own, func(above entry) bool { return above.pid == e.pid }) {
+			break
+		}
+		if isKeeper(e.pid) {
+			f = Family{Keeper: e.pid, IsOwn: e.parent == os.Getpid()}
+		}
+	}
+	return f, f.Keeper != 0
+}
+
+// Families returns all families of the machine. It reads the process table, which is expensive.
+func Families() (all []Family) {
+	var keepers []int
+	processes, _ := os.ReadDir("/proc")
+	for _, process := range processes {
+		pid, err := strconv.Atoi(process.Name())
+		if err != nil || !isKeeper(pid) {
+			continue
+		}
+		if f, _ := FamilyOf(pid); f.Keeper == pid {
+			all = append(all, f)
+			keepers = append(keepers, pid)
+		}
+	}
+	for i, below := range descendants(keepers...) {
+		for _, e := range below {
+			all[i].Processes = append(all[i].Processes, e.pid)
+		}
+	}
+	return all
+}
+
+// lineage returns a process, its parent, and so on.
+func lineage(pid int) (all []entry) {
+	for {
+		e, ok := readEntry(strconv.Itoa(pid))
+		if !ok {
+			return all
+		}
+		all = append(all, e)
+		pid = e.parent
+	}
+}
+
+func isKeeper(pid int) bool { return strings.HasPrefix(string(statusOf(pid)), "Name:\trank-keeper\n") }
+
+// Claim returns the Spec.Claim of the keeper; empty if it has none, or is of another user.
+func (f Family) Claim() string {
+	for link, target := range openFiles(f.Keeper) {
+		if target == "/memfd:"+ownerFileName+removedSuffix {
+			return readOwner(link)
+		}
+	}
+	return ""
+}
+
+// Sockets returns the inodes of the sockets that the processes have open. hidden has the users of
+// the processes whose files this process may not list.
+func (f Family) Sockets() (inodes map[uint64]bool, hidden []uint32) {
+	inodes = map[uint64]bool{}
+	for _, pid := range f.Processes {
+		if addSockets(inodes, pid) {
+			continue
+		}
+		var user syscall.Credential
+		status := statusOf(pid)
+		if _, err := fmt.Sscan(status.field("Uid"), &user.Uid); err != nil {
+			continue // it has ended
+		}
+		_, _ = fmt.Sscan(status.field("Gid"), &user.Gid)
+		// In a container, root often lacks CAP_SYS_PTRACE. It can still look as that user.
+		allowed := false
+		_ = userpath.As(&user, nil, func(userpath.FS) { allowed = addSockets(inodes, pid) })
+		if !allowed {
+			hidden = append(hidden, user.Uid)
+		}
+	}
+	return inodes, hidden
+}
+
+// addSockets follows no link, since a file of the process may be on a dead mount.
+func addSockets(inodes map[uint64]bool, pid int) (allowed bool) {
+	dir := fmt.Sprintf("/proc/%d/fd/", pid)
+	links, err := os.ReadDir(dir)
+	for _, link := range links {
+		target, err := os.Readlink(dir + link.Name())
+		if errors.Is(err, fs.ErrPermission) {
+			return false
+		}
+		if number, ok := strings.CutPrefix(target, "socket:["); ok {
+			inode, _ := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 64)
+			inodes[inode] = true
+		}
+	}
+	return !errors.Is(err, fs.ErrPermission)
+}
