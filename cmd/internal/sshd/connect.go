@@ -1,7 +1,6 @@
 package sshd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +18,8 @@ import (
 
 const dialTimeout = 10 * time.Second
 
-// portRequest is the content of a channel of the type direct-tcpip (RFC 4254).
+// portRequest is the content of a channel of the type direct-tcpip or forwarded-tcpip
+// (RFC 4254).
 type portRequest struct {
 	Host       string
 	Port       uint32
@@ -37,20 +37,19 @@ func Forward(server ssh.Conn, local net.Conn, port uint16) error {
 }
 
 // serveConnection joins a channel to a socket, or returns why it must be refused.
-func serveConnection(request ssh.NewChannel) (err error) {
+func (s *server) serveConnection(request ssh.NewChannel) (err error) {
 	var port portRequest
 	var socket struct {
 		Path string
 		Rest []byte `ssh:"rest"`
 	}
 	var conn net.Conn
-	dial := (&net.Dialer{Timeout: dialTimeout}).Dial
 	switch kind, data := request.ChannelType(), request.ExtraData(); {
 	case kind == "direct-tcpip" && ssh.Unmarshal(data, &port) == nil && port.Port <= math.MaxUint16:
 		name, _ := os.Hostname()
-		conn, err = machine{name, ownAddresses, dial}.connect(port.Host, uint16(port.Port))
+		conn, err = machine{name, ownAddresses, s.guard.dialPort}.connect(port.Host, uint16(port.Port))
 	case kind == "direct-streamlocal@openssh.com" && ssh.Unmarshal(data, &socket) == nil:
-		conn, err = dial("unix", socket.Path)
+		conn, err = s.guard.dialSocket(socket.Path)
 	default:
 		err = fmt.Errorf("the request for a channel of the type %.40q is unknown or malformed", kind)
 	}
@@ -71,11 +70,12 @@ type machine struct {
 	dial      func(network, address string) (net.Conn, error)
 }
 
-// connect resolves no name, so no name server can lead it elsewhere.
+// connect resolves no name, so no name server can lead it elsewhere. It goes on after an address
+// that another person's job has, since the user's own program may listen at the next one.
 func (m machine) connect(host string, port uint16) (net.Conn, error) {
 	candidates := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 	ip, _ := netip.ParseAddr(host)
-	switch ip = ip.Unmap(); {
+	switch ip = ip.Unmap().WithZone(""); {
 	case strings.EqualFold(host, "localhost"):
 	case ip.IsUnspecified() || strings.EqualFold(host, m.name):
 		candidates = append(candidates, m.addresses()...)
@@ -90,7 +90,9 @@ func (m machine) connect(host string, port uint16) (net.Conn, error) {
 		if err == nil {
 			return conn, nil
 		}
-		first = cmp.Or(first, err)
+		if first == nil || errors.Is(err, errForeign) {
+			first = err
+		}
 	}
 	if errors.Is(first, syscall.ECONNREFUSED) {
 		return nil, fmt.Errorf("no program listens on port %d beside the rank: start it, or check the port", port)

@@ -3,7 +3,14 @@
 // An agent runs it like any command of `muster exec`: beside a rank, with the user, the directory,
 // the variables and the limits of that rank. So it has exactly the rank's privileges, and never
 // changes its user. It serves one connection, on its standard input and output. The cluster has
-// authenticated both ends of that, so the server has no lasting key and asks for none.
+// authenticated both ends of that, so the server has no lasting key and accepts any credential.
 //
-// It serves commands, terminals, SFTP, and connections to its own machine. It never listens.
+//	server.go    the handshake, and the bound on channels
+//	session.go   commands and shells; terminal.go has their terminals
+//	sftp*.go     files
+//	connect.go   connections to the rank's machine: -L, -D and `muster forward`
+//	listen.go    connections from that machine: -R and -A
+//	guard.go     keeps those connections from the jobs of other people
+//	sockets.go   the kernel's table of TCP sockets
+//	refusal.go   the response to a client for which no server could be started
 package sshd

@@ -3,10 +3,12 @@ package sshd
 import (
 	"cmp"
 	"crypto/ed25519"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"os/signal"
 	"runtime"
 	"runtime/debug"
 	"syscall"
@@ -22,6 +24,18 @@ const (
 	maxChannels = 512
 )
 
+// SettingsVariable passes Settings to the server, as JSON. Unlike a flag, it does not stop the
+// server of an older release.
+const SettingsVariable = "MUSTER_SSH_SERVER"
+
+// Settings are what a server learns from its agent.
+type Settings struct {
+	// Guard is the address at which the agent answers a Question; empty = none.
+	Guard string
+	// NoAgent is why -A is refused; empty = it is not.
+	NoAgent string
+}
+
 // Main serves the standard input and output of this process, with the shell in SHELL.
 func Main() error {
 	// A packet passes through several goroutines, which is cheaper on one thread. Threads also count
@@ -31,42 +45,95 @@ func Main() error {
 	if err := cmp.Or(syscall.SetNonblock(0, true), syscall.SetNonblock(1, true)); err != nil {
 		return err
 	}
-	return serve(Conn(os.NewFile(0, "input"), os.NewFile(1, "output")), cmp.Or(os.Getenv("SHELL"), "/bin/sh"), os.Stderr)
+	var settings Settings
+	if err := json.Unmarshal([]byte(cmp.Or(os.Getenv(SettingsVariable), "{}")), &settings); err != nil {
+		return fmt.Errorf("read %s: %w", SettingsVariable, err)
+	}
+	_ = os.Unsetenv(SettingsVariable)
+	s := newServer(cmp.Or(os.Getenv("SHELL"), "/bin/sh"), os.Stderr, settings)
+	s.closeAtSignal()
+	return s.serve(Conn(os.NewFile(0, "input"), os.NewFile(1, "output")))
 }
 
-// serve serves a client until it disconnects. shell runs its commands. log gets a line for each
-// refused channel or -R, since ssh hides those together with its warning about the unknown key.
-func serve(conn net.Conn, shell string, log io.Writer) error {
+// server serves one client.
+type server struct {
+	shell string // runs its commands
+	// log gets a line for each refused channel or -R, since ssh hides those together with its warning
+	// about the unknown key.
+	log       io.Writer
+	noAgent   string // as Settings.NoAgent
+	guard     guard
+	listeners listeners
+	slots     chan struct{} // one element for each open channel
+	client    ssh.Conn      // nil before the handshake
+}
+
+func newServer(shell string, log io.Writer, settings Settings) *server {
+	s := &server{shell: shell, log: log, noAgent: settings.NoAgent, slots: make(chan struct{}, maxChannels)}
+	s.listeners.forwards = map[endpoint][]net.Listener{}
+	if settings.Guard != "" {
+		s.guard.ask = func(q Question) (Answer, error) { return askAgent(settings.Guard, q) }
+	}
+	return s
+}
+
+// closeAtSignal removes the sockets of the server before SIGTERM ends it. Its keeper sends that
+// signal when the client has gone, and then ends the processes that the server leaves.
+func (s *server) closeAtSignal() {
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
+	go func() {
+		<-stop
+		s.listeners.close()
+		signal.Reset(syscall.SIGTERM)
+		_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
+	}()
+}
+
+// serve serves the client until it disconnects.
+func (s *server) serve(conn net.Conn) error {
 	cfg, err := newServerConfig()
 	if err != nil {
 		return err
 	}
-	_, channels, requests, err := ssh.NewServerConn(conn, cfg)
+	client, channels, requests, err := ssh.NewServerConn(conn, cfg)
 	if err != nil {
 		return fmt.Errorf("the SSH handshake failed: %w", err)
 	}
-	go refuseRequests(requests, log)
-	open := make(chan struct{}, maxChannels)
+	s.client = client
+	defer s.listeners.close()
+	go s.serveRequests(requests)
 	for request := range channels {
-		if len(open) == cap(open) {
-			err := fmt.Errorf("%d sessions and connections are open: close some", maxChannels)
-			refuseChannel(request, ssh.ResourceShortage, err, log)
-			continue
-		}
-		open <- struct{}{}
-		go func() {
-			defer func() { <-open }()
+		err := s.goWithSlot(func() {
 			if request.ChannelType() == "session" {
-				serveSession(request, shell)
-			} else if err := serveConnection(request); err != nil {
-				refuseChannel(request, ssh.ConnectionFailed, err, log)
+				s.serveSession(request)
+			} else if err := s.serveConnection(request); err != nil {
+				refuseChannel(request, ssh.ConnectionFailed, err, s.log)
 			}
-		}()
+		})
+		if err != nil {
+			refuseChannel(request, ssh.ResourceShortage, err, s.log)
+		}
 	}
 	return nil
 }
 
-// newServerConfig returns a configuration with a new host key, and without client authentication.
+// goWithSlot serves a channel in the background, unless maxChannels are open.
+func (s *server) goWithSlot(serve func()) error {
+	select {
+	case s.slots <- struct{}{}:
+	default:
+		return fmt.Errorf("%d sessions and connections are open: close some", maxChannels)
+	}
+	go func() {
+		defer func() { <-s.slots }()
+		serve()
+	}()
+	return nil
+}
+
+// newServerConfig returns a configuration with a new host key. It admits a client by whichever
+// method that tries first, since many libraries never try the method "none".
 func newServerConfig() (*ssh.ServerConfig, error) {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -76,19 +143,23 @@ func newServerConfig() (*ssh.ServerConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := &ssh.ServerConfig{NoClientAuth: true, ServerVersion: version}
+	cfg := &ssh.ServerConfig{
+		ServerVersion: version,
+		NoClientAuth:  true,
+		MaxAuthTries:  -1, // a client may begin with many keys of kinds that package ssh lacks
+		PublicKeyCallback: func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) {
+			return nil, nil
+		},
+		PasswordCallback: func(ssh.ConnMetadata, []byte) (*ssh.Permissions, error) {
+			return nil, nil
+		},
+		KeyboardInteractiveCallback: func(_ ssh.ConnMetadata, ask ssh.KeyboardInteractiveChallenge) (*ssh.Permissions, error) {
+			_, err := ask("", "", nil, nil) // some clients reject a success without a challenge
+			return nil, err
+		},
+	}
 	cfg.AddHostKey(key)
 	return cfg, nil
-}
-
-// refuseRequests refuses all global requests. A refusal also answers a keepalive.
-func refuseRequests(requests <-chan *ssh.Request, log io.Writer) {
-	for request := range requests {
-		if request.Type == "tcpip-forward" || request.Type == "streamlocal-forward@openssh.com" {
-			printNote(log, "cannot listen beside the rank: forwards lead only into a job; omit -R and RemoteForward")
-		}
-		_ = request.Reply(false, nil)
-	}
 }
 
 func refuseChannel(request ssh.NewChannel, reason ssh.RejectionReason, err error, log io.Writer) {

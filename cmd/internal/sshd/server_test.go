@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -33,25 +34,46 @@ func TestConnect_ReachesNoOtherMachine(t *testing.T) {
 	}
 }
 
-func TestServe_BadRequests(t *testing.T) {
+// connectTo starts a server, and returns the client's end. leave waits for the server to end.
+func connectTo(t *testing.T, s *server) (conn net.Conn, leave func()) {
+	t.Helper()
 	serverIn, clientOut, err := os.Pipe()
 	require.NoError(t, err)
 	clientIn, serverOut, err := os.Pipe()
 	require.NoError(t, err)
-	defer serverOut.Close()
 	ended := make(chan error)
-	go func() { ended <- serve(Conn(serverIn, serverOut), "/no/shell", io.Discard) }()
-	conn, channels, requests, err := ssh.NewClientConn(Conn(clientIn, clientOut), "",
-		&ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
-	require.NoError(t, err)
-	client := ssh.NewClient(conn, channels, requests)
+	go func() { ended <- s.serve(Conn(serverIn, serverOut)) }()
+	leave = sync.OnceFunc(func() {
+		defer serverOut.Close()
+		require.NoError(t, clientOut.Close())
+		require.NoError(t, <-ended)
+	})
+	t.Cleanup(leave)
+	return Conn(clientIn, clientOut), leave
+}
 
+// clientOf is connectTo with the handshake.
+func clientOf(t *testing.T, s *server) (client *ssh.Client, leave func()) {
+	t.Helper()
+	pipes, leave := connectTo(t, s)
+	conn, channels, requests, err := ssh.NewClientConn(pipes, "", &ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
+	require.NoError(t, err)
+	return ssh.NewClient(conn, channels, requests), leave
+}
+
+func TestServe_BadRequests(t *testing.T) {
+	client, _ := clientOf(t, newServer("/no/shell", io.Discard, Settings{}))
 	for _, kind := range []string{"x11", "direct-tcpip", "direct-streamlocal@openssh.com"} {
 		_, _, err := client.OpenChannel(kind, []byte{255})
 		require.ErrorContains(t, err, "unknown or malformed")
 	}
-	_, err = client.Listen("tcp", "127.0.0.1:0")
-	require.ErrorContains(t, err, "denied")
+	for _, kind := range []string{"tcpip-forward", "cancel-tcpip-forward", "streamlocal-forward@openssh.com"} {
+		for _, payload := range [][]byte{nil, {255}, ssh.Marshal(endpoint{Port: 1 << 16}), ssh.Marshal(socketRequest{"@abstract"})} {
+			accepted, _, err := client.SendRequest(kind, true, payload)
+			require.NoError(t, err)
+			require.False(t, accepted, kind)
+		}
+	}
 	session, err := client.NewSession()
 	require.NoError(t, err)
 	for _, kind := range []string{"pty-req", "env", "exec", "subsystem", "window-change", "x11-req"} {
@@ -68,6 +90,4 @@ func TestServe_BadRequests(t *testing.T) {
 		_, err = client.NewSession()
 	}
 	require.ErrorContains(t, err, "close some")
-	require.NoError(t, clientOut.Close())
-	require.NoError(t, <-ended)
 }

@@ -23,7 +23,7 @@ const (
 // session is a channel that runs one command, shell or SFTP server.
 type session struct {
 	channel  ssh.Channel
-	shell    string
+	server   *server
 	env      []string
 	terminal *terminal // nil unless the client has requested one
 	// reading ends when the client takes no more output.
@@ -33,12 +33,12 @@ type session struct {
 	run func() (code int, err error)
 }
 
-func serveSession(request ssh.NewChannel, shell string) {
+func (srv *server) serveSession(request ssh.NewChannel) {
 	channel, requests, err := request.Accept()
 	if err != nil {
 		return
 	}
-	s := &session{channel: channel, shell: shell}
+	s := &session{channel: channel, server: srv}
 	s.reading, s.stopReading = context.WithCancel(context.Background())
 	defer s.stopReading()
 	for request := range requests {
@@ -72,6 +72,8 @@ func (s *session) handle(kind string, payload []byte) bool {
 		return s.terminal != nil
 	case is("env", &variable) && len(s.env) < maxVariables && !strings.ContainsRune(variable.Name+variable.Value, 0):
 		s.env = append(s.env, variable.Name+"="+variable.Value)
+	case kind == "auth-agent-req@openssh.com" && len(s.env) <= maxVariables:
+		return s.forwardAgent()
 	case kind == "shell": // no login shell, whose profile would replace the rank's PATH
 		s.run = func() (int, error) { return s.runShell() }
 	case is("exec", &argument):
@@ -81,6 +83,18 @@ func (s *session) handle(kind string, payload []byte) bool {
 	default:
 		return false
 	}
+	return true
+}
+
+// forwardAgent gives the command the client's ssh-agent. Clients ask for no reply, so a refusal is
+// a note among the command's errors.
+func (s *session) forwardAgent() bool {
+	path, err := s.server.forwardAgent()
+	if err != nil {
+		printNote(s.channel.Stderr(), fmt.Sprint("your ssh-agent is not forwarded: ", err))
+		return false
+	}
+	s.env = append(s.env, "SSH_AUTH_SOCK="+path)
 	return true
 }
 
@@ -95,7 +109,7 @@ func (s *session) exit(code int, err error) {
 }
 
 func (s *session) runShell(args ...string) (code int, err error) {
-	cmd := exec.Command(s.shell, args...)
+	cmd := exec.Command(s.server.shell, args...)
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), s.env...), &syscall.SysProcAttr{Setsid: true}
 	if s.terminal != nil {
 		err = s.terminal.run(s.reading, cmd, s.channel)

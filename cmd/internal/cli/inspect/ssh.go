@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -19,6 +20,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/sshd"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -102,31 +104,51 @@ func NewSSHProxy(c *base.Globals) *cobra.Command {
 		Use: "ssh-proxy HOST", Short: "Connect ssh to a job (see ssh-config)", Hidden: true, Args: base.ExactArgs("one host"),
 		Example: "  muster ssh-proxy train.3.muster",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			start, err := sshStart(strings.Replace(strings.TrimSuffix(args[0], ".muster"), ".", "/", 1))
-			if err != nil {
-				return fmt.Errorf("the host %.80q names no job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", args[0])
+			began, err := proxySSH(c, cmd, args[0])
+			if err != nil && !began && isDiscarded(cmd.ErrOrStderr()) { // as ssh does under ControlPersist
+				sshd.Refuse(cmd.InOrStdin(), cmd.OutOrStdout(), "muster: "+render.OneLine(err.Error()))
 			}
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				running, err := beginSSH(first, cluster, start)
-				if err != nil {
-					return err
-				}
-				defer running.Close()
-				if !signal.Ignored(syscall.SIGHUP) { // ssh sends it at its end
-					var stop context.CancelFunc
-					ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
-					defer stop()
-				}
-				// sftp keeps its connection after Ctrl-C, and a write to a dead leader also raises SIGPIPE.
-				signal.Ignore(syscall.SIGINT, syscall.SIGPIPE)
-				err = (&execFlags{start: start, stdin: true}).attach(ctx, cmd, running)
-				if errors.Is(ctx.Err(), context.Canceled) {
-					return nil
-				}
-				return err
-			})
+			return err
 		},
 	}
+}
+
+// proxySSH connects the standard files to the SSH server beside the rank that a host names. began
+// reports whether that server may have sent anything.
+func proxySSH(c *base.Globals, cmd *cobra.Command, host string) (began bool, err error) {
+	start, err := sshStart(strings.Replace(strings.TrimSuffix(host, ".muster"), ".", "/", 1))
+	if err != nil {
+		return false, fmt.Errorf("the host %.80q names no job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", host)
+	}
+	err = c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+		running, err := beginSSH(first, cluster, start)
+		if err != nil {
+			return err
+		}
+		began = true
+		defer running.Close()
+		if !signal.Ignored(syscall.SIGHUP) { // ssh sends it at its end
+			var stop context.CancelFunc
+			ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+			defer stop()
+		}
+		// sftp keeps its connection after Ctrl-C, and a write to a dead leader also raises SIGPIPE.
+		signal.Ignore(syscall.SIGINT, syscall.SIGPIPE)
+		err = (&execFlags{start: start, stdin: true}).attach(ctx, cmd, running)
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return nil
+		}
+		return err
+	})
+	return began, err
+}
+
+// isDiscarded reports whether a writer is /dev/null.
+func isDiscarded(w io.Writer) bool {
+	file, _ := w.(*os.File)
+	info, err := file.Stat() // it fails for nil
+	null, _ := os.Stat(os.DevNull)
+	return err == nil && os.SameFile(info, null)
 }
 
 // sshStart returns the request for the SSH server beside JOB or JOB/RANK.
@@ -150,7 +172,7 @@ func NewSSHServer() *cobra.Command {
 		Use: "ssh-server", Short: "Serve SSH on the standard input and output (for host agents only)", Hidden: true, Args: cobra.NoArgs,
 		Example: "  muster ssh-server",
 		RunE: func(*cobra.Command, []string) error {
-			signal.Reset(syscall.SIGTERM) // its keeper ends the processes that it leaves
+			signal.Reset(syscall.SIGTERM) // the server handles it by itself
 			return sshd.Main()
 		},
 	}

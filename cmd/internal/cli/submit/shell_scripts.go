@@ -31,7 +31,8 @@ trap - TERM
 [ "$ending" = exited ] || { echo "its caller has gone"; sleep 1; }`
 
 // enterScript runs the shell that its argument names, or else that of the account. The shell does
-// not inherit the FIFO, so its background processes cannot keep the job alive.
+// not inherit the FIFO, so its background processes cannot keep the job alive. A host runs this
+// script with bash if sh would drop variables of the rank. Bash then also replaces such a shell.
 const enterScript = makeFIFO + `[ -p "$1" ] || { echo "muster: cannot create $1; ask an operator to check this host"; exit 93; }
 exec 3>"$1"
 echo $$ >&3
@@ -40,6 +41,7 @@ for SHELL in "$2" "$( (getent passwd "$(id -u)" | cut -d: -f7) 2>/dev/null)" /bi
 	case $SHELL in */nologin | */false) continue ;; esac
 	[ -f "$SHELL" ] && [ -x "$SHELL" ] && break
 done
+case $SHELL in */sh | */dash) SHELL=${BASH:-$SHELL} ;; esac
 export SHELL
 ("$SHELL") 3>&-
 code=$?

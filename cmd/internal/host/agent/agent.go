@@ -296,6 +296,7 @@ func (a *Agent) startLoops(ctx context.Context, m *client.Member) {
 	a.running.Go(func() { a.followProgress(ctx) })
 	a.running.Go(func() { a.followUsage(ctx) })
 	a.running.Go(func() { a.followFence(ctx) })
+	a.running.Go(func() { a.serveGuard(ctx) })
 	a.running.Go(func() { a.prepare(ctx) })
 	a.running.Go(func() { a.followFitness(ctx, m) })
 	a.running.Go(func() { a.checkWhileIdle(ctx) })

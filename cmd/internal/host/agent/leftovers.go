@@ -34,17 +34,18 @@ type programInfo struct {
 	World         string
 	Rank          uint32
 	Devices       []string
+	Owner         string // of the world; empty from an older agent or leader
 }
 
 func newProgramInfo(host string, order *musterv1.SpawnOrder) programInfo {
-	return programInfo{order.GetClusterId(), host, order.GetProc().GetWorld(), order.GetProc().GetRank(), order.GetDevices()}
+	return programInfo{
+		Cluster: order.GetClusterId(), Host: host, World: order.GetProc().GetWorld(), Rank: order.GetProc().GetRank(),
+		Devices: order.GetDevices(), Owner: order.GetOwner(),
+	}
 }
 
-// encodeProgramInfo returns the keeper.Spec.Claim of a rank; empty if no agent follows this one.
+// encodeProgramInfo returns the keeper.Spec.Claim of a rank.
 func (a *Agent) encodeProgramInfo(order *musterv1.SpawnOrder) string {
-	if a.cfg.State.Path() == "" {
-		return ""
-	}
 	text, _ := json.Marshal(newProgramInfo(a.cfg.Name, order)) // cannot fail
 	return string(text)
 }

@@ -1,10 +1,13 @@
 package agent
 
 import (
+	"encoding/json"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/sshd"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -17,6 +20,43 @@ func asSSHServer(one *run, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, erro
 		return nil, fmt.Errorf("prepare the SSH server: %w", err)
 	}
 	server := proto.CloneOf(order)
-	server.Command = [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(shellScript), []byte("muster"), []byte(muster), []byte("ssh-server")}
+	server.Command = [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(shellScript), []byte(scriptName), []byte(muster), []byte("ssh-server")}
 	return server, nil
+}
+
+// withSSHSettings completes the variables of the SSH server beside a run.
+func (a *Agent) withSSHSettings(env []string, one *run, order *musterv1.ExecSpawn) []string {
+	text, _ := json.Marshal(sshd.Settings{Guard: a.guardAddress(), NoAgent: a.whyNoSSHAgent(one, order)}) // cannot fail
+	return append(rankenv.Delete(env, sshd.SettingsVariable), sshd.SettingsVariable+"="+string(text))
+}
+
+// whyNoSSHAgent returns why other people could use an ssh-agent that the caller of an order has
+// forwarded to a run, or else an empty text.
+func (a *Agent) whyNoSSHAgent(one *run, order *musterv1.ExecSpawn) string {
+	rank, shared := one.rank.Order, a.users.fallback
+	// The first test also finds the --user of an earlier agent.
+	lacksOwnUser := one.user != nil && rank.GetUnixUser() == ""
+	isSharedUser := one.user != nil && shared != nil && one.user.Uid == shared.Uid
+	switch {
+	case lacksOwnUser || isSharedUser:
+		return "this job runs under an account that it shares with other people's jobs; ask an operator for a --unix-user of your own"
+	case !isOwner(order, rank.GetOwner()):
+		return "this job is not yours, and its owner could use your keys; connect without -A and ForwardAgent"
+	}
+	return ""
+}
+
+// isOwner reports whether the caller of an order is the owner of a world, or that has none.
+func isOwner(order *musterv1.ExecSpawn, owner string) bool {
+	const rootOwner = "root" // stands for all callers with the cluster's secret, whatever their names
+	caller := order.GetClaim().GetOwner()
+	switch {
+	case owner == "":
+		return true
+	case caller.GetKind() == musterv1.Caller_KIND_ROOT:
+		return owner == rootOwner
+	case caller == nil && owner == rootOwner:
+		return true // a command that cannot resume has only the name of its caller
+	}
+	return order.GetCaller() == owner
 }
