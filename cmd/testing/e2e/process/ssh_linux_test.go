@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -141,6 +142,22 @@ func requireChecksum(t *testing.T, via proxy.Dialer, address string) {
 	require.Equal(t, checksum(noise(size)), got)
 }
 
+// paramikoLogins begins with each method but "none".
+const paramikoLogins = `
+import paramiko, sys
+for log_in in (
+    lambda t: t.auth_publickey("ann", paramiko.ECDSAKey.generate()),
+    lambda t: t.auth_password("ann", "any", fallback=False),
+    lambda t: t.auth_interactive("ann", lambda *_: []),
+):
+    with paramiko.Transport(paramiko.ProxyCommand(sys.argv[1])) as transport:
+        transport.start_client()
+        log_in(transport)
+        session = transport.open_session()
+        session.exec_command("echo in")
+        print(session.makefile().read().decode())
+`
+
 func TestSSH(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -202,9 +219,23 @@ func TestSSH(t *testing.T) {
 		}
 		c.in(t).Eventually("the reason", func() bool { return strings.HasPrefix(e.errs.String(), "muster: no program listens on port") })
 	})
-	t.Run("says that it does not listen", func(t *testing.T) {
-		e := l.start(t, "ssh -N -R 0:localhost:"+closedPort(t)+" W.muster")
-		c.in(t).Eventually("the reason", func() bool { return strings.Contains(e.errs.String(), "omit -R") })
+	t.Run("listens on loopback", func(t *testing.T) {
+		e := l.start(t, "ssh -N -o LogLevel=INFO -R '*:0:127.0.0.1:"+serveChecksums(t, "tcp", "127.0.0.1:0")+"' -R 0 W.muster")
+		allocated := regexp.MustCompile(`Allocated port (\d+) .*\n`)
+		c.in(t).Eventually("both ports", func() bool { return len(allocated.FindAllString(e.errs.String(), -1)) == 2 })
+		ports := allocated.FindAllStringSubmatch(e.errs.String(), -1)
+		socks, err := proxy.SOCKS5("tcp", "127.0.0.1:"+ports[1][1], nil, proxy.Direct)
+		require.NoError(t, err)
+		requireChecksum(t, socks, "127.0.0.1:"+ports[0][1]) // through the second forward to the first
+		l.start(t, "ssh -o ExitOnForwardFailure=yes -R "+ports[0][1]+" W.muster true").ends(255, `port \d+ is in use`)
+	})
+	t.Run("admits paramiko by each method", func(t *testing.T) {
+		need.Command(t, "install python3-paramiko", need.DebianPython, "-c", "import paramiko")
+		proxyCommand := Binary(t) + " --servers " + c.Addresses() + " ssh-proxy W.muster"
+		require.Equal(t, "in in in", strings.Join(strings.Fields(printed(t, exec.Command(need.DebianPython, "-c", paramikoLogins, proxyCommand))), " "))
+	})
+	t.Run("gives its reason to a client that discards its errors", func(t *testing.T) {
+		l.start(t, "ssh -o ControlMaster=auto -o ControlPath=master -o ControlPersist=1 W.2.muster true").ends(255, "muster: .*has no rank 2")
 	})
 	t.Run("ends a command whose reader has gone", func(t *testing.T) {
 		l.prints(t, "mkfifo open; ssh W.muster yes <>open | head -n 1", "y")
