@@ -8,9 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
-
-	"muster/cmd/internal/userpath"
 )
 
 // A keeper adopts the orphans of its program, so all processes of a program stay below it. The
@@ -95,17 +92,9 @@ func (f Family) Sockets() (inodes map[uint64]bool, hidden []uint32) {
 		if addSockets(inodes, pid) {
 			continue
 		}
-		var user syscall.Credential
-		status := statusOf(pid)
-		if _, err := fmt.Sscan(status.field("Uid"), &user.Uid); err != nil {
-			continue // it has ended
-		}
-		_, _ = fmt.Sscan(status.field("Gid"), &user.Gid)
-		// In a container, root often lacks CAP_SYS_PTRACE. It can still look as that user.
-		allowed := false
-		_ = userpath.As(&user, nil, func(userpath.FS) { allowed = addSockets(inodes, pid) })
-		if !allowed {
-			hidden = append(hidden, user.Uid)
+		var user uint32
+		if _, err := fmt.Sscan(statusOf(pid).field("Uid"), &user); err == nil { // else it has ended
+			hidden = append(hidden, user)
 		}
 	}
 	return inodes, hidden

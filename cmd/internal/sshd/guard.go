@@ -105,7 +105,7 @@ func (g *guard) checkPort(to netip.AddrPort, conn net.Conn) error {
 func describePorts(own []uint16) string {
 	switch len(own) {
 	case 0:
-		return "yours listens on no port of this machine: wait for it, or give its program another port"
+		return "no port of yours was found on this machine: wait for your program, or give it another port"
 	case 1:
 		return fmt.Sprintf("yours listens on port %d: forward to that one", own[0])
 	}

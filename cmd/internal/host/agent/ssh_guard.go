@@ -134,8 +134,8 @@ func (j localJob) answer(q sshd.Question) sshd.Answer {
 		if !j.isForeign(jobOf(family, q.User)) {
 			continue
 		}
-		// An agent without root cannot see the files of another account. It takes a socket of that
-		// account for the job's, except one of root, who runs the services of the machine.
+		// Without CAP_SYS_PTRACE, an agent cannot see the files of another account. It takes a socket
+		// of that account for the job's, except one of root, who runs the services of the machine.
 		sockets, hidden := family.Sockets()
 		isLikely := q.User != j.user && q.User != 0 && slices.Contains(hidden, q.User)
 		if sockets[q.Socket] || isLikely {
