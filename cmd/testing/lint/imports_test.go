@@ -106,7 +106,7 @@ var rules = []rule{
 	},
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	hostPart("agent", host+"**", in+"cgroup", in+"mpirun", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("agent", host+"**", in+"cgroup", in+"mpirun", in+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("logs", in+"atomicfile", "system/output/bounds", "transport/client"),

@@ -37,6 +37,7 @@ func NewForward(c *base.Globals) *cobra.Command {
 		Short: "Forward a port of this machine to a rank's machine",
 		Long: `Forward a port of 127.0.0.1 to a port on the machine of a rank. JOB alone means rank 0. LOCAL is
 PORT by default, and 0 chooses a free one. Every user of this machine can connect to it.
+A connection is refused if another person's job listens on PORT; a line then names the ports of yours.
 
 The command needs the rights of 'muster exec'. It waits for the rank, follows it through restarts
 and moves, and exits with 0 when the job ends. --timeout, if given, limits the whole command.

@@ -37,8 +37,9 @@ var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN"}
 
 // shellScript runs the shell of the present user. An account of a service has none, and gets bash.
 // getent also finds the users of LDAP. With arguments it runs those instead, and only sets SHELL.
+// shell.go explains when bash replaces sh.
 const shellScript = `for shell in "$( (getent passwd "$(id -u)" | cut -d: -f7) 2>/dev/null)" /bin/bash /bin/sh; do
-	case $shell in */nologin | */false) continue ;; esac
+	case $shell in */nologin | */false) continue ;; */sh | */dash) shell=${BASH:-$shell} ;; esac
 	[ -x "$shell" ] && SHELL=$shell exec "${@:-$shell}"
 done`
 
@@ -137,7 +138,10 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	}
 	mark := rankenv.Mark(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
 	spec.Env = a.fence.presentNumbers(spec, one.rank.Order)
-	spec = commandSpec(spec, order, mark)
+	spec = keepingVariables(commandSpec(spec, order, mark))
+	if order.GetSsh() {
+		spec.Env = a.withSSHSettings(spec.Env, one, order)
+	}
 	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += c.StartWithin()
 	streams, files, err := openCommandStreams(order, spec.User)
@@ -154,7 +158,7 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 
 // commandSpec completes the Spec of a guest.
 func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keeper.Spec {
-	spec.Program, spec.Args = "/bin/sh", []string{"-c", shellScript}
+	spec.Program, spec.Args = "/bin/sh", []string{"-c", shellScript, scriptName}
 	if command := order.GetCommand(); len(command) > 0 {
 		spec.Program, spec.Args = string(command[0]), nil
 		for _, arg := range command[1:] {
