@@ -114,7 +114,7 @@ func TestTable_BoundsKeys(t *testing.T) {
 	}
 	f := newFixture(100)
 	require.Contains(t, fill(f, 1, 1, 1025), "rank 0 has more than 1 MiB")
-	require.Contains(t, fill(f, 2, 65, 1024), "the world has more than 64 MiB")
+	require.Contains(t, fill(f, 2, 65, 1024), "the job has more than 64 MiB")
 	require.Zero(t, f.bytes)
 	for generation := range uint64(8) {
 		require.Empty(t, fill(f, 3+generation, 63, 1024))

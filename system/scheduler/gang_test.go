@@ -39,7 +39,7 @@ func TestGang_WaitsUntilAllFit(t *testing.T) {
 	p.pair("job", 2, gpus(1))
 	require.Equal(t, []string{"job-0", "job-1"}, p.queue())
 	for _, world := range p.queue() {
-		p.waits(world, "2 worlds start together: they need 4 slots with 4 GPUs, and the free room cannot take them all; reserved")
+		p.waits(world, "2 replicas start together: they need 4 slots with 4 GPUs, and the free room cannot take them all; reserved")
 		require.Equal(t, time.Hour+stopTime, p.startsIn(world))
 		require.Equal(t, musterv1.Status_STATUS_PENDING, p.World(world).Record.Condition.Status)
 	}
@@ -59,7 +59,7 @@ func TestGang_BackfillsOnlyIfAllEndInTime(t *testing.T) {
 	p.create("first", 2, limit(time.Hour))
 	p.create("large", 4)
 	p.gang(newRequest("short", 1, limit(time.Minute)), newRequest("long", 1, limit(2*time.Hour)))
-	p.waits("short", "2 worlds start together: the free room is reserved for an earlier world; with --preemptible it may use that room meanwhile")
+	p.waits("short", "2 replicas start together: the free room is reserved for an earlier job; with --preemptible it may use that room meanwhile")
 	p.pair("quick", 1, limit(time.Minute))
 	require.Equal(t, []string{"large", "short", "long"}, p.queue())
 }
@@ -133,10 +133,10 @@ func TestGang_SaysWhyItCanNeverRun(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(3, 3, "a", "b")
 	p.gang(replicas("job", 3, 2, perHost(2))...)
-	p.waits("job-2", "3 worlds start together: each would fit alone, but they could never fit together, even if all hosts were idle; "+
+	p.waits("job-2", "3 replicas start together: each would fit alone, but they could never fit together, even if all hosts were idle; "+
 		"they need 6 slots")
 	p.gang(newRequest("small", 1), newRequest("huge", 1, gpus(4)))
-	p.waits("small", "2 worlds start together: huge cannot run: no host has 4 GPUs; it would fit with --gpus 3")
+	p.waits("small", "2 replicas start together: huge cannot run: no host has 4 GPUs; it would fit with --gpus 3")
 	p.Run(2 * reserveAfter)
 	p.create("other", 6)
 	p.has("other", "a:3 b:3")
@@ -147,9 +147,9 @@ func TestGang_TeamLimitsApplyToTheSum(t *testing.T) {
 	p := newPool(t).hosts(8, 8, "a")
 	p.SetTeam("audio", &musterv1.TeamLimits{Gpus: proto.Uint32(3), MaxGpus: proto.Uint32(6)})
 	p.pair("firm", 2, team("audio"))
-	p.waits("firm-0", "2 worlds start together: they need 4 GPUs, and team audio may hold 3; add --preemptible to borrow")
+	p.waits("firm-0", "2 replicas start together: they need 4 GPUs, but team audio has a quota of 3; add --preemptible to borrow")
 	p.pair("loose", 4, team("audio"), preemptible)
-	p.waits("loose-0", "2 worlds start together: they need 8 GPUs, and team audio may hold 6, and may borrow no more")
+	p.waits("loose-0", "2 replicas start together: they need 8 GPUs, but team audio has a maximum of 6")
 	p.gang(newRequest("trainer", 3, team("audio")), newRequest("rollout", 3, team("audio"), preemptible))
 	p.has("trainer", "a:3")
 	p.has("rollout", "a:3")
@@ -171,7 +171,7 @@ func TestGang_Preempts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := start(t)
 			require.Equal(t, []string{"borrows"}, p.victims(func() { p.pair("job", 2, options...) }))
-			p.waits("job-1", "2 worlds start together: 1 preempted world must end first")
+			p.waits("job-1", "2 replicas start together: 1 preempted job must end first")
 			p.create("thief", 1, priority(5))
 			p.has("thief", "")
 			p.Run(p.StopTakes)

@@ -66,7 +66,7 @@ func TestUserLimit_KeepsRoomOnlyFromThatUser(t *testing.T) {
 	p.waits("large", "ann holds 3 GPUs, it needs 4 more, and each user of team vision may hold 4 (max-gpus-per-user)")
 	p.Run(2 * reserveAfter)
 	p.create("small", 1, gpus(1), asAnn)
-	p.waits("small", "the room within the limit per user is kept for an earlier world of ann")
+	p.waits("small", "the room within the limit per user is kept for an earlier job of ann")
 	p.create("other", 4, gpus(1), asBob, priority(-1))
 	require.True(t, p.Runs("other"))
 	p.Exit("first", 0)
@@ -78,7 +78,7 @@ func TestUserLimit_CountsAGangAsAWhole(t *testing.T) {
 	p := poolWithUserLimit(t, 4)
 	p.create("first", 1, gpus(1), asAnn)
 	p.pair("gang", 2, gpus(1), asAnn)
-	p.waits("gang-0", "2 worlds start together: ann holds 1 GPU, they need 4 more, and each user of team vision may hold 4 (max-gpus-per-user)")
+	p.waits("gang-0", "2 replicas start together: ann holds 1 GPU, they need 4 more, and each user of team vision may hold 4 (max-gpus-per-user)")
 }
 
 func TestUserLimit_BoundsGrowth(t *testing.T) {

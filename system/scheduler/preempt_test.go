@@ -114,7 +114,7 @@ func TestVictims_ThatSaveComeFirstAndKeepTheRoomMeanwhile(t *testing.T) {
 	p.create("young", 3, preemptible)
 	p.Run(minRun)
 	require.Empty(t, p.preempts(3, priority(1)))
-	p.waits("urgent", "1 preempted world must end first")
+	p.waits("urgent", "1 preempted job must end first")
 	require.Equal(t, preemptWait+stopTime, p.startsIn("urgent"))
 
 	p.create("other", 1, priority(0), limit(time.Second))

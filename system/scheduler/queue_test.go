@@ -82,12 +82,12 @@ func TestBackfill_StartsWorldsThatEndInTime(t *testing.T) {
 	require.Equal(t, time.Hour+stopTime, p.startsIn("big"))
 
 	p.create("endless", 1)
-	p.waits("endless", "the free room is reserved for an earlier world; with a --time it may fit in before")
+	p.waits("endless", "the free room is reserved for an earlier job; with a --time it may fit in before")
 	p.create("long", 1, limit(time.Hour+time.Second))
 	p.create("grace", 1, limit(59*time.Minute), func(r *request) { r.Timeouts = &musterv1.Timeouts{ProcTimeoutNs: int64(2 * time.Minute)} })
 	p.create("backoff", 1, limit(54*time.Minute), restarts(all, time.Minute)) // it may pause for 1, 2 and 4 minutes
 	for _, world := range []string{"long", "grace", "backoff"} {
-		p.waits(world, "the free room is reserved for an earlier world; with --preemptible it may use that room meanwhile")
+		p.waits(world, "the free room is reserved for an earlier job; with --preemptible it may use that room meanwhile")
 	}
 	p.create("short", 1, limit(53*time.Minute), restarts(all, time.Minute))
 	p.has("short", "a:1")
@@ -126,7 +126,7 @@ func TestReservation_HoldsNoRackThatIsTooSmall(t *testing.T) {
 		p.create("runs", 1, on("rack=1"), limit(d))
 		p.create("big", 4, same("rack"))
 		p.Run(reserveAfter)
-		p.waits("big", "enough is free, but not on hosts that can take its places; reserved")
+		p.waits("big", "enough is free, but not on hosts that can take its ranks together; reserved")
 		p.create("small", 2)
 		p.has("small", "c:2")
 	}
@@ -162,7 +162,7 @@ func TestReservation_HoldsRoomWithinTheTeam(t *testing.T) {
 	p.create("runs", 2, team("vision"), limit(time.Hour))
 	p.create("big", 4, team("vision"), gpus(1))
 	p.create("long", 1, team("vision"), limit(2*time.Hour))
-	p.waits("long", "the room of team vision is reserved for an earlier world of it; with --preemptible it may use that room meanwhile")
+	p.waits("long", "the room of team vision is reserved for an earlier job of that team; with --preemptible it may use that room meanwhile")
 	p.create("short", 1, team("vision"), limit(time.Minute))
 	p.create("other", 5, team("audio"))
 	require.Equal(t, []string{"big", "long"}, p.queue())
@@ -229,7 +229,7 @@ func TestTeams_ALowerLimitStopsNothing(t *testing.T) {
 	slots(2)
 	p.waits("next", "team audio holds 3, above its 2 slots; add --preemptible to borrow")
 	slots(1)
-	p.waits("next", "it needs 2 slots, and team audio may hold 1; add --preemptible to borrow")
+	p.waits("next", "it needs 2 slots, but team audio has a quota of 1; add --preemptible to borrow")
 	require.True(t, p.Runs("runs"))
 }
 
@@ -241,9 +241,9 @@ func TestWhy_NamesWhatNoHostCanGive(t *testing.T) {
 	p.create("runs", 1, gibibytes(6))
 	for why, r := range map[string]request{
 		"no host has 3 GPUs; it would fit with --gpus 2":                                       newRequest("gpus", 1, gpus(3)),
-		"no open host suits it; it would fit without --on rack=9":                              newRequest("label", 1, on("rack=9")),
+		"no host in service meets its requirements; it would fit without --on rack=9":                              newRequest("label", 1, on("rack=9")),
 		"even if all hosts were idle, 4 of 5 slots would be free; it would fit with --procs 4": newRequest("slots", 5),
-		"even idle hosts could not take its places; it would fit with --procs 1":               newRequest("two", 2, perHost(1), distinct),
+		"even idle hosts could not take its ranks in the groups that it asks for; it would fit with --procs 1":               newRequest("two", 2, perHost(1), distinct),
 		"room for 0 of 2 ranks is free":                                                        newRequest("memory", 2, gibibytes(2)),
 	} {
 		p.Create("", "", r.WorldSpec)

@@ -382,7 +382,7 @@ func TestHosting_WorldEnded(t *testing.T) {
 		})
 	}})
 	all := heard.all()
-	require.Equal(t, []string{"stop 706 in 5s: its world has ended", "w has ended: STATUS_FAILED"}, all[len(all)-2:], "%v", all)
+	require.Equal(t, []string{"stop 706 in 5s: its job has ended", "w has ended: STATUS_FAILED"}, all[len(all)-2:], "%v", all)
 	require.NotContains(t, all, "spawn 705 port 7", "a run that waits is not started")
 	require.Len(t, asked, 2)
 	require.Equal(t, "[]", asked[0])

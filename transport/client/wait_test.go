@@ -97,14 +97,14 @@ func TestWaitWorld(t *testing.T) {
 					require.ErrorAs(t, err, &missed)
 					require.Equal(t, c.missed, missed.World.GetGeneration())
 					require.Equal(t, c.missed, got.GetGeneration())
-					require.ErrorContains(t, err, "world w (generation 3) will not be "+c.until.String())
+					require.ErrorContains(t, err, "job w (generation 3) will not be "+c.until.String())
 					require.ErrorContains(t, err, "so it is")
 				case c.reason != 0:
 					require.Equal(t, c.reason, RefusalOf(err).GetReason())
-					require.Regexp(t, `there is no world w|world w \(generation 3\) is gone`, err.Error())
+					require.Regexp(t, `there is no job w|job w \(generation 3\) is gone`, err.Error())
 				default:
 					require.ErrorIs(t, err, context.DeadlineExceeded)
-					require.ErrorContains(t, err, "world w is not "+c.until.String())
+					require.ErrorContains(t, err, "job w is not "+c.until.String())
 				}
 			})
 		})
@@ -165,7 +165,7 @@ func TestWait_DeadlineDuringARead(t *testing.T) {
 
 		_, err := c.WaitWorld(within(2*time.Second, 3*time.Second), "later", 0, UntilLive)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, "world later is not live: it has not been created")
+		require.ErrorContains(t, err, "job later is not live: it has not been created")
 		_, err = c.WaitWorld(within(0, 3*time.Second), "later", 0, UntilLive)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotContains(t, err.Error(), "created", "the world was never read")

@@ -49,7 +49,7 @@ func exampleStarting() *musterv1.ExplainResponse {
 	r.Next = []*musterv1.NextAction{
 		{AtNs: exampleClock - 1, What: "what is due"}, {AtNs: exampleClock + 580e9, What: "it is evicted unless it is Live by then"},
 	}
-	r.Notes = []string{"it waits for 1 of 2 hosts: 2 in the pool, 1 busy"}
+	r.Notes = []string{"it waits for 1 of 2 hosts; the pool has 2 hosts: 1 busy"}
 	return r
 }
 

@@ -124,8 +124,8 @@ var commandRows = []commandRow{
 	}},
 	{"submit --export NONE --after $arg -- sleep", sharedJob, []cell{{anyKind, 0, `sleep-\d+\n`}}},
 
-	{"world get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^World: +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
-	{"job get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^World: +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
+	{"world get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^(Job|Task|Replica|Name): +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
+	{"job get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^(Job|Task|Replica|Name): +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
 	{"job get $arg --tasks", sharedJob, []cell{
 		{"array", 0, `\n2 +Pending`},
 		{"roles after", 2, `job $job is not an array`},
@@ -289,7 +289,7 @@ func TestCommands_TakeEachKindOfJob(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			p.expect(t, "job wait turns-1 --for live", 0, `^World turns-1 is Live`)
+			p.expect(t, "job wait turns-1 --for live", 0, `^Job turns-1 is Live`)
 		}()
 		p.expect(t, "cancel turns-0", 0, `^Canceled`)
 		<-done

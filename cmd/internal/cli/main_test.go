@@ -381,7 +381,7 @@ func TestRun_Commands(t *testing.T) {
 
 	code, out, errs = muster(t, servers, "world", "stop", "train", "nowhere")
 	require.Equal(t, base.ExitFailed, code)
-	require.Equal(t, "WORLD    RESULT    OPERATION\ntrain    Stopping  12\nnowhere  Unknown   -\n", out)
+	require.Equal(t, "JOB      RESULT    OPERATION\ntrain    Stopping  12\nnowhere  Unknown   -\n", out)
 	require.Contains(t, errs, "there is no world nowhere")
 
 	requireTimeout(t, "may have been applied", servers, "world", "stop", "train", "--reason", "hang")

@@ -117,8 +117,8 @@ func TestRun_Program(t *testing.T) {
 	require.Contains(t, out, "The system has stopped.\n")
 	code, out, errs = muster(t, servers, "world", "stop", "train", "nowhere", "--wait")
 	require.Equal(t, base.ExitFailed, code)
-	require.Contains(t, out, "nowhere  Unknown   -\n\nPROC ")
-	require.Contains(t, errs, "there is no world nowhere")
+	require.Contains(t, out, "nowhere  Unknown   -\n\nRANK ")
+	require.Contains(t, errs, "there is no job nowhere")
 
 	code, out, _ = muster(t, servers, "explain", "train")
 	require.Equal(t, base.ExitDone, code)
@@ -128,7 +128,7 @@ func TestRun_Program(t *testing.T) {
 	require.Contains(t, out, `"firstCause": {`)
 	code, _, errs = muster(t, servers, "explain", "nowhere")
 	require.Equal(t, base.ExitFailed, code)
-	require.Contains(t, errs, "there is no world nowhere")
+	require.Contains(t, errs, "there is no job nowhere")
 }
 
 func TestRun_WorldWait(t *testing.T) {
@@ -138,14 +138,14 @@ func TestRun_WorldWait(t *testing.T) {
 	for _, until := range []string{"live", "completed", "ended"} {
 		code, out, errs := muster(t, servers, "world", "wait", "train", "--for", until)
 		require.Equal(t, base.ExitDone, code, errs)
-		require.Equal(t, "World train is Completed (generation 7).\n", out)
+		require.Equal(t, "Job train is Completed (generation 7).\n", out)
 	}
 
 	f.ended = musterv1.Status_STATUS_FAILED
 	code, out, errs := muster(t, servers, "world", "wait", "train", "--for", "completed")
 	require.Equal(t, base.ExitFailed, code)
 	require.Empty(t, out)
-	require.Equal(t, `muster: world train (generation 7) will not be completed: it is Failed: rank 3 on node-b exited with code 17: ValueError: no data
+	require.Equal(t, `muster: job train (generation 7) will not be completed: it is Failed: rank 3 on node-b exited with code 17: ValueError: no data
   | Traceback (most recent call last):
   |
   |   File "train.py", line 3
@@ -153,17 +153,17 @@ func TestRun_WorldWait(t *testing.T) {
 `, errs)
 	code, out, errs = muster(t, servers, "world", "wait", "train", "--for", "ended")
 	require.Equal(t, base.ExitDone, code, errs)
-	require.Contains(t, out, "World train is Failed (generation 7): rank 3 on node-b exited with code 17: ValueError: no data\n\nPROC ")
+	require.Contains(t, out, "Job train is Failed (generation 7): rank 3 on node-b exited with code 17: ValueError: no data\n\nRANK ")
 	code, out, _ = muster(t, servers, "world", "wait", "train", "--for", "live", "-o", "json")
 	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, out, `"status": "STATUS_FAILED"`)
 
 	f.ended = 0 // train is starting
-	requireTimeout(t, "world train is not live yet: it is Starting (3/6 joined): ranks 3-5 have not joined; see 'muster explain train'",
+	requireTimeout(t, "job train is not live yet: it is Starting (3/6 joined): ranks 3-5 have not joined; see 'muster explain train'",
 		servers, "world", "wait", "train", "--for", "live")
 	code, _, errs = muster(t, servers, "world", "wait", "train", "--for", "ended", "--generation", "6")
 	require.Equal(t, base.ExitFailed, code)
-	require.Contains(t, errs, "there is no world train of generation 6")
+	require.Contains(t, errs, "there is no job train of generation 6")
 	code, _, _ = muster(t, "world", "wait", "train", "--for", "live", "--servers", "127.0.0.1:1", "--timeout", "300ms")
 	require.Equal(t, base.ExitNoAnswer, code)
 }

@@ -34,7 +34,7 @@ class Scheduler(unittest.TestCase):
 
         (waiting,) = operator.queue("asks")
         self.assertEqual(("asks", "ann", 2, 4), (waiting.world, waiting.owner, waiting.slots, waiting.gpus))
-        self.assertIn("no open host suits it", waiting.why)
+        self.assertIn("no host in service meets its requirements", waiting.why)
         self.assertEqual(["asks", "no-gpu"], [w.world for w in operator.queue() if w.world in ("no-gpu", "asks")])
 
     def test_forms(self) -> None:

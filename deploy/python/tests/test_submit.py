@@ -130,7 +130,7 @@ class Submit(unittest.TestCase):
         with contextlib.redirect_stdout(io.StringIO()) as out, contextlib.redirect_stderr(io.StringIO()) as errors:
             job = shell('printf "rank $RANK"', procs=2, wait=True)
         self.assertEqual((0, ["[0] rank 0", "[1] rank 1"]), (job.exit_code(), sorted(out.getvalue().splitlines())))
-        self.assertIn(f"world {job.name} is created", errors.getvalue())
+        self.assertIn(f"job {job.name} is submitted", errors.getvalue())
 
         terminal = io.StringIO()
         terminal.isatty = lambda: True

@@ -73,7 +73,7 @@ func TestLogs_Files(t *testing.T) {
 		return &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: rank}, Generation: generation, ClusterId: cluster}
 	}
 	_, err := logs.Latest("w", 0)
-	require.ErrorContains(t, err, "no logs of world w in "+logs.Dir)
+	require.ErrorContains(t, err, "no logs of job w in "+logs.Dir)
 	write := func(o *musterv1.SpawnOrder, text string) {
 		t.Helper()
 		path, files, err := logs.Open(o)

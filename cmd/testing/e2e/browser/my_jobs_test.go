@@ -61,7 +61,7 @@ func TestJobList(t *testing.T) {
 		s.share()
 		s.muster("submit --name sweep --array 0-9 --gpus 1 --on rack=r9 --label kind=scan --export NONE -- true")
 		p := s.enter(axe)
-		p.see(".jobs tbody tr:only-child", "sweep", "10 waiting", "1 GPU", "no open host suits it")
+		p.see(".jobs tbody tr:only-child", "sweep", "10 waiting", "1 GPU", "no host in service meets its requirements")
 		p.click(".chip", "All")
 		p.see(".jobs tr", "5 ranks5 GPUsgpu-", " of 4hannvision", "3 GPUsstarts by ")
 		s.cue("speech.1.fail", traceback)
@@ -76,7 +76,7 @@ func TestJobList(t *testing.T) {
 			p.see(".jobs tbody tr:only-child", job)
 		}
 		p.visit("#/jobs/sweep")
-		p.see(".why", "no open host suits it", "GPUs1")
+		p.see(".why", "no host in service meets its requirements", "GPUs1")
 
 		s.muster("cluster set ended-worlds=1")
 		s.muster("world stop eval")

@@ -179,7 +179,7 @@ func TestEvents(t *testing.T) {
 		p := s.logIn()
 		p.visit("#/events")
 		for _, filter := range []struct{ kind, shown, hidden string }{
-			{"Trouble", "rank 3 ended", "started"}, {"Worlds", "created", "started"}, {"Ranks", "started", "created"},
+			{"Trouble", "rank 3 ended", "started"}, {"Jobs", "created", "started"}, {"Ranks", "started", "created"},
 			{"Hosts", "gpu-a", "train"}, {"Cluster", "lead", "gpu-a"}, {"All", "created", "no such text"},
 		} {
 			p.click(".chip", filter.kind)

@@ -145,7 +145,7 @@ func refusedCalls(reused *musterv1.RequestMeta) []badCall {
 		})
 	}
 	return []badCall{
-		contradicts("another shape", old(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape.Dims[0] = 3 }), "spec.shape", "world old exists"),
+		contradicts("another shape", old(func(q *musterv1.UpsertWorldRequest) { q.Spec.Shape.Dims[0] = 3 }), "spec.shape", "job old exists"),
 		contradicts("other procs per host", old(func(q *musterv1.UpsertWorldRequest) { q.Spec.ProcsPerHost = 9 }), "spec.procs_per_host", "differs in its procs_per_host"),
 		contradicts("other timeouts", old(func(q *musterv1.UpsertWorldRequest) { q.Spec.Timeouts = &musterv1.Timeouts{StartNs: 1e9} }), "spec.timeouts", "differs in its timeouts"),
 		contradicts("a label overwritten", upsertCall(func(q *musterv1.UpsertWorldRequest) {
@@ -166,7 +166,7 @@ func refusedCalls(reused *musterv1.RequestMeta) []badCall {
 			q.Spec.Timeouts = &musterv1.Timeouts{EvictionNs: -2}
 		}), codes.InvalidArgument, musterv1.Reason_REASON_INVALID, "spec.timeouts", "-1ns for never"},
 		{"an ended world", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.World = "gone" }),
-			codes.FailedPrecondition, musterv1.Reason_REASON_WORLD_ENDED, "", "replace ended"},
+			codes.FailedPrecondition, musterv1.Reason_REASON_WORLD_ENDED, "", "replace it"},
 		{"join an ended world", joinCall(func(q *musterv1.JoinRequest) { q.World = "gone" }),
 			codes.FailedPrecondition, musterv1.Reason_REASON_WORLD_ENDED, "", "generation"},
 		{"an id used before", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Meta = reused }),
@@ -181,7 +181,7 @@ func refusedCalls(reused *musterv1.RequestMeta) []badCall {
 			codes.AlreadyExists, musterv1.Reason_REASON_ALREADY_EXISTS, "", "--machine"},
 		{"a host with the key of another one", hostCall(func(q *musterv1.JoinRequest) { q.Key = "a" }),
 			codes.AlreadyExists, musterv1.Reason_REASON_ALREADY_EXISTS, "", "has the key of host a, which is alive"},
-		{"explain a world that there is not", explainCall("nowhere"), codes.NotFound, musterv1.Reason_REASON_NOT_FOUND, "world", "no world nowhere"},
+		{"explain a world that there is not", explainCall("nowhere"), codes.NotFound, musterv1.Reason_REASON_NOT_FOUND, "world", "no job nowhere"},
 		malformed("a maximum below the amount", teamCall(func(q *musterv1.SetTeamRequest) { q.Limits.MaxGpus = proto.Uint32(1) }),
 			"limits", "below"),
 		malformed("a negative default time", teamCall(func(q *musterv1.SetTeamRequest) { q.Limits.DefaultTimeNs = -1 }),

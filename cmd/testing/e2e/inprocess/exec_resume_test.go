@@ -213,7 +213,7 @@ func TestResume_OutputOutlastsItsWorld(t *testing.T) {
 		mend()
 		late := execResult{Stdout: "late", Code: 7}
 		for e, want := range map[*client.Exec]map[uint32]execResult{
-			one: {1: late}, all: {0: late, 1: late, 2: {Aborted: true, Failure: "world w has ended; see 'muster logs w'"}},
+			one: {1: late}, all: {0: late, 1: late, 2: {Aborted: true, Failure: "job w has ended; see 'muster logs w'"}},
 		} {
 			results, err := readExec(t, e)
 			require.NoError(t, err)

@@ -61,7 +61,7 @@ func TestPool_WorldsWaitInOrder(t *testing.T) {
 			return live
 		}
 		require.Equal(t, []string{"first", "second"}, statuses())
-		require.Contains(t, whyWaiting(t, cl, "urgent"), "waits for 2 of 2 hosts: 2 in the pool, 2 busy")
+		require.Contains(t, whyWaiting(t, cl, "urgent"), "waits for 2 of 2 hosts; the pool has 2 hosts: 2 busy")
 
 		StopWorld(t, cl, "first")
 		require.Equal(t, []string{"second", "urgent"}, statuses())
@@ -93,12 +93,12 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 		"slots": {
 			func(s *musterv1.WorldSpec) { s.Shape.Dims, s.ProcsPerHost = []uint32{16}, 16 },
 			func(m *client.MemberConfig) { m.Offer.Slots = 16 },
-			"1 with fewer than 16 slots; even if all were idle they could not run it: create it with --procs-per-host 8",
+			"1 with fewer than 16 slots; even if all were idle they could not run it: give --procs-per-host 8",
 		},
 		"devices": {
 			func(s *musterv1.WorldSpec) { s.Exec.DevicesPerProc = 1 },
 			func(m *client.MemberConfig) { m.Offer.Devices = []string{"0", "1"} },
-			"1 with fewer than 2 devices; even if all were idle they could not run it",
+			"1 with fewer than 2 GPUs; even if all were idle they could not run it",
 		},
 		"label": {
 			func(s *musterv1.WorldSpec) { s.On = []*musterv1.Label{{Key: "gpu", Value: "h100"}} },
@@ -113,7 +113,7 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 				CreateGang(t, cl, "w", 2, 2, func(u *musterv1.UpsertWorldRequest) { test.ask(u.Spec) })
 				time.Sleep(15 * time.Second)
 				require.Equal(t, Pending, c.Status("w"))
-				require.Contains(t, whyWaiting(t, cl, "w"), "waits for 1 of 1 hosts: 1 in the pool, "+test.why)
+				require.Contains(t, whyWaiting(t, cl, "w"), "waits for 1 of 1 hosts; the pool has 1 host: "+test.why)
 				cfg := NewAgent().Config("b")
 				test.fit(&cfg)
 				JoinWith(t, c.ClientAt("b"), cfg)
@@ -169,7 +169,7 @@ func TestPool_LostHostKeepsItsSlots(t *testing.T) {
 		c.Network.Isolate("a")
 		c.AwaitLoss("a")
 		CreateGang(t, cl, "next", 1, 1, nil)
-		require.Contains(t, whyWaiting(t, cl, "next"), "1 in the pool, 1 lost")
+		require.Contains(t, whyWaiting(t, cl, "next"), "the pool has 1 host: 1 lost")
 		for _, world := range []string{"w", "v"} {
 			require.Equal(t, Unhealthy, c.Status(world))
 			require.Contains(t, c.Condition(world).Reason, "ranks 0, 1, 2, 3 expired on a: its host was lost")

@@ -24,7 +24,7 @@ func startVictim(t *testing.T, c *Cluster) *GPUHost {
 func preempt(t *testing.T, c *Cluster) {
 	r := submit(t, c.viewClient(), "urgent", 4, priority(1))
 	require.Equal(t, Pending, r.Condition.Status)
-	require.Contains(t, r.Note, "1 preempted world must end first")
+	require.Contains(t, r.Note, "1 preempted job must end first")
 }
 
 // requireRoomIsKept checks that no world gets the free half of the host, that the victim runs until

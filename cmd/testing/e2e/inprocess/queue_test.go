@@ -31,17 +31,17 @@ func TestQueue_CreationAnswersWithTheDecision(t *testing.T) {
 		require.Equal(t, Starting, fits.Condition.Status)
 		require.Empty(t, fits.Note)
 		require.Equal(t, Pending, over.Condition.Status)
-		require.Equal(t, "waits for its turn: team red holds its 2 GPUs; add --preemptible to borrow", over.Note)
+		require.Equal(t, "waits for its turn: it needs 2 GPUs, but team red has a quota of 2 and holds 2; add --preemptible to borrow", over.Note)
 
 		request := job("large", 3)
 		request.Meta = &musterv1.RequestMeta{Id: Sixteen("large"), Issued: over.Number}
 		large, err := cl.Cluster().UpsertWorld(Soon(t), request)
 		require.NoError(t, err)
 		require.Equal(t, Pending, large.Condition.Status)
-		require.Contains(t, large.Note, "waits for hosts for 1 of 3 ranks: 1 in the pool, partly busy")
+		require.Contains(t, large.Note, "waits for room for 1 of 3 ranks; the pool has 1 host: partly busy")
 		require.Regexp(t, "^it is number 1 of 2 in the queue: team red holds [^\n]*$", whyWaiting(t, cl, "over"))
 		submit(t, cl, "later", 1, func(s *musterv1.WorldSpec) { s.Needs = []string{"fencing"} })
-		require.Regexp(t, "(?m)in the queue: no open host suits it$", whyWaiting(t, cl, "later"))
+		require.Regexp(t, "(?m)in the queue: no host in service meets its requirements$", whyWaiting(t, cl, "later"))
 		for _, m := range c.Members {
 			again, err := musterv1grpc.NewSystemServiceClient(c.Conn(m)).UpsertWorld(Soon(t), request)
 			require.NoError(t, err)
@@ -83,7 +83,7 @@ func TestQueue_PagesAndFilters(t *testing.T) {
 			fmt.Sprintf("%s %d %d %t: %s", first.Owner, first.Slots, first.Gpus, first.Reserved, first.Why))
 		require.InDelta(t, 2*time.Second, first.WaitedNs, float64(time.Second/2))
 		require.WithinDuration(t, time.Now().Add(time.Hour), time.UnixMilli(first.StartsByUnixMs), time.Minute)
-		require.Contains(t, q.Worlds[2].Why, "reserved for an earlier world")
+		require.Contains(t, q.Worlds[2].Why, "reserved for an earlier job")
 		require.Contains(t, q.Worlds[3].Why, "even if all hosts were idle")
 		require.Contains(t, whyWaiting(t, cl, "small"), "it is number 3 of 4 in the queue: "+q.Worlds[2].Why)
 
@@ -155,7 +155,7 @@ func TestQueue_TeamsSeeOnlyTheirOwn(t *testing.T) {
 			own, text := read(member)
 			require.Equal(t, []string{"2 borrows", "3 waits"}, turns(own))
 			require.EqualValues(t, 3, own.Total)
-			require.Contains(t, text, "preempted for a world of another team")
+			require.Contains(t, text, "preempted for a job of another team")
 			require.NotContains(t, text, "hidden")
 		}
 	})

@@ -54,8 +54,8 @@ func TestSignal(t *testing.T) {
 		require.Equal(t, []uint32{2, 3}, r.Missed, "their host does not answer")
 
 		_, err := cl.Cluster().Signal(Soon(t), &musterv1.SignalRequest{World: "w", Rank: 4, OneRank: true, Signal: 1})
-		require.ErrorContains(t, err, "no host runs rank 4 of world w now")
+		require.ErrorContains(t, err, "no host runs rank 4 of job w now")
 		_, err = cl.Cluster().Signal(Soon(t), &musterv1.SignalRequest{World: "v", Signal: 1})
-		require.ErrorContains(t, err, "no host runs a rank of world v now")
+		require.ErrorContains(t, err, "no host runs a rank of job v now")
 	})
 }

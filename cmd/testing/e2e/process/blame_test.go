@@ -33,7 +33,7 @@ func TestBlame_HostCannotStart(t *testing.T) {
 	c.shows(`(?m)^machine-a +set aside +0/2 .*not a directory`, "hosts")
 	c.shows(`host machine-a is set aside .*not a directory`, "alarm", "list")
 	c.create(t, "both", 4, "exit 0", "--restart", "all", "--max-restarts", "0")
-	c.shows(`2 in the pool, 1 set aside`, "explain", "both")
+	c.shows(`the pool has 2 hosts: 1 set aside`, "explain", "both")
 
 	require.NoError(t, os.Remove(logs))
 	c.wait(t, 0, "both", "completed")

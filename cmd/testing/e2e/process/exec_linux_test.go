@@ -241,7 +241,7 @@ func TestExec(t *testing.T) {
 		e.ends(93, "the rank has ended")
 		requireGone(t, c, processes)
 		c.wait(t, 0, "w", "completed")
-		startExec(t, c, nil, "w", "--", "true").ends(1, "world w has ended")
+		startExec(t, c, nil, "w", "--", "true").ends(1, "job w has ended")
 	})
 }
 

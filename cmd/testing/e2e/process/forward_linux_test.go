@@ -68,7 +68,7 @@ func TestForward(t *testing.T) {
 	c.refuses("has no rank 2", "forward", "w/2", "0:"+port)
 
 	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w/1", "0:"+port)
-	prints(forward, "the forward waits: world w has no hosts now; see 'muster explain w'")
+	prints(forward, "the forward waits: job w has no hosts now; see 'muster explain w'")
 	startHost(t, c, "a")
 	address := c.forwardsTo(forward, "a")
 	idle, err := net.Dial("tcp", address)

@@ -119,7 +119,7 @@ func TestPrograms(t *testing.T) {
 (setsid sh -c 'trap "" TERM HUP INT; echo $$ > $DIR/$RANK.daemon; while :; do sleep 1000; done' &)
 i=0; while [ $i -lt 50000 ]; do echo "rank $RANK says a lot, and this is number $i"; i=$((i+1)); done
 while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.05; done`)
-		require.Contains(t, c.wait(t, 0, "flood", "completed"), "World flood is Completed")
+		require.Contains(t, c.wait(t, 0, "flood", "completed"), "Job flood is Completed")
 		requireGone(t, c, pids(t, c, dir, 4))
 		logs, err := filepath.Glob(filepath.Join(string(dirA), "logs", "flood", "*", "*.log"))
 		require.NoError(t, err)
@@ -378,7 +378,7 @@ func TestHost_FailsItsCheck(t *testing.T) {
 
 	c.create(t, "next", 4, "exit 0")
 	_, out, _ = c.Muster("explain", "next")
-	require.Contains(t, out, "it waits for 1 of 2 hosts: 2 in the pool, 1 cordoned")
+	require.Contains(t, out, "it waits for 1 of 2 hosts; the pool has 2 hosts: 1 cordoned")
 	require.NoError(t, os.WriteFile(mended, nil, 0o600))
 	c.succeeds("uncordon", "machine-a")
 	c.wait(t, 0, "next", "completed")

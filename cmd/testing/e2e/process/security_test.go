@@ -225,6 +225,6 @@ func TestAttacks_OnTheMachine(t *testing.T) {
 		require.Contains(t, string(out), want)
 	}
 	require.NotRegexp(t, "hunter2|binary file|\033", string(out))
-	require.Regexp(t, `^pass mp1 of nobody, key of 7\n.*cannot stop world job with the pass.*\n.*no valid credential.*\n.*\*\*\*$`,
+	require.Regexp(t, `^pass mp1 of nobody, key of 7\n.*cannot stop job job with the pass.*\n.*no valid credential.*\n.*\*\*\*$`,
 		c.must("logs", "job/0", "--log-dir", filepath.Join(dir, "logs")))
 }

@@ -100,7 +100,7 @@ func TestShell(t *testing.T) {
 		w := startShell(t, c, me, "--name", "cheap", "--preemptible")
 		w.answers(c, "echo $LR", "0.1")
 		c.create(t, "urgent", 2, "true", "--priority", "1", "--needs", "exec")
-		w.ends(93, "\nmuster: cheap has ended: preempted for world urgent; .*\n$")
+		w.ends(93, "\nmuster: cheap has ended: preempted for job urgent; .*\n$")
 		require.Equal(t, w.before, w.modes())
 		c.wait(t, 0, "cheap", "ended")
 	})

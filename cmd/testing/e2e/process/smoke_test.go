@@ -31,7 +31,7 @@ func TestSmoke(t *testing.T) {
 	t.Cleanup(func() { _ = os.WriteFile(finish, nil, 0o600) }) // keepers outlive their agent
 
 	pool.succeeds("submit", "--name", "train", "--procs", "2", "--", "sh", "-c", script, "sh", starts, finish)
-	pool.shows("World train is Live", "world", "wait", "train", "--for", "live")
+	pool.shows("Job train is Live", "world", "wait", "train", "--for", "live")
 
 	killed := pool.leader("")
 	require.NoError(t, pool.running[killed.Name].Kill())

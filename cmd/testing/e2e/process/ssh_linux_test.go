@@ -264,7 +264,7 @@ func TestSSH(t *testing.T) {
 		l.refused(t, "rl.muster", "name one of them, as rl-ROLE-REPLICA")
 		l.refused(t, "sweep.muster", "name one of them, as sweep-INDEX")
 		c.refuses("name one of them", "forward", "rl", "0:"+closedPort(t))
-		l.refused(t, "w.muster", "there is no world w")
+		l.refused(t, "w.muster", "there is no job w")
 		l.refused(t, "W.2.muster", "has no rank 2")
 		l.refused(t, "W.x.muster", "give JOB.muster or JOB.RANK.muster")
 		l.refused(t, "'conf*.muster'", `"conf\*.muster" names no job`)

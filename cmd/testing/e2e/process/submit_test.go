@@ -62,7 +62,7 @@ func TestSubmit(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(s.dir, "train.sh"), []byte(script), 0o600))
 		out, errs := s.exits(0, "submit", "--wait", "--", "sh", "train.sh")
 		require.Equal(t, s.dir+" "+s.dir+" "+key+" a\nb\xff 0\n", out)
-		require.Regexp(t, `^muster: world train-\d+ is created\n$`, errs)
+		require.Regexp(t, `^muster: job train-\d+ is submitted\n$`, errs)
 
 		name, errs := s.exits(0, "submit", "--export", "ODD,LR=0.1", "--env", "ODD=even", "--", "sh", "-c", `echo "$HF_TOKEN/$LR/$ODD"`)
 		require.Regexp(t, `^sh-\d+\n$`, name)
