@@ -165,6 +165,7 @@ while not muster.stopping():
         self.assertEqual([Path(f"saved{rank}").read_text() for rank in (0, 1)], ["drained 2 hush False", "drained 2 hush True"])
 
     def test_log_file_ends_with_the_reason(self):
+        Path("ends.log").touch()
         host("ends", "with muster.join() as me: print(me.wait().reason)", log_file="ends.log")
         eventually(lambda: [p.assignment.claimed for p in operator.procs("ends")] == [True])
         operator.stop("ends", reason="typo")
