@@ -22,11 +22,12 @@ import (
 //
 //	the claimant                                                    it is
 //	was found to be a copy before                                   a copy, also if the holder is down
-//	has the holder's address, and the holder is not connected       the server, which has restarted
-//	answers at the holder's address                                 the server
+//	answers at the holder's address                                 the server, which has restarted
 //	is not the process of that server which answers there           a copy
 //	has a new address, and lacks entries that the server committed  a copy
 //	any other                                                       the server, which has moved
+//
+// The address that a caller advertises proves nothing, since the clone of a machine has the same.
 //
 // A node checks both its callers and the nodes that it calls. A node that starts at a new address
 // also asks the others before it runs Raft (CheckMove). So the verdict of one node keeps a copy
@@ -113,7 +114,7 @@ func (n *Network) checkClaimant(ctx context.Context, c claimant) error {
 		return nil
 	case isKnownCopy:
 		return n.noteCopy(c, h.address)
-	case c.address == h.address && !n.hasOtherProcess(c):
+	case c.host == "" && c.address == h.address: // This node has just reached it there.
 		return nil
 	}
 	answering := n.processAt(ctx, h.address, c.server)
@@ -145,8 +146,6 @@ func (n *Network) holderOf(c claimant) (h holder, isKnownCopy bool) {
 func (c claimant) isOtherProcess(other *conn) bool {
 	return other.server == c.server && other.process != c.process
 }
-
-func (n *Network) hasOtherProcess(c claimant) bool { return len(n.connsOfOthers(c)) > 0 }
 
 func (n *Network) connsOfOthers(c claimant) (others []*conn) {
 	n.mu.Lock()
