@@ -44,7 +44,7 @@ func (f *flow) pass(segment *musterv1.ExecSegment, from, to *side) error {
 	}
 	size := len(segment.GetData())
 	bulk := size >= bulkBytes
-	owner := fsm.Rights{Team: from.link.id.name, Shares: bulk}
+	owner := fsm.Rights{Team: from.link.owner, Shares: bulk}
 	if !f.held.Take(owner, size, maxHeld) {
 		return ErrHeld
 	}

@@ -43,7 +43,7 @@ func TestFlow_BoundsSegmentsForReadersThatStop(t *testing.T) {
 	})
 }
 
-func sideOf(owner string) *side { return &side{link: &link{id: linkID{name: owner}}} }
+func sideOf(owner string) *side { return &side{link: &link{owner: owner}} }
 
 func TestFlow_PassesOnTheSmallerWindow(t *testing.T) {
 	var f flow

@@ -1,6 +1,7 @@
 package execs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -41,6 +42,7 @@ type linkID struct {
 // link is a command. Links.mu guards its fields.
 type link struct {
 	id           linkID
+	owner        string // whose share of the memory it uses; never changes
 	caller, host *side
 	over         bool   // its host has not learned that yet
 	release      func() // of its place in the limits, which it needs while no call has one for it
@@ -65,7 +67,7 @@ func (ls *Links) get(owner *musterv1.Caller, key []byte) *link {
 		ls.by = map[linkID]*link{}
 	}
 	if ls.by[id] == nil {
-		ls.by[id] = &link{id: id}
+		ls.by[id] = &link{id: id, owner: cmp.Or(owner.GetName(), owner.GetAddress())}
 	}
 	return ls.by[id]
 }
