@@ -42,7 +42,7 @@ func (p gangPool) place(world string, host uint32) *musterv1.Place {
 }
 
 func together(places ...*musterv1.Place) *musterv1.PlaceGang {
-	return &musterv1.PlaceGang{Hosts: places}
+	return &musterv1.PlaceGang{Places: places}
 }
 
 // refuses fails unless a command is refused for a reason, and changes no world.

@@ -60,7 +60,7 @@ func (s *State) Authorize(c *musterv1.Caller, request proto.Message) (Rights, *m
 	if refusal != nil && s.follows(retriesOutlastRights) && s.isRetry(r, request) {
 		return r, nil // the caller only gets its earlier answer again
 	}
-	return r, refusal
+	return r, s.rewordLackOfRights(refusal)
 }
 
 // authorizeCommand is Authorize for a command of the log. The leader's own commands have no caller,
@@ -108,7 +108,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	case *musterv1.StatusRequest, *musterv1.WhoAmIRequest:
 		return r.permitIf(hasAnyRole || isNode, "query the cluster", roleReader)
 	case *musterv1.ViewRequest, *musterv1.ViewStopRequest: // they omit what the caller may not see
-		return r.permitIf(hasAnyRole, "read jobs", roleReader)
+		return r.permitIf(hasAnyRole, "read worlds", roleReader)
 	case *musterv1.WatchRequest:
 		mayWatch := hasAnyRole
 		if q.GetAccess() { // the audit events concern all teams
@@ -301,7 +301,7 @@ func notAllowed(format string, args ...any) *musterv1.Refusal {
 }
 
 func noWorld(name string) *musterv1.Refusal {
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no job %s", name).GetRefusal()
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no world %s", name).GetRefusal()
 }
 
 func nameTaken(action, name string) *musterv1.Refusal {
@@ -316,7 +316,7 @@ func (s *State) permitRead(r Rights, name string) *musterv1.Refusal {
 	if rec != nil && !s.sees(r, rec) {
 		return noWorld(name)
 	}
-	return r.permitIf(r.Role != roleNone, "read jobs", roleReader)
+	return r.permitIf(r.Role != roleNone, "read worlds", roleReader)
 }
 
 // permitGeneration is permitRead for a request that may name a generation. A team still reads its
@@ -337,14 +337,14 @@ func (s *State) permitGeneration(r Rights, name string, generation uint64) *must
 func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.Refusal {
 	name := s.requestedName(q)
 	if r.hasRole(roleUser) && !s.coversName(r, name) {
-		return nameTaken("create job", name)
+		return nameTaken("create world", name)
 	}
 	spec := q.GetSpec()
 	if q.GetAgain() {
 		spec = s.specToRepeat(s.latestEnded(name))
 	}
 	return cmp.Or(
-		r.permitIf(r.hasRole(roleUser), "create job "+name, s.leastRoleToCreate()),
+		r.permitIf(r.hasRole(roleUser), "create world "+name, s.leastRoleToCreate()),
 		s.permitName(r, q),
 		r.permitIf(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator),
 	)
@@ -379,11 +379,11 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 	case q.GetAgain():
 		return cmp.Or(r.permitOwn("rerun", rec), r.permitActAs("rerun", rec))
 	case comparesSpecs && r.PermitPrivate("create", rec) != nil: // the answer would confirm a guess of the spec
-		return privateNameTaken("create job", rec)
+		return privateNameTaken("create world", rec)
 	case q.GetLabelsOnly() || addsLabels:
 		return r.permitOwn("change", rec)
 	case r.Role == roleUser && !r.ownsWorld(rec):
-		return notAllowed("cannot create job %s: the name belongs to %s; choose another name",
+		return notAllowed("cannot create world %s: the name belongs to %s; choose another name",
 			rec.World, cmp.Or(rec.Owner, "an operator"))
 	}
 	return nil
@@ -394,7 +394,7 @@ func (s *State) permitChange(r Rights, verb string, names ...string) *musterv1.R
 	if r.IsAdmin() {
 		return nil
 	}
-	refusal := r.permitIf(r.hasRole(roleUser), verb+" job "+strings.Join(names, ", "), roleOperator)
+	refusal := r.permitIf(r.hasRole(roleUser), verb+" world "+strings.Join(names, ", "), roleOperator)
 	for _, name := range names {
 		refusal = cmp.Or(refusal, s.permitRead(r, name), r.permitOwn(verb, s.latestRecord(name)))
 	}
@@ -410,7 +410,7 @@ func (s *State) permitControl(r Rights, verb, world string) *musterv1.Refusal {
 	}
 	mayRunAsRoot := rec.GetSpec().GetExec() != nil && rec.UnixUser == "" && !rec.Unprivileged
 	if r.Role == roleUser && mayRunAsRoot {
-		return notAllowed("cannot %s job %s: you submitted it as an operator, so it may run as root; submit it again",
+		return notAllowed("cannot %s world %s: you created it as an operator, so it may run as root; create it again",
 			verb, world)
 	}
 	return nil

@@ -38,7 +38,7 @@ func (s *State) permitExec(r Rights, q *musterv1.ExecRequest) *musterv1.Refusal 
 	start := q.GetStart()
 	switch {
 	case start == nil:
-		return r.permitIf(r.hasRole(roleUser) || s.runsMpirun(r), "exec into jobs", roleUser)
+		return r.permitIf(r.hasRole(roleUser) || s.runsMpirun(r), "exec into worlds", roleUser)
 	case start.GetLaunch() != "":
 		return s.permitLaunch(r, start.GetWorld())
 	default:

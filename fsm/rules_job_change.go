@@ -409,7 +409,7 @@ func (s *State) permitWithdrawal(rights Rights, names []string) *musterv1.Refusa
 			continue
 		}
 		if refusal := rights.permitOwn("change", p.role.job.asWorld()); refusal != nil {
-			return refusal
+			return rewordForJob(refusal)
 		}
 	}
 	return nil

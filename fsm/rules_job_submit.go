@@ -574,9 +574,9 @@ func (s *State) permitChangeJob(r Rights, q *musterv1.ChangeJobRequest) *musterv
 		return refuseNoJob(q.GetJob()).GetRefusal()
 	case q.GetRetry() != nil || q.GetAgain() != nil:
 		// These changes start programs as the owner, so they need the rights to run a world again.
-		return cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld()))
+		return rewordForJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld())))
 	}
-	return r.permitOwn("change", j.asWorld())
+	return rewordForJob(r.permitOwn("change", j.asWorld()))
 }
 
 // asWorld returns a job as the record of a world, so that the rules about the owners of worlds
@@ -590,6 +590,15 @@ func (j *job) asWorld() *musterv1.WorldRecord {
 		OwnerSerial: j.rec.OwnerSerial,
 		Spec:        &musterv1.WorldSpec{Environment: j.rec.Spec.Environment, Private: j.isPrivate()},
 	}
+}
+
+// rewordForJob changes the refusal of a rule about worlds so that it speaks of a job. The refusal
+// may be nil.
+func rewordForJob(refusal *musterv1.Refusal) *musterv1.Refusal {
+	if refusal != nil {
+		refusal.Message = strings.Replace(refusal.Message, " world ", " job ", 1)
+	}
+	return refusal
 }
 
 // seesJob reports whether the caller may read a generation of a job. A pass reads only its own job.

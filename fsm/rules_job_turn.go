@@ -10,6 +10,7 @@ import musterv1 "muster/proto/muster/v1"
 // array, and the array only waits for the jobs that have arrived before its latest start.
 //
 // A task that has run, and waits again after a preemption or a failure, keeps a turn of its own.
+// So does one whose priority is above that of the next task, which could hold it up for ever.
 //
 // See jobs_turns.txt in testdata.
 
@@ -26,7 +27,22 @@ func (r *role) nextTask() *world {
 // followsNextTask reports whether w is a task that waits for the start of an earlier one.
 func (s *State) followsNextTask(w *world) bool {
 	r, position := s.roleOf(w.rec)
-	return r != nil && s.follows(arraysHaveOneTurn) && r.unstarted.Contains(position) && r.nextTask() != w
+	if r == nil || !s.follows(arraysHaveOneTurn) || !r.unstarted.Contains(position) {
+		return false
+	}
+	next := r.nextTask()
+	return next != w && next.rec.Spec.Priority >= w.rec.Spec.Priority
+}
+
+// noteOrderOfTasks lets the scheduler ask followsNextTask again for each task. r may be nil.
+func (s *State) noteOrderOfTasks(r *role) {
+	if r == nil || !s.follows(arraysHaveOneTurn) {
+		return
+	}
+	for _, position := range r.unstarted.Keys() {
+		task, _ := r.worlds.Get(position)
+		s.worldChanged(task)
+	}
 }
 
 // passTurnOfArray must follow each change of r.unstarted. former is the next task before that
@@ -38,10 +54,17 @@ func (s *State) passTurnOfArray(r *role, former *world) {
 	}
 	s.worldChanged(former)
 	s.worldChanged(next)
+	if former.rec.Spec.Priority != next.rec.Spec.Priority {
+		s.noteOrderOfTasks(r)
+	}
 	hasUsedTurn := former.places.Len() > 0
 	othersWait := s.pool.waiting.Len() > r.queued.Len()
-	if hasUsedTurn && othersWait {
+	hasEnded := s.byGeneration[former.rec.Generation] != former
+	switch {
+	case hasUsedTurn && othersWait:
 		s.core.Generation++ // Turns are compared with generations, so they come from the same counter.
 		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = s.core.Generation })
+	case hasEnded && former.rec.Turn > TurnOf(next.rec): // A canceled task passes its turn on.
+		s.updateWorld(next, func(rec *musterv1.WorldRecord) { rec.Turn = former.rec.Turn })
 	}
 }

@@ -140,6 +140,8 @@ func (s *State) prioritizeWorld(w *world, q *musterv1.SetPriorityRequest) *muste
 	changed := s.setPriority(w, q.Priority)
 	if changed {
 		s.emitWorld(w, musterv1.Event_KIND_PRIORITY, describePriority(q))
+		r, _ := s.roleOf(w.rec)
+		s.noteOrderOfTasks(r)
 	}
 	return nil
 }

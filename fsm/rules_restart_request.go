@@ -325,9 +325,9 @@ func (s *State) checkNewProgram(w *world, q *musterv1.RestartRequest, exec *must
 			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
 	}
 	if have.DevicesPerProc != exec.DevicesPerProc {
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
-			"world %s has %s for each proc, not %d: create another world for that",
-			w.rec.World, plural(have.DevicesPerProc, "device"), exec.DevicesPerProc)
+		return s.refuseJobField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
+			"world %s has %s for each %s, not %d: create another world for that",
+			w.rec.World, plural(have.DevicesPerProc, "device"), s.reworded("proc", "rank"), exec.DevicesPerProc)
 	}
 	// Only the request's secret variables are checked. During a rotation, those that a merge has kept
 	// may be encrypted with the previous secret.

@@ -363,10 +363,10 @@ func (r Rights) permitOwn(verb string, rec *musterv1.WorldRecord) *musterv1.Refu
 	case r.Role != roleUser || rec == nil || r.ownsWorld(rec):
 		return nil
 	case rec.Owner == "":
-		return notAllowed("cannot %s job %s: it has no owner, and a user changes only its own jobs; ask an operator",
+		return notAllowed("cannot %s world %s: it has no owner, and a user changes only its own worlds; ask an operator",
 			verb, rec.World)
 	}
-	return notAllowed("cannot %s job %s: it belongs to %s; ask its owner or an operator", verb, rec.World, rec.Owner)
+	return notAllowed("cannot %s world %s: it belongs to %s; ask its owner or an operator", verb, rec.World, rec.Owner)
 }
 
 // permitActAs refuses all but the owner of a world with a Unix user or a submitted environment.
@@ -376,7 +376,7 @@ func (r Rights) permitOwn(verb string, rec *musterv1.WorldRecord) *musterv1.Refu
 // proves nothing: the caller must also have the Unix user, or else the token that created the
 // world.
 func (r Rights) permitActAs(verb string, rec *musterv1.WorldRecord) *musterv1.Refusal {
-	const cannot = "cannot %s job %s: "
+	const cannot = "cannot %s world %s: "
 	hasOwner := rec.GetOwner() != ""
 	switch {
 	case hasOwner && rec.UnixUser != "":

@@ -342,7 +342,7 @@ func checkPrivateRoles(spec *musterv1.JobSpec) *musterv1.Refusal {
 // PermitPrivate refuses a caller that sees a private world, and is not its owner, an administrator
 // or a rank of its job. The owner needs the same proof as in permitActAs. rec may be nil.
 func (r Rights) PermitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.Refusal {
-	const cannot = "cannot %s job %s: it is private"
+	const cannot = "cannot %s world %s: it is private"
 	if !rec.GetSpec().GetPrivate() || r.IsAdmin() {
 		return nil
 	}

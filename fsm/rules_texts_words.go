@@ -17,9 +17,10 @@ import (
 //	in more than that              reworded, with both forms
 //
 // Only a format is changed, never its arguments. So a name or a reason from a user stays as it is.
+// Refusals for lack of rights reach the digest too. Authorize rewords them all in one place.
 //
-// A view, a refusal for lack of rights and a text of version 4 have one form, and say "job"
-// themselves. Texts for members that join by themselves keep the word "world".
+// A view and a text of version 4 have one form, and say "job" themselves. Texts for members that
+// join by themselves keep the word "world".
 
 // jobWords replaces words in a format. The first pair protects the name of a command.
 var jobWords = strings.NewReplacer("muster world", "muster world", "world", "job", "procs", "ranks")
@@ -40,6 +41,28 @@ func (s *State) refuseJob(reason musterv1.Reason, format string, args ...any) *m
 // refuseJobField is refuseField for a refusal that speaks of a job.
 func (s *State) refuseJobField(reason musterv1.Reason, field, format string, args ...any) *musterv1.Outcome {
 	return refuseField(reason, field, "%s", s.jobText(format, args...))
+}
+
+// phrasesOnRights are the further words of refusals for lack of rights. Each has a space, so it is
+// no part of a name.
+var phrasesOnRights = strings.NewReplacer(
+	"own worlds; ask", "own jobs; ask", "read worlds", "read jobs", "into worlds", "into jobs", "upload of a world", "upload of a job",
+	"you created it", "you submitted it", "root; create it again", "root; submit it again",
+)
+
+// rewordLackOfRights changes a refusal such as "cannot stop world x: …", which may be nil.
+func (s *State) rewordLackOfRights(refusal *musterv1.Refusal) *musterv1.Refusal {
+	if refusal == nil || !s.follows(textsSpeakOfJobs) {
+		return refusal
+	}
+	action, rest, namesWorld := strings.Cut(refusal.Message, " world ")
+	followsName := strings.Contains(action, ":") || strings.HasSuffix(action, " job")
+	isForMember := action == "cannot join" || action == "cannot reserve"
+	if namesWorld && !followsName && !isForMember {
+		refusal.Message = action + " job " + rest
+	}
+	refusal.Message = phrasesOnRights.Replace(refusal.Message)
+	return refusal
 }
 
 // reworded returns the form of a stored text, or of its format, that the present rules use.

@@ -270,7 +270,7 @@ func (s *State) hasValidUpload(w *musterv1.WorldRecord) bool {
 // the callers that may act as its program.
 func (s *State) permitDownload(r Rights, q *musterv1.DownloadArchiveRequest) *musterv1.Refusal {
 	const verb = "read the upload of"
-	if refusal := r.permitIf(r.hasRole(roleUser) || r.hasRole(roleHost), verb+" a job", roleUser); refusal != nil {
+	if refusal := r.permitIf(r.hasRole(roleUser) || r.hasRole(roleHost), verb+" a world", roleUser); refusal != nil {
 		return refusal
 	}
 	if q.GetWorld() == "" {

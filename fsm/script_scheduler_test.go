@@ -267,7 +267,7 @@ func (s *script) worlds() string {
 		if w.PreemptedAtNs != 0 {
 			fmt.Fprintf(&b, ", preempted by %v", time.Duration(w.PreemptedAtNs))
 		}
-		alone, _ := s.State.View(&musterv1.ViewRequest{Worlds: []string{w.World}, WithHosts: true})
+		alone, _ := s.State.View(&musterv1.ViewRequest{Worlds: []string{w.World}, WithPlaces: true})
 		for _, p := range alone.Worlds[0].Places {
 			fmt.Fprintf(&b, ", %d-%d on %s", p.FirstRank, p.FirstRank+p.Ranks-1, p.Host)
 		}

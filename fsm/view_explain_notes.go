@@ -291,6 +291,8 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 		addNote(r, "it %s", s.whyWaiting(w))
 	case w.rec.AwaitsRoles:
 		addNote(r, "it has its hosts, and %s", s.describeAwaitedRoles(w))
+	case s.awaitsGPUReport(w):
+		addNote(r, "it starts when its hosts have reported the state of their GPUs")
 	case hasProgram && w.rec.MasterPort == 0:
 		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -69,7 +70,11 @@ type outputRequest interface {
 func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation uint64) (world *musterv1.WorldRecord, leave func(), err error) {
 	world, err = query(ctx, s, q, func(st *fsm.State, r fsm.Rights, q outputRequest) (*musterv1.WorldRecord, *musterv1.Refusal) {
 		rec := st.Record(r, q.GetWorld(), generation) // a cursor may name another generation than the request
-		return rec, r.PermitPrivate("read the output or stacks of", rec)
+		refusal := r.PermitPrivate("read the output or stacks of", rec)
+		if refusal != nil {
+			refusal.Message = strings.Replace(refusal.Message, " of world ", " of job ", 1)
+		}
+		return rec, refusal
 	})
 	if err != nil {
 		return nil, nil, err

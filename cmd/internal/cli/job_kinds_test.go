@@ -279,7 +279,7 @@ func TestCommands_TakeEachKindOfJob(t *testing.T) {
 		p.must(t, "submit --export NONE --name other --on rack=none -- sleep")
 		p.must(t, "submit --export NONE --name stuck --on rack=none --array 0-1 -- sleep")
 		assert.Regexp(t, `^#.*\n\d +stuck-0 .*\n\d +stuck-1 .*$`, p.must(t, "queue stuck"))
-		p.expect(t, "world signal stuck USR1", 1, `no world of job stuck runs now: the job is Pending`)
+		p.expect(t, "world signal stuck USR1", 1, `no task or replica of job stuck runs now: the job is Pending`)
 	})
 	t.Run("a wait outlasts the turn of a task", func(t *testing.T) {
 		p.must(t, "submit --export NONE --name turns --array 0-1%1 -- sleep")

@@ -142,7 +142,7 @@ func roundUp(text string) string {
 // columnValues replaces the cells of volatile columns.
 var columnValues = map[string]string{
 	"LAG": "0", "HEALTHY": "3s", "TERM": "2", "SEEN": "3s", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "ENDED": "3s",
-	"REPORT", "LAST-REPORT": "500ms", "WAITED": "3s", "RAN": "3s", "SLOT-HOURS": "0.25", "LOST-SLOT-HOURS": "0.01",
+	"REPORT": "500ms", "LAST-REPORT": "500ms", "WAITED": "3s", "RAN": "3s", "SLOT-HOURS": "0.25", "LOST-SLOT-HOURS": "0.01",
 }
 
 var (

@@ -62,6 +62,19 @@ func Families() (all []Family) {
 
 // lineage returns a process, its parent, and so on.
 func lineage(pid int) (all []entry) {
+	const tries = 8
+	for range tries {
+		// If an ancestor ends during the walk, its child gets another parent.
+		all = walkUp(pid)
+		if len(all) == 0 || all[len(all)-1].parent == 0 {
+			break
+		}
+	}
+	return all
+}
+
+// walkUp is one attempt at lineage. It stops early at a process that it cannot read.
+func walkUp(pid int) (all []entry) {
 	for {
 		e, ok := readEntry(strconv.Itoa(pid))
 		if !ok {
@@ -76,6 +89,9 @@ func isKeeper(pid int) bool { return strings.HasPrefix(string(statusOf(pid)), "N
 
 // Claim returns the Spec.Claim of the keeper; empty if it has none, or is of another user.
 func (f Family) Claim() string {
+	if !isOwnKeeper(f.Keeper) { // anyone can take the name of a keeper
+		return ""
+	}
 	for link, target := range openFiles(f.Keeper) {
 		if target == "/memfd:"+ownerFileName+removedSuffix {
 			return readOwner(link)

@@ -64,8 +64,8 @@ func AbsenceText(world *musterv1.WorldView) string {
 	return "has not joined"
 }
 
-// The headers of procColumns. The runs of a job's rank are told apart by the attempt, and the
-// members that join by themselves by their incarnations.
+// The headers of procColumns. A job shows its attempt where members that join by themselves show
+// their incarnations.
 const (
 	rankHeader = "HEALTH ATTEMPT ADDRESS HOST LAST-REPORT CAUSE"
 	procHeader = "HEALTH INCARNATION ADDRESS HOST LAST-REPORT CAUSE"

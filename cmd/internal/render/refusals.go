@@ -10,6 +10,7 @@ var rewordings = []struct{ pattern, plain string }{
 	{`a host of world (\S+) would run (\d+) procs`, "a host of job $1 would run $2 ranks"},
 	{`world (\S+) would have (\d+) places with \d+ procs each`, "job $1 would have $2 groups of ranks"},
 	{`(\d+) places: at most`, "$1 groups of ranks: at most"},
+	{`changes by whole places: give a number`, "changes by whole hosts: give a --procs-per-host"},
 	{`so put more procs on a host`, "so raise --procs-per-host"},
 	{`(\d+) procs: the (minimum|product)`, "$1 ranks: the $2"},
 	{`the processes of a place share its GPUs`, "the processes on a host share its GPUs"},

@@ -28,6 +28,8 @@ const (
 	maxSocketDir = 70
 	// acceptPause follows a failure to accept, which is usually a lack of descriptors.
 	acceptPause = 100 * time.Millisecond
+	// agentChannel is the type of a channel that leads to the client's ssh-agent.
+	agentChannel = "auth-agent@openssh.com"
 )
 
 // endpoint is the place of a forward, as the client names it. The port of a Unix socket is 0.
@@ -115,12 +117,16 @@ func listenOnLoopback(host string, port uint16) ([]net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+	isChosen := port == 0
 	port = uint16(v4.Addr().(*net.TCPAddr).Port)
 	switch v6, err := listen(netip.IPv6Loopback()); {
 	case err == nil:
 		return []net.Listener{v4, v6}, nil
 	case errors.Is(err, syscall.EADDRINUSE): // some clients of localhost would reach that program
-		_ = v4.Close()
+		defer v4.Close() // only afterwards, so that the next choice differs
+		if isChosen {
+			return listenOnLoopback(host, 0)
+		}
 		return nil, err
 	default: // the machine has no IPv6
 		return []net.Listener{v4}, nil
@@ -173,7 +179,7 @@ func (s *server) forwardAgent() (path string, err error) {
 		if err != nil {
 			return "", err
 		}
-		go s.accept(l.agent, "auth-agent@openssh.com", func(net.Conn) []byte { return nil })
+		go s.accept(l.agent, agentChannel, func(net.Conn) []byte { return nil })
 	}
 	return l.agent.Addr().String(), nil
 }
@@ -208,7 +214,11 @@ func (s *server) accept(listener net.Listener, kind string, content func(net.Con
 		}
 		err = s.goWithSlot(func() {
 			defer conn.Close()
-			if err := s.guard.checkPeer(conn); err != nil {
+			err := s.guard.checkPeer(conn)
+			if err == nil && kind == agentChannel {
+				err = checkPeerLives(conn)
+			}
+			if err != nil {
 				printNote(s.log, fmt.Sprintf("refused a connection to %s: %v", listener.Addr(), err))
 			} else if channel, requests, err := s.client.OpenChannel(kind, content(conn)); err == nil {
 				join(channel, requests, conn)
@@ -219,6 +229,16 @@ func (s *server) accept(listener net.Listener, kind string, content func(net.Con
 			_ = conn.Close()
 		}
 	}
+}
+
+// checkPeerLives refuses a connection whose process has ended. The guard finds that process in no
+// job, although it may have left the connection to a child.
+func checkPeerLives(conn net.Conn) error {
+	pid, _, err := PeerOf(conn.(*net.UnixConn))
+	if err == nil && pid > 0 && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
+		return errors.New("the program that has connected has ended")
+	}
+	return nil
 }
 
 // add closes the listeners if it returns an error.

@@ -61,7 +61,7 @@ class JobReader:
             job = self._job._view(self._call)  # first: if it has ended, no world can follow those that are listed now
             readers += [self._reader(world, None) for world in self._new_worlds(job)]
         if (missed := sum(role.completed + role.failed for role in job.roles) - self._seen) > 0:
-            self._on_note(f"the output of {missed} worlds is missing: see the settings ended-worlds and retention")
+            self._on_note(f"the output of {missed} tasks or replicas is missing: see the settings ended-worlds and retention")
 
     def _call(self, request: api.Request[_R]) -> _R:
         if not self._follow:
@@ -91,7 +91,7 @@ class JobReader:
 
     def _reader(self, world: api.WorldView, last_lines: int | None) -> Reader:
         def on_note(note: str) -> None:
-            self._on_note(f"world {world.world}: {note}")
+            self._on_note(f"{world.world}: {note}")
 
         request = api.LogsRequest(world=world.world, generation=world.generation, last_lines=last_lines)
         if self._follow and max_size(world.spec) > MAX_FOLLOWED:

@@ -87,12 +87,15 @@ class RankTransport(Transport):
             return self
         is_read, names = type(request).__name__ in _NAMING_FIELD, _named_jobs(request)
         is_stale = is_read and getattr(request, "stale", False)
-        if names and self._own_names.issuperset(names):
+        # A pass does not see the ended tasks and replicas of its job.
+        needs_ended = isinstance(request, (api.LogsRequest, api.ExplainRequest, api.HistoryRequest))
+        may_suffice = bool(names) and (is_stale or not needs_ended or set(names) == {os.environ.get("MUSTER_WORLD")})
+        if may_suffice and self._own_names.issuperset(names):
             return self
         if is_stale:  # all further steps need a leader
             _warn(f"{_ONLY_OWN_JOB}; omit stale to see others")
             return self
-        if names and all(self._sees(name, timeout) for name in names):
+        if may_suffice and all(self._sees(name, timeout) for name in names):
             return self
         if isinstance(request, api.WatchRequest) and not names:  # programs follow their own ranks with it
             _warn(f"{_ONLY_OWN_JOB}; name other jobs to see them")

@@ -43,6 +43,8 @@ var (
 		"jobs", "logs", "explain", "ps", "wait", "address", "view", "watch",
 		"job list", "job get", "job wait", "world list", "world get", "world wait", "world dump", "world history",
 	}
+	// readsEnded has the reads that also need ended tasks and replicas, which a pass does not see.
+	readsEnded = []string{"logs", "explain", "world history"}
 	// keepsScope has the reads with which programs find and follow their own ranks. Other jobs would
 	// mislead those programs.
 	keepsScope = []string{"view", "watch"}
@@ -155,14 +157,15 @@ func (r rank) namedJobs() []string {
 }
 
 // areOwnJob reports whether there are names, and the pass sees them all. The rank's own world needs
-// no call, so thousands of ranks may poll it as cheaply as ever.
+// no call here, since thousands of ranks may poll it.
 func (r rank) areOwnJob(ctx context.Context, names []string) bool {
+	needsEnded := r.isOneOf(readsEnded) && !r.isStale()
 	for _, name := range names {
 		name, _, _ = strings.Cut(name, "/")
-		if name == r.world || name == os.Getenv("MUSTER_JOB") {
+		if name == r.world || name == os.Getenv("MUSTER_JOB") && !needsEnded {
 			continue
 		}
-		if r.isStale() {
+		if needsEnded || r.isStale() {
 			return false
 		}
 		if _, err := r.pass.Cluster().FindJob(ctx, &musterv1.FindJobRequest{Name: name}); err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -92,8 +93,7 @@ func (f *watchFlags) watch(
 		}
 		return printEvents(cmd.OutOrStdout(), a.GetEvents(), c.Output == "json")
 	}
-	// The lookup waits for a leader as long as the watch would.
-	if req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds, false); err == nil {
+	if req.Worlds, err = namesToWatch(ctx, c, cluster, req.Worlds); err == nil {
 		err = cluster.Watch(ctx, req, handle)
 	}
 	wasCanceled := errors.Is(ctx.Err(), context.Canceled)
@@ -140,4 +140,19 @@ func printEvents(out io.Writer, events []*musterv1.Event, asJSON bool) error {
 		}
 	}
 	return nil
+}
+
+// leaderPatience is how long a watch waits for a leader that can look up short names.
+const leaderPatience = 3 * time.Second
+
+// namesToWatch returns the full names of jobs. A watch needs no leader, but a short name does. So
+// without a leader, a name stands for itself.
+func namesToWatch(ctx context.Context, c *base.Globals, cluster *client.Cluster, args []string) ([]string, error) {
+	brief, cancel := context.WithTimeout(ctx, min(c.Timeout/2, leaderPatience))
+	defer cancel()
+	names, err := lookup.FullNames(brief, cluster, args, false)
+	if err != nil && brief.Err() != nil {
+		return lookup.FullNames(ctx, cluster, args, true)
+	}
+	return names, err
 }

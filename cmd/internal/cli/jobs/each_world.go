@@ -157,13 +157,13 @@ func forEachWorld(
 		case isOutOfReach(err):
 			skipped++
 		case isOver: // the cluster does not answer, or the user has interrupted the command
-			return errors.Join(listFailures(failures), fmt.Errorf("stopped at world %s: %w", world, err))
+			return errors.Join(listFailures(failures), fmt.Errorf("stopped at %s: %w", world, err))
 		default:
 			failures = append(failures, fmt.Errorf("%s: %w", world, err))
 		}
 	}
 	if skipped == len(worlds) {
-		return fmt.Errorf("no world of job %s runs now: the job is %s; see 'muster explain %[1]s'",
+		return fmt.Errorf("no task or replica of job %s runs now: the job is %s; see 'muster explain %[1]s'",
 			job.GetJob(), render.ConditionText(job.GetCondition()))
 	}
 	return listFailures(failures)
@@ -178,7 +178,7 @@ func isOutOfReach(err error) bool {
 
 func listFailures(failures []error) error {
 	if more := len(failures) - maxReportedWorlds; more > 0 {
-		failures = append(failures[:maxReportedWorlds], fmt.Errorf("and %d more worlds", more))
+		failures = append(failures[:maxReportedWorlds], fmt.Errorf("and %d more", more))
 	}
 	return errors.Join(failures...)
 }

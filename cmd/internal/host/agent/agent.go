@@ -244,6 +244,9 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	following, stop := context.WithCancel(ctx)
 	defer stop()
 	a.startLoops(following, m)
+	guarding, stopGuard := context.WithCancel(context.WithoutCancel(ctx)) // ranks have their grace after ctx
+	defer stopGuard()
+	a.running.Go(func() { a.serveGuard(guarding) })
 	surplus := make(chan struct{})
 	a.running.Go(func() { a.awaitSurplus(following, m, surplus) })
 	second := time.NewTicker(time.Second)
@@ -296,7 +299,6 @@ func (a *Agent) startLoops(ctx context.Context, m *client.Member) {
 	a.running.Go(func() { a.followProgress(ctx) })
 	a.running.Go(func() { a.followUsage(ctx) })
 	a.running.Go(func() { a.followFence(ctx) })
-	a.running.Go(func() { a.serveGuard(ctx) })
 	a.running.Go(func() { a.prepare(ctx) })
 	a.running.Go(func() { a.followFitness(ctx, m) })
 	a.running.Go(func() { a.checkWhileIdle(ctx) })

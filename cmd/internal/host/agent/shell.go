@@ -27,8 +27,9 @@ func keepingVariables(spec keeper.Spec) keeper.Spec {
 	}
 	if _, err := os.Stat(bash); err == nil {
 		// With -p, bash passes functions on without defining them, and reads no BASH_ENV.
+		// It would read .bashrc if the agent was started through ssh.
 		spec.Program = bash
-		spec.Args = append([]string{"-p"}, spec.Args...)
+		spec.Args = append([]string{"--norc", "-p"}, spec.Args...)
 	}
 	return spec
 }

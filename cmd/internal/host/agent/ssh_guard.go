@@ -29,7 +29,7 @@ const (
 )
 
 // guardAddress is an abstract Unix socket, which has no file that a job could lose. It stays the
-// same when the agent replaces itself, and other users cannot foresee it.
+// same when the agent replaces itself, and other users learn it only once the agent listens.
 func (a *Agent) guardAddress() string {
 	sum := sha256.Sum256(fmt.Append(nil, a.cfg.State.Key(), "/guard/", os.Getpid()))
 	return fmt.Sprintf("@muster-%x", sum[:12])
