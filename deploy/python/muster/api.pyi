@@ -609,6 +609,9 @@ class WorldSupervisionResponse(Message):
     def __init__(_self, *, known: b.int | None = ..., condition: Condition | None = ..., procs: t.Iterable[ProcView] | None = ..., number: b.int | None = ..., staleness: Staleness | None = ...) -> None: ...
 
 class RestartRequest(Request[RestartResponse]):
+    class Resume(Message):
+        fresh_time: b.bool
+        def __init__(_self, *, fresh_time: b.bool | None = ...) -> None: ...
     meta: RequestMeta
     world: b.str
     ranks: t.MutableSequence[b.int]
@@ -618,7 +621,8 @@ class RestartRequest(Request[RestartResponse]):
     merge: b.bool
     unset_variables: t.MutableSequence[b.str]
     reset_fields: t.MutableSequence[b.str]
-    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ...) -> None: ...
+    resume: RestartRequest.Resume
+    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ..., resume: RestartRequest.Resume | None = ...) -> None: ...
 
 class RestartResponse(Message):
     ranks: b.int

@@ -1887,7 +1887,9 @@ type RestartRequest struct {
 	UnsetVariables []string `protobuf:"bytes,236,rep,name=unset_variables,json=unsetVariables,proto3" json:"unset_variables,omitempty"`
 	// With `merge`: fields of Exec that get their defaults before `exec` is merged, such as
 	// "working_directory".
-	ResetFields   []string `protobuf:"bytes,237,rep,name=reset_fields,json=resetFields,proto3" json:"reset_fields,omitempty"`
+	ResetFields []string `protobuf:"bytes,237,rep,name=reset_fields,json=resetFields,proto3" json:"reset_fields,omitempty"`
+	// With `all` and without `exec`. A rank may send such a request for its own world, with its pass.
+	Resume        *RestartRequest_Resume `protobuf:"bytes,431,opt,name=resume,proto3" json:"resume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1981,6 +1983,13 @@ func (x *RestartRequest) GetUnsetVariables() []string {
 func (x *RestartRequest) GetResetFields() []string {
 	if x != nil {
 		return x.ResetFields
+	}
+	return nil
+}
+
+func (x *RestartRequest) GetResume() *RestartRequest_Resume {
+	if x != nil {
+		return x.Resume
 	}
 	return nil
 }
@@ -3571,6 +3580,53 @@ func (x *RanksResponse) GetEarliest() []uint32 {
 	return nil
 }
 
+// The request of a program that has saved a checkpoint.
+type RestartRequest_Resume struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The world queues again with a fresh time limit, which uses one of
+	// WorldSpec.requeue_at_limit. If none is left, it restarts with the time that it still has.
+	FreshTime     bool `protobuf:"varint,1,opt,name=fresh_time,json=freshTime,proto3" json:"fresh_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestartRequest_Resume) Reset() {
+	*x = RestartRequest_Resume{}
+	mi := &file_muster_v1_system_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestartRequest_Resume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestartRequest_Resume) ProtoMessage() {}
+
+func (x *RestartRequest_Resume) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_system_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestartRequest_Resume.ProtoReflect.Descriptor instead.
+func (*RestartRequest_Resume) Descriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{15, 0}
+}
+
+func (x *RestartRequest_Resume) GetFreshTime() bool {
+	if x != nil {
+		return x.FreshTime
+	}
+	return false
+}
+
 // Generation is one life of a world.
 type HistoryResponse_Generation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3584,7 +3640,7 @@ type HistoryResponse_Generation struct {
 
 func (x *HistoryResponse_Generation) Reset() {
 	*x = HistoryResponse_Generation{}
-	mi := &file_muster_v1_system_proto_msgTypes[36]
+	mi := &file_muster_v1_system_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3652,7 @@ func (x *HistoryResponse_Generation) String() string {
 func (*HistoryResponse_Generation) ProtoMessage() {}
 
 func (x *HistoryResponse_Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[36]
+	mi := &file_muster_v1_system_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3699,7 @@ type RanksResponse_Group struct {
 
 func (x *RanksResponse_Group) Reset() {
 	*x = RanksResponse_Group{}
-	mi := &file_muster_v1_system_proto_msgTypes[37]
+	mi := &file_muster_v1_system_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3655,7 +3711,7 @@ func (x *RanksResponse_Group) String() string {
 func (*RanksResponse_Group) ProtoMessage() {}
 
 func (x *RanksResponse_Group) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[37]
+	mi := &file_muster_v1_system_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3712,7 +3768,7 @@ type RanksResponse_Machine struct {
 
 func (x *RanksResponse_Machine) Reset() {
 	*x = RanksResponse_Machine{}
-	mi := &file_muster_v1_system_proto_msgTypes[38]
+	mi := &file_muster_v1_system_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3780,7 @@ func (x *RanksResponse_Machine) String() string {
 func (*RanksResponse_Machine) ProtoMessage() {}
 
 func (x *RanksResponse_Machine) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[38]
+	mi := &file_muster_v1_system_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +3993,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\rKNOWN_UNKNOWN\x10\x01\x12\x18\n" +
 	"\x14KNOWN_NO_SUPERVISION\x10\x02\x12\x14\n" +
 	"\x10KNOWN_SUPERVISED\x10\x03\x12\x0f\n" +
-	"\vKNOWN_ENDED\x10\x04\"\xa4\x02\n" +
+	"\vKNOWN_ENDED\x10\x04\"\x88\x03\n" +
 	"\x0eRestartRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
@@ -3949,7 +4005,11 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"generation\x12\x15\n" +
 	"\x05merge\x18\xeb\x01 \x01(\bR\x05merge\x12(\n" +
 	"\x0funset_variables\x18\xec\x01 \x03(\tR\x0eunsetVariables\x12\"\n" +
-	"\freset_fields\x18\xed\x01 \x03(\tR\vresetFields\"i\n" +
+	"\freset_fields\x18\xed\x01 \x03(\tR\vresetFields\x129\n" +
+	"\x06resume\x18\xaf\x03 \x01(\v2 .muster.v1.RestartRequest.ResumeR\x06resume\x1a'\n" +
+	"\x06Resume\x12\x1d\n" +
+	"\n" +
+	"fresh_time\x18\x01 \x01(\bR\tfreshTime\"i\n" +
 	"\x0fRestartResponse\x12\x14\n" +
 	"\x05ranks\x18\x01 \x01(\rR\x05ranks\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12(\n" +
@@ -4101,7 +4161,7 @@ func file_muster_v1_system_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_muster_v1_system_proto_goTypes = []any{
 	(WorldStop_Result)(0),               // 0: muster.v1.WorldStop.Result
 	(ViewRequest_Order)(0),              // 1: muster.v1.ViewRequest.Order
@@ -4142,93 +4202,95 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*NextAction)(nil),                  // 36: muster.v1.NextAction
 	(*RanksRequest)(nil),                // 37: muster.v1.RanksRequest
 	(*RanksResponse)(nil),               // 38: muster.v1.RanksResponse
-	(*HistoryResponse_Generation)(nil),  // 39: muster.v1.HistoryResponse.Generation
-	(*RanksResponse_Group)(nil),         // 40: muster.v1.RanksResponse.Group
-	(*RanksResponse_Machine)(nil),       // 41: muster.v1.RanksResponse.Machine
-	(*WorldSpec)(nil),                   // 42: muster.v1.WorldSpec
-	(*Label)(nil),                       // 43: muster.v1.Label
-	(*Condition)(nil),                   // 44: muster.v1.Condition
-	(Status)(0),                         // 45: muster.v1.Status
-	(Phase)(0),                          // 46: muster.v1.Phase
-	(*Timeouts)(nil),                    // 47: muster.v1.Timeouts
-	(*Cause)(nil),                       // 48: muster.v1.Cause
-	(*Replica)(nil),                     // 49: muster.v1.Replica
-	(*ProcRef)(nil),                     // 50: muster.v1.ProcRef
-	(Health)(0),                         // 51: muster.v1.Health
-	(Mode)(0),                           // 52: muster.v1.Mode
-	(*Assignment)(nil),                  // 53: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 54: muster.v1.RankUsage
-	(*Exec)(nil),                        // 55: muster.v1.Exec
-	(Event_Kind)(0),                     // 56: muster.v1.Event.Kind
-	(*Event)(nil),                       // 57: muster.v1.Event
-	(Assignment_State)(0),               // 58: muster.v1.Assignment.State
+	(*RestartRequest_Resume)(nil),       // 39: muster.v1.RestartRequest.Resume
+	(*HistoryResponse_Generation)(nil),  // 40: muster.v1.HistoryResponse.Generation
+	(*RanksResponse_Group)(nil),         // 41: muster.v1.RanksResponse.Group
+	(*RanksResponse_Machine)(nil),       // 42: muster.v1.RanksResponse.Machine
+	(*WorldSpec)(nil),                   // 43: muster.v1.WorldSpec
+	(*Label)(nil),                       // 44: muster.v1.Label
+	(*Condition)(nil),                   // 45: muster.v1.Condition
+	(Status)(0),                         // 46: muster.v1.Status
+	(Phase)(0),                          // 47: muster.v1.Phase
+	(*Timeouts)(nil),                    // 48: muster.v1.Timeouts
+	(*Cause)(nil),                       // 49: muster.v1.Cause
+	(*Replica)(nil),                     // 50: muster.v1.Replica
+	(*ProcRef)(nil),                     // 51: muster.v1.ProcRef
+	(Health)(0),                         // 52: muster.v1.Health
+	(Mode)(0),                           // 53: muster.v1.Mode
+	(*Assignment)(nil),                  // 54: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 55: muster.v1.RankUsage
+	(*Exec)(nil),                        // 56: muster.v1.Exec
+	(Event_Kind)(0),                     // 57: muster.v1.Event.Kind
+	(*Event)(nil),                       // 58: muster.v1.Event
+	(Assignment_State)(0),               // 59: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	42, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
-	43, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
-	44, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
+	43, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
+	44, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
+	45, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
 	3,  // 4: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
 	8,  // 5: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
 	0,  // 6: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
-	43, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
-	43, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
-	45, // 9: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
+	44, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
+	44, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
+	46, // 9: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
 	1,  // 10: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
-	46, // 11: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
+	47, // 11: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
 	12, // 12: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
 	9,  // 13: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
-	42, // 14: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
-	43, // 15: muster.v1.WorldView.labels:type_name -> muster.v1.Label
-	47, // 16: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
-	44, // 17: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
-	48, // 18: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
-	48, // 19: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
+	43, // 14: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
+	44, // 15: muster.v1.WorldView.labels:type_name -> muster.v1.Label
+	48, // 16: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
+	45, // 17: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
+	49, // 18: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
+	49, // 19: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
 	14, // 20: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
 	36, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
 	13, // 22: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
-	49, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
-	50, // 24: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	51, // 25: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	52, // 26: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	43, // 27: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	50, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
+	51, // 24: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	52, // 25: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	53, // 26: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	44, // 27: muster.v1.ProcView.labels:type_name -> muster.v1.Label
 	15, // 28: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	53, // 29: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	54, // 30: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	54, // 29: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	55, // 30: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
 	2,  // 31: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	44, // 32: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	45, // 32: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
 	14, // 33: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
 	9,  // 34: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
 	3,  // 35: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	55, // 36: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	3,  // 37: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	3,  // 38: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	56, // 39: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	57, // 40: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	39, // 41: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	9,  // 42: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	32, // 43: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	9,  // 44: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	50, // 45: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	12, // 46: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	14, // 47: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	35, // 48: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	36, // 49: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	57, // 50: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	9,  // 51: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	50, // 52: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	40, // 53: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	41, // 54: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	9,  // 55: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	12, // 56: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	57, // 57: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	51, // 58: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	58, // 59: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	60, // [60:60] is the sub-list for method output_type
-	60, // [60:60] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	56, // 36: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	39, // 37: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	3,  // 38: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	3,  // 39: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	57, // 40: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	58, // 41: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	40, // 42: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	9,  // 43: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	32, // 44: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	9,  // 45: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	51, // 46: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	12, // 47: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	14, // 48: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	35, // 49: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	36, // 50: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	58, // 51: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	9,  // 52: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	51, // 53: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	41, // 54: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	42, // 55: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	9,  // 56: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	12, // 57: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	58, // 58: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	52, // 59: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	59, // 60: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	61, // [61:61] is the sub-list for method output_type
+	61, // [61:61] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
@@ -4244,7 +4306,7 @@ func file_muster_v1_system_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_system_proto_rawDesc), len(file_muster_v1_system_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
