@@ -123,6 +123,8 @@ func (g *generator) restart() *musterv1.RestartRequest {
 		if g.rng.IntN(3) == 0 {
 			q.Exec = &musterv1.Exec{Program: "newer", DevicesPerProc: g.rng.Uint32N(2), SignalTo: g.signalTo()}
 			q.Exec.Mpi = g.mpi()
+		} else if g.State.MachineVersion() >= 4 && g.State.Number()%2 == 0 {
+			q.Resume = &musterv1.RestartRequest_Resume{FreshTime: g.State.Number()%3 != 0}
 		}
 	case 1:
 		for rank := range uint32(4) {

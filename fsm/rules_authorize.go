@@ -144,6 +144,9 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return cmp.Or(s.permitChange(r, "stop", q.GetWorlds()...), s.permitWithdrawal(r, q.GetWorlds()))
 	case *musterv1.RestartRequest:
+		if s.resumesOwnWorld(r, q) {
+			return nil
+		}
 		if q.GetExec() != nil && s.follows(usersOwnWorlds) {
 			return s.permitControl(r, "update", q.GetWorld())
 		}

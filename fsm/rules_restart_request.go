@@ -24,6 +24,8 @@ import (
 //	                                      but no rank is spared
 //	the world is in an episode            the episode goes on unchanged      restartAll
 //	the world pauses                      the next attempt begins at once    restartAll
+//	the request asks for fresh time,      the world queues again             requeueToResume
+//	and a requeue is left
 //	the request is for all ranks, and     an episode ends all ranks, and a   restartAll
 //	the world has a program               new attempt follows
 //	otherwise                             some ranks get new incarnations    restartSomeRanks
@@ -99,6 +101,11 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 	mustEndRanks := endsSparedRanks && !s.runsNothing(w)
 	if w.rec.PausedUntilNs != 0 && !mustEndRanks {
 		s.beginAttempt(w)
+		return s.restartAnswer(hosted)
+	}
+	requeued := s.requeueToResume(w, q)
+	if requeued {
+		s.settle()
 		return s.restartAnswer(hosted)
 	}
 	text := cmp.Or(s.entry.caller, "somebody") + " asked for a restart"

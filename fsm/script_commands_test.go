@@ -103,7 +103,21 @@ func (s *script) command(words []string) (*musterv1.Command, error) {
 	if q := s.schedulerCommand(words[0], args, o); q != nil {
 		return commandOf(nil, q), nil
 	}
-	return s.hostCommand(words[0], args, o)
+	c, err := s.hostCommand(words[0], args, o)
+	if q := c.GetRestart(); q != nil {
+		addRestartOptions(q, o)
+	}
+	return c, err
+}
+
+// addRestartOptions adds the options of a restart that need rules of version 4.
+func addRestartOptions(q *musterv1.RestartRequest, o options) {
+	if o.has("resume") {
+		q.Resume = &musterv1.RestartRequest_Resume{FreshTime: o["resume"] == "fresh"}
+	}
+	if q.Exec != nil {
+		q.Exec.NoTorchrun = o.has("no-torchrun")
+	}
 }
 
 // confirm confirms all orders of a member, or those up to a number.
@@ -257,6 +271,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 			SignalTo: signalTo(o),
 		}
 		u.Spec.Exec.Mpi, u.Spec.Exec.Standby = mpiOption(o), o.has("standby")
+		u.Spec.Exec.NoTorchrun = o.has("no-torchrun")
 	}
 	if o.has("keep") {
 		u.Spec.OnFailure = musterv1.FailurePolicy_FAILURE_POLICY_KEEP

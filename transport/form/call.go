@@ -43,6 +43,8 @@ func restart(q *musterv1.RestartRequest) error {
 	switch {
 	case q.GetAll() && len(ranks) > 0:
 		return Invalid("ranks", "all and ranks exclude each other")
+	case q.GetResume() != nil && (!q.GetAll() || q.GetExec() != nil):
+		return Invalid("resume", "needs all, and excludes exec")
 	case len(ranks) > maxRestarted:
 		return Invalid("ranks", "%d: at most %d; set all, or send several requests", len(ranks), maxRestarted)
 	}
