@@ -17,7 +17,7 @@ import (
 
 // MemberConfig describes a member. World and Rank are enough for most programs. If World is empty,
 // a program that a host has started takes its world, generation, rank and pass from MUSTER_WORLD,
-// MUSTER_GENERATION, RANK and MUSTER_TOKEN.
+// MUSTER_GENERATION, MUSTER_RANK or else RANK, and MUSTER_TOKEN.
 type MemberConfig struct {
 	// World is the id of the world. A host has none.
 	World string
@@ -163,7 +163,8 @@ func (cfg MemberConfig) fromEnvironment() (MemberConfig, error) {
 	if cfg.World == "" {
 		return cfg, errors.New("client: join: World is empty; give the id of the world to join")
 	}
-	rank, err := strconv.ParseUint(os.Getenv("RANK"), 10, 32)
+	// With --no-torchrun, RANK is unset, or numbers a worker that the program has started.
+	rank, err := strconv.ParseUint(cmp.Or(os.Getenv("MUSTER_RANK"), os.Getenv("RANK")), 10, 32)
 	if err != nil {
 		return cfg, fmt.Errorf("client: join: MUSTER_WORLD is set, but RANK is not a number: %w", err)
 	}

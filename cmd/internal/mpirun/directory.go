@@ -1,6 +1,7 @@
 package mpirun
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -68,7 +69,8 @@ func namesDirectory(args []string) bool {
 // host's copy of an upload. A script or a wrapper has then hidden it from InOwnDirectories.
 func warnOfDirectory(log io.Writer, rank uint32) {
 	upload := os.Getenv("MUSTER_UPLOAD_DIR")
-	if upload == "" || fmt.Sprint(rank) != os.Getenv("LOCAL_WORLD_SIZE") { // once, for the second place
+	localRanks := cmp.Or(os.Getenv("MUSTER_LOCAL_WORLD_SIZE"), os.Getenv("LOCAL_WORLD_SIZE"))
+	if upload == "" || fmt.Sprint(rank) != localRanks { // once, for the second place
 		return
 	}
 	upload, _ = filepath.EvalSymlinks(upload)

@@ -72,6 +72,7 @@ func addVariablesSet(found surface, c *site) {
 		{"task 7 of 5,7", "array", "--array 5,7", "7.0"},
 		{"rank 5 of 2x3 with --gpus, --jax and --mpi", "jax", "--procs 6 --procs-per-host 3 --gpus 1 --jax --mpi", ".5"},
 		{"rank 0 with --mpirun and --cpus 2", "mpirun", "--procs 2 --procs-per-host 2 --mpirun --cpus 2", ".0"},
+		{"the only rank with --no-torchrun", "workers", "--no-torchrun", ".0"},
 	} {
 		// Without --gpus, a rank gets the GPU of whichever slot is free.
 		script := `test $0 = jax || unset CUDA_VISIBLE_DEVICES HIP_VISIBLE_DEVICES; env >"$HOME/$0$MUSTER_REPLICA.${RANK:-0}"`

@@ -25,24 +25,29 @@ def world() -> str:
     return os.environ.get("MUSTER_WORLD", "")
 
 
+def _position(name: str, default: int) -> int:
+    """With --no-torchrun the variable has a prefix, and the plain one may describe a worker of the program."""
+    return int(os.environ.get("MUSTER_" + name) or os.environ.get(name, default))
+
+
 def rank() -> int:
     """Return the rank of this program, from 0."""
-    return int(os.environ.get("RANK", 0))
+    return _position("RANK", 0)
 
 
 def world_size() -> int:
     """Return the number of ranks."""
-    return int(os.environ.get("WORLD_SIZE", 1))
+    return _position("WORLD_SIZE", 1)
 
 
 def local_rank() -> int:
     """Return the rank among those on this host."""
-    return int(os.environ.get("LOCAL_RANK", 0))
+    return _position("LOCAL_RANK", 0)
 
 
 def local_world_size() -> int:
     """Return the number of ranks on this host."""
-    return int(os.environ.get("LOCAL_WORLD_SIZE", 1))
+    return _position("LOCAL_WORLD_SIZE", 1)
 
 
 def node_rank() -> int:

@@ -39,6 +39,7 @@ PROGRAMS: dict[str, dict[str, Any]] = {
         replace_after=0, finish_within=90, hang_after={"": 300, "start": "20m"}, on_hang="restart", grace="2m", on={"no": "host"},
     ),
     "--procs 2 --mpirun --jax --on no=host": dict(procs=2, mpirun=True, jax=True, on={"no": "host"}),
+    "--procs 1 --gpus 2 --no-torchrun --on no=host": dict(gpus=2, no_torchrun=True, on={"no": "host"}),
     "--procs 2:8 --procs-per-host 2 --restart all --grow-after 1m": dict(procs=(2, 8), procs_per_host=2, restart="all", grow_after=60),
     "--procs 1 --restart all --backoff 0s --give-up-on 3 --hang-after 30s --gpus 0 --max-processes 500": dict(
         restart="all", backoff=0, give_up_on=3, hang_after=30, gpus=0, max_processes=500
@@ -80,7 +81,7 @@ class Settings(unittest.TestCase):
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:
-        server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=3))
+        server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=4))
         client = server.client()
         cases = [(shlex.split(flags), ["a", "b"], keywords) for flags, keywords in PROGRAMS.items()]
         cases += [(shlex.split(flags), [], keywords) for flags, keywords in WITHOUT_PROGRAM.items()]

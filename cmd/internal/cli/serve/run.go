@@ -181,7 +181,11 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	if err := f.restart.Apply(spec); err != nil {
 		return nil, err
 	}
-	return spec, f.elastic.Apply(spec, "--nnodes", f.nodes, f.perNode)
+	if err := f.elastic.Apply(spec, "--nnodes", f.nodes, f.perNode); err != nil {
+		return nil, err
+	}
+	specflags.NoteOwnWorkers(cmd, spec)
+	return spec, nil
 }
 
 // runEviction is how long the ranks of `muster run` wait for a machine that is silent.

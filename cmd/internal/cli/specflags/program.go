@@ -21,6 +21,7 @@ type Program struct {
 	mpi          bool
 	signalTo     signalTo
 	mpirun, jax  bool
+	noTorchrun   bool
 }
 
 func (f *Program) Register(cmd *cobra.Command) {
@@ -85,7 +86,7 @@ func (f *Program) Describe(cmd *cobra.Command, command []string) (*musterv1.Exec
 	exec := &musterv1.Exec{
 		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
 		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort), SignalTo: musterv1.Exec_SignalTo(f.signalTo),
-		Mpirun: f.mpirun, Jax: f.jax,
+		Mpirun: f.mpirun, Jax: f.jax, NoTorchrun: f.noTorchrun,
 	}
 	f.applyMPI(cmd, exec)
 	warnOverridden(cmd, exec)
@@ -99,6 +100,9 @@ func (f *Program) RegisterStartup(cmd *cobra.Command) {
 		NotForShell.At(270), needsProgram)
 	flagdef.Bool(cmd, &f.jax, "jax", false,
 		"set the variables with which jax.distributed.initialize() needs no arguments", needsProgram)
+	flagdef.Bool(cmd, &f.noTorchrun, "no-torchrun", false,
+		"leave out RANK, LOCAL_RANK and torchrun's other variables, for a program that starts its own workers",
+		needsProgram)
 }
 
 const mpiUsage = "start the ranks as one job of MPICH, Intel MPI or MVAPICH; scripts and mpi4py need it " +

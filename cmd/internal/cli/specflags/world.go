@@ -127,6 +127,7 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 	if err := f.elastic.Apply(spec, "--procs", f.procs, 1); err != nil {
 		return nil, err
 	}
+	NoteOwnWorkers(cmd, spec)
 	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ var features = []string{
 	"jax",          // it knows Exec.Jax
 	"log-file",     // it knows SpawnOrder.LogFile
 	featureMpirun,  // it knows Exec.Mpirun and ExecSpawn.Launch
+	"no-torchrun",  // it knows Exec.NoTorchrun
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi
 	"private",      // it knows SpawnOrder.Private

@@ -28,6 +28,7 @@ const featureMpirun = "mpirun"
 // prefer them to those of Open MPI, and some expect them when they find those of torchrun.
 var singleRankVariables = []string{
 	"RANK", "LOCAL_RANK", "ROLE_RANK", "MUSTER_PROC_ID", "MUSTER_INCARNATION", "TORCHELASTIC_*", "SLURM_PROCID", "SLURM_LOCALID",
+	"MUSTER_RANK", "MUSTER_LOCAL_RANK",
 }
 
 // sleepScript ignores all signals that a program may get, except SIGTERM.

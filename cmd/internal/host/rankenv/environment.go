@@ -46,6 +46,9 @@ func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, 
 	inherited := inherit(agents, order)
 	env := maps.Clone(inherited)
 	maps.Copy(env, submitted(order))
+	dropOuterPosition(env)
+	dropWorkerVariables(env, order.GetExec())
+	dropWorkerVariables(chosen, order.GetExec())
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
 	}
@@ -80,9 +83,14 @@ func addChosen(env, chosen map[string]string, outer string) {
 // Overrides reports whether the ranks of a program get their own value of a variable, whatever the
 // world gives them.
 func Overrides(exec *musterv1.Exec, name string) bool {
-	_, own := rankVariables(nil, nil, "", "")[name]
-	return own || name == errorFileVariable || name == environ.ChosenVariable ||
+	return isOfRank(exec, name) || name == errorFileVariable || name == environ.ChosenVariable ||
 		hardware.ListsDevices(name) && exec.GetDevicesPerProc() > 0
+}
+
+// isOfRank reports whether a variable is among the rankVariables of a program.
+func isOfRank(exec *musterv1.Exec, name string) bool {
+	_, own := rankVariables(nil, &musterv1.SpawnOrder{Exec: exec}, "", "")[name]
+	return own
 }
 
 // rankVariables returns the variables that tell a rank its position in its job.
@@ -90,7 +98,7 @@ func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress 
 	attempt := max(order.GetAttempt(), 1)
 	p := order.GetProc()
 	_, run, _ := strings.Cut(mark, "=")
-	return map[string]string{
+	env := map[string]string{
 		"MUSTER_WORLD":       p.GetWorld(),
 		"MUSTER_GENERATION":  strconv.FormatUint(order.GetGeneration(), 10),
 		"MUSTER_ATTEMPT":     decimal(attempt),
@@ -119,6 +127,8 @@ func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress 
 		"TORCHELASTIC_MAX_RESTARTS":    decimal(order.GetMaxRestarts()),
 		"TORCHELASTIC_USE_AGENT_STORE": "False",
 	}
+	renamePosition(env, order.GetExec())
+	return env
 }
 
 // submitted returns the variables that the submitter of a world had.
@@ -146,8 +156,7 @@ var attemptVariables = environ.List{errorFileVariable, environ.ChosenVariable, "
 
 // ChangesWithAttempt reports whether a variable may differ between two attempts of a rank.
 func ChangesWithAttempt(name string) bool {
-	_, own := rankVariables(nil, nil, "", "")[name]
-	return own || attemptVariables.Has(name)
+	return isOfRank(nil, name) || isOfRank(&musterv1.Exec{NoTorchrun: true}, name) || attemptVariables.Has(name)
 }
 
 // Delete removes variables from env, like slices.DeleteFunc. A final * stands for any text.

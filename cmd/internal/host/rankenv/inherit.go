@@ -87,6 +87,9 @@ func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
 	}
 	if isUnderSlurm(env) && !standsForBatchScript(env, order) {
 		becomeSlurmTask(env, order)
+		if order.GetExec().GetNoTorchrun() {
+			delete(env, "SLURM_NTASKS") // Lightning would expect srun to have started its workers
+		}
 	}
 	return env
 }

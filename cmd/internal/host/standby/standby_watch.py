@@ -30,7 +30,8 @@ class Watch:
         while self.has_events():
             os.read(self.fd, 1 << 16)
         try:
-            if self.fd < 0 and hasattr(sys.modules.get("ctypes"), "cast") and int(variables.get(b"LOCAL_RANK", 0)) < MAX_WATCHERS:
+            local_rank = int(variables.get(b"MUSTER_LOCAL_RANK") or variables.get(b"LOCAL_RANK", 0))
+            if self.fd < 0 and hasattr(sys.modules.get("ctypes"), "cast") and local_rank < MAX_WATCHERS:
                 with open("/proc/sys/fs/inotify/max_user_watches", "rb") as file:
                     self._limit = int(file.read()) // (2 * MAX_WATCHERS)
                 self._c, self._statfs = sys.modules["ctypes"].CDLL(None), (sys.modules["ctypes"].c_uint32 * 64)()

@@ -98,6 +98,9 @@ func (u *submitter) constrain(spec *musterv1.JobSpec) {
 	}
 }
 
+// noTorchrunRules is the first version of the rules that has Exec.NoTorchrun.
+const noTorchrunRules = 4
+
 func (u *submitter) submit(living []*musterv1.JobView) {
 	spec := u.draw(fmt.Sprint(setPrefix, len(u.sets)+1))
 	if len(living) > 0 && u.percent(30) {
@@ -109,6 +112,9 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	rules := found.GetState().GetMachineVersion()
 	if rules >= sharedRules {
 		u.constrain(spec)
+	}
+	if rules >= noTorchrunRules {
+		drawOne(u.dice, spec.Roles...).World.Exec.NoTorchrun = u.percent(30)
 	}
 	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now(), rules: rules}
 	u.pool.mu.Lock()

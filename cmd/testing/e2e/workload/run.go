@@ -49,10 +49,16 @@ func NewRun(host string, getenv func(name string) string) Run {
 		n, _ := strconv.ParseUint(getenv(name), 10, 64) // a wrong variable fails the checks
 		return n
 	}
+	position := func(name string) uint32 {
+		if getenv("MUSTER_RANK") != "" { // the world has --no-torchrun
+			name = "MUSTER_" + name
+		}
+		return uint32(number(name))
+	}
 	return Run{
 		Span: Span{From: time.Now()}, Host: host, World: getenv("MUSTER_WORLD"), Generation: number("MUSTER_GENERATION"),
-		Rank: uint32(number("RANK")), Attempt: uint32(number("MUSTER_ATTEMPT")), Incarnation: number("MUSTER_INCARNATION"),
-		FirstRank: uint32(number("RANK") - number("LOCAL_RANK")), Job: getenv("MUSTER_JOB"), Size: uint32(number("WORLD_SIZE")),
+		Rank: position("RANK"), Attempt: uint32(number("MUSTER_ATTEMPT")), Incarnation: number("MUSTER_INCARNATION"),
+		FirstRank: position("RANK") - position("LOCAL_RANK"), Job: getenv("MUSTER_JOB"), Size: position("WORLD_SIZE"),
 		Devices: strings.FieldsFunc(getenv("CUDA_VISIBLE_DEVICES"), func(r rune) bool { return r == ',' }),
 	}
 }

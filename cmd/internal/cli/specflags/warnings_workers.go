@@ -1,0 +1,44 @@
+package specflags
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+var (
+	// launchers give each of their workers its own variables, whatever the rank has.
+	launchers = []string{"torchrun", "accelerate", "deepspeed", "mpirun", "mpiexec"}
+	// launcherCall matches a launcher after a wrapper, or in a line for a shell. It omits the words
+	// that are also values of options, as in "--strategy deepspeed".
+	launcherCall = regexp.MustCompile(`[\s/;&](torchrun|accelerate launch|torch\.distributed\.(run|launch))\s`)
+)
+
+// NoteOwnWorkers points out both ways to use several GPUs, if a job has one rank with several. The
+// spec must have its final size.
+func NoteOwnWorkers(cmd *cobra.Command, spec *musterv1.WorldSpec) {
+	exec := spec.GetExec()
+	gpus := max(spec.GetResources().GetGpus(), exec.GetDevicesPerProc())
+	hasDecided := cmd.Flags().Changed("no-torchrun") // --no-torchrun=false also silences the note
+	if gpus < 2 || fsm.MaxSize(spec) != 1 || hasDecided || ignoresTorchrun(exec) {
+		return
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "muster: note: this job has one rank with %d GPUs; "+
+		"give --no-torchrun if the program starts its own workers, as Lightning does, "+
+		"or --procs %d --gpus 1 for a rank on each GPU\n", gpus, gpus)
+}
+
+// ignoresTorchrun reports whether a command plainly works with or without torchrun's variables.
+func ignoresTorchrun(exec *musterv1.Exec) bool {
+	if exec.GetMpirun() || exec.GetJax() || slices.Contains(launchers, path.Base(exec.GetProgram())) {
+		return true
+	}
+	return launcherCall.MatchString(" " + strings.Join(exec.GetArgs(), " ") + " ")
+}

@@ -1,0 +1,6 @@
+name: workers
+export: NONE
+cwd: /data
+gpus: 2
+no-torchrun: true
+command: train
