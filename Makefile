@@ -213,7 +213,7 @@ WHEEL_VERSION = $(shell echo '$(VERSION)' | sed -E -e 's/^v([0-9.]+(-?(alpha|bet
 .PHONY: wheel
 wheel: ## build the Python package in .build/dist
 	rm -rf .build/wheel .build/dist/muster-*.whl && mkdir -p .build/wheel .build/dist
-	cp -R $(PYTHON_PACKAGE) LICENSE .build/wheel
+	cp -R $(PYTHON_PACKAGE) deploy/python/hydra_plugins LICENSE .build/wheel
 	sed 's/^version = .*/version = "$(WHEEL_VERSION)"/' deploy/python/pyproject.toml >.build/wheel/pyproject.toml
 	cd .build/wheel && $(PYTHON) -c 'from setuptools import build_meta; build_meta.build_wheel("$(CURDIR)/.build/dist")' >build.log
 

@@ -49,7 +49,8 @@ ln -s `+need.DebianPython+` bin/python3
 export PATH=$PWD/bin:$PATH PYTHONPATH=$PWD/site
 make wheel VERSION=v1.2.3-rc1-4-gabc
 python3 -m zipfile -e .build/dist/muster-1.2.3rc1+4.gabc-py3-none-any.whl site
-ls site/muster/py.typed site/muster/api.pyi
+ls site/muster/py.typed site/muster/api.pyi site/hydra_plugins/muster_launcher.py
+test ! -e site/hydra_plugins/__init__.py # it would hide the plugins of other packages
 `+script(t, pythonPage(t, dir)))
 }
 

@@ -7,6 +7,7 @@ The id of a job is its name, and that of a task in an array is NAME_INDEX.
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import sys
 import tempfile
@@ -74,11 +75,21 @@ class MusterInfoWatcher(core.InfoWatcher):
 class MusterJob(core.Job[Any]):
     watcher = MusterInfoWatcher(delay_s=10)
 
+    @property
+    def name_in_muster(self) -> str:
+        """Return the name that Muster's commands take for this job or task."""
+        return str(self.job_id).replace("_", "-")
+
+    def _interrupt(self, timeout: bool = False) -> None:
+        """Send the checkpoint signal, with which submitit's examples try a requeue. As under Slurm, the task guesses the reason."""
+        with muster.Client() as cluster:
+            cluster.signal(self.name_in_muster, MusterJobEnvironment._usr_sig())
+
     def cancel(self, check: bool = True) -> None:
         """Stop the job or task, without a checkpoint."""
         try:
             with muster.Client() as cluster:
-                cluster.find_job(self.job_id.replace("_", "-")).cancel()
+                cluster.find_job(self.name_in_muster).cancel()
         except muster.Error:
             if check:
                 raise
@@ -99,7 +110,14 @@ class MusterJob(core.Job[Any]):
         try:
             return super()._get_outcome_and_result()
         except utils.UncompletedJobError as error:
-            raise utils.UncompletedJobError(f"{error}\nFor the cause, see 'muster explain {self.job_id.replace('_', '-')}'") from None
+            raise utils.UncompletedJobError(f"{error}\nFor the cause, see 'muster explain {self.name_in_muster}'") from None
+
+
+def _python_command(python: str) -> list[str]:
+    """Return the words that start Python. As for Slurm, a text that is not a path is a command for a shell."""
+    if os.path.isfile(python) or shlex.quote(python) == python:
+        return [python]
+    return ["/bin/sh", "-c", f'exec {python} "$@"', "sh"]
 
 
 class MusterExecutor(core.Executor):
@@ -107,13 +125,15 @@ class MusterExecutor(core.Executor):
 
     It takes submitit's common parameters, and options: a dict with further keywords of Client.submit.
     max_num_timeout is how often a function with a checkpoint method queues again at its time limit.
+    python is a path, or a command such as "apptainer exec image.sif python"; by default this Python.
     """
 
     job_class = MusterJob
 
-    def __init__(self, folder: str | Path, max_num_timeout: int = 3, python: str = sys.executable) -> None:
+    def __init__(self, folder: str | Path, max_num_timeout: int = 3, python: str | Path | None = None) -> None:
         super().__init__(folder)
-        self.max_num_timeout, self.python = max_num_timeout, python
+        self.max_num_timeout = max_num_timeout
+        self.python = str(python or sys.executable)
 
     @classmethod
     def affinity(cls) -> int:
@@ -172,7 +192,7 @@ class MusterExecutor(core.Executor):
         if "%a" in str(self.folder) and not keywords["array"]:
             raise ValueError("cannot submit: the folder has %a, and a single job has no index; use %j")
         errors = "stdout" if self.parameters.get("stderr_to_stdout") else "stderr"
-        command = [self.python, "-m", "muster._submitit_task", str(self.folder), errors, MusterJobEnvironment.USR_SIG]
+        command = [*_python_command(self.python), "-m", "muster._submitit_task", str(self.folder), errors, MusterJobEnvironment.USR_SIG]
         parent = utils.JobPaths.get_first_id_independent_folder(self.folder)
         parent.mkdir(parents=True, exist_ok=True)
         # Pickling may fail or take long, so it comes first. The tasks wait for the final names, which have the job's id.

@@ -2,6 +2,13 @@
 
 The rank's program is a parent of submitit's process. Muster sends the same signal for a cancellation and a preemption, and
 the parent asks the cluster which it is. It can also end a task that hangs in native code, where Python handles no signal.
+
+After its checkpoint, task 0 asks the cluster for the next attempt. As in submitit, only a timeout counts toward max_num_timeout,
+and it alone renews the time limit. The origin of the signal decides whether it is one:
+
+    a preemption, a drain or a restart   no; the parent leaves the mark _YIELDS
+    the time limit, or its warning       yes; the parent leaves the mark _AT_LIMIT
+    the task itself, or its owner        submitit guesses from the running time
 """
 
 from __future__ import annotations
@@ -13,47 +20,74 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from types import FrameType
 
 from submitit.core import job_environment, utils
 
 import muster
 
+from ._submitit_torch import adapt_export
+
 # The exit code after an exception, which submitit has stored as the result. Muster must not requeue such a job.
 EXIT_FINAL = 1
 _TAIL_BYTES = 2048
+_YIELDS, _AT_LIMIT = "yields", "at-limit"
+# The clock of a view may lag behind that of the warning.
+_CLOCK_SLACK_NS = 5 * 10**9
+# How long a requeue waits for the cluster, as long as submitit waits for Slurm.
+_REQUEUE_SECONDS = 60
+# With no_torchrun, the variables with the position of a rank have this prefix.
+_PREFIX = "MUSTER_" if "MUSTER_RANK" in os.environ else ""
+
+
+def _own_client(timeout: float) -> muster.Client:
+    """Return a client with the pass of this rank."""
+    return muster.Client(token=os.environ.get("MUSTER_TOKEN", ""), timeout=timeout)
 
 
 def _world(with_places: bool = False) -> muster.api.WorldView:
     """Return the world of this rank, with its rank 0."""
     request = muster.api.ViewRequest(worlds=[muster.world()], generation=muster.generation(), ranks=[0], with_places=with_places)
-    with muster.Client(token=os.environ.get("MUSTER_TOKEN", ""), timeout=5) as cluster:
+    with _own_client(timeout=5) as cluster:
         for world in cluster.call(request).worlds:
             return world
     raise muster.NotFound(f"job {muster.world()} is gone")
 
 
-def _yield_mark() -> Path:
-    """Return the file that exists if this run ends for another reason than its time limit."""
-    return Path(os.path.dirname(os.environ["MUSTER_PROGRESS"]) or tempfile.gettempdir(), "yields-" + os.environ["MUSTER_RUN"])
+def _mark(reason: str) -> Path:
+    """Return the file that exists if this run ends for that reason."""
+    return Path(os.path.dirname(os.environ["MUSTER_PROGRESS"]) or tempfile.gettempdir(), f"{reason}-{os.environ['MUSTER_RUN']}")
 
 
 class _SignalHandler(job_environment.SignalHandler):
     def has_timed_out(self) -> bool:
         """submitit guesses from the running time, and would take each preemption of a short job for a timeout."""
-        return not _yield_mark().exists()
+        if _mark(_YIELDS).exists():
+            return False
+        return _mark(_AT_LIMIT).exists() or super().has_timed_out()
+
+    def checkpoint_once(self, number: int, frame: FrameType | None) -> None:
+        """The requeue stops this rank, for which the parent may ask for a checkpoint again."""
+        signal.signal(number, signal.SIG_IGN)
+        self.checkpoint_and_try_requeue(number, frame)
 
 
 class MusterJobEnvironment(job_environment.JobEnvironment):
-    """It needs no _requeue: the cluster requeues a job that was preempted, or has exited after its warning."""
-
     _env = {
         "array_task_id": "MUSTER_ARRAY_INDEX",
-        "num_tasks": "WORLD_SIZE",
-        "num_nodes": "GROUP_WORLD_SIZE",
-        "node": "GROUP_RANK",
-        "global_rank": "RANK",
-        "local_rank": "LOCAL_RANK",
+        "num_tasks": _PREFIX + "WORLD_SIZE",
+        "num_nodes": _PREFIX + "GROUP_WORLD_SIZE",
+        "node": "NODE_RANK",
+        "global_rank": _PREFIX + "RANK",
+        "local_rank": _PREFIX + "LOCAL_RANK",
     }
+
+    def activated(self) -> bool:
+        """Each TorchDistributedEnvironment calls this first, also in a process that a task has started."""
+        is_task: bool = super().activated()
+        if is_task:
+            adapt_export()
+        return is_task
 
     @property
     def raw_job_id(self) -> str:
@@ -71,7 +105,30 @@ class MusterJobEnvironment(job_environment.JobEnvironment):
 
     def _handle_signals(self, paths: utils.JobPaths, submission: utils.DelayedSubmission) -> None:
         """Unlike under Slurm, SIGTERM ends the task."""
-        signal.signal(self._usr_sig(), _SignalHandler(self, paths, submission).checkpoint_and_try_requeue)
+        self._timeouts_left = submission._timeout_countdown
+        signal.signal(self._usr_sig(), _SignalHandler(self, paths, submission).checkpoint_once)
+
+    def _requeue(self, countdown: int) -> None:
+        """Ask for the next attempt. If that fails, the cluster still requeues a job that exits after its warning."""
+        if _mark(_YIELDS).exists():
+            return  # the cluster has begun the next attempt itself
+        api = muster.api
+        resume = api.RestartRequest.Resume(fresh_time=countdown < self._timeouts_left)
+        try:
+            with _own_client(timeout=_REQUEUE_SECONDS) as cluster:
+                cluster.call(api.RestartRequest(world=muster.world(), all=True, resume=resume))
+        except muster.Error as error:
+            print(f"muster: cannot ask for a requeue, so the job gets one only at its time limit: {error}", file=sys.stderr)
+
+
+def _is_warned() -> bool:
+    """Report whether the warning of the time limit is due. Without an answer, that is the likeliest origin of the signal."""
+    try:
+        world = _world()
+    except muster.Error:
+        return True
+    left_ns = world.spec.time_limit_ns - world.time_used_ns
+    return world.spec.time_limit_ns > 0 and left_ns <= world.spec.warn.before_ns + _CLOCK_SLACK_NS
 
 
 def _stop_wants_checkpoint() -> bool:
@@ -82,11 +139,23 @@ def _stop_wants_checkpoint() -> bool:
         if world.condition.status != api.STATUS_RESTARTING or world.first_cause.fault == api.Cause.FAULT_UNSPECIFIED:
             return False
         if world.first_cause.fault == api.Cause.FAULT_TIME_LIMIT:
+            _mark(_AT_LIMIT).touch()
             return True
     except muster.Error as error:
         print(f"muster: cannot learn why the job stops: {error}", file=sys.stderr)
-    _yield_mark().touch()
+    _mark(_YIELDS).touch()
     return True
+
+
+def _is_restarting() -> bool:
+    try:
+        return _world().condition.status == muster.api.STATUS_RESTARTING
+    except muster.Error:
+        return False
+
+
+def _modified_ns(path: Path) -> int:
+    return path.stat().st_mtime_ns if path.exists() else 0
 
 
 def _await_first_task() -> None:
@@ -114,6 +183,8 @@ def _supervise(task: subprocess.Popen[bytes], signals: int, checkpoint: int) -> 
                 _await_first_task()
                 task.kill()
         elif number != signal.SIGCHLD and not (is_saving and number == checkpoint):
+            if number == checkpoint and muster.rank() == 0 and _is_warned():
+                _mark(_AT_LIMIT).touch()
             task.send_signal(number)
             is_saving |= number == checkpoint
     if is_saving and task.returncode and muster.rank() > 0:
@@ -140,10 +211,15 @@ def main(folder: str, errors: str, checkpoint: str) -> int:
     paths.result_pickle.unlink(missing_ok=True)
     paths.folder.mkdir(parents=True, exist_ok=True)
     print(f"muster: the output is in {paths.stdout}", flush=True)
+    submitted_ns = _modified_ns(paths.submitted_pickle)
     with paths.stdout.open("ab") as out, getattr(paths, errors).open("a+b") as err:
         task = subprocess.Popen([sys.executable, "-u", "-m", "submitit.core._submit", folder], stdout=out, stderr=err)
         if code := _supervise(task, signals, warning):  # the cause of the failure quotes these lines
             sys.stderr.buffer.write(os.pread(err.fileno(), _TAIL_BYTES, max(os.fstat(err.fileno()).st_size - _TAIL_BYTES, 0)))
+    # Without a checkpoint, a failure must not wait for the cluster, or that of a peer could become the first cause.
+    has_checkpoint = _modified_ns(paths.submitted_pickle) != submitted_ns
+    if code and muster.rank() > 0 and has_checkpoint and _is_restarting():
+        paths.result_pickle.unlink(missing_ok=True)  # the submitter must not take the loss of task 0 for a result
     return code
 
 

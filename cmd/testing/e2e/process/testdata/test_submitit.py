@@ -1,8 +1,10 @@
-"""TestSubmitit runs this with a login, and two hosts of two slots."""
+"""TestSubmitit runs this with a login, and two hosts of two slots, with the GPUs 4 to 7."""
 
 import ctypes
 import os
+import shlex
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -54,8 +56,38 @@ class Declining(Training):
         return None
 
 
-def executor(requeues=3, options=None, **parameters):
-    made = submitit.AutoExecutor("my logs/%j", cluster="muster", muster_max_num_timeout=requeues)
+class Epochs(submitit.helpers.Checkpointable):
+    """Task 0 asks for a checkpoint after each epoch but the last. Its peers fail as soon as it has gone."""
+
+    epoch = 0
+
+    def __call__(self, wanted):
+        self.epoch += 1
+        if self.epoch == wanted:
+            return muster.attempt()
+        if muster.rank() > 0:
+            await_end_of_first_task()
+            raise ConnectionResetError
+        listener = socket.create_server(muster.master())
+        self.peers = [listener.accept()[0].detach() for _ in range(1, muster.world_size())]
+        signal.raise_signal(signal.SIGUSR2)
+
+
+def await_end_of_first_task():
+    with socket.socket() as link:
+        while link.connect_ex(muster.master()):
+            time.sleep(0.1)
+        link.recv(1)
+
+
+def exported(*arguments):
+    helper = submitit.helpers.TorchDistributedEnvironment().export(*arguments)
+    assert (helper.master_addr, helper.master_port) == muster.master()
+    return [os.environ[name] for name in ("RANK", "WORLD_SIZE", "LOCAL_RANK", "CUDA_VISIBLE_DEVICES")]
+
+
+def executor(requeues=3, options=None, python=None, **parameters):
+    made = submitit.AutoExecutor("my logs/%j", cluster="muster", muster_max_num_timeout=requeues, muster_python=python)
     made.update_parameters(muster_options={"grace": "5m", **(options or {})}, **parameters)  # no test may wait for the grace
     return made
 
@@ -143,6 +175,44 @@ class Submitit(unittest.TestCase):
         self.assertRaisesRegex(FailedJobError, "too many times", results, endless)
         worlds = [cluster.wait(job.job_id, "ended", timeout=PATIENCE) for job in (plain, endless)]
         self.assertEqual([world.attempt for world in worlds], [1, 2])
+
+    def test_signal_of_task(self):
+        early = executor(requeues=0, timeout_min=60, tasks_per_node=2).map_array(Epochs(), [3, 1])
+        self.assertEqual([results(job) for job in early], [[3, 3], [1, 1]])
+        late, endless = executor(requeues=1).map_array(Epochs(), [2, 9])  # within ten minutes of the limit
+        self.assertEqual(results(late), [2])
+        self.assertRaisesRegex(FailedJobError, "too many times", results, endless)
+        worlds = [cluster.wait(job.name_in_muster, "ended", timeout=PATIENCE) for job in (early[0], late, endless)]
+        asked, renewed = muster.api.Cause.FAULT_REQUEST, muster.api.Cause.FAULT_TIME_LIMIT
+        self.assertEqual([[cause.fault for cause in world.earlier_causes] for world in worlds], [[asked, asked], [renewed], [renewed]])
+
+    def test_signal_of_owner(self):
+        job = executor(requeues=0, timeout_min=60, nodes=2).submit(Training(), 2)
+        await_run(job)
+        cluster.signal(job.job_id, signal.SIGUSR2)
+        await_run(job, saves=1)
+        job._interrupt()
+        self.assertEqual(results(job), [2, 2])
+
+    def test_warning_of_long_limit(self):
+        """submitit alone would take a signal that early for a preemption."""
+        job = executor(requeues=0, timeout_min=60, options={"warn": "USR2@3585s"}).submit(Training(), 1)
+        self.assertRaisesRegex(FailedJobError, "too many times", results, job)
+
+    def test_torch_helper(self):
+        both = executor(nodes=2, tasks_per_node=2, gpus_per_node=2)
+        for arguments in (), (True, True):
+            found = results(both.submit(exported, *arguments))
+            self.assertEqual([task[:3] for task in found], [[str(rank), "4", str(rank % 2)] for rank in range(4)])
+            self.assertEqual(sorted(task[3] for task in found), list("4567"))
+        pair = executor(tasks_per_node=2, gpus_per_node=2, options={"no_torchrun": True})
+        first, second = results(pair.submit(exported, False))
+        self.assertEqual((first[:3], second[:3]), (["0", "2", "0"], ["1", "2", "1"]))
+        self.assertIn((first[3], second[3]), [("4,5", "4,5"), ("6,7", "6,7")])
+
+    def test_python(self):
+        job = executor(python=f"env WRAPPED='a b' {shlex.quote(sys.executable)}").submit(os.getenv, "WRAPPED")
+        self.assertEqual(results(job), ["a b"])
 
     def test_several_tasks(self):
         def describe():
