@@ -12,10 +12,13 @@ import (
 
 // condaPackages has the packages of each environment.
 var condaPackages = map[string]string{
+	"conda": "conda",
 	"dask":  "dask distributed",
+	"hydra": "hydra-core submitit grpcio protobuf pathspec paramiko pip setuptools",
 	"jax":   "jax",
 	"mpich": "mpich mpi4py",
 	"ompi5": "openmpi=5 mpi4py",
+	"ray":   "ray-core",
 	"torch": "pytorch-cpu torchvision lightning accelerate transformers",
 
 	"submitit": "submitit grpcio protobuf pathspec",
