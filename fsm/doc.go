@@ -118,6 +118,7 @@
 //	rules_fault.go              who answers for a cause, and which counters count it
 //	rules_restart.go            episodes, the restart policy, pauses, the next attempt
 //	rules_restart_request.go    restarts on request, and updates of the program
+//	rules_resume.go             the restart that a program asks for after a checkpoint
 //	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
 //	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
 //	rules_gpus.go               which GPUs are in service: inventory, news, cordons

@@ -142,7 +142,7 @@ func TestExplain_VisitsFewOrders(t *testing.T) {
 	for i, o := range r.Orders {
 		require.EqualValues(t, 2*(1e6-explainStep+1)+i, o.Id, "the oldest of the visited ones")
 	}
-	require.Contains(t, fmt.Sprint(r.Notes), "the world is large")
+	require.Contains(t, fmt.Sprint(r.Notes), "the job is large")
 }
 
 // TestExplainMore checks that all missing ranks of a large world are listed, but never more than

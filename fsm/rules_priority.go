@@ -112,6 +112,7 @@ func (s *State) prioritizeJob(j *job, q *musterv1.SetPriorityRequest) *musterv1.
 	for _, w := range j.worlds() {
 		s.setPriority(w, q.Priority)
 	}
+	s.noteOrderOfTasks(j.roles[0]) // an array has only this role
 	return nil
 }
 

@@ -88,8 +88,9 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 			hosted++
 		}
 	}
+	resumes := q.GetResume() != nil && s.follows(programsMayResume) // its sender is about to exit
 	// A restart of the failed ranks lets the others run on, and those have the old program.
-	endsSparedRanks := q.GetExec() != nil && s.follows(updatesReachSparedRanks)
+	endsSparedRanks := resumes || (q.GetExec() != nil && s.follows(updatesReachSparedRanks))
 	if w.rec.Stop != 0 {
 		isPartial := w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED
 		if endsSparedRanks && isPartial && !s.stops[w.rec.Stop].rec.Done {

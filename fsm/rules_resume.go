@@ -15,12 +15,9 @@ import (
 //
 // The request is a plain restart, in which the time limit keeps counting. With fresh_time it is a
 // requeue as at the time limit instead, if the world runs and has a requeue left. So a program gets
-// no more time than --requeue-at-limit allows.
+// no more time than --requeue-at-limit allows. The other roles of its job are requeued with it.
 //
 // Script: restart_resume.txt.
-
-// Before, a pass could not restart its world, and a restart never renewed the time limit.
-const programsMayResume = version4
 
 // resumesOwnWorld reports whether a rank asks to resume its own world, and for nothing else.
 func (s *State) resumesOwnWorld(r Rights, q *musterv1.RestartRequest) bool {

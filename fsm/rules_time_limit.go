@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 
 	musterv1 "muster/proto/muster/v1"
@@ -342,6 +343,13 @@ func (s *State) regroupForRequeue(w *world) {
 		s.setRegrouping(w, regroupSpare)
 	}
 }
+
+// TurnOf orders worlds by their arrival in the queue. No two worlds have the same turn.
+//
+// A world with requeue_at_limit does not fail at its time limit. It ends its attempt, gives up its
+// hosts, and waits at the back of the queue with a new turn and a fresh limit. The worlds of a job
+// of roles do so together, and share one count.
+func TurnOf(w *musterv1.WorldRecord) uint64 { return cmp.Or(w.Turn, w.Generation) }
 
 // endTurn stops the ranks of w for a requeue.
 func (s *State) endTurn(w *world, why string) {

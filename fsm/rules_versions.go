@@ -99,6 +99,8 @@ const (
 	// Before, a restored state drew the numbers again that jobs had got since the save.
 	restoresSkipNumbers = version4
 
+	// Before, a pass could not restart its world, and a restart never renewed the time limit.
+	programsMayResume = version4
 	// Before, the stored texts about jobs spoke of worlds, places and procs.
 	textsSpeakOfJobs = version4
 )

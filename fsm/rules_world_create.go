@@ -409,7 +409,7 @@ func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
 	case spec.Elastic != nil:
 		text = s.jobText("with %d to %d procs", spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
 	case definite:
-		text = s.jobText("with %d procs", size)
+		text = "with " + s.reworded(fmt.Sprintf("%d procs", size), plural(size, "rank"))
 	default:
 		text = "open"
 	}

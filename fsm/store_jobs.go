@@ -69,7 +69,7 @@ type role struct {
 	queued btree.Set[uint32]         // the positions of the worlds that wait for hosts and have none
 	next   uint32                    // no smaller position is waiting
 
-	unstarted  btree.Set[uint32] // the part of queued that is tasks in their first attempt
+	unstarted  btree.Set[uint32] // the part of queued that is tasks that have not run yet
 	regrouping btree.Set[uint64] // the generations of the worlds that give way
 }
 
@@ -344,7 +344,9 @@ func (r *role) indexWorld(position uint32, w *world) {
 	} else {
 		r.queued.Delete(position)
 	}
-	if r.job.isArray() && r.queued.Contains(position) && w.rec.Attempt <= 1 {
+	// An update or a restart begins a new attempt also for a task that only waits.
+	hasNeverRun := w.rec.RanNs == 0 && w.rec.RunningSinceNs == 0 && w.rec.Requeues == 0
+	if r.job.isArray() && r.queued.Contains(position) && (w.rec.Attempt <= 1 || hasNeverRun) {
 		r.unstarted.Insert(position)
 	} else {
 		r.unstarted.Delete(position)

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -290,13 +289,6 @@ func (s *State) keepsMinimum(w *world) bool {
 }
 
 // Facts for the scheduler's policy. These functions read only records, so they need no lock.
-
-// TurnOf orders worlds by their arrival in the queue. No two worlds have the same turn.
-//
-// A world with requeue_at_limit does not fail at its time limit. It ends its attempt, gives up its
-// hosts, and waits at the back of the queue with a new turn and a fresh limit. The worlds of a job
-// of roles do so together, and share one count.
-func TurnOf(w *musterv1.WorldRecord) uint64 { return cmp.Or(w.Turn, w.Generation) }
 
 // MakesProgress reports whether the last step of a world is recent enough at nowNs. It returns
 // false for a world that reports no steps.

@@ -33,7 +33,7 @@ func TestPreempt_NotWithinMinRun(t *testing.T) {
 	p.create("victim", 1, preemptible)
 	p.create("urgent", 1, priority(1))
 	require.Empty(t, p.victims(func() { p.Run(minRun - time.Second) }))
-	p.waits("urgent", "0 of 1 slot is free; reserved; min-run still protects worlds that it may preempt")
+	p.waits("urgent", "0 of 1 slot is free; reserved; min-run still protects jobs that it may preempt")
 	require.Equal(t, []string{"victim"}, p.victims(func() { p.Run(time.Second) }))
 }
 

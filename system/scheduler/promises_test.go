@@ -283,7 +283,7 @@ func TestWhy_AdvisesNoBorrowingInAFullPool(t *testing.T) {
 	p.SetTeam("audio", quota(2))
 	p.create("runs", 2, team("audio"))
 	p.create("next", 1, gpus(1), team("audio"))
-	p.waits("next", "team audio holds its 2 GPUs")
+	p.waits("next", "it needs 1 GPU, but team audio has a quota of 2 and holds 2")
 }
 
 // Each victim makes room for several worlds, and the others do not wait for its end.

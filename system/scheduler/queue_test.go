@@ -211,11 +211,11 @@ func TestTeams_OnlyPreemptibleWorldsBorrow(t *testing.T) {
 	p.SetTeam("audio", &musterv1.TeamLimits{Gpus: proto.Uint32(2), MaxGpus: proto.Uint32(4)})
 	p.create("own", 2, team("audio"))
 	p.create("firm", 1, team("audio"))
-	p.waits("firm", "team audio holds its 2 GPUs; add --preemptible to borrow")
+	p.waits("firm", "it needs 1 GPU, but team audio has a quota of 2 and holds 2; add --preemptible to borrow")
 	p.create("borrows", 2, team("audio"), preemptible)
 	p.has("borrows", "a:2")
 	p.create("more", 1, team("audio"), preemptible)
-	p.waits("more", "team audio holds its 4 GPUs, and may borrow no more")
+	p.waits("more", "it needs 1 GPU, but team audio has a maximum of 4 and holds 4")
 }
 
 func TestTeams_ALowerLimitStopsNothing(t *testing.T) {
@@ -225,9 +225,9 @@ func TestTeams_ALowerLimitStopsNothing(t *testing.T) {
 	slots(4)
 	p.create("runs", 3, team("audio"))
 	p.create("next", 2, team("audio"))
-	p.waits("next", "team audio holds 3 of its 4 slots; add --preemptible to borrow")
+	p.waits("next", "it needs 2 slots, but team audio has a quota of 4 and holds 3; add --preemptible to borrow")
 	slots(2)
-	p.waits("next", "team audio holds 3, above its 2 slots; add --preemptible to borrow")
+	p.waits("next", "it needs 2 slots, but team audio has a quota of 2 and holds 3; add --preemptible to borrow")
 	slots(1)
 	p.waits("next", "it needs 2 slots, but team audio has a quota of 1; add --preemptible to borrow")
 	require.True(t, p.Runs("runs"))
@@ -240,11 +240,11 @@ func TestWhy_NamesWhatNoHostCanGive(t *testing.T) {
 	p.host("a", offer)
 	p.create("runs", 1, gibibytes(6))
 	for why, r := range map[string]request{
-		"no host has 3 GPUs; it would fit with --gpus 2":                                       newRequest("gpus", 1, gpus(3)),
-		"no host in service meets its requirements; it would fit without --on rack=9":                              newRequest("label", 1, on("rack=9")),
-		"even if all hosts were idle, 4 of 5 slots would be free; it would fit with --procs 4": newRequest("slots", 5),
-		"even idle hosts could not take its ranks in the groups that it asks for; it would fit with --procs 1":               newRequest("two", 2, perHost(1), distinct),
-		"room for 0 of 2 ranks is free":                                                        newRequest("memory", 2, gibibytes(2)),
+		"no host has 3 GPUs; it would fit with --gpus 2":                                                       newRequest("gpus", 1, gpus(3)),
+		"no host in service meets its requirements; it would fit without --on rack=9":                          newRequest("label", 1, on("rack=9")),
+		"even if all hosts were idle, 4 of 5 slots would be free; it would fit with --procs 4":                 newRequest("slots", 5),
+		"even idle hosts could not take its ranks in the groups that it asks for; it would fit with --procs 1": newRequest("two", 2, perHost(1), distinct),
+		"room for 0 of 2 ranks is free":                                                                        newRequest("memory", 2, gibibytes(2)),
 	} {
 		p.Create("", "", r.WorldSpec)
 		p.waits(r.World, why)

@@ -127,7 +127,7 @@ func TestHosting_Verdicts(t *testing.T) {
 	for kind, reason := range map[musterv1.Verdict_Kind]string{
 		musterv1.Verdict_KIND_SUPERSEDED: startedAgain,
 		musterv1.Verdict_KIND_ENDED:      "the cluster has recorded this run as ended",
-		musterv1.Verdict_KIND_UNKNOWN:    "the cluster does not know this run: it is new, its state was restored, or the world was deleted",
+		musterv1.Verdict_KIND_UNKNOWN:    "the cluster does not know this run: it is new, its state was restored, or the job was deleted",
 	} {
 		t.Run(kind.String(), func(t *testing.T) {
 			var events timeline

@@ -4,10 +4,12 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 )
@@ -15,11 +17,16 @@ import (
 // fakeJobs answers every name and every selection with one completed job.
 type fakeJobs struct {
 	musterv1grpc.UnimplementedJobServiceServer
+	lacksLeader bool
 }
 
 var completedJob = &musterv1.JobSummary{Job: "train", Kind: musterv1.JobSummary_KIND_WORLD, Status: musterv1.Status_STATUS_COMPLETED}
 
-func (fakeJobs) FindJob(context.Context, *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
+func (f fakeJobs) FindJob(ctx context.Context, _ *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
+	if f.lacksLeader {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	return &musterv1.FindJobResponse{Job: completedJob}, nil
 }
 
@@ -33,6 +40,21 @@ func TestCancel_PendingIsCheckedAgain(t *testing.T) {
 	code, out, errs := muster(t, "cancel", "--pending", "--servers", (&fake{hasJobs: true}).serve(t))
 	assert.Equal(t, base.ExitDone, code, errs)
 	assert.Equal(t, "Not canceled: job train is no longer Pending.\n", out)
+}
+
+// Only a short name needs a leader, so a watch begins without one.
+func TestWatch_NeedsNoLeader(t *testing.T) {
+	t.Parallel()
+	address := (&fake{hasJobs: true, lacksLeader: true}).serve(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	var out lockedBuffer
+	done := make(chan int)
+	go func() {
+		done <- run(ctx, []string{"watch", "train", "--servers", address}, strings.NewReader(""), &out, &out)
+	}()
+	assert.Eventually(t, func() bool { return strings.Contains(out.String(), " 100 train") }, need.Patience, 10*time.Millisecond)
+	cancel()
+	assert.Equal(t, base.ExitDone, <-done, out.String())
 }
 
 // This fake lacks FindJob and ListJobs, as released servers do.

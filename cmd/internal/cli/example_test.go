@@ -177,7 +177,7 @@ func withoutNewColumns(text, earlier string) string {
 
 // requireGolden compares text with a golden file. With -update it writes a missing file, but never
 // changes one: it may be that of a release. JSON may have more keys than its file, and a table
-// more columns at its end.
+// more columns at its end. Other words are listed in rewordedGoldens.
 func requireGolden(t *testing.T, name, got string) {
 	t.Helper()
 	golden := filepath.Join("testdata", "golden", name)
@@ -187,7 +187,8 @@ func requireGolden(t *testing.T, name, got string) {
 	want, err := os.ReadFile(golden)
 	require.NoError(t, err)
 	if filepath.Ext(name) != ".json" {
-		require.Equal(t, string(want), withoutNewColumns(got, string(want)))
+		expected := inPresentWords(name, string(want))
+		require.Equal(t, expected, withoutNewColumns(got, expected))
 		return
 	}
 	var released, now any

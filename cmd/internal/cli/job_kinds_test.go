@@ -95,7 +95,7 @@ var commandRows = []commandRow{
 	}},
 	{"logs $arg/0", sharedJob, []cell{{oneWorld, 0, `^output of $world\n$`}, listsWorlds, {"waiting", 0, awaitsTurn.pattern}}},
 	{"explain $arg", sharedJob, []cell{
-		{oneWorld + several, 0, `^(job|world) $name, generation \d+: Live`},
+		{oneWorld + several, 0, `^(job|task|replica) $name, generation \d+: Live`},
 		{"waiting", 0, `waits for its turn`},
 	}},
 	{"ps $arg", sharedJob, []cell{
@@ -110,7 +110,7 @@ var commandRows = []commandRow{
 		listsWorlds,
 		{"waiting", goesOn, `the forward waits: task $name waits for its turn`},
 	}},
-	{"queue $arg", sharedJob, []cell{{anyKind, 0, `^(No world|None of these worlds) waits`}}}, // see also "queue selects…" below
+	{"queue $arg", sharedJob, []cell{{anyKind, 0, `^(No job|None of these jobs) waits`}}}, // see also "queue selects…" below
 	{"view --world $arg", sharedJob, []cell{
 		{oneWorld, 0, `$world\b`},
 		{several, 0, `$world\b.*$job-(1|b-0)\b`},
@@ -119,17 +119,17 @@ var commandRows = []commandRow{
 	{"address a --job $arg", sharedJob, []cell{
 		{"roles", 0, `^127\.0\.0\.1\n$`},
 		{"array after", 1, `job $job has no role "a": name one of main`},
-		{single, 1, `it is a single world, without tasks or roles; 'muster world get'`},
+		{single, 1, `it has no tasks or roles; 'muster world get'`},
 		isOnlyPart,
 	}},
 	{"submit --export NONE --after $arg -- sleep", sharedJob, []cell{{anyKind, 0, `sleep-\d+\n`}}},
 
-	{"world get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^(Job|Task|Replica|Name): +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
-	{"job get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^(Job|Task|Replica|Name): +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
+	{"world get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^World: +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
+	{"job get $arg", sharedJob, []cell{{ownWorld + "waiting", 0, `^World: +$name\n`}, {ofRoles, 0, `^Job: +$job\n`}}},
 	{"job get $arg --tasks", sharedJob, []cell{
 		{"array", 0, `\n2 +Pending`},
 		{"roles after", 2, `job $job is not an array`},
-		{single, 1, `it is a single world, without tasks or roles; omit --tasks`},
+		{single, 1, `it has no tasks or roles; omit --tasks`},
 		isOnlyPart,
 	}},
 	{"world history $arg", sharedJob, []cell{
@@ -185,7 +185,7 @@ var commandRows = []commandRow{
 	{"job scale $arg 2", ownJob, []cell{
 		{"array after", 0, `^Job $job is scaled to 2`},
 		{"roles", 1, `name one of a, b`},
-		{single, 1, `cannot scale job $job: it is a single world`},
+		{single, 1, `cannot scale job $job: it has no tasks or roles`},
 		isOnlyPart,
 	}},
 
@@ -216,7 +216,7 @@ var commandRows = []commandRow{
 	{"job retry $arg", endedJob, []cell{
 		{"array", 0, `^Job $job runs 3 tasks again`},
 		{"after roles", 1, `it is no array`},
-		{single, 1, `it is a single world, .*'muster again'`},
+		{single, 1, `it has no tasks or roles; .*'muster again'`},
 		isOnlyPart,
 	}},
 	{"world delete $arg", endedJob, []cell{{ownWorld, 0, `^World $name is deleted`}, {ofRoles, 0, `^Job $job is deleted`}, neverRan}},

@@ -228,7 +228,7 @@ var badJobFiles = map[string]string{
 	"command: a\nprimary: b":                       `:2: the primary role "b" is unknown`,
 	"command: a\narray: 0-1000000":                 `:2: --array "0-1000000": more than 1000000 tasks`,
 	"command: a\narray: 1\nreplicas: 2":            ":2: the tasks of an array are independent",
-	"command: a\nname: " + strings.Repeat("n", 60): ":2: the name is too long for its worlds",
+	"command: a\nname: " + strings.Repeat("n", 60): ":2: the name is too long for its tasks or replicas",
 
 	"command: c\nbackoff: 1s-2s\nroles:\n a:":                 `:2: role "a": --backoff needs --restart`,
 	"command: c\nroles:\n a:\n  after: {b: live}":             `:4: role a waits for the unknown role "b"`,

@@ -45,8 +45,8 @@ type fake struct {
 	drains    atomic.Int32 // reads of hosts during a drain
 	// ended is the status of the world for clients that wait for it; 0 means that it has not ended.
 	ended musterv1.Status
-	// hasJobs adds fakeJobs.
-	hasJobs bool
+	// hasJobs adds fakeJobs. With lacksLeader, their FindJob never answers.
+	hasJobs, lacksLeader bool
 }
 
 func (f *fake) UpsertWorld(_ context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
@@ -142,7 +142,7 @@ func (f *fake) ViewStop(_ context.Context, req *musterv1.ViewStopRequest) (*must
 
 func (f *fake) Explain(_ context.Context, req *musterv1.ExplainRequest) (*musterv1.ExplainResponse, error) {
 	if req.GetWorld() != "train" {
-		return nil, rpcstatus.New(musterv1.Reason_REASON_NOT_FOUND, "there is no world %s", req.GetWorld())
+		return nil, rpcstatus.New(musterv1.Reason_REASON_NOT_FOUND, "there is no job %s", req.GetWorld())
 	}
 	return exampleFailure(), nil
 }
@@ -210,7 +210,7 @@ func (f *fake) serve(t *testing.T) (address string) {
 	musterv1grpc.RegisterSystemServiceServer(server, f)
 	musterv1grpc.RegisterClusterServiceServer(server, f)
 	if f.hasJobs {
-		musterv1grpc.RegisterJobServiceServer(server, fakeJobs{})
+		musterv1grpc.RegisterJobServiceServer(server, fakeJobs{lacksLeader: f.lacksLeader})
 	}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(port.GRPC()) })
@@ -377,12 +377,12 @@ func TestRun_Commands(t *testing.T) {
 
 	code, _, errs = muster(t, servers, "world", "get", "nowhere")
 	require.Equal(t, base.ExitFailed, code)
-	require.Contains(t, errs, "there is no world nowhere")
+	require.Contains(t, errs, "there is no job nowhere")
 
 	code, out, errs = muster(t, servers, "world", "stop", "train", "nowhere")
 	require.Equal(t, base.ExitFailed, code)
 	require.Equal(t, "JOB      RESULT    OPERATION\ntrain    Stopping  12\nnowhere  Unknown   -\n", out)
-	require.Contains(t, errs, "there is no world nowhere")
+	require.Contains(t, errs, "there is no job nowhere")
 
 	requireTimeout(t, "may have been applied", servers, "world", "stop", "train", "--reason", "hang")
 

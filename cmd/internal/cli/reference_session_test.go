@@ -198,7 +198,7 @@ func (s *session) read() {
 	s.until("muster logs train/1", matches("learning rate"))
 	s.until("muster logs train -n 1", matches(`(.*learning rate.*\n){4}`))
 	s.command("shell")
-	s.runs("muster shell --cpus 8 --memory 32G --dry-run | grep proc:")
+	s.runs("muster shell --cpus 8 --memory 32G --dry-run | grep 'per rank'")
 	s.command("exec")
 	s.runs("muster exec train/1 -- printenv RANK LR")
 	s.runs("muster exec train --all --parallel 1 -- ls")

@@ -152,7 +152,7 @@ func TestShortName_IsTheNameOfMyJob(t *testing.T) {
 	p.become(t, "dan")
 	p.must(t, "world create lab --procs 1")
 	p.become(t, "cat")
-	p.expect(t, "world get lab", 0, `^Job: +lab\n`)
+	p.expect(t, "world get lab", 0, `^World: +lab\n`)
 	p.become(t, "dan")
 	p.must(t, "cancel lab --wait")
 	p.must(t, "world delete lab")

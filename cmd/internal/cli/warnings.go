@@ -12,7 +12,6 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/serve"
 	"muster/cmd/internal/host/hardware"
-	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
 )
@@ -45,14 +44,19 @@ func warnOfInput(c *base.Globals, cmd *cobra.Command, args []string) {
 
 // programWarning returns a warning if a program is written for a shell, and so will not be found.
 func programWarning(program string) string {
-	hint := keeper.ShellHint(program)
-	if hint == "" {
+	var remedy string
+	switch name, _, hasEquals := strings.Cut(program, "="); {
+	case strings.ContainsAny(program, " \t\n"):
+		remedy = "leave out the quotes, or put sh -c before it"
+	case hasEquals && !strings.Contains(name, "/"):
+		remedy = "give it to --env, or put env before it"
+	default:
 		return ""
 	}
 	if _, err := os.Stat(program); err == nil {
 		return "" // a file may have such a name
 	}
-	return fmt.Sprintf("hosts will look for a program named %.80q%s", program, hint)
+	return fmt.Sprintf("hosts will look for a program named %.80q; no shell reads it, so %s", program, remedy)
 }
 
 // offersVisibleDevices reports whether a command gives ranks the devices of CUDA_VISIBLE_DEVICES.

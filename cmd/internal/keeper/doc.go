@@ -106,7 +106,6 @@
 //	shared_owner.go          how a keeper shows whose program it runs
 //	shared_waits.go          times on which both sides rely
 //	shared_behind_env.go     the command that env(1) runs
-//	shared_shell_hint.go     the remedy for a program that is written for a shell
 //	shared_group.go          Group: its counters and its removal
 //	shared_memory_limit.go   the control group that limits the memory of this process
 //	shared_oom.go            the watch on the kernel's counter of OOM kills

@@ -36,7 +36,7 @@ func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
 			return path, 0, nil
 		}
 	}
-	if hint := ShellHint(s.Program); hint != "" {
+	if hint := shellHint(s.Program); hint != "" {
 		return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH%s", s.Program, hint)
 	}
 	return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH %q of this machine", s.Program, search)
@@ -46,7 +46,7 @@ func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
 	info, err := files.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return CodeNotFound, fmt.Errorf("program %q was not found on this machine%s", name, ShellHint(name))
+		return CodeNotFound, fmt.Errorf("program %q was not found on this machine%s", name, shellHint(name))
 	case err != nil:
 		return CodeCannotRun, fmt.Errorf("program %q: %w", name, err)
 	case info.IsDir():
@@ -57,4 +57,17 @@ func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
 		return CodeCannotRun, fmt.Errorf("program %q is not executable", name)
 	}
 	return 0, nil
+}
+
+// shellHint returns a remedy if the name of a program is meant for a shell, or else "". The remedy
+// begins with a semicolon.
+func shellHint(program string) string {
+	name, _, isAssignment := strings.Cut(program, "=")
+	switch {
+	case strings.ContainsAny(program, " \t\n"):
+		return "; no shell splits it into words: leave out the quotes, or put sh -c before it"
+	case isAssignment && name != "" && !strings.ContainsAny(name, "/-."):
+		return "; no shell sets that variable: give it to --env, or put env before it"
+	}
+	return ""
 }

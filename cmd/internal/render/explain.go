@@ -75,7 +75,7 @@ func (e explanation) world() {
 	if condition.GetSinceUnixMs() > 0 {
 		since = UTCText(condition.GetSinceUnixMs(), "since 2006-01-02 15:04:05 UTC") + " (" + age + " ago)"
 	}
-	e.Line("%s %s, generation %d: %s %s", Noun(world), world.GetWorld(), world.GetGeneration(), StatusText(world), since)
+	e.Line("%s %s, generation %d: %s %s", noun(world), world.GetWorld(), world.GetGeneration(), StatusText(world), since)
 }
 
 // why writes the reason of the status and the first cause, or one of them if they agree.

@@ -52,8 +52,8 @@ func StatusText(world *musterv1.WorldView) string {
 	return EnumText(condition.GetStatus(), "STATUS_")
 }
 
-// Noun returns what its users call a world. Only those who join it by themselves say "world".
-func Noun(world *musterv1.WorldView) string {
+// noun returns what its users call a world. Only those who join it by themselves say "world".
+func noun(world *musterv1.WorldView) string {
 	switch replica := world.GetReplica(); {
 	case replica.GetIsTask():
 		return "task"
@@ -66,9 +66,6 @@ func Noun(world *musterv1.WorldView) string {
 }
 
 func hasProgram(world *musterv1.WorldView) bool { return world.GetSpec().GetExec() != nil }
-
-// title begins a word with a capital.
-func title(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
 func joinedText(world *musterv1.WorldView) string {
 	return "(" + outOf(world.GetJoined(), world.GetWanted()) + " joined)"

@@ -20,7 +20,7 @@ func TestSummaries(t *testing.T) {
 		},
 		{Job: "b", Status: musterv1.Status_STATUS_FAILED, Parts: &musterv1.JobSummary_Parts{Completed: 2, Failed: 1}, Reason: "x\x1b\ny"},
 	}}, false)
-	require.Equal(t, `JOB  STATUS  GPUS  PARTS             RAN    LIMIT  WHERE OR WHY
+	require.Equal(t, `JOB  STATUS  GPUS  RANKS/TASKS       RAN    LIMIT  WHERE OR WHY
 a    Live    4     4 ranks           1h30m  1d     h[1-2]; step 7; 2 restarts
 b    Failed  -     2 done, 1 failed  -      -      x  y
 `, out.String())

@@ -23,7 +23,7 @@ func TaskTable(t *Buffer, answer *musterv1.TasksResponse) {
 func PartDetails(t *Buffer, part *musterv1.ExplainResponse) {
 	w := part.GetWorld()
 	plannedPairs(t, [][2]string{
-		{"Name", w.GetWorld()}, {"Status", StatusText(w)}, {"Reason", w.GetCondition().GetReason()},
+		{"World", w.GetWorld()}, {"Status", StatusText(w)}, {"Reason", w.GetCondition().GetReason()},
 		{"Owner", w.GetOwner()}, {"Team", w.GetTeam()}, {"Note", strings.Join(part.GetNotes(), "; ")},
 	})
 }

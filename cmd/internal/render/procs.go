@@ -17,7 +17,7 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 		header = "RANK " + procHeader + " " + usageHeader
 	}
 	if HasEnded(world) {
-		header = strings.Replace(header, "LAST-REPORT", "ENDED", 1)
+		header = strings.NewReplacer("LAST-REPORT", "ENDED", "REPORT", "ENDED").Replace(header)
 	}
 	if hasStandby(world) {
 		header, rows = header+standbyHeader, withStandby(rows, world)
@@ -68,7 +68,7 @@ func AbsenceText(world *musterv1.WorldView) string {
 // their incarnations.
 const (
 	rankHeader = "HEALTH ATTEMPT ADDRESS HOST LAST-REPORT CAUSE"
-	procHeader = "HEALTH INCARNATION ADDRESS HOST LAST-REPORT CAUSE"
+	procHeader = "HEALTH INCARNATION ADDRESS HOST REPORT CAUSE"
 )
 
 func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView, run uint64) []string {

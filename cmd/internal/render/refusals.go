@@ -13,7 +13,7 @@ var rewordings = []struct{ pattern, plain string }{
 	{`changes by whole places: give a number`, "changes by whole hosts: give a --procs-per-host"},
 	{`so put more procs on a host`, "so raise --procs-per-host"},
 	{`(\d+) procs: the (minimum|product)`, "$1 ranks: the $2"},
-	{`the processes of a place share its GPUs`, "the processes on a host share its GPUs"},
+	{`of a place share its GPUs: use --gpus in place of`, "on a host share its GPUs: use --gpus instead of"},
 	{`use more procs, or an array`, "use more ranks in each, or an array"},
 }
 

@@ -23,14 +23,14 @@ func TestQueue(t *testing.T) {
 		{Position: 1, World: "big", Owner: "ann", Team: "vision", Slots: 8, Gpus: 64, WaitedNs: int64(750 * time.Second), Why: "reserved"},
 		{Position: 3, World: "prep", Slots: 1, WaitedNs: int64(51*time.Hour + time.Minute), Why: "no\nroom"},
 	}}
-	require.Equal(t, `#  WORLD  OWNER  TEAM    NEEDS    WAITED  STARTS  WHY
-1  big    ann    vision  64 GPUs  12m     -       reserved
-3  prep   -      -       1 slot   2d3h    -       no room
+	require.Equal(t, `#  JOB   OWNER  TEAM    NEEDS    WAITED  STARTS  WHY
+1  big   ann    vision  64 GPUs  12m     -       reserved
+3  prep  -      -       1 slot   2d3h    -       no room
 
-The queue also has 1 world of other teams.
+The queue also has 1 job of other teams.
 `, written(func(t *Buffer) { Queue(t, queue, false) }))
 	queue.Worlds = nil
-	require.Equal(t, "None of these worlds waits for hosts.\n", written(func(t *Buffer) { Queue(t, queue, true) }))
+	require.Equal(t, "None of these jobs waits for hosts.\n", written(func(t *Buffer) { Queue(t, queue, true) }))
 }
 
 func TestStartsText(t *testing.T) {
@@ -75,7 +75,7 @@ func TestWorldDetails_OfALargeWorldThatIsPreempted(t *testing.T) {
 		world.Places = append(world.Places, &musterv1.PlaceView{FirstRank: 2 * i, Ranks: 2, Host: string(rune('a' + i))})
 	}
 	text := written(func(t *Buffer) { WorldDetails(t, &musterv1.ViewResponse{ClockNs: int64(time.Minute)}, world) })
-	require.Regexp(t, `(?m)^Hosts: +ranks 0-1 on a, .*, ranks 14-15 on h and more; 'muster ps w' lists all ranks$`, text)
+	require.Regexp(t, `(?m)^Places: +ranks 0-1 on a, .*, ranks 14-15 on h and more; 'muster ps w' lists all ranks$`, text)
 	require.Regexp(t, `(?m)^Preemption: +after its next save, or in 4m0s at the latest$`, text)
 }
 

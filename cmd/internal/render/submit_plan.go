@@ -70,6 +70,9 @@ func unlessZero(n uint32) string {
 	return strconv.FormatUint(uint64(n), 10)
 }
 
+// namesForJobs rewords the names that a plan shares with `muster world get`.
+var namesForJobs = strings.NewReplacer("Devices per proc", "Own GPUs per rank", "per proc", "per rank")
+
 // settingPairs describes a spec as WorldDetails does, without most defaults.
 func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload string) [][2]string {
 	pairs := [][2]string{
@@ -90,6 +93,9 @@ func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload str
 	timeout("Eviction", spec.Timeouts.GetEvictionNs())
 	timeout("Delivery timeout", spec.Timeouts.GetDeliveryNs())
 	timeout("Grace", spec.Timeouts.GetProcTimeoutNs())
+	for i, pair := range pairs {
+		pairs[i][0] = namesForJobs.Replace(pair[0])
+	}
 	return pairs
 }
 

@@ -88,7 +88,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		perHost = "not chosen yet"
 	}
 	pairs := [][2]string{
-		{title(Noun(world)), world.GetWorld()},
+		{"World", world.GetWorld()},
 		{"Generation", strconv.FormatUint(world.GetGeneration(), 10)},
 		{"Status", StatusText(world)},
 		{"Since", since},
@@ -118,7 +118,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 	pairs = append(pairs,
 		[2]string{"Shape", presentShapeText(spec)},
 		[2]string{"Address", spec.GetAddress()},
-		[2]string{"Ranks per host", perHost},
+		[2]string{"Procs per host", perHost},
 		[2]string{"On failure", onFailure},
 	)
 	if n := world.GetGrowsTo(); n != 0 {
@@ -138,7 +138,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		[2]string{"Start timeout", TimeoutText(timeouts.GetStartNs())},
 		[2]string{"Eviction", TimeoutText(timeouts.GetEvictionNs())},
 		[2]string{"Delivery timeout", TimeoutText(timeouts.GetDeliveryNs())},
-		[2]string{"Grace", TimeoutText(timeouts.GetProcTimeoutNs())},
+		[2]string{"Proc timeout", TimeoutText(timeouts.GetProcTimeoutNs())},
 	)
 	t.Pairs(pairs...)
 	if lines := LastLines(world.GetFirstCause().GetExit()); lines != "" {
@@ -166,7 +166,7 @@ func programPairs(world *musterv1.WorldView) [][2]string {
 		{"Directory", exec.GetWorkingDirectory()},
 		{"Ready", ready},
 		{"Restart", restartText(world)},
-		{"Own GPUs per rank", strconv.FormatUint(uint64(exec.GetDevicesPerProc()), 10)},
+		{"Devices per proc", strconv.FormatUint(uint64(exec.GetDevicesPerProc()), 10)},
 		{"On", LabelsText(world.GetSpec().GetOn())},
 		{"Same", world.GetSpec().GetSame()},
 		{"Priority", strconv.Itoa(int(world.GetSpec().GetPriority()))},

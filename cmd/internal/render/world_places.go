@@ -14,7 +14,7 @@ const maxPlaces = 8
 // holdingPairs describes what a world has got from the scheduler, and for how long.
 func holdingPairs(view *musterv1.ViewResponse, world *musterv1.WorldView) (pairs [][2]string) {
 	if len(world.GetPlaces()) > 0 {
-		pairs = append(pairs, [2]string{"Hosts", placesText(world)})
+		pairs = append(pairs, [2]string{"Places", placesText(world)})
 	}
 	if world.GetGpus() > 0 {
 		pairs = append(pairs, [2]string{"GPUs held", fmt.Sprint(world.GetGpus())})

@@ -29,9 +29,9 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(spec.Priority != 0, "Priority", strconv.Itoa(int(spec.Priority)))
 	}
 	if r := spec.Resources; r != nil {
-		add(r.Gpus != nil, "GPUs per rank", strconv.Itoa(int(r.GetGpus())))
-		add(r.MilliCpus != 0, "CPUs per rank", CPUsText(uint64(r.MilliCpus)))
-		add(r.MemoryBytes != 0, "Memory per rank", MemoryText(r.MemoryBytes))
+		add(r.Gpus != nil, "GPUs per proc", strconv.Itoa(int(r.GetGpus())))
+		add(r.MilliCpus != 0, "CPUs per proc", CPUsText(uint64(r.MilliCpus)))
+		add(r.MemoryBytes != 0, "Memory per proc", MemoryText(r.MemoryBytes))
 		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
@@ -47,6 +47,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(exec.GetSignalTo() != 0, "Signal to", strings.ToLower(strings.TrimPrefix(exec.GetSignalTo().String(), "SIGNAL_TO_")))
 	add(exec.GetMpirun(), "Mpirun", "only rank 0 runs the program")
 	add(exec.GetJax(), "JAX", "yes")
+	add(exec.GetNoTorchrun(), "No torchrun", "the program starts its own workers")
 	add(exec.GetStandby(), "Standby", "yes")
 	add(spec.FinishWithinNs != 0, "Finish within", time.Duration(spec.FinishWithinNs).String())
 	add(hang != nil, "Hang after", hangAfterText(hang))

@@ -21,7 +21,7 @@ var (
 // above it holds for the new call. A path that a user has named needs package userpath.
 var pathCalls = map[string]int{
 	// The agent's own directories, configuration and tools. No user can change a name on the way.
-	"agent/check": 1, "agent/fitness": 3, "agent/leftovers": 1, "agent/mpirun": 6, "logs/copy": 5, "logs/excerpt": 3, "logs/logs": 21,
+	"agent/check": 1, "agent/fitness": 3, "agent/leftovers": 1, "agent/mpirun": 6, "agent/shell": 1, "logs/copy": 5, "logs/excerpt": 3, "logs/logs": 21,
 	"logs/powercut": 1, "logs/stored": 5, "logs/tracker": 3, "machine/accounts": 2, "machine/disk": 10, "machine/disk_linux": 3,
 	"machine/local": 6, "scratch/cleaner": 6, "scratch/scratch": 5, "statedir/peak": 1, "statedir/removal": 3, "statedir/shared": 4,
 	"statedir/spares": 8, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 5, "uploads/store": 1,
@@ -35,7 +35,7 @@ var pathCalls = map[string]int{
 	"agent/exec_streams": 1, "hardware/capacity": 1, "hardware/capacity_linux": 1, "hardware/devices": 1, "hardware/devices_amd": 3,
 	"hardware/processors": 1, "stacks/dump": 2, "stacks/thread": 3,
 	"gpu/amd": 2, "gpu/inventory": 6,
-	"keeper/caller_binary": 2, "keeper/caller_find": 8, "keeper/caller_group_reuse": 1, "keeper/caller_orphans": 3,
+	"keeper/caller_binary": 2, "keeper/caller_families": 3, "keeper/caller_find": 8, "keeper/caller_group_reuse": 1, "keeper/caller_orphans": 3,
 	"keeper/caller_proc_reader": 1, "keeper/caller_standby": 2, "keeper/caller_usage": 1,
 	"keeper/keeper_descendants": 1, "keeper/keeper_fault": 1, "keeper/keeper_files": 1, "keeper/keeper_group": 2,
 	"keeper/keeper_guard": 2, "keeper/keeper_inherit_linux": 1, "keeper/keeper_kernel_log": 2, "keeper/keeper_main": 2,

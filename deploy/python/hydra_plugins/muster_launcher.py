@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+import omegaconf
 from hydra.core.config_store import ConfigStore
 from hydra.core.utils import JobReturn
 from hydra.plugins.launcher import Launcher
@@ -38,7 +39,9 @@ class MusterLauncherConf:
     options: dict[str, Any] = field(default_factory=dict)
 
 
-ConfigStore.instance().store(group="hydra/launcher", name="muster", node=MusterLauncherConf, provider="muster")
+# Older versions refuse "int | None", and the error would end every program of Hydra 1.1.
+if not omegaconf.__version__.startswith(("2.0.", "2.1.")):
+    ConfigStore.instance().store(group="hydra/launcher", name="muster", node=MusterLauncherConf, provider="muster")
 
 
 class MusterLauncher(Launcher):

@@ -370,11 +370,11 @@ class Client:
                     return view
                 why = f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()} ({view.condition.reason})"
                 if view.condition.status in ENDED:
-                    ended = WorldEnded(f"world {world} will not be {until}: {why}")
+                    ended = WorldEnded(f"job {world} will not be {until}: {why}")
                     ended.world = view
                     raise ended
             if time.monotonic() >= deadline:
-                raise Timeout(f"world {world} is not {until} after {seconds(timeout)} s: {why}")
+                raise Timeout(f"job {world} is not {until} after {seconds(timeout)} s: {why}")
             time.sleep(next(pause))
 
     def _status_of(self, name: str) -> api.WorldView:

@@ -60,7 +60,7 @@ def stand_in(client: Caller, name: str) -> api.WorldView | None:
     if job := job_of(client, name):
         return api.WorldView(world=name, generation=job.generation, condition=job.condition, first_cause=job.first_cause)
     if (found := worldless(client, name)) and found.HasField("part"):
-        return api.WorldView(world=name, condition=api.Condition(status=found.part.status, reason="it has no world now"))
+        return api.WorldView(world=name, condition=api.Condition(status=found.part.status, reason="it does not run now"))
     return None
 
 
@@ -81,7 +81,7 @@ def only_world(job: api.JobView) -> str:
         advice = f"name one of them, as {job.job}-{form}; it now has {listed}"
         raise Refused(f"job {job.job} has several worlds: {advice}", api.REASON_CONTRADICTS)
     if not names:
-        raise NotFound(f"job {job.job} has no world now; see 'muster explain {job.job}'", api.REASON_NOT_FOUND)
+        raise NotFound(f"job {job.job} does not run now; see 'muster explain {job.job}'", api.REASON_NOT_FOUND)
     return names[0]
 
 

@@ -138,13 +138,12 @@ def keep_environment_private(client: Caller, spec: api.WorldSpec | api.JobSpec, 
 
 def attend(job: Job | JobSet) -> None:
     """Print the output of a job until it has ended, as `muster submit --wait` does."""
-    kind = "world" if isinstance(job, Job) else "job"
     try:
-        report(f"{kind} {job.name} " + ("is created" if job.changed else "exists already, so nothing new is started"))
+        report(f"job {job.name} " + ("is submitted" if job.changed else "exists already, so nothing new is started"))
         if job.note:
-            report(f"{kind} {job.name} {job.note}")
+            report(f"job {job.name} {job.note}")
         if job.wait(output=sys.stdout):
-            report(f"{kind} {job.name}: {job.view().condition.reason}")
+            report(f"job {job.name}: {job.view().condition.reason}")
     except KeyboardInterrupt:  # the caller gets no Job, and so no name
-        report(f"{kind} {job.name} goes on: follow it with 'muster logs {job.name} -f', or stop it with 'muster {kind} stop {job.name}'")
+        report(f"job {job.name} goes on: follow it with 'muster logs {job.name} -f', or stop it with 'muster cancel {job.name}'")
         raise

@@ -25,6 +25,7 @@ class Server(grpc.GenericRpcHandler):
             "FindLeader": lambda *_: api.FindLeaderResponse(machine_version=2),
             "Status": lambda *_: api.StatusResponse(nodes=[api.NodeStatus(security=api.Security(secured=True))]),
             "View": lambda *_: api.ViewResponse(number=1),
+            "FindJob": lambda request, _: api.FindJobResponse(job=api.JobSummary(job=request.name)),
             "UpsertWorld": self.upsert,
             **answers,
         }

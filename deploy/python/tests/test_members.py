@@ -166,7 +166,8 @@ while not muster.stopping():
 
     def test_log_file_ends_with_the_reason(self):
         Path("ends.log").touch()
-        host("ends", "with muster.join() as me: print(me.wait().reason)", log_file="ends.log")
+        program = "import muster\nwith muster.join() as me: print(me.wait().reason)"
+        operator.submit([sys.executable, "-c", program], name="ends", grace=PATIENCE, log_file="ends.log")
         eventually(lambda: [p.assignment.claimed for p in operator.procs("ends")] == [True])
         operator.stop("ends", reason="typo")
         eventually(lambda: Path("ends.log").read_text().endswith(": canceled by ann: typo]\n"))

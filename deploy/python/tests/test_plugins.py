@@ -1,4 +1,4 @@
-"""What the plugins need, as far as that shows without submitit and Hydra. Long tests use the real ones."""
+"""The needs of the plugins, as far as they show without submitit and Hydra. Long tests use the real ones."""
 
 import os
 import runpy

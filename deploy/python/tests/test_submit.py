@@ -144,7 +144,7 @@ class Submit(unittest.TestCase):
 
         with contextlib.redirect_stdout(Interrupting()), contextlib.redirect_stderr(io.StringIO()) as errors:
             self.assertRaises(KeyboardInterrupt, shell, "echo up; exec sleep 100", name="interrupted", wait=True)
-        self.assertIn("muster world stop interrupted", errors.getvalue())
+        self.assertIn("muster cancel interrupted", errors.getvalue())
         operator.wait("interrupted", "live", timeout=PATIENCE)
         operator.stop("interrupted")
 

@@ -108,7 +108,7 @@ func sendNamed(
 	if err != nil && !lookup.IsNotFound(err) && !lookup.CannotFind(err) {
 		return err
 	}
-	isHeldVisibly := found != nil && !found.Job.GetOnlyHistory()
+	isHeldVisibly := found.GetJob() != nil && !found.Job.GetOnlyHistory()
 	// A short name is of no use if it would mean another job, or if the servers cannot find it.
 	mayNumber := !isHeldVisibly && !lookup.CannotFind(err)
 

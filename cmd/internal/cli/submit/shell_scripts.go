@@ -21,7 +21,7 @@ command -p mkfifo -m 600 "$1" 2>/dev/null
 // placeholderScript is the program of the ranks. A brief writer ends the wait for a shell that
 // never comes. The last pauses let a shell save its history, before the end of the rank kills it.
 const placeholderScript = `PATH=/usr/bin:/bin:$PATH
-[ "$RANK" = 0 ] || exec sleep 2147483647
+[ "${MUSTER_RANK:-$RANK}" = 0 ] || exec sleep 2147483647
 ` + makeFIFO + `{ sleep 60; : >"$1"; } &
 exec <"$1"
 read -r parent || { echo "its caller has not come"; exit; }

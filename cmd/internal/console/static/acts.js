@@ -104,7 +104,7 @@ export const runAgain = ({ world, generation, wanted = 0 }) => confirm({
 export const stopJob = ({ job = "", generation }) => confirm({
   verb: "Stop",
   target: job,
-  effect: "This stops all tasks and replicas of the job, and starts no others.",
+  effect: "This stops the whole job.",
   command: "muster job stop " + job,
   type: job, // a job ends whole worlds, of any size
   harmful: true,

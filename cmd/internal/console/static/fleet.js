@@ -93,6 +93,6 @@ export function Fleet() {
         h("span", { class: "need-who" }, sign({ sign: "bang", kind: "hurt" }), h("b", null, "Cluster")), h("span", { class: "need-alarm" }, capital(alarm.text)))))),
     needs.length > MAX_CARDS && notes([`The list below has ${needs.length - MAX_CARDS} more.`]),
     all.list.length ? worldList(all)
-      : (me().mayChangeWorlds || me().mayCreateWorlds) && h("section", null, "Submit one:", copy("muster submit --procs 2 -- sh -c 'echo hello from $RANK; sleep 60'")),
+      : (me().mayChangeWorlds || me().mayCreateWorlds) && h("section", null, "Create one:", copy("muster submit --procs 2 -- sh -c 'echo hello from $RANK; sleep 60'")),
   ];
 }

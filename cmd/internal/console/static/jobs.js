@@ -67,7 +67,7 @@ function page() {
         role.name, ...COUNTS.map(name => role[name] && count(role[name])),
         spec.roles?.[i].after?.map(other => other.role + (other.until === "UNTIL_LIVE" ? " live" : " completed")).join(", "),
         h("code", null, program({ spec: spec.roles?.[i].world }))]))),
-      worlds.length > 0 && card(job.isArray ? "Latest tasks" : "Replicas",
+      worlds.length > 0 && card("Replicas",
         h("ul", { class: "troubles" }, worlds.toSorted((a, b) => isWell(a) - isWell(b)).slice(0, PAGE).map(w => h("li", null,
           h("a", { href: worldLink(w.world, w.generation) }, h("b", { class: "mono" }, w.world), state(lookOf(w)))))),
         worlds.length > PAGE && notes([`There are ${count(worlds.length - PAGE)} more.`]))),

@@ -178,10 +178,8 @@ export const me = () => query("me", { on: e => e.kind === "KIND_ACCESS" }, () =>
 const isMine = w => Boolean(w.owner) && w.owner === me().owner;
 /** An operator changes all worlds that it sees, and a user its own. @param {World | Job} w */
 export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && isMine(w);
-/** @param {World} w */
-const isShell = w => (w.labels ?? []).some(l => l.key === "muster-attended" && l.value === "shell");
-/** A shell never runs again. Only its owner repeats a world that has a Unix user or a submitted environment. @param {World} w */
-export const mayRunAgain = w => mayChange(w) && !isShell(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
+/** Only its owner runs a world again that has a Unix user or a submitted environment. @param {World} w */
+export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
 
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 export const hasLeader = () => Boolean(status().data?.leader?.node);

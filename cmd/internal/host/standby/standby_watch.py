@@ -30,7 +30,7 @@ class Watch:
         while self.has_events():
             os.read(self.fd, 1 << 16)
         try:
-            local_rank = int(variables.get(b"MUSTER_LOCAL_RANK") or variables.get(b"LOCAL_RANK", 0))
+            local_rank = int(variables.get(b"MUSTER_LOCAL_RANK") or variables.get(b"LOCAL_RANK") or 0)
             if self.fd < 0 and hasattr(sys.modules.get("ctypes"), "cast") and local_rank < MAX_WATCHERS:
                 with open("/proc/sys/fs/inotify/max_user_watches", "rb") as file:
                     self._limit = int(file.read()) // (2 * MAX_WATCHERS)

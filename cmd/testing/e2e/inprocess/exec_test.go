@@ -69,12 +69,12 @@ func TestExec_RefusesAtOnce(t *testing.T) {
 		CreateGang(t, cl, "waits", 9, 9, nil)
 		CreateWorld(t, cl, "members", 1)
 		for says, q := range map[string]*musterv1.ExecStart{
-			"there is no job none":                        execOf("none", 0, "ls"),
-			"job ended has ended":                         execOf("ended", 0, "ls"),
-			"job w has no rank 3":                         execOf("w", 3, "ls"),
-			"rank 1 of job w: it has ended":               execOf("w", 1, "ls"),
-			"rank 2 of job w: it has not started yet":     execOf("w", 2, "ls"),
-			"job waits has no hosts now":                  execOf("waits", 0, "ls"),
+			"there is no job none":                          execOf("none", 0, "ls"),
+			"job ended has ended":                           execOf("ended", 0, "ls"),
+			"job w has no rank 3":                           execOf("w", 3, "ls"),
+			"rank 1 of job w: it has ended":                 execOf("w", 1, "ls"),
+			"rank 2 of job w: it has not started yet":       execOf("w", 2, "ls"),
+			"job waits has no hosts now":                    execOf("waits", 0, "ls"),
 			"no host runs world members: it has no program": execOf("members", 0, "ls"),
 			"its host b refuses exec":                       execOf("old", 0, "ls"),
 		} {

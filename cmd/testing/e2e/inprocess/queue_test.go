@@ -31,7 +31,7 @@ func TestQueue_CreationAnswersWithTheDecision(t *testing.T) {
 		require.Equal(t, Starting, fits.Condition.Status)
 		require.Empty(t, fits.Note)
 		require.Equal(t, Pending, over.Condition.Status)
-		require.Equal(t, "waits for its turn: it needs 2 GPUs, but team red has a quota of 2 and holds 2; add --preemptible to borrow", over.Note)
+		require.Equal(t, "waits for its turn: it needs 1 GPU, but team red has a quota of 2 and holds 2; add --preemptible to borrow", over.Note)
 
 		request := job("large", 3)
 		request.Meta = &musterv1.RequestMeta{Id: Sixteen("large"), Issued: over.Number}

@@ -146,7 +146,7 @@ func TestJobFiles(t *testing.T) {
 		name := s.submit("--array", "0-4", "--", "echo", "done")
 		s.exits(0, "job", "wait", name)
 		_, errs := s.exits(0, "logs", name)
-		require.Regexp(t, "the output of [34] worlds is missing", errs)
+		require.Regexp(t, "the output of [34] tasks or replicas is missing", errs)
 	})
 }
 

@@ -237,7 +237,7 @@ func TestRun_Again(t *testing.T) {
 	}
 	for _, n := range run(t, "exit 0") {
 		require.Equal(t, 1, n.Ended())
-		require.Contains(t, n.Log(), "world job has ended (Completed")
+		require.Contains(t, n.Log(), "job job has ended (Completed")
 		require.Contains(t, n.Log(), "--replace")
 	}
 	for range 3 { // the nodes race

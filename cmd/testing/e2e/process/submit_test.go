@@ -96,7 +96,7 @@ func TestSubmit(t *testing.T) {
 		_, _ = errs.ReadFrom(stderr)
 		require.Error(t, cmd.Wait())
 		require.Equal(t, 130, cmd.ProcessState.ExitCode())
-		require.Contains(t, errs.String(), "follow it with 'muster logs left -f', or stop it with 'muster world stop left'")
+		require.Contains(t, errs.String(), "follow it with 'muster logs left -f', or stop it with 'muster cancel left'")
 		require.Regexp(t, `Status: +Live`, c.must("world", "get", "left"))
 		c.must("world", "label", "left", "stage=2")
 
