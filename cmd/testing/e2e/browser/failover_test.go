@@ -45,7 +45,7 @@ func TestOutage(t *testing.T) {
 		p.visit("#/jobs")
 		p.see(".lead", "needs a leader")
 		p.visit("#/usage")
-		p.see("main", "No world has held hosts")
+		p.see("main", "No job has held hosts")
 		p.visit("#/w/before")
 		p.see(".why", "Missing")
 		require.NoError(t, s.Servers[0].Process.Kill())

@@ -21,13 +21,13 @@ func TestStory(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *stage) {
 		p := s.logIn()
-		p.see(".copy", "muster world create")
+		p.see(".copy", "muster submit")
 		s.train("--on-failure keep")
 		p.see(".worlds tr", "4 / 4")
 
 		began := time.Now()
 		s.cue("train.3.fail", traceback)
-		p.see("h1", "1 world needs you.")
+		p.see("h1", "1 job needs you.")
 		t.Logf("a failure is on the page after %v (budget: 1 s)", time.Since(began).Round(time.Millisecond))
 		p.see(".need", "Rank 3 on gpu-b exited with code 17", lastLine)
 		p.until(`document.title.startsWith("(")`)
@@ -66,9 +66,9 @@ func TestStory(t *testing.T) {
 		p.see(".rank .output", "saved a checkpoint")
 
 		p.visit("#/w/train")
-		p.act("Stop", "muster world stop train")
+		p.act("Stop", "muster cancel train")
 		p.see(".roll .chip", "Stopped4")
-		p.act("Run again", "muster world run-again train")
+		p.act("Run again", "muster again train")
 		p.see("h1", "Live")
 		p.click(".troubles a", "Stopped")
 		p.see("h1", "Stopped")
@@ -125,7 +125,7 @@ func TestKeysAndMouse(t *testing.T) {
 			{"n", "#/w/train/3", ".rank .output", lastLine},
 			{"np", "#/w/train/3", ".rank", "gpu-b"},
 			{kb.Escape, "#/w/train", ".why", "First cause"},
-			{"gq", "#/queue", "h1", "No world waits"},
+			{"gq", "#/queue", "h1", "No job waits"},
 			{"gu", "#/usage", ".lead", "Days are in UTC"},
 			{"gh", "#/hosts", ".hosts tr", "gpu-b"},
 			{"gc", "#/cluster", "h1", "3 of 3 servers are ready"},
@@ -337,7 +337,7 @@ func TestEightTabs(t *testing.T) {
 		first.front()
 		first.see(".events li", "late")
 		first.visit("#/w/late")
-		first.act("Stop", "muster world stop late")
+		first.act("Stop", "muster cancel late")
 	}, func(c *cluster.Cluster) { c.Insecure = true })
 }
 

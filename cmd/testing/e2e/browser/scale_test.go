@@ -151,7 +151,7 @@ func TestManyWorlds(t *testing.T) {
 		s.cue("train.0.fail", traceback)
 		p := s.logIn()
 		p.see(".need", "Failed", "Rank 0 on gpu-a")
-		p.see(".note", "more worlds")
+		p.see(".note", "more jobs")
 		p.miss(".worlds", "a149")
 		p.visit("#/?q=149")
 		p.click(".worlds a", "a149")

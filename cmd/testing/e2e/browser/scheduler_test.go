@@ -44,9 +44,9 @@ func TestQueue(t *testing.T) {
 	play(t, func(s *stage) {
 		p := s.logIn(axe)
 		p.visit("#/usage")
-		p.see("main", "No world has held hosts")
+		p.see("main", "No job has held hosts")
 		p.visit("#/queue")
-		p.see("main", "No world waits for hosts.", "muster team set")
+		p.see("main", "No job waits for hosts.", "muster team set")
 		s.share()
 		p.see(".head", "3 jobs wait", "7 of 8 GPUs in use", "recent usage")
 		p.see(".queue tbody tr:first-child", "1 large", "3 GPUs", "ann", "vision", "by ")
@@ -199,7 +199,7 @@ func TestOldRules(t *testing.T) {
 			p.see(".lead", "rules of version 1", "muster status")
 			p.miss("main", "Refused")
 		}
-		p.click(".lead a", "Show the pending worlds")
+		p.click(".lead a", "Show the pending jobs")
 		p.at("#/?status=STATUS_PENDING")
 	})
 }
