@@ -79,7 +79,7 @@ func TestUpgrade_NewRequests(t *testing.T) {
 	require.Contains(t, c.succeeds("access", "list", "-o", "json"), "untilUnixMs")
 	c.succeeds(create...)
 	c.Eventually("the reason", func() bool {
-		return strings.Contains(c.succeeds("explain", "w"), "waits for 1 of 2 hosts: 2 in the pool, 1 whose agent lacks the feature fencing")
+		return strings.Contains(c.succeeds("explain", "w"), "waits for 1 of 2 hosts; the pool has 2 hosts: 1 whose agent lacks the feature fencing")
 	})
 	old.reload(Binary(t))
 	c.wait(t, 0, "w", "completed")
