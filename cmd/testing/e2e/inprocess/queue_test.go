@@ -39,7 +39,7 @@ func TestQueue_CreationAnswersWithTheDecision(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, Pending, large.Condition.Status)
 		require.Contains(t, large.Note, "waits for room for 1 of 3 ranks; the pool has 1 host: partly busy")
-		require.Regexp(t, "^it is number 1 of 2 in the queue: team red holds [^\n]*$", whyWaiting(t, cl, "over"))
+		require.Regexp(t, "^it is number 1 of 2 in the queue: it needs 1 GPU, but team red has a quota of 2 and holds [^\n]*$", whyWaiting(t, cl, "over"))
 		submit(t, cl, "later", 1, func(s *musterv1.WorldSpec) { s.Needs = []string{"fencing"} })
 		require.Regexp(t, "(?m)in the queue: no host in service meets its requirements$", whyWaiting(t, cl, "later"))
 		for _, m := range c.Members {
