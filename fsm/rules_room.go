@@ -212,6 +212,9 @@ const (
 	featureSignalGroup = "signal-group" // the agent knows Exec.SignalTo
 	featureNotices     = "notices"      // the agent knows Notices
 	featureUpload      = "upload"       // the agent knows SpawnOrder.Upload
+	featureSteps       = "steps"        // the agent knows Exec.Steps
+	featureScript      = "script"       // the agent knows Exec.Script
+	featureErrorFile   = "error-file"   // the agent knows SpawnOrder.ErrorFile
 	// An agent without featureGPUs treats ranks with the same devices as a conflict, and ends one of
 	// them to start the other.
 	featureGPUs = "gpus"
@@ -227,6 +230,9 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	}
 	addIf(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
 	addIf(spec.GetExec().GetMpirun(), featureMpirun)
+	addIf(spec.GetExec().GetSteps(), featureSteps)
+	addIf(spec.GetExec().GetScript() != "", featureScript)
+	addIf(spec.GetErrorFile() != "", featureErrorFile)
 	addIf(spec.GetExec().GetJax(), featureJAX)
 	addIf(spec.GetExec().GetNoTorchrun(), featureNoTorchrun)
 	addIf(spec.GetExec().GetMpi(), featurePMI)

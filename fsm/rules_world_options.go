@@ -166,15 +166,27 @@ func checkStartupUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
 			"job %s cannot get --no-torchrun by an update: submit another job for that", w.rec.World)
 	}
+	if exec.Steps && !have.Steps {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
+			"job %s cannot get steps by an update: submit another job for that", w.rec.World)
+	}
+	if have.Steps {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
+			"job %s runs a batch script, which no update changes: cancel it, and submit the new script", w.rec.World)
+	}
 	// Of the settings that exclude mpirun, an update can change only ReadyJoin. So a spec with these
 	// two fields suffices for the check.
 	return checkMpirun(&musterv1.WorldSpec{Exec: &musterv1.Exec{Mpirun: have.Mpirun, ReadyJoin: exec.ReadyJoin}})
 }
 
-// finishMpirun stops the placeholders of w once rank 0 has completed. The world then ends as
+// hasPlaceholders reports whether only rank 0 runs a program. Exec.steps has placeholders too, but
+// those meet at the master's address, and need no launch.
+func hasPlaceholders(exec *musterv1.Exec) bool { return exec.GetMpirun() || exec.GetSteps() }
+
+// finishPlaceholders stops the placeholders of w once rank 0 has completed. The world then ends as
 // Completed.
-func (s *State) finishMpirun(w *world) {
-	if !w.rec.Spec.GetExec().GetMpirun() || w.rec.Stop != 0 {
+func (s *State) finishPlaceholders(w *world) {
+	if !hasPlaceholders(w.rec.Spec.GetExec()) || w.rec.Stop != 0 {
 		return
 	}
 	if w.completed == 0 || w.isComplete() {

@@ -21,6 +21,7 @@ import (
 //	checkRestartPolicy   restarts, hangs, and the waits for silent hosts and for late ranks
 //	checkResources       GPUs, processors, memory, processes, the time limit and its warning
 //	checkMpirun          settings that exclude --mpirun
+//	checkSteps           settings that exclude steps
 //	checkElastic         the range of sizes
 //	checkStandby         settings that exclude --standby
 //	checkMPI             settings that exclude --mpi
@@ -64,6 +65,9 @@ func checkSpecUnder(spec *musterv1.WorldSpec, defaults *musterv1.Timeouts, grace
 		return refuseField(invalid, "spec.notify", "%v", err)
 	}
 	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec), checkElastic(spec)); out != nil {
+		return out
+	}
+	if out := checkSteps(spec); out != nil {
 		return out
 	}
 	exec, policy := spec.GetExec(), spec.GetRestart()
@@ -243,6 +247,30 @@ func checkMpirun(spec *musterv1.WorldSpec) *musterv1.Outcome {
 		return nil
 	}
 	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.exec.mpirun", "%s", why)
+}
+
+// checkSteps refuses Exec.steps unless each rank holds one host, and all start and end together.
+func checkSteps(spec *musterv1.WorldSpec) *musterv1.Outcome {
+	exec := spec.GetExec()
+	if !exec.GetSteps() {
+		return nil
+	}
+	var why string
+	switch {
+	case spec.ProcsPerHost != 1 || spec.Elastic != nil:
+		why = "a batch script has a fixed number of hosts, with one rank on each"
+	case spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED:
+		why = "a batch script cannot replace single hosts: use --restart all"
+	case spec.OnFailure == musterv1.FailurePolicy_FAILURE_POLICY_KEEP:
+		why = "the other hosts would outlive a failed batch script: omit --on-failure keep"
+	case exec.ReadyJoin || exec.Standby || exec.Mpirun || exec.GetMpi() || exec.Jax:
+		why = "a batch script starts its own tasks: omit --ready, --standby, --mpirun, --mpi and --jax"
+	case exec.DevicesPerProc > 0:
+		why = "the tasks on a host share its GPUs: omit --devices"
+	default:
+		return nil
+	}
+	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.exec.steps", "%s", why)
 }
 
 // checkElastic refuses a range of sizes that no world can have.

@@ -98,7 +98,7 @@ func (s *State) clearTouched() {
 // cases.
 func (s *State) settleWorld(w *world) {
 	// These rules may begin a stop operation, at once or through a timer.
-	s.finishMpirun(w)
+	s.finishPlaceholders(w)
 	s.beginEpisodeIfDue(w)
 	s.noteCompletedSince(w)
 	s.settlePreemption(w)

@@ -2,6 +2,7 @@ package system
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -38,6 +39,9 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 		return
 	}
 	o.Pass = l.keys.Pass(o.Proc, order, o.Pass)
+	if o.Exec.GetSteps() && secured {
+		o.AttemptKey = l.attemptKey(o)
+	}
 	if sealed := o.Environment; sealed != nil {
 		o.Environment = &musterv1.Environment{}
 		if secured {
@@ -54,6 +58,14 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 			o.Exec.Secrets[i].Value = l.keys.Open(o.Proc.World, v)
 		}
 	}
+}
+
+// attemptKey returns SpawnOrder.AttemptKey. It is derived, so that no state contains it and each
+// leader finds the same. Its source is a pass that no run has: no spawn order has the number 0.
+func (l *leadership) attemptKey(o *musterv1.SpawnOrder) []byte {
+	attempt := fmt.Sprintf("%x-%d-%d-%d", o.ClusterId, o.Generation, o.Created, o.Attempt)
+	key := sha256.Sum256([]byte(l.keys.Pass(&musterv1.ProcRef{World: o.Proc.World}, 0, attempt)))
+	return key[:]
 }
 
 // proposeInTurn proposes a command within the share of its caller's team.

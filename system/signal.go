@@ -92,7 +92,7 @@ func (l *leadership) signalTargets(
 			}
 			host := id.MemberOf(p.Host)
 			if hosts[host] == nil {
-				hosts[host] = &musterv1.RankSignal{Host: p.Host, Signal: q.GetSignal()}
+				hosts[host] = &musterv1.RankSignal{Host: p.Host, Signal: q.GetSignal(), Scope: q.GetScope()}
 			}
 			hosts[host].Orders = append(hosts[host].Orders, p.Order)
 			ranks[p.Order] = p.Rank

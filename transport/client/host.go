@@ -43,6 +43,12 @@ type HostHandler interface {
 	WorldEnded(e *musterv1.WorldEnded)
 }
 
+// ScopeHandler is a HostHandler that runs worlds with Exec.Steps.
+type ScopeHandler interface {
+	// SignalScope is called in place of SignalRank, also for the ranks of other worlds.
+	SignalScope(rank *Rank, signal syscall.Signal, scope musterv1.SignalScope)
+}
+
 // hosting is what a host membership runs, and what it has still to do. Its loop is the only caller
 // of the handler.
 type hosting struct {
@@ -406,10 +412,15 @@ func (h *hosting) signal(o *musterv1.RankSignal) (orders []uint64) {
 		r := h.runs[number]
 		runs := r != nil && r.started && r.exit == nil
 		h.mu.Unlock()
-		if runs {
-			h.handler.SignalRank(r, syscall.Signal(o.GetSignal()))
-			orders = append(orders, number)
+		if !runs {
+			continue
 		}
+		if scoped, ok := h.handler.(ScopeHandler); ok {
+			scoped.SignalScope(r, syscall.Signal(o.GetSignal()), o.GetScope())
+		} else {
+			h.handler.SignalRank(r, syscall.Signal(o.GetSignal()))
+		}
+		orders = append(orders, number)
 	}
 	return orders
 }

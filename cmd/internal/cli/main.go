@@ -31,7 +31,7 @@ func Main(build string) int {
 	expandDirectoryVariables()
 	ctx, stop := daemon.UntilSignal()
 	defer stop()
-	return run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
+	return run(ctx, commandLine(os.Args), os.Stdin, os.Stdout, os.Stderr)
 }
 
 // run executes a command line and returns the exit code.

@@ -5,6 +5,7 @@ import (
 
 	"muster/cmd/internal/cli/admin"
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/batch"
 	"muster/cmd/internal/cli/bench"
 	"muster/cmd/internal/cli/inspect"
 	"muster/cmd/internal/cli/jobs"
@@ -56,6 +57,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		submit.New(c), submit.NewShell(c), inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
 		inspect.NewForward(c), inspect.NewSSHConfig(c), inspect.NewSSHProxy(c), inspect.NewSSHServer(),
 		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), serve.NewRun(c), admin.NewUI(c))
+	addSection(root, "Slurm's commands", batch.Commands(c)...)
 	addSection(root, "Sharing", admin.NewQueue(c), admin.NewUsage(c), admin.NewTeam(c))
 	addSection(root, "Worlds and roles", jobs.NewWorld(c), jobs.NewJob(c), inspect.NewView(c), inspect.NewWatch(c), jobs.NewAddress(c))
 	addSection(root, "Hosts",

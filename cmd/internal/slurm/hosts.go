@@ -3,6 +3,8 @@ package slurm
 import (
 	"fmt"
 	"regexp"
+	"strconv"
+	"strings"
 
 	"muster/transport/input"
 )
@@ -12,8 +14,8 @@ const hostItem = `(?:[^][,]|\[[0-9]+(?:-[0-9]+)?(?:,[0-9]+(?:-[0-9]+)?)*\])+`
 // hostList is stricter than input.Hosts, which leaves other brackets to IPv6 addresses.
 var hostList = regexp.MustCompile(`^` + hostItem + `(?:,` + hostItem + `)*$`)
 
-// expandHosts returns the hosts of a list as Slurm writes it, such as "v[01-03,7],login".
-func expandHosts(list string) ([]string, error) {
+// ExpandHosts returns the hosts of a list as Slurm writes it, such as "v[01-03,7],login".
+func ExpandHosts(list string) ([]string, error) {
 	if !hostList.MatchString(list) {
 		return nil, fmt.Errorf("host list %.200q: write it as Slurm does, such as node[1-4,7],login", list)
 	}
@@ -22,4 +24,57 @@ func expandHosts(list string) ([]string, error) {
 		return nil, fmt.Errorf("host list %w", err)
 	}
 	return hosts, nil
+}
+
+// FoldHosts is the reverse of ExpandHosts. It keeps the order, since the first host has a role.
+func FoldHosts(hosts []string) string {
+	var groups []string
+	for len(hosts) > 0 {
+		prefix, _ := splitNumber(hosts[0])
+		var numbers []string
+		for _, host := range hosts {
+			own, number := splitNumber(host)
+			if own != prefix || number == "" {
+				break
+			}
+			numbers = append(numbers, number)
+		}
+		if len(numbers) < 2 {
+			groups, hosts = append(groups, hosts[0]), hosts[1:]
+			continue
+		}
+		groups, hosts = append(groups, prefix+"["+foldNumbers(numbers)+"]"), hosts[len(numbers):]
+	}
+	return strings.Join(groups, ",")
+}
+
+// maxHostDigits is the length of the numbers that surely fit in an int.
+const maxHostDigits = 9
+
+// splitNumber cuts a name before its final number, which is empty if there is none.
+func splitNumber(host string) (prefix, number string) {
+	prefix = strings.TrimRight(host, "0123456789")
+	if len(host)-len(prefix) > maxHostDigits {
+		return host, ""
+	}
+	return prefix, host[len(prefix):]
+}
+
+// foldNumbers writes consecutive numbers as ranges, such as "08-11,13".
+func foldNumbers(numbers []string) string {
+	var ranges []string
+	for len(numbers) > 0 {
+		first, _ := strconv.Atoi(numbers[0])
+		n := 1
+		for n < len(numbers) && numbers[n] == fmt.Sprintf("%0*d", len(numbers[0]), first+n) {
+			n++
+		}
+		if n == 1 {
+			ranges = append(ranges, numbers[0])
+		} else {
+			ranges = append(ranges, numbers[0]+"-"+numbers[n-1])
+		}
+		numbers = numbers[n:]
+	}
+	return strings.Join(ranges, ",")
 }

@@ -82,7 +82,7 @@ func hostsOf(variable string) ([]string, error) {
 	if list == "" {
 		return nil, nil
 	}
-	hosts, err := expandHosts(list)
+	hosts, err := ExpandHosts(list)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", variable, err)
 	}

@@ -21,18 +21,18 @@ func TestExpandHosts(t *testing.T) {
 		"v[0000000000000000000000001]":   {"v0000000000000000000000001"},
 		"v[18446744073709551615]":        {"v18446744073709551615"},
 	} {
-		got, err := expandHosts(list)
+		got, err := ExpandHosts(list)
 		require.NoError(t, err, list)
 		require.Equal(t, want, got, list)
 	}
-	most, err := expandHosts(strings.Repeat("v[0-65535],", 3) + "w[0-65535]")
+	most, err := ExpandHosts(strings.Repeat("v[0-65535],", 3) + "w[0-65535]")
 	require.NoError(t, err)
 	require.Len(t, most, 1<<18)
 	for _, list := range []string{
 		"", ",", "v[1-", "v1]", "v[]", "v[a-b]", "v[3-1]", "v[0-99999999]", "v[0-65535][0-65535]", "v[18446744073709551616]", "v1,,v2",
 		"v[0-18446744073709551615]", "v[" + strings.Repeat("0-65535,", 1000) + "1]", strings.Repeat("v[0-65535],", 1000) + "v",
 	} {
-		_, err := expandHosts(list)
+		_, err := ExpandHosts(list)
 		require.Error(t, err, list)
 		require.NotContains(t, err.Error(), "strconv")
 	}

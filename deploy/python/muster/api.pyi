@@ -148,7 +148,9 @@ class Exec(Message):
     jax: b.bool
     standby: b.bool
     no_torchrun: b.bool
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ...) -> None: ...
+    steps: b.bool
+    script: b.str
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
@@ -299,7 +301,12 @@ class WorldSpec(Message):
     log_file: b.str
     requeue_at_limit: b.int
     private: b.bool
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ...) -> None: ...
+    whole_hosts: b.bool
+    hosts: t.MutableSequence[b.str]
+    avoid_hosts: t.MutableSequence[b.str]
+    error_file: b.str
+    requeue: b.bool
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ..., whole_hosts: b.bool | None = ..., hosts: t.Iterable[b.str] | None = ..., avoid_hosts: t.Iterable[b.str] | None = ..., error_file: b.str | None = ..., requeue: b.bool | None = ...) -> None: ...
 
 class Ulimits(Message):
     umask: b.int
@@ -330,7 +337,8 @@ class Environment(Message):
     id: b.bytes
     sealed: b.bytes
     fingerprint: b.str
-    def __init__(_self, *, variables: b.bytes | None = ..., id: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ...) -> None: ...
+    script: b.bytes
+    def __init__(_self, *, variables: b.bytes | None = ..., id: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ..., script: b.bytes | None = ...) -> None: ...
 
 class Resources(Message):
     gpus: b.int
@@ -425,6 +433,10 @@ class Replica(Message):
     replicas: b.int
     is_task: b.bool
     def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., role: b.str | None = ..., number: b.int | None = ..., replicas: b.int | None = ..., is_task: b.bool | None = ...) -> None: ...
+SignalScope: _Enum
+SIGNAL_SCOPE_UNSPECIFIED: b.int
+SIGNAL_SCOPE_PROGRAM: b.int
+SIGNAL_SCOPE_ALL: b.int
 
 class RequestMeta(Message):
     id: b.bytes
@@ -622,7 +634,8 @@ class RestartRequest(Request[RestartResponse]):
     unset_variables: t.MutableSequence[b.str]
     reset_fields: t.MutableSequence[b.str]
     resume: RestartRequest.Resume
-    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ..., resume: RestartRequest.Resume | None = ...) -> None: ...
+    requeue: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ..., resume: RestartRequest.Resume | None = ..., requeue: b.bool | None = ...) -> None: ...
 
 class RestartResponse(Message):
     ranks: b.int
@@ -645,7 +658,8 @@ class SignalRequest(Request[SignalResponse]):
     rank: b.int
     one_rank: b.bool
     signal: b.int
-    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., one_rank: b.bool | None = ..., signal: b.int | None = ...) -> None: ...
+    scope: b.int
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., one_rank: b.bool | None = ..., signal: b.int | None = ..., scope: b.int | None = ...) -> None: ...
 
 class SignalResponse(Message):
     running: b.int
@@ -1485,7 +1499,8 @@ class JobSpec(Message):
     array: Array
     after: t.MutableSequence[Dependency]
     environment: Environment
-    def __init__(_self, *, job: b.str | None = ..., roles: t.Iterable[RoleSpec] | None = ..., primary: t.Iterable[b.str] | None = ..., array: Array | None = ..., after: t.Iterable[Dependency] | None = ..., environment: Environment | None = ...) -> None: ...
+    after_namesakes: b.bool
+    def __init__(_self, *, job: b.str | None = ..., roles: t.Iterable[RoleSpec] | None = ..., primary: t.Iterable[b.str] | None = ..., array: Array | None = ..., after: t.Iterable[Dependency] | None = ..., environment: Environment | None = ..., after_namesakes: b.bool | None = ...) -> None: ...
 
 class RoleSpec(Message):
     name: b.str
@@ -1521,7 +1536,8 @@ class Array(Message):
 class Dependency(Message):
     name: b.str
     any_end: b.bool
-    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ...) -> None: ...
+    only_failure: b.bool
+    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ..., only_failure: b.bool | None = ...) -> None: ...
 
 class SubmitJobRequest(Request[SubmitJobResponse]):
     meta: RequestMeta
@@ -2235,7 +2251,10 @@ class SpawnOrder(Message):
     place_devices: t.MutableSequence[b.str]
     private: b.bool
     owner: b.str
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ...) -> None: ...
+    attempt_key: b.bytes
+    error_file: b.str
+    shares_error_file: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -2286,7 +2305,8 @@ class RankSignal(Message):
     host: ProcRef
     orders: t.MutableSequence[b.int]
     signal: b.int
-    def __init__(_self, *, id: b.int | None = ..., host: ProcRef | None = ..., orders: t.Iterable[b.int] | None = ..., signal: b.int | None = ...) -> None: ...
+    scope: b.int
+    def __init__(_self, *, id: b.int | None = ..., host: ProcRef | None = ..., orders: t.Iterable[b.int] | None = ..., signal: b.int | None = ..., scope: b.int | None = ...) -> None: ...
 
 class Notices(Message):
     class Notice(Message):

@@ -89,9 +89,12 @@ type JobSpec struct {
 	// Jobs and worlds that must have ended before any role starts; at most 64.
 	After []*Dependency `protobuf:"bytes,5,rep,name=after,proto3" json:"after,omitempty"`
 	// As WorldSpec.environment, for all roles.
-	Environment   *Environment `protobuf:"bytes,6,opt,name=environment,proto3" json:"environment,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Environment *Environment `protobuf:"bytes,6,opt,name=environment,proto3" json:"environment,omitempty"`
+	// No role starts while an earlier job or world of the same owner and title lives. A title is the
+	// value of the label ".title", or else the id without a final "-" and number.
+	AfterNamesakes bool `protobuf:"varint,400,opt,name=after_namesakes,json=afterNamesakes,proto3" json:"after_namesakes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -164,6 +167,13 @@ func (x *JobSpec) GetEnvironment() *Environment {
 		return x.Environment
 	}
 	return nil
+}
+
+func (x *JobSpec) GetAfterNamesakes() bool {
+	if x != nil {
+		return x.AfterNamesakes
+	}
+	return false
 }
 
 // RoleSpec is a part of a job.
@@ -405,7 +415,9 @@ type Dependency struct {
 	// Its id. It means the generation that is the latest when the job is submitted.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Any end will do. Otherwise the job fails unless this one completes.
-	AnyEnd        bool `protobuf:"varint,2,opt,name=any_end,json=anyEnd,proto3" json:"any_end,omitempty"`
+	AnyEnd bool `protobuf:"varint,2,opt,name=any_end,json=anyEnd,proto3" json:"any_end,omitempty"`
+	// The job fails if this one completes, and any other end will do. It excludes any_end.
+	OnlyFailure   bool `protobuf:"varint,400,opt,name=only_failure,json=onlyFailure,proto3" json:"only_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -450,6 +462,13 @@ func (x *Dependency) GetName() string {
 func (x *Dependency) GetAnyEnd() bool {
 	if x != nil {
 		return x.AnyEnd
+	}
+	return false
+}
+
+func (x *Dependency) GetOnlyFailure() bool {
+	if x != nil {
+		return x.OnlyFailure
 	}
 	return false
 }
@@ -1976,14 +1995,15 @@ var File_muster_v1_job_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x13muster/v1/job.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xef\x01\n" +
+	"\x13muster/v1/job.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x99\x02\n" +
 	"\aJobSpec\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12)\n" +
 	"\x05roles\x18\x02 \x03(\v2\x13.muster.v1.RoleSpecR\x05roles\x12\x18\n" +
 	"\aprimary\x18\x03 \x03(\tR\aprimary\x12&\n" +
 	"\x05array\x18\x04 \x01(\v2\x10.muster.v1.ArrayR\x05array\x12+\n" +
 	"\x05after\x18\x05 \x03(\v2\x15.muster.v1.DependencyR\x05after\x128\n" +
-	"\venvironment\x18\x06 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\"\xd8\x02\n" +
+	"\venvironment\x18\x06 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12(\n" +
+	"\x0fafter_namesakes\x18\x90\x03 \x01(\bR\x0eafterNamesakes\"\xd8\x02\n" +
 	"\bRoleSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\x05world\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x05world\x12(\n" +
@@ -2011,11 +2031,12 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\rR\x04step\"9\n" +
+	"\x04step\x18\x03 \x01(\rR\x04step\"]\n" +
 	"\n" +
 	"Dependency\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
-	"\aany_end\x18\x02 \x01(\bR\x06anyEnd\"\x8d\x02\n" +
+	"\aany_end\x18\x02 \x01(\bR\x06anyEnd\x12\"\n" +
+	"\fonly_failure\x18\x90\x03 \x01(\bR\vonlyFailure\"\x8d\x02\n" +
 	"\x10SubmitJobRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12'\n" +
 	"\x04spec\x18\xc8\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1a\n" +

@@ -963,9 +963,16 @@ type SpawnOrder struct {
 	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	// As WorldView.owner, so that the host can tell the jobs of two people apart. Empty from an older
 	// leader.
-	Owner         string `protobuf:"bytes,440,opt,name=owner,proto3" json:"owner,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Owner string `protobuf:"bytes,440,opt,name=owner,proto3" json:"owner,omitempty"`
+	// With Exec.steps: 32 secret bytes, by which the ranks of this attempt know each other. The host
+	// must neither store them, nor give them to anyone else. Empty in an open cluster.
+	AttemptKey []byte `protobuf:"bytes,400,opt,name=attempt_key,json=attemptKey,proto3" json:"attempt_key,omitempty"`
+	// The path that WorldSpec.error_file means for this rank.
+	ErrorFile string `protobuf:"bytes,401,opt,name=error_file,json=errorFile,proto3" json:"error_file,omitempty"`
+	// Other ranks may write to that file too.
+	SharesErrorFile bool `protobuf:"varint,402,opt,name=shares_error_file,json=sharesErrorFile,proto3" json:"shares_error_file,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SpawnOrder) Reset() {
@@ -1227,6 +1234,27 @@ func (x *SpawnOrder) GetOwner() string {
 		return x.Owner
 	}
 	return ""
+}
+
+func (x *SpawnOrder) GetAttemptKey() []byte {
+	if x != nil {
+		return x.AttemptKey
+	}
+	return nil
+}
+
+func (x *SpawnOrder) GetErrorFile() string {
+	if x != nil {
+		return x.ErrorFile
+	}
+	return ""
+}
+
+func (x *SpawnOrder) GetSharesErrorFile() bool {
+	if x != nil {
+		return x.SharesErrorFile
+	}
+	return false
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -1701,7 +1729,9 @@ type RankSignal struct {
 	// The spawn orders of the programs.
 	Orders []uint64 `protobuf:"varint,3,rep,packed,name=orders,proto3" json:"orders,omitempty"`
 	// Number of the signal on Linux.
-	Signal        uint32 `protobuf:"varint,4,opt,name=signal,proto3" json:"signal,omitempty"`
+	Signal uint32 `protobuf:"varint,4,opt,name=signal,proto3" json:"signal,omitempty"`
+	// As SignalRequest.scope.
+	Scope         SignalScope `protobuf:"varint,400,opt,name=scope,proto3,enum=muster.v1.SignalScope" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1762,6 +1792,13 @@ func (x *RankSignal) GetSignal() uint32 {
 		return x.Signal
 	}
 	return 0
+}
+
+func (x *RankSignal) GetScope() SignalScope {
+	if x != nil {
+		return x.Scope
+	}
+	return SignalScope_SIGNAL_SCOPE_UNSPECIFIED
 }
 
 // Notices tells a host what its programs must know now. It replaces all earlier Notices, and the
@@ -4192,7 +4229,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\x92\t\n" +
+	"\x04what\"\x81\n" +
+	"\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -4235,7 +4273,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x0fshares_log_file\x18\xdf\x02 \x01(\bR\rsharesLogFile\x12$\n" +
 	"\rplace_devices\x18\xe0\x02 \x03(\tR\fplaceDevices\x12\x19\n" +
 	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x12\x15\n" +
-	"\x05owner\x18\xb8\x03 \x01(\tR\x05owner\"\xb4\x01\n" +
+	"\x05owner\x18\xb8\x03 \x01(\tR\x05owner\x12 \n" +
+	"\vattempt_key\x18\x90\x03 \x01(\fR\n" +
+	"attemptKey\x12\x1e\n" +
+	"\n" +
+	"error_file\x18\x91\x03 \x01(\tR\terrorFile\x12+\n" +
+	"\x11shares_error_file\x18\x92\x03 \x01(\bR\x0fsharesErrorFile\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
@@ -4274,13 +4317,14 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\r_saved_age_ns\"7\n" +
 	"\x05Stall\x12\x18\n" +
 	"\ablocked\x18\x01 \x01(\bR\ablocked\x12\x14\n" +
-	"\x05stack\x18\x02 \x01(\tR\x05stack\"t\n" +
+	"\x05stack\x18\x02 \x01(\tR\x05stack\"\xa3\x01\n" +
 	"\n" +
 	"RankSignal\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
 	"\x06orders\x18\x03 \x03(\x04R\x06orders\x12\x16\n" +
-	"\x06signal\x18\x04 \x01(\rR\x06signal\"\x82\x02\n" +
+	"\x06signal\x18\x04 \x01(\rR\x06signal\x12-\n" +
+	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\x82\x02\n" +
 	"\aNotices\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
 	"\x04runs\x18\x02 \x03(\v2\x19.muster.v1.Notices.NoticeR\x04runs\x1a\x9f\x01\n" +
@@ -4514,130 +4558,132 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Replica)(nil),         // 54: muster.v1.Replica
 	(*Ulimits)(nil),         // 55: muster.v1.Ulimits
 	(*Exit)(nil),            // 56: muster.v1.Exit
-	(*GPUReport)(nil),       // 57: muster.v1.GPUReport
-	(*ReservedWorld)(nil),   // 58: muster.v1.ReservedWorld
-	(*Survivor)(nil),        // 59: muster.v1.Survivor
-	(*Post)(nil),            // 60: muster.v1.Post
-	(*Receipt)(nil),         // 61: muster.v1.Receipt
-	(*Interest)(nil),        // 62: muster.v1.Interest
-	(*HostOutput)(nil),      // 63: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 64: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 65: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 66: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 67: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 68: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 69: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 70: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 71: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 72: muster.v1.PMIReply
-	(*Standby)(nil),         // 73: muster.v1.Standby
-	(*GPUUsage)(nil),        // 74: muster.v1.GPUUsage
+	(SignalScope)(0),        // 57: muster.v1.SignalScope
+	(*GPUReport)(nil),       // 58: muster.v1.GPUReport
+	(*ReservedWorld)(nil),   // 59: muster.v1.ReservedWorld
+	(*Survivor)(nil),        // 60: muster.v1.Survivor
+	(*Post)(nil),            // 61: muster.v1.Post
+	(*Receipt)(nil),         // 62: muster.v1.Receipt
+	(*Interest)(nil),        // 63: muster.v1.Interest
+	(*HostOutput)(nil),      // 64: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 65: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 66: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 67: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 68: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 69: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 70: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 71: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 72: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 73: muster.v1.PMIReply
+	(*Standby)(nil),         // 74: muster.v1.Standby
+	(*GPUUsage)(nil),        // 75: muster.v1.GPUUsage
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	40, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	41, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	42, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	43, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	44, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	45, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	44, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	40, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	44, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	46, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	47, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	44, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
-	0,  // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	48, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	36, // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	44, // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
-	22, // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
-	9,  // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
-	10, // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	44, // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	49, // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	50, // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	51, // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	52, // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	53, // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	54, // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	55, // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	44, // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	44, // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	55, // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	44, // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	56, // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	44, // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14, // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	44, // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15, // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	44, // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	44, // 37: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	37, // 38: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	44, // 39: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	44, // 40: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	56, // 41: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	55, // 42: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
-	21, // 43: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27, // 44: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23, // 45: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11, // 46: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12, // 47: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13, // 48: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	57, // 49: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	44, // 50: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	44, // 51: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25, // 52: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19, // 53: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	44, // 54: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	58, // 55: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	59, // 56: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	48, // 57: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	44, // 58: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28, // 59: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24, // 60: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30, // 61: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27, // 62: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23, // 63: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11, // 64: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12, // 65: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	60, // 66: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	61, // 67: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	62, // 68: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13, // 69: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18, // 70: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	63, // 71: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	64, // 72: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	65, // 73: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	57, // 74: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
-	5,  // 75: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 76: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 77: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	38, // 78: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 79: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 80: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 81: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	66, // 82: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	67, // 83: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	60, // 84: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	61, // 85: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	68, // 86: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 87: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 88: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 89: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	69, // 90: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	70, // 91: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 92: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	71, // 93: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	72, // 94: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,  // 95: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	73, // 96: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	39, // 97: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	74, // 98: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	99, // [99:99] is the sub-list for method output_type
-	99, // [99:99] is the sub-list for method input_type
-	99, // [99:99] is the sub-list for extension type_name
-	99, // [99:99] is the sub-list for extension extendee
-	0,  // [0:99] is the sub-list for field type_name
+	40,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	41,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	42,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	43,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	44,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	45,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	44,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	40,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	44,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	46,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	47,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	44,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	0,   // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
+	48,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	36,  // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
+	44,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	22,  // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
+	9,   // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
+	10,  // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
+	44,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	49,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	50,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	51,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	52,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	53,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	54,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	55,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	44,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	44,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	55,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	44,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	56,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	44,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	44,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	44,  // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	57,  // 37: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	44,  // 38: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	37,  // 39: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	44,  // 40: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	44,  // 41: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	56,  // 42: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	55,  // 43: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21,  // 44: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27,  // 45: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23,  // 46: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11,  // 47: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12,  // 48: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13,  // 49: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	58,  // 50: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	44,  // 51: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	44,  // 52: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25,  // 53: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19,  // 54: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	44,  // 55: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	59,  // 56: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	60,  // 57: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	48,  // 58: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	44,  // 59: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28,  // 60: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	24,  // 61: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30,  // 62: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27,  // 63: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23,  // 64: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11,  // 65: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12,  // 66: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	61,  // 67: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	62,  // 68: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	63,  // 69: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13,  // 70: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18,  // 71: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	64,  // 72: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	65,  // 73: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	66,  // 74: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	58,  // 75: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,   // 76: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,   // 77: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31,  // 78: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	38,  // 79: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35,  // 80: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 81: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 82: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	67,  // 83: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	68,  // 84: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	61,  // 85: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	62,  // 86: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	69,  // 87: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 88: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 89: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 90: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	70,  // 91: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	71,  // 92: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 93: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	72,  // 94: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	73,  // 95: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,   // 96: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	74,  // 97: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	39,  // 98: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	75,  // 99: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	100, // [100:100] is the sub-list for method output_type
+	100, // [100:100] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

@@ -21,6 +21,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// SignalScope selects processes of a world with Exec.steps.
+type SignalScope int32
+
+const (
+	// The tasks of its steps.
+	SignalScope_SIGNAL_SCOPE_UNSPECIFIED SignalScope = 0
+	// Its program alone.
+	SignalScope_SIGNAL_SCOPE_PROGRAM SignalScope = 1
+	// Its program, its tasks, and their children.
+	SignalScope_SIGNAL_SCOPE_ALL SignalScope = 2
+)
+
+// Enum value maps for SignalScope.
+var (
+	SignalScope_name = map[int32]string{
+		0: "SIGNAL_SCOPE_UNSPECIFIED",
+		1: "SIGNAL_SCOPE_PROGRAM",
+		2: "SIGNAL_SCOPE_ALL",
+	}
+	SignalScope_value = map[string]int32{
+		"SIGNAL_SCOPE_UNSPECIFIED": 0,
+		"SIGNAL_SCOPE_PROGRAM":     1,
+		"SIGNAL_SCOPE_ALL":         2,
+	}
+)
+
+func (x SignalScope) Enum() *SignalScope {
+	p := new(SignalScope)
+	*p = x
+	return p
+}
+
+func (x SignalScope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SignalScope) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_system_proto_enumTypes[0].Descriptor()
+}
+
+func (SignalScope) Type() protoreflect.EnumType {
+	return &file_muster_v1_system_proto_enumTypes[0]
+}
+
+func (x SignalScope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SignalScope.Descriptor instead.
+func (SignalScope) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{0}
+}
+
 // Result of the request.
 type WorldStop_Result int32
 
@@ -66,11 +119,11 @@ func (x WorldStop_Result) String() string {
 }
 
 func (WorldStop_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_system_proto_enumTypes[0].Descriptor()
+	return file_muster_v1_system_proto_enumTypes[1].Descriptor()
 }
 
 func (WorldStop_Result) Type() protoreflect.EnumType {
-	return &file_muster_v1_system_proto_enumTypes[0]
+	return &file_muster_v1_system_proto_enumTypes[1]
 }
 
 func (x WorldStop_Result) Number() protoreflect.EnumNumber {
@@ -120,11 +173,11 @@ func (x ViewRequest_Order) String() string {
 }
 
 func (ViewRequest_Order) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_system_proto_enumTypes[1].Descriptor()
+	return file_muster_v1_system_proto_enumTypes[2].Descriptor()
 }
 
 func (ViewRequest_Order) Type() protoreflect.EnumType {
-	return &file_muster_v1_system_proto_enumTypes[1]
+	return &file_muster_v1_system_proto_enumTypes[2]
 }
 
 func (x ViewRequest_Order) Number() protoreflect.EnumNumber {
@@ -181,11 +234,11 @@ func (x WorldSupervisionResponse_Known) String() string {
 }
 
 func (WorldSupervisionResponse_Known) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_system_proto_enumTypes[2].Descriptor()
+	return file_muster_v1_system_proto_enumTypes[3].Descriptor()
 }
 
 func (WorldSupervisionResponse_Known) Type() protoreflect.EnumType {
-	return &file_muster_v1_system_proto_enumTypes[2]
+	return &file_muster_v1_system_proto_enumTypes[3]
 }
 
 func (x WorldSupervisionResponse_Known) Number() protoreflect.EnumNumber {
@@ -1889,7 +1942,10 @@ type RestartRequest struct {
 	// "working_directory".
 	ResetFields []string `protobuf:"bytes,237,rep,name=reset_fields,json=resetFields,proto3" json:"reset_fields,omitempty"`
 	// With `all` and without `exec`. A rank may send such a request for its own world, with its pass.
-	Resume        *RestartRequest_Resume `protobuf:"bytes,431,opt,name=resume,proto3" json:"resume,omitempty"`
+	Resume *RestartRequest_Resume `protobuf:"bytes,431,opt,name=resume,proto3" json:"resume,omitempty"`
+	// With `all`, and without `exec` and `resume`: the world gives up its hosts, queues last, and gets
+	// a fresh time limit. It needs WorldSpec.requeue. A rank may send this for its own world.
+	Requeue       bool `protobuf:"varint,400,opt,name=requeue,proto3" json:"requeue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1992,6 +2048,13 @@ func (x *RestartRequest) GetResume() *RestartRequest_Resume {
 		return x.Resume
 	}
 	return nil
+}
+
+func (x *RestartRequest) GetRequeue() bool {
+	if x != nil {
+		return x.Requeue
+	}
+	return false
 }
 
 // RestartResponse means that the restart has begun.
@@ -2179,7 +2242,9 @@ type SignalRequest struct {
 	// Only one rank, not all that run.
 	OneRank bool `protobuf:"varint,3,opt,name=one_rank,json=oneRank,proto3" json:"one_rank,omitempty"`
 	// Number of the signal on Linux, 1 to 64.
-	Signal        uint32 `protobuf:"varint,4,opt,name=signal,proto3" json:"signal,omitempty"`
+	Signal uint32 `protobuf:"varint,4,opt,name=signal,proto3" json:"signal,omitempty"`
+	// Which processes get it, if the world has Exec.steps. Other worlds ignore this.
+	Scope         SignalScope `protobuf:"varint,400,opt,name=scope,proto3,enum=muster.v1.SignalScope" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2240,6 +2305,13 @@ func (x *SignalRequest) GetSignal() uint32 {
 		return x.Signal
 	}
 	return 0
+}
+
+func (x *SignalRequest) GetScope() SignalScope {
+	if x != nil {
+		return x.Scope
+	}
+	return SignalScope_SIGNAL_SCOPE_UNSPECIFIED
 }
 
 // SignalResponse reports which programs got the signal.
@@ -3993,7 +4065,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\rKNOWN_UNKNOWN\x10\x01\x12\x18\n" +
 	"\x14KNOWN_NO_SUPERVISION\x10\x02\x12\x14\n" +
 	"\x10KNOWN_SUPERVISED\x10\x03\x12\x0f\n" +
-	"\vKNOWN_ENDED\x10\x04\"\x88\x03\n" +
+	"\vKNOWN_ENDED\x10\x04\"\xa3\x03\n" +
 	"\x0eRestartRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
@@ -4006,7 +4078,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x05merge\x18\xeb\x01 \x01(\bR\x05merge\x12(\n" +
 	"\x0funset_variables\x18\xec\x01 \x03(\tR\x0eunsetVariables\x12\"\n" +
 	"\freset_fields\x18\xed\x01 \x03(\tR\vresetFields\x129\n" +
-	"\x06resume\x18\xaf\x03 \x01(\v2 .muster.v1.RestartRequest.ResumeR\x06resume\x1a'\n" +
+	"\x06resume\x18\xaf\x03 \x01(\v2 .muster.v1.RestartRequest.ResumeR\x06resume\x12\x19\n" +
+	"\arequeue\x18\x90\x03 \x01(\bR\arequeue\x1a'\n" +
 	"\x06Resume\x12\x1d\n" +
 	"\n" +
 	"fresh_time\x18\x01 \x01(\bR\tfreshTime\"i\n" +
@@ -4019,12 +4092,13 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x05world\x18\x02 \x01(\tR\x05world\"O\n" +
 	"\x13DeleteWorldResponse\x12 \n" +
 	"\vgenerations\x18\x01 \x01(\rR\vgenerations\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"l\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x9b\x01\n" +
 	"\rSignalRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x19\n" +
 	"\bone_rank\x18\x03 \x01(\bR\aoneRank\x12\x16\n" +
-	"\x06signal\x18\x04 \x01(\rR\x06signal\"`\n" +
+	"\x06signal\x18\x04 \x01(\rR\x06signal\x12-\n" +
+	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"`\n" +
 	"\x0eSignalResponse\x12\x18\n" +
 	"\arunning\x18\x01 \x01(\rR\arunning\x12\x1c\n" +
 	"\tdelivered\x18\x02 \x01(\rR\tdelivered\x12\x16\n" +
@@ -4146,7 +4220,11 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\rfailed_actors\x18\x04 \x01(\bR\ffailedActors\x1a3\n" +
 	"\aMachine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05ranks\x18\x02 \x01(\fR\x05ranksB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x05ranks\x18\x02 \x01(\fR\x05ranks*[\n" +
+	"\vSignalScope\x12\x1c\n" +
+	"\x18SIGNAL_SCOPE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14SIGNAL_SCOPE_PROGRAM\x10\x01\x12\x14\n" +
+	"\x10SIGNAL_SCOPE_ALL\x10\x02B!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_system_proto_rawDescOnce sync.Once
@@ -4160,137 +4238,139 @@ func file_muster_v1_system_proto_rawDescGZIP() []byte {
 	return file_muster_v1_system_proto_rawDescData
 }
 
-var file_muster_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_muster_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_muster_v1_system_proto_goTypes = []any{
-	(WorldStop_Result)(0),               // 0: muster.v1.WorldStop.Result
-	(ViewRequest_Order)(0),              // 1: muster.v1.ViewRequest.Order
-	(WorldSupervisionResponse_Known)(0), // 2: muster.v1.WorldSupervisionResponse.Known
-	(*RequestMeta)(nil),                 // 3: muster.v1.RequestMeta
-	(*UpsertWorldRequest)(nil),          // 4: muster.v1.UpsertWorldRequest
-	(*UpsertWorldResponse)(nil),         // 5: muster.v1.UpsertWorldResponse
-	(*StopRequest)(nil),                 // 6: muster.v1.StopRequest
-	(*StopResponse)(nil),                // 7: muster.v1.StopResponse
-	(*WorldStop)(nil),                   // 8: muster.v1.WorldStop
-	(*Staleness)(nil),                   // 9: muster.v1.Staleness
-	(*ViewRequest)(nil),                 // 10: muster.v1.ViewRequest
-	(*ViewResponse)(nil),                // 11: muster.v1.ViewResponse
-	(*WorldView)(nil),                   // 12: muster.v1.WorldView
-	(*PlaceView)(nil),                   // 13: muster.v1.PlaceView
-	(*ProcView)(nil),                    // 14: muster.v1.ProcView
-	(*FailedActor)(nil),                 // 15: muster.v1.FailedActor
-	(*WorldSupervisionRequest)(nil),     // 16: muster.v1.WorldSupervisionRequest
-	(*WorldSupervisionResponse)(nil),    // 17: muster.v1.WorldSupervisionResponse
-	(*RestartRequest)(nil),              // 18: muster.v1.RestartRequest
-	(*RestartResponse)(nil),             // 19: muster.v1.RestartResponse
-	(*DeleteWorldRequest)(nil),          // 20: muster.v1.DeleteWorldRequest
-	(*DeleteWorldResponse)(nil),         // 21: muster.v1.DeleteWorldResponse
-	(*SignalRequest)(nil),               // 22: muster.v1.SignalRequest
-	(*SignalResponse)(nil),              // 23: muster.v1.SignalResponse
-	(*StartRequest)(nil),                // 24: muster.v1.StartRequest
-	(*StartResponse)(nil),               // 25: muster.v1.StartResponse
-	(*WatchRequest)(nil),                // 26: muster.v1.WatchRequest
-	(*WatchResponse)(nil),               // 27: muster.v1.WatchResponse
-	(*HistoryRequest)(nil),              // 28: muster.v1.HistoryRequest
-	(*HistoryResponse)(nil),             // 29: muster.v1.HistoryResponse
-	(*ViewStopRequest)(nil),             // 30: muster.v1.ViewStopRequest
-	(*ViewStopResponse)(nil),            // 31: muster.v1.ViewStopResponse
-	(*StopOutcome)(nil),                 // 32: muster.v1.StopOutcome
-	(*ExplainRequest)(nil),              // 33: muster.v1.ExplainRequest
-	(*ExplainResponse)(nil),             // 34: muster.v1.ExplainResponse
-	(*DueOrder)(nil),                    // 35: muster.v1.DueOrder
-	(*NextAction)(nil),                  // 36: muster.v1.NextAction
-	(*RanksRequest)(nil),                // 37: muster.v1.RanksRequest
-	(*RanksResponse)(nil),               // 38: muster.v1.RanksResponse
-	(*RestartRequest_Resume)(nil),       // 39: muster.v1.RestartRequest.Resume
-	(*HistoryResponse_Generation)(nil),  // 40: muster.v1.HistoryResponse.Generation
-	(*RanksResponse_Group)(nil),         // 41: muster.v1.RanksResponse.Group
-	(*RanksResponse_Machine)(nil),       // 42: muster.v1.RanksResponse.Machine
-	(*WorldSpec)(nil),                   // 43: muster.v1.WorldSpec
-	(*Label)(nil),                       // 44: muster.v1.Label
-	(*Condition)(nil),                   // 45: muster.v1.Condition
-	(Status)(0),                         // 46: muster.v1.Status
-	(Phase)(0),                          // 47: muster.v1.Phase
-	(*Timeouts)(nil),                    // 48: muster.v1.Timeouts
-	(*Cause)(nil),                       // 49: muster.v1.Cause
-	(*Replica)(nil),                     // 50: muster.v1.Replica
-	(*ProcRef)(nil),                     // 51: muster.v1.ProcRef
-	(Health)(0),                         // 52: muster.v1.Health
-	(Mode)(0),                           // 53: muster.v1.Mode
-	(*Assignment)(nil),                  // 54: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 55: muster.v1.RankUsage
-	(*Exec)(nil),                        // 56: muster.v1.Exec
-	(Event_Kind)(0),                     // 57: muster.v1.Event.Kind
-	(*Event)(nil),                       // 58: muster.v1.Event
-	(Assignment_State)(0),               // 59: muster.v1.Assignment.State
+	(SignalScope)(0),                    // 0: muster.v1.SignalScope
+	(WorldStop_Result)(0),               // 1: muster.v1.WorldStop.Result
+	(ViewRequest_Order)(0),              // 2: muster.v1.ViewRequest.Order
+	(WorldSupervisionResponse_Known)(0), // 3: muster.v1.WorldSupervisionResponse.Known
+	(*RequestMeta)(nil),                 // 4: muster.v1.RequestMeta
+	(*UpsertWorldRequest)(nil),          // 5: muster.v1.UpsertWorldRequest
+	(*UpsertWorldResponse)(nil),         // 6: muster.v1.UpsertWorldResponse
+	(*StopRequest)(nil),                 // 7: muster.v1.StopRequest
+	(*StopResponse)(nil),                // 8: muster.v1.StopResponse
+	(*WorldStop)(nil),                   // 9: muster.v1.WorldStop
+	(*Staleness)(nil),                   // 10: muster.v1.Staleness
+	(*ViewRequest)(nil),                 // 11: muster.v1.ViewRequest
+	(*ViewResponse)(nil),                // 12: muster.v1.ViewResponse
+	(*WorldView)(nil),                   // 13: muster.v1.WorldView
+	(*PlaceView)(nil),                   // 14: muster.v1.PlaceView
+	(*ProcView)(nil),                    // 15: muster.v1.ProcView
+	(*FailedActor)(nil),                 // 16: muster.v1.FailedActor
+	(*WorldSupervisionRequest)(nil),     // 17: muster.v1.WorldSupervisionRequest
+	(*WorldSupervisionResponse)(nil),    // 18: muster.v1.WorldSupervisionResponse
+	(*RestartRequest)(nil),              // 19: muster.v1.RestartRequest
+	(*RestartResponse)(nil),             // 20: muster.v1.RestartResponse
+	(*DeleteWorldRequest)(nil),          // 21: muster.v1.DeleteWorldRequest
+	(*DeleteWorldResponse)(nil),         // 22: muster.v1.DeleteWorldResponse
+	(*SignalRequest)(nil),               // 23: muster.v1.SignalRequest
+	(*SignalResponse)(nil),              // 24: muster.v1.SignalResponse
+	(*StartRequest)(nil),                // 25: muster.v1.StartRequest
+	(*StartResponse)(nil),               // 26: muster.v1.StartResponse
+	(*WatchRequest)(nil),                // 27: muster.v1.WatchRequest
+	(*WatchResponse)(nil),               // 28: muster.v1.WatchResponse
+	(*HistoryRequest)(nil),              // 29: muster.v1.HistoryRequest
+	(*HistoryResponse)(nil),             // 30: muster.v1.HistoryResponse
+	(*ViewStopRequest)(nil),             // 31: muster.v1.ViewStopRequest
+	(*ViewStopResponse)(nil),            // 32: muster.v1.ViewStopResponse
+	(*StopOutcome)(nil),                 // 33: muster.v1.StopOutcome
+	(*ExplainRequest)(nil),              // 34: muster.v1.ExplainRequest
+	(*ExplainResponse)(nil),             // 35: muster.v1.ExplainResponse
+	(*DueOrder)(nil),                    // 36: muster.v1.DueOrder
+	(*NextAction)(nil),                  // 37: muster.v1.NextAction
+	(*RanksRequest)(nil),                // 38: muster.v1.RanksRequest
+	(*RanksResponse)(nil),               // 39: muster.v1.RanksResponse
+	(*RestartRequest_Resume)(nil),       // 40: muster.v1.RestartRequest.Resume
+	(*HistoryResponse_Generation)(nil),  // 41: muster.v1.HistoryResponse.Generation
+	(*RanksResponse_Group)(nil),         // 42: muster.v1.RanksResponse.Group
+	(*RanksResponse_Machine)(nil),       // 43: muster.v1.RanksResponse.Machine
+	(*WorldSpec)(nil),                   // 44: muster.v1.WorldSpec
+	(*Label)(nil),                       // 45: muster.v1.Label
+	(*Condition)(nil),                   // 46: muster.v1.Condition
+	(Status)(0),                         // 47: muster.v1.Status
+	(Phase)(0),                          // 48: muster.v1.Phase
+	(*Timeouts)(nil),                    // 49: muster.v1.Timeouts
+	(*Cause)(nil),                       // 50: muster.v1.Cause
+	(*Replica)(nil),                     // 51: muster.v1.Replica
+	(*ProcRef)(nil),                     // 52: muster.v1.ProcRef
+	(Health)(0),                         // 53: muster.v1.Health
+	(Mode)(0),                           // 54: muster.v1.Mode
+	(*Assignment)(nil),                  // 55: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 56: muster.v1.RankUsage
+	(*Exec)(nil),                        // 57: muster.v1.Exec
+	(Event_Kind)(0),                     // 58: muster.v1.Event.Kind
+	(*Event)(nil),                       // 59: muster.v1.Event
+	(Assignment_State)(0),               // 60: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
-	3,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	43, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
-	44, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
-	45, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
-	3,  // 4: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
-	8,  // 5: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
-	0,  // 6: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
-	44, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
-	44, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
-	46, // 9: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
-	1,  // 10: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
-	47, // 11: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
-	12, // 12: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
-	9,  // 13: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
-	43, // 14: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
-	44, // 15: muster.v1.WorldView.labels:type_name -> muster.v1.Label
-	48, // 16: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
-	45, // 17: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
-	49, // 18: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
-	49, // 19: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
-	14, // 20: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
-	36, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
-	13, // 22: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
-	50, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
-	51, // 24: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	52, // 25: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	53, // 26: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	44, // 27: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	15, // 28: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	54, // 29: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	55, // 30: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	2,  // 31: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	45, // 32: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	14, // 33: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	9,  // 34: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	3,  // 35: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	56, // 36: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	39, // 37: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
-	3,  // 38: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	3,  // 39: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	57, // 40: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	58, // 41: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	40, // 42: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	9,  // 43: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	32, // 44: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	9,  // 45: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	51, // 46: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	12, // 47: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	14, // 48: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	35, // 49: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	36, // 50: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	58, // 51: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	9,  // 52: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	51, // 53: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	41, // 54: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	42, // 55: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	9,  // 56: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	12, // 57: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	58, // 58: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	52, // 59: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	59, // 60: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	61, // [61:61] is the sub-list for method output_type
-	61, // [61:61] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	44, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
+	45, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
+	46, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
+	4,  // 4: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
+	9,  // 5: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
+	1,  // 6: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
+	45, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
+	45, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
+	47, // 9: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
+	2,  // 10: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
+	48, // 11: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
+	13, // 12: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
+	10, // 13: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
+	44, // 14: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
+	45, // 15: muster.v1.WorldView.labels:type_name -> muster.v1.Label
+	49, // 16: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
+	46, // 17: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
+	50, // 18: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
+	50, // 19: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
+	15, // 20: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
+	37, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
+	14, // 22: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
+	51, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
+	52, // 24: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	53, // 25: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	54, // 26: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	45, // 27: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	16, // 28: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	55, // 29: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	56, // 30: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	3,  // 31: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	46, // 32: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	15, // 33: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	10, // 34: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	4,  // 35: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	57, // 36: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	40, // 37: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	4,  // 38: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 39: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
+	4,  // 40: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	58, // 41: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	59, // 42: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	41, // 43: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	10, // 44: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	33, // 45: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	10, // 46: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	52, // 47: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	13, // 48: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	15, // 49: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	36, // 50: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	37, // 51: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	59, // 52: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	10, // 53: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	52, // 54: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	42, // 55: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	43, // 56: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	10, // 57: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	13, // 58: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	59, // 59: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	53, // 60: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	60, // 61: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	62, // [62:62] is the sub-list for method output_type
+	62, // [62:62] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
@@ -4305,7 +4385,7 @@ func file_muster_v1_system_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_system_proto_rawDesc), len(file_muster_v1_system_proto_rawDesc)),
-			NumEnums:      3,
+			NumEnums:      4,
 			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -1090,7 +1090,14 @@ type Exec struct {
 	Standby bool `protobuf:"varint,249,opt,name=standby,proto3" json:"standby,omitempty"`
 	// The ranks do not get the variables of torchrun, since the program starts its own workers. The
 	// world needs hosts with the feature "no-torchrun".
-	NoTorchrun    bool `protobuf:"varint,430,opt,name=no_torchrun,json=noTorchrun,proto3" json:"no_torchrun,omitempty"`
+	NoTorchrun bool `protobuf:"varint,430,opt,name=no_torchrun,json=noTorchrun,proto3" json:"no_torchrun,omitempty"`
+	// Only rank 0 runs the program, and the world ends with it. Each rank holds a host for the steps
+	// that the program starts, see SpawnOrder.attempt_key. The world needs one rank in each place,
+	// and hosts with the feature "steps".
+	Steps bool `protobuf:"varint,400,opt,name=steps,proto3" json:"steps,omitempty"`
+	// Not empty: the first word of `program` and `args` with this text stands for a copy of
+	// Environment.script. The world needs hosts with the feature "script".
+	Script        string `protobuf:"bytes,401,opt,name=script,proto3" json:"script,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1228,6 +1235,20 @@ func (x *Exec) GetNoTorchrun() bool {
 		return x.NoTorchrun
 	}
 	return false
+}
+
+func (x *Exec) GetSteps() bool {
+	if x != nil {
+		return x.Steps
+	}
+	return false
+}
+
+func (x *Exec) GetScript() string {
+	if x != nil {
+		return x.Script
+	}
+	return ""
 }
 
 // SecretVariable is an environment variable that is stored encrypted. Answers contain only its
@@ -2297,7 +2318,20 @@ type WorldSpec struct {
 	// texts of `exec` and `log_file`, Exit.last_lines and FailedActor.cause. Others see the program
 	// "(private)". Events and reasons quote none of these, and Exit.failure moves to the last lines.
 	// It needs a program, a secured cluster, and hosts with the feature "private".
-	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	// No other world gets room on its hosts, and its places get all GPUs there.
+	WholeHosts bool `protobuf:"varint,400,opt,name=whole_hosts,json=wholeHosts,proto3" json:"whole_hosts,omitempty"`
+	// Names of hosts, sorted; at most 1,024. The world runs only on these. If it has more places, and
+	// distinct_hosts, it runs on all of these and on any others.
+	Hosts []string `protobuf:"bytes,401,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	// Names of hosts that do not run the world, sorted; at most 1,024.
+	AvoidHosts []string `protobuf:"bytes,402,rep,name=avoid_hosts,json=avoidHosts,proto3" json:"avoid_hosts,omitempty"`
+	// Path of a file that gets the standard error, with the patterns of log_file. That then gets only
+	// the standard output. The world needs hosts with the feature "error-file".
+	ErrorFile string `protobuf:"bytes,403,opt,name=error_file,json=errorFile,proto3" json:"error_file,omitempty"`
+	// The world accepts RestartRequest.requeue. It also gets a fresh time limit after a preemption or
+	// the fault of a host. It needs a policy that restarts all ranks.
+	Requeue       bool `protobuf:"varint,404,opt,name=requeue,proto3" json:"requeue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2531,6 +2565,41 @@ func (x *WorldSpec) GetRequeueAtLimit() uint32 {
 func (x *WorldSpec) GetPrivate() bool {
 	if x != nil {
 		return x.Private
+	}
+	return false
+}
+
+func (x *WorldSpec) GetWholeHosts() bool {
+	if x != nil {
+		return x.WholeHosts
+	}
+	return false
+}
+
+func (x *WorldSpec) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *WorldSpec) GetAvoidHosts() []string {
+	if x != nil {
+		return x.AvoidHosts
+	}
+	return nil
+}
+
+func (x *WorldSpec) GetErrorFile() string {
+	if x != nil {
+		return x.ErrorFile
+	}
+	return ""
+}
+
+func (x *WorldSpec) GetRequeue() bool {
+	if x != nil {
+		return x.Requeue
 	}
 	return false
 }
@@ -2807,7 +2876,10 @@ type Environment struct {
 	// The ciphertext.
 	Sealed []byte `protobuf:"bytes,3,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	// Fingerprint of the secret that it was made with.
-	Fingerprint   string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Fingerprint string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// Set in requests and spawn orders: the file that Exec.script stands for. It is encrypted with
+	// the variables, and a part of `id`.
+	Script        []byte `protobuf:"bytes,400,opt,name=script,proto3" json:"script,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2868,6 +2940,13 @@ func (x *Environment) GetFingerprint() string {
 		return x.Fingerprint
 	}
 	return ""
+}
+
+func (x *Environment) GetScript() []byte {
+	if x != nil {
+		return x.Script
+	}
+	return nil
 }
 
 // Resources is what each rank of a world needs. Hosts give none of it twice. Those with the feature
@@ -3490,7 +3569,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xe5\x04\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\x95\x05\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -3510,7 +3589,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x03jax\x18\xf8\x01 \x01(\bR\x03jax\x12\x19\n" +
 	"\astandby\x18\xf9\x01 \x01(\bR\astandby\x12 \n" +
 	"\vno_torchrun\x18\xae\x03 \x01(\bR\n" +
-	"noTorchrun\"Q\n" +
+	"noTorchrun\x12\x15\n" +
+	"\x05steps\x18\x90\x03 \x01(\bR\x05steps\x12\x17\n" +
+	"\x06script\x18\x91\x03 \x01(\tR\x06script\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
@@ -3627,7 +3708,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\x84\t\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\x9a\n" +
+	"\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -3659,7 +3741,15 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\x12\x1a\n" +
 	"\blog_file\x18\xde\x02 \x01(\tR\alogFile\x12)\n" +
 	"\x10requeue_at_limit\x18\xca\x02 \x01(\rR\x0erequeueAtLimit\x12\x19\n" +
-	"\aprivate\x18\xd9\x02 \x01(\bR\aprivateB\x13\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x12 \n" +
+	"\vwhole_hosts\x18\x90\x03 \x01(\bR\n" +
+	"wholeHosts\x12\x15\n" +
+	"\x05hosts\x18\x91\x03 \x03(\tR\x05hosts\x12 \n" +
+	"\vavoid_hosts\x18\x92\x03 \x03(\tR\n" +
+	"avoidHosts\x12\x1e\n" +
+	"\n" +
+	"error_file\x18\x93\x03 \x01(\tR\terrorFile\x12\x19\n" +
+	"\arequeue\x18\x94\x03 \x01(\bR\arequeueB\x13\n" +
 	"\x11_replace_after_ns\"\x83\x02\n" +
 	"\aUlimits\x12\x19\n" +
 	"\x05umask\x18\x01 \x01(\rH\x00R\x05umask\x88\x01\x01\x12$\n" +
@@ -3684,12 +3774,13 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\aArchive\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
-	"\x0eunpacked_bytes\x18\x03 \x01(\x04R\runpackedBytes\"u\n" +
+	"\x0eunpacked_bytes\x18\x03 \x01(\x04R\runpackedBytes\"\x8e\x01\n" +
 	"\vEnvironment\x12\x1c\n" +
 	"\tvariables\x18\x01 \x01(\fR\tvariables\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\"\x95\x01\n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x17\n" +
+	"\x06script\x18\x90\x03 \x01(\fR\x06script\"\x95\x01\n" +
 	"\tResources\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1d\n" +
 	"\n" +
