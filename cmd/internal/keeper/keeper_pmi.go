@@ -49,13 +49,12 @@ func offerPMI(mpi *MPI, linked mpiFamily, stderr *os.File) (*pmiServer, error) {
 	if mpi == nil || mpi.IfLinked && linked != mpich {
 		return nil, nil
 	}
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)
+	socket, theirs, err := PMISocket()
 	if err != nil {
-		return nil, fmt.Errorf("make a socket for PMI: %w", err)
+		return nil, err
 	}
-	_ = unix.SetNonblock(pair[0], true) // for deadlines
 	p := &pmiServer{
-		socket: os.NewFile(uintptr(pair[0]), "pmi"), theirs: os.NewFile(uintptr(pair[1]), "pmi"),
+		socket: socket, theirs: theirs,
 		responses: make(chan PMIOrder, 1), ended: make(chan struct{}), served: make(chan struct{}),
 	}
 	p.dialog = pmiDialog{mpi: *mpi, store: p}

@@ -41,17 +41,17 @@ type Batch struct {
 	Error  string `json:",omitempty"`
 	Append bool   `json:",omitempty"`
 
-	// Tasks is the number of tasks on all nodes. CountsTasks means that an option gives or implies it.
-	Tasks        int
-	CountsTasks  bool `json:",omitempty"`
-	TasksPerNode int  `json:",omitempty"`
-	CPUsPerTask  int  `json:",omitempty"`
-	GPUsPerTask  int  `json:",omitempty"`
-	// Variables are those that only repeat an option, such as SLURM_MEM_PER_NODE.
+	// Tasks is the number of tasks on all nodes.
+	Tasks int
+	// Variables are those of Slurm that follow from the options, such as SLURM_MEM_PER_NODE.
 	Variables map[string]string `json:",omitempty"`
 
 	// WarnsScript sends the signal before the time limit to the script, and not to the tasks.
 	WarnsScript bool `json:",omitempty"`
+	// LoginShell means that the interpreter reads a profile, which may replace PATH.
+	LoginShell bool `json:",omitempty"`
+	// NamesHosts means that the script or its tasks may connect to the nodes by their names.
+	NamesHosts bool `json:",omitempty"`
 }
 
 // Encode returns the value of BatchVariable.

@@ -1,4 +1,16 @@
-// Package slurm reads the job that runs this process from Slurm's variables, expands Slurm's host
-// lists, and translates #SBATCH lines. It runs scontrol for the address of a node that has no name
-// in DNS. It imports only the standard library and transport/input.
+// Package slurm has the forms of Slurm: what its commands read and write, and what its options
+// mean. It calls no cluster. The commands are in cli/batch, and the inside of a job in steps.
+//
+//	getopt.go      options and their settings, as getopt_long reads them
+//	options.go     all options of sbatch and srun, and the variables that set them
+//	script.go      the directives of a batch script
+//	size.go        nodes, tasks, processors, GPUs and memory
+//	pool.go        the number of nodes and the labels that a job gets in a pool
+//	values.go      the values of other options
+//	times.go       time limits
+//	hosts.go       lists such as gpu[01-04]
+//	pattern.go     names of files such as %x-%j.out
+//	batch.go       what is stored with a job of sbatch
+//	directives.go  the flags of `muster submit` that mean the same as #SBATCH lines
+//	job.go         the job of a real Slurm below which `muster run` runs
 package slurm

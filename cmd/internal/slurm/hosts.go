@@ -3,10 +3,12 @@ package slurm
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"muster/transport/input"
+	"muster/transport/smallfile"
 )
 
 const hostItem = `(?:[^][,]|\[[0-9]+(?:-[0-9]+)?(?:,[0-9]+(?:-[0-9]+)?)*\])+`
@@ -77,4 +79,31 @@ func foldNumbers(numbers []string) string {
 		numbers = numbers[n:]
 	}
 	return strings.Join(ranges, ",")
+}
+
+// readHosts reads the value of --nodelist or --exclude. One with a slash names a file.
+func readHosts(list string) ([]string, error) {
+	if strings.Contains(list, "/") {
+		return readHostFile(list)
+	}
+	return distinctHosts(list)
+}
+
+func readHostFile(path string) ([]string, error) {
+	text, err := smallfile.Read(path)
+	if err != nil {
+		return nil, err
+	}
+	return distinctHosts(text)
+}
+
+// distinctHosts returns the sorted hosts of a list, which may be empty or have white space.
+func distinctHosts(list string) ([]string, error) {
+	entries := input.Entries(list)
+	if len(entries) == 0 {
+		return nil, nil
+	}
+	hosts, err := ExpandHosts(strings.Join(entries, ","))
+	slices.Sort(hosts)
+	return slices.Compact(hosts), err
 }

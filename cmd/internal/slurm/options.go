@@ -1,0 +1,107 @@
+package slurm
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// This file has every option of sbatch and srun, with what Muster does with it. The table in
+// deploy/docs/guides/slurm.md sums it up.
+
+// sharedOptions are the same for sbatch and srun.
+func sharedOptions() Options {
+	return slices.Concat(
+		Works(`h|help v|verbose Q|quiet J|job-name= D|chdir= export= i|input= o|output= e|error= open-mode= t|time=
+			N|nodes= n|ntasks= ntasks-per-node|tasks-per-node= ntasks-per-gpu= c|cpus-per-task= O|overcommit
+			w|nodelist= F|nodefile= x|exclude= exclusive[=]
+			gres= G|gpus= gpus-per-node= gpus-per-task= gpu-bind= cpus-per-gpu= mem= mem-per-cpu= mem-per-gpu=`),
+		Site(`A|account= q|qos= wckey= mail-type= mail-user= M|clusters|cluster= cluster-constraint= reservation=
+			L|licenses= mcs-label= nice[=] priority= time-min= tmp= propagate[=] profile= acctg-freq= power= reboot
+			delay-boot= network= switches= contiguous spread-job use-min-nodes s|oversubscribe
+			hint= mem-bind|mem_bind= cpu-freq= gpu-freq= gres-flags= B|extra-node-info= S|core-spec= thread-spec=
+			sockets-per-node= cores-per-socket= threads-per-core= ntasks-per-core= ntasks-per-socket= prefer=`),
+		Refused("H|hold b|begin=", "submit the job when it may run, or use --dependency"),
+		Refused("deadline=", "use --time"),
+		Refused("k|no-kill[=]", "a job that loses a host runs again; to go on with fewer, see 'muster submit --procs MIN:MAX'"),
+		Refused("gpus-per-socket= tres-per-task=", "use --gpus-per-node, --gpus-per-task or --cpus-per-task"),
+		Refused("bb= bbf=", "copy the files in the script"),
+		Refused("uid= gid=", "a job runs as its submitter"),
+		Refused("container= container-image= container-mounts= container-workdir= container-env= container-name=",
+			"start the container in the script, for example with apptainer exec"),
+	)
+}
+
+// SbatchOptions returns the options of sbatch.
+var SbatchOptions = sync.OnceValue(func() Options {
+	return slices.Concat(sharedOptions(),
+		Works(`wrap= parsable W|wait test-only a|array= d|dependency= kill-on-invalid-dep= requeue no-requeue signal=
+			p|partition= C|constraint= mincpus= m|distribution= comment= wait-all-nodes= ignore-pbs`),
+		Site("get-user-env[=] batch="),
+		Refused("export-file=", "export the variables, or use --export"),
+	)
+})
+
+// SrunOptions returns the options of srun.
+var SrunOptions = sync.OnceValue(func() Options {
+	return slices.Concat(sharedOptions(),
+		Works(`jobid= l|label u|unbuffered K|kill-on-bad-exit[=] W|wait= overlap exact r|relative= m|distribution=
+			mpi= E|preserve-env X|disable-status quit-on-interrupt`),
+		Site(`cpu-bind|cpu_bind= accel-bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
+			slurmd-debug= msg-timeout= compress[=]`),
+		Refused("pty", "use 'muster exec JOB' or 'muster shell'"),
+		Refused("multi-prog", "let one script choose its program by $SLURM_PROCID"),
+		Refused("prolog= epilog= task-prolog= task-epilog=", "run that program in the script, or in a wrapper of the task"),
+		Refused("bcast[=] bcast-exclude= send-libs[=]", "use a shared file system, or '#MUSTER --upload DIR'"),
+		Refused("het-group= pack-group=", "use a job file with roles"),
+		Refused("d|dependency= I|immediate[=] Z|no-allocate", "order the steps in the script"),
+		Refused("signal=", "give it to sbatch"),
+	)
+})
+
+// sbatchVariables and srunVariables set options, and later ones win. So a step inherits the size of
+// its job.
+const (
+	sbatchVariables = `ACCOUNT ACCTG_FREQ ARRAY_INX:array BATCH CLUSTERS CONSTRAINT CONTAINER CORE_SPEC CPUS_PER_GPU
+		DELAY_BOOT DISTRIBUTION ERROR EXCLUSIVE EXPORT GET_USER_ENV GPUS GPUS_PER_NODE GPUS_PER_TASK GPU_BIND GPU_FREQ GRES
+		GRES_FLAGS HINT IGNORE_PBS INPUT JOB_NAME MEM_BIND MEM_PER_CPU MEM_PER_GPU MEM_PER_NODE:mem NETWORK NO_KILL REQUEUE
+		NO_REQUEUE OPEN_MODE OUTPUT OVERCOMMIT PARTITION POWER PROFILE QOS RESERVATION SIGNAL SPREAD_JOB THREADS_PER_CORE
+		THREAD_SPEC TIMELIMIT:time USE_MIN_NODES WAIT WAIT_ALL_NODES WCKEY`
+	srunVariables = `SLURM_DISTRIBUTION:distribution SLURM_EXACT:exact SLURM_EXPORT_ENV:export SRUN_EXPORT_ENV:export
+		SLURM_KILL_BAD_EXIT:kill-on-bad-exit SLURM_LABELIO:label SLURM_MPI_TYPE:mpi SLURM_OPEN_MODE:open-mode
+		SLURM_OVERCOMMIT:overcommit SLURM_OVERLAP:overlap SLURM_WAIT:wait SRUN_CPUS_PER_TASK:cpus-per-task
+		SLURM_NNODES:nodes SLURM_JOB_NUM_NODES:nodes SLURM_NPROCS:ntasks SLURM_NTASKS:ntasks
+		SLURM_NTASKS_PER_NODE:ntasks-per-node SLURM_NTASKS_PER_GPU:ntasks-per-gpu SLURM_GPUS_PER_TASK:gpus-per-task
+		SLURM_GPU_BIND:gpu-bind`
+)
+
+// SbatchVariables returns the settings of the variables SBATCH_*. lookUp is like os.LookupEnv.
+func SbatchVariables(lookUp func(string) (string, bool)) Settings {
+	return fromVariables(SbatchOptions(), "SBATCH_", sbatchVariables, lookUp)
+}
+
+// SrunVariables is SbatchVariables for srun.
+func SrunVariables(lookUp func(string) (string, bool)) Settings {
+	return fromVariables(SrunOptions(), "", srunVariables, lookUp)
+}
+
+// fromVariables reads a list of VARIABLE:option. By default, an option is named like its variable.
+func fromVariables(options Options, prefix, list string, lookUp func(string) (string, bool)) (settings Settings) {
+	for entry := range strings.FieldsSeq(list) {
+		variable, name, hasName := strings.Cut(entry, ":")
+		if !hasName {
+			name = strings.ToLower(strings.ReplaceAll(variable, "_", "-"))
+		}
+		value, isSet := lookUp(prefix + variable)
+		s := Setting{Option: options.Named(name), Value: value, Origin: prefix + variable}
+		if s.value == noValue {
+			n, _ := strconv.Atoi(value)
+			isSet, s.Value = isSet && (value == "" || n != 0 || strings.EqualFold(value, "yes")), ""
+		}
+		if isSet && (value != "" || s.value != requiredValue) {
+			settings = append(settings, s)
+		}
+	}
+	return settings
+}

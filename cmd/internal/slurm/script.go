@@ -1,0 +1,142 @@
+package slurm
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+)
+
+// A batch script begins with #!, and has its directives before the first command:
+//
+//	#SBATCH --nodes=2 -J "two words"   # options of sbatch
+//	#MUSTER --max-restarts 5           # flags of muster submit; to Slurm this is a comment
+//
+// A directive begins in the first column. Quotes group words, a backslash protects the next
+// character, nothing expands, and any other # begins a comment.
+
+// A Script is a batch script with its directives.
+type Script struct {
+	// Text lacks a byte order mark, with which the kernel would not run it.
+	Text     string
+	Settings Settings
+	// Muster has the #MUSTER lines.
+	Muster []Directive
+	// Foreign is the origin of the first line for PBS or LSF, which Slurm would translate; or empty.
+	Foreign string
+}
+
+// A Directive is the words of a line after its first one.
+type Directive struct {
+	Origin string // such as "job.sh:3"
+	Words  []string
+}
+
+// ReadScript checks a script and reads its directives. name is only for errors.
+func ReadScript(name, text string) (Script, error) {
+	s := Script{Text: strings.TrimPrefix(text, "\ufeff")}
+	if err := checkScript(name, s.Text); err != nil {
+		return Script{}, err
+	}
+	number := 0
+	for line := range strings.Lines(s.Text) {
+		number++
+		if text := strings.TrimSpace(line); text != "" && text[0] != '#' {
+			break
+		}
+		if err := s.readLine(fmt.Sprintf("%s:%d", name, number), line); err != nil {
+			return Script{}, err
+		}
+	}
+	return s, nil
+}
+
+// checkScript refuses a text that no host could run as its author meant it.
+func checkScript(name, text string) error {
+	lineOf := func(offset int) string { return fmt.Sprintf("%s:%d", name, 1+strings.Count(text[:offset], "\n")) }
+	firstLine, _, _ := strings.Cut(text, "\n")
+	switch {
+	case strings.TrimSpace(text) == "":
+		return errorAt(name, "the script is empty")
+	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
+		return errorAt(lineOf(0), "the script is in UTF-16: save it as UTF-8")
+	case !strings.HasPrefix(text, "#!"):
+		return errorAt(lineOf(0), "this is no batch script: begin it with #! and an interpreter, such as #!/bin/bash")
+	case strings.Contains(text, "\x00"):
+		return errorAt(lineOf(strings.Index(text, "\x00")), "the script has a NUL byte: keep binary data in another file")
+	case strings.Contains(text, "\r\n"):
+		return errorAt(lineOf(strings.Index(text, "\r\n")),
+			"the script has DOS line breaks (CR LF), which a shell misreads: convert it with dos2unix")
+	case strings.Contains(firstLine, "\r"):
+		return errorAt(lineOf(0), "the lines of the script end with CR: save it with LF")
+	}
+	return nil
+}
+
+func (s *Script) readLine(origin, line string) error {
+	if s.Foreign == "" && (strings.HasPrefix(line, "#PBS") || strings.HasPrefix(line, "#BSUB")) {
+		s.Foreign = origin
+	}
+	rest, isSbatch := strings.CutPrefix(line, "#SBATCH")
+	rest, isMuster := strings.CutPrefix(rest, "#MUSTER")
+	if isSbatch == isMuster {
+		return nil
+	}
+	words, err := splitDirective(rest)
+	if err != nil {
+		return errorAt(origin, "%w", err)
+	}
+	if isMuster {
+		s.Muster = append(s.Muster, Directive{origin, words})
+		return nil
+	}
+	settings, others, err := SbatchOptions().Parse(words, origin)
+	s.Settings = append(s.Settings, settings...)
+	switch {
+	case err != nil || len(others) == 0:
+		return err
+	case others[0] == "hetjob" || others[0] == "packjob":
+		return errorAt(origin, "Muster has no heterogeneous jobs: use a job file with roles")
+	}
+	return errorAt(origin, "invalid directive %.80q: put a value with spaces in plain quotes, and a comment after #", others[0])
+}
+
+func splitDirective(line string) (words []string, _ error) {
+	var word strings.Builder
+	var quote rune
+	inWord, isEscaped := false, false
+	for _, r := range strings.TrimSuffix(line, "\n") + " " {
+		switch {
+		case isEscaped:
+			word.WriteRune(r)
+			isEscaped = false
+		case r == '\\':
+			inWord, isEscaped = true, true
+		case quote != 0 && r == quote:
+			quote = 0
+		case quote != 0:
+			word.WriteRune(r)
+		case r == '"' || r == '\'':
+			inWord, quote = true, r
+		case r == '#' || unicode.IsSpace(r):
+			if inWord {
+				words = append(words, word.String())
+			}
+			if r == '#' {
+				return words, nil
+			}
+			inWord = false
+			word.Reset()
+		default:
+			inWord = true
+			word.WriteRune(r)
+		}
+	}
+	if quote != 0 {
+		return nil, fmt.Errorf("the quote %c is not closed", quote)
+	}
+	if inWord {
+		return nil, errors.New("a directive cannot go on in the next line: begin each line with its own #SBATCH")
+	}
+	return words, nil
+}
