@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -87,6 +88,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		}
 		if g.State.Schedules() { // otherwise the server refuses these fields
 			g.askForRoom(u.Spec)
+			g.chooseHosts(u.Spec)
 			g.askForUpload(u.Spec)
 			u.Numbered = !u.Again && g.rng.IntN(30) == 0
 			if u.Numbered && u.ReplaceEnded && g.State.MachineVersion() > 2 {
@@ -101,6 +103,20 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		}
 	}
 	return u
+}
+
+// chooseHosts sometimes asks for whole hosts, names hosts, or avoids one.
+func (g *generator) chooseHosts(spec *musterv1.WorldSpec) {
+	if g.State.MachineVersion() < 4 {
+		return
+	}
+	spec.WholeHosts = g.rng.IntN(6) == 0
+	if g.rng.IntN(8) == 0 {
+		spec.Hosts = slices.Compact(slices.Sorted(slices.Values([]string{g.hostName(), g.hostName()})))
+	}
+	if g.rng.IntN(8) == 0 {
+		spec.AvoidHosts = []string{g.hostName()}
+	}
 }
 
 func (g *generator) stop() *musterv1.StopRequest {

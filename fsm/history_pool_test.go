@@ -45,7 +45,7 @@ func (l *ledger) check(s *fsm.State, e *musterv1.Entry, a fsm.Applied, extreme b
 	}
 	if l.epoch == now.epoch {
 		err = cmp.Or(now.checkEffects(l, a.Effects.Pool), now.checkPlaces(l, s, e), now.checkVictims(l),
-			now.checkSizes(l), now.checkUsage(l))
+			now.checkSizes(l), now.checkUsage(l), now.checkHostChoice(l))
 	}
 	*l = now
 	return err
@@ -98,6 +98,9 @@ func (l *ledger) checkPlaces(before *ledger, s *fsm.State, e *musterv1.Entry) er
 				if !proto.Equal(before.hosts[p.Host].Record, l.hosts[p.Host].Record) {
 					old.Room.GPUs = p.Room.GPUs // it omits those that are out
 				}
+				if w.Record.Spec.GetWholeHosts() {
+					old.Room = p.Room // it follows the offer of the host
+				}
 				return old == p
 			}
 			if slices.ContainsFunc(before.worlds[generation].Places, isKept) {
@@ -111,6 +114,31 @@ func (l *ledger) checkPlaces(before *ledger, s *fsm.State, e *musterv1.Entry) er
 		}
 		if err := l.checkTeam(s, w.Record, gained); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkHostChoice checks that no whole host has two places, and that no world has got a host that
+// it avoids.
+func (l *ledger) checkHostChoice(before *ledger) error {
+	places := map[uint32]int{}
+	for _, w := range l.worlds {
+		for _, p := range w.Places {
+			places[p.Host]++
+		}
+	}
+	for generation, w := range l.worlds {
+		for _, p := range w.Places {
+			if w.Record.Spec.GetWholeHosts() && places[p.Host] > 1 {
+				return fmt.Errorf("world %s shares the whole host %d", w.Record.World, p.Host)
+			}
+			name := l.hosts[p.Host].Name
+			isHere := func(old fsm.PoolPlace) bool { return old.Host == p.Host }
+			isNew := !slices.ContainsFunc(before.worlds[generation].Places, isHere)
+			if isNew && name == before.hosts[p.Host].Name && slices.Contains(w.Record.Spec.GetAvoidHosts(), name) {
+				return fmt.Errorf("world %s got host %s, which it avoids", w.Record.World, name)
+			}
 		}
 	}
 	return nil

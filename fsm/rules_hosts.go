@@ -251,9 +251,10 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	s.putAlive(s.pool.members, member)
 	admitted := s.indexHost(hostRec)
 	if h != nil {
-		admitted.places, admitted.used = h.places, h.used
+		admitted.places, admitted.used, admitted.isWhole = h.places, h.used, h.isWhole
 	}
 	s.putHost(admitted, hostRec)
+	s.reviewWholeHost(admitted)
 	s.armDrain(admitted)
 	s.emitHost(admitted, musterv1.Event_KIND_PROC_JOINED, "joined")
 
@@ -378,6 +379,7 @@ func (s *State) declareFeatures(hm *musterv1.HelloMember) {
 	}
 	s.withdrawRoom(h)
 	s.putHost(h, rec)
+	s.reviewWholeHost(h)
 	s.offerRoom(h)
 	s.takeBackUnsuitable(h.places)
 }

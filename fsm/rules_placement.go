@@ -278,12 +278,21 @@ func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *planBa
 		}
 
 		need := asks.EachOn(h.rec.Spec).Times(sizes[i])
+		allocation := need
+		if asks.wholeHosts {
+			need = need.Max(h.size)
+			allocation = h.wholeAllocation(int64(sizes[i]), h.size.GPUs)
+		}
 		if !h.unused().Plus(b.extraRoom[number]).Covers(need) {
 			return nil, fmt.Errorf("host %s has no room for %s", h.name, plural(uint32(sizes[i]), "rank"))
 		}
 		b.extraRoom[number] = b.extraRoom[number].Minus(need)
-		total = total.Plus(need)
+		total = total.Plus(allocation)
 		hosts[i] = h
+	}
+
+	if err := s.checkRequiredHosts(w, placesOn); err != nil {
+		return nil, err
 	}
 
 	if b.allocation.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{}) {
@@ -305,7 +314,7 @@ func (s *State) presentSameValue(w *world) (value string, ok bool) {
 
 // MayShareHosts reports whether a host that is not reserved may have several places of a world.
 func MayShareHosts(w *musterv1.WorldRecord) bool {
-	return !w.ProcsPerHostChosen && !w.Spec.GetDistinctHosts()
+	return !w.ProcsPerHostChosen && !needsHostPerPlace(w.Spec)
 }
 
 // placeWorld applies a Place that checkPlace has accepted.

@@ -349,7 +349,11 @@ func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
 	if !suits || value != otherValue || !h.admits(w.rec) {
 		return false
 	}
-	return !h.isOverfullFor(asks.Each) && !h.withholds(p) && !LacksUser(w.rec, p.Host)
+	hasRoom := !h.isOverfullFor(asks.Each)
+	if asks.wholeHosts {
+		hasRoom = h.stillFitsWhole(w.rec, p)
+	}
+	return hasRoom && !h.withholds(p) && !LacksUser(w.rec, p.Host)
 }
 
 // isOverfullFor reports whether the places and survivors on h exceed its offer in a resource that a

@@ -198,6 +198,9 @@ func LacksUser(w *musterv1.WorldRecord, host uint32) bool {
 // couldRunOnHostsWithUser reports whether the hosts that may have the Unix user could run w if they
 // were idle. Closed hosts count, since they may open again, but lost hosts do not.
 func (s *State) couldRunOnHostsWithUser(w *world) bool {
+	if slices.ContainsFunc(s.hostsWithoutUser(w), w.requires) {
+		return false
+	}
 	asks := DemandOf(w.rec)
 	ranks := 0
 	for _, h := range unsorted(nil, s.pool.hosts) {
@@ -381,11 +384,12 @@ func (s *State) mayAwaitOtherHost(w *world, p *musterv1.PlaceRecord) bool {
 	present := s.hostAt(p.Host)
 	// After a limit was lowered, w may exceed it even if its team has no other allocation.
 	isOverLimit := Holding{}.Exceeds(s.limitsOf(w.rec.Team), w.rec, w.allocation) != Limit{}
-	if !s.follows(missingPathsAwaitHosts) || present.isReserved() || isOverLimit {
+	if !s.follows(missingPathsAwaitHosts) || present.isReserved() || w.requires(present) || isOverLimit {
 		return false
 	}
 
 	asks := DemandOf(w.rec)
+	asks.avoided = nil                     // those hosts are counted with their classes, and subtracted below
 	presentValue, _ := asks.suits(present) // of the label that all hosts of w must share
 	from, to := RanksOf(w.rec, p.Place)
 	ranksPerPlace := int(to - from)
@@ -413,10 +417,10 @@ func (s *State) mayAwaitOtherHost(w *world, p *musterv1.PlaceRecord) bool {
 
 	// Count the whole pool by its host classes, and then subtract the hosts that w avoids.
 	places := 0
-	for sample, hosts := range s.pool.samples {
+	for sample, hosts := range s.hostsToCount(w) {
 		places += hosts * placesOn(sample)
 	}
-	avoided := append(s.hostsWithoutUser(w), s.hostsWithoutPath(w)...)
+	avoided := slices.Concat(s.hostsWithoutUser(w), s.hostsWithoutPath(w), s.hostsAvoidedByName(w))
 	if !slices.Contains(avoided, present) {
 		avoided = append(avoided, present)
 	}
@@ -508,10 +512,10 @@ const maxOtherHostsSearched = 1000
 // must have no place of w yet, and w must have failed there fewer than failureLimit times.
 func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failureLimit int) (found bool) {
 	present := s.hostAt(p.Host)
-	if present.isReserved() {
+	if present.isReserved() || w.requires(present) {
 		return false
 	}
-	room := roomOfPlace(w.rec, p)
+	room := present.allocationOf(w.rec, p)
 	teamWithoutPlace := s.holdingOf(w.rec.Team).With(w.rec, room.Times(-1))
 	if teamWithoutPlace.Exceeds(s.limitsOf(w.rec.Team), w.rec, room) != (Limit{}) {
 		return false // A limit was lowered, so the team could not have the room again.

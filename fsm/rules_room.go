@@ -17,9 +17,11 @@ import (
 // as its spec asks. A host can run a place of a world if all of these hold:
 //
 //  1. The host serves the team, and has the labels and features of the world (Demand.Suits).
+//     The world allows its name (Demand.AllowsHost).
 //  2. The host is reserved for the world. Or it is not reserved, and the world accepts such hosts
 //     (host.admits).
 //  3. The unused room of the host covers the room of the ranks (Demand.EachOn, Room.Covers).
+//     A world with whole hosts needs all of it (rules_host_choice.go).
 //
 // The room of a host is the offer of its agent (RoomOf), with two corrections. A host with GPUs may
 // have an allowance: further slots for ranks without GPUs. And a host withholds the GPUs that are
@@ -114,6 +116,9 @@ type Demand struct {
 	Same string
 	// Team is the team of the world.
 	Team string
+
+	wholeHosts    bool
+	only, avoided []string // names of hosts, sorted; see AllowsHost
 }
 
 // DemandOf returns what a world asks of each host.
@@ -127,6 +132,9 @@ func DemandOf(rec *musterv1.WorldRecord) Demand {
 		Needs:       withUserFeature(needsOf(spec), rec),
 		Same:        spec.GetSame(),
 		Team:        rec.Team,
+		wholeHosts:  spec.GetWholeHosts(),
+		only:        onlyHostsOf(rec),
+		avoided:     spec.GetAvoidHosts(),
 	}
 }
 
@@ -155,7 +163,8 @@ func hasSlotGPUs(host *musterv1.HostSpec) bool {
 	return len(host.Devices) == int(host.Slots) && len(host.Worlds) == 0
 }
 
-// roomOfPlace returns the room that a place occupies on its host.
+// roomOfPlace returns the room of the ranks and devices of a place. A place on a whole host
+// occupies more: see allocationOf.
 func roomOfPlace(w *musterv1.WorldRecord, p *musterv1.PlaceRecord) Room {
 	from, to := RanksOf(w, p.Place)
 	room := roomOfRank(w.Spec).Times(int(to - from))
@@ -177,8 +186,13 @@ func (d *Demand) Suits(host *musterv1.HostRecord, labels []*musterv1.Label) (val
 	return LabelValue(labels, d.Same)
 }
 
-// suits is Suits for a host of the state.
-func (d *Demand) suits(h *host) (value string, ok bool) { return d.Suits(h.rec, h.labels) }
+// suits combines Suits and AllowsHost for a host of the state.
+func (d *Demand) suits(h *host) (value string, ok bool) {
+	if !d.AllowsHost(h.name) {
+		return "", false
+	}
+	return d.Suits(h.rec, h.labels)
+}
 
 // LabelValue returns the value of a key among labels, which are sorted.
 func LabelValue(labels []*musterv1.Label, key string) (value string, ok bool) {
@@ -347,6 +361,9 @@ func (d *Demand) ClosedSlots(room Room, allowance int64) int64 {
 
 // ranksIn returns how many ranks fit in some room of h.
 func (d *Demand) ranksIn(h *host, room Room) int {
+	if d.wholeHosts && room.Slots < h.size.Slots { // each place and each survivor has a slot
+		return 0
+	}
 	room.Slots -= d.ClosedSlots(room, h.allowance)
 	return room.Fit(d.EachOn(h.rec.Spec))
 }
@@ -368,7 +385,11 @@ func (d *Demand) slotsOf(h *host) int64 {
 // roomFreedBy returns the room that the host of a place gets back when the place ends. The state
 // and the scheduler both use it, so they agree on what a preemption gains.
 func (s *State) roomFreedBy(w *world, p *musterv1.PlaceRecord) Room {
-	return roomOfPlace(w.rec, p).Minus(s.hostAt(p.Host).withheld(p.Devices))
+	h := s.hostAt(p.Host)
+	if h.isWhole {
+		return h.roomWithoutPlaces()
+	}
+	return roomOfPlace(w.rec, p).Minus(h.withheld(p.Devices))
 }
 
 // withheld counts those of the devices that h does not offer, as room.

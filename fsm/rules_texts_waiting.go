@@ -26,6 +26,8 @@ import (
 //  3. If enough places fit, the text is only WaitsForTurn. Otherwise it has the number that is
 //     missing, the number of hosts, and the remarks of describeCensus.
 //
+// For a world that names hosts, the text lists those instead (describeNamedHosts).
+//
 // Rules of version 1 have no WaitsForTurn. They remark that the room is kept for an older world.
 //
 // Other rules share three parts of this file, which therefore decide more than texts: whyClosed,
@@ -44,6 +46,10 @@ func (s *State) whyWaiting(w *world) string {
 		return ""
 	}
 	need := s.needOfWaiting(w)
+	named, namedHasObstacle := s.describeNamedHosts(w, need.asks)
+	if namedHasObstacle && len(RequiredHosts(w.rec)) > 0 {
+		return "waits for the hosts that it names: " + named
+	}
 	c := s.takeCensus(w, need)
 
 	// All hosts of a world have one value of the label `same`. Any value will do until it has a host.
@@ -58,6 +64,12 @@ func (s *State) whyWaiting(w *world) string {
 	text := s.printShortage(need, max(need.places-available, 1))
 	remarks := s.describeCensus(w, need, c, available)
 	switch {
+	case len(need.asks.only) > 0:
+		text += "; it may only use " + named
+		if _, advice, hasAdvice := strings.Cut(remarks, "; "); hasAdvice && c.hosts > 0 { // named has the counts
+			text += "; " + advice
+		}
+		return text
 	case w.rec.Spec.GetReservedOnly():
 		return text + fmt.Sprintf(" that are reserved for it: the pool has %d", c.hosts) + remarks
 	case OnlyReserved(w.rec.Spec): // it has no program
@@ -75,10 +87,14 @@ func (s *State) whyWaiting(w *world) string {
 
 // printShortage returns the beginning of the text, for a world that lacks some of its places.
 func (s *State) printShortage(need waitingNeed, missing int) string {
-	if !need.inRanks {
-		return fmt.Sprintf("waits for %d of %d hosts", missing, need.places)
+	hosts, room := "hosts", s.reworded("hosts", "room")
+	if need.asks.wholeHosts {
+		hosts, room = "whole hosts", "whole hosts"
 	}
-	return fmt.Sprintf("waits for %s for %d of %d ranks", s.reworded("hosts", "room"), missing, need.places)
+	if !need.inRanks {
+		return fmt.Sprintf("waits for %d of %d %s", missing, need.places, hosts)
+	}
+	return fmt.Sprintf("waits for %s for %d of %d ranks", room, missing, need.places)
 }
 
 // waitingNeed is the room that a waiting world lacks, in places of equal size.
@@ -153,12 +169,18 @@ func (s *State) takeCensus(w *world, need waitingNeed) census {
 	c := census{obstacles: map[obstacle]int{}, placesNow: map[string]int{}, placesIfIdle: map[string]int{}}
 	c.usable = map[int64]int{}
 	usesPool := !OnlyReserved(w.rec.Spec)
-	for sample, hosts := range s.pool.samples {
+	asks := *need.asks
+	asks.avoided = nil // those hosts are counted with their classes, and excluded below
+	need.asks = &asks
+	for sample, hosts := range s.hostsToCount(w) {
 		if sample.serves(w.rec.Team) && usesPool {
 			c.addHosts(need, sample, hosts, false)
 		}
 	}
 	for _, h := range w.reserved.Values() {
+		if !asks.AllowsHost(h.name) {
+			continue
+		}
 		c.addHosts(need, h, +1, true)
 		if usesPool {
 			c.addHosts(need, h, -1, false) // its class has counted it as reserved for other worlds
@@ -166,6 +188,7 @@ func (s *State) takeCensus(w *world, need waitingNeed) census {
 	}
 	c.excludeHosts(need, s.hostsWithoutUser(w), lacksUnixUser)
 	c.excludeHosts(need, s.hostsWithoutPath(w), lacksPath)
+	c.excludeHosts(need, s.hostsAvoidedByName(w), isAvoided)
 	if s.follows(remarksSkipUnusableHosts) {
 		c.forgetUnusableHosts()
 	}
@@ -279,6 +302,7 @@ const (
 	isReservedHost // for other worlds
 	lacksUnixUser
 	lacksPath
+	isAvoided // by its name
 	// lacksFeature+i is the obstacle of a host that lacks the feature Demand.Needs[i]. The range is
 	// larger than maxFeatures, since the options of a world add features to those that it names.
 	lacksFeature
@@ -385,6 +409,8 @@ func (s *State) printObstacle(d *demand, o obstacle) string {
 		return "busy"
 	case lacksPath:
 		return "without its program or directory"
+	case isAvoided:
+		return "that it avoids"
 	case lacksUnixUser:
 		return "without its Unix user"
 	}

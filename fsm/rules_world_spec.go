@@ -23,6 +23,7 @@ import (
 //	checkMpirun          settings that exclude --mpirun
 //	checkSteps           settings that exclude steps
 //	checkElastic         the range of sizes
+//	checkHostChoice      whole hosts, and the hosts that it names or avoids
 //	checkStandby         settings that exclude --standby
 //	checkMPI             settings that exclude --mpi
 //	checkSpec            requeues without a time limit
@@ -67,7 +68,7 @@ func checkSpecUnder(spec *musterv1.WorldSpec, defaults *musterv1.Timeouts, grace
 	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec), checkElastic(spec)); out != nil {
 		return out
 	}
-	if out := checkSteps(spec); out != nil {
+	if out := cmp.Or(checkSteps(spec), checkHostChoice(spec)); out != nil {
 		return out
 	}
 	exec, policy := spec.GetExec(), spec.GetRestart()

@@ -294,6 +294,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	u.Spec.Ulimits = o.ulimits()
 	u.Spec.LogFile = o["log"]
 	o.askForRoom(u.Spec)
+	u.Spec.WholeHosts, u.Spec.Hosts, u.Spec.AvoidHosts = o.has("whole"), list(o["hosts"]), list(o["avoid"])
 	u.Spec.FinishWithinNs = o.duration("finish")
 	if o.has("hang") {
 		u.Spec.Hang = &musterv1.HangPolicy{AfterNs: o.duration("hang"), Restart: o.has("restart")}

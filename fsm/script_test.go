@@ -78,7 +78,7 @@ func TestScripts(t *testing.T) {
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
 //	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G signal-to=group mpi=true]
 //	         [restart=all|failed max=N window=1h pause=1s giveup=N finish=1m hang=1m environment]
-//	         [standby=yes no-torchrun=yes at-once=yes labels-only]
+//	         [standby=yes no-torchrun=yes at-once=yes labels-only whole=yes hosts=a,b avoid=c]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION
 //	restart w all exec=PROGRAM [merge env=A,B unset=A,B reset=FIELD no-torchrun=yes]

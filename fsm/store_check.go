@@ -314,7 +314,11 @@ func (s *State) checkHostRoom(h *host) error {
 		if !hasValidDeviceCount(w.rec, p) {
 			return fmt.Errorf("place %d of world %s has %d devices", p.Place, p.World, len(p.Devices))
 		}
-		used = used.Plus(roomOfPlace(w.rec, p))
+		isWhole := w.rec.Spec.GetWholeHosts()
+		if isWhole != h.isWhole || (isWhole && len(h.places) > 1) {
+			return fmt.Errorf("place %d of world %s shares a whole host", p.Place, p.World)
+		}
+		used = used.Plus(h.allocationOf(w.rec, p))
 		for _, device := range p.Devices {
 			if isGiven[device] {
 				return fmt.Errorf("device %q is given twice", device)
@@ -333,11 +337,13 @@ func (s *State) checkHostRoom(h *host) error {
 }
 
 // hasValidDeviceCount reports whether a place has as many devices as its ranks ask for. If the spec
-// names no GPUs, a world with WorldRecord.slot_gpus may also have one device for each rank.
+// names no GPUs, a world with WorldRecord.slot_gpus may also have one device for each rank. A
+// place on a whole host may have any further devices.
 func hasValidDeviceCount(w *musterv1.WorldRecord, p *musterv1.PlaceRecord) bool {
 	from, to := RanksOf(w, p.Place)
 	devices, ranks := int64(len(p.Devices)), int64(to-from)
-	if devices == ranks*roomOfRank(w.Spec).GPUs {
+	asked := ranks * roomOfRank(w.Spec).GPUs
+	if devices == asked || (devices > asked && w.Spec.GetWholeHosts()) {
 		return true
 	}
 	return devices == ranks && w.SlotGpus && !namesGPUs(w.Spec)
@@ -348,6 +354,9 @@ func hasValidDeviceCount(w *musterv1.WorldRecord, p *musterv1.PlaceRecord) bool 
 func (h *host) offersUnusedSlots(isOpen bool) bool {
 	if !isOpen {
 		return h.size.Slots <= 0
+	}
+	if h.isWhole {
+		return len(h.places) > 0 && h.free == Room{}
 	}
 	return h.size.Slots > 0 && h.free.Slots == max(h.size.Slots-h.used.Slots-h.survivorRoom().Slots, 0)
 }
@@ -360,7 +369,7 @@ func (s *State) checkPlacesOfWorlds(placesOfHosts int) error {
 	for _, w := range s.worldsFrom("") {
 		placesOfWorlds += w.places.Len()
 		for _, p := range w.places.Values() {
-			allocations[w.rec.Team] = allocations[w.rec.Team].With(w.rec, roomOfPlace(w.rec, p))
+			allocations[w.rec.Team] = allocations[w.rec.Team].With(w.rec, s.hostAt(p.Host).allocationOf(w.rec, p))
 		}
 	}
 	for _, team := range append(unsortedKeys(allocations), unsortedKeys(s.allocationByTeam)...) {

@@ -104,6 +104,8 @@ type host struct {
 	labels []*musterv1.Label
 	places []*musterv1.PlaceRecord // in the order of comparePlaces
 	used   Room                    // by those places
+	// isWhole is true if the host has a place of a world with whole hosts. That is its only place.
+	isWhole bool
 
 	// offerRoom computes these fields.
 	closed     obstacle // why the host takes no place of any world; noObstacle if it is open
@@ -212,6 +214,9 @@ func (h *host) offered() Room { return RoomOf(h.rec.Spec).Plus(Room{Slots: h.all
 // unused returns the room that a further place could have, even if h is closed. An amount is
 // negative if the host has joined again with less than its places occupy.
 func (h *host) unused() Room {
+	if h.isWhole {
+		return Room{}
+	}
 	room := h.offered().Minus(h.used).Minus(h.survivorRoom())
 	room.GPUs = int64(len(h.freeDevices()))
 	return room
@@ -246,6 +251,9 @@ func (s *State) offerRoom(h *host) {
 	s.countHostRoom(h, +1)
 	s.pool.addToClass(h)
 	s.hostChanged(h)
+	if h.isWhole { // the end of that world may free other room than before
+		s.worldChanged(s.worlds[h.places[0].World])
+	}
 
 	// Rules of version 1 visit the waiting worlds again if there is more room. They also do if the
 	// host has shrunk, since other hosts may be kept for a world that has ceased to fit.
@@ -364,12 +372,15 @@ func (p *pool) hasClosed(why obstacle) bool {
 
 // Places.
 
-// putPlace gives a place of w to h, with the first devices that are free. The place must fit.
+// putPlace gives a place of w to h, with the first devices that are free, or with all of them if w
+// takes whole hosts. The place must fit.
 func (s *State) putPlace(w *world, place uint32, h *host) {
 	from, to := RanksOf(w.rec, place)
 	rec := &musterv1.PlaceRecord{World: w.rec.World, Place: place, Host: h.rec.Number}
 	asks := DemandOf(w.rec)
-	if gpus := int64(to-from) * asks.EachOn(h.rec.Spec).GPUs; gpus > 0 {
+	if asks.wholeHosts {
+		rec.Devices = h.freeDevices()
+	} else if gpus := int64(to-from) * asks.EachOn(h.rec.Spec).GPUs; gpus > 0 {
 		rec.Devices = h.freeDevices()[:gpus]
 	}
 	s.beforePlacesChange(w)
@@ -391,7 +402,8 @@ func (s *State) dropPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
 
 // linkPlace adds a place to the indexes of its world and its host, and to their allocations.
 func (s *State) linkPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
-	room := roomOfPlace(w.rec, rec)
+	room := h.allocationOf(w.rec, rec)
+	h.isWhole = w.rec.Spec.GetWholeHosts()
 	w.places.Set(rec.Place, rec)
 	i, _ := slices.BinarySearchFunc(h.places, rec, comparePlaces)
 	h.places = slices.Insert(h.places, i, rec)
@@ -401,7 +413,8 @@ func (s *State) linkPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
 
 // unlinkPlace undoes linkPlace. It copies h.places, since a caller may be ranging over them.
 func (s *State) unlinkPlace(w *world, rec *musterv1.PlaceRecord, h *host) {
-	room := roomOfPlace(w.rec, rec)
+	room := h.allocationOf(w.rec, rec)
+	h.isWhole = false
 	w.places.Delete(rec.Place)
 	if i, found := slices.BinarySearchFunc(h.places, rec, comparePlaces); found {
 		h.places = slices.Delete(slices.Clone(h.places), i, i+1)

@@ -153,6 +153,9 @@ func (s *State) usedAllowance(h *host) (ranks int64) {
 	if h.allowance == 0 {
 		return 0
 	}
+	if h.isWhole { // the place has all slots, and its further ranks are in the allowance
+		return min(h.used.Slots-int64(h.rec.Spec.GetSlots()), h.allowance)
+	}
 	for _, p := range h.places {
 		if len(p.Devices) > 0 {
 			continue

@@ -123,7 +123,7 @@ func (p *pass) claimedLayout(w *world) *layout {
 		l.nodes = append(l.nodes, n)
 		value = c.value
 	}
-	if p.sharesWrongly(w, l.nodes, m.Anew) {
+	if p.sharesWrongly(w, l.nodes, m.Anew) || !p.hasRequired(w, l) {
 		return nil
 	}
 	return l

@@ -81,6 +81,8 @@
 //	team.go           the limits and the quota of a team
 //	owners.go         the limits for each user of a team
 //	hosts.go          views of the room, and the hosts that suit a world
+//	named.go          worlds that name hosts, or avoid some
+//	whole.go          worlds that take whole hosts
 //	restraint.go      free room that a world must leave alone
 //	fit.go            the search for a layout, and the costs of hosts
 //	layout.go         how ranks are divided into places and given to hosts

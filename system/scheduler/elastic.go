@@ -243,4 +243,4 @@ func (w *world) equalRequest(first, places int) request {
 }
 
 // placeOn returns the room of one place of an elastic world on a host.
-func (w *world) placeOn(n *node) fsm.Room { return w.eachOn(n).Times(int(w.Record.Spec.ProcsPerHost)) }
+func (w *world) placeOn(n *node) fsm.Room { return w.roomOn(n, int(w.Record.Spec.ProcsPerHost)) }

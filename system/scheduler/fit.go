@@ -45,7 +45,11 @@ func (p *pass) fits(q search) bool {
 	w := q.w
 	if w.gang != nil {
 		d := p.divide(q, w.gang.groups)
-		return d.fits && d.places() <= maxGangPlaces
+		fits := d.fits && d.places() <= maxGangPlaces
+		if fits && w.gang.requiresHosts { // a division ignores those
+			return p.fitGang(q) != nil
+		}
+		return fits
 	}
 	if !w.isPlain() {
 		return p.fit(q, w.request()) != nil
@@ -79,7 +83,7 @@ func (p *pass) fit(q search, want request) *layout {
 		return p.fitGang(q)
 	}
 	offers := p.offers(q, want)
-	seats := p.cheapestSeats(q.w, offers, want)
+	seats := p.seatsFor(q.w, offers, want)
 	if seats == nil {
 		return nil
 	}
@@ -284,7 +288,7 @@ func (p *pass) avoidTakenPort(w *world, seats []seat, offers []*offer, want requ
 	isTaken := func(o *offer) bool { return p.isPortTaken(o.node, port, w) }
 	firstFree := slices.IndexFunc(seats, func(s seat) bool { return !isTaken(s.offer) })
 	if firstFree < 0 {
-		if others := p.cheapestSeats(w, slices.DeleteFunc(offers, isTaken), want); others != nil {
+		if others := p.seatsFor(w, slices.DeleteFunc(offers, isTaken), want); others != nil {
 			return others
 		}
 		return seats

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"unique"
@@ -38,6 +39,7 @@ type gang struct {
 	// preemptible members take mayBorrow. The others take at most mostFirm, with the GPUs of their
 	// slots.
 	need, mayBorrow, mostFirm fsm.Room
+	requiresHosts             bool // some member has required hosts (named.go)
 }
 
 // group is members of one kind, such as the replicas of a role.
@@ -118,6 +120,7 @@ func standFor(members []*world) *world {
 		w.mayBorrow = w.mayBorrow || m.isPreemptible
 		w.isPreemptible = w.isPreemptible && m.isPreemptible
 		reservedOnly = reservedOnly && m.Record.Spec.ReservedOnly
+		g.requiresHosts = g.requiresHosts || len(m.required) > 0
 		g.addNeed(m)
 	}
 	spec := &musterv1.WorldSpec{Exec: first.Record.Spec.Exec, Preemptible: w.mayBorrow, ReservedOnly: reservedOnly}
@@ -130,8 +133,9 @@ func standFor(members []*world) *world {
 	return w
 }
 
-// groupsOf returns the groups of some members, the hardest to fit first. Those that need GPUs come
-// first, then those that need certain hosts, then those with large places. The last ones fill gaps.
+// groupsOf returns the groups of some members, the hardest to fit first. Those that name hosts come
+// first, then those that need GPUs or whole hosts, then those that need labels, then those with
+// large places. The last ones fill gaps.
 func groupsOf(members []*world) (groups []group) {
 	indexes := map[unique.Handle[kind]]int{}
 	for _, m := range members {
@@ -144,7 +148,10 @@ func groupsOf(members []*world) (groups []group) {
 		groups[i] = append(groups[i], m)
 	}
 	hardness := func(m *world) (n int) {
-		if m.demand.Each.GPUs > 0 {
+		if len(m.Record.Spec.GetHosts()) > 0 {
+			n += 4
+		}
+		if m.demand.Each.GPUs > 0 || m.isWhole {
 			n += 2
 		}
 		if len(m.demand.On) > 0 || m.demand.Same != "" {
@@ -172,6 +179,9 @@ func (g *gang) addNeed(m *world) {
 	}
 	if m.demand.SlotGPUs {
 		need.GPUs = need.Slots
+	}
+	if m.isWhole { // its hosts may have any size
+		need.Slots, need.GPUs = math.MaxInt32, math.MaxInt32
 	}
 	g.mostFirm = g.mostFirm.Plus(need)
 }

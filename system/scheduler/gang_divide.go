@@ -285,14 +285,14 @@ func takesOnePlace(w *world, host feasibleHost) bool {
 // addPortion gives a share some ranks on the host at an index of its set.
 func (d *division) addPortion(s *share, at, ranks int) {
 	host := s.sets[s.set][at]
-	d.taken[host.index] = d.taken[host.index].Plus(s.w.eachOn(host.node).Times(ranks))
+	d.taken[host.index] = d.taken[host.index].Plus(s.w.roomOn(host.node, ranks))
 	s.portions = append(s.portions, portion{host, at, ranks})
 }
 
 // dropLastPortion undoes the last addPortion of a share.
 func (d *division) dropLastPortion(s *share) {
 	last := s.portions[len(s.portions)-1]
-	d.taken[last.index] = d.taken[last.index].Minus(s.w.eachOn(last.node).Times(last.ranks))
+	d.taken[last.index] = d.taken[last.index].Minus(s.w.roomOn(last.node, last.ranks))
 	s.portions = s.portions[:len(s.portions)-1]
 }
 

@@ -129,6 +129,9 @@ func (p *pass) fitInShare(s share) *layout {
 			rooms[one.node] = fsm.Room{Slots: s.w.demand.ClosedSlots(fsm.Room{}, one.Allowance)}
 		}
 		rooms[one.node] = rooms[one.node].Plus(s.w.eachOn(one.node).Times(one.ranks))
+		if s.w.isWhole {
+			rooms[one.node] = one.size
+		}
 	}
 	slices.SortFunc(q.hosts, func(a, b feasibleHost) int { return a.index - b.index })
 	return p.fit(q, s.w.request())

@@ -52,7 +52,7 @@ func TestGangs_GetAllTheirHostsOrNone(t *testing.T) {
 			})
 		}
 		options := func() []option {
-			return []option{p.sometimes(2, preemptible), priority(-p.IntN(3)), limit(p.minutes(90)), p.sometimes(8, limit(0))}
+			return []option{p.sometimes(2, preemptible), priority(-p.IntN(3)), limit(p.minutes(90)), p.sometimes(8, limit(0)), p.choosesHosts()}
 		}
 		p.setTeams()
 		for i := range 10 {
@@ -60,6 +60,7 @@ func TestGangs_GetAllTheirHostsOrNone(t *testing.T) {
 			p.Run(p.minutes(20))
 			members := p.arriveTogether(options)
 			waiting = append(waiting, members)
+			p.OnPlan(&scheduler.Result{}, 0) // a gang that has started at once may lose a host before the next plan
 			p.Run(p.minutes(20))
 			if p.disturb(); i%5 == 4 {
 				host := p.IntN(len(p.offers))

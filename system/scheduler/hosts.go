@@ -10,8 +10,9 @@ import (
 // A search for a layout (fit.go) needs two inputs: the hosts that it may use, and their room.
 //
 // The hosts are a choice. A choice has the open hosts of the pool that serve a world's team, and
-// have the labels and features that the world asks for. Worlds that ask for the same share one
-// choice. Reserved hosts are in no choice; reservedFor returns those of one world.
+// have the labels and features that the world asks for, and a name that it allows. Worlds that ask
+// for the same share one choice. Reserved hosts are in no choice; reservedFor returns those of one
+// world.
 //
 // The room is a view:
 //
@@ -90,13 +91,15 @@ func (p *pass) choiceOf(w *world) *choice {
 	}
 	nodes := p.labelled(w)
 	c := &choice{all: make([]feasibleHost, 0, len(nodes))}
+	avoidsHosts := len(w.Record.Spec.GetAvoidHosts()) > 0
 	value, suits := 0, false
 	for i, n := range nodes {
 		if i == 0 || n.signature != nodes[i-1].signature { // otherwise the last answer still applies
 			text, ok := w.demand.Suits(n.Record, n.Labels)
 			value, suits = p.valueOf(text), ok
 		}
-		if suits && n.Open && !n.reserved {
+		isAvoided := avoidsHosts && !w.demand.AllowsHost(n.Name)
+		if suits && n.Open && !n.reserved && !isAvoided {
 			c.all = append(c.all, feasibleHost{n, value})
 		}
 	}
@@ -105,8 +108,12 @@ func (p *pass) choiceOf(w *world) *choice {
 }
 
 // labelled returns the nodes that have the first label which w asks for, or all nodes if it asks
-// for none. It uses an index, since many worlds may each ask for a host of their own.
+// for none. It uses an index, since many worlds may each ask for a host of their own. If w runs
+// only on hosts that it names, labelled returns those instead.
 func (p *pass) labelled(w *world) []*node {
+	if w.runsOnlyOnNamed() {
+		return p.nodesNamed(w.Record.Spec.Hosts)
+	}
 	if len(w.demand.On) == 0 {
 		return p.inOrder
 	}
@@ -188,11 +195,17 @@ func (p *pass) reservedFor(w *world) (own []feasibleHost) {
 
 // feasible reports whether a host is open and suits w.
 func (p *pass) feasible(w *world, n *node) (feasibleHost, bool) {
-	value, ok := w.demand.Suits(n.Record, n.Labels)
+	value, ok := w.suits(n)
 	if !ok || !n.Open {
 		return feasibleHost{}, false
 	}
 	return feasibleHost{n, p.valueOf(value)}, true
+}
+
+// suits reports whether a host suits w and has a name that w allows. See fsm.Demand.Suits.
+func (w *world) suits(n *node) (value string, ok bool) {
+	value, ok = w.demand.Suits(n.Record, n.Labels)
+	return value, ok && w.demand.AllowsHost(n.Name)
 }
 
 // view is the room of each host under some assumption.

@@ -121,7 +121,7 @@ func (r *Result) misfitOf(w *world) misfit {
 func (p *pass) hasClosedHostFor(g *gang) bool {
 	return slices.ContainsFunc(p.inOrder, func(n *node) bool {
 		return !n.Open && slices.ContainsFunc(g.groups, func(members group) bool {
-			_, suits := members[0].demand.Suits(n.Record, n.Labels)
+			_, suits := members[0].suits(n)
 			return suits
 		})
 	})
@@ -133,7 +133,7 @@ func (p *pass) fitsInAllHosts(w *world) bool {
 		return fsm.RoomOf(n.Record.Spec).Plus(fsm.Room{Slots: n.Allowance})
 	}}
 	for _, n := range p.labelled(w) {
-		if value, suits := w.demand.Suits(n.Record, n.Labels); suits && !n.reserved {
+		if value, suits := w.suits(n); suits && !n.reserved {
 			q.hosts = append(q.hosts, feasibleHost{n, p.valueOf(value)})
 		}
 	}

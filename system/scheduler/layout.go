@@ -323,7 +323,7 @@ func (l *layout) eachPlace(w *world, visit func(*node, fsm.Room)) {
 		part.eachPlace(part.w, visit)
 	}
 	for i, size := range l.sizes {
-		visit(l.nodes[i], w.eachOn(l.nodes[i]).Times(size))
+		visit(l.nodes[i], w.roomOn(l.nodes[i], size))
 	}
 }
 
@@ -334,13 +334,15 @@ func (l *layout) byNode(w *world) map[*node]fsm.Room {
 	return rooms
 }
 
-// total returns the room of all places. For a gang it only includes the members that count toward
-// the limits of their team.
+// total returns the allocation of all places. For a gang it only includes the members that count
+// toward the limits of their team.
 func (l *layout) total(w *world) (sum fsm.Room) {
 	if w.gang != nil {
 		return totalOf(l.parts)
 	}
-	l.eachPlace(w, func(_ *node, r fsm.Room) { sum = sum.Plus(r) })
+	for i, size := range l.sizes {
+		sum = sum.Plus(w.allocationOn(l.nodes[i], size))
+	}
 	return sum
 }
 

@@ -108,9 +108,11 @@ type pass struct {
 	// Caches and buffers.
 	kinds       map[unique.Handle[kind]]*verdict
 	choices     map[choiceKey]*choice
-	byLabel     map[string]map[string][]*node // see labelled
-	values      map[string]int                // see valueOf
-	ports       map[hostPort]uint64           // see isPortTaken
+	byLabel     map[string]map[string][]*node    // see labelled
+	byName      map[string]*node                 // see nodeNamed
+	wholeNeeds  map[unique.Handle[kind]]fsm.Room // see leastNeed
+	values      map[string]int                   // see valueOf
+	ports       map[hostPort]uint64              // see isPortTaken
 	candidates  *candidates
 	loans       map[uint64][]*world // by the generation of the lender
 	stuck       []stuckWorld
@@ -286,6 +288,9 @@ func (p *pass) verdictOf(w *world) *verdict {
 	v := p.kinds[w.kind]
 	if v == nil {
 		v = &verdict{choice: p.choiceOf(w), team: p.teamOf(w.team)}
+		if w.isWhole {
+			v.choice = p.withinLimits(w, v.choice, v.team)
+		}
 		if w.isPlain() {
 			p.kinds[w.kind] = v
 		}
@@ -322,7 +327,7 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 	if why := p.startElastic(w, v, endNs); why != nil {
 		return why
 	}
-	if why := v.team.refuses(w, w.need(), fsm.Room{}, endNs); why != nil {
+	if why := v.team.refuses(w, p.leastNeed(w), fsm.Room{}, endNs); why != nil {
 		return why
 	}
 	q := search{w: w, hosts: v.choice.withRoom(w), room: freeView}

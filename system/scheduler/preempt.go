@@ -106,7 +106,7 @@ func (p *pass) newVictimSearch(w *world, t *team, hasLoans bool) victimSearch {
 }
 
 // likelyNeed returns the room that w needs within the limits of its team, with the GPUs that its
-// slots may bring.
+// slots may bring, and the rest of whole hosts.
 func (p *pass) likelyNeed(w *world) (need fsm.Room) {
 	if w.gang != nil {
 		for _, m := range w.gang.members {
@@ -116,7 +116,7 @@ func (p *pass) likelyNeed(w *world) (need fsm.Room) {
 		}
 		return need
 	}
-	need = w.need()
+	need = p.leastNeed(w)
 	if w.demand.SlotGPUs && p.choiceOf(w).hasSlotGPUs {
 		need.GPUs = need.Slots
 	}
@@ -398,7 +398,7 @@ func (s *victimSearch) victimsInTheWay(worlds []*world) (victims []*world, l *la
 	w := s.q.w
 	leaving := viewWithout{p: s.pass, worlds: slices.Concat(s.candidates.ending, worlds)}
 	defer leaving.setGone(0)
-	isEnough := func() bool { return s.teamAllows(leaving.worlds[:leaving.gone], w.need()) && s.fits(s.q) }
+	isEnough := func() bool { return s.teamAllows(leaving.worlds[:leaving.gone], s.leastNeed(w)) && s.fits(s.q) }
 	fits := leaving.findFewest(isEnough)
 	if !fits {
 		return nil, nil

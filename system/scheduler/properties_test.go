@@ -88,11 +88,22 @@ func (p *random) disturb() {
 	}
 }
 
+// choosesHosts returns an option that may take whole hosts, name a host, or avoid one.
+func (p *random) choosesHosts() option {
+	host := fmt.Sprint("h", p.IntN(len(p.offers)))
+	options := []option{p.sometimes(4, whole), p.sometimes(4, []option{named(host), avoids(host)}[p.IntN(2)])}
+	return func(r *request) {
+		for _, o := range options {
+			o(r)
+		}
+	}
+}
+
 // churn runs worlds of all kinds, while hosts come and go.
 func (p *random) churn() {
 	p.setTeams()
 	for i := range 40 {
-		p.arrive(p.sometimes(2, preemptible), priority(-p.IntN(3)), limit(p.minutes(90)), p.sometimes(8, limit(0)),
+		p.arrive(p.sometimes(2, preemptible), priority(-p.IntN(3)), limit(p.minutes(90)), p.sometimes(8, limit(0)), p.choosesHosts(),
 			p.sometimes(3, restarts([]musterv1.RestartPolicy_Ranks{all, failed}[p.IntN(2)], time.Minute)))
 		p.Run(p.minutes(8))
 		if p.disturb(); i%10 == 9 {
@@ -191,7 +202,7 @@ func TestPlan_BackfillNeverDelaysTheReservation(t *testing.T) {
 			}
 		}
 		for i := range 40 {
-			r := p.arrive(priority(-i), limit(p.minutes(90)), p.sometimes(2, preemptible), p.sometimes(4, restarts(all, time.Minute)))
+			r := p.arrive(priority(-i), limit(p.minutes(90)), p.sometimes(2, preemptible), p.sometimes(4, restarts(all, time.Minute)), p.sometimes(5, whole))
 			if !p.couldFit(r) {
 				p.Stop(r.World)
 			}
@@ -220,7 +231,7 @@ func TestPlan_PreemptsNeitherInVainNorInACircle(t *testing.T) {
 			}
 		}
 		for range 20 {
-			p.arrive(preemptible, priority(-p.IntN(3)))
+			p.arrive(preemptible, priority(-p.IntN(3)), p.sometimes(5, whole))
 			p.Run(p.minutes(15))
 			p.disturb()
 		}

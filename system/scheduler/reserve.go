@@ -141,7 +141,7 @@ func (p *pass) withReservation(w *world, why *reason, r *reservation) *reason {
 	reserved.isReserved = true
 	reserved.startsNs = r.atNs
 	_, isSure := p.restraintsToReserve(w)
-	if !isSure {
+	if !isSure || slices.ContainsFunc(w.members(), p.mayOutgrowTeam) {
 		reserved.startsNs = never
 	}
 	if r.victims != nil {

@@ -188,6 +188,10 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 	}
 	each := w.eachOn(n)
 	switch {
+	case w.isWhole && !room.Covers(n.size):
+		return 0
+	case w.isWhole && r&sparesGPUs != 0 && w.idlesGPUsOf(n): // it would leave those GPUs nothing
+		return 0
 	case len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name): // its program is missing there
 		return 0
 	case r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name):

@@ -212,6 +212,9 @@ func (r *Result) whyLimited(w *world, why *reason) string {
 	l := why.limit
 	room := why.need
 	needs := "it needs"
+	if w.isWhole {
+		needs = "with whole hosts it needs"
+	}
 	if w.gang != nil {
 		needs = "they need"
 		if l.IsQuota { // only the firm members must fit in the quota
@@ -262,11 +265,18 @@ func (r *Result) whyLacksRoom(w *world, why *reason) string {
 	if text := r.whyNever(w); text != "" {
 		return text
 	}
-	text := printRoom(w, why.ranks, "is free", "are free")
-	if why.ranks >= w.ranks {
-		text = "enough is free, but not on hosts that can take its ranks together"
+	text := printChoice(w)
+	switch {
+	case len(w.required) > 0 && why.ranks >= w.ranks:
+		text += "the hosts that it names are busy, or too few others have room"
+	case w.isWhole:
+		text += "too few hosts are idle, and it needs whole hosts"
+	case why.ranks >= w.ranks:
+		text += "enough is free, but not on hosts that can take its ranks together"
+	default:
+		text += printRoom(w, why.ranks, "is free", "are free")
 	}
-	if why.lacksSlotGPUs {
+	if why.lacksSlotGPUs && !w.isWhole {
 		text += "; other slots are free but not their GPUs, and --gpus 0 needs none"
 	}
 	return text + printReservation(why)
@@ -288,6 +298,14 @@ func (r *Result) whyNever(w *world) string {
 	if p.everFits(w, v) {
 		return ""
 	}
+	if text := p.whyNamedHostsFail(w); text != "" {
+		return text
+	}
+	return printChoice(w) + p.whyIdleHostsFail(w, v)
+}
+
+// whyIdleHostsFail explains what the idle hosts of a verdict lack to run w.
+func (p *pass) whyIdleHostsFail(w *world, v *verdict) string {
 	if v.idleRanks == nil {
 		ranks := p.countRanks(search{w: w, hosts: v.choice.all, room: idleView})
 		v.idleRanks = &ranks

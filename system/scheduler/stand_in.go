@@ -147,11 +147,15 @@ func (p *pass) standInForWorld(w *world) *world {
 		if n == nil {
 			return nil
 		}
-		room := demand.EachOn(n.Record.Spec).Times(int(place.Room.Slots))
+		first, end := fsm.RanksOf(w.Record, place.Place)
+		room := demand.EachOn(n.Record.Spec).Times(int(end - first))
 		if n.Open && place.Room.Covers(room) {
 			from.Places = append(from.Places, place)
 			stays[place.Place] = true
 			continue
+		}
+		if w.isWhole {
+			room = w.allocationOn(n, int(end-first))
 		}
 		gone.Places = append(gone.Places, place)
 		gone.Held = gone.Held.Plus(room)

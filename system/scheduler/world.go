@@ -48,6 +48,7 @@ type world struct {
 	recalls                   bool // it has recalled loans, so it may have victims without a claim
 	hasEnd                    bool // it stops for good
 	distinct                  bool // no host may have two of its places; see deriveDemand
+	isWhole                   bool // it takes whole hosts (whole.go)
 	// isSuspended is true while the world may get no hosts, since its job gives way or it rests (see
 	// fsm.Rests).
 	isSuspended bool
@@ -61,11 +62,12 @@ type world struct {
 	standIn *standIn
 
 	// These fields are only set while the world waits, or if it is elastic.
-	kind    unique.Handle[kind]   // zero unless the world is plain
-	filter  unique.Handle[string] // see filterOf
-	ranks   int                   // how many of its ranks have no host
-	demand  fsm.Demand
-	lacking []string // the hosts on which its program is missing
+	kind     unique.Handle[kind]   // zero unless the world is plain
+	filter   unique.Handle[string] // see filterOf; it also has the names of hosts
+	ranks    int                   // how many of its ranks have no host
+	demand   fsm.Demand
+	lacking  []string // the hosts on which its program is missing
+	required []string // see fsm.RequiredHosts
 
 	generation uint64
 	turn       uint64   // see fsm.TurnOf
@@ -99,6 +101,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 		onlyReserved:   onlyReserved,
 		recalls:        rec.Recalls,
 		hasEnd:         rec.End != nil,
+		isWhole:        spec.GetWholeHosts(),
 		isSuspended:    fsm.AwaitsRegrouping(rec) || rests,
 		mayBorrow:      isPreemptible,
 		generation:     rec.Generation,
@@ -127,20 +130,25 @@ func (w *world) deriveDemand() {
 	rec, spec := w.Record, w.Record.Spec
 	w.demand = fsm.DemandOf(rec)
 	w.lacking = fsm.Lacking(rec)
-	w.filter = unique.Make(filterOf(&w.demand))
-	w.distinct = spec.GetDistinctHosts()
+	w.required = fsm.RequiredHosts(rec)
+	filter := filterOf(&w.demand)
+	if len(spec.GetHosts())+len(spec.GetAvoidHosts()) > 0 {
+		filter += fmt.Sprintf("%t%q%q", w.runsOnlyOnNamed(), spec.Hosts, spec.AvoidHosts)
+	}
+	w.filter = unique.Make(filter)
+	w.distinct = spec.GetDistinctHosts() || w.isWhole
 	w.ranks = int(fsm.Size(spec))
 	if len(w.Vacant) < int(fsm.PlacesOf(rec)) {
 		w.ranks = w.vacantRequest().ranks
 	}
 
-	hasOwnHosts := len(w.Places) > 0 || len(w.Reserved) > 0 || spec.GetReservedOnly()
+	hasOwnHosts := len(w.Places) > 0 || len(w.Reserved) > 0 || spec.GetReservedOnly() || len(w.required) > 0
 	avoidsHosts := len(w.lacking) > 0 || len(rec.HostsWithoutUser) > 0 || fsm.FledGPU(rec)
 	if w.Anew && !hasOwnHosts && !avoidsHosts {
 		w.kind = unique.Make(kind{
 			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.perHost,
 			priority: w.priority, slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts,
-			preemptible: spec.Preemptible,
+			preemptible: spec.Preemptible, whole: w.isWhole,
 		})
 	}
 }
@@ -154,6 +162,7 @@ type kind struct {
 	perHost                         uint32
 	priority                        int32
 	slotGPUs, distinct, preemptible bool
+	whole                           bool
 }
 
 // isPlain reports whether w has a kind.
@@ -174,7 +183,7 @@ func filterOf(d *fsm.Demand) string {
 }
 
 // need returns the least room for the ranks of w that have no host. Their slots may bring GPUs in
-// addition.
+// addition, and whole hosts more of everything.
 func (w *world) need() fsm.Room {
 	if w.gang != nil {
 		return w.gang.need

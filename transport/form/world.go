@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"google.golang.org/protobuf/proto"
 
@@ -55,7 +56,29 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 		timeouts(spec.GetTimeouts()), exec(spec), address("spec.address", spec.GetAddress()), upload(spec), ulimits(spec),
 		labels("spec.on", spec.GetOn()), text("spec.same", spec.GetSame(), maxName), logFile(spec),
 		receiver("spec.notify", spec.GetNotify()), wrap("spec.needs", fsm.ValidateFeatures(spec.GetNeeds())),
+		hostLists(spec),
 	)
+}
+
+// hostLists sorts the hosts that a spec names or avoids, and drops repeated names. The state bounds
+// the lists, and refuses a name that is in both.
+func hostLists(spec *musterv1.WorldSpec) error {
+	if spec == nil {
+		return nil
+	}
+	spec.Hosts = slices.Compact(slices.Sorted(slices.Values(spec.Hosts)))
+	spec.AvoidHosts = slices.Compact(slices.Sorted(slices.Values(spec.AvoidHosts)))
+	return cmp.Or(hostNames("spec.hosts", spec.Hosts), hostNames("spec.avoid_hosts", spec.AvoidHosts))
+}
+
+// hostNames refuses control characters, since the reasons in the queue quote these names.
+func hostNames(field string, names []string) error {
+	for _, name := range names {
+		if strings.ContainsFunc(name, unicode.IsControl) {
+			return Invalid(field, "%.80q has a control character: give a name as `muster hosts` lists it", name)
+		}
+	}
+	return nil
 }
 
 // receiver checks the URL of a receiver of events, which may be empty.

@@ -1,0 +1,109 @@
+package scheduler
+
+import (
+	"slices"
+	"unique"
+
+	"muster/fsm"
+)
+
+// A world with whole hosts has one place on each of them. Such a place fits only where a view has
+// the host's whole size (ranksIn), and then takes all of that (roomOn). So reservations, backfill,
+// loans, claims and growths treat it as any place that is as large as its host.
+//
+// The allocation of such a world in its team depends on the hosts that it gets. So the queue
+// counts the least that it could be (leastNeed), and each layout is checked against the limits.
+// The world leaves hosts alone that are too large for those limits, if smaller ones could run it.
+//
+// Tests: TestWholeHosts_*. Script in fsm/testdata: hosts_whole.txt.
+
+// roomOn returns the room that a place of w with some ranks takes from a host. For a whole host
+// that is too small, the result exceeds its size.
+func (w *world) roomOn(n *node, ranks int) fsm.Room {
+	room := w.eachOn(n).Times(ranks)
+	if w.isWhole {
+		return room.Max(n.size)
+	}
+	return room
+}
+
+// allocationOn returns the room for which such a place counts in its team.
+func (w *world) allocationOn(n *node, ranks int) fsm.Room {
+	if !w.isWhole {
+		return w.eachOn(n).Times(ranks)
+	}
+	room := n.size
+	room.Slots = max(room.Slots-n.Allowance, int64(ranks)) // the state counts no unused allowance
+	return room
+}
+
+// leastNeed is w.need, except that it counts whole hosts.
+func (p *pass) leastNeed(w *world) fsm.Room {
+	if !w.isWhole || len(w.Reserved) > 0 { // reserved hosts may be smaller than any of the pool
+		return w.need()
+	}
+	need, isKnown := p.wholeNeeds[w.kind]
+	if isKnown {
+		return need
+	}
+	need = w.need().Max(w.leastAllocationAmong(p.choiceOf(w).all))
+	if w.isPlain() {
+		if p.wholeNeeds == nil {
+			p.wholeNeeds = map[unique.Handle[kind]]fsm.Room{}
+		}
+		p.wholeNeeds[w.kind] = need
+	}
+	return need
+}
+
+// leastAllocationAmong returns the allocation of the smallest usable host, times the fewest hosts
+// that could run w. That is exact if the hosts are alike.
+func (w *world) leastAllocationAmong(hosts []feasibleHost) (least fsm.Room) {
+	mostRanks := 0
+	for _, c := range hosts {
+		ranks := unrestrained.ranksIn(w, c.node, c.size)
+		if ranks == 0 {
+			continue
+		}
+		if mostRanks == 0 {
+			least = w.allocationOn(c.node, 1)
+		}
+		least = least.Min(w.allocationOn(c.node, 1))
+		mostRanks = max(mostRanks, ranks)
+	}
+	return least.Times(w.hostsNeeded(mostRanks))
+}
+
+// hostsNeeded returns how many whole hosts w needs if each has room for some ranks.
+func (w *world) hostsNeeded(ranksPerHost int) int {
+	if !w.hasFreeSizes() || ranksPerHost == 0 {
+		ranksPerHost = w.placeSize()
+	}
+	return (w.ranks + ranksPerHost - 1) / ranksPerHost
+}
+
+// withinLimits returns a choice without the hosts that are too large for the limits of w's team. It
+// returns c if the other hosts could not run w, so that the limit is the reason why w waits.
+func (p *pass) withinLimits(w *world, c *choice, t *team) *choice {
+	if t.limits == nil {
+		return c
+	}
+	small := slices.DeleteFunc(slices.Clone(c.all), func(one feasibleHost) bool {
+		room := w.leastAllocationAmong([]feasibleHost{one}) // as if all its hosts were like this one
+		return w.exceeds(t.limits, fsm.Holding{}, room) != fsm.Limit{}
+	})
+	if len(small) == len(c.all) || !p.fits(search{w: w, hosts: small, room: idleView}) {
+		return c
+	}
+	return (&choice{all: small}).complete()
+}
+
+// mayOutgrowTeam reports whether w takes whole hosts of different sizes, and its team has limits.
+// It may then start on larger hosts than it has reserved, and must wait for its team.
+func (p *pass) mayOutgrowTeam(w *world) bool {
+	if !w.isWhole || p.teamOf(w.team).limits == nil {
+		return false
+	}
+	hosts := p.verdictOf(w).choice.all
+	return slices.ContainsFunc(hosts, func(c feasibleHost) bool { return c.size != hosts[0].size })
+}
