@@ -62,8 +62,14 @@ func (h *poolHistory) checkWishes(s sighting, view *musterv1.HostView) string {
 	host := h.hostNamed(view.Name)
 	for _, p := range view.Places {
 		j := h.jobs[p.World]
-		if gpus, named := j.gpus(); !j.suits(host) || named && len(p.Devices) != int(gpus*p.Ranks) {
+		gpus, named := j.gpus()
+		asked := int(gpus * p.Ranks)
+		hasGPUs := !named || len(p.Devices) == asked || (j.GetWholeHosts() && len(p.Devices) > asked)
+		if !j.suits(host) || !hasGPUs {
 			return "lacks the labels or the GPUs for " + p.World
+		}
+		if j.GetWholeHosts() && len(view.Places) > 1 {
+			return "is shared, although it is a whole host of " + p.World
 		}
 		for _, other := range s.hosts {
 			for _, q := range other.Places {

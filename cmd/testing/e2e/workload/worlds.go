@@ -44,6 +44,7 @@ type owner struct {
 	admin         *client.Client
 	// member has the credential of the team; nil until the owner has one.
 	member *client.Client
+	rules  uint32 // the version that the cluster was last known to follow
 }
 
 func newOwners(cfg *Config, events *watchers) *owners {
@@ -160,8 +161,12 @@ func (u *owner) prepare(small bool) (create func()) {
 	if u.joinTeam() {
 		creator, team = u.member, u.team
 	}
+	choosesHosts := !small && u.mayChooseHosts()
 	u.mu.Lock()
 	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, !u.version2.IsZero())
+	if choosesHosts {
+		u.hostChoice(j, u.cfg.Hosts)
+	}
 	u.jobs[j.World] = j
 	u.mu.Unlock()
 	if j.upload != nil && !u.store(creator.Cluster(), j) {
@@ -170,6 +175,18 @@ func (u *owner) prepare(small bool) (create func()) {
 	return func() {
 		_ = submit(u, change{wish: toCreate, subject: j.World}, creator.Cluster().UpsertWorld, &musterv1.UpsertWorldRequest{Spec: j.WorldSpec})
 	}
+}
+
+// mayChooseHosts reports whether the cluster has reached hostChoiceRules. It queries the cluster
+// only until then, so that worlds are also created while there is no leader.
+func (u *owner) mayChooseHosts() bool {
+	if u.rules < hostChoiceRules {
+		ctx, cancel := patiently()
+		defer cancel()
+		found, _ := u.admin.Cluster().Status(ctx, &musterv1.StatusRequest{})
+		u.rules = found.GetState().GetMachineVersion()
+	}
+	return u.rules >= hostChoiceRules
 }
 
 // joinTeam reports whether the owner has the credential of its team. If not, it asks for one.

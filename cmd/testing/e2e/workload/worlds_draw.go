@@ -151,6 +151,22 @@ func (d dice) resources(j job) {
 	}
 }
 
+// hostChoiceRules is the first version of the rules that has whole, named and avoided hosts.
+const hostChoiceRules = 4
+
+// hostChoice draws those settings. Only a world whose places may share hosts names some, so it
+// runs on no others.
+func (d dice) hostChoice(j job, hosts []Host) {
+	j.WholeHosts = d.percent(12)
+	one, other := drawOne(d, hosts...).Name, drawOne(d, hosts...).Name
+	switch n := d.IntN(12); {
+	case n == 0:
+		j.AvoidHosts = []string{one}
+	case n == 1 && !j.WholeHosts && !j.DistinctHosts:
+		j.Hosts = slices.Compact([]string{min(one, other), max(one, other)})
+	}
+}
+
 // limits draws the limits of a team.
 func (d dice) limits() *musterv1.TeamLimits {
 	l, amount := &musterv1.TeamLimits{Weight: d.between(1, 3)}, d.between(2, 6)

@@ -160,8 +160,12 @@ func (j job) gpus() (n uint32, named bool) {
 	return max(j.Exec.DevicesPerProc, j.Resources.GetGpus()), j.Exec.DevicesPerProc > 0 || j.Resources != nil && j.Resources.Gpus != nil
 }
 
-// suits reports whether a host has the labels that the world asks for.
+// suits reports whether a host has the labels that the world asks for, and a name that it allows.
 func (j job) suits(host Host) bool {
+	isNamed := len(j.Hosts) == 0 || slices.Contains(j.Hosts, host.Name)
+	if !isNamed || slices.Contains(j.AvoidHosts, host.Name) {
+		return false
+	}
 	lacks := func(l *musterv1.Label) bool { return host.Labels[l.Key] != l.Value }
 	return !slices.ContainsFunc(j.On, lacks) && (j.Same == "" || host.Labels[j.Same] != "")
 }

@@ -136,7 +136,7 @@ func countRanks(s sighting, w *musterv1.WorldView, runs []Run) (running, complet
 func (h *poolHistory) fits(s sighting, w *musterv1.WorldView, begun bool) bool {
 	j := h.jobs[w.World]
 	each := max(min(w.Spec.ProcsPerHost, j.size()), 1)
-	places, distinct := (j.size()+each-1)/each, j.DistinctHosts || j.ProcsPerHost == 0
+	places, distinct := (j.size()+each-1)/each, j.DistinctHosts || j.WholeHosts || j.ProcsPerHost == 0
 	switch {
 	case begun && j.Same != "":
 		return false

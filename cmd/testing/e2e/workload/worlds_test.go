@@ -151,6 +151,7 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Devices, "gives 3 slots", func(s *poolStory) { s.host.Places[0].Ranks = 3 }, func(s *poolStory) { s.host.Places[0].Ranks = 1 }},
 		{Devices, "lacks the labels", func(s *poolStory) { s.job.On = []*musterv1.Label{{Key: "rack", Value: "b"}} }, func(s *poolStory) { s.job.On[0].Value = "a" }},
 		{Devices, "beside that on h1", func(s *poolStory) { s.job.DistinctHosts = true; s.place("job-1", "1") }, func(s *poolStory) { s.job.DistinctHosts = false }},
+		{Devices, "is a whole host", func(s *poolStory) { s.job.WholeHosts = true; s.place("job-2", "1") }, func(s *poolStory) { s.job.WholeHosts = false }},
 		{Devices, "which still runs", func(s *poolStory) { s.host.Places[0].World = "job-2" }, func(s *poolStory) { s.strike("h1", 11, 19) }},
 		{Devices, "team red holds", func(s *poolStory) {
 			s.place("job-2", "1")
