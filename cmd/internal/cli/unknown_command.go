@@ -25,6 +25,9 @@ func commandHint(cmd *cobra.Command) string {
 	if word == "" {
 		return ""
 	}
+	if nearest := commandsForSlurm[word]; nearest != "" {
+		return fmt.Sprintf("Muster does not have Slurm's %s. The nearest command is 'muster %s'.\n", word, nearest)
+	}
 	var names, deeper []string
 	for _, child := range availableCommands(cmd) {
 		names = append(names, child.Name())

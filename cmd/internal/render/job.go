@@ -125,11 +125,17 @@ func jobCauseText(job *musterv1.JobView) string {
 func dependenciesText(spec *musterv1.JobSpec) string {
 	var items []string
 	for _, d := range spec.GetAfter() {
-		if d.GetAnyEnd() {
+		switch {
+		case d.GetAnyEnd():
 			items = append(items, d.GetName()+" (any end)")
-		} else {
+		case d.GetOnlyFailure():
+			items = append(items, d.GetName()+" (only a failure)")
+		default:
 			items = append(items, d.GetName())
 		}
+	}
+	if spec.GetAfterNamesakes() {
+		items = append(items, "its owner's earlier jobs of the same name")
 	}
 	return strings.Join(items, ", ")
 }

@@ -16,7 +16,7 @@ import (
 // secretFields hold the value of a secret variable, or data about that value.
 var secretFields = []string{
 	"exec.secrets.value", "exec.secrets.sealed", "exec.secrets.fingerprint", "exec.secrets.sealed_for",
-	"environment.variables", "environment.id", "environment.sealed", "environment.fingerprint",
+	"environment.variables", "environment.id", "environment.sealed", "environment.fingerprint", "environment.script",
 }
 
 // TestWorldDetails_ShowsEverySetting sets each field of a WorldSpec, and requires that the output

@@ -95,7 +95,7 @@ var foreignKeys = map[string]string{
 	"args": "command", "cmd": "command", "entrypoint": "command", "run": "command", "script": "command",
 	"chdir": "cwd", "workdir": "cwd", "working-dir": "cwd", "depends-on": "after", "dependency": "after",
 	"environment": "env", "mem": "memory", "ntasks": "procs", "services": "roles", "tasks": "roles", "timeout": "time",
-	"output": "log-file",
+	"output": "log-file", "error": "error-file", "exclusive": "whole-hosts", "nodelist": "hosts", "exclude": "avoid-hosts",
 }
 
 // unknown returns the error for an item whose key is not among these.

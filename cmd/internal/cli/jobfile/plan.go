@@ -1,6 +1,7 @@
 package jobfile
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -71,15 +72,19 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 		roles = []jobRole{{Place: file.Place, name: onlyRole}}
 	}
 	ulimits := flags.Ulimits()
+	var script []byte
 	for i := range roles {
 		roles[i].values = roles[i].values.over(defaults)
-		role, upload, err := roles[i].spec(file.dir, log)
+		role, ofRole, err := roles[i].spec(file.dir, log)
 		if err != nil {
+			return nil, err
+		}
+		if script, err = roles[i].sharedScript(script, ofRole.Script); err != nil {
 			return nil, err
 		}
 		role.World.Ulimits, role.World.Private = ulimits, flags.IsPrivate()
 		request.KeepJobRestart = request.KeepJobRestart || role.JobRestart != nil && roles[i].values.asksForPolicy()
-		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, upload)
+		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, ofRole.Upload)
 	}
 	if flags.IsPrivate() {
 		spec.Job = cmp.Or(spec.Job, specflags.PrivateName)
@@ -100,10 +105,23 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	if len(roles) == 1 {
 		overriding = spec.Roles[0].World.Exec
 	}
-	if spec.Environment, err = specflags.ExportedEnvironment(flags.Export, overriding); err != nil {
+	if spec.Environment, err = specflags.ExportedEnvironment(flags.Export, overriding, script); err != nil {
 		return nil, top["export"].Errorf("%w", err)
 	}
 	return plan, nil
+}
+
+// sharedScript returns the stored script of a job after a further role has added its own. Both may
+// be nil. A job has one environment for all roles, and so at most one script.
+func (r jobRole) sharedScript(shared, own []byte) ([]byte, error) {
+	switch {
+	case own == nil:
+		return shared, nil
+	case shared != nil && !bytes.Equal(shared, own):
+		return nil, r.explain(r.values["store-script"].Place,
+			errors.New("store-script: a job stores only one script, and an earlier role has another; use upload"))
+	}
+	return own, nil
 }
 
 // defaultName returns the name of a job before its number. It leaves room for the names of worlds.
@@ -119,21 +137,21 @@ func (file *jobFile) defaultName(roles []jobRole) string {
 	return "job"
 }
 
-// spec returns a role with all its values, and the directory to upload for it.
-func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, upload string, err error) {
+// spec returns a role with all its values, and its flags.
+func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, _ *specflags.Submit, err error) {
 	role = &musterv1.RoleSpec{Name: r.name}
 	if err := r.applyOwnKeys(role); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	values := maps.Clone(r.values)
 	delete(values, "after")
 	values["export"] = jobValue{texts: []string{"NONE"}} // the job has the environment
 	f, cmd, err := values.asFlags(log)
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	if err := f.TakeJobRestarts(); err != nil {
-		return nil, "", values["on-failure"].Errorf("%w", err)
+		return nil, nil, values["on-failure"].Errorf("%w", err)
 	}
 	if dir != "" {
 		f.ResolvePaths(dir, values.isTyped)
@@ -143,12 +161,12 @@ func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, uploa
 		err = f.Check(req)
 	}
 	if err != nil {
-		return nil, "", r.explain(values.placeOf(err, r.Place), err)
+		return nil, nil, r.explain(values.placeOf(err, r.Place), err)
 	}
 	role.World, role.Labels = req.Spec, req.Labels
-	role.World.World = ""
+	role.World.World, role.World.Environment = "", nil
 	role.JobRestarts, role.JobRestart = f.JobRestarts()
-	return role, f.Upload, nil
+	return role, f, nil
 }
 
 // explain adds the place and the role to an error.

@@ -62,7 +62,7 @@ var (
 	// displacedKeys names the default that a key replaces besides its own.
 	displacedKeys = map[string]string{"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
 	// restartKeys need a restart policy.
-	restartKeys = []string{"backoff", "give-up-on", "max-restarts", "on-hang", "restart-window", "standby"}
+	restartKeys = []string{"backoff", "give-up-on", "max-restarts", "on-hang", "requeue", "restart-window", "standby"}
 )
 
 // over returns these values together with the defaults that they do not override.
@@ -90,11 +90,14 @@ func (values jobValues) over(defaults jobValues) jobValues {
 func (values jobValues) dropUnusedRestartKeys(own jobValues) {
 	_, hasRestart := own["restart"]
 	_, hasOnFailure := own["on-failure"]
-	if restartsRanks := cmp.Or(values["restart"].word(), "never") != "never"; restartsRanks || !hasRestart && !hasOnFailure {
+	_, hasRequeue := values["requeue"] // it restarts ranks unless restart forbids that
+	restartsRanks := cmp.Or(values["restart"].word(), "never") != "never"
+	maySwitchOff := hasRestart || (hasOnFailure && !hasRequeue)
+	if restartsRanks || !maySwitchOff {
 		return
 	}
 	for _, name := range restartKeys {
-		tunesJob := name != "standby" && values["on-failure"].word() == specflags.RestartJob
+		tunesJob := name != "standby" && name != "requeue" && values["on-failure"].word() == specflags.RestartJob
 		if _, isOwn := own[name]; !isOwn && !tunesJob {
 			delete(values, name)
 		} else if value, ok := values[name]; ok && !isOwn {

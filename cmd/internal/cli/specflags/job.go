@@ -23,7 +23,7 @@ const maxFailedNeedsArray = "--max-failed needs --array: it counts failed tasks"
 // JobRequest checks the flags that apply to a whole job. The result lacks the roles and the
 // environment. placeOf returns where a flag was written.
 func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.Place) (_ *musterv1.SubmitJobRequest, err error) {
-	spec := &musterv1.JobSpec{}
+	spec := &musterv1.JobSpec{AfterNamesakes: f.afterNamesakes}
 	req := &musterv1.SubmitJobRequest{Spec: spec, ReplaceEnded: f.world.replace}
 	given := cmd.Flags().Changed
 	if f.world.replace && !given("name") {
@@ -40,16 +40,16 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 	} else if given("max-failed") {
 		return nil, placeOf("max-failed").Errorf(maxFailedNeedsArray)
 	}
-	depend := func(flag string, names []string, anyEnd bool) error {
+	depend := func(flag string, names []string) error {
 		if err := base.CheckWorlds(cmd, slices.DeleteFunc(slices.Clone(names), lookup.IsNumber)); err != nil {
 			return placeOf(flag).Errorf("--%s: %w", flag, err)
 		}
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-			spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: anyEnd})
+			spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: flag == "after-any", OnlyFailure: flag == "after-failure"})
 		}
 		return nil
 	}
-	return req, cmp.Or(depend("after", f.after, false), depend("after-any", f.afterAny, true))
+	return req, cmp.Or(depend("after", f.after), depend("after-any", f.afterAny), depend("after-failure", f.afterFailure))
 }
 
 // IsPrivate returns --private, which applies to all roles of a job.

@@ -22,6 +22,7 @@ type Restart struct {
 	stopSignal                 string
 	standby                    bool
 
+	requeue   bool                    // World declares it, since only a pool has a queue
 	ofJob     bool                    // a failure for good restarts the job
 	jobPolicy *musterv1.RestartPolicy // nil if the cluster can derive it
 
@@ -67,9 +68,20 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 	if spec.GetExec() == nil {
 		return nil // Program.Exec has refused these flags
 	}
+	onlyRequeues := f.requeue && !f.flags.Changed("restart")
+	if onlyRequeues {
+		f.restart = "all"
+	}
 	var err error
 	if spec.Restart, err = f.policy(); err != nil {
 		return err
+	}
+	if f.requeue && f.restart != "all" {
+		return parse.Usagef("--requeue contradicts --restart %s, since all ranks start again: omit --restart, or give all", f.restart)
+	}
+	spec.Requeue = f.requeue
+	if onlyRequeues && !f.flags.Changed("max-restarts") {
+		spec.Restart.MaxRestarts = 0
 	}
 	if f.restart == "never" {
 		if f.ofJob && !f.clusterCanDeriveJobPolicy() {

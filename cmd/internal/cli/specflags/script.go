@@ -10,18 +10,23 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/parse"
-	"muster/cmd/internal/slurm"
+	"muster/transport/client"
 	"muster/transport/input"
 )
 
-// scriptReadTimeout is how long submit waits for the file of a program.
-const scriptReadTimeout = 3 * time.Second
+const (
+	// scriptReadTimeout is how long submit waits for the file of a program.
+	scriptReadTimeout = 3 * time.Second
+	// scriptHeadBytes is how much submit reads of a script that it only checks.
+	scriptHeadBytes = 64 << 10
+)
 
 var (
 	// interpreters run scripts without a #! line. Those with other endings get sh.
@@ -51,16 +56,32 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 	start, _ := input.Abs(cmp.Or(f.world.program.cwd, f.Upload, filepath.Dir(f.file)))
 	if below, _ := filepath.Rel(start, path); filepath.IsLocal(below) {
 		path = "./" + below
-	} else if startsInCopy {
+	} else if startsInCopy && !f.storeScript {
 		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of --upload, so the hosts must have it", name))
 	}
 	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
 	return append([]string{path}, args[1:]...), err
 }
 
+// takeCommand checks a command. It returns the one that hosts will run, and its script.
+func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandScript, error) {
+	command, script, err := f.runnable(log, typed)
+	if err != nil {
+		return nil, script, err
+	}
+	if script.word == "" || isLauncher(script.word) {
+		script = f.scriptAmongArguments(log, typed)
+	}
+	f.warnOfSlurm(log, command, script)
+	if f.storeScript && script.word == "" {
+		err = parse.Usagef("--store-script: the command names no script that can be read here; give one, such as ./job.sh or python3 train.py")
+	}
+	return command, script, err
+}
+
 // runnable finds the faults of a script that a host would find only after the wait in the queue.
 // It puts the interpreter before a script that the kernel would not run.
-func (f *Submit) runnable(log io.Writer, command []string) ([]string, error) {
+func (f *Submit) runnable(log io.Writer, command []string) (_ []string, script commandScript, _ error) {
 	name := command[0]
 	hasShell := len(command) > 1 && shellName.MatchString(command[0]) && !strings.HasPrefix(command[1], "-")
 	if hasShell { // as in "bash train.sh"
@@ -69,36 +90,35 @@ func (f *Submit) runnable(log io.Writer, command []string) ([]string, error) {
 	inPath := !hasShell && !strings.Contains(name, "/")
 	interpreter := interpreters[filepath.Ext(name)]
 	if inPath && interpreter == "" {
-		return command, nil
+		return command, script, nil
 	}
-	path := name
-	if !filepath.IsAbs(name) {
-		path = cmp.Or(f.world.program.cwd, f.Upload) + "/" + name
-	}
-	head, mayRun, found := readProgram(log, path)
+	head, mayRun, found := f.readFile(log, name)
 	if !found {
-		return command, nil
+		return command, script, nil
 	}
 	s := parseScript(head, cmp.Or(interpreter, "sh"))
 	forShell := slices.ContainsFunc(s.interpreter, shellName.MatchString)
 	isUTF16 := strings.HasPrefix(s.head, "\xff\xfe") || strings.HasPrefix(s.head, "\xfe\xff")
 	hasNUL := strings.Contains(s.head, "\x00")
+	isBinary := !s.hasShebang && hasNUL
 	hasCleanShebang := s.hasShebang && !s.hasCR && !s.hasBOM
 	runsByItself := mayRun && (forShell || hasCleanShebang)
 	const crlf = "the lines of %.200q end with CR LF or CR, which a shell misreads: save it with LF alone, for example with dos2unix"
 	switch {
+	case inPath && f.storeScript:
+		return nil, script, parse.Usagef("--store-script: hosts search PATH for %.200q; put ./ before it", name)
 	case inPath:
 		parse.Warn(log, fmt.Sprintf("hosts search PATH for %.200q; for the file in the job's directory, put ./ before it", name))
 	case isUTF16:
-		return nil, parse.Usagef("%.200q cannot be run: it is in UTF-16; save it as UTF-8", name)
-	case !s.hasShebang && hasNUL: // a binary
+		return nil, script, parse.Usagef("%.200q cannot be run: it is in UTF-16; save it as UTF-8", name)
+	case isBinary:
 		if !mayRun && !hasShell {
 			parse.Warn(log, fmt.Sprintf("%.200q is neither a script nor executable; run chmod +x on it before the job starts", name))
 		}
 	case hasShell && s.hasCR:
 		parse.Warn(log, fmt.Sprintf(crlf, name))
 	case forShell && s.hasCR:
-		return nil, parse.Usagef(crlf, name)
+		return nil, script, parse.Usagef(crlf, name)
 	case !hasShell && !runsByItself:
 		command = append(s.interpreter, command...)
 	}
@@ -109,8 +129,10 @@ func (f *Submit) runnable(log io.Writer, command []string) ([]string, error) {
 	if s.head == "" {
 		parse.Warn(log, fmt.Sprintf("%.200q is empty", name))
 	}
-	noteDirectives(log, name, s.head)
-	return command, nil
+	if !isBinary {
+		script = commandScript{name, head}
+	}
+	return command, script, nil
 }
 
 // A scriptStart describes the first bytes of a file that may be a script.
@@ -141,12 +163,20 @@ func parseScript(head, defaultInterpreter string) scriptStart {
 	return s
 }
 
-// readProgram returns the start of a regular file. A child reads it, since a dead mount would keep
-// this process from exiting, although only the hosts need the file.
-func readProgram(log io.Writer, path string) (head string, mayRun, found bool) {
+// readFile returns the start of a regular file that the command names. A child reads it, since a
+// dead mount would keep this process from exiting, although often only the hosts need the file.
+func (f *Submit) readFile(log io.Writer, path string) (head string, mayRun, found bool) {
+	if !filepath.IsAbs(path) {
+		path = cmp.Or(f.world.program.cwd, f.Upload) + "/" + path
+	}
+	limit := scriptHeadBytes
+	if f.storeScript {
+		limit = client.MaxScript + 1 // the last byte reveals a script that is too long
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), scriptReadTimeout)
 	defer cancel()
-	child := exec.CommandContext(ctx, "/bin/sh", "-c", `test -f "$1" || exit; test -x "$1"; echo $?; exec head -c 65536 <"$1"`, "sh", path)
+	child := exec.CommandContext(ctx, "/bin/sh", "-c", `test -f "$1" || exit; test -x "$1"; echo $?; exec head -c "$2" <"$1"`,
+		"sh", path, strconv.Itoa(limit))
 	child.Env = []string{"PATH=/usr/bin:/bin:" + os.Getenv("PATH")}
 	read := make(chan []byte, 1)
 	go func() {
@@ -163,22 +193,5 @@ func readProgram(log io.Writer, path string) (head string, mayRun, found bool) {
 	case <-ctx.Done():
 		parse.Warn(log, fmt.Sprintf("cannot check %.200q: its file system does not respond", path))
 		return "", false, false
-	}
-}
-
-// noteDirectives prints the flags for the #SBATCH lines of a script.
-func noteDirectives(log io.Writer, name, script string) {
-	t := slurm.Translate(script)
-	if len(t.Flags)+len(t.Others) > 0 {
-		parse.Warn(log, fmt.Sprintf("the #SBATCH lines of %.200q have no effect", name))
-	}
-	if len(t.Flags) > 0 {
-		fmt.Fprintf(log, "  These flags mean the same: %s\n", strings.Join(t.Flags, " "))
-	}
-	if len(t.Others) > 0 {
-		fmt.Fprintf(log, "  These have no equal: %s\n", strings.Join(t.Others, " "))
-	}
-	if t.Ranks > 1 {
-		fmt.Fprintln(log, "  With --procs, each rank runs the whole script, so leave out srun.")
 	}
 }

@@ -28,10 +28,15 @@ type Submit struct {
 	Name, Upload string
 	Export       []string
 	Wait, DryRun bool
+	// Script is the content that Request has read for --store-script, or nil.
+	Script []byte
 
 	file, array         string
 	after, afterAny     []string
-	logFile             string
+	afterFailure        []string
+	afterNamesakes      bool
+	logFile, errorFile  string
+	storeScript         bool
 	requeues, maxFailed uint32
 }
 
@@ -65,9 +70,22 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	flagdef.Names(cmd, &f.afterAny, "after-any", nil,
 		"job or task that must end first, with any outcome; may be repeated",
 		orderHelp.At(20), NotForShell.At(40), WholeJob)
+	flagdef.Names(cmd, &f.afterFailure, "after-failure", nil,
+		"job or task that must first end without completing; may be repeated",
+		orderHelp.At(23), NotForShell.At(43), WholeJob)
+	flagdef.Bool(cmd, &f.afterNamesakes, "after-namesakes", false,
+		"wait until your earlier jobs of the same name have ended; a final number, as in train-7, does not count",
+		orderHelp.At(26), NotForShell.At(46), WholeJob)
 	flagdef.Path(cmd, &f.logFile, "log-file", "",
 		"file on the host that also gets the output, such as logs/%x-%r.out: %x is the name, %j the number, %r the rank, %a the task",
 		filesHelp.At(40), ShortHelp.At(100), NotForShell.At(70))
+	flagdef.Path(cmd, &f.errorFile, "error-file", "",
+		"file on the host that gets the standard error instead of --log-file, with the same patterns",
+		filesHelp.At(50), NotForShell.At(73))
+	flagdef.Bool(cmd, &f.storeScript, "store-script", false,
+		"store the command's script with the job, so that later edits have no effect and the hosts need not have it; "+
+			"the copy runs from another directory, so Python's sys.path lacks that of the script",
+		filesHelp.At(60), NotForShell.At(76))
 	flagdef.Uint32(cmd, &f.requeues, "requeue-at-limit", 0,
 		"number of times that the job queues again at its time limit, with a fresh one",
 		timeHelp.At(30), NotForShell.At(90))
@@ -106,7 +124,8 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 		name = cmp.Or(name, PrivateName)
 	}
 	name = cmp.Or(name, parse.NameOfCommand(command, fsm.MaxPrefixRunes))
-	if command, err = f.runnable(cmd.ErrOrStderr(), command); err != nil {
+	command, script, err := f.takeCommand(cmd.ErrOrStderr(), command)
+	if err != nil {
 		return nil, err
 	}
 	req, err := f.world.Request(cmd, name, command)
@@ -115,14 +134,19 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	}
 	req.Numbered, req.AfterNumber = numbered, afterNumber
 	req.Spec.LogFile = f.logFile
+	req.Spec.ErrorFile = f.errorFile
 	req.Spec.RequeueAtLimit = f.requeues
-	f.warnOfLogFile(cmd, req.Spec)
+	warnOfOutputFile(cmd, req.Spec, "--log-file", f.logFile)
+	warnOfOutputFile(cmd, req.Spec, "--error-file", f.errorFile)
 	exec := req.Spec.Exec
 	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
 		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
 	}
 	req.Spec.Ulimits = f.Ulimits()
-	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec)
+	if f.storeScript {
+		exec.Script, f.Script = script.word, []byte(script.text)
+	}
+	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec, f.Script)
 	return req, err
 }
 
@@ -138,6 +162,8 @@ func (f *Submit) checkUsage(cmd *cobra.Command, command []string) error {
 		return parse.Usagef("--replace needs --name: without it, each job gets a new name")
 	case given("log-file") && f.logFile == "":
 		return parse.Usagef("--log-file is empty: give a file, such as logs/%%x-%%r.out")
+	case given("error-file") && f.errorFile == "":
+		return parse.Usagef("--error-file is empty: give a file, such as logs/%%x-%%r.err")
 	case given("max-failed"):
 		return parse.Usagef(maxFailedNeedsArray)
 	}
@@ -182,14 +208,19 @@ func (f *Submit) splitName(cmd *cobra.Command) (name string, numbered bool, afte
 	return name, numbered, afterNumber, err
 }
 
-// warnOfLogFile warns of output that may not be where the user expects it.
-func (f *Submit) warnOfLogFile(cmd *cobra.Command, spec *musterv1.WorldSpec) {
-	if fsm.SharesLogFile(spec) && spec.ProcsPerHost == 0 {
-		parse.Warn(cmd.ErrOrStderr(), "--log-file: ranks on another host than rank 0 write to FILE.HOST, since two hosts cannot append "+
+// warnOfOutputFile warns of output that may not be where the user expects it. pattern is the value
+// of the flag.
+func warnOfOutputFile(cmd *cobra.Command, spec *musterv1.WorldSpec, flag, pattern string) {
+	if pattern == "" {
+		return
+	}
+	isShared := fsm.MaxSize(spec) > 1 && !fsm.LogFileUses(pattern, "%r")
+	if isShared && spec.ProcsPerHost == 0 {
+		parse.Warn(cmd.ErrOrStderr(), flag+": ranks on another host than rank 0 write to FILE.HOST, since two hosts cannot append "+
 			"to one file; add %r for the rank, or keep the ranks together with --procs-per-host")
 	}
-	if f.logFile != "" && !filepath.IsAbs(f.logFile) && spec.Exec.WorkingDirectory == "" {
-		parse.Warn(cmd.ErrOrStderr(), "--log-file lies in the host's copy of --upload, and is deleted with it; give an absolute path to keep it")
+	if !filepath.IsAbs(pattern) && spec.Exec.WorkingDirectory == "" {
+		parse.Warn(cmd.ErrOrStderr(), flag+" lies in the host's copy of --upload, and is deleted with it; give an absolute path to keep it")
 	}
 }
 
@@ -201,8 +232,9 @@ func (f *Submit) Ulimits() *musterv1.Ulimits {
 	return client.OwnUlimits()
 }
 
-// ExportedEnvironment returns the environment that --export selects; nil if it is empty.
-func ExportedEnvironment(export []string, exec *musterv1.Exec) (*musterv1.Environment, error) {
+// ExportedEnvironment returns the environment that --export selects, with the script to store,
+// which may be nil. The result is nil if it would have neither.
+func ExportedEnvironment(export []string, exec *musterv1.Exec, script []byte) (*musterv1.Environment, error) {
 	variables, err := parse.Export(export, os.Environ())
 	if err != nil {
 		return nil, err
@@ -217,6 +249,12 @@ func ExportedEnvironment(export []string, exec *musterv1.Exec) (*musterv1.Enviro
 	environment, err := client.NewEnvironment(variables)
 	if err != nil {
 		return nil, parse.Usagef("%v; unset such variables, or name the others with --export", err)
+	}
+	if script == nil {
+		return environment, nil
+	}
+	if environment, err = client.NewScriptEnvironment(variables, script); err != nil {
+		return nil, parse.Usagef("--store-script: %v", err)
 	}
 	return environment, nil
 }
@@ -241,7 +279,7 @@ var flagOfField = map[string]string{
 	"labels": "--label", "spec.on": "--on", "spec.same": "--same", "spec.notify": "--notify", "spec.shape": "--shape or --procs",
 	"spec.exec.variables": "--env", "spec.exec.secrets": "--secret-env", "spec.exec.working_directory": "--cwd",
 	"spec.exec.devices_per_proc": "--devices", "spec.exec.program": "the program", "spec.exec.args": "the command",
-	"spec.log_file": "--log-file",
+	"spec.log_file": "--log-file", "spec.error_file": "--error-file", "spec.hosts": "--hosts", "spec.avoid_hosts": "--avoid-hosts",
 }
 
 // RefusalText returns the message of a refusal without its field, which users do not know.

@@ -30,6 +30,7 @@ type World struct {
 	restart                                               Restart
 	elastic                                               Elastic
 	resources                                             Resources
+	hosts                                                 hostChoice
 }
 
 func (f *World) Register(cmd *cobra.Command) {
@@ -77,6 +78,11 @@ func (f *World) Register(cmd *cobra.Command) {
 	f.program.Register(cmd)
 	f.program.RegisterStartup(cmd)
 	f.restart.Register(cmd)
+	flagdef.Bool(cmd, &f.restart.requeue, "requeue", false,
+		"run the job again with a fresh time limit after a lost host, a preemption or 'muster requeue'; "+
+			"without --restart, a crash still ends it",
+		failuresHelp.At(15), NotForShell.At(125), needsProgram)
+	f.hosts.register(cmd)
 	f.elastic.Register(cmd)
 	f.resources.Register(cmd, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
 	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
@@ -100,6 +106,9 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 		}
 	}
 	if err := f.applyPlacement(spec); err != nil {
+		return nil, err
+	}
+	if err := f.hosts.apply(cmd, spec); err != nil {
 		return nil, err
 	}
 	var err error

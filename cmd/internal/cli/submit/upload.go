@@ -42,7 +42,7 @@ func uploadDirectory(
 	}
 	errs := cmd.ErrOrStderr()
 	for _, word := range append([]string{program.GetProgram()}, program.GetArgs()...) {
-		if program.GetWorkingDirectory() == "" && listing.Omits(word) {
+		if program.GetWorkingDirectory() == "" && word != program.GetScript() && listing.Omits(word) {
 			parse.Warn(errs, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
 		}
 	}

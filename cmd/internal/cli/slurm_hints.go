@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/slurm"
+)
+
+// commandsForSlurm has the nearest command for those of Slurm that Muster lacks.
+var commandsForSlurm = map[string]string{
+	"salloc": "shell", "sattach": "logs", "sbcast": "submit --upload", "sacctmgr": "team", "sshare": "usage", "sreport": "usage",
+	"sprio": "queue", "sstat": "ps", "seff": "explain", "sdiag": "status", "strigger": "watch", "sview": "ui",
+}
+
+// flagsForSlurm has the nearest flags of submit for the options of sbatch, by their long names.
+var flagsForSlurm = map[string]string{
+	"nodes": "--procs for the number of ranks, with --procs-per-host", "ntasks": "--procs", "ntasks-per-node": "--procs-per-host",
+	"gres": gpusOfRank, "gpus": gpusOfRank, "gpus-per-node": gpusOfRank, "gpus-per-task": "--gpus",
+	"cpus-per-task": "--cpus", "cpus-per-gpu": "--cpus, which counts for each rank",
+	"mem": memoryOfRank, "mem-per-cpu": memoryOfRank, "mem-per-gpu": memoryOfRank,
+	"exclusive": "--whole-hosts", "nodelist": "--hosts", "nodefile": "--hosts", "exclude": "--avoid-hosts",
+	"partition": "--on partition=NAME", "constraint": "--on KEY=VALUE",
+	"output": "--log-file", "error": "--error-file", "chdir": "--cwd", "job-name": "--name", "comment": "--label",
+	"dependency": "--after, --after-any, --after-failure or --after-namesakes", "nice": "--priority",
+	"time": "--time", "signal": "--warn", "no-requeue": "--restart never, which is the default",
+	"mail-type": "--notify", "mail-user": "--notify", "wait": "--wait", "test-only": "--dry-run", "wrap": "-- sh -c COMMAND",
+}
+
+const (
+	gpusOfRank   = "--gpus N, which counts for each rank, and --on with a label for a type"
+	memoryOfRank = "--memory, which counts for each rank"
+)
+
+// slurmFlagHint returns advice if submit or shell has failed because of an option of sbatch.
+func slurmFlagHint(cmd *cobra.Command, err error) string {
+	if path := cmd.CommandPath(); path != "muster submit" && path != "muster shell" {
+		return ""
+	}
+	typed := refusedFlag(cmd, err)
+	settings, _, _ := slurm.SbatchOptions().Parse([]string{typed, "value"}, "")
+	if len(settings) == 0 {
+		return ""
+	}
+	switch option := settings[0]; {
+	case flagsForSlurm[option.Name] != "":
+		return fmt.Sprintf("For Slurm's %s, give %s. 'muster sbatch' takes Slurm's flags and scripts as they are.\n",
+			typed, flagsForSlurm[option.Name])
+	case option.Use == slurm.Unsupported:
+		return fmt.Sprintf("Neither this command nor 'muster sbatch' has Slurm's --%s.\n", option.Name)
+	default:
+		return fmt.Sprintf("Only 'muster sbatch' takes Slurm's --%s.\n", option.Name)
+	}
+}
+
+// refusedFlag returns the flag of an error if it is unknown, or if its value has Slurm's form.
+// Otherwise the result is empty.
+func refusedFlag(cmd *cobra.Command, err error) string {
+	unknown, isUnknown := errors.AsType[*pflag.NotExistError](err)
+	invalid, isInvalid := errors.AsType[*pflag.InvalidValueError](err)
+	switch {
+	case isInvalid && invalid.GetFlag().Name == "gpus" && strings.Contains(invalid.GetValue(), ":"):
+		return "--gpus"
+	case isUnknown && unknown.GetSpecifiedShortnames() != "":
+		return "-" + unknown.GetSpecifiedName()
+	case isUnknown:
+		return "--" + unknown.GetSpecifiedName()
+	case checkOutput(cmd, cmd.Flag("output").Value.String()) != nil:
+		return "--output"
+	}
+	return ""
+}

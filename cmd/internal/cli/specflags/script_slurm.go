@@ -1,0 +1,70 @@
+package specflags
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
+)
+
+// A script for Slurm runs under submit like any other, and so may go wrong in silence: a sweep
+// without SLURM_ARRAY_TASK_ID trains one configuration in each task. These warnings name what it
+// lacks, and point to `muster sbatch`.
+
+// ownVariables has the variables of a rank that can stand for those of Slurm.
+var ownVariables = map[string]string{
+	"SLURM_ARRAY_TASK_ID": "MUSTER_ARRAY_INDEX", "SLURM_ARRAY_TASK_COUNT": "MUSTER_REPLICAS", "SLURM_ARRAY_JOB_ID": "MUSTER_JOB",
+	"SLURM_JOB_ID": "MUSTER_GENERATION", "SLURM_JOBID": "MUSTER_GENERATION", "SLURM_JOB_NAME": "MUSTER_WORLD",
+	"SLURM_PROCID": "RANK", "SLURM_LOCALID": "LOCAL_RANK", "SLURM_NODEID": "NODE_RANK",
+	"SLURM_NTASKS": "WORLD_SIZE", "SLURM_NPROCS": "WORLD_SIZE", "SLURM_NTASKS_PER_NODE": "LOCAL_WORLD_SIZE",
+	"SLURM_NNODES": "GROUP_WORLD_SIZE", "SLURM_JOB_NUM_NODES": "GROUP_WORLD_SIZE",
+	"SLURM_SUBMIT_DIR": submitDirVariable, "SLURM_TMPDIR": "TMPDIR",
+}
+
+// warnOfSlurm prints what a command and its script expect of Slurm, and will not get.
+func (f *Submit) warnOfSlurm(log io.Writer, command []string, s commandScript) {
+	variables := slurm.VariablesRead(strings.Join(command, " ") + "\n" + s.text)
+	if regexp.MustCompile(`(?m)^\s*#SBATCH`).MatchString(s.text) {
+		parse.Warn(log, fmt.Sprintf("the #SBATCH lines of %.200q have no effect; to run it as Slurm does: muster sbatch %.200[1]q", s.word))
+		script, _ := slurm.ReadScript(s.word, s.text) // sbatch reports the faults
+		printEquals(log, script.Settings)
+		if script.Settings.Has("array") { // a program that the script starts may read it
+			variables = append(variables, "SLURM_ARRAY_TASK_ID")
+		}
+	}
+	var empty []string
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(variables))) {
+		switch own := ownVariables[name]; {
+		case f.setsVariable(name):
+		case own != "":
+			empty = append(empty, fmt.Sprintf("%s (use %s)", name, own))
+		default:
+			empty = append(empty, name)
+		}
+	}
+	if len(empty) > 0 {
+		parse.Warn(log, "these variables will be empty, since only 'muster sbatch' sets them: "+strings.Join(empty, ", "))
+	}
+}
+
+func printEquals(log io.Writer, settings slurm.Settings) {
+	flags, others := slurm.Translate(settings)
+	if len(flags) > 0 {
+		fmt.Fprintf(log, "  These flags mean the same: %s\n", strings.Join(flags, " "))
+	}
+	if len(others) > 0 {
+		fmt.Fprintf(log, "  These have no exact equal: %s\n", strings.Join(others, " "))
+	}
+}
+
+// setsVariable reports whether a flag gives the program a variable.
+func (f *Submit) setsVariable(name string) bool {
+	exported := parse.Items(strings.Join(f.Export, ","))
+	return slices.ContainsFunc(slices.Concat(f.world.program.env, f.world.program.secrets, exported), func(item string) bool {
+		return item == name || strings.HasPrefix(item, name+"=")
+	})
+}

@@ -1,0 +1,34 @@
+package specflags
+
+import (
+	"io"
+	"path/filepath"
+	"slices"
+)
+
+// A commandScript is the script that a command runs. It is the program, or else an argument of it,
+// as in "python3 -u train.py". Its zero value means that the command has none on this machine.
+type commandScript struct {
+	word string // of the command
+	text string // only its start, unless the script is to be stored
+}
+
+// scriptAmongArguments returns the first argument that is named like a script.
+func (f *Submit) scriptAmongArguments(log io.Writer, command []string) commandScript {
+	for _, word := range command[1:] {
+		if word == "-c" || word == "-m" { // the later words belong to code or to a module
+			break
+		}
+		if ending := filepath.Ext(word); interpreters[ending] == "" && ending != ".sbatch" && ending != ".slurm" {
+			continue
+		}
+		if text, _, found := f.readFile(log, word); found {
+			return commandScript{word, text}
+		}
+		break
+	}
+	return commandScript{}
+}
+
+// isLauncher reports whether a program only starts the script of its command, as torchrun does.
+func isLauncher(program string) bool { return slices.Contains(launchers, filepath.Base(program)) }
