@@ -25,11 +25,12 @@ if TYPE_CHECKING:
     from ._job_set import JobSet
     from ._logs import LogLine
     from ._member import Member, join
+    from ._requeue import requeue
     from ._settings import WorldSettings
 else:
     _MODULES = {
         "Client": "._client", "Job": "._job", "LogLine": "._logs", "Member": "._member", "join": "._member", "WorldSettings": "._settings",
-        "JobHandle": "._handle", "JobSet": "._job_set", "address": "._address",
+        "JobHandle": "._handle", "JobSet": "._job_set", "address": "._address", "requeue": "._requeue",
     }
 
     def __getattr__(name):
@@ -44,6 +45,6 @@ else:
 __all__ = [
     "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
     "phase", "preempted", "progress", "standby", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
-    "Job", "JobHandle", "JobSet", "LogLine", "address", "UploadError", "WorldSettings",
+    "Job", "JobHandle", "JobSet", "LogLine", "address", "requeue", "UploadError", "WorldSettings",
     "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
 ]

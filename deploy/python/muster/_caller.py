@@ -18,6 +18,8 @@ class Caller(Protocol):
 
     def call(self, request: api.Request[_R]) -> _R: ...
 
+    def requeue(self, world: str) -> api.RestartResponse: ...
+
     def logs(
         self,
         world: str,

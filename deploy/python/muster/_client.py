@@ -38,6 +38,13 @@ _UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STA
 _STANDSTILL = 3.0
 
 
+class _Default(int):
+    """The default of a parameter, which differs from the same number given by a caller only in its type."""
+
+
+_MAX_RESTARTS = _Default(3)
+
+
 def _ns(time: Duration) -> int:
     return round(seconds(time) * 1e9)
 
@@ -57,8 +64,8 @@ class Client:
 
     Times are seconds or a timedelta. Files, arguments and the values of variables may be Path objects.
 
-    A method that takes a world also takes a job or its number. logs, procs, wait, stop, restart, signal, run_again,
-    delete_world, queue and watch cover a whole array or job of roles. The others raise Refused, which lists its worlds.
+    A method that takes a world also takes a job or its number. logs, procs, wait, stop, restart, requeue, signal,
+    run_again, delete_world, queue and watch cover a whole array or job of roles. The others raise Refused, which lists its worlds.
     """
 
     def __init__(
@@ -111,7 +118,7 @@ class Client:
         self, world: str, command: Sequence[StrPath] = (), *, procs: Procs = 1, procs_per_host: int = 0, devices: int = 0,
         env: Mapping[str, StrPath] | None = None, secret_env: Mapping[str, StrPath] | Sequence[str] | None = None, cwd: StrPath = "",
         labels: Mapping[str, StrPath] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
-        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: Span = 0,
+        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = _MAX_RESTARTS, grace: Span = 0,
         replace: bool = False, spec: api.WorldSpec | None = None, **more: Unpack[MoreSettings],
     ) -> api.UpsertWorldResponse:
         """Create a world, or confirm that it exists as requested. Without a command, its ranks join by themselves.
@@ -124,6 +131,9 @@ class Client:
             cwd=cwd, labels=labels, on=on, priority=priority, restart=restart, grace=grace, replace=replace, spec=spec,
             max_restarts=None if restart == "never" else max_restarts or 0,
         )
+        if more.get("requeue") and restart == "never":  # that is the default here, and so no contradiction
+            settings["restart"] = None
+            settings["max_restarts"] = None if isinstance(max_restarts, _Default) else max_restarts
         return self.call(upsert_request(world, command, cast(WorldSettings, {**settings, **more})))
 
     @overload
@@ -138,14 +148,15 @@ class Client:
         self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes = ..., at_once: int | None = ..., after: _After = ..., after_any: _After = ...,
-        max_failed: int | None = ..., **settings: Unpack[SubmitSettings],
+        after_failure: _After = ..., after_namesakes: bool = ..., max_failed: int | None = ..., **settings: Unpack[SubmitSettings],
     ) -> JobSet: ...
 
     def submit(
         self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes | None = None, at_once: int | None = None, after: _After | None = None, after_any: _After | None = None,
-        max_failed: int | None = None, **settings: Unpack[SubmitSettings],
+        after_failure: _After | None = None, after_namesakes: bool = False, max_failed: int | None = None,
+        **settings: Unpack[SubmitSettings],
     ) -> Job | JobSet:
         """Run a program on the pool, in this process's directory and with its environment, as `muster submit` does.
 
@@ -154,6 +165,8 @@ class Client:
         The program also gets your umask and soft limits, unless export is "NONE".
         In name, %j stands for the job's number. log_file, such as "logs/%x-%r.out", also gets the output: %x is the name, %j the
         number, %r the rank and %a the task. requeue_at_limit is how often the job queues again at its time limit.
+        error_file gets the standard error instead. store_script stores the command's script with the job, so that later edits
+        have no effect. The copy runs from another directory, so sys.path lacks that of the script.
         The other keywords are those of create_world: see help(muster.WorldSettings).
 
         upload is a directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore.
@@ -162,9 +175,11 @@ class Client:
 
         array, such as range(100) or "0-99%8", runs the program once for each index, and at_once limits how many run together.
         max_failed gives the array up after that many failed tasks.
-        after waits until jobs or worlds have completed, and after_any for any end. With one of these, the result is a JobSet.
+        after waits until jobs or worlds have completed, after_any for any end, and after_failure for any other end.
+        after_namesakes waits for your earlier jobs of the same name. With one of these, the result is a JobSet.
         """
-        of_job = {"array": array, "at_once": at_once, "max_failed": max_failed, "after": after, "after_any": after_any}
+        of_job: dict[str, Any] = {"array": array, "at_once": at_once, "max_failed": max_failed, "after": after, "after_any": after_any}
+        of_job |= {"after_failure": after_failure, "after_namesakes": after_namesakes or None}
         if any(value is not None for value in of_job.values()):
             keys = {**settings, **of_job, "command": to_words(command), "name": name, "upload": upload, "export": export}
             return self.submit_job(keys, wait=wait, on_progress=on_progress)
@@ -419,6 +434,18 @@ class Client:
 
         world = _names.current_name(self, world)
         return _names.on_world(self, world, of_world, None if ranks else of_job)
+
+    def requeue(self, world: str | int) -> api.RestartResponse:
+        """Make a job that was submitted with requeue give up its hosts and queue last, with a fresh time limit."""
+
+        def of_world(name: str) -> api.RestartResponse:
+            return self.call(api.RestartRequest(world=name, all=True, requeue=True))
+
+        def of_job(job: api.JobView) -> api.RestartResponse:
+            answers = _names.on_started_worlds(job, of_world)
+            return api.RestartResponse(ranks=sum(answer.ranks for answer in answers), number=answers[-1].number)
+
+        return _names.on_world(self, _names.current_name(self, world), of_world, of_job)
 
     def run_again(self, world: str | int) -> api.UpsertWorldResponse:
         """Start an ended world again as it was, also with its secret variables. For a job, this is JobHandle.again."""

@@ -83,6 +83,12 @@ class JobHandle(ABC):
             return self._repeat(api.ChangeJobRequest(again=api.ChangeJobRequest.Again()))
         raise Refused(f"cannot run {self.name} again: {why}", api.REASON_CONTRADICTS)
 
+    def requeue(self) -> None:
+        """Make it give up its hosts and queue last, with a fresh time limit, as Client.requeue does."""
+        if outcome(self._find()) is not None:
+            raise Refused(f"cannot requeue {self.name}: it has ended; use again()", api.REASON_CONTRADICTS)
+        self._client.requeue(self.name)
+
     def set_priority(self, priority: int) -> None:
         """Change the priority without a restart. Only an administrator may raise it above 0."""
         found = self._find()

@@ -10,6 +10,7 @@ from . import api
 from ._array import to_array
 from ._environment import export_items, exported
 from ._input import StrPath, text
+from ._script import move_script_to_job
 from ._settings import SubmitSettings, to_words
 from ._shell import shell_command
 from ._submit import PRIVATE_NAME, name_of, place_number, submit_request, to_count
@@ -18,13 +19,14 @@ from ._ulimits import add_ulimits
 _ONLY_ROLE = "main"
 # The length of a name before its number. It leaves room for the names of the worlds.
 _MAX_PREFIX = 24
+_DEPENDENCIES = "after", "after_any", "after_failure"
 # These keys are no defaults for roles. The key "after" of a role has another meaning.
-_OF_JOB = "after", "after_any", "array", "at_once", "export", "max_failed", "name", "primary", "private", "replace", "roles"
+_OF_JOB = *_DEPENDENCIES, "after_namesakes", "array", "at_once", "export", "max_failed", "name", "primary", "private", "replace", "roles"
 # A role adds to the items of these defaults.
 _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
 # A key replaces this default besides its own.
 _DISPLACED = {"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
-_OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "restart_window", "standby"
+_OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "requeue", "restart_window", "standby"
 _OF_POLICY = {"backoff", "give_up_on", "restart_window"}
 _UNTIL = {"live": api.RoleCondition.UNTIL_LIVE, "completed": api.RoleCondition.UNTIL_COMPLETED}
 
@@ -40,12 +42,13 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     roles = top.get("roles", {_ONLY_ROLE: {}})
     if not isinstance(roles, Mapping) or not roles:
         raise ValueError("cannot use roles: give a mapping from names to roles, such as {'trainer': {'command': 'python3 train.py'}}")
-    spec = api.JobSpec(primary=_names("primary", top.get("primary", ())))
+    spec = api.JobSpec(primary=_names("primary", top.get("primary", ())), after_namesakes=top.get("after_namesakes"))
     if "array" in top:
         spec.array.CopyFrom(to_array(top["array"], top.get("at_once")))
         spec.array.max_failed = to_count("max_failed", top.get("max_failed"))
-    for key in "after", "after_any":
-        spec.after.extend([api.Dependency(name=name, any_end=key == "after_any") for name in sorted(set(_names(key, top.get(key, ()))))])
+    for key in _DEPENDENCIES:
+        for name in sorted(set(_names(key, top.get(key, ())))):
+            spec.after.append(api.Dependency(name=name, any_end=key == "after_any", only_failure=key == "after_failure"))
     defaults = {key: value for key, value in top.items() if key not in _OF_JOB}
     uploads, keeps_policy = [], False
     for name, given in roles.items():
@@ -70,6 +73,7 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     add_ulimits((role.world for role in spec.roles), items)
     if (environment := exported(items, overriding)) is not None:
         spec.environment.CopyFrom(environment)
+    move_script_to_job(spec)
     request = api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace"), keep_job_restart=keeps_policy)
     request.spec.job = place_number(request, spec.job)
     _warn_of_late_roles(spec)
@@ -147,7 +151,7 @@ def _over(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, A
     dropped = {_DISPLACED.get(key) for key, value in values.items() if value is not None}
     if values.get("restart", "") in ("never", None):
         restarts_job = values.get("on_failure", defaults.get("on_failure")) == "restart-job"
-        dropped |= {key for key in _OF_RESTART if key == "standby" or not restarts_job}
+        dropped |= {key for key in _OF_RESTART if key in ("standby", "requeue") or not restarts_job}
     merged = {key: value for key, value in defaults.items() if key not in dropped} | dict(values)
     for key in values.keys() & defaults.keys():
         if isinstance(values[key], Mapping) and isinstance(defaults[key], Mapping) and key in (*_PAIRS, *_NAMES):
@@ -174,7 +178,7 @@ def _role(name: str, values: dict[str, Any], upload: StrPath | None) -> api.Role
     if values.get("on_failure") == "restart-job":
         del values["on_failure"]
         role.job_restarts = values.get("max_restarts", 3)
-        if only_job := values.get("restart", "never") == "never" and not values.get("standby"):
+        if only_job := values.get("restart", "never") == "never" and not values.get("standby") and not values.get("requeue"):
             values["restart"] = "all"
     command = _command(values.pop("command", ()))
     request = submit_request(command, None, upload, "NONE", cast(SubmitSettings, values))  # the job has the environment

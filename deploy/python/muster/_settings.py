@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, TypeAlias, TypedDict, TypeVar
 
 from . import api
+from ._hosts import host_names
 from ._input import StrPath, text
 from ._resources import Span, Warn, duration_ns, is_never, limit_ns, resources, signal_number, warning
 
@@ -26,6 +27,10 @@ class MoreSettings(TypedDict, total=False):
     shape: Sequence[int] | str | None
     open: bool
     distinct_hosts: bool
+    whole_hosts: bool
+    hosts: Iterable[str] | str | None
+    avoid_hosts: Iterable[str] | str | None
+    requeue: bool
     preemptible: bool
     private: bool
     needs: Iterable[str] | str | None
@@ -73,6 +78,7 @@ class WorldSettings(MoreSettings, total=False):
         signals            signal.SIGUSR1 or "USR1"; warn=(signal.SIGUSR1, 300) or "USR1@5m"
         procs              16, or for an elastic size (16, 64) or "16:64"
         shape, give_up_on  [2, 3] or "2,3"
+        hosts, avoid_hosts ["a", "b"] or "gpu[01-04],big"
         backoff            (1, 300) or "1s-5m"
         hang_after         a duration, "auto", {"": "5m", "start": "20m"} or "5m,start=20m"
 
@@ -100,6 +106,8 @@ class SubmitSettings(WorldSettings, total=False):
     """The keywords of Client.submit, and of a role."""
 
     log_file: StrPath | None
+    error_file: StrPath | None
+    store_script: bool
     requeue_at_limit: int | None
 
 
@@ -122,6 +130,10 @@ def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettin
         exec=program,
         procs_per_host=settings.get("procs_per_host"),
         distinct_hosts=settings.get("distinct_hosts"),
+        whole_hosts=settings.get("whole_hosts"),
+        hosts=host_names("hosts", settings.get("hosts")),
+        avoid_hosts=host_names("avoid_hosts", settings.get("avoid_hosts")),
+        requeue=settings.get("requeue"),
         preemptible=settings.get("preemptible"),
         private=settings.get("private"),
         priority=settings.get("priority"),
@@ -140,6 +152,8 @@ def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettin
         notify=text("notify", settings.get("notify") or ""),
         timeouts=_timeouts(settings),
     )
+    if settings.get("hosts") is not None and not spec.hosts:  # an empty result of a search must not mean all hosts
+        raise ValueError("cannot use hosts: it is empty; give names, such as 'gpu[01-04]', or None")
     if (merged := settings.get("spec")) is not None:
         if merged.HasField("shape"):
             spec.ClearField("shape")
@@ -275,6 +289,12 @@ def _secrets(given: Mapping[str, StrPath] | Sequence[str]) -> Mapping[str, StrPa
 
 
 def _restart(settings: WorldSettings) -> api.RestartPolicy | None:
+    if settings.get("requeue") and settings.get("restart") is None:
+        settings = settings.copy()
+        settings["restart"] = "all"
+        settings["max_restarts"] = settings.get("max_restarts") or 0
+    if settings.get("requeue") and settings.get("restart") in ("never", "rank"):
+        raise ValueError("cannot use requeue: it starts all ranks again; omit restart, or give restart='all'")
     ranks = _choice("restart", settings.get("restart"), never=0, rank=api.RestartPolicy.RANKS_FAILED, all=api.RestartPolicy.RANKS_ALL)
     if not ranks:
         given = {**settings, "standby": settings.get("standby") or None}

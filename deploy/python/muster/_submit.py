@@ -16,6 +16,7 @@ from ._errors import ConfigError, Refused
 from ._input import StrPath, local_path, text
 from ._job import Job, report
 from ._job_set import JobSet
+from ._script import add_script
 from ._settings import SubmitSettings, to_words, upsert_request
 from ._ulimits import add_ulimits
 
@@ -46,6 +47,9 @@ def submit_request(
     log_file, requeues = settings.pop("log_file", None), settings.pop("requeue_at_limit", None)
     if log_file == "":
         raise ValueError("cannot use log_file: it is empty; give a file, such as 'logs/%x-%r.out'")
+    error_file, store_script = settings.pop("error_file", None), settings.pop("store_script", False)
+    if error_file == "":
+        raise ValueError("cannot use error_file: it is empty; give a file, such as 'logs/%x-%r.err'")
     here, cwd = text("the working directory", _working_directory()), text("cwd", settings.get("cwd") or "")
     if upload is None and not os.path.isabs(cwd):
         settings["cwd"] = _join(here, cwd)
@@ -55,6 +59,7 @@ def submit_request(
     request.numbered = name is None
     request.spec.world = place_number(request, request.spec.world)
     request.spec.log_file = request.spec.log_file or text("log_file", local_path(log_file or ""))
+    request.spec.error_file = request.spec.error_file or text("error_file", local_path(error_file or ""))
     request.spec.requeue_at_limit = request.spec.requeue_at_limit or to_count("requeue_at_limit", requeues)
     program = request.spec.exec
     if all(variable.key != _SUBMIT_DIR for variable in program.variables):
@@ -63,6 +68,8 @@ def submit_request(
     add_ulimits([request.spec], items)
     if (environment := exported(items, program)) is not None:
         request.spec.environment.CopyFrom(environment)
+    if store_script:
+        add_script(request.spec, upload)
     return request
 
 
@@ -130,6 +137,10 @@ def keep_environment_private(client: Caller, spec: api.WorldSpec | api.JobSpec, 
         return
     if any(node.security.secured for node in client.call(api.StatusRequest(local=True)).nodes):
         return
+    if spec.environment.script:
+        raise Refused(
+            "cannot use store_script: an open cluster cannot encrypt the script; secure it, or omit that", api.REASON_CONTRADICTS
+        )
     if is_requested:
         raise Refused(f"cannot use export: {_OPEN}", api.REASON_CONTRADICTS)
     warnings.warn(f"your environment stays behind: {_OPEN}", RuntimeWarning, stacklevel=3)

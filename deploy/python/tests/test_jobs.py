@@ -93,12 +93,52 @@ class Requests(unittest.TestCase):
             (["--private"], {"private": True}),
             (["--array", "0-9", "--private"], {"array": range(10), "private": True}),
             (["--array", "0-9", "--log-file", "%a.out"], {"array": range(10), "log_file": "%a.out"}),
+            (["--error-file", "%x.err"], {"error_file": "%x.err"}),
+            (["--after-failure", "b", "--after-namesakes"], {"after_failure": "b", "after_namesakes": True}),
         ]
+        self.rules = 4
         for flags, keywords in cases:
             with self.subTest(flags=flags):
                 self.client.submit(["python3", "trial.py"], export="PATH", **keywords)
                 sent = self.server.upserts.pop()
                 self.assertEqual(sent, self.server.command("submit", "--export", "PATH", *flags, "--", "python3", "trial.py"))
+
+    def test_same_stored_script_as_a_file(self) -> None:
+        self.rules = 4
+        here = Path(directory(self))
+        (here / "train.py").write_text("print(1)")
+        (here / "other.sh").write_text("echo 2")
+        roles = {
+            "a": {"on-failure": "restart-job"},
+            "b": {"restart": "never"},
+            "c": {"command": ["sh", "other.sh"], "store-script": False, "on-failure": "keep"},
+        }
+        job = {"name": "s", "cwd": str(here), "command": ["python3", "-u", "train.py"], "store-script": True, "requeue": True}
+        (here / "job.json").write_text(json.dumps({**job, "roles": roles}))
+        self.client.submit_job(job, roles=roles, export="NONE")
+        sent = self.server.upserts.pop()
+        self.assertEqual(sent, self.server.command("submit", "-f", str(here / "job.json"), "--export", "NONE"))
+        self.assertEqual(b"print(1)", sent.spec.environment.script)
+        self.assertEqual([True, False, True], [role.world.requeue for role in sent.spec.roles])
+        with self.assertRaisesRegex(ValueError, "only one script"):
+            self.client.submit_job(job, roles={"a": {}, "b": {"command": ["sh", "other.sh"]}})
+        self.server.answers["Status"] = lambda *_: api.StatusResponse()
+        with self.assertRaisesRegex(muster.Refused, "store_script: an open cluster"):
+            self.client.submit_job(job)
+
+    def test_requeue(self) -> None:
+        self.rules = 4
+        sent = []
+
+        def restart(request: api.RestartRequest, _: Any) -> api.RestartResponse:
+            sent.append((request.world, request.all, request.requeue))
+            return api.RestartResponse()
+
+        self.server.answers["Restart"] = restart
+        self.client.submit(["a"], name="other", requeue=True).requeue()
+        with mock.patch.dict(os.environ, MUSTER_WORLD="own", MUSTER_SERVERS=self.server.address, MUSTER_INSECURE="1", MUSTER_TOKEN=""):
+            muster.requeue()
+        self.assertEqual([("other", True, True), ("own", True, True)], sent)
 
     def test_bad_input(self) -> None:
         for message, keys in {
@@ -113,6 +153,8 @@ class Requests(unittest.TestCase):
             "max_failed: it needs an array": {"max-failed": 2},
             "requeue_at_limit: -1 is not a count": {"requeue-at-limit": -1},
             "log_file: it is empty": {"log-file": ""},
+            "error_file: it is empty": {"error-file": ""},
+            "names no script": {"store-script": True},
             "one %j": {"name": "a%j%j"},
             "each job gets a new name": {"name": "a-%j", "replace": True},
             "given twice": {"min-replicas": 1, "min_replicas": 1},

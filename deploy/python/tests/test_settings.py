@@ -23,6 +23,12 @@ PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1 --restart all --standby": dict(restart="all", standby=True),
     "--procs 1 --restart all --standby --backoff 1s-5m": dict(restart="all", standby=True, backoff="1s-5m"),
     "--procs 1 --private": dict(private=True),
+    "--procs 1 --requeue": dict(requeue=True),
+    "--procs 1 --requeue --max-restarts 3": dict(requeue=True, max_restarts=3),
+    "--procs 1 --requeue --restart all": dict(requeue=True, restart="all"),
+    "--procs 1 --whole-hosts --hosts b,a[08-10]x[1,3],b --avoid-hosts d,c": dict(
+        whole_hosts=True, hosts="b,a[08-10]x[1,3],b", avoid_hosts=["d", "c"]
+    ),
     "--procs 1 --mpi": dict(mpi=True),
     "--procs 1 --mpi=false": dict(mpi=False),
     "--procs 4 --procs-per-host 2 --distinct-hosts --preemptible --priority -3 --on no=host --needs gpus,fencing --same rack "
@@ -77,7 +83,8 @@ class Settings(unittest.TestCase):
         compared = set(re.findall(r"--([\w-]+)", " ".join([*PROGRAMS, *WITHOUT_PROGRAM])))
         self.assertEqual(flags, compared, "add the flag to PROGRAMS")
         flags |= {"file", "array", "after", "after-any", "dry-run"}  # these describe jobs, or submit nothing
-        flags |= {"log-file", "requeue-at-limit", "max-failed"}  # test_jobs.py compares these
+        # test_jobs.py compares these.
+        flags |= {"log-file", "error-file", "store-script", "requeue-at-limit", "max-failed", "after-failure", "after-namesakes"}
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:
@@ -123,6 +130,7 @@ class Settings(unittest.TestCase):
             "on_hang": ["report"],
             "lease": [0, -1, math.nan, math.inf, "3", "5M", "never"],
             "cpus": ["many"],
+            "hosts": ["", [], "n[1-1000000000]", "n[1-40][1-40]", "n[1-1024],m", "n[3-1]", "n[1-"],
             "secret_env": [["NOT_SET=a value"]],
         }.items():
             for value in values:
@@ -134,5 +142,6 @@ class Settings(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "needs restart", client.submit, ["a"], max_restarts=3)
         self.assertRaisesRegex(ValueError, "needs a program", client.create_world, "w", stop_signal="INT")
         self.assertRaisesRegex(ValueError, "needs a program", client.create_world, "w", finish_within=1)
+        self.assertRaisesRegex(ValueError, "omit restart", client.submit, ["a"], requeue=True, restart="never")
         self.assertRaisesRegex(TypeError, "did you mean 'gpus'", client.submit, ["a"], gpu=1)
         self.assertEqual([], server.upserts)
