@@ -27,7 +27,7 @@ import (
 //   - Secret variables. The spec has their ciphertexts, and views show only their names.
 //   - The environment that it was submitted with. A sweep submits thousands of worlds from one
 //     shell. So the spec has only the id of the environment. The ciphertext is stored once, until
-//     no job and no living or ended world names it.
+//     no job and no living or ended world names it. It also contains a stored script.
 //   - Its command and its program's words, if it is private. Sentences travel far: into events,
 //     webhooks, the records of hosts and the reasons of other jobs. So no sentence quotes a private
 //     world, for any reader. Its words stay in a few fields, which Conceal (view_private.go)
@@ -191,12 +191,15 @@ func withoutSecrets(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 // Environments.
 
 const (
-	// MaxEnvironment bounds the variables of an environment, in bytes. It leaves room in MaxRequest.
+	// MaxEnvironment bounds the variables and the script of an environment together, in bytes. It
+	// leaves room in MaxRequest.
 	MaxEnvironment = 100 << 10
 	// EnvironmentIDBytes is the length of Environment.Id.
 	EnvironmentIDBytes = 16
 	// OpenHasNoEnvironment is why an open cluster refuses an environment.
 	OpenHasNoEnvironment = "an open cluster cannot encrypt your environment; secure it, or give --export NONE and use --env"
+	// OpenHasNoScript is why an open cluster refuses a stored script.
+	OpenHasNoScript = "an open cluster cannot encrypt your script; secure it, or submit a file that the hosts have"
 
 	featureEnvironment = "environment" // the agent knows SpawnOrder.Environment
 )
@@ -209,6 +212,8 @@ func (s *State) checkEnvironment(spec *musterv1.WorldSpec) *musterv1.Outcome {
 		return nil
 	case spec.Exec == nil:
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, "only a world with a program has variables")
+	case !s.core.Security.GetSecured() && spec.Exec.Script != "":
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, "%s", OpenHasNoScript)
 	case !s.core.Security.GetSecured():
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, "%s", OpenHasNoEnvironment)
 	case !isSealed(e):
@@ -222,7 +227,7 @@ func (s *State) checkEnvironment(spec *musterv1.WorldSpec) *musterv1.Outcome {
 // isSealed reports whether e can be stored: it has an id and a bounded ciphertext, but no plain
 // text.
 func isSealed(e *musterv1.Environment) bool {
-	isEncrypted := len(e.Variables) == 0 && len(e.Sealed) > 0
+	isEncrypted := len(e.Variables) == 0 && len(e.Script) == 0 && len(e.Sealed) > 0
 	return isEncrypted && len(e.Id) == EnvironmentIDBytes && fits(e, MaxEnvironment+MaxName)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -18,6 +19,7 @@ import (
 //
 //	the master     the address and port at which the ranks meet        hosts_master.txt
 //	MPI            how ranks find each other with --mpi and --mpirun   hosts_mpi.txt
+//	the script     a file that is stored with the world                hosts_script.txt
 //	the log file   a file that also gets the output of a rank          hosts_log_file.txt
 //	ulimits        the umask and the limits of the submitter           hosts_ulimits.txt
 //
@@ -174,6 +176,10 @@ func checkStartupUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
 			"job %s runs a batch script, which no update changes: cancel it, and submit the new script", w.rec.World)
 	}
+	if exec.Script != "" && exec.Script != have.Script {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.script",
+			"job %s cannot get a stored script by an update: submit another job for that", w.rec.World)
+	}
 	// Of the settings that exclude mpirun, an update can change only ReadyJoin. So a spec with these
 	// two fields suffices for the check.
 	return checkMpirun(&musterv1.WorldSpec{Exec: &musterv1.Exec{Mpirun: have.Mpirun, ReadyJoin: exec.ReadyJoin}})
@@ -221,6 +227,21 @@ func (s *State) permitLaunch(r Rights, world string) *musterv1.Refusal {
 func (s *State) runsMpirun(r Rights) bool {
 	isRankZero := r.isKind(musterv1.Caller_KIND_PASS) && r.caller.Rank == 0
 	return isRankZero && s.worlds[r.World].rec.Spec.GetExec().GetMpirun()
+}
+
+// Exec.script names the word of the command that stands for the script in the world's environment.
+
+// scriptAfterUpdate returns Exec.Script for the program exec, which replaces have by the request q.
+// The script stays while the program is the same, and the command has its word. In the command of
+// another program that word means a file of the host, unless the request names the script again.
+func scriptAfterUpdate(have, exec *musterv1.Exec, q *musterv1.RestartRequest) string {
+	isInCommand := exec.Program == have.Script || slices.Contains(exec.Args, have.Script)
+	keepsProgram := exec.Program == have.Program && !slices.Contains(q.ResetFields, "script")
+	isWanted := keepsProgram || q.Exec.Script != ""
+	if isInCommand && isWanted {
+		return have.Script
+	}
+	return ""
 }
 
 // WorldSpec.log_file is a pattern, from which the state derives a path for each rank.

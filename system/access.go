@@ -29,6 +29,12 @@ type Keys interface {
 	OpenEnvironment(e *musterv1.Environment) []byte
 }
 
+// scriptKeys are Keys that also decrypt the script in an environment. Programs may implement Keys,
+// so that cannot get another method.
+type scriptKeys interface {
+	OpenScript(e *musterv1.Environment) []byte
+}
+
 // UseKeys sets the keys of this node. Without them, orders are sent as the state has them. Call it
 // before Lead.
 func (s *System) UseKeys(k Keys) { s.keys = k }
@@ -45,7 +51,7 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 	if sealed := o.Environment; sealed != nil {
 		o.Environment = &musterv1.Environment{}
 		if secured {
-			o.Environment.Variables = l.keys.OpenEnvironment(sealed)
+			o.Environment = l.openEnvironment(sealed, o.Exec)
 		}
 	}
 	if len(o.Exec.GetSecrets()) == 0 {
@@ -58,6 +64,22 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 			o.Exec.Secrets[i].Value = l.keys.Open(o.Proc.World, v)
 		}
 	}
+}
+
+// openEnvironment returns SpawnOrder.Environment for a program, which gets the script only if it
+// names one. An empty result tells the host that the decryption has failed. So the result is nil if
+// there is nothing but a script that the program does not use.
+func (l *leadership) openEnvironment(sealed *musterv1.Environment, exec *musterv1.Exec) *musterv1.Environment {
+	opened := &musterv1.Environment{Variables: l.keys.OpenEnvironment(sealed)}
+	keys, opensScripts := l.keys.(scriptKeys)
+	switch {
+	case !opensScripts:
+	case exec.GetScript() != "":
+		opened.Script = keys.OpenScript(sealed)
+	case len(opened.Variables) == 0 && len(keys.OpenScript(sealed)) > 0:
+		return nil
+	}
+	return opened
 }
 
 // attemptKey returns SpawnOrder.AttemptKey. It is derived, so that no state contains it and each

@@ -1,7 +1,10 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
+	"compress/gzip"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,8 +14,15 @@ import (
 	"muster/transport/environ"
 )
 
-// maxEnvironment is the limit of Environment.Variables, in bytes.
-const maxEnvironment = 100 << 10
+const (
+	// MaxScript is the greatest size of a script that is stored with its job, in bytes. It must also
+	// fit beside the variables when it is compressed, see NewScriptEnvironment.
+	MaxScript = 1 << 20
+	// maxEnvironment is the limit of Environment.Variables and Script together, in bytes.
+	maxEnvironment = 100 << 10
+	// maxPlainScript is the size up to which a script is not worth compressing.
+	maxPlainScript = 4 << 10
+)
 
 // Exportable returns the variables of a list such as os.Environ() that travel with a job by
 // default. Those that describe this machine or login stay behind, and so do those that Muster or an
@@ -44,6 +54,43 @@ func NewEnvironment(variables map[string]string) (*musterv1.Environment, error) 
 		packed = fmt.Appendf(packed, "%s=%s\x00", name, variables[name])
 	}
 	return &musterv1.Environment{Variables: packed}, nil
+}
+
+// NewScriptEnvironment is NewEnvironment with the content of a script, for which Exec.Script
+// stands. It compresses a long script. That and the variables may have 100 KiB together.
+func NewScriptEnvironment(variables map[string]string, script []byte) (*musterv1.Environment, error) {
+	const remedy = "move its data to files, and send those with --upload"
+	if len(script) == 0 {
+		return nil, errors.New("cannot store the script: it is empty")
+	}
+	if len(script) > MaxScript {
+		return nil, fmt.Errorf("cannot store the script: it has more than %d KiB; %s", MaxScript>>10, remedy)
+	}
+	e, err := NewEnvironment(variables)
+	if err != nil {
+		return nil, err
+	}
+	e = &musterv1.Environment{Variables: e.GetVariables(), Script: packScript(script)}
+	if len(e.Variables)+len(e.Script) > maxEnvironment {
+		return nil, fmt.Errorf("cannot store the script: it has %d KiB when compressed, the environment has %d KiB, "+
+			"and at most %d KiB can travel together; export fewer variables, or %s",
+			(len(e.Script)+1023)>>10, (len(e.Variables)+1023)>>10, maxEnvironment>>10, remedy)
+	}
+	return e, nil
+}
+
+// packScript returns a script as Environment.Script has it. Hosts unpack all that begins like gzip,
+// so such a file is always compressed.
+func packScript(script []byte) []byte {
+	const gzipMagic = "\x1f\x8b"
+	if len(script) <= maxPlainScript && !bytes.HasPrefix(script, []byte(gzipMagic)) {
+		return script
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, _ = w.Write(script) // a buffer takes everything
+	_ = w.Close()
+	return packed.Bytes()
 }
 
 // largestVariables names three variables with their sizes. It sorts names.

@@ -8,17 +8,20 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// environment checks the variables of a submitter. Names may be any text, as those of the functions
-// that bash exports. Its errors contain no value.
+// environment checks the variables and the script of a submitter. Names may be any text, as those
+// of the functions that bash exports. Its errors contain no value.
 func environment(e *musterv1.Environment) error {
 	const field = "spec.environment"
 	switch variables := e.GetVariables(); {
 	case e == nil:
 		return nil
-	case len(variables) == 0 && len(e.Sealed) == 0:
+	case len(variables) == 0 && len(e.Script) == 0 && len(e.Sealed) == 0:
 		return Invalid(field, "is empty: omit it; to label a submitted world, set labels_only")
 	case len(variables) > fsm.MaxEnvironment:
 		return Invalid(field, "%d bytes: at most %d; export fewer variables", len(variables), fsm.MaxEnvironment)
+	case len(variables)+len(e.Script) > fsm.MaxEnvironment:
+		return Invalid(field+".script", "%d bytes with the variables: at most %d; compress it with gzip, or shorten it",
+			len(variables)+len(e.Script), fsm.MaxEnvironment)
 	}
 	for rest := e.Variables; len(rest) > 0; {
 		variable, after, ends := bytes.Cut(rest, []byte{0})

@@ -80,14 +80,16 @@ func submitJob(q *musterv1.SubmitJobRequest) error {
 			return err
 		}
 	}
+	var programs []*musterv1.Exec
 	for i, role := range spec.Roles {
+		programs = append(programs, role.World.Exec)
 		role.World.World = spec.Job // only for the check, which sorts the lists of the role in place
 		err := upsert(&musterv1.UpsertWorldRequest{Meta: q.Meta, Spec: role.World, Labels: role.Labels})
 		role.World.World = ""
-		if refusal := rpcstatus.Refusal(err); refusal != nil {
+		if refusal := rpcstatus.Refusal(cmp.Or(err, scriptWord(role.World.Exec))); refusal != nil {
 			fsm.BlameRole(refusal, spec, i)
 			return rpcstatus.Error(refusal)
 		}
 	}
-	return cmp.Or(afterNumber(spec.Job, q.Numbered, q.AfterNumber), LogFilesOfJob(spec))
+	return cmp.Or(afterNumber(spec.Job, q.Numbered, q.AfterNumber), LogFilesOfJob(spec), storedScript(spec.Environment, programs...))
 }

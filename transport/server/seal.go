@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -58,24 +59,52 @@ func sealed(secret *tlsconf.Secret, world, name string, value []byte) *musterv1.
 // environmentName takes the place of a variable's name in the ciphertext. No variable has it.
 const environmentName = "submitted environment"
 
-// sealEnvironment encrypts the variables of a submitter. Their id depends on the caller, so nobody
-// can test a guess against the world of another.
+// sealEnvironment encrypts the variables and the script of a submitter. Their id depends on the
+// caller, so nobody can test a guess against the world of another.
 func sealEnvironment(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.WorldSpec) error {
 	switch e := spec.GetEnvironment(); {
 	case e == nil:
+	case from.Plain() && len(e.Script) > 0:
+		return rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "%s", fsm.OpenHasNoScript)
 	case from.Plain():
 		return rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "%s", fsm.OpenHasNoEnvironment)
-	case len(e.Variables) > 0:
-		id := secret.Seal(fsm.CallerName(caller), "id of a "+environmentName, e.Variables)[:fsm.EnvironmentIDBytes]
-		spec.Environment = sealedEnvironment(secret, slices.Clone(id), e.Variables)
+	case len(e.Variables) > 0 || len(e.Script) > 0:
+		plaintext := plaintextOf(e)
+		id := secret.Seal(fsm.CallerName(caller), "id of a "+environmentName, plaintext)[:fsm.EnvironmentIDBytes]
+		spec.Environment = sealedEnvironment(secret, slices.Clone(id), plaintext)
 	case from.Name.Node() == "":
 		return form.Invalid("spec.environment", "has no variables; only nodes may send ciphertext")
 	}
 	return nil
 }
 
-func sealedEnvironment(secret *tlsconf.Secret, id, variables []byte) *musterv1.Environment {
-	return &musterv1.Environment{Id: id, Sealed: secret.Seal(string(id), environmentName, variables), Fingerprint: secret.Fingerprint()}
+func sealedEnvironment(secret *tlsconf.Secret, id, plaintext []byte) *musterv1.Environment {
+	return &musterv1.Environment{Id: id, Sealed: secret.Seal(string(id), environmentName, plaintext), Fingerprint: secret.Fingerprint()}
+}
+
+// scriptMark begins the plaintext of an environment with a script. The encoded message follows. Any
+// other plaintext has only the variables, which never begin with this byte.
+const scriptMark = 0
+
+// plaintextOf returns the bytes that are encrypted for an environment.
+func plaintextOf(e *musterv1.Environment) []byte {
+	if len(e.Script) == 0 {
+		return e.Variables
+	}
+	encoded, _ := proto.Marshal(&musterv1.Environment{Variables: e.Variables, Script: e.Script}) // it has only bytes
+	return append([]byte{scriptMark}, encoded...)
+}
+
+// environmentOf is the reverse of plaintextOf. It returns nil if the plaintext is damaged.
+func environmentOf(plaintext []byte) *musterv1.Environment {
+	if len(plaintext) == 0 || plaintext[0] != scriptMark {
+		return &musterv1.Environment{Variables: plaintext}
+	}
+	e := &musterv1.Environment{}
+	if proto.Unmarshal(plaintext[1:], e) != nil {
+		return nil
+	}
+	return e
 }
 
 // reseal encrypts the variables that have the previous secret with the current one.
@@ -97,8 +126,8 @@ func (s *Server) reseal(ctx context.Context, security *musterv1.Security) error 
 		}
 	}
 	for _, e := range environments {
-		if variables, ok := from.Open(string(e.Id), environmentName, e.Sealed); ok {
-			changes = append(changes, &musterv1.Reseal{Environment: sealedEnvironment(to, e.Id, variables)})
+		if plaintext, ok := from.Open(string(e.Id), environmentName, e.Sealed); ok {
+			changes = append(changes, &musterv1.Reseal{Environment: sealedEnvironment(to, e.Id, plaintext)})
 		}
 	}
 	for _, r := range changes {
@@ -128,8 +157,18 @@ func (k Keys) Open(world string, v *musterv1.SecretVariable) (value []byte) {
 
 // OpenEnvironment implements system.Keys.
 func (k Keys) OpenEnvironment(e *musterv1.Environment) (variables []byte) {
-	if secret := k.Find(e.Fingerprint); secret != nil {
-		variables, _ = secret.Open(string(e.Id), environmentName, e.Sealed)
+	return k.decrypt(e).GetVariables()
+}
+
+// OpenScript is OpenEnvironment for the stored script; nil if there is none.
+func (k Keys) OpenScript(e *musterv1.Environment) []byte { return k.decrypt(e).GetScript() }
+
+// decrypt returns neither variables nor a script if this node lacks the secret.
+func (k Keys) decrypt(e *musterv1.Environment) *musterv1.Environment {
+	secret := k.Find(e.Fingerprint)
+	if secret == nil {
+		return nil
 	}
-	return variables
+	plaintext, _ := secret.Open(string(e.Id), environmentName, e.Sealed)
+	return environmentOf(plaintext)
 }

@@ -7,6 +7,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+const featureSteps = "steps"
+
 // features are what this agent does and that of some release does not, sorted. A feature is never
 // removed. The page on compatibility lists them.
 var features = []string{
@@ -22,9 +24,11 @@ var features = []string{
 	"pmi",          // it knows Exec.Mpi
 	"private",      // it knows SpawnOrder.Private
 	"resume",       // it knows ExecSpawn.Claim
+	"script",       // it knows Exec.Script
 	"signal-group", // it knows Exec.SignalTo
 	featureSSH,     // it knows ExecSpawn.Ssh; see Agent.offer
 	"standby",      // it knows Exec.Standby
+	featureSteps,   // it knows Exec.Steps
 	"ulimits",      // it knows SpawnOrder.Ulimits
 	"upload",       // it gives programs a copy of SpawnOrder.Upload
 }

@@ -172,6 +172,10 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	spec := a.specOf(rank, order, u, mark, progress)
 	spec.SharedDir = shared
 	spec.Log = log
+	if err := forScript(&spec, order, progress); err != nil {
+		files.Close()
+		return nil, err
+	}
 	if err := forMpirun(&spec, order, progress); err != nil {
 		files.Close()
 		return nil, unwellError{err}

@@ -140,7 +140,12 @@ func (s *Store) remove(key string) {
 	link := filepath.Join(s.dir, key)
 	keeper.RemoveShm(link + shmSuffix)
 	_ = os.Remove(link + shmSuffix)
-	if err := machine.RemoveTree(s.tempOf(key)); err != nil {
+	temp := s.tempOf(key)
+	err := machine.RemoveTree(temp)
+	if temp != "" {
+		err = cmp.Or(err, machine.RemoveTree(filepath.Join(filepath.Dir(temp), key))) // see ScriptDir
+	}
+	if err != nil {
 		s.log.Debug("deleting the TMPDIR of a world failed", "error", err)
 		return
 	}

@@ -2,7 +2,8 @@
 // that the world has made in /dev/shm, when the cluster no longer has the world.
 //
 //	TEMP/muster-RANDOM/NAME/   a TMPDIR, which only the user of the world can enter
-//	STATE/scratch/KEY          a link to it, where KEY is GENERATION.CREATED.CLUSTER.UID
+//	TEMP/muster-RANDOM/KEY/    the stored script of a world with parked processes
+//	STATE/scratch/KEY          a link to the TMPDIR, where KEY is GENERATION.CREATED.CLUSTER.UID
 //	STATE/scratch/KEY.shm      the keeper.Scratch.ShmList of the world
 //
 // The parent of a TMPDIR belongs to the agent, so no user can take or replace a name in it. One

@@ -61,6 +61,16 @@ func (s *Store) Provide(env []string, order *musterv1.SpawnOrder, user *syscall.
 	return append(env, "TMPDIR="+dir), keeper.Scratch{Parent: filepath.Dir(dir), ShmList: link + shmSuffix}
 }
 
+// ScriptDir returns the path for a directory of the agent that is deleted with the TMPDIR of a
+// world; empty if the world has none. files is a result of Provide.
+func ScriptDir(files keeper.Scratch) string {
+	if files.Parent == "" {
+		return ""
+	}
+	key := strings.TrimSuffix(filepath.Base(files.ShmList), shmSuffix)
+	return filepath.Join(files.Parent, key)
+}
+
 // create returns the directory of a link, and creates what is missing. The link comes first, so
 // that a crash leaves no files that the next agent would miss.
 func (s *Store) create(link string, user *syscall.Credential) (string, error) {

@@ -260,12 +260,13 @@ func (d *Dir) Orders() ([]*musterv1.Order, error) {
 
 // withoutValues returns an order that may be written to a disk.
 func withoutValues(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
-	if len(order.GetExec().GetSecrets()) == 0 && order.GetEnvironment() == nil {
+	if len(order.GetExec().GetSecrets()) == 0 && order.GetEnvironment() == nil && len(order.GetAttemptKey()) == 0 {
 		return order
 	}
 	order = proto.CloneOf(order)
+	order.AttemptKey = nil
 	if order.Environment != nil {
-		order.Environment.Variables = nil
+		order.Environment = &musterv1.Environment{}
 	}
 	for _, v := range order.GetExec().GetSecrets() {
 		v.Value = nil

@@ -1,0 +1,144 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/host/scratch"
+	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/userpath"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A run with Exec.Script gets a copy of the script in its order. The copy belongs to the user of
+// the run. Its directory belongs to the agent, so that user can plant no link in it.
+//
+// That directory is inside the one of the run, so it outlasts an agent and ends with the run. With
+// Exec.Standby it lies beside the TMPDIR of the world instead, and ends with that: a parked process
+// has the path in its arguments, and becomes the next run.
+
+// forScript provides the stored script of an order, if it has one, and puts the path of the copy
+// into the command. progress is the progress file of the run. The error is an unwellError unless
+// the world is the reason.
+func forScript(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
+	word := order.GetExec().GetScript()
+	if word == "" {
+		return nil
+	}
+	command := append([]string{spec.Program}, spec.Args...)
+	position := slices.Index(command, word)
+	if position < 0 {
+		return fmt.Errorf("the stored script %.80q is no word of the command: submit the job again", word)
+	}
+	script, err := unpackScript(order.GetEnvironment().GetScript())
+	if err != nil {
+		return err
+	}
+	if progress == "" {
+		return unwellError{errors.New("copy the stored script: the rank has no directory")}
+	}
+	dir := filepath.Join(agentsDir(progress), "script")
+	if order.Exec.Standby {
+		dir = cmp.Or(scratch.ScriptDir(spec.Scratch), dir)
+	}
+	path := filepath.Join(dir, nameOfCopy(word))
+	if err := writeScript(path, script, spec.User); err != nil {
+		return unwellError{fmt.Errorf("copy the stored script: %w", err)}
+	}
+	command[position] = path
+	if position == 0 && isOnNoexecMount(path) {
+		interpreter, ok := interpreterOf(script)
+		if !ok {
+			return fmt.Errorf("program %.80q cannot be run: it is no script, and %s is mounted noexec; use --upload", word, dir)
+		}
+		command = append(interpreter, command...)
+	}
+	spec.Program, spec.Args = command[0], command[1:]
+	return nil
+}
+
+// unpackScript returns the file that an Environment.Script stands for.
+func unpackScript(stored []byte) (script []byte, _ error) {
+	const gzipMagic = "\x1f\x8b"
+	if len(stored) == 0 {
+		return nil, errors.New("the cluster has no stored script for the job: submit it again")
+	}
+	if !bytes.HasPrefix(stored, []byte(gzipMagic)) {
+		return stored, nil
+	}
+	packed, err := gzip.NewReader(bytes.NewReader(stored))
+	if err == nil {
+		script, err = io.ReadAll(io.LimitReader(packed, client.MaxScript+1))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the stored script is damaged (%w): submit the job again", err)
+	}
+	if len(script) > client.MaxScript {
+		return nil, fmt.Errorf("the stored script has more than %d KiB: shorten it, or use --upload", client.MaxScript>>10)
+	}
+	return script, nil
+}
+
+// nameOfCopy returns the base name of a word, unless no file can have that.
+func nameOfCopy(word string) string {
+	const maxFileName = 255
+	name := filepath.Base(word)
+	if len(name) > maxFileName || slices.Contains([]string{".", "..", "/"}, name) {
+		return "script"
+	}
+	return name
+}
+
+// writeScript creates a file that only a user can read, and its directory. user is nil for that of
+// the agent. An equal file stays, since a parked process does not wake if its script was replaced.
+func writeScript(path string, script []byte, user *syscall.Credential) error {
+	if present, err := userpath.Peek(user, path, int64(len(script))+1); err == nil && bytes.Equal(present.End, script) {
+		return nil
+	}
+	dir := filepath.Dir(path)
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	syscall.ForkLock.RLock() // a child that inherited the open copy would keep it from being run
+	err := writePublic(path, bytes.NewReader(script), 0o700)
+	syscall.ForkLock.RUnlock()
+	if err != nil || user == nil {
+		return err
+	}
+	return errors.Join(os.Lchown(path, int(user.Uid), int(user.Gid)), os.Chmod(dir, 0o711))
+}
+
+// isOnNoexecMount reports whether the kernel refuses to run a file whose mode allows it.
+func isOnNoexecMount(path string) bool { return errors.Is(unix.Access(path, unix.X_OK), unix.EACCES) }
+
+// interpreterOf returns the words that precede the path of a script when it is run. Like Linux, it
+// takes all that follows the interpreter as one argument. ok is false for a compiled program.
+func interpreterOf(script []byte) (words []string, ok bool) {
+	const blanks = " \t"
+	first, _, _ := bytes.Cut(script, []byte("\n"))
+	if slices.Contains(first, 0) {
+		return nil, false
+	}
+	line, namesInterpreter := strings.CutPrefix(string(first), "#!")
+	line = strings.Trim(line, blanks)
+	if !namesInterpreter || line == "" {
+		return []string{"/bin/sh"}, true
+	}
+	if end := strings.IndexAny(line, blanks); end >= 0 {
+		return []string{line[:end], strings.TrimLeft(line[end:], blanks)}, true
+	}
+	return []string{line}, true
+}
