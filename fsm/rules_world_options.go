@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +22,7 @@ import (
 //	MPI            how ranks find each other with --mpi and --mpirun   hosts_mpi.txt
 //	the script     a file that is stored with the world                hosts_script.txt
 //	the log file   a file that also gets the output of a rank          hosts_log_file.txt
+//	               and another one for its standard error              hosts_error_file.txt
 //	ulimits        the umask and the limits of the submitter           hosts_ulimits.txt
 //
 // An agent declares a feature for each option that it supports. A world only gets hosts with the
@@ -244,21 +246,38 @@ func scriptAfterUpdate(have, exec *musterv1.Exec, q *musterv1.RestartRequest) st
 	return ""
 }
 
-// WorldSpec.log_file is a pattern, from which the state derives a path for each rank.
+// WorldSpec.log_file is a pattern, from which the state derives a path for each rank. So is
+// error_file, which takes the standard error away from the log file.
 
 const (
 	// featureLogFile means that an agent supports SpawnOrder.LogFile.
 	featureLogFile = "log-file"
 	// MaxLogFileError limits the reason why a log file cannot be written, in bytes.
 	MaxLogFileError = 128
+	// stderrPrefix begins that reason if it concerns the error file.
+	stderrPrefix = "standard error: "
 )
 
-// logFileOf returns the path of a rank's log file; empty if it has none.
+func hasOutputFile(spec *musterv1.WorldSpec) bool {
+	return spec.GetLogFile() != "" || spec.GetErrorFile() != ""
+}
+
+// outputFilesOf returns the paths of a rank's log file and error file; empty for one that it lacks.
+// If both are the same file, that is its log file.
+func (s *State) outputFilesOf(w *world, rank uint32) (logFile, errorFile string) {
+	logFile = s.outputPath(w, rank, w.rec.Spec.GetLogFile())
+	errorFile = s.outputPath(w, rank, w.rec.Spec.GetErrorFile())
+	if path.Clean(errorFile) == path.Clean(logFile) {
+		return logFile, ""
+	}
+	return logFile, errorFile
+}
+
+// outputPath returns the path that a pattern means for a rank; empty if the pattern is.
 //
 // NFS loses lines if two machines append to one file. A request cannot foresee that its role is
 // scaled, or that its ranks are divided among hosts. So in both cases the path gets a suffix.
-func (s *State) logFileOf(w *world, rank uint32) string {
-	pattern := w.rec.Spec.GetLogFile()
+func (s *State) outputPath(w *world, rank uint32, pattern string) string {
 	if pattern == "" {
 		return ""
 	}
@@ -269,7 +288,7 @@ func (s *State) logFileOf(w *world, rank uint32) string {
 	if replica.GetIsTask() || isOnlyReplica {
 		name = replica.Job
 	}
-	path := strings.NewReplacer(
+	file := strings.NewReplacer(
 		"%%", "%",
 		"%x", name,
 		"%j", fmt.Sprint(cmp.Or(replica.GetGeneration(), w.rec.Generation)),
@@ -279,12 +298,12 @@ func (s *State) logFileOf(w *world, rank uint32) string {
 
 	isFurtherReplica := replica.GetNumber() > 0 && !replica.IsTask
 	if isFurtherReplica && !LogFileUses(pattern, "%x") && !LogFileUses(pattern, "%a") {
-		path += "." + name
+		file += "." + name
 	}
-	if h := s.hostOf(w, rank); SharesLogFile(w.rec.Spec) && h != nil && h != s.hostOf(w, 0) {
-		path += "." + strings.ReplaceAll(h.name, "/", "_")
+	if h := s.hostOf(w, rank); sharesFile(w.rec.Spec, pattern) && h != nil && h != s.hostOf(w, 0) {
+		file += "." + strings.ReplaceAll(h.name, "/", "_")
 	}
-	return path
+	return file
 }
 
 // LogFileUses reports whether the pattern of a log file has a placeholder, such as "%r".
@@ -293,26 +312,34 @@ func LogFileUses(pattern, placeholder string) bool {
 }
 
 // SharesLogFile reports whether several ranks of a world may have the same log file.
-func SharesLogFile(spec *musterv1.WorldSpec) bool {
-	return spec.GetLogFile() != "" && MaxSize(spec) > 1 && !LogFileUses(spec.LogFile, "%r")
+func SharesLogFile(spec *musterv1.WorldSpec) bool { return sharesFile(spec, spec.GetLogFile()) }
+
+// sharesFile reports whether a pattern may mean the same file for several ranks of a world.
+func sharesFile(spec *musterv1.WorldSpec, pattern string) bool {
+	return pattern != "" && MaxSize(spec) > 1 && !LogFileUses(pattern, "%r")
 }
 
-// noteLogFile stores why a rank could not write its log file. The first such rank stands for its
-// attempt, and for its job. The note outlasts the world, since users often miss the file only then.
+// noteLogFile stores why a rank could not write its log file or its error file. The first such rank
+// stands for its attempt, and for its job. The note outlasts the world, since users often miss the
+// file only then.
 func (s *State) noteLogFile(w *world, rec *record, why string) {
-	if why == "" || !s.follows(ranksWriteLogFiles) || w.rec.Spec.GetLogFile() == "" {
+	if why == "" || !s.follows(ranksWriteLogFiles) || !hasOutputFile(w.rec.Spec) {
 		return
 	}
 	attemptPrefix := fmt.Sprintf("in attempt %d, ", w.rec.Attempt)
 	if strings.HasPrefix(w.rec.LogFileNote, attemptPrefix) { // This attempt has its note.
 		return
 	}
-	path := clipTo(s.logFileOf(w, rec.rank), maxText/2)
-	if w.isPrivate() {
-		path = privateText
+	kind := "log file"
+	file, errorFile := s.outputFilesOf(w, rec.rank)
+	if rest, isOfStderr := strings.CutPrefix(why, stderrPrefix); isOfStderr && errorFile != "" {
+		kind, file, why = "error file", errorFile, rest
 	}
-	text := fmt.Sprintf("rank %d on %s could not write its log file %s: %s; `muster logs` has the output",
-		rec.rank, rec.machine(), path, clipTo(w.quoteReason(why), MaxLogFileError))
+	if w.isPrivate() {
+		file = privateText
+	}
+	text := fmt.Sprintf("rank %d on %s could not write its %s %s: %s; `muster logs` has the output",
+		rec.rank, rec.machine(), kind, clipTo(file, maxText/2), clipTo(w.quoteReason(why), MaxLogFileError))
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LogFileNote = clip(attemptPrefix + text) })
 	if r, _ := s.roleOf(w.rec); r != nil && r.job.rec.LogFileNote == "" {
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.LogFileNote = clip(w.rec.World + ": " + text) })

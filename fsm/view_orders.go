@@ -74,7 +74,7 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 			ProcTimeoutNs: s.targetTimeout(op, op.index[pending.subject], w),
 			Reason:        op.rec.Reason,
 		}}
-		if w != nil && w.rec.Spec.GetLogFile() != "" {
+		if w != nil && hasOutputFile(w.rec.Spec) {
 			order.GetStop().LogEnding = reasonForHost(op, w)
 		}
 	}
@@ -85,7 +85,7 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 // with it, if there is one. Then it must be the world's own reason, and name the caller: an
 // operation may have several worlds, and keeps its reason when a request cancels a restart.
 func reasonForHost(op *stop, w *world) string {
-	if w == nil || w.rec.Spec.GetLogFile() == "" {
+	if w == nil || !hasOutputFile(w.rec.Spec) {
 		return op.rec.Reason
 	}
 	reason := cmp.Or(w.rec.End.GetReason(), w.rec.FirstCause.GetText(), op.rec.Reason)
@@ -104,6 +104,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 	from, to := RanksOf(w.rec, place)
 	worldSize, _ := wantedSize(spec)
 	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
+	logFile, errorFile := s.outputFilesOf(w, rec.rank)
 	return describeMpirun(w, &musterv1.SpawnOrder{
 		// The identity of the run.
 		Proc:       rec.ref(),
@@ -140,12 +141,14 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Ulimits:      spec.Ulimits,
 
 		// Its supervision and its output.
-		ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
-		MaxRestarts:   spec.GetRestart().GetMaxRestarts(),
-		Hang:          spec.GetHang(),
-		LogFile:       s.logFileOf(w, rec.rank),
-		SharesLogFile: SharesLogFile(spec),
-		Private:       w.isPrivate(),
+		ProcTimeoutNs:   w.rec.Timeouts.GetProcTimeoutNs(),
+		MaxRestarts:     spec.GetRestart().GetMaxRestarts(),
+		Hang:            spec.GetHang(),
+		LogFile:         logFile,
+		SharesLogFile:   SharesLogFile(spec),
+		ErrorFile:       errorFile,
+		SharesErrorFile: errorFile != "" && sharesFile(spec, spec.ErrorFile),
+		Private:         w.isPrivate(),
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 // finds the views in it, and removes the words unless PermitPrivate lets the caller read them:
 //
 //	view         loses
-//	WorldView    the texts of its program, its upload, log file and receiver of events, and the
+//	WorldView    the texts of its program, its upload, output files and receiver of events, and the
 //	             last lines of its causes
 //	JobView      the same, for each role and for its first cause
 //	JobSummary   its command line
@@ -175,7 +175,7 @@ func concealProc(v *musterv1.ProcView) {
 // operator may see for other worlds.
 func concealedSpec(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
 	spec = proto.CloneOf(spec)
-	spec.Upload, spec.LogFile = nil, ""
+	spec.Upload, spec.LogFile, spec.ErrorFile = nil, "", ""
 	if spec.Notify != "" {
 		spec.Notify = HiddenURL
 	}

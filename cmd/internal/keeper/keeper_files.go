@@ -34,27 +34,43 @@ func (f *files) open(s Spec, passed []*os.File) error {
 	if f.stdin, err = openRaw(os.DevNull, os.O_RDONLY, 0); err != nil {
 		return err
 	}
-	read, write, err := Pipe()
-	if err != nil {
+	var stdout, stderr *os.File // the ends that the keeper reads
+	if stdout, f.stdout, err = outputPipe(s); err != nil {
 		return err
 	}
-	if s.User != nil {
-		_ = write.Chown(int(s.User.Uid), -1) // else the program cannot open /dev/stdout
+	f.stderr = f.stdout
+	if s.StderrFile != nil {
+		if stderr, f.stderr, err = outputPipe(s); err != nil {
+			return err
+		}
 	}
-	f.stdout, f.stderr = write, write
 	f.output, f.copied = out, make(chan struct{})
 	go func() {
 		defer close(f.copied)
-		defer read.Close()
-		out.Copy(read, logBuffer[:])
+		defer stdout.Close()
+		if stderr == nil {
+			out.Copy(stdout, logBuffer[:])
+			return
+		}
+		defer stderr.Close()
+		out.CopyStreams(stdout, stderr, logBuffer[:])
 	}()
 	return nil
+}
+
+// outputPipe returns a pipe to which the program of a Spec writes.
+func outputPipe(s Spec) (read, write *os.File, err error) {
+	read, write, err = Pipe()
+	if err == nil && s.User != nil {
+		_ = write.Chown(int(s.User.Uid), -1) // else the program cannot open /dev/stdout
+	}
+	return read, write, err
 }
 
 func outputOf(s Spec) output.Config {
 	c := output.Config{
 		Log: s.Log, LogBytes: s.LogBytes, Secrets: s.Secrets,
-		LogFile: s.LogFile, WorkingDirectory: s.WorkingDirectory, User: s.User,
+		LogFile: s.LogFile, StderrFile: s.StderrFile, WorkingDirectory: s.WorkingDirectory, User: s.User,
 	}
 	if s.Ulimits != nil {
 		c.Umask = s.Ulimits.Umask

@@ -179,7 +179,7 @@ func (k *process) failStart(code uint32, err error) {
 func (k *process) noteStart(pid int) {
 	k.publish(func(s *Status) { s.Started, s.Program, s.Group = true, pid, k.spec.ownGroup() })
 	k.files.output.StartLogFile(func(why string) {
-		k.publish(func(s *Status) { s.LogFileError = why })
+		k.publish(func(s *Status) { s.LogFileError = cmp.Or(s.LogFileError, why) })
 	})
 	k.guard.watch()
 	k.oom.program = pid

@@ -185,7 +185,8 @@ const (
 // It follows no link, since the program controls the file.
 func readStopFile(s Spec) string {
 	dir := cmp.Or(s.SharedDir, s.Dir, s.TempDir)
-	if s.LogFile == nil || dir == "" {
+	hasFile := s.LogFile != nil || s.StderrFile != nil
+	if !hasFile || dir == "" {
 		return ""
 	}
 	file, err := userpath.Peek(s.User, filepath.Join(dir, stopFile), maxStopFile)

@@ -25,7 +25,9 @@ type Spec struct {
 	LogBytes int64
 	// LogFile needs Log; nil = none.
 	LogFile *LogFile `json:",omitempty"`
-	// Secrets are replaced with *** in Log and LogFile. The longest comes first.
+	// StderrFile gets the standard error in place of LogFile, and needs Log too; nil = none.
+	StderrFile *LogFile `json:",omitempty"`
+	// Secrets are replaced with *** in Log and both files. The longest comes first.
 	Secrets Strings `json:",omitempty"`
 	// Terminal says that Files are one terminal, which becomes the program's own. Start sets it.
 	Terminal bool

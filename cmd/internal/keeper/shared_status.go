@@ -43,7 +43,7 @@ type Status struct {
 	LogError string
 	// Unwritten comes with LogError, except from the keeper of an older release.
 	Unwritten *Unwritten `json:",omitempty"`
-	// LogFileError is the first reason why Spec.LogFile could not be written.
+	// LogFileError is the first reason why Spec.LogFile or StderrFile could not be written.
 	LogFileError string `json:",omitempty"`
 	// Left names processes that could not be killed.
 	Left string

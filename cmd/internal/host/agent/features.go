@@ -13,6 +13,7 @@ const featureSteps = "steps"
 // removed. The page on compatibility lists them.
 var features = []string{
 	"environment",  // it knows SpawnOrder.Environment
+	"error-file",   // it knows SpawnOrder.ErrorFile
 	featureExec,    // it runs commands beside ranks; see Agent.offer
 	"fencing",      // it acts on an order only while its lease is valid by its own clock
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,19 +74,33 @@ func (a *Agent) laterRuns(rank *client.Rank) (n uint32) {
 	return n
 }
 
-// logFileOf returns nil if an order has no log file. An agent that runs only its own program lets
-// no order write to its files.
-func (a *Agent) logFileOf(order *musterv1.SpawnOrder) *keeper.LogFile {
-	if order.GetLogFile() == "" || a.cfg.Exec != nil {
+// outputFilesOf returns the log file and the error file of an order, each of which may be nil. An
+// agent that runs only its own program lets no order write to its files.
+func (a *Agent) outputFilesOf(order *musterv1.SpawnOrder) (log, stderr *keeper.LogFile) {
+	if a.cfg.Exec != nil {
+		return nil, nil
+	}
+	log = outputFile(order, order.LogFile, order.SharesLogFile)
+	stderr = outputFile(order, order.ErrorFile, order.SharesErrorFile)
+	// Only the file with the standard error ends with the reason for a stop.
+	if ending := cmp.Or(stderr, log); ending != nil && ending.Tag != "" {
+		ending.Sharing = a.sharingOf(order, ending.Path)
+	}
+	return log, stderr
+}
+
+// outputFile describes a file of an order, except for its Sharing; nil if the path is empty.
+func outputFile(order *musterv1.SpawnOrder, path string, isShared bool) *keeper.LogFile {
+	if path == "" {
 		return nil
 	}
-	file := &keeper.LogFile{Path: order.LogFile}
-	file.NoEnding = order.Exec.GetMpirun() && order.Proc.GetRank() > 0 // only rank 0 has the program
-	if order.SharesLogFile {
+	file := &keeper.LogFile{Path: path}
+	onlyRankZeroHasProgram := order.Exec.GetMpirun() || order.Exec.GetSteps()
+	file.NoEnding = onlyRankZeroHasProgram && order.Proc.GetRank() > 0
+	if isShared {
 		file.Tag = fmt.Sprintf("[%d] ", order.Proc.GetRank())
-		file.Sharing = a.sharingOf(order)
 	}
-	if !order.SharesLogFile || order.Attempt > 1 { // else earlier lines may be those of other ranks
+	if !isShared || order.Attempt > 1 { // else earlier lines may be those of other ranks
 		file.Heading = fmt.Sprintf("attempt %d of %s begins at %s", order.Attempt, order.Proc.GetWorld(), time.Now().Format(time.RFC3339))
 	}
 	return file
@@ -93,12 +108,12 @@ func (a *Agent) logFileOf(order *musterv1.SpawnOrder) *keeper.LogFile {
 
 // sharingOf returns where the keepers of a world agree on the last line of their common log file.
 // It is nil without a state directory.
-func (a *Agent) sharingOf(order *musterv1.SpawnOrder) *keeper.LogFileSharing {
+func (a *Agent) sharingOf(order *musterv1.SpawnOrder, path string) *keeper.LogFileSharing {
 	if a.cfg.State.Path() == "" {
 		return nil
 	}
 	key := fnv.New64a()
-	_, _ = fmt.Fprintln(key, order.ClusterId, order.Generation, order.Created, order.LogFile)
+	_, _ = fmt.Fprintln(key, order.ClusterId, order.Generation, order.Created, path)
 	const unusedBits = 2 // the key is an offset, and the byte at it must fit in a file
 	return &keeper.LogFileSharing{
 		Dir: filepath.Join(a.cfg.State.Path(), "log-endings"),

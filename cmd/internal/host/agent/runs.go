@@ -215,7 +215,7 @@ func (a *Agent) specOf(
 	spec.StartBy += rank.StartWithin()
 	spec.SignalGroup = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP
 	spec.Ulimits = a.ulimitsOf(order)
-	spec.LogFile = a.logFileOf(order)
+	spec.LogFile, spec.StderrFile = a.outputFilesOf(order)
 	spec.Ranks = order.GetLocalWorldSize()
 	if spec.Dir == "" && progress != "" {
 		spec.TempDir = filepath.Dir(progress)
@@ -383,7 +383,8 @@ func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string
 		return
 	}
 	a.logOf(rank).Info("rank is asked to end", "timeout", timeout, "reason", reason)
-	if local, ok := one.program.(*keeper.Program); ok && rank.Order.GetLogFile() != "" {
+	hasOutputFile := rank.Order.GetLogFile() != "" || rank.Order.GetErrorFile() != ""
+	if local, ok := one.program.(*keeper.Program); ok && hasOutputFile {
 		local.Explain(reason)
 	}
 	if len(a.cfg.Offer.GetWorlds()) > 0 {

@@ -6,6 +6,7 @@
 // is written with the rights of the user. No error of either file ends the program.
 //
 //	writer.go    the Writer
+//	streams.go   a program whose standard error has a file of its own
 //	redact.go    the replacement of secrets
 //	log.go       the log: its rotation, and its repair after others have deleted or truncated it
 //	gap.go       the output that a full disk refuses

@@ -68,12 +68,12 @@ type logCopy struct {
 	done    bool
 }
 
-// newLogCopy returns nil if the Config has no LogFile.
-func newLogCopy(config Config) *logCopy {
-	if config.LogFile == nil {
+// newLogCopy returns nil if file is nil. The methods start, hurry and close accept that.
+func newLogCopy(file *LogFile, config Config) *logCopy {
+	if file == nil {
 		return nil
 	}
-	c := &logCopy{LogFile: *config.LogFile, config: config, sharer: config.LogFile.Sharing.join()}
+	c := &logCopy{LogFile: *file, config: config, sharer: file.Sharing.join()}
 	c.changed.L = &c.mu
 	if !filepath.IsAbs(c.Path) && config.WorkingDirectory != "" {
 		c.Path = config.WorkingDirectory + "/" + c.Path
@@ -82,8 +82,10 @@ func newLogCopy(config Config) *logCopy {
 }
 
 func (c *logCopy) start(report func(why string)) {
-	c.report = report
-	go c.drain()
+	if c != nil {
+		c.report = report
+		go c.drain()
+	}
 }
 
 func (c *logCopy) update(change func()) {
@@ -200,7 +202,7 @@ func (c *logCopy) write(p []byte, missing int) (stillMissing int) {
 
 func (c *logCopy) open(files userpath.FS) (err error) {
 	if c.config.Umask != nil {
-		defer unix.Umask(unix.Umask(int(*c.config.Umask)))
+		defer borrowUmask(int(*c.config.Umask))()
 	}
 	if _, err := files.Stat(cmp.Or(c.config.WorkingDirectory, "/")); err != nil {
 		return err // creating it would let the next attempt start in an empty directory
@@ -221,6 +223,33 @@ func (c *logCopy) open(files userpath.FS) (err error) {
 		c.midLine = c.Tag == "" && last[0] != '\n'
 	})
 	return cmp.Or(c.noteWithTag("", c.earlierEnding), c.note(c.Heading))
+}
+
+// borrowedUmask counts the files that are being opened with the umask of their program. A process
+// has one umask for all threads, and a lock around the calls would let one file hang the other.
+var borrowedUmask struct {
+	sync.Mutex
+	users    int
+	original int
+}
+
+// borrowUmask sets the umask of the keeper until the last of its callers has called restore.
+func borrowUmask(mask int) (restore func()) {
+	b := &borrowedUmask
+	b.Lock()
+	defer b.Unlock()
+	if b.users == 0 {
+		b.original = unix.Umask(mask)
+	}
+	b.users++
+	return func() {
+		b.Lock()
+		defer b.Unlock()
+		b.users--
+		if b.users == 0 {
+			unix.Umask(b.original)
+		}
+	}
 }
 
 // note writes a line of the keeper, unless its text is empty.
@@ -272,10 +301,17 @@ func (c *logCopy) fail(err error) {
 	}
 }
 
-func (c *logCopy) hurry() { c.update(func() { c.hurried = true }) }
+func (c *logCopy) hurry() {
+	if c != nil {
+		c.update(func() { c.hurried = true })
+	}
+}
 
 // close waits for drain, unless a call hangs or logFileDrain passes.
 func (c *logCopy) close(failure, ending string) (hangs bool) {
+	if c == nil {
+		return false
+	}
 	late := false
 	defer time.AfterFunc(logFileDrain, func() { c.update(func() { late = true }) }).Stop()
 	c.update(func() {

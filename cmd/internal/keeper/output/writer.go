@@ -15,7 +15,10 @@ type Config struct {
 	Secrets []string
 	// LogFile gets the same output; nil = none.
 	LogFile *LogFile
-	// WorkingDirectory, User and Umask are the program's, and apply to LogFile. A zero value means
+	// StderrFile gets the standard error in place of LogFile, see CopyStreams; nil = none. LogFile
+	// must then have no Sharing, since the locks of a process end when it closes their file once.
+	StderrFile *LogFile
+	// WorkingDirectory, User and Umask are the program's, and apply to both files. A zero value means
 	// that of this process.
 	WorkingDirectory string
 	User             *syscall.Credential
@@ -25,44 +28,53 @@ type Config struct {
 // Writer writes the output of one program. A nil Writer stands for a program without a log:
 // StartLogFile and CloseLogFile accept it.
 type Writer struct {
-	secrets []string
-	log     *rotatingFile
-	logCopy *logCopy // nil without Config.LogFile
+	secrets    []string
+	log        *rotatingFile
+	logCopy    *logCopy // nil without Config.LogFile
+	stderrCopy *logCopy // nil without Config.StderrFile
 }
 
-// Open opens the log. The LogFile waits for StartLogFile.
+// Open opens the log. The user's files wait for StartLogFile.
 func Open(c Config) (*Writer, error) {
 	log, err := openRotating(c.Log, c.LogBytes)
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{secrets: c.Secrets, log: log, logCopy: newLogCopy(c)}, nil
+	return &Writer{secrets: c.Secrets, log: log, logCopy: newLogCopy(c.LogFile, c), stderrCopy: newLogCopy(c.StderrFile, c)}, nil
 }
 
 // Copy writes all that it reads from the program, and returns at the end of that.
 func (w *Writer) Copy(program io.Reader, buffer []byte) {
-	var to io.Writer = w.log
-	if w.logCopy != nil {
-		to = io.MultiWriter(w.log, w.logCopy)
-	}
-	out := newRedactor(to, w.secrets)
+	out := w.redactorFor(w.logCopy)
 	defer out.flush()
 	_, _ = io.CopyBuffer(out, struct{ io.Reader }{program}, buffer) // a WriteTo would ignore the buffer
 }
 
-// StartLogFile begins to write the LogFile, and passes its first error to report. It must follow
-// the start of the program, since both change the umask of the keeper.
-func (w *Writer) StartLogFile(report func(why string)) {
-	if w != nil && w.logCopy != nil {
-		w.logCopy.start(report)
+// redactorFor returns the writer of a stream that goes to the log, and to a file that may be nil.
+func (w *Writer) redactorFor(file *logCopy) *redactor {
+	if file == nil {
+		return newRedactor(w.log, w.secrets)
 	}
+	return newRedactor(io.MultiWriter(w.log, file), w.secrets)
 }
 
-// Hurry lets the last output of a program reach the log without waiting for the LogFile.
-func (w *Writer) Hurry() {
-	if w.logCopy != nil {
-		w.logCopy.hurry()
+// stderrPrefix begins an error of the StderrFile. The cluster relies on it to name the right file.
+const stderrPrefix = "standard error: "
+
+// StartLogFile begins to write the user's files, and passes the first error of each to report. It
+// must follow the start of the program, since both change the umask of the keeper.
+func (w *Writer) StartLogFile(report func(why string)) {
+	if w == nil {
+		return
 	}
+	w.logCopy.start(report)
+	w.stderrCopy.start(func(why string) { report(stderrPrefix + why) })
+}
+
+// Hurry lets the last output of a program reach the log without waiting for the user's files.
+func (w *Writer) Hurry() {
+	w.logCopy.hurry()
+	w.stderrCopy.hurry()
 }
 
 // CloseLog returns the first error of the log, and with it the output that the log lacks.
@@ -72,11 +84,18 @@ func (w *Writer) CloseLog() (*Unwritten, error) {
 }
 
 // CloseLogFile writes the rest, a failure that the program could not report itself, and why Muster
-// has ended the program. Both texts may be empty. It returns whether a thread may still wait for
-// the file.
+// has ended the program. Both texts may be empty, and go to the file with the standard error. It
+// returns whether a thread may still wait for a file.
 func (w *Writer) CloseLogFile(failure, whyEnded string) (hangs bool) {
-	if w == nil || w.logCopy == nil {
+	if w == nil {
 		return false
 	}
-	return w.logCopy.close(failure, endingOf(whyEnded, w.secrets, time.Now()))
+	ending := endingOf(whyEnded, w.secrets, time.Now())
+	if w.stderrCopy == nil {
+		return w.logCopy.close(failure, ending)
+	}
+	stdoutHangs := make(chan bool, 1)
+	go func() { stdoutHangs <- w.logCopy.close("", "") }() // so two slow files delay an exit only once
+	stderrHangs := w.stderrCopy.close(failure, ending)
+	return <-stdoutHangs || stderrHangs
 }
