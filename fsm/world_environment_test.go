@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/prototext"
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
@@ -90,7 +91,39 @@ func TestEnvironment_MustBeEncryptedWithTheSecretInUse(t *testing.T) {
 	plain.Variables = []byte("KEY=value\x00")
 	require.Equal(t, musterv1.Reason_REASON_INVALID, s.send("red", s.job("a", plain)).GetRefusal().GetReason())
 	require.Equal(t, musterv1.Reason_REASON_DROPPED, s.send("red", s.job("a", sealedEnvironment(1, "bbbb"))).GetRefusal().GetReason())
+	plain.Variables, plain.Script = nil, []byte("echo")
+	require.Equal(t, musterv1.Reason_REASON_INVALID, s.send("red", s.job("a", plain)).GetRefusal().GetReason())
 	require.Empty(t, s.State.Environments())
+}
+
+func TestStoredScript_StaysWithItsProgramAndWord(t *testing.T) {
+	const refused = "(refused)"
+	for update, want := range map[string]string{
+		`exec {args: ["a.py", "--lr", "2"]}`:                     "a.py",
+		`exec {program: "python" args: "a.py"}`:                  "a.py",
+		`exec {program: "torchrun" args: "a.py" script: "a.py"}`: "a.py",
+		`exec {program: "torchrun" args: "a.py"}`:                "",
+		`exec {args: "b.py"}`:                                    "",
+		`exec {} reset_fields: "script"`:                         "",
+		`exec {args: "b.py" script: "b.py"}`:                     refused,
+	} {
+		s := newSubmitter(t)
+		u := s.job("a", sealedEnvironment(1, "aaaa"))
+		u.Spec.Exec = &musterv1.Exec{Program: "python", Args: []string{"a.py"}, Script: "a.py"}
+		require.Nil(t, s.send("red", u).GetRefusal())
+		q := &musterv1.RestartRequest{}
+		require.NoError(t, prototext.Unmarshal([]byte(`world: "a" all: true merge: true `+update), q))
+		q.Meta = s.meta()
+		refusal := s.Apply(commandOf(s.teams["red"], q))[0].GetRefusal()
+		if want == refused {
+			require.Contains(t, refusal.GetMessage(), "cannot get a stored script")
+			continue
+		}
+		require.Nil(t, refusal, update)
+		view, err := s.State.View(&musterv1.ViewRequest{Worlds: []string{"a"}})
+		require.NoError(t, err)
+		require.Equal(t, want, view.Worlds[0].Spec.Exec.Script, update)
+	}
 }
 
 func TestNumbered_GetsAFreeName(t *testing.T) {

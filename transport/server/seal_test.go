@@ -1,11 +1,13 @@
 package server
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/tlsconf"
 )
@@ -27,4 +29,33 @@ func TestSeal_SameValueSealsAlike(t *testing.T) {
 	require.Nil(t, keys.Open("other", first.Secrets[0]))
 	require.ErrorContains(t, seal(secret, from, "w", first), "only nodes")
 	require.ErrorContains(t, seal(nil, tlsconf.Peer{}, "w", first), "open cluster")
+}
+
+func TestSeal_ScriptIsPartOfTheEnvironment(t *testing.T) {
+	secret, from := tlsconf.NewSecret(), tlsconf.Peer{Protocol: tlsconf.ProtocolGRPC}
+	keys := Keys{tlsconf.NewKeyring(secret)}
+	sealOf := func(variables, script string) *musterv1.Environment {
+		spec := &musterv1.WorldSpec{Environment: &musterv1.Environment{Variables: []byte(variables), Script: []byte(script)}}
+		require.NoError(t, sealEnvironment(secret, from, nil, spec))
+		require.Nil(t, spec.Environment.Script)
+		require.Equal(t, variables, string(keys.OpenEnvironment(spec.Environment)))
+		require.Equal(t, script, string(keys.OpenScript(spec.Environment)))
+		return spec.Environment
+	}
+	const variables = "A=1\x00"
+	first := sealOf(variables, "B=2\x00")
+	require.True(t, proto.Equal(first, sealOf(variables, "B=2\x00")))
+	require.NotEqual(t, first.Id, sealOf(variables, "other").Id)
+	require.NotEqual(t, first.Id, sealOf(variables+"B=2\x00", "").Id)
+	require.Nil(t, Keys{tlsconf.NewKeyring(tlsconf.NewSecret())}.OpenScript(first))
+
+	// Releases have stored environments without a script in this way.
+	plain := sealOf(variables, "")
+	require.Equal(t, secret.Seal(fsm.CallerName(nil), "id of a submitted environment", []byte(variables))[:16], plain.Id)
+	require.Equal(t, secret.Seal(string(plain.Id), "submitted environment", []byte(variables)), plain.Sealed)
+
+	largest := sealOf(variables, strings.Repeat("x", fsm.MaxEnvironment-len(variables)))
+	require.Less(t, proto.Size(largest), fsm.MaxEnvironment+fsm.MaxName, "the state must take it")
+	open := &musterv1.WorldSpec{Environment: &musterv1.Environment{Script: []byte("echo")}}
+	require.ErrorContains(t, sealEnvironment(nil, tlsconf.Peer{}, nil, open), fsm.OpenHasNoScript)
 }

@@ -62,6 +62,8 @@ func TestStore_DeletesWorldsThatHaveGone(t *testing.T) {
 	for _, generation := range []uint64{unknown, kept, gone, dropped, running} {
 		dirs[generation] = provide(s, generation)
 	}
+	_, files := s.Provide(nil, &musterv1.SpawnOrder{Generation: gone, Created: 9, ClusterId: "0123456789abcdef"}, nil)
+	require.NoError(t, os.Mkdir(ScriptDir(files), 0o700))
 	c := cleaner{Store: s, settled: map[string]bool{}, isUsed: func(generation uint64) bool { return generation == running }}
 	c.unknown = map[string]time.Time{}
 	c.ask = func(_ context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {

@@ -53,7 +53,7 @@ func withPrivateScene(t *testing.T, test func(*testing.T, *privateScene)) {
 		}
 		cfg := s.Config("a")
 		cfg.Host, cfg.Usage, cfg.Offer.Slots = s, s.usage, 16
-		cfg.Offer.Features = []string{"exec", "log-file", "private", "unprivileged", "upload"}
+		cfg.Offer.Features = []string{"environment", "error-file", "exec", "log-file", "private", "script", "unprivileged", "upload"}
 		s.Member = JoinWith(t, c.ClientAt("a"), cfg)
 		notify := []*musterv1.SettingChange{{Name: "notify", Text: "https://all/"}}
 		s.must(c.Client().Cluster().Set(Soon(t), &musterv1.SetRequest{Changes: notify}))
@@ -105,7 +105,7 @@ func (s *privateScene) usage() *musterv1.HostUsage {
 func (s *privateScene) spec(world string) *musterv1.WorldSpec {
 	return &musterv1.WorldSpec{
 		World: world, Private: true, Shape: &musterv1.Shape{Dims: []uint32{1}}, LogFile: planted + "%x%a", Notify: "https://" + planted + "/",
-		Upload: &musterv1.Upload{Hash: s.upload.Hash}, Exec: &musterv1.Exec{
+		ErrorFile: planted + "%x%a.err", Upload: &musterv1.Upload{Hash: s.upload.Hash}, Exec: &musterv1.Exec{
 			Program: planted, Args: []string{planted}, WorkingDirectory: "/" + planted, Variables: []*musterv1.Label{{Key: "A", Value: planted}},
 		},
 	}
