@@ -133,6 +133,7 @@
 //	rules_drain.go              cordons, drains and planned drains
 //	rules_moves.go              when a world leaves a host before its planned drain
 //	rules_room.go               what hosts offer, what worlds demand, and what fits
+//	rules_host_choice.go        whole hosts, and hosts that a world names or avoids
 //	rules_places.go             how ranks form places, which get and lose hosts
 //	rules_placement.go          how the scheduler's plans are checked; gangs
 //	rules_preemption.go         victims, claims, saves, loans; jobs that give way

@@ -107,7 +107,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()
-		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"log-file", "private"}, allFeatures...)))
+		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "log-file", "private", "script"}, allFeatures...)))
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
 	case n < 16:
@@ -156,6 +156,7 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 			u.Spec.LogFile = "%x-%j.out"
 		}
 	}
+	g.askForFiles(u.Spec)
 	if spec := u.Spec; g.rng.IntN(4) > 0 { // any host suits it, and it yields to others if it may
 		spec.On, spec.Same, spec.ReservedOnly, spec.Timeouts, spec.FinishWithinNs, spec.Upload = nil, "", false, nil, 0, nil
 		if spec.Priority = 1; spec.Preemptible {

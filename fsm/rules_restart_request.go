@@ -300,6 +300,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 	exec.Mpirun = have.Mpirun
 	exec.Jax = have.Jax
 	exec.NoTorchrun = have.NoTorchrun
+	exec.Script = scriptAfterUpdate(have, exec, q)
 	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
 	exec.Standby = exec.Standby || have.Standby
 	if out := s.checkMPIUpdate(w, exec); out != nil {
@@ -309,7 +310,10 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 		return nil, out
 	}
 
-	// After either change other hosts suit the world, so its next attempt counts them anew.
+	// After these changes other hosts suit the world, so its next attempt counts them anew.
+	if exec.Script != have.Script {
+		s.endWait(w)
+	}
 	if exec.GetMpi() != have.GetMpi() {
 		s.endWait(w)
 	}

@@ -272,6 +272,10 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		}
 		u.Spec.Exec.Mpi, u.Spec.Exec.Standby = mpiOption(o), o.has("standby")
 		u.Spec.Exec.NoTorchrun = o.has("no-torchrun")
+		u.Spec.ErrorFile = o["errors"]
+		if o.has("script") {
+			u.Spec.Exec.Script = u.Spec.Exec.Program
+		}
 	}
 	if o.has("keep") {
 		u.Spec.OnFailure = musterv1.FailurePolicy_FAILURE_POLICY_KEEP

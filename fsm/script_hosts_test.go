@@ -19,6 +19,9 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 	case "started", "exited":
 		order := s.order(args[0], strings.Join(args[1:], ""))
 		started := &musterv1.Started{Proc: s.ref(args[0] + "@0"), Order: order, Capped: o.ulimits(), LogFileError: o["unwritten"]}
+		if o.has("unwritten-errors") {
+			started.LogFileError = "standard error: " + o["unwritten-errors"]
+		}
 		a := &musterv1.Answer{Body: &musterv1.Answer_Started{Started: started}}
 		if name == "exited" {
 			a.Body = &musterv1.Answer_Exited{Exited: &musterv1.Exited{Proc: s.ref(args[0] + "@0"), Order: order, Exit: &musterv1.Exit{

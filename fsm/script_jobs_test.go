@@ -133,6 +133,12 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 				if spawn.LogFile != "" {
 					fmt.Fprintf(&b, " >> %s", spawn.LogFile)
 				}
+				if spawn.ErrorFile != "" {
+					fmt.Fprintf(&b, " 2>> %s (shared %v)", spawn.ErrorFile, spawn.SharesErrorFile)
+				}
+				if spawn.Exec.Script != "" {
+					fmt.Fprintf(&b, ", with the script %s", spawn.Exec.Script)
+				}
 				if spawn.UnixUser != "" || spawn.Environment != nil {
 					fmt.Fprintf(&b, ", as %q in the environment %q", spawn.UnixUser, spawn.Environment.GetSealed())
 				}

@@ -85,7 +85,7 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 // with it, if there is one. Then it must be the world's own reason, and name the caller: an
 // operation may have several worlds, and keeps its reason when a request cancels a restart.
 func reasonForHost(op *stop, w *world) string {
-	if w == nil || !hasOutputFile(w.rec.Spec) {
+	if w == nil || !hasOutputFile(w.rec.Spec) && !w.rec.Spec.GetExec().GetSteps() {
 		return op.rec.Reason
 	}
 	reason := cmp.Or(w.rec.End.GetReason(), w.rec.FirstCause.GetText(), op.rec.Reason)
@@ -137,7 +137,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Devices:      devices,
 		OnlyDevices:  onlyDevices,
 		PlaceDevices: s.fencedDevices(w, place),
-		Resources:    spec.Resources,
+		Resources:    s.resourcesOf(w, place),
 		Ulimits:      spec.Ulimits,
 
 		// Its supervision and its output.
@@ -150,6 +150,19 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		SharesErrorFile: errorFile != "" && sharesFile(spec, spec.ErrorFile),
 		Private:         w.isPrivate(),
 	})
+}
+
+// resourcesOf returns the room of each rank in a place. On a whole host, the steps of a batch
+// script share all processors, however few the job has required.
+func (s *State) resourcesOf(w *world, place uint32) *musterv1.Resources {
+	spec := w.rec.Spec
+	if !spec.GetExec().GetSteps() || !spec.WholeHosts || spec.Resources == nil {
+		return spec.Resources
+	}
+	p, _ := w.places.Get(place)
+	all := proto.CloneOf(spec.Resources)
+	all.MilliCpus = max(all.MilliCpus, s.hostAt(p.Host).rec.Spec.GetMilliCpus())
+	return all
 }
 
 // devicesOf returns the devices that a rank of a place sees, and whether it must see no others.

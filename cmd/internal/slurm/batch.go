@@ -14,6 +14,9 @@ var Commands = []string{"sacct", "sbatch", "scancel", "scontrol", "sinfo", "sque
 // BatchVariable is the variable of a job's program that has its Batch.
 const BatchVariable = "MUSTER_SBATCH"
 
+// NodeVariable has the address of the node below which a process of such a job runs.
+const NodeVariable = "MUSTER_NODE"
+
 // A listing of jobs has no variables, so a job also has labels for squeue and sacct. Each is absent
 // if it would be empty. The history keeps about 100 bytes of labels, in the order of their keys.
 const (

@@ -45,7 +45,10 @@ func Environment() (Job, error) {
 
 // insideRank reports whether Slurm has started the agent of an outer job, and not this process. A
 // rank does not inherit SLURM_TASK_PID, and a step or a job that it starts gets a new one.
-func insideRank() bool { return os.Getenv("MUSTER_RUN") != "" && os.Getenv("SLURM_TASK_PID") == "" }
+// Under `muster sbatch`, NodeVariable takes its place.
+func insideRank() bool {
+	return os.Getenv("MUSTER_RUN") != "" && os.Getenv("SLURM_TASK_PID") == "" && os.Getenv(NodeVariable) == ""
+}
 
 // nodesAndStep returns the nodes and the id of the step, or outside of one the nodes of the job.
 //

@@ -15,7 +15,9 @@ import (
 
 // Commands returns all commands of this package.
 func Commands(c *base.Globals) []*cobra.Command {
-	return []*cobra.Command{newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c)}
+	return []*cobra.Command{
+		newSbatch(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c), newNode(c),
+	}
 }
 
 // A call is one run of one of Slurm's commands.

@@ -58,7 +58,7 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	if spec.Environment, err = sendableEnvironment(c, p.Flags, cmd, cluster, spec.Environment); err != nil {
 		return err
 	}
-	created, err := createJob(c, p, cmd, cluster)
+	created, err := CreateJob(c, p, cmd, cluster)
 	if err != nil {
 		return withFlag(err)
 	}
@@ -68,8 +68,8 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	}.report(c, cmd, wait)
 }
 
-// createJob uploads each directory once, and creates the job.
-func createJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster) (_ *musterv1.SubmitJobResponse, err error) {
+// CreateJob uploads each directory once, and creates the job.
+func CreateJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster) (_ *musterv1.SubmitJobResponse, err error) {
 	uploads := map[string]*musterv1.Upload{}
 	for _, dir := range distinct(p.Uploads) {
 		first := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]

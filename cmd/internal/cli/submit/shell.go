@@ -102,7 +102,7 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 		return err
 	}
 	setPlaceholder(req.Spec)
-	created, err := createWorld(context.WithoutCancel(ctx), s.c, f, s.cmd, s.cluster, req)
+	created, err := CreateWorld(context.WithoutCancel(ctx), s.c, f, s.cmd, s.cluster, req)
 	if err != nil {
 		return withFlag(err)
 	}

@@ -31,7 +31,7 @@ Muster. The others are stored encrypted. The program also gets your umask and so
 you give '--export NONE'.
 
 A script needs no '--' before it, and no run bit. All words after it are its own arguments. Its
-lines with '#SBATCH' have no effect, and submit prints the flags that mean the same.
+lines with '#SBATCH' have no effect: 'muster sbatch' runs such a script as Slurm does.
 
 If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
 
@@ -63,15 +63,15 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 			return err
 		}
 	}
-	isJob := slices.ContainsFunc([]string{"file", "array", "after", "after-any"}, cmd.Flags().Changed)
-	if isJob {
+	if IsJob(cmd) {
 		return runJob(c, f, cmd, args)
 	}
 	req, err := f.Request(cmd, args)
 	if err != nil {
 		return err
 	}
-	if cmd.Flags().Changed("log-file") { // a server would name the field instead of the flag
+	// For these flags, a server would name the field instead.
+	if slices.ContainsFunc([]string{"log-file", "error-file", "hosts", "avoid-hosts"}, cmd.Flags().Changed) {
 		if err := f.Check(req); err != nil {
 			return err
 		}
@@ -82,13 +82,18 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 	return c.Connect(func(cluster *client.Cluster) error { return submitWorld(c, f, cmd, cluster, req) })
 }
 
+// IsJob reports whether the flags of submit ask for more than a single world.
+func IsJob(cmd *cobra.Command) bool {
+	return slices.ContainsFunc([]string{"file", "array", "after", "after-any", "after-failure", "after-namesakes"}, cmd.Flags().Changed)
+}
+
 func submitWorld(
 	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (err error) {
 	if req.Spec.Environment, err = sendableEnvironment(c, f, cmd, cluster, req.Spec.Environment); err != nil {
 		return err
 	}
-	created, err := createWorld(cmd.Context(), c, f, cmd, cluster, req)
+	created, err := CreateWorld(cmd.Context(), c, f, cmd, cluster, req)
 	if err != nil {
 		return withFlag(err)
 	}
@@ -105,6 +110,8 @@ func submitWorld(
 var newerSettings = map[string]string{
 	"log_file": "--log-file", "requeue_at_limit": "--requeue-at-limit", "max_failed": "--max-failed", "private": "--private",
 	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
+	"whole_hosts": "--whole-hosts", ".hosts": "--hosts", "avoid_hosts": "--avoid-hosts", "error_file": "--error-file",
+	"requeue": "--requeue", "after_namesakes": "--after-namesakes", "only_failure": "--after-failure", "script": "--store-script",
 }
 
 // withFlag adds to a refusal the flag that has caused it.
@@ -132,6 +139,8 @@ func sendableEnvironment(
 	switch {
 	case err != nil || slices.ContainsFunc(status.GetNodes(), isSecured):
 		return environment, err
+	case len(environment.Script) > 0:
+		return nil, fmt.Errorf("--store-script: %s", fsm.OpenHasNoScript)
 	case len(f.Export) > 0:
 		return nil, fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
 	}
@@ -139,8 +148,8 @@ func sendableEnvironment(
 	return nil, nil
 }
 
-// createWorld uploads the directory, and creates the world. ctx applies only to the latter.
-func createWorld(
+// CreateWorld uploads the directory, and creates the world. ctx applies only to the latter.
+func CreateWorld(
 	ctx context.Context, c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
 	if f.Upload != "" {

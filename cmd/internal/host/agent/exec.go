@@ -15,6 +15,7 @@ import (
 
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -33,7 +34,7 @@ const (
 )
 
 // rankOnlyVariables would let a command report the progress of the rank, or join in its place.
-var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN"}
+var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN", steps.ConfigVariable}
 
 // shellScript runs the shell of the present user. An account of a service has none, and gets bash.
 // getent also finds the users of LDAP. With arguments it runs those instead, and only sets SHELL.

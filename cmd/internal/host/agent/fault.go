@@ -73,7 +73,7 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 // withoutEnvironment returns how a rank ends whose order lacks the variables of its submitter; nil
 // if it has them, or needs none.
 func (a *Agent) withoutEnvironment(rank *client.Rank) *musterv1.Exit {
-	if e := rank.Order.GetEnvironment(); e == nil || len(e.GetVariables()) > 0 {
+	if e := rank.Order.GetEnvironment(); e == nil || len(e.GetVariables()) > 0 || len(e.GetScript()) > 0 {
 		return nil
 	}
 	exit := &musterv1.Exit{Code: keeper.CodeCannotRun, Failure: "the cluster cannot decrypt the environment of the job: submit it again"}

@@ -7,8 +7,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const featureSteps = "steps"
-
 // features are what this agent does and that of some release does not, sorted. A feature is never
 // removed. The page on compatibility lists them.
 var features = []string{

@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/slurm/steps"
 	"muster/transport/client"
 )
 
@@ -50,7 +51,11 @@ func (a *Agent) warn(one *run, notice client.Notice) {
 		}
 	}
 	a.logOf(one.rank).Info("rank is warned of its time limit", "signal", notice.Signal)
-	one.program.Warn(notice.Signal)
+	if one.hasSteps() {
+		a.tellNode(one, steps.Notice{Signal: notice.Signal, Warns: true})
+	} else {
+		one.program.Warn(notice.Signal)
+	}
 }
 
 // showPreemption writes the deadline of a preemption to a file, or removes that file.

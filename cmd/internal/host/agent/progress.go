@@ -307,9 +307,9 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 	}
 	p.storage.lastSign = p.storage.lastSign.Add(paused)
 	progressed = r.update(now)
-	storageChanged := p.followStorage(r.rank.Order.GetHang(), now)
+	storageChanged := p.followStorage(r.hangPolicy(), now)
 	r.endIfExcuseIsOver(now)
-	overdue := p.becomesOverdue(r.rank.Order.GetHang(), now)
+	overdue := p.becomesOverdue(r.hangPolicy(), now)
 	if progressed || overdue || storageChanged {
 		r.reportProgress()
 	}
@@ -333,7 +333,7 @@ func (w *hang) hasUsed(part float64, one *run, now time.Time) bool {
 	if w.resumed.After(since) {
 		since = w.resumed
 	}
-	limit := one.progress.limit(one.rank.Order.GetHang())
+	limit := one.progress.limit(one.hangPolicy())
 	return limit > 0 && float64(now.Sub(since)) >= part*float64(limit)
 }
 

@@ -20,6 +20,7 @@ import (
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -63,7 +64,11 @@ func (a *Agent) Accept(rank *client.Rank) error {
 		}
 	}
 	if rank.Order.GetExec() != nil && rank.Order.GetMasterPort() == 0 {
-		port, err := a.cfg.Ports.Take(machine.GenerationOf(rank.Order), rank.Order.GetAttempt())
+		take := a.cfg.Ports.Take
+		if rank.Order.Exec.Steps && rank.Order.GetPlaces() > 1 {
+			take = a.cfg.Ports.TakeHighest
+		}
+		port, err := take(machine.GenerationOf(rank.Order), rank.Order.GetAttempt())
 		if err != nil {
 			return a.blameHost(rank, err)
 		}
@@ -176,7 +181,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		files.Close()
 		return nil, err
 	}
-	if err := forMpirun(&spec, order, progress); err != nil {
+	if err := errors.Join(forMpirun(&spec, order, progress), a.forSteps(&spec, order, progress)); err != nil {
 		files.Close()
 		return nil, unwellError{err}
 	}
@@ -339,6 +344,9 @@ func (a *Agent) awaitExit(one *run, log hclog.Logger, endPMI func()) {
 		a.mu.Unlock()
 	}
 	log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
+	if one.hasSteps() {
+		status = withFailureOfNode(status)
+	}
 	lines := withException(a.output.LastLines(rank, status), status.Error)
 	a.monitor.readLast(one)
 	a.output.End(rank)
@@ -386,6 +394,9 @@ func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string
 	hasOutputFile := rank.Order.GetLogFile() != "" || rank.Order.GetErrorFile() != ""
 	if local, ok := one.program.(*keeper.Program); ok && hasOutputFile {
 		local.Explain(reason)
+	}
+	if one.hasSteps() {
+		a.tellNode(one, steps.Notice{Stop: reason})
 	}
 	if len(a.cfg.Offer.GetWorlds()) > 0 {
 		one.program.Stop(timeout, "") // the cluster knows why

@@ -52,6 +52,16 @@ func (p *Ports) UseMachine(m Machine) { p.machine = m }
 // Take returns the port of an attempt, the same one for all its ranks. A later attempt gets another
 // port if one is free, so that ranks which were cut off cannot reach the new rank 0.
 func (p *Ports) Take(g Generation, attempt uint32) (uint32, error) {
+	return p.take(g, attempt, p.lockNext)
+}
+
+// TakeHighest is Take for a world whose programs choose ports of their own. They favour 29500 and
+// the following ones, with which the default range begins.
+func (p *Ports) TakeHighest(g Generation, attempt uint32) (uint32, error) {
+	return p.take(g, attempt, func(int) port { return p.lockFirst(func(i int) int { return p.to - i }) })
+}
+
+func (p *Ports) take(g Generation, attempt uint32, lock func(after int) port) (uint32, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	held, ok := p.taken[g]
@@ -61,7 +71,7 @@ func (p *Ports) Take(g Generation, attempt uint32) (uint32, error) {
 	if len(p.taken) == 0 {
 		p.last = 0
 	}
-	next := p.lockNext(int(cmp.Or(held.number, p.last))) // a busy host would else try the ports of all its worlds each time
+	next := lock(int(cmp.Or(held.number, p.last))) // a busy host would else try the ports of all its worlds each time
 	switch {
 	case next.number != 0:
 		held.unlock()
@@ -103,8 +113,13 @@ func (p *Ports) Probe() error {
 // returns the zero port.
 func (p *Ports) lockNext(after int) port {
 	count, first := p.to-p.from+1, max(after+1-p.from, 0)
-	for i := range count {
-		n := p.from + (first+i)%count
+	return p.lockFirst(func(i int) int { return p.from + (first+i)%count })
+}
+
+// lockFirst locks the first free port in some order of the range.
+func (p *Ports) lockFirst(order func(i int) int) port {
+	for i := range p.to - p.from + 1 {
+		n := order(i)
 		lock, err := p.lockPort(n)
 		if err != nil {
 			continue // assigned to another world

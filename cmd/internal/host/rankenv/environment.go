@@ -43,6 +43,9 @@ func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, 
 	if milliCPUs := order.GetResources().GetMilliCpus(); milliCPUs > 0 {
 		chosen["OMP_NUM_THREADS"] = decimal(max(milliCPUs/1000, 1))
 	}
+	if order.GetExec().GetSteps() { // a batch script must find what it would find under Slurm
+		maps.DeleteFunc(chosen, func(name, _ string) bool { return name != "PYTHONUNBUFFERED" })
+	}
 	inherited := inherit(agents, order)
 	env := maps.Clone(inherited)
 	maps.Copy(env, submitted(order))

@@ -1,7 +1,6 @@
 package rankenv
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"strings"
 
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/environ"
 	"muster/transport/tlsconf"
@@ -23,8 +23,8 @@ import (
 var processVariables = environ.List{
 	// Shells.
 	"OLDPWD", "_",
-	// Slurm. The package slurm recognizes a rank by the absence of this one.
-	"SLURM_TASK_PID",
+	// Slurm, and a job of `muster sbatch`. The package slurm recognizes a rank by their absence.
+	"SLURM_TASK_PID", slurm.NodeVariable,
 	// Flux and Cray's PALS.
 	"FLUX_TASK_*", "FLUX_JOB_SIZE", "FLUX_PMI_LIBRARY_PATH",
 	"PALS_RANKID", "PALS_LOCAL_RANKID", "PALS_LOCAL_SIZE", "PALS_NODEID", "PALS_APID", "PALS_APINFO", "PALS_FD",
@@ -78,6 +78,9 @@ func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
 	for _, v := range agents {
 		name, value, ok := strings.Cut(v, "=")
 		withheld := environ.Credentials.Has(name) || processVariables.Has(name) || environ.IdentifiesMPIProcess(name)
+		if order.GetExec().GetSteps() { // its node describes the job
+			withheld = withheld || isOfTorchrun(name) || environ.List{"SLURM_*", "SLURMD_*"}.Has(name)
+		}
 		if ok && name != "" && !withheld {
 			env[name] = value
 		}
@@ -129,8 +132,8 @@ func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 	} {
 		replace(env, name, decimal(value))
 	}
-	replace(env, "SLURM_TASKS_PER_NODE", tasksPerNode(sizes))
-	replace(env, "SLURM_STEP_TASKS_PER_NODE", tasksPerNode(sizes))
+	replace(env, "SLURM_TASKS_PER_NODE", slurm.FoldCounts(sizes))
+	replace(env, "SLURM_STEP_TASKS_PER_NODE", slurm.FoldCounts(sizes))
 	if _, ok := env["SLURM_GTIDS"]; ok {
 		var ranks []string
 		for i := range local {
@@ -174,22 +177,6 @@ func spread(ranks, places uint32) (sizes []uint32) {
 		sizes = append(sizes, (ranks+places-1-i)/places)
 	}
 	return sizes
-}
-
-// tasksPerNode writes the sizes of all places as Slurm does, such as "8(x3),2".
-func tasksPerNode(sizes []uint32) string {
-	var parts []string
-	for len(sizes) > 0 {
-		part, equal := decimal(sizes[0]), 1
-		for equal < len(sizes) && sizes[equal] == sizes[0] {
-			equal++
-		}
-		if equal > 1 {
-			part += fmt.Sprintf("(x%d)", equal)
-		}
-		parts, sizes = append(parts, part), sizes[equal:]
-	}
-	return strings.Join(parts, ",")
 }
 
 // workingDirectory returns the PWD of a program; empty if the agent's directory is gone.

@@ -13,6 +13,8 @@ import (
 //
 // MASTER_ADDR, MASTER_PORT and NODE_RANK remain. They describe no worker, and such programs need
 // them to span several hosts.
+//
+// A batch script gets none of all these from Muster. It keeps those that its submitter has set.
 
 // workerVariables are those by which a library recognizes a worker of torchrun.
 var workerVariables = environ.List{
@@ -46,6 +48,9 @@ func dropOuterPosition(env map[string]string) {
 
 // renamePosition moves the position of a rank to ownNames if its program has --no-torchrun.
 func renamePosition(env map[string]string, exec *musterv1.Exec) {
+	if exec.GetSteps() {
+		maps.DeleteFunc(env, func(name, _ string) bool { return isOfTorchrun(name) })
+	}
 	if !exec.GetNoTorchrun() {
 		return
 	}
@@ -53,4 +58,8 @@ func renamePosition(env map[string]string, exec *musterv1.Exec) {
 		env[own] = env[name]
 	}
 	dropWorkerVariables(env, exec)
+}
+
+func isOfTorchrun(name string) bool {
+	return workerVariables.Has(name) || environ.List{"MASTER_ADDR", "MASTER_PORT", "NODE_RANK"}.Has(name)
 }

@@ -290,7 +290,7 @@ func (h *head) noteOutcome(began time.Time, o outcome) {
 // maxFailures bounds the failed steps that the head remembers.
 const maxFailures = 256
 
-// endingAfter returns how the head exits. If a task of a worker is to blame for the script, it first
+// endingAfter returns how the head exits. If a task of a worker has failed the script, it first
 // lets that worker exit.
 func (h *head) endingAfter(script Status) Ending {
 	h.mu.Lock()

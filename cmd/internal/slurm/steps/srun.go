@@ -69,7 +69,7 @@ type remotePart struct {
 
 // Run runs the step, and returns the exit code of srun. ctx only ends the wait for room.
 func (step Step) Run(ctx context.Context) (code int, err error) {
-	s := &srun{Step: step, socket: variablesOf(step.Env)[SocketVariable]}
+	s := &srun{Step: step, socket: variablesOf(step.Env)[slurm.NodeVariable]}
 	if err := s.prepare(); err != nil {
 		return 0, err
 	}
@@ -100,7 +100,7 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 
 // Cancel ends the job below whose node this process runs.
 func Cancel() error {
-	s, err := dial(os.Getenv(SocketVariable), message{Cancel: true})
+	s, err := dial(os.Getenv(slurm.NodeVariable), message{Cancel: true})
 	if err != nil {
 		return err
 	}

@@ -22,9 +22,7 @@ import (
 // GPUs, its progress file or the name of its network card, stays that of each host.
 
 const (
-	// SocketVariable has the address of the node below which a process runs.
-	SocketVariable = "MUSTER_NODE"
-	stepVariable   = "SLURM_STEP_ID"
+	stepVariable = "SLURM_STEP_ID"
 	// errorFileVariable names the file in which a node tells its keeper why it has failed.
 	errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 )
@@ -92,7 +90,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	j.Dirs = []string{commands, env["TMPDIR"], env["MUSTER_UPLOAD_DIR"]}
 	delete(env, errorFileVariable)
 	delete(env, slurm.BatchVariable)
-	env[SocketVariable] = socket
+	env[slurm.NodeVariable] = socket
 	env["PATH"] = commands + ":" + WithoutCommands(env["PATH"])
 	if _, isSet := env["SLURM_TMPDIR"]; !isSet {
 		env["SLURM_TMPDIR"] = os.TempDir()
@@ -185,7 +183,7 @@ func changesFor(own, ofNode variables, export slurm.Export) changes {
 	})
 	maps.Copy(set, export.Named)
 	for name := range ofNode {
-		if _, isKept := own[name]; !isKept && name != SocketVariable {
+		if _, isKept := own[name]; !isKept && name != slurm.NodeVariable {
 			c.Unset = append(c.Unset, name)
 		}
 	}
@@ -211,7 +209,7 @@ func (p *part) taskVariables(local int) variables {
 	for _, t := range p.Tasks {
 		ids = append(ids, t.ID)
 	}
-	env.set(ofNode[SocketVariable], SocketVariable)
+	env.set(ofNode[slurm.NodeVariable], slurm.NodeVariable)
 	env.set(p.node.cfg.Own.Name, "SLURMD_NODENAME")
 	env.set(t.ID, "SLURM_PROCID")
 	env.set(local, "SLURM_LOCALID")

@@ -1,0 +1,162 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newSbatch(c *base.Globals) *cobra.Command {
+	return newCommand(c, &cobra.Command{
+		Use:   "sbatch [OPTIONS] [SCRIPT [ARGS…]]",
+		Short: "Submit a batch script that was written for Slurm",
+		Long: `Queue a script as Slurm's sbatch does, and print its number. The script comes from a file, from
+--wrap or from the standard input. It is stored with the job, and runs once, on the first node.
+There, srun starts its tasks on all nodes.
+
+Options come from the command line, from SBATCH_* variables and from #SBATCH lines, in this order of
+precedence. Each one works, gets a note because only a site's Slurm needs it, or is refused.
+Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'.
+
+The job runs again after a lost host or a preemption, unless you give --no-requeue. All other
+commands of Muster take its number, such as 'muster logs' and 'muster explain'.`,
+		Example: `  muster sbatch --time 10 --wrap 'srun hostname'
+  muster sbatch --nodes 2 --gres gpu:8 train.sbatch`,
+	}, syntax{options: slurm.SbatchOptions, hasProgram: true}, runSbatch)
+}
+
+func runSbatch(k *call) error {
+	name, script, err := k.readScript()
+	if err != nil {
+		return err
+	}
+	given := slices.Concat(script.Settings, slurm.SbatchVariables(os.LookupEnv), k.given)
+	if _, err := given.Check(); err != nil {
+		return err
+	}
+	s, err := translate(name, script, given, k.args)
+	if err != nil {
+		return err
+	}
+	return k.Connect(func(cluster *client.Cluster) error {
+		job, generation, err := s.submit(k, cluster)
+		if err != nil {
+			return err
+		}
+		for _, note := range s.notes { // only now, so that an error is the one line
+			k.notef("%s", note)
+		}
+		switch {
+		case given.Has("test-only"):
+			return nil
+		case given.Has("parsable"):
+			fmt.Fprintln(k.cmd.OutOrStdout(), generation)
+		case !given.Has("quiet"):
+			fmt.Fprintln(k.cmd.OutOrStdout(), "Submitted batch job", generation)
+		}
+		if !given.Has("wait") {
+			return nil
+		}
+		ctx, cancel := k.IfTimeoutGiven(k.cmd.Context(), k.cmd)
+		defer cancel()
+		return withExitCode(awaitJob(ctx, cluster, job, generation))
+	})
+}
+
+// readScript returns the script of the command line, with the default name of its job. It leaves
+// the arguments of the script in k.args.
+func (k *call) readScript() (name string, _ slurm.Script, _ error) {
+	if wrap, isGiven := k.given.Last("wrap"); isGiven {
+		if len(k.args) > 0 {
+			return "", slurm.Script{}, wrap.Errorf("it excludes a script and arguments: put %.80q inside its quotes", k.args[0])
+		}
+		return "wrap", slurm.Script{Text: "#!/bin/sh\n" + wrap.Value + "\n"}, nil
+	}
+	name, origin, from := "sbatch", "(standard input)", k.cmd.InOrStdin()
+	if len(k.args) > 0 {
+		file, err := os.Open(k.args[0])
+		if err != nil {
+			return "", slurm.Script{}, fmt.Errorf("Unable to open file %s: %w", k.args[0], errors.Unwrap(err))
+		}
+		defer file.Close()
+		name, origin, from, k.args = filepath.Base(k.args[0]), k.args[0], file, k.args[1:]
+	}
+	text, err := io.ReadAll(io.LimitReader(from, client.MaxScript+1))
+	if err != nil {
+		return "", slurm.Script{}, fmt.Errorf("cannot read the script: %w", err)
+	}
+	if len(text) > client.MaxScript {
+		return "", slurm.Script{}, fmt.Errorf("%s: the script is too large, at more than %d KiB: move its data to another file",
+			origin, client.MaxScript>>10)
+	}
+	script, err := slurm.ReadScript(origin, string(text))
+	return name, script, err
+}
+
+// awaitJob returns the exit code of a job when it has ended. As under Slurm, that is the highest of
+// an array, and 1 unless the script has exited by itself.
+func awaitJob(ctx context.Context, cluster *client.Cluster, name string, generation uint64) (code int, _ error) {
+	const firstPause, maxPause = 5 * time.Millisecond, time.Second
+	for began := time.Now(); ; {
+		found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation})
+		if err != nil {
+			return 0, fmt.Errorf("wait for job %d: %w", generation, err)
+		}
+		if job := found.GetJob(); job.GetEndedUnixMs() != 0 {
+			return exitCodeOfJob(ctx, cluster, job), nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(min(firstPause+time.Since(began)/16, maxPause)): // so a short job is noticed soon
+		}
+	}
+}
+
+// exitCodeOfJob falls back on the summary if the cluster has forgotten the details.
+func exitCodeOfJob(ctx context.Context, cluster *client.Cluster, job *musterv1.JobSummary) int {
+	if job.Status != musterv1.Status_STATUS_FAILED {
+		return min(int(job.ExitCode), 1)
+	}
+	var cause *musterv1.Cause
+	switch job.Kind {
+	case musterv1.JobSummary_KIND_ARRAY:
+		return cmp.Or(highestTaskCode(ctx, cluster, job), int(job.ExitCode))
+	case musterv1.JobSummary_KIND_ROLES:
+		view, _ := cluster.WaitJob(ctx, job.Job, job.Generation, client.UntilEnded)
+		cause = view.GetFirstCause()
+	default:
+		view, _ := cluster.WaitWorld(ctx, job.Job, job.Generation, client.UntilEnded)
+		cause = view.GetFirstCause()
+	}
+	if cause.GetExit().GetSignal() != 0 || cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED {
+		return 1
+	}
+	return int(job.ExitCode)
+}
+
+func highestTaskCode(ctx context.Context, cluster *client.Cluster, job *musterv1.JobSummary) (highest int) {
+	request := &musterv1.TasksRequest{Job: job.Job, Generation: job.Generation, OnlyFailed: true}
+	for {
+		page, err := cluster.Tasks(ctx, request)
+		for _, task := range page.GetTasks() {
+			highest = max(highest, int(task.GetCode()))
+		}
+		if err != nil || page.NextIndex == nil {
+			return highest
+		}
+		request.FromIndex = *page.NextIndex
+	}
+}

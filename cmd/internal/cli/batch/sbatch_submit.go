@@ -1,0 +1,291 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/jobfile"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/cli/submit"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A submission becomes a request in two steps. First `muster submit` reads a command line with the
+// #MUSTER lines, the name, the time limit and the dependencies. Then complete adds what no flag of
+// submit can say, or would say with warnings about ranks.
+
+// placeholder is the program in that command line. submit would read a real script.
+const placeholder = "batch"
+
+// notInMusterLines has the flags of submit that an option of sbatch replaces, or that make no sense
+// for a batch script.
+const notInMusterLines = `procs shape open procs-per-host distinct-hosts gpus devices cpus memory time warn cwd export array
+	name replace file wait dry-run store-script log-file error-file hosts avoid-hosts whole-hosts requeue
+	signal-to no-torchrun standby mpi mpirun jax ready master-port address`
+
+const megabyte = 1 << 20
+
+// submit creates the job, unless --test-only is given.
+func (s *submission) submit(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
+	ctx, cancel := context.WithTimeout(k.cmd.Context(), k.Timeout)
+	defer cancel()
+	words, err := s.musterLines()
+	if err != nil {
+		return "", 0, err
+	}
+	placement, err := s.place(ctx, cluster)
+	if err != nil {
+		return "", 0, err
+	}
+	after, err := s.findDependencies(ctx, cluster)
+	if err != nil {
+		return "", 0, err
+	}
+	r, err := s.request(k, slices.Concat(after, words), placement)
+	if err != nil {
+		return "", 0, err
+	}
+	if s.given.Has("test-only") {
+		s.notef("the job is valid, and would run %d tasks on %d nodes", s.batch.Tasks, placement.Nodes)
+		return "", 0, nil
+	}
+	name, generation, err = r.send(k, cluster)
+	// Without a limit there is no warning, as under Slurm. Only the cluster knows the team's default.
+	if s.limit == 0 && strings.Contains(client.RefusalOf(err).GetField(), "warn") {
+		r.spec.Warn = nil
+		name, generation, err = r.send(k, cluster)
+	}
+	return name, generation, err
+}
+
+// musterLines returns the flags in the #MUSTER lines.
+func (s *submission) musterLines() (words []string, _ error) {
+	for _, line := range s.script.Muster {
+		_, cmd, err := parseAsSubmit(line.Words, io.Discard)
+		if err == nil && cmd.Flags().NArg() > 0 {
+			err = fmt.Errorf("%.80q is no flag of 'muster submit'", cmd.Flags().Arg(0))
+		}
+		cmd.Flags().Visit(func(flag *pflag.Flag) {
+			if slices.Contains(strings.Fields(notInMusterLines), flag.Name) {
+				err = cmp.Or(err, fmt.Errorf("--%s is not for a batch script, whose #SBATCH lines say how it runs", flag.Name))
+			}
+		})
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", line.Origin, err)
+		}
+		words = append(words, line.Words...)
+	}
+	return words, nil
+}
+
+func parseAsSubmit(words []string, log io.Writer) (*specflags.Submit, *cobra.Command, error) {
+	flags, cmd := &specflags.Submit{}, &cobra.Command{Use: "submit"}
+	flags.Register(cmd)
+	cmd.SetErr(log)
+	cmd.Flags().SetOutput(io.Discard)
+	return flags, cmd, cmd.Flags().Parse(words)
+}
+
+// place chooses the nodes of the job. It reads only as much of a large pool as it must.
+func (s *submission) place(ctx context.Context, cluster *client.Cluster) (slurm.Placement, error) {
+	const firstPage, laterPages = 64, 10_000
+	var pool []slurm.Host
+	for request := (&musterv1.HostsRequest{PageSize: firstPage}); ; request.PageSize = laterPages {
+		page, err := cluster.Hosts(ctx, request)
+		if err != nil {
+			return slurm.Placement{}, err
+		}
+		for _, h := range page.Hosts {
+			if len(h.GetSpec().GetWorlds()) == 0 { // else it is reserved
+				pool = append(pool, hostOfPool(h))
+			}
+		}
+		placement, err := s.size.Place(pool)
+		if request.PageToken = page.NextPageToken; request.PageToken == "" || placement.IsBest {
+			s.notes = append(s.notes, placement.Notes...)
+			return placement, err
+		}
+	}
+}
+
+func hostOfPool(view *musterv1.HostView) slurm.Host {
+	const milli = 1000
+	spec := view.GetSpec()
+	h := slurm.Host{Name: view.Name, Labels: map[string]string{}}
+	for _, label := range view.Labels {
+		h.Labels[label.Key] = label.Value
+	}
+	h.Room = slurm.Share{CPUs: int(spec.GetMilliCpus() / milli), GPUs: len(spec.GetDevices()), Memory: int(spec.GetMemoryBytes() / megabyte)}
+	isOpen := view.GetScheduling().GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && view.Unwell == ""
+	if isOpen && view.Health == musterv1.Health_HEALTH_ALIVE {
+		h.Free = slurm.Share{
+			CPUs: h.Room.CPUs - int((view.UsedMilliCpus+milli-1)/milli), GPUs: h.Room.GPUs - len(view.UsedDevices),
+			Memory: h.Room.Memory - int(view.UsedMemoryBytes/megabyte),
+		}
+	}
+	return h
+}
+
+// findDependencies returns the flags of submit for --dependency.
+func (s *submission) findDependencies(ctx context.Context, cluster *client.Cluster) (words []string, _ error) {
+	flags := map[string]string{slurm.AfterOK: "--after", slurm.AfterAny: "--after-any", slurm.AfterNotOK: "--after-failure"}
+	for _, d := range s.dependencies {
+		if d.Kind == slurm.Singleton {
+			words = append(words, "--after-namesakes")
+			continue
+		}
+		found, err := findJob(ctx, cluster, d.Job)
+		if errors.Is(err, errNoJob) { // as Slurm does with a job that it has forgotten
+			s.notef("there is no job %s, so this one does not wait for it", d.Job)
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		words = append(words, flags[d.Kind], cmp.Or(found.GetPart().GetWorld(), found.Job.Job))
+	}
+	return words, nil
+}
+
+// request is that for a world, or else for a job.
+type request struct {
+	flags *specflags.Submit
+	world *musterv1.UpsertWorldRequest
+	job   *jobfile.Plan
+	spec  *musterv1.WorldSpec // of either
+}
+
+// request returns the request for the job. words are further flags of submit.
+func (s *submission) request(k *call, words []string, placement slurm.Placement) (r *request, err error) {
+	const maxStem = 24 // it leaves room for the names of an array's tasks
+	own := []string{"--export=NONE"}
+	if s.given.Has("job-name") || !slices.Contains(words, "--private") {
+		stem := strings.TrimSuffix(s.batch.Name, path.Ext(s.batch.Name))
+		own = append(own, "--name", parse.NameOfCommand([]string{strings.ReplaceAll(stem, "/", "-")}, maxStem)+"-%j")
+	}
+	if s.limit != 0 {
+		own = append(own, "--time", s.limit.String())
+	}
+	if s.array != nil {
+		own = append(own, "--array=0") // it is replaced below
+	}
+	if s.requeues(words) {
+		own = append(own, "--requeue")
+	}
+	words = slices.Concat(own, words)
+	r = &request{}
+	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
+	if r.flags = flags; err != nil {
+		return nil, s.ofFlags(err)
+	}
+	if !submit.IsJob(cmd) {
+		if r.world, err = flags.Request(cmd, []string{placeholder}); err != nil {
+			return nil, s.ofFlags(err)
+		}
+		r.spec, r.world.Spec.Environment = r.world.Spec, s.environment
+		r.world.Labels = s.complete(r, r.world.Labels, placement)
+		return r, s.ofFlags(flags.Check(r.world))
+	}
+	if r.job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr()); err != nil {
+		return nil, s.ofFlags(err)
+	}
+	job := r.job.Request.Spec
+	if s.array != nil {
+		job.Array.Ranges, job.Array.AtOnce = s.array.Ranges, s.array.AtOnce
+	}
+	r.spec, job.Environment = job.Roles[0].World, s.environment
+	job.Roles[0].Labels = s.complete(r, job.Roles[0].Labels, placement)
+	return r, nil
+}
+
+// ofFlags adds to an error of submit where its flags were written.
+func (s *submission) ofFlags(err error) error {
+	if err == nil || len(s.script.Muster) == 0 {
+		return err
+	}
+	return fmt.Errorf("%s: %w", s.script.Muster[0].Origin, err)
+}
+
+// requeues reports whether the job runs again after a lost host. words are the flags of submit.
+func (s *submission) requeues(words []string) bool {
+	if _, cmd, _ := parseAsSubmit(words, io.Discard); cmd.Flag("restart").Changed && cmd.Flag("restart").Value.String() != "all" {
+		return false
+	}
+	for _, setting := range slices.Backward(s.given) {
+		if setting.Name == "requeue" || setting.Name == "no-requeue" {
+			return setting.Name == "requeue"
+		}
+	}
+	return true
+}
+
+// complete makes the spec of a request that of a batch job, and returns its labels.
+func (s *submission) complete(r *request, labels []*musterv1.Label, placement slurm.Placement) []*musterv1.Label {
+	const milli = 1000
+	spec, nodes := r.spec, placement.Nodes
+	share := s.size.ShareOn(nodes)
+	spec.Shape, spec.ProcsPerHost, spec.DistinctHosts = &musterv1.Shape{Dims: []uint32{uint32(nodes)}}, 1, true
+	spec.Resources = &musterv1.Resources{
+		Gpus: new(uint32(share.GPUs)), MilliCpus: uint32(min(share.CPUs*milli, fsm.MaxMilliCPUs+1)),
+		MemoryBytes: uint64(min(share.Memory, fsm.MaxMemory/megabyte+1)) * megabyte, MaxProcesses: spec.Resources.GetMaxProcesses(),
+	}
+	spec.WholeHosts, spec.Hosts, spec.AvoidHosts = s.given.Has("exclusive"), s.size.Hosts, s.size.Excluded
+	spec.On = withLabels(spec.On, placement.Labels)
+	spec.Warn, spec.Ulimits = s.warn, client.OwnUlimits()
+
+	b := &s.batch
+	b.Tasks, b.Partition = s.size.TasksOn(nodes), cmp.Or(placement.Labels[slurm.PartitionLabel], b.Partition)
+	b.NamesHosts = b.Tasks > 1 || strings.Contains(s.script.Text, "NODELIST") || strings.Contains(s.script.Text, "show hostname")
+	if s.size.CountsTasks() {
+		b.Variables["SLURM_NTASKS"], b.Variables["SLURM_NPROCS"] = strconv.Itoa(b.Tasks), strconv.Itoa(b.Tasks)
+	}
+	exec := spec.Exec
+	exec.Steps, exec.Script, exec.Program, exec.Args = true, s.command[0], s.command[0], s.command[1:]
+	exec.Variables = withLabels(exec.Variables, map[string]string{slurm.BatchVariable: b.Encode()})
+	if r.flags.Upload == "" || s.given.Has("chdir") {
+		exec.WorkingDirectory = s.dir
+	}
+	title := b.Name
+	if r.flags.IsPrivate() {
+		title = cmp.Or(s.given.Value("job-name"), specflags.PrivateName) // the name of a script is private
+	}
+	return withLabels(labels, map[string]string{
+		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(share.CPUs * nodes), slurm.LabelPartition: b.Partition,
+		slurm.LabelAccount: b.Account, slurm.LabelComment: s.given.Value("comment"),
+	})
+}
+
+// withLabels returns sorted labels with further ones, except those without a value.
+func withLabels(labels []*musterv1.Label, more map[string]string) []*musterv1.Label {
+	labels = slices.DeleteFunc(labels, func(l *musterv1.Label) bool { return more[l.Key] != "" })
+	for key, value := range more {
+		if value != "" {
+			labels = append(labels, &musterv1.Label{Key: key, Value: value})
+		}
+	}
+	slices.SortFunc(labels, func(a, b *musterv1.Label) int { return cmp.Compare(a.Key, b.Key) })
+	return labels
+}
+
+func (r *request) send(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
+	if r.job != nil {
+		created, err := submit.CreateJob(k.Globals, r.job, k.cmd, cluster)
+		return created.GetJob(), created.GetGeneration(), err
+	}
+	created, err := submit.CreateWorld(k.cmd.Context(), k.Globals, r.flags, k.cmd, cluster, r.world)
+	return created.GetWorld(), created.GetGeneration(), err
+}

@@ -1,0 +1,245 @@
+package batch
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/slurm/steps"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/environ"
+)
+
+// maxName bounds the name of a job, its comment and the like, in bytes. All must fit in its labels.
+const maxName = 1024
+
+// A submission is a batch script in Muster's terms. This file fills in what needs no cluster.
+type submission struct {
+	given  slurm.Settings
+	script slurm.Script
+	// command has the name of the script, and its arguments.
+	command []string
+	batch   slurm.Batch
+	size    slurm.Size
+	// dir is the working directory.
+	dir          string
+	limit        time.Duration
+	warn         *musterv1.TimeWarning
+	array        *musterv1.Array
+	dependencies []slurm.Dependency
+	environment  *musterv1.Environment
+	notes        []string
+}
+
+// translate checks the options of a script. name is the default name of its job.
+func translate(name string, script slurm.Script, given slurm.Settings, args []string) (s *submission, err error) {
+	s = &submission{given: given, script: script, command: append([]string{strings.ToValidUTF8(name, "?")}, args...)}
+	s.batch = slurm.Batch{
+		Name: cmp.Or(given.Value("job-name"), s.command[0]), Account: given.Value("account"), QOS: given.Value("qos"),
+		Partition: given.Value("partition"), Variables: map[string]string{},
+	}
+	firstLine, _, _ := strings.Cut(script.Text, "\n")
+	s.batch.LoginShell = regexp.MustCompile(`\s(--login|-\w*l)`).MatchString(firstLine)
+	if s.size, err = slurm.ReadSize(given); err != nil {
+		return nil, err
+	}
+	for _, read := range []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readOthers, s.readEnvironment} {
+		if err := read(); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+func (s *submission) notef(format string, args ...any) {
+	s.notes = append(s.notes, fmt.Sprintf(format, args...))
+}
+
+// checkTexts refuses values that a spec cannot store.
+func (s *submission) checkTexts() error {
+	for _, name := range strings.Fields("job-name comment account qos partition chdir input output error") {
+		switch setting, _ := s.given.Last(name); {
+		case !utf8.ValidString(setting.Value):
+			return setting.Errorf("that is not UTF-8: save the script in that encoding")
+		case len(setting.Value) > maxName:
+			return setting.Errorf("give at most %d bytes", maxName)
+		}
+	}
+	if i := slices.IndexFunc(s.command, func(word string) bool { return !utf8.ValidString(word) }); i >= 0 {
+		return fmt.Errorf("the argument %.80q is not UTF-8: pass it in a variable", s.command[i])
+	}
+	return nil
+}
+
+func (s *submission) readArray() (err error) {
+	setting, isGiven := s.given.Last("array")
+	if !isGiven {
+		return nil
+	}
+	// A space keeps a list such as 1,100 from being taken for a number with a separator.
+	if s.array, err = parse.Array(strings.ReplaceAll(setting.Value, ",", ", ")); err != nil {
+		_, why, _ := strings.Cut(err.Error(), `": `)
+		return setting.Errorf("Invalid job array specification: %s", why)
+	}
+	ranges, count := s.array.Ranges, uint32(0)
+	for _, r := range ranges {
+		count += (r.Last-r.First)/max(r.Step, 1) + 1
+	}
+	step := "1"
+	if m := regexp.MustCompile(`^[\d-]+:(\d+)(%|$)`).FindStringSubmatch(setting.Value); m != nil {
+		step = m[1]
+	}
+	maps.Copy(s.batch.Variables, map[string]string{
+		"SLURM_ARRAY_TASK_COUNT": fmt.Sprint(count), "SLURM_ARRAY_TASK_STEP": step,
+		"SLURM_ARRAY_TASK_MIN": fmt.Sprint(ranges[0].First), "SLURM_ARRAY_TASK_MAX": fmt.Sprint(ranges[len(ranges)-1].Last),
+	})
+	return nil
+}
+
+func (s *submission) readFiles() (err error) {
+	b := &s.batch
+	if b.SubmitDir, err = os.Getwd(); err != nil {
+		return fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
+	}
+	b.SubmitHost, _ = os.Hostname()
+	if s.dir = s.given.Value("chdir"); !filepath.IsAbs(s.dir) {
+		s.dir = filepath.Join(b.SubmitDir, s.dir)
+	}
+	b.Input, b.Output, b.Error = s.given.Value("input"), s.given.Value("output"), s.given.Value("error")
+	if b.Input == "none" {
+		b.Input = ""
+	}
+	if s.array != nil {
+		b.Output = cmp.Or(b.Output, "slurm-%A_%a.out")
+	}
+	b.Output = cmp.Or(b.Output, "slurm-%j.out")
+	if b.Append, err = s.given.Appends(); s.given.Has("open-mode") && err == nil {
+		b.Variables["SLURM_OPEN_MODE"] = strings.ToLower(s.given.Value("open-mode")[:1])
+	}
+	return err
+}
+
+// earliestWarning is the least time that a job runs before its signal. Slurm looks for such jobs
+// that often, so a program can count on it to set up its handler.
+const earliestWarning = 30 * time.Second
+
+func (s *submission) readTimes() (err error) {
+	if s.limit, err = s.given.TimeLimit(); err != nil {
+		return err
+	}
+	setting, isGiven := s.given.Last("signal")
+	if !isGiven {
+		return nil
+	}
+	warning, err := slurm.ParseWarning(setting.Value)
+	if err != nil {
+		return setting.Errorf("%w", err)
+	}
+	signal := specflags.ParseSignal(warning.Signal)
+	if signal == 0 {
+		return setting.Errorf("there is no such signal: give a name such as USR1")
+	}
+	before := max(warning.Before, time.Second)
+	if s.limit != 0 {
+		before = min(before, s.limit-earliestWarning)
+	}
+	s.warn = &musterv1.TimeWarning{Signal: uint32(signal), BeforeNs: int64(before)}
+	s.batch.WarnsScript = warning.ToScript
+	return nil
+}
+
+// readOthers reads the remaining options, and notes those that have no effect.
+func (s *submission) readOthers() (err error) {
+	if setting, isGiven := s.given.Last("dependency"); isGiven {
+		if s.dependencies, err = slurm.ParseDependencies(setting.Value); err != nil {
+			return setting.Errorf("%w", err)
+		}
+	}
+	_, badDistribution := s.given.IsCyclic()
+	_, ofBinding, badBinding := s.given.GPUBinding()
+	ofSite, _ := s.given.Check()
+	s.notes = slices.DeleteFunc(append(s.notes, ofSite, ofBinding), func(note string) bool { return note == "" })
+	if strings.EqualFold(s.given.Value("kill-on-invalid-dep"), "no") {
+		s.notef("--kill-on-invalid-dep=no has no effect: a job always ends if its dependency fails")
+	}
+	if s.script.Foreign != "" && !s.given.Has("ignore-pbs") {
+		s.notef("%s: lines for PBS and LSF have no effect; write them as #SBATCH lines", s.script.Foreign)
+	}
+	s.noteOptionsForSteps()
+	return cmp.Or(badDistribution, badBinding)
+}
+
+// noteOptionsForSteps sets the variables that repeat an option, from which srun has its defaults.
+func (s *submission) noteOptionsForSteps() {
+	for name := range strings.FieldsSeq(`ntasks-per-node ntasks-per-gpu cpus-per-task cpus-per-gpu gpus gpus-per-node gpus-per-task
+		gpu-bind distribution`) {
+		if value := s.given.Value(name); value != "" {
+			s.batch.Variables["SLURM_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))] = value
+		}
+	}
+	for name, megabytes := range map[string]int{"NODE": s.size.Memory, "CPU": s.size.MemoryPerCPU, "GPU": s.size.MemoryPerGPU} {
+		if megabytes > 0 {
+			s.batch.Variables["SLURM_MEM_PER_"+name] = strconv.Itoa(megabytes)
+		}
+	}
+	if s.size.Overcommit {
+		s.batch.Variables["SLURM_OVERCOMMIT"] = "1"
+	}
+}
+
+// ownOfUser has the variables that `muster submit` leaves behind, since its ranks get their own. A
+// batch script gets none of them from Muster, and may well use their names.
+var ownOfUser = environ.List{
+	"MASTER_ADDR", "MASTER_PORT", "RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "NODE_RANK", "SLURM_*",
+}
+
+func (s *submission) readEnvironment() error {
+	setting, _ := s.given.Last("export")
+	export := slurm.ParseExport(setting.Value, os.LookupEnv)
+	variables := map[string]string{}
+	if export.All {
+		variables = exportAll(os.Environ())
+	}
+	maps.Copy(variables, export.Named)
+	if path, isSet := variables["PATH"]; isSet {
+		variables["PATH"] = steps.WithoutCommands(path)
+	}
+	if setting.Value != "" { // it may have secrets, so it travels with the others
+		variables["SLURM_EXPORT_ENV"] = setting.Value
+	}
+	var err error
+	if s.environment, err = client.NewScriptEnvironment(variables, []byte(s.script.Text)); err != nil {
+		return errors.New(strings.Replace(err.Error(), "with --upload", "with '#MUSTER --upload DIR'", 1))
+	}
+	return nil
+}
+
+// exportAll returns the variables of --export=ALL. Those of an enclosing job stay behind.
+func exportAll(own []string) map[string]string {
+	variables := client.Exportable(own)
+	isSet := func(name string) bool {
+		return slices.ContainsFunc(own, func(pair string) bool { return strings.HasPrefix(pair, name+"=") })
+	}
+	inBatchJob, inRank := isSet("SLURM_JOB_ID"), isSet("MUSTER_RUN") && !isSet(slurm.NodeVariable)
+	for _, pair := range own {
+		name, value, _ := strings.Cut(pair, "=")
+		describesJob := strings.HasPrefix(name, "SLURM_") && inBatchJob || inRank
+		if ownOfUser.Has(name) && !describesJob {
+			variables[name] = value
+		}
+	}
+	return variables
+}

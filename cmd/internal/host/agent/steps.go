@@ -1,0 +1,111 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/slurm/steps"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// In a world with Exec.Steps, the program of each rank is a node of package steps. That runs the
+// script of the job or its tasks. The agent only starts it, and leaves notices in its inbox.
+
+const featureSteps = "steps"
+
+// forSteps makes a rank the node of a batch job, if its world has steps. spec has the script.
+func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
+	if !order.GetExec().GetSteps() {
+		return nil
+	}
+	muster, err := binaryFor(spec.User, progress)
+	if err != nil {
+		return fmt.Errorf("prepare the rank for a batch script: %w", err)
+	}
+	const milli, megabyte = 1000, 1 << 20
+	room := slurm.Share{
+		CPUs: max(int(order.GetResources().GetMilliCpus()/milli), 1), GPUs: len(order.GetDevices()),
+		Memory: int(order.GetResources().GetMemoryBytes() / megabyte),
+	}
+	cfg := steps.Config{
+		JobID: strconv.FormatUint(order.GetGeneration(), 10), Attempt: int(max(order.GetAttempt(), 1)),
+		Rank: int(order.GetProc().GetRank()), Nodes: int(order.GetWorldSize()),
+		Own:  steps.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
+		Head: net.JoinHostPort(order.GetMasterAddress(), fmt.Sprint(order.GetMasterPort())), Key: order.GetAttemptKey(),
+		Dir: filepath.Dir(progress), Inbox: inboxOf(progress), StopSignal: spec.StopSignal, Grace: spec.Grace,
+	}
+	if replica := order.GetReplica(); replica.GetIsTask() {
+		cfg.ArrayJobID, cfg.ArrayTaskID = fmt.Sprint(replica.Generation), fmt.Sprint(replica.Number)
+	} else if replica != nil {
+		cfg.JobID = fmt.Sprint(replica.Generation)
+	}
+	spec.Program, spec.Args = muster, append([]string{steps.Command, spec.Program}, spec.Args...)
+	spec.Env = append(rankenv.Delete(spec.Env, steps.ConfigVariable), cfg.Variable())
+	spec.StopSignal, spec.SignalGroup, spec.MPI = syscall.SIGTERM, false, nil
+	return nil
+}
+
+func inboxOf(progress string) string { return filepath.Join(agentsDir(progress), "inbox") }
+
+// hasSteps reports whether the program of a run is a node.
+func (r *run) hasSteps() bool {
+	_, isLocal := r.program.(*keeper.Program)
+	return isLocal && r.rank.Order.GetExec().GetSteps()
+}
+
+// tellNode leaves a notice for the node of a run.
+func (a *Agent) tellNode(one *run, notice steps.Notice) {
+	// A program of the agent's own user can write to that directory. It must not stall the agent.
+	const flags = os.O_WRONLY | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW | syscall.O_NONBLOCK
+	inbox, err := os.OpenFile(inboxOf(one.progress.path), flags, 0o644)
+	if err == nil {
+		_ = inbox.SetWriteDeadline(time.Now().Add(time.Second)) // only a FIFO has deadlines
+		_, err = inbox.Write(notice.Line())
+		err = errors.Join(err, inbox.Chmod(0o644), inbox.Close()) // whatever the umask is
+	}
+	if err != nil {
+		a.logOf(one.rank).Warn("a batch job misses a signal or the reason of its stop", "error", err)
+	}
+	if notice.Signal != 0 {
+		one.program.Signal(steps.Doorbell)
+	}
+}
+
+// SignalScope implements client.ScopeHandler.
+func (a *Agent) SignalScope(rank *client.Rank, signal syscall.Signal, scope musterv1.SignalScope) {
+	if one := a.run(rank.Number); one != nil && one.hasSteps() {
+		a.tellNode(one, steps.Notice{Signal: signal, Scope: scope})
+	} else {
+		a.SignalRank(rank, signal)
+	}
+}
+
+// withFailureOfNode makes the text in the error file of a node its failure, such as "task 3 of
+// step 0 exited with code 7". With the codes 126 and 127, a failure would mean that nothing has run.
+func withFailureOfNode(status keeper.Status) keeper.Status {
+	meansUnstarted := status.Code == keeper.CodeCannotRun || status.Code == keeper.CodeNotFound
+	if status.Failure == "" && status.Code != 0 && !meansUnstarted {
+		status.Failure, status.Error = status.Error, ""
+	}
+	return status
+}
+
+// hangPolicy returns the policy for a run. Only rank 0 of a world with steps is sure to have
+// programs, so the others count as soon as one of their tasks has reported.
+func (r *run) hangPolicy() *musterv1.HangPolicy {
+	order := r.rank.Order
+	if order.GetExec().GetSteps() && order.GetProc().GetRank() > 0 && !r.progress.wrote {
+		return nil
+	}
+	return order.GetHang()
+}
