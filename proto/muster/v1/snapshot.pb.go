@@ -1008,6 +1008,12 @@ type JobRecord struct {
 	SubmittedPriorities []int32 `protobuf:"varint,481,rep,packed,name=submitted_priorities,json=submittedPriorities,proto3" json:"submitted_priorities,omitempty"`
 	// Of an array: clock at which a task last got hosts, to within a second; 0 if none has.
 	TaskStartedNs int64 `protobuf:"varint,460,opt,name=task_started_ns,json=taskStartedNs,proto3" json:"task_started_ns,omitempty"`
+	// It has JobSpec.after_namesakes, and has yet to find that no earlier namesake lives.
+	AwaitsNamesakes bool `protobuf:"varint,440,opt,name=awaits_namesakes,json=awaitsNamesakes,proto3" json:"awaits_namesakes,omitempty"`
+	// Generation of the namesake at whose end it searches again; 0 if there is none.
+	AwaitedNamesake uint64 `protobuf:"varint,441,opt,name=awaited_namesake,json=awaitedNamesake,proto3" json:"awaited_namesake,omitempty"`
+	// The generation that was drawn at its last retry, for its order among namesakes; 0 before that.
+	Arrival       uint64 `protobuf:"varint,442,opt,name=arrival,proto3" json:"arrival,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1227,6 +1233,27 @@ func (x *JobRecord) GetSubmittedPriorities() []int32 {
 func (x *JobRecord) GetTaskStartedNs() int64 {
 	if x != nil {
 		return x.TaskStartedNs
+	}
+	return 0
+}
+
+func (x *JobRecord) GetAwaitsNamesakes() bool {
+	if x != nil {
+		return x.AwaitsNamesakes
+	}
+	return false
+}
+
+func (x *JobRecord) GetAwaitedNamesake() uint64 {
+	if x != nil {
+		return x.AwaitedNamesake
+	}
+	return 0
+}
+
+func (x *JobRecord) GetArrival() uint64 {
+	if x != nil {
+		return x.Arrival
 	}
 	return 0
 }
@@ -2098,8 +2125,12 @@ type WorldRecord struct {
 	Submitted *WorldRecord_Submitted `protobuf:"bytes,480,opt,name=submitted,proto3" json:"submitted,omitempty"`
 	// Time between the last two saves of a rank, in nanoseconds; 0 while that is unknown.
 	SaveIntervalNs int64 `protobuf:"varint,460,opt,name=save_interval_ns,json=saveIntervalNs,proto3" json:"save_interval_ns,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A request has asked that a requeue follows its present stop.
+	RequeueAsked bool `protobuf:"varint,440,opt,name=requeue_asked,json=requeueAsked,proto3" json:"requeue_asked,omitempty"`
+	// How many attempts have ended with such a requeue. They do not count in `requeues`.
+	AskedRequeues uint32 `protobuf:"varint,441,opt,name=asked_requeues,json=askedRequeues,proto3" json:"asked_requeues,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -2716,6 +2747,20 @@ func (x *WorldRecord) GetSubmitted() *WorldRecord_Submitted {
 func (x *WorldRecord) GetSaveIntervalNs() int64 {
 	if x != nil {
 		return x.SaveIntervalNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetRequeueAsked() bool {
+	if x != nil {
+		return x.RequeueAsked
+	}
+	return false
+}
+
+func (x *WorldRecord) GetAskedRequeues() uint32 {
+	if x != nil {
+		return x.AskedRequeues
 	}
 	return 0
 }
@@ -4645,7 +4690,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
-	" \x01(\rR\x04gpus\"\xc2\x0f\n" +
+	" \x01(\rR\x04gpus\"\xb5\x10\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4679,7 +4724,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"gpuStrikes\x121\n" +
 	"\x05terms\x18\xe0\x03 \x01(\v2\x1a.muster.v1.JobRecord.TermsR\x05terms\x122\n" +
 	"\x14submitted_priorities\x18\xe1\x03 \x03(\x05R\x13submittedPriorities\x12'\n" +
-	"\x0ftask_started_ns\x18\xcc\x03 \x01(\x03R\rtaskStartedNs\x1a\x99\x01\n" +
+	"\x0ftask_started_ns\x18\xcc\x03 \x01(\x03R\rtaskStartedNs\x12*\n" +
+	"\x10awaits_namesakes\x18\xb8\x03 \x01(\bR\x0fawaitsNamesakes\x12*\n" +
+	"\x10awaited_namesake\x18\xb9\x03 \x01(\x04R\x0fawaitedNamesake\x12\x19\n" +
+	"\aarrival\x18\xba\x03 \x01(\x04R\aarrival\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -4786,7 +4834,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xae\x1a\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xfc\x1a\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4890,7 +4938,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"gpuStrikes\x12+\n" +
 	"\x04move\x18\xe0\x02 \x01(\v2\x16.muster.v1.PlannedMoveR\x04move\x12?\n" +
 	"\tsubmitted\x18\xe0\x03 \x01(\v2 .muster.v1.WorldRecord.SubmittedR\tsubmitted\x12)\n" +
-	"\x10save_interval_ns\x18\xcc\x03 \x01(\x03R\x0esaveIntervalNs\x1a\xa1\x01\n" +
+	"\x10save_interval_ns\x18\xcc\x03 \x01(\x03R\x0esaveIntervalNs\x12$\n" +
+	"\rrequeue_asked\x18\xb8\x03 \x01(\bR\frequeueAsked\x12&\n" +
+	"\x0easked_requeues\x18\xb9\x03 \x01(\rR\raskedRequeues\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
