@@ -38,6 +38,8 @@ func (g *generator) jobCommand() *musterv1.Command {
 		q.Change = &musterv1.ChangeJobRequest_Delete_{Delete: &musterv1.ChangeJobRequest_Delete{}}
 	case n < 18:
 		return commandOf(nil, &musterv1.StopRequest{Meta: q.Meta, Worlds: []string{replica}})
+	case n < 19 && g.drawsNewRule(2):
+		return g.requeueCommand(q.Meta, q.Job)
 	case n < 19:
 		return commandOf(nil, &musterv1.RestartRequest{Meta: q.Meta, World: replica, All: true})
 	default:
@@ -81,6 +83,11 @@ func (g *generator) submitJob() *musterv1.SubmitJobRequest {
 	if g.rng.IntN(4) == 0 {
 		name := g.jobName() + []string{"", "", "-x-0", "-y-1", "-1"}[g.rng.IntN(5)]
 		spec.After = []*musterv1.Dependency{{Name: name, AnyEnd: g.rng.IntN(2) == 0}}
+		spec.After[0].OnlyFailure = !spec.After[0].AnyEnd && g.drawsNewRule(2)
+	}
+	if g.drawsNewRule(3) {
+		spec.AfterNamesakes = true
+		spec.Roles[0].Labels = []*musterv1.Label{{Key: ".title", Value: []string{"j", "a"}[g.State.Number()%2]}}
 	}
 	meta := &musterv1.RequestMeta{Id: g.bytes(), Issued: g.State.Number()}
 	return &musterv1.SubmitJobRequest{Meta: meta, Spec: spec, ReplaceEnded: g.rng.IntN(8) > 0, Numbered: g.rng.IntN(12) == 0}

@@ -107,7 +107,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()
-		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "log-file", "private", "script"}, allFeatures...)))
+		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "log-file", "private", "script", "steps"}, allFeatures...)))
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
 	case n < 16:
@@ -119,6 +119,9 @@ func (g *generator) poolCommand() *musterv1.Command {
 	case n < 66:
 		q := g.restart()
 		q.World = g.poolName()
+		if g.drawsNewRule(2) {
+			return g.requeueCommand(q.Meta, q.World)
+		}
 		return commandOf(nil, q)
 	case n < 75:
 		return g.limitCommand()
@@ -166,7 +169,38 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 	if g.rng.IntN(4) == 0 {
 		g.makeElastic(u.Spec)
 	}
+	g.askForBatch(u.Spec)
 	return u
+}
+
+// drawsNewRule reports whether to use an input of version 4, once in n times. It draws no random
+// number, so the other inputs of a seed stay the same.
+func (g *generator) drawsNewRule(n uint64) bool {
+	return g.State.MachineVersion() >= 4 && g.State.Number()%n == 0
+}
+
+// askForBatch may add what a batch script has: requeues, and steps.
+func (g *generator) askForBatch(spec *musterv1.WorldSpec) {
+	restartsAll := spec.Restart.GetRanks() == musterv1.RestartPolicy_RANKS_ALL
+	spec.Requeue = restartsAll && g.State.MachineVersion() >= 4 && !g.drawsNewRule(3)
+	if spec.Elastic == nil && g.drawsNewRule(11) {
+		spec.Exec = &musterv1.Exec{Program: "script", Steps: true}
+		spec.ProcsPerHost, spec.OnFailure, spec.Requeue = 1, 0, true
+		spec.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL}
+	}
+}
+
+// requeueCommand requeues a world that accepts that, or its job. Without one it tries a name.
+func (g *generator) requeueCommand(meta *musterv1.RequestMeta, name string) *musterv1.Command {
+	worlds := slices.DeleteFunc(g.worlds(), func(w *musterv1.WorldView) bool { return !w.Spec.GetRequeue() })
+	if len(worlds) > 0 {
+		w := worlds[int(g.State.Number()/2)%len(worlds)]
+		name = w.World
+		if w.Replica != nil && g.drawsNewRule(3) {
+			name = w.Replica.Job
+		}
+	}
+	return commandOf(nil, &musterv1.RestartRequest{Meta: meta, World: name, All: true, Requeue: true})
 }
 
 // askForRoom adds what only rules of version 2 know to a world with a program.

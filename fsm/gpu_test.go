@@ -49,7 +49,16 @@ var gpuStories = map[string]string{
 	"a standby":          "upsert w shape=1 exec gpus=1 restart=all standby=yes, obey, gpu a 0 74, obey, ? w Live #2 used 0 on a[1]",
 	"a fault in a pause": trains + ", exited w/0 code=1, +20s, gpu a 0 74, +1m, ? w Live #2 used 1 on a[1]",
 	"late, in the pause": trains + ", exited w/0 code=1, +2s, gpu a 0 74, +1ms, ? w Live #2 used 0 on a[1], ? HOST GPU 0, ! failures",
-	"late, from a poll":  trains + ", exited w/0 code=1, +35s, gpu a 0 needs_reset within=30s, obey, ? w Live #3 used 0 on a[1]",
+	"late, a fresh time limit": "upsert w shape=1 exec gpus=1 restart=all pause=30s time=1m may-requeue=yes, obey, +50s, " +
+		"exited w/0 code=1, +2s, gpu a 0 74, +1ms, +59s, ? w Live #2 used 0, +2s, ? w Failed",
+	"late, a job's fresh time limit": "submit j + r shape=1 gpus=1 restart=all max=0 restarts=2 time=1m may-requeue=yes, obey, " +
+		"+50s, exited j-r-0/0 code=1, gpu a 0 74, +1ms, +59s, ? job Live used 0, +2s, ? job Failed",
+	"batch scripts": batches + ", +50s, gpu a 0 74, gpu b 1 48, gpu a 2 48, obey, " + stepsHost("c") + ", " + stepsHost("d") +
+		", +59s, ? w Live #2 used 0, ? t-0 Live #2 used 0, ? j-main-0 Live #2 used 0",
+	"batch scripts that crash first": batches + ", +50s, exited w/0 code=1, exited t-0/0 code=1, exited j-main-0/0 code=1, " +
+		"gpu a 0 74, gpu b 1 48, gpu a 2 48, obey, " + stepsHost("c") + ", " + stepsHost("d") +
+		", +59s, ? w Live #2 used 0, ? t-0 Live #2 used 0, ? j-main-0 Live #2 used 0",
+	"late, from a poll": trains + ", exited w/0 code=1, +35s, gpu a 0 needs_reset within=30s, obey, ? w Live #3 used 0 on a[1]",
 	"late, while it gives up": "upsert w shape=2 exec gpus=1 restart=all max=0, obey, exited w/0 code=1, " +
 		"gpu a 1 74, obey, ? w Live #2 used 0",
 	"late, after its end": "upsert w shape=1 exec gpus=1, obey, exited w/0 code=1, +1s, gpu a 0 74, ? w Failed, ? HOST " + linkError,
@@ -190,6 +199,17 @@ const (
 	closedByGPU0    = "the driver serves no new process after the fault of GPU 0; reboot the machine"
 	thriceOffTheBus = "+1s, gpu a 0 79, obey, " + hostB + ", +1s, gpu b 0 79, obey, " + hostC + ", +1s, gpu c 0 79, obey"
 )
+
+// batches runs a batch script on the hosts a and b as a world, as a task and as a replica.
+var batches = func() string {
+	const spec = " shape=2 per=1 distinct gpus=1 port=7000 steps=yes restart=all max=0 may-requeue=yes time=1m, obey"
+	return "leave host:a, " + stepsHost("a") + ", " + stepsHost("b") + ", upsert w exec" + spec +
+		", submit t array=0 + main" + spec + ", submit j + main" + spec
+}()
+
+func stepsHost(name string) string {
+	return "join host:" + name + " key=new-" + name + " slots=4 devices=0,1,2,3 features=gpus,steps, obey"
+}
 
 func TestGPUs(t *testing.T) {
 	for name, story := range gpuStories {

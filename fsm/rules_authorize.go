@@ -144,6 +144,9 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return cmp.Or(s.permitChange(r, "stop", q.GetWorlds()...), s.permitWithdrawal(r, q.GetWorlds()))
 	case *musterv1.RestartRequest:
+		if asksForRequeue(q) {
+			return s.permitRequeue(r, q.World)
+		}
 		if s.resumesOwnWorld(r, q) {
 			return nil
 		}

@@ -632,6 +632,7 @@ func (s *State) explainEarlierCause(w *world, rec *musterv1.WorldRecord, i int, 
 	if refunds {
 		s.withdrawBlameFromHost(rec.World, old)
 		s.endPauseNow(w)
+		s.renewTimeLimit(w, corrected)
 	}
 }
 
@@ -1018,6 +1019,7 @@ func (s *State) refundJobRestarts(j *job, gpu *musterv1.Cause, isResult func(*mu
 				past := rec.Roles[r.index].Past
 				uncountLastRestart(&past.Restarts, &past.Counted)
 			}
+			renewTimeOfRoles(rec, gpu)
 		})
 	}
 	for _, peer := range j.worlds() {
@@ -1027,6 +1029,7 @@ func (s *State) refundJobRestarts(j *job, gpu *musterv1.Cause, isResult func(*mu
 		}
 		if jobWasCharged {
 			s.endPauseNow(peer)
+			s.renewTimeLimit(peer, gpu)
 		}
 	}
 }

@@ -426,7 +426,7 @@ func (s *State) totalsOf(rec *musterv1.WorldRecord, allocation Room) *musterv1.T
 		t.GpuMs += usage.GpuMs
 	}
 	// Each attempt is a restart, except for the first attempt and those that follow a requeue.
-	otherAttempts := 1 + rec.Requeues
+	otherAttempts := 1 + rec.Requeues + rec.AskedRequeues
 	t.Restarts = max(rec.Attempt, otherAttempts) - otherAttempts
 	t.Gpus = max(t.Gpus, uint32(allocation.GPUs))
 	return t

@@ -263,6 +263,7 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 		s.reopenTotals(rec)
 		if j.hasEnded() {
 			s.renewEndedArray(j, rec)
+			s.arriveAnew(rec)
 		}
 		rec.Ended = 0
 		rec.FirstCause, rec.FailedWorld = nil, ""

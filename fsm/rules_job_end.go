@@ -21,14 +21,16 @@ import (
 // names a job, a world, or a part of a job: a task or a replica. The name is bound to a generation
 // when the job is submitted (findDependencies). When a dependency ends (reportEndToDependents):
 //
-//	it has completed, or any_end is set   The job stops waiting for it.
-//	otherwise                             The job fails.
+//	any_end is set                                 The job stops waiting for it.
+//	it has completed, and only_failure is not set  The same.
+//	it has not completed, and only_failure is set  The same.
+//	otherwise                                      The job fails.
 //
 // The job learns of each end in the entry in which that end happens. So it does not matter when the
 // record of the dependency is dropped. A part counts as ended only when no restart of its job can
 // discard its outcome (conditionOfPart).
 //
-// See jobs_roles.txt, jobs_arrays.txt and jobs_parts.txt in testdata.
+// See jobs_roles.txt, jobs_arrays.txt, jobs_parts.txt and jobs_after_failure.txt in testdata.
 
 // stopJob decides the end of j as endJobLater does, and stops its worlds. timeout is as in a
 // StopRequest.
@@ -101,6 +103,7 @@ func (s *State) endJob(j *job) {
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		rec.End = nil
 		rec.Episode = nil
+		rec.AwaitedNamesake = 0
 		rec.Ended = s.core.Number
 	})
 	s.jobs.addEnded(j)
@@ -244,11 +247,18 @@ func isFinal(status musterv1.Status) bool {
 
 // satisfiesDependency reports whether a dependency has ended in the way that d requires.
 func satisfiesDependency(d *musterv1.Dependency, end *musterv1.Condition) bool {
-	return d.AnyEnd || end.Status == musterv1.Status_STATUS_COMPLETED
+	hasCompleted := end.Status == musterv1.Status_STATUS_COMPLETED
+	if d.OnlyFailure {
+		return !hasCompleted
+	}
+	return d.AnyEnd || hasCompleted
 }
 
 // whyDependencyFailed returns the reason of a job that fails because an end does not satisfy d.
 func whyDependencyFailed(kind string, d *musterv1.Dependency, end *musterv1.Condition) string {
+	if d.OnlyFailure {
+		return fmt.Sprintf("it waited for a failure of %s %s, which has completed", kind, d.Name)
+	}
 	return fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason)
 }
 
@@ -264,6 +274,7 @@ func whyJobWaits(j *job) string {
 // resolveDependents reports the end of a whole job or world to the jobs that wait for it.
 func (s *State) resolveDependents(kind string, generation uint64, end *musterv1.Condition) {
 	s.reportEndToDependents(kind, generation, "", end)
+	s.wakeNamesakes(generation)
 }
 
 // reportEndToDependents reports an end to the jobs that wait for it. Each of them stops waiting for

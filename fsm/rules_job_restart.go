@@ -189,7 +189,7 @@ func (s *State) addToPastOfRole(r *role, w *musterv1.WorldRecord) {
 	past.Attempt = max(past.Attempt, w.Attempt)
 	past.Step = max(past.Step, w.Step, w.EarlierStep)
 	switch {
-	case w.Requeues < r.job.rec.Requeues:
+	case w.Requeues < r.job.rec.Requeues || w.RequeueAsked:
 		// The world had yet to follow a requeue of its job, which would have reset its used time.
 		past.TimeLimitNs = w.Spec.TimeLimitNs
 	case w.RanNs >= past.RanNs:
@@ -235,6 +235,7 @@ func (s *State) countJobRestart(j *job) {
 		for _, r := range j.roles {
 			s.countRestartOfRole(r, rec)
 		}
+		renewTimeOfRoles(rec, rec.FirstCause)
 		cause := proto.CloneOf(rec.FirstCause)
 		if cause.Exit != nil {
 			cause.Exit.LastLines = "" // The record has no room for them.

@@ -54,7 +54,7 @@ import (
 // A job that is ending or restarting ignores further losses of replicas. But while the worlds of a
 // failing job end, a lost host can still take the blame, and turn the failure into a restart
 // (blameHostForJob). Once it is settled, a living job either has worlds, or waits for its
-// dependencies and has none.
+// dependencies or namesakes and has none.
 //
 // See jobs_roles.txt, jobs_arrays.txt, jobs_max_failed.txt and jobs_room.txt in testdata.
 
@@ -87,9 +87,13 @@ func (s *State) settleJob(j *job) {
 		return
 	}
 	if !j.isEnding() {
+		if len(j.rec.Awaited) == 0 && j.rec.AwaitsNamesakes {
+			s.awaitNamesakes(j)
+		}
 		switch {
 		case len(j.rec.Awaited) > 0:
 			s.setJobCondition(j, musterv1.Status_STATUS_PENDING, whyJobWaits(j))
+		case j.rec.AwaitsNamesakes: // It has its reason already.
 		case j.isArray():
 			s.settleArray(j)
 		default:

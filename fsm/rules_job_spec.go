@@ -361,7 +361,7 @@ func checkPrimary(spec *musterv1.JobSpec) *musterv1.Refusal {
 const maxDependencies = 64
 
 // checkDependencyNames refuses too many dependencies, and a name that is empty, too long or listed
-// twice. Only a submission can check that the names exist.
+// twice. It also refuses two conditions for one name. Only a submission can check that it exists.
 func checkDependencyNames(spec *musterv1.JobSpec) *musterv1.Refusal {
 	if n := len(spec.After); n > maxDependencies {
 		return invalidJob("spec.after", "the job waits for %d others: at most %d", n, maxDependencies)
@@ -375,6 +375,8 @@ func checkDependencyNames(spec *musterv1.JobSpec) *musterv1.Refusal {
 				len(d.GetName()), MaxName)
 		case slices.ContainsFunc(spec.After[:i], hasSameName):
 			return invalidJob(field, "the job waits for %s twice: name it once", d.Name)
+		case d.AnyEnd && d.OnlyFailure:
+			return invalidJob(field, "the job waits both for any end and for a failure of %s: choose one", d.Name)
 		}
 	}
 	return nil

@@ -235,6 +235,7 @@ func (s *State) createJob(
 			Reason:      "was submitted",
 		},
 	}
+	rec.AwaitsNamesakes = spec.AfterNamesakes
 	if s.follows(jobsRestartLikeWorlds) {
 		rec.Rules = s.core.MachineVersion // job.follows reads this version, also after an upgrade
 	}
@@ -255,7 +256,7 @@ func (s *State) createJob(
 }
 
 // answerSubmitJob returns the answer to an accepted submission. Its note explains why the job does
-// not start: it has failed at once, or it waits for a dependency.
+// not start: it has failed at once, or it waits for other jobs.
 func (s *State) answerSubmitJob(j *job, changed bool) *musterv1.Outcome {
 	answer := &musterv1.SubmitJobResponse{
 		Job: j.name(), Generation: j.rec.Generation, Changed: changed, Number: s.core.Number,
@@ -263,7 +264,7 @@ func (s *State) answerSubmitJob(j *job, changed bool) *musterv1.Outcome {
 	switch {
 	case j.hasEnded():
 		answer.Note = "has failed: " + j.rec.Condition.Reason
-	case len(j.rec.Awaited) > 0:
+	case j.awaitsOthers():
 		answer.Note = j.rec.Condition.Reason
 	}
 	return &musterv1.Outcome{Body: &musterv1.Outcome_SubmitJob{SubmitJob: answer}}

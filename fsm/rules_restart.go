@@ -280,7 +280,7 @@ func (s *State) mustEndInPartialRestart(w *world, rank uint32) bool {
 func (s *State) nextAttempt(w *world) {
 	s.cordonFailingHost(w) // the cause is final
 	all := w.rec.Restarting == musterv1.RestartPolicy_RANKS_ALL
-	pauseNs := s.nextPause(w)
+	pauseNs := max(s.nextPause(w), pauseOfRequeue(w.rec))
 	cause := w.rec.FirstCause
 	var ranks []uint32 // those that start again
 	for rank, slot := range w.members.from(0) {
@@ -429,13 +429,14 @@ func (s *State) renewRanks(w *world, ranks []uint32) {
 }
 
 // giveUpHostsAfterEpisode takes from w the hosts that its next attempt cannot or should not have.
-// It reports whether w has given up all its hosts for a requeue or a preemption. cause is that of
-// the episode, and all is true if all ranks start again.
+// It reports whether w has given up all its hosts for a requeue, a fresh time limit or a
+// preemption. cause is that of the episode, and all is true if all ranks start again.
 func (s *State) giveUpHostsAfterEpisode(w *world, cause *musterv1.Cause, all bool) (gaveUpAll bool) {
 	isRequeued := s.takeNewTurn(w, cause)
+	hasFreshTime := s.renewTimeLimit(w, cause)
 	isPreempted := cause.GetFault() == musterv1.Cause_FAULT_PREEMPTION
 	endedBeforePreemption := all && w.rec.Preemption != nil // a pending preemption has nothing left to end
-	gaveUpAll = isRequeued || isPreempted || endedBeforePreemption
+	gaveUpAll = isRequeued || hasFreshTime || isPreempted || endedBeforePreemption
 	if gaveUpAll {
 		s.releaseHosts(w)
 		s.setPreemption(w, nil)

@@ -31,6 +31,8 @@ import (
 //	otherwise                             some ranks get new incarnations    restartSomeRanks
 //	                                      within the same attempt
 //
+// A request for a requeue has rules of its own (rules_requeue.go).
+//
 // All ranks meet at the host of rank 0. So a restart of some ranks is refused if that host has
 // changed or would change, and other ranks would keep running with the old address.
 //
@@ -49,6 +51,9 @@ func (s *State) applyRestart(q *musterv1.RestartRequest) *musterv1.Outcome {
 func (s *State) applyRestartOnce(q *musterv1.RestartRequest) *musterv1.Outcome {
 	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
 		return s.refusePhase()
+	}
+	if asksForRequeue(q) {
+		return s.applyRequeue(q)
 	}
 	w := s.worlds[q.GetWorld()]
 	if w == nil {
@@ -138,6 +143,10 @@ func (s *State) restartSomeRanks(w *world, q *musterv1.RestartRequest) *musterv1
 	}
 	if len(ranks) == 0 {
 		return s.restartAnswer(0)
+	}
+	if w.rec.Spec.GetExec().GetSteps() {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "ranks",
+			"job %s runs a batch script, whose ranks only start together: restart all ranks", w.rec.World)
 	}
 	if s.wouldSeparateRanks(w, ranks) {
 		return s.refuseJob(musterv1.Reason_REASON_CONTRADICTS,

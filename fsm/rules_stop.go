@@ -356,8 +356,10 @@ func (s *State) cancelRank(w *world, member *record, reason string) {
 
 // mayRunAgain reports whether the ranks of w may run again after a stop with the given end. They do
 // if the end is nil. They also may if w belongs to a job, which can replace a world that has ended.
+// And a world with WorldSpec.requeue may if it is failing, since a silent host may take the blame.
 func (s *State) mayRunAgain(w *world, end *musterv1.Condition) bool {
-	if end == nil {
+	mayBeExcused := end.GetStatus() == musterv1.Status_STATUS_FAILED && w.rec.Spec.GetRequeue()
+	if end == nil || mayBeExcused {
 		return true
 	}
 	return w.rec.Replica != nil && s.follows(jobsAwaitOrders)

@@ -298,10 +298,7 @@ func (s *State) requeueJob(j *job, w *world, why string) {
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		rec.Requeues++
 		for _, r := range rec.Roles {
-			if r.Past != nil {
-				r.Past.RanNs = 0
-				r.Past.Warned = 0
-			}
+			forgetTimeOfRole(r.Past)
 		}
 	})
 }
@@ -358,24 +355,38 @@ func (s *State) endTurn(w *world, why string) {
 }
 
 // takeNewTurn completes a requeue of w, and reports whether there was one. There was if the attempt
-// has ended at the time limit, or if the job of w has more requeues than w. The cause may be nil.
+// has ended at the time limit, if the job of w has more requeues than w, or if a request has asked
+// for one (rules_requeue.go). The cause is nil if no attempt has ended.
 func (s *State) takeNewTurn(w *world, cause *musterv1.Cause) bool {
 	if !s.follows(limitsRequeue) {
 		return false
 	}
 	endedAtLimit := cause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT
-	if !endedAtLimit && w.rec.Requeues >= s.jobRequeues(w.rec) {
+	isForLimit := endedAtLimit || w.rec.Requeues < s.jobRequeues(w.rec)
+	wasAsked := w.rec.RequeueAsked
+	if !isForLimit && !wasAsked {
 		return false
 	}
 	s.core.Generation++ // Turns are compared with generations, so they come from the same counter.
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Requeues = max(rec.Requeues+1, s.jobRequeues(rec))
+		if isForLimit {
+			rec.Requeues = max(rec.Requeues+1, s.jobRequeues(rec))
+		} else if cause != nil {
+			rec.AskedRequeues++
+		}
+		if wasAsked {
+			rec.RequeueAsked = false
+			rec.RestedAttempt = rec.Attempt // It gets no hosts during its pause.
+		}
 		rec.Turn = s.core.Generation
 		s.keepRunTime(rec)
 		rec.RanNs = 0
 		rec.RunningSinceNs = 0
 		rec.Warned = 0
 	})
+	if wasAsked {
+		s.withdrawGrants(w)
+	}
 	return true
 }
 
@@ -470,7 +481,7 @@ func Rests(w *musterv1.WorldRecord) bool {
 	return w.PausedUntilNs != 0 || restsForRoles
 }
 
-// hasRested reports whether giveUpIdleHosts has let a world rest in its present attempt.
+// hasRested reports whether idle hosts or a requeue have let a world rest in its present attempt.
 func hasRested(w *musterv1.WorldRecord) bool {
 	return w.RestedAttempt != 0 && w.RestedAttempt == w.Attempt
 }

@@ -22,6 +22,7 @@ import (
 //	checkResources       GPUs, processors, memory, processes, the time limit and its warning
 //	checkMpirun          settings that exclude --mpirun
 //	checkSteps           settings that exclude steps
+//	checkRequeue         the policy that --requeue needs
 //	checkElastic         the range of sizes
 //	checkHostChoice      whole hosts, and the hosts that it names or avoids
 //	checkStandby         settings that exclude --standby
@@ -68,7 +69,7 @@ func checkSpecUnder(spec *musterv1.WorldSpec, defaults *musterv1.Timeouts, grace
 	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec), checkElastic(spec)); out != nil {
 		return out
 	}
-	if out := cmp.Or(checkSteps(spec), checkHostChoice(spec)); out != nil {
+	if out := cmp.Or(checkSteps(spec), checkRequeue(spec), checkHostChoice(spec)); out != nil {
 		return out
 	}
 	exec, policy := spec.GetExec(), spec.GetRestart()

@@ -70,6 +70,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		if o.has("exec") {
 			q.Exec = &musterv1.Exec{Program: o["exec"], MasterPort: 7000, SignalTo: signalTo(o)}
 			q.Exec.Mpi = mpiOption(o)
+			q.Exec.Steps = o.has("steps")
 			q.Merge, q.UnsetVariables, q.ResetFields = o.has("merge"), list(o["unset"]), list(o["reset"])
 			for _, name := range list(o["env"]) {
 				q.Exec.Variables = append(q.Exec.Variables, &musterv1.Label{Key: name, Value: o["exec"]})

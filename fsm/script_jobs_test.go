@@ -16,6 +16,7 @@ import (
 // Scripts have these commands about jobs. A role also takes the options of upsert.
 //
 //	submit J [primary=R,S array=0-9:2,20 atonce=N after=X,Y:any numbered replace environment]
+//	         [after=X:failure namesakes=yes]
 //	       + ROLE [replicas=N min=N restarts=N after=R:live,S:completed arg=TEXT] + ROLE …
 //	job stop|retry|delete J · job scale J N [role=R]
 //
@@ -61,8 +62,10 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 	spec := &musterv1.JobSpec{Job: args[0], Primary: list(o["primary"]), Environment: s.upsert(args[0], o).Spec.Environment}
 	for _, d := range list(o["after"]) {
 		name, anyEnd := strings.CutSuffix(d, ":any")
-		spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: anyEnd})
+		name, onlyFailure := strings.CutSuffix(name, ":failure")
+		spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: anyEnd, OnlyFailure: onlyFailure})
 	}
+	spec.AfterNamesakes = o.has("namesakes")
 	if o.has("array") {
 		spec.Array = &musterv1.Array{AtOnce: atou(o["atonce"]), MaxFailed: atou(o["maxfailed"])}
 	}

@@ -33,6 +33,7 @@ import (
 //	limit w 1h · due all
 //	upsert w [gpus=N cpus=N memory=GIB time=1h warn=5m preemptible distinct]
 //	upsert w [elastic=MIN:MAX grow-after=1m] · grow w [HOST …]
+//	upsert w [may-requeue=yes steps=yes] · requeue w [generation=N]
 //	join host:a [cpus=N memory=GIB] · progress w/0 [saved=AGE]
 //
 // Queries:
@@ -140,6 +141,10 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 			World: args[0], Generation: o.number("generation", 0), Rank: o.given("rank"), Program: o["program"],
 			Arguments: uint32(o.number("arguments", 0)), Terminal: o.has("terminal"), Ssh: o.has("ssh"),
 		}
+	case "requeue":
+		return &musterv1.RestartRequest{
+			Meta: s.meta(o), World: args[0], Generation: o.number("generation", 0), All: true, Requeue: true,
+		}
 	case "limit":
 		limit, _ := time.ParseDuration(args[1])
 		return &musterv1.SetTimeLimitRequest{Meta: s.meta(o), World: args[0], TimeLimitNs: int64(limit)}
@@ -192,6 +197,10 @@ func (s *script) parsePlace(args []string, o options) *musterv1.Place {
 func (o options) askForRoom(spec *musterv1.WorldSpec) {
 	spec.TimeLimitNs, spec.Preemptible, spec.DistinctHosts = o.duration("time"), o.has("preemptible"), o.has("distinct")
 	spec.RequeueAtLimit, spec.Private = uint32(o.number("requeue", 0)), o.has("private")
+	spec.Requeue = o.has("may-requeue")
+	if o.has("steps") {
+		spec.Exec.Steps = true
+	}
 	if o.has("gpus") || o.has("cpus") || o.has("memory") {
 		spec.Resources = &musterv1.Resources{
 			Gpus: o.given("gpus"), MilliCpus: 1000 * uint32(o.number("cpus", 0)), MemoryBytes: o.number("memory", 0) << 30,

@@ -675,8 +675,8 @@ func (s *State) checkJobs() error {
 			isGone := !isLiving[a.Generation] && s.byGeneration[a.Generation] == nil
 			return isGone || s.awaitsLostPart(j, a)
 		})
-		eitherRunsOrWaits := j.hasWorlds() != (len(j.rec.Awaited) > 0)
-		isStuck := waitsInVain || !eitherRunsOrWaits
+		eitherRunsOrWaits := j.hasWorlds() != j.awaitsOthers()
+		isStuck := waitsInVain || s.awaitsLostNamesake(j, isLiving) || !eitherRunsOrWaits
 		if isStuck && !j.hasEnded() {
 			return fmt.Errorf("job %s is %s, but must either have worlds or wait for a living one",
 				j.name(), StatusName(j.rec.Condition.Status))

@@ -39,10 +39,16 @@ type jobTable struct {
 	ended       []*job                // oldest end first
 	endedBlocks int                   // number of the blocks of outcomes that the ended jobs have
 	footprint   jobFootprint          // the sum over the living jobs
+
+	behindNamesake map[uint64]map[string]*job // by JobRecord.awaited_namesake, and then by name
 }
 
 func newJobTable() jobTable {
-	return jobTable{byStem: map[string]*role{}, dependents: map[uint64]dependents{}}
+	return jobTable{
+		byStem:         map[string]*role{},
+		dependents:     map[uint64]dependents{},
+		behindNamesake: map[uint64]map[string]*job{},
+	}
 }
 
 // job is a living or ended job: its record and its roles.
@@ -110,6 +116,9 @@ func (j *job) hasEnded() bool { return j.rec.Ended != 0 }
 
 // isEnding reports whether the job starts no more worlds: its end is decided, or it has ended.
 func (j *job) isEnding() bool { return j.rec.End != nil || j.hasEnded() }
+
+// awaitsOthers reports whether the job has yet to see the end of a dependency or a namesake.
+func (j *job) awaitsOthers() bool { return len(j.rec.Awaited) > 0 || j.rec.AwaitsNamesakes }
 
 func (j *job) isRestarting() bool { return j.rec.Condition.Status == musterv1.Status_STATUS_RESTARTING }
 
@@ -284,14 +293,35 @@ func (s *State) updateJob(j *job, change func(rec *musterv1.JobRecord)) {
 	s.putJob(j, rec)
 }
 
-// putJob stores the record of j. It updates the footprint of all jobs, and the sizes of j's roles.
+// putJob stores the record of j. It updates the footprint of all jobs, the index of namesakes, and
+// the sizes of j's roles.
 func (s *State) putJob(j *job, rec *musterv1.JobRecord) {
 	s.jobs.footprint = s.jobs.footprint.plus(footprintOfJob(j.rec), -1).plus(footprintOfJob(rec), +1)
+	s.jobs.moveBehindNamesake(j, rec)
 	j.rec = rec
 	for _, r := range j.roles {
 		r.size = sizeOfRole(rec.Spec, r.spec())
 	}
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Job{Job: rec}})
+}
+
+// moveBehindNamesake updates behindNamesake for the next record of j.
+func (t *jobTable) moveBehindNamesake(j *job, next *musterv1.JobRecord) {
+	from, to := j.rec.GetAwaitedNamesake(), next.AwaitedNamesake
+	if from == to {
+		return
+	}
+	delete(t.behindNamesake[from], next.Spec.Job)
+	if len(t.behindNamesake[from]) == 0 {
+		delete(t.behindNamesake, from)
+	}
+	if to == 0 {
+		return
+	}
+	if t.behindNamesake[to] == nil {
+		t.behindNamesake[to] = map[string]*job{}
+	}
+	t.behindNamesake[to][next.Spec.Job] = j
 }
 
 // sizeOfRole returns the number of replicas or tasks of a role.
@@ -345,7 +375,8 @@ func (r *role) indexWorld(position uint32, w *world) {
 		r.queued.Delete(position)
 	}
 	// An update or a restart begins a new attempt also for a task that only waits.
-	hasNeverRun := w.rec.RanNs == 0 && w.rec.RunningSinceNs == 0 && w.rec.Requeues == 0
+	hadFreshTime := w.rec.Requeues+w.rec.AskedRequeues > 0 || w.rec.Totals.GetEarlierRanNs() > 0
+	hasNeverRun := w.rec.RanNs == 0 && w.rec.RunningSinceNs == 0 && !hadFreshTime
 	if r.job.isArray() && r.queued.Contains(position) && (w.rec.Attempt <= 1 || hasNeverRun) {
 		r.unstarted.Insert(position)
 	} else {

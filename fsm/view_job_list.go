@@ -225,7 +225,7 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 		v := s.summarizeJob(j)
 		l.add(v, s.QueuedWorld(v))
 		l.cost += worldCost * len(j.worlds())
-		if len(j.rec.Awaited) > 0 { // the leader may add that it cannot run
+		if j.awaitsOthers() { // the leader may add that it cannot run
 			l.bytes += maxQueueReason
 		}
 	}

@@ -240,7 +240,7 @@ func (s *State) UnstartedRoles(name string, generation uint64) (roles []FutureRo
 	}
 	for _, r := range j.roles {
 		awaitsRoles := !j.isArray() && !r.progress().Started
-		if awaitsRoles || len(j.rec.Awaited) > 0 {
+		if awaitsRoles || j.awaitsOthers() {
 			roles = append(roles, s.futureRole(r))
 		}
 	}

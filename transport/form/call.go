@@ -45,6 +45,8 @@ func restart(q *musterv1.RestartRequest) error {
 		return Invalid("ranks", "all and ranks exclude each other")
 	case q.GetResume() != nil && (!q.GetAll() || q.GetExec() != nil):
 		return Invalid("resume", "needs all, and excludes exec")
+	case q.GetRequeue() && (!q.GetAll() || q.GetExec() != nil || q.GetResume() != nil):
+		return Invalid("requeue", "needs all, and excludes exec and resume")
 	case len(ranks) > maxRestarted:
 		return Invalid("ranks", "%d: at most %d; set all, or send several requests", len(ranks), maxRestarted)
 	}

@@ -17,3 +17,13 @@ func TestCheck_Resume(t *testing.T) {
 		{"another program", func(q q) { q.Exec = &musterv1.Exec{Program: "p"} }, "resume", "excludes exec"},
 	})
 }
+
+func TestCheck_Requeue(t *testing.T) {
+	type q = *musterv1.RestartRequest
+	good := func() q { return &musterv1.RestartRequest{Meta: goodMeta(), World: "w", All: true, Requeue: true} }
+	checkForms(t, good, []form[q]{
+		{"some ranks", func(q q) { q.All, q.Ranks = false, []uint32{0} }, "requeue", "needs all"},
+		{"another program", func(q q) { q.Exec = &musterv1.Exec{Program: "p"} }, "requeue", "excludes exec"},
+		{"a resume", func(q q) { q.Resume = &musterv1.RestartRequest_Resume{} }, "requeue", "and resume"},
+	})
+}

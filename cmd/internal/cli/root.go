@@ -56,7 +56,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	addSection(root, "Jobs",
 		submit.New(c), submit.NewShell(c), inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
 		inspect.NewForward(c), inspect.NewSSHConfig(c), inspect.NewSSHProxy(c), inspect.NewSSHServer(),
-		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), serve.NewRun(c), admin.NewUI(c))
+		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), jobs.NewRequeue(c), serve.NewRun(c), admin.NewUI(c))
 	addSection(root, "Slurm's commands", batch.Commands(c)...)
 	addSection(root, "Sharing", admin.NewQueue(c), admin.NewUsage(c), admin.NewTeam(c))
 	addSection(root, "Worlds and roles", jobs.NewWorld(c), jobs.NewJob(c), inspect.NewView(c), inspect.NewWatch(c), jobs.NewAddress(c))
