@@ -36,7 +36,8 @@ func newKindsPool(t *testing.T) *kindsPool {
 	t.Cleanup(func() { _ = cl.Close() })
 
 	p := &kindsPool{server: local.Addresses[0], cluster: cl.Cluster(), roles: filepath.Join(t.TempDir(), "roles.yaml")}
-	require.NoError(t, os.WriteFile(p.roles, []byte("roles: {a: {command: [sleep]}, b: {command: [sleep]}}"), 0o600))
+	const roles = "roles: {a: {command: [sleep], requeue: true}, b: {command: [sleep], requeue: true}}"
+	require.NoError(t, os.WriteFile(p.roles, []byte(roles), 0o600))
 	p.must(t, "cluster set lease=10s")
 	ctx, cancel := context.WithTimeout(t.Context(), need.Patience)
 	defer cancel()

@@ -68,6 +68,7 @@ const goesOn = -1
 const (
 	sharedJob      = iota // it runs, and the command leaves it running
 	ownJob                // it runs, and the command ends or resizes it
+	requeuedJob           // it runs with --requeue, and the command requeues it
 	sharedEndedJob        // it was canceled, and the command leaves it so
 	endedJob              // it was canceled, and the command repeats or deletes it
 )
@@ -189,6 +190,10 @@ var commandRows = []commandRow{
 		isOnlyPart,
 	}},
 
+	{"requeue $arg", requeuedJob, []cell{
+		{oneWorld + several, 0, `^Requeued $name\.\n$`},
+		{"waiting", 0, `^Nothing to requeue: $name still waits\.\n$`},
+	}},
 	{"cancel $arg", ownJob, []cell{{anyKind, 0, `^Canceled (job|task|replica) $name\.`}}},
 	{"world stop $arg", ownJob, []cell{{ownWorld + "waiting", 0, `\n$name +(Stopping|Ended)`}, {ofRoles, 0, `^Stopping job $job\.`}}},
 	{"job stop $arg", ownJob, []cell{{ownWorld + "waiting", 0, `\n$name +(Stopping|Ended)`}, {ofRoles, 0, `^Stopping job $job\.`}}},
@@ -326,6 +331,11 @@ func (p *kindsPool) try(t *testing.T, row commandRow, kind jobKind, shared share
 		job = shared.running
 		p.awaitLive(t, job) // an earlier row may have restarted it
 	case ownJob:
+		job = p.submit(t, kind)
+	case requeuedJob:
+		if kind.submit != "-f ROLES" { // that file has the key
+			kind.submit = "--requeue " + kind.submit
+		}
 		job = p.submit(t, kind)
 	case sharedEndedJob:
 		job = shared.ended

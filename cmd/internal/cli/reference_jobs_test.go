@@ -57,7 +57,13 @@ func (s *session) anyJob() {
 	s.runs("touch input")
 	s.runs("muster again hello")
 	s.runs("muster wait hello")
+	s.command("requeue")
+	s.runs("muster submit --name long --requeue --time 1h -- sleep 1000 2>/dev/null")
+	s.hidden(func() { s.runs("muster world wait long --for live") })
+	s.runs("muster requeue long")
 	s.hidden(func() {
+		s.runs("muster cancel long --wait")
+		s.runs("muster world delete long")
 		s.runs("muster job delete hello-later")
 		s.runs("muster world delete hello")
 	})

@@ -11,8 +11,9 @@ func (o tour) showColumns(name string) {
 }
 
 func (o tour) anyJob() {
-	o.must("submit --name any --array 0 --label a=b --on no=host -- true")
+	o.must("submit --name any --array 0 --label a=b --on no=host --requeue -- true")
 	o.show("jobs", "any")
+	o.show("requeue", "any")
 	o.showColumns("jobs")
 	o.show("cancel", "any --wait")
 	o.show("wait", "any-0")

@@ -18,14 +18,15 @@ import (
 
 // Commands inside a job: with which credential do they run?
 //
-// A rank has a pass in MUSTER_TOKEN, which only reads its own job. A command that needs more runs
-// with a credential of the job's owner, if this account has one (pass_owner.go). The choice comes
-// before the command's first request, so no request is sent with both.
+// A rank has a pass in MUSTER_TOKEN, which only reads and requeues its own job. A command that
+// needs more runs with a credential of the job's owner, if this account has one (pass_owner.go).
+// The choice comes before the command's first request, so no request is sent with both.
 //
 //	command                            runs with   if the account has no credential of the owner
 //	one that names a credential        that one
 //	one of passSuffices                the pass
 //	a read of the rank's own job       the pass
+//	a requeue of that job or task      the pass
 //	one of keepsScope without a name   the pass    it warns, with or without such a credential
 //	a read with --stale                the pass    likewise, since finding the owner needs a leader
 //	any other read of jobs             the owner   it runs with the pass, and warns
@@ -88,6 +89,8 @@ func (r rank) run(do func(*client.Client) error) error {
 	case r.isOneOf(passSuffices):
 		return do(r.pass)
 	case r.isOneOf(readsJobs) && r.areOwnJob(ctx, names):
+		return do(r.pass)
+	case r.cmd.Name() == "requeue" && r.mayRequeue(ctx, names):
 		return do(r.pass)
 	case r.isOneOf(keepsScope) && len(names) == 0:
 		parse.Warn(r.cmd.ErrOrStderr(), onlyOwnJob+"; name other jobs to see them")
@@ -173,4 +176,19 @@ func (r rank) areOwnJob(ctx context.Context, names []string) bool {
 		}
 	}
 	return len(names) > 0
+}
+
+// mayRequeue reports whether the pass may requeue all names. It may name its own world, and its job
+// unless that is an array.
+func (r rank) mayRequeue(ctx context.Context, names []string) bool {
+	for _, name := range names {
+		if name == r.world {
+			continue
+		}
+		found, err := r.pass.Cluster().FindJob(ctx, &musterv1.FindJobRequest{Name: name})
+		if err != nil || found.Part != nil || found.Job.GetKind() == musterv1.JobSummary_KIND_ARRAY {
+			return false
+		}
+	}
+	return true
 }

@@ -1,0 +1,77 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewRequeue(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "requeue [JOB …]",
+		Short: "Stop jobs, and put them at the back of the queue",
+		Long: `Stop jobs that were submitted with --requeue, and put them at the back of the queue with a fresh time limit.
+That is no failure, and uses no restart. A job that still waits keeps its turn.
+
+A task is requeued alone, an array with all its running tasks, and a replica with all roles of its job.
+Inside a job, the default is that job or task, and the command needs no login.`,
+		Example: "  muster requeue train\n  muster requeue 43 sweep-42-7",
+		Args:    func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, false) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			own := os.Getenv("MUSTER_WORLD")
+			if len(args) == 0 && own == "" {
+				return parse.Usagef("give a job: only a command inside a job can omit it")
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				if len(args) == 0 {
+					return requeue(ctx, c.Printer(cmd), cluster, own)
+				}
+				return requeueAll(ctx, c.Printer(cmd), cluster, args)
+			})
+		},
+	}
+}
+
+// requeueAll goes on after a refusal, but not when the cluster stops answering.
+func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, args []string) error {
+	var failures []error
+	for _, arg := range args {
+		name, err := lookup.CurrentName(ctx, cluster, arg)
+		if err == nil {
+			err = lookup.OrAbsent(ctx, cluster, requeue(ctx, p, cluster, name), name, 0)
+		}
+		failures = append(failures, err)
+		if err != nil && ctx.Err() != nil {
+			break
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// requeue requeues a job, task or replica by its full name, and prints the result.
+func requeue(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error {
+	answer, err := cluster.Restart(ctx, &musterv1.RestartRequest{World: name, All: true, Requeue: true})
+	if err != nil {
+		return err
+	}
+	result := struct {
+		Name     string `json:"name"`
+		Requeued bool   `json:"requeued"`
+	}{name, answer.GetRanks() > 0}
+	return p.Value(result, func(t *render.Buffer) {
+		if result.Requeued {
+			t.Line("Requeued %s.", name)
+		} else {
+			t.Line("Nothing to requeue: %s still waits.", name)
+		}
+	})
+}
