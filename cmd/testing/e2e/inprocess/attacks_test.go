@@ -43,6 +43,10 @@ func TestAttacks(t *testing.T) {
 	}
 }
 
+func requeueOf(name string) *musterv1.RestartRequest {
+	return &musterv1.RestartRequest{World: name, All: true, Requeue: true}
+}
+
 // unprepared is an attack that needs nothing.
 func unprepared(run func(s *scene)) attack {
 	return func(s *scene) func() { return func() { run(s) } }
@@ -250,6 +254,10 @@ var attacks = map[string]attack{
 			s.refuses(eve, notFound, stopOfJob("later"), &musterv1.TasksRequest{Job: "later"}, &musterv1.RoleAddressRequest{Job: "later", Role: "a"})
 			s.refuses(eve, notAllowed, jobOf("later", "a"), program("later-a-0"))
 			s.refuses(bob, notAllowed, stopOfJob("later"), jobOf("later", "a"))
+			s.refuses(bob, notAllowed, requeueOf("ours"), requeueOf("later"), requeueOf("later-a-0"))
+			s.refuses(eve, notFound, requeueOf("ours"))
+			s.refuses(reader, notAllowed, requeueOf("ours"), requeueOf("later"))
+			s.refuses(s.host.Pass(0), notAllowed, requeueOf("later"), requeueOf("later-a-0"), requeueOf("silent"))
 			s.refuses(reader, notAllowed, stopOfJob("later"), jobOf("evil", "a"))
 		}
 	},
@@ -291,6 +299,7 @@ var attacks = map[string]attack{
 		s.AwaitStatus("ours", Live)
 		return func() {
 			require.ErrorContains(s.t, s.refuses(pass, unknown, &musterv1.ViewRequest{}), "that run is over")
+			s.refuses(pass, unknown, requeueOf("ours"))
 		}
 	},
 	"24 serve what another host has": func(s *scene) func() {

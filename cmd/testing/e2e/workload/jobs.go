@@ -49,6 +49,8 @@ func (u *submitter) act(ctx context.Context) {
 			u.submit(living)
 		case len(all) > 0 && u.percent(15):
 			u.change(drawOne(u.dice, all...))
+		case len(living) > 0 && u.percent(5):
+			u.requeue(u.sets[drawOne(u.dice, living...).Job])
 		}
 	}
 }
@@ -101,6 +103,21 @@ func (u *submitter) constrain(spec *musterv1.JobSpec) {
 // noTorchrunRules is the first version of the rules that has Exec.NoTorchrun.
 const noTorchrunRules = 4
 
+// requeueRules is the first version of the rules that has the fields of drawOrder.
+const requeueRules = 4
+
+// drawOrder may let a job wait for a failure or for its namesakes, and accept requeues. All jobs
+// here are namesakes.
+func (u *submitter) drawOrder(spec *musterv1.JobSpec) {
+	spec.AfterNamesakes = u.percent(20)
+	for _, d := range spec.After {
+		d.OnlyFailure = !d.AnyEnd && u.percent(30)
+	}
+	for _, role := range spec.Roles {
+		role.World.Requeue = role.World.Restart != nil && u.percent(60)
+	}
+}
+
 func (u *submitter) submit(living []*musterv1.JobView) {
 	spec := u.draw(fmt.Sprint(setPrefix, len(u.sets)+1))
 	if len(living) > 0 && u.percent(30) {
@@ -115,6 +132,9 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	}
 	if rules >= noTorchrunRules {
 		drawOne(u.dice, spec.Roles...).World.Exec.NoTorchrun = u.percent(30)
+	}
+	if rules >= requeueRules {
+		u.drawOrder(spec)
 	}
 	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now(), rules: rules}
 	u.pool.mu.Lock()
@@ -148,6 +168,19 @@ func (u *submitter) change(j *musterv1.JobView) {
 	if q.GetRetry() != nil && (answer.GetAffected() > 0 || client.OutcomeUnknown(err)) {
 		u.sets[j.Job].retries++
 	}
+}
+
+// requeue requeues a job, if its rules know that. The cluster may refuse it.
+func (u *submitter) requeue(s *set) {
+	if s.rules < requeueRules {
+		return
+	}
+	c := change{Span: Span{From: time.Now()}, subject: s.Job, wish: toRestart}
+	ctx, cancel := patiently()
+	defer cancel()
+	answer, err := u.client.Cluster().Restart(ctx, &musterv1.RestartRequest{World: s.Job, All: true, Requeue: true})
+	u.pool.noteChange(c, err)
+	u.record.Notef(s.Job, "is asked to requeue: {%v}; error: %v", answer, err)
 }
 
 // look reads the jobs, then the living worlds, and then the tasks of arrays that have changed.

@@ -63,7 +63,7 @@ func (h *poolHistory) jobHasCause(run Run, runs []Run, span Span) bool {
 		decides := other.End == Crashed || other.End == Completed && h.jobs[other.World].role == primaryRole
 		return other.Job == run.Job && decides && Span{other.To, other.To}.Overlaps(widened(span, 0, leeway))
 	}
-	return len(h.asked(run.Job, span, toStop, toScale)) > 0 ||
+	return len(h.asked(run.Job, span, toStop, toScale, toRestart)) > 0 ||
 		h.jobs[run.World].role != taskRole && (slices.ContainsFunc(runs, ended) || h.jobLostHost(run.Job, runs, span))
 }
 
