@@ -119,6 +119,7 @@
 //	rules_restart.go            episodes, the restart policy, pauses, the next attempt
 //	rules_restart_request.go    restarts on request, and updates of the program
 //	rules_resume.go             the restart that a program asks for after a checkpoint
+//	rules_requeue.go            requeues on request; fresh time after an interruption
 //	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
 //	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
 //	rules_gpus.go               which GPUs are in service: inventory, news, cordons
@@ -154,6 +155,7 @@
 //	rules_job_restart.go        whether and how a job restarts after a loss
 //	rules_job_change.go         stop, scale, retry, repeat, delete; withdrawn tasks
 //	rules_job_end.go            how jobs end, and the jobs that wait for an end
+//	rules_job_namesakes.go      jobs that wait for earlier jobs of the same title
 //	rules_history.go            totals, summaries, and what the history keeps
 //
 // Access:

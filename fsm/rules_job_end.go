@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -249,15 +250,24 @@ func isFinal(status musterv1.Status) bool {
 func satisfiesDependency(d *musterv1.Dependency, end *musterv1.Condition) bool {
 	hasCompleted := end.Status == musterv1.Status_STATUS_COMPLETED
 	if d.OnlyFailure {
-		return !hasCompleted
+		// A job that its own dependency has kept from running has no failure to react to. So a chain
+		// of such jobs ends with the first one that completes.
+		wasNotNeeded := strings.HasPrefix(end.Reason, awaitedFailure)
+		return !hasCompleted && !wasNotNeeded
 	}
 	return d.AnyEnd || hasCompleted
 }
 
+// awaitedFailure begins the reason of a job that has waited in vain for a failure.
+const awaitedFailure = "it waited for a failure of "
+
 // whyDependencyFailed returns the reason of a job that fails because an end does not satisfy d.
 func whyDependencyFailed(kind string, d *musterv1.Dependency, end *musterv1.Condition) string {
+	if d.OnlyFailure && end.Status == musterv1.Status_STATUS_COMPLETED {
+		return fmt.Sprintf(awaitedFailure+"%s %s, which has completed", kind, d.Name)
+	}
 	if d.OnlyFailure {
-		return fmt.Sprintf("it waited for a failure of %s %s, which has completed", kind, d.Name)
+		return fmt.Sprintf(awaitedFailure+"%s %s, which did not have to run", kind, d.Name)
 	}
 	return fmt.Sprintf("it waited for %s %s, which has ended %s: %s", kind, d.Name, StatusName(end.Status), end.Reason)
 }

@@ -416,7 +416,8 @@ type Dependency struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Any end will do. Otherwise the job fails unless this one completes.
 	AnyEnd bool `protobuf:"varint,2,opt,name=any_end,json=anyEnd,proto3" json:"any_end,omitempty"`
-	// The job fails if this one completes, and any other end will do. It excludes any_end.
+	// The job fails if this one completes, or has itself waited in vain for a failure. Any other end
+	// will do. It excludes any_end.
 	OnlyFailure   bool `protobuf:"varint,400,opt,name=only_failure,json=onlyFailure,proto3" json:"only_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

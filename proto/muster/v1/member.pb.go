@@ -1349,7 +1349,7 @@ type Started struct {
 	// The hard limits of the host that SpawnOrder.ulimits exceeds; absent if there are none.
 	Capped *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
 	// Why SpawnOrder.log_file could not be written; at most 128 bytes. If that happens later, the
-	// host sends this message again.
+	// host sends this message again. For SpawnOrder.error_file it begins with "standard error: ".
 	LogFileError  string `protobuf:"bytes,350,opt,name=log_file_error,json=logFileError,proto3" json:"log_file_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

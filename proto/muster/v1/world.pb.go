@@ -2878,7 +2878,8 @@ type Environment struct {
 	// Fingerprint of the secret that it was made with.
 	Fingerprint string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	// Set in requests and spawn orders: the file that Exec.script stands for. It is encrypted with
-	// the variables, and a part of `id`.
+	// the variables, and a part of `id`. Both may have 100 KiB together. If it begins with the magic
+	// number of gzip, hosts unpack it, to at most 1 MiB.
 	Script        []byte `protobuf:"bytes,400,opt,name=script,proto3" json:"script,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

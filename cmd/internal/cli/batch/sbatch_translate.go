@@ -89,8 +89,7 @@ func (s *submission) readArray() (err error) {
 	if !isGiven {
 		return nil
 	}
-	// A space keeps a list such as 1,100 from being taken for a number with a separator.
-	if s.array, err = parse.Array(strings.ReplaceAll(setting.Value, ",", ", ")); err != nil {
+	if s.array, err = parse.Array(setting.Value); err != nil {
 		_, why, _ := strings.Cut(err.Error(), `": `)
 		return setting.Errorf("Invalid job array specification: %s", why)
 	}
