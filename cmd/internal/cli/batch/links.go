@@ -1,0 +1,110 @@
+package batch
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/slurm"
+)
+
+func newLinks(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "links DIR",
+		Short: "Create links with the names of Slurm's commands",
+		Long: `Create links to this program in a directory, named ` + strings.Join(slurm.Commands, ", ") + `.
+Scripts and tools that call Slurm then use Muster, if the directory is in their PATH.
+
+The command overwrites nothing. If one of the names is taken by something else, it creates no link.
+Jobs of 'muster sbatch' have these commands anyway.`,
+		Example: "  muster links slurm-bin",
+		Args:    base.ExactArgs("one directory"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			program, err := installedPath()
+			if err != nil {
+				return fmt.Errorf("find this program: %w", err)
+			}
+			created, err := createLinks(program, args[0])
+			if err != nil {
+				return err
+			}
+			warnIfUnused(cmd.ErrOrStderr(), program, args[0])
+			result := struct {
+				Created []string `json:"created"`
+			}{created}
+			return c.Printer(cmd).Value(result, func(t *render.Buffer) {
+				t.Line("%s has the links %s.", render.OneLine(args[0]), strings.Join(slurm.Commands, ", "))
+			})
+		},
+	}
+}
+
+// installedPath returns the path of this program. It prefers the name in PATH, which may be a link
+// that an upgrade points to the next release.
+func installedPath() (string, error) {
+	program, err := os.Executable()
+	if named, lookErr := exec.LookPath("muster"); lookErr == nil && isSameFile(named, program) {
+		return filepath.Abs(named)
+	}
+	return program, err
+}
+
+func isSameFile(a, b string) bool {
+	first, errA := os.Stat(a)
+	second, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(first, second)
+}
+
+// createLinks creates all missing links or none, and returns their names.
+func createLinks(program, dir string) ([]string, error) {
+	missing := []string{}
+	for _, name := range slurm.Commands {
+		link := filepath.Join(dir, name)
+		switch _, err := os.Lstat(link); {
+		case errors.Is(err, fs.ErrNotExist):
+			missing = append(missing, name)
+		case err != nil:
+			return nil, err
+		case !isSameFile(link, program):
+			return nil, fmt.Errorf("no link was created: %s exists, and is not this program; remove it, or give another directory", link)
+		}
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	for i, name := range missing {
+		if err := os.Symlink(program, filepath.Join(dir, name)); err != nil {
+			for _, created := range missing[:i] {
+				_ = os.Remove(filepath.Join(dir, created))
+			}
+			return nil, fmt.Errorf("no link was created: %w", err)
+		}
+	}
+	return missing, nil
+}
+
+// warnIfUnused warns if a shell would not find the links of a directory.
+func warnIfUnused(errs io.Writer, program, dir string) {
+	isDir := func(entry string) bool { return isSameFile(entry, dir) }
+	if !slices.ContainsFunc(filepath.SplitList(os.Getenv("PATH")), isDir) {
+		parse.Warn(errs, dir+" is not in PATH: add it at the beginning")
+		return
+	}
+	for _, name := range slurm.Commands {
+		if first, err := exec.LookPath(name); err == nil && !isSameFile(first, program) {
+			parse.Warn(errs, fmt.Sprintf("%s comes first in PATH: move %s before it", first, dir))
+			return
+		}
+	}
+}
