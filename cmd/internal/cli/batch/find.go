@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"strconv"
-	"strings"
 
 	"muster/cmd/internal/cli/lookup"
 	musterv1 "muster/proto/muster/v1"
@@ -18,17 +19,102 @@ var errNoJob = errors.New("Invalid job id specified") //nolint:staticcheck // se
 // findJob returns the job that an id such as 7 or 7_4 means. The answer has a Part if the id is
 // that of an element of an array. An unknown id gives errNoJob.
 func findJob(ctx context.Context, cluster *client.Cluster, id string) (*musterv1.FindJobResponse, error) {
-	number, index, isElement := strings.Cut(id, "_")
-	generation, err := strconv.ParseUint(number, 10, 64)
-	if err != nil || generation == 0 {
-		return nil, fmt.Errorf("%w: %.80q", errNoJob, id)
+	parsed, err := parseJobID(id)
+	if err != nil {
+		return nil, err
 	}
-	found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: number, Generation: generation})
-	if err == nil && isElement {
-		found, err = cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: found.Job.Job + "-" + index, Generation: generation})
+	found, parsed, err := resolveID(ctx, cluster, parsed)
+	if err != nil || parsed.ranges == nil {
+		return found, err
 	}
+	index, ok := parsed.element()
+	if !ok {
+		return nil, fmt.Errorf("%w: %.80q; name the whole array, or one element", errNoJob, id)
+	}
+	found, err = cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: taskName(found.Job, index), Generation: parsed.number})
 	if lookup.IsNotFound(err) {
 		return nil, fmt.Errorf("%w: %.80q", errNoJob, id)
 	}
 	return found, err
+}
+
+// taskName returns Muster's name for an element of an array.
+func taskName(array *musterv1.JobSummary, index uint32) string {
+	return fmt.Sprintf("%s-%d", array.Job, index)
+}
+
+// resolveID returns the whole job of an id. It also returns the id, in which the own number of an
+// element has become the number of its array and its index.
+func resolveID(ctx context.Context, cluster *client.Cluster, id jobID) (*musterv1.FindJobResponse, jobID, error) {
+	unknown := fmt.Errorf("%w: %q", errNoJob, id)
+	found, err := findByGeneration(ctx, cluster, id.number)
+	if lookup.IsNotFound(err) && id.ranges == nil {
+		task, viewErr := findTask(ctx, cluster, id.number)
+		if viewErr != nil {
+			return nil, id, viewErr
+		}
+		if task.GetIsTask() {
+			id = jobID{task.Generation, []indexRange{{task.Number, task.Number, 1}}}
+			found, err = findByGeneration(ctx, cluster, id.number)
+		}
+	}
+	if lookup.IsNotFound(err) {
+		return nil, id, unknown
+	}
+	return found, id, err
+}
+
+// findByGeneration also gives the number as the generation, which excludes the other jobs whose
+// names end with it.
+func findByGeneration(ctx context.Context, cluster *client.Cluster, number uint64) (*musterv1.FindJobResponse, error) {
+	return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: strconv.FormatUint(number, 10), Generation: number})
+}
+
+// findTask returns the part of a job that the world of a generation is; nil if there is none. No
+// request selects a world by its generation alone, so this reads from the newest one down to it.
+func findTask(ctx context.Context, cluster *client.Cluster, generation uint64) (*musterv1.Replica, error) {
+	req := &musterv1.ViewRequest{IncludeEnded: true, OmitProcs: true, Order: musterv1.ViewRequest_ORDER_NEWEST}
+	for {
+		page, err := cluster.View(ctx, req)
+		for _, world := range page.GetWorlds() {
+			if world.Generation == generation {
+				return world.Replica, nil
+			}
+			if world.Generation < generation {
+				return nil, nil
+			}
+		}
+		req.PageToken = page.GetNextPageToken()
+		if req.PageToken == "" {
+			return nil, err
+		}
+	}
+}
+
+// areOwnJob reports whether there are ids, and all mean the job or the array of this process.
+func areOwnJob(ids []jobID) bool {
+	own := []string{os.Getenv("SLURM_JOB_ID"), os.Getenv("SLURM_ARRAY_JOB_ID"), os.Getenv("MUSTER_GENERATION")}
+	isOther := func(id jobID) bool { return !slices.Contains(own, fmt.Sprint(id.number)) }
+	return os.Getenv("MUSTER_WORLD") != "" && len(ids) > 0 && !slices.ContainsFunc(ids, isOther)
+}
+
+// aboutJobs is Globals.Cluster for a command that the pass of a rank permits for its own job. Such
+// a command needs no login of the owner, and gets no warning.
+func (k *call) aboutJobs(ids []jobID, do func(context.Context, *client.Cluster) error) error {
+	if !areOwnJob(ids) {
+		return k.Cluster(k.cmd, do)
+	}
+	return k.withOwnCredential(do)
+}
+
+// withOwnCredential is Globals.Cluster, but keeps the pass of a rank.
+func (k *call) withOwnCredential(do func(context.Context, *client.Cluster) error) error {
+	muster, err := k.NewClient(k.Access)
+	if err != nil {
+		return err
+	}
+	defer muster.Close()
+	ctx, cancel := context.WithTimeout(k.cmd.Context(), k.Timeout)
+	defer cancel()
+	return do(ctx, muster.Cluster())
 }

@@ -1,9 +1,195 @@
 package batch
 
 import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/slurm"
+	"muster/transport/client"
 )
 
-func newSacct(*base.Globals) *cobra.Command { return &cobra.Command{Use: "sacct"} }
+func newSacct(c *base.Globals) *cobra.Command {
+	return newCommand(c, &cobra.Command{
+		Use:   "sacct [OPTION…]",
+		Short: "List present and past jobs as Slurm's sacct does",
+		Long: `List your jobs since midnight, with the options and the output of Slurm's sacct. Each job that has
+started also has the step "batch", with its peak memory. The steps of srun are not recorded.
+
+-j, -u, -a, -s, -S, -E, -r, -A, -N and --name select jobs. -X, -n, -p, -P, -b, -o, --delimiter and
+--units shape the output. -e lists the fields.`,
+		Example: `  muster sacct -X --name report -o JobName,State,Elapsed
+  muster sacct -S now-7days -o JobID,JobName%30,State,Elapsed,MaxRSS --units=G`,
+	}, syntax{options: sacctOptions}, runSacct)
+}
+
+func sacctOptions() slurm.Options {
+	return slices.Concat(
+		slurm.Works(`j|jobs= u|user|uid= a|allusers name= s|states= r|partition= A|account|accounts= N|nodelist=
+			S|starttime= E|endtime= X|allocations n|noheader p|parsable P|parsable2 b|brief l|long o|format|fields=
+			delimiter= units= noconvert e|helpformat h|help M|clusters= L|allclusters local`),
+		slurm.Site("v|verbose federation D|duplicates"),
+		slurm.Refused("q|qos= g|gid|group= W|wckeys= i|nnodes= I|ncpus= k|timelimit-min= K|timelimit-max=", "select by -u, -r, -A or --name"),
+		slurm.Refused("T|truncate", "'muster usage --since' counts only the time within a period"),
+		slurm.Refused("B|batch-script env-vars", "'scontrol show job' names the script"),
+		slurm.Refused("json yaml", "use 'muster jobs -o json'"),
+	)
+}
+
+// The standard formats of sacct.
+const (
+	accountFormat      = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
+	briefAccountFormat = "JobID,State,ExitCode"
+	longAccountFormat  = "JobID,JobIDRaw,JobName,Partition,MaxRSS,NTasks,AllocCPUS,Elapsed,State,ExitCode,ReqMem,ReqTRES,AllocTRES"
+)
+
+func runSacct(k *call) error {
+	if len(k.args) > 0 {
+		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
+	}
+	idLists := valuesOf(k.given, "jobs")
+	namesScript := false
+	for i, list := range idLists {
+		idLists[i] = strings.ReplaceAll(list, batchStep, "")
+		namesScript = namesScript || idLists[i] != list
+	}
+	q, err := k.newJobQuery(idLists)
+	if err != nil {
+		return err
+	}
+	report, err := newAccountReport(k)
+	if err != nil {
+		return err
+	}
+	if k.given.Has("helpformat") {
+		_, err := fmt.Fprintln(k.cmd.OutOrStdout(), strings.Join(accountFieldNames(), "\n"))
+		return err
+	}
+	period, err := newAccountPeriod(k.given, q, time.Now())
+	if err != nil {
+		return err
+	}
+	q.states = nil // the period has them, since they apply to any moment in it
+	q.endedWithin = period.reach()
+	q.mine = q.ids == nil && q.users == nil && !k.given.Has("allusers")
+	q.details = slices.ContainsFunc(report.columns, func(c column[*jobRow]) bool { return c.has(isDetail) })
+	report.showsJobs = !namesScript || !report.showsSteps
+	return k.aboutJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) error {
+		rows, err := q.read(ctx, cluster)
+		if err != nil {
+			return err
+		}
+		return report.print(k.cmd.OutOrStdout(), slices.DeleteFunc(rows, period.excludes))
+	})
+}
+
+// An accountReport is the form in which sacct prints rows.
+type accountReport struct {
+	columns                       []column[*jobRow]
+	titles, showsJobs, showsSteps bool
+	// isParsable means that values have their own width.
+	isParsable bool
+	// delimiter stands between the values, and terminator after the last one.
+	delimiter, terminator string
+}
+
+func newAccountReport(k *call) (report *accountReport, err error) {
+	report = &accountReport{
+		titles: !k.given.Has("noheader"), showsJobs: true, showsSteps: !k.given.Has("allocations"),
+		isParsable: k.given.Has("parsable") || k.given.Has("parsable2"), delimiter: " ",
+	}
+	if report.isParsable {
+		report.delimiter = cmp.Or(k.given.Value("delimiter"), "|")
+	}
+	if !k.given.Has("parsable2") {
+		report.terminator = report.delimiter
+	}
+	unit := strings.ToUpper(k.given.Value("units"))
+	if len(unit) > 1 || !strings.Contains(sizeUnits, unit) {
+		return nil, fmt.Errorf("--units %.80q: give K, M, G, T or P", unit)
+	}
+	formats := valuesOf(k.given, "format")
+	switch {
+	case k.given.Has("brief"):
+		formats = slices.Insert(formats, 0, briefAccountFormat)
+	case k.given.Has("long"):
+		formats = slices.Insert(formats, 0, longAccountFormat)
+	}
+	format := cmp.Or(strings.Join(formats, ","), k.variable("FORMAT"), accountFormat)
+	report.columns, err = parseAccountFormat(accountColumns(unit, k.given.Has("noconvert")), format)
+	return report, err
+}
+
+// parseAccountFormat reads a list such as "JobID,jobname%-30". Like Slurm, it takes the first field
+// that begins with a name.
+func parseAccountFormat(all []column[*jobRow], format string) (columns []column[*jobRow], _ error) {
+	for _, item := range strings.FieldsFunc(format, func(r rune) bool { return r == ',' || r == ' ' }) {
+		name, width, hasWidth := strings.Cut(item, "%")
+		i := slices.IndexFunc(all, func(c column[*jobRow]) bool { return strings.HasPrefix(c.names, strings.ToLower(name)) })
+		if i < 0 || name == "" {
+			return nil, fmt.Errorf("Invalid field requested: %.80q; Muster has %s", name, strings.Join(accountFieldNames(), " ")) //nolint:staticcheck // Slurm's words
+		}
+		c := all[i]
+		if hasWidth {
+			n, err := strconv.Atoi(width)
+			if err != nil || n == 0 || n < -maxWidth || n > maxWidth {
+				return nil, fmt.Errorf("field %.80q: give a width from 1 to %d, as in JobName%%30", item, maxWidth)
+			}
+			c.width, c.alignsRight = max(n, -n), n > 0
+		}
+		columns = append(columns, c)
+	}
+	return columns, nil
+}
+
+func (p *accountReport) print(out io.Writer, rows []*jobRow) error {
+	w := bufio.NewWriter(out)
+	if p.titles {
+		p.printLine(w, func(c column[*jobRow]) string { return c.title }, "")
+	}
+	if p.titles && !p.isParsable {
+		p.printLine(w, func(c column[*jobRow]) string { return strings.Repeat("-", c.width) }, "")
+	}
+	forbidden := ""
+	if p.isParsable {
+		forbidden = p.delimiter
+	}
+	for r := range eachRow(rows, (*jobRow).mayFold) {
+		if p.showsJobs {
+			p.printLine(w, func(c column[*jobRow]) string { return c.text(r, forbidden) }, "+")
+		}
+		if p.showsSteps && r.hasStarted() {
+			step := r.batchStep()
+			p.printLine(w, func(c column[*jobRow]) string { return c.text(step, forbidden) }, "+")
+		}
+	}
+	return w.Flush()
+}
+
+// printLine ends a value that it cuts with a mark. It leaves errors to the Flush of w.
+func (p *accountReport) printLine(w *bufio.Writer, cell func(column[*jobRow]) string, mark string) {
+	for i, c := range p.columns {
+		text := cell(c)
+		if !p.isParsable {
+			if utf8.RuneCountInString(text) > c.width {
+				text = fmt.Sprintf("%.*s%s", c.width-len(mark), text, mark)
+			}
+			text = padTo(text, c.width, c.alignsRight)
+		}
+		if i > 0 {
+			_, _ = w.WriteString(p.delimiter)
+		}
+		_, _ = w.WriteString(text)
+	}
+	_, _ = w.WriteString(p.terminator + "\n")
+}

@@ -1,9 +1,237 @@
 package batch
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
-func newScancel(*base.Globals) *cobra.Command { return &cobra.Command{Use: "scancel"} }
+func newScancel(c *base.Globals) *cobra.Command {
+	return newCommand(c, &cobra.Command{
+		Use:   "scancel [OPTION…] [ID…]",
+		Short: "Stop or signal jobs as Slurm's scancel does",
+		Long: `Stop jobs, with the options of Slurm's scancel. An id is a job such as 7, an element such as 7_4, or
+several such as 7_[4-9]. -n, -t, -p, -A and -w select among your own jobs, unless -u or an id names others.
+
+With -s, send a signal to the tasks instead. With -b it goes only to the script, and with -f to both.
+A signal waits up to --timeout for a job that has not started.`,
+		Example: `  muster scancel --name report
+  muster scancel --me -t pending
+  muster scancel -b -s USR1 7`,
+	}, syntax{options: scancelOptions}, runScancel)
+}
+
+func scancelOptions() slurm.Options {
+	return slices.Concat(
+		slurm.Works(`u|user= me n|name|jobname= t|states= p|partition= A|account= w|nodelist=
+			s|signal= b|batch f|full Q|quiet v|verbose h|help M|clusters= ctld`),
+		slurm.Site("H|hurry sibling="),
+		slurm.Refused("q|qos= R|reservation= wckey=", "select by -p, -A or -n"),
+		slurm.Refused("i|interactive", "'muster cancel' asks before it stops several jobs"),
+	)
+}
+
+// A cancellation is one run of scancel.
+type cancellation struct {
+	*call
+	query *jobQuery
+	// signal is 0 to stop the jobs.
+	signal  uint32
+	scope   musterv1.SignalScope
+	cluster *client.Cluster
+}
+
+func runScancel(k *call) error {
+	c, err := newCancellation(k)
+	if err != nil {
+		return err
+	}
+	err = k.WithClient(k.cmd, func(muster *client.Client) error {
+		c.cluster = muster.Cluster()
+		if c.signal == 0 {
+			return c.stopAll()
+		}
+		return c.signalAll()
+	})
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && areOwnJob(c.query.ids) {
+		return c.cancelFromInside(err)
+	}
+	return err
+}
+
+// cancelFromInside handles the job or array of this process, if the caller has only its pass. The
+// servers let no pass stop or signal a job, so this returns their refusal.
+func (c *cancellation) cancelFromInside(refusal error) error { return refusal }
+
+func newCancellation(k *call) (*cancellation, error) {
+	q, err := k.newJobQuery(k.args)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc([]string{"user", "me", "name", "states", "partition", "account", "nodelist"}, k.given.Has) && q.ids == nil {
+		return nil, errors.New("No job identification provided: give an id, or an option such as --me or --name") //nolint:staticcheck // Slurm's words
+	}
+	c := &cancellation{call: k, query: q}
+	switch {
+	case k.given.Has("full"):
+		c.scope = musterv1.SignalScope_SIGNAL_SCOPE_ALL
+	case k.given.Has("batch"):
+		c.scope = musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM
+	}
+	if s, ok := k.given.Last("signal"); ok {
+		signal := specflags.ParseSignal(s.Value)
+		if signal == 0 {
+			return nil, k.failf("Unknown job signal: %.80s", s.Value)
+		}
+		if signal.Name() != "SIGKILL" { // Slurm takes that one for a plain scancel
+			c.signal = uint32(signal)
+		}
+	}
+	// An operator may stop every job, so a filter alone must not reach those of others.
+	q.mine = q.mine || (q.ids == nil && q.users == nil)
+	q.details = c.signal != 0
+	q.wholeArrays = c.signal == 0 && q.states == nil && q.nodes == nil
+	return c, nil
+}
+
+// withTimeout gives each request its own --timeout, since there may be thousands.
+func withTimeout[Q, A any](k *call, do func(context.Context, Q) (A, error), request Q) (A, error) {
+	ctx, cancel := context.WithTimeout(k.cmd.Context(), k.Timeout)
+	defer cancel()
+	return do(ctx, request)
+}
+
+// forEach calls do for each row. It goes on after a refusal, but not after another error.
+func (c *cancellation) forEach(rows []*jobRow, do func(*jobRow) error) error {
+	var refusals []error
+	for _, r := range rows {
+		err := do(r)
+		if err == nil {
+			continue
+		}
+		err = fmt.Errorf("Kill job error on job id %.80s: %w", r.id(), err) //nolint:staticcheck // Slurm's words
+		if client.RefusalOf(err) == nil {
+			return err
+		}
+		refusals = append(refusals, err)
+	}
+	if len(refusals) > 1 {
+		return fmt.Errorf("%w (and %d more)", refusals[0], len(refusals)-1)
+	}
+	return cmp.Or(refusals...)
+}
+
+// stopAll stops the rows that wait first, and among those the newest. Otherwise they could start on
+// freed hosts, or when their dependency ends.
+func (c *cancellation) stopAll() error {
+	rows, err := withTimeout(c.call, c.query.read, c.cluster)
+	if err != nil {
+		return err
+	}
+	slices.Reverse(rows)
+	waiting := slices.DeleteFunc(slices.Clone(rows), (*jobRow).hasStarted)
+	started := slices.DeleteFunc(rows, func(r *jobRow) bool { return !r.hasStarted() })
+	return c.forEach(append(waiting, started...), c.stop)
+}
+
+func (c *cancellation) stop(r *jobRow) error {
+	const reason = "canceled"
+	if c.given.Has("verbose") {
+		c.notef("Terminating job %s", r.id())
+	}
+	if r.indexes == nil {
+		_, err := withTimeout(c.call, func(ctx context.Context, found *musterv1.FindJobResponse) (bool, error) {
+			return c.cluster.CancelJob(ctx, found, &musterv1.ChangeJobRequest_Stop{Reason: reason})
+		}, &musterv1.FindJobResponse{Job: r.job})
+		return err
+	}
+	// The last elements go first, since each one that leaves the queue lets the next one enter it.
+	for _, indexes := range slices.Backward(slices.Collect(slices.Chunk(r.indexes, maxNamedWorlds))) {
+		req := &musterv1.StopRequest{Reason: reason}
+		for _, index := range indexes {
+			req.Worlds = append(req.Worlds, taskName(r.job, index))
+		}
+		if _, err := withTimeout(c.call, c.cluster.Stop, req); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// signalAll signals the selected rows that run. Each id must reach a program.
+func (c *cancellation) signalAll() error {
+	if c.query.ids == nil {
+		_, _, err := c.signalRunning(c.query)
+		return err
+	}
+	var errs []error
+	for _, id := range c.query.ids {
+		if err := c.signalID(id); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// signalPause is the time between two looks at a job that waits for its signal.
+const signalPause = 200 * time.Millisecond
+
+// signalID waits for a job that has not started, as Slurm does.
+func (c *cancellation) signalID(id jobID) error {
+	q := *c.query
+	q.ids = []jobID{id}
+	for deadline := time.Now().Add(c.Timeout); ; time.Sleep(signalPause) {
+		rows, reached, err := c.signalRunning(&q)
+		switch {
+		case err != nil || reached > 0:
+			return err
+		case rows == 0 && c.given.Has("quiet"):
+			return nil
+		case rows == 0:
+			return fmt.Errorf("Kill job error on job id %v: %w", id, errNoJob) //nolint:staticcheck // Slurm's words
+		case time.Now().After(deadline):
+			return fmt.Errorf("Kill job error on job id %v: Job is pending execution; --timeout sets how long to wait for it", id) //nolint:staticcheck // as above
+		}
+	}
+}
+
+// signalRunning returns the number of selected rows, and of the ranks that were signalled.
+func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ error) {
+	rows, err := withTimeout(c.call, q.read, c.cluster)
+	if err != nil {
+		return 0, 0, err
+	}
+	err = c.forEach(rows, func(r *jobRow) error {
+		for _, w := range r.startedWorlds() {
+			answer, err := withTimeout(c.call, c.cluster.Signal, &musterv1.SignalRequest{World: w.World, Signal: c.signal, Scope: c.scope})
+			if err != nil {
+				return err
+			}
+			if answer.Delivered < answer.Running {
+				return fmt.Errorf("only %d of %d ranks got the signal: a host did not answer, or a program has just ended", answer.Delivered, answer.Running)
+			}
+			reached += int(answer.Delivered)
+		}
+		return nil
+	})
+	return len(rows), reached, err
+}
+
+// startedWorlds returns the worlds of a row whose ranks have all started, and may still run.
+func (r *jobRow) startedWorlds() []*musterv1.WorldView {
+	return slices.DeleteFunc(slices.Clone(r.worlds), func(w *musterv1.WorldView) bool {
+		started := []musterv1.Status{musterv1.Status_STATUS_LIVE, musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_STOPPING}
+		return !slices.Contains(started, w.Condition.GetStatus())
+	})
+}

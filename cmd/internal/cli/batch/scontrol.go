@@ -1,9 +1,216 @@
 package batch
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
-func newScontrol(*base.Globals) *cobra.Command { return &cobra.Command{Use: "scontrol"} }
+func newScontrol(c *base.Globals) *cobra.Command {
+	return newCommand(c, &cobra.Command{
+		Use:   "scontrol [-o] COMMAND",
+		Short: "Show and requeue jobs as Slurm's scontrol does",
+		Long: `Run one of the commands of Slurm's scontrol that scripts use:
+
+  show hostnames [LIST]             print one host on each line (default: those of this job)
+  show hostlist HOSTS               fold names into a list
+  show job|node|partition [NAME]    print records; with -o, each on one line
+  show config, ping                 answer the probes of other tools
+  requeue ID…                       give up the hosts of a job, and queue it again
+  update JobId=ID TimeLimit=TIME    change a time limit; +TIME and -TIME are relative
+
+Inside a job, showing and requeuing that job needs no login.`,
+		Example: `  muster scontrol show hostnames 'gpu[08-10],login'
+  muster scontrol show job 7
+  muster scontrol update JobId=7 TimeLimit=+1:00:00`,
+	}, syntax{options: scontrolOptions}, runScontrol)
+}
+
+func scontrolOptions() slurm.Options {
+	return slices.Concat(
+		slurm.Works("o|oneliner d|details a|all hide local Q|quiet h|help M|clusters="),
+		slurm.Site("v|verbose federation sibling F|future"),
+		slurm.Refused("u|uid=", "log in as that user with 'muster login'"),
+		slurm.Refused("json yaml", "use 'muster jobs -o json' or 'muster hosts -o json'"),
+	)
+}
+
+func runScontrol(k *call) error {
+	if err := k.checkQuery(); err != nil {
+		return err
+	}
+	if len(k.args) == 0 {
+		return errors.New("Muster has no interactive mode: give a command, such as 'show job'") //nolint:staticcheck // a name
+	}
+	instead := "it has show, requeue, update and ping"
+	switch verb, args := strings.ToLower(k.args[0]), k.args[1:]; verb {
+	case "show", "sho", "sh":
+		return k.show(args)
+	case "ping":
+		return k.ping()
+	case "requeue":
+		return k.changeJobs(args, requeueRow)
+	case "update":
+		return k.updateJob(args)
+	case "help":
+		return k.cmd.Help()
+	case "version":
+		_, err := fmt.Fprintln(k.cmd.OutOrStdout(), "slurm", slurm.Version)
+		return err
+	case "hold", "uhold", "release", "suspend", "resume", "requeuehold":
+		instead = "stop the job with scancel, and repeat it later with 'muster again'"
+	case "top":
+		instead = "use 'muster world update JOB --priority'"
+	case "reboot":
+		instead = "use 'muster drain'"
+	}
+	return fmt.Errorf("invalid keyword: %.80s: Muster does not have that; %s", k.args[0], instead)
+}
+
+func (k *call) ping() error {
+	return k.withOwnCredential(func(ctx context.Context, cluster *client.Cluster) error {
+		leader, err := cluster.FindLeader(ctx)
+		if err != nil {
+			fmt.Fprintf(k.cmd.OutOrStdout(), "Slurmctld(primary) at %s is DOWN\n", clusterName)
+			return err
+		}
+		_, err = fmt.Fprintf(k.cmd.OutOrStdout(), "Slurmctld(primary) at %s is UP\n", leader.Node)
+		return err
+	})
+}
+
+// changeJobs calls change for the living rows of each id. It goes on after an id that fails.
+func (k *call) changeJobs(idLists []string, change func(context.Context, *client.Cluster, *jobRow) error) error {
+	ids, err := parseJobIDs(idLists)
+	if err != nil || ids == nil {
+		return cmp.Or(err, errors.New("give the id of a job"))
+	}
+	var failure error
+	for _, id := range ids {
+		if err := k.changeJob(id, change); err != nil {
+			failure = k.failf("%s for job %v", render.ErrorText(err), id)
+		}
+	}
+	return failure
+}
+
+// errPending has Slurm's words.
+var errPending = errors.New("Job is pending execution") //nolint:staticcheck // see above
+
+func (k *call) changeJob(id jobID, change func(context.Context, *client.Cluster, *jobRow) error) error {
+	do := func(ctx context.Context, cluster *client.Cluster) error {
+		q := &jobQuery{ids: []jobID{id}, endedWithin: unlimited, details: true}
+		rows, err := q.read(ctx, cluster)
+		if err != nil || len(rows) == 0 {
+			return cmp.Or(err, errNoJob)
+		}
+		name := rows[0].job.Job
+		rows = slices.DeleteFunc(rows, func(r *jobRow) bool { return r.state.hasEnded() })
+		if len(rows) == 0 {
+			return fmt.Errorf("Job has already finished ('muster again %s' runs it again)", name) //nolint:staticcheck // Slurm's words
+		}
+		var failure error
+		for _, r := range rows {
+			failure = cmp.Or(failure, change(ctx, cluster, r))
+		}
+		return failure
+	}
+	// A pass may requeue its own element of an array. Other changes need the owner's login.
+	err := k.aboutJobs([]jobID{id}, do)
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && areOwnJob([]jobID{id}) {
+		return k.Cluster(k.cmd, do)
+	}
+	return err
+}
+
+func requeueRow(ctx context.Context, cluster *client.Cluster, r *jobRow) error {
+	if r.state == statePending {
+		return errPending
+	}
+	for _, w := range r.livingWorlds() {
+		req := &musterv1.RestartRequest{World: w.World, Generation: w.Generation, All: true, Requeue: true}
+		if _, err := cluster.Restart(ctx, req); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *jobRow) livingWorlds() []*musterv1.WorldView {
+	return slices.DeleteFunc(slices.Clone(r.worlds), render.HasEnded)
+}
+
+// updateJob takes words such as JobId=7 and TimeLimit=+30.
+func (k *call) updateJob(words []string) error {
+	var idLists []string
+	var limit string
+	for len(words) > 0 {
+		key, value, hasValue := strings.Cut(words[0], "=")
+		words = words[1:]
+		if !hasValue && len(words) > 0 { // as in "update job 7"
+			value, words = words[0], words[1:]
+		}
+		switch strings.ToLower(key) {
+		case "jobid", "job":
+			idLists = append(idLists, value)
+		case "timelimit", "time":
+			limit = value
+		case "timelimit+", "timelimit-":
+			limit = key[len(key)-1:] + value
+		default:
+			return fmt.Errorf("Muster cannot update %.80s, only the TimeLimit of a JobId; "+ //nolint:staticcheck // a name
+				"see 'muster world update', 'muster job scale' and 'muster drain'", key)
+		}
+	}
+	newLimit, err := parseNewLimit(limit)
+	if err != nil {
+		return fmt.Errorf("TimeLimit=%.80s: %w", limit, err)
+	}
+	return k.changeJobs(idLists, func(ctx context.Context, cluster *client.Cluster, r *jobRow) error {
+		if len(r.livingWorlds()) == 0 {
+			return fmt.Errorf("%w, and its limit can only be changed once it is in the queue", errPending)
+		}
+		for _, w := range r.livingWorlds() {
+			limit, err := newLimit(time.Duration(w.Spec.GetTimeLimitNs()))
+			if err != nil {
+				return err
+			}
+			req := &musterv1.SetTimeLimitRequest{World: w.World, Generation: w.Generation, TimeLimitNs: int64(limit)}
+			if _, err := cluster.SetTimeLimit(ctx, req); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// parseNewLimit returns a function from the present time limit to the new one. 0 means none.
+func parseNewLimit(text string) (func(time.Duration) (time.Duration, error), error) {
+	span, adds := strings.CutPrefix(text, "+")
+	span, subtracts := strings.CutPrefix(span, "-")
+	change, err := slurm.ParseTime(span)
+	if subtracts {
+		change = -change
+	}
+	return func(old time.Duration) (time.Duration, error) {
+		switch {
+		case !adds && !subtracts:
+			return change, nil
+		case old == 0 || old+change <= 0:
+			return 0, errors.New("there is no such time limit to change; give TimeLimit without a sign")
+		}
+		return old + change, nil
+	}, err
+}

@@ -1,9 +1,142 @@
 package batch
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/slurm"
+	"muster/transport/client"
 )
 
-func newSqueue(*base.Globals) *cobra.Command { return &cobra.Command{Use: "squeue"} }
+func newSqueue(c *base.Globals) *cobra.Command {
+	return newCommand(c, &cobra.Command{
+		Use:   "squeue [OPTION…]",
+		Short: "List jobs as Slurm's squeue does",
+		Long: `List the jobs that wait or run, with the options and the output of Slurm's squeue. That includes the
+jobs of 'muster submit'. With -t, it also lists jobs that have ended in the last five minutes.
+
+-j, -u, --me, -n, -t, -p, -A and -w select jobs. -h, -l, -r, -S, -o, -O and --start shape the output.
+An unknown field is refused with the list of all fields.`,
+		Example: `  muster squeue
+  muster squeue --me -t pending --start
+  muster squeue -n report -o '%j|%T|%r'`,
+	}, syntax{options: squeueOptions}, runSqueue)
+}
+
+func squeueOptions() slurm.Options {
+	return slices.Concat(
+		slurm.Works(`j|jobs= u|user|users= me n|name= t|states= p|partition|partitions= A|account|accounts= w|nodelist|nodes=
+			h|noheader l|long r|array S|sort= o|format= O|Format= start a|all hide local M|clusters=`),
+		slurm.Site("v|verbose federation sibling noconvert array-unique"),
+		slurm.Refused("q|qos= R|reservation= L|licenses=", "select by -p, -A or -n"),
+		slurm.Refused("s|steps[=]", "'muster ps JOB' lists the ranks of a job"),
+		slurm.Refused("i|iterate=", "use 'muster jobs --watch'"),
+		slurm.Refused("json yaml", "use 'muster jobs -o json'"),
+	)
+}
+
+// The standard formats of squeue.
+const (
+	queueFormat      = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R"
+	longQueueFormat  = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R"
+	startQueueFormat = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R"
+)
+
+// A queueReport is the form in which squeue prints rows.
+type queueReport struct {
+	layout                           *layout[*jobRow]
+	order                            func(a, b *jobRow) int
+	titles, showsDate, unfoldsArrays bool
+}
+
+func runSqueue(k *call) error {
+	if len(k.args) > 0 {
+		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
+	}
+	q, err := k.newJobQuery(valuesOf(k.given, "jobs"))
+	if err != nil {
+		return err
+	}
+	report, err := newQueueReport(k, q)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(q.states, jobState.hasEnded) {
+		q.endedWithin = minJobAge
+	}
+	var rows []*jobRow
+	isKnown := true
+	err = k.aboutJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
+		rows, err = q.read(ctx, cluster)
+		// Slurm fails for a single id that it does not know, but not for one that a filter rejects.
+		if err == nil && len(rows) == 0 && len(q.ids) == 1 {
+			isKnown, err = isRecent(ctx, cluster, q.ids[0])
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case !isKnown:
+		return k.failf("slurm_load_jobs error: %v", errNoJob)
+	}
+	return report.print(k.cmd.OutOrStdout(), rows)
+}
+
+// isRecent reports whether the job of an id lives, or has ended within minJobAge.
+func isRecent(ctx context.Context, cluster *client.Cluster, id jobID) (bool, error) {
+	found, _, err := resolveID(ctx, cluster, id)
+	if errors.Is(err, errNoJob) {
+		return false, nil
+	}
+	endedMs := found.GetJob().GetEndedUnixMs()
+	return endedMs == 0 || found.NowUnixMs-endedMs <= minJobAge.Milliseconds(), err
+}
+
+// failf prints an error that has no prefix under Slurm, since clients compare its whole line.
+func (k *call) failf(format string, args ...any) error {
+	fmt.Fprintln(k.cmd.ErrOrStderr(), render.OneLine(fmt.Sprintf(format, args...)))
+	return base.SilentExit(base.ExitFailed)
+}
+
+// newQueueReport reads the options for the output, and adds their needs to the query.
+func newQueueReport(k *call, q *jobQuery) (report *queueReport, err error) {
+	report = &queueReport{titles: !k.given.Has("noheader"), showsDate: k.given.Has("long"), unfoldsArrays: k.given.Has("array")}
+	format, order := queueFormat, "P,t"
+	switch {
+	case k.given.Has("start"):
+		format, order = startQueueFormat, "S"
+		if q.states == nil {
+			q.states = []jobState{statePending}
+		}
+	case k.given.Has("long"):
+		format = longQueueFormat
+	}
+	fields := queueFields()
+	if report.layout, err = fields.parseLayout(k, format); err != nil {
+		return nil, err
+	}
+	var traits fieldTraits
+	report.order, traits, err = fields.parseOrder(cmp.Or(k.given.Value("sort"), k.variable("SORT"), order))
+	q.details = report.layout.has(isDetail) || traits&isDetail != 0
+	q.dependencies = report.layout.has(isDependency)
+	return report, err
+}
+
+func (p *queueReport) print(out io.Writer, rows []*jobRow) error {
+	if p.showsDate && p.titles {
+		fmt.Fprintln(out, time.Now().Format(time.ANSIC))
+	}
+	slices.SortStableFunc(rows, p.order)
+	staysFolded := func(r *jobRow) bool { return !p.unfoldsArrays && r.mayFold() }
+	return p.layout.print(out, eachRow(rows, staysFolded), p.titles)
+}

@@ -1,0 +1,172 @@
+package batch
+
+import (
+	"context"
+	"slices"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// arrayRows collects the rows of an array. An element whose world has had hosts gets a
+// row of its own. The others share one row for each outcome, and cost only their index.
+type arrayRows struct {
+	whole  *jobRow // the array, with its spec
+	worlds map[uint32]*musterv1.WorldView
+	rows   []*jobRow
+	shared map[taskOutcome]*jobRow
+}
+
+type taskOutcome struct {
+	status musterv1.Status
+	code   uint32
+}
+
+// readArray returns the rows of the elements that some ids include, or of all if there are none.
+func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids []jobID) ([]*jobRow, error) {
+	job := whole.job
+	views, err := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: job.Job, Generation: job.Generation})
+	if len(views.GetJobs()) == 0 { // it has just moved to the history
+		return []*jobRow{whole}, err
+	}
+	worlds, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Job: job.Job, IncludeEnded: true})
+	if err != nil {
+		return nil, err
+	}
+	a := newArrayRows(whole, views.Jobs[0].Spec, worlds.Worlds)
+	if ids == nil {
+		ids = []jobID{{}}
+	}
+	add := func(task *musterv1.TasksResponse_Task) {
+		if slices.ContainsFunc(ids, func(id jobID) bool { return id.includes(task.Index) }) {
+			a.add(task)
+		}
+	}
+	first, last := boundsOf(ids)
+	if err := readTasks(ctx, cluster, views.Jobs[0], first, last, add); err != nil {
+		return nil, err
+	}
+	if ids[0].ranges != nil {
+		a.hideLimit()
+	}
+	return a.rows, nil
+}
+
+// readTasks passes at least the tasks from first to last to add, which must not keep them. It reads
+// pages only up to the last task that has ended, since the spec has the indexes of the others.
+func readTasks(
+	ctx context.Context, cluster *client.Cluster, array *musterv1.JobView, first, last uint32, add func(*musterv1.TasksResponse_Task),
+) error {
+	counts := array.Roles[0]
+	endedAhead := int(counts.Completed + counts.Failed + counts.Stopped)
+	for {
+		page, err := cluster.Tasks(ctx, &musterv1.TasksRequest{Job: array.Job, Generation: array.Generation, FromIndex: first})
+		for _, task := range page.GetTasks() {
+			add(task)
+			if task.Status != musterv1.Status_STATUS_PENDING && task.Status != musterv1.Status_STATUS_LIVE {
+				endedAhead--
+			}
+		}
+		if err != nil || page.NextIndex == nil || *page.NextIndex > last {
+			return err
+		}
+		first = *page.NextIndex
+		if endedAhead <= 0 {
+			break
+		}
+	}
+	task := &musterv1.TasksResponse_Task{Status: musterv1.Status_STATUS_PENDING}
+	for _, r := range array.Spec.Array.GetRanges() {
+		for index := uint64(r.First); index <= uint64(r.Last); index += uint64(max(r.Step, 1)) {
+			task.Index = uint32(index)
+			if task.Index >= first {
+				add(task)
+			}
+		}
+	}
+	return nil
+}
+
+// boundsOf returns the least and the greatest index that some ids can include.
+func boundsOf(ids []jobID) (first, last uint32) {
+	first = ^uint32(0)
+	for _, id := range ids {
+		if id.ranges == nil {
+			return 0, ^uint32(0)
+		}
+		for _, r := range id.ranges {
+			first, last = min(first, r.first), max(last, r.last)
+		}
+	}
+	return first, last
+}
+
+func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.WorldView) *arrayRows {
+	a := &arrayRows{whole: whole, worlds: map[uint32]*musterv1.WorldView{}, shared: map[taskOutcome]*jobRow{}}
+	whole.jobSpec, whole.spec, whole.atOnce = spec, spec.Roles[0].World, spec.Array.GetAtOnce()
+	for _, w := range worlds {
+		index := w.Replica.GetNumber()
+		isLatest := w.Generation > a.worlds[index].GetGeneration()
+		if w.Replica.GetGeneration() == whole.job.Generation && isLatest {
+			a.worlds[index] = w
+		}
+	}
+	return a
+}
+
+// add adds a task, whose index is greater than all before it. The tasks are read after the worlds,
+// so a task may be ahead of its world. An ended world counts only if the task has ended alike,
+// since the task may run again.
+func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
+	if w := a.worlds[task.Index]; w != nil {
+		r := a.newRow()
+		r.rawID, r.indexes = w.Generation, []uint32{task.Index}
+		r.setWorld(w)
+		hasRun := r.hasStarted() || r.restarts > 0
+		isCurrent := !r.state.hasEnded() || w.Condition.Status == task.Status
+		if hasRun && isCurrent {
+			a.rows = append(a.rows, r)
+			return
+		}
+	}
+	outcome := taskOutcome{task.Status, task.GetCode()}
+	if outcome.status == musterv1.Status_STATUS_LIVE {
+		outcome.status = musterv1.Status_STATUS_PENDING
+	}
+	shared := a.shared[outcome]
+	if shared == nil {
+		shared = a.newSharedRow(outcome)
+		a.shared[outcome], a.rows = shared, append(a.rows, shared)
+	}
+	shared.indexes = append(shared.indexes, task.Index)
+}
+
+// newRow returns a row with only the facts that all elements share.
+func (a *arrayRows) newRow() *jobRow {
+	w := a.whole
+	r := &jobRow{
+		job: w.job, rawID: w.rawID, atOnce: w.atOnce, user: w.user, uid: w.uid,
+		now: w.now, limit: w.limit, spec: w.spec, jobSpec: w.jobSpec,
+	}
+	r.nodes = r.nodesWanted()
+	return r
+}
+
+func (a *arrayRows) newSharedRow(outcome taskOutcome) *jobRow {
+	job, r := a.whole.job, a.newRow()
+	r.setStatus(outcome.status, job.Reason, guessCause(outcome.code, ""))
+	switch {
+	case r.state.hasEnded():
+		r.end = timeOfMs(job.EndedUnixMs) // the cluster keeps no time for these
+	case r.atOnce > 0 && job.Parts.GetRunning() >= r.atOnce:
+		r.reason = "JobArrayTaskLimit"
+	}
+	return r
+}
+
+// hideLimit omits the limit from the ids, as Slurm does for a choice of elements.
+func (a *arrayRows) hideLimit() {
+	for _, r := range a.shared {
+		r.atOnce = 0
+	}
+}

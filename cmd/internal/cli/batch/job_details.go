@@ -1,0 +1,158 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"muster/cmd/internal/cli/lookup"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	// maxNamedWorlds is the number of worlds that one request may name.
+	maxNamedWorlds = 1000
+	// concurrentReads bounds the calls in flight for jobs that each need their own.
+	concurrentReads = 16
+)
+
+// needsDetails reports whether the summary of a job may mislead about its state, nodes or time.
+func (r *jobRow) needsDetails() bool {
+	isRequeued := r.restarts > 0 || (r.limit > 0 && r.elapsed > r.limit)
+	hasUnclearEnd := r.job.Status == musterv1.Status_STATUS_FAILED && isAmbiguous(r.job.ExitCode)
+	return isRequeued || hasUnclearEnd || r.hasCutHosts()
+}
+
+// readDetails adds the spec and the worlds to rows of whole jobs that are no arrays. A job that has
+// just moved to the history keeps what its summary has.
+func readDetails(ctx context.Context, cluster *client.Cluster, rows []*jobRow) error {
+	views := make([]*musterv1.JobView, len(rows))
+	err := concurrently(len(rows), func(i int) error {
+		job := rows[i].job
+		if job.Kind != musterv1.JobSummary_KIND_ROLES {
+			return nil
+		}
+		answer, err := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: job.Job, Generation: job.Generation})
+		if len(answer.GetJobs()) > 0 {
+			views[i] = answer.Jobs[0]
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	var names []string
+	for i, r := range rows {
+		for _, replica := range replicasOf(r.job, views[i]) {
+			names = append(names, replica.World)
+		}
+	}
+	worlds := map[uint64]*musterv1.WorldView{}
+	for some := range slices.Chunk(names, maxNamedWorlds) {
+		answer, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: some, IncludeEnded: true})
+		if err != nil {
+			return err
+		}
+		for _, w := range answer.Worlds {
+			worlds[w.Generation] = w
+		}
+	}
+	for i, r := range rows {
+		r.setDetails(views[i], worlds)
+	}
+	return nil
+}
+
+// replicasOf names the latest worlds of a job. view is nil for a world of its own.
+func replicasOf(job *musterv1.JobSummary, view *musterv1.JobView) []*musterv1.ReplicaView {
+	if job.Kind == musterv1.JobSummary_KIND_WORLD {
+		return []*musterv1.ReplicaView{{World: job.Job, Generation: job.Generation}}
+	}
+	return lookup.Replicas(view)
+}
+
+// setDetails completes a row from the view of its job, which may be nil, and worlds by generation.
+func (r *jobRow) setDetails(view *musterv1.JobView, worlds map[uint64]*musterv1.WorldView) {
+	for _, replica := range replicasOf(r.job, view) {
+		if w := worlds[replica.Generation]; w != nil {
+			r.worlds = append(r.worlds, w)
+		}
+	}
+	if view != nil {
+		r.jobSpec, r.spec = view.Spec, view.Spec.Roles[0].World
+	}
+	if len(r.worlds) == 1 {
+		r.setWorld(r.worlds[0])
+	} else {
+		r.setHosts(hostsOf(r.worlds))
+	}
+	// A job of roles may outlive its worlds, or start new ones. So it decides its own end.
+	hasOwnStatus := len(r.worlds) != 1 || r.state.hasEnded()
+	if view != nil && hasOwnStatus {
+		r.end = timeOfMs(r.job.EndedUnixMs)
+		r.setStatus(statusOfJob(r.job), r.job.Reason, view.FirstCause)
+	}
+}
+
+// readDependencies writes the dependencies of the rows that wait for them, as Slurm does. A spec
+// has their names, so each id costs a call.
+func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobRow) error {
+	return concurrently(len(rows), func(i int) error {
+		r := rows[i]
+		if r.reason != reasonDependency {
+			return nil
+		}
+		var all []string
+		for _, d := range r.jobSpec.GetAfter() {
+			found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: d.Name})
+			if err != nil && !lookup.IsNotFound(err) {
+				return err
+			}
+			if _, hasEnded := client.FoundOutcome(found); !hasEnded {
+				all = append(all, describeDependency(d, found))
+			}
+		}
+		if r.jobSpec.GetAfterNamesakes() {
+			all = append(all, "singleton(unfulfilled)")
+		}
+		r.dependency = strings.Join(all, ",")
+		return nil
+	})
+}
+
+// describeDependency falls back to the name of a job that the caller does not see.
+func describeDependency(d *musterv1.Dependency, found *musterv1.FindJobResponse) string {
+	kind, id := "afterok", d.Name
+	switch {
+	case d.AnyEnd:
+		kind = "afterany"
+	case d.OnlyFailure:
+		kind = "afternotok"
+	}
+	if job := found.GetJob(); job != nil {
+		id = fmt.Sprint(job.Generation)
+		if job.Kind == musterv1.JobSummary_KIND_ARRAY {
+			id += "_" + cmp.Or(strings.TrimPrefix(strings.TrimPrefix(d.Name, job.Job), "-"), "*")
+		}
+	}
+	return kind + ":" + id + "(unfulfilled)"
+}
+
+// concurrently calls do for 0 to n-1, and returns an error of those calls.
+func concurrently(n int, do func(i int) error) error {
+	var workers sync.WaitGroup
+	errs := make([]error, concurrentReads)
+	for worker := range min(n, concurrentReads) {
+		workers.Go(func() {
+			for i := worker; i < n && errs[worker] == nil; i += concurrentReads {
+				errs[worker] = do(i)
+			}
+		})
+	}
+	workers.Wait()
+	return cmp.Or(errs...)
+}

@@ -1,0 +1,388 @@
+package batch
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/slurm"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// This file describes jobs in Slurm's terms. It calls no cluster.
+//
+//	Muster                                  Slurm
+//	Pending, Restarting                     PENDING
+//	Starting, Live, Unhealthy               RUNNING
+//	Stopping                                COMPLETING
+//	Completed                               COMPLETED
+//	Stopped, or Failed for a dependency     CANCELLED
+//	Failed, by its first cause              TIMEOUT, NODE_FAIL, OUT_OF_MEMORY or FAILED
+
+// A jobState is one of Slurm's states.
+type jobState struct{ name, short string }
+
+var (
+	statePending     = jobState{"PENDING", "PD"}
+	stateRunning     = jobState{"RUNNING", "R"}
+	stateCompleting  = jobState{"COMPLETING", "CG"}
+	stateCompleted   = jobState{"COMPLETED", "CD"}
+	stateCancelled   = jobState{"CANCELLED", "CA"}
+	stateFailed      = jobState{"FAILED", "F"}
+	stateTimeout     = jobState{"TIMEOUT", "TO"}
+	stateNodeFail    = jobState{"NODE_FAIL", "NF"}
+	stateOutOfMemory = jobState{"OUT_OF_MEMORY", "OOM"}
+
+	livingStates = []jobState{statePending, stateRunning, stateCompleting}
+	endedStates  = []jobState{stateCompleted, stateCancelled, stateFailed, stateTimeout, stateNodeFail, stateOutOfMemory}
+)
+
+// otherStates are valid in a filter, although no job has them here.
+const otherStates = `SUSPENDED S PREEMPTED PR BOOT_FAIL BF DEADLINE DL CONFIGURING CF RESIZING RS RESV_DEL_HOLD RD
+	REQUEUED RQ REQUEUE_FED RF REQUEUE_HOLD RH REVOKED RV SIGNALING SI SPECIAL_EXIT SE STAGE_OUT SO STOPPED ST`
+
+// parseStates reads long or short names of states, and "all".
+func parseStates(names []string) (states []jobState, _ error) {
+	all := slices.Concat(livingStates, endedStates)
+	for _, given := range names {
+		name := strings.ToUpper(given)
+		switch i := slices.IndexFunc(all, func(s jobState) bool { return s.name == name || s.short == name }); {
+		case name == "ALL":
+			states = append(states, all...)
+		case i >= 0:
+			states = append(states, all[i])
+		case slices.Contains(strings.Fields(otherStates), name):
+			states = append(states, jobState{name: name})
+		default:
+			return nil, fmt.Errorf("Invalid job state specified: %.80q; give one such as PENDING, R or all", given) //nolint:staticcheck // Slurm's words
+		}
+	}
+	return states, nil
+}
+
+func (s jobState) hasEnded() bool { return !slices.Contains(livingStates, s) }
+
+// A jobRow is a job, an element of an array, or several elements that are alike and have no world.
+type jobRow struct {
+	job     *musterv1.JobSummary // of the whole job
+	rawID   uint64
+	indexes []uint32 // of the elements, ascending; nil outside of arrays
+	atOnce  uint32   // the limit of the array; 0 = none
+	user    string
+	uid     string
+
+	state        jobState
+	reason       string
+	code, signal uint32
+	restarts     uint32
+	peakMemory   uint64 // in bytes
+	isStep       bool   // the row stands for the step "batch" of its job
+	share        int    // of a step: it has one of so many equal parts of the job's room
+
+	now, start, end time.Time // start and end are zero until they have happened
+	elapsed, limit  time.Duration
+
+	nodeList string
+	nodes    int
+	hosts    []string // with details, in the order of the ranks
+
+	// These details cost further calls, and the history lacks them.
+	spec       *musterv1.WorldSpec
+	worlds     []*musterv1.WorldView
+	jobSpec    *musterv1.JobSpec // nil for a world of its own
+	dependency string            // see readDependencies
+}
+
+// defaultPartition is the partition of hosts without that label, and of jobs that name none.
+const defaultPartition = "all"
+
+func labelValue(labels []*musterv1.Label, key string) string {
+	for _, label := range labels {
+		if label.Key == key {
+			return label.Value
+		}
+	}
+	return ""
+}
+
+func (r *jobRow) label(key string) string { return labelValue(r.job.Labels, key) }
+func (r *jobRow) name() string            { return cmp.Or(r.label(slurm.LabelName), r.job.Job) }
+func (r *jobRow) partition() string       { return cmp.Or(r.label(slurm.LabelPartition), defaultPartition) }
+func (r *jobRow) account() string         { return cmp.Or(r.label(slurm.LabelAccount), r.job.Team, r.user) }
+func (r *jobRow) submitted() time.Time    { return timeOfMs(r.job.SubmittedUnixMs) }
+func (r *jobRow) hasStarted() bool        { return !r.start.IsZero() }
+
+// endedBefore reports whether a row has ended before a time. An unknown end counts as now while the
+// array lives, since a client must not miss an outcome.
+func (r *jobRow) endedBefore(t time.Time) bool {
+	return r.state.hasEnded() && cmp.Or(r.end, r.now).Before(t)
+}
+
+// id returns what Slurm shows as the id: 7, 7_4 or 7_[5-9%2].
+func (r *jobRow) id() string {
+	number := strconv.FormatUint(r.job.Generation, 10)
+	switch len(r.indexes) {
+	case 0:
+		return number
+	case 1:
+		return number + "_" + r.taskID()
+	}
+	return number + "_[" + r.taskID() + "]"
+}
+
+// taskID returns the part of the id after the number of the array.
+func (r *jobRow) taskID() string {
+	if len(r.indexes) > 1 && r.atOnce > 0 {
+		return fmt.Sprintf("%s%%%d", foldIndexes(r.indexes), r.atOnce)
+	}
+	return foldIndexes(r.indexes)
+}
+
+// cpus returns the processors of all nodes together. A rank that asks for none counts as one.
+func (r *jobRow) cpus() int {
+	if n, err := strconv.Atoi(r.label(slurm.LabelCPUs)); err == nil {
+		return n / max(r.share, 1)
+	}
+	perRank := (int(r.spec.GetResources().GetMilliCpus()) + 999) / 1000
+	return r.ranks() * max(perRank, 1)
+}
+
+func (r *jobRow) ranks() int { return max(int(r.job.Ranks)/max(r.share, 1), 1) }
+
+// memory returns the bytes that all ranks together ask for.
+func (r *jobRow) memory() uint64 { return r.spec.GetResources().GetMemoryBytes() * uint64(r.ranks()) }
+
+// gpus returns the GPUs of all nodes together. The summary of an array counts all running tasks.
+func (r *jobRow) gpus() int {
+	if r.indexes == nil {
+		return int(r.job.Gpus) / max(r.share, 1)
+	}
+	return r.ranks() * int(cmp.Or(r.spec.GetResources().GetGpus(), r.spec.GetExec().GetDevicesPerProc()))
+}
+
+// batch returns what sbatch has stored. It is empty for other jobs, and for private ones of others.
+func (r *jobRow) batch() slurm.Batch {
+	b, _ := slurm.DecodeBatch(labelValue(r.spec.GetExec().GetVariables(), slurm.BatchVariable))
+	return b
+}
+
+// mayFold reports whether Slurm would show several elements in one row, since they have not run.
+func (r *jobRow) mayFold() bool { return r.state == statePending || r.state == stateCancelled }
+
+// eachRow yields the rows. A row of several elements becomes one for each, unless staysFolded
+// accepts it. These rows are built one at a time, since an array may have a million.
+func eachRow(rows []*jobRow, staysFolded func(*jobRow) bool) iter.Seq[*jobRow] {
+	return func(yield func(*jobRow) bool) {
+		for _, r := range rows {
+			if len(r.indexes) <= 1 || staysFolded(r) {
+				if !yield(r) {
+					return
+				}
+				continue
+			}
+			for i := range r.indexes {
+				element := *r
+				element.indexes = r.indexes[i : i+1]
+				if !yield(&element) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func timeOfMs(unixMs int64) time.Time {
+	if unixMs == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(unixMs)
+}
+
+// rowOfSummary describes a whole job without details.
+func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
+	r := &jobRow{
+		job: job, rawID: job.Generation, restarts: job.Restarts, peakMemory: job.PeakMemoryBytes,
+		now: now, start: timeOfMs(job.StartedUnixMs), end: timeOfMs(job.EndedUnixMs),
+		elapsed: time.Duration(job.RanNs), limit: time.Duration(job.TimeLimitNs),
+		nodeList: job.Hosts,
+	}
+	r.nodes = r.nodesWanted()
+	switch {
+	case job.Hosts == "" || r.hasCutHosts():
+	case !strings.ContainsAny(job.Hosts, ",["):
+		r.hosts, r.nodes = []string{job.Hosts}, 1
+	default:
+		hosts, _ := slurm.ExpandHosts(job.Hosts) // a name that Slurm cannot write leaves the list as it is
+		r.setHosts(hosts)
+	}
+	r.setStatus(statusOfJob(job), job.Reason, guessCause(job.ExitCode, job.Reason))
+	return r
+}
+
+// nodesWanted returns the least number of nodes. Only sbatch is known to give each rank its own.
+func (r *jobRow) nodesWanted() int {
+	if r.label(slurm.LabelName) == "" {
+		return 1
+	}
+	return r.ranks()
+}
+
+func (r *jobRow) hasCutHosts() bool { return strings.HasSuffix(r.nodeList, "...") }
+
+func (r *jobRow) setHosts(hosts []string) {
+	if len(hosts) > 0 {
+		r.hosts, r.nodeList, r.nodes = hosts, slurm.FoldHosts(hosts), len(hosts)
+	}
+}
+
+// statusOfJob returns the status that a job would have as one world. A job of roles is Pending
+// while its ranks start, and stays Live while it queues again.
+func statusOfJob(job *musterv1.JobSummary) musterv1.Status {
+	isActive := job.Status == musterv1.Status_STATUS_PENDING || job.Status == musterv1.Status_STATUS_LIVE
+	switch {
+	case isActive && job.Parts.GetRunning() > 0:
+		return musterv1.Status_STATUS_LIVE
+	case isActive && job.Parts.GetWaiting() > 0:
+		return musterv1.Status_STATUS_PENDING
+	}
+	return job.Status
+}
+
+// setStatus sets the state, and all that follows from it. text is the reason of the status.
+func (r *jobRow) setStatus(status musterv1.Status, text string, cause *musterv1.Cause) {
+	r.reason, r.code, r.signal = reasonNone, 0, 0
+	switch status {
+	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_LIVE, musterv1.Status_STATUS_UNHEALTHY:
+		r.state = stateRunning
+	case musterv1.Status_STATUS_STOPPING:
+		r.state = stateCompleting
+	case musterv1.Status_STATUS_COMPLETED:
+		r.state = stateCompleted
+	case musterv1.Status_STATUS_STOPPED:
+		r.state = stateCancelled
+	case musterv1.Status_STATUS_FAILED:
+		r.setFailure(text, cause)
+	default:
+		r.state, r.reason = statePending, whyPending(status, text)
+		r.start, r.elapsed, r.nodeList, r.hosts = time.Time{}, 0, "", nil
+	}
+}
+
+// The beginnings of the cluster's reasons for a job with dependencies.
+const (
+	waitsForJobs     = "waits for the end of "
+	dependencyFailed = "it waited for "
+)
+
+// The reasons of Slurm that other code looks for.
+const (
+	reasonNone       = "None"
+	reasonDependency = "Dependency"
+)
+
+func whyPending(status musterv1.Status, text string) string {
+	switch {
+	case status == musterv1.Status_STATUS_RESTARTING:
+		return "BeginTime"
+	case strings.HasPrefix(text, waitsForJobs):
+		return reasonDependency
+	case strings.Contains(text, "earlier job"):
+		return "Priority"
+	}
+	return "Resources"
+}
+
+// Slurm's numbers for the end of a job.
+const (
+	signalCodeBase    = 128
+	outOfMemorySignal = 125
+)
+
+func (r *jobRow) setFailure(text string, cause *musterv1.Cause) {
+	exit := cause.GetExit()
+	switch {
+	case strings.HasPrefix(text, dependencyFailed):
+		r.state, r.reason = stateCancelled, "DependencyNeverSatisfied"
+	case cause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
+		r.state, r.reason = stateTimeout, "TimeLimit"
+	case cause.GetFault() == musterv1.Cause_FAULT_HOST:
+		r.state, r.reason = stateNodeFail, "NodeDown"
+	case strings.HasPrefix(exit.GetFailure(), "out of memory"):
+		r.state, r.reason, r.signal = stateOutOfMemory, "OutOfMemory", outOfMemorySignal
+	case exit.GetSignal() != 0:
+		r.state, r.reason, r.signal = stateFailed, "JobLaunchFailure", exit.Signal
+	default:
+		r.state, r.reason, r.code = stateFailed, "NonZeroExitCode", cmp.Or(exit.GetCode(), 1)
+	}
+}
+
+// isAmbiguous reports whether an exit code may be the program's own, or Muster's for a cause.
+func isAmbiguous(code uint32) bool {
+	return code == fsm.ExitTimeLimit || code == fsm.ExitHostFault || code > signalCodeBase
+}
+
+// endOfProgram finds the cluster's words for an exit. The program's last line only follows them.
+var endOfProgram = regexp.MustCompile(`exited with code|was ended by|out of memory`)
+
+// guessCause stands in for the first cause, which summaries and the history lack. text is the
+// reason of the failure, and may be empty.
+func guessCause(code uint32, text string) *musterv1.Cause {
+	const maxSignal = 64
+	if code == 0 {
+		return nil
+	}
+	switch words := endOfProgram.FindString(text); {
+	case words == "exited with code": // the code is the program's own
+	case words == "out of memory":
+		return &musterv1.Cause{Exit: &musterv1.Exit{Failure: words}}
+	case code == fsm.ExitTimeLimit:
+		return &musterv1.Cause{Fault: musterv1.Cause_FAULT_TIME_LIMIT}
+	case code == fsm.ExitHostFault:
+		return &musterv1.Cause{Fault: musterv1.Cause_FAULT_HOST}
+	case code > signalCodeBase && code <= signalCodeBase+maxSignal:
+		return &musterv1.Cause{Exit: &musterv1.Exit{Signal: code - signalCodeBase}}
+	}
+	return &musterv1.Cause{Exit: &musterv1.Exit{Code: code}}
+}
+
+// setWorld describes a row by its only world, which has its members. Like Slurm's, the times are
+// those since the last requeue.
+func (r *jobRow) setWorld(w *musterv1.WorldView) {
+	r.spec, r.worlds = w.Spec, []*musterv1.WorldView{w}
+	r.restarts = max(w.Attempt, 1) - 1
+	r.elapsed, r.limit = time.Duration(w.TimeUsedNs), time.Duration(w.Spec.GetTimeLimitNs())
+	r.setHosts(hostsOf(r.worlds))
+	r.setStatus(w.Condition.GetStatus(), w.Condition.GetReason(), w.FirstCause)
+	until := r.now
+	if r.state.hasEnded() {
+		until = timeOfMs(w.Condition.SinceUnixMs)
+		r.end = cmp.Or(r.end, until)
+	}
+	lacksStart := !r.hasStarted() || r.restarts > 0
+	if lacksStart && r.nodeList != "" {
+		r.start = until.Add(-r.elapsed)
+	}
+	for _, p := range w.Procs {
+		r.peakMemory = max(r.peakMemory, p.Usage.GetPeakMemoryBytes(), p.Assignment.GetExit().GetUsage().GetPeakMemoryBytes())
+	}
+}
+
+// hostsOf returns the hosts of some worlds, each once, in the order of their ranks.
+func hostsOf(worlds []*musterv1.WorldView) (hosts []string) {
+	seen := map[string]bool{"": true}
+	for _, w := range worlds {
+		for _, p := range w.Procs {
+			if !seen[p.Machine] {
+				seen[p.Machine] = true
+				hosts = append(hosts, p.Machine)
+			}
+		}
+	}
+	return hosts
+}

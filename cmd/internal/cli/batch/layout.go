@@ -1,0 +1,347 @@
+package batch
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"muster/cmd/internal/render"
+)
+
+// This file prints rows of any type as squeue and sinfo do. A layout comes from one of two forms:
+//
+//	--format '%.18i %9P|'           letters; a dot aligns to the right, and other text is printed
+//	--Format 'JobID:.18,Name:9|'    names; the default width is 20
+
+// An outputField is something that a command can print of a row.
+type outputField[R any] struct {
+	letter string // empty if it has only names
+	names  string // in lower case, separated by spaces
+	title  string
+	value  func(R) string
+	traits fieldTraits
+	// order compares two rows, if their texts would sort wrongly.
+	order func(a, b R) int
+}
+
+type fieldTraits int
+
+const (
+	// isFreeText marks a value that a user has chosen, so it may contain a delimiter.
+	isFreeText fieldTraits = 1 << iota
+	// isDetail marks a value that summaries lack.
+	isDetail
+	// isDependency marks a detail that needs readDependencies.
+	isDependency
+	// isUncut marks a value that may exceed its width.
+	isUncut
+	// isSum marks a value of sinfo that describes a group of nodes, and does not split it.
+	isSum
+)
+
+func (f *outputField[R]) has(t fieldTraits) bool { return f.traits&t != 0 }
+
+// fixed returns the value of a field that is the same in all rows.
+func fixed[R any](text string) func(R) string { return func(R) string { return text } }
+
+// A fieldTable has the fields of a command.
+type fieldTable[R any] []*outputField[R]
+
+func (t fieldTable[R]) named(name string) (*outputField[R], error) {
+	for _, f := range t {
+		for own := range strings.FieldsSeq(f.names) {
+			if strings.EqualFold(own, name) {
+				return f, nil
+			}
+		}
+	}
+	var known []string
+	for _, f := range t {
+		known = append(known, f.names)
+	}
+	return nil, fmt.Errorf("Muster does not have the field %.80q; it has %s", name, strings.Join(known, " ")) //nolint:staticcheck // a name
+}
+
+func (t fieldTable[R]) withLetter(letter string) (*outputField[R], error) {
+	var known []string
+	for _, f := range t {
+		if f.letter == "" {
+			continue
+		}
+		if f.letter == letter {
+			return f, nil
+		}
+		known = append(known, fmt.Sprintf("%%%s (%s)", f.letter, strings.Fields(f.names)[0]))
+	}
+	return nil, fmt.Errorf("Muster does not have the field %.80q; it has %s", "%"+letter, strings.Join(known, " ")) //nolint:staticcheck // a name
+}
+
+type column[R any] struct {
+	*outputField[R]
+	width       int // 0 = that of each value
+	alignsRight bool
+	suffix      string
+}
+
+type layout[R any] struct {
+	prefix  string
+	columns []column[R]
+	// delimiter is replaced in free texts, so that a program can split the rows at it.
+	delimiter string
+}
+
+// maxWidth bounds the width of a column.
+const maxWidth = 4096
+
+var widthAndRest = regexp.MustCompile(`(?s)^(\.?)(\d*)(.*)$`)
+
+// parseWidth reads the alignment and the width at the beginning of a text. The rest is the suffix.
+func parseWidth[R any](text string) (c column[R], _ error) {
+	m := widthAndRest.FindStringSubmatch(text)
+	width, err := strconv.Atoi(cmp.Or(m[2], "0"))
+	if err != nil || width > maxWidth {
+		return c, fmt.Errorf("the width %.20s is too great: give at most %d", m[2], maxWidth)
+	}
+	return column[R]{width: width, alignsRight: m[1] != "", suffix: m[3]}, nil
+}
+
+// parseLetters reads the value of --format.
+func (t fieldTable[R]) parseLetters(format string) (*layout[R], error) {
+	parts := strings.Split(format, "%")
+	l := &layout[R]{prefix: parts[0], delimiter: delimiterOf(format)}
+	for _, part := range parts[1:] {
+		if part == "" {
+			continue
+		}
+		c, err := parseWidth[R](part)
+		if err != nil {
+			return nil, err
+		}
+		_, size := utf8.DecodeRuneInString(c.suffix)
+		if part == "all" {
+			size = len(part) // it is refused, and not read as %a
+		}
+		if c.outputField, err = t.withLetter(c.suffix[:size]); err != nil {
+			return nil, err
+		}
+		c.suffix = c.suffix[size:]
+		l.columns = append(l.columns, c)
+	}
+	return l, nil
+}
+
+// parseNames reads the value of --Format.
+func (t fieldTable[R]) parseNames(format string) (*layout[R], error) {
+	l := &layout[R]{delimiter: delimiterOf(format)}
+	for _, part := range strings.FieldsFunc(format, func(r rune) bool { return r == ',' }) {
+		name, width, hasWidth := strings.Cut(part, ":")
+		if !hasWidth {
+			width = "20"
+		}
+		c, err := parseWidth[R](width)
+		if err != nil {
+			return nil, err
+		}
+		if c.outputField, err = t.named(strings.TrimSpace(name)); err != nil {
+			return nil, err
+		}
+		l.columns = append(l.columns, c)
+	}
+	return l, nil
+}
+
+// delimiterOf returns the bar if a format has one. Other separators are too common in names.
+func delimiterOf(format string) string {
+	if strings.Contains(format, "|") {
+		return "|"
+	}
+	return ""
+}
+
+// parseLayout reads the format of an option, else that of a variable such as SQUEUE_FORMAT, else
+// the standard one.
+func (t fieldTable[R]) parseLayout(k *call, standard string) (*layout[R], error) {
+	switch {
+	case k.given.Has("format"):
+		return t.parseLetters(k.given.Value("format"))
+	case k.given.Has("Format"):
+		return t.parseNames(k.given.Value("Format"))
+	case k.variable("FORMAT") == "" && k.variable("FORMAT2") != "":
+		return t.parseNames(k.variable("FORMAT2"))
+	}
+	return t.parseLetters(cmp.Or(k.variable("FORMAT"), standard))
+}
+
+// variable returns a variable that begins with the name of the command, such as SQUEUE_SORT.
+func (k *call) variable(name string) string {
+	return os.Getenv(strings.ToUpper(k.cmd.Name()) + "_" + name)
+}
+
+func (l *layout[R]) has(t fieldTraits) bool {
+	return slices.ContainsFunc(l.columns, func(c column[R]) bool { return c.has(t) })
+}
+
+// print writes the rows.
+func (l *layout[R]) print(out io.Writer, rows iter.Seq[R], withTitles bool) error {
+	w := bufio.NewWriter(out)
+	if withTitles {
+		l.printLine(w, func(c column[R]) string { return cutTo(c.title, c.width) })
+	}
+	for r := range rows {
+		l.printLine(w, func(c column[R]) string {
+			if c.has(isUncut) {
+				return c.text(r, l.delimiter)
+			}
+			return cutTo(c.text(r, l.delimiter), c.width)
+		})
+	}
+	return w.Flush()
+}
+
+// printLine leaves errors to the Flush of w.
+func (l *layout[R]) printLine(w *bufio.Writer, cell func(column[R]) string) {
+	_, _ = w.WriteString(l.prefix)
+	for _, c := range l.columns {
+		_, _ = w.WriteString(padTo(cell(c), c.width, c.alignsRight))
+		_, _ = w.WriteString(c.suffix)
+	}
+	_ = w.WriteByte('\n')
+}
+
+// text returns the value of a field without control characters. A free text also loses the
+// delimiter, which may be empty.
+func (f *outputField[R]) text(r R, delimiter string) string {
+	text := withoutControls(f.value(r))
+	if delimiter == "" || !f.has(isFreeText) {
+		return text
+	}
+	if strings.Contains(delimiter, "_") {
+		return strings.ReplaceAll(text, delimiter, "?")
+	}
+	return strings.ReplaceAll(text, delimiter, "_")
+}
+
+// withoutControls is render.OneLine for a text that may stay empty.
+func withoutControls(text string) string {
+	if text == "" {
+		return ""
+	}
+	return render.OneLine(text)
+}
+
+func cutTo(text string, width int) string {
+	if width == 0 || len(text) <= width {
+		return text
+	}
+	return fmt.Sprintf("%.*s", width, text)
+}
+
+func padTo(text string, width int, alignsRight bool) string {
+	spaces := strings.Repeat(" ", max(width-utf8.RuneCountInString(text), 0))
+	if alignsRight {
+		return spaces + text
+	}
+	return text + spaces
+}
+
+// parseOrder reads the value of --sort, such as "P,-t". It returns the comparison, and the traits
+// of its fields.
+func (t fieldTable[R]) parseOrder(keys string) (compare func(a, b R) int, traits fieldTraits, _ error) {
+	var comparisons []func(a, b R) int
+	for key := range strings.SplitSeq(keys, ",") {
+		f, err := t.withLetter(strings.TrimLeft(key, "+-#"))
+		if err != nil {
+			return nil, 0, fmt.Errorf("--sort: %w", err)
+		}
+		traits |= f.traits
+		if strings.HasPrefix(key, "-") {
+			comparisons = append(comparisons, func(a, b R) int { return f.compare(b, a) })
+		} else {
+			comparisons = append(comparisons, f.compare)
+		}
+	}
+	return func(a, b R) int {
+		for _, compare := range comparisons {
+			if order := compare(a, b); order != 0 {
+				return order
+			}
+		}
+		return 0
+	}, traits, nil
+}
+
+func (f *outputField[R]) compare(a, b R) int {
+	if f.order != nil {
+		return f.order(a, b)
+	}
+	return strings.Compare(f.value(a), f.value(b))
+}
+
+// counted declares a field whose value is a number.
+func counted[R any](letter, names, title string, traits fieldTraits, count func(R) int) *outputField[R] {
+	f := textual(letter, names, title, traits, func(r R) string { return strconv.Itoa(count(r)) })
+	return f.orderedBy(func(r R) int64 { return int64(count(r)) })
+}
+
+// textual declares a field that is ordered by its text.
+func textual[R any](letter, names, title string, traits fieldTraits, value func(R) string) *outputField[R] {
+	return &outputField[R]{letter: letter, names: names, title: title, traits: traits, value: value}
+}
+
+// orderedBy gives a field the order of a number.
+func (f *outputField[R]) orderedBy(number func(R) int64) *outputField[R] {
+	f.order = func(a, b R) int { return cmp.Compare(number(a), number(b)) }
+	return f
+}
+
+// stampLayout is the form of Slurm's dates, which are in local time.
+const stampLayout = "2006-01-02T15:04:05"
+
+// formatStamp returns a date, or a word if it is zero.
+func formatStamp(t time.Time, ifZero string) string {
+	if t.IsZero() {
+		return ifZero
+	}
+	return t.Format(stampLayout)
+}
+
+// formatClock writes a duration as sacct and scontrol do: "00:06:00" or "2-00:05:00".
+func formatClock(d time.Duration) string {
+	days, hours := int(d.Hours())/24, int(d.Hours())%24
+	clock := fmt.Sprintf("%02d:%02d:%02d", hours, int(d.Minutes())%60, int(d.Seconds())%60)
+	if days == 0 {
+		return clock
+	}
+	return fmt.Sprintf("%d-%s", days, clock)
+}
+
+// sizeUnits are the letters of 2^10, 2^20 and so on.
+const sizeUnits = "KMGTP"
+
+// formatSize writes bytes in a unit. Without one, it takes the greatest that leaves a whole number.
+func formatSize(bytes uint64, unit string) string {
+	power := strings.Index(sizeUnits, unit) + 1
+	if unit == "" {
+		bytes -= bytes % 1024
+		for bytes > 0 && power < len(sizeUnits) && bytes%(1<<(10*(power+1))) == 0 {
+			power++
+		}
+	}
+	one, letter := uint64(1)<<(10*power), sizeUnits[power-1]
+	switch {
+	case bytes == 0:
+		return "0"
+	case bytes%one == 0:
+		return fmt.Sprintf("%d%c", bytes/one, letter)
+	}
+	return fmt.Sprintf("%.2f%c", float64(bytes)/float64(one), letter)
+}

@@ -1,0 +1,190 @@
+package batch
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/slurm"
+)
+
+// batchStep ends the id of the step that runs the script.
+const batchStep = ".batch"
+
+// accountColumns returns the fields of sacct with their usual widths. Their order decides what an
+// abbreviation means. unit is that of sizes, or empty. keepsUnits is --noconvert.
+func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
+	requested, measured := unit, cmp.Or(unit, "K")
+	if keepsUnits {
+		requested = cmp.Or(unit, "M")
+	}
+	cpus := func(r *jobRow) string { return strconv.Itoa(r.cpus()) }
+	nodes := func(r *jobRow) string { return strconv.Itoa(r.nodes) }
+	cpuTime := func(r *jobRow) time.Duration { return r.elapsed.Truncate(time.Second) * time.Duration(r.cpus()) }
+	tres := func(r *jobRow) string { return r.accountedTRES(requested) }
+	submitted := func(r *jobRow) string { return formatStamp(r.submitted(), "Unknown") }
+	unmeasured := fixed[*jobRow]("")
+	return []column[*jobRow]{
+		accounted("Account", 10, isFreeText, (*jobRow).account),
+		accounted("AllocCPUS", 10, isDetail, cpus),
+		accounted("AllocNodes", 10, 0, func(r *jobRow) string { return strconv.Itoa(len(r.hosts)) }),
+		accounted("AllocTRES", 10, isDetail, only((*jobRow).hasStarted, tres)),
+		accounted("AveCPU", 10, 0, unmeasured),
+		accounted("AveRSS", 10, 0, unmeasured),
+		accounted("AveVMSize", 10, 0, unmeasured),
+		accounted("Cluster", 10, 0, fixed[*jobRow](clusterName)),
+		accounted("Comment", 14, isFreeText, ofJob(func(r *jobRow) string { return r.label(slurm.LabelComment) })),
+		accounted("CPUTime", 10, isDetail, func(r *jobRow) string { return formatClock(cpuTime(r)) }),
+		accounted("CPUTimeRAW", 10, isDetail, func(r *jobRow) string { return formatSeconds(cpuTime(r)) }),
+		accounted("DerivedExitCode", 15, 0, ofJob(fixed[*jobRow]("0:0"))),
+		accounted("Elapsed", 10, 0, func(r *jobRow) string { return formatClock(r.elapsed) }),
+		accounted("ElapsedRaw", 10, 0, func(r *jobRow) string { return formatSeconds(r.elapsed) }),
+		accounted("Eligible", 19, 0, submitted),
+		accounted("End", 19, 0, func(r *jobRow) string { return formatStamp(r.end, "Unknown") }),
+		// Slurm's sacct, unlike its scontrol, shows the code 137 as 9.
+		accounted("ExitCode", 8, 0, func(r *jobRow) string { return fmt.Sprintf("%d:%d", r.code%signalCodeBase, r.signal) }),
+		accounted("Group", 9, isFreeText, ofJob((*jobRow).group)),
+		accounted("JobID", -12, 0, func(r *jobRow) string { return r.id() + r.stepSuffix() }),
+		accounted("JobIDRaw", -12, 0, func(r *jobRow) string { return fmt.Sprint(r.rawID) + r.stepSuffix() }),
+		accounted("JobName", 10, isFreeText, func(r *jobRow) string { return cmp.Or(strings.TrimPrefix(r.stepSuffix(), "."), r.name()) }),
+		accounted("MaxRSS", 10, isDetail, only((*jobRow).hasPeak, func(r *jobRow) string { return formatSize(r.peakMemory&^1023, measured) })),
+		accounted("MaxVMSize", 10, 0, unmeasured),
+		accounted("NCPUS", 10, isDetail, cpus),
+		accounted("NNodes", 8, 0, nodes),
+		accounted("NodeList", 15, 0, func(r *jobRow) string { return cmp.Or(r.nodeList, "None assigned") }),
+		accounted("NTasks", 8, 0, only(func(r *jobRow) bool { return r.isStep }, fixed[*jobRow]("1"))),
+		accounted("Partition", 10, isFreeText, ofJob((*jobRow).partition)),
+		accounted("Priority", 10, isDetail, ofJob(func(r *jobRow) string { return strconv.Itoa(r.priority()) })),
+		accounted("QOS", 10, isFreeText|isDetail, ofJob((*jobRow).qos)),
+		accounted("Reason", 22, 0, ofJob(func(r *jobRow) string { return r.reason })),
+		accounted("ReqCPUS", 8, isDetail, cpus),
+		accounted("ReqMem", 10, isDetail, ofJob(func(r *jobRow) string { return formatSize(r.memory(), requested) })),
+		accounted("ReqNodes", 8, 0, nodes),
+		accounted("ReqTRES", 10, isDetail, ofJob(tres)),
+		accounted("Start", 19, 0, (*jobRow).accountedStart),
+		accounted("State", 10, 0, (*jobRow).accountedState),
+		accounted("Submit", 19, 0, submitted),
+		accounted("Timelimit", 10, 0, limitAs(formatClock)),
+		accounted("TimelimitRaw", 10, 0, limitAs(func(d time.Duration) string { return strconv.Itoa(int(d.Minutes())) })),
+		accounted("TotalCPU", 10, isDetail, func(r *jobRow) string { return formatCPUTime(r.usedCPU()) }),
+		accounted("UID", 6, 0, ofJob(func(r *jobRow) string { return r.uid })),
+		accounted("User", 9, isFreeText, ofJob(func(r *jobRow) string { return r.user })),
+		accounted("WorkDir", 20, isFreeText|isDetail, ofJob((*jobRow).workDir)),
+	}
+}
+
+func accountFieldNames() (names []string) {
+	for _, c := range accountColumns("", false) {
+		names = append(names, c.title)
+	}
+	return names
+}
+
+// accounted declares a field of sacct. A negative width aligns to the left.
+func accounted(title string, width int, traits fieldTraits, value func(*jobRow) string) column[*jobRow] {
+	field := textual("", strings.ToLower(title), title, traits, value)
+	return column[*jobRow]{outputField: field, width: max(width, -width), alignsRight: width > 0}
+}
+
+// only returns a value that is empty in the rows to which it does not apply.
+func only(applies func(*jobRow) bool, value func(*jobRow) string) func(*jobRow) string {
+	return func(r *jobRow) string {
+		if !applies(r) {
+			return ""
+		}
+		return value(r)
+	}
+}
+
+// ofJob returns a value that steps lack.
+func ofJob(value func(*jobRow) string) func(*jobRow) string {
+	return only(func(r *jobRow) bool { return !r.isStep }, value)
+}
+
+func limitAs(format func(time.Duration) string) func(*jobRow) string {
+	return ofJob(func(r *jobRow) string {
+		if r.limit == 0 {
+			return "UNLIMITED"
+		}
+		return format(r.limit)
+	})
+}
+
+// batchStep returns the row of the script. Slurm calls a script cancelled if a signal has ended it.
+func (r *jobRow) batchStep() *jobRow {
+	const sigterm = 15
+	step := *r
+	step.isStep = true
+	if r.hosts != nil {
+		step.setHosts(r.hosts[:1])
+	}
+	step.share = r.nodes
+	switch {
+	case r.state == stateCancelled || r.state == stateTimeout:
+		step.state, step.signal = stateCancelled, sigterm
+	case r.state == stateNodeFail, r.state == stateFailed && r.signal != 0:
+		step.state = stateCancelled
+	}
+	return &step
+}
+
+func (r *jobRow) hasPeak() bool { return r.isStep && r.peakMemory > 0 }
+
+func (r *jobRow) stepSuffix() string {
+	if r.isStep {
+		return batchStep
+	}
+	return ""
+}
+
+func (r *jobRow) accountedStart() string {
+	if r.state == stateCancelled {
+		return formatStamp(r.start, "None")
+	}
+	return formatStamp(r.start, "Unknown")
+}
+
+// accountedState names the owner as the user who has cancelled a job. Summaries have no other.
+func (r *jobRow) accountedState() string {
+	if r.state == stateCancelled && !r.isStep && r.reason == reasonNone {
+		return r.state.name + " by " + r.uid
+	}
+	return r.state.name
+}
+
+// accountedTRES lists the resources of a job in the order of sacct.
+func (r *jobRow) accountedTRES(unit string) string {
+	text := fmt.Sprintf("cpu=%d", r.cpus())
+	if !r.isStep {
+		text = fmt.Sprintf("billing=%d,%s", r.cpus(), text)
+	}
+	if r.gpus() > 0 {
+		text += fmt.Sprintf(",gres/gpu=%d", r.gpus())
+	}
+	if r.memory() > 0 {
+		text += ",mem=" + formatSize(r.memory(), unit)
+	}
+	return fmt.Sprintf("%s,node=%d", text, r.nodes)
+}
+
+// usedCPU returns the processor time of the ranks in their last attempt.
+func (r *jobRow) usedCPU() (sum time.Duration) {
+	for _, w := range r.worlds {
+		for _, p := range w.Procs {
+			sum += time.Duration(max(p.Usage.GetCpuNs(), p.Assignment.GetExit().GetUsage().GetCpuNs()))
+		}
+	}
+	return sum
+}
+
+// formatCPUTime shows milliseconds below an hour, as Slurm does.
+func formatCPUTime(d time.Duration) string {
+	if d < time.Millisecond || d >= time.Hour {
+		return formatClock(d)
+	}
+	return fmt.Sprintf("%02d:%02d.%03d", int(d.Minutes()), int(d.Seconds())%60, d.Milliseconds()%1000)
+}
+
+func formatSeconds(d time.Duration) string { return strconv.Itoa(int(d.Seconds())) }

@@ -1,0 +1,236 @@
+package batch
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A hostGroup is a line of sinfo. Its first host stands for all in the fields that are no sums.
+type hostGroup []*musterv1.HostView
+
+// A hostState is one of Slurm's states of a node. They are declared in the order of sinfo.
+type hostState int
+
+const (
+	hostDown hostState = iota
+	hostDraining
+	hostDrained
+	hostMixed
+	hostAllocated
+	hostIdle
+)
+
+// hostStateNames has the names of each state for %t, for %T and for scontrol.
+var hostStateNames = [...]struct{ short, long, flags string }{
+	hostDown:      {"down*", "down*", "DOWN+NOT_RESPONDING"},
+	hostDraining:  {"drng", "draining", "MIXED+DRAIN"},
+	hostDrained:   {"drain", "drained", "IDLE+DRAIN"},
+	hostMixed:     {"mix", "mixed", "MIXED"},
+	hostAllocated: {"alloc", "allocated", "ALLOCATED"},
+	hostIdle:      {"idle", "idle", "IDLE"},
+}
+
+// hostStateFilters returns the words of --states. Some are valid although no host has them here.
+func hostStateFilters() map[string][]hostState {
+	return map[string][]hostState{
+		"idle": {hostIdle}, "mix": {hostMixed}, "mixed": {hostMixed}, "alloc": {hostAllocated}, "allocated": {hostAllocated},
+		"drain": {hostDraining, hostDrained}, "draining": {hostDraining}, "drng": {hostDraining}, "drained": {hostDrained},
+		"down": {hostDown}, "no_respond": {hostDown},
+		"all":  {hostDown, hostDraining, hostDrained, hostMixed, hostAllocated, hostIdle},
+		"comp": nil, "completing": nil, "fail": nil, "future": nil, "maint": nil, "reserved": nil, "resv": nil, "unknown": nil,
+	}
+}
+
+// isOpen reports whether a host gets new jobs.
+func (s hostState) isOpen() bool { return s >= hostMixed }
+
+func (g hostGroup) state() hostState {
+	h := g[0]
+	isBusy := h.UsedSlots+h.UsedAllowance > 0
+	isClosed := h.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED || h.Unwell != ""
+	switch {
+	case h.Health != musterv1.Health_HEALTH_ALIVE:
+		return hostDown
+	case isClosed && isBusy:
+		return hostDraining
+	case isClosed:
+		return hostDrained
+	case !isBusy:
+		return hostIdle
+	case g.usedCPUs() == g.cpus():
+		return hostAllocated
+	}
+	return hostMixed
+}
+
+// partitionLabel is the label of a host that names its partition.
+const partitionLabel = "partition"
+
+func (g hostGroup) partition() string {
+	return cmp.Or(labelValue(g[0].Labels, partitionLabel), defaultPartition)
+}
+
+func (g hostGroup) markedPartition() string {
+	if g.partition() == defaultPartition {
+		return defaultPartition + "*"
+	}
+	return g.partition()
+}
+
+func (g hostGroup) cpus() int {
+	return int(cmp.Or(g[0].Spec.GetMilliCpus()/1000, g[0].Spec.GetSlots()))
+}
+func (g hostGroup) memoryMB() int { return int(g[0].Spec.GetMemoryBytes() >> 20) }
+func (g hostGroup) usedMB() int   { return int(g[0].UsedMemoryBytes >> 20) }
+
+// usedCPUs counts at least one processor for each rank.
+func (g hostGroup) usedCPUs() int {
+	h := g[0]
+	return min(max(int(h.UsedMilliCpus+999)/1000, int(h.UsedSlots+h.UsedAllowance)), g.cpus())
+}
+
+func (g hostGroup) nodeList() string {
+	var names []string
+	for _, h := range g {
+		names = append(names, h.Name)
+	}
+	return slurm.FoldHosts(names)
+}
+
+// address returns the address of a host without its scheme, and without the brackets of IPv6.
+func (g hostGroup) address() string {
+	_, address, _ := strings.Cut(g[0].Address, ":")
+	return cmp.Or(strings.Trim(address, "[]"), g[0].Name)
+}
+
+// reason says why a host gets no new jobs.
+func (g hostGroup) reason() string {
+	if g.state().isOpen() {
+		return "none"
+	}
+	return cmp.Or(g[0].Cause, g[0].Scheduling.GetReason(), g[0].Unwell, "cordoned")
+}
+
+// closedBy and closedAt describe the cordon or the drain of a host.
+func (g hostGroup) closedBy() string { return cmp.Or(g.closure().GetCaller(), "Unknown") }
+func (g hostGroup) closedAt() string {
+	return formatStamp(timeOfMs(g.closure().GetSinceUnixMs()), "Unknown")
+}
+
+func (g hostGroup) closure() *musterv1.Scheduling {
+	if g.state().isOpen() {
+		return nil
+	}
+	return g[0].Scheduling
+}
+
+// gres writes some of the GPUs of a host.
+func (g hostGroup) gres(gpus []string) string {
+	if len(g[0].Spec.GetDevices()) == 0 {
+		return null
+	}
+	return fmt.Sprintf("gpu:%d", len(gpus))
+}
+
+// featuresOf writes the labels that --constraint selects by.
+func featuresOf(labels []*musterv1.Label) string {
+	var features []string
+	for _, label := range labels {
+		if label.Key != partitionLabel {
+			features = append(features, label.Key+"="+label.Value)
+		}
+	}
+	return cmp.Or(strings.Join(features, ","), null)
+}
+
+// A tally counts nodes or processors that are allocated, idle, or neither.
+type tally struct{ allocated, idle, other int }
+
+func (t tally) total() int { return t.allocated + t.idle + t.other }
+func (t tally) String() string {
+	return fmt.Sprintf("%d/%d/%d/%d", t.allocated, t.idle, t.other, t.total())
+}
+
+func (g hostGroup) countNodes() (t tally) {
+	for i := range g {
+		switch g[i:].state() {
+		case hostIdle:
+			t.idle++
+		case hostMixed, hostAllocated, hostDraining:
+			t.allocated++
+		default:
+			t.other++
+		}
+	}
+	return t
+}
+
+func (g hostGroup) countCPUs() (t tally) {
+	for i := range g {
+		h := g[i:]
+		t.allocated += h.usedCPUs()
+		if h.state().isOpen() {
+			t.idle += h.cpus() - h.usedCPUs()
+		} else {
+			t.other += h.cpus() - h.usedCPUs()
+		}
+	}
+	return t
+}
+
+// hostFields returns the fields of sinfo, which scontrol shows of nodes and partitions too.
+func hostFields() fieldTable[hostGroup] {
+	byState := func(g hostGroup) int64 { return int64(g.state()) }
+	nodeList := textual("N", "nodelist", "NODELIST", isSum, hostGroup.nodeList)
+	nodeList.order = func(a, b hostGroup) int { return compareHostNames(a[0].Name, b[0].Name) }
+	features := func(g hostGroup) string { return featuresOf(g[0].Labels) }
+	return fieldTable[hostGroup]{
+		textual("P", "partition", "PARTITION", isFreeText, hostGroup.markedPartition),
+		textual("R", "partitionname", "PARTITION", isFreeText, hostGroup.partition),
+		textual("a", "available", "AVAIL", 0, fixed[hostGroup]("up")),
+		textual("l", "time", "TIMELIMIT", 0, fixed[hostGroup]("infinite")),
+		textual("L", "defaulttime", "DEFAULTTIME", 0, fixed[hostGroup]("n/a")),
+		textual("s", "size", "JOB_SIZE", 0, fixed[hostGroup]("1-infinite")),
+		textual("r", "root", "ROOT", 0, fixed[hostGroup]("no")),
+		textual("h", "oversubscribe", "OVERSUBSCRIBE", 0, fixed[hostGroup]("NO")),
+		textual("g", "groups", "GROUPS", isFreeText, func(g hostGroup) string { return cmp.Or(g[0].Team, "all") }),
+
+		nodeList,
+		counted("D", "nodes", "NODES", isSum, func(g hostGroup) int { return len(g) }),
+		textual("F", "nodeaiot", "NODES(A/I/O/T)", isSum, func(g hostGroup) string { return g.countNodes().String() }),
+		textual("A", "nodeai", "NODES(A/I)", isSum, func(g hostGroup) string {
+			return fmt.Sprintf("%d/%d", g.countNodes().allocated, g.countNodes().idle)
+		}),
+		textual("C", "cpusstate", "CPUS(A/I/O/T)", isSum, func(g hostGroup) string { return g.countCPUs().String() }),
+
+		textual("n", "nodehost", "HOSTNAMES", 0, func(g hostGroup) string { return g[0].Name }),
+		textual("o", "nodeaddr", "NODE_ADDR", 0, hostGroup.address),
+		textual("t", "statecompact", "STATE", 0, func(g hostGroup) string { return hostStateNames[g.state()].short }).orderedBy(byState),
+		textual("T", "statelong", "STATE", 0, func(g hostGroup) string { return hostStateNames[g.state()].long }).orderedBy(byState),
+		textual("E", "reason", "REASON", isFreeText, hostGroup.reason),
+		textual("u", "user", "USER", isFreeText, hostGroup.closedBy),
+		textual("U", "userlong", "USER", isFreeText, hostGroup.closedBy),
+		textual("H", "timestamp", "TIMESTAMP", 0, hostGroup.closedAt),
+
+		counted("c", "cpus", "CPUS", 0, hostGroup.cpus),
+		counted("X", "sockets", "SOCKETS", 0, hostGroup.cpus),
+		textual("Y", "cores", "CORES", 0, fixed[hostGroup]("1")),
+		textual("Z", "threads", "THREADS", 0, fixed[hostGroup]("1")),
+		textual("z", "socketcorethread", "S:C:T", 0, func(g hostGroup) string { return fmt.Sprintf("%d:1:1", g.cpus()) }),
+		textual("O", "cpusload", "CPU_LOAD", 0, fixed[hostGroup]("N/A")),
+		counted("m", "memory", "MEMORY", 0, hostGroup.memoryMB),
+		counted("", "allocmem", "ALLOCMEM", 0, hostGroup.usedMB),
+		counted("e", "freemem", "FREE_MEM", 0, func(g hostGroup) int { return g.memoryMB() - g.usedMB() }),
+		textual("d", "disk", "TMP_DISK", 0, fixed[hostGroup]("0")),
+		textual("w", "weight", "WEIGHT", 0, fixed[hostGroup]("1")),
+		textual("G", "gres", "GRES", 0, func(g hostGroup) string { return g.gres(g[0].Spec.GetDevices()) }),
+		textual("", "gresused", "GRES_USED", 0, func(g hostGroup) string { return g.gres(g[0].UsedDevices) }),
+		textual("f", "features", "AVAIL_FEATURES", isFreeText, features),
+		textual("b", "features_act", "ACTIVE_FEATURES", isFreeText, features),
+		textual("v", "version", "VERSION", 0, fixed[hostGroup](slurm.Version)),
+	}
+}
