@@ -479,7 +479,8 @@ func TestExamples_AreValid(t *testing.T) {
 		if end < 0 {
 			end = len(args)
 		}
-		const onlyParsed = "bench dev server host run submit shell logs exec job address mpirun keep health access login logout whoami ui secret"
+		const onlyParsed = "bench dev server host run submit shell logs exec job address mpirun keep health access login logout whoami ui secret " +
+			"sbatch srun squeue sacct scancel sinfo scontrol batch-node"
 		if slices.Contains(strings.Fields(onlyParsed), args[0]) ||
 			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
 			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {

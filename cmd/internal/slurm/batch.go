@@ -3,6 +3,7 @@ package slurm
 import (
 	"encoding/json"
 	"fmt"
+	"strconv"
 )
 
 // Version is the release of Slurm whose behaviour the commands follow. Some clients parse it.
@@ -55,6 +56,12 @@ type Batch struct {
 	LoginShell bool `json:",omitempty"`
 	// NamesHosts means that the script or its tasks may connect to the nodes by their names.
 	NamesHosts bool `json:",omitempty"`
+}
+
+// Count returns the number in one of the Variables; 0 if that is not set.
+func (b Batch) Count(variable string) int {
+	n, _ := strconv.Atoi(b.Variables[variable])
+	return n
 }
 
 // Encode returns the value of BatchVariable.

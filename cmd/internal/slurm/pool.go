@@ -25,6 +25,9 @@ const (
 	gpuLabel       = "gpu"
 )
 
+// DefaultPartition is that of hosts without the label, and of jobs that name none.
+const DefaultPartition = "all"
+
 // maxLabelSets bounds the alternatives that the options of a job are tried with.
 const maxLabelSets = 64
 
@@ -195,20 +198,17 @@ type labelSet = map[string]string
 // labelSets returns at least one set of labels that meets the options.
 func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error) {
 	sets = []labelSet{{}}
-	hasPartitions := len(labelsWhere(pool, func(key, _ string) bool { return key == PartitionLabel })) > 0
-	if setting, _ := s.given.Last("partition"); setting.Value != "" && !hasPartitions {
+	setting, _ := s.given.Last("partition")
+	wanted := strings.Split(setting.Value, ",")
+	named := labelsWhere(pool, func(key, value string) bool { return key == PartitionLabel && slices.Contains(wanted, value) })
+	switch {
+	case len(named) > 0:
+		sets = named
+	case setting.Value == "" || slices.Contains(wanted, DefaultPartition):
+	case len(labelsWhere(pool, func(key, _ string) bool { return key == PartitionLabel })) == 0:
 		notes = append(notes, "--partition has no effect, since no host has the label partition")
-	} else if setting.Value != "" {
-		sets = nil
-		for name := range strings.SplitSeq(setting.Value, ",") {
-			sets = append(sets, labelsWhere(pool, func(key, value string) bool { return key == PartitionLabel && value == name })...)
-			if len(sets) == maxLabelSets {
-				break
-			}
-		}
-		if len(sets) == 0 {
-			return nil, nil, setting.Errorf("invalid partition specified: no host has that as its label partition; see 'muster sinfo'")
-		}
+	default:
+		return nil, nil, setting.Errorf("invalid partition specified: no host has that as its label partition; see 'muster sinfo'")
 	}
 	if s.GPUType != "" {
 		models := labelsWhere(pool, func(key, value string) bool { return key == gpuLabel && isModel(value, s.GPUType) })

@@ -80,8 +80,9 @@ var rules = []rule{
 	{packages: []string{"cmd/keeper"}, may: []string{in + "keeper", "std"}},
 
 	// Only the command line imports cobra, so all other code works without one.
-	command("", cli+"**", in+"bench/members", host+"hardware"),
+	command("", cli+"**", in+"slurm", in+"bench/members", host+"hardware"),
 	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
+	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm/**"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", in+"sshd", "golang.org/x/crypto/ssh"),
 	command("admin", cli+"base", cli+"lookup", in+"statefile", "system/migrate", "system/webhook"),
@@ -106,7 +107,7 @@ var rules = []rule{
 	},
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	hostPart("agent", host+"**", in+"cgroup", in+"mpirun", in+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("agent", host+"**", in+"cgroup", in+"mpirun", in+"slurm/**", in+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("logs", in+"atomicfile", "system/output/bounds", "transport/client"),
@@ -114,7 +115,7 @@ var rules = []rule{
 	hostPart("pmi", "transport/client"),
 	{packages: []string{host + "standby"}, may: []string{"std"}},
 	hostPart("statedir", "transport/client", "transport/smallfile"),
-	hostPart("rankenv", host+"hardware", "fsm/id", "transport/environ", "transport/tlsconf"),
+	hostPart("rankenv", host+"hardware", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
 	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
 	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
@@ -132,7 +133,14 @@ var rules = []rule{
 	{packages: []string{in + "terminal"}, may: []string{host + "logs", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
-	{packages: []string{in + "slurm"}, may: []string{"transport/input", "std"}},
+	{packages: []string{in + "slurm"}, may: []string{"transport/input", "transport/smallfile", "std"}},
+	// A step needs no server, so this has no client.
+	{
+		packages: []string{in + "slurm/steps"},
+		may: []string{
+			in + "slurm", in + "keeper", in + "sshd", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
+		},
+	},
 	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
 
 	// These run servers and agents in one process.

@@ -16,7 +16,7 @@ import (
 // Commands returns all commands of this package.
 func Commands(c *base.Globals) []*cobra.Command {
 	return []*cobra.Command{
-		newSbatch(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c), newNode(c),
+		newSbatch(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c), newLinks(c), newNode(c),
 	}
 }
 
@@ -42,6 +42,9 @@ const globalFlags = "servers= insecure secret-file= cert= key= ca= timeout="
 // newCommand completes cmd, so that it reads its options and reports its errors as Slurm does.
 func newCommand(c *base.Globals, cmd *cobra.Command, s syntax, run func(*call) error) *cobra.Command {
 	cmd.DisableFlagParsing = true
+	// The usual help would list Muster's -h and -o, which mean something else here.
+	cmd.DisableFlagsInUseLine = true
+	cmd.SetUsageTemplate("Usage:\n  {{.UseLine}}\n\nExamples:\n{{.Example}}\n")
 	cmd.PersistentPreRunE = func(*cobra.Command, []string) error { return nil }
 	cmd.RunE = func(cmd *cobra.Command, words []string) error {
 		c.Parsed = true

@@ -6,6 +6,11 @@
 // the only role of a job, and with --array the tasks of an array. Slurm's id is the generation of
 // the job. An element of an array has its own id, which is the generation of its world.
 //
-//	command.go  what all commands share: options, notes and errors
+// Each command has the files that begin with its name. They share these:
+//
+//	command.go  options, notes and errors
 //	find.go     the job that an id means
+//	ids.go      ids such as 7_[0-9%2]
+//	job_*.go    jobs as rows in Slurm's terms, and the calls that read them
+//	layout.go   the formats of squeue and sinfo
 package batch

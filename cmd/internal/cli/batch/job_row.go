@@ -99,9 +99,6 @@ type jobRow struct {
 	dependency string            // see readDependencies
 }
 
-// defaultPartition is the partition of hosts without that label, and of jobs that name none.
-const defaultPartition = "all"
-
 func labelValue(labels []*musterv1.Label, key string) string {
 	for _, label := range labels {
 		if label.Key == key {
@@ -113,10 +110,12 @@ func labelValue(labels []*musterv1.Label, key string) string {
 
 func (r *jobRow) label(key string) string { return labelValue(r.job.Labels, key) }
 func (r *jobRow) name() string            { return cmp.Or(r.label(slurm.LabelName), r.job.Job) }
-func (r *jobRow) partition() string       { return cmp.Or(r.label(slurm.LabelPartition), defaultPartition) }
-func (r *jobRow) account() string         { return cmp.Or(r.label(slurm.LabelAccount), r.job.Team, r.user) }
-func (r *jobRow) submitted() time.Time    { return timeOfMs(r.job.SubmittedUnixMs) }
-func (r *jobRow) hasStarted() bool        { return !r.start.IsZero() }
+func (r *jobRow) partition() string {
+	return cmp.Or(r.label(slurm.LabelPartition), slurm.DefaultPartition)
+}
+func (r *jobRow) account() string      { return cmp.Or(r.label(slurm.LabelAccount), r.job.Team, r.user) }
+func (r *jobRow) submitted() time.Time { return timeOfMs(r.job.SubmittedUnixMs) }
+func (r *jobRow) hasStarted() bool     { return !r.start.IsZero() }
 
 // endedBefore reports whether a row has ended before a time. An unknown end counts as now while the
 // array lives, since a client must not miss an outcome.

@@ -76,7 +76,7 @@ func runSbatch(k *call) error {
 	})
 }
 
-// readScript returns the script of the command line, with the default name of its job. It leaves
+// readScript returns the script of the command line, and its path or else a word for it. It leaves
 // the arguments of the script in k.args.
 func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 	if wrap, isGiven := k.given.Last("wrap"); isGiven {
@@ -92,7 +92,10 @@ func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 			return "", slurm.Script{}, fmt.Errorf("Unable to open file %s: %w", k.args[0], errors.Unwrap(err))
 		}
 		defer file.Close()
-		name, origin, from, k.args = filepath.Base(k.args[0]), k.args[0], file, k.args[1:]
+		origin, from, k.args = k.args[0], file, k.args[1:]
+		if name, err = filepath.Abs(origin); err != nil {
+			name = origin
+		}
 	}
 	text, err := io.ReadAll(io.LimitReader(from, client.MaxScript+1))
 	if err != nil {

@@ -44,11 +44,11 @@ type submission struct {
 	notes        []string
 }
 
-// translate checks the options of a script. name is the default name of its job.
+// translate checks the options of a script. name is its path, or a word for it.
 func translate(name string, script slurm.Script, given slurm.Settings, args []string) (s *submission, err error) {
 	s = &submission{given: given, script: script, command: append([]string{strings.ToValidUTF8(name, "?")}, args...)}
 	s.batch = slurm.Batch{
-		Name: cmp.Or(given.Value("job-name"), s.command[0]), Account: given.Value("account"), QOS: given.Value("qos"),
+		Name: cmp.Or(given.Value("job-name"), filepath.Base(s.command[0])), Account: given.Value("account"), QOS: given.Value("qos"),
 		Partition: given.Value("partition"), Variables: map[string]string{},
 	}
 	firstLine, _, _ := strings.Cut(script.Text, "\n")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -71,8 +73,14 @@ func runScancel(k *call) error {
 }
 
 // cancelFromInside handles the job or array of this process, if the caller has only its pass. The
-// servers let no pass stop or signal a job, so this returns their refusal.
-func (c *cancellation) cancelFromInside(refusal error) error { return refusal }
+// servers let no pass stop or signal a job, but its own node can end it. It then counts as failed.
+func (c *cancellation) cancelFromInside(refusal error) error {
+	isWholeArray := len(c.args) != 1 || c.args[0] == os.Getenv("SLURM_ARRAY_JOB_ID")
+	if c.signal != 0 || isWholeArray || steps.Cancel() != nil {
+		return refusal
+	}
+	return nil
+}
 
 func newCancellation(k *call) (*cancellation, error) {
 	q, err := k.newJobQuery(k.args)

@@ -238,7 +238,7 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		"start": formatStamp(r.expectedStart(), "Unknown"), "end": formatStamp(r.expectedEnd(), "Unknown"),
 		"wanted": cmp.Or(slurm.FoldHosts(r.spec.GetHosts()), null), "avoided": cmp.Or(slurm.FoldHosts(r.spec.GetAvoidHosts()), null),
 		"host": r.batchHost(), "submithost": cmp.Or(r.batch().SubmitHost, null),
-		"pernode": fmt.Sprint(r.batch().TasksPerNode), "gpus": r.gresPerNode(), "remark": r.label(slurm.LabelComment),
+		"pernode": fmt.Sprint(r.batch().Count("SLURM_NTASKS_PER_NODE")), "gpus": r.gresPerNode(), "remark": r.label(slurm.LabelComment),
 		"array": "", "shares": "", "requeue": "0", "sharing": "OK",
 	}
 	if r.indexes != nil {
@@ -310,7 +310,7 @@ func (g hostGroup) recordValues() map[string]string {
 	if !g.state().isOpen() {
 		values["closed"] = g.reason()
 	}
-	if g.partition() == defaultPartition {
+	if g.partition() == slurm.DefaultPartition {
 		values["default"] = "YES"
 	}
 	return values

@@ -67,16 +67,13 @@ func (g hostGroup) state() hostState {
 	return hostMixed
 }
 
-// partitionLabel is the label of a host that names its partition.
-const partitionLabel = "partition"
-
 func (g hostGroup) partition() string {
-	return cmp.Or(labelValue(g[0].Labels, partitionLabel), defaultPartition)
+	return cmp.Or(labelValue(g[0].Labels, slurm.PartitionLabel), slurm.DefaultPartition)
 }
 
 func (g hostGroup) markedPartition() string {
-	if g.partition() == defaultPartition {
-		return defaultPartition + "*"
+	if g.partition() == slurm.DefaultPartition {
+		return slurm.DefaultPartition + "*"
 	}
 	return g.partition()
 }
@@ -140,7 +137,7 @@ func (g hostGroup) gres(gpus []string) string {
 func featuresOf(labels []*musterv1.Label) string {
 	var features []string
 	for _, label := range labels {
-		if label.Key != partitionLabel {
+		if label.Key != slurm.PartitionLabel {
 			features = append(features, label.Key+"="+label.Value)
 		}
 	}

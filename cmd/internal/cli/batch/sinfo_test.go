@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -50,7 +51,7 @@ func TestSinfo_ShowsPartitionsAndTrouble(t *testing.T) {
 	hosts := recordedHosts()
 	hosts[0].Scheduling = &musterv1.Scheduling{State: musterv1.Scheduling_STATE_CORDONED, Reason: "new\ndisk"}
 	hosts[1].Health, hosts[1].Cause = musterv1.Health_HEALTH_EXPIRED, "silent"
-	hosts[2].Labels = []*musterv1.Label{{Key: partitionLabel, Value: "gpu"}}
+	hosts[2].Labels = []*musterv1.Label{{Key: slurm.PartitionLabel, Value: "gpu"}}
 	assert.Equal(t, "all* down* v2\nall* drng v1\nall* idle v4\ngpu idle v3\n", sinfoText(t, hosts, "-ho", "%P %t %N"))
 	assert.Equal(t, "silent v2\nnew disk v1\n", sinfoText(t, hosts, "-Rho", "%E %N"))
 	assert.Contains(t, fillRecord(nodeRecord, hostFields(), hosts[:1], hosts[:1].recordValues(), false), "   Reason=new disk\n")

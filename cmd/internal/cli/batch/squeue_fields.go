@@ -64,7 +64,7 @@ func queueFields() fieldTable[*jobRow] {
 		counted("C", "numcpus", "CPUS", isDetail, (*jobRow).cpus),
 		counted("c", "mincpus", "MIN_CPUS", isDetail, func(r *jobRow) int { return r.cpus() / r.nodes }),
 		counted("", "numtasks", "TASKS", isDetail, (*jobRow).tasks),
-		counted("", "cpus-per-task", "CPUS_PER_TASK", isDetail, func(r *jobRow) int { return max(r.batch().CPUsPerTask, 1) }),
+		counted("", "cpus-per-task", "CPUS_PER_TASK", isDetail, func(r *jobRow) int { return max(r.batch().Count("SLURM_CPUS_PER_TASK"), 1) }),
 		textual("m", "minmemory", "MIN_MEMORY", isDetail, func(r *jobRow) string { return formatSize(r.memory()/uint64(r.nodes), "") }).
 			orderedBy(func(r *jobRow) int64 { return int64(r.memory()) / int64(r.nodes) }),
 		textual("b", "tres-per-node gres", "TRES_PER_NODE", isDetail, func(r *jobRow) string { return cmp.Or(r.gresPerNode(), "N/A") }),

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -105,6 +106,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	env.set(n.cfg.JobID, "SLURM_JOB_ID", "SLURM_JOBID")
 	env.set(n.batch.Name, "SLURM_JOB_NAME")
 	env.set("muster", "SLURM_CLUSTER_NAME")
+	env.set(cmp.Or(n.batch.Partition, slurm.DefaultPartition), "SLURM_JOB_PARTITION")
 	env.set(j.Names.User, "SLURM_JOB_USER")
 	env.set(os.Getuid(), "SLURM_JOB_UID")
 	env.set(os.Getgid(), "SLURM_JOB_GID")
@@ -119,7 +121,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	env.set(0, "SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS")
 	env.set("BATCH", "ENVIRONMENT")
 	for name, value := range map[string]string{
-		"SLURM_JOB_PARTITION": n.batch.Partition, "SLURM_JOB_ACCOUNT": n.batch.Account, "SLURM_JOB_QOS": n.batch.QOS,
+		"SLURM_JOB_ACCOUNT": n.batch.Account, "SLURM_JOB_QOS": n.batch.QOS,
 		"SLURM_ARRAY_JOB_ID": n.cfg.ArrayJobID, "SLURM_ARRAY_TASK_ID": n.cfg.ArrayTaskID, "SLURM_JOB_GPUS": env[gpuLists[0]],
 	} {
 		if value != "" {
