@@ -337,6 +337,8 @@ func (s *State) conditionOfPart(p jobPart) *musterv1.Condition {
 	switch {
 	case !p.exists() && !p.hasWorld():
 		return stoppedCondition("its role has fewer replicas now")
+	case o.kind == noOutcome && j.hasEnded() && strings.HasPrefix(j.rec.Condition.Reason, awaitedFailure):
+		return stoppedCondition(j.rec.Condition.Reason) // satisfiesDependency looks for this text
 	case o.kind == noOutcome && j.hasEnded():
 		return stoppedCondition(fmt.Sprintf("job %s has ended without it: %s", j.name(), j.rec.Condition.Reason))
 	case o.kind == noOutcome:

@@ -186,7 +186,7 @@ func (s *State) requeueWorlds(worlds []*world, why string) {
 			s.setFirstCause(w, cause)
 			s.decideEpisodeAnew(w, why)
 		case w.rec.Stop != 0:
-			continue // The world takes its new turn in nextAttempt.
+			s.widenEpisode(w) // The world takes its new turn in nextAttempt.
 		case w.places.Len() == 0:
 			s.takeNewTurn(w, nil)
 		default:
@@ -197,6 +197,18 @@ func (s *State) requeueWorlds(worlds []*world, why string) {
 	if len(endings) > 0 {
 		s.beginStop(endings, false, 0, why)
 	}
+}
+
+// widenEpisode also stops the ranks that a partial restart has spared, since w will lose its hosts.
+func (s *State) widenEpisode(w *world) {
+	op := s.stops[w.rec.Stop]
+	isPartial := w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED
+	if !s.follows(requeuesStopSparedRanks) || !isPartial || op.rec.Done {
+		return
+	}
+	ranks := s.ranksToYield(w)
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Restarting = ranks })
+	s.targetSparedRanks(op, w)
 }
 
 // pauseOfRequeue returns the least pause before the next attempt of a world, in nanoseconds.

@@ -318,7 +318,7 @@ func (s *State) followRequeue(j *job) {
 		s.regroupForRequeue(w)
 		switch {
 		case w.rec.Stop != 0:
-			continue // The world takes its new turn in nextAttempt.
+			s.widenEpisode(w) // The world takes its new turn in nextAttempt.
 		case w.places.Len() == 0:
 			s.takeNewTurn(w, nil)
 		default:
@@ -371,7 +371,7 @@ func (s *State) takeNewTurn(w *world, cause *musterv1.Cause) bool {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		if isForLimit {
 			rec.Requeues = max(rec.Requeues+1, s.jobRequeues(rec))
-		} else if cause != nil {
+		} else if cause.GetFault() == musterv1.Cause_FAULT_REQUEST {
 			rec.AskedRequeues++
 		}
 		if wasAsked {

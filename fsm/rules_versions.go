@@ -103,6 +103,8 @@ const (
 	programsMayResume = version4
 	// Before, the stored texts about jobs spoke of worlds, places and procs.
 	textsSpeakOfJobs = version4
+	// Before, a requeue during a restart of some ranks took the hosts from those that still ran.
+	requeuesStopSparedRanks = version4
 )
 
 // The gates of version 3, which is released and closed.

@@ -83,7 +83,8 @@ func (l *leadership) openEnvironment(sealed *musterv1.Environment, exec *musterv
 }
 
 // attemptKey returns SpawnOrder.AttemptKey. It is derived, so that no state contains it and each
-// leader finds the same. Its source is a pass that no run has: no spawn order has the number 0.
+// leader finds the same until the secret is replaced. Its source is a pass that no run has: no
+// spawn order has the number 0.
 func (l *leadership) attemptKey(o *musterv1.SpawnOrder) []byte {
 	attempt := fmt.Sprintf("%x-%d-%d-%d", o.ClusterId, o.Generation, o.Created, o.Attempt)
 	key := sha256.Sum256([]byte(l.keys.Pass(&musterv1.ProcRef{World: o.Proc.World}, 0, attempt)))

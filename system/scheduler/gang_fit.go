@@ -93,7 +93,11 @@ func (p *pass) markHosts(hosts []feasibleHost) []bool {
 func (p *pass) searchFor(m *world, q search, isOffered []bool) search {
 	q.w = m
 	q.hosts = nil
-	for _, c := range p.choiceOf(m).all {
+	choice := p.choiceOf(m)
+	if m.isWhole {
+		choice = p.withinLimits(m, choice, p.teamOf(m.team))
+	}
+	for _, c := range choice.all {
 		if isOffered[c.index] && q.room(c.node).Covers(m.eachOn(c.node)) {
 			q.hosts = append(q.hosts, c)
 		}

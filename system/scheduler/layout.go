@@ -17,7 +17,8 @@ import (
 //  1. The request has places of given sizes. Each gets a host of its own. If there are too few
 //     hosts and the world may share hosts, they take further places in turn.
 //  2. The scheduler makes equal places on different hosts, as large as possible. With a topology
-//     it also tries smaller places, which may fit in fewer domains.
+//     it also tries smaller places, which may fit in fewer domains. With whole hosts it does so
+//     only if that takes no more hosts than the third way.
 //  3. The scheduler makes unequal places on few hosts, as evenly as their room allows.
 //
 // pickOffers (topology.go) chooses the hosts for each way. If several sets of seats are found, the
@@ -38,6 +39,8 @@ import (
 type request struct {
 	anew  bool // the world gives up the places that it has
 	ranks int  // of all places together
+	// wantsFewHosts is true if each place costs a whole host. Few hosts then beat equal places.
+	wantsFewHosts bool
 	// These have the first rank and the size of each place. They are nil if the scheduler divides the
 	// ranks.
 	firstRanks []uint32
@@ -54,7 +57,7 @@ func (w *world) request() request {
 
 // wholeRequest returns the request for all ranks.
 func (w *world) wholeRequest() request {
-	whole := request{ranks: int(fsm.Size(w.Record.Spec))}
+	whole := request{ranks: int(fsm.Size(w.Record.Spec)), wantsFewHosts: w.isWhole}
 	if !w.Record.ProcsPerHostChosen { // the user has given the size of the places
 		whole = w.requestFor(int(fsm.PlacesOf(w.Record)), func(i int) uint32 { return uint32(i) })
 	}
@@ -123,7 +126,8 @@ func (p *pass) arrangeSeats(b *bestSeats, offers []*offer, want request, mayShar
 	}
 	hasEqualSeats := false
 	for size := min(largest, want.ranks); size > 0; size-- {
-		if want.ranks%size != 0 || want.ranks/size > len(offers) {
+		wastesHosts := want.wantsFewHosts && want.ranks/size > (want.ranks+largest-1)/largest
+		if want.ranks%size != 0 || want.ranks/size > len(offers) || wastesHosts {
 			continue
 		}
 		seats := p.seatPlaces(offers, slices.Repeat([]int{size}, want.ranks/size), false)

@@ -29,6 +29,12 @@ func TestWholeHosts_AreIdleAndStayClosedToOthers(t *testing.T) {
 	p.has("wide", "")
 }
 
+func TestWholeHosts_AreAsFewAsPossible(t *testing.T) {
+	p := newPool(t).hosts(4, 0, "a", "b", "c", "d", "e")
+	p.create("five", 5, whole) // equal places would take all five hosts
+	require.Equal(t, int64(8), int64(p.World("five").Held.Slots))
+}
+
 func TestWholeHosts_AreReservedAndBackfilled(t *testing.T) {
 	p := newPool(t).hosts(4, 4, "a")
 	p.create("first", 1, limit(time.Hour))

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -47,9 +48,13 @@ func slurmFlagHint(cmd *cobra.Command, err error) string {
 		return ""
 	}
 	switch option := settings[0]; {
+	case cmd.Name() == "shell" && slices.Contains([]string{"output", "error", "dependency"}, option.Name):
+		return "" // a shell has no equal
 	case flagsForSlurm[option.Name] != "":
 		return fmt.Sprintf("For Slurm's %s, give %s. 'muster sbatch' takes Slurm's flags and scripts as they are.\n",
 			typed, flagsForSlurm[option.Name])
+	case cmd.Flags().Lookup(option.Name) != nil: // an abbreviation of our own flag
+		return ""
 	case option.Use == slurm.Unsupported:
 		return fmt.Sprintf("Neither this command nor 'muster sbatch' has Slurm's --%s.\n", option.Name)
 	default:

@@ -11,11 +11,18 @@ import (
 // ownDescendants returns the processes below this one. Where the kernel lists children, it does not
 // read the table, which all keepers of a machine would do at the same time. It may miss a process
 // while others end.
-func ownDescendants() []entry {
+func ownDescendants() []entry { return descendantsOfChildren(func(int) bool { return true }) }
+
+// descendantsOfChildren is ownDescendants for some children, and the processes below them.
+func descendantsOfChildren(selects func(child int) bool) []entry {
 	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
-		return descendants(os.Getpid())[0]
+		omitted := map[int]bool{}
+		return slices.DeleteFunc(descendants(os.Getpid())[0], func(e entry) bool {
+			omitted[e.pid] = omitted[e.parent] || e.parent == os.Getpid() && !selects(e.pid)
+			return omitted[e.pid]
+		})
 	}
-	all := childrenOf(os.Getpid())
+	all := slices.DeleteFunc(childrenOf(os.Getpid()), func(e entry) bool { return !selects(e.pid) })
 	for next := 0; next < len(all); next++ {
 		all = append(all, childrenOf(all[next].pid)...)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -17,15 +18,12 @@ import (
 // BecomeReaper makes this process the parent of all orphans below it.
 func BecomeReaper() error { return becomeReaper() }
 
-// Process is one that runs.
-type Process struct{ PID, Parent int }
-
-// Descendants returns the processes below this one, each after its parent.
-func Descendants() (all []Process) {
-	for _, e := range ownDescendants() {
-		all = append(all, Process{e.pid, e.parent})
+// Descendants returns the selected children of this process, and all processes below those.
+func Descendants(selects func(child int) bool) (pids []int) {
+	for _, e := range descendantsOfChildren(selects) {
+		pids = append(pids, e.pid)
 	}
-	return all
+	return pids
 }
 
 // IsDescendant reports whether a process is below this one.
@@ -33,8 +31,18 @@ func IsDescendant(pid int) bool {
 	return slices.ContainsFunc(lineage(pid), func(e entry) bool { return e.parent == os.Getpid() })
 }
 
-// Lend lets the children of this process inherit these values until restore is called.
-func (u *Ulimits) Lend() (restore func()) { return u.lend() }
+// Lend lets the children of this process inherit these values until restore is called. u may be
+// nil. Unlike a keeper, a node needs all the open files that Go has allowed it, and passes that on.
+func (u *Ulimits) Lend() (restore func()) {
+	if u == nil {
+		return func() {}
+	}
+	var own syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &own) == nil {
+		_ = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &own) // else Go would lower it in each child
+	}
+	return u.set()
+}
 
 // LinkedMPI reports against which MPI the program of a Spec is linked, perhaps behind a wrapper.
 func LinkedMPI(s Spec) (isMPICH, isOpenMPI bool) {

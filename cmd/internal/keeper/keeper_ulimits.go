@@ -18,6 +18,11 @@ func (u *Ulimits) lend() (restore func()) {
 		return func() {}
 	}
 	regainFileLimit()
+	return u.set()
+}
+
+// set is lend for a process that keeps its present limit of open files.
+func (u *Ulimits) set() (restore func()) {
 	var undo []func()
 	if u.Umask != nil {
 		own := unix.Umask(int(*u.Umask))

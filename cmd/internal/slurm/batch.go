@@ -16,7 +16,7 @@ var Commands = []string{"sacct", "sbatch", "scancel", "scontrol", "sinfo", "sque
 const BatchVariable = "MUSTER_SBATCH"
 
 // NodeVariable has the address of the node below which a process of such a job runs.
-const NodeVariable = "MUSTER_NODE"
+const NodeVariable = "MUSTER_SBATCH_SOCKET"
 
 // A listing of jobs has no variables, so a job also has labels for squeue and sacct. Each is absent
 // if it would be empty. The history keeps about 100 bytes of labels, in the order of their keys.

@@ -178,6 +178,8 @@ def _role(name: str, values: dict[str, Any], upload: StrPath | None) -> api.Role
     if values.get("on_failure") == "restart-job":
         del values["on_failure"]
         role.job_restarts = values.get("max_restarts", 3)
+        if values.get("requeue") and "restart" not in values:  # the number is that of the job
+            values.pop("max_restarts", None)
         if only_job := values.get("restart", "never") == "never" and not values.get("standby") and not values.get("requeue"):
             values["restart"] = "all"
     command = _command(values.pop("command", ()))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import os
 import re
+import warnings
 from collections.abc import Iterator, Sequence
 
 from . import api
@@ -21,7 +22,8 @@ _LAUNCHERS = "torchrun", "accelerate", "deepspeed", "mpirun", "mpiexec"
 def add_script(spec: api.WorldSpec, upload: StrPath | None) -> None:
     """Read the script of a spec's command, and put it into the spec's environment."""
     directory = spec.exec.working_directory or local_path(upload or "")
-    for word in _candidates([spec.exec.program, *spec.exec.args]):
+    candidates = _candidates([spec.exec.program, *spec.exec.args])
+    for word in candidates:
         content = _read(os.path.join(directory, word))
         if content is None or (b"\0" in content and not content.startswith(b"#!")):  # a binary may be the interpreter
             continue
@@ -29,6 +31,9 @@ def add_script(spec: api.WorldSpec, upload: StrPath | None) -> None:
             raise ValueError(f"cannot use store_script: {word!r:.200} is empty; save it first")
         if len(content) > MAX_SCRIPT:
             raise ValueError(f"cannot use store_script: {word!r:.200} has more than {MAX_SCRIPT >> 10} KiB; keep data in other files")
+        for other in candidates:  # the first may only be a wrapper
+            if other != word and os.path.isfile(os.path.join(directory, other)):
+                warnings.warn(f"store_script stores {word!r:.200}, and not {other!r:.200}; upload freezes both", stacklevel=2)
         spec.exec.script = word
         spec.environment.script = _pack(content)
         _check_size(spec.environment)

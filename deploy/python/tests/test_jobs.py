@@ -111,7 +111,7 @@ class Requests(unittest.TestCase):
         roles = {
             "a": {"on-failure": "restart-job"},
             "b": {"restart": "never"},
-            "c": {"command": ["sh", "other.sh"], "store-script": False, "on-failure": "keep"},
+            "c": {"command": ["sh", "other.sh"], "store-script": False, "on-failure": "stop"},
         }
         job = {"name": "s", "cwd": str(here), "command": ["python3", "-u", "train.py"], "store-script": True, "requeue": True}
         (here / "job.json").write_text(json.dumps({**job, "roles": roles}))

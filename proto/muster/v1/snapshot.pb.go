@@ -2127,7 +2127,7 @@ type WorldRecord struct {
 	SaveIntervalNs int64 `protobuf:"varint,460,opt,name=save_interval_ns,json=saveIntervalNs,proto3" json:"save_interval_ns,omitempty"`
 	// A request has asked that a requeue follows its present stop.
 	RequeueAsked bool `protobuf:"varint,440,opt,name=requeue_asked,json=requeueAsked,proto3" json:"requeue_asked,omitempty"`
-	// How many attempts have ended with such a requeue. They do not count in `requeues`.
+	// How many attempts such a request has ended. They do not count in `requeues`.
 	AskedRequeues uint32 `protobuf:"varint,441,opt,name=asked_requeues,json=askedRequeues,proto3" json:"asked_requeues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

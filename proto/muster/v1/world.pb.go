@@ -2321,8 +2321,8 @@ type WorldSpec struct {
 	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	// No other world gets room on its hosts, and its places get all GPUs there.
 	WholeHosts bool `protobuf:"varint,400,opt,name=whole_hosts,json=wholeHosts,proto3" json:"whole_hosts,omitempty"`
-	// Names of hosts, sorted; at most 1,024. The world runs only on these. If it has more places, and
-	// distinct_hosts, it runs on all of these and on any others.
+	// Names of hosts, sorted; at most 1,024. The world runs only on these. If it has more places,
+	// procs_per_host, a fixed size, and distinct or whole hosts, it runs on these and on any others.
 	Hosts []string `protobuf:"bytes,401,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	// Names of hosts that do not run the world, sorted; at most 1,024.
 	AvoidHosts []string `protobuf:"bytes,402,rep,name=avoid_hosts,json=avoidHosts,proto3" json:"avoid_hosts,omitempty"`

@@ -46,7 +46,8 @@ func newWorldUpdate(c *base.Globals) *cobra.Command {
 same hosts. The world gets all its restarts again.
 
 The world keeps all that you do not name: its program, its other variables, also the secret ones, and
-the values of the other flags.
+the values of the other flags. A stored script stays as it was submitted, and another program gets the
+file of the host instead.
 
 --time alone changes only the time limit, and restarts nothing. The limit includes the time that the
 world has run. Only an administrator may raise it so that a waiting world with a reservation starts

@@ -80,7 +80,7 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 		return parse.Usagef("--requeue contradicts --restart %s, since all ranks start again: omit --restart, or give all", f.restart)
 	}
 	spec.Requeue = f.requeue
-	if onlyRequeues && !f.flags.Changed("max-restarts") {
+	if onlyRequeues && (f.ofJob || !f.flags.Changed("max-restarts")) { // that number may be the job's
 		spec.Restart.MaxRestarts = 0
 	}
 	if f.restart == "never" {

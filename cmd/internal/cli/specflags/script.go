@@ -71,6 +71,10 @@ func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandSc
 	}
 	if script.word == "" || isLauncher(script.word) {
 		script = f.scriptAmongArguments(log, typed)
+	} else if f.storeScript {
+		if other := f.scriptAmongArguments(log, typed[max(slices.Index(typed, script.word), 0):]); other.word != "" {
+			parse.Warn(log, fmt.Sprintf("--store-script stores %.200q, and not %.200q; --upload freezes both", script.word, other.word))
+		}
 	}
 	f.warnOfSlurm(log, command, script)
 	if f.storeScript && script.word == "" {

@@ -80,7 +80,7 @@ func (f *World) Register(cmd *cobra.Command) {
 	f.restart.Register(cmd)
 	flagdef.Bool(cmd, &f.restart.requeue, "requeue", false,
 		"run the job again with a fresh time limit after a lost host, a preemption or 'muster requeue'; "+
-			"without --restart, a crash still ends it",
+			"without --restart or --max-restarts, a crash still ends it",
 		failuresHelp.At(15), NotForShell.At(125), needsProgram)
 	f.hosts.register(cmd)
 	f.elastic.Register(cmd)

@@ -20,7 +20,7 @@ const (
 	// Command is the hidden command of the binary that calls Run.
 	Command = "batch-node"
 	// ConfigVariable has the Config of a node. No other process may get it.
-	ConfigVariable = "MUSTER_NODE_CONFIG"
+	ConfigVariable = "MUSTER_SBATCH_CONFIG"
 	// Doorbell tells a node that its inbox has grown. A process that is still starting ignores it.
 	Doorbell = syscall.SIGWINCH
 )

@@ -141,17 +141,7 @@ func (c *children) forget(tasks []int) {
 
 // signal sends signals to the processes whose step is selected, and returns their number.
 func (c *children) signal(selects func(step int) bool, signals ...syscall.Signal) (reached int) {
-	origins := map[int]int{}
-	var selected []int
-	for _, p := range keeper.Descendants() {
-		step, hasKnownParent := origins[p.Parent]
-		if !hasKnownParent {
-			step = c.originOf(p.PID)
-		}
-		if origins[p.PID] = step; selects(step) {
-			selected = append(selected, p.PID)
-		}
-	}
+	selected := keeper.Descendants(func(child int) bool { return selects(c.originOf(child)) })
 	if !slices.Contains(signals, syscall.SIGKILL) {
 		c.mu.Lock()
 		selected = slices.DeleteFunc(selected, func(pid int) bool { return c.relays[pid] > 0 })

@@ -22,8 +22,6 @@ const (
 	// patience is how long the head waits for the cluster to stop an attempt that cannot go on. If it
 	// exits first, the cluster can still find that a lost host was the cause.
 	patience = 2 * time.Minute
-	// pingTimeout is how long the head waits for a silent worker while the job ends.
-	pingTimeout = 3 * time.Second
 	// lookupTimeout bounds the check of the nodes' names, of which maxLookups run at once.
 	lookupTimeout, maxLookups = 2 * time.Second, 32
 )
@@ -175,7 +173,7 @@ func (h *head) noteStop() {
 	}
 	h.output.notef("*** JOB %s ON %s CANCELLED AT %s%s *** %s",
 		h.cfg.JobID, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
-	h.dropSilentWorkers()
+	h.endEverywhere() // the cluster may not know of this stop yet, as when an agent shuts down
 }
 
 func (h *head) tellWorkers(m message) {
@@ -188,18 +186,8 @@ func (h *head) tellWorkers(m message) {
 func (h *head) endEverywhere() {
 	h.terminate()
 	h.tellWorkers(message{Terminate: true})
-	h.dropSilentWorkers()
-}
-
-// dropSilentWorkers closes the link of each worker that does not respond. A host without power
-// closes none, and srun would wait for it until the grace period ends.
-func (h *head) dropSilentWorkers() {
 	for _, l := range h.links[1:] {
-		silence := time.AfterFunc(pingTimeout, func() { _ = l.Close() })
-		go func() {
-			_, _ = l.Ping()
-			silence.Stop()
-		}()
+		l.dropIfSilent()
 	}
 }
 

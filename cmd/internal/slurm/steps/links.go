@@ -26,6 +26,8 @@ const (
 	handshakeTimeout = 30 * time.Second
 	// joinTimeout is how long the nodes wait for each other. A host may first fetch an upload.
 	joinTimeout = 10 * time.Minute
+	// pingTimeout is how long a node waits for a silent one while the job ends.
+	pingTimeout = 5 * time.Second
 	// The pause between the calls of a worker doubles from firstPause to maxPause.
 	firstPause, maxPause = 2 * time.Millisecond, 250 * time.Millisecond
 	// streamWindow is how much of a stream may be in flight, in bytes.
@@ -40,6 +42,16 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: t
 type link struct {
 	*yamux.Session
 	control *stream
+}
+
+// dropIfSilent closes the link soon unless its other end responds. It is for a job that ends: a
+// host without power closes nothing, and its streams would wait until the grace period is over.
+func (l *link) dropIfSilent() {
+	silence := time.AfterFunc(pingTimeout, func() { _ = l.Close() })
+	go func() {
+		_, _ = l.Ping()
+		silence.Stop()
+	}()
 }
 
 // tlsConfig returns the configuration of both ends.

@@ -110,7 +110,9 @@ func (n *node) handleSignals() {
 	signal.Notify(doorbell, Doorbell)
 	signal.Notify(stops, syscall.SIGTERM)
 	go func() {
-		for in := (inbox{path: n.cfg.Inbox}); ; {
+		in := inbox{path: n.cfg.Inbox}
+		n.obey(in.next()) // their doorbell was ignored
+		for {
 			select {
 			case <-doorbell:
 				n.obey(in.next())

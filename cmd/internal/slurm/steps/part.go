@@ -20,6 +20,9 @@ import (
 // Then they are killed.
 const linger = 5 * time.Second
 
+// savingPoll is how often a part looks for its processes while they obey a stop.
+const savingPoll = 50 * time.Millisecond
+
 // part is the tasks of a step on one node.
 type part struct {
 	*launch
@@ -163,7 +166,7 @@ func (p *part) finish() {
 	switch {
 	case p.node.ending.Err() != nil: // a wrapper may have ended while its child saves
 		for children.signal(isOwn) > 0 {
-			time.Sleep(pollInterval)
+			time.Sleep(savingPoll)
 		}
 	case p.failed.Load() == nil:
 		awaitAtMost(&p.copies, linger)

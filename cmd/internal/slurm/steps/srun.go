@@ -88,6 +88,9 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	defer signal.Stop(signals)
+	if err := ctx.Err(); err != nil { // a signal has come just before
+		return 0, err
+	}
 	if err := s.launch(names.JobName); err != nil {
 		return 0, err
 	}

@@ -22,6 +22,7 @@ func (n *node) runWorker() Ending {
 	case end = <-blamed:
 	case <-n.stopped.Done():
 	}
+	toHead.dropIfSilent()
 	n.endAll()
 	n.parts.Wait() // their last output is still on its way
 	return end

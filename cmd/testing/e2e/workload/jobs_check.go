@@ -109,6 +109,8 @@ func (h *jobHistory) checkRuns(runs []Run) {
 			fail(Once, "repeats a task without a retry")
 		case s.Array == nil && run.World != fsm.ReplicaName(s.JobSpec, s.Roles[0], 0) && !finished[fsm.ReplicaName(s.JobSpec, s.Roles[0], 0)]:
 			fail(Outcome, "starts before the first role has completed")
+		case h.awaitedFailureInVain(s):
+			fail(Outcome, "runs, although the job whose failure it awaited has completed")
 		}
 	}
 	for world, at := range h.completed {
@@ -116,4 +118,15 @@ func (h *jobHistory) checkRuns(runs []Run) {
 			h.record.Failf(Outcome, at, []string{world}, "%s was reported as completed, but no run of it has completed", world)
 		}
 	}
+}
+
+// awaitedFailureInVain reports whether a job has waited for the failure of one that has completed.
+// A retry or a restore may have changed the outcome of either.
+func (h *jobHistory) awaitedFailureInVain(s *set) bool {
+	if len(s.After) == 0 || !s.After[0].OnlyFailure {
+		return false
+	}
+	other := h.sets[s.After[0].Name]
+	ranOnce := other != nil && s.retries == 0 && other.retries == 0 && !h.wasRestored(other)
+	return ranOnce && other.last.GetCondition().GetStatus() == musterv1.Status_STATUS_COMPLETED
 }
