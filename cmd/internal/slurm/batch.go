@@ -39,14 +39,17 @@ type Batch struct {
 	QOS       string `json:",omitempty"`
 
 	SubmitDir, SubmitHost string
+	// OwnDirs has the submitter's HOME and TMPDIR. A node uses each if it can write there.
+	OwnDirs map[string]string `json:",omitempty"`
 	// Input, Output and Error are patterns of files. Without Error, both streams go to Output.
 	Input  string `json:",omitempty"`
 	Output string
 	Error  string `json:",omitempty"`
 	Append bool   `json:",omitempty"`
 
-	// Tasks is the number of tasks on all nodes.
-	Tasks int
+	// Tasks is the number of tasks on all nodes. GPUs is how many each node has asked for, which is
+	// less than a whole host may have.
+	Tasks, GPUs int
 	// Variables are those of Slurm that follow from the options, such as SLURM_MEM_PER_NODE.
 	Variables map[string]string `json:",omitempty"`
 

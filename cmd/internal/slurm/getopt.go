@@ -108,6 +108,9 @@ func (s Setting) Errorf(format string, args ...any) error {
 	return errorAt(s.Origin, "%s: %w", written, fmt.Errorf(format, args...))
 }
 
+// source returns the origin without its line.
+func (s Setting) source() string { return strings.TrimRight(s.Origin, "0123456789") }
+
 func errorAt(origin, format string, args ...any) error {
 	if origin == "" {
 		return fmt.Errorf(format, args...)
@@ -132,6 +135,12 @@ func (settings Settings) Last(name string) (_ Setting, isGiven bool) {
 func (settings Settings) Has(name string) bool {
 	_, isGiven := settings.Last(name)
 	return isGiven
+}
+
+// IsTyped reports whether an option is given on the command line.
+func (settings Settings) IsTyped(name string) bool {
+	s, isGiven := settings.Last(name)
+	return isGiven && s.Origin == ""
 }
 
 // Value returns the value that counts; empty if the option is not given.

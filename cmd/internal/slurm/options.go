@@ -19,12 +19,11 @@ func sharedOptions() Options {
 			gres= G|gpus= gpus-per-node= gpus-per-task= gpu-bind= cpus-per-gpu= mem= mem-per-cpu= mem-per-gpu=`),
 		Site(`A|account= q|qos= wckey= mail-type= mail-user= M|clusters|cluster= cluster-constraint= reservation=
 			L|licenses= mcs-label= nice[=] priority= time-min= tmp= propagate[=] profile= acctg-freq= power= reboot
-			delay-boot= network= switches= contiguous spread-job use-min-nodes s|oversubscribe
+			delay-boot= network= switches= contiguous spread-job use-min-nodes s|oversubscribe k|no-kill[=]
 			hint= mem-bind|mem_bind= cpu-freq= gpu-freq= gres-flags= B|extra-node-info= S|core-spec= thread-spec=
 			sockets-per-node= cores-per-socket= threads-per-core= ntasks-per-core= ntasks-per-socket= prefer=`),
 		Refused("H|hold b|begin=", "submit the job when it may run, or use --dependency"),
 		Refused("deadline=", "use --time"),
-		Refused("k|no-kill[=]", "a job that loses a host runs again; to go on with fewer, see 'muster submit --procs MIN:MAX'"),
 		Refused("gpus-per-socket= tres-per-task=", "use --gpus-per-node, --gpus-per-task or --cpus-per-task"),
 		Refused("bb= bbf=", "copy the files in the script"),
 		Refused("uid= gid=", "a job runs as its submitter"),
@@ -46,7 +45,7 @@ var SbatchOptions = sync.OnceValue(func() Options {
 // SrunOptions returns the options of srun.
 var SrunOptions = sync.OnceValue(func() Options {
 	return slices.Concat(sharedOptions(),
-		Works(`jobid= l|label u|unbuffered K|kill-on-bad-exit[=] W|wait= overlap exact r|relative= m|distribution=
+		Works(`jobid= l|label u|unbuffered K|kill-on-bad-exit[=] W|wait= overlap exact whole r|relative= m|distribution=
 			mpi= E|preserve-env X|disable-status quit-on-interrupt`),
 		Site(`cpu-bind|cpu_bind= accel-bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
 			slurmd-debug= msg-timeout= compress[=]`),
@@ -56,6 +55,7 @@ var SrunOptions = sync.OnceValue(func() Options {
 		Refused("bcast[=] bcast-exclude= send-libs[=]", "use a shared file system, or '#MUSTER --upload DIR'"),
 		Refused("het-group= pack-group=", "use a job file with roles"),
 		Refused("d|dependency= I|immediate[=] Z|no-allocate", "order the steps in the script"),
+		Refused("hostfile=", "give each step its nodes with --nodelist"),
 		Refused("signal=", "give it to sbatch"),
 	)
 })
@@ -73,7 +73,7 @@ const (
 		SLURM_OVERCOMMIT:overcommit SLURM_OVERLAP:overlap SLURM_WAIT:wait SRUN_CPUS_PER_TASK:cpus-per-task
 		SLURM_NNODES:nodes SLURM_JOB_NUM_NODES:nodes SLURM_NPROCS:ntasks SLURM_NTASKS:ntasks
 		SLURM_NTASKS_PER_NODE:ntasks-per-node SLURM_NTASKS_PER_GPU:ntasks-per-gpu SLURM_GPUS_PER_TASK:gpus-per-task
-		SLURM_GPU_BIND:gpu-bind`
+		SLURM_GPUS_PER_NODE:gpus-per-node SLURM_GRES:gres SLURM_GPU_BIND:gpu-bind SLURM_HOSTFILE:hostfile`
 )
 
 // SbatchVariables returns the settings of the variables SBATCH_*. lookUp is like os.LookupEnv.

@@ -67,8 +67,12 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	if len(pool) == 0 {
 		return Placement{Nodes: least, Labels: sets[0], Notes: notes}, nil
 	}
-	if err := s.checkNames(pool); err != nil {
+	typo, err := s.checkNames(pool)
+	if err != nil {
 		return Placement{}, err
+	}
+	if typo != "" {
+		notes = append(notes, typo)
 	}
 	var best Placement
 	var refusal error
@@ -85,7 +89,10 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	if len(sets) > 1 {
 		notes = append(notes, "of the kinds of host that would do, the job gets those with "+printLabels(best.Labels))
 	}
-	choosesNothing := len(best.Labels) == 0 && !s.given.Has("partition") && s.MinNodes == s.MaxNodes
+	if gpus := best.Nodes * ceilDiv(s.GPUs, best.Nodes); gpus > s.GPUs {
+		notes = append(notes, fmt.Sprint("all nodes get the same number of GPUs, so the job takes ", gpus))
+	}
+	choosesNothing := typo == "" && len(best.Labels) == 0 && !s.given.Has("partition") && s.MinNodes == s.MaxNodes
 	best.IsBest = choosesNothing && best.quality > 0 && best.Nodes == least
 	best.Notes = append(notes, best.Notes...)
 	return best, nil
@@ -112,21 +119,25 @@ func (s Size) nodeRange() (least, most int, _ error) {
 	return least, most, nil
 }
 
-// checkNames refuses a required host that the pool lacks. An avoided one may have left for a while.
-func (s Size) checkNames(pool []Host) error {
+// checkNames refuses a required host that the pool lacks. An avoided one only gets a note, since
+// it may have left for a while.
+func (s Size) checkNames(pool []Host) (note string, _ error) {
 	known := map[string]bool{}
 	for _, h := range pool {
 		known[h.Name] = true
 	}
 	for _, name := range s.Hosts {
 		if !known[name] {
-			return s.Blame("nodelist nodefile", "the pool has no host %.80q; see 'muster hosts'", name)
+			return "", s.Blame("nodelist nodefile", "the pool has no host %.80q; see 'muster hosts'", name)
 		}
 		if _, isAvoided := slices.BinarySearch(s.Excluded, name); isAvoided {
-			return s.Blame("exclude", "the job also requires %.80q", name)
+			return "", s.Blame("exclude", "the job also requires %.80q", name)
 		}
 	}
-	return nil
+	if i := slices.IndexFunc(s.Excluded, func(name string) bool { return !known[name] }); i >= 0 {
+		note = s.Blame("exclude", "the pool has no host %.80q", s.Excluded[i]).Error()
+	}
+	return note, nil
 }
 
 // candidates returns the hosts that a job with at least so many nodes may have.

@@ -1,8 +1,8 @@
 package slurm
 
 import (
-	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -77,16 +77,16 @@ func (s *Script) readLine(origin, line string) error {
 	if s.Foreign == "" && (strings.HasPrefix(line, "#PBS") || strings.HasPrefix(line, "#BSUB")) {
 		s.Foreign = origin
 	}
-	rest, isSbatch := strings.CutPrefix(line, "#SBATCH")
-	rest, isMuster := strings.CutPrefix(rest, "#MUSTER")
-	if isSbatch == isMuster {
+	keywords := []string{"#MUSTER", "#SBATCH", "#SLURM"} // Slurm still obeys the last one
+	i := slices.IndexFunc(keywords, func(keyword string) bool { return strings.HasPrefix(line, keyword) })
+	if i < 0 {
 		return nil
 	}
-	words, err := splitDirective(rest)
+	words, err := splitDirective(line[len(keywords[i]):])
 	if err != nil {
 		return errorAt(origin, "%w", err)
 	}
-	if isMuster {
+	if keywords[i] == "#MUSTER" {
 		s.Muster = append(s.Muster, Directive{origin, words})
 		return nil
 	}
@@ -105,7 +105,7 @@ func splitDirective(line string) (words []string, _ error) {
 	var word strings.Builder
 	var quote rune
 	inWord, isEscaped := false, false
-	for _, r := range strings.TrimSuffix(line, "\n") + " " {
+	for _, r := range strings.TrimRight(line, "\\\n") + " " { // as under Slurm, a final backslash is nothing
 		switch {
 		case isEscaped:
 			word.WriteRune(r)
@@ -134,9 +134,6 @@ func splitDirective(line string) (words []string, _ error) {
 	}
 	if quote != 0 {
 		return nil, fmt.Errorf("the quote %c is not closed", quote)
-	}
-	if inWord {
-		return nil, errors.New("a directive cannot go on in the next line: begin each line with its own #SBATCH")
 	}
 	return words, nil
 }

@@ -48,6 +48,7 @@ func ReadSize(given Settings) (Size, error) {
 	}
 	gpus := map[string]*int{"gpus": &s.GPUs, "gpus-per-node": &s.GPUsPerNode, "gpus-per-task": &s.GPUsPerTask}
 	memories := map[string]*int{"mem": &s.Memory, "mem-per-cpu": &s.MemoryPerCPU, "mem-per-gpu": &s.MemoryPerGPU}
+	var memory Setting
 	for _, setting := range given {
 		var err error
 		switch name, value := setting.Name, setting.Value; {
@@ -55,7 +56,10 @@ func ReadSize(given Settings) (Size, error) {
 			*counts[name], err = ParseCount(value, 1)
 		case gpus[name] != nil:
 			*gpus[name], err = s.readGPUs(setting, value)
-		case memories[name] != nil: // the last of the three counts
+		case memories[name] != nil && memory.Option != nil && memory.Name != name && memory.source() == setting.source():
+			err = fmt.Errorf("it excludes --%s: give only one of them", memory.Name)
+		case memories[name] != nil: // the command line replaces another kind in the script
+			memory = setting
 			s.Memory, s.MemoryPerCPU, s.MemoryPerGPU = 0, 0, 0
 			*memories[name], err = parseMegabytes(value)
 		case name == "gres":
@@ -164,7 +168,7 @@ func (room Share) Holds(share Share) bool {
 
 // CountsTasks reports whether an option gives or implies the number of tasks.
 func (s Size) CountsTasks() bool {
-	return s.Tasks+s.TasksPerNode+s.TasksPerGPU > 0 || s.GPUs > 0 && s.GPUsPerTask > 0
+	return s.Tasks+s.TasksPerNode+s.TasksPerGPU > 0 || s.GPUs+s.MinNodes > 0 && s.GPUsPerTask > 0
 }
 
 // TasksOn returns the number of all tasks, if there are so many nodes.
@@ -199,7 +203,13 @@ func (s Size) ShareOf(tasks, nodes int) Share {
 }
 
 // ShareOn returns the room that each of so many nodes gets: that which the first one needs.
-func (s Size) ShareOn(nodes int) Share { return s.ShareOf(ceilDiv(s.TasksOn(nodes), nodes), nodes) }
+func (s Size) ShareOn(nodes int) Share {
+	share := s.ShareOf(ceilDiv(s.TasksOn(nodes), nodes), nodes)
+	if s.MinNodes > 0 { // --ntasks-per-node then gets its processors, even beside fewer --ntasks
+		share.CPUs = max(share.CPUs, s.ShareOf(s.TasksPerNode, nodes).CPUs)
+	}
+	return share
+}
 
 // Shortage returns an error about the option by which a share exceeds a room, which whose has.
 func (s Size) Shortage(share, room Share, whose string) error {

@@ -243,12 +243,14 @@ func (s *submission) complete(r *request, labels []*musterv1.Label, placement sl
 		Gpus: new(uint32(share.GPUs)), MilliCpus: uint32(min(share.CPUs*milli, fsm.MaxMilliCPUs+1)),
 		MemoryBytes: uint64(min(share.Memory, fsm.MaxMemory/megabyte+1)) * megabyte, MaxProcesses: spec.Resources.GetMaxProcesses(),
 	}
-	spec.WholeHosts, spec.Hosts, spec.AvoidHosts = s.given.Has("exclusive"), s.size.Hosts, s.size.Excluded
+	spec.WholeHosts = s.given.Has("exclusive") && s.given.Value("exclusive") == ""
+	spec.Hosts, spec.AvoidHosts = s.size.Hosts, s.size.Excluded
 	spec.On = withLabels(spec.On, placement.Labels)
 	spec.Warn, spec.Ulimits = s.warn, client.OwnUlimits()
 
 	b := &s.batch
-	b.Tasks, b.Partition = s.size.TasksOn(nodes), cmp.Or(placement.Labels[slurm.PartitionLabel], b.Partition)
+	b.Tasks, b.GPUs = s.size.TasksOn(nodes), share.GPUs
+	b.Partition = cmp.Or(placement.Labels[slurm.PartitionLabel], b.Partition)
 	b.NamesHosts = b.Tasks > 1 || strings.Contains(s.script.Text, "NODELIST") || strings.Contains(s.script.Text, "show hostname")
 	if s.size.CountsTasks() {
 		b.Variables["SLURM_NTASKS"], b.Variables["SLURM_NPROCS"] = strconv.Itoa(b.Tasks), strconv.Itoa(b.Tasks)

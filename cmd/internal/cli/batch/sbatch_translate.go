@@ -174,6 +174,9 @@ func (s *submission) readOthers() (err error) {
 	if strings.EqualFold(s.given.Value("kill-on-invalid-dep"), "no") {
 		s.notef("--kill-on-invalid-dep=no has no effect: a job always ends if its dependency fails")
 	}
+	if s.given.Value("exclusive") != "" {
+		s.notef("--exclusive with a value has no effect: omit the value to get whole hosts")
+	}
 	if s.script.Foreign != "" && !s.given.Has("ignore-pbs") {
 		s.notef("%s: lines for PBS and LSF have no effect; write them as #SBATCH lines", s.script.Foreign)
 	}
@@ -194,25 +197,35 @@ func (s *submission) noteOptionsForSteps() {
 			s.batch.Variables["SLURM_MEM_PER_"+name] = strconv.Itoa(megabytes)
 		}
 	}
+	if list := s.given.Value("dependency"); list != "" && len(list) <= maxName {
+		s.batch.Variables["SLURM_JOB_DEPENDENCY"] = list
+	}
 	if s.size.Overcommit {
 		s.batch.Variables["SLURM_OVERCOMMIT"] = "1"
 	}
 }
 
-// ownOfUser has the variables that `muster submit` leaves behind, since its ranks get their own. A
-// batch script gets none of them from Muster, and may well use their names.
-var ownOfUser = environ.List{
-	"MASTER_ADDR", "MASTER_PORT", "RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "NODE_RANK", "SLURM_*",
-}
+var (
+	// passedOn has variables that `muster submit` leaves behind, and Slurm does not. A batch script
+	// gets none of torchrun's from Muster, and may well use their names.
+	passedOn = environ.List{
+		"MASTER_ADDR", "MASTER_PORT", "RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "NODE_RANK", "SLURM_*", "SHELL", "TERM",
+	}
+	// ofEnclosingJob has the exceptions, which would mislead the new job.
+	ofEnclosingJob = environ.List{
+		"SLURM_STEP*", "SLURM_TASK_PID", "SLURM_RESTART_COUNT", "SLURM_TMPDIR", "SLURM_EXPORT_ENV", "SLURM_JOB_GPUS", "SLURM_GPUS_ON_NODE",
+	}
+)
 
 func (s *submission) readEnvironment() error {
 	setting, _ := s.given.Last("export")
 	export := slurm.ParseExport(setting.Value, os.LookupEnv)
 	variables := map[string]string{}
 	if export.All {
-		variables = exportAll(os.Environ())
+		variables = s.exportAll()
 	}
 	maps.Copy(variables, export.Named)
+	maps.DeleteFunc(s.batch.OwnDirs, func(name, _ string) bool { return export.Named[name] != "" })
 	if path, isSet := variables["PATH"]; isSet {
 		variables["PATH"] = steps.WithoutCommands(path)
 	}
@@ -226,18 +239,24 @@ func (s *submission) readEnvironment() error {
 	return nil
 }
 
-// exportAll returns the variables of --export=ALL. Those of an enclosing job stay behind.
-func exportAll(own []string) map[string]string {
-	variables := client.Exportable(own)
-	isSet := func(name string) bool {
-		return slices.ContainsFunc(own, func(pair string) bool { return strings.HasPrefix(pair, name+"=") })
-	}
-	inBatchJob, inRank := isSet("SLURM_JOB_ID"), isSet("MUSTER_RUN") && !isSet(slurm.NodeVariable)
-	for _, pair := range own {
+// exportAll returns the variables of --export=ALL, and notes the submitter's directories.
+func (s *submission) exportAll() map[string]string {
+	variables := client.Exportable(os.Environ())
+	inJob, inBatchJob := os.Getenv("MUSTER_RUN") != "", os.Getenv(slurm.NodeVariable) != ""
+	for _, pair := range os.Environ() {
 		name, value, _ := strings.Cut(pair, "=")
-		describesJob := strings.HasPrefix(name, "SLURM_") && inBatchJob || inRank
-		if ownOfUser.Has(name) && !describesJob {
+		describesRank := inJob && !inBatchJob
+		describesJob := os.Getenv("SLURM_JOB_ID") != "" && ofEnclosingJob.Has(name)
+		if passedOn.Has(name) && !describesRank && !describesJob {
 			variables[name] = value
+		}
+	}
+	s.batch.OwnDirs = map[string]string{}
+	for _, name := range []string{"HOME", "TMPDIR"} {
+		dir := os.Getenv(name)
+		endsWithJob := name == "TMPDIR" && inJob && (!inBatchJob || dir == os.Getenv("SLURM_TMPDIR"))
+		if filepath.IsAbs(dir) && utf8.ValidString(dir) && !endsWithJob {
+			s.batch.OwnDirs[name] = dir
 		}
 	}
 	return variables

@@ -110,3 +110,13 @@ func TestPorts_OfABusyHost(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, from, got)
 }
+
+func TestPorts_TakeHighestLeavesTheUsualOnes(t *testing.T) {
+	from := freeRange(t, 3)
+	p, job := portsOf(t, from, from+2), Generation{World: "batch"}
+	for attempt, want := range []int{from + 2, from + 1, from + 2} {
+		port, err := p.TakeHighest(job, uint32(attempt+1))
+		require.NoError(t, err)
+		require.EqualValues(t, want, port)
+	}
+}

@@ -50,3 +50,11 @@ func TestNoTorchrun_PositionChangesWithAttempt(t *testing.T) {
 	require.True(t, ChangesWithAttempt("MUSTER_WORLD_SIZE"))
 	require.True(t, ChangesWithAttempt("WORLD_SIZE"))
 }
+
+func TestSteps_GetTorchrunsVariablesOnlyFromTheirSubmitter(t *testing.T) {
+	order := orderFromRank(&musterv1.Exec{Steps: true})
+	order.Environment = &musterv1.Environment{Variables: []byte("RANK=16\x00")}
+	env := Build(strings.Fields("MASTER_PORT=1 SLURM_NTASKS=3 SLURMD_NODENAME=outer NIC=ib0"), nil, order, "", "")
+	require.Equal(t, strings.Fields("NIC=ib0 PYTHONUNBUFFERED=1 RANK=16"),
+		slices.DeleteFunc(env, func(v string) bool { return strings.HasPrefix(v, "MUSTER_") }))
+}

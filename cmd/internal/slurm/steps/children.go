@@ -139,18 +139,17 @@ func (c *children) forget(tasks []int) {
 	}
 }
 
-// signal sends signals to the processes whose step is selected, and returns their number.
-func (c *children) signal(selects func(step int) bool, signals ...syscall.Signal) (reached int) {
+// signal sends a signal to the processes whose step is selected, and returns their number. The
+// signal 0 only counts them.
+func (c *children) signal(selects func(step int) bool, s syscall.Signal) (reached int) {
 	selected := keeper.Descendants(func(child int) bool { return selects(c.originOf(child)) })
-	if !slices.Contains(signals, syscall.SIGKILL) {
+	if s != syscall.SIGKILL {
 		c.mu.Lock()
 		selected = slices.DeleteFunc(selected, func(pid int) bool { return c.relays[pid] > 0 })
 		c.mu.Unlock()
 	}
-	for _, s := range signals {
-		for _, pid := range selected {
-			_ = unix.Kill(pid, s) // it may have ended
-		}
+	for _, pid := range selected {
+		_ = unix.Kill(pid, s) // it may have ended
 	}
 	return len(selected)
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm"
@@ -93,6 +94,10 @@ func newNode() (n *node, err error) {
 	return n, nil
 }
 
+// afterContinue is the pause between SIGCONT and the stop signal. Bash can miss the second of two
+// trapped signals that arrive together.
+const afterContinue = 50 * time.Millisecond
+
 // handleSignals obeys the agent from now on.
 func (n *node) handleSignals() {
 	var stop, end context.CancelFunc
@@ -102,7 +107,10 @@ func (n *node) handleSignals() {
 		n.partsMu.Lock()
 		end()
 		n.partsMu.Unlock()
-		n.children.signal(anyOrigin, syscall.SIGCONT, n.cfg.StopSignal)
+		if n.children.signal(anyOrigin, syscall.SIGCONT) > 0 {
+			time.Sleep(afterContinue)
+			n.children.signal(anyOrigin, n.cfg.StopSignal)
+		}
 	})
 	// Other signals are dropped. They must not be ignored, since the script would inherit that.
 	signal.Notify(make(chan os.Signal, 1))

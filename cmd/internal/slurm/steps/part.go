@@ -165,7 +165,7 @@ func (p *part) finish() {
 	isOwn, children := p.isOwn, p.node.children
 	switch {
 	case p.node.ending.Err() != nil: // a wrapper may have ended while its child saves
-		for children.signal(isOwn) > 0 {
+		for children.signal(isOwn, 0) > 0 {
 			time.Sleep(savingPoll)
 		}
 	case p.failed.Load() == nil:

@@ -17,6 +17,7 @@ import (
 //     are spread evenly, and numbered node by node.
 //   - A task sees all GPUs that the step has on its node. Those are the job's, unless the step asks
 //     for some.
+//   - --cpus-per-task implies --exact. Without it, a task of an exact step holds one processor.
 
 // plan is what the options of srun ask for.
 type plan struct {
@@ -26,42 +27,47 @@ type plan struct {
 	tasks    []int
 	isCyclic bool
 	isExact  bool
-	asksGPUs bool
-	binding  slurm.GPUBinding
-	notes    []string
+	// seesAllGPUs is for a job that has named no GPUs, and has those of whole hosts.
+	seesAllGPUs bool
+	binding     slurm.GPUBinding
+	notes       []string
 }
 
-func planStep(given slurm.Settings, nodes []Node) (p plan, err error) {
+func planStep(given slurm.Settings, j *job) (p plan, err error) {
+	asksGPUs := func(s slurm.Setting) bool { return slices.Contains(gpuOptions, s.Name) }
+	typesGPUs := slices.ContainsFunc(given, func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin == "" })
+	if typesGPUs { // they replace whatever the step has inherited
+		given = slices.DeleteFunc(slices.Clone(given), func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin != "" })
+	}
 	if p.size, err = slurm.ReadSize(given); err != nil {
 		return p, err
 	}
 	if p.isCyclic, err = given.IsCyclic(); err != nil {
 		return p, err
 	}
-	if err := p.readGPUs(given); err != nil {
+	if err := p.readGPUs(given, j); err != nil {
 		return p, err
 	}
-	p.isExact = given.Has("exact") || given.Has("exclusive") || given.Has("cpus-per-task") // as in Slurm
-	p.want.Overlaps = given.Has("overlap") || !p.isExact && !p.asksGPUs
-	if err := p.chooseNodes(given, nodes); err != nil {
+	p.isExact = !given.Has("whole") && (given.Has("exact") || given.Has("exclusive") || given.Has("cpus-per-task"))
+	wantsOwnGPUs := typesGPUs && !p.size.NoGPUs || p.size.GPUsPerTask > 0
+	p.want.Overlaps = given.Has("overlap") || !p.isExact && !wantsOwnGPUs
+	if err := p.chooseNodes(given, j.Nodes); err != nil {
 		return p, err
 	}
-	return p, p.checkRoom(nodes)
+	return p, p.checkRoom(j.Nodes)
 }
 
-// readGPUs lets a step's own request for GPUs replace one that it has inherited.
-func (p *plan) readGPUs(given slurm.Settings) (err error) {
+var gpuOptions = []string{"gres", "gpus", "gpus-per-node", "gpus-per-task"}
+
+// readGPUs gives the step the GPUs of its job unless it names some, and reads which a task sees.
+func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	s := &p.size
-	isTyped := func(name string) bool {
-		setting, isGiven := given.Last(name)
-		return isGiven && setting.Origin == ""
+	if !slices.ContainsFunc(gpuOptions, given.Has) {
+		s.GPUsPerNode = j.GPUs
 	}
-	if slices.ContainsFunc([]string{"gres", "gpus", "gpus-per-node"}, isTyped) && !isTyped("gpus-per-task") {
-		s.GPUsPerTask, s.NoGPUs = 0, s.GPUs+s.GPUsPerNode == 0
-	}
-	p.asksGPUs = s.GPUs+s.GPUsPerNode+s.GPUsPerTask > 0
+	p.seesAllGPUs = !s.NoGPUs && s.GPUs+s.GPUsPerNode+s.GPUsPerTask == 0
 	var note string
-	if p.binding, note, err = given.GPUBinding(); note != "" && isTyped("gpu-bind") {
+	if p.binding, note, err = given.GPUBinding(); note != "" && given.IsTyped("gpu-bind") {
 		p.notes = append(p.notes, note)
 	}
 	if (p.binding == slurm.GPUBinding{}) {
@@ -96,12 +102,12 @@ func (p *plan) chooseNodes(given slurm.Settings, nodes []Node) error {
 
 	available := len(p.want.Required) + len(p.want.Candidates)
 	count := min(cmp.Or(s.MaxNodes, available), available)
-	if setting, _ := given.Last("nodes"); available == 0 || setting.Origin == "" && s.MinNodes > available {
+	if available == 0 || given.IsTyped("nodes") && s.MinNodes > available {
 		return s.Blame("relative exclude nodes", "Only allocated %d nodes asked for %d", available, max(s.MinNodes, 1))
 	}
 	if s.Tasks > 0 && s.Tasks < count {
 		count = s.Tasks
-		if setting, isGiven := given.Last("nodes"); isGiven && setting.Origin == "" && s.MinNodes > count {
+		if given.IsTyped("nodes") && s.MinNodes > count {
 			p.notes = append(p.notes, fmt.Sprintf("Warning: can't run %d processes on %d nodes, setting nnodes to %[1]d", count, s.MinNodes))
 		}
 	}
@@ -113,7 +119,7 @@ func (p *plan) chooseNodes(given slurm.Settings, nodes []Node) error {
 		p.want.Candidates = p.want.Candidates[:count-len(p.want.Required)]
 	}
 	p.tasks = slurm.Spread(s.TasksOn(count), count)
-	if setting, isGiven := given.Last("ntasks-per-node"); isGiven && setting.Origin == "" && p.tasks[0] > s.TasksPerNode {
+	if given.IsTyped("ntasks-per-node") && p.tasks[0] > s.TasksPerNode {
 		p.notes = append(p.notes, fmt.Sprintf("Warning: can't honor --ntasks-per-node set to %d which doesn't match the requested tasks %d "+
 			"with the number of requested nodes %d. Ignoring --ntasks-per-node.", s.TasksPerNode, s.Tasks, count))
 	}
@@ -157,14 +163,19 @@ func (p *plan) taskCount() (n int) {
 	return n
 }
 
-// tasksOf returns the tasks on a node of the step. granted are the GPUs that the head has chosen.
-func (p *plan) tasksOf(nodeID int, node Node, granted []int) []task {
-	gpus := granted
-	if !p.asksGPUs && !p.size.NoGPUs {
-		for gpu := range node.Room.GPUs {
-			gpus = append(gpus, gpu)
-		}
+// gpusOn returns the GPUs of the step on a node. granted are those that the head has chosen.
+func (p *plan) gpusOn(node Node, granted []int) (gpus []int) {
+	if !p.seesAllGPUs {
+		return granted
 	}
+	for gpu := range node.Room.GPUs {
+		gpus = append(gpus, gpu)
+	}
+	return gpus
+}
+
+// tasksOf returns the tasks on a node of the step, which has some GPUs there.
+func (p *plan) tasksOf(nodeID int, gpus []int) []task {
 	first := 0
 	for _, earlier := range p.tasks[:nodeID] {
 		first += earlier
@@ -209,8 +220,9 @@ func (p *plan) variables(given slurm.Settings, step int, nodes []Node, own Node)
 		env.set(slurm.FoldCounts(p.tasks), "SLURM_TASKS_PER_NODE")
 	}
 	for _, name := range []string{"ntasks-per-node", "cpus-per-task", "job-name"} {
-		if setting, isGiven := given.Last(name); isGiven {
-			env.set(setting.Value, "SLURM_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_")))
+		isIgnored := name == "ntasks-per-node" && p.tasks[0] > p.size.TasksPerNode
+		if given.Has(name) && !isIgnored {
+			env.set(given.Value(name), "SLURM_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_")))
 		}
 	}
 	return env

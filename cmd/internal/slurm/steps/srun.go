@@ -154,7 +154,7 @@ func (s *srun) prepare() error {
 	if s.dir = s.Dir; s.Given.Has("chdir") {
 		s.dir = pathIn(s.Dir, s.Given.Value("chdir"))
 	}
-	if s.plan, err = planStep(s.Given, s.job.Nodes); err != nil {
+	if s.plan, err = planStep(s.Given, s.job); err != nil {
 		return err
 	}
 	if s.policy, err = readPolicy(s.Given); err != nil {
@@ -204,6 +204,9 @@ func (s *srun) launch(jobName string) error {
 	}
 	own := variablesOf(s.Env)
 	export := slurm.ParseExport(s.Given.Value("export"), own.lookUp)
+	if export.All { // the job's --export=ALL,X=1 must not undo what the script has changed since
+		maps.DeleteFunc(export.Named, func(name, _ string) bool { _, isSet := own[name]; return isSet })
+	}
 	maps.Copy(export.Named, s.plan.variables(s.Given, s.grant.Step, nodes, s.job.Nodes[s.job.Names.NodeID]))
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
@@ -212,8 +215,9 @@ func (s *srun) launch(jobName string) error {
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)
 	for i, node := range nodes {
-		l.To, l.NodeID, l.Tasks = s.grant.Nodes[i], i, s.plan.tasksOf(i, node, s.grant.GPUs[i])
-		l.CPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs)
+		gpus := s.plan.gpusOn(node, s.grant.GPUs[i])
+		l.To, l.NodeID, l.Tasks = s.grant.Nodes[i], i, s.plan.tasksOf(i, gpus)
+		l.CPUs, l.GPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs), len(gpus)
 		stream, err := dial(s.socket, message{Launch: &l})
 		if err != nil {
 			return err // the end of this process ends the other parts

@@ -87,7 +87,7 @@ func (s *srun) readRoute(text string, names slurm.Names) (_ route, path string) 
 	case !r.isFileOfNode() || regexp.MustCompile(`%\d*[tnN]`).MatchString(strings.ReplaceAll(text, "%%", "")):
 		return r, ""
 	}
-	return "", pathIn(s.dir, names.Expand(text))
+	return "", pathIn(s.Dir, names.Expand(text)) // --chdir is only for the tasks
 }
 
 // openOr opens an output file, or returns a stream if path is empty.

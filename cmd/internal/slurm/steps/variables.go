@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm"
 	"muster/transport/environ"
@@ -86,7 +88,7 @@ func (n *node) names() slurm.Names {
 
 // describe returns the job as this node sees it. commands is the directory with srun.
 func (n *node) describe(nodes []Node, commands, socket string) job {
-	j := job{Names: n.names(), Attempt: n.cfg.Attempt, Nodes: nodes, Grace: n.cfg.Grace}
+	j := job{Names: n.names(), Attempt: n.cfg.Attempt, Nodes: nodes, GPUs: n.batch.GPUs, Grace: n.cfg.Grace}
 	env := variablesOf(os.Environ())
 	j.Dirs = []string{commands, env["TMPDIR"], env["MUSTER_UPLOAD_DIR"]}
 	delete(env, errorFileVariable)
@@ -96,11 +98,20 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	if _, isSet := env["SLURM_TMPDIR"]; !isSet {
 		env["SLURM_TMPDIR"] = os.TempDir()
 	}
+	for name, dir := range n.batch.OwnDirs {
+		if unix.Access(dir, unix.W_OK) == nil {
+			env[name] = dir
+		}
+	}
 
 	var names []string
 	var cpus []int
-	for _, node := range nodes {
+	tasks := slurm.Spread(n.batch.Tasks, len(nodes))
+	for i, node := range nodes {
 		names, cpus = append(names, node.Name), append(cpus, node.Room.CPUs)
+		if n.batch.Count("SLURM_NTASKS") == 0 { // mpirun then fills the processors
+			tasks[i] = max(node.Room.CPUs/max(n.batch.Count("SLURM_CPUS_PER_TASK"), 1), 1)
+		}
 	}
 	maps.Copy(env, n.batch.Variables)
 	env.set(n.cfg.JobID, "SLURM_JOB_ID", "SLURM_JOBID")
@@ -115,7 +126,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	env.set(slurm.FoldHosts(names), "SLURM_JOB_NODELIST", "SLURM_NODELIST")
 	env.set(len(nodes), "SLURM_JOB_NUM_NODES", "SLURM_NNODES")
 	env.set(slurm.FoldCounts(cpus), "SLURM_JOB_CPUS_PER_NODE")
-	env.set(slurm.FoldCounts(slurm.Spread(n.batch.Tasks, len(nodes))), "SLURM_TASKS_PER_NODE")
+	env.set(slurm.FoldCounts(tasks), "SLURM_TASKS_PER_NODE")
 	env.set(n.cfg.Own.Name, "SLURMD_NODENAME", "SLURM_TOPOLOGY_ADDR", "HOSTNAME")
 	env.set(n.cfg.Own.Room.CPUs, "SLURM_CPUS_ON_NODE")
 	env.set(0, "SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS")
@@ -220,6 +231,7 @@ func (p *part) taskVariables(local int) variables {
 	env.set(p.CPUs, "SLURM_CPUS_ON_NODE")
 	if p.node.cfg.Own.Room.GPUs > 0 {
 		showGPUs(env, ofNode, t.GPUs)
+		env.set(p.GPUs, "SLURM_GPUS_ON_NODE")
 	}
 	return env
 }
@@ -240,7 +252,6 @@ func showGPUs(env, ofNode variables, indexes []int) {
 		}
 	}
 	env.set(env[gpuLists[0]], "SLURM_STEP_GPUS")
-	env.set(len(indexes), "SLURM_GPUS_ON_NODE")
 }
 
 // localPaths returns a replacer for the directories of another node that this machine lacks. Under

@@ -76,7 +76,9 @@ type job struct {
 	Names   slurm.Names
 	Attempt int
 	Nodes   []Node
-	Grace   time.Duration
+	// GPUs is as in slurm.Batch.
+	GPUs  int
+	Grace time.Duration
 	// Env has the variables with which this node was started, and Dirs its own directories.
 	Env  keeper.Strings
 	Dirs []string
@@ -114,9 +116,10 @@ type launch struct {
 	// Dirs is job.Dirs of the node on which srun runs.
 	Dirs    []string
 	Ulimits *keeper.Ulimits
-	CPUs    int
-	Streams streams
-	MPI     mpiOptions
+	// CPUs and GPUs count those of the step on that node.
+	CPUs, GPUs int
+	Streams    streams
+	MPI        mpiOptions
 }
 
 // task is a process of a step. GPUs has indexes into those of the job on its node.
