@@ -5,7 +5,8 @@
 // These packages have the commands:
 //
 //	submit     submit, shell
-//	jobs       wait, cancel, again, world, job, stop, start, address
+//	batch      sbatch, srun, squeue, sacct, scancel, sinfo, scontrol, links
+//	jobs       wait, cancel, again, requeue, world, job, stop, start, address
 //	inspect    jobs, ps, view, explain, watch, logs, exec, forward, ssh-config
 //	admin      cluster, state, hosts, team, queue, access, login and the like
 //	serve      server, host, dev, run, keep, mpirun

@@ -74,6 +74,7 @@
 //	keeper_standby.go        standby: its protocol, and the choice of a warm or cold start
 //	keeper_standby_park.go   a process that is parked before the Spec of its run arrives
 //	keeper_requests.go       the answers to Find, Program.Spec and Reader
+//	keeper_steps.go          the parts that the node of a batch job borrows
 //	keeper_memory_linux.go   how a keeper stays small
 //	keeper_system_*.go       system calls that only Linux has
 //
