@@ -26,8 +26,10 @@ const (
 	// LabelCPUs has the processors of all nodes together.
 	LabelCPUs      = ".x-cpus"
 	LabelPartition = ".x-partition"
-	LabelAccount   = ".y-account"
-	LabelComment   = ".z-comment"
+	// LabelUser has the Unix name of the submitter, for clusters whose users share one identity.
+	LabelUser    = ".x-user"
+	LabelAccount = ".y-account"
+	LabelComment = ".z-comment"
 )
 
 // Batch is what sbatch knows of a job, and Muster's spec does not say. It is stored as JSON, and

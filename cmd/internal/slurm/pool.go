@@ -44,8 +44,6 @@ type Placement struct {
 	Labels map[string]string
 	// Notes are for the user.
 	Notes []string
-	// IsBest means that more hosts in the pool could not change the result.
-	IsBest bool
 
 	// quality is 2 if enough hosts are free, 1 if the pool has enough, and else 0.
 	quality int
@@ -92,8 +90,6 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	if gpus := best.Nodes * ceilDiv(s.GPUs, best.Nodes); gpus > s.GPUs {
 		notes = append(notes, fmt.Sprint("all nodes get the same number of GPUs, so the job takes ", gpus))
 	}
-	choosesNothing := typo == "" && len(best.Labels) == 0 && !s.given.Has("partition") && s.MinNodes == s.MaxNodes
-	best.IsBest = choosesNothing && best.quality > 0 && best.Nodes == least
 	best.Notes = append(notes, best.Notes...)
 	return best, nil
 }

@@ -96,13 +96,3 @@ func TestPlace_WithoutLabelsOrHosts(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "2 2 {1 8 0}", got)
 }
-
-func TestPlace_IsBestOnlyIfNoOtherHostCouldMatter(t *testing.T) {
-	for line, want := range map[string]bool{"": true, "-N2 -c4": true, "-n20": false, "-N5": false, "-p all": false, "-N1-2": false} {
-		size, err := ReadSize(settingsOf(t, line))
-		require.NoError(t, err)
-		p, err := size.Place(testPool())
-		require.NoError(t, err)
-		assert.Equal(t, want, p.IsBest, line)
-	}
-}

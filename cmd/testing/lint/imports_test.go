@@ -83,7 +83,7 @@ var rules = []rule{
 	command("", cli+"**", in+"slurm", in+"bench/members", host+"hardware"),
 	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
 	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm/**"),
-	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup"),
+	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", in+"sshd", "golang.org/x/crypto/ssh"),
 	command("admin", cli+"base", cli+"lookup", in+"statefile", "system/migrate", "system/webhook"),
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", in+"keeper", in+"mpirun", in+"slurm",

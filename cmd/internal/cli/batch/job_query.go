@@ -142,10 +142,11 @@ func (q *jobQuery) find(ctx context.Context, cluster *client.Cluster) (*musterv1
 func (q *jobQuery) wholeJobs(listing *musterv1.ListJobsResponse, users *userNames) (rows []*jobRow) {
 	for _, job := range listing.Jobs {
 		r := rowOfSummary(job, timeOfMs(listing.NowUnixMs))
-		r.user, r.uid = users.of(job.Owner)
-		isOfUser := len(q.users) == 0 || slices.ContainsFunc(q.users, func(name string) bool { return users.means(name, job.Owner) })
+		owner := users.ownerOf(r)
+		r.user, r.uid = users.of(owner)
+		isOfUser := len(q.users) == 0 || slices.ContainsFunc(q.users, func(name string) bool { return users.means(name, owner) })
 		switch {
-		case !isOfUser, q.mine && !users.owns(job.Owner), q.isTooOld(r):
+		case !isOfUser, q.mine && !users.owns(owner), q.isTooOld(r):
 		case !accepts(q.names, r.name()), !accepts(q.accounts, r.account()):
 		case !accepts(q.partitions, strings.Split(r.partition(), ",")...):
 		default:
@@ -214,16 +215,34 @@ type userNames struct {
 const nobodyUID = "65534"
 
 func newUserNames(me *musterv1.WhoAmIResponse) *userNames {
-	u := &userNames{owner: me.Owner, name: os.Getenv("USER"), uid: strconv.Itoa(os.Getuid()), uids: map[string]string{}}
+	u := &userNames{owner: me.Owner, name: unixName(), uid: strconv.Itoa(os.Getuid()), uids: map[string]string{}}
 	u.isPass = me.Owner == "" && me.Name != "" && os.Getenv("MUSTER_WORLD") != ""
-	if u.name != "" {
-		return u
-	}
-	u.name = u.uid
-	if account, err := user.Current(); err == nil {
-		u.name = account.Username
-	}
 	return u
+}
+
+// unixName returns what scripts call $USER.
+func unixName() string {
+	if name := os.Getenv("USER"); name != "" {
+		return strings.ToValidUTF8(name, "?")
+	}
+	if account, err := user.Current(); err == nil {
+		return account.Username
+	}
+	return strconv.Itoa(os.Getuid())
+}
+
+// ofUnixUser begins the name of an owner who is known only by slurm.LabelUser. No identity can.
+const ofUnixUser = "\x00"
+
+// ownerOf returns the owner of a job. All who use the cluster's secret are root to the cluster, yet
+// `scancel --me` must not stop the jobs of colleagues. So their Unix names tell them apart.
+func (u *userNames) ownerOf(r *jobRow) string {
+	const holderOfSecret = "root"
+	submitter := r.label(slurm.LabelUser)
+	if r.job.Owner == holderOfSecret && submitter != "" && submitter != u.name {
+		return ofUnixUser + submitter
+	}
+	return r.job.Owner
 }
 
 func (u *userNames) owns(owner string) bool    { return owner == u.owner || u.isPass }
@@ -234,14 +253,14 @@ func (u *userNames) means(name, owner string) bool {
 	if u.isCaller(name) {
 		return u.owns(owner)
 	}
-	return name != "" && name == owner
+	return name != "" && name == strings.TrimPrefix(owner, ofUnixUser)
 }
 
 func (u *userNames) of(owner string) (name, uid string) {
 	if u.owns(owner) {
 		return u.name, u.uid
 	}
-	if u.uids[owner] == "" {
+	if owner = strings.TrimPrefix(owner, ofUnixUser); u.uids[owner] == "" {
 		u.uids[owner] = nobodyUID
 		if account, err := user.Lookup(owner); err == nil {
 			u.uids[owner] = account.Uid

@@ -121,24 +121,25 @@ func TestSqueue_PrintsAsSlurm(t *testing.T) {
 	assert.Equal(t, "21\n20\n19\n18\n17\n", squeueText(t, recordedRows()[:5], "-hS", "-i", "-o%i"))
 }
 
+// Only the account differs from the recording: it is empty.
 func TestSacct_PrintsAsSlurm(t *testing.T) {
 	assert.Equal(t, strings.ReplaceAll(`
 JobID           JobName  Partition    Account  AllocCPUS      State ExitCode
 ------------ ---------- ---------- ---------- ---------- ---------- --------
-17           qgood_lon+        all       root          1  COMPLETED      0:0
-17.batch          batch                  root          1  COMPLETED      0:0
-18                 qbad        all       root          1     FAILED      3:0
-18.batch          batch                  root          1     FAILED      3:0
-19                qkill        all       root          1     FAILED      0:9
-19.batch          batch                  root          1  CANCELLED      0:9
-20                qlong        all       root          4    RUNNING      0:0
-20.batch          batch                  root          2    RUNNING      0:0
-21                qnext        all       root          1    PENDING      0:0
-22_0               qarr        all       root          1    RUNNING      0:0
-22_0.batch        batch                  root          1    RUNNING      0:0
-22_1               qarr        all       root          1    RUNNING      0:0
-22_1.batch        batch                  root          1    RUNNING      0:0
-22_[2-9%2]         qarr        all       root          1    PENDING      0:0
+17           qgood_lon+        all                     1  COMPLETED      0:0
+17.batch          batch                                1  COMPLETED      0:0
+18                 qbad        all                     1     FAILED      3:0
+18.batch          batch                                1     FAILED      3:0
+19                qkill        all                     1     FAILED      0:9
+19.batch          batch                                1  CANCELLED      0:9
+20                qlong        all                     4    RUNNING      0:0
+20.batch          batch                                2    RUNNING      0:0
+21                qnext        all                     1    PENDING      0:0
+22_0               qarr        all                     1    RUNNING      0:0
+22_0.batch        batch                                1    RUNNING      0:0
+22_1               qarr        all                     1    RUNNING      0:0
+22_1.batch        batch                                1    RUNNING      0:0
+22_[2-9%2]         qarr        all                     1    PENDING      0:0
 `[1:], "\n", " \n"), sacctText(t, recordedRows()))
 	long := recordedRows()[3:4]
 	long[0].spec = &musterv1.WorldSpec{Resources: &musterv1.Resources{MemoryBytes: 100 << 20}}
@@ -290,4 +291,24 @@ func BenchmarkSqueue(b *testing.B) {
 	for b.Loop() {
 		squeueText(b, (&jobQuery{}).wholeJobs(listing, newUserNames(&musterv1.WhoAmIResponse{})))
 	}
+}
+
+func TestUsers_WhoShareTheSecretOwnOnlyTheirJobs(t *testing.T) {
+	t.Setenv("USER", "bob")
+	listing := &musterv1.ListJobsResponse{}
+	for i, submitter := range []string{"bob", "alice", "root"} {
+		listing.Jobs = append(listing.Jobs, &musterv1.JobSummary{
+			Generation: uint64(i + 1), Owner: "root", Labels: []*musterv1.Label{{Key: slurm.LabelUser, Value: submitter}},
+		})
+	}
+	selected := func(q jobQuery) (names []string) {
+		for _, r := range q.wholeJobs(listing, newUserNames(&musterv1.WhoAmIResponse{Owner: "root"})) {
+			names = append(names, r.user)
+		}
+		return names
+	}
+	require.Equal(t, []string{"bob", "alice", "root"}, selected(jobQuery{}))
+	require.Equal(t, []string{"bob"}, selected(jobQuery{mine: true}))
+	require.Equal(t, []string{"bob"}, selected(jobQuery{users: []string{"bob"}}))
+	require.Equal(t, []string{"alice"}, selected(jobQuery{users: []string{"alice"}}))
 }

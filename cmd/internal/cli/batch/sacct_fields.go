@@ -27,7 +27,8 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 	submitted := func(r *jobRow) string { return formatStamp(r.submitted(), "Unknown") }
 	unmeasured := fixed[*jobRow]("")
 	return []column[*jobRow]{
-		accounted("Account", 10, isFreeText, (*jobRow).account),
+		// Snakemake would check any account that it finds here with sacctmgr, and give up without that.
+		accounted("Account", 10, isFreeText, fixed[*jobRow]("")),
 		accounted("AllocCPUS", 10, isDetail, cpus),
 		accounted("AllocNodes", 10, 0, func(r *jobRow) string { return strconv.Itoa(len(r.hosts)) }),
 		accounted("AllocTRES", 10, isDetail, only((*jobRow).hasStarted, tres)),

@@ -144,10 +144,15 @@ func exitCodeOfJob(ctx context.Context, cluster *client.Cluster, job *musterv1.J
 		view, _ := cluster.WaitWorld(ctx, job.Job, job.Generation, client.UntilEnded)
 		cause = view.GetFirstCause()
 	}
-	if cause.GetExit().GetSignal() != 0 || cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED {
+	if !hasExited(cause) {
 		return 1
 	}
 	return int(job.ExitCode)
+}
+
+// hasExited reports whether a script has failed by an exit of its own. cause may be nil.
+func hasExited(cause *musterv1.Cause) bool {
+	return cause.GetExit().GetSignal() == 0 && cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED
 }
 
 func highestTaskCode(ctx context.Context, cluster *client.Cluster, job *musterv1.JobSummary) (highest int) {
@@ -155,7 +160,11 @@ func highestTaskCode(ctx context.Context, cluster *client.Cluster, job *musterv1
 	for {
 		page, err := cluster.Tasks(ctx, request)
 		for _, task := range page.GetTasks() {
-			highest = max(highest, int(task.GetCode()))
+			code := int(task.GetCode())
+			if !hasExited(guessCause(task.GetCode(), "")) {
+				code = 1
+			}
+			highest = max(highest, code)
 		}
 		if err != nil || page.NextIndex == nil {
 			return highest

@@ -100,26 +100,21 @@ func parseAsSubmit(words []string, log io.Writer) (*specflags.Submit, *cobra.Com
 	return flags, cmd, cmd.Flags().Parse(words)
 }
 
-// place chooses the nodes of the job. It reads only as much of a large pool as it must.
+// place chooses the number of nodes, and the labels of their hosts.
 func (s *submission) place(ctx context.Context, cluster *client.Cluster) (slurm.Placement, error) {
-	const firstPage, laterPages = 64, 10_000
+	hosts, err := cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
+	if err != nil {
+		return slurm.Placement{}, err
+	}
 	var pool []slurm.Host
-	for request := (&musterv1.HostsRequest{PageSize: firstPage}); ; request.PageSize = laterPages {
-		page, err := cluster.Hosts(ctx, request)
-		if err != nil {
-			return slurm.Placement{}, err
-		}
-		for _, h := range page.Hosts {
-			if len(h.GetSpec().GetWorlds()) == 0 { // else it is reserved
-				pool = append(pool, hostOfPool(h))
-			}
-		}
-		placement, err := s.size.Place(pool)
-		if request.PageToken = page.NextPageToken; request.PageToken == "" || placement.IsBest {
-			s.notes = append(s.notes, placement.Notes...)
-			return placement, err
+	for _, h := range hosts.Hosts {
+		if isReserved := len(h.GetSpec().GetWorlds()) > 0; !isReserved {
+			pool = append(pool, hostOfPool(h))
 		}
 	}
+	placement, err := s.size.Place(pool)
+	s.notes = append(s.notes, placement.Notes...)
+	return placement, err
 }
 
 func hostOfPool(view *musterv1.HostView) slurm.Host {
@@ -173,7 +168,7 @@ type request struct {
 func (s *submission) request(k *call, words []string, placement slurm.Placement) (r *request, err error) {
 	const maxStem = 24 // it leaves room for the names of an array's tasks
 	own := []string{"--export=NONE"}
-	if s.given.Has("job-name") || !slices.Contains(words, "--private") {
+	if asked, _, _ := parseAsSubmit(words, io.Discard); s.given.Has("job-name") || !asked.IsPrivate() {
 		stem := strings.TrimSuffix(s.batch.Name, path.Ext(s.batch.Name))
 		own = append(own, "--name", parse.NameOfCommand([]string{strings.ReplaceAll(stem, "/", "-")}, maxStem)+"-%j")
 	}
@@ -267,7 +262,7 @@ func (s *submission) complete(r *request, labels []*musterv1.Label, placement sl
 	}
 	return withLabels(labels, map[string]string{
 		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(share.CPUs * nodes), slurm.LabelPartition: b.Partition,
-		slurm.LabelAccount: b.Account, slurm.LabelComment: s.given.Value("comment"),
+		slurm.LabelUser: unixName(), slurm.LabelAccount: b.Account, slurm.LabelComment: s.given.Value("comment"),
 	})
 }
 

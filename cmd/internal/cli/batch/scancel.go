@@ -75,8 +75,9 @@ func runScancel(k *call) error {
 // cancelFromInside handles the job or array of this process, if the caller has only its pass. The
 // servers let no pass stop or signal a job, but its own node can end it. It then counts as failed.
 func (c *cancellation) cancelFromInside(refusal error) error {
-	isWholeArray := len(c.args) != 1 || c.args[0] == os.Getenv("SLURM_ARRAY_JOB_ID")
-	if c.signal != 0 || isWholeArray || steps.Cancel() != nil {
+	own := []string{os.Getenv("SLURM_JOB_ID"), os.Getenv("SLURM_ARRAY_JOB_ID") + "_" + os.Getenv("SLURM_ARRAY_TASK_ID")}
+	namesOnlyItself := len(c.args) == 1 && slices.Contains(own, c.args[0])
+	if c.signal != 0 || !namesOnlyItself || steps.Cancel() != nil {
 		return refusal
 	}
 	return nil
@@ -129,7 +130,7 @@ func (c *cancellation) forEach(rows []*jobRow, do func(*jobRow) error) error {
 			continue
 		}
 		err = fmt.Errorf("Kill job error on job id %.80s: %w", r.id(), err) //nolint:staticcheck // Slurm's words
-		if client.RefusalOf(err) == nil {
+		if client.RefusalOf(err) == nil && !errors.Is(err, errMissed) {
 			return err
 		}
 		refusals = append(refusals, err)
@@ -214,6 +215,9 @@ func (c *cancellation) signalID(id jobID) error {
 	}
 }
 
+// errMissed must not keep a signal from other jobs.
+var errMissed = errors.New("a host did not answer, or a program has just ended")
+
 // signalRunning returns the number of selected rows, and of the ranks that were signalled.
 func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ error) {
 	rows, err := withTimeout(c.call, q.read, c.cluster)
@@ -227,7 +231,7 @@ func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ erro
 				return err
 			}
 			if answer.Delivered < answer.Running {
-				return fmt.Errorf("only %d of %d ranks got the signal: a host did not answer, or a program has just ended", answer.Delivered, answer.Running)
+				return fmt.Errorf("only %d of %d ranks got the signal: %w", answer.Delivered, answer.Running, errMissed)
 			}
 			reached += int(answer.Delivered)
 		}

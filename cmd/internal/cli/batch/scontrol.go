@@ -100,7 +100,11 @@ func (k *call) changeJobs(idLists []string, change func(context.Context, *client
 	var failure error
 	for _, id := range ids {
 		if err := k.changeJob(id, change); err != nil {
-			failure = k.failf("%s for job %v", render.ErrorText(err), id)
+			what, remedy, hasRemedy := strings.Cut(render.ErrorText(err), "; ")
+			if what += fmt.Sprint(" for job ", id); hasRemedy {
+				what += "; " + remedy
+			}
+			failure = k.failf("%s", what)
 		}
 	}
 	return failure

@@ -3,12 +3,14 @@ package jobs
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/render"
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -51,6 +53,9 @@ func runAgain(ctx context.Context, p render.Printer, cluster *client.Cluster, ar
 		switch {
 		case found.Job.GetKind() != musterv1.JobSummary_KIND_ARRAY:
 			t.Line("Job %s runs again.", result.Job)
+			if slices.ContainsFunc(found.Job.GetLabels(), func(l *musterv1.Label) bool { return l.Key == slurm.LabelName }) {
+				t.Line("For squeue and scancel, its number is now %d.", result.Generation)
+			}
 		case result.Tasks == 0:
 			t.Line("Job %s has no failed tasks to run again.", result.Job)
 		default:

@@ -37,7 +37,7 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 	ctx, cancel := context.WithTimeout(ctx, stacks.Timeout)
 	defer cancel()
 	dump := &musterv1.RankDump{LastOutputUnixMs: a.output.LastWrite(run)}
-	one.stackReader().Dump(ctx, machine.Processes(one.program)[0], dump)
+	one.stackReader().Dump(ctx, one.nodeLast(machine.Processes(one.program)[0]), dump)
 	return dump, nil
 }
 

@@ -31,7 +31,7 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	for _, one := range w.runs {
 		p := &one.progress
 		suspects = append(suspects, &suspect{
-			run: one, step: p.step, since: p.since, silent: w.hasUsed(0.5, one, now), judged: p.limit(one.rank.Order.GetHang()) > 0,
+			run: one, step: p.step, since: p.since, silent: w.hasUsed(0.5, one, now), judged: p.limit(one.hangPolicy()) > 0,
 			probe: p.storage.probe,
 		})
 	}
@@ -65,7 +65,11 @@ func mostSuspect(suspects []*suspect) *suspect {
 	for i, s := range suspects {
 		programs[i] = s.run.program
 	}
-	for i, snapshot := range stacks.Inspect(machine.Processes(programs...)) {
+	processes := machine.Processes(programs...)
+	for i, pids := range processes {
+		processes[i] = suspects[i].run.nodeLast(pids)
+	}
+	for i, snapshot := range stacks.Inspect(processes) {
 		suspects[i].Snapshot = snapshot
 	}
 	return slices.MinFunc(suspects, func(a, b *suspect) int {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -61,6 +62,14 @@ func inboxOf(progress string) string { return filepath.Join(agentsDir(progress),
 func (r *run) hasSteps() bool {
 	_, isLocal := r.program.(*keeper.Program)
 	return isLocal && r.rank.Order.GetExec().GetSteps()
+}
+
+// nodeLast moves the node to the end of a run's processes, since its state explains no hang.
+func (r *run) nodeLast(pids []int) []int {
+	if !r.hasSteps() || len(pids) == 0 {
+		return pids
+	}
+	return append(slices.Clone(pids[1:]), pids[0])
 }
 
 // tellNode leaves a notice for the node of a run.

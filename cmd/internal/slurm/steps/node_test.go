@@ -49,6 +49,19 @@ func TestTail_EndsWithTheLastWords(t *testing.T) {
 	assert.Equal(t, "first\nError: it broke.\n", string(output.lines()))
 }
 
+func TestTail_EndsWithTheExceptionBelowTorchrun(t *testing.T) {
+	const api = "site-packages/torch/distributed/elastic/multiprocessing/api.py"
+	report := func(code int) string {
+		return fmt.Sprintf("W1230 %s:900] Sending process 8 closing signal SIGTERM\nE1230 %[1]s:874] failed (exitcode: %d) local_rank: 1\n", api, code) +
+			"Traceback (most recent call last):\nChildFailedError:\n  exitcode  : " + fmt.Sprint(code) + "\n==========\n"
+	}
+	var exited, killed tail
+	fmt.Fprint(&exited, "ValueError: bad batch\n", report(1))
+	assert.Equal(t, "ValueError: bad batch\n", string(exited.lines()))
+	fmt.Fprint(&killed, "step 7\n", report(-9))
+	assert.True(t, strings.HasSuffix(string(killed.lines()), "exitcode  : -9\n"), "a killed worker leaves no exception")
+}
+
 func TestInbox_ReturnsEachCompleteLineOnce(t *testing.T) {
 	in := inbox{path: filepath.Join(t.TempDir(), "inbox")}
 	assert.Empty(t, in.next())

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -18,7 +19,10 @@ const (
 	// readSize is how much of a pipe is read at once. It is also where a line without an end is cut.
 	readSize = 64 << 10
 	// maxTail is how much of a task's output is kept for the cause of a job, in bytes.
-	maxTail = 3 << 10
+	// It has room for the report of torchrun, which lists each failed worker.
+	maxTail = 16 << 10
+	// maxLastLines is how much of that becomes the last lines of the job, in bytes.
+	maxLastLines = 3 << 10
 	// drainTimeout is how long a pipe is read after its processes were killed. One that no signal can
 	// end may still hold it.
 	drainTimeout = 5 * time.Second
@@ -186,11 +190,26 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// torchrunReport matches what torchrun prints after a worker has exited with an error: that it ends
+// the others, which one has failed, and then its own traceback. A worker that a signal has ended
+// leaves no exception, so that report does not match.
+const torchrunReport = `(?m)(^.*elastic/multiprocessing/api\.py:\d+\] Sending process.*\n)*` +
+	`^.*elastic/multiprocessing/api\.py:\d+\] failed \(exitcode: \d`
+
+// withoutTorchrunReport returns the output up to the exception of torchrun's worker.
+func withoutTorchrunReport(text []byte) []byte {
+	reports := regexp.MustCompile(torchrunReport).FindAllIndex(text, -1)
+	if len(reports) == 0 || !bytes.HasSuffix(text, []byte("=====\n")) {
+		return text
+	}
+	return text[:reports[len(reports)-1][0]]
+}
+
 // lines returns the last lines. It omits final ones without a word, such as a row of dashes.
 func (t *tail) lines() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text := t.text
+	text := withoutTorchrunReport(t.text)
 	lastWord := bytes.LastIndexFunc(text, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) })
 	if lastWord < 0 {
 		return nil
@@ -198,7 +217,8 @@ func (t *tail) lines() []byte {
 	if end := bytes.IndexByte(text[lastWord:], '\n'); end >= 0 {
 		text = text[:lastWord+end]
 	}
-	if t.cut {
+	if t.cut || len(text) > maxLastLines {
+		text = text[max(len(text)-maxLastLines, 0):]
 		text = text[bytes.IndexByte(text, '\n')+1:]
 	}
 	return append(bytes.Clone(text), '\n')
