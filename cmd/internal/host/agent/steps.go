@@ -100,7 +100,7 @@ func (a *Agent) SignalScope(rank *client.Rank, signal syscall.Signal, scope must
 }
 
 // withFailureOfNode makes the text in the error file of a node its failure, such as "task 3 of
-// step 0 exited with code 7". With the codes 126 and 127, a failure would mean that nothing has run.
+// step 0 exited with code 7". With the codes 126 and 127, a failure would mean that none has run.
 func withFailureOfNode(status keeper.Status) keeper.Status {
 	meansUnstarted := status.Code == keeper.CodeCannotRun || status.Code == keeper.CodeNotFound
 	if status.Failure == "" && status.Code != 0 && !meansUnstarted {

@@ -159,7 +159,9 @@ func (v *supervision) noteExit(node int, e exit) {
 	if v.culprit == nil {
 		v.culprit, v.failedAt = &culprit{Node: node, Text: fmt.Sprintf("task %d of step %d %s", e.Task, v.grant.Step, what)}, time.Now()
 	}
-	if e.Aborts || v.policy.killsOnFailure {
+	if e.Aborts {
+		v.killAll("Job step aborted, since the other tasks of this MPI program would wait for ever")
+	} else if v.policy.killsOnFailure {
 		v.terminate(fmt.Sprint("since task ", e.Task, " has failed"))
 	}
 }
