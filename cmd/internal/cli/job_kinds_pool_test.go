@@ -17,31 +17,46 @@ import (
 	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/tlsconf"
 )
 
 // kindsPool is the cluster of TestCommands_TakeEachKindOfJob: one server and one host, in this
-// process. The host starts no programs. The cluster is open, which saves each command a handshake.
+// process. The host starts no programs. An open cluster saves each command a handshake, but only a
+// secured one stores the script of sbatch.
 type kindsPool struct {
 	server  string
+	secret  string // the path of its file; without it, commands get --insecure
 	cluster *client.Cluster
 	roles   string // the path of a job file
 }
 
-func newKindsPool(t *testing.T) *kindsPool {
-	local, err := node.StartLocal(1, 0, "", node.Config{Logger: hclog.NewNullLogger()})
+// rolesOfKinds is the file that ROLES stands for.
+const rolesOfKinds = "roles: {a: {command: [sleep], requeue: true}, b: {command: [sleep], requeue: true}}"
+
+func newKindsPool(t *testing.T, isSecured bool) *kindsPool {
+	var secret string
+	var keys *tlsconf.Keyring
+	if isSecured {
+		secret = filepath.Join(t.TempDir(), "secret")
+		require.NoError(t, tlsconf.WritePrivate(secret, tlsconf.NewSecret().Text()))
+		var err error
+		keys, _, err = tlsconf.FindKeyring(secret) // as the commands do, for which a variable comes first
+		require.NoError(t, err)
+		require.NoError(t, keys.Reload())
+	}
+	local, err := node.StartLocal(1, 0, "", node.Config{Logger: hclog.NewNullLogger(), Keys: keys})
 	require.NoError(t, err)
 	t.Cleanup(local.Close)
-	cl, err := client.New(client.Config{Servers: local.Addresses, Insecure: true})
+	cl, err := client.New(client.Config{Servers: local.Addresses, Keys: keys, Insecure: !isSecured})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 
-	p := &kindsPool{server: local.Addresses[0], cluster: cl.Cluster(), roles: filepath.Join(t.TempDir(), "roles.yaml")}
-	const roles = "roles: {a: {command: [sleep], requeue: true}, b: {command: [sleep], requeue: true}}"
-	require.NoError(t, os.WriteFile(p.roles, []byte(roles), 0o600))
+	p := &kindsPool{server: local.Addresses[0], cluster: cl.Cluster(), secret: secret, roles: filepath.Join(t.TempDir(), "roles.yaml")}
+	require.NoError(t, os.WriteFile(p.roles, []byte(rolesOfKinds), 0o600))
 	p.must(t, "cluster set lease=10s")
 	ctx, cancel := context.WithTimeout(t.Context(), need.Patience)
 	defer cancel()
-	offer := &musterv1.HostSpec{Slots: 1000, Features: []string{"exec", "notices", "ssh"}}
+	offer := &musterv1.HostSpec{Slots: 1000, MilliCpus: 1000e3, Features: strings.Fields("environment exec gpus notices script ssh steps")}
 	_, err = cl.Join(ctx, client.MemberConfig{Machine: "a", Key: "key", Address: "tcp:127.0.0.1", Host: idleHost{}, Offer: offer})
 	require.NoError(t, err)
 	p.must(t, "submit --export NONE --name done -- sleep")
@@ -50,7 +65,11 @@ func newKindsPool(t *testing.T) *kindsPool {
 }
 
 func (p *kindsPool) args(line string) []string {
-	return append([]string{"--insecure", "--servers", p.server, "--timeout", need.Patience.String()}, strings.Fields(line)...)
+	access := "--insecure"
+	if p.secret != "" {
+		access = "--secret-file=" + p.secret
+	}
+	return append([]string{access, "--servers", p.server, "--timeout", need.Patience.String()}, strings.Fields(line)...)
 }
 
 func (p *kindsPool) must(t *testing.T, line string) string {

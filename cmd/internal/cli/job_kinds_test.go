@@ -20,12 +20,14 @@ import (
 )
 
 // This file has the table of all commands that take a job, with their result for each kind of job.
-// Each kind is tried by its name and, unless it is a part of a job, by its number.
+// Each kind is tried by its name and, unless it is a part of a job, by its number. Slurm's
+// commands take only their own ids.
 
 // A jobKind is a way to submit a job, and a way to name it or one of its parts.
 type jobKind struct {
 	name   string
 	submit string // the arguments of submit; ROLES is a file with the roles a and b
+	sbatch string // or else those of sbatch
 	part   string // follows the job's name in the argument of a command
 	world  string // follows the job's name in the name of the world, or of the first one
 }
@@ -40,21 +42,34 @@ var jobKinds = []jobKind{
 	{name: "waiting", submit: "--array 0-2%2 -- sleep", part: "-2", world: "-2"}, // a task before its turn
 	{name: "roles", submit: "-f ROLES", world: "-a-0"},
 	{name: "replica", submit: "-f ROLES", part: "-b-0", world: "-b-0"},
+	{name: "batch", sbatch: "--wrap sleep"},
+}
+
+// suiting returns the kind with the flags that a row needs.
+func (k jobKind) suiting(row commandRow) jobKind {
+	if row.needs == requeuedJob && k.submit != "-f ROLES" { // that file has the key
+		k.submit = "--requeue " + k.submit
+	}
+	return k
 }
 
 // Sets of kinds.
 const (
-	single   = "plain elastic shell "   // jobs that are worlds
-	ownWorld = single + "task replica " // names of worlds
-	oneWorld = ownWorld + "after "      // names that mean one world
-	several  = "array roles "           // jobs of several worlds
-	ofRoles  = several + "after "       // jobs that are no worlds
-	parts    = "task waiting replica "  // parts of those
+	single   = "plain elastic shell batch " // jobs that are worlds
+	ownWorld = single + "task replica "     // names of worlds
+	oneWorld = ownWorld + "after "          // names that mean one world
+	several  = "array roles "               // jobs of several worlds
+	ofRoles  = several + "after "           // jobs that are no worlds
+	parts    = "task waiting replica "      // parts of those
 	anyKind  = oneWorld + several + "waiting"
+
+	updatable = "plain elastic shell task replica after " // oneWorld without a batch script
+	wholeJob  = single + "after roles "                   // jobs that are one row for Slurm
 )
 
 // A cell is the result for some kinds: an exit code, and a pattern for the output and the errors.
 // There $job is the name of the job, $name that of the job or part, and $world that of its world.
+// $id is Slurm's id, such as 7 or 7_1.
 type cell struct {
 	kinds   string
 	code    int
@@ -69,11 +84,13 @@ const (
 	sharedJob      = iota // it runs, and the command leaves it running
 	ownJob                // it runs, and the command ends or resizes it
 	requeuedJob           // it runs with --requeue, and the command requeues it
+	securedJob            // it runs in a secured cluster, which the command needs
 	sharedEndedJob        // it was canceled, and the command leaves it so
 	endedJob              // it was canceled, and the command repeats or deletes it
 )
 
-// A commandRow is a command line, in which $arg stands for the name or the number.
+// A commandRow is a command line, in which $arg stands for the name or the number. It may also
+// have the words of a pattern.
 type commandRow struct {
 	line  string
 	needs int
@@ -85,6 +102,8 @@ var (
 	listsWorlds = cell{several, 1, `name one of them, as $job-[A-Z-]+; it now has $world, $job-(1|b-0)\n`}
 	isOnlyPart  = cell{parts, 1, `it is only a part of a job; name job $job\n`}
 	neverRan    = cell{"waiting", 1, `task $name is Stopped; the cluster keeps no ranks or output of it`}
+	keepsScript = cell{"batch", 1, `job $job runs a batch script, which no update changes`}
+	hasNoID     = cell{"replica", 1, `Invalid job id specified`} // only the tasks of an array have one
 )
 
 var commandRows = []commandRow{
@@ -172,12 +191,13 @@ var commandRows = []commandRow{
 		awaitsTurn,
 	}},
 	{"world update $arg --env A=1", sharedJob, []cell{
-		{oneWorld, 0, `^World $world has a new program`},
+		{updatable, 0, `^World $world has a new program`},
+		keepsScript,
 		{"roles", 0, `^World $world has a new program.*World $job-b-0 has`},
 		{"array", 1, `1 later world would still start as submitted.*` + listsWorlds.pattern},
 		awaitsTurn,
 	}},
-	{"world update $arg -- other", sharedJob, []cell{{oneWorld, 0, `^World $world has a new program`}, listsWorlds, awaitsTurn}},
+	{"world update $arg -- other", sharedJob, []cell{{updatable, 0, `^World $world has a new program`}, keepsScript, listsWorlds, awaitsTurn}},
 	{"world restart $arg --all", sharedJob, []cell{
 		{oneWorld, 0, `^Restarting [12] ranks? of world $world\.\n$`},
 		{several, 0, `^Restarting 1 rank of world $world\.\nRestarting 1 rank of world $job-(1|b-0)\.\n$`},
@@ -207,13 +227,13 @@ var commandRows = []commandRow{
 	{"world wait $arg --for ended", sharedEndedJob, []cell{{anyKind, 0, `^(World|Job|task) $name is Stopped`}}},
 	{"job wait $arg", sharedEndedJob, []cell{{anyKind, 1, `$name (\(generation \d+\) )?will not be completed: .* is Stopped`}}},
 	{"again $arg", endedJob, []cell{
-		{"plain elastic after roles", 0, `^Job $job runs again`},
+		{"plain elastic batch after roles", 0, `^Job $job runs again`},
 		{"array", 0, `^Job $job runs 3 tasks again`},
 		{"shell", 1, "cannot run job $job again: it is a shell, .*`muster shell`"},
 		isOnlyPart,
 	}},
 	{"world run-again $arg", endedJob, []cell{
-		{"plain elastic after roles", 0, `^(World|Job) $job runs again`},
+		{"plain elastic batch after roles", 0, `^(World|Job) $job runs again`},
 		{"array", 0, `^Job $job runs 3 tasks again`},
 		{"shell", 1, `it is a shell`},
 		{parts, 1, `job $job`},
@@ -226,13 +246,52 @@ var commandRows = []commandRow{
 	}},
 	{"world delete $arg", endedJob, []cell{{ownWorld, 0, `^World $name is deleted`}, {ofRoles, 0, `^Job $job is deleted`}, neverRan}},
 	{"job delete $arg", endedJob, []cell{{ownWorld, 0, `^World $name is deleted`}, {ofRoles, 0, `^Job $job is deleted`}, neverRan}},
+
+	{"sbatch --export NONE --dependency afterok:$id --wrap sleep", securedJob, []cell{
+		{wholeJob + "array task waiting", 0, `^Submitted batch job \d+\n$`},
+		{"replica", 0, `^sbatch: there is no job $id, so this one does not wait for it\nSubmitted`},
+	}},
+	{"srun --jobid $id true", sharedJob, []cell{{anyKind, 1, `srun starts steps in a job of 'muster sbatch', and this is none`}}},
+	{"squeue -h -j $id -S i -o %i|%T|%R", sharedJob, []cell{
+		{wholeJob + "task", 0, `^$id\|RUNNING\|a\n$`},
+		{"array", 0, `^$id_0\|RUNNING\|a\n$id_1\|RUNNING\|a\n$id_2\|PENDING\|\(JobArrayTaskLimit\)\n$`},
+		{"waiting", 0, `^$id\|PENDING\|\(JobArrayTaskLimit\)\n$`},
+		{"replica", 0, `^$`},
+	}},
+	{"sacct -nXP -j $id -o JobID,State", sharedEndedJob, []cell{
+		{wholeJob + "task waiting", 0, `^$id\|CANCELLED[^\n]*\n$`},
+		{"array", 0, `^$id_0\|CANCELLED.*\n$id_1\|CANCELLED.*\n$id_2\|CANCELLED`},
+		{"replica", 0, `^$`},
+	}},
+	{"scontrol show job $id", sharedJob, []cell{
+		{wholeJob, 0, `^JobId=$id .*JobState=RUNNING `},
+		{"array", 0, `ArrayJobId=$id ArrayTaskId=0 .*ArrayTaskId=1 .*ArrayTaskId=2 `},
+		{"task", 0, `^JobId=\d+ ArrayJobId=\d+ ArrayTaskId=1 .*JobState=RUNNING `},
+		{"waiting", 0, `^JobId=\d+ ArrayJobId=\d+ ArrayTaskId=2 .*JobState=PENDING `},
+		hasNoID,
+	}},
+	{"scontrol update JobId=$id TimeLimit=180", sharedJob, []cell{
+		{wholeJob + "task", 0, `^$`},
+		{"array waiting", 1, `its limit can only be changed once it is in the queue`},
+		hasNoID,
+	}},
+	{"scontrol requeue $id", requeuedJob, []cell{
+		{wholeJob + "task", 0, `^$`},
+		{"array waiting", 1, `^Job is pending execution for job $id\n$`},
+		hasNoID,
+	}},
+	{"scancel -t running -s USR1 $id", sharedJob, []cell{
+		{wholeJob + "array task", 0, `^$`},
+		{"waiting replica", 1, hasNoID.pattern},
+	}},
+	{"scancel -v $id", ownJob, []cell{{wholeJob + "array task waiting", 0, `^scancel: Terminating job $id\n$`}, {"replica", 0, `^$`}}},
 }
 
 // takeNoJob lists all other commands. A group stands for the commands in it.
 var takeNoJob = []string{
-	"access", "alarm", "bench", "cluster", "cordon", "dev", "drain", "health", "host", "hosts", "job list", "job schema", "keep",
-	"login", "logout", "mpirun", "run", "secret", "server", "shell", "shim", "ssh-config", "ssh-server", "start", "state", "status",
-	"stop", "team", "ui", "uncordon", "usage", "version", "whoami", "world create", "world list",
+	"access", "alarm", "batch-node", "bench", "cluster", "cordon", "dev", "drain", "health", "host", "hosts", "job list", "job schema",
+	"keep", "links", "login", "logout", "mpirun", "run", "secret", "server", "shell", "shim", "sinfo", "ssh-config", "ssh-server",
+	"start", "state", "status", "stop", "team", "ui", "uncordon", "usage", "version", "whoami", "world create", "world list",
 }
 
 func TestCommands_HaveRowsForKindsOfJobs(t *testing.T) {
@@ -267,14 +326,22 @@ func TestCommands_HaveRowsForKindsOfJobs(t *testing.T) {
 func TestCommands_TakeEachKindOfJob(t *testing.T) {
 	need.RealTime(t) // a host has one second to confirm a signal
 	t.Parallel()
-	p := newKindsPool(t)
+	p, secured := newKindsPool(t, false), newKindsPool(t, true)
 	for _, kind := range jobKinds {
 		t.Run(kind.name, func(t *testing.T) {
-			shared := p.share(t, kind)
+			own := p
+			if kind.sbatch != "" {
+				own = secured
+			}
+			shared := own.share(t, kind)
 			for _, row := range commandRows {
-				p.try(t, row, kind, shared, false)
-				if kind.part == "" {
-					p.try(t, row, kind, shared, true)
+				if row.needs == securedJob {
+					secured.try(t, row, kind, sharedJobs{}, false)
+					continue
+				}
+				own.try(t, row, kind, shared, false)
+				if kind.part == "" && strings.Contains(row.line, "$arg") {
+					own.try(t, row, kind, shared, true)
 				}
 			}
 		})
@@ -302,9 +369,13 @@ func TestCommands_TakeEachKindOfJob(t *testing.T) {
 }
 
 // submit returns the name of a new job that runs. The name ends with "x", so that it is no part of
-// another name.
-func (p *kindsPool) submit(t *testing.T, kind jobKind) string {
-	job := p.must(t, "submit --export NONE --name j%jx "+strings.Replace(kind.submit, "ROLES", p.roles, 1))
+// another name. Only sbatch chooses the name itself.
+func (p *kindsPool) submit(t *testing.T, kind jobKind) (job string) {
+	if kind.sbatch != "" {
+		job = "wrap-" + p.must(t, "sbatch --export NONE --parsable "+kind.sbatch)
+	} else {
+		job = p.must(t, "submit --export NONE --name j%jx "+strings.Replace(kind.submit, "ROLES", p.roles, 1))
+	}
 	p.awaitLive(t, job)
 	return job
 }
@@ -330,24 +401,22 @@ func (p *kindsPool) try(t *testing.T, row commandRow, kind jobKind, shared share
 	case sharedJob:
 		job = shared.running
 		p.awaitLive(t, job) // an earlier row may have restarted it
-	case ownJob:
+	case ownJob, securedJob:
 		job = p.submit(t, kind)
 	case requeuedJob:
-		if kind.submit != "-f ROLES" { // that file has the key
-			kind.submit = "--requeue " + kind.submit
-		}
-		job = p.submit(t, kind)
+		job = p.submit(t, kind.suiting(row))
 	case sharedEndedJob:
 		job = shared.ended
 	case endedJob:
 		job = p.submit(t, kind)
 		p.end(t, job)
 	}
-	arg := job + kind.part
+	arg, number := job+kind.part, regexp.MustCompile(`\d+`).FindString(job)
 	if byNumber {
-		arg = strings.Trim(job, "jx")
+		arg = number
 	}
 	fill := strings.NewReplacer(
+		"$id", number+regexp.MustCompile(`^-(b-)?`).ReplaceAllString(kind.part, "_"),
 		"$arg", arg, "$job", job, "$name", job+kind.part, "$world", job+kind.world, "$first", fmt.Sprint(shared.first),
 	).Replace
 	i := slices.IndexFunc(row.cells, func(c cell) bool { return slices.Contains(strings.Fields(c.kinds), kind.name) })

@@ -44,7 +44,7 @@ func newTeamsPool(t *testing.T, role string) *teamsPool {
 	t.Cleanup(func() { _ = p.root.Close() })
 
 	p.kindsPool = &kindsPool{server: local.Addresses[0], cluster: p.root.Cluster(), roles: filepath.Join(t.TempDir(), "roles.yaml")}
-	require.NoError(t, os.WriteFile(p.roles, []byte("roles: {a: {command: [sleep]}, b: {command: [sleep]}}"), 0o600))
+	require.NoError(t, os.WriteFile(p.roles, []byte(rolesOfKinds), 0o600))
 	for name, team := range map[string]string{"ann": "vision", "cat": "audio", "dan": "audio"} {
 		p.tokens[name] = p.must(t, fmt.Sprintf("access add %s --role %s --team %s --lasting", name, role, team))
 	}
@@ -209,12 +209,15 @@ func TestCommands_TakeShortNames(t *testing.T) {
 		require.NoError(t, err)
 		jobs := map[string]string{} // by short name
 		for i, row := range commandRows {
+			if !strings.Contains(row.line, "$arg") { // Slurm's commands take no names
+				continue
+			}
 			short := fmt.Sprintf("%s%dx", kind.name, row.needs)
 			if row.needs == ownJob || row.needs == endedJob {
 				short += fmt.Sprint(i)
 			}
 			if jobs[short] == "" {
-				jobs[short] = p.submitTaken(t, short, kind.submit)
+				jobs[short] = p.submitTaken(t, short, kind.suiting(row).submit)
 				p.awaitLive(t, jobs[short])
 			}
 			job := jobs[short]
