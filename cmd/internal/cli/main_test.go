@@ -21,6 +21,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
 	"muster/cmd/testing/need"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -479,15 +480,23 @@ func TestExamples_AreValid(t *testing.T) {
 		if end < 0 {
 			end = len(args)
 		}
+		if slices.Contains(slurm.Commands, args[0]) { // these parse their options themselves, also before they print the help
+			code, _, errs := muster(t, slices.Insert(args, 1, "--help")...)
+			require.Equal(t, base.ExitDone, code, "%s: %s", example, errs)
+			continue
+		}
 		const onlyParsed = "bench dev server host run submit shell logs exec job address mpirun keep health access login logout whoami ui secret " +
-			"sbatch srun squeue sacct scancel sinfo scontrol batch-node"
+			"batch-node"
 		if slices.Contains(strings.Fields(onlyParsed), args[0]) ||
 			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
 			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {
 			cmd, rest, err := newRoot(&base.Globals{}).Find(args)
 			require.NoError(t, err)
 			require.NoError(t, cmd.ParseFlags(rest), example)
-			require.NoError(t, cmd.ValidateArgs(cmd.Flags().Args()), example)
+			if !cmd.DisableFlagParsing {
+				rest = cmd.Flags().Args()
+			}
+			require.NoError(t, cmd.ValidateArgs(rest), example)
 			continue
 		}
 		if args[0] == "watch" || slices.Contains(args, "--watch") {

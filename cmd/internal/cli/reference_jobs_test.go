@@ -61,6 +61,7 @@ func (s *session) anyJob() {
 	s.runs("muster submit --name long --requeue --time 1h -- sleep 1000 2>/dev/null")
 	s.hidden(func() { s.runs("muster world wait long --for live") })
 	s.runs("muster requeue long")
+	s.exits(1, "muster requeue train")
 	s.hidden(func() {
 		s.runs("muster cancel long --wait")
 		s.runs("muster world delete long")

@@ -45,8 +45,8 @@ func (s *session) run() {
 	s.write("srv/train/train.sh", train)
 	s.write("srv/eval/eval.sh", eval)
 	for _, part := range []func(){
-		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.operateJobs, s.anyJob, s.slurmQueries, s.closeHosts,
-		s.stopWorld, s.saveAndRestore, s.teams, s.settings, s.alarms, s.console,
+		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.operateJobs, s.anyJob,
+		s.batchJobs, s.slurmQueries, s.closeHosts, s.stopWorld, s.saveAndRestore, s.teams, s.settings, s.alarms, s.console,
 		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem, s.members,
 	} {
 		part()

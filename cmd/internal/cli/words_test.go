@@ -17,7 +17,10 @@ import (
 )
 
 // jobCommands are those of a person who submits jobs. They say job, rank and GPU.
-var jobCommands = []string{"submit", "shell", "jobs", "queue", "explain", "ps", "hosts", "wait", "cancel", "again", "requeue", "logs", "exec"}
+var jobCommands = []string{
+	"submit", "shell", "jobs", "queue", "explain", "ps", "hosts", "wait", "cancel", "again", "requeue", "logs", "exec",
+	"sbatch", "srun", "squeue", "sacct", "scancel", "sinfo", "scontrol", "links",
+}
 
 // wordsOfTheAPI returns the words in a text that such a person does not know. The names of flags,
 // settings, variables and commands are promised, so they do not count.

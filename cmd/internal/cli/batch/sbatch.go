@@ -33,7 +33,8 @@ Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'.
 
 The job runs again after a lost host or a preemption, unless you give --no-requeue. All other
 commands of Muster take its number, such as 'muster logs' and 'muster explain'.`,
-		Example: `  muster sbatch --time 10 --wrap 'srun hostname'
+		Example: `  muster sbatch --wait --output hello.out hello.sbatch
+  muster sbatch --time 10 --wrap 'srun hostname'
   muster sbatch --nodes 2 --gres gpu:8 train.sbatch`,
 	}, syntax{options: slurm.SbatchOptions, hasProgram: true}, runSbatch)
 }

@@ -25,7 +25,8 @@ A step that asks for GPUs, -c, --exact or --exclusive gets its own share of the 
 it. Other steps overlap. A step needs no server, and ends with its srun.
 
 The exit code is the highest of the tasks. With -K, the first failure ends the others.`,
-		Example: `  srun --kill-on-bad-exit python3 train.py`,
+		Example: `  muster sbatch --wait --output step.out --wrap 'srun --label echo hello'
+  srun --kill-on-bad-exit python3 train.py`,
 	}, syntax{options: slurm.SrunOptions, hasProgram: true}, runSrun)
 }
 

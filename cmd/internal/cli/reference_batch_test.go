@@ -1,0 +1,29 @@
+package cli
+
+import "strings"
+
+// batchScript is the script of sbatch in the session. With several tasks or the list of nodes, its
+// job would ask a name server for the hosts.
+const batchScript = `#!/bin/sh
+#SBATCH --job-name hello
+#SBATCH --time 10
+srun echo "$SLURM_JOB_NAME from $SLURMD_NODENAME"
+`
+
+// batchJobs records sbatch and srun, on host c. It leaves only history behind.
+func (s *session) batchJobs() {
+	completes := func(line string) {
+		s.runs(line)
+		number := strings.TrimPrefix(s.last, "Submitted batch job ")
+		s.hidden(func() { s.runs("muster world delete " + number) })
+	}
+	s.write("hello.sbatch", batchScript)
+	s.command("sbatch")
+	s.runs("cat hello.sbatch")
+	completes("muster sbatch --wait --output hello.out hello.sbatch")
+	s.runs("cat hello.out")
+	s.command("srun")
+	completes("muster sbatch --wait --output step.out --wrap 'srun --label echo hello'")
+	s.runs("cat step.out")
+	s.exits(1, "muster srun echo hello")
+}
