@@ -52,7 +52,8 @@
 //
 // First extend the guards that cannot find additions by themselves. A new command that prints JSON
 // needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
-// case in its guard, and a new key of job files a new file in testdata/jobs.
+// case in its guard, and a new key of job files a new file in testdata/jobs. A new option of
+// Slurm's commands needs a word in slurm_test.go.
 //
 // A step must give the same keys on each run and machine, since a list never changes.
 // deploy/docs/internals/checklists.md has the other steps of a release.

@@ -95,6 +95,7 @@ func addExitCodesOfJobs(found surface, c *site) {
 	exits("submit --wait: the last time limit is reached", "submit --wait --time 1s --requeue-at-limit 1 -- sleep 600")
 	addExitCodesOfAnyJob(found, c)
 	addExitCodesOfWaysIn(found, c)
+	addExitCodesOfSlurm(found, c)
 	attend := func(name, line string) *local.Process {
 		p := c.start(name, line+" -- sh -c", "echo begun; exec sleep 600")
 		require.True(c.t, eventually(func() bool { return strings.Contains(c.read(name+".log"), "begun") }), c.read(name+".log"))

@@ -95,6 +95,7 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o.liveWorld()
 	o.sharing()
 	o.anyJob()
+	o.show("links", "slurm-bin")
 	o.gpus()
 	o.access()
 	o.files()

@@ -28,6 +28,8 @@ func observeVariables(t *testing.T, p product, _ []string) surface {
 	open := startCluster(t, p, 1, "--insecure")
 	addVariablesSet(found, c)
 	addVariablesOfShell(found, c)
+	addVariablesOfBatchJobs(found, c)
+	addVariablesOfSlurmCommands(found, c)
 	addVariablesOfGPUHost(found, c)
 	addVariablesOfClients(found, c, open)
 	addVariablesOfMachines(found, c)
