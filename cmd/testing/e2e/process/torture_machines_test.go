@@ -46,7 +46,7 @@ var tortureHosts = []workload.Host{
 
 // TestTorture_Machines runs the users and the checks of the package workload against real servers,
 // agents and programs. Each machine has a network namespace, and each kind of fault strikes in each
-// run. "make torture" runs it.
+// run. Batch jobs with steps share the pool. "make torture" runs it.
 func TestTorture_Machines(t *testing.T) {
 	need.Long(t, "torture")
 	t.Parallel()
@@ -63,12 +63,15 @@ func TestTorture_Machines(t *testing.T) {
 		Connect: func(machine string) *client.Client { return s.connect(machine, "") }, ConnectAs: s.connect,
 		Program: []string{program, actVerb, s.journal.dir}, CollectRuns: s.journal.collect,
 	})
+	batches := s.startBatches()
 	s.strike(seed, *tortureRounds)
 	if t.Failed() {
 		t.FailNow() // a fault was not mended
 	}
 	s.record.Notef("", "the faults have ended")
+	batches.drain()
 	users.Finish(tortureProgress)
+	batches.finish()
 	s.WaitReady()
 	s.RequireConverged()
 	s.requireNoLeftovers()
@@ -156,7 +159,7 @@ func (s *site) requireNoLeftovers() {
 		s.Eventually("the end of all programs of "+h.Name, func() bool {
 			return !slices.ContainsFunc(s.network.pids(h.Name), func(pid int) bool {
 				line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it may have ended
-				return strings.Contains(string(line), s.journal.dir)
+				return strings.Contains(string(line), s.journal.dir) || isOfBatchJob(pid)
 			})
 		})
 		s.Eventually("the removal of the files of all ranks of "+h.Name, func() bool {

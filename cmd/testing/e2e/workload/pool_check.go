@@ -42,7 +42,7 @@ func (h *poolHistory) checkRoom(view *musterv1.HostView) string {
 	var memory uint64
 	var devices []string
 	for _, p := range view.Places {
-		needs := h.jobs[p.World].Resources
+		needs := h.jobs[p.World].GetResources()
 		slots, cpus, memory = slots+p.Ranks, cpus+p.Ranks*needs.GetMilliCpus(), memory+uint64(p.Ranks)*needs.GetMemoryBytes()
 		for _, device := range p.Devices {
 			if slices.Contains(devices, device) || !slices.Contains(host.Devices, device) {
@@ -62,6 +62,9 @@ func (h *poolHistory) checkWishes(s sighting, view *musterv1.HostView) string {
 	host := h.hostNamed(view.Name)
 	for _, p := range view.Places {
 		j := h.jobs[p.World]
+		if j.WorldSpec == nil { // the test has submitted it beside the workload
+			continue
+		}
 		gpus, named := j.gpus()
 		asked := int(gpus * p.Ranks)
 		hasGPUs := !named || len(p.Devices) == asked || (j.GetWholeHosts() && len(p.Devices) > asked)
