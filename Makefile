@@ -264,6 +264,10 @@ bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload 
 bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 7 minutes
 	go run ./cmd/testing/bench jobs $(BENCH_JOBS)
 
+.PHONY: bench-sbatch
+bench-sbatch: build ## time sbatch, srun and squeue and, as root, compare them with Slurm: two minutes
+	go run ./cmd/testing/bench sbatch $(BENCH_SBATCH)
+
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)
 

@@ -46,9 +46,17 @@ func onClusterOf(ctx context.Context, binary string, limit time.Duration, flags 
 
 // startAgents starts n agents with their state below dir, and waits until they have joined. After
 // an error it also returns those that run.
-func startAgents(ctx context.Context, c *cluster.Cluster, n int, dir string, flags ...string) (agents []*local.Process, err error) {
+func startAgents(ctx context.Context, c *cluster.Cluster, n int, dir string, flags ...string) ([]*local.Process, error) {
+	var names []string
 	for i := range n {
-		name := fmt.Sprint("agent", i)
+		names = append(names, fmt.Sprint("agent", i))
+	}
+	return startNamedAgents(ctx, c, names, dir, flags...)
+}
+
+// startNamedAgents is startAgents with the names of their machines.
+func startNamedAgents(ctx context.Context, c *cluster.Cluster, names []string, dir string, flags ...string) (agents []*local.Process, err error) {
+	for _, name := range names {
 		args := []string{"host", "--servers", strings.Join(c.Addresses, ","), "--machine", name, "--state-dir", filepath.Join(dir, name)}
 		agent, err := c.Group.Start(name, exec.Command(c.Muster, append(args, flags...)...))
 		if err != nil {
@@ -58,6 +66,6 @@ func startAgents(ctx context.Context, c *cluster.Cluster, n int, dir string, fla
 	}
 	return agents, c.Await(ctx, "the agents", func(ctx context.Context) (bool, error) {
 		pool, err := c.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{})
-		return len(pool.GetHosts()) == n, err
+		return len(pool.GetHosts()) == len(names), err
 	})
 }

@@ -1,8 +1,6 @@
-# Starts a Slurm on loopback, runs some jobs, and prints how long they took. jobs_slurm.go runs it in
-# namespaces of its own.
+# Starts a Slurm on loopback. jobs_slurm.go appends a measurement, and runs both in namespaces of
+# their own.
 set -euo pipefail
-mode=$1 jobs=$2
-printf '#!/bin/sh\n%s\n' "$3" >job.sh
 export SLURM_CONF=$PWD/slurm.conf
 host=$(hostname -s)
 # Slurm needs an address for this machine's name, and resolves none where 127.0.0.1 is the only one.
@@ -27,8 +25,8 @@ AccountingStorageType=accounting_storage/none
 SelectType=select/cons_tres
 SelectTypeParameters=CR_Core
 SchedulerParameters=batch_sched_delay=0,sched_min_interval=0,sched_interval=1
-MaxArraySize=$((jobs + 1))
-MaxJobCount=$((jobs + 1000))
+MaxArraySize=$((JOBS + 1))
+MaxJobCount=$((JOBS + 1000))
 SlurmdParameters=config_overrides
 SlurmctldDebug=error
 SlurmdDebug=error
@@ -51,12 +49,3 @@ until [ "$(sinfo -h -t idle -o %D 2>/dev/null)" = "$HOSTS" ]; do
 	[ $SECONDS -lt 90 ] || { echo "the nodes of Slurm are not idle after 90 s" >&2; exit 1; }
 	sleep .2
 done
-
-began=$(date +%s%N)
-if [ "$mode" = array ]; then
-	sbatch --quiet --array "0-$((jobs - 1))" job.sh
-else
-	seq 0 $((jobs - 1)) | xargs -P "$SUBMITTERS" -n 1 sbatch --quiet job.sh
-fi >/dev/null
-while [ -n "$(squeue -h -o %i)" ]; do sleep .2; done
-echo "$(($(date +%s%N) - began))ns"

@@ -69,6 +69,7 @@ func main() {
 	var j jobsConfig
 	jobs := j.flags()
 	var r releaseConfig
+	var b sbatchConfig
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -83,6 +84,7 @@ func main() {
 		"jobs":      {jobs, j.run},
 		"release":   {r.flags(), r.run},
 		"saves":     {saves, v.run},
+		"sbatch":    {b.flags(), b.run},
 		"scale":     {scale, s.run},
 		"scheduler": {q.flags(), q.run},
 		"soak":      {soaking, func(ctx context.Context) error { return soak(ctx, *soakFor) }},
@@ -91,7 +93,7 @@ func main() {
 		"ways":      {w.flags(), w.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|release|saves|scale|scheduler|soak|storm|upload|ways [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
