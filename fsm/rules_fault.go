@@ -55,3 +55,9 @@ func isProgramAtFault(c *musterv1.Cause) bool { return whoseFault(c) == theProgr
 func isJobAtFault(c *musterv1.Cause) bool {
 	return isProgramAtFault(c) || whoseFault(c) == theTimeLimit
 }
+
+// LosesRoom reports whether a cause, which may be nil, takes a host or a GPU from a world that
+// could use it. That excludes a start that has failed, since a user can provoke that.
+func LosesRoom(c *musterv1.Cause) bool {
+	return whoseFault(c) == theMachine && !isMissingPath(c) && !c.Exit.GetUnwell()
+}

@@ -168,12 +168,6 @@ func (s *State) taskAgesSinceNs(w *world) int64 {
 	return nonZero(w.rec.AttemptSinceNs)
 }
 
-// LosesRoom reports whether a cause, which may be nil, takes a host or a GPU from a world that
-// could use it. That excludes a start that has failed, since a user can provoke that.
-func LosesRoom(c *musterv1.Cause) bool {
-	return whoseFault(c) == theMachine && !isMissingPath(c) && !c.Exit.GetUnwell()
-}
-
 // awaitsReplacement reports whether the previous attempt of w has ended with the loss of room.
 func (s *State) awaitsReplacement(w *world) bool {
 	causes := w.rec.EarlierCauses

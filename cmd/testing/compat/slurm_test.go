@@ -59,7 +59,7 @@ func (w commandWalk) addOptionsOfSlurm() {
 // addVariablesOfBatchJobs adds the names of the variables that a script and its task get. Their
 // values are Slurm's, which the tests with its recorded answers hold. It needs a host with a GPU.
 func addVariablesOfBatchJobs(found surface, c *site) {
-	const internal = "MUSTER_NODE"
+	const internal = "MUSTER_SBATCH_SOCKET"
 	c.must("sbatch --wait --array 5 --ntasks 1 --ntasks-per-node 1 --cpus-per-task 2 --gpus-per-node 1 --account a --qos q --wrap",
 		"env >of-script; srun env >of-task")
 	for receiver, file := range map[string]string{"the script of sbatch": "of-script", "a task of srun": "of-task"} {

@@ -1943,8 +1943,8 @@ type RestartRequest struct {
 	ResetFields []string `protobuf:"bytes,237,rep,name=reset_fields,json=resetFields,proto3" json:"reset_fields,omitempty"`
 	// With `all` and without `exec`. A rank may send such a request for its own world, with its pass.
 	Resume *RestartRequest_Resume `protobuf:"bytes,431,opt,name=resume,proto3" json:"resume,omitempty"`
-	// With `all`, and without `exec` and `resume`: the world gives up its hosts, queues last, and gets
-	// a fresh time limit. It needs WorldSpec.requeue. A rank may send this for its own world.
+	// With `all`, and without `exec` and `resume`: the world gives up its hosts, queues last, and
+	// gets a fresh time limit. It needs WorldSpec.requeue. A rank may send this for its own world.
 	Requeue       bool `protobuf:"varint,400,opt,name=requeue,proto3" json:"requeue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -67,7 +67,7 @@ func takeConfig() (c Config, _ error) {
 	return c, os.Unsetenv(ConfigVariable)
 }
 
-// A Notice is a line in the inbox of a node. A signal alone could not say whom it is for, and
+// A Notice is a line in the inbox of a node. A signal alone could not name its receivers, and
 // SIGTERM would end the node itself.
 type Notice struct {
 	Signal syscall.Signal       `json:",omitempty"`

@@ -231,7 +231,7 @@ type frameWriter struct {
 	kind   frameKind
 }
 
-// Write never fails. Output that nobody reads any more must not hurt a task that is saving.
+// Write never fails. Output that has lost its reader must not hurt a task that is saving.
 func (w frameWriter) Write(p []byte) (int, error) {
 	_ = w.stream.sendFrame(w.kind, p)
 	return len(p), nil
