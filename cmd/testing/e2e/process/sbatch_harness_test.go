@@ -65,7 +65,7 @@ func (p *batchPool) addHost(t *testing.T, name string, flags ...string) *batchHo
 	h := &batchHost{stateDir: hostDir(t.TempDir())}
 	h.Program = Start(t, name, slices.Concat([]string{
 		"host", "--servers", p.Addresses(), "--machine", name, "--state-dir", string(h.stateDir),
-		"--cpus", "16", "--memory", "4000M", "--devices", "0-3", "--label", "partition=all",
+		"--cpus", "16", "--memory", "4000M", "--devices", "0,1,2,3", "--label", "partition=all",
 		"--advertise", "127.0.0.1", "--cgroups", "off", "--gpu-poll", "0", "--grace", "1s",
 	}, flags)...)
 	t.Cleanup(func() {
