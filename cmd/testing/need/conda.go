@@ -13,7 +13,7 @@ import (
 // condaPackages has the packages of each environment.
 var condaPackages = map[string]string{
 	"conda": "conda",
-	"dask":  "dask distributed",
+	"dask":  "dask distributed dask-jobqueue",
 	"hydra": "hydra-core submitit grpcio protobuf pathspec paramiko pip setuptools",
 	"jax":   "jax",
 	"mpich": "mpich mpi4py",

@@ -1,5 +1,6 @@
 // Sums the ranks of the job, and those of each place. With DIR, each process writes its id there,
-// and the last one enters the first barrier only when DIR/go exists.
+// and the last one enters the first barrier only when DIR/go exists. With an argument, the last one
+// aborts with that code.
 #include <mpi.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,6 +14,7 @@ int main(int argc, char **argv) {
 	MPI_Init(&argc, &argv);
 	MPI_Comm_rank(MPI_COMM_WORLD, &rank);
 	MPI_Comm_size(MPI_COMM_WORLD, &size);
+	if (argc > 1 && rank == size - 1) MPI_Abort(MPI_COMM_WORLD, atoi(argv[1]));
 	if (dir) {
 		snprintf(path, sizeof path, "%s/%s.%d", dir, getenv("MUSTER_ATTEMPT"), rank);
 		FILE *file = fopen(path, "w");
