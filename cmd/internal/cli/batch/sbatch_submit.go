@@ -39,6 +39,9 @@ const notInMusterLines = `procs shape open procs-per-host distinct-hosts gpus de
 
 const megabyte = 1 << 20
 
+// featureSteps is declared by the agents that can run a batch script.
+const featureSteps = "steps"
+
 // submit creates the job, unless --test-only is given.
 func (s *submission) submit(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
 	ctx, cancel := context.WithTimeout(k.cmd.Context(), k.Timeout)
@@ -107,10 +110,15 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster) (slurm.
 		return slurm.Placement{}, err
 	}
 	var pool []slurm.Host
+	runsSteps := false
 	for _, h := range hosts.Hosts {
 		if isReserved := len(h.GetSpec().GetWorlds()) > 0; !isReserved {
 			pool = append(pool, hostOfPool(h))
+			runsSteps = runsSteps || slices.Contains(h.GetSpec().GetFeatures(), featureSteps)
 		}
+	}
+	if !runsSteps {
+		s.notef("no host of the pool runs batch scripts, so the job waits for one: start or upgrade an agent")
 	}
 	placement, err := s.size.Place(pool)
 	s.notes = append(s.notes, placement.Notes...)

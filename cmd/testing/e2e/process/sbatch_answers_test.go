@@ -85,7 +85,7 @@ func TestSbatch_AnswersAsSlurm(t *testing.T) {
 	requireAnswersAsSlurm(t, "sbatch", 2*patience)
 }
 
-// TestSbatch_LongAnswersAsSlurm has the cases with many jobs, or with a time limit of a minute.
+// TestSbatch_LongAnswersAsSlurm has the cases that wait for a time limit of a minute.
 func TestSbatch_LongAnswersAsSlurm(t *testing.T) {
 	need.Long(t, "test-long")
 	t.Parallel()

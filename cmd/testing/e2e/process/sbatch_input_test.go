@@ -94,3 +94,16 @@ func TestSbatch_BadInput(t *testing.T) {
 		}
 	})
 }
+
+// TestSbatch_WaitsForTheFirstHost: a pool without hosts takes a job, says why it waits, and runs it
+// once an agent has joined.
+func TestSbatch_WaitsForTheFirstHost(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	p := batchPoolOn(t, OneServer(t, patientLease...), 0)
+	u := p.user(t)
+	require.Contains(t, u.sh("sbatch -o out --wrap 'echo ran' 2>&1"), "no host of the pool runs batch scripts")
+	p.addHost(t, batchHostPrefix+"1")
+	u.awaitText("out", "ran")
+	require.NotContains(t, u.sh("sbatch -o out --wrap true 2>&1"), "no host")
+}

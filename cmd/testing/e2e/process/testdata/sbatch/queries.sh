@@ -1,4 +1,4 @@
-# What squeue, scontrol and sinfo print, and what scancel selects.
+# The output of squeue, scontrol and sinfo, and the jobs that scancel selects.
 submit() { sbatch --parsable -o /dev/null "$@"; }
 runs=$(submit -J 'asked about' -N2 -w "${NODE}[1-2]" -t 90 --wrap 'touch began; exec sleep 600')
 for limit in 5 1:30 2:03:00 1-2 1-2:03 1-2:03:04; do

@@ -1,4 +1,4 @@
-# What sacct prints about jobs that have ended.
+# The output of sacct for jobs that have ended.
 submit() { sbatch --parsable -o /dev/null -w "${NODE}1" "$@"; }
 stopped=$(submit -J stopped --wrap 'touch began; exec sleep 600')
 never=$(submit -J never -d "afterok:$stopped" --wrap true)
