@@ -10,6 +10,7 @@
 //	times.go       time limits
 //	hosts.go       lists such as gpu[01-04]
 //	pattern.go     names of files such as %x-%j.out
+//	messages.go    the errors that have Slurm's words
 //	batch.go       what is stored with a job of sbatch
 //	directives.go  the flags of `muster submit` that mean the same as #SBATCH lines
 //	job.go         the job of a real Slurm below which `muster run` runs

@@ -2,22 +2,19 @@ package batch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
 
 	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
-// errNoJob has Slurm's words, which clients look for.
-var errNoJob = errors.New("Invalid job id specified") //nolint:staticcheck // see above
-
 // findJob returns the job that an id such as 7 or 7_4 means. The answer has a Part if the id is
-// that of an element of an array. An unknown id gives errNoJob.
+// that of an element of an array. An unknown id gives slurm.ErrNoJob.
 func findJob(ctx context.Context, cluster *client.Cluster, id string) (*musterv1.FindJobResponse, error) {
 	parsed, err := parseJobID(id)
 	if err != nil {
@@ -29,11 +26,11 @@ func findJob(ctx context.Context, cluster *client.Cluster, id string) (*musterv1
 	}
 	index, ok := parsed.element()
 	if !ok {
-		return nil, fmt.Errorf("%w: %.80q; name the whole array, or one element", errNoJob, id)
+		return nil, fmt.Errorf("%w: %.80q; name the whole array, or one element", slurm.ErrNoJob, id)
 	}
 	found, err = cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: taskName(found.Job, index), Generation: parsed.number})
 	if lookup.IsNotFound(err) {
-		return nil, fmt.Errorf("%w: %.80q", errNoJob, id)
+		return nil, fmt.Errorf("%w: %.80q", slurm.ErrNoJob, id)
 	}
 	return found, err
 }
@@ -46,7 +43,7 @@ func taskName(array *musterv1.JobSummary, index uint32) string {
 // resolveID returns the whole job of an id. It also returns the id, in which the own number of an
 // element has become the number of its array and its index.
 func resolveID(ctx context.Context, cluster *client.Cluster, id jobID) (*musterv1.FindJobResponse, jobID, error) {
-	unknown := fmt.Errorf("%w: %q", errNoJob, id)
+	unknown := fmt.Errorf("%w: %q", slurm.ErrNoJob, id)
 	found, err := findByGeneration(ctx, cluster, id.number)
 	if lookup.IsNotFound(err) && id.ranges == nil {
 		task, viewErr := findTask(ctx, cluster, id.number)

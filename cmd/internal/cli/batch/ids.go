@@ -23,7 +23,7 @@ type indexRange struct{ first, last, step uint32 }
 
 // parseJobID reads one id. It expands no range, so the size of a range costs nothing.
 func parseJobID(text string) (jobID, error) {
-	invalid := fmt.Errorf("%w: %.80q", errNoJob, text)
+	invalid := fmt.Errorf("%w: %.80q", slurm.ErrNoJob, text)
 	digits, indexes, hasIndexes := strings.Cut(text, "_")
 	number, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || number == 0 {
@@ -72,11 +72,11 @@ func parseJobIDs(lists []string) (ids []jobID, _ error) {
 	for _, list := range lists {
 		entries := input.Entries(list)
 		if len(entries) == 0 {
-			return nil, fmt.Errorf("%w: %.80q", errNoJob, list)
+			return nil, fmt.Errorf("%w: %.80q", slurm.ErrNoJob, list)
 		}
 		for _, entry := range entries {
 			if strings.Contains(entry, ".") {
-				return nil, fmt.Errorf("%w: %.80q; Muster keeps no record of steps, so name the job", errNoJob, entry)
+				return nil, fmt.Errorf("%w: %.80q; Muster keeps no record of steps, so name the job", slurm.ErrNoJob, entry)
 			}
 			id, err := parseJobID(entry)
 			if err != nil {

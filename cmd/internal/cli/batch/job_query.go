@@ -117,7 +117,7 @@ func (q *jobQuery) find(ctx context.Context, cluster *client.Cluster) (*musterv1
 		if found[i] == nil {
 			found[i], resolved[i], err = resolveID(ctx, cluster, q.ids[i])
 		}
-		if errors.Is(err, errNoJob) {
+		if errors.Is(err, slurm.ErrNoJob) {
 			return nil
 		}
 		return err

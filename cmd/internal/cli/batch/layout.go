@@ -68,7 +68,7 @@ func (t fieldTable[R]) named(name string) (*outputField[R], error) {
 	for _, f := range t {
 		known = append(known, f.names)
 	}
-	return nil, fmt.Errorf("Muster does not have the field %.80q; it has %s", name, strings.Join(known, " ")) //nolint:staticcheck // a name
+	return nil, fmt.Errorf("unknown field %.80q; Muster has %s", name, strings.Join(known, " "))
 }
 
 func (t fieldTable[R]) withLetter(letter string) (*outputField[R], error) {
@@ -82,7 +82,7 @@ func (t fieldTable[R]) withLetter(letter string) (*outputField[R], error) {
 		}
 		known = append(known, fmt.Sprintf("%%%s (%s)", f.letter, strings.Fields(f.names)[0]))
 	}
-	return nil, fmt.Errorf("Muster does not have the field %.80q; it has %s", "%"+letter, strings.Join(known, " ")) //nolint:staticcheck // a name
+	return nil, fmt.Errorf("unknown field %.80q; Muster has %s", "%"+letter, strings.Join(known, " "))
 }
 
 type column[R any] struct {

@@ -137,7 +137,7 @@ func parseAccountFormat(all []column[*jobRow], format string) (columns []column[
 		name, width, hasWidth := strings.Cut(item, "%")
 		i := slices.IndexFunc(all, func(c column[*jobRow]) bool { return strings.HasPrefix(c.names, strings.ToLower(name)) })
 		if i < 0 || name == "" {
-			return nil, fmt.Errorf("Invalid field requested: %.80q; Muster has %s", name, strings.Join(accountFieldNames(), " ")) //nolint:staticcheck // Slurm's words
+			return nil, fmt.Errorf("%w: %.80q; Muster has %s", slurm.ErrField, name, strings.Join(accountFieldNames(), " "))
 		}
 		c := all[i]
 		if hasWidth {

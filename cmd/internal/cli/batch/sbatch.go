@@ -90,7 +90,7 @@ func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 	if len(k.args) > 0 {
 		file, err := os.Open(k.args[0])
 		if err != nil {
-			return "", slurm.Script{}, fmt.Errorf("Unable to open file %s: %w", k.args[0], errors.Unwrap(err))
+			return "", slurm.Script{}, fmt.Errorf("%w %s: %w", slurm.ErrOpen, k.args[0], errors.Unwrap(err))
 		}
 		defer file.Close()
 		origin, from, k.args = k.args[0], file, k.args[1:]

@@ -152,7 +152,7 @@ func (s *submission) findDependencies(ctx context.Context, cluster *client.Clust
 			continue
 		}
 		found, err := findJob(ctx, cluster, d.Job)
-		if errors.Is(err, errNoJob) { // as Slurm does with a job that it has forgotten
+		if errors.Is(err, slurm.ErrNoJob) { // as Slurm does with a job that it has forgotten
 			s.notef("there is no job %s, so this one does not wait for it", d.Job)
 			continue
 		}

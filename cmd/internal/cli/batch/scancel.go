@@ -89,7 +89,7 @@ func newCancellation(k *call) (*cancellation, error) {
 		return nil, err
 	}
 	if !slices.ContainsFunc([]string{"user", "me", "name", "states", "partition", "account", "nodelist"}, k.given.Has) && q.ids == nil {
-		return nil, errors.New("No job identification provided: give an id, or an option such as --me or --name") //nolint:staticcheck // Slurm's words
+		return nil, fmt.Errorf("%w: give an id, or an option such as --me or --name", slurm.ErrNoSelection)
 	}
 	c := &cancellation{call: k, query: q}
 	switch {
@@ -129,7 +129,7 @@ func (c *cancellation) forEach(rows []*jobRow, do func(*jobRow) error) error {
 		if err == nil {
 			continue
 		}
-		err = fmt.Errorf("Kill job error on job id %.80s: %w", r.id(), err) //nolint:staticcheck // Slurm's words
+		err = fmt.Errorf("%w %.80s: %w", slurm.ErrKill, r.id(), err)
 		if client.RefusalOf(err) == nil && !errors.Is(err, errMissed) {
 			return err
 		}
@@ -208,9 +208,9 @@ func (c *cancellation) signalID(id jobID) error {
 		case rows == 0 && c.given.Has("quiet"):
 			return nil
 		case rows == 0:
-			return fmt.Errorf("Kill job error on job id %v: %w", id, errNoJob) //nolint:staticcheck // Slurm's words
+			return fmt.Errorf("%w %v: %w", slurm.ErrKill, id, slurm.ErrNoJob)
 		case time.Now().After(deadline):
-			return fmt.Errorf("Kill job error on job id %v: Job is pending execution; --timeout sets how long to wait for it", id) //nolint:staticcheck // as above
+			return fmt.Errorf("%w %v: %w; --timeout sets how long to wait for it", slurm.ErrKill, id, slurm.ErrPending)
 		}
 	}
 }

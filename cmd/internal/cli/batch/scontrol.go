@@ -52,7 +52,7 @@ func runScontrol(k *call) error {
 		return err
 	}
 	if len(k.args) == 0 {
-		return errors.New("Muster has no interactive mode: give a command, such as 'show job'") //nolint:staticcheck // a name
+		return errors.New("there is no interactive mode: give a command, such as 'show job'")
 	}
 	instead := "it has show, requeue, update and ping"
 	switch verb, args := strings.ToLower(k.args[0]), k.args[1:]; verb {
@@ -110,20 +110,17 @@ func (k *call) changeJobs(idLists []string, change func(context.Context, *client
 	return failure
 }
 
-// errPending has Slurm's words.
-var errPending = errors.New("Job is pending execution") //nolint:staticcheck // see above
-
 func (k *call) changeJob(id jobID, change func(context.Context, *client.Cluster, *jobRow) error) error {
 	do := func(ctx context.Context, cluster *client.Cluster) error {
 		q := &jobQuery{ids: []jobID{id}, endedWithin: unlimited, details: true}
 		rows, err := q.read(ctx, cluster)
 		if err != nil || len(rows) == 0 {
-			return cmp.Or(err, errNoJob)
+			return cmp.Or[error](err, slurm.ErrNoJob)
 		}
 		name := rows[0].job.Job
 		rows = slices.DeleteFunc(rows, func(r *jobRow) bool { return r.state.hasEnded() })
 		if len(rows) == 0 {
-			return fmt.Errorf("Job has already finished ('muster again %s' runs it again)", name) //nolint:staticcheck // Slurm's words
+			return fmt.Errorf("%w ('muster again %s' runs it again)", slurm.ErrFinished, name)
 		}
 		var failure error
 		for _, r := range rows {
@@ -141,7 +138,7 @@ func (k *call) changeJob(id jobID, change func(context.Context, *client.Cluster,
 
 func requeueRow(ctx context.Context, cluster *client.Cluster, r *jobRow) error {
 	if r.state == statePending {
-		return errPending
+		return slurm.ErrPending
 	}
 	for _, w := range r.livingWorlds() {
 		req := &musterv1.RestartRequest{World: w.World, Generation: w.Generation, All: true, Requeue: true}
@@ -174,7 +171,7 @@ func (k *call) updateJob(words []string) error {
 		case "timelimit+", "timelimit-":
 			limit = key[len(key)-1:] + value
 		default:
-			return fmt.Errorf("Muster cannot update %.80s, only the TimeLimit of a JobId; "+ //nolint:staticcheck // a name
+			return fmt.Errorf("cannot update %.80s, only the TimeLimit of a JobId; "+
 				"see 'muster world update', 'muster job scale' and 'muster drain'", key)
 		}
 	}
@@ -184,7 +181,7 @@ func (k *call) updateJob(words []string) error {
 	}
 	return k.changeJobs(idLists, func(ctx context.Context, cluster *client.Cluster, r *jobRow) error {
 		if len(r.livingWorlds()) == 0 {
-			return fmt.Errorf("%w, and its limit can only be changed once it is in the queue", errPending)
+			return fmt.Errorf("%w, and its limit can only be changed once it is in the queue", slurm.ErrPending)
 		}
 		for _, w := range r.livingWorlds() {
 			limit, err := newLimit(time.Duration(w.Spec.GetTimeLimitNs()))

@@ -215,7 +215,7 @@ func (k *call) showJobs(idLists []string) error {
 	case err != nil:
 		return err
 	case len(rows) == 0 && ids != nil:
-		return k.failf("slurm_load_jobs error: %v", errNoJob)
+		return k.failf("slurm_load_jobs error: %v", slurm.ErrNoJob)
 	case len(rows) == 0:
 		_, err = fmt.Fprintln(k.cmd.OutOrStdout(), "No jobs in the system")
 		return err

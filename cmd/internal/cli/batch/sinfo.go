@@ -150,7 +150,7 @@ func selectHosts(given slurm.Settings, hosts hostGroup) (selected hostGroup, err
 		meant, ok := hostStateFilters()[strings.ToLower(name)]
 		if !ok {
 			known := slices.Sorted(maps.Keys(hostStateFilters()))
-			return nil, fmt.Errorf("Bad state string: %.80q; give one of %s", name, strings.Join(known, " ")) //nolint:staticcheck // Slurm's words
+			return nil, fmt.Errorf("%w: %.80q; give one of %s", slurm.ErrNodeState, name, strings.Join(known, " "))
 		}
 		states = append(states, meant...)
 	}

@@ -87,7 +87,7 @@ func runSqueue(k *call) error {
 	case err != nil:
 		return err
 	case !isKnown:
-		return k.failf("slurm_load_jobs error: %v", errNoJob)
+		return k.failf("slurm_load_jobs error: %v", slurm.ErrNoJob)
 	}
 	return report.print(k.cmd.OutOrStdout(), rows)
 }
@@ -95,7 +95,7 @@ func runSqueue(k *call) error {
 // isRecent reports whether the job of an id lives, or has ended within minJobAge.
 func isRecent(ctx context.Context, cluster *client.Cluster, id jobID) (bool, error) {
 	found, _, err := resolveID(ctx, cluster, id)
-	if errors.Is(err, errNoJob) {
+	if errors.Is(err, slurm.ErrNoJob) {
 		return false, nil
 	}
 	endedMs := found.GetJob().GetEndedUnixMs()

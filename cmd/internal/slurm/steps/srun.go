@@ -130,7 +130,7 @@ func dial(socket string, request message) (*stream, error) {
 	// The request has the variables of the job, and anyone can take the name of a socket that is gone.
 	if _, user, err := sshd.PeerOf(conn.(*net.UnixConn)); err != nil || int(user) != os.Geteuid() {
 		_ = conn.Close()
-		return nil, errors.New("Access/permission denied: that job belongs to another user")
+		return nil, fmt.Errorf("%w: that job belongs to another user", slurm.ErrDenied)
 	}
 	s := &stream{Conn: conn}
 	s.send(request)
