@@ -87,7 +87,7 @@ func (p *pass) findCandidates() *candidates {
 	slices.SortFunc(order, compareCandidates)
 	slices.SortStableFunc(found.young, func(a, b *world) int { return cmp.Compare(a.placedNs, b.placedNs) })
 	for _, v := range order {
-		if exceedsQuota(p.pool.limits[v.team], found.staying[v.team], v.Held) {
+		if exceedsQuota(p.limits[v.team], found.staying[v.team], v.Held) {
 			found.borrowers = append(found.borrowers, v.world)
 		} else {
 			found.others = append(found.others, v.world)
@@ -169,7 +169,7 @@ func (p *pass) mayPreempt(by preemptor, v *world, borrows bool) bool {
 	}
 	hasRightToGPUs := by.standing == isWithin && by.needsGPUs
 	if hasRightToGPUs && v.Held.GPUs == 0 && v.priority <= by.priority {
-		if limits := p.pool.limits[v.team]; limits == nil || limits.Slots == nil { // no quota covers v
+		if limits := p.limits[v.team]; limits == nil || limits.Slots == nil { // no quota covers v
 			return true
 		}
 	}
@@ -211,7 +211,7 @@ func (p *pass) eligibleFor(by preemptor) *eligible {
 	e.worlds = p.appendEligible(nil, by, found.borrowers, true)
 	e.worlds = p.appendEligible(e.worlds, by, found.others, false)
 	e.young = slices.DeleteFunc(slices.Clone(found.young), func(v *world) bool {
-		return by.atOnce || !p.mayPreempt(by, v, exceedsQuota(p.pool.limits[v.team], found.staying[v.team], v.Held))
+		return by.atOnce || !p.mayPreempt(by, v, exceedsQuota(p.limits[v.team], found.staying[v.team], v.Held))
 	})
 	if len(e.worlds)+len(e.young) == 0 && !by.atOnce { // preempt gives up, and reads no sums
 		return e

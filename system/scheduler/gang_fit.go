@@ -95,7 +95,7 @@ func (p *pass) searchFor(m *world, q search, isOffered []bool) search {
 	q.hosts = nil
 	choice := p.choiceOf(m)
 	if m.isWhole {
-		choice = p.withinLimits(m, choice, p.teamOf(m.team))
+		choice = p.withinLimits(m, choice)
 	}
 	for _, c := range choice.all {
 		if isOffered[c.index] && q.room(c.node).Covers(m.eachOn(c.node)) {

@@ -94,6 +94,8 @@ type pass struct {
 	queue     []Waiting
 	teams     map[string]*team
 	pool      *Pool // nil once Plan has returned
+	// limits is Pool.limits, for the searches of a Result. The Pool never changes that map.
+	limits map[string]*musterv1.TeamLimits
 
 	commands          []*musterv1.Command
 	placed, postponed int  // numbers of worlds
@@ -136,6 +138,7 @@ func newPass(pool *Pool, nowNs int64) *pass {
 		running:   slices.Clone(pool.running),
 		teams:     map[string]*team{},
 		pool:      pool,
+		limits:    pool.limits,
 		dueNs:     never,
 		choices:   map[choiceKey]*choice{},
 		byLabel:   map[string]map[string][]*node{},
@@ -289,7 +292,7 @@ func (p *pass) verdictOf(w *world) *verdict {
 	if v == nil {
 		v = &verdict{choice: p.choiceOf(w), team: p.teamOf(w.team)}
 		if w.isWhole {
-			v.choice = p.withinLimits(w, v.choice, v.team)
+			v.choice = p.withinLimits(w, v.choice)
 		}
 		if w.isPlain() {
 			p.kinds[w.kind] = v

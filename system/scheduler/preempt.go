@@ -328,7 +328,7 @@ func (s *victimSearch) filterEligible(worlds []*world, inTurn bool) []*world {
 	gone := map[string]fsm.Room{}
 	for _, v := range worlds {
 		team := v.team
-		borrows := exceedsQuota(s.pool.limits[team], s.candidates.staying[team].Minus(gone[team]), v.Held)
+		borrows := exceedsQuota(s.limits[team], s.candidates.staying[team].Minus(gone[team]), v.Held)
 		switch {
 		case !s.mayPreempt(s.preemptor, v, borrows):
 			continue

@@ -249,6 +249,10 @@ func printTeamLimit(team string, l fsm.Limit, needs string, need int64) string {
 }
 
 func whySuspended(w *world) string {
+	members := w.members()
+	if i := slices.IndexFunc(members, func(m *world) bool { return m.isSuspended }); i >= 0 {
+		w = members[i] // the record of a gang does not say why
+	}
 	switch {
 	case !fsm.Rests(w.Record):
 		return "its job has given way, and other replicas of it must stop or get their hosts first"

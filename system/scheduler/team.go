@@ -45,7 +45,7 @@ type team struct {
 
 func (p *pass) teamOf(name string) *team {
 	if p.teams[name] == nil {
-		p.teams[name] = &team{limits: p.pool.limits[name], held: p.pool.holdingOf(name)}
+		p.teams[name] = &team{limits: p.limits[name], held: p.pool.holdingOf(name)}
 	}
 	return p.teams[name]
 }

@@ -84,13 +84,14 @@ func (w *world) hostsNeeded(ranksPerHost int) int {
 
 // withinLimits returns a choice without the hosts that are too large for the limits of w's team. It
 // returns c if the other hosts could not run w, so that the limit is the reason why w waits.
-func (p *pass) withinLimits(w *world, c *choice, t *team) *choice {
-	if t.limits == nil {
+func (p *pass) withinLimits(w *world, c *choice) *choice {
+	limits := p.limits[w.team]
+	if limits == nil {
 		return c
 	}
 	small := slices.DeleteFunc(slices.Clone(c.all), func(one feasibleHost) bool {
 		room := w.leastAllocationAmong([]feasibleHost{one}) // as if all its hosts were like this one
-		return w.exceeds(t.limits, fsm.Holding{}, room) != fsm.Limit{}
+		return w.exceeds(limits, fsm.Holding{}, room) != fsm.Limit{}
 	})
 	if len(small) == len(c.all) || !p.fits(search{w: w, hosts: small, room: idleView}) {
 		return c
@@ -101,7 +102,7 @@ func (p *pass) withinLimits(w *world, c *choice, t *team) *choice {
 // mayOutgrowTeam reports whether w takes whole hosts of different sizes, and its team has limits.
 // It may then start on larger hosts than it has reserved, and must wait for its team.
 func (p *pass) mayOutgrowTeam(w *world) bool {
-	if !w.isWhole || p.teamOf(w.team).limits == nil {
+	if !w.isWhole || p.limits[w.team] == nil {
 		return false
 	}
 	hosts := p.verdictOf(w).choice.all

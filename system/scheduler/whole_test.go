@@ -130,3 +130,16 @@ func TestWholeHosts_InAGang(t *testing.T) {
 	require.Empty(t, p.queue())
 	require.NoError(t, p.State.Check())
 }
+
+// A reason is composed after the plan, which has not looked at the team of a gang that rests.
+func TestWholeHosts_AGangThatRestsIsExplained(t *testing.T) {
+	p := newPool(t, serverMaxGrace).hosts(4, 0, "a", "b")
+	p.Gang(func() {
+		p.Manual = false // the members must have run before they can rest
+		for _, name := range []string{"first", "second"} {
+			p.create(name, 1, whole, restarts(musterv1.RestartPolicy_RANKS_ALL, time.Hour))
+			p.Exit(name, 1)
+		}
+	})
+	p.waits("first", "2 replicas start together: pauses before its next attempt")
+}
