@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -15,6 +16,9 @@ import (
 )
 
 var recordSlurm = flag.Bool("record-slurm", false, "let TestSbatch_RecordingsAreSlurms write testdata/sbatch/*.out")
+
+// busyNotices are lines that Slurm adds by chance, if it has not yet released the step before.
+var busyNotices = regexp.MustCompile(`(?m)^.*srun: (Job \d+ step creation .*, retrying.*|Step created for job \d+)\n`)
 
 // TestSbatch_RecordingsAreSlurms runs the cases of TestSbatch_AnswersAsSlurm under Debian's Slurm.
 func TestSbatch_RecordingsAreSlurms(t *testing.T) {
@@ -49,6 +53,7 @@ func TestSbatch_RecordingsAreSlurms(t *testing.T) {
 			}
 			out, err := os.ReadFile(filepath.Join(dir, c.name()+".out"))
 			require.NoError(t, err)
+			out = busyNotices.ReplaceAll(out, nil)
 			if *recordSlurm {
 				require.NoError(t, os.WriteFile(c.recording(), out, 0o644))
 			}
