@@ -206,7 +206,7 @@ func TestShowJob_NamesTheScriptAndItsFiles(t *testing.T) {
 	r := recordedRows()[6]
 	stored := slurm.Batch{SubmitDir: "/home/ann", Output: "slurm-%A_%a.out", Error: "/logs/%x-%j.err"}
 	r.spec = &musterv1.WorldSpec{Exec: &musterv1.Exec{
-		Program: "/bin/bash", Args: []string{"job.sh", "a", "b"}, Script: "job.sh", WorkingDirectory: "/work",
+		Program: "/bin/bash", Args: []string{"job.sh", "a", "b"}, Script: "job.sh", WorkingDirectory: "/project",
 		Variables: []*musterv1.Label{{Key: slurm.BatchVariable, Value: stored.Encode()}},
 	}}
 	record := fillRecord(jobRecord, queueFields(), r, r.recordValues(false), false)
@@ -214,10 +214,10 @@ func TestShowJob_NamesTheScriptAndItsFiles(t *testing.T) {
 	assert.Contains(t, record, "\n   NodeList=v1\n   BatchHost=v1\n")
 	assert.Contains(t, record, `
    Command=/home/ann/job.sh a b
-   WorkDir=/work
+   WorkDir=/project
    StdErr=/logs/qarr-26.err
    StdIn=/dev/null
-   StdOut=/work/slurm-22_1.out
+   StdOut=/project/slurm-22_1.out
 `)
 }
 
