@@ -18,6 +18,10 @@ func (l List) Has(name string) bool {
 	})
 }
 
+// ImageCredentials is the secret variable with which a job gives the login for the registry of its
+// image to the hosts. The program of such a job does not get it.
+const ImageCredentials = "MUSTER_IMAGE_CREDENTIALS"
+
 var (
 	// Credentials never reach a rank, not even on request.
 	Credentials = List{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_SECRET", "MUSTER_SECRET_FILE"}

@@ -150,7 +150,20 @@ class Exec(Message):
     no_torchrun: b.bool
     steps: b.bool
     script: b.str
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ...) -> None: ...
+    image: Image
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ..., image: Image | None = ...) -> None: ...
+
+class Image(Message):
+    name: b.str
+    digest: b.str
+    mounts: t.MutableSequence[Mount]
+    def __init__(_self, *, name: b.str | None = ..., digest: b.str | None = ..., mounts: t.Iterable[Mount] | None = ...) -> None: ...
+
+class Mount(Message):
+    source: b.str
+    target: b.str
+    read_only: b.bool
+    def __init__(_self, *, source: b.str | None = ..., target: b.str | None = ..., read_only: b.bool | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
@@ -210,7 +223,8 @@ class Exit(Message):
     no_user: b.bool
     usage: RankUsage
     ordered: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ...) -> None: ...
+    registry_failed: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ...) -> None: ...
 
 class RankUsage(Message):
     memory_bytes: b.int
@@ -2000,13 +2014,14 @@ class HostView(Message):
     used_milli_cpus: b.int
     used_memory_bytes: b.int
     no_limits: b.str
+    no_images: b.str
     survivors: t.MutableSequence[Survivor]
     allowance: b.int
     used_allowance: b.int
     avoided_by: t.MutableSequence[b.str]
     gpus: t.MutableSequence[GPUState]
     drain_in_ns: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ...) -> None: ...
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -2445,9 +2460,18 @@ class HostUsage(Message):
         order: b.int
         path: b.bytes
         def __init__(_self, *, order: b.int | None = ..., path: b.bytes | None = ...) -> None: ...
+    class Pull(Message):
+        world: b.str
+        generation: b.int
+        done_bytes: b.int
+        total_bytes: b.int
+        trouble: b.str
+        def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., done_bytes: b.int | None = ..., total_bytes: b.int | None = ..., trouble: b.str | None = ...) -> None: ...
     worlds: t.MutableSequence[HostUsage.World]
     no_limits: b.str
-    def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ...) -> None: ...
+    pulls: t.MutableSequence[HostUsage.Pull]
+    no_images: b.str
+    def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ..., pulls: t.Iterable[HostUsage.Pull] | None = ..., no_images: b.str | None = ...) -> None: ...
 
 class SessionResponse(Message):
     welcome: Welcome

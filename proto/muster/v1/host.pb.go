@@ -1058,6 +1058,8 @@ type HostView struct {
 	UsedMemoryBytes uint64 `protobuf:"varint,18,opt,name=used_memory_bytes,json=usedMemoryBytes,proto3" json:"used_memory_bytes,omitempty"`
 	// As HostUsage.no_limits. Only the leader has it, while the host is connected.
 	NoLimits string `protobuf:"bytes,280,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	// As HostUsage.no_images. Only the leader has it, while the host is connected.
+	NoImages string `protobuf:"bytes,410,opt,name=no_images,json=noImages,proto3" json:"no_images,omitempty"`
 	// The runs that SIGKILL has not ended. They count in used_slots and used_devices.
 	Survivors []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	// Number of ranks without GPUs that it can run beside its slots.
@@ -1233,6 +1235,13 @@ func (x *HostView) GetUsedMemoryBytes() uint64 {
 func (x *HostView) GetNoLimits() string {
 	if x != nil {
 		return x.NoLimits
+	}
+	return ""
+}
+
+func (x *HostView) GetNoImages() string {
+	if x != nil {
+		return x.NoImages
 	}
 	return ""
 }
@@ -1717,7 +1726,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\x9f\a\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xbd\a\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1741,7 +1750,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06unwell\x18\x10 \x01(\tR\x06unwell\x12&\n" +
 	"\x0fused_milli_cpus\x18\x11 \x01(\x04R\rusedMilliCpus\x12*\n" +
 	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\x12\x1c\n" +
-	"\tno_limits\x18\x98\x02 \x01(\tR\bnoLimits\x122\n" +
+	"\tno_limits\x18\x98\x02 \x01(\tR\bnoLimits\x12\x1c\n" +
+	"\tno_images\x18\x9a\x03 \x01(\tR\bnoImages\x122\n" +
 	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\x12\x1d\n" +
 	"\tallowance\x18\x86\x03 \x01(\rR\tallowance\x12&\n" +
 	"\x0eused_allowance\x18\x87\x03 \x01(\rR\rusedAllowance\x12\x1e\n" +

@@ -3197,7 +3197,11 @@ type HostUsage struct {
 	// Each world once, with at least one run.
 	Worlds []*HostUsage_World `protobuf:"bytes,1,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// Why the host lacks the feature "limits", at most 1 KiB; empty if it has it.
-	NoLimits      string `protobuf:"bytes,2,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	NoLimits string `protobuf:"bytes,2,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	// One for each world that waits; at most 256.
+	Pulls []*HostUsage_Pull `protobuf:"bytes,410,rep,name=pulls,proto3" json:"pulls,omitempty"`
+	// Why the host lacks the feature "image", and what to install; at most 1 KiB.
+	NoImages      string `protobuf:"bytes,411,opt,name=no_images,json=noImages,proto3" json:"no_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3242,6 +3246,20 @@ func (x *HostUsage) GetWorlds() []*HostUsage_World {
 func (x *HostUsage) GetNoLimits() string {
 	if x != nil {
 		return x.NoLimits
+	}
+	return ""
+}
+
+func (x *HostUsage) GetPulls() []*HostUsage_Pull {
+	if x != nil {
+		return x.Pulls
+	}
+	return nil
+}
+
+func (x *HostUsage) GetNoImages() string {
+	if x != nil {
+		return x.NoImages
 	}
 	return ""
 }
@@ -4142,6 +4160,88 @@ func (x *HostUsage_Hang) GetPath() []byte {
 	return nil
 }
 
+// Pull is an image that a world waits for.
+type HostUsage_Pull struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Bytes of the source that the host has unpacked.
+	DoneBytes uint64 `protobuf:"varint,3,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	// Bytes of the source; 0 while that is unknown.
+	TotalBytes uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// Why the last try has failed, while the host tries again; at most 256 bytes.
+	Trouble       string `protobuf:"bytes,5,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostUsage_Pull) Reset() {
+	*x = HostUsage_Pull{}
+	mi := &file_muster_v1_member_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostUsage_Pull) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostUsage_Pull) ProtoMessage() {}
+
+func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostUsage_Pull.ProtoReflect.Descriptor instead.
+func (*HostUsage_Pull) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 2}
+}
+
+func (x *HostUsage_Pull) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *HostUsage_Pull) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *HostUsage_Pull) GetDoneBytes() uint64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *HostUsage_Pull) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *HostUsage_Pull) GetTrouble() string {
+	if x != nil {
+		return x.Trouble
+	}
+	return ""
+}
+
 var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
@@ -4432,10 +4532,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xb9\x03\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xa2\x05\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
-	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\xa8\x02\n" +
+	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x120\n" +
+	"\x05pulls\x18\x9a\x03 \x03(\v2\x19.muster.v1.HostUsage.PullR\x05pulls\x12\x1c\n" +
+	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x1a\xa8\x02\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
@@ -4447,7 +4549,17 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04gpus\x18\xd5\x02 \x03(\v2\x13.muster.v1.GPUUsageR\x04gpus\x1a0\n" +
 	"\x04Hang\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\xd9\a\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x1a\x96\x01\n" +
+	"\x04Pull\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
+	"totalBytes\x12\x18\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xd9\a\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -4499,7 +4611,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
@@ -4541,104 +4653,105 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Notices_Notice)(nil),  // 37: muster.v1.Notices.Notice
 	(*HostUsage_World)(nil), // 38: muster.v1.HostUsage.World
 	(*HostUsage_Hang)(nil),  // 39: muster.v1.HostUsage.Hang
-	(Role)(0),               // 40: muster.v1.Role
-	(*HostSpec)(nil),        // 41: muster.v1.HostSpec
-	(*Label)(nil),           // 42: muster.v1.Label
-	(Mode)(0),               // 43: muster.v1.Mode
-	(*ProcRef)(nil),         // 44: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 45: muster.v1.Timeouts
-	(Health)(0),             // 46: muster.v1.Health
-	(*FailedActor)(nil),     // 47: muster.v1.FailedActor
-	(Status)(0),             // 48: muster.v1.Status
-	(*Exec)(nil),            // 49: muster.v1.Exec
-	(*HangPolicy)(nil),      // 50: muster.v1.HangPolicy
-	(*Resources)(nil),       // 51: muster.v1.Resources
-	(*Archive)(nil),         // 52: muster.v1.Archive
-	(*Environment)(nil),     // 53: muster.v1.Environment
-	(*Replica)(nil),         // 54: muster.v1.Replica
-	(*Ulimits)(nil),         // 55: muster.v1.Ulimits
-	(*Exit)(nil),            // 56: muster.v1.Exit
-	(SignalScope)(0),        // 57: muster.v1.SignalScope
-	(*GPUReport)(nil),       // 58: muster.v1.GPUReport
-	(*ReservedWorld)(nil),   // 59: muster.v1.ReservedWorld
-	(*Survivor)(nil),        // 60: muster.v1.Survivor
-	(*Post)(nil),            // 61: muster.v1.Post
-	(*Receipt)(nil),         // 62: muster.v1.Receipt
-	(*Interest)(nil),        // 63: muster.v1.Interest
-	(*HostOutput)(nil),      // 64: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 65: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 66: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 67: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 68: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 69: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 70: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 71: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 72: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 73: muster.v1.PMIReply
-	(*Standby)(nil),         // 74: muster.v1.Standby
-	(*GPUUsage)(nil),        // 75: muster.v1.GPUUsage
+	(*HostUsage_Pull)(nil),  // 40: muster.v1.HostUsage.Pull
+	(Role)(0),               // 41: muster.v1.Role
+	(*HostSpec)(nil),        // 42: muster.v1.HostSpec
+	(*Label)(nil),           // 43: muster.v1.Label
+	(Mode)(0),               // 44: muster.v1.Mode
+	(*ProcRef)(nil),         // 45: muster.v1.ProcRef
+	(*Timeouts)(nil),        // 46: muster.v1.Timeouts
+	(Health)(0),             // 47: muster.v1.Health
+	(*FailedActor)(nil),     // 48: muster.v1.FailedActor
+	(Status)(0),             // 49: muster.v1.Status
+	(*Exec)(nil),            // 50: muster.v1.Exec
+	(*HangPolicy)(nil),      // 51: muster.v1.HangPolicy
+	(*Resources)(nil),       // 52: muster.v1.Resources
+	(*Archive)(nil),         // 53: muster.v1.Archive
+	(*Environment)(nil),     // 54: muster.v1.Environment
+	(*Replica)(nil),         // 55: muster.v1.Replica
+	(*Ulimits)(nil),         // 56: muster.v1.Ulimits
+	(*Exit)(nil),            // 57: muster.v1.Exit
+	(SignalScope)(0),        // 58: muster.v1.SignalScope
+	(*GPUReport)(nil),       // 59: muster.v1.GPUReport
+	(*ReservedWorld)(nil),   // 60: muster.v1.ReservedWorld
+	(*Survivor)(nil),        // 61: muster.v1.Survivor
+	(*Post)(nil),            // 62: muster.v1.Post
+	(*Receipt)(nil),         // 63: muster.v1.Receipt
+	(*Interest)(nil),        // 64: muster.v1.Interest
+	(*HostOutput)(nil),      // 65: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 66: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 67: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 68: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 69: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 70: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 71: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 72: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 73: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 74: muster.v1.PMIReply
+	(*Standby)(nil),         // 75: muster.v1.Standby
+	(*GPUUsage)(nil),        // 76: muster.v1.GPUUsage
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	40,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	41,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	42,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	43,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	44,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	45,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	44,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	40,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	44,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	46,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	47,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	44,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	41,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	42,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	43,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	44,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	45,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	46,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	45,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	41,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	45,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	47,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	48,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	45,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,   // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	48,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	49,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
 	36,  // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	44,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	45,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22,  // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,   // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10,  // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	44,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	49,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	50,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	51,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	52,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	53,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	54,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	55,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	44,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	44,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	55,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	44,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	56,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	44,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	45,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	50,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	51,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	52,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	53,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	54,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	55,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	56,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	45,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	45,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	56,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	45,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	57,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	45,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	44,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	45,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	44,  // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	57,  // 37: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	44,  // 38: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	45,  // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	58,  // 37: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	45,  // 38: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
 	37,  // 39: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	44,  // 40: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	44,  // 41: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	56,  // 42: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	55,  // 43: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	45,  // 40: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	45,  // 41: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	57,  // 42: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	56,  // 43: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
 	21,  // 44: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	27,  // 45: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	23,  // 46: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11,  // 47: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12,  // 48: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13,  // 49: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	58,  // 50: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	44,  // 51: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	44,  // 52: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	59,  // 50: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	45,  // 51: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	45,  // 52: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	25,  // 53: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	19,  // 54: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	44,  // 55: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	59,  // 56: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	60,  // 57: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	48,  // 58: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	44,  // 59: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	45,  // 55: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	60,  // 56: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	61,  // 57: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	49,  // 58: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	45,  // 59: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	28,  // 60: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
 	24,  // 61: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
 	30,  // 62: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
@@ -4646,44 +4759,45 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	23,  // 64: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
 	11,  // 65: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
 	12,  // 66: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	61,  // 67: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	62,  // 68: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	63,  // 69: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	62,  // 67: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	63,  // 68: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	64,  // 69: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13,  // 70: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	18,  // 71: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	64,  // 72: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	65,  // 73: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	66,  // 74: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	58,  // 75: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	65,  // 72: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	66,  // 73: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	67,  // 74: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	59,  // 75: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
 	5,   // 76: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
 	6,   // 77: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
 	31,  // 78: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
 	38,  // 79: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35,  // 80: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34,  // 81: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,   // 82: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	67,  // 83: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	68,  // 84: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	61,  // 85: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	62,  // 86: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	69,  // 87: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26,  // 88: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16,  // 89: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33,  // 90: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	70,  // 91: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	71,  // 92: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17,  // 93: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	72,  // 94: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	73,  // 95: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,   // 96: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	74,  // 97: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	39,  // 98: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	75,  // 99: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	100, // [100:100] is the sub-list for method output_type
-	100, // [100:100] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	40,  // 80: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	35,  // 81: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 82: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 83: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	68,  // 84: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	69,  // 85: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	62,  // 86: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	63,  // 87: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	70,  // 88: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 89: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 90: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 91: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	71,  // 92: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	72,  // 93: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 94: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	73,  // 95: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	74,  // 96: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,   // 97: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	75,  // 98: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	39,  // 99: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	76,  // 100: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	101, // [101:101] is the sub-list for method output_type
+	101, // [101:101] is the sub-list for method input_type
+	101, // [101:101] is the sub-list for extension type_name
+	101, // [101:101] is the sub-list for extension extendee
+	0,   // [0:101] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4756,7 +4870,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -498,7 +498,7 @@ func (x RestartPolicy_Ranks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RestartPolicy_Ranks.Descriptor instead.
 func (RestartPolicy_Ranks) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{5, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{7, 0}
 }
 
 // State of the run.
@@ -559,7 +559,7 @@ func (x Assignment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Assignment_State.Descriptor instead.
 func (Assignment_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{8, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // State is how far the parked process has come.
@@ -612,7 +612,7 @@ func (x Standby_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Standby_State.Descriptor instead.
 func (Standby_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14, 0}
 }
 
 // Fault determines whether the restart that follows is counted.
@@ -685,7 +685,7 @@ func (x Cause_Fault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cause_Fault.Descriptor instead.
 func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // Kind of the event.
@@ -860,7 +860,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{24, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1097,7 +1097,10 @@ type Exec struct {
 	Steps bool `protobuf:"varint,400,opt,name=steps,proto3" json:"steps,omitempty"`
 	// Not empty: the first word of `program` and `args` with this text stands for a copy of
 	// Environment.script. The world needs hosts with the feature "script".
-	Script        string `protobuf:"bytes,401,opt,name=script,proto3" json:"script,omitempty"`
+	Script string `protobuf:"bytes,401,opt,name=script,proto3" json:"script,omitempty"`
+	// The files that the program sees; absent = those of its host. With an image, `program` may be
+	// empty, which means the image's entry point. The world needs hosts with the feature "image".
+	Image         *Image `protobuf:"bytes,410,opt,name=image,proto3" json:"image,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1251,6 +1254,144 @@ func (x *Exec) GetScript() string {
 	return ""
 }
 
+func (x *Exec) GetImage() *Image {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+// Image is the software that a program brings along. Credentials for its registry are the secret
+// variable MUSTER_IMAGE_CREDENTIALS of the Exec, which the program does not get.
+type Image struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A reference such as "registry.example.org/lab/train:1", or else the absolute path of a file or a
+	// directory that the hosts have.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// "sha256:" and 64 hexadecimal digits. For a reference, that is the digest of its manifest or
+	// index. For a path, it is a fingerprint by which hosts notice a change.
+	Digest string `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	// Further paths of the host that the program sees; at most 64.
+	Mounts        []*Mount `protobuf:"bytes,3,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Image) Reset() {
+	*x = Image{}
+	mi := &file_muster_v1_world_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Image) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Image) ProtoMessage() {}
+
+func (x *Image) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Image.ProtoReflect.Descriptor instead.
+func (*Image) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Image) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Image) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *Image) GetMounts() []*Mount {
+	if x != nil {
+		return x.Mounts
+	}
+	return nil
+}
+
+// Mount shows a path of the host inside an image, with the rights of the program's user.
+type Mount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absolute path on the host.
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// Absolute path in the image; empty = the same.
+	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// The program cannot write through this mount.
+	ReadOnly      bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mount) Reset() {
+	*x = Mount{}
+	mi := &file_muster_v1_world_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mount) ProtoMessage() {}
+
+func (x *Mount) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mount.ProtoReflect.Descriptor instead.
+func (*Mount) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Mount) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Mount) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *Mount) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
 // SecretVariable is an environment variable that is stored encrypted. Answers contain only its
 // name.
 type SecretVariable struct {
@@ -1272,7 +1413,7 @@ type SecretVariable struct {
 
 func (x *SecretVariable) Reset() {
 	*x = SecretVariable{}
-	mi := &file_muster_v1_world_proto_msgTypes[4]
+	mi := &file_muster_v1_world_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1425,7 @@ func (x *SecretVariable) String() string {
 func (*SecretVariable) ProtoMessage() {}
 
 func (x *SecretVariable) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[4]
+	mi := &file_muster_v1_world_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1438,7 @@ func (x *SecretVariable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretVariable.ProtoReflect.Descriptor instead.
 func (*SecretVariable) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SecretVariable) GetName() string {
@@ -1361,7 +1502,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_muster_v1_world_proto_msgTypes[5]
+	mi := &file_muster_v1_world_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1514,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[5]
+	mi := &file_muster_v1_world_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1527,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RestartPolicy) GetRanks() RestartPolicy_Ranks {
@@ -1454,7 +1595,7 @@ type HangPolicy struct {
 
 func (x *HangPolicy) Reset() {
 	*x = HangPolicy{}
-	mi := &file_muster_v1_world_proto_msgTypes[6]
+	mi := &file_muster_v1_world_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1466,7 +1607,7 @@ func (x *HangPolicy) String() string {
 func (*HangPolicy) ProtoMessage() {}
 
 func (x *HangPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[6]
+	mi := &file_muster_v1_world_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1479,7 +1620,7 @@ func (x *HangPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HangPolicy.ProtoReflect.Descriptor instead.
 func (*HangPolicy) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HangPolicy) GetAfterNs() int64 {
@@ -1516,7 +1657,7 @@ type PhaseLimit struct {
 
 func (x *PhaseLimit) Reset() {
 	*x = PhaseLimit{}
-	mi := &file_muster_v1_world_proto_msgTypes[7]
+	mi := &file_muster_v1_world_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1669,7 @@ func (x *PhaseLimit) String() string {
 func (*PhaseLimit) ProtoMessage() {}
 
 func (x *PhaseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[7]
+	mi := &file_muster_v1_world_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1682,7 @@ func (x *PhaseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PhaseLimit.ProtoReflect.Descriptor instead.
 func (*PhaseLimit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PhaseLimit) GetPhase() string {
@@ -1579,7 +1720,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_muster_v1_world_proto_msgTypes[8]
+	mi := &file_muster_v1_world_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +1732,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[8]
+	mi := &file_muster_v1_world_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1745,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Assignment) GetState() Assignment_State {
@@ -1669,14 +1810,17 @@ type Exit struct {
 	Usage *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
 	// The cluster had asked for this end. Rules before version 3 drop it, and later ones keep it only
 	// in a cause, if a restore has undone that request.
-	Ordered       bool `protobuf:"varint,300,opt,name=ordered,proto3" json:"ordered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ordered bool `protobuf:"varint,300,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	// The host did not start the program, because the registry of its image has kept failing. That is
+	// neither the program's fault nor the host's. `failure` has the reason.
+	RegistryFailed bool `protobuf:"varint,410,opt,name=registry_failed,json=registryFailed,proto3" json:"registry_failed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Exit) Reset() {
 	*x = Exit{}
-	mi := &file_muster_v1_world_proto_msgTypes[9]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +1832,7 @@ func (x *Exit) String() string {
 func (*Exit) ProtoMessage() {}
 
 func (x *Exit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[9]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +1845,7 @@ func (x *Exit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exit.ProtoReflect.Descriptor instead.
 func (*Exit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Exit) GetCode() uint32 {
@@ -1774,6 +1918,13 @@ func (x *Exit) GetOrdered() bool {
 	return false
 }
 
+func (x *Exit) GetRegistryFailed() bool {
+	if x != nil {
+		return x.RegistryFailed
+	}
+	return false
+}
+
 // RankUsage is what all processes of one run have used. Memory excludes the page cache.
 type RankUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1793,7 +1944,7 @@ type RankUsage struct {
 
 func (x *RankUsage) Reset() {
 	*x = RankUsage{}
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1956,7 @@ func (x *RankUsage) String() string {
 func (*RankUsage) ProtoMessage() {}
 
 func (x *RankUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1969,7 @@ func (x *RankUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankUsage.ProtoReflect.Descriptor instead.
 func (*RankUsage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RankUsage) GetMemoryBytes() uint64 {
@@ -1873,7 +2024,7 @@ type GPUUsage struct {
 
 func (x *GPUUsage) Reset() {
 	*x = GPUUsage{}
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +2036,7 @@ func (x *GPUUsage) String() string {
 func (*GPUUsage) ProtoMessage() {}
 
 func (x *GPUUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +2049,7 @@ func (x *GPUUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GPUUsage.ProtoReflect.Descriptor instead.
 func (*GPUUsage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GPUUsage) GetBusyPercent() uint32 {
@@ -1950,7 +2101,7 @@ type Standby struct {
 
 func (x *Standby) Reset() {
 	*x = Standby{}
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2113,7 @@ func (x *Standby) String() string {
 func (*Standby) ProtoMessage() {}
 
 func (x *Standby) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2126,7 @@ func (x *Standby) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Standby.ProtoReflect.Descriptor instead.
 func (*Standby) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Standby) GetState() Standby_State {
@@ -2049,7 +2200,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2212,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2225,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Cause) GetRank() uint32 {
@@ -2169,7 +2320,7 @@ type Timeouts struct {
 
 func (x *Timeouts) Reset() {
 	*x = Timeouts{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2332,7 @@ func (x *Timeouts) String() string {
 func (*Timeouts) ProtoMessage() {}
 
 func (x *Timeouts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2345,7 @@ func (x *Timeouts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timeouts.ProtoReflect.Descriptor instead.
 func (*Timeouts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Timeouts) GetReportIntervalNs() int64 {
@@ -2338,7 +2489,7 @@ type WorldSpec struct {
 
 func (x *WorldSpec) Reset() {
 	*x = WorldSpec{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2350,7 +2501,7 @@ func (x *WorldSpec) String() string {
 func (*WorldSpec) ProtoMessage() {}
 
 func (x *WorldSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2363,7 +2514,7 @@ func (x *WorldSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSpec.ProtoReflect.Descriptor instead.
 func (*WorldSpec) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WorldSpec) GetWorld() string {
@@ -2625,7 +2776,7 @@ type Ulimits struct {
 
 func (x *Ulimits) Reset() {
 	*x = Ulimits{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2788,7 @@ func (x *Ulimits) String() string {
 func (*Ulimits) ProtoMessage() {}
 
 func (x *Ulimits) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2801,7 @@ func (x *Ulimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimits.ProtoReflect.Descriptor instead.
 func (*Ulimits) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Ulimits) GetUmask() uint32 {
@@ -2704,7 +2855,7 @@ type Elastic struct {
 
 func (x *Elastic) Reset() {
 	*x = Elastic{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2716,7 +2867,7 @@ func (x *Elastic) String() string {
 func (*Elastic) ProtoMessage() {}
 
 func (x *Elastic) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2880,7 @@ func (x *Elastic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
 func (*Elastic) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Elastic) GetMinProcs() uint32 {
@@ -2764,7 +2915,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +2927,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +2940,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -2814,7 +2965,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2977,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2990,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -2887,7 +3038,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3050,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3063,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -2970,7 +3121,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2982,7 +3133,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3146,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -3039,7 +3190,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3202,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3215,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -3101,7 +3252,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3264,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3277,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -3218,7 +3369,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3230,7 +3381,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3243,7 +3394,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -3415,7 +3566,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3427,7 +3578,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3440,7 +3591,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -3485,7 +3636,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +3648,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[26]
+	mi := &file_muster_v1_world_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3661,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Replica) GetJob() string {
@@ -3570,7 +3721,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\x95\x05\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xbe\x05\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -3592,12 +3743,21 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vno_torchrun\x18\xae\x03 \x01(\bR\n" +
 	"noTorchrun\x12\x15\n" +
 	"\x05steps\x18\x90\x03 \x01(\bR\x05steps\x12\x17\n" +
-	"\x06script\x18\x91\x03 \x01(\tR\x06script\"Q\n" +
+	"\x06script\x18\x91\x03 \x01(\tR\x06script\x12'\n" +
+	"\x05image\x18\x9a\x03 \x01(\v2\x10.muster.v1.ImageR\x05image\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
 	"\x0fSIGNAL_TO_GROUP\x10\x02B\x06\n" +
-	"\x04_mpi\"\xa3\x01\n" +
+	"\x04_mpi\"]\n" +
+	"\x05Image\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\x12(\n" +
+	"\x06mounts\x18\x03 \x03(\v2\x10.muster.v1.MountR\x06mounts\"T\n" +
+	"\x05Mount\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1b\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\"\xa3\x01\n" +
 	"\x0eSecretVariable\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
@@ -3641,7 +3801,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eSTATE_ASSIGNED\x10\x01\x12\x12\n" +
 	"\x0eSTATE_ACCEPTED\x10\x02\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x03\x12\x0f\n" +
-	"\vSTATE_ENDED\x10\x04\"\x8f\x02\n" +
+	"\vSTATE_ENDED\x10\x04\"\xb9\x02\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -3653,7 +3813,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x06unwell\x18\a \x01(\bR\x06unwell\x12\x18\n" +
 	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\x12+\n" +
 	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\x12\x19\n" +
-	"\aordered\x18\xac\x02 \x01(\bR\aordered\"\xca\x01\n" +
+	"\aordered\x18\xac\x02 \x01(\bR\aordered\x12(\n" +
+	"\x0fregistry_failed\x18\x9a\x03 \x01(\bR\x0eregistryFailed\"\xca\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
@@ -3930,7 +4091,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3948,72 +4109,76 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*ProcRef)(nil),          // 13: muster.v1.ProcRef
 	(*Shape)(nil),            // 14: muster.v1.Shape
 	(*Exec)(nil),             // 15: muster.v1.Exec
-	(*SecretVariable)(nil),   // 16: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),    // 17: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),       // 18: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),       // 19: muster.v1.PhaseLimit
-	(*Assignment)(nil),       // 20: muster.v1.Assignment
-	(*Exit)(nil),             // 21: muster.v1.Exit
-	(*RankUsage)(nil),        // 22: muster.v1.RankUsage
-	(*GPUUsage)(nil),         // 23: muster.v1.GPUUsage
-	(*Standby)(nil),          // 24: muster.v1.Standby
-	(*Cause)(nil),            // 25: muster.v1.Cause
-	(*Timeouts)(nil),         // 26: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 27: muster.v1.WorldSpec
-	(*Ulimits)(nil),          // 28: muster.v1.Ulimits
-	(*Elastic)(nil),          // 29: muster.v1.Elastic
-	(*Upload)(nil),           // 30: muster.v1.Upload
-	(*Archive)(nil),          // 31: muster.v1.Archive
-	(*Environment)(nil),      // 32: muster.v1.Environment
-	(*Resources)(nil),        // 33: muster.v1.Resources
-	(*TimeWarning)(nil),      // 34: muster.v1.TimeWarning
-	(*Condition)(nil),        // 35: muster.v1.Condition
-	(*Event)(nil),            // 36: muster.v1.Event
-	(*WorldDrop)(nil),        // 37: muster.v1.WorldDrop
-	(*Replica)(nil),          // 38: muster.v1.Replica
-	(*GPUFault)(nil),         // 39: muster.v1.GPUFault
+	(*Image)(nil),            // 16: muster.v1.Image
+	(*Mount)(nil),            // 17: muster.v1.Mount
+	(*SecretVariable)(nil),   // 18: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),    // 19: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),       // 20: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),       // 21: muster.v1.PhaseLimit
+	(*Assignment)(nil),       // 22: muster.v1.Assignment
+	(*Exit)(nil),             // 23: muster.v1.Exit
+	(*RankUsage)(nil),        // 24: muster.v1.RankUsage
+	(*GPUUsage)(nil),         // 25: muster.v1.GPUUsage
+	(*Standby)(nil),          // 26: muster.v1.Standby
+	(*Cause)(nil),            // 27: muster.v1.Cause
+	(*Timeouts)(nil),         // 28: muster.v1.Timeouts
+	(*WorldSpec)(nil),        // 29: muster.v1.WorldSpec
+	(*Ulimits)(nil),          // 30: muster.v1.Ulimits
+	(*Elastic)(nil),          // 31: muster.v1.Elastic
+	(*Upload)(nil),           // 32: muster.v1.Upload
+	(*Archive)(nil),          // 33: muster.v1.Archive
+	(*Environment)(nil),      // 34: muster.v1.Environment
+	(*Resources)(nil),        // 35: muster.v1.Resources
+	(*TimeWarning)(nil),      // 36: muster.v1.TimeWarning
+	(*Condition)(nil),        // 37: muster.v1.Condition
+	(*Event)(nil),            // 38: muster.v1.Event
+	(*WorldDrop)(nil),        // 39: muster.v1.WorldDrop
+	(*Replica)(nil),          // 40: muster.v1.Replica
+	(*GPUFault)(nil),         // 41: muster.v1.GPUFault
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
 	12, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	16, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	18, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	6,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	7,  // 4: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	19, // 5: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
-	8,  // 6: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	21, // 7: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	22, // 8: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	24, // 9: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	23, // 10: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
-	9,  // 11: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	21, // 12: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	10, // 13: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	39, // 14: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	14, // 15: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	15, // 16: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 17: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	26, // 18: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	12, // 19: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	17, // 20: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	18, // 21: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	33, // 22: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	34, // 23: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	29, // 24: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	30, // 25: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	32, // 26: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	28, // 27: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	3,  // 28: muster.v1.Condition.status:type_name -> muster.v1.Status
-	11, // 29: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 30: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 31: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 32: muster.v1.Event.health:type_name -> muster.v1.Health
-	21, // 33: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	37, // 34: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	16, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	17, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	7,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
+	21, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	8,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
+	23, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	24, // 10: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	26, // 11: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	25, // 12: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	9,  // 13: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
+	23, // 14: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	10, // 15: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	41, // 16: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	14, // 17: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	15, // 18: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 19: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	28, // 20: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	12, // 21: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	19, // 22: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	20, // 23: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	35, // 24: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	36, // 25: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	31, // 26: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	32, // 27: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	34, // 28: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	30, // 29: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	3,  // 30: muster.v1.Condition.status:type_name -> muster.v1.Status
+	11, // 31: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 32: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 33: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 34: muster.v1.Event.health:type_name -> muster.v1.Health
+	23, // 35: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	39, // 36: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -4023,18 +4188,18 @@ func file_muster_v1_world_proto_init() {
 	}
 	file_muster_v1_gpu_proto_init()
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[11].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[15].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[16].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[21].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[6].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[17].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[18].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
