@@ -97,6 +97,7 @@
 //	rules_world_end.go          how worlds end, and when they are forgotten
 //	rules_forget.go             which record goes when too many have ended
 //	rules_world_options.go      the master's address, MPI, log files and ulimits
+//	rules_images.go             one image for life; ranks wait until all hosts have it
 //	rules_stop.go               stop operations: their targets, orders and end
 //	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace
 //	rules_time_limit.go         time limits, warnings, requeues and idle hosts

@@ -325,6 +325,9 @@ func printCommand(exec *musterv1.Exec) string {
 		return ""
 	}
 	line := []byte(quoteCommandWord(exec.Program))
+	if exec.Program == "" && exec.Image != nil {
+		line = []byte("(entry point)")
+	}
 	for _, arg := range exec.Args {
 		if len(line) > maxText {
 			break

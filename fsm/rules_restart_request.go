@@ -287,7 +287,10 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
 			"world %s has no program to replace, or only some of its ranks would get the new one", w.rec.World)
 	}
-	exec := q.Exec
+	if out := checkImageUpdate(w, q); out != nil {
+		return nil, out
+	}
+	exec := withImageOf(have, q.Exec)
 	if q.Merge {
 		var err error
 		exec, dropped, err = MergeExec(have, q, s.canDecrypt)
@@ -302,7 +305,6 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 	// The new program inherits how ranks are started and stopped, as far as it leaves that open. A
 	// merge has kept the signals already.
 	if !q.Merge {
-		exec = proto.CloneOf(exec)
 		exec.StopSignal = cmp.Or(exec.StopSignal, have.StopSignal)
 		exec.SignalTo = cmp.Or(exec.SignalTo, have.SignalTo)
 	}
@@ -388,6 +390,9 @@ func MergeExec(
 	if changes.GetProgram() != "" || len(changes.GetArgs()) > 0 {
 		merged.Args = nil // proto.Merge would append the new arguments to the old
 	}
+	if changes.GetImage() != nil {
+		merged.Image = nil // it would append the mounts, too
+	}
 	resetExecFields(merged, q.GetResetFields())
 	proto.Merge(merged, changes)
 	slices.SortStableFunc(merged.Variables, func(a, b *musterv1.Label) int {
@@ -398,7 +403,7 @@ func MergeExec(
 	})
 
 	switch {
-	case merged.Program == "":
+	case merged.Program == "" && merged.Image == nil:
 		return nil, nil, errors.New("would have no program: name one")
 	case len(merged.Secrets) > MaxSecrets:
 		return nil, nil, fmt.Errorf("would have %d secret variables: at most %d", len(merged.Secrets), MaxSecrets)

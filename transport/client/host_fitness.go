@@ -21,6 +21,10 @@ var ErrUnwell = errors.New("the host cannot start programs")
 // another host, and this one stays open for other worlds.
 var ErrNoUser = errors.New("the host lacks the Unix user")
 
+// ErrRegistry says that the registry of an image keeps failing. That is neither the fault of the
+// program nor of the host. A world with a restart policy tries again, and uses no restart.
+var ErrRegistry = errors.New("the registry keeps failing")
+
 // SetUnwell tells the cluster why this host cannot start programs, or with nil that it can. The
 // host gets no new ranks meanwhile. It does not block, and has no effect on other members.
 func (m *Member) SetUnwell(why error) {
@@ -62,6 +66,7 @@ const couldNotStart = 127
 // refusal returns the exit of a run that is not started. h.mu must be held.
 func (h *hosting) refusal(r *Rank, err error) *musterv1.Exit {
 	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit), NoUser: errors.Is(err, ErrNoUser)}
+	exit.RegistryFailed = errors.Is(err, ErrRegistry)
 	if errors.Is(err, ErrUnwell) {
 		if r.Order.GetPrivate() { // all readers of the host see this reason, which may name the job's files
 			err = fmt.Errorf("%w: the start of a private job has failed; see the log of its agent", ErrUnwell)
@@ -98,7 +103,7 @@ func (h *hosting) isChecked(r *Rank) bool {
 }
 
 func (h *hosting) needsFetch(r *Rank) bool {
-	return h.member.cfg.Fetch != nil && r.Order.GetUpload() != nil
+	return h.member.cfg.Fetch != nil && (r.Order.GetUpload() != nil || r.Order.GetExec().GetImage() != nil)
 }
 
 // checkFirst begins the check and the fetch of a run, unless it has had them, and reports whether

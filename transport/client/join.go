@@ -61,8 +61,9 @@ type MemberConfig struct {
 	Check func(ctx context.Context, rank *Rank) error
 	// NeedsCheck selects the ranks for Check; nil = all. It must not block.
 	NeedsCheck func(*musterv1.SpawnOrder) bool
-	// Fetch provides the SpawnOrder.Upload of a rank, after Check and in the same way; nil = none. It
-	// is called only for orders that have one. ctx also ends when the rank is stopped.
+	// Fetch provides the SpawnOrder.Upload and the Exec.Image of a rank, after Check and in the same
+	// way; nil = none. It is called only for orders that have either. ctx also ends when the rank is
+	// stopped.
 	Fetch func(ctx context.Context, rank *Rank) error
 	// Keepers returns the number of a host's keepers, for metrics. It must not block, and may be nil.
 	Keepers func() int

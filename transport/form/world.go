@@ -131,7 +131,7 @@ func exec(spec *musterv1.WorldSpec) error {
 	switch {
 	case spec.GetShape().GetOpen():
 		return Invalid("spec.shape", "open: hosts start a fixed number of procs, so a program needs dimensions")
-	case program == "":
+	case program == "" && exec.Image == nil:
 		return Invalid("spec.exec.program", "is empty: name the program that hosts start")
 	case dir != "" && !strings.HasPrefix(dir, "/"):
 		return Invalid("spec.exec.working_directory", "%.80q: give a path that begins with /, since each host has a directory of its own", dir)
@@ -156,7 +156,7 @@ func exec(spec *musterv1.WorldSpec) error {
 		path("spec.exec.program", program), path("spec.exec.working_directory", dir),
 		atMost("spec.exec.devices_per_proc", exec.GetDevicesPerProc(), maxDevices), atMost("spec.exec.master_port", exec.GetMasterPort(), maxPort),
 		atMost("spec.exec.stop_signal", exec.GetStopSignal(), maxSignal),
-		variables(exec.GetVariables()), secrets(exec.GetSecrets()),
+		variables(exec.GetVariables()), secrets(exec.GetSecrets()), image(exec.Image),
 	)
 }
 

@@ -1,0 +1,53 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// This file has the rules for programs that bring an image.
+//
+// A world has one image for life. Its spec has the digest, and no update changes that or the
+// mounts. So all attempts, the tasks of an array, and a world that is run again see the same files.
+
+const (
+	// featureImage means that an agent supports Exec.Image.
+	featureImage = "image"
+	// imageCredentials is the secret variable with the login for the registry of an image.
+	imageCredentials = "MUSTER_IMAGE_CREDENTIALS"
+)
+
+// checkImageUpdate refuses an update that would add, change or remove the image of w or its mounts.
+func checkImageUpdate(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {
+	have, want := w.rec.Spec.GetExec().GetImage(), q.Exec.GetImage()
+	changes := want != nil && !proto.Equal(have, want)
+	removes := have != nil && slices.Contains(q.ResetFields, "image")
+	if !changes && !removes {
+		return nil
+	}
+	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.image",
+		"an update cannot change the image or the mounts of job %s: submit another job for that", w.rec.World)
+}
+
+// withImageOf returns a copy of the program exec with the image of have, which exec replaces. The
+// login for the registry stays too, unless exec has a new one.
+func withImageOf(have, exec *musterv1.Exec) *musterv1.Exec {
+	exec = proto.CloneOf(exec)
+	exec.Image = have.Image
+	if have.Image == nil || variableNames(exec)[imageCredentials] {
+		return exec
+	}
+	for _, v := range have.Secrets {
+		if v.GetName() == imageCredentials {
+			exec.Secrets = append(exec.Secrets, v)
+		}
+	}
+	slices.SortStableFunc(exec.Secrets, func(a, b *musterv1.SecretVariable) int {
+		return strings.Compare(a.GetName(), b.GetName())
+	})
+	return exec
+}
