@@ -118,6 +118,7 @@ var rules = []rule{
 	hostPart("rankenv", host+"hardware", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
 	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
+	hostPart("puller", "transport/image", "transport/smallfile", "github.com/cyphar/filepath-securejoin", "github.com/klauspost/compress/gzip"),
 	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
@@ -188,6 +189,13 @@ var rules = []rule{
 	// A client's binary contains no server code.
 	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/environ", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
 	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/input", "transport/smallfile", "github.com/klauspost/compress/gzip", "github.com/git-pkgs/gitignore", "std"}},
+	{
+		packages: []string{"transport/image"},
+		may: []string{
+			"proto/muster/v1", "transport/environ", "transport/input", "transport/smallfile",
+			"github.com/google/go-containerregistry/**", "github.com/klauspost/compress/**", "std",
+		},
+	},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
 	{packages: []string{"transport/version"}, may: []string{protobuf}},
 	{packages: []string{"transport/environ", "transport/input", "transport/smallfile"}, may: []string{"std"}},

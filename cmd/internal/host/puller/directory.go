@@ -1,0 +1,130 @@
+package puller
+
+import (
+	"archive/tar"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+)
+
+// maxLinkedFiles bounds the memory for the hard links of a directory. Further ones become copies.
+const maxLinkedFiles = 500_000
+
+func (c *child) fromDirectory(dir *os.File) (Result, error) {
+	read := c.copyRoot
+	parts := map[string]*io.SectionReader{}
+	_, err := os.Stat(filepath.Join(c.Name, "oci-layout"))
+	isLayout := err == nil
+	if isLayout {
+		read = func() error { return c.openParts(parts) }
+	}
+	err = read()
+	if errors.Is(err, fs.ErrPermission) {
+		return Result{}, fmt.Errorf("%w; make all files of the image readable for the job's user", err)
+	}
+	if err := cmp.Or(c.checkFingerprint(dir), err); err != nil {
+		return Result{}, err
+	}
+	if !isLayout {
+		return readSettings()
+	}
+	if err := c.leaveRoot(); err != nil {
+		return Result{}, err
+	}
+	return c.fromParts(parts)
+}
+
+// walkSource visits the files of the source by their relative names.
+func (c *child) walkSource(visit func(name string, info fs.FileInfo) error) error {
+	root := filepath.Clean(c.Name) + "/" // the source itself may be a link
+	return walk(root, func(name string, info fs.FileInfo) error {
+		c.advance()
+		return visit(strings.TrimPrefix(name, root), info)
+	})
+}
+
+// openParts opens all files of an OCI layout, since the user nobody may be unable to.
+func (c *child) openParts(parts map[string]*io.SectionReader) error {
+	return c.walkSource(func(name string, info fs.FileInfo) error {
+		if !info.Mode().IsRegular() {
+			return nil
+		}
+		if len(parts) == maxParts {
+			return errTooManyParts
+		}
+		file, err := os.Open(filepath.Join(c.Name, name))
+		parts[name] = io.NewSectionReader(file, 0, info.Size())
+		return err
+	})
+}
+
+// copyRoot copies a root file system as if it were a single layer.
+func (c *child) copyRoot() error {
+	var size amount
+	err := c.walkSource(func(_ string, info fs.FileInfo) error { return size.add(info.Size(), 1) })
+	if err != nil {
+		return err
+	}
+	c.total.Store(size.Bytes)
+	copier := copier{tree: tree{meter: c.meter}, source: c.Name, firstNames: map[inode]string{}}
+	err = c.walkSource(func(name string, info fs.FileInfo) error {
+		if err := copier.copy(name, info); err != nil {
+			return fmt.Errorf("%.200q: %w", name, err)
+		}
+		return nil
+	})
+	return cmp.Or(err, copier.leaveParent())
+}
+
+type inode struct{ device, number uint64 }
+
+type copier struct {
+	tree
+	source     string
+	firstNames map[inode]string // of files with hard links
+}
+
+func (c *copier) copy(name string, info fs.FileInfo) error {
+	if info.Mode().Type() == fs.ModeSocket {
+		return nil
+	}
+	header, err := tar.FileInfoHeader(ownerless{info}, "")
+	if err != nil {
+		return err
+	}
+	header.Name = name
+	if header.Typeflag == tar.TypeSymlink {
+		header.Linkname, err = os.Readlink(filepath.Join(c.source, name))
+		if err != nil {
+			return err
+		}
+	}
+	if header.Typeflag != tar.TypeReg {
+		return c.add(header, nil)
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	id := inode{uint64(stat.Dev), stat.Ino}
+	if first, ok := c.firstNames[id]; ok {
+		return c.add(&tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: first}, nil)
+	}
+	if stat.Nlink > 1 && len(c.firstNames) < maxLinkedFiles {
+		c.firstNames[id] = name
+	}
+	file, err := os.OpenFile(filepath.Join(c.source, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return c.add(header, io.TeeReader(io.LimitReader(file, header.Size), c.meter))
+}
+
+// ownerless keeps package tar from looking up the names of users.
+type ownerless struct{ fs.FileInfo }
+
+func (ownerless) Sys() any { return nil }

@@ -1,0 +1,162 @@
+package puller
+
+import (
+	"cmp"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"muster/transport/smallfile"
+)
+
+// A root file system has no configuration. Enroot and Apptainer keep theirs in scripts inside it.
+// The puller runs no script, so it takes only the assignments that need no command or condition.
+
+const (
+	apptainerRun = "/.singularity.d/runscript"
+	enrootRun    = "/etc/rc"
+	defaultPath  = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+)
+
+func readSettings() (Result, error) {
+	var result Result
+	env := variables{}
+	if readText(apptainerRun) != "" {
+		result.Entrypoint = []string{apptainerRun}
+		env["PATH"] = defaultPath
+		// The other scripts there are Apptainer's own.
+		for _, name := range []string{"10-docker", "10-docker2singularity", "90-environment", "91-environment"} {
+			if err := env.readScript(readText("/.singularity.d/env/" + name + ".sh")); err != nil {
+				return Result{}, err
+			}
+		}
+	} else {
+		env.readList(readText("/etc/environment"))
+		if script := readText(enrootRun); script != "" {
+			result.Entrypoint = []string{"/bin/sh", enrootRun}
+			if dir := regexp.MustCompile(`(?m)^cd "(/[^"$]*)"`).FindStringSubmatch(script); dir != nil {
+				result.WorkingDir = dir[1]
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		result.Env = append(result.Env, name+"="+env[name])
+	}
+	return result, nil
+}
+
+// readText returns a small regular file of the image, or else nothing.
+func readText(name string) string {
+	resolved, err := resolve(name)
+	if err != nil {
+		return ""
+	}
+	if info, err := os.Lstat(resolved); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	text, _ := smallfile.Read(resolved)
+	return text
+}
+
+type variables map[string]string
+
+// readList reads lines of NAME=VALUE. Enroot writes bare values, and distributions quote them.
+func (v variables) readList(text string) {
+	assignment := regexp.MustCompile(`(?m)^(\w+)=(?:"(.*)"|'(.*)'|(.*))$`)
+	for _, parts := range assignment.FindAllStringSubmatch(text, -1) {
+		v[parts[1]] = cmp.Or(parts[2:]...)
+	}
+}
+
+func (v variables) readScript(text string) error {
+	assignment := regexp.MustCompile(`^\s*(?:export\s+)?(\w+)=`)
+	opensBlock := regexp.MustCompile(`^\s*(if|case|for|while|until)\s|\{\s*$`)
+	closesBlock := regexp.MustCompile(`(^|;)\s*(fi|esac|done|\})(\s|;|$)`)
+	shell := expander{variables: v, reference: regexp.MustCompile(`^(?:(\w+)|\{(\w+)(\}|:-|:\+))`)}
+	depth := 0
+	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
+		if opensBlock.MatchString(line) {
+			depth++
+		}
+		for depth == 0 && assignment.MatchString(line) {
+			parts := assignment.FindStringSubmatch(line)
+			shell.rest, shell.hasFailed = line[len(parts[0]):]+"\n", false
+			value := shell.readUntil(" \t\n;", 0)
+			if shell.hasFailed {
+				break
+			}
+			v[parts[1]], line = value, shell.rest
+		}
+		if depth > 0 && closesBlock.MatchString(line) {
+			depth--
+		}
+	}
+	if shell.expandedBytes > maxSettingsBytes {
+		return errBadSettings
+	}
+	return nil
+}
+
+// expander evaluates a word of the shell with quotes, $A, ${A}, ${A:-B} and ${A:+B}.
+type expander struct {
+	variables
+	reference     *regexp.Regexp
+	rest          string
+	hasFailed     bool
+	expandedBytes int
+}
+
+const maxNesting = 16
+
+// readUntil consumes the text up to and including one of the end characters.
+func (e *expander) readUntil(ends string, nesting int) string {
+	var word strings.Builder
+	for e.rest != "" && !e.hasFailed && nesting < maxNesting && e.expandedBytes <= maxSettingsBytes {
+		next := e.rest[:1]
+		e.rest = e.rest[1:]
+		isQuoted := ends == `"`
+		isEscape := next == `\` && e.rest != "" && (!isQuoted || strings.Contains("\\\"$`", e.rest[:1]))
+		switch {
+		case strings.Contains(ends, next):
+			return word.String()
+		case ends == "'": // all is literal
+		case isEscape:
+			next, e.rest = e.rest[:1], e.rest[1:]
+		case next == `"`, next == "'" && !isQuoted:
+			next = e.readUntil(next, nesting+1)
+		case next == "$":
+			next = e.readReference(nesting + 1)
+		case next == "`":
+			e.hasFailed = true
+		}
+		word.WriteString(next)
+	}
+	e.hasFailed = true
+	return ""
+}
+
+func (e *expander) readReference(nesting int) string {
+	parts := e.reference.FindStringSubmatch(e.rest)
+	if parts == nil {
+		e.hasFailed = true
+		return ""
+	}
+	e.rest = e.rest[len(parts[0]):]
+	name, operator := parts[1]+parts[2], parts[3]
+	value, isKnown := e.variables[name]
+	e.expandedBytes += len(value)
+	switch operator {
+	case ":-":
+		return cmp.Or(value, e.readUntil("}", nesting))
+	case ":+":
+		if alternative := e.readUntil("}", nesting); value != "" {
+			return alternative
+		}
+	default:
+		// A search path may begin empty. Other variables, such as HOME, are known only in the job.
+		e.hasFailed = !isKnown && !strings.HasSuffix(name, "PATH")
+	}
+	return value
+}

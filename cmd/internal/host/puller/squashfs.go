@@ -1,0 +1,218 @@
+package puller
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// unsquashfs writes by itself, so it runs twice. Its listing is checked against the limits, and only
+// then does it extract. Afterwards the files get the modes and the group that a layer's would have.
+
+// allButDev matches each name except "dev", whose devices only root could create. Versions before
+// 4.5 have no option to exclude a path.
+const allButDev = `^(.{1,2}|.{4,}|[^d]..|d[^e].|de[^v])$`
+
+// A SIF file has a header and a table of objects, one of which is the root file system.
+type sifHeader struct {
+	_                    [45]byte
+	Architecture         [2]byte
+	_                    [41]byte
+	Objects, TableOffset int64
+}
+
+type sifObject struct {
+	Type             int32
+	IsUsed           bool
+	_                [12]byte
+	Offset           int64
+	_                [176]byte
+	FileSystem, Role int32
+	_                [376]byte
+}
+
+const (
+	sifPartition = 0x4004
+	sifSquashfs  = 1
+	sifRoot      = 2
+)
+
+func (c *child) fromSIF(file *os.File) (Result, error) {
+	var header sifHeader
+	if err := binary.Read(io.NewSectionReader(file, 0, math.MaxInt64), binary.LittleEndian, &header); err != nil {
+		return Result{}, unknownFormat(err)
+	}
+	architectures := map[string]string{"02": "amd64", "04": "arm64", "06": "ppc64le", "11": "s390x", "12": "riscv64"}
+	if built, ok := architectures[string(header.Architecture[:])]; ok && built != runtime.GOARCH {
+		return Result{}, fmt.Errorf("it is built for linux/%s, and not for linux/%s; "+
+			"build it for the platform of the hosts", built, runtime.GOARCH)
+	}
+	table := io.NewSectionReader(file, header.TableOffset, math.MaxInt32)
+	for range min(header.Objects, maxParts) {
+		var o sifObject
+		if err := binary.Read(table, binary.LittleEndian, &o); err != nil {
+			return Result{}, unknownFormat(err)
+		}
+		if o.IsUsed && o.Type == sifPartition && o.Role == sifRoot && o.FileSystem == sifSquashfs {
+			return c.fromSquashfs(file, o.Offset)
+		}
+	}
+	return Result{}, errors.New("the SIF file has no plain squashfs; build it without encryption and without --oci")
+}
+
+func (c *child) fromSquashfs(file *os.File, offset int64) (Result, error) {
+	if _, err := exec.LookPath("unsquashfs"); err != nil {
+		return Result{}, errors.New("the host lacks unsquashfs; install squashfs-tools there, or use an OCI image")
+	}
+	// unsquashfs opens the file again. The user nobody needs a copy of a file that only root can read.
+	file, err := c.reopen(file)
+	if err != nil {
+		return Result{}, err
+	}
+	command := func(options ...string) *exec.Cmd {
+		cmd := exec.Command("unsquashfs", "-no-progress", "-no-xattrs", "-force", "-dest", ".", "-regex",
+			"-processors", "4", "-data-queue", "32", "-frag-queue", "32")
+		if offset != 0 {
+			options = append(options, "-offset", strconv.FormatInt(offset, 10))
+		}
+		cmd.Args = append(cmd.Args, options...)
+		cmd.Args = append(cmd.Args, "/proc/self/fd/3", allButDev)
+		cmd.Env = []string{"LC_ALL=C"}
+		cmd.ExtraFiles = []*os.File{file}
+		cmd.Stderr = &lastWords{}
+		return cmd
+	}
+	err = c.withSpareGid(func() error {
+		if err := c.reserveListing(command("-lls")); err != nil {
+			return err
+		}
+		return c.extract(command("-info"))
+	})
+	// The agent can remove a failed tree only if its directories are open.
+	if err := cmp.Or(err, c.normalize()); err != nil {
+		return Result{}, err
+	}
+	return readSettings()
+}
+
+func (c *child) reopen(file *os.File) (*os.File, error) {
+	again, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", file.Fd()))
+	if errors.Is(err, fs.ErrPermission) {
+		return c.spool(file)
+	}
+	return again, err
+}
+
+// reserveListing counts each hard link as a copy, since the listing does not mark them.
+func (c *child) reserveListing(cmd *exec.Cmd) error {
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	// For example: -rw-r--r-- root/root 12 2026-01-31 12:00 ./etc/hostname
+	entry := regexp.MustCompile(`^([-a-z])\S{9} .*?[ ,](-?\d+) \d+-\d\d-\d\d \d\d:\d\d \./?(.*)`)
+	var size amount
+	lines := bufio.NewScanner(out)
+	for lines.Scan() {
+		c.advance()
+		fields := entry.FindStringSubmatch(lines.Text())
+		if fields == nil {
+			continue // a heading, or the rest of a name with a line break
+		}
+		kind, name := fields[1], fields[3]
+		if kind == "b" || kind == "c" {
+			return fmt.Errorf("%.200q: %w", name, errDevice)
+		}
+		bytes, _ := strconv.ParseInt(fields[2], 10, 64) // an overflow yields the largest number
+		if err := size.add(bytes, 1); err != nil {
+			return err
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return err
+	}
+	if err := waitForUnsquashfs(cmd); err != nil {
+		return err
+	}
+	if size.Files == 0 {
+		return errors.New("unsquashfs lists no files; check the image, and install squashfs-tools 4.5.1 or later")
+	}
+	c.total.Store(size.Bytes)
+	return c.spend(int64(size.Bytes), size.Files)
+}
+
+// extract takes the progress from the kernel's counters, since unsquashfs prints little to a pipe.
+func (c *child) extract(cmd *exec.Cmd) error {
+	cmd.Stdout = activity{c.meter}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	exited := make(chan error)
+	go func() { exited <- waitForUnsquashfs(cmd) }()
+	for {
+		select {
+		case err := <-exited:
+			return err
+		case <-time.After(progressInterval):
+		}
+		var read, written uint64
+		counters, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", cmd.Process.Pid))
+		_, _ = fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &read, &written)
+		if written > c.done.Load() {
+			c.done.Store(written)
+			c.advance()
+		}
+	}
+}
+
+// activity counts any output as work.
+type activity struct{ *meter }
+
+func (a activity) Write(p []byte) (int, error) {
+	a.advance()
+	return len(p), nil
+}
+
+func waitForUnsquashfs(cmd *exec.Cmd) error {
+	err := cmd.Wait()
+	words := fmt.Sprint(cmd.Stderr)
+	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
+		if strings.Contains(strings.ToLower(words), full.Error()) {
+			return full
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("unsquashfs failed (%w): %s", err, words)
+	}
+	return nil
+}
+
+func (c *child) normalize() error {
+	if err := os.Chmod("/proc/self/cwd", 0o755); err != nil { // "." needs the right to search it
+		return err
+	}
+	gid := os.Getgid()
+	return walk(".", func(name string, info fs.FileInfo) error {
+		c.advance()
+		if err := os.Lchown(name, -1, gid); err != nil || info.Mode().Type() == fs.ModeSymlink {
+			return err
+		}
+		return os.Chmod(name, safeMode(info.Mode()))
+	})
+}
