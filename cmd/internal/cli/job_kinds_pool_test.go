@@ -56,7 +56,7 @@ func newKindsPool(t *testing.T, isSecured bool) *kindsPool {
 	p.must(t, "cluster set lease=10s")
 	ctx, cancel := context.WithTimeout(t.Context(), need.Patience)
 	defer cancel()
-	offer := &musterv1.HostSpec{Slots: 1000, MilliCpus: 1000e3, Features: strings.Fields("environment exec gpus notices script ssh steps")}
+	offer := &musterv1.HostSpec{Slots: 1000, MilliCpus: 1000e3, Features: strings.Fields("environment exec gpus image notices script ssh steps")}
 	_, err = cl.Join(ctx, client.MemberConfig{Machine: "a", Key: "key", Address: "tcp:127.0.0.1", Host: idleHost{}, Offer: offer})
 	require.NoError(t, err)
 	p.must(t, "submit --export NONE --name done -- sleep")

@@ -35,7 +35,8 @@ type jobKind struct {
 var jobKinds = []jobKind{
 	{name: "plain", submit: "-- sleep"},
 	{name: "elastic", submit: "--procs 1:2 --procs-per-host 1 --restart all -- sleep"},
-	{name: "shell", submit: "--label muster-attended=shell -- sleep"}, // as `muster shell` creates it
+	{name: "image", submit: "--image 127.0.0.1:1/sleep@sha256:" + strings.Repeat("1", 64)}, // its entry point
+	{name: "shell", submit: "--label muster-attended=shell -- sleep"},                      // as `muster shell` creates it
 	{name: "after", submit: "--after-any done -- sleep", world: "-main-0"},
 	{name: "array", submit: "--array 0-2%2 -- sleep", world: "-0"},
 	{name: "task", submit: "--array 0-2%2 -- sleep", part: "-1", world: "-1"},
@@ -55,16 +56,16 @@ func (k jobKind) suiting(row commandRow) jobKind {
 
 // Sets of kinds.
 const (
-	single   = "plain elastic shell batch " // jobs that are worlds
-	ownWorld = single + "task replica "     // names of worlds
-	oneWorld = ownWorld + "after "          // names that mean one world
-	several  = "array roles "               // jobs of several worlds
-	ofRoles  = several + "after "           // jobs that are no worlds
-	parts    = "task waiting replica "      // parts of those
+	single   = "plain image elastic shell batch " // jobs that are worlds
+	ownWorld = single + "task replica "           // names of worlds
+	oneWorld = ownWorld + "after "                // names that mean one world
+	several  = "array roles "                     // jobs of several worlds
+	ofRoles  = several + "after "                 // jobs that are no worlds
+	parts    = "task waiting replica "            // parts of those
 	anyKind  = oneWorld + several + "waiting"
 
-	updatable = "plain elastic shell task replica after " // oneWorld without a batch script
-	wholeJob  = single + "after roles "                   // jobs that are one row for Slurm
+	updatable = "plain image elastic shell task replica after " // oneWorld without a batch script
+	wholeJob  = single + "after roles "                         // jobs that are one row for Slurm
 )
 
 // A cell is the result for some kinds: an exit code, and a pattern for the output and the errors.
@@ -227,13 +228,13 @@ var commandRows = []commandRow{
 	{"world wait $arg --for ended", sharedEndedJob, []cell{{anyKind, 0, `^(World|Job|task) $name is Stopped`}}},
 	{"job wait $arg", sharedEndedJob, []cell{{anyKind, 1, `$name (\(generation \d+\) )?will not be completed: .* is Stopped`}}},
 	{"again $arg", endedJob, []cell{
-		{"plain elastic batch after roles", 0, `^Job $job runs again`},
+		{"plain image elastic batch after roles", 0, `^Job $job runs again`},
 		{"array", 0, `^Job $job runs 3 tasks again`},
 		{"shell", 1, "cannot run job $job again: it is a shell, .*`muster shell`"},
 		isOnlyPart,
 	}},
 	{"world run-again $arg", endedJob, []cell{
-		{"plain elastic batch after roles", 0, `^(World|Job) $job runs again`},
+		{"plain image elastic batch after roles", 0, `^(World|Job) $job runs again`},
 		{"array", 0, `^Job $job runs 3 tasks again`},
 		{"shell", 1, `it is a shell`},
 		{parts, 1, `job $job`},
@@ -290,8 +291,8 @@ var commandRows = []commandRow{
 // takeNoJob lists all other commands. A group stands for the commands in it.
 var takeNoJob = []string{
 	"access", "alarm", "batch-node", "bench", "cluster", "cordon", "dev", "drain", "health", "host", "hosts", "job list", "job schema",
-	"keep", "links", "login", "logout", "mpirun", "run", "secret", "server", "shell", "shim", "sinfo", "ssh-config", "ssh-server",
-	"start", "state", "status", "stop", "team", "ui", "uncordon", "usage", "version", "whoami", "world create", "world list",
+	"keep", "links", "login", "logout", "mpirun", "pin-image", "run", "secret", "server", "shell", "shim", "sinfo",
+	"ssh-config", "ssh-server", "start", "state", "status", "stop", "team", "ui", "uncordon", "usage", "version", "whoami", "world create", "world list",
 }
 
 func TestCommands_HaveRowsForKindsOfJobs(t *testing.T) {

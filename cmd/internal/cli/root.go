@@ -66,7 +66,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	addSection(root, "Cluster",
 		admin.NewStatus(c), admin.NewAlarm(c), admin.NewCluster(c), admin.NewState(c), jobs.NewStop(c), jobs.NewStart(c))
 	addSection(root, "Access", admin.NewAccess(c), admin.NewLogin(c), admin.NewLogout(c), admin.NewWhoAmI(c), admin.NewSecret(c))
-	addSection(root, "Tools", bench.New(c), serve.NewKeep(), serve.NewMpirun(c), newVersion(c))
+	addSection(root, "Tools", bench.New(c), serve.NewKeep(), serve.NewMpirun(c), submit.NewPinImage(), newVersion(c))
 	root.SetHelpCommandGroupID("Tools")
 	root.SetCompletionCommandGroupID("Tools")
 	addFormerNames(root)

@@ -11,6 +11,7 @@
 //	heads.go      finds the heads, and serves as one
 //	heads_end.go  keeps the heads until all nodes know how the job has ended
 //	job.go        creates the world, runs the agent, and reads the outcome
+//	image.go      keeps the nodes to one image, and their logins out of the world
 //	waiting.go    tells the user what the job waits for
 //	events.go     tells the user which ranks fail or stall, and when the time limit is near
 //	stop.go       turns signals and lost heads into a stop

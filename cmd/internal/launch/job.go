@@ -133,7 +133,11 @@ func (j *job) create(ctx context.Context) error {
 		case reason == musterv1.Reason_REASON_WORLD_ENDED:
 			return fmt.Errorf("%w (--replace)%s", err, j.stoppedEarly(ctx))
 		case reason == musterv1.Reason_REASON_CONTRADICTS && !j.single:
-			j.labelRefusal(ctx, client.RefusalOf(err))
+			if err := j.checkDigest(ctx); err != nil {
+				j.labelRefusal(ctx, "its image has another digest")
+				return err
+			}
+			j.labelRefusal(ctx, client.RefusalOf(err).GetMessage())
 			return err
 		case !mustAwaitOld:
 			j.generation = created.GetGeneration()

@@ -116,7 +116,7 @@ func newJob(cfg Config) *job {
 		spec: proto.CloneOf(cfg.Spec), replace: cfg.Replace, timeout: cfg.Timeout,
 		output: cfg.Output, log: cfg.Log, nodes: cfg.Slurm.Nodes, leave: func() {},
 	}
-	j.spec.Exec, j.single = abridged(j.spec.Exec), j.hosts() == 1
+	j.spec.Exec, j.single = abridged(withoutLogin(j.spec.Exec)), j.hosts() == 1
 	return j
 }
 

@@ -130,10 +130,10 @@ func refusals(world *musterv1.WorldView) (text string) {
 }
 
 // labelRefusal tells the nodes that wait for this one why it does not take part.
-func (j *job) labelRefusal(ctx context.Context, refused *musterv1.Refusal) {
+func (j *job) labelRefusal(ctx context.Context, why string) {
 	if world, _ := j.world(ctx, &musterv1.ViewRequest{OmitProcs: true}); world != nil {
 		_, _ = j.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{
-			Spec: world.GetSpec(), Labels: []*musterv1.Label{{Key: refusedLabel + j.machine, Value: refused.GetMessage()}},
+			Spec: world.GetSpec(), Labels: []*musterv1.Label{{Key: refusedLabel + j.machine, Value: why}},
 		})
 	}
 }

@@ -101,6 +101,9 @@ func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload str
 
 // HideSecrets removes the values from a spec that may be confidential.
 func HideSecrets(spec *musterv1.WorldSpec) {
+	if exec := spec.GetExec(); exec != nil {
+		exec.Secrets = slices.DeleteFunc(exec.Secrets, func(v *musterv1.SecretVariable) bool { return isImageLogin(exec, v) })
+	}
 	for _, v := range spec.GetExec().GetSecrets() {
 		v.Value = nil
 	}

@@ -177,6 +177,9 @@ func programPairs(world *musterv1.WorldView) [][2]string {
 // commandText returns a command line, with arguments quoted where a shell would split or expand
 // them.
 func commandText(exec *musterv1.Exec) string {
+	if exec.GetImage() != nil && exec.GetProgram() == "" {
+		return "(the entry point of its image)"
+	}
 	words := append([]string{exec.GetProgram()}, exec.GetArgs()...)
 	for i, word := range words {
 		if word == "" || strings.ContainsAny(word, " \t\n\"'\\$`*?") {

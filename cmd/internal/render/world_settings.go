@@ -9,6 +9,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/environ"
 )
 
 // optionalPairs describes the settings of a world that get a line only if they are set.
@@ -63,15 +64,41 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
 	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
 	add(spec.Upload != nil, "Upload", fmt.Sprintf("archive %.6x", spec.Upload.GetHash()))
+	if image := exec.GetImage(); image != nil {
+		add(true, "Image", image.Name)
+		add(image.Digest != "", "Image digest", image.Digest)
+		for _, mount := range image.Mounts {
+			add(true, "Mount", mountText(mount))
+		}
+	}
 	add(spec.Private, "Private", "yes")
 	add(spec.LogFile != "", "Log file", spec.LogFile)
 	add(spec.ErrorFile != "", "Error file", spec.ErrorFile)
 	add(spec.Ulimits != nil, "Ulimits", fsm.PrintUlimits(spec.Ulimits))
 	add(spec.Environment != nil, "Environment", "that of its submitter, encrypted")
 	for _, v := range exec.GetSecrets() {
-		add(true, "Secret variable", v.GetName())
+		add(!isImageLogin(exec, v), "Secret variable", v.GetName())
 	}
 	return pairs
+}
+
+// isImageLogin reports whether a secret variable of a program is the login for a registry, which
+// the user has not given and the program does not get.
+func isImageLogin(exec *musterv1.Exec, v *musterv1.SecretVariable) bool {
+	mayPull := exec.GetImage() != nil || exec.GetSteps()
+	return mayPull && v.GetName() == environ.ImageCredentials
+}
+
+// mountText returns a mount as --mount accepts it.
+func mountText(mount *musterv1.Mount) string {
+	text := mount.GetSource()
+	if mount.GetTarget() != "" {
+		text += ":" + mount.GetTarget()
+	}
+	if mount.GetReadOnly() {
+		text += ":ro"
+	}
+	return text
 }
 
 // hangAfterText returns the limits of a hang policy as --hang-after accepts them.

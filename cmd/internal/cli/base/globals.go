@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/input"
 )
@@ -135,6 +137,18 @@ func (c *Globals) WithClient(cmd *cobra.Command, do func(*client.Client) error) 
 		return rank{c: c, cmd: cmd, world: world, pass: muster}.run(do)
 	}
 	return do(muster)
+}
+
+// IsOpen reports whether a cluster is open, so that requests travel without TLS.
+func (c *Globals) IsOpen(ctx context.Context, cluster *client.Cluster) (bool, error) {
+	if !c.Access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	isSecured := func(n *musterv1.NodeStatus) bool { return n.GetSecurity().GetSecured() }
+	return !slices.ContainsFunc(status.GetNodes(), isSecured), err
 }
 
 // Printer prints to the output of cmd in the format of --output.

@@ -96,6 +96,7 @@ var foreignKeys = map[string]string{
 	"chdir": "cwd", "workdir": "cwd", "working-dir": "cwd", "depends-on": "after", "dependency": "after",
 	"environment": "env", "mem": "memory", "ntasks": "procs", "services": "roles", "tasks": "roles", "timeout": "time",
 	"output": "log-file", "error": "error-file", "exclusive": "whole-hosts", "nodelist": "hosts", "exclude": "avoid-hosts",
+	"container": "image", "container-image": "image", "container-mounts": "mount", "volumes": "mount",
 }
 
 // unknown returns the error for an item whose key is not among these.

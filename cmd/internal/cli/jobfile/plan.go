@@ -75,7 +75,7 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	var script []byte
 	for i := range roles {
 		roles[i].values = roles[i].values.over(defaults)
-		role, ofRole, err := roles[i].spec(file.dir, log)
+		role, ofRole, err := roles[i].spec(file.dir, singleItems("mount", commandLine["mount"].texts), log)
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +89,7 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	if flags.IsPrivate() {
 		spec.Job = cmp.Or(spec.Job, specflags.PrivateName)
 	}
-	spec.Job = cmp.Or(spec.Job, file.defaultName(roles))
+	spec.Job = cmp.Or(spec.Job, file.defaultName(roles, spec.Roles[0].World.Exec.Image))
 	named := proto.CloneOf(spec)
 	if plan.Request.Numbered {
 		named.Job = fsm.NumberedName(spec.Job, "1", request.AfterNumber) // the least that the cluster adds
@@ -125,20 +125,22 @@ func (r jobRole) sharedScript(shared, own []byte) ([]byte, error) {
 }
 
 // defaultName returns the name of a job before its number. It leaves room for the names of worlds.
-func (file *jobFile) defaultName(roles []jobRole) string {
+func (file *jobFile) defaultName(roles []jobRole, image *musterv1.Image) string {
 	const maxRunes = 24
 	command := roles[0].values["command"]
 	switch {
 	case file.stem != "":
 		return parse.NameOfCommand([]string{file.stem}, maxRunes)
 	case command.File == "":
-		return parse.NameOfCommand(command.texts, maxRunes)
+		return specflags.DefaultName(command.texts, image.GetName(), maxRunes)
 	}
 	return "job"
 }
 
 // spec returns a role with all its values, and its flags.
-func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, _ *specflags.Submit, err error) {
+func (r jobRole) spec(
+	dir string, typedMounts []string, log io.Writer,
+) (role *musterv1.RoleSpec, _ *specflags.Submit, err error) {
 	role = &musterv1.RoleSpec{Name: r.name}
 	if err := r.applyOwnKeys(role); err != nil {
 		return nil, nil, err
@@ -154,7 +156,7 @@ func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, _ *sp
 		return nil, nil, values["on-failure"].Errorf("%w", err)
 	}
 	if dir != "" {
-		f.ResolvePaths(dir, values.isTyped)
+		f.ResolvePaths(dir, values.isTyped, typedMounts)
 	}
 	req, err := f.Request(cmd, values["command"].texts)
 	if err == nil {
@@ -179,7 +181,9 @@ func (r jobRole) explain(at parse.Place, err error) error {
 
 // applyOwnKeys checks the keys that are no flags, and adds them to a spec.
 func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
+	_, hasImage := r.values["image"]
 	switch command, ok := r.values["command"]; {
+	case !ok && hasImage: // its entry point runs
 	case !ok:
 		return r.explain(r.Place, errors.New(`the command is missing; give one, such as "command: python3 train.py"`))
 	case len(command.texts) == 0 || strings.TrimSpace(command.texts[0]) == "":

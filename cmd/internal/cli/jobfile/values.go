@@ -68,6 +68,9 @@ var (
 // over returns these values together with the defaults that they do not override.
 func (values jobValues) over(defaults jobValues) jobValues {
 	merged := maps.Clone(defaults)
+	if values["image"].isRemoved {
+		delete(merged, "mount")
+	}
 	for name, value := range values {
 		if !value.isRemoved {
 			delete(merged, displacedKeys[name])
@@ -120,6 +123,9 @@ func (values jobValues) asksForPolicy() bool {
 func addItems(flag string, defaults, items []string) []string {
 	if len(defaults) == 0 {
 		return items
+	}
+	if flag == "mount" { // a path may have "=", and the flag itself keeps one mount for each target
+		return slices.Concat(defaults, items)
 	}
 	named := map[string]bool{}
 	for _, item := range singleItems(flag, items) {

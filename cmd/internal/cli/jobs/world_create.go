@@ -22,8 +22,8 @@ func newWorldCreate(c *base.Globals) *cobra.Command {
 		Long: `Create a world. If it exists with the same specification, nothing changes.
 
 Hosts run the program after -- once for each rank. The ranks start together, as soon as enough hosts
-have room; 'muster queue' and 'muster explain' show what is missing. Without a program, procs join by
-themselves through the SDK.`,
+have room; 'muster queue' and 'muster explain' show what is missing. Without a program or an image,
+procs join by themselves through the SDK.`,
 		Example: `  muster world create train --procs 32 --procs-per-host 8 --env LR=0.1 --cwd /srv/train -- python3 train.py --epochs 3
   muster world create sturdy --procs 64 --restart all --max-restarts 5 --grace 2m -- python3 train.py
   muster world create supple --procs 16:64 --procs-per-host 8 --restart all -- python3 train.py
@@ -43,6 +43,14 @@ themselves through the SDK.`,
 			req, err := f.Request(cmd, args[0], args[1:])
 			if err != nil {
 				return err
+			}
+			if specflags.HasImage(cmd) { // the look-up must not use up the time of the request
+				pin := func(muster *client.Client) error {
+					return specflags.PinImages(cmd.Context(), c, muster.Cluster(), req.Spec)
+				}
+				if err := c.WithClient(cmd, pin); err != nil {
+					return err
+				}
 			}
 			create := func(cluster *client.Cluster, ctx context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
 				specflags.WarnOfNewWorld(ctx, cmd, cluster, req.Spec)

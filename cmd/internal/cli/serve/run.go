@@ -78,10 +78,15 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
   muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py
   muster run --nnodes 3:6 -n 8 --head node1,node2,node3 --restart all -- python3 train.py
   srun -N 4 --ntasks-per-node 1 --cpus-per-task 8 muster run -n 8 -- python3 train.py`,
-		Args:    cobra.MinimumNArgs(1),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if specflags.HasImage(cmd) {
+				return nil
+			}
+			return cobra.MinimumNArgs(1)(cmd, args)
+		},
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.ArgsLenAtDash() != 0 {
+			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 				return parse.Usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")
 			}
 			if !cmd.Flags().Changed("servers") && f.leavesOuterCluster(c) {
@@ -204,6 +209,10 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 	}
 	// Searching all output for secrets would slow it down, so such a job shares none.
 	shared := !ownCluster && len(spec.GetExec().GetSecrets()) == 0
+	// A login for the registry is no such secret: it reaches neither the cluster nor the program.
+	if err := specflags.PinImages(cmd.Context(), c, nil, spec); err != nil {
+		return err
+	}
 	if cfg.Output, err = f.output(cmd, shared); err != nil {
 		return err
 	}

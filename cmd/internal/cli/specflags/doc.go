@@ -7,6 +7,8 @@
 //	World (has all of the above)  submit, world create
 //	Submit (has World)            submit, shell
 //
+// A spec with an image is complete only after PinImages.
+//
 // # Adding a flag to submit
 //
 //  1. Choose the group by the commands that should get the flag. Add a field to its struct, and

@@ -75,8 +75,10 @@ func (f *Submit) JobRestarts() (uint32, *musterv1.RestartPolicy) {
 }
 
 // ResolvePaths makes the paths of a job file relative to its directory. That is also where programs
-// start by default. Paths from the command line stay as they are.
-func (f *Submit) ResolvePaths(dir string, isTyped func(flag string) bool) {
+// start by default. Paths from the command line stay as they are. Mounts may come from both, so
+// typedMounts has those of the command line.
+func (f *Submit) ResolvePaths(dir string, isTyped func(flag string) bool, typedMounts []string) {
+	f.world.program.image.resolvePaths(dir, isTyped("image"), typedMounts)
 	if f.Upload != "" && !isTyped("upload") && !filepath.IsAbs(f.Upload) {
 		f.Upload = input.Join(dir, f.Upload)
 	}

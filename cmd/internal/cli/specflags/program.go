@@ -22,6 +22,7 @@ type Program struct {
 	signalTo     signalTo
 	mpirun, jax  bool
 	noTorchrun   bool
+	image        imageFlags
 }
 
 func (f *Program) Register(cmd *cobra.Command) {
@@ -44,19 +45,29 @@ func (f *Program) Register(cmd *cobra.Command) {
 	flagdef.Bool(cmd, &f.mpi, "mpi", false, mpiUsage, NotForShell.At(260), needsProgram)
 }
 
-// Exec returns the program after --, or nil if there is none. In that case it refuses each flag of
-// cmd that needs a program, also those of other groups.
+// Exec returns the program after --, or else the entry point of the image. Without either it
+// returns nil, and refuses each flag of cmd that needs a program, also those of other groups.
 func (f *Program) Exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
-	if cmd.ArgsLenAtDash() < 0 {
+	image, err := f.image.describe(cmd)
+	switch {
+	case err != nil:
+		return nil, err
+	case image != nil && len(command) == 0:
+		command = []string{""}
+	case cmd.ArgsLenAtDash() < 0:
 		if flag := needsProgram.FirstGiven(cmd.Flags()); flag != nil {
 			return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag.Name)
 		}
 		return nil, nil
-	}
-	if len(command) == 0 || command[0] == "" {
+	case len(command) == 0 || command[0] == "":
 		return nil, parse.Usagef("give a program after --, with its arguments")
 	}
-	return f.Describe(cmd, command)
+	exec, err := f.Describe(cmd, command)
+	if err != nil {
+		return nil, err
+	}
+	exec.Image = image
+	return exec, nil
 }
 
 // Describe returns a command with the values of the flags. An update may leave its program empty.
@@ -95,6 +106,7 @@ func (f *Program) Describe(cmd *cobra.Command, command []string) (*musterv1.Exec
 
 // RegisterStartup adds the flags that `world update` lacks, since a world keeps them.
 func (f *Program) RegisterStartup(cmd *cobra.Command) {
+	f.image.register(cmd)
 	flagdef.Bool(cmd, &f.mpirun, "mpirun", false,
 		"run the program only as rank 0, and hold the other ranks for the processes that Open MPI's mpirun starts from there",
 		NotForShell.At(270), needsProgram)

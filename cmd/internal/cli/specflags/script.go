@@ -59,12 +59,22 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 	} else if startsInCopy && !f.storeScript {
 		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of --upload, so the hosts must have it", name))
 	}
+	if _, isVisible := f.world.program.image.hostPath(path, start); !isVisible && !f.storeScript {
+		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of your directory and your home, "+
+			"so the image may hide it; add --mount or --store-script", name))
+	}
 	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
 	return append([]string{path}, args[1:]...), err
 }
 
 // takeCommand checks a command. It returns the one that hosts will run, and its script.
 func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandScript, error) {
+	if len(typed) == 0 { // the entry point of an image
+		if f.storeScript {
+			return nil, commandScript{}, parse.Usagef("--store-script needs a command: give one, such as ./job.sh")
+		}
+		return nil, commandScript{}, nil
+	}
 	command, script, err := f.runnable(log, typed)
 	if err != nil {
 		return nil, script, err
@@ -172,6 +182,11 @@ func parseScript(head, defaultInterpreter string) scriptStart {
 func (f *Submit) readFile(log io.Writer, path string) (head string, mayRun, found bool) {
 	if !filepath.IsAbs(path) {
 		path = cmp.Or(f.world.program.cwd, f.Upload) + "/" + path
+	}
+	if outside, ok := f.world.program.image.hostPath(path, cmp.Or(f.world.program.cwd, f.Upload)); ok {
+		path = outside
+	} else if !f.storeScript { // a file of that name on this machine is another one
+		return "", false, false
 	}
 	limit := scriptHeadBytes
 	if f.storeScript {

@@ -123,7 +123,7 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if f.world.private {
 		name = cmp.Or(name, PrivateName)
 	}
-	name = cmp.Or(name, parse.NameOfCommand(command, fsm.MaxPrefixRunes))
+	name = cmp.Or(name, DefaultName(command, f.world.program.image.name, fsm.MaxPrefixRunes))
 	command, script, err := f.takeCommand(cmd.ErrOrStderr(), command)
 	if err != nil {
 		return nil, err
@@ -153,8 +153,10 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 // checkUsage refuses a missing program, empty paths, and flags that need another flag.
 func (f *Submit) checkUsage(cmd *cobra.Command, command []string) error {
 	given := cmd.Flags().Changed
+	hasProgram := cmd.ArgsLenAtDash() == 0 && len(command) > 0
+	runsEntryPoint := HasImage(cmd) && len(command) == 0
 	switch {
-	case cmd.ArgsLenAtDash() != 0 || len(command) == 0:
+	case !hasProgram && !runsEntryPoint:
 		return parse.Usagef("give the program after --, such as: muster submit --procs 2 -- python3 train.py; --name names the job")
 	case given("upload") && f.Upload == "":
 		return parse.Usagef("--upload is empty: give a directory, such as .")
@@ -280,6 +282,8 @@ var flagOfField = map[string]string{
 	"spec.exec.variables": "--env", "spec.exec.secrets": "--secret-env", "spec.exec.working_directory": "--cwd",
 	"spec.exec.devices_per_proc": "--devices", "spec.exec.program": "the program", "spec.exec.args": "the command",
 	"spec.log_file": "--log-file", "spec.error_file": "--error-file", "spec.hosts": "--hosts", "spec.avoid_hosts": "--avoid-hosts",
+	"spec.exec.image.name": "--image", "spec.exec.image.mounts": "--mount",
+	"spec.exec.image.mounts.source": "--mount", "spec.exec.image.mounts.target": "--mount",
 }
 
 // RefusalText returns the message of a refusal without its field, which users do not know.

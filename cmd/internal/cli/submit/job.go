@@ -23,7 +23,7 @@ import (
 // runJob is submit for a job.
 func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []string) error {
 	hasFile := cmd.Flags().Changed("file")
-	if len(command) == 0 && !hasFile {
+	if len(command) == 0 && !hasFile && !specflags.HasImage(cmd) {
 		return parse.Usagef("give the program after --, such as: muster submit --array 0-9 -- python3 trial.py; --name names the job")
 	}
 	var log strings.Builder
@@ -68,8 +68,11 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	}.report(c, cmd, wait)
 }
 
-// CreateJob uploads each directory once, and creates the job.
+// CreateJob pins each image and uploads each directory once, and creates the job.
 func CreateJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster) (_ *musterv1.SubmitJobResponse, err error) {
+	if err := specflags.PinImages(cmd.Context(), c, cluster, worldsOf(p)...); err != nil {
+		return nil, err
+	}
 	uploads := map[string]*musterv1.Upload{}
 	for _, dir := range distinct(p.Uploads) {
 		first := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]
@@ -91,8 +94,18 @@ func CreateJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	return sendJob(ctx, cmd, cluster, p.Request)
 }
 
+func worldsOf(p *jobfile.Plan) (worlds []*musterv1.WorldSpec) {
+	for _, role := range p.Request.Spec.Roles {
+		worlds = append(worlds, role.World)
+	}
+	return worlds
+}
+
 // printJob is --dry-run for a job.
 func printJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command) error {
+	if err := specflags.PinImages(cmd.Context(), c, nil, worldsOf(p)...); err != nil {
+		return err
+	}
 	spec := p.Request.Spec
 	if spec.Environment != nil {
 		spec.Environment = &musterv1.Environment{}

@@ -62,6 +62,7 @@ example by a preemption or a restore. The job does not queue again.`,
 	}
 	cmd.Flag("name").Usage = "name of the job, in which %j stands for its number (default: shell-%j)"
 	cmd.Flag("cwd").Usage = "working directory of the shell (default: yours, or the copy of --upload)"
+	cmd.Flag("image").Usage = "image in which the shell runs: its name in a registry, or a path such as ./train.sif"
 	cmd.Flag("time").Usage = "limit of the running time, such as 4h or 1-12:00:00 (default: that of your team, else 8h)"
 	cmd.Flag("preemptible").Usage = "let the job borrow beyond the quota of its team; it may be ended for others"
 	return cmd

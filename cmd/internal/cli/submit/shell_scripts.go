@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"strings"
 	"time"
 
 	"muster/fsm"
@@ -48,10 +49,24 @@ code=$?
 echo exited >&3
 exit $code`
 
+// checkTools precedes placeholderScript in an image, which may lack the programs of every host.
+const checkTools = `command -pv mkfifo >/dev/null && command -pv sleep >/dev/null || exit 127
+`
+
+// lacksTools reports whether a rank in an image has ended for lack of sh, or in checkTools.
+func lacksTools(exit *musterv1.Exit) bool {
+	hasStarted := exit.GetFailure() == ""
+	return exit.GetCode() == 127 && (hasStarted || strings.Contains(exit.GetFailure(), `"/bin/sh"`))
+}
+
 // setPlaceholder makes placeholderScript the program of a world. Its first words are for lists of
 // jobs.
 func setPlaceholder(spec *musterv1.WorldSpec) {
-	spec.Exec.Program, spec.Exec.Args = "/bin/sh", []string{"-c", ": muster shell\n" + placeholderScript}
+	script := placeholderScript
+	if spec.Exec.Image != nil {
+		script = checkTools + script
+	}
+	spec.Exec.Program, spec.Exec.Args = "/bin/sh", []string{"-c", ": muster shell\n" + script}
 	if fsm.MaxSize(spec) > 1 { // the other ranks never end by themselves
 		spec.FinishWithinNs = int64(5 * time.Second)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -34,6 +33,8 @@ A script needs no '--' before it, and no run bit. All words after it are its own
 lines with '#SBATCH' have no effect: 'muster sbatch' runs such a script as Slurm does.
 
 If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
+With --image, the program sees the files of that image, your directory and your home. A tag is looked
+up now, with your login of Docker, so the job keeps one image for life.
 
 The keys of a job file are the names of these flags, and flags override the keys at its top.
 'muster jobs' lists your jobs, and 'muster cancel' stops them.
@@ -71,7 +72,7 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 		return err
 	}
 	// For these flags, a server would name the field instead.
-	if slices.ContainsFunc([]string{"log-file", "error-file", "hosts", "avoid-hosts"}, cmd.Flags().Changed) {
+	if slices.ContainsFunc([]string{"log-file", "error-file", "hosts", "avoid-hosts", "mount"}, cmd.Flags().Changed) {
 		if err := f.Check(req); err != nil {
 			return err
 		}
@@ -112,6 +113,7 @@ var newerSettings = map[string]string{
 	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
 	"whole_hosts": "--whole-hosts", ".hosts": "--hosts", "avoid_hosts": "--avoid-hosts", "error_file": "--error-file",
 	"requeue": "--requeue", "after_namesakes": "--after-namesakes", "only_failure": "--after-failure", "script": "--store-script",
+	"image": "--image",
 }
 
 // withFlag adds to a refusal the flag that has caused it.
@@ -129,15 +131,12 @@ func withFlag(err error) error {
 func sendableEnvironment(
 	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, environment *musterv1.Environment,
 ) (*musterv1.Environment, error) {
-	if environment == nil || !c.Access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
-		return environment, nil
+	if environment == nil {
+		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
-	defer cancel()
-	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
-	isSecured := func(n *musterv1.NodeStatus) bool { return n.GetSecurity().GetSecured() }
+	isOpen, err := c.IsOpen(cmd.Context(), cluster)
 	switch {
-	case err != nil || slices.ContainsFunc(status.GetNodes(), isSecured):
+	case err != nil || !isOpen:
 		return environment, err
 	case len(environment.Script) > 0:
 		return nil, fmt.Errorf("--store-script: %s", fsm.OpenHasNoScript)
@@ -148,10 +147,14 @@ func sendableEnvironment(
 	return nil, nil
 }
 
-// CreateWorld uploads the directory, and creates the world. ctx applies only to the latter.
+// CreateWorld pins the image, uploads the directory, and creates the world. ctx applies only to the
+// last step.
 func CreateWorld(
 	ctx context.Context, c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
+	if err := specflags.PinImages(cmd.Context(), c, cluster, req.Spec); err != nil {
+		return nil, err
+	}
 	if f.Upload != "" {
 		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload, req.Spec.Exec); err != nil {
 			return nil, err
@@ -166,6 +169,9 @@ func CreateWorld(
 // printWorld is --dry-run for a world.
 func printWorld(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, req *musterv1.UpsertWorldRequest) error {
 	if err := f.Check(req); err != nil {
+		return err
+	}
+	if err := specflags.PinImages(cmd.Context(), c, nil, req.Spec); err != nil {
 		return err
 	}
 	render.HideSecrets(req.Spec)
