@@ -22,8 +22,8 @@ import (
 const specTimeout = 5 * time.Second
 
 // Beside returns the Spec for a guest of the program: it has the user, the directory, the
-// variables, the limits, the control group and the Claim of the program, and none of its files and
-// ports.
+// variables, the limits, the control group, the container and the Claim of the program, and none of
+// its files and ports.
 func (p *Program) Beside() (Spec, error) {
 	spec, err := p.Spec()
 	if err == nil {
@@ -37,7 +37,7 @@ func (p *Program) Beside() (Spec, error) {
 	})
 	return Spec{
 		Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Ulimits: spec.Ulimits,
-		Group: spec.Group, Guest: true, Claim: spec.Claim,
+		Group: spec.Group, Guest: true, Claim: spec.Claim, Container: spec.Container,
 	}, nil
 }
 

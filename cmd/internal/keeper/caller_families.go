@@ -38,6 +38,12 @@ func FamilyOf(pid int) (f Family, ok bool) {
 	return f, f.Keeper != 0
 }
 
+// IsParentOf reports whether a process is a child of the program's keeper.
+func (p *Program) IsParentOf(pid int) bool {
+	e, exists := readEntry(strconv.Itoa(pid))
+	return exists && e.parent != 0 && e.parent == int(p.keeper.Load())
+}
+
 // Families returns all families of the machine. It reads the process table, which is expensive.
 func Families() (all []Family) {
 	var keepers []int

@@ -66,7 +66,7 @@ func (p *Program) Park(journal *os.File, hook []byte, mark string, group *Group,
 	text, err := encodeSpec(Spec{
 		Program: rank.Program, Args: rank.Args, Env: append(env, mark), WorkingDirectory: rank.WorkingDirectory, User: rank.User,
 		Group: group, TimerSlack: rank.TimerSlack, Tag: tagOf(mark), Standby: &Standby{Hook: hook, Beside: &p.Standby().Stamp},
-		Ulimits: rank.Ulimits,
+		Ulimits: rank.Ulimits, Container: rank.Container,
 	})
 	if err != nil {
 		return nil, err

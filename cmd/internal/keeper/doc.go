@@ -49,6 +49,7 @@
 //	keeper_run.go            one run, from its start to its last status
 //	keeper_start.go          the start of the program
 //	keeper_start_hung.go     a start that waits for a dead mount still obeys a stop
+//	keeper_container.go      the start of a program in a container
 //	keeper_lookpath.go       the search in PATH
 //	keeper_guess.go          whether a command is Python or an MPI program
 //	keeper_linked.go         the libraries that an ELF file names
@@ -100,6 +101,7 @@
 // Both:
 //
 //	shared_spec.go           Spec
+//	shared_container.go      Container
 //	shared_status.go         Status, and the files in a Spec.Dir
 //	shared_wire.go           the encoding of a Spec; orders; the messages of a Reader
 //	shared_pmi.go            the messages about PMI

@@ -161,7 +161,7 @@ func (k *process) awaitWrappedMPI(s Spec) (string, mpiFamily) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = userpath.As(s.User, nil, func(files userpath.FS) { name, family = wrappedMPI(files, s) })
+		_ = userpath.As(s.User, nil, func(files userpath.FS) { name, family = wrappedMPI(filesOf(s, files), s) })
 	}()
 	select {
 	case <-done:

@@ -18,8 +18,12 @@ var errLate = errors.New("the time to start the program has passed")
 func (k *process) start() (pid int, code uint32, err error) {
 	s := k.spec
 	var file programFile
+	inspect := inspectProgram
+	if s.Container != nil {
+		inspect = inspectInContainer
+	}
 	refused := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
-		file, code, err = inspectProgram(files, s)
+		file, code, err = inspect(files, s)
 	})
 	if refused != nil {
 		return 0, CodeCannotRun, refused
@@ -54,7 +58,12 @@ func (k *process) start() (pid int, code uint32, err error) {
 			return woken, 0, nil
 		}
 	}
-	pid, err = k.forkExec(file.path, append([]string{s.Program}, s.Args...), attributes)
+	path, args := file.path, append([]string{s.Program}, s.Args...)
+	if s.Container != nil {
+		path, args = s.Container.Nsenter, file.wrapper.args
+		attributes.Dir, attributes.Env = "/", file.wrapper.environment(attributes.Env)
+	}
+	pid, err = k.forkExec(path, args, attributes)
 	isBareScript := errors.Is(err, syscall.ENOEXEC) && !strings.Contains(file.line, "\x00")
 	if isBareScript { // it lacks #!, and shells run such a script themselves
 		pid, err = k.forkExec("/bin/sh", append([]string{"sh", file.path}, s.Args...), attributes)
@@ -70,6 +79,7 @@ type programFile struct {
 	path    string
 	line    string // the first
 	guessed guess
+	wrapper wrapper // only in a container
 }
 
 // inspectProgram finds the program and reads its file. The code goes with the error.
@@ -79,11 +89,19 @@ func inspectProgram(files userpath.FS, s Spec) (_ programFile, code uint32, err 
 		return programFile{}, code, err
 	}
 	line := firstLine(files, path)
-	command, isScript := strings.CutPrefix(line, "#!")
-	if words := strings.Fields(command); isScript && len(words) > 0 {
-		_, _ = files.Stat(words[0]) // if execve waited for the interpreter, the trace would name the script
+	if interpreter := interpreterOf(line); interpreter != "" {
+		_, _ = files.Stat(interpreter) // if execve waited for the interpreter, the trace would name the script
 	}
 	return programFile{path: path, line: line, guessed: guessProgram(files, s, path, line)}, 0, nil
+}
+
+// interpreterOf returns the program that the first line of a script names; empty if it names none.
+func interpreterOf(line string) string {
+	command, isScript := strings.CutPrefix(line, "#!")
+	if words := strings.Fields(command); isScript && len(words) > 0 {
+		return words[0]
+	}
+	return ""
 }
 
 // systemAttributes gives the program its user and a process group, or a session with its terminal.

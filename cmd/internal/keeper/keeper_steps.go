@@ -49,6 +49,7 @@ func LinkedMPI(s Spec) (isMPICH, isOpenMPI bool) {
 	s.MPI = &MPI{}
 	var linked mpiFamily
 	_ = userpath.As(nil, nil, func(files userpath.FS) { // without a user it cannot fail
+		files = filesOf(s, files)
 		path, line := readProgram(files, s)
 		linked = guessProgram(files, s, path, line).linked
 	})

@@ -19,6 +19,8 @@ type Spec struct {
 	Args             Strings
 	Env              Strings `json:",omitempty"`
 	WorkingDirectory string
+	// Container has the files that the program sees; nil = those of the host.
+	Container *Container `json:",omitempty"`
 	// Log is the file for the output; empty = the agent passes files, see Files. It is renamed to
 	// Log.1 when it has LogBytes; 0 = never.
 	Log      string

@@ -59,6 +59,7 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	background, end := context.WithCancel(context.Background())
 	var wait sync.WaitGroup
 	wait.Go(func() { j.reportWaiting(background) })
+	wait.Go(func() { j.reportPull(background, local) })
 	if j.spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP {
 		wait.Go(func() { j.stopWhenAllEnded(background) })
 	}

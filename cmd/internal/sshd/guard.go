@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -34,6 +35,27 @@ type Question struct {
 	Socket  uint64
 	Process int
 	User    uint32
+}
+
+// WithRealUser is for the agent. A server in a container sees all other accounts as one.
+func (q Question) WithRealUser() Question {
+	const unmapped = 65534
+	if q.User != unmapped {
+		return q
+	}
+	if q.Socket == 0 {
+		if info, err := os.Stat(fmt.Sprint("/proc/", q.Process)); err == nil {
+			q.User = info.Sys().(*syscall.Stat_t).Uid
+		}
+		return q
+	}
+	_ = scanSockets(func(s Socket) bool { // after an error, it remains another account
+		if s.Inode == q.Socket {
+			q.User = s.User
+		}
+		return s.Inode != q.Socket
+	})
+	return q
 }
 
 // Answer contains nothing about the other job, which may be private.
@@ -168,10 +190,10 @@ func (g *guard) judge(q Question) (Answer, error) {
 }
 
 // askAgent repeats a question until it has an answer, or askTimeout has passed.
-func askAgent(address string, q Question) (Answer, error) {
+func askAgent(agent Settings, q Question) (Answer, error) {
 	deadline := time.Now().Add(askTimeout)
 	for {
-		answer, err := askOnce(address, q, deadline)
+		answer, err := askOnce(agent, q, deadline)
 		if err == nil || time.Now().After(deadline) {
 			return answer, err
 		}
@@ -179,14 +201,16 @@ func askAgent(address string, q Question) (Answer, error) {
 	}
 }
 
-func askOnce(address string, q Question, deadline time.Time) (answer Answer, err error) {
-	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: address})
+func askOnce(agent Settings, q Question, deadline time.Time) (answer Answer, err error) {
+	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: agent.Guard})
 	if err != nil {
 		return answer, err
 	}
 	defer conn.Close()
 	// Any user can take the address while the agent is away.
-	if _, user, err := PeerOf(conn); err != nil || user != 0 && int(user) != os.Geteuid() {
+	pid, user, err := PeerOf(conn)
+	isTrusted := user == 0 || int(user) == os.Geteuid() || (pid != 0 && pid == agent.GuardPid)
+	if err != nil || !isTrusted {
 		return answer, errors.New("another user has its socket")
 	}
 	_ = conn.SetDeadline(deadline)

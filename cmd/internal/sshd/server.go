@@ -32,6 +32,8 @@ const SettingsVariable = "MUSTER_SSH_SERVER"
 type Settings struct {
 	// Guard is the address at which the agent answers a Question; empty = none.
 	Guard string
+	// GuardPid is the process of that agent. In a container, root looks like any other user.
+	GuardPid int
 	// NoAgent is why -A is refused; empty = it is not.
 	NoAgent string
 }
@@ -72,7 +74,7 @@ func newServer(shell string, log io.Writer, settings Settings) *server {
 	s := &server{shell: shell, log: log, noAgent: settings.NoAgent, slots: make(chan struct{}, maxChannels)}
 	s.listeners.forwards = map[endpoint][]net.Listener{}
 	if settings.Guard != "" {
-		s.guard.ask = func(q Question) (Answer, error) { return askAgent(settings.Guard, q) }
+		s.guard.ask = func(q Question) (Answer, error) { return askAgent(settings, q) }
 	}
 	return s
 }

@@ -42,24 +42,40 @@ func (t *Trace) Path() string {
 type FS struct {
 	user  *syscall.Credential
 	trace *Trace
+	root  string // empty = that of this process
 }
 
 // As calls f with the ids of a user, or of this process if user is nil. f must not start processes.
 // trace may be nil.
 func As(user *syscall.Credential, trace *Trace, f func(FS)) error {
-	return asUser(user, func() { f(FS{user, trace}) })
+	return asUser(user, func() { f(FS{user: user, trace: trace}) })
+}
+
+// In returns the files below the root of a container, inside which links are resolved. The result
+// must not be used for Append.
+func (u FS) In(root string) FS {
+	u.root = root
+	return u
 }
 
 // Stat follows links.
 func (u FS) Stat(path string) (fs.FileInfo, error) {
 	defer u.trace.Enter(path)()
-	info, err := os.Stat(path)
+	located, done, err := u.locate(path)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	info, err := os.Stat(located)
 	return info, errors.Unwrap(err)
 }
 
 // Resolve returns a path without its links, or as it is after an error.
 func (u FS) Resolve(path string) string {
 	defer u.trace.Enter(path)()
+	if u.root != "" {
+		return u.resolveInRoot(path)
+	}
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		return resolved
 	}
@@ -75,7 +91,12 @@ func (u FS) Read(path string, read func(*os.File)) error {
 	} else if !info.Mode().IsRegular() {
 		return ErrNotRegular
 	}
-	fd, err := retry(func() (int, error) { return unix.Open(path, readFlags, 0) })
+	located, done, err := u.locate(path)
+	if err != nil {
+		return err
+	}
+	defer done()
+	fd, err := retry(func() (int, error) { return unix.Open(located, readFlags, 0) })
 	if err != nil {
 		return err
 	}

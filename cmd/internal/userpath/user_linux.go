@@ -77,6 +77,11 @@ func mustReturn(err error) {
 // MayExecute reports whether the user may run a file, or enter a directory.
 func (u FS) MayExecute(path string) bool {
 	defer u.trace.Enter(path)()
+	path, done, err := u.locate(path)
+	if err != nil {
+		return false
+	}
+	defer done()
 	if u.user == nil {
 		return unix.Access(path, unix.X_OK) == nil
 	}

@@ -23,3 +23,7 @@ func OpenBelow(dir int, name string, flags int) (int, error) {
 
 // MayExecute is always false.
 func (FS) MayExecute(string) bool { return false }
+
+func (FS) locate(path string) (string, func(), error) { return path, func() {}, nil }
+
+func (FS) resolveInRoot(path string) string { return path }

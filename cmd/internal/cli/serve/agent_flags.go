@@ -27,6 +27,7 @@ type agentFlags struct {
 	grace                                  time.Duration
 	oneGPUList                             bool // only of host
 	gpus                                   gpu.Options
+	images                                 imageFlags
 }
 
 func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {

@@ -115,6 +115,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	f.logBound.register(cmd)
 	flagdef.Directory(cmd, &f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
 		"(default: STATE-DIR, and /var/lib for programs of other users)")
+	f.images.register(cmd, "STATE-DIR")
+	f.images.registerMounts(cmd)
 	f.limits.register(cmd)
 	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flagdef.Text(cmd, &f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
@@ -262,6 +264,9 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	if cfg.UploadDir, err = f.resolveUploadDir(cfg.Logger); err != nil {
 		return cfg, err
 	}
+	if cfg.Images, err = f.images.engine(f.stateDir); err != nil {
+		return cfg, err
+	}
 	if cfg.Confinement, err = f.limits.confinement(); err != nil {
 		return cfg, err
 	}
@@ -344,21 +349,29 @@ func (f *hostFlags) warnOfExcess(offer *musterv1.HostSpec, log hclog.Logger) {
 	}
 }
 
-// resolveUploadDir returns the value of agent.Config.UploadDir. It has no links, which their owners
-// could change later.
+// resolveUploadDir returns the value of agent.Config.UploadDir.
 func (f *hostFlags) resolveUploadDir(log hclog.Logger) (string, error) {
 	if f.uploadDir == "" {
 		return "", nil
 	}
-	dir, err := filepath.Abs(f.uploadDir)
+	dir, err := resolveDir("--upload-dir", f.uploadDir)
+	if err != nil {
+		return "", err
+	}
+	if err := uploads.CheckDir(dir, f.stateDir); err != nil && os.Geteuid() == 0 {
+		log.Warn("programs of other users cannot get uploads on this host", "reason", err)
+	}
+	return dir, nil
+}
+
+// resolveDir returns the directory of a flag without links, which their owners could change later.
+func resolveDir(flag, given string) (string, error) {
+	dir, err := filepath.Abs(given)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)
 	}
 	if info, missing := os.Stat(dir); err != nil || missing != nil || !info.IsDir() {
-		return "", parse.Usagef("--upload-dir %s: give a directory that exists", f.uploadDir)
-	}
-	if err := uploads.CheckDir(dir, f.stateDir); err != nil && os.Geteuid() == 0 {
-		log.Warn("programs of other users cannot get uploads on this host", "reason", err)
+		return "", parse.Usagef("%s %s: give a directory that exists", flag, given)
 	}
 	return dir, nil
 }

@@ -125,6 +125,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	flagdef.Bool(cmd, &f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
 	flagdef.Bool(cmd, &f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
 	f.register(cmd, "error", specflags.WorldGraceUsage)
+	f.images.register(cmd, runImageDir)
 	f.program.Register(cmd)
 	f.program.RegisterStartup(cmd)
 	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
@@ -204,6 +205,9 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 		Agent: func(servers []string) (agent.Config, error) {
 			host, err := f.config("run", f.slurm.Node, servers, log)
 			host.AllowExec = f.allowExec // otherwise this host runs nothing but the program of its command line
+			if err == nil && spec.GetExec().GetImage() != nil {
+				host.Images, err = f.images.engine("")
+			}
 			return host, err
 		},
 	}

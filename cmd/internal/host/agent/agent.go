@@ -16,6 +16,7 @@ import (
 	"muster/cmd/internal/cgroup"
 	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
@@ -82,6 +83,8 @@ type Config struct {
 	Ports    *machine.Ports
 	// UploadDir is the uploads.Config.Dir.
 	UploadDir string
+	// Images runs the jobs that have one; nil = the host gets none of them.
+	Images images.Engine
 	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
 	Output   logs.Output
 	LogBytes int64
@@ -113,6 +116,8 @@ type Agent struct {
 	earlier   leftovers
 	survivors survivors
 	uploads   *uploads.Store
+	images    *images.Store
+	noImages  string         // why it lacks featureImage
 	scratch   *scratch.Store // nil unless it is a host of the pool
 	gpus      *gpu.Monitor   // nil without GPUs
 	fence     *gpuFence      // nil without Confinement.FenceGPUs
@@ -190,6 +195,7 @@ func New(cfg Config) (*Agent, error) {
 	if err := a.openFence(); err != nil {
 		return nil, err
 	}
+	a.openImages()
 	return a, nil
 }
 
@@ -305,6 +311,7 @@ func (a *Agent) startLoops(ctx context.Context, m *client.Member) {
 	a.running.Go(func() { a.gpus.Run(ctx, m) })
 	a.running.Go(func() { a.cleaner.Run(ctx, m) })
 	a.running.Go(func() { a.uploads.Clean(ctx) })
+	a.running.Go(func() { a.endIdleContainers(ctx) })
 	a.running.Go(func() { a.scratch.Clean(ctx, a.output.Fates(m), a.runsWorld) })
 }
 
@@ -389,6 +396,7 @@ func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 			}
 		}
 		a.cfg.Ports.Release(of)
+		a.images.End(func(r images.Record) bool { return r.World == of })
 		a.pmi.WorldEnded(of)
 		a.cfg.Output.Close(e.GetWorld())
 		a.checks.forget(of)

@@ -6,11 +6,11 @@
 // # From an order to processes
 //
 // The leader sends one spawn order for each run of a rank. Package transport/client receives it,
-// and calls the agent for each step. All steps but checkRank are in runs.go.
+// and calls the agent for each step. Those that name no file are in runs.go.
 //
 //	Accept     chooses the port of rank 0, and stores the order before the client confirms it
 //	checkRank  looks up the Unix user, and runs the host's --check (check.go)
-//	fetch      provides the copy of an upload
+//	fetch      provides the copy of an upload (fetch.go), and the container of an image (images.go)
 //	Spawn      calls start, which builds a keeper.Spec and starts a keeper, and then watch
 //	Forget     drops the order once the cluster has the exit
 //

@@ -126,16 +126,22 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 		return nil, errors.New("its host cannot run commands")
 	}
 	spec, err := rank.Beside()
+	if err == nil {
+		err = a.enterBesideNode(&spec, one)
+	}
 	if err != nil {
 		return nil, err
 	}
 	if order.GetLaunch() != "" {
-		order, err = a.asDelivery(one, order)
+		order, err = a.asDelivery(one, spec, order)
 	} else if order.GetSsh() {
-		order, err = asSSHServer(one, order)
+		order, err = asSSHServer(one, spec, order)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if spec.Container != nil {
+		spec.Env = append(rankenv.Delete(spec.Env, "SHELL"), "SHELL="+spec.Container.Shell)
 	}
 	mark := rankenv.Mark(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
 	spec.Env = a.fence.presentNumbers(spec, one.rank.Order)

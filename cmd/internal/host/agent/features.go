@@ -40,6 +40,9 @@ func (a *Agent) offer() *musterv1.HostSpec {
 	if a.groups != nil {
 		offer.Features = append(offer.Features, featureLimits)
 	}
+	if a.images.Lack() == nil {
+		offer.Features = append(offer.Features, featureImage)
+	}
 	if a.fence != nil {
 		offer.Features = append(offer.Features, featureGPUFence, featureWorldFence)
 	}

@@ -129,7 +129,7 @@ func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 		Host:    cautious{a}, Offer: a.offer(),
 		Resumed:  append([]*musterv1.Order{}, a.orders...),
 		OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
-		Fetch: a.fetch, Usage: a.usage.Load,
+		Fetch: a.fetch, Usage: a.currentUsage,
 		// Only a copy of the state directory must not take its host along to a new name.
 		Rename: a.cfg.State.IsOriginal(last) || a.hasKeepers(),
 	}

@@ -52,7 +52,7 @@ func forMpirun(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) e
 		spec.Program, spec.Args, spec.StopSignal = "/bin/sh", []string{"-c", sleepScript}, syscall.SIGTERM
 		return nil
 	}
-	muster, err := binaryFor(spec.User, progress)
+	muster, err := binaryIn(*spec, progress)
 	if err != nil {
 		return fmt.Errorf("prepare the rank for mpirun: %w", err)
 	}
@@ -97,6 +97,14 @@ func withVariables(env []string, required, defaults map[string]string) []string 
 
 // agentsDir returns a directory of a run that its program can read, and no other user can change.
 func agentsDir(progress string) string { return keeper.SharedRoot(filepath.Dir(progress)) }
+
+// binaryIn is binaryFor for a program that may run in a container.
+func binaryIn(spec keeper.Spec, progress string) (string, error) {
+	if spec.Container != nil {
+		return spec.Container.Muster(), nil
+	}
+	return binaryFor(spec.User, progress)
+}
 
 // binaryFor returns a path of this binary that a run of a user, which may be nil, can give to Open
 // MPI. If need be, it makes a copy that ends with the run.
@@ -147,7 +155,7 @@ func writePublic(path string, content io.Reader, mode os.FileMode) error {
 
 // asDelivery returns the order of the command that passes a launch to the rank of a run. It needs
 // no --allow-exec: the rank is the world's own program, which starts the command itself.
-func (a *Agent) asDelivery(one *run, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
+func (a *Agent) asDelivery(one *run, spec keeper.Spec, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
 	rank, exec := one.rank.Order, a.cfg.Exec
 	if exec == nil {
 		exec = rank.GetExec()
@@ -155,7 +163,7 @@ func (a *Agent) asDelivery(one *run, order *musterv1.ExecSpawn) (*musterv1.ExecS
 	if !exec.GetMpirun() || rank.GetPlace() == 0 || rank.GetLocalRank() > 0 {
 		return nil, errors.New("it holds no place for mpirun")
 	}
-	muster, err := binaryFor(one.credential(), one.progress.path)
+	muster, err := binaryIn(spec, one.progress.path)
 	if err != nil {
 		return nil, err
 	}

@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/container"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
@@ -136,11 +136,7 @@ func (a *Agent) Resume(rank *client.Rank) (found bool) {
 
 // start starts the keeper of a rank. The error is an unwellError unless the world is the reason.
 func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
-	order := rank.Order
-	if a.cfg.Exec != nil {
-		order = proto.CloneOf(order)
-		order.Exec = a.cfg.Exec
-	}
+	order := a.withOwnExec(rank.Order)
 	exec := order.GetExec()
 	if exec == nil {
 		return nil, errors.New("the world has no program for a host to run: its procs join by themselves")
@@ -149,6 +145,10 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		return nil, err
 	}
 	u, err := a.users.ofOrder(order)
+	if err != nil {
+		return nil, err
+	}
+	inside, err := a.containerOf(order, u)
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +174,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	if err != nil {
 		a.logOf(rank).Warn("rank cannot report its progress", "error", err)
 	}
-	spec := a.specOf(rank, order, u, mark, progress)
+	spec := a.specOf(rank, order, u, inside, mark, progress)
 	spec.SharedDir = shared
 	spec.Log = log
 	if err := forScript(&spec, order, progress); err != nil {
@@ -192,10 +192,20 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	return program, nil
 }
 
+// withOwnExec applies Config.Exec to an order.
+func (a *Agent) withOwnExec(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
+	if a.cfg.Exec != nil {
+		order = proto.CloneOf(order)
+		order.Exec = a.cfg.Exec
+	}
+	return order
+}
+
 // specOf describes the program of a rank for its keeper, and provides its TMPDIR. order is that of
-// the rank, with Config.Exec applied. u is nil for the user of the agent.
+// the rank, with Config.Exec applied. u is nil for the user of the agent, and inside for a program
+// without a container.
 func (a *Agent) specOf(
-	rank *client.Rank, order *musterv1.SpawnOrder, u *machine.User, mark, progress string,
+	rank *client.Rank, order *musterv1.SpawnOrder, u *machine.User, inside *container.Info, mark, progress string,
 ) keeper.Spec {
 	exec := order.GetExec()
 	var user *syscall.Credential
@@ -204,13 +214,14 @@ func (a *Agent) specOf(
 	}
 	dir := a.uploads.WorkingDirectory(order, u)
 	inherited, scratch := a.scratch.Provide(a.inherited(order, u, dir), order, user)
-	env := rankenv.Build(inherited, a.cfg.Client.Servers(), a.fence.renumber(order), mark, progress)
+	env := rankenv.BuildIn(inside, inherited, a.cfg.Client.Servers(), a.fence.renumber(order), mark, progress)
 	spec := keeper.Spec{
 		Dir: a.cfg.State.RankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user,
 		Env: a.uploads.WithVariable(env, order, u), WorkingDirectory: dir, Scratch: scratch,
 		LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep,
 		StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
+	enter(&spec, inside)
 	spec.Claim = a.encodeProgramInfo(order)
 	spec.Env = rankenv.Delete(spec.Env, a.cfg.Surplus.Of(order)...)
 	spec.Env = a.gpus.Give(spec.Env, order.GetDevices())
@@ -469,6 +480,7 @@ func (a *Agent) close(hurry <-chan struct{}) {
 	a.refuse()
 	a.standbys.dismiss(func(*standby) bool { return true })
 	a.stopAll(hurry)
+	a.running.Go(a.images.Close)
 	a.awaitChores()
 	a.cfg.Ports.ReleaseAll()
 	a.cfg.State.RemoveTemp()
@@ -510,26 +522,3 @@ func (a *Agent) PMIReports(newSession bool) []*musterv1.PMIReport { return a.pmi
 
 // PMIReply implements client.PMIHandler.
 func (a *Agent) PMIReply(r *musterv1.PMIReply) { a.pmi.Receive(r) }
-
-// fetch is the client.MemberConfig.Fetch of this host. It returns when ctx ends, even if a disk
-// hangs.
-func (a *Agent) fetch(ctx context.Context, rank *client.Rank) error {
-	u, err := a.users.ofOrder(rank.Order)
-	if err != nil || a.isClosed() {
-		return nil // Spawn handles both
-	}
-	result := make(chan error, 1)
-	a.running.Go(func() { result <- a.uploads.Provide(ctx, rank.Order, u) })
-	select {
-	case err = <-result:
-	case <-ctx.Done():
-	}
-	if err == nil || ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if uploads.IsWorldFault(err) {
-		a.logOf(rank).Warn("rank cannot be started", "error", err)
-		return err
-	}
-	return a.blameHost(rank, err)
-}

@@ -25,7 +25,12 @@ func keepingVariables(spec keeper.Spec) keeper.Spec {
 	if !isOwnScript || !slices.ContainsFunc(spec.Env, isOdd) {
 		return spec
 	}
-	if _, err := os.Stat(bash); err == nil {
+	_, err := os.Stat(bash)
+	hasBash := err == nil
+	if spec.Container != nil {
+		hasBash = spec.Container.Shell == bash
+	}
+	if hasBash {
 		// With -p, bash passes functions on without defining them, and reads no BASH_ENV.
 		// It would read .bashrc if the agent was started through ssh.
 		spec.Program = bash

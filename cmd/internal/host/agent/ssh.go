@@ -3,10 +3,12 @@ package agent
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/sshd"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -14,31 +16,33 @@ import (
 const featureSSH = "ssh"
 
 // asSSHServer returns the order of the command that serves SSH beside a run: see package sshd.
-func asSSHServer(one *run, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
-	muster, err := binaryFor(one.credential(), one.progress.path)
+func asSSHServer(one *run, spec keeper.Spec, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
+	muster, err := binaryIn(spec, one.progress.path)
 	if err != nil {
 		return nil, fmt.Errorf("prepare the SSH server: %w", err)
 	}
 	server := proto.CloneOf(order)
-	server.Command = [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(shellScript), []byte(scriptName), []byte(muster), []byte("ssh-server")}
+	server.Command = [][]byte{[]byte(muster), []byte("ssh-server")}
+	if spec.Container == nil { // forwards and SFTP also work in an image without a shell
+		findShell := [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(shellScript), []byte(scriptName)}
+		server.Command = append(findShell, server.Command...)
+	}
 	return server, nil
 }
 
 // withSSHSettings completes the variables of the SSH server beside a run.
 func (a *Agent) withSSHSettings(env []string, one *run, order *musterv1.ExecSpawn) []string {
-	text, _ := json.Marshal(sshd.Settings{Guard: a.guardAddress(), NoAgent: a.whyNoSSHAgent(one, order)}) // cannot fail
+	settings := sshd.Settings{Guard: a.guardAddress(), GuardPid: os.Getpid(), NoAgent: a.whyNoSSHAgent(one, order)}
+	text, _ := json.Marshal(settings) // cannot fail
 	return append(rankenv.Delete(env, sshd.SettingsVariable), sshd.SettingsVariable+"="+string(text))
 }
 
 // whyNoSSHAgent returns why other people could use an ssh-agent that the caller of an order has
 // forwarded to a run, or else an empty text.
 func (a *Agent) whyNoSSHAgent(one *run, order *musterv1.ExecSpawn) string {
-	rank, shared := one.rank.Order, a.users.fallback
-	// The first test also finds the --user of an earlier agent.
-	lacksOwnUser := one.user != nil && rank.GetUnixUser() == ""
-	isSharedUser := one.user != nil && shared != nil && one.user.Uid == shared.Uid
+	rank := one.rank.Order
 	switch {
-	case lacksOwnUser || isSharedUser:
+	case one.user != nil && a.users.sharesAccount(rank, one.user):
 		return "this job runs under an account that it shares with other people's jobs; ask an operator for a --unix-user of your own"
 	case !isOwner(order, rank.GetOwner()):
 		return "this job is not yours, and its owner could use your keys; connect without -A and ForwardAgent"

@@ -91,7 +91,7 @@ func answerQuestion(conn net.Conn, asker localJob) (sshd.Answer, error) {
 	if err := json.NewDecoder(io.LimitReader(conn, maxQuestionBytes)).Decode(&q); err != nil {
 		return sshd.Answer{}, err
 	}
-	return asker.answer(q), nil
+	return asker.answer(q.WithRealUser()), nil
 }
 
 // localJob is the job of some process on this machine. Unknown fields of its programInfo are empty.

@@ -180,14 +180,10 @@ func (a *Agent) hasPlace(s *standby) (bool, error) {
 	if len(a.cfg.Offer.GetWorlds()) > 0 {
 		return true, nil // the memory is of no use to other worlds
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, leaveTimeout)
-	defer cancel()
-	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{a.cfg.Name}})
+	places, err := a.places(s.ctx)
 	at := s.seat()
-	return slices.ContainsFunc(answer.GetHosts(), func(h *musterv1.HostView) bool {
-		return slices.ContainsFunc(h.GetPlaces(), func(p *musterv1.HostedPlace) bool {
-			return p.World == at.of.World && at.rank >= p.FirstRank && at.rank-p.FirstRank < p.Ranks
-		})
+	return slices.ContainsFunc(places, func(p *musterv1.HostedPlace) bool {
+		return p.World == at.of.World && at.rank >= p.FirstRank && at.rank-p.FirstRank < p.Ranks
 	}), err
 }
 

@@ -95,6 +95,8 @@ func differs(earlier, next keeper.Spec) string {
 		return "the program or its arguments have changed"
 	case earlier.WorkingDirectory != next.WorkingDirectory:
 		return "the working directory has changed"
+	case !reflect.DeepEqual(earlier.Container, next.Container):
+		return "the container was replaced"
 	case !reflect.DeepEqual(earlier.User, next.User):
 		return "the Unix user or its groups have changed"
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -40,10 +42,24 @@ func (a *Agent) followUsage(ctx context.Context) {
 		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.isChanging() })
 		if a.watchGPUs(runs) || hasNews || sampled > 0 && time.Since(last) >= usageInterval {
 			last = time.Now()
-			a.usage.Store(&musterv1.HostUsage{Worlds: a.sample(runs), NoLimits: a.noLimits})
+			a.storeUsage(a.sample(runs))
 			pause = pauseAfterSample(time.Since(last))
 		}
 	}
+}
+
+func (a *Agent) storeUsage(worlds []*musterv1.HostUsage_World) {
+	a.usage.Store(&musterv1.HostUsage{Worlds: worlds, NoLimits: a.noLimits, NoImages: a.noImages})
+}
+
+// currentUsage is the client.MemberConfig.Usage of this host: the last sample, with the pulls.
+func (a *Agent) currentUsage() *musterv1.HostUsage {
+	usage, pulls := a.usage.Load(), a.Pulls()
+	if len(pulls) > 0 {
+		usage = proto.CloneOf(usage)
+		usage.Pulls = pulls
+	}
+	return usage
 }
 
 func pauseAfterSample(took time.Duration) time.Duration {

@@ -81,6 +81,17 @@ func (all *users) ofOrder(order *musterv1.SpawnOrder) (*machine.User, error) {
 	return asAgent(all.accounts.Refresh(context.Background(), name))
 }
 
+// sharesAccount reports whether the jobs of other people run under the account of an order. u is
+// that account; nil means the agent's.
+func (all *users) sharesAccount(order *musterv1.SpawnOrder, u *machine.User) bool {
+	lacksOwnUser := order.GetUnixUser() == "" // this also finds the --user of an earlier agent
+	if u == nil {
+		return lacksOwnUser && order.GetUnprivileged() && !all.ownOnly
+	}
+	isFallback := all.fallback != nil && u.Uid == all.fallback.Uid
+	return lacksOwnUser || isFallback
+}
+
 // asAgent returns the result of a lookup as this agent can use it: nil if it is that user itself.
 func asAgent(u *machine.User, err error) (*machine.User, error) {
 	switch own := os.Geteuid(); {

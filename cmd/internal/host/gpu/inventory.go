@@ -53,6 +53,9 @@ type card struct {
 	given  time.Time // to a rank, most recently
 }
 
+// HasNVIDIA reports whether the machine has a GPU with NVIDIA's driver.
+func HasNVIDIA() bool { return len(nvidiaNodes()) > 0 }
+
 // nvidiaNodes returns the device nodes of NVIDIA's GPUs, by their numbers.
 func nvidiaNodes() []string {
 	nodes, _ := filepath.Glob(filepath.Join(root, "dev/nvidia[0-9]*"))

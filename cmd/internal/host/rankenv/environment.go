@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"muster/cmd/internal/container"
 	"muster/cmd/internal/host/hardware"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -32,6 +33,12 @@ const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 // Build returns what a rank's program gets: defaults, the agent's variables, the submitter's, the
 // world's, and the rank's, of which the later ones win.
 func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
+	return BuildIn(nil, agents, servers, order, mark, progress)
+}
+
+// BuildIn is Build for a program in a container, which may be nil. The variables of its image yield
+// to those of the world and of the rank.
+func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
 	chosen := map[string]string{
 		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
 		"TORCH_NCCL_ASYNC_ERROR_HANDLING": "1", // as torchrun does
@@ -49,13 +56,16 @@ func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, 
 	inherited := inherit(agents, order)
 	env := maps.Clone(inherited)
 	maps.Copy(env, submitted(order))
+	if inside != nil {
+		container.AddVariables(env, inside.Env)
+	}
 	dropOuterPosition(env)
 	dropWorkerVariables(env, order.GetExec())
 	dropWorkerVariables(chosen, order.GetExec())
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
 	}
-	for _, v := range order.GetExec().GetSecrets() {
+	for _, v := range programSecrets(order.GetExec()) {
 		env[v.GetName()] = string(v.GetValue())
 	}
 	hardware.ShowDevices(env, inherited, order)

@@ -60,7 +60,7 @@ func WithoutLogin(env []string) []string {
 // dir is its working directory, and u is nil for the user of the agent.
 func Inherited(order *musterv1.SpawnOrder, u *machine.User, dir string, insecure bool) []string {
 	env := Delete(os.Environ(), "PWD")
-	if dir := workingDirectory(dir); dir != "" {
+	if dir := WorkingDirectory(dir); dir != "" {
 		env = append(env, "PWD="+dir)
 	}
 	if _, err := tlsconf.ParseToken(order.GetPass()); err != nil || insecure {
@@ -179,8 +179,8 @@ func spread(ranks, places uint32) (sizes []uint32) {
 	return sizes
 }
 
-// workingDirectory returns the PWD of a program; empty if the agent's directory is gone.
-func workingDirectory(dir string) string {
+// WorkingDirectory returns the PWD of a program; empty if the agent's directory is gone.
+func WorkingDirectory(dir string) string {
 	if !filepath.IsAbs(dir) {
 		own, err := os.Getwd() // the agent's PWD, unless that is stale
 		if err != nil {

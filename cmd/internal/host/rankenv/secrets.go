@@ -7,11 +7,34 @@ import (
 
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/environ"
 )
+
+// programSecrets returns the secret variables that a program gets.
+func programSecrets(exec *musterv1.Exec) []*musterv1.SecretVariable {
+	if exec.GetImage() == nil && !exec.GetSteps() {
+		return exec.GetSecrets()
+	}
+	return slices.DeleteFunc(slices.Clone(exec.GetSecrets()), isImageCredentials)
+}
+
+func isImageCredentials(v *musterv1.SecretVariable) bool {
+	return v.GetName() == environ.ImageCredentials
+}
+
+// ImageCredentials returns the login for the registry of a program's image; nil if it has none.
+// known is false if it has one without a value.
+func ImageCredentials(exec *musterv1.Exec) (credentials []byte, known bool) {
+	i := slices.IndexFunc(exec.GetSecrets(), isImageCredentials)
+	if i < 0 {
+		return nil, true
+	}
+	return exec.Secrets[i].Value, exec.Secrets[i].Value != nil
+}
 
 // CheckSecrets refuses to start a program without the value of a secret variable.
 func CheckSecrets(exec *musterv1.Exec) error {
-	for _, v := range exec.GetSecrets() {
+	for _, v := range programSecrets(exec) {
 		if v.Value == nil {
 			return fmt.Errorf("the secret variable %s has no value: the cluster cannot decrypt it, or the agent was restarted just before the start; "+
 				"give --secret-env again with 'muster world update' or a new job", v.GetName())
@@ -27,7 +50,7 @@ const minSecretLine = 4
 // SecretLines returns the lines of the values of secret variables, the longest first. An agent that
 // has taken over the program does not know them.
 func SecretLines(exec *musterv1.Exec) (lines []string, known bool) {
-	for _, v := range exec.GetSecrets() {
+	for _, v := range programSecrets(exec) {
 		if v.Value == nil {
 			return nil, false
 		}

@@ -11,6 +11,7 @@
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
 //	                also its user, its peak, its last warning, and whether it is to be preempted
 //	spare/          directories that are prepared for the next ranks, or left by ended ones
+//	images/         images and containers, see package images
 //	scratch/        where the temporary files of worlds are, see package scratch
 //	uploads-suffix  part of the name of the directory in --upload-dir, if a user had taken that
 //	uploads/        archives and their copies, see package uploads

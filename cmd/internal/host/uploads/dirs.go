@@ -113,10 +113,8 @@ func CheckDir(dir, stateDir string) error {
 		if err != nil {
 			return fmt.Errorf("--upload-dir: %w", err)
 		}
-		trusted := ownerOf(info) == 0 || strings.HasPrefix(stateDir, part+"/")
-		writable := info.Mode()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0
 		switch {
-		case !trusted || writable:
+		case isChangeable(part, info, stateDir):
 			return fmt.Errorf("--upload-dir %s: other users can change %s; give a directory that only root can change", dir, part)
 		case info.Mode()&0o001 == 0:
 			return fmt.Errorf("--upload-dir %s: programs of other users cannot enter %s; give a directory that they can reach", dir, part)
@@ -124,4 +122,21 @@ func CheckDir(dir, stateDir string) error {
 			return nil
 		}
 	}
+}
+
+// ChangeablePart returns a directory at or above dir that other users can change, as in CheckDir;
+// empty if there is none. dir must have no links.
+func ChangeablePart(dir, stateDir string) string {
+	for part := dir; part != filepath.Dir(part); part = filepath.Dir(part) {
+		if info, err := os.Stat(part); err != nil || isChangeable(part, info, stateDir) {
+			return part
+		}
+	}
+	return ""
+}
+
+func isChangeable(dir string, info fs.FileInfo, stateDir string) bool {
+	trusted := ownerOf(info) == 0 || strings.HasPrefix(stateDir, dir+"/")
+	writable := info.Mode()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0
+	return !trusted || writable
 }

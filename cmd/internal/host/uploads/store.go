@@ -123,8 +123,8 @@ func (s *Store) copyOf(order *musterv1.SpawnOrder, u *machine.User) (string, err
 	return filepath.Join(parent, fmt.Sprintf("%s.%d.%x", short, order.GetGeneration(), id[:8])), err
 }
 
-// filesOf returns the copy that the programs of an order see; empty if they have none.
-func (s *Store) filesOf(order *musterv1.SpawnOrder, u *machine.User) string {
+// FilesOf returns the copy that the programs of an order see; empty if they have none.
+func (s *Store) FilesOf(order *musterv1.SpawnOrder, u *machine.User) string {
 	if order.GetUpload() == nil {
 		return ""
 	}
@@ -134,14 +134,14 @@ func (s *Store) filesOf(order *musterv1.SpawnOrder, u *machine.User) string {
 
 // WorkingDirectory returns where the program of an order starts; empty means the agent's directory.
 func (s *Store) WorkingDirectory(order *musterv1.SpawnOrder, u *machine.User) string {
-	return cmp.Or(order.GetExec().GetWorkingDirectory(), s.filesOf(order, u))
+	return cmp.Or(order.GetExec().GetWorkingDirectory(), s.FilesOf(order, u))
 }
 
 // WithVariable returns the variables of a program with its uploadVariable, and with no other value
 // of that.
 func (s *Store) WithVariable(env []string, order *musterv1.SpawnOrder, u *machine.User) []string {
 	env = rankenv.Delete(env, uploadVariable)
-	if files := s.filesOf(order, u); files != "" {
+	if files := s.FilesOf(order, u); files != "" {
 		env = append(env, uploadVariable+"="+files)
 	}
 	return env

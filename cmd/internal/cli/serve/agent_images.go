@@ -1,0 +1,80 @@
+package serve
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/gpu"
+	"muster/cmd/internal/host/images"
+	"muster/cmd/internal/host/uploads"
+	"muster/cmd/internal/parse"
+	"muster/transport/image"
+)
+
+// runImageDir is the --image-dir of `muster run`. A home is often on NFS, which takes no overlay.
+const runImageDir = "/var/tmp"
+
+// imageFlags say how an agent runs jobs with --image.
+type imageFlags struct {
+	dir, cdiDir string
+	bound       int64
+	mounts      []string // only of host
+}
+
+func (f *imageFlags) register(cmd *cobra.Command, defaultDir string) {
+	flagdef.Directory(cmd, &f.dir, "image-dir", "",
+		"directory on a local disk for images and containers (default: "+defaultDir+")")
+	flagdef.Size(cmd, &f.bound, "image-cache", 0, "space for unpacked images, such as 500G (default: half of their disk)")
+	flagdef.Path(cmd, &f.cdiDir, "cdi-dir", "",
+		"directory with the CDI file of NVIDIA's driver (default: /etc/cdi and /var/run/cdi)")
+}
+
+func (f *imageFlags) registerMounts(cmd *cobra.Command) {
+	flagdef.Names(cmd, &f.mounts, "image-mount", nil,
+		"path SOURCE[:TARGET][:ro] that each job with --image sees, such as /scratch; may be repeated")
+}
+
+// engine returns the value of agent.Config.Images. stateDir is empty for `muster run`.
+func (f *imageFlags) engine(stateDir string) (_ images.Engine, err error) {
+	if f.bound < 0 {
+		return nil, parse.Usagef("--image-cache %d: give a size such as 500G", f.bound)
+	}
+	local := &images.Local{Bound: uint64(f.bound), NVIDIA: gpu.HasNVIDIA(), OneJob: stateDir == ""}
+	if f.cdiDir != "" {
+		local.CDIDirs, local.NVIDIA = []string{f.cdiDir}, true
+	}
+	for _, text := range f.mounts {
+		mount, err := image.ParseMount(text)
+		if err != nil {
+			return nil, parse.Usagef("--image-mount: %w", err)
+		}
+		local.Mounts = append(local.Mounts, mount)
+	}
+	local.Dir, err = f.ownDir(stateDir)
+	return local, err
+}
+
+// ownDir returns the images.Local.Dir. The agents of a machine must not adopt each other's
+// containers, but all `muster run` of a user share their images.
+func (f *imageFlags) ownDir(stateDir string) (string, error) {
+	if f.dir == "" && stateDir != "" {
+		return filepath.Join(stateDir, "images"), nil
+	}
+	parent, err := resolveDir("--image-dir", cmp.Or(f.dir, runImageDir))
+	if err != nil {
+		return "", err
+	}
+	if stateDir == "" {
+		return filepath.Join(parent, fmt.Sprint("muster-images-user-", os.Geteuid())), nil
+	}
+	if part := uploads.ChangeablePart(parent, stateDir); part != "" && os.Geteuid() == 0 {
+		return "", parse.Usagef("--image-dir %s: other users can change %s; give a directory that only root can change", f.dir, part)
+	}
+	return filepath.Join(parent, fmt.Sprintf("muster-images-%08x", crc32.ChecksumIEEE([]byte(stateDir)))), nil
+}

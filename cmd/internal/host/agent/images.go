@@ -1,0 +1,234 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/container"
+	"muster/cmd/internal/host/images"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/puller"
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A world with an image has one container on this host. fetch provides it before a run starts. All
+// ranks, parked processes and commands of the world enter it, also those of later attempts. It ends
+// with the world, or when that has no place here any more.
+
+const (
+	featureImage = "image"
+	// idleCheckInterval is how often the agent asks whether a world without a run still has a place.
+	idleCheckInterval = 3 * time.Second
+)
+
+// holderLimits suffice for the hooks of a driver.
+var holderLimits = cgroup.Limits{MemoryBytes: 256 << 20, Processes: 256}
+
+// openImages follows openFence.
+func (a *Agent) openImages() {
+	host := images.Host{Keep: a.cfg.Keep, NewGroup: a.newHolderGroup, ResumeGroup: a.resumeHolderGroup}
+	if a.cfg.User != nil {
+		host.User = &a.cfg.User.Credential
+	}
+	a.images = images.Open(a.cfg.Images, host, a.log)
+	if a.cfg.Images == nil {
+		return
+	}
+	if err := a.images.Lack(); err != nil {
+		a.noImages = fmt.Sprintf("%.700s; then reload its agent", err)
+		a.log.Info("this host gets no jobs with --image", "reason", err)
+	}
+	a.storeUsage(nil)
+}
+
+// Pulls returns the progress of the images that worlds wait for.
+func (a *Agent) Pulls() []*musterv1.HostUsage_Pull { return a.images.Pulls() }
+
+// newHolderGroup keeps a user from escaping the limits and the fence through the holder.
+func (a *Agent) newHolderGroup(name string) (*keeper.Group, error) {
+	if a.groups == nil {
+		return nil, nil
+	}
+	group, err := a.groups.CreateStandby("image-"+name, holderLimits)
+	if err == nil {
+		err = a.fence.enclose(group, 0, nil) // without an order, it gets no GPU
+	}
+	if err != nil {
+		group.Remove()
+		return nil, err
+	}
+	return group, nil
+}
+
+func (a *Agent) resumeHolderGroup(group *keeper.Group) {
+	if a.groups == nil {
+		return
+	}
+	if err := a.groups.ResumeStandby(group, holderLimits); err != nil {
+		a.log.Warn("the holder of a container may have lost its limits", "error", err)
+	}
+}
+
+// fetchImage provides the container of a run, if that has an image. u is nil for the agent's user.
+func (a *Agent) fetchImage(ctx context.Context, rank *client.Rank, u *machine.User) error {
+	order := a.withOwnExec(rank.Order)
+	image := order.GetExec().GetImage()
+	if image == nil {
+		return nil
+	}
+	credentials, isKnown := rankenv.ImageCredentials(order.GetExec())
+	_, err := a.provideContainer(ctx, order, u, image, credentials, "")
+	if errors.Is(err, puller.ErrDenied) && !isKnown {
+		return fmt.Errorf("image %s: the cluster cannot decrypt its credentials; submit the job again", image.GetName())
+	}
+	if err != nil && ctx.Err() == nil {
+		a.logOf(rank).Warn("rank cannot be started", "error", err)
+	}
+	return err
+}
+
+// provideContainer returns a container for the world of an order. name is empty for that of its
+// own image. The error names the image.
+func (a *Agent) provideContainer(
+	ctx context.Context, order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, credentials []byte, name string,
+) (container.Info, error) {
+	request := a.containerRequest(order, u, image, name)
+	isShared := a.users.sharesAccount(order, u)
+	if !isShared {
+		request.Credentials = credentials
+	}
+	info, err := a.images.Provide(ctx, request)
+	if errors.Is(err, puller.ErrDenied) && isShared {
+		err = errors.New("it needs credentials, but the job shares its account with other people's jobs, " +
+			"which could read it; ask an operator for a --unix-user of your own")
+	}
+	if err != nil {
+		return info, fmt.Errorf("image %s: %w", image.GetName(), err)
+	}
+	return info, nil
+}
+
+// containerRequest returns the same request for all runs of a world.
+func (a *Agent) containerRequest(order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, name string) images.Request {
+	r := images.Request{
+		Source:  images.Source{Image: image, Owner: order.GetOwner()},
+		World:   machine.GenerationOf(order),
+		Created: order.GetCreated(),
+		Name:    name,
+		GPUs:    len(order.GetDevices()) > 0 || !order.GetOnlyDevices(),
+	}
+	if u != nil {
+		r.User, r.UserName, r.Home = &u.Credential, u.Name, u.Home
+	} else if own, err := user.Current(); err == nil {
+		r.UserName, r.Home = own.Username, cmp.Or(os.Getenv("HOME"), own.HomeDir)
+	}
+	// The directories of later runs do not exist yet, so the container gets their parents.
+	r.Needed = []string{keeper.TempFor(r.User)}
+	if u == nil && a.cfg.State.Path() != "" {
+		r.Needed = append(r.Needed, filepath.Dir(a.cfg.State.RankDir(0)))
+	}
+	r.Usual = []string{r.Home, rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u)), a.uploads.FilesOf(order, u)}
+	for _, v := range order.GetExec().GetVariables() {
+		if v.GetKey() == "HOME" || v.GetKey() == "TMPDIR" {
+			r.Usual = append(r.Usual, v.GetValue())
+		}
+	}
+	return r
+}
+
+// containerOf returns the container in which the program of an order starts; nil if it has none.
+// The node of a batch job stays outside, and starts its script and its tasks inside.
+func (a *Agent) containerOf(order *musterv1.SpawnOrder, u *machine.User) (*container.Info, error) {
+	exec := order.GetExec()
+	if exec.GetImage() == nil || exec.GetSteps() {
+		return nil, nil
+	}
+	return a.findContainer(order, u)
+}
+
+// findContainer returns the container that fetchImage has provided. It does not block.
+func (a *Agent) findContainer(order *musterv1.SpawnOrder, u *machine.User) (*container.Info, error) {
+	exec := order.GetExec()
+	info, err := a.images.Find(a.containerRequest(order, u, exec.Image, ""))
+	if err == nil && exec.Program == "" && len(info.Command) == 0 {
+		err = errors.New("it has no entry point; give a command after --")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("image %s: %w", exec.Image.Name, err)
+	}
+	return &info, nil
+}
+
+// enter lets a program start in a container, which may be nil.
+func enter(spec *keeper.Spec, c *container.Info) {
+	if c == nil {
+		return
+	}
+	spec.Container = &c.Container
+	spec.WorkingDirectory = rankenv.WorkingDirectory(spec.WorkingDirectory)
+	if spec.Program == "" {
+		spec.Program, spec.Args = c.Command[0], slices.Concat(c.Command[1:], spec.Args)
+	}
+}
+
+// enterBesideNode lets a command beside the node of a batch job see what the script sees.
+func (a *Agent) enterBesideNode(spec *keeper.Spec, one *run) error {
+	if one.rank.Order.GetExec().GetImage() == nil || !one.hasSteps() {
+		return nil
+	}
+	info, err := a.findContainer(one.rank.Order, one.user)
+	if err != nil {
+		return err
+	}
+	spec.Container, spec.Env = &info.Container, container.Variables(spec.Env, info.Env)
+	spec.WorkingDirectory = rankenv.WorkingDirectory(spec.WorkingDirectory)
+	return nil
+}
+
+// endIdleContainers ends the containers of worlds that have left this host, until ctx ends. A host
+// gets no message when it loses a place.
+func (a *Agent) endIdleContainers(ctx context.Context) {
+	for a.images.Lack() == nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(idleCheckInterval):
+		}
+		asked := time.Now()
+		idle := slices.DeleteFunc(a.images.Records(), func(r images.Record) bool { return a.runsWorld(r.World.Number) })
+		if len(idle) == 0 {
+			continue
+		}
+		places, err := a.places(ctx)
+		for _, record := range idle {
+			w := record.World
+			isPlaced := slices.ContainsFunc(places, func(p *musterv1.HostedPlace) bool { return p.GetWorld() == w.World })
+			hasSuccessor := slices.ContainsFunc(a.all(), func(one *run) bool { return one.of.World == w.World && one.of.Number > w.Number })
+			if (err == nil && !isPlaced) || hasSuccessor {
+				a.images.EndUnasked(w, asked)
+			}
+		}
+	}
+}
+
+// places queries the places that this host has.
+func (a *Agent) places(ctx context.Context) (places []*musterv1.HostedPlace, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{a.cfg.Name}})
+	for _, h := range answer.GetHosts() {
+		places = append(places, h.GetPlaces()...)
+	}
+	return places, err
+}

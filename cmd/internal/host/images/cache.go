@@ -1,0 +1,177 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/puller"
+)
+
+const (
+	cacheDir, rootfsDir, noteFile = "cache", "rootfs", "image.json"
+	// begunFile is older than all files of its image, and is never read. So a cleaner of /var/tmp
+	// that has deleted any of them for its age has also deleted this one.
+	begunFile = "begun"
+	// syncedFile means that the image is on the disk. A start does not wait for that.
+	syncedFile = "synced"
+	// pullDir is locked by the process that pulls. Others look every pullPoll whether it has ended.
+	pullDir, pullPoll = "pull", 100 * time.Millisecond
+)
+
+// cacheNote describes a complete image. Agents of later releases read it. The time of its file is
+// that of the last use.
+type cacheNote struct {
+	puller.Result
+	// Name is for operators.
+	Name string
+	// Boot is the Machine.Boot of the pull. Without syncedFile, the image is valid only in that one.
+	Boot string
+}
+
+var thisMachine = machine.Local()
+
+// readNote reports whether an entry of the cache has a whole image.
+func readNote(dir string) (note cacheNote, isWhole bool) {
+	if !readJSON(filepath.Join(dir, noteFile), &note) || !exists(filepath.Join(dir, begunFile)) {
+		return note, false
+	}
+	return note, exists(filepath.Join(dir, syncedFile)) || note.Boot == thisMachine.Boot()
+}
+
+// useImage returns the locked entry of an image, or ErrNotCached.
+func (l *Local) useImage(source Source) (*os.File, cacheNote, error) {
+	entry, err := l.lockEntry(source)
+	if err != nil {
+		return nil, cacheNote{}, err
+	}
+	note, isWhole := readNote(entry.Name())
+	if !isWhole {
+		unlock(entry)
+		return nil, note, ErrNotCached
+	}
+	noteUse(entry.Name())
+	return entry, note, nil
+}
+
+func noteUse(dir string) {
+	now := time.Now()
+	_ = os.Chtimes(filepath.Join(dir, noteFile), now, now) // else it is only evicted too soon
+}
+
+func (l *Local) lockEntry(source Source) (*os.File, error) {
+	if err := l.makeDirs(); err != nil {
+		return nil, err
+	}
+	entry, err := lockShared(l.path(cacheDir, source.CacheKey()))
+	return entry, l.diskError(err)
+}
+
+// diskError adds the remedy to an error of Dir, which may be nil.
+func (l *Local) diskError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w; free space in %s, or give the host another --image-dir", err, l.Dir)
+}
+
+// Pull implements Engine.
+func (l *Local) Pull(ctx context.Context, source Source, progress func(done, total uint64)) (err error) {
+	entry, err := l.lockEntry(source)
+	if err != nil {
+		return err
+	}
+	dir := entry.Name()
+	defer l.sweep() // after an error, that deletes this entry
+	defer unlock(entry)
+	turn, err := awaitTurn(ctx, dir, func() { progress(0, 0) })
+	if err != nil {
+		return l.diskError(err)
+	}
+	defer unlock(turn)
+	if _, isWhole := readNote(dir); isWhole {
+		return nil
+	}
+	if err := resetEntry(dir, source); err != nil {
+		return l.diskError(err)
+	}
+	defer l.space.release(dir)
+	result, err := puller.Pull(ctx, puller.Request{
+		Image: source.Image, Credentials: source.Credentials, User: source.User, Dir: filepath.Join(dir, rootfsDir),
+		Progress: progress,
+		Reserve: func(bytes, files uint64) error {
+			return l.reserve(dir, machine.Space{Bytes: int64(bytes), Files: int64(files)})
+		},
+	})
+	if err != nil {
+		return err
+	}
+	note := cacheNote{Result: result, Name: source.Image.GetName(), Boot: thisMachine.Boot()}
+	if err := writeJSON(filepath.Join(dir, noteFile), note); err != nil {
+		return l.diskError(err)
+	}
+	if root, err := os.OpenRoot(dir); err == nil {
+		go syncEntry(root)
+	}
+	return nil
+}
+
+// awaitTurn returns a lock once no other pull writes to an entry. That one has its own watchdog, so
+// this calls alive meanwhile.
+func awaitTurn(ctx context.Context, dir string, alive func()) (*os.File, error) {
+	path := filepath.Join(dir, pullDir)
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return nil, err
+	}
+	for {
+		if turn, err := lockUnused(path); !errors.Is(err, unix.EWOULDBLOCK) {
+			return turn, err
+		}
+		alive()
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(pullPoll):
+		}
+	}
+}
+
+// resetEntry replaces what an earlier pull has left with an empty rootfsDir.
+func resetEntry(dir string, source Source) error {
+	for _, name := range []string{noteFile, syncedFile, rootfsDir, begunFile} {
+		if err := machine.RemoveTree(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(
+		os.WriteFile(filepath.Join(dir, begunFile), nil, 0o600),
+		makeUsersDir(filepath.Join(dir, rootfsDir), source.User),
+	)
+}
+
+// syncEntry lets an image outlast this boot. It takes the open directory, since its path may be
+// that of a later pull by then.
+func syncEntry(entry *os.Root) {
+	defer entry.Close()
+	if thisMachine.Sync(entry.Name()) == nil {
+		_ = entry.WriteFile(syncedFile, nil, 0o600) // else the next boot pulls it again
+	}
+}
+
+// sweep deletes the entries that have no whole image, and that no pull writes to.
+func (l *Local) sweep() {
+	entries, _ := os.ReadDir(l.path(cacheDir))
+	for _, entry := range entries {
+		dir := l.path(cacheDir, entry.Name())
+		if _, isWhole := readNote(dir); !isWhole {
+			evict(dir)
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package images
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"tags.cncf.io/container-device-interface/pkg/cdi"
+	cdispecs "tags.cncf.io/container-device-interface/specs-go"
+
+	"muster/cmd/internal/container"
+)
+
+// An image lacks the libraries of NVIDIA's driver, since they must match the kernel of the host. A
+// file of the Container Device Interface (CDI) lists them, and the hooks that tell the linker.
+//
+// A container has all of /dev, so it needs none of the device nodes in that file. Variables and the
+// fence choose the GPUs of a rank, as they do without an image. AMD's GPUs need nothing else.
+
+const (
+	allGPUs        = "nvidia.com/gpu=all"
+	generateRemedy = "run 'nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml' on the host"
+)
+
+// driver is what a container with GPUs gets.
+type driver struct {
+	binds []container.Bind
+	hooks []specs.Hook
+	env   []string
+}
+
+// readDriver reads the files anew for each container, since an upgrade of the driver changes them.
+func (l *Local) readDriver() (driver, error) {
+	dirs := l.CDIDirs
+	if dirs == nil {
+		dirs = cdi.DefaultSpecDirs
+	}
+	files, _ := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false)) // it never fails
+	device := files.GetDevice(allGPUs)
+	if device != nil {
+		return driverOf(device.GetSpec().ContainerEdits, device.ContainerEdits)
+	}
+	if !l.NVIDIA {
+		return driver{}, nil
+	}
+	if damaged := files.GetErrors(); len(damaged) > 0 {
+		first := slices.Min(slices.Collect(maps.Keys(damaged)))
+		return driver{}, fmt.Errorf("cannot use the CDI file %s: %.300q; delete it, and %s",
+			first, errors.Join(damaged[first]...), generateRemedy)
+	}
+	return driver{}, fmt.Errorf("no CDI file in %s describes NVIDIA's driver; install nvidia-container-toolkit-base, and %s",
+		strings.Join(dirs, " or "), generateRemedy)
+}
+
+func driverOf(all ...cdispecs.ContainerEdits) (d driver, _ error) {
+	spec := specs.Spec{Process: &specs.Process{}, Hooks: &specs.Hooks{}}
+	for _, edits := range all {
+		edits.DeviceNodes = nil // the library would fail on that of a lost GPU
+		if err := (&cdi.ContainerEdits{ContainerEdits: &edits}).Apply(&spec); err != nil {
+			return d, fmt.Errorf("cannot use the CDI file of the driver: %w; %s", err, generateRemedy)
+		}
+	}
+	for _, m := range spec.Mounts {
+		d.binds = append(d.binds, container.Bind{
+			Source: m.Source, Target: m.Destination, ReadOnly: slices.Contains(m.Options, "ro"),
+			Remedy: "the driver has changed, so " + generateRemedy,
+		})
+	}
+	d.hooks, d.env = spec.Hooks.CreateContainer, spec.Process.Env
+	return d, nil
+}

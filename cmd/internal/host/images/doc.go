@@ -1,0 +1,26 @@
+// Package images pulls the images of jobs, and keeps their containers.
+//
+// A Store decides when that happens. It pulls an image once however many runs wait for it, tries
+// again while a registry fails, and has one container for each world. An Engine does the work: the
+// simulation has a model of it, and Local is the real one. That has a directory which only the
+// agent can enter:
+//
+//	cache/KEY/rootfs/             an image of one owner; its files belong to the user of the programs
+//	cache/KEY/image.json          a cacheNote; an image without one is incomplete
+//	containers/ID/upper/, work/   what the programs of a container have written
+//	containers/ID/keeper/         where the next agent finds its holder
+//	containers/ID/container.json  its Record
+//
+// All `muster run` of a user share one such directory. So a process has a shared flock on each
+// directory that it uses, and deletes only under an exclusive one.
+//
+//	store.go    Store: containers and their ends
+//	pulls.go    tries, stalls and progress
+//	flights.go  work that several callers wait for
+//	local.go    Local: how containers start, and are adopted
+//	cache.go    how an image gets into the cache
+//	space.go    the bound of the cache, and the reserve of its disk
+//	cdi.go      NVIDIA's driver
+//
+// Package puller unpacks an image, and package container builds a container.
+package images

@@ -1,0 +1,106 @@
+package images
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/container"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Engine has the images and the containers of a machine. It must be safe for concurrent use.
+type Engine interface {
+	// Open is the first call. It returns the containers of the agent before this one, and why the
+	// machine cannot run images.
+	Open(Host) (adopted []Container, lack error)
+	// Pull makes one try to put an image into the cache. Its errors are those of puller.Pull.
+	Pull(ctx context.Context, source Source, progress func(done, total uint64)) error
+	// Start builds a container, or returns ErrNotCached.
+	Start(context.Context, Request) (Container, error)
+}
+
+// ErrNotCached means that an image must be pulled first.
+var ErrNotCached = errors.New("the image is not in the cache")
+
+// Host is what an Engine needs of its agent.
+type Host struct {
+	// User is that of most programs; nil = the agent's.
+	User *syscall.Credential
+	// Keep is how long a container lasts without an agent.
+	Keep time.Duration
+	// NewGroup creates the control group of a holder. That is nil if the host has none.
+	NewGroup func(name string) (*keeper.Group, error)
+	// ResumeGroup takes over such a group from an earlier agent.
+	ResumeGroup func(*keeper.Group)
+}
+
+// Container is one that has started.
+type Container interface {
+	Record() Record
+	// Kill ends it. The programs in it go on.
+	Kill()
+	// Wait returns when no program can enter it any more. Remove then deletes its files.
+	Wait()
+	Remove()
+}
+
+// Record describes a container. Agents of later releases read it.
+type Record struct {
+	World machine.Generation
+	// Name, Key and CacheKey are those of its Request.
+	Name, Key, CacheKey string
+	Info                container.Info
+}
+
+// Source is an image of one person.
+type Source struct {
+	Image       *musterv1.Image
+	Credentials []byte
+	Owner       string
+	User        *syscall.Credential // nil = the agent's
+}
+
+// CacheKey differs for each owner, so that knowing a digest gives no access to another's image.
+func (s Source) CacheKey() string {
+	if s.User == nil {
+		return keyOf(s.Image.GetDigest(), s.Owner)
+	}
+	return keyOf(s.Image.GetDigest(), s.Owner, s.User.Uid, s.User.Gid)
+}
+
+// Request describes a container. Equal requests get the same one.
+type Request struct {
+	Source
+	World machine.Generation
+	// Created tells two worlds of one generation apart, as in musterv1.SpawnOrder.
+	Created uint64
+	// Name tells the containers of a world's steps apart. It is empty for the world's own.
+	Name string
+	// Predecessor has the same name and image, but other mounts. It passes on the files that programs
+	// have written. The Store sets it; nil = none.
+	Predecessor Container
+	// UserName and Home are those of the user.
+	UserName, Home string
+	// Needed and Usual are paths of the host, as in container.Binds.
+	Needed, Usual []string
+	// GPUs adds the files of the driver.
+	GPUs bool
+}
+
+// Key identifies the container. It leaves out the credentials, which a stored order lacks.
+func (r Request) Key() string {
+	return keyOf(r.CacheKey(), r.World, r.Created, r.Name, r.Needed, r.Usual, bindsOf(r.Image.GetMounts(), ""), r.GPUs)
+}
+
+func keyOf(parts ...any) string {
+	text, _ := json.Marshal(parts) // cannot fail
+	sum := sha256.Sum256(text)
+	return fmt.Sprintf("%x", sum[:16])
+}

@@ -1,0 +1,264 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/container"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	containersDir, keeperDir, recordFile = "containers", "keeper", "container.json"
+	// buildTimeout ends the build of a container that waits for a dead mount, or for a hook.
+	buildTimeout = 2 * time.Minute
+)
+
+// Local is the Engine of this machine.
+type Local struct {
+	// Dir is created in a directory where no other user can replace it.
+	Dir string
+	// Bound is the size of the cache, in bytes; 0 = half of its file system.
+	Bound uint64
+	// Mounts are added to each container.
+	Mounts []*musterv1.Mount
+	// CDIDirs have the files that describe the driver; nil = the usual ones.
+	CDIDirs []string
+	// NVIDIA means that the host has GPUs which need such a file.
+	NVIDIA bool
+	// OneJob means `muster run`. No agent follows it, and its first container shows what it lacks.
+	OneJob bool
+
+	host  Host
+	space space
+}
+
+// Open implements Engine.
+func (l *Local) Open(host Host) (adopted []Container, lack error) {
+	l.host = host
+	if err := l.makeDirs(); err != nil {
+		if l.OneJob {
+			return nil, nil // Start reports it
+		}
+		return nil, err
+	}
+	adopted = l.adopt()
+	go l.sweep()
+	// A host that lost the feature would also lose the jobs that still run.
+	if l.OneJob || len(adopted) > 0 {
+		return adopted, nil
+	}
+	if _, err := l.readDriver(); err != nil {
+		return nil, err
+	}
+	return nil, l.probe()
+}
+
+// makeDirs precedes each use of Dir, since a cleaner or an operator may have deleted it.
+func (l *Local) makeDirs() error {
+	dir, err := keeper.HoldDir(nil, l.Dir, nil)
+	if err == nil {
+		defer dir.Close()
+		err = cmp.Or(dir.Chmod(0o700), os.MkdirAll(l.path(cacheDir), 0o700), os.MkdirAll(l.path(containersDir), 0o700))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot use the directory for images: %w; give another --image-dir", err)
+	}
+	return nil
+}
+
+func (l *Local) path(names ...string) string { return filepath.Join(l.Dir, filepath.Join(names...)) }
+
+// probe builds a container without files.
+func (l *Local) probe() error {
+	c, err := l.newContainer()
+	if err != nil {
+		return err
+	}
+	defer discard(c)
+	empty := filepath.Join(c.dir.Name(), rootfsDir)
+	if err := makeUsersDir(empty, l.host.User); err != nil {
+		return err
+	}
+	// Of all that a container needs, a read-only bind came last to Linux.
+	plan := container.Plan{Binds: []container.Bind{{Source: "/proc", Target: "/proc", ReadOnly: true}}}
+	return c.build(context.Background(), empty, plan, keeper.Spec{User: l.host.User})
+}
+
+// adopt returns the containers whose holders still run, and discards the others that no process
+// uses.
+func (l *Local) adopt() (adopted []Container) {
+	entries, _ := os.ReadDir(l.path(containersDir))
+	for _, entry := range entries {
+		dir, err := lockUnused(l.path(containersDir, entry.Name()))
+		if err != nil {
+			continue
+		}
+		c := &localContainer{dir: dir}
+		c.holder, err = keeper.Adopt(filepath.Join(dir.Name(), keeperDir), c.mark())
+		if err == nil && !c.holder.Kept() { // its process id may be another's by now
+			c.holder.Close()
+			c.holder = nil
+		}
+		if c.holder == nil || !c.holder.Running() || !readJSON(filepath.Join(dir.Name(), recordFile), &c.record) {
+			go discard(c)
+			continue
+		}
+		c.image, _ = lockShared(l.path(cacheDir, c.record.CacheKey)) // its programs go on without the lock
+		l.host.ResumeGroup(c.holder.Group())
+		adopted = append(adopted, c)
+	}
+	return adopted
+}
+
+// Start implements Engine.
+func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
+	plan, driverVariables, err := l.planOf(r) // first, so that its error does not follow a long pull
+	if err != nil {
+		return nil, err
+	}
+	image, note, err := l.useImage(r.Source)
+	if err != nil {
+		return nil, err
+	}
+	c, err := l.newContainer()
+	if err != nil {
+		_ = image.Close()
+		return nil, err
+	}
+	c.image = image
+	c.record = Record{World: r.World, Name: r.Name, Key: r.Key(), CacheKey: r.CacheKey(), Info: container.Info{
+		Env:        slices.Concat(note.Env, driverVariables),
+		Command:    slices.Concat(note.Entrypoint, note.Cmd),
+		WorkingDir: note.WorkingDir,
+	}}
+	earlier, inherits := r.Predecessor.(*localContainer)
+	inherits = inherits && earlier.moveFiles(c) == nil // else it has just ended
+	if err := l.launch(ctx, c, r, plan); err != nil {
+		if inherits {
+			_ = c.moveFiles(earlier)
+		}
+		go discard(c) // its holder may hang
+		return nil, err
+	}
+	return c, nil
+}
+
+// launch builds a container whose image is set, and stores its record.
+func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan container.Plan) (err error) {
+	holder := keeper.Spec{User: r.User}
+	if !l.OneJob {
+		holder.Dir, holder.Keep = filepath.Join(c.dir.Name(), keeperDir), l.host.Keep
+	}
+	if holder.Group, err = l.host.NewGroup(c.id()); err != nil {
+		return err
+	}
+	if err := c.build(ctx, filepath.Join(c.image.Name(), rootfsDir), plan, holder); err != nil {
+		return err
+	}
+	c.record.Info.Image = r.Image.GetName()
+	return writeJSON(filepath.Join(c.dir.Name(), recordFile), c.record)
+}
+
+// planOf returns what the container of a request adds to its image.
+func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err error) {
+	var gpus driver
+	if r.GPUs {
+		if gpus, err = l.readDriver(); err != nil {
+			return container.Plan{}, nil, err
+		}
+	}
+	// A user need not have access to each of the host's mounts, so these have no remedy.
+	const remedy = "give --mount a path that you can reach on each host"
+	named := slices.Concat(bindsOf(l.Mounts, ""), bindsOf(r.Image.GetMounts(), remedy))
+	binds, err := container.Binds(r.Needed, r.Usual, named)
+	return container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}, gpus.env, err
+}
+
+func bindsOf(mounts []*musterv1.Mount, remedy string) (binds []container.Bind) {
+	for _, m := range mounts {
+		binds = append(binds, container.Bind{
+			Source: filepath.Clean(m.GetSource()), Target: filepath.Clean(cmp.Or(m.GetTarget(), m.GetSource())),
+			ReadOnly: m.GetReadOnly(), Remedy: remedy,
+		})
+	}
+	return binds
+}
+
+// localContainer implements Container.
+type localContainer struct {
+	record     Record
+	dir, image *os.File        // locked; image may be nil
+	holder     *keeper.Program // nil if none was started
+}
+
+func (l *Local) newContainer() (*localContainer, error) {
+	dir, err := lockShared(l.path(containersDir, rand.Text()))
+	if err != nil {
+		return nil, l.diskError(err)
+	}
+	return &localContainer{dir: dir}, nil
+}
+
+func (c *localContainer) id() string { return filepath.Base(c.dir.Name()) }
+
+func (c *localContainer) mark() string { return rankenv.Mark(0, c.id()) }
+
+func (c *localContainer) build(ctx context.Context, image string, plan container.Plan, holder keeper.Spec) (err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, buildTimeout, fmt.Errorf("its container was not ready within %v; "+
+		"check the file systems of the home, the working directory and each --mount", buildTimeout))
+	defer cancel()
+	cfg := container.Config{Plan: plan, Image: image, Dir: c.dir.Name(), Holder: holder, Mark: c.mark()}
+	c.holder, c.record.Info.Container, err = container.Start(ctx, cfg)
+	if c.holder == nil {
+		holder.Group.Remove() // otherwise the keeper does
+	}
+	return err
+}
+
+func (c *localContainer) Record() Record { return c.record }
+
+func (c *localContainer) Kill() {
+	if c.holder != nil {
+		c.holder.StopNow(0)
+	}
+}
+
+func (c *localContainer) Wait() {
+	if c.holder != nil {
+		_, _ = c.holder.Wait(nil) // it fails only after Close
+		c.holder.Close()
+	}
+}
+
+func (c *localContainer) Remove() {
+	if c.image != nil {
+		noteUse(c.image.Name())
+		unlock(c.image)
+	}
+	_ = machine.RemoveTree(c.dir.Name()) // the next agent tries again
+	unlock(c.dir)
+}
+
+// moveFiles gives another container the files that the programs of c have written.
+func (c *localContainer) moveFiles(to *localContainer) error {
+	return os.Rename(filepath.Join(c.dir.Name(), container.UpperDir), filepath.Join(to.dir.Name(), container.UpperDir))
+}
+
+// makeUsersDir creates a directory that belongs to a user, who is nil for that of the agent.
+func makeUsersDir(path string, user *syscall.Credential) error {
+	if user == nil { // the parent may pass on another group
+		user = &syscall.Credential{Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())}
+	}
+	return cmp.Or(os.Mkdir(path, 0o755), os.Chown(path, int(user.Uid), int(user.Gid)))
+}

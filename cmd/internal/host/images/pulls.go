@@ -1,0 +1,140 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/host/puller"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A pull has no deadline, since a large image may take an hour. A try ends when it has made no
+// progress for stallTimeout. If its failure may pass, the next try follows after a growing pause.
+// The pull fails when no try has come further than the earlier ones for giveUpAfter.
+const (
+	stallTimeout          = time.Minute
+	firstPause, lastPause = time.Second, time.Minute
+	giveUpAfter           = 10 * time.Minute
+	// pullLinger keeps a pull whose runs are withdrawn and ordered again, as after a lost host.
+	pullLinger = 2 * time.Second
+
+	// The leader accepts so many pulls in a report, and so many bytes of trouble in each.
+	maxReported, maxTrouble = 256, 256
+)
+
+var errStalled = fmt.Errorf("no data has arrived for %v; check the registry or the file server", stallTimeout)
+
+// registryError is a client.ErrRegistry.
+type registryError struct{ error }
+
+func (registryError) Is(target error) bool { return target == client.ErrRegistry }
+
+// pulls has the pulls in flight.
+type pulls struct {
+	engine  Engine
+	log     hclog.Logger
+	flights flights
+
+	mu       sync.Mutex
+	progress map[string]progress // by pullKey
+	waiting  map[*Request]bool
+}
+
+type progress struct {
+	done, total uint64
+	trouble     string // the failure of the last try, until the present one gets data
+}
+
+// pullKey keeps the wrong password of one job from failing another job with the same image.
+func (s Source) pullKey() string { return keyOf(s.CacheKey(), s.Image.GetName(), s.Credentials) }
+
+// await returns when the image of a request is in the cache.
+func (p *pulls) await(ctx context.Context, r *Request) error {
+	p.locked(func() { p.waiting[r] = true })
+	defer p.locked(func() { delete(p.waiting, r) })
+	return p.flights.do(ctx, r.pullKey(), func(ctx context.Context) error { return p.pull(ctx, r.Source) })
+}
+
+func (p *pulls) locked(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+func (p *pulls) pull(ctx context.Context, source Source) error {
+	key, log := source.pullKey(), p.log.With("image", source.Image.GetName())
+	defer p.locked(func() { delete(p.progress, key) })
+	log.Info("pulling an image")
+	var furthest uint64
+	advanced := time.Now()
+	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+		err := p.try(ctx, source)
+		mayPass := errors.Is(err, puller.ErrUnavailable) || errors.Is(err, errStalled)
+		if !mayPass {
+			return err
+		}
+		p.locked(func() {
+			reached := p.progress[key]
+			if reached.done > furthest {
+				furthest, advanced = reached.done, time.Now()
+			}
+			p.progress[key] = progress{total: reached.total, trouble: err.Error()}
+		})
+		if time.Since(advanced) >= giveUpAfter {
+			return registryError{fmt.Errorf("its pull has failed for %v: %w", giveUpAfter, err)}
+		}
+		log.Warn("pulling an image failed; retrying", "error", err, "pause", pause)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+		}
+	}
+}
+
+func (p *pulls) try(ctx context.Context, source Source) error {
+	key := source.pullKey()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watchdog := time.AfterFunc(stallTimeout, func() { cancel(errStalled) })
+	defer watchdog.Stop()
+	err := p.engine.Pull(ctx, source, func(done, total uint64) {
+		watchdog.Reset(stallTimeout)
+		p.locked(func() {
+			next := progress{done: done, total: total}
+			if done == 0 {
+				next.trouble = p.progress[key].trouble
+			}
+			p.progress[key] = next
+		})
+	})
+	if err == nil {
+		return nil
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// Pulls returns one pull for each world that waits for an image, the oldest world first.
+func (s *Store) Pulls() (all []*musterv1.HostUsage_Pull) {
+	s.pulls.locked(func() {
+		for r := range s.pulls.waiting {
+			at := s.pulls.progress[r.pullKey()]
+			all = append(all, &musterv1.HostUsage_Pull{
+				World: r.World.World, Generation: r.World.Number, DoneBytes: at.done, TotalBytes: at.total,
+				Trouble: strings.ToValidUTF8(at.trouble[:min(len(at.trouble), maxTrouble)], ""),
+			})
+		}
+	})
+	slices.SortFunc(all, func(a, b *musterv1.HostUsage_Pull) int { return cmp.Compare(a.Generation, b.Generation) })
+	all = slices.CompactFunc(all, func(a, b *musterv1.HostUsage_Pull) bool { return a.Generation == b.Generation })
+	return all[:min(len(all), maxReported)]
+}

@@ -1,0 +1,135 @@
+package images
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"muster/cmd/internal/host/machine"
+)
+
+// The size of an image shows only while it is unpacked, so a pull asks for room step by step. A
+// step must keep the cache within its bound, and leave a reserve on the disk for the other jobs.
+// To make room, the least recently used images are evicted that no container holds. None is
+// evicted for a step that would not fit anyway.
+
+// The reserve is a tenth of the file system, and at most this.
+const maxReserveBytes, maxReserveFiles = 2 << 30, 100_000
+
+// space has the room that the pulls of this process were granted.
+type space struct {
+	mu      sync.Mutex
+	granted map[string]grant // by entry of the cache
+}
+
+// grant is the room of one pull. Its last step may not be written yet.
+type grant struct{ total, step machine.Space }
+
+func (s *space) release(dir string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.granted, dir)
+}
+
+// cached is a whole image.
+type cached struct {
+	dir   string
+	size  machine.Space
+	used  time.Time
+	inUse bool
+}
+
+// shortage is what must be evicted. No field is positive if a step fits.
+type shortage struct{ cacheBytes, diskBytes, diskFiles int64 }
+
+func (s shortage) exists() bool { return max(s.cacheBytes, s.diskBytes, s.diskFiles) > 0 }
+
+// reserve lets the pull of an entry grow to a size.
+func (l *Local) reserve(dir string, total machine.Space) error {
+	l.space.mu.Lock()
+	defer l.space.mu.Unlock()
+	if l.space.granted == nil {
+		l.space.granted = map[string]grant{}
+	}
+	before := l.space.granted[dir].total
+	l.space.granted[dir] = grant{total, machine.Space{Bytes: total.Bytes - before.Bytes, Files: total.Files - before.Files}}
+
+	images := l.listCache()
+	short, bound := l.shortageWith(images)
+	var victims []string
+	for _, image := range images {
+		if short.exists() && !image.inUse {
+			victims = append(victims, image.dir)
+			short.cacheBytes -= image.size.Bytes
+			short.diskBytes -= image.size.Bytes
+			short.diskFiles -= image.size.Files
+		}
+	}
+	if short.exists() {
+		l.space.granted[dir] = grant{total: before} // so that the refused step fails no other pull
+	}
+	switch {
+	case short.cacheBytes > 0:
+		return fmt.Errorf("it does not fit into the host's cache of %d MiB beside the images in use; "+
+			"use a smaller image, or raise the host's --image-cache", bound>>20)
+	case short.exists():
+		return fmt.Errorf("the disk of %s is too full for it; free space there, or give the host another --image-dir", l.Dir)
+	}
+	for _, victim := range victims {
+		evict(victim)
+	}
+	return nil
+}
+
+// shortageWith compares the images and all grants with the limits. l.space.mu must be held.
+func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
+	free, disk := machine.SpaceOf(l.Dir)
+	bound = cmp.Or(int64(l.Bound), disk.Bytes/2, math.MaxInt64/2)
+	short = shortage{
+		cacheBytes: -bound,
+		diskBytes:  min(disk.Bytes/10, maxReserveBytes) - free.Bytes,
+		diskFiles:  min(disk.Files/10, maxReserveFiles) - free.Files,
+	}
+	for _, image := range images {
+		short.cacheBytes += image.size.Bytes
+	}
+	for _, g := range l.space.granted {
+		short.cacheBytes += g.total.Bytes
+		short.diskBytes += g.step.Bytes
+		short.diskFiles += g.step.Files
+	}
+	// Some file systems do not report their size, and Btrfs has no limit on files.
+	if disk.Bytes == 0 {
+		short.diskBytes = 0
+	}
+	if disk.Files == 0 {
+		short.diskFiles = 0
+	}
+	return short, bound
+}
+
+// listCache returns the whole images, the least recently used first.
+func (l *Local) listCache() (images []cached) {
+	entries, _ := os.ReadDir(l.path(cacheDir))
+	for _, entry := range entries {
+		dir := l.path(cacheDir, entry.Name())
+		note, isWhole := readNote(dir)
+		info, err := os.Stat(filepath.Join(dir, noteFile))
+		if _, isGranted := l.space.granted[dir]; !isWhole || err != nil || isGranted {
+			continue
+		}
+		unused, err := lockUnused(dir)
+		if err == nil {
+			unlock(unused)
+		}
+		size := machine.Space{Bytes: int64(note.Bytes), Files: int64(note.Files)}
+		images = append(images, cached{dir: dir, size: size, used: info.ModTime(), inUse: err != nil})
+	}
+	slices.SortFunc(images, func(a, b cached) int { return a.used.Compare(b.used) })
+	return images
+}

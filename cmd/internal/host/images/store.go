@@ -1,0 +1,177 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/container"
+	"muster/cmd/internal/host/machine"
+)
+
+// Store has the containers of a host. Safe for concurrent use.
+type Store struct {
+	engine Engine
+	lack   error
+	starts flights
+	pulls  pulls
+	ending sync.WaitGroup // counts the containers whose files exist
+
+	mu         sync.Mutex
+	containers map[string]*held // by Request.Key
+	closed     bool
+}
+
+// held is a container that programs can enter.
+type held struct {
+	Container
+	asked time.Time // when a caller last got it
+}
+
+var (
+	errNoEngine = errors.New("its agent runs no images")
+	errEnded    = errors.New("its container has ended just before the start; start the job again")
+)
+
+// Open returns a store with the containers of the agent before this one. engine may be nil.
+func Open(engine Engine, host Host, log hclog.Logger) *Store {
+	s := &Store{engine: engine, lack: errNoEngine, containers: map[string]*held{}}
+	s.pulls = pulls{engine: engine, log: log, progress: map[string]progress{}, waiting: map[*Request]bool{}}
+	s.pulls.flights.linger = pullLinger
+	if engine == nil {
+		return s
+	}
+	var adopted []Container
+	adopted, s.lack = engine.Open(host)
+	for _, c := range adopted {
+		s.add(c)
+	}
+	return s
+}
+
+// Lack returns why the host cannot run images; nil if it can.
+func (s *Store) Lack() error { return s.lack }
+
+// Provide returns the container of a request. If need be, it pulls the image and builds that.
+func (s *Store) Provide(ctx context.Context, r Request) (container.Info, error) {
+	if s.lack != nil {
+		return container.Info{}, fmt.Errorf("this host cannot run images: %w", s.lack)
+	}
+	if err := s.starts.do(ctx, r.Key(), func(ctx context.Context) error { return s.start(ctx, r) }); err != nil {
+		return container.Info{}, err
+	}
+	return s.Find(r)
+}
+
+// Find returns the container that Provide has built. It does not block.
+func (s *Store) Find(r Request) (container.Info, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h := s.containers[r.Key()]
+	if h == nil {
+		return container.Info{}, errEnded
+	}
+	h.asked = time.Now()
+	return h.Record().Info, nil
+}
+
+func (s *Store) start(ctx context.Context, r Request) error {
+	if _, err := s.Find(r); err == nil {
+		return nil
+	}
+	r.Predecessor = s.predecessorOf(r)
+	for { // another pull may evict the image before the container holds it
+		c, err := s.engine.Start(ctx, r)
+		if err == nil {
+			s.add(c)
+			s.end(func(h *held) bool { return h.Container == r.Predecessor })
+		}
+		if !errors.Is(err, ErrNotCached) {
+			return err
+		}
+		if err := s.pulls.await(ctx, &r); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *Store) predecessorOf(r Request) Container {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, h := range s.containers {
+		other := h.Record()
+		if r.Name != "" && other.Name == r.Name && other.World == r.World && other.CacheKey == r.CacheKey() {
+			return h.Container
+		}
+	}
+	return nil
+}
+
+// add keeps a container until it ends.
+func (s *Store) add(c Container) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	key := c.Record().Key
+	if s.closed || s.containers[key] != nil {
+		go discard(c)
+		return
+	}
+	h := &held{Container: c, asked: time.Now()}
+	s.containers[key] = h
+	s.ending.Go(func() {
+		c.Wait()
+		s.end(func(other *held) bool { return other == h })
+		c.Remove()
+	})
+}
+
+func discard(c Container) {
+	c.Kill()
+	c.Wait()
+	c.Remove()
+}
+
+// Records describes all containers.
+func (s *Store) Records() (all []Record) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, h := range s.containers {
+		all = append(all, h.Record())
+	}
+	return all
+}
+
+// End ends the containers that match, and does not wait for them.
+func (s *Store) End(matches func(Record) bool) {
+	s.end(func(h *held) bool { return matches(h.Record()) })
+}
+
+// EndUnasked ends the containers of a world, except those that a caller has got since a time.
+func (s *Store) EndUnasked(world machine.Generation, since time.Time) {
+	s.end(func(h *held) bool { return h.Record().World == world && h.asked.Before(since) })
+}
+
+func (s *Store) end(matches func(*held) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, h := range s.containers {
+		if matches(h) {
+			h.Kill()
+			delete(s.containers, key)
+		}
+	}
+}
+
+// Close ends all pulls and containers, and waits until their files are gone.
+func (s *Store) Close() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.pulls.flights.cancelAll()
+	s.End(func(Record) bool { return true })
+	s.ending.Wait()
+}

@@ -1,0 +1,34 @@
+package launch
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/render"
+)
+
+// pullReportInterval keeps a pull of an hour from filling the output of a batch job.
+const pullReportInterval = 15 * time.Second
+
+// reportPull prints how far this machine has come with the job's image, until ctx ends.
+func (j *job) reportPull(ctx context.Context, local *agent.Agent) {
+	image := j.spec.GetExec().GetImage()
+	for pause := waitingSoon; image != nil; pause = pullReportInterval {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		for _, pull := range local.Pulls() {
+			state := fmt.Sprintf("%d of %d MiB", pull.DoneBytes>>20, pull.TotalBytes>>20)
+			if pull.Trouble != "" {
+				state = "trying again: " + render.OneLine(pull.Trouble)
+			} else if pull.TotalBytes == 0 {
+				state = "no data yet"
+			}
+			fmt.Fprintf(j.log, "muster: %s pulls image %s: %s\n", j.machine, image.Name, state)
+		}
+	}
+}
