@@ -160,7 +160,7 @@ test-race-second:
 test-race-rest:
 	@$(TEST_ENV) $(TEST_RACE) $(ON_ONE_PROCESSOR) $$($(PACKAGES) | grep -vxF $(addprefix -e ,$(NOT_IN_RACE_REST))) $(REPORT)
 
-test-long: build $(TESTRUN) ## run all tests, also those that take minutes
+test-long: build cdi-hook $(TESTRUN) ## run all tests, also those that take minutes
 	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -p 1 -timeout 60m ./... $(REPORT)
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/testing/e2e/process
 	@$(MAKE) --no-print-directory test-upgrade
@@ -168,7 +168,7 @@ test-long: build $(TESTRUN) ## run all tests, also those that take minutes
 
 # The tests that it leaves out have targets of their own. One package runs at a time, since many of these tests fill the machine.
 .PHONY: test-long-only
-test-long-only: build $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
+test-long-only: build cdi-hook $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
 	@selection=$$($(TESTRUN) long $$($(PACKAGES))); \
 	MUSTER_LONG=1 $(TEST_ENV) $(GO_TEST) -count=1 -p 1 -timeout 60m \
 		-skip '^Test(Mutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
@@ -350,6 +350,12 @@ $(NODE_TOOLS): .ci/tools/ui/package.json .ci/tools/ui/package-lock.json
 
 $(STATICCHECK): .ci/tools/staticcheck/go.mod .ci/tools/staticcheck/go.sum
 	go build -modfile=.ci/tools/staticcheck/go.mod -o $@ honnef.co/go/tools/cmd/staticcheck
+
+.PHONY: cdi-hook
+cdi-hook: $(TOOLS)/nvidia-cdi-hook
+
+$(TOOLS)/nvidia-cdi-hook: .ci/tools/cdi-hook/go.mod .ci/tools/cdi-hook/go.sum
+	CGO_ENABLED=1 CGO_CFLAGS=-w go build -modfile=$< -o $@ github.com/NVIDIA/nvidia-container-toolkit/cmd/nvidia-cdi-hook
 
 $(TOOLS)/protoc-gen-go: .ci/tools/gen/go.mod .ci/tools/gen/go.sum
 	go build -modfile=.ci/tools/gen/go.mod -o $@ google.golang.org/protobuf/cmd/protoc-gen-go

@@ -38,6 +38,7 @@ const (
 	unix      = "golang.org/x/sys/unix"
 	hclog     = "github.com/hashicorp/go-hclog"
 	hashicorp = "github.com/hashicorp/**"
+	ociSpec   = "github.com/opencontainers/runtime-spec/specs-go"
 	hraft     = "github.com/hashicorp/raft"
 )
 
@@ -107,7 +108,7 @@ var rules = []rule{
 	},
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	hostPart("agent", host+"**", in+"cgroup", in+"mpirun", in+"slurm/**", in+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("agent", host+"**", in+"cgroup", in+"container", in+"mpirun", in+"slurm/**", in+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("logs", in+"atomicfile", "system/output/bounds", "transport/client"),
@@ -115,14 +116,19 @@ var rules = []rule{
 	hostPart("pmi", "transport/client"),
 	{packages: []string{host + "standby"}, may: []string{"std"}},
 	hostPart("statedir", "transport/client", "transport/smallfile"),
-	hostPart("rankenv", host+"hardware", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
+	hostPart("rankenv", host+"hardware", in+"container", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
 	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
+	hostPart("images", host+"puller", host+"rankenv", in+"container", "transport/client", ociSpec, "tags.cncf.io/**"),
 	hostPart("puller", "transport/image", "transport/smallfile", "github.com/cyphar/filepath-securejoin", "github.com/klauspost/compress/gzip"),
 	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
+	{
+		packages: []string{in + "container"},
+		may:      []string{in + "keeper", "transport/environ", ociSpec, "github.com/cyphar/filepath-securejoin", unix, "std"},
+	},
 	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
 	{packages: []string{in + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/creack/pty", unix, "std"}},
 	// Each rank pays for the memory of its keeper.

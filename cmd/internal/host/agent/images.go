@@ -130,8 +130,8 @@ func (a *Agent) containerRequest(order *musterv1.SpawnOrder, u *machine.User, im
 	}
 	if u != nil {
 		r.User, r.UserName, r.Home = &u.Credential, u.Name, u.Home
-	} else if own, err := user.Current(); err == nil {
-		r.UserName, r.Home = own.Username, cmp.Or(os.Getenv("HOME"), own.HomeDir)
+	} else {
+		r.UserName, r.Home = ownAccount()
 	}
 	// The directories of later runs do not exist yet, so the container gets their parents.
 	r.Needed = []string{keeper.TempFor(r.User)}
@@ -145,6 +145,15 @@ func (a *Agent) containerRequest(order *musterv1.SpawnOrder, u *machine.User, im
 		}
 	}
 	return r
+}
+
+// ownAccount describes the user of the agent, whom /etc/passwd may lack.
+func ownAccount() (name, home string) {
+	own, err := user.Current()
+	if err != nil {
+		return os.Getenv("USER"), os.Getenv("HOME")
+	}
+	return own.Username, cmp.Or(os.Getenv("HOME"), own.HomeDir)
 }
 
 // containerOf returns the container in which the program of an order starts; nil if it has none.
