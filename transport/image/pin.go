@@ -117,7 +117,9 @@ func standardName(text string) string {
 
 func parseReference(text string) (name.Reference, error) {
 	reference, err := name.ParseReference(text)
-	if err != nil || strings.Contains(text, "//") || strings.Contains(text, ":/") || path.IsAbs(text) {
+	isURLOrPath := strings.Contains(text, "//") || strings.Contains(text, ":/") || path.IsAbs(text)
+	hasOtherHash := strings.Contains(text, "@") && !strings.Contains(text, "@sha256:")
+	if err != nil || isURLOrPath || hasOtherHash {
 		return nil, errors.New("the name is invalid; write [REGISTRY/]REPOSITORY[:TAG][@sha256:DIGEST] " +
 			"with the repository in lower case, or a path that begins with / or ./")
 	}
@@ -135,8 +137,8 @@ func pinReference(ctx context.Context, text string, fallback []byte) (Pinned, er
 	if _, statErr := os.Stat(text); statErr == nil {
 		return Pinned{}, fmt.Errorf("%w; for the path with this name, write ./%s", err, text)
 	}
-	if errors.Is(err, ErrUnavailable) {
-		return Pinned{}, fmt.Errorf("%w; if only the hosts reach it, add the digest: NAME@sha256:DIGEST", err)
+	if errors.Is(err, ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+		return Pinned{}, fmt.Errorf("%w; if only the hosts reach the registry, add the digest: NAME@sha256:DIGEST", err)
 	}
 	return Pinned{}, err
 }

@@ -48,6 +48,11 @@ var pathCalls = map[string]int{
 	"keeper/caller_user_dirs": 2, "keeper/shared_locks": 2, "keeper/shared_user_dirs": 1, "keeper/shm/remove_linux": 5,
 	"keeper/shm/search_linux": 6,
 
+	// The puller's child, which has become the user and may hang. The agent itself only changes the
+	// owner of the finished tree, which no user can reach.
+	"puller/child": 2, "puller/directory": 4, "puller/disk": 4, "puller/pull": 1, "puller/settings": 2,
+	"puller/source": 1, "puller/squashfs": 7, "puller/tree": 12,
+
 	// Processes that start as the user.
 	"stacks/reader":       2,
 	"keeper/keeper_start": 1,

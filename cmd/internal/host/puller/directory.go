@@ -13,8 +13,8 @@ import (
 	"syscall"
 )
 
-// maxLinkedFiles bounds the memory for the hard links of a directory. Further ones become copies.
-const maxLinkedFiles = 500_000
+// maxLinkBytes bounds the memory for the hard links of a directory. Further ones become copies.
+const maxLinkBytes = 64 << 20
 
 func (c *child) fromDirectory(dir *os.File) (Result, error) {
 	read := c.copyRoot
@@ -88,6 +88,7 @@ type copier struct {
 	tree
 	source     string
 	firstNames map[inode]string // of files with hard links
+	linkBytes  int
 }
 
 func (c *copier) copy(name string, info fs.FileInfo) error {
@@ -113,7 +114,8 @@ func (c *copier) copy(name string, info fs.FileInfo) error {
 	if first, ok := c.firstNames[id]; ok {
 		return c.add(&tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: first}, nil)
 	}
-	if stat.Nlink > 1 && len(c.firstNames) < maxLinkedFiles {
+	if stat.Nlink > 1 && c.linkBytes < maxLinkBytes {
+		c.linkBytes += len(c.source) + len(name) + 64 // with the entry of the map
 		c.firstNames[id] = name
 	}
 	file, err := os.OpenFile(filepath.Join(c.source, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)

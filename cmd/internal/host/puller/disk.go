@@ -22,8 +22,8 @@ var (
 	flushes    = make(chan struct{}, maxFlushes)
 )
 
-// writePiece copies up to pieceBytes, and flushes them in the background. It waits if the disk falls
-// behind, since gigabytes of dirty pages would stall the fsync of other programs.
+// writePiece copies up to pieceBytes, and flushes them in the background. It waits if the disk
+// falls behind, since gigabytes of dirty pages would stall the fsync of other programs.
 func (m *meter) writePiece(file *os.File, in io.Reader) (isLast bool, _ error) {
 	// The wrapper hides ReadFrom, which would allocate a buffer for each file.
 	n, err := io.CopyBuffer(struct{ io.Writer }{file}, io.LimitReader(in, pieceBytes), copyBuffer())

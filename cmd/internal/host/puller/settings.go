@@ -82,7 +82,7 @@ func (v variables) readScript(text string) error {
 		}
 		for depth == 0 && assignment.MatchString(line) {
 			parts := assignment.FindStringSubmatch(line)
-			shell.rest, shell.hasFailed = line[len(parts[0]):]+"\n", false
+			shell.assigned, shell.rest, shell.hasFailed = parts[1], line[len(parts[0]):]+"\n", false
 			value := shell.readUntil(" \t\n;", 0)
 			if shell.hasFailed {
 				break
@@ -103,6 +103,7 @@ func (v variables) readScript(text string) error {
 type expander struct {
 	variables
 	reference     *regexp.Regexp
+	assigned      string // the variable that gets the word
 	rest          string
 	hasFailed     bool
 	expandedBytes int
@@ -155,8 +156,8 @@ func (e *expander) readReference(nesting int) string {
 			return alternative
 		}
 	default:
-		// A search path may begin empty. Other variables, such as HOME, are known only in the job.
-		e.hasFailed = !isKnown && !strings.HasSuffix(name, "PATH")
+		// A list that grows may begin empty. Only the job has variables such as HOME.
+		e.hasFailed = !isKnown && name != e.assigned && !strings.HasSuffix(name, "PATH")
 	}
 	return value
 }

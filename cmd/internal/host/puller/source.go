@@ -70,7 +70,9 @@ func (c *child) fromLayers(contents *image.Contents) (Result, error) {
 			return Result{}, fmt.Errorf("layer %d: %w", i+1, err)
 		}
 	}
-	return Result{Env: contents.Env, Entrypoint: contents.Entrypoint, Cmd: contents.Cmd, WorkingDir: contents.WorkingDir}, nil
+	return Result{
+		Env: contents.Env, Entrypoint: contents.Entrypoint, Cmd: contents.Cmd, WorkingDir: contents.WorkingDir,
+	}, nil
 }
 
 // unpack decompresses on one goroutine and writes on another. Each has a buffer to work on.

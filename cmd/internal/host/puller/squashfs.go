@@ -19,8 +19,8 @@ import (
 	"time"
 )
 
-// unsquashfs writes by itself, so it runs twice. Its listing is checked against the limits, and only
-// then does it extract. Afterwards the files get the modes and the group that a layer's would have.
+// unsquashfs writes by itself, so it runs twice. Its listing is checked against the limits before
+// it extracts. Afterwards the files get the modes and the group that a layer's would have.
 
 // allButDev matches each name except "dev", whose devices only root could create. Versions before
 // 4.5 have no option to exclude a path.
