@@ -20,7 +20,7 @@ from omegaconf import DictConfig, OmegaConf
 
 @dataclass
 class MusterLauncherConf:
-    """The settings have the names and the defaults of Hydra's launcher for Slurm, except for the last one."""
+    """The settings have the names and the defaults of Hydra's launcher for Slurm, except for the last three."""
 
     _target_: str = "hydra_plugins.muster_launcher.MusterLauncher"
     submitit_folder: str = "${hydra.sweep.dir}/.submitit/%j"
@@ -37,6 +37,9 @@ class MusterLauncherConf:
     python: str | None = None
     # Further keywords of Client.submit.
     options: dict[str, Any] = field(default_factory=dict)
+    # With an image, python is that of the image, by default its python3.
+    image: str | None = None
+    mounts: list[str] = field(default_factory=list)
 
 
 # Older versions refuse "int | None", and the error would end every program of Hydra 1.1.

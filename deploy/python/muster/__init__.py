@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from ._errors import (
     ConfigError, Denied, Ended, Error, EventsLost, NotFound, Refused, Timeout, Unavailable, Untrusted, UploadError, WorldEnded,
+    ImageError,
 )
 from ._program import (
     attempt, generation, hosted, incarnation, local_rank, local_world_size, master, node_rank, phase, preempted, progress, rank, standby,
@@ -45,6 +46,6 @@ else:
 __all__ = [
     "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
     "phase", "preempted", "progress", "standby", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
-    "Job", "JobHandle", "JobSet", "LogLine", "address", "requeue", "UploadError", "WorldSettings",
+    "Job", "JobHandle", "JobSet", "LogLine", "address", "requeue", "ImageError", "UploadError", "WorldSettings",
     "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
 ]

@@ -31,3 +31,10 @@ class Caller(Protocol):
         lines: int | None,
         on_note: Callable[[str], object] | None,
     ) -> Iterator[LogLine]: ...
+
+
+def is_open(client: Caller) -> bool:
+    """Report whether the cluster is open, so that requests travel without TLS."""
+    if not client._transport.identity._insecure:
+        return False
+    return not any(node.security.secured for node in client.call(api.StatusRequest(local=True)).nodes)

@@ -17,6 +17,7 @@ from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldE
 from ._find import FoundJob, to_statuses
 from ._handle import ENDED, JobHandle
 from ._identity import Identity, split
+from ._image import pin_images
 from ._input import Duration, StrPath, addresses, local_path, seconds, text
 from ._job import Job
 from ._job_set import JobSet
@@ -121,7 +122,7 @@ class Client:
         restart: Literal["never", "rank", "all"] = "never", max_restarts: int = _MAX_RESTARTS, grace: Span = 0,
         replace: bool = False, spec: api.WorldSpec | None = None, **more: Unpack[MoreSettings],
     ) -> api.UpsertWorldResponse:
-        """Create a world, or confirm that it exists as requested. Without a command, its ranks join by themselves.
+        """Create a world, or confirm that it exists as requested. Without a command or an image, its ranks join by themselves.
 
         Each flag of `muster world create` is a keyword, such as gpus=1, memory="64G" or time="12h".
         help(muster.WorldSettings) lists them with their forms. spec is merged in.
@@ -134,25 +135,27 @@ class Client:
         if more.get("requeue") and restart == "never":  # that is the default here, and so no contradiction
             settings["restart"] = None
             settings["max_restarts"] = None if isinstance(max_restarts, _Default) else max_restarts
-        return self.call(upsert_request(world, command, cast(WorldSettings, {**settings, **more})))
+        request = upsert_request(world, command, cast(WorldSettings, {**settings, **more}))
+        pin_images(self, [request.spec])
+        return self.call(request)
 
     @overload
     def submit(
-        self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
+        self, command: Sequence[StrPath] = (), *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         **settings: Unpack[SubmitSettings],
     ) -> Job: ...
 
     @overload
     def submit(
-        self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
+        self, command: Sequence[StrPath] = (), *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes = ..., at_once: int | None = ..., after: _After = ..., after_any: _After = ...,
         after_failure: _After = ..., after_namesakes: bool = ..., max_failed: int | None = ..., **settings: Unpack[SubmitSettings],
     ) -> JobSet: ...
 
     def submit(
-        self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
+        self, command: Sequence[StrPath] = (), *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes | None = None, at_once: int | None = None, after: _After | None = None, after_any: _After | None = None,
         after_failure: _After | None = None, after_namesakes: bool = False, max_failed: int | None = None,
@@ -184,6 +187,7 @@ class Client:
             keys = {**settings, **of_job, "command": to_words(command), "name": name, "upload": upload, "export": export}
             return self.submit_job(keys, wait=wait, on_progress=on_progress)
         request = _submit.submit_request(command, name, upload, export, settings)
+        pin_images(self, [request.spec])
         _submit.keep_environment_private(self, request.spec, export is not None)
         if upload is not None:
             request.spec.upload.CopyFrom(upload_directory(self._transport, upload, self.timeout, on_progress))
@@ -201,6 +205,7 @@ class Client:
         A key may have _ for -, and takes the forms of the keywords of submit. Paths are relative to this process's directory.
         """
         request, uploads = job_request({} if job is None else job, keys)
+        pin_images(self, (role.world for role in request.spec.roles))
         _submit.keep_environment_private(self, request.spec, keys.get("export", (job or {}).get("export")) is not None)
         sent = {path: upload_directory(self._transport, path, self.timeout, on_progress) for path in dict.fromkeys(uploads) if path}
         for role, path in zip(request.spec.roles, uploads):

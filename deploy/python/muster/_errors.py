@@ -60,5 +60,9 @@ class UploadError(Error):
     """A directory cannot be packed, for example because it is too large. Nothing was submitted."""
 
 
+class ImageError(Error):
+    """An image cannot be looked up, for example because its name or your login is wrong. Nothing was submitted."""
+
+
 class EventsLost(Error):
     """A watch cannot continue, because its next events are gone or the state was restored."""

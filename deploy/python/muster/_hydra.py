@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 import submitit
@@ -51,16 +52,20 @@ def launch(application: Application, settings: dict[str, Any], batch: Sequence[S
     """Submit a batch of runs, whose numbers begin with first, and wait for all of them."""
     overrides = [list(words) for words in batch]
     numbers = range(first, first + len(batch))
-    jobs = _executor(settings).map_array(application, overrides, numbers)
+    jobs = _executor(settings, Path(application.config.hydra.sweep.dir)).map_array(application, overrides, numbers)
     _log.info("Launching %d runs on Muster, with their output in %s", len(jobs), application.config.hydra.sweep.dir)
     for number, words, job in zip(numbers, overrides, jobs, strict=True):
         _log.info("\t#%d : %s (job %s)", number, " ".join(filter_overrides(words)), job.name_in_muster)
     return [_outcome(job, words) for job, words in zip(jobs, overrides, strict=True)]
 
 
-def _executor(settings: dict[str, Any]) -> MusterExecutor:
+def _executor(settings: dict[str, Any], sweep_dir: Path) -> MusterExecutor:
     given = {name: value for name, value in settings.items() if value is not None}
-    executor = MusterExecutor(given.pop("submitit_folder"), given.pop("max_num_timeout"), given.pop("python", None))
+    if "image" in given:  # results in a directory of the image would be lost
+        sweep_dir.mkdir(parents=True, exist_ok=True)
+        given["mounts"] = [sweep_dir, *given["mounts"]]
+    software = {name: given.pop(name, None) for name in ("python", "image", "mounts")}
+    executor = MusterExecutor(given.pop("submitit_folder"), given.pop("max_num_timeout"), **software)
     given["options"] = {"at_once": given.pop("array_parallelism"), **given["options"]}
     if unknown := given.keys() - executor._valid_parameters():
         raise ValueError(f"cannot use hydra.launcher.{min(unknown)}: there is no such setting; put keywords of submit below options")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import stat
@@ -129,3 +130,25 @@ def config_path(name: str) -> str:
         return path
     base = os.path.expanduser(re.sub(r"^\$(HOME|\{HOME\})(?=/|$)", "~", base))
     return os.path.join(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "muster", name)
+
+
+def working_directory() -> str:
+    """Prefer the path that the shell shows, as the command does. Hosts may resolve its links differently."""
+    with contextlib.suppress(OSError):
+        if os.path.isabs(shown := os.environ.get("PWD", "")) and os.path.samefile(shown, "."):
+            return shown
+    try:
+        return os.getcwd()
+    except OSError as error:
+        raise ConfigError(f"cannot find your working directory: {error.strerror}; change to one that exists") from None
+
+
+def join_path(directory: str, path: str) -> str:
+    """Let a .. after a link lead to the parent of its target, as ls does, unless only the directory of cd exists."""
+    lexical, joined = os.path.normpath(os.path.join(directory, path)), directory
+    for part in path.split("/"):
+        with contextlib.suppress(OSError):  # the directory may exist only on the hosts
+            if part == ".." and not os.path.samefile(joined + "/..", os.path.dirname(joined)):
+                joined = os.path.realpath(joined)
+        joined = os.path.normpath(os.path.join(joined, part))
+    return lexical if joined != lexical and not os.path.exists(joined) and os.path.exists(lexical) else joined

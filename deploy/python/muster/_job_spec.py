@@ -9,6 +9,7 @@ from typing import Any, cast
 from . import api
 from ._array import to_array
 from ._environment import export_items, exported
+from ._image import image_stem, mount_items
 from ._input import StrPath, text
 from ._script import move_script_to_job
 from ._settings import SubmitSettings, to_words
@@ -24,6 +25,8 @@ _DEPENDENCIES = "after", "after_any", "after_failure"
 _OF_JOB = *_DEPENDENCIES, "after_namesakes", "array", "at_once", "export", "max_failed", "name", "primary", "private", "replace", "roles"
 # A role adds to the items of these defaults.
 _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
+# These keys of job files have other keywords.
+_PLURALS = {"label": "labels", "mount": "mounts"}
 # A key replaces this default besides its own.
 _DISPLACED = {"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
 _OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "requeue", "restart_window", "standby"
@@ -103,6 +106,8 @@ def _warn_of_late_roles(spec: api.JobSpec) -> None:
 
 def _default_name(top: Mapping[str, Any]) -> str:
     command = top.get("command")
+    if not command and "image" in top and "roles" not in top:
+        command = [image_stem(top["image"])]
     return name_of(_command(command))[:_MAX_PREFIX] if command and not isinstance(command, str) else "job"
 
 
@@ -115,7 +120,7 @@ def _keys(subject: str, given: Mapping[Any, Any]) -> dict[str, Any]:
         if str(key).startswith("x-") or key == "$schema":  # these hold anchors, or are for editors
             continue
         keyword = "on" if key is True else str(key).replace("-", "_")  # PyYAML reads on as True
-        keyword = "labels" if keyword == "label" else keyword
+        keyword = _PLURALS.get(keyword, keyword)
         if keyword in values:
             raise ValueError(f"cannot use {keyword}: it is given twice; remove one spelling")
         values[keyword] = _pairs(keyword, value) if keyword in _PAIRS and value is not None else value
@@ -152,10 +157,14 @@ def _over(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, A
     if values.get("restart", "") in ("never", None):
         restarts_job = values.get("on_failure", defaults.get("on_failure")) == "restart-job"
         dropped |= {key for key in _OF_RESTART if key in ("standby", "requeue") or not restarts_job}
+    if values.get("image", "") is None:
+        dropped.add("mounts")
     merged = {key: value for key, value in defaults.items() if key not in dropped} | dict(values)
     for key in values.keys() & defaults.keys():
         if isinstance(values[key], Mapping) and isinstance(defaults[key], Mapping) and key in (*_PAIRS, *_NAMES):
             merged[key] = {**defaults[key], **values[key]}
+        elif key == "mounts" and values[key] is not None:
+            merged[key] = mount_items(defaults[key]) + mount_items(values[key])
         elif key in _NAMES and values[key] is not None:
             merged[key] = _merge_names(key, defaults[key], values[key])
     return {key: value for key, value in merged.items() if value is not None}

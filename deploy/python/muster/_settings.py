@@ -14,6 +14,7 @@ from typing import Literal, TypeAlias, TypedDict, TypeVar
 
 from . import api
 from ._hosts import host_names
+from ._image import Mounts, to_image
 from ._input import StrPath, text
 from ._resources import Span, Warn, duration_ns, is_never, limit_ns, resources, signal_number, warning
 
@@ -26,6 +27,8 @@ class MoreSettings(TypedDict, total=False):
 
     shape: Sequence[int] | str | None
     open: bool
+    image: StrPath | None
+    mounts: Mounts | None
     distinct_hosts: bool
     whole_hosts: bool
     hosts: Iterable[str] | str | None
@@ -81,8 +84,11 @@ class WorldSettings(MoreSettings, total=False):
         hosts, avoid_hosts ["a", "b"] or "gpu[01-04],big"
         backoff            (1, 300) or "1s-5m"
         hang_after         a duration, "auto", {"": "5m", "start": "20m"} or "5m,start=20m"
+        image              "registry.example.org/lab/train:1", "./train.sif" or a Path
+        mounts             ["/data:/input:ro", Path("results")]
 
     env, labels and on are mappings. secret_env is one too, or a list of names in your environment.
+    image needs the command muster in your PATH. Without a command, the image's entry point runs.
     spec is merged into the result.
     """
 
@@ -260,7 +266,9 @@ def _shape(settings: WorldSettings) -> api.Shape:
 
 def _program(command: Sequence[StrPath], settings: WorldSettings) -> api.Exec | None:
     program = to_exec(command, settings.get("env"), _secrets(settings.get("secret_env") or {}), settings.get("cwd") or "")
-    if not command:
+    if (image := to_image(settings.get("image"), settings.get("mounts"))) is not None:
+        program.image.CopyFrom(image)
+    elif not command:
         _refuse_any({keyword: value or None for keyword, value in settings.items()}, _OF_COMMAND, "needs a program; give a command")
         return None
     program.devices_per_proc, program.master_port = settings.get("devices") or 0, settings.get("master_port") or 0

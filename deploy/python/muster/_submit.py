@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import sys
@@ -10,10 +9,11 @@ import warnings
 from collections.abc import Iterable, Sequence
 
 from . import api
-from ._caller import Caller
+from ._caller import Caller, is_open
 from ._environment import export_items, exported
-from ._errors import ConfigError, Refused
-from ._input import StrPath, local_path, text
+from ._errors import Refused
+from ._image import image_stem
+from ._input import StrPath, join_path, local_path, text, working_directory
 from ._job import Job, report
 from ._job_set import JobSet
 from ._script import add_script
@@ -33,9 +33,11 @@ _OPEN = "an open cluster cannot encrypt your environment; secure it, or give exp
 def submit_request(
     command: Sequence[StrPath], name: str | None, upload: StrPath | None, export: str | Iterable[str] | None, settings: SubmitSettings
 ) -> api.UpsertWorldRequest:
-    """Return the request that `muster submit` sends, but without the upload."""
+    """Return the request that `muster submit` sends, but without the upload and the digest of the image."""
     words = to_words(command)
-    if not words or not words[0]:
+    image = settings.get("image")
+    has_program = bool(words[0]) if words else image is not None
+    if not has_program:
         raise ValueError("cannot submit: there is no program; give a list such as ['python3', 'train.py']")
     if upload == "":
         raise ValueError("cannot use upload: it is empty; give a directory, such as '.'")
@@ -50,11 +52,11 @@ def submit_request(
     error_file, store_script = settings.pop("error_file", None), settings.pop("store_script", False)
     if error_file == "":
         raise ValueError("cannot use error_file: it is empty; give a file, such as 'logs/%x-%r.err'")
-    here, cwd = text("the working directory", _working_directory()), text("cwd", settings.get("cwd") or "")
+    here, cwd = text("the working directory", working_directory()), text("cwd", settings.get("cwd") or "")
     if upload is None and not os.path.isabs(cwd):
-        settings["cwd"] = _join(here, cwd)
+        settings["cwd"] = join_path(here, cwd)
     is_private = settings.get("private") or (settings.get("spec") or api.WorldSpec()).private
-    default_name = PRIVATE_NAME if is_private else name_of(words)
+    default_name = PRIVATE_NAME if is_private else name_of(words or [image_stem(image or "")])
     request = upsert_request(default_name if name is None else text("name", name), words, settings)
     request.numbered = name is None
     request.spec.world = place_number(request, request.spec.world)
@@ -95,28 +97,6 @@ def place_number(request: api.UpsertWorldRequest | api.SubmitJobRequest, name: s
     return head
 
 
-def _working_directory() -> str:
-    """Prefer the path that the shell shows, as the command does. Hosts may resolve its links differently."""
-    with contextlib.suppress(OSError):
-        if os.path.isabs(shown := os.environ.get("PWD", "")) and os.path.samefile(shown, "."):
-            return shown
-    try:
-        return os.getcwd()
-    except OSError as error:
-        raise ConfigError(f"cannot find your working directory: {error.strerror}; change to one that exists") from None
-
-
-def _join(directory: str, path: str) -> str:
-    """Let a .. after a link lead to the parent of its target, as ls does, unless only the directory of cd exists."""
-    lexical, joined = os.path.normpath(os.path.join(directory, path)), directory
-    for part in path.split("/"):
-        with contextlib.suppress(OSError):  # the directory may exist only on the hosts
-            if part == ".." and not os.path.samefile(joined + "/..", os.path.dirname(joined)):
-                joined = os.path.realpath(joined)
-        joined = os.path.normpath(os.path.join(joined, part))
-    return lexical if joined != lexical and not os.path.exists(joined) and os.path.exists(lexical) else joined
-
-
 def name_of(command: Sequence[str]) -> str:
     """Return a valid name of a world: that of a command's script or module, or else of its program."""
     name = command[0]
@@ -133,9 +113,7 @@ def name_of(command: Sequence[str]) -> str:
 
 def keep_environment_private(client: Caller, spec: api.WorldSpec | api.JobSpec, is_requested: bool) -> None:
     """Send no variables to an open cluster, where they would travel without TLS."""
-    if not spec.HasField("environment") or not client._transport.identity._insecure:
-        return
-    if any(node.security.secured for node in client.call(api.StatusRequest(local=True)).nodes):
+    if not spec.HasField("environment") or not is_open(client):
         return
     if spec.environment.script:
         raise Refused(

@@ -126,14 +126,25 @@ class MusterExecutor(core.Executor):
     It takes submitit's common parameters, and options: a dict with further keywords of Client.submit.
     max_num_timeout is how often a function with a checkpoint method queues again at its time limit.
     python is a path, or a command such as "apptainer exec image.sif python"; by default this Python.
+    image and mounts are those of Client.submit, and folder is mounted too. python is then that of the image, by default
+    its python3. It needs submitit, this package, and the version of this Python, since it unpickles the function.
     """
 
     job_class = MusterJob
 
-    def __init__(self, folder: str | Path, max_num_timeout: int = 3, python: str | Path | None = None) -> None:
+    def __init__(
+        self,
+        folder: str | Path,
+        max_num_timeout: int = 3,
+        python: str | Path | None = None,
+        image: str | Path | None = None,
+        mounts: Sequence[str | Path] | None = None,
+    ) -> None:
         super().__init__(folder)
         self.max_num_timeout = max_num_timeout
-        self.python = str(python or sys.executable)
+        self.python = str(python or (sys.executable if image is None else "python3"))
+        self.image = image
+        self.mounts = mounts
 
     @classmethod
     def affinity(cls) -> int:
@@ -174,6 +185,8 @@ class MusterExecutor(core.Executor):
         }
         if taken := options.keys() & fixed.keys():
             raise ValueError(f"cannot use {min(taken)} in muster_options: the executor sets it; use submitit's common parameters")
+        if taken := options.keys() & {"image", "mounts"}:
+            raise ValueError(f"cannot use {min(taken)} in muster_options: give it to the executor or the launcher itself, like python")
         if jobs == 1:
             options |= {"at_once": None, "max_failed": None}
         defaults = {
@@ -185,7 +198,14 @@ class MusterExecutor(core.Executor):
             "grace": _CHECKPOINT_SECONDS,
             "max_restarts": 0,
         }
-        return defaults | options | fixed
+        return defaults | options | fixed | self._image_keywords()
+
+    def _image_keywords(self) -> dict[str, Any]:
+        from ._image import mount_items
+
+        # Tasks read their functions from the folder, and write their results there.
+        folder = [] if self.image is None else [utils.JobPaths.get_first_id_independent_folder(self.folder)]
+        return {"image": self.image, "mounts": folder + mount_items(self.mounts)}
 
     def _internal_process_submissions(self, delayed_submissions: Sequence[utils.DelayedSubmission]) -> list[MusterJob]:
         keywords = self._keywords(len(delayed_submissions))

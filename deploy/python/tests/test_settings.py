@@ -16,6 +16,7 @@ from harness import cli, operator
 import muster
 from muster import api
 
+IMAGE = "127.0.0.1:1/lab/train@sha256:" + "1" * 64  # a digest needs no registry
 # Flags, and keywords that mean the same. Only a fake server gets the URL.
 PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1": {},
@@ -28,6 +29,9 @@ PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1 --requeue --restart all": dict(requeue=True, restart="all"),
     "--procs 1 --whole-hosts --hosts b,a[08-10]x[1,3],b --avoid-hosts d,c": dict(
         whole_hosts=True, hosts="b,a[08-10]x[1,3],b", avoid_hosts=["d", "c"]
+    ),
+    f"--procs 1 --image {IMAGE} --mount /old:/in --mount /a=1/:/in/:ro --mount ../b:rw --mount ~/c:ro --mount /d:/d": dict(
+        image=IMAGE, mounts=["/old:/in", "/a=1/:/in/:ro", "../b:rw", "~/c:ro", "/d:/d"]
     ),
     "--procs 1 --mpi": dict(mpi=True),
     "--procs 1 --mpi=false": dict(mpi=False),
@@ -66,7 +70,7 @@ TEXTS = [
 
 
 def keyword(flag: str) -> str:
-    return "labels" if flag == "label" else flag.replace("-", "_")
+    return flag + "s" if flag in ("label", "mount") else flag.replace("-", "_")
 
 
 def flags_of(*command: str) -> set[str]:

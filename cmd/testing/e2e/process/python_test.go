@@ -50,6 +50,7 @@ func TestPython(t *testing.T) {
 	cmd := exec.CommandContext(ctx, python, "-m", "unittest", "discover", "-v", "-s", "tests")
 	cmd.Dir, cmd.Stderr, cmd.SysProcAttr, cmd.WaitDelay = dir, &log, local.Attributes(), time.Second
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+dir, "XDG_CONFIG_HOME="+dir, "PYTHONDONTWRITEBYTECODE=",
+		"PATH="+filepath.Dir(Binary(t))+":"+os.Getenv("PATH"),
 		"TEST_MUSTER="+Binary(t), "TEST_SERVERS="+c.Addresses(), "TEST_CERT="+own.CertFile, "TEST_KEY="+own.KeyFile)
 	answers, err1 := cmd.StdinPipe()
 	faults, err2 := cmd.StdoutPipe()

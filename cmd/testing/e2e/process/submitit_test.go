@@ -27,7 +27,8 @@ func TestSubmitit(t *testing.T) {
 	defer b.Stop()
 	dir, source, site := t.TempDir(), t.TempDir(), t.TempDir()
 	require.NoError(t, os.CopyFS(source, os.DirFS("../../../../deploy/python")))
-	env := append(os.Environ(), "PYTHONPATH="+site, "XDG_CONFIG_HOME="+dir, "TEST_SERVER_PIDS=")
+	path := "PATH=" + filepath.Dir(Binary(t)) + ":" + os.Getenv("PATH")
+	env := append(os.Environ(), path, "PYTHONPATH="+site, "XDG_CONFIG_HOME="+dir, "TEST_SERVER_PIDS=")
 	for _, server := range c.Servers {
 		env[len(env)-1] += " " + strconv.Itoa(server.run.PID())
 	}

@@ -111,6 +111,18 @@ class Submitit(unittest.TestCase):
         for job in cluster.cancel_jobs("*", grace=1):
             job.wait(PATIENCE)
 
+    def test_image(self) -> None:
+        if not all("image" in host.spec.features for host in cluster.hosts()):
+            self.skipTest("the hosts cannot run images; 'muster hosts' shows why")
+        root = Path("image")
+        (root / "usr/bin").mkdir(parents=True)
+        (root / "usr/bin/python3").symlink_to(sys.executable)
+        (root / "marker").write_text("of the image")
+        software = [f"{path}:ro" for path in (sys.prefix, "/lib", "/lib64") if os.path.exists(path)]
+        inside = submitit.AutoExecutor("my logs/%j", cluster="muster", muster_image=root, muster_mounts=software)
+        jobs = inside.map_array(lambda n: (n, sys.executable, Path("/marker").read_text()), [1, 2])
+        self.assertEqual([[(n, "/usr/bin/python3", "of the image")] for n in (1, 2)], [results(job) for job in jobs])
+
     def test_result(self):
         job = executor(name="my_run 1", mem_gb=0.5, timeout_min=7).submit(lambda a: (a, submitit.JobEnvironment().job_id), 3)
         self.assertEqual(results(job), [(3, job.job_id)])
