@@ -74,6 +74,7 @@ function one(name) {
           ["Processors", cpus(host) && [cpus(host), dim(" requested")]],
           ["Memory", memory(host) && [memory(host), dim(" requested")]],
           ["Limits", host.spec?.features?.includes("limits") ? "Enforced" : ["Only counted", host.noLimits && dim(": ", host.noLimits)]],
+          ["Images", host.spec?.features?.includes("image") ? "Supported" : ["Not supported", host.noImages && dim(": ", host.noImages)]],
           ["Address", host.address],
           ["Reserved for", host.spec?.worlds?.map(w => w.world).join(", ")],
           ["Team", host.team],

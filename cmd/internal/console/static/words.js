@@ -111,7 +111,8 @@ export const capital = (text = "") => text.charAt(0).toUpperCase() + text.slice(
 /** Quotes a word for a shell. */
 export const quote = (word = "") => /^[\p{L}\d_@%+=:,./-]+$/u.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 /** @param {World} w */
-export const program = ({ spec }) => spec?.exec ? [spec.exec.program, ...spec.exec.args ?? []].map(quote).join(" ") : "";
+export const program = ({ spec: { exec } = {} }) => exec?.program ? [exec.program, ...exec.args ?? []].map(quote).join(" ")
+  : exec?.image ? "(the entry point of its image)" : "";
 /** @param {Label} label */
 export const labelText = ({ key, value = "" }) => key + "=" + value;
 

@@ -152,11 +152,14 @@ function specification(w) {
   const stops = onFailure ? onFailure === "FAILURE_POLICY_STOP" : exec;
   return card("Specification", facts([
     ["Program", exec && h("code", null, program(w))],
+    ["Image", exec?.image?.name],
+    ["Digest", exec?.image?.digest],
+    ["Mounts", exec?.image?.mounts?.map(m => h("p", { class: "mono" }, m.source, m.target && ":" + m.target, m.readOnly && ":ro"))],
     ["Private", w.spec?.private && "Yes"],
     ["Directory", exec?.workingDirectory],
     ["Log file", w.spec?.logFile],
     ["Environment", exec?.variables?.map(v => h("p", { class: "mono" }, v.value ? labelText(v) : v.key))],
-    ["Secrets", exec?.secrets?.map(secret => secret.name).join(", ")],
+    ["Secrets", exec?.secrets?.map(secret => secret.name).filter(name => name !== "MUSTER_IMAGE_CREDENTIALS").join(", ")],
     ["Shape", shape && (shape.open ? "open" : shape.dims?.join(" × ") ?? "1")],
     ["Elastic", elastic && `${count(elastic.minProcs)} to ${plural(elastic.maxProcs, "rank")}${w.growsTo ? `, grows to ${count(w.growsTo)}` : ""}`],
     ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ranks restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`

@@ -372,6 +372,16 @@ func TestHostileText(t *testing.T) {
 			}
 		}
 		p.act("Uncordon", `muster uncordon '<u>'\''$(id)#?@%'`)
+		p.see("main", "Images")
+
+		digest := "sha256:" + strings.Repeat("1", 64)
+		s.muster("world create boxed --procs 1 --on no=host --image 127.0.0.1:1/lab/train@"+digest, "--mount", "/<u>:/in:ro")
+		p.visit("#/w/boxed")
+		for _, text := range []string{"(the entry point of its image)", "127.0.0.1:1/lab/train", digest, "/<u>:/in:ro"} {
+			p.see("main", text)
+		}
+		p.fits()
+
 		p.visit("#/w/__proto__/1")
 		p.see(".rank .output", "\n100% \ufffd\ufffd\n")
 		p.visit("#/w/__proto__/0")
