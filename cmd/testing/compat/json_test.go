@@ -96,6 +96,7 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o.sharing()
 	o.anyJob()
 	o.show("links", "slurm-bin")
+	o.show("pin-image", "--credentials 127.0.0.1:1/train@sha256:"+strings.Repeat("1", 64)) // for the Python SDK
 	o.gpus()
 	o.access()
 	o.files()
