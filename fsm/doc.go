@@ -97,7 +97,8 @@
 //	rules_world_end.go          how worlds end, and when they are forgotten
 //	rules_forget.go             which record goes when too many have ended
 //	rules_world_options.go      the master's address, MPI, log files and ulimits
-//	rules_images.go             one image for life; ranks wait until all hosts have it
+//	rules_images.go             one image for life; registries that fail
+//	rules_image_wait.go         ranks wait until all hosts have their image
 //	rules_stop.go               stop operations: their targets, orders and end
 //	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace
 //	rules_time_limit.go         time limits, warnings, requeues and idle hosts
@@ -208,6 +209,7 @@
 //	view_job_list.go            the listing of all jobs, collected in short steps
 //	view_explain.go             explain: missing ranks, orders and next actions
 //	view_explain_notes.go       the notes of explain
+//	view_images.go              the hosts that pull an image; notes on images
 //	view_events.go              watches, histories of worlds, notices for receivers
 //	view_usage.go               the usage of teams, and the survey of GPU samples
 //	view_output.go              which host has a run's output; when logs may go

@@ -53,6 +53,7 @@ func TestGenerator_DrawsEverything(t *testing.T) {
 	for _, e := range []protoreflect.Enum{
 		musterv1.Reason(0), musterv1.Event_Kind(0), musterv1.Verdict_Kind(0), musterv1.Status(0), musterv1.Phase(0), musterv1.Health(0),
 		musterv1.Brake_State(0), musterv1.WorldStop_Result(0), musterv1.Assignment_State(0), musterv1.Mode(0), musterv1.Scheduling_State(0),
+		musterv1.Assignment_ImageWait(0),
 	} {
 		values := e.Descriptor().Values()
 		for i := range values.Len() {

@@ -208,6 +208,9 @@ func (g *generator) obeyed(o *musterv1.Order) []*musterv1.Answer {
 	}
 	switch what := o.What.(type) {
 	case *musterv1.Order_Spawn:
+		if what.Spawn.Exec.GetImage() != nil {
+			return out // its pull begins
+		}
 		return append(out, &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: what.Spawn.Proc, Order: o.Id}}})
 	case *musterv1.Order_StopRank:
 		return append(out, exited(what.StopRank.Proc, what.StopRank.SpawnedBy, g.exit()))

@@ -76,6 +76,8 @@ func (g *generator) poolStep() fsm.Applied {
 func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 	a, n := p.Assignment, g.rng.IntN(100)
 	switch {
+	case a.GetImageWait() != musterv1.Assignment_IMAGE_WAIT_UNSPECIFIED:
+		return g.pull(p, n)
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED && n < 8:
 		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 127, Failure: "no such program", NoUser: n < 4})
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED:
@@ -107,7 +109,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()
-		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "log-file", "private", "script", "steps"}, allFeatures...)))
+		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"error-file", "image", "log-file", "private", "script", "steps"}, allFeatures...)))
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
 	case n < 16:
@@ -170,6 +172,7 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 		g.makeElastic(u.Spec)
 	}
 	g.askForBatch(u.Spec)
+	g.askForImage(u.Spec)
 	return u
 }
 

@@ -132,6 +132,8 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 	switch {
 	case exit.GetOrdered(): // by a stop that a restore has undone
 		return musterv1.Cause_FAULT_REQUEST
+	case exit.GetRegistryFailed():
+		return musterv1.Cause_FAULT_REGISTRY
 	case exit.GetLost() && !s.isLostTooOften(w, exit): // the host reports the fault as its own
 		return musterv1.Cause_FAULT_HOST
 	case rec.isHosted() && isLost(rec) && !rec.programJoined: // the rank was lost with its host
@@ -186,7 +188,7 @@ func isLossOfRunningProgram(exit *musterv1.Exit) bool {
 // countsAgainstHost reports whether the rank's host lists a new cause of w among its failures. Too
 // many of those cordon the host, so causes that say nothing about its health are left out.
 func (s *State) countsAgainstHost(w *world, cause *musterv1.Cause) bool {
-	if cause.Fault == musterv1.Cause_FAULT_EARLIER || cause.Exit.GetOrdered() {
+	if cause.Fault == musterv1.Cause_FAULT_EARLIER || cause.Exit.GetOrdered() || cause.Exit.GetRegistryFailed() {
 		return false
 	}
 	return !s.missesPeers(w, cause.Exit) && !isMissingPath(cause)

@@ -121,6 +121,7 @@ func (s *State) loseHostAndRanks(slot Slot, present *record, health musterv1.Hea
 	s.sendVerdict(rec.ref(), musterv1.Verdict_KIND_EXPIRED, 0)
 	s.hostTargetsDone(h, true)
 	s.armForgetHost(h)
+	s.endWaitsOnLostHost(h)
 
 	lost := []*record{rec}
 	text := fmt.Sprintf("host %s was lost: %s", h.name, cause)

@@ -30,7 +30,8 @@ const (
 	theTimeLimit
 	// theMachine is a host that was lost, drained or shut down, or one of its GPUs.
 	theMachine
-	// nobody answers for a request, a restore, a preemption, or the result of other trouble.
+	// nobody answers for a request, a restore, a preemption, a registry, or the result of other
+	// trouble.
 	nobody
 )
 

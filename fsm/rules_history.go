@@ -296,7 +296,7 @@ func ExitCodeOf(status musterv1.Status, cause *musterv1.Cause) uint32 {
 	switch {
 	case !isFinal(status) || status == musterv1.Status_STATUS_COMPLETED:
 		return 0
-	case whoseFault(cause) == theMachine:
+	case whoseFault(cause) == theMachine, cause.GetFault() == musterv1.Cause_FAULT_REGISTRY:
 		return ExitHostFault
 	case whoseFault(cause) == theTimeLimit:
 		return ExitTimeLimit

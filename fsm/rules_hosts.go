@@ -328,6 +328,7 @@ func (s *State) hostReturned(h *host, earlier *record) {
 			s.setMaster(w, rec, w.rec.MasterPort)
 		}
 	}
+	s.renewWaitingRuns(h)
 	if len(s.pending[h.seat()]) > 0 {
 		s.announceOrders(rec)
 	}
@@ -483,6 +484,7 @@ func (s *State) vacateHost(h *host, why string) {
 // endRanksOf fails the ranks whose spawn orders h had accepted. It then calls notAccepted for each
 // other rank of h that waits for its start.
 func (s *State) endRanksOf(h *host, why string, notAccepted func(*world, Slot, *record)) {
+	s.withdrawWorldsOf(h)
 	for seat, w := range s.ranksOn(h) {
 		if slot, rec := s.lookup(seat); rec.isRunning() {
 			s.rankVanished(w, slot, rec, why)

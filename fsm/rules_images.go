@@ -13,6 +13,12 @@ import (
 //
 // A world has one image for life. Its spec has the digest, and no update changes that or the
 // mounts. So all attempts, the tasks of an array, and a world that is run again see the same files.
+//
+// A host that cannot provide an image does not start the rank. That counts like a missing program
+// (rules_restart_hosts.go), unless the registry has failed. No party answers for a registry. So a
+// restart policy tries again without a limit, and without a pause: the agent has waited already.
+//
+// Scripts in testdata: image_update.txt and image_failures.txt.
 
 const (
 	// featureImage means that an agent supports Exec.Image.
@@ -20,6 +26,8 @@ const (
 	// imageCredentials is the secret variable with the login for the registry of an image.
 	imageCredentials = "MUSTER_IMAGE_CREDENTIALS"
 )
+
+func hasImage(spec *musterv1.WorldSpec) bool { return spec.GetExec().GetImage() != nil }
 
 // checkImageUpdate refuses an update that would add, change or remove the image of w or its mounts.
 func checkImageUpdate(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {

@@ -89,7 +89,7 @@ func standInForTrouble(first, loss trouble, policy *musterv1.RestartPolicy, reas
 	standIn := first.role.asStandInWorld(policy, cause)
 	rec := standIn.rec
 	rec.Attempt = first.world.Attempt
-	rec.AttemptSinceNs = first.world.AttemptSinceNs
+	rec.AttemptSinceNs = afterImageWait(first.world, first.world.AttemptSinceNs)
 	rec.PausedUntilNs = loss.world.PausedUntilNs
 	rec.EarlierCauses = first.world.EarlierCauses
 	rec.Refusals = first.world.Refusals

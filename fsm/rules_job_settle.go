@@ -293,6 +293,7 @@ func (s *State) settleRoles(j *job) {
 	for _, r := range j.roles {
 		s.startAwaitingReplicas(r)
 	}
+	s.releaseRoles(j)
 	status, reason := j.conditionOfRoles()
 	s.setJobCondition(j, status, reason)
 }

@@ -74,6 +74,9 @@ func (s *State) scheduleSpawns(w *world) {
 	if !w.mayOrderSpawns() {
 		return
 	}
+	if w.waitingRuns() > 0 {
+		s.touch(w) // the same obstacles delay the release of runs that have their image
+	}
 	duePlaces := PlacesOf(w.rec)
 	if exec := w.rec.Spec.Exec; exec != nil {
 		if len(w.vacant) > 0 || s.awaitsGPUReport(w) {
@@ -142,6 +145,9 @@ func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 		rec = rec.clone()
 		rec.order = s.draw()
 		rec.machineName = host.machineName
+		if hasImage(w.rec.Spec) && host.isAlive() { // a wait on a lost host might never end
+			rec.setImageWait(fetchingImage)
+		}
 		s.putMember(w, rec, s.core.ClockNs)
 		order, _ := pendingSpawn(rec, s.core.ClockNs)
 		orders = append(orders, order)

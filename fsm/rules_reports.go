@@ -315,6 +315,9 @@ func (s *State) applyAnswers(a *musterv1.Answers) *musterv1.Outcome {
 		switch body := answer.GetBody().(type) {
 		case *musterv1.Answer_Confirm:
 			s.applyConfirm(body.Confirm)
+			for _, run := range body.Confirm.GetFetched() {
+				verdicts.add(s.applyFetched(body.Confirm.Proc, run))
+			}
 		case *musterv1.Answer_StopResult:
 			s.applyStopResult(body.StopResult)
 		case *musterv1.Answer_Started:

@@ -347,7 +347,7 @@ const pausesToResetBackoff = 10
 func (s *State) backoffAfterFailure(w *world, policy *musterv1.RestartPolicy) int64 {
 	isFirstRestart := w.rec.Restarts == 0
 	previousNs := w.rec.PauseNs
-	livedNs := w.rec.FirstCause.GetAtNs() - w.rec.AttemptSinceNs
+	livedNs := w.rec.FirstCause.GetAtNs() - afterImageWait(w.rec, w.rec.AttemptSinceNs)
 	if policy.FirstAtOnce && s.follows(firstRestartMaySkipPause) {
 		// The previous pause may be 0, which any attempt outlives. So the policy's pause counts, too.
 		if isFirstRestart || livedNs >= pausesToResetBackoff*max(previousNs, policy.PauseNs) {
@@ -608,8 +608,8 @@ func (s *State) noteCompletedSince(w *world) {
 // get the whole time in their new attempt. Only an edited file sets CompletedSinceNs in a world
 // without finish_within, which may not even have a spec.
 func (s *State) finishDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	sinceNs := max(rec.CompletedSinceNs, rec.AttemptSinceNs)
-	runs := rec.Stop == 0 && rec.PausedUntilNs == 0
+	sinceNs := afterImageWait(rec, max(rec.CompletedSinceNs, rec.AttemptSinceNs))
+	runs := rec.Stop == 0 && rec.PausedUntilNs == 0 && !rec.AwaitsImage
 	isLimited := rec.Spec.GetFinishWithinNs() != 0 || !s.follows(finishNeedsLimit)
 	ok = rec.CompletedSinceNs != 0 && runs && isLimited
 	return s.withGrace(sinceNs + rec.Spec.GetFinishWithinNs()), ok

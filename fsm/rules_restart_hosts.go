@@ -317,7 +317,7 @@ func (s *State) mayHaveStarted(w *world, moving *musterv1.PlaceRecord) bool {
 			return true
 		}
 		wouldStartAgain := moving.Place == 0 && placeOf(w.rec, rank) != 0
-		if wouldStartAgain && rec.isHosted() && rec.order != 0 {
+		if wouldStartAgain && rec.isHosted() && rec.order != 0 && rec.imageWait() == notWaiting {
 			return true
 		}
 	}

@@ -246,7 +246,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	addIf(spec.GetExec().GetMpirun(), featureMpirun)
 	addIf(spec.GetExec().GetSteps(), featureSteps)
 	addIf(spec.GetExec().GetScript() != "", featureScript)
-	addIf(spec.GetExec().GetImage() != nil, featureImage)
+	addIf(hasImage(spec), featureImage)
 	addIf(spec.GetErrorFile() != "", featureErrorFile)
 	addIf(spec.GetExec().GetJax(), featureJAX)
 	addIf(spec.GetExec().GetNoTorchrun(), featureNoTorchrun)

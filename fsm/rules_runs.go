@@ -238,6 +238,10 @@ func (s *State) exitsToStore(
 		causeExit.Lost = true
 		causeExit.Unwell = true
 	}
+	if reported.GetRegistryFailed() && hasImage(w.rec.Spec) {
+		exit.RegistryFailed = true
+		causeExit.RegistryFailed = true
+	}
 	if s.isUndoneStop(w, rec, reported) {
 		// A program may exit with 0 when it is asked to end. The failure keeps it from completing.
 		exit.Failure = cmp.Or(exit.Failure, "a restore has undone the stop that it had received")

@@ -355,6 +355,11 @@ func (s *State) endStrays(w *world, p *musterv1.PlaceRecord, h *host) {
 // sendVacated lets h end the runs of w in the place p. withinNs bounds their grace, unless it is 0.
 func (s *State) sendVacated(w *world, p *musterv1.PlaceRecord, h *host, withinNs int64) {
 	from, to := RanksOf(w.rec, p.Place)
+	s.sendVacatedRanks(w, from, to, h, withinNs)
+}
+
+// sendVacatedRanks is sendVacated for a range of ranks.
+func (s *State) sendVacatedRanks(w *world, from, to uint32, h *host, withinNs int64) {
 	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, &musterv1.Verdict{
 		Proc:     s.hostRecord(h).ref(),
 		Kind:     musterv1.Verdict_KIND_VACATED,

@@ -408,6 +408,9 @@ func (s *State) printObstacle(d *demand, o obstacle) string {
 	case isBusy:
 		return "busy"
 	case lacksPath:
+		if slices.Contains(d.Needs, featureImage) && s.follows(waitsNameImages) {
+			return "that could not start it in its image"
+		}
 		return "without its program or directory"
 	case isAvoided:
 		return "that it avoids"
@@ -418,6 +421,9 @@ func (s *State) printObstacle(d *demand, o obstacle) string {
 		feature := d.Needs[o-lacksFeature]
 		if feature == featureUnprivileged {
 			return "whose agent is old, or runs programs as root (it needs --user, or the owner a Unix user)"
+		}
+		if feature == featureImage && s.follows(waitsNameImages) {
+			return "that cannot run images (`muster hosts` says why)"
 		}
 		return "whose agent lacks the feature " + feature + " (a newer one may have it)"
 	}

@@ -8,10 +8,11 @@ import (
 )
 
 // This file measures how long a world with a program uses its hosts, and limits that time. Whenever
-// a world is settled, trackRunTime decides in which of three states it is:
+// a world is settled, trackRunTime decides in which of four states it is:
 //
 //	state      when                                       what limits it
 //	unplaced   it has no hosts                            nothing
+//	pulling    it only waits for its image                its agents (rules_image_wait.go)
 //	running    it has hosts, and countsAsRunning          its time limit
 //	idle       it has hosts, but pauses, or waits for     max-grace, if it has one
 //	           other roles or further hosts
@@ -40,8 +41,9 @@ func (s *State) trackRunTime(w *world) {
 	}
 	_, hasMaxGrace := s.maxGraceOf(w.rec)
 	placed := w.places.Len() > 0
-	runs := placed && s.countsAsRunning(w, hasMaxGrace)
-	s.trackIdleTime(w, hasMaxGrace && placed && !runs)
+	pulls := s.onlyAwaitsImage(w)
+	runs := placed && !pulls && s.countsAsRunning(w, hasMaxGrace)
+	s.trackIdleTime(w, hasMaxGrace && placed && !runs && !pulls)
 
 	wasPlaced := w.rec.PlacedNs != 0
 	wasRunning := w.rec.RunningSinceNs != 0

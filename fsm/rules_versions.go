@@ -51,6 +51,8 @@ const (
 	jobsOutliveHosts = version4
 	// Before, an edited file could start the timer of --finish-within in a world without that limit.
 	finishNeedsLimit = version4
+	// Before, the text on why a world waits treated the feature "image" like any other.
+	waitsNameImages = version4
 
 	// Before, the team with the most ended worlds or jobs lost its oldest, whoever owned that.
 	ownersShareRecords = version4

@@ -225,6 +225,7 @@ func (s *State) settleUseOfHosts(w *world) {
 	} else {
 		s.worldChanged(w) // Its ranks decide whether the scheduler can take its hosts.
 	}
+	s.settleImageWait(w)
 	s.trackRunTime(w)
 }
 
@@ -317,7 +318,7 @@ func (s *State) timeInTrouble(rec *musterv1.WorldRecord) int64 {
 
 // startDeadline returns when a world is evicted unless it has been Live in its attempt. The timeout
 // usually counts only while the world is starting, so it may be Pending for any time. A world that
-// waits for other roles has no deadline.
+// waits for other roles or for its image has no deadline.
 func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	since := rec.Condition.SinceNs - rec.StartUsedNs
 	includesWait := s.startTimeoutIncludesWait(rec)
@@ -331,7 +332,8 @@ func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
 		applies = !rec.Condition.WasLive
 	}
-	return s.withGrace(since + rec.Timeouts.StartNs), applies && !rec.AwaitsRoles
+	since = afterImageWait(rec, since)
+	return s.withGrace(since + rec.Timeouts.StartNs), applies && !rec.AwaitsRoles && !rec.AwaitsImage
 }
 
 // startTimeoutIncludesWait reports whether the wait for hosts counts toward the start timeout of a
@@ -366,11 +368,11 @@ func (s *State) evictionDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 	if rec.Condition.Status != musterv1.Status_STATUS_UNHEALTHY || !rec.Condition.WasLive {
 		return 0, false
 	}
-	at := rec.Condition.SinceNs + rec.Timeouts.EvictionNs
+	at := afterImageWait(rec, rec.Condition.SinceNs) + rec.Timeouts.EvictionNs
 	if s.byGeneration[rec.Generation].lost > 0 {
 		at = max(at, nextStepNs(rec))
 	}
-	return s.withGrace(at), rec.Timeouts.EvictionNs != Never
+	return s.withGrace(at), rec.Timeouts.EvictionNs != Never && !rec.AwaitsImage
 }
 
 // evictUnhealthy evicts a world whose eviction timeout has passed.

@@ -79,7 +79,7 @@ func init() {
 		act:      onLiving((*State).evictUnstarted),
 		explain:  fixedText("it is evicted unless it is Live by then"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
-			return worldTimes{&rec.Condition.SinceNs, attemptSince(rec)}
+			return worldTimes{&rec.Condition.SinceNs, attemptSince(rec), ifSet(&rec.ImageWaitEndedNs)}
 		},
 	}, {
 		kind:  TimerEviction,
@@ -92,7 +92,7 @@ func init() {
 		act:      onLiving((*State).evictUnhealthy),
 		explain:  fixedText("it is evicted unless it is Live again by then"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
-			return worldTimes{&rec.Condition.SinceNs, ifSet(&rec.StepNs)}
+			return worldTimes{&rec.Condition.SinceNs, ifSet(&rec.StepNs), ifSet(&rec.ImageWaitEndedNs)}
 		},
 	}, {
 		kind:     TimerPause,
@@ -129,7 +129,7 @@ func init() {
 		act:      onLiving((*State).failUnfinishedRanks),
 		explain:  fixedText("ranks that have not completed by then have failed"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
-			return worldTimes{ifSet(&rec.CompletedSinceNs), attemptSince(rec)}
+			return worldTimes{ifSet(&rec.CompletedSinceNs), attemptSince(rec), ifSet(&rec.ImageWaitEndedNs)}
 		},
 	}, {
 		kind:  TimerStall,
@@ -137,7 +137,9 @@ func init() {
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Hangs }),
 		deadline: func(_ *State, rec *musterv1.WorldRecord) (int64, bool) {
 			isRankUnknown := rec.Stalled != nil && !rec.Stalled.Named
-			return rec.Stalled.GetFirstNs() + stallWindowNs, isRankUnknown
+			// The rank may have waited for others whose host was pulling, so it gets its time again.
+			excusedNs := afterImageWait(rec, rec.Stalled.GetSinceNs()) - rec.Stalled.GetSinceNs()
+			return rec.Stalled.GetFirstNs() + excusedNs + stallWindowNs, isRankUnknown && !rec.AwaitsImage
 		},
 		act:     onLiving((*State).nameStalled),
 		explain: fixedText(""), // explainRestart reports a stall once the rank is known
@@ -145,7 +147,7 @@ func init() {
 			if rec.Stalled == nil {
 				return worldTimes{}
 			}
-			return worldTimes{&rec.Stalled.SinceNs, &rec.Stalled.FirstNs}
+			return worldTimes{&rec.Stalled.SinceNs, &rec.Stalled.FirstNs, ifSet(&rec.ImageWaitEndedNs)}
 		},
 	}, {
 		kind:    TimerRetention,

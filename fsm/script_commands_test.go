@@ -81,6 +81,8 @@ func (s *script) command(words []string) (*musterv1.Command, error) {
 		return &musterv1.Command{Body: &musterv1.Command_Hello{Hello: s.hello(args, o)}}, nil
 	case "confirm":
 		return s.Answers(&musterv1.Answer{Body: &musterv1.Answer_Confirm{Confirm: s.confirm(args, uint32(o.number("port", 0)))}}), nil
+	case "fetched":
+		return s.fetched(args, o), nil
 	case "expire":
 		e := &musterv1.Expire{}
 		for _, a := range args {
@@ -116,6 +118,7 @@ func addRestartOptions(q *musterv1.RestartRequest, o options) {
 		q.Resume = &musterv1.RestartRequest_Resume{FreshTime: o["resume"] == "fresh"}
 	}
 	if q.Exec != nil {
+		q.Exec.Image = o.image()
 		q.Exec.NoTorchrun = o.has("no-torchrun")
 	}
 }
@@ -272,6 +275,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		}
 		u.Spec.Exec.Mpi, u.Spec.Exec.Standby = mpiOption(o), o.has("standby")
 		u.Spec.Exec.NoTorchrun = o.has("no-torchrun")
+		u.Spec.Exec.Image = o.image()
 		u.Spec.ErrorFile = o["errors"]
 		if o.has("script") {
 			u.Spec.Exec.Script = u.Spec.Exec.Program

@@ -60,6 +60,8 @@ func (s *script) schedulerLine(words []string) (printed string, ok bool) {
 		return s.teams(), true
 	case "usage":
 		return s.usage(strings.Join(words[1:], "")), true
+	case "pulls":
+		return s.pulls(words[1]), true
 	case "notices":
 		return s.notices(s.ref(words[1])), true
 	default:

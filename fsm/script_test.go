@@ -99,7 +99,7 @@ func TestScripts(t *testing.T) {
 //	notice [GENERATION] · unnotified · next w · ranks w · fields GENERATION
 //	orders w/0 | host:a · explain w | w/0 · targets [OPERATION]
 //
-// script_access_test.go, script_jobs_test.go and script_scheduler_test.go describe more.
+// The other files named script_*_test.go describe more.
 func play(t *testing.T, path string) *fsmtest.Machine {
 	t.Helper()
 	src, err := os.ReadFile(path)

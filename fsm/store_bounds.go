@@ -207,7 +207,7 @@ func (s *State) fitsWorldNumbers(w *musterv1.WorldRecord) bool {
 // fitsWorldTimes checks the times, deadlines and durations in a world's record.
 func (s *State) fitsWorldTimes(w *musterv1.WorldRecord) bool {
 	return s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) &&
-		s.arePast(w.PlacedNs, w.ChargedNs, w.RunningSinceNs, w.SavedNs, w.IdleSinceNs) &&
+		s.arePast(w.PlacedNs, w.ChargedNs, w.RunningSinceNs, w.SavedNs, w.IdleSinceNs, w.ImageWaitEndedNs) &&
 		s.isDeadline(w.PausedUntilNs) &&
 		s.isDeadline(w.LeaveByNs) &&
 		s.isDeadline(w.GiveUpNs) &&

@@ -178,9 +178,12 @@ func (s *State) checkRun(w *world, rec *record) error {
 	seat, state := rec.seat(), rec.assigned()
 	isOrderedToStart := state == musterv1.Assignment_STATE_ASSIGNED && rec.order != 0
 	needsHost := rec.isRunning() || isOrderedToStart
+	mayAwaitImage := rec.canAwaitImage() && hasImage(w.rec.Spec)
 	switch {
 	case !rec.isHosted() && !hasBegun(rec):
 		return fmt.Errorf("%s has neither a health nor a host", seat)
+	case rec.imageWait() > fetchedImage, rec.imageWait() != notWaiting && !mayAwaitImage:
+		return fmt.Errorf("%s cannot wait for an image: it has none, or is not about to start", seat)
 	case !rec.isHosted():
 		return nil
 	case state > musterv1.Assignment_STATE_ENDED, rec.isRunning() && rec.order == 0:
@@ -441,7 +444,8 @@ func (c *checker) checkWorldCounts(name string, w *world) error {
 		counted.failed == w.failed &&
 		counted.supervised == w.supervised &&
 		counted.lost == w.lost &&
-		counted.hostless == w.hostless
+		counted.hostless == w.hostless &&
+		counted.image == w.image
 	if !agrees {
 		return fmt.Errorf("world %s counts joined %d, healthy %d, completed %d, failed %d, supervised %d, lost %d and %d, should be %d, %d, %d, %d, %d, %d and %d",
 			name, w.joined, w.healthy, w.completed, w.failed, w.supervised, w.lost, w.hostless,

@@ -66,6 +66,7 @@ type extras struct {
 	team              string                  // of a Detached member
 	failedActors      []*musterv1.FailedActor // in the order of compareActors
 	failedActorCount  uint32                  // maxFailedActors+1 if more have failed than are listed
+	imageWait         uint8                   // the musterv1.Assignment_ImageWait of a hosted rank
 	sinceMs           int64                   // the wall time since which the member is not Alive
 	highestOrder      uint64                  // the highest order that the member has accepted
 	joinOrLeaveNumber uint64                  // see setProgramJoined
@@ -263,6 +264,25 @@ func (r *record) setExit(exit *musterv1.Exit) {
 	r.setExtras(x)
 }
 
+// imageWait returns why the run may not start yet (rules_image_wait.go). r may be nil.
+func (r *record) imageWait() musterv1.Assignment_ImageWait {
+	if r == nil || r.extra == nil {
+		return notWaiting
+	}
+	return musterv1.Assignment_ImageWait(r.extra.imageWait)
+}
+
+func (r *record) setImageWait(wait musterv1.Assignment_ImageWait) {
+	x := r.extras()
+	x.imageWait = uint8(wait)
+	r.setExtras(x)
+}
+
+// canAwaitImage reports whether the run has an order, and has neither started nor begun.
+func (r *record) canAwaitImage() bool {
+	return r.isHosted() && r.order != 0 && r.assigned() < musterv1.Assignment_STATE_STARTED && !hasBegun(r)
+}
+
 // assignment returns the run as a message; nil if r is not hosted.
 func (r *record) assignment() *musterv1.Assignment {
 	if !r.isHosted() {
@@ -275,6 +295,7 @@ func (r *record) assignment() *musterv1.Assignment {
 		Claimed:     r.programJoined,
 		ClaimNumber: x.joinOrLeaveNumber,
 		Exit:        x.exit,
+		ImageWait:   r.imageWait(),
 	}
 }
 
@@ -286,6 +307,7 @@ func (r *record) setAssignment(a *musterv1.Assignment) {
 	x := r.extras()
 	x.joinOrLeaveNumber = a.GetClaimNumber()
 	x.exit = a.GetExit()
+	x.imageWait = uint8(a.GetImageWait())
 	r.setExtras(x)
 }
 
@@ -315,6 +337,7 @@ func (x *extras) empty() bool {
 		x.team == "" &&
 		len(x.failedActors) == 0 &&
 		x.failedActorCount == 0 &&
+		x.imageWait == 0 &&
 		x.sinceMs == 0 &&
 		x.highestOrder == 0 &&
 		x.joinOrLeaveNumber == 0 &&
@@ -410,10 +433,14 @@ func (s *State) holder(m id.Seat) *record {
 }
 
 // putMember stores the record of a member of w, and the clock at its last report. If the member is
-// lost or has ended, and rec does not say since when, putMember adds the present wall time.
+// lost or has ended, and rec does not say since when, putMember adds the present wall time. It also
+// ends the wait for an image once the run is beyond that.
 func (s *State) putMember(w *world, rec *record, lastReport int64) Slot {
 	if hasBegun(rec) && !rec.isAlive() && rec.extras().sinceMs == 0 {
 		rec.setSince(s.entry.wallMs)
+	}
+	if rec.imageWait() != notWaiting && !rec.canAwaitImage() {
+		rec.setImageWait(notWaiting)
 	}
 	slot, before := s.storeMember(w, rec, lastReport)
 	s.touch(w)
@@ -485,6 +512,8 @@ func (s *State) countMember(w *world, rec *record, by int) {
 	countIf(&w.failed, rec.role() == musterv1.Role_ROLE_WORKER && rec.health == musterv1.Health_HEALTH_FAILED)
 	countIf(&w.lost, isLostRun)
 	countIf(&w.hostless, isLostRun && !rec.programJoined)
+	countIf(&w.image.fetching, rec.imageWait() == fetchingImage)
+	countIf(&w.image.fetched, rec.imageWait() == fetchedImage)
 	if rec.isAlive() {
 		countIf(&w.alive.all, true)
 		countIf(&w.alive.started, rec.assigned() == musterv1.Assignment_STATE_STARTED)

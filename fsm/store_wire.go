@@ -149,6 +149,7 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 		x.exit = &musterv1.Exit{}
 		run.message(5, x.exit)
 	}
+	x.imageWait = uint8(run.number(410))
 
 	for proc.isNext(15) {
 		actor := &musterv1.FailedActor{}
@@ -291,6 +292,7 @@ func (w *fieldWriter) assignment(field protowire.Number, rec *record) {
 	if x.exit != nil {
 		w.message(5, x.exit)
 	}
+	w.number(410, uint64(x.imageWait))
 	w.wrap(start, field)
 }
 

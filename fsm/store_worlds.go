@@ -60,6 +60,8 @@ type world struct {
 	// alive counts the members that are Alive: all of them, those that hosts have started, and those
 	// with failed actors.
 	alive struct{ all, started, withFailedActors uint32 }
+	// image counts the runs that wait before their start, by their Assignment.image_wait.
+	image struct{ fetching, fetched uint32 }
 	// supervised counts the supervised members of any role. unhealthy has the ranks of those that are
 	// not healthy.
 	supervised uint32

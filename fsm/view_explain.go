@@ -63,6 +63,7 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 	}
 	s.explainSuspendedTimers(r, w != nil)
 	explainStoredNotes(r, rec)
+	explainRegistry(r, rec)
 	switch {
 	case w == nil:
 		s.explainEndedWorld(r, rights, q, rec)
@@ -169,7 +170,8 @@ func (s *State) explainHostedRank(r *musterv1.ExplainResponse, w *world, rec *re
 	if h := s.hostOf(w, rec.rank); h != nil && rec.assigned() != musterv1.Assignment_STATE_ENDED {
 		s.explainHost(r, h)
 	}
-	if !hasBegun(rec) && rec.order == 0 { // its host has no order to start it yet
+	lacksOrder := !hasBegun(rec) && rec.order == 0
+	if lacksOrder || rec.imageWait() != notWaiting {
 		s.explainWaiting(r, w)
 	}
 	if !hasBegun(rec) && rec.assigned() == musterv1.Assignment_STATE_STARTED {

@@ -17,7 +17,7 @@ import (
 // usual. An answer has the notes in this order:
 //
 //	about a           notes
-//	world or rank     explainSuspendedTimers, explainStoredNotes, and then:
+//	world or rank     explainSuspendedTimers, explainStoredNotes, explainRegistry, and then:
 //	living world      explainRefusedHost, the note of explainAllOrders, those of addNotesOnWorld
 //	missing rank      explainWaiting
 //	hosted rank       those of explainHostedRank
@@ -293,6 +293,8 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 		addNote(r, "it has its hosts, and %s", s.describeAwaitedRoles(w))
 	case s.awaitsGPUReport(w):
 		addNote(r, "it starts when its hosts have reported the state of their GPUs")
+	case w.rec.AwaitsImage:
+		s.explainImageWait(r, w)
 	case hasProgram && w.rec.MasterPort == 0:
 		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:

@@ -225,6 +225,9 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 		v := s.summarizeJob(j)
 		l.add(v, s.QueuedWorld(v))
 		l.cost += worldCost * len(j.worlds())
+		if j.hasImage() && !j.hasEnded() {
+			l.bytes += maxPullBytes
+		}
 		if j.awaitsOthers() { // the leader may add that it cannot run
 			l.bytes += maxQueueReason
 		}
@@ -238,6 +241,9 @@ func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
 		v := s.summarizeWorld(rec)
 		l.add(v, s.QueuedWorld(v))
+		if rec.AwaitsImage {
+			l.bytes += maxPullBytes
+		}
 	}
 }
 
@@ -290,6 +296,8 @@ const (
 	summaryCost = 50
 	// maxQueueReason is the number of bytes that a page leaves for each reason from the scheduler.
 	maxQueueReason = 256
+	// maxPullBytes is the same for the progress of a pull.
+	maxPullBytes = 1024
 )
 
 // add adds a summary to the page, if it has the labels of the request. queued is the generation of

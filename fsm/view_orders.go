@@ -25,7 +25,8 @@ import (
 //	StopOrder      A member that has joined ends itself.
 //
 // A notice tells a program, through its host, that a preemption or a drain will end it, or that its
-// time limit is near. Notices are not confirmed. Each message replaces all earlier ones.
+// time limit is near. Notices are not confirmed. Each message replaces all earlier ones. It also
+// lists the runs with an image that may start (rules_image_wait.go).
 //
 // Scripts in testdata: hosts_orders.txt, hosts_gang.txt, gpus_unrequested.txt, jobs_roles.txt and
 // hosts_log_file_ends.txt. For notices: preempt_saves.txt, drain_by.txt, time_limit.txt.
@@ -289,14 +290,15 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 	if p.GetRole() != musterv1.Role_ROLE_HOST || h == nil {
 		return nil
 	}
-	if s.Present(p) != p.GetIncarnation() || h.lacks(featureNotices) {
+	if s.Present(p) != p.GetIncarnation() {
 		return nil
 	}
 	var notices *musterv1.Notices
 	for _, place := range h.places {
 		w := s.worlds[place.World].rec
 		mayGetNotices := w.Spec.GetPreemptible() || w.Spec.GetWarn() != nil || w.Move != nil
-		if !mayGetNotices {
+		mayGetNotices = mayGetNotices && !h.lacks(featureNotices)
+		if !mayGetNotices && !hasImage(w.Spec) {
 			continue
 		}
 		if notices == nil {
@@ -304,7 +306,11 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 		}
 		from, to := RanksOf(w, place.Place)
 		for rank := from; rank < to; rank++ {
-			if _, rec := s.lookup(id.Worker(w.World, rank)); rec.mayRun() {
+			_, rec := s.lookup(id.Worker(w.World, rank))
+			if hasImage(w.Spec) && rec.mayRun() && rec.imageWait() == notWaiting {
+				notices.Released = append(notices.Released, rec.order)
+			}
+			if mayGetNotices && rec.mayRun() {
 				notices.Runs = s.appendNotice(notices.Runs, w, rec.order)
 			}
 		}

@@ -261,6 +261,8 @@ func (w *world) endWith(lengthNs int64) int64 {
 		return never
 	case rec.RunningSinceNs != 0:
 		return rec.RunningSinceNs + lengthNs
+	case rec.AwaitsImage: // its time stands still during the pull
+		return never
 	}
 	// The world runs again after its pause and its stop.
 	return max(rec.PausedUntilNs, w.StopsByNs) + lengthNs

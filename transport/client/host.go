@@ -74,6 +74,7 @@ type hosting struct {
 	unwell       error
 	survivors    map[uint64]*musterv1.Survivor // by spawn order
 	notices      map[uint64]Notice             // by spawn order; nil until a leader has sent some
+	released     map[uint64]bool               // the runs with an image that may start, by spawn order
 	absence      absence
 }
 
@@ -151,7 +152,8 @@ const (
 func (h *hosting) pokeAfterStarts() {
 	starting := h.spawnsQueued > 0
 	for _, r := range h.runs {
-		starting = starting || r.isStarting() || !r.spawned && r.exit == nil && !r.unchecked
+		startsSoon := r.waits() && !r.unchecked && !r.awaitsRelease()
+		starting = starting || r.isStarting() || startsSoon
 	}
 	h.pokeOrDelay(starting)
 }
@@ -348,14 +350,16 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64
 	h.begin(r)
 }
 
-// begin ends the runs that are in the way of r, and starts it after them.
+// begin ends the runs that are in the way of r, and starts it after them. They do not run on
+// during a pull, which may be long.
 func (h *hosting) begin(r *Rank) {
-	if h.checkFirst(r) {
+	if h.checkFirst(r) && !r.hasImage() {
 		return
 	}
 	h.mu.Lock()
 	var older []*Rank
-	if h.mayStart(r) {
+	isWantedPull := r.hasImage() && r.waits() && !r.unconfirmed
+	if h.mayStart(r) || isWantedPull {
 		older = h.before(r)
 	}
 	h.pokeAfterStarts()

@@ -85,7 +85,7 @@ func (h *hosting) beforeChecks(highest uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.runs {
-		if r.unchecked && r.exit == nil {
+		if r.delaysConfirmation() && r.exit == nil {
 			highest = min(highest, r.Number-1)
 		}
 		if stop, found := h.stops[r.Number]; found && r.isStarting() {
@@ -103,7 +103,7 @@ func (h *hosting) isChecked(r *Rank) bool {
 }
 
 func (h *hosting) needsFetch(r *Rank) bool {
-	return h.member.cfg.Fetch != nil && (r.Order.GetUpload() != nil || r.Order.GetExec().GetImage() != nil)
+	return h.member.cfg.Fetch != nil && (r.Order.GetUpload() != nil || r.hasImage())
 }
 
 // checkFirst begins the check and the fetch of a run, unless it has had them, and reports whether

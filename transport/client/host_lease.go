@@ -47,7 +47,7 @@ func (h *hosting) checkLease() (end time.Time, valid bool) {
 // mayStart reports whether a run that waits may start now, and sets its deadline. h.mu must be
 // held.
 func (h *hosting) mayStart(r *Rank) (may bool) {
-	if r.waits() && !r.unconfirmed && !r.unchecked {
+	if r.waits() && !r.unconfirmed && !r.unchecked && !r.awaitsRelease() {
 		r.startBy, may = h.checkLease()
 	}
 	return may

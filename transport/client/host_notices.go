@@ -51,6 +51,7 @@ func (h *hosting) setNotices(all *musterv1.Notices) {
 		}
 	}
 	h.notices = notices
+	h.setReleased(all.GetReleased())
 }
 
 // notify queues the call of the handler with the notice that a run has by then. h.mu must be held.

@@ -157,10 +157,10 @@ func (r *Rank) seat() id.Seat { return id.SeatOf(r.Order.GetProc()) }
 func (r *Rank) proc() *musterv1.ProcRef { return r.seat().Ref(0) }
 
 // masterPort returns the port at which the world meets, if this host has its rank 0. The other
-// ranks start once the cluster has it, so it is 0 while this one may be refused. host.mu must be
-// held.
+// ranks start once the cluster has it, so it is 0 while this one may be refused. Ranks with an
+// image only begin their pulls then. host.mu must be held.
 func (r *Rank) masterPort() uint32 {
-	if r.Order.GetPlace() != 0 || r.unchecked || r.refused != nil {
+	if r.Order.GetPlace() != 0 || r.delaysConfirmation() || r.refused != nil {
 		return 0
 	}
 	return r.Order.GetMasterPort()

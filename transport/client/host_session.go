@@ -81,11 +81,15 @@ func (s *session) setRuns(runs []*musterv1.HeldRank) {
 
 // usageUnder leaves out of a host's sample what the rules of its cluster lack.
 func usageUnder(rules uint32, usage *musterv1.HostUsage) *musterv1.HostUsage {
-	const samplesHaveHangsAndGPUs = 3
-	if rules >= samplesHaveHangsAndGPUs {
+	const samplesHaveHangsAndGPUs, samplesHaveImages = 3, 4
+	if rules >= samplesHaveImages || usage == nil {
 		return usage
 	}
 	usage = proto.CloneOf(usage)
+	usage.Pulls, usage.NoImages = nil, ""
+	if rules >= samplesHaveHangsAndGPUs {
+		return usage
+	}
 	for _, w := range usage.GetWorlds() {
 		w.Hangs, w.Gpus = nil, nil
 	}

@@ -10,6 +10,18 @@ import (
 func (h *hosting) vacated(v *musterv1.Verdict) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.endVacated(v)
+	if h.spawnsQueued > 0 { // one of those orders may belong to the place
+		h.push(func() {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.endVacated(v)
+		})
+	}
+}
+
+// endVacated is called with h.mu held.
+func (h *hosting) endVacated(v *musterv1.Verdict) {
 	place := v.GetVacated()
 	for _, r := range h.sorted() {
 		rank := r.Order.GetProc().GetRank()

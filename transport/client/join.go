@@ -63,7 +63,7 @@ type MemberConfig struct {
 	NeedsCheck func(*musterv1.SpawnOrder) bool
 	// Fetch provides the SpawnOrder.Upload and the Exec.Image of a rank, after Check and in the same
 	// way; nil = none. It is called only for orders that have either. ctx also ends when the rank is
-	// stopped.
+	// stopped. A rank with an image is spawned only when all hosts of its world have fetched that.
 	Fetch func(ctx context.Context, rank *Rank) error
 	// Keepers returns the number of a host's keepers, for metrics. It must not block, and may be nil.
 	Keepers func() int

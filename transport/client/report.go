@@ -220,6 +220,7 @@ func (s *session) sendNews() {
 }
 
 // confirm sends the highest accepted order, and the ports that a host has chosen with those orders.
+// It also reports the runs whose image has arrived.
 func (s *session) confirm() {
 	m := s.member
 	highest := m.highestOrder()
@@ -231,10 +232,11 @@ func (s *session) confirm() {
 	case highest > s.confirmed:
 		ports = m.host.masterPorts(s.confirmed)
 	}
-	if highest <= s.confirmed && len(ports) == 0 {
+	fetched := s.newlyFetched()
+	if highest <= s.confirmed && len(ports) == 0 && len(fetched) == 0 {
 		return
 	}
-	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest, MasterPorts: ports}
+	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest, MasterPorts: ports, Fetched: fetched}
 	s.confirmed = highest
 	s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Confirm{Confirm: confirm}}, nil)
 }

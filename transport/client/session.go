@@ -64,6 +64,7 @@ type session struct {
 	answers     uint64
 	uncommitted []answer
 	confirmed   uint64                        // the highest order that was confirmed
+	fetched     []uint64                      // the runs that were reported as fetched, ascending
 	results     int                           // the number of stop results
 	runs        map[uint64]*musterv1.HeldRank // the state of each run, by spawn order
 	progress    map[uint64]*Progress          // of each run, by spawn order

@@ -49,3 +49,13 @@ func quotable(field, s string) error {
 	}
 	return text(field, s, maxPath)
 }
+
+// imageUsage checks what the sample of a host says about images.
+func imageUsage(u *musterv1.HostUsage) error {
+	const field, maxPulls, maxTrouble = "report.usage.pulls", 256, 256
+	err := cmp.Or(atMost(field, len(u.GetPulls()), maxPulls), text("report.usage.no_images", u.GetNoImages(), maxText))
+	for _, pull := range u.GetPulls() {
+		err = cmp.Or(err, world(field+".world", pull.GetWorld()), text(field+".trouble", pull.GetTrouble(), maxTrouble))
+	}
+	return err
+}

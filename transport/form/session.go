@@ -78,7 +78,10 @@ func confirm(c *musterv1.Confirm) error {
 	for _, p := range c.GetMasterPorts() {
 		err = cmp.Or(err, world("confirm.master_ports.world", p.GetWorld()), atMost("confirm.master_ports.port", p.GetPort(), maxPort))
 	}
-	return err
+	for _, run := range c.GetFetched() {
+		err = cmp.Or(err, heldRank("confirm.fetched", run.GetProc(), run.GetOrder()))
+	}
+	return cmp.Or(err, atMost("confirm.fetched", len(c.GetFetched()), maxHeld))
 }
 
 // heldRank checks what a host reports of a rank that it runs. The order identifies the run, so the

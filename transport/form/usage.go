@@ -7,6 +7,9 @@ import (
 )
 
 func hostUsage(u *musterv1.HostUsage) error {
+	if err := imageUsage(u); err != nil {
+		return err
+	}
 	runs := 0
 	for _, w := range u.GetWorlds() {
 		n := len(w.GetOrders())

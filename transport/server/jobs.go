@@ -44,6 +44,9 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 		return nil, err
 	}
 	for _, job := range resp.Jobs {
+		if q.GetJob() != "" {
+			v.s.addPullOfJob(ctx, job)
+		}
 		if job.Condition.GetStatus() != musterv1.Status_STATUS_PENDING || q.GetJob() == "" {
 			continue
 		}
@@ -91,6 +94,7 @@ func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) 
 	}
 	v.s.cfg.System.ExplainJobs(ctx, list.Queued)
 	resp := list.Answer()
+	v.s.addPulls(ctx, resp.Jobs...)
 	v.noteImpossibleJobs(resp.Jobs...)
 	v.s.cfg.System.MarkIdle(resp.Jobs...)
 	return resp, nil
@@ -105,6 +109,7 @@ func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*
 	if v.s.local(func(st *fsm.State) { queued = st.QueuedWorld(resp.Job) }); queued != 0 {
 		v.s.cfg.System.ExplainJobs(ctx, map[uint64]*musterv1.JobSummary{queued: resp.Job})
 	}
+	v.s.addPulls(ctx, resp.Job)
 	v.noteImpossibleJobs(resp.Job)
 	v.s.cfg.System.MarkIdle(resp.Job)
 	resp.NowUnixMs = time.Now().UnixMilli()

@@ -156,6 +156,9 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 			resp.Notes = append(slices.DeleteFunc(resp.Notes, func(vaguer string) bool { return vaguer == "it "+fsm.WaitsForTurn }), note)
 		}
 	}
+	if pull := v.s.pullOf(ctx, q.GetWorld(), resp.World.GetGeneration()); pull != nil {
+		resp.Notes = append(resp.Notes, "the job "+describePull(pull))
+	}
 	if !isHidden { // these notes name paths and modules
 		v.s.explainStarts(q, resp)
 	}
@@ -191,7 +194,7 @@ func (v *systemService) Hosts(ctx context.Context, q *musterv1.HostsRequest) (*m
 	if badToken != nil {
 		return nil, form.Invalid("page_token", "%v", badToken)
 	}
-	v.s.addNoLimits(resp.Hosts)
+	v.s.addMissingFeatures(resp.Hosts)
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	return resp, nil
 }

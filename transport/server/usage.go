@@ -56,9 +56,10 @@ func (s *Server) usageBeside(rank *musterv1.ProcRef) *musterv1.HostUsage_World {
 	return nil
 }
 
-// addNoLimits adds to hosts why they enforce no limits.
-func (s *Server) addNoLimits(hosts []*musterv1.HostView) {
+// addMissingFeatures adds to hosts why they enforce no limits, and why they run no images.
+func (s *Server) addMissingFeatures(hosts []*musterv1.HostView) {
 	for _, h := range hosts {
-		h.NoLimits = s.cfg.Sessions.Usage(h.Proc).GetNoLimits()
+		usage := s.cfg.Sessions.Usage(h.Proc)
+		h.NoLimits, h.NoImages = usage.GetNoLimits(), usage.GetNoImages()
 	}
 }

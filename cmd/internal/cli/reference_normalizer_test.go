@@ -65,7 +65,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`\bgeneration \d{4,9}\b`), "generation 1088"}, // the gap after a restore grows with the file's age
 	{regexp.MustCompile(`(?m)^Total since \S+ (.* and )\S+`), "Total since 2026-10-24 ${1}0.25"},
 	{regexp.MustCompile(`(?m) 0/[\d.]+ +0/[\d.]+[MGT]\b`), " 0/16  0/60.8G"}, // processors and memory of a host
-	{regexp.MustCompile(`(?m)  only counted(: .*)?$`), "  enforced"},
+	{regexp.MustCompile(`(?m)  (enforced|only counted.*?)  +(yes|no|no: .*)$`), "  enforced  yes"},
 	{regexp.MustCompile(`(?m)^.* memory and processors are only counted, .*\n`), ""},
 	{regexp.MustCompile(`(?m)^(\d+ +Alive .*?)(?: +\S+){3}( +\S+)$`), "$1  212K  212K  10ms$2"}, // the usage of a rank
 	{regexp.MustCompile(`(?m)^(\d+ +(?:Failed|Stopped|Completed) .*?)(?: +\S+){3}( +\S+)$`), "$1  -  1.5M  10ms$2"},

@@ -59,7 +59,7 @@ func Outcome(world *musterv1.WorldView) error {
 	}
 	exit := world.GetFirstCause().GetExit()
 	switch world.GetFirstCause().GetFault() {
-	case musterv1.Cause_FAULT_HOST:
+	case musterv1.Cause_FAULT_HOST, musterv1.Cause_FAULT_REGISTRY:
 		return &HostError{world.GetCondition().GetReason()}
 	case musterv1.Cause_FAULT_TIME_LIMIT:
 		return &TimeLimitError{world.GetCondition().GetReason()}

@@ -35,9 +35,10 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			withGPUs(hostReason(h), h, answer),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
 			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
+			imagesText(h),
 		})
 	}
-	t.Table("HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS", rows)
+	t.Table("HOST STATE SLOTS-USED GPUS-USED LABELS JOBS FAILURES LAST-REPORT REASON CPUS-USED MEMORY-USED OWNERS LIMITS IMAGES", rows)
 }
 
 // hostState returns, for example: alive, lost or cordoned.
@@ -85,6 +86,17 @@ func hostReason(h *musterv1.HostView) string {
 		reason = strings.TrimPrefix(reason+"; avoided by "+strings.Join(arrays, ", ")+", whose tasks only fail here", "; ")
 	}
 	return reason
+}
+
+// imagesText returns whether a host runs images, and why not.
+func imagesText(h *musterv1.HostView) string {
+	switch {
+	case slices.Contains(h.GetSpec().GetFeatures(), "image"):
+		return "yes"
+	case h.GetNoImages() != "":
+		return "no: " + h.GetNoImages()
+	}
+	return "no"
 }
 
 // hostOwners lists the owners of the worlds that a host runs, each once.

@@ -61,6 +61,7 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 	text := job.Reason
 	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
+		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason))
 	}
 	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), text,
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))

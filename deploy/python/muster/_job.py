@@ -18,7 +18,7 @@ from ._logs import LogLine, Reader, read_patiently
 from ._resources import Span, duration_ns
 from ._transport import pauses
 
-_EXIT_OF_FAULT = {api.Cause.FAULT_HOST: 93, api.Cause.FAULT_TIME_LIMIT: 124}
+_EXIT_OF_FAULT = {api.Cause.FAULT_HOST: 93, api.Cause.FAULT_REGISTRY: 93, api.Cause.FAULT_TIME_LIMIT: 124}
 _EXIT_BY_SIGNAL = 128
 # The number of ranks whose output the cluster can follow at once.
 MAX_FOLLOWED = 1024

@@ -205,12 +205,17 @@ class Assignment(Message):
     STATE_ACCEPTED: b.int
     STATE_STARTED: b.int
     STATE_ENDED: b.int
+    ImageWait: _Enum
+    IMAGE_WAIT_UNSPECIFIED: b.int
+    IMAGE_WAIT_FETCHING: b.int
+    IMAGE_WAIT_FETCHED: b.int
     state: b.int
     order: b.int
     claimed: b.bool
     claim_number: b.int
     exit: Exit
-    def __init__(_self, *, state: b.int | None = ..., order: b.int | None = ..., claimed: b.bool | None = ..., claim_number: b.int | None = ..., exit: Exit | None = ...) -> None: ...
+    image_wait: b.int
+    def __init__(_self, *, state: b.int | None = ..., order: b.int | None = ..., claimed: b.bool | None = ..., claim_number: b.int | None = ..., exit: Exit | None = ..., image_wait: b.int | None = ...) -> None: ...
 
 class Exit(Message):
     code: b.int
@@ -264,6 +269,7 @@ class Cause(Message):
     FAULT_TIME_LIMIT: b.int
     FAULT_GROWTH: b.int
     FAULT_PEER: b.int
+    FAULT_REGISTRY: b.int
     rank: b.int
     machine: b.str
     exit: Exit
@@ -1724,7 +1730,16 @@ class JobSummary(Message):
     idle_gpus: b.int
     gpus_idle_ns: b.int
     private: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ...) -> None: ...
+    pull: ImagePull
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ...) -> None: ...
+
+class ImagePull(Message):
+    host: b.str
+    hosts: b.int
+    done_bytes: b.int
+    total_bytes: b.int
+    trouble: b.str
+    def __init__(_self, *, host: b.str | None = ..., hosts: b.int | None = ..., done_bytes: b.int | None = ..., total_bytes: b.int | None = ..., trouble: b.str | None = ...) -> None: ...
 
 class ListJobsRequest(Request[ListJobsResponse]):
     mine: b.bool
@@ -2333,7 +2348,8 @@ class Notices(Message):
         def __init__(_self, *, order: b.int | None = ..., preempted: b.bool | None = ..., preempted_in_ns: b.int | None = ..., warning: b.int | None = ..., warn_signal: b.int | None = ...) -> None: ...
     host: ProcRef
     runs: t.MutableSequence[Notices.Notice]
-    def __init__(_self, *, host: ProcRef | None = ..., runs: t.Iterable[Notices.Notice] | None = ...) -> None: ...
+    released: t.MutableSequence[b.int]
+    def __init__(_self, *, host: ProcRef | None = ..., runs: t.Iterable[Notices.Notice] | None = ..., released: t.Iterable[b.int] | None = ...) -> None: ...
 
 class Signalled(Message):
     id: b.int
@@ -2408,10 +2424,15 @@ class WorldEnded(Message):
     def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., status: b.int | None = ..., before_join: b.bool | None = ...) -> None: ...
 
 class Confirm(Message):
+    class Fetched(Message):
+        proc: ProcRef
+        order: b.int
+        def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ...) -> None: ...
     proc: ProcRef
     highest_order: b.int
     master_ports: t.MutableSequence[MasterPort]
-    def __init__(_self, *, proc: ProcRef | None = ..., highest_order: b.int | None = ..., master_ports: t.Iterable[MasterPort] | None = ...) -> None: ...
+    fetched: t.MutableSequence[Confirm.Fetched]
+    def __init__(_self, *, proc: ProcRef | None = ..., highest_order: b.int | None = ..., master_ports: t.Iterable[MasterPort] | None = ..., fetched: t.Iterable[Confirm.Fetched] | None = ...) -> None: ...
 
 class MasterPort(Message):
     world: b.str

@@ -141,7 +141,9 @@ type JobSummary struct {
 	// For how long all of those have been idle.
 	GpusIdleNs int64 `protobuf:"varint,342,opt,name=gpus_idle_ns,json=gpusIdleNs,proto3" json:"gpus_idle_ns,omitempty"`
 	// As WorldSpec.private.
-	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	// Present while ranks wait for hosts that pull their image. `reason` then describes it.
+	Pull          *ImagePull `protobuf:"bytes,410,opt,name=pull,proto3" json:"pull,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,6 +388,95 @@ func (x *JobSummary) GetPrivate() bool {
 	return false
 }
 
+func (x *JobSummary) GetPull() *ImagePull {
+	if x != nil {
+		return x.Pull
+	}
+	return nil
+}
+
+// ImagePull is the progress of the host that is furthest behind with the image of a job.
+type ImagePull struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of that host.
+	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	// Number of hosts that still pull, among those of the first 4,096 ranks.
+	Hosts uint32 `protobuf:"varint,2,opt,name=hosts,proto3" json:"hosts,omitempty"`
+	// As HostUsage.Pull.done_bytes.
+	DoneBytes uint64 `protobuf:"varint,3,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	// As HostUsage.Pull.total_bytes.
+	TotalBytes uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// As HostUsage.Pull.trouble. It is empty for a caller from whom the job is concealed.
+	Trouble       string `protobuf:"bytes,5,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImagePull) Reset() {
+	*x = ImagePull{}
+	mi := &file_muster_v1_job_summary_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImagePull) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImagePull) ProtoMessage() {}
+
+func (x *ImagePull) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_summary_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImagePull.ProtoReflect.Descriptor instead.
+func (*ImagePull) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ImagePull) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *ImagePull) GetHosts() uint32 {
+	if x != nil {
+		return x.Hosts
+	}
+	return 0
+}
+
+func (x *ImagePull) GetDoneBytes() uint64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *ImagePull) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *ImagePull) GetTrouble() string {
+	if x != nil {
+		return x.Trouble
+	}
+	return ""
+}
+
 // ListJobsRequest selects the jobs that meet all its conditions, of those that the caller may read.
 type ListJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -411,7 +502,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[1]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -423,7 +514,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[1]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -436,7 +527,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{1}
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ListJobsRequest) GetMine() bool {
@@ -511,7 +602,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[2]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +614,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[2]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,7 +627,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListJobsResponse) GetJobs() []*JobSummary {
@@ -574,7 +665,7 @@ type FindJobRequest struct {
 
 func (x *FindJobRequest) Reset() {
 	*x = FindJobRequest{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[3]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +677,7 @@ func (x *FindJobRequest) String() string {
 func (*FindJobRequest) ProtoMessage() {}
 
 func (x *FindJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[3]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +690,7 @@ func (x *FindJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindJobRequest.ProtoReflect.Descriptor instead.
 func (*FindJobRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FindJobRequest) GetName() string {
@@ -631,7 +722,7 @@ type FindJobResponse struct {
 
 func (x *FindJobResponse) Reset() {
 	*x = FindJobResponse{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[4]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +734,7 @@ func (x *FindJobResponse) String() string {
 func (*FindJobResponse) ProtoMessage() {}
 
 func (x *FindJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[4]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +747,7 @@ func (x *FindJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindJobResponse.ProtoReflect.Descriptor instead.
 func (*FindJobResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *FindJobResponse) GetJob() *JobSummary {
@@ -699,7 +790,7 @@ type JobSummary_Parts struct {
 
 func (x *JobSummary_Parts) Reset() {
 	*x = JobSummary_Parts{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[5]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -711,7 +802,7 @@ func (x *JobSummary_Parts) String() string {
 func (*JobSummary_Parts) ProtoMessage() {}
 
 func (x *JobSummary_Parts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[5]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +870,7 @@ type FindJobResponse_Part struct {
 
 func (x *FindJobResponse_Part) Reset() {
 	*x = FindJobResponse_Part{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +882,7 @@ func (x *FindJobResponse_Part) String() string {
 func (*FindJobResponse_Part) ProtoMessage() {}
 
 func (x *FindJobResponse_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[6]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +895,7 @@ func (x *FindJobResponse_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindJobResponse_Part.ProtoReflect.Descriptor instead.
 func (*FindJobResponse_Part) Descriptor() ([]byte, []int) {
-	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{4, 0}
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{5, 0}
 }
 
 func (x *FindJobResponse_Part) GetWorld() string {
@@ -839,7 +930,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xac\t\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xd7\t\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -877,7 +968,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\tidle_gpus\x18\xd5\x02 \x01(\rR\bidleGpus\x12!\n" +
 	"\fgpus_idle_ns\x18\xd6\x02 \x01(\x03R\n" +
 	"gpusIdleNs\x12\x19\n" +
-	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x1a\x8b\x01\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x12)\n" +
+	"\x04pull\x18\x9a\x03 \x01(\v2\x14.muster.v1.ImagePullR\x04pull\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -892,7 +984,15 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"KIND_ROLES\x10\x02\x12\x0e\n" +
 	"\n" +
 	"KIND_ARRAY\x10\x03B\a\n" +
-	"\x05_step\"\x8b\x02\n" +
+	"\x05_step\"\x8f\x01\n" +
+	"\tImagePull\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
+	"\x05hosts\x18\x02 \x01(\rR\x05hosts\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
+	"totalBytes\x12\x18\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\x8b\x02\n" +
 	"\x0fListJobsRequest\x12\x12\n" +
 	"\x04mine\x18\x01 \x01(\bR\x04mine\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
@@ -937,35 +1037,37 @@ func file_muster_v1_job_summary_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_job_summary_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_muster_v1_job_summary_proto_goTypes = []any{
 	(JobSummary_Kind)(0),         // 0: muster.v1.JobSummary.Kind
 	(*JobSummary)(nil),           // 1: muster.v1.JobSummary
-	(*ListJobsRequest)(nil),      // 2: muster.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),     // 3: muster.v1.ListJobsResponse
-	(*FindJobRequest)(nil),       // 4: muster.v1.FindJobRequest
-	(*FindJobResponse)(nil),      // 5: muster.v1.FindJobResponse
-	(*JobSummary_Parts)(nil),     // 6: muster.v1.JobSummary.Parts
-	(*FindJobResponse_Part)(nil), // 7: muster.v1.FindJobResponse.Part
-	(*Label)(nil),                // 8: muster.v1.Label
-	(Status)(0),                  // 9: muster.v1.Status
+	(*ImagePull)(nil),            // 2: muster.v1.ImagePull
+	(*ListJobsRequest)(nil),      // 3: muster.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),     // 4: muster.v1.ListJobsResponse
+	(*FindJobRequest)(nil),       // 5: muster.v1.FindJobRequest
+	(*FindJobResponse)(nil),      // 6: muster.v1.FindJobResponse
+	(*JobSummary_Parts)(nil),     // 7: muster.v1.JobSummary.Parts
+	(*FindJobResponse_Part)(nil), // 8: muster.v1.FindJobResponse.Part
+	(*Label)(nil),                // 9: muster.v1.Label
+	(Status)(0),                  // 10: muster.v1.Status
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
-	8,  // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
-	9,  // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
-	6,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
-	9,  // 4: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	8,  // 5: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	1,  // 6: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	1,  // 7: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	7,  // 8: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	9,  // 9: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	9,  // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
+	10, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
+	7,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
+	2,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
+	10, // 5: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	9,  // 6: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	1,  // 7: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	1,  // 8: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	8,  // 9: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	10, // 10: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }
@@ -981,7 +1083,7 @@ func file_muster_v1_job_summary_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_summary_proto_rawDesc), len(file_muster_v1_job_summary_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

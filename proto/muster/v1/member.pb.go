@@ -1808,7 +1808,10 @@ type Notices struct {
 	// The addressee, with its incarnation.
 	Host *ProcRef `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	// Runs that are not listed have no notice.
-	Runs          []*Notices_Notice `protobuf:"bytes,2,rep,name=runs,proto3" json:"runs,omitempty"`
+	Runs []*Notices_Notice `protobuf:"bytes,2,rep,name=runs,proto3" json:"runs,omitempty"`
+	// The spawn orders of the runs with Exec.image that may start. The others wait until all hosts of
+	// their world have the image.
+	Released      []uint64 `protobuf:"varint,410,rep,packed,name=released,proto3" json:"released,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1853,6 +1856,13 @@ func (x *Notices) GetHost() *ProcRef {
 func (x *Notices) GetRuns() []*Notices_Notice {
 	if x != nil {
 		return x.Runs
+	}
+	return nil
+}
+
+func (x *Notices) GetReleased() []uint64 {
+	if x != nil {
+		return x.Released
 	}
 	return nil
 }
@@ -2676,7 +2686,9 @@ type Confirm struct {
 	// The highest order that the member has accepted.
 	HighestOrder uint64 `protobuf:"varint,2,opt,name=highest_order,json=highestOrder,proto3" json:"highest_order,omitempty"`
 	// Hosts only: ports that the host has chosen for worlds whose rank 0 it runs.
-	MasterPorts   []*MasterPort `protobuf:"bytes,3,rep,name=master_ports,json=masterPorts,proto3" json:"master_ports,omitempty"`
+	MasterPorts []*MasterPort `protobuf:"bytes,3,rep,name=master_ports,json=masterPorts,proto3" json:"master_ports,omitempty"`
+	// Hosts only: runs with Exec.image that now wait for Notices.released. A new session repeats them.
+	Fetched       []*Confirm_Fetched `protobuf:"bytes,410,rep,name=fetched,proto3" json:"fetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2728,6 +2740,13 @@ func (x *Confirm) GetHighestOrder() uint64 {
 func (x *Confirm) GetMasterPorts() []*MasterPort {
 	if x != nil {
 		return x.MasterPorts
+	}
+	return nil
+}
+
+func (x *Confirm) GetFetched() []*Confirm_Fetched {
+	if x != nil {
+		return x.Fetched
 	}
 	return nil
 }
@@ -3996,6 +4015,61 @@ func (x *Notices_Notice) GetWarnSignal() uint32 {
 	return 0
 }
 
+// Fetched is a run whose image the host has.
+type Confirm_Fetched struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rank. Its incarnation is ignored.
+	Proc *ProcRef `protobuf:"bytes,1,opt,name=proc,proto3" json:"proc,omitempty"`
+	// The spawn order.
+	Order         uint64 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Confirm_Fetched) Reset() {
+	*x = Confirm_Fetched{}
+	mi := &file_muster_v1_member_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Confirm_Fetched) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Confirm_Fetched) ProtoMessage() {}
+
+func (x *Confirm_Fetched) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Confirm_Fetched.ProtoReflect.Descriptor instead.
+func (*Confirm_Fetched) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{26, 0}
+}
+
+func (x *Confirm_Fetched) GetProc() *ProcRef {
+	if x != nil {
+		return x.Proc
+	}
+	return nil
+}
+
+func (x *Confirm_Fetched) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
 // World has the runs of one world. Its lists have one element for each run.
 type HostUsage_World struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4021,7 +4095,7 @@ type HostUsage_World struct {
 
 func (x *HostUsage_World) Reset() {
 	*x = HostUsage_World{}
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4107,7 @@ func (x *HostUsage_World) String() string {
 func (*HostUsage_World) ProtoMessage() {}
 
 func (x *HostUsage_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4192,7 @@ type HostUsage_Hang struct {
 
 func (x *HostUsage_Hang) Reset() {
 	*x = HostUsage_Hang{}
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4204,7 @@ func (x *HostUsage_Hang) String() string {
 func (*HostUsage_Hang) ProtoMessage() {}
 
 func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[38]
+	mi := &file_muster_v1_member_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4179,7 +4253,7 @@ type HostUsage_Pull struct {
 
 func (x *HostUsage_Pull) Reset() {
 	*x = HostUsage_Pull{}
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4265,7 @@ func (x *HostUsage_Pull) String() string {
 func (*HostUsage_Pull) ProtoMessage() {}
 
 func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4424,10 +4498,11 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
 	"\x06orders\x18\x03 \x03(\x04R\x06orders\x12\x16\n" +
 	"\x06signal\x18\x04 \x01(\rR\x06signal\x12-\n" +
-	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\x82\x02\n" +
+	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\x9f\x02\n" +
 	"\aNotices\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
-	"\x04runs\x18\x02 \x03(\v2\x19.muster.v1.Notices.NoticeR\x04runs\x1a\x9f\x01\n" +
+	"\x04runs\x18\x02 \x03(\v2\x19.muster.v1.Notices.NoticeR\x04runs\x12\x1b\n" +
+	"\breleased\x18\x9a\x03 \x03(\x04R\breleased\x1a\x9f\x01\n" +
 	"\x06Notice\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x1c\n" +
 	"\tpreempted\x18\x02 \x01(\bR\tpreempted\x12&\n" +
@@ -4498,11 +4573,15 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"generation\x12)\n" +
 	"\x06status\x18\x03 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x1f\n" +
 	"\vbefore_join\x18\x04 \x01(\bR\n" +
-	"beforeJoin\"\x90\x01\n" +
+	"beforeJoin\"\x90\x02\n" +
 	"\aConfirm\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12#\n" +
 	"\rhighest_order\x18\x02 \x01(\x04R\fhighestOrder\x128\n" +
-	"\fmaster_ports\x18\x03 \x03(\v2\x15.muster.v1.MasterPortR\vmasterPorts\"L\n" +
+	"\fmaster_ports\x18\x03 \x03(\v2\x15.muster.v1.MasterPortR\vmasterPorts\x125\n" +
+	"\afetched\x18\x9a\x03 \x03(\v2\x1a.muster.v1.Confirm.FetchedR\afetched\x1aG\n" +
+	"\aFetched\x12&\n" +
+	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\"L\n" +
 	"\n" +
 	"MasterPort\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
@@ -4611,7 +4690,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
@@ -4651,153 +4730,156 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Welcome)(nil),         // 35: muster.v1.Welcome
 	(*Verdict_Vacated)(nil), // 36: muster.v1.Verdict.Vacated
 	(*Notices_Notice)(nil),  // 37: muster.v1.Notices.Notice
-	(*HostUsage_World)(nil), // 38: muster.v1.HostUsage.World
-	(*HostUsage_Hang)(nil),  // 39: muster.v1.HostUsage.Hang
-	(*HostUsage_Pull)(nil),  // 40: muster.v1.HostUsage.Pull
-	(Role)(0),               // 41: muster.v1.Role
-	(*HostSpec)(nil),        // 42: muster.v1.HostSpec
-	(*Label)(nil),           // 43: muster.v1.Label
-	(Mode)(0),               // 44: muster.v1.Mode
-	(*ProcRef)(nil),         // 45: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 46: muster.v1.Timeouts
-	(Health)(0),             // 47: muster.v1.Health
-	(*FailedActor)(nil),     // 48: muster.v1.FailedActor
-	(Status)(0),             // 49: muster.v1.Status
-	(*Exec)(nil),            // 50: muster.v1.Exec
-	(*HangPolicy)(nil),      // 51: muster.v1.HangPolicy
-	(*Resources)(nil),       // 52: muster.v1.Resources
-	(*Archive)(nil),         // 53: muster.v1.Archive
-	(*Environment)(nil),     // 54: muster.v1.Environment
-	(*Replica)(nil),         // 55: muster.v1.Replica
-	(*Ulimits)(nil),         // 56: muster.v1.Ulimits
-	(*Exit)(nil),            // 57: muster.v1.Exit
-	(SignalScope)(0),        // 58: muster.v1.SignalScope
-	(*GPUReport)(nil),       // 59: muster.v1.GPUReport
-	(*ReservedWorld)(nil),   // 60: muster.v1.ReservedWorld
-	(*Survivor)(nil),        // 61: muster.v1.Survivor
-	(*Post)(nil),            // 62: muster.v1.Post
-	(*Receipt)(nil),         // 63: muster.v1.Receipt
-	(*Interest)(nil),        // 64: muster.v1.Interest
-	(*HostOutput)(nil),      // 65: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 66: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 67: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 68: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 69: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 70: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 71: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 72: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 73: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 74: muster.v1.PMIReply
-	(*Standby)(nil),         // 75: muster.v1.Standby
-	(*GPUUsage)(nil),        // 76: muster.v1.GPUUsage
+	(*Confirm_Fetched)(nil), // 38: muster.v1.Confirm.Fetched
+	(*HostUsage_World)(nil), // 39: muster.v1.HostUsage.World
+	(*HostUsage_Hang)(nil),  // 40: muster.v1.HostUsage.Hang
+	(*HostUsage_Pull)(nil),  // 41: muster.v1.HostUsage.Pull
+	(Role)(0),               // 42: muster.v1.Role
+	(*HostSpec)(nil),        // 43: muster.v1.HostSpec
+	(*Label)(nil),           // 44: muster.v1.Label
+	(Mode)(0),               // 45: muster.v1.Mode
+	(*ProcRef)(nil),         // 46: muster.v1.ProcRef
+	(*Timeouts)(nil),        // 47: muster.v1.Timeouts
+	(Health)(0),             // 48: muster.v1.Health
+	(*FailedActor)(nil),     // 49: muster.v1.FailedActor
+	(Status)(0),             // 50: muster.v1.Status
+	(*Exec)(nil),            // 51: muster.v1.Exec
+	(*HangPolicy)(nil),      // 52: muster.v1.HangPolicy
+	(*Resources)(nil),       // 53: muster.v1.Resources
+	(*Archive)(nil),         // 54: muster.v1.Archive
+	(*Environment)(nil),     // 55: muster.v1.Environment
+	(*Replica)(nil),         // 56: muster.v1.Replica
+	(*Ulimits)(nil),         // 57: muster.v1.Ulimits
+	(*Exit)(nil),            // 58: muster.v1.Exit
+	(SignalScope)(0),        // 59: muster.v1.SignalScope
+	(*GPUReport)(nil),       // 60: muster.v1.GPUReport
+	(*ReservedWorld)(nil),   // 61: muster.v1.ReservedWorld
+	(*Survivor)(nil),        // 62: muster.v1.Survivor
+	(*Post)(nil),            // 63: muster.v1.Post
+	(*Receipt)(nil),         // 64: muster.v1.Receipt
+	(*Interest)(nil),        // 65: muster.v1.Interest
+	(*HostOutput)(nil),      // 66: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 67: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 68: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 69: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 70: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 71: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 72: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 73: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 74: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 75: muster.v1.PMIReply
+	(*Standby)(nil),         // 76: muster.v1.Standby
+	(*GPUUsage)(nil),        // 77: muster.v1.GPUUsage
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	41,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	42,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	43,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	44,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	45,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	46,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	45,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	41,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	45,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	47,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	48,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	45,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	42,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	43,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	44,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	45,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	46,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	47,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	46,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	42,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	46,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	48,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	49,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	46,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,   // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	49,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	50,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
 	36,  // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	45,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	46,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22,  // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,   // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10,  // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	45,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	50,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	51,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	52,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	53,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	54,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	55,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	56,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	45,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	45,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	56,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	45,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	57,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	45,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	46,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	51,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	52,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	53,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	54,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	55,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	56,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	57,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	46,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	46,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	57,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	46,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	58,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	46,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	45,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	46,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	45,  // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	58,  // 37: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	45,  // 38: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	46,  // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	59,  // 37: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	46,  // 38: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
 	37,  // 39: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	45,  // 40: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	45,  // 41: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	57,  // 42: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	56,  // 43: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	46,  // 40: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	46,  // 41: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	58,  // 42: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	57,  // 43: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
 	21,  // 44: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	27,  // 45: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	23,  // 46: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11,  // 47: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12,  // 48: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13,  // 49: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	59,  // 50: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	45,  // 51: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	45,  // 52: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	60,  // 50: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	46,  // 51: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	46,  // 52: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	25,  // 53: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	19,  // 54: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	45,  // 55: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	60,  // 56: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	61,  // 57: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	49,  // 58: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	45,  // 59: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	46,  // 55: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	61,  // 56: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	62,  // 57: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	50,  // 58: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	46,  // 59: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	28,  // 60: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24,  // 61: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30,  // 62: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27,  // 63: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23,  // 64: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11,  // 65: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12,  // 66: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	62,  // 67: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	63,  // 68: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	64,  // 69: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13,  // 70: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18,  // 71: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	65,  // 72: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	66,  // 73: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	67,  // 74: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	59,  // 75: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
-	5,   // 76: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,   // 77: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31,  // 78: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	38,  // 79: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	40,  // 80: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
-	35,  // 81: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34,  // 82: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,   // 83: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	68,  // 84: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	69,  // 85: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	62,  // 86: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	63,  // 87: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	70,  // 88: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26,  // 89: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16,  // 90: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33,  // 91: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	71,  // 92: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	72,  // 93: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17,  // 94: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	73,  // 95: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	74,  // 96: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,   // 97: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	75,  // 98: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	39,  // 99: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	76,  // 100: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	101, // [101:101] is the sub-list for method output_type
-	101, // [101:101] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	38,  // 61: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
+	24,  // 62: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30,  // 63: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27,  // 64: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23,  // 65: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11,  // 66: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12,  // 67: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	63,  // 68: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	64,  // 69: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	65,  // 70: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13,  // 71: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18,  // 72: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	66,  // 73: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	67,  // 74: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	68,  // 75: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	60,  // 76: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,   // 77: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,   // 78: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31,  // 79: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	39,  // 80: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	41,  // 81: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	35,  // 82: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 83: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 84: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	69,  // 85: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	70,  // 86: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	63,  // 87: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	64,  // 88: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	71,  // 89: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 90: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 91: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 92: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	72,  // 93: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	73,  // 94: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 95: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	74,  // 96: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	75,  // 97: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,   // 98: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	46,  // 99: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	76,  // 100: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	40,  // 101: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	77,  // 102: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	103, // [103:103] is the sub-list for method output_type
+	103, // [103:103] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4870,7 +4952,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

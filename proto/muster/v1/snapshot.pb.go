@@ -2129,8 +2129,12 @@ type WorldRecord struct {
 	RequeueAsked bool `protobuf:"varint,440,opt,name=requeue_asked,json=requeueAsked,proto3" json:"requeue_asked,omitempty"`
 	// How many attempts such a request has ended. They do not count in `requeues`.
 	AskedRequeues uint32 `protobuf:"varint,441,opt,name=asked_requeues,json=askedRequeues,proto3" json:"asked_requeues,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Some of its runs have an Assignment.image_wait.
+	AwaitsImage bool `protobuf:"varint,410,opt,name=awaits_image,json=awaitsImage,proto3" json:"awaits_image,omitempty"`
+	// When `awaits_image` last became false, on the cluster clock; 0 = never.
+	ImageWaitEndedNs int64 `protobuf:"varint,411,opt,name=image_wait_ended_ns,json=imageWaitEndedNs,proto3" json:"image_wait_ended_ns,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -2761,6 +2765,20 @@ func (x *WorldRecord) GetRequeueAsked() bool {
 func (x *WorldRecord) GetAskedRequeues() uint32 {
 	if x != nil {
 		return x.AskedRequeues
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetAwaitsImage() bool {
+	if x != nil {
+		return x.AwaitsImage
+	}
+	return false
+}
+
+func (x *WorldRecord) GetImageWaitEndedNs() int64 {
+	if x != nil {
+		return x.ImageWaitEndedNs
 	}
 	return 0
 }
@@ -4834,7 +4852,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xfc\x1a\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xd0\x1b\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4940,7 +4958,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\tsubmitted\x18\xe0\x03 \x01(\v2 .muster.v1.WorldRecord.SubmittedR\tsubmitted\x12)\n" +
 	"\x10save_interval_ns\x18\xcc\x03 \x01(\x03R\x0esaveIntervalNs\x12$\n" +
 	"\rrequeue_asked\x18\xb8\x03 \x01(\bR\frequeueAsked\x12&\n" +
-	"\x0easked_requeues\x18\xb9\x03 \x01(\rR\raskedRequeues\x1a\xa1\x01\n" +
+	"\x0easked_requeues\x18\xb9\x03 \x01(\rR\raskedRequeues\x12\"\n" +
+	"\fawaits_image\x18\x9a\x03 \x01(\bR\vawaitsImage\x12.\n" +
+	"\x13image_wait_ended_ns\x18\x9b\x03 \x01(\x03R\x10imageWaitEndedNs\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +

@@ -562,6 +562,59 @@ func (Assignment_State) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 0}
 }
 
+// ImageWait tells why a run with an image may not start yet.
+type Assignment_ImageWait int32
+
+const (
+	// The run has no image, or does not wait.
+	Assignment_IMAGE_WAIT_UNSPECIFIED Assignment_ImageWait = 0
+	// Its host has not reported that it has the image.
+	Assignment_IMAGE_WAIT_FETCHING Assignment_ImageWait = 1
+	// Its host has the image, and waits for other hosts.
+	Assignment_IMAGE_WAIT_FETCHED Assignment_ImageWait = 2
+)
+
+// Enum value maps for Assignment_ImageWait.
+var (
+	Assignment_ImageWait_name = map[int32]string{
+		0: "IMAGE_WAIT_UNSPECIFIED",
+		1: "IMAGE_WAIT_FETCHING",
+		2: "IMAGE_WAIT_FETCHED",
+	}
+	Assignment_ImageWait_value = map[string]int32{
+		"IMAGE_WAIT_UNSPECIFIED": 0,
+		"IMAGE_WAIT_FETCHING":    1,
+		"IMAGE_WAIT_FETCHED":     2,
+	}
+)
+
+func (x Assignment_ImageWait) Enum() *Assignment_ImageWait {
+	p := new(Assignment_ImageWait)
+	*p = x
+	return p
+}
+
+func (x Assignment_ImageWait) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Assignment_ImageWait) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
+}
+
+func (Assignment_ImageWait) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[9]
+}
+
+func (x Assignment_ImageWait) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Assignment_ImageWait.Descriptor instead.
+func (Assignment_ImageWait) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 1}
+}
+
 // State is how far the parked process has come.
 type Standby_State int32
 
@@ -599,11 +652,11 @@ func (x Standby_State) String() string {
 }
 
 func (Standby_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
 }
 
 func (Standby_State) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[9]
+	return &file_muster_v1_world_proto_enumTypes[10]
 }
 
 func (x Standby_State) Number() protoreflect.EnumNumber {
@@ -635,6 +688,8 @@ const (
 	Cause_FAULT_GROWTH Cause_Fault = 220
 	// The program failed after trouble in another world of its job.
 	Cause_FAULT_PEER Cause_Fault = 320
+	// The registry of its image has kept failing, so the program was not started.
+	Cause_FAULT_REGISTRY Cause_Fault = 410
 )
 
 // Enum value maps for Cause_Fault.
@@ -648,6 +703,7 @@ var (
 		201: "FAULT_TIME_LIMIT",
 		220: "FAULT_GROWTH",
 		320: "FAULT_PEER",
+		410: "FAULT_REGISTRY",
 	}
 	Cause_Fault_value = map[string]int32{
 		"FAULT_UNSPECIFIED": 0,
@@ -658,6 +714,7 @@ var (
 		"FAULT_TIME_LIMIT":  201,
 		"FAULT_GROWTH":      220,
 		"FAULT_PEER":        320,
+		"FAULT_REGISTRY":    410,
 	}
 )
 
@@ -672,11 +729,11 @@ func (x Cause_Fault) String() string {
 }
 
 func (Cause_Fault) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[11].Descriptor()
 }
 
 func (Cause_Fault) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[10]
+	return &file_muster_v1_world_proto_enumTypes[11]
 }
 
 func (x Cause_Fault) Number() protoreflect.EnumNumber {
@@ -847,11 +904,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[11].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[12].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[11]
+	return &file_muster_v1_world_proto_enumTypes[12]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -1713,7 +1770,9 @@ type Assignment struct {
 	// earlier is a late copy.
 	ClaimNumber uint64 `protobuf:"varint,4,opt,name=claim_number,json=claimNumber,proto3" json:"claim_number,omitempty"`
 	// How the program ended.
-	Exit          *Exit `protobuf:"bytes,5,opt,name=exit,proto3" json:"exit,omitempty"`
+	Exit *Exit `protobuf:"bytes,5,opt,name=exit,proto3" json:"exit,omitempty"`
+	// Only with an order, and before STATE_STARTED.
+	ImageWait     Assignment_ImageWait `protobuf:"varint,410,opt,name=image_wait,json=imageWait,proto3,enum=muster.v1.Assignment_ImageWait" json:"image_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1781,6 +1840,13 @@ func (x *Assignment) GetExit() *Exit {
 		return x.Exit
 	}
 	return nil
+}
+
+func (x *Assignment) GetImageWait() Assignment_ImageWait {
+	if x != nil {
+		return x.ImageWait
+	}
+	return Assignment_IMAGE_WAIT_UNSPECIFIED
 }
 
 // Exit describes how a program ended, as its host reported it.
@@ -3788,20 +3854,26 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
 	"PhaseLimit\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x19\n" +
-	"\bafter_ns\x18\x02 \x01(\x03R\aafterNs\"\xa3\x02\n" +
+	"\bafter_ns\x18\x02 \x01(\x03R\aafterNs\"\xbe\x03\n" +
 	"\n" +
 	"Assignment\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x18\n" +
 	"\aclaimed\x18\x03 \x01(\bR\aclaimed\x12!\n" +
 	"\fclaim_number\x18\x04 \x01(\x04R\vclaimNumber\x12#\n" +
-	"\x04exit\x18\x05 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"j\n" +
+	"\x04exit\x18\x05 \x01(\v2\x0f.muster.v1.ExitR\x04exit\x12?\n" +
+	"\n" +
+	"image_wait\x18\x9a\x03 \x01(\x0e2\x1f.muster.v1.Assignment.ImageWaitR\timageWait\"j\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_ASSIGNED\x10\x01\x12\x12\n" +
 	"\x0eSTATE_ACCEPTED\x10\x02\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x03\x12\x0f\n" +
-	"\vSTATE_ENDED\x10\x04\"\xb9\x02\n" +
+	"\vSTATE_ENDED\x10\x04\"X\n" +
+	"\tImageWait\x12\x1a\n" +
+	"\x16IMAGE_WAIT_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13IMAGE_WAIT_FETCHING\x10\x01\x12\x16\n" +
+	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\xb9\x02\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -3838,7 +3910,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_WARMING\x10\x01\x12\x10\n" +
-	"\fSTATE_PARKED\x10\x02\"\xd0\x03\n" +
+	"\fSTATE_PARKED\x10\x02\"\xe5\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -3850,7 +3922,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
 	"\x06caller\x18\b \x01(\tR\x06caller\x12\x16\n" +
 	"\x06number\x18\t \x01(\x04R\x06number\x12&\n" +
-	"\x03gpu\x18\xb7\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03gpu\"\xa6\x01\n" +
+	"\x03gpu\x18\xb7\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03gpu\"\xbb\x01\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -3861,7 +3933,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x10FAULT_TIME_LIMIT\x10\xc9\x01\x12\x11\n" +
 	"\fFAULT_GROWTH\x10\xdc\x01\x12\x0f\n" +
 	"\n" +
-	"FAULT_PEER\x10\xc0\x02\"\xd8\x01\n" +
+	"FAULT_PEER\x10\xc0\x02\x12\x13\n" +
+	"\x0eFAULT_REGISTRY\x10\x9a\x03\"\xd8\x01\n" +
 	"\bTimeouts\x12,\n" +
 	"\x12report_interval_ns\x18\x01 \x01(\x03R\x10reportIntervalNs\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x19\n" +
@@ -4090,95 +4163,97 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
 var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_muster_v1_world_proto_goTypes = []any{
-	(Role)(0),                // 0: muster.v1.Role
-	(Mode)(0),                // 1: muster.v1.Mode
-	(Health)(0),              // 2: muster.v1.Health
-	(Status)(0),              // 3: muster.v1.Status
-	(Phase)(0),               // 4: muster.v1.Phase
-	(FailurePolicy)(0),       // 5: muster.v1.FailurePolicy
-	(Exec_SignalTo)(0),       // 6: muster.v1.Exec.SignalTo
-	(RestartPolicy_Ranks)(0), // 7: muster.v1.RestartPolicy.Ranks
-	(Assignment_State)(0),    // 8: muster.v1.Assignment.State
-	(Standby_State)(0),       // 9: muster.v1.Standby.State
-	(Cause_Fault)(0),         // 10: muster.v1.Cause.Fault
-	(Event_Kind)(0),          // 11: muster.v1.Event.Kind
-	(*Label)(nil),            // 12: muster.v1.Label
-	(*ProcRef)(nil),          // 13: muster.v1.ProcRef
-	(*Shape)(nil),            // 14: muster.v1.Shape
-	(*Exec)(nil),             // 15: muster.v1.Exec
-	(*Image)(nil),            // 16: muster.v1.Image
-	(*Mount)(nil),            // 17: muster.v1.Mount
-	(*SecretVariable)(nil),   // 18: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),    // 19: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),       // 20: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),       // 21: muster.v1.PhaseLimit
-	(*Assignment)(nil),       // 22: muster.v1.Assignment
-	(*Exit)(nil),             // 23: muster.v1.Exit
-	(*RankUsage)(nil),        // 24: muster.v1.RankUsage
-	(*GPUUsage)(nil),         // 25: muster.v1.GPUUsage
-	(*Standby)(nil),          // 26: muster.v1.Standby
-	(*Cause)(nil),            // 27: muster.v1.Cause
-	(*Timeouts)(nil),         // 28: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 29: muster.v1.WorldSpec
-	(*Ulimits)(nil),          // 30: muster.v1.Ulimits
-	(*Elastic)(nil),          // 31: muster.v1.Elastic
-	(*Upload)(nil),           // 32: muster.v1.Upload
-	(*Archive)(nil),          // 33: muster.v1.Archive
-	(*Environment)(nil),      // 34: muster.v1.Environment
-	(*Resources)(nil),        // 35: muster.v1.Resources
-	(*TimeWarning)(nil),      // 36: muster.v1.TimeWarning
-	(*Condition)(nil),        // 37: muster.v1.Condition
-	(*Event)(nil),            // 38: muster.v1.Event
-	(*WorldDrop)(nil),        // 39: muster.v1.WorldDrop
-	(*Replica)(nil),          // 40: muster.v1.Replica
-	(*GPUFault)(nil),         // 41: muster.v1.GPUFault
+	(Role)(0),                 // 0: muster.v1.Role
+	(Mode)(0),                 // 1: muster.v1.Mode
+	(Health)(0),               // 2: muster.v1.Health
+	(Status)(0),               // 3: muster.v1.Status
+	(Phase)(0),                // 4: muster.v1.Phase
+	(FailurePolicy)(0),        // 5: muster.v1.FailurePolicy
+	(Exec_SignalTo)(0),        // 6: muster.v1.Exec.SignalTo
+	(RestartPolicy_Ranks)(0),  // 7: muster.v1.RestartPolicy.Ranks
+	(Assignment_State)(0),     // 8: muster.v1.Assignment.State
+	(Assignment_ImageWait)(0), // 9: muster.v1.Assignment.ImageWait
+	(Standby_State)(0),        // 10: muster.v1.Standby.State
+	(Cause_Fault)(0),          // 11: muster.v1.Cause.Fault
+	(Event_Kind)(0),           // 12: muster.v1.Event.Kind
+	(*Label)(nil),             // 13: muster.v1.Label
+	(*ProcRef)(nil),           // 14: muster.v1.ProcRef
+	(*Shape)(nil),             // 15: muster.v1.Shape
+	(*Exec)(nil),              // 16: muster.v1.Exec
+	(*Image)(nil),             // 17: muster.v1.Image
+	(*Mount)(nil),             // 18: muster.v1.Mount
+	(*SecretVariable)(nil),    // 19: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 20: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 21: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 22: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 23: muster.v1.Assignment
+	(*Exit)(nil),              // 24: muster.v1.Exit
+	(*RankUsage)(nil),         // 25: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 26: muster.v1.GPUUsage
+	(*Standby)(nil),           // 27: muster.v1.Standby
+	(*Cause)(nil),             // 28: muster.v1.Cause
+	(*Timeouts)(nil),          // 29: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 30: muster.v1.WorldSpec
+	(*Ulimits)(nil),           // 31: muster.v1.Ulimits
+	(*Elastic)(nil),           // 32: muster.v1.Elastic
+	(*Upload)(nil),            // 33: muster.v1.Upload
+	(*Archive)(nil),           // 34: muster.v1.Archive
+	(*Environment)(nil),       // 35: muster.v1.Environment
+	(*Resources)(nil),         // 36: muster.v1.Resources
+	(*TimeWarning)(nil),       // 37: muster.v1.TimeWarning
+	(*Condition)(nil),         // 38: muster.v1.Condition
+	(*Event)(nil),             // 39: muster.v1.Event
+	(*WorldDrop)(nil),         // 40: muster.v1.WorldDrop
+	(*Replica)(nil),           // 41: muster.v1.Replica
+	(*GPUFault)(nil),          // 42: muster.v1.GPUFault
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	12, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	18, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	13, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	19, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	6,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	16, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	17, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	17, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	18, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
 	7,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	21, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	22, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	8,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	23, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	24, // 10: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	26, // 11: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	25, // 12: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
-	9,  // 13: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	23, // 14: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	10, // 15: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	41, // 16: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	14, // 17: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	15, // 18: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 19: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	28, // 20: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	12, // 21: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	19, // 22: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	20, // 23: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	35, // 24: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	36, // 25: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	31, // 26: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	32, // 27: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	34, // 28: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	30, // 29: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	3,  // 30: muster.v1.Condition.status:type_name -> muster.v1.Status
-	11, // 31: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 32: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 33: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 34: muster.v1.Event.health:type_name -> muster.v1.Health
-	23, // 35: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	39, // 36: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	24, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	9,  // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
+	25, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	27, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	26, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	10, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
+	24, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	11, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	42, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	15, // 18: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	16, // 19: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 20: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	29, // 21: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	13, // 22: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	20, // 23: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	21, // 24: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	36, // 25: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	37, // 26: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	32, // 27: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	33, // 28: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	35, // 29: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	31, // 30: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	3,  // 31: muster.v1.Condition.status:type_name -> muster.v1.Status
+	12, // 32: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 33: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 34: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 35: muster.v1.Event.health:type_name -> muster.v1.Health
+	24, // 36: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	40, // 37: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -4198,7 +4273,7 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      12,
+			NumEnums:      13,
 			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,

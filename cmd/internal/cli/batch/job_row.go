@@ -310,7 +310,7 @@ func (r *jobRow) setFailure(text string, cause *musterv1.Cause) {
 		r.state, r.reason = stateCancelled, "DependencyNeverSatisfied"
 	case cause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
 		r.state, r.reason = stateTimeout, "TimeLimit"
-	case cause.GetFault() == musterv1.Cause_FAULT_HOST:
+	case cause.GetFault() == musterv1.Cause_FAULT_HOST, cause.GetFault() == musterv1.Cause_FAULT_REGISTRY:
 		r.state, r.reason = stateNodeFail, "NodeDown"
 	case strings.HasPrefix(exit.GetFailure(), "out of memory"):
 		r.state, r.reason, r.signal = stateOutOfMemory, "OutOfMemory", outOfMemorySignal

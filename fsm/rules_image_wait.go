@@ -1,0 +1,223 @@
+package fsm
+
+import (
+	"slices"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// This file lets the ranks of a world wait until all its hosts have its image.
+//
+// A pull may take an hour, and hosts differ in speed. A rank that started early would seem to hang,
+// or give up on its peers. So a run with an image takes these steps before its start:
+//
+//  1. It gets its spawn order, and is FETCHING. Its host confirms the order at once, and names the
+//     port of rank 0. So all hosts pull at the same time, and later orders are not held up.
+//  2. Its host reports that it has the image, and the run is FETCHED.
+//  3. When no run of the world is FETCHING, all are released. Notices tell the hosts to start them.
+//     The worlds of a job that start together are released together.
+//
+// A run in step 1 or 2 has certainly not started. So the state can withdraw it, and order the rank
+// again, without a failure or a restart policy. It does so in these cases:
+//
+//   - The host is lost or leaves.
+//   - The host joins again. An agent keeps no secrets on its disk, so it needs a new order.
+//   - The world lacks a host, pauses, or waits for other roles. It then runs nothing, so the rules
+//     and the scheduler can take its other hosts.
+//
+// While runs wait, the world awaits its image. It is not idle then, and runs only if other ranks
+// have started. Its timeouts for the start, an eviction, a stall and the last ranks are suspended,
+// and begin anew afterwards. Only the agent bounds a pull, by failing one that does not advance.
+//
+// Scripts in testdata: image_wait.txt, image_hosts.txt, image_rank.txt and image_jobs.txt.
+
+const (
+	notWaiting    = musterv1.Assignment_IMAGE_WAIT_UNSPECIFIED
+	fetchingImage = musterv1.Assignment_IMAGE_WAIT_FETCHING
+	fetchedImage  = musterv1.Assignment_IMAGE_WAIT_FETCHED
+)
+
+// waitingRuns returns the number of runs of w that have not been released.
+func (w *world) waitingRuns() uint32 { return w.image.fetching + w.image.fetched }
+
+// applyFetched applies the report of a host that it has the image of a run. It returns a verdict if
+// the host must drop that run.
+func (s *State) applyFetched(host *musterv1.ProcRef, run *musterv1.Confirm_Fetched) *musterv1.Verdict {
+	if v := s.HeldVerdict(run.GetProc(), run.GetOrder()); v != nil {
+		return v
+	}
+	slot, rec := s.lookup(id.SeatOf(run.Proc))
+	if rec.imageWait() == fetchingImage && s.isHostOfRun(host, run.Proc, run.Order) {
+		s.putImageWait(s.worlds[rec.world()], slot, fetchedImage)
+	}
+	return nil
+}
+
+func (s *State) putImageWait(w *world, slot Slot, wait musterv1.Assignment_ImageWait) {
+	rec := s.recs.at(slot).clone()
+	rec.setImageWait(wait)
+	s.replaceMember(w, slot, rec)
+}
+
+// settleImageWait withdraws or releases the waiting runs of w, and stores whether any are left.
+func (s *State) settleImageWait(w *world) {
+	if w.waitingRuns() > 0 && w.rec.Stop == 0 {
+		if len(w.vacant) > 0 || !w.mayOrderSpawns() {
+			s.withdrawWaitingRuns(w, 0, Size(w.rec.Spec))
+		} else if s.roleInWorldLikeJob(w.rec) == nil && s.isReadyForRelease(w) {
+			s.releaseRuns(w)
+		}
+	}
+	awaits := w.waitingRuns() > 0
+	if awaits == w.rec.AwaitsImage {
+		return
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.AwaitsImage = awaits
+		if !awaits {
+			rec.ImageWaitEndedNs = nonZero(s.core.ClockNs)
+		}
+	})
+	for _, kind := range []TimerKind{TimerStart, TimerEviction, TimerStall, TimerFinish} {
+		s.armTimer(kind, w.rec)
+	}
+}
+
+// afterImageWait returns the time from which a timeout counts that would have begun at sinceNs.
+func afterImageWait(rec *musterv1.WorldRecord, sinceNs int64) int64 {
+	if rec.ImageWaitEndedNs == 0 {
+		return sinceNs
+	}
+	return max(sinceNs, rec.ImageWaitEndedNs)
+}
+
+// onlyAwaitsImage reports whether w awaits its image, and no program of it runs meanwhile.
+func (s *State) onlyAwaitsImage(w *world) bool {
+	if !w.rec.AwaitsImage || w.alive.all > 0 {
+		return false
+	}
+	if int(w.waitingRuns()) == w.members.len() {
+		return true
+	}
+	for _, slot := range w.members.from(0) { // a program that never joins is not Alive
+		if s.recs.at(slot).assigned() == musterv1.Assignment_STATE_STARTED {
+			return false
+		}
+	}
+	return true
+}
+
+// Releases.
+
+// isReadyForRelease reports whether runs of w wait, all of them have the image, and no host has
+// still to get its orders.
+func (s *State) isReadyForRelease(w *world) bool {
+	allHaveImage := w.image.fetched > 0 && w.image.fetching == 0
+	if !allHaveImage || !w.mayOrderSpawns() {
+		return false
+	}
+	awaitsPort := w.rec.MasterPort == 0 && s.hostOf(w, 0) != nil
+	return !awaitsPort && !s.awaitsGPUReport(w)
+}
+
+// releaseRuns lets the hosts of w start all its waiting runs.
+func (s *State) releaseRuns(w *world) {
+	for _, slot := range w.members.from(0) {
+		if s.recs.at(slot).imageWait() != notWaiting {
+			s.putImageWait(w, slot, notWaiting)
+		}
+	}
+	s.announceNotices(w)
+}
+
+// releaseRoles releases the worlds of j that are ready. Those of the roles that have not been live
+// yet also wait for each other's pulls, since their programs may expect to meet.
+func (s *State) releaseRoles(j *job) {
+	anyPulls := slices.ContainsFunc(j.roles, s.pullsForFirstStart)
+	for _, r := range j.roles {
+		waitsForOthers := anyPulls && !r.progress().WasLive
+		if !hasImage(r.spec().World) || waitsForOthers {
+			continue
+		}
+		for _, w := range r.worlds.Values() {
+			if s.isReadyForRelease(w) {
+				s.releaseRuns(w)
+			}
+		}
+	}
+}
+
+// pullsForFirstStart reports whether r has not been live yet, and one of its worlds is not ready.
+// A world that waits for hosts does not count, since it may need the room of the others.
+func (s *State) pullsForFirstStart(r *role) bool {
+	if r.progress().WasLive || !hasImage(r.spec().World) {
+		return false
+	}
+	return slices.ContainsFunc(r.worlds.Values(), func(w *world) bool {
+		return w.waitingRuns() > 0 && !s.isReadyForRelease(w)
+	})
+}
+
+// Withdrawals.
+
+// withdrawWaitingRuns takes back the waiting runs among some ranks of w, and lets their hosts end
+// the pulls. It leaves the targets of a stop to that stop.
+func (s *State) withdrawWaitingRuns(w *world, from, to uint32) {
+	for rank := from; rank < to && w.waitingRuns() > 0; rank++ {
+		slot, rec := s.lookup(id.Worker(w.rec.World, rank))
+		if rec.imageWait() != notWaiting && !s.isStopTarget(w, rec) {
+			s.sendVacatedRanks(w, rank, rank+1, s.hostOf(w, rank), 0)
+			s.unassignRank(w, slot, rec)
+		}
+	}
+}
+
+// withdrawWorldsOf withdraws the waiting runs of the worlds on h, whose agent has gone for good.
+// That includes their runs on other hosts, which may have been told to meet at h.
+func (s *State) withdrawWorldsOf(h *host) {
+	for _, p := range h.places {
+		w := s.worlds[p.World]
+		s.withdrawWaitingRuns(w, 0, Size(w.rec.Spec))
+	}
+}
+
+// renewWaitingRuns gives new orders to the waiting runs on h, whose agent has joined again.
+func (s *State) renewWaitingRuns(h *host) {
+	for _, p := range h.places {
+		if w := s.worlds[p.World]; w.waitingRuns() > 0 {
+			from, to := RanksOf(w.rec, p.Place)
+			s.withdrawWaitingRuns(w, from, to)
+			s.scheduleSpawns(w)
+		}
+	}
+}
+
+// endWaitsOnLostHost withdraws the waiting runs on h, so that their places can move. A place in
+// which another run has got further cannot move. Its runs cease to wait, and share the fate of any
+// run on a lost host.
+func (s *State) endWaitsOnLostHost(h *host) {
+	for _, p := range h.places {
+		w := s.worlds[p.World]
+		if w.waitingRuns() == 0 {
+			continue
+		}
+		var waiting []Slot
+		canMove := true
+		from, to := RanksOf(w.rec, p.Place)
+		for rank := from; rank < to; rank++ {
+			if slot, rec := s.lookup(id.Worker(p.World, rank)); rec.imageWait() != notWaiting {
+				waiting = append(waiting, slot)
+			} else if rec.assigned() > musterv1.Assignment_STATE_ASSIGNED {
+				canMove = false
+			}
+		}
+		if canMove {
+			s.withdrawWaitingRuns(w, from, to)
+			continue
+		}
+		for _, slot := range waiting {
+			s.putImageWait(w, slot, notWaiting)
+		}
+	}
+}
