@@ -106,6 +106,7 @@ func (t *tally) members() {
 			t.enum(p.Mode)
 			if p.Assignment != nil {
 				t.enum(p.Assignment.State)
+				t.enum(p.Assignment.ImageWait)
 			}
 		}
 	}

@@ -2687,7 +2687,7 @@ type Confirm struct {
 	HighestOrder uint64 `protobuf:"varint,2,opt,name=highest_order,json=highestOrder,proto3" json:"highest_order,omitempty"`
 	// Hosts only: ports that the host has chosen for worlds whose rank 0 it runs.
 	MasterPorts []*MasterPort `protobuf:"bytes,3,rep,name=master_ports,json=masterPorts,proto3" json:"master_ports,omitempty"`
-	// Hosts only: runs with Exec.image that now wait for Notices.released. A new session repeats them.
+	// Hosts only: runs with Exec.image that now wait for Notices.released. Each session repeats them.
 	Fetched       []*Confirm_Fetched `protobuf:"bytes,410,rep,name=fetched,proto3" json:"fetched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

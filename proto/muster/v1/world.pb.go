@@ -1322,8 +1322,8 @@ func (x *Exec) GetImage() *Image {
 // variable MUSTER_IMAGE_CREDENTIALS of the Exec, which the program does not get.
 type Image struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A reference such as "registry.example.org/lab/train:1", or else the absolute path of a file or a
-	// directory that the hosts have.
+	// A reference such as "registry.example.org/lab/train:1", or else the absolute path of a file or
+	// a directory that the hosts have.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// "sha256:" and 64 hexadecimal digits. For a reference, that is the digest of its manifest or
 	// index. For a path, it is a fingerprint by which hosts notice a change.
