@@ -21,7 +21,7 @@ const (
 	holderCommand = "image-holder"
 	// bundleDir is where the holder assembles the container. It gets a new file system, which only
 	// the holder and its hooks see. So any directory would do that exists and that hooks do not need.
-	bundleDir = "/dev/shm"
+	bundleDir = "/dev/pts"
 	rootDir   = bundleDir + "/rootfs"
 )
 

@@ -31,6 +31,8 @@ type peoplePool struct {
 	*Cluster
 	// public is a directory in which all users may create files, and homes has one for each.
 	public, homes string
+	// agentEnv has further variables for the agents.
+	agentEnv []string
 }
 
 // newPeoplePool starts three servers. It skips the test unless it may mount and change users.
@@ -78,6 +80,7 @@ func (p *peoplePool) host(t *testing.T, machine string, users []string, flags ..
 	const enter = `mount --bind "$0/passwd" /etc/passwd && mount --bind "$0/group" /etc/group && cd / && exec "$@"`
 	h := &peopleHost{&Program{prefix: []string{"unshare", "--mount", "sh", "-c", enter, etc}}, filepath.Join(p.homes, machine+".state")}
 	require.NoError(t, os.Mkdir(h.stateDir, 0o755))
+	h.prefix = slices.Concat(h.prefix, []string{"env"}, p.agentEnv)
 	h.init(t, machine)
 	h.start(slices.Concat([]string{"host", "--servers", p.Addresses(), "--machine", machine, "--state-dir", h.stateDir, "--slots", "8"}, flags))
 	t.Cleanup(func() {

@@ -1,0 +1,73 @@
+package images
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/puller"
+)
+
+// plant stores an image of 100 bytes for an owner.
+func plant(t *testing.T, l *Local, owner string, age time.Duration, boot string) (dir string) {
+	entry, err := l.lockEntry(Source{Owner: owner})
+	require.NoError(t, err)
+	defer unlock(entry)
+	note, used := filepath.Join(entry.Name(), noteFile), time.Now().Add(-age)
+	require.NoError(t, resetEntry(entry.Name(), Source{}))
+	require.NoError(t, writeJSON(note, cacheNote{Result: puller.Result{Bytes: 100}, Boot: boot}))
+	require.NoError(t, os.Chtimes(note, used, used))
+	return entry.Name()
+}
+
+func TestCache_EvictsTheLeastRecentlyUsedThatNoJobHolds(t *testing.T) {
+	l, boot := &Local{Dir: t.TempDir(), Bound: 400}, thisMachine.Boot()
+	if short, _ := l.shortageWith(nil); short.exists() {
+		t.Skip("the temporary directory is nearly full: free some space")
+	}
+	held, reused := plant(t, l, "held", 4*time.Hour, boot), plant(t, l, "reused", 3*time.Hour, boot)
+	old, recent := plant(t, l, "old", 2*time.Hour, boot), plant(t, l, "recent", time.Hour, boot)
+	present := func() []bool { return []bool{exists(held), exists(reused), exists(old), exists(recent)} }
+	holder, err := lockShared(held)
+	require.NoError(t, err)
+	defer unlock(holder)
+	user, _, err := l.useImage(Source{Owner: "reused"})
+	require.NoError(t, err)
+	unlock(user)
+
+	require.ErrorContains(t, l.reserve("huge", machine.Space{Bytes: 301}), "--image-cache")
+	require.Equal(t, []bool{true, true, true, true}, present(), "a step that cannot fit evicts nothing")
+	require.NoError(t, l.reserve("one", machine.Space{Bytes: 100}))
+	require.Equal(t, []bool{true, true, false, true}, present())
+	require.NoError(t, l.reserve("another", machine.Space{Bytes: 1}))
+	require.Equal(t, []bool{true, true, false, false}, present(), "pulls in flight count")
+}
+
+func TestCache_DistrustsWhatACrashOrACleanerMayHaveDamaged(t *testing.T) {
+	l := &Local{Dir: t.TempDir()}
+	unsynced, synced := plant(t, l, "unsynced", 0, "earlier"), plant(t, l, "synced", 0, "earlier")
+	require.NoError(t, os.WriteFile(filepath.Join(synced, syncedFile), nil, 0o600))
+	cleaned := plant(t, l, "cleaned", 0, thisMachine.Boot())
+	require.NoError(t, os.Remove(filepath.Join(cleaned, begunFile)))
+	for _, owner := range []string{"unsynced", "cleaned"} {
+		_, _, err := l.useImage(Source{Owner: owner})
+		require.ErrorIs(t, err, ErrNotCached)
+	}
+	l.sweep()
+	require.Equal(t, []bool{false, false, true}, []bool{exists(unsynced), exists(cleaned), exists(synced)})
+}
+
+func TestDriver_ADamagedFileIsNamed(t *testing.T) {
+	l := &Local{CDIDirs: []string{t.TempDir()}, NVIDIA: true}
+	file := filepath.Join(l.CDIDirs[0], "nvidia.yaml")
+	require.NoError(t, os.WriteFile(file, []byte("kind: ["), 0o644))
+	_, err := l.readDriver()
+	require.ErrorContains(t, err, "cannot use the CDI file "+file)
+	l.NVIDIA = false
+	_, err = l.readDriver()
+	require.NoError(t, err, "other GPUs need no file")
+}

@@ -1,0 +1,137 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/imagetest"
+	"muster/cmd/testing/need"
+)
+
+// startImageHost is startHost for an agent that has joined, and ends its containers with the test.
+func startImageHost(t *testing.T, c *Cluster, machine string, flags ...string) (*Program, hostDir) {
+	need.Containers(t)
+	agent, dir := startHost(t, c, machine, flags...)
+	t.Cleanup(func() {
+		if agent.Running() {
+			agent.Stop()
+		}
+	})
+	c.joined(agent)
+	return agent, dir
+}
+
+func (d hostDir) images(pattern string) []string {
+	found, _ := filepath.Glob(filepath.Join(string(d), "images", pattern))
+	return found
+}
+
+// inImage runs a job in an image to its end, and returns the output of rank 0.
+func (by person) inImage(t *testing.T, image, script string, flags ...string) string {
+	t.Helper()
+	job := strings.TrimSpace(by.must(t, slices.Concat([]string{"submit", "--image", image}, flags, []string{"--", "sh", "-c", script})...))
+	by.must(t, "wait", job)
+	return strings.TrimSpace(by.must(t, "logs", job+"/0"))
+}
+
+// holderOf returns the process that holds the container of a rank.
+func holderOf(t *testing.T, c *Cluster, rank string) (pid int) {
+	_, err := fmt.Sscanf(c.must("exec", rank, "--", "readlink", "/usr/local/bin/muster"), "/proc/%d/exe", &pid)
+	require.NoError(t, err)
+	return pid
+}
+
+func TestImage_ChangesOnlyTheFiles(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	image := imagetest.OCIArchive(t, imagetest.Busybox(t, "first", imagetest.Layer(t,
+		imagetest.File("opt/tool", "#!/bin/sh\necho the tool\n").WithMode(0o755), imagetest.Symlink("image/bin/tool", "/opt/tool"),
+		imagetest.File("image/bin/broken", "#!/usr/bin/perl\n").WithMode(0o755),
+	)))
+	c, scratch := New(t, "--lease", "10s"), t.TempDir()
+	agent, host := startImageHost(t, c, "a", "--image-mount", scratch+":/scratch", "--image-mount", "/missing/here")
+	me := person{pool: &peoplePool{Cluster: c}, dir: t.TempDir()}
+
+	t.Run("user, directory, mounts and variables", func(t *testing.T) {
+		me, data := me, t.TempDir()
+		me.env = []string{"LD_LIBRARY_PATH=/conda/lib", "CONDA_PREFIX=/conda", "WANDB_MODE=offline"}
+		touch(t, data, "set")
+		out := me.inImage(t, image, `cat /marker; id -u; pwd; ls /data; touch /scratch/new here $TMPDIR/x $MUSTER_PROGRESS
+			touch /data/no 2>&1; echo "$PATH|$LD_LIBRARY_PATH|$CONDA_PREFIX|$WANDB_MODE|$IMAGE_MARKER|$RANK"`, "--mount", data+":/data:ro")
+		require.Equal(t, []string{
+			"first", strconv.Itoa(os.Getuid()), me.dir, "set", "touch: /data/no: Read-only file system", "/image/bin:/bin|||offline|first|0",
+		}, strings.Split(out, "\n"))
+		require.FileExists(t, filepath.Join(scratch, "new"))
+		require.FileExists(t, filepath.Join(me.dir, "here"))
+		require.Equal(t, "/bin mine", me.inImage(t, image, "echo $PATH $IMAGE_MARKER", "--env", "PATH=/bin", "--env", "IMAGE_MARKER=mine"))
+		require.Equal(t, "set", me.inImage(t, image, "ls", "--upload", data))
+		require.Equal(t, "/image/bin", me.inImage(t, image, "pwd", "--cwd", "/image/bin"))
+	})
+	t.Run("the entry point, and a program behind an absolute link", func(t *testing.T) {
+		require.Contains(t, me.must(t, "submit", "--wait", "--image", image), "entry point of first")
+		require.Contains(t, me.must(t, "submit", "--wait", "--image", image, "--", "tool"), "the tool")
+	})
+	t.Run("causes", func(t *testing.T) {
+		bare := imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, imagetest.File("data", ""))))
+		for cause, args := range map[string][]string{
+			"was ended by SIGSEGV": {image, "--", "sh", "-c", "ulimit -c 0; kill -SEGV $$"},
+			"exited with code 7":   {image, "--", "sh", "-c", "exit 7"},
+			`not found in PATH "/image/bin:/bin" of image ` + image: {image, "--", "git"},
+			image + ` lacks its interpreter "/usr/bin/perl"`:        {image, "--", "broken"},
+			image + `: cannot mount "/missing/here"`:                {image, "--mount", "/missing/here", "--", "true"},
+			"would hide /proc":                                      {image, "--mount", scratch + ":/proc", "--", "true"},
+			bare + " has no shell":                                  {bare, "--", "sh", "-c", "true"},
+			bare + ": it has no entry point":                        {bare},
+		} {
+			me.refused(t, cause, append([]string{"submit", "--wait", "--image"}, args...)...)
+		}
+	})
+	t.Run("one container outlasts ranks and the agent, and not the job", func(t *testing.T) {
+		dir := c.create(t, "w", 2, "echo $RANK >>/marker; echo $$ >$DIR/$MUSTER_ATTEMPT.$RANK; exec sleep 1000",
+			"--image", image, "--restart", "all", "--backoff", "0s")
+		ranks := pids(t, c, dir, 2)
+		c.wait(t, 0, "w", "live")
+		holder := holderOf(t, c, "w/0")
+		agent.Kill()
+		agent.Again()
+		c.joined(agent)
+		require.NoError(t, syscall.Kill(ranks[0], syscall.SIGKILL))
+		pids(t, c, dir, 4)
+		c.wait(t, 0, "w", "live")
+		require.Equal(t, holder, holderOf(t, c, "w/1"))
+		require.Equal(t, "0\n0\n1\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"))
+
+		require.NoError(t, syscall.Kill(holder, syscall.SIGKILL))
+		c.Eventually("its files to go", func() bool { return len(host.images("containers/*")) == 0 })
+		c.refuses("its container has ended", "exec", "w/0", "--", "true")
+		c.must("world", "restart", "w")
+		ranks = pids(t, c, dir, 6)
+		c.wait(t, 0, "w", "live")
+		require.Equal(t, "0\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"), "the image is unchanged")
+
+		holder = holderOf(t, c, "w/0")
+		c.must("drain", "a") // the host gets no message that it has lost the place
+		requireGone(t, c, append(ranks, holder))
+		c.Eventually("its files to go", func() bool { return len(host.images("containers/*")) == 0 })
+	})
+}
+
+func TestImage_MPICH(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	program := compileAllreduce(t, "mpicc.mpich", "mpich and libmpich-dev")
+	files := imagetest.PlainLayer(t, imagetest.Program(t, "usr/bin/allreduce", program)...)
+	image := imagetest.Layout(t, imagetest.Image(t, imagetest.Config{}, files))
+	c, dir := OneServer(t, "--lease", "10s"), newMPIDir(t)
+	startImageHost(t, c, "a")
+	c.must("submit", "--wait", "--procs", "2", "--image", image, dir.flag(), "--", "allreduce") // PMI follows from its libraries
+	require.Equal(t, []string{"3 with 2", "3 with 2"}, dir.read("sum", 1, 2))
+}
