@@ -79,7 +79,7 @@ func TestImage_NVIDIAsHook(t *testing.T) {
 
 	p := newPeoplePool(t)
 	p.host(t, "a", []string{"ann"}, "--devices", "0", "--cdi-dir", driver)
-	ann := p.add(t, "ann", "--unix-user", "ann")
+	ann := p.add(t, "ann", "--role", "user", "--unix-user", "ann")
 	require.Equal(t, fmt.Sprint("driver ", fakegpu.DriverVersion, "\nlibcuda.so.1"),
 		ann.inImage(t, image, "query; readlink "+fakegpu.DriverDir+"/libcuda.so", "--gpus", "1"))
 	require.Equal(t, "no driver", ann.inImage(t, image, "query", "--gpus", "0"))

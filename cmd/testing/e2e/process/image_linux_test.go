@@ -60,7 +60,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 	agent, host := startImageHost(t, c, "a", "--image-mount", scratch+":/scratch", "--image-mount", "/missing/here")
 	me := person{pool: &peoplePool{Cluster: c}, dir: t.TempDir()}
 
-	t.Run("user, directory, mounts and variables", func(t *testing.T) {
+	t.Run("the surroundings of a program", func(t *testing.T) {
 		me, data := me, t.TempDir()
 		me.env = []string{"LD_LIBRARY_PATH=/conda/lib", "CONDA_PREFIX=/conda", "WANDB_MODE=offline"}
 		touch(t, data, "set")
@@ -112,7 +112,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 		require.NoError(t, syscall.Kill(holder, syscall.SIGKILL))
 		c.Eventually("its files to go", func() bool { return len(host.images("containers/*")) == 0 })
 		c.refuses("its container has ended", "exec", "w/0", "--", "true")
-		c.must("world", "restart", "w")
+		c.must("world", "restart", "w", "--all")
 		ranks = pids(t, c, dir, 6)
 		c.wait(t, 0, "w", "live")
 		require.Equal(t, "0\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"), "the image is unchanged")

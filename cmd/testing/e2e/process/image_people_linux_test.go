@@ -33,8 +33,8 @@ func TestImage_Guards(t *testing.T) {
 	private, public := registry.Push(t, "lab/train:1", content), imagetest.OCIArchive(t, imagetest.Busybox(t, "public"))
 	p.agentEnv = registry.Env()[:1]
 	h := p.host(t, "a", []string{"ann", "bob", "cat"}, "--user", "cat")
-	ann, bob := p.add(t, "ann", "--unix-user", "ann"), p.add(t, "bob", "--unix-user", "bob")
-	dora, emil := p.add(t, "dora"), p.add(t, "emil") // both run as cat
+	ann, bob := p.add(t, "ann", "--role", "user", "--unix-user", "ann"), p.add(t, "bob", "--role", "user", "--unix-user", "bob")
+	dora, emil := p.add(t, "dora", "--role", "user"), p.add(t, "emil", "--role", "user") // both run as cat
 	ann.env, dora.env = append(ann.env, registry.Env()...), append(dora.env, registry.Env()...)
 	ann.create(t, "hers", "exec sleep 1000", "--image", private)
 	p.wait(t, 0, "hers", "live")
@@ -105,7 +105,7 @@ func TestImage_PullsCostNoNeighbourAnything(t *testing.T) {
 	disk := mount(t, "tmpfs", "tmpfs", "size=200m")
 	p.agentEnv = registry.Env()[:1]
 	p.host(t, "a", []string{"ann", "bob"}, "--image-dir", disk, "--image-cache", "1G")
-	ann, bob := p.add(t, "ann", "--unix-user", "ann"), p.add(t, "bob", "--unix-user", "bob")
+	ann, bob := p.add(t, "ann", "--role", "user", "--unix-user", "ann"), p.add(t, "bob", "--role", "user", "--unix-user", "bob")
 	ann.env = append(ann.env, registry.Env()...)
 	his := imagetest.OCIArchive(t, imagetest.Busybox(t, "his"))
 
