@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -29,6 +31,27 @@ func (m *Member) SetHostAddress(address string) error {
 	defer m.host.mu.Unlock()
 	m.host.dropOrders() // opens another session, whose hello has the address
 	return nil
+}
+
+// AddHostFeature adds a feature to the MemberConfig.Offer of a host. It takes effect as
+// SetHostAddress does.
+func (m *Member) AddHostFeature(feature string) {
+	if m.host == nil {
+		return
+	}
+	m.mu.Lock()
+	m.offer = proto.CloneOf(cmp.Or(m.offer, m.cfg.Offer))
+	m.offer.Features = slices.Compact(slices.Sorted(slices.Values(append(m.offer.Features, feature))))
+	m.mu.Unlock()
+	m.host.mu.Lock()
+	defer m.host.mu.Unlock()
+	m.host.dropOrders() // opens another session, whose hello has the features
+}
+
+func (m *Member) presentOffer() *musterv1.HostSpec {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return cmp.Or(m.offer, m.cfg.Offer)
 }
 
 // signal signals programs of this host at once, whatever its handler does. Without a lease it

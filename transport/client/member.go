@@ -35,8 +35,9 @@ type Member struct {
 
 	mu       sync.Mutex
 	joined   membership
-	address  string    // see SetHostAddress
-	lease    time.Time // its end, by Client.now
+	address  string             // see SetHostAddress
+	offer    *musterv1.HostSpec // replaces that of cfg after AddHostFeature
+	lease    time.Time          // its end, by Client.now
 	leaving  bool
 	highest  uint64 // the highest order that was accepted
 	stop     stopping
@@ -372,6 +373,9 @@ func (m *Member) rejoin(expired bool) error {
 func (m *Member) rejoinRequest() *musterv1.JoinRequest {
 	req := m.cfg.request()
 	req.Resumes, req.Address = m.host != nil, m.presentAddress()
+	if m.host != nil {
+		req.Host = m.presentOffer()
+	}
 	if now := m.membership(); now.GetGeneration() != 0 {
 		req.Generation, req.Epoch = now.GetGeneration(), now.GetEpoch()
 	}

@@ -266,7 +266,7 @@ func (s *session) hello() {
 		// Read after the highest order, so that the runs of all orders up to it are included.
 		self.HighestOrder = m.host.beforeChecks(self.HighestOrder)
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
-		self.Features, self.Address = m.cfg.Offer.GetFeatures(), m.presentAddress()
+		self.Features, self.Address = m.presentOffer().GetFeatures(), m.presentAddress()
 		self.MilliCpus, self.MemoryBytes = m.cfg.Offer.GetMilliCpus(), m.cfg.Offer.GetMemoryBytes()
 		self.Survivors = m.host.listSurvivors()
 		if why := m.Unwell(); why != nil {

@@ -117,7 +117,6 @@ type Agent struct {
 	survivors survivors
 	uploads   *uploads.Store
 	images    *images.Store
-	noImages  string         // why it lacks featureImage
 	scratch   *scratch.Store // nil unless it is a host of the pool
 	gpus      *gpu.Monitor   // nil without GPUs
 	fence     *gpuFence      // nil without Confinement.FenceGPUs
@@ -311,7 +310,7 @@ func (a *Agent) startLoops(ctx context.Context, m *client.Member) {
 	a.running.Go(func() { a.gpus.Run(ctx, m) })
 	a.running.Go(func() { a.cleaner.Run(ctx, m) })
 	a.running.Go(func() { a.uploads.Clean(ctx) })
-	a.running.Go(func() { a.endIdleContainers(ctx) })
+	a.running.Go(func() { a.followImages(ctx, m) })
 	a.running.Go(func() { a.scratch.Clean(ctx, a.output.Fates(m), a.runsWorld) })
 }
 

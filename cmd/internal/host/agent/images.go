@@ -9,9 +9,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"slices"
-	"time"
 
-	"muster/cmd/internal/cgroup"
 	"muster/cmd/internal/container"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/machine"
@@ -25,60 +23,6 @@ import (
 // A world with an image has one container on this host. fetch provides it before a run starts. All
 // ranks, parked processes and commands of the world enter it, also those of later attempts. It ends
 // with the world, or when that has no place here any more.
-
-const (
-	featureImage = "image"
-	// idleCheckInterval is how often the agent asks whether a world without a run still has a place.
-	idleCheckInterval = 3 * time.Second
-)
-
-// holderLimits suffice for the hooks of a driver.
-var holderLimits = cgroup.Limits{MemoryBytes: 256 << 20, Processes: 256}
-
-// openImages follows openFence.
-func (a *Agent) openImages() {
-	host := images.Host{Keep: a.cfg.Keep, NewGroup: a.newHolderGroup, ResumeGroup: a.resumeHolderGroup}
-	if a.cfg.User != nil {
-		host.User = &a.cfg.User.Credential
-	}
-	a.images = images.Open(a.cfg.Images, host, a.log)
-	if a.cfg.Images == nil {
-		return
-	}
-	if err := a.images.Lack(); err != nil {
-		a.noImages = fmt.Sprintf("%.700s; then reload its agent", err)
-		a.log.Info("this host gets no jobs with --image", "reason", err)
-	}
-	a.storeUsage(nil)
-}
-
-// Pulls returns the progress of the images that worlds wait for.
-func (a *Agent) Pulls() []*musterv1.HostUsage_Pull { return a.images.Pulls() }
-
-// newHolderGroup keeps a user from escaping the limits and the fence through the holder.
-func (a *Agent) newHolderGroup(name string) (*keeper.Group, error) {
-	if a.groups == nil {
-		return nil, nil
-	}
-	group, err := a.groups.CreateStandby("image-"+name, holderLimits)
-	if err == nil {
-		err = a.fence.enclose(group, 0, nil) // without an order, it gets no GPU
-	}
-	if err != nil {
-		group.Remove()
-		return nil, err
-	}
-	return group, nil
-}
-
-func (a *Agent) resumeHolderGroup(group *keeper.Group) {
-	if a.groups == nil {
-		return
-	}
-	if err := a.groups.ResumeStandby(group, holderLimits); err != nil {
-		a.log.Warn("the holder of a container may have lost its limits", "error", err)
-	}
-}
 
 // fetchImage provides the container of a run, if that has an image. u is nil for the agent's user.
 func (a *Agent) fetchImage(ctx context.Context, rank *client.Rank, u *machine.User) error {
@@ -203,41 +147,4 @@ func (a *Agent) enterBesideNode(spec *keeper.Spec, one *run) error {
 	spec.Container, spec.Env = &info.Container, container.Variables(spec.Env, info.Env)
 	spec.WorkingDirectory = rankenv.WorkingDirectory(spec.WorkingDirectory)
 	return nil
-}
-
-// endIdleContainers ends the containers of worlds that have left this host, until ctx ends. A host
-// gets no message when it loses a place.
-func (a *Agent) endIdleContainers(ctx context.Context) {
-	for a.images.Lack() == nil {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(idleCheckInterval):
-		}
-		asked := time.Now()
-		idle := slices.DeleteFunc(a.images.Records(), func(r images.Record) bool { return a.runsWorld(r.World.Number) })
-		if len(idle) == 0 {
-			continue
-		}
-		places, err := a.places(ctx)
-		for _, record := range idle {
-			w := record.World
-			isPlaced := slices.ContainsFunc(places, func(p *musterv1.HostedPlace) bool { return p.GetWorld() == w.World })
-			hasSuccessor := slices.ContainsFunc(a.all(), func(one *run) bool { return one.of.World == w.World && one.of.Number > w.Number })
-			if (err == nil && !isPlaced) || hasSuccessor {
-				a.images.EndUnasked(w, asked)
-			}
-		}
-	}
-}
-
-// places queries the places that this host has.
-func (a *Agent) places(ctx context.Context) (places []*musterv1.HostedPlace, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
-	defer cancel()
-	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{a.cfg.Name}})
-	for _, h := range answer.GetHosts() {
-		places = append(places, h.GetPlaces()...)
-	}
-	return places, err
 }

@@ -65,7 +65,7 @@ func (a *Agent) openGroups() {
 			a.log.Warn("the ranks of the earlier agent may have lost their limits", "error", err)
 		}
 	}
-	a.storeUsage(nil)
+	a.usage.Store(&musterv1.HostUsage{NoLimits: a.noLimits})
 }
 
 func (a *Agent) closeGroups() {

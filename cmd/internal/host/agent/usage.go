@@ -49,7 +49,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 }
 
 func (a *Agent) storeUsage(worlds []*musterv1.HostUsage_World) {
-	a.usage.Store(&musterv1.HostUsage{Worlds: worlds, NoLimits: a.noLimits, NoImages: a.noImages})
+	a.usage.Store(&musterv1.HostUsage{Worlds: worlds, NoLimits: a.noLimits, NoImages: a.noImages()})
 }
 
 // currentUsage is the client.MemberConfig.Usage of this host: the last sample, with the pulls.

@@ -18,7 +18,7 @@ import (
 // Engine has the images and the containers of a machine. It must be safe for concurrent use.
 type Engine interface {
 	// Open is the first call. It returns the containers of the agent before this one, and why the
-	// machine cannot run images.
+	// machine cannot run images. It is called again for as long as it returns such a lack.
 	Open(Host) (adopted []Container, lack error)
 	// Pull makes one try to put an image into the cache. Its errors are those of puller.Pull.
 	Pull(ctx context.Context, source Source, progress func(done, total uint64)) error

@@ -16,13 +16,14 @@ import (
 // Store has the containers of a host. Safe for concurrent use.
 type Store struct {
 	engine Engine
-	lack   error
+	host   Host
 	starts flights
 	pulls  pulls
 	ending sync.WaitGroup // counts the containers whose files exist
 
 	mu         sync.Mutex
 	containers map[string]*held // by Request.Key
+	lack       error
 	closed     bool
 }
 
@@ -39,27 +40,37 @@ var (
 
 // Open returns a store with the containers of the agent before this one. engine may be nil.
 func Open(engine Engine, host Host, log hclog.Logger) *Store {
-	s := &Store{engine: engine, lack: errNoEngine, containers: map[string]*held{}}
+	s := &Store{engine: engine, host: host, lack: errNoEngine, containers: map[string]*held{}}
 	s.pulls = pulls{engine: engine, log: log, progress: map[string]progress{}, waiting: map[*Request]bool{}}
 	s.pulls.flights.linger = pullLinger
-	if engine == nil {
-		return s
-	}
-	var adopted []Container
-	adopted, s.lack = engine.Open(host)
-	for _, c := range adopted {
-		s.add(c)
+	if engine != nil {
+		s.Reopen()
 	}
 	return s
 }
 
+// Reopen checks again whether a host with an engine and a Lack can run images.
+func (s *Store) Reopen() {
+	adopted, lack := s.engine.Open(s.host)
+	for _, c := range adopted {
+		s.add(c)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lack = lack
+}
+
 // Lack returns why the host cannot run images; nil if it can.
-func (s *Store) Lack() error { return s.lack }
+func (s *Store) Lack() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lack
+}
 
 // Provide returns the container of a request. If need be, it pulls the image and builds that.
 func (s *Store) Provide(ctx context.Context, r Request) (container.Info, error) {
-	if s.lack != nil {
-		return container.Info{}, fmt.Errorf("this host cannot run images: %w", s.lack)
+	if lack := s.Lack(); lack != nil {
+		return container.Info{}, fmt.Errorf("this host cannot run images: %w", lack)
 	}
 	if err := s.starts.do(ctx, r.Key(), func(ctx context.Context) error { return s.start(ctx, r) }); err != nil {
 		return container.Info{}, err

@@ -25,7 +25,7 @@ func TestImage_CDI(t *testing.T) {
 	needLinker(t)
 	image, driver := imagetest.OCIArchive(t, imagetest.Busybox(t, "cuda")), t.TempDir()
 	c := OneServer(t, "--lease", "10s")
-	agent, _ := startImageHost(t, c, "a", "--devices", "0", "--cdi-dir", driver)
+	startImageHost(t, c, "a", "--devices", "0", "--cdi-dir", driver)
 	c.shows("install nvidia-container-toolkit-base", "hosts")
 	c.must("submit", "--name", "waits", "--gpus", "1", "--image", image, "--",
 		"sh", "-c", "cat /hooks; ls "+fakegpu.DriverDir+"; echo $NVIDIA_VISIBLE_DEVICES $CUDA_VISIBLE_DEVICES")
@@ -38,8 +38,6 @@ func TestImage_CDI(t *testing.T) {
 		! cat "$0.fails" 2>/dev/null`
 	require.NoError(t, os.WriteFile(hook, []byte(script), 0o755))
 	require.NoError(t, fakegpu.WriteDriver(driver, hook))
-	agent.Stop()
-	agent.Again()
 	c.must("wait", "waits")
 	require.Equal(t, "create-symlinks enable-cuda-compat update-ldcache disable-device-node-modification "+fakegpu.Libcuda+" void 0",
 		strings.Join(strings.Fields(c.must("logs", "waits/0")), " "))
@@ -57,7 +55,8 @@ func TestImage_NVIDIAsHook(t *testing.T) {
 	t.Parallel()
 	need.Containers(t)
 	needLinker(t)
-	const built = "../../../../.build/tools/nvidia-cdi-hook"
+	built, err := filepath.Abs("../../../../.build/tools/nvidia-cdi-hook")
+	require.NoError(t, err)
 	need.Command(t, "run make cdi-hook", built, "--version")
 	driver := imagetest.PublicDir(t)
 	hook, program := filepath.Join(driver, "nvidia-cdi-hook"), filepath.Join(t.TempDir(), "query")

@@ -43,8 +43,8 @@ func (by person) inImage(t *testing.T, image, script string, flags ...string) st
 }
 
 // holderOf returns the process that holds the container of a rank.
-func holderOf(t *testing.T, c *Cluster, rank string) (pid int) {
-	_, err := fmt.Sscanf(c.must("exec", rank, "--", "readlink", "/usr/local/bin/muster"), "/proc/%d/exe", &pid)
+func (by person) holderOf(t *testing.T, rank string) (pid int) {
+	_, err := fmt.Sscanf(by.must(t, "exec", rank, "--", "readlink", "/usr/local/bin/muster"), "/proc/%d/exe", &pid)
 	require.NoError(t, err)
 	return pid
 }
@@ -99,14 +99,14 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 			"--image", image, "--restart", "all", "--backoff", "0s")
 		ranks := pids(t, c, dir, 2)
 		c.wait(t, 0, "w", "live")
-		holder := holderOf(t, c, "w/0")
+		holder := me.holderOf(t, "w/0")
 		agent.Kill()
 		agent.Again()
 		c.joined(agent)
 		require.NoError(t, syscall.Kill(ranks[0], syscall.SIGKILL))
 		pids(t, c, dir, 4)
 		c.wait(t, 0, "w", "live")
-		require.Equal(t, holder, holderOf(t, c, "w/1"))
+		require.Equal(t, holder, me.holderOf(t, "w/1"))
 		require.Equal(t, "0\n0\n1\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"))
 
 		require.NoError(t, syscall.Kill(holder, syscall.SIGKILL))
@@ -117,7 +117,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 		c.wait(t, 0, "w", "live")
 		require.Equal(t, "0\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"), "the image is unchanged")
 
-		holder = holderOf(t, c, "w/0")
+		holder = me.holderOf(t, "w/0")
 		c.must("drain", "a") // the host gets no message that it has lost the place
 		requireGone(t, c, append(ranks, holder))
 		c.Eventually("its files to go", func() bool { return len(host.images("containers/*")) == 0 })

@@ -36,15 +36,15 @@ func TestImage_Guards(t *testing.T) {
 	ann, bob := p.add(t, "ann", "--role", "user", "--unix-user", "ann"), p.add(t, "bob", "--role", "user", "--unix-user", "bob")
 	dora, emil := p.add(t, "dora", "--role", "user"), p.add(t, "emil", "--role", "user") // both run as cat
 	ann.env, dora.env = append(ann.env, registry.Env()...), append(dora.env, registry.Env()...)
-	ann.create(t, "hers", "exec sleep 1000", "--image", private)
-	p.wait(t, 0, "hers", "live")
+	ann.create(t, "w", "exec sleep 1000", "--image", private)
+	p.wait(t, 0, "w", "live")
 
 	t.Run("credentials reach only the puller", func(t *testing.T) {
 		out := ann.inImage(t, private, "cat /marker; id -un; env; cd $(dirname $(readlink /usr/local/bin/muster)); cat cmdline environ")
 		require.Regexp(t, "^private\nann\n", out)
 		requireNoPassword(t, "the program", out)
-		require.NotContains(t, ann.must(t, "exec", "hers", "--", "env"), "CREDENTIALS")
-		requireNoPassword(t, "an answer", p.history("hers")+p.must("world", "get", "hers", "-o", "json"))
+		require.NotContains(t, ann.must(t, "exec", "w", "--", "env"), "CREDENTIALS")
+		requireNoPassword(t, "an answer", p.history("w")+p.must("world", "get", "w", "-o", "json"))
 		requireNoPassword(t, "the agent's log", h.Log())
 		dirs := []string{h.stateDir}
 		for _, s := range p.Servers {
@@ -67,7 +67,7 @@ func TestImage_Guards(t *testing.T) {
 		require.NoError(t, err)
 		bob.refused(t, "docker login", "submit", "--wait", "--image", private+"@"+digest.String(), "--", "true")
 		dora.refused(t, "--unix-user of your own", "submit", "--wait", "--image", private, "--", "true")
-		read := fmt.Sprintf("cat /proc/%d/root/marker 2>&1; true", holderOf(t, p.Cluster, "hers"))
+		read := fmt.Sprintf("cat /proc/%d/root/marker 2>&1; true", ann.holderOf(t, "w"))
 		require.Contains(t, bob.output(t, "reads", read), "Permission denied")
 	})
 	t.Run("no job of the shared account reaches a cache", func(t *testing.T) {
@@ -91,8 +91,10 @@ func TestImage_Guards(t *testing.T) {
 		bob.refused(t, "permission denied", "submit", "--wait", "--image", public, "--mount", lab+"/data:/data", "--", "true")
 	})
 	t.Run("SSH and forwards trust the agent, although root has no id inside", func(t *testing.T) {
-		newLaptop(t, p.Cluster, ann.env...).prints(t, "ssh hers.muster 'cat /marker; id -un'", "private\nann")
-		forward := Start(t, "forward", "forward", "--servers", p.Addresses(), "hers", "0:"+serveChecksums(t, "tcp", "127.0.0.1:0"))
+		newLaptop(t, p.Cluster, ann.env...).prints(t, "ssh w.muster 'cat /marker; id -un'", "private\nann")
+		forward := &Program{prefix: append([]string{"env"}, ann.env...)}
+		forward.init(t, "forward")
+		forward.start([]string{"forward", "--servers", p.Addresses(), "w", "0:" + serveChecksums(t, "tcp", "127.0.0.1:0")})
 		requireChecksum(t, proxy.Direct, p.forwardsTo(forward, "a"))
 	})
 }
@@ -127,7 +129,7 @@ func TestImage_PullsCostNoNeighbourAnything(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 		ann.must(t, "submit", "--name", "sweep", "--array", "0-2", "--procs", "2", "--image", image, "--", "cat", "/marker")
-		p.shows("pull", "jobs", "--user", "ann")
+		p.Eventually("the pull in the list", func() bool { return strings.Contains(ann.must(t, "jobs"), "pull") })
 		p.shows("pull", "explain", "sweep")
 		require.Equal(t, "his", bob.inImage(t, his, "cat /marker"))
 

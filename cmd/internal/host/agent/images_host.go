@@ -1,0 +1,146 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/host/images"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// This file has what a host does for images apart from any run: it offers the feature, confines the
+// holders of containers, and ends the containers that no world needs.
+
+const (
+	featureImage = "image"
+	// idleCheckInterval is how often the agent asks whether a world without a run still has a place.
+	idleCheckInterval = 3 * time.Second
+	// A host that cannot run images checks that again after firstLackCheck, and then ever less often.
+	firstLackCheck, lastLackCheck = 2 * time.Second, time.Minute
+	// maxLackBytes is what the leader accepts of the reason.
+	maxLackBytes = 1 << 10
+)
+
+// holderLimits suffice for the hooks of a driver.
+var holderLimits = cgroup.Limits{MemoryBytes: 256 << 20, Processes: 256}
+
+// openImages follows openFence.
+func (a *Agent) openImages() {
+	host := images.Host{Keep: a.cfg.Keep, NewGroup: a.newHolderGroup, ResumeGroup: a.resumeHolderGroup}
+	if a.cfg.User != nil {
+		host.User = &a.cfg.User.Credential
+	}
+	a.images = images.Open(a.cfg.Images, host, a.log)
+	if a.cfg.Images == nil {
+		return
+	}
+	if err := a.images.Lack(); err != nil {
+		a.log.Info("this host gets no jobs with --image", "reason", err)
+	}
+	a.storeUsage(nil)
+}
+
+// noImages returns HostUsage.NoImages.
+func (a *Agent) noImages() string {
+	if a.cfg.Images == nil {
+		return ""
+	}
+	lack := a.images.Lack()
+	if lack == nil {
+		return ""
+	}
+	text := lack.Error()
+	return strings.ToValidUTF8(text[:min(len(text), maxLackBytes)], "")
+}
+
+// followImages offers featureImage as soon as the host has what that takes. After a boot, the CDI
+// file may come later than the agent. Then it ends idle containers until ctx ends.
+func (a *Agent) followImages(ctx context.Context, m *client.Member) {
+	if a.cfg.Images == nil {
+		return
+	}
+	for pause := firstLackCheck; a.images.Lack() != nil; pause = min(2*pause, lastLackCheck) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		a.images.Reopen()
+		a.storeUsage(a.usage.Load().GetWorlds())
+		if a.images.Lack() == nil {
+			a.log.Info("this host now gets jobs with --image")
+			m.AddHostFeature(featureImage)
+		}
+	}
+	a.endIdleContainers(ctx)
+}
+
+// Pulls returns the progress of the images that worlds wait for.
+func (a *Agent) Pulls() []*musterv1.HostUsage_Pull { return a.images.Pulls() }
+
+// newHolderGroup keeps a user from escaping the limits and the fence through the holder.
+func (a *Agent) newHolderGroup(name string) (*keeper.Group, error) {
+	if a.groups == nil {
+		return nil, nil
+	}
+	group, err := a.groups.CreateStandby("image-"+name, holderLimits)
+	if err == nil {
+		err = a.fence.enclose(group, 0, nil) // without an order, it gets no GPU
+	}
+	if err != nil {
+		group.Remove()
+		return nil, err
+	}
+	return group, nil
+}
+
+func (a *Agent) resumeHolderGroup(group *keeper.Group) {
+	if a.groups == nil {
+		return
+	}
+	if err := a.groups.ResumeStandby(group, holderLimits); err != nil {
+		a.log.Warn("the holder of a container may have lost its limits", "error", err)
+	}
+}
+
+// endIdleContainers ends the containers of worlds that have left this host, until ctx ends. A host
+// gets no message when it loses a place.
+func (a *Agent) endIdleContainers(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(idleCheckInterval):
+		}
+		asked := time.Now()
+		idle := slices.DeleteFunc(a.images.Records(), func(r images.Record) bool { return a.runsWorld(r.World.Number) })
+		if len(idle) == 0 {
+			continue
+		}
+		places, err := a.places(ctx)
+		for _, record := range idle {
+			w := record.World
+			isPlaced := slices.ContainsFunc(places, func(p *musterv1.HostedPlace) bool { return p.GetWorld() == w.World })
+			hasSuccessor := slices.ContainsFunc(a.all(), func(one *run) bool { return one.of.World == w.World && one.of.Number > w.Number })
+			if (err == nil && !isPlaced) || hasSuccessor {
+				a.images.EndUnasked(w, asked)
+			}
+		}
+	}
+}
+
+// places queries the places that this host has.
+func (a *Agent) places(ctx context.Context) (places []*musterv1.HostedPlace, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{a.cfg.Name}})
+	for _, h := range answer.GetHosts() {
+		places = append(places, h.GetPlaces()...)
+	}
+	return places, err
+}
