@@ -26,15 +26,19 @@ var acceptsGzip = regexp.MustCompile(`\bgzip *($|,|; *q=[0.]*[1-9])`)
 // lines, and indentation. No string in a script may span lines.
 var padding = regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*+[^*/])*\*+/)$|/\*\* @type [^*\n]*\*/ |^ +`)
 
+// finalComment matches a comment after code. Without quotation marks, it cannot be in a string.
+var finalComment = regexp.MustCompile("(?m) // [^\"'`\n]*$")
+
 // stylePadding matches the comments of a style sheet, and the spaces around its declarations.
 var stylePadding = regexp.MustCompile(`(?ms)/\*.*?\*/|^ +| *([;{}]) *`)
 
 // withoutComments removes indentation and most comments, which hold the types and so make up much
 // of a script. The lines keep their numbers, for the errors that a browser reports.
 func withoutComments(script []byte) []byte {
-	return padding.ReplaceAllFunc(script, func(comment []byte) []byte {
+	script = padding.ReplaceAllFunc(script, func(comment []byte) []byte {
 		return bytes.Repeat([]byte("\n"), bytes.Count(comment, []byte("\n")))
 	})
+	return finalComment.ReplaceAll(script, nil)
 }
 
 type file struct {

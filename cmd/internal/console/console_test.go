@@ -37,6 +37,7 @@ func TestWithoutComments(t *testing.T) {
 	t.Parallel()
 	const code = "a;\nb = \"//\"; /** c */\n"
 	require.Equal(t, "\n"+code+"\n\n\nd\n", string(withoutComments([]byte("// one\n  /** @type {A} */ "+code+"  /**\n   * two\n   */\nd\n"))))
+	require.Equal(t, "a;\nb = ` // c`;\n", string(withoutComments([]byte("a; // one\nb = ` // c`; // two\n"))))
 }
 
 // TestFiles checks that one round of small requests loads the console, and that it never parses
