@@ -264,6 +264,10 @@ bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload 
 bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 7 minutes
 	go run ./cmd/testing/bench jobs $(BENCH_JOBS)
 
+.PHONY: bench-images
+bench-images: build cdi-hook ## time jobs in images, and compare a pull with skopeo and umoci: 3 minutes, 9 GiB of disk
+	go run ./cmd/testing/bench images $(BENCH_IMAGES)
+
 .PHONY: bench-sbatch
 bench-sbatch: build ## time sbatch, srun and squeue and, as root, compare them with Slurm: two minutes
 	go run ./cmd/testing/bench sbatch $(BENCH_SBATCH)

@@ -34,8 +34,7 @@ type Pinned struct {
 // Pin resolves a tag to a digest, with the login that Docker has for the registry. If the name has
 // a digest, Pin contacts no registry. It also accepts docker://NAME and REGISTRY#REPOSITORY:TAG.
 //
-// A name is a path if it begins with "/", "." or "~", or ends like an archive. Pin makes a path
-// absolute, and takes its Fingerprint.
+// If the name is a path, Pin makes it absolute and takes its Fingerprint.
 func Pin(ctx context.Context, name string) (Pinned, error) {
 	return PinWith(ctx, name, nil)
 }
@@ -43,7 +42,7 @@ func Pin(ctx context.Context, name string) (Pinned, error) {
 // PinWith is Pin with the Credentials of another image. It uses them if they are for the same
 // registry, and Docker has no login for that.
 func PinWith(ctx context.Context, name string, fallback []byte) (pinned Pinned, err error) {
-	if isPath(name) {
+	if IsPath(name) {
 		pinned, err = pinPath(ctx, name)
 	} else {
 		pinned, err = pinReference(ctx, name, fallback)
@@ -94,7 +93,9 @@ func ParseMount(text string) (*musterv1.Mount, error) {
 	return mount, nil
 }
 
-func isPath(text string) bool {
+// IsPath reports whether Pin takes a name for a file or a directory. Such a name begins with "/",
+// "." or "~", or ends like an archive.
+func IsPath(text string) bool {
 	extensions := []string{".sqsh", ".squashfs", ".sif", ".tar", ".tgz", ".gz", ".zst"}
 	endsLikeArchive := slices.Contains(extensions, path.Ext(text)) && !strings.ContainsAny(text, ":#")
 	return endsLikeArchive || strings.IndexAny(text, "/.~") == 0

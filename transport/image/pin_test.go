@@ -108,7 +108,7 @@ func TestPin_InvalidNames(t *testing.T) {
 		require.Error(t, err, name)
 	}
 	require.Equal(t, "storage:443/lab", standardName("storage#lab"))
-	require.False(t, isPath("lab/train:1.tar"))
+	require.False(t, IsPath("lab/train:1.tar"))
 }
 
 func TestPin_Paths(t *testing.T) {

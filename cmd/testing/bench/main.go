@@ -70,6 +70,7 @@ func main() {
 	jobs := j.flags()
 	var r releaseConfig
 	var b sbatchConfig
+	var i imagesConfig
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -81,6 +82,7 @@ func main() {
 		"failover":  {failover, func(ctx context.Context) error { return failovers(ctx, *percent) }},
 		"heal":      {healing, func(ctx context.Context) error { return measureHealing(ctx, *healPercent, *healOnly) }},
 		"hosts":     {hosts, h.run},
+		"images":    {i.flags(), i.run},
 		"jobs":      {jobs, j.run},
 		"release":   {r.flags(), r.run},
 		"saves":     {saves, v.run},
@@ -93,7 +95,7 @@ func main() {
 		"ways":      {w.flags(), w.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|images|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
