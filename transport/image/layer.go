@@ -72,7 +72,9 @@ func decompress(out io.Writer, stored io.Reader) error {
 			return err
 		}
 	case string(magic) == "\x28\xb5\x2f\xfd":
-		decoder, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxZstdWindow))
+		// With little memory, the decoder would move its whole window after each megabyte.
+		decoder, err := zstd.NewReader(in,
+			zstd.WithDecoderLowmem(false), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxZstdWindow))
 		if err != nil {
 			return err
 		}

@@ -93,7 +93,8 @@ func readJSON(in io.ReadCloser, limit int64, into any) (v1.Hash, error) {
 		return v1.Hash{}, err
 	}
 	if int64(len(text)) > limit {
-		return v1.Hash{}, fmt.Errorf("its manifest or configuration exceeds %d MiB; build it with less metadata", limit>>20)
+		return v1.Hash{}, fmt.Errorf("its manifest or configuration exceeds %d MiB; build it with less metadata",
+			limit>>20)
 	}
 	if err := json.Unmarshal(text, into); err != nil {
 		return v1.Hash{}, damaged(err)

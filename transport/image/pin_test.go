@@ -100,7 +100,8 @@ func TestPin_Authorities(t *testing.T) {
 
 func TestPin_InvalidNames(t *testing.T) {
 	registry, _ := publicImage(t)
-	for _, rest := range []string{"/Upper", "/a b", "/lab@sha256:12", "//lab", "/lab@sha512:" + strings.Repeat("a", 128)} {
+	otherHash := "/lab@sha512:" + strings.Repeat("a", 128)
+	for _, rest := range []string{"/Upper", "/a b", "/lab@sha256:12", "//lab", otherHash} {
 		requireRefusal(t, registry.Host+rest, "the name is invalid")
 	}
 	for _, name := range []string{"", "https://example.invalid/lab", "oci-archive:/a/b"} {

@@ -167,8 +167,8 @@ func (cfg *imagesConfig) measureStarts(ctx context.Context) error {
 	}
 	for range cfg.rounds {
 		for _, kind := range kinds {
-			// The host cleans up after the previous job.
-			if err := cmp.Or(load.Sleep(ctx, 300*time.Millisecond), cfg.submit(ctx, kind.row, kind.flags...)); err != nil {
+			const cleanUp = 300 * time.Millisecond // of the previous job
+			if err := cmp.Or(load.Sleep(ctx, cleanUp), cfg.submit(ctx, kind.row, kind.flags...)); err != nil {
 				return err
 			}
 		}
@@ -209,9 +209,12 @@ func (cfg *imagesConfig) measurePulls(ctx context.Context, agent int) error {
 	own, peer := cfg.took.milliseconds(coldPull), cfg.took.milliseconds(peerPull)
 	fmt.Println()
 	rig.Table(os.Stdout, [][]string{
-		{fmt.Sprintf("a cold pull of %d MiB", cfg.mebibytes), "ms"}, {coldPull, rig.Number(own)}, {peerPull, rig.Number(peer)},
+		{fmt.Sprintf("a cold pull of %d MiB", cfg.mebibytes), "ms"},
+		{coldPull, rig.Number(own)},
+		{peerPull, rig.Number(peer)},
 	})
-	fmt.Printf("\nThe ratio is %.2f, and the aim is 1.2. The puller's peak memory was %.0f MiB.\n", own/peer, cfg.peakMiB)
+	fmt.Printf("\nThe ratio is %.2f, and the aim is 1.2. The puller's peak memory was %.0f MiB.\n",
+		own/peer, cfg.peakMiB)
 	return nil
 }
 

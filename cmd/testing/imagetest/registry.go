@@ -131,7 +131,8 @@ func StartRegistry(t testing.TB) *Registry {
 
 func (r *Registry) trust(t testing.TB, server *httptest.Server) {
 	r.client = server.Client()
-	r.CertFile = publicFile(t, "ca.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	certificate := &pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}
+	r.CertFile = publicFile(t, "ca.crt", pem.EncodeToMemory(certificate))
 }
 
 // Login returns a directory for DOCKER_CONFIG in which User has a password for a registry.

@@ -53,7 +53,8 @@ func TestPull_HangReportsNoProgressAndEndsWithItsContext(t *testing.T) {
 }
 
 func TestChild_EndsWithItsAgent(t *testing.T) {
-	child := &exec.Cmd{Path: "/proc/self/exe", Args: []string{childName}, SysProcAttr: &syscall.SysProcAttr{Setpgid: true}}
+	child := &exec.Cmd{Path: "/proc/self/exe", Args: []string{childName}}
+	child.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	orders, err := child.StdinPipe()
 	require.NoError(t, err)
 	r := hanging(t, func() { orders.Close() })

@@ -8,13 +8,13 @@
 // The result suits the lower directory of an overlay. All files belong to the user, who can read
 // them. It has no set-id bits, extended attributes or devices. Pull does not sync it.
 //
-//	pull.go      the agent's side, and the messages between both sides
-//	child.go     the child's main, and its identity
-//	meter.go     progress, limits and reservations
-//	source.go    registries and archives
-//	directory.go OCI layouts and root file systems
-//	tree.go      the rules of layers
-//	disk.go      writing and walking files
-//	squashfs.go  .sqsh and .sif
-//	settings.go  the variables and entry points of enroot and Apptainer
+//	pull.go       the agent's side, and the messages between both sides
+//	child.go      the child's main, and its identity
+//	meter.go      progress, limits and reservations
+//	source.go     registries and archives
+//	directory.go  OCI layouts and root file systems
+//	tree.go       the rules of layers
+//	disk.go       writing and walking files
+//	squashfs.go   .sqsh and .sif
+//	settings.go   the variables and entry points of enroot and Apptainer
 package puller

@@ -132,7 +132,7 @@ func (p *pull) runChild(ctx context.Context) (*Result, error) {
 		return nil, err
 	}
 	if err := child.Start(); err != nil {
-		return nil, fmt.Errorf("cannot start %s: %w; check the host's memory and its limit of processes", childName, err)
+		return nil, fmt.Errorf("cannot start %s: %w; check the host's memory and process limit", childName, err)
 	}
 	stop := context.AfterFunc(ctx, func() {
 		orders.Close()

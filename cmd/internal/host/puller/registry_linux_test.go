@@ -147,7 +147,8 @@ func TestPull_CredentialsStayWithTheRegistry(t *testing.T) {
 	mustPull(t, withLayerFrom(t, file, http.RedirectHandler(store.URL, http.StatusTemporaryRedirect).ServeHTTP))
 
 	foreign := mutate.Addendum{
-		Layer: static.NewLayer(layer, types.DockerForeignLayer), URLs: []string{store.URL}, MediaType: types.DockerForeignLayer,
+		Layer: static.NewLayer(layer, types.DockerForeignLayer), URLs: []string{store.URL},
+		MediaType: types.DockerForeignLayer,
 	}
 	img, err := mutate.Append(imageOf(t), foreign)
 	require.NoError(t, err)

@@ -11,6 +11,7 @@ import (
 	"math"
 	"os"
 	"path"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -69,6 +70,7 @@ func (c *child) fromLayers(contents *image.Contents) (Result, error) {
 		if err := t.unpack(layer); err != nil {
 			return Result{}, fmt.Errorf("layer %d: %w", i+1, err)
 		}
+		runtime.GC() // the next zstd window reuses the memory of this one
 	}
 	return Result{
 		Env: contents.Env, Entrypoint: contents.Entrypoint, Cmd: contents.Cmd, WorkingDir: contents.WorkingDir,

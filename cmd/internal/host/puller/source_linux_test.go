@@ -21,7 +21,8 @@ import (
 func skopeo(t *testing.T, layout, format string) string {
 	need.Command(t, "install skopeo", "skopeo", "--version")
 	path := t.TempDir() + "/image.tar"
-	convert := exec.Command("skopeo", "--insecure-policy", "--tmpdir", t.TempDir(), "copy", "oci:"+layout, format+":"+path)
+	convert := exec.Command("skopeo", "--insecure-policy", "--tmpdir", t.TempDir(),
+		"copy", "oci:"+layout, format+":"+path)
 	convert.Env = append(os.Environ(), "XDG_DATA_HOME="+t.TempDir(), "_CONTAINERS_ROOTLESS_UID=1") // for its cache
 	out, err := convert.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -48,8 +49,10 @@ func TestPull_AllSourcesGiveTheSameTree(t *testing.T) {
 		it.Dir("bin"), program, it.HardLink("bin/same", "bin/su"), it.Symlink("sbin", "/bin"),
 		it.Dir("closed").WithMode(0o555), it.File("devices ä", "no device")))
 	want := listing{
-		"bin": "/", "bin/su": "program", "bin/same": "program", "sbin": "-> /bin", "closed": "/", "devices ä": "no device",
+		"bin": "/", "bin/su": "program", "bin/same": "program", "sbin": "-> /bin",
+		"closed": "/", "devices ä": "no device",
 	}
+	modes := map[string]uint32{"bin": 0o755, "bin/su": 0o755, "closed": 0o755, "sbin": 0o777}
 	squashfs := func(t *testing.T) string {
 		return it.Squashfs(t, it.RootDir(t, img), "-p", "dev d 755 0 0", "-p", "dev/null c 666 0 0 1 3")
 	}
@@ -74,7 +77,7 @@ func TestPull_AllSourcesGiveTheSameTree(t *testing.T) {
 			check := func(t *testing.T, r Request, uid, gid uint32) {
 				mustPull(t, r)
 				require.Equal(t, want, list(t, r.Dir))
-				for name, mode := range map[string]uint32{"bin": 0o755, "bin/su": 0o755, "closed": 0o755, "sbin": 0o777} {
+				for name, mode := range modes {
 					s := stat(t, r.Dir, name)
 					require.Equal(t, []uint32{mode, uid, gid}, []uint32{s.Mode & 0o7777, s.Uid, s.Gid}, name)
 					require.EqualValues(t, it.Modified.Unix(), s.Mtim.Sec, name)
