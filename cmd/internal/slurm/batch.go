@@ -61,6 +61,10 @@ type Batch struct {
 	LoginShell bool `json:",omitempty"`
 	// NamesHosts means that the script or its tasks may connect to the nodes by their names.
 	NamesHosts bool `json:",omitempty"`
+
+	// Container has the options of Pyxis, which are also the defaults of steps. Its Image is empty if
+	// the job has none, or has it from a #MUSTER line.
+	Container Container `json:",omitzero"`
 }
 
 // Count returns the number in one of the Variables; 0 if that is not set.

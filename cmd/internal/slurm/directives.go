@@ -2,6 +2,7 @@ package slurm
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -49,6 +50,8 @@ func equalOf(name string, settings Settings) string {
 		return "--requeue"
 	case name == "exclude":
 		return rewrite(`(\w[\w.,-]*)`, "--avoid-hosts $1")
+	case name == "container-image" || name == "container-mounts":
+		return equalOfPyxis(name, settings)
 	case !hasOneTask(settings) || settings.Has("exclusive"):
 		return ""
 	case name == "cpus-per-task":
@@ -59,6 +62,22 @@ func equalOf(name string, settings Settings) string {
 		return rewrite("gpu:"+count, "--gpus $1")
 	case isOnlyGPUOption(name, settings):
 		return rewrite(count, "--gpus $1")
+	}
+	return ""
+}
+
+// equalOfPyxis is equalOf for the image and its mounts.
+func equalOfPyxis(name string, settings Settings) string {
+	dir, _ := os.Getwd() // without it, paths stay relative
+	c, _, err := ReadContainer(settings, dir)
+	isPlain := regexp.MustCompile(`^[\w./][\w./:@#+-]*$`).MatchString
+	switch {
+	case err != nil || !isPlain(c.Image):
+		return ""
+	case name == "container-image":
+		return "--image " + c.Image
+	case isPlain(strings.Join(c.Mounts, "")):
+		return "--mount " + strings.Join(c.Mounts, " --mount ")
 	}
 	return ""
 }

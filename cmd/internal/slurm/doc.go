@@ -6,6 +6,7 @@
 //	script.go      the directives of a batch script
 //	size.go        nodes, tasks, processors, GPUs and memory
 //	pool.go        the number of nodes and the labels that a job gets in a pool
+//	pyxis.go       the options --container-*
 //	values.go      the values of other options
 //	times.go       time limits
 //	hosts.go       lists such as gpu[01-04]

@@ -27,8 +27,8 @@ func sharedOptions() Options {
 		Refused("gpus-per-socket= tres-per-task=", "use --gpus-per-node, --gpus-per-task or --cpus-per-task"),
 		Refused("bb= bbf=", "copy the files in the script"),
 		Refused("uid= gid=", "a job runs as its submitter"),
-		Refused("container= container-image= container-mounts= container-workdir= container-env= container-name=",
-			"start the container in the script, for example with apptainer exec"),
+		Refused("container=", "give the root directory of that bundle to --container-image"),
+		pyxisOptions(),
 	)
 }
 

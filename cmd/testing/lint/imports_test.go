@@ -146,6 +146,7 @@ var rules = []rule{
 		packages: []string{in + "slurm/steps"},
 		may: []string{
 			in + "slurm", in + "keeper", in + "sshd", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
+			in + "container", in + "userpath", "transport/image",
 		},
 	},
 	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},

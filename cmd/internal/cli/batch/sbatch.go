@@ -30,6 +30,7 @@ There, srun starts its tasks on all nodes.
 Options come from the command line, from SBATCH_* variables and from #SBATCH lines, in this order of
 precedence. Each one works, gets a note because only a site's Slurm needs it, or is refused.
 Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'.
+With --container-image, the script and its steps run in that image, as under Pyxis.
 
 The job runs again after a lost host or a preemption, unless you give --no-requeue. All other
 commands of Muster take its number, such as 'muster logs' and 'muster explain'.`,
@@ -44,7 +45,8 @@ func runSbatch(k *call) error {
 	if err != nil {
 		return err
 	}
-	given := slices.Concat(script.Settings, slurm.SbatchVariables(os.LookupEnv), k.given)
+	given := slices.Concat(
+		slurm.PyxisVariables(os.LookupEnv), script.Settings, slurm.SbatchVariables(os.LookupEnv), k.given)
 	if _, err := given.Check(); err != nil {
 		return err
 	}

@@ -50,6 +50,10 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, err
 	}
+	ofImage, err := s.imageFlags(words)
+	if err != nil {
+		return "", 0, err
+	}
 	placement, err := s.place(ctx, cluster)
 	if err != nil {
 		return "", 0, err
@@ -58,11 +62,14 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, err
 	}
-	r, err := s.request(k, slices.Concat(after, words), placement)
+	r, err := s.request(k, slices.Concat(after, ofImage, words), placement)
 	if err != nil {
 		return "", 0, err
 	}
 	if s.given.Has("test-only") {
+		if err := specflags.PinImages(k.cmd.Context(), k.Globals, cluster, r.spec); err != nil {
+			return "", 0, err
+		}
 		s.notef("the job is valid, and would run %d tasks on %d nodes", s.batch.Tasks, placement.Nodes)
 		return "", 0, nil
 	}
@@ -259,6 +266,7 @@ func (s *submission) complete(r *request, labels []*musterv1.Label, placement sl
 		b.Variables["SLURM_NTASKS"], b.Variables["SLURM_NPROCS"] = strconv.Itoa(b.Tasks), strconv.Itoa(b.Tasks)
 	}
 	exec := spec.Exec
+	s.noteMounts(exec.Image)
 	exec.Steps, exec.Script, exec.Program, exec.Args = true, s.command[0], s.command[0], s.command[1:]
 	exec.Variables = withLabels(exec.Variables, map[string]string{slurm.BatchVariable: b.Encode()})
 	if r.flags.Upload == "" || s.given.Has("chdir") {

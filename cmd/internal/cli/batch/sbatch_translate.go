@@ -70,7 +70,8 @@ func (s *submission) notef(format string, args ...any) {
 
 // checkTexts refuses values that a spec cannot store.
 func (s *submission) checkTexts() error {
-	for _, name := range strings.Fields("job-name comment account qos partition chdir input output error") {
+	const names = "job-name comment account qos partition chdir input output error container-workdir"
+	for name := range strings.FieldsSeq(names) {
 		switch setting, _ := s.given.Last(name); {
 		case !utf8.ValidString(setting.Value):
 			return setting.Errorf("that is not UTF-8: save the script in that encoding")

@@ -24,6 +24,9 @@ these are all tasks of the job. -N, -n and -w choose others, and -l, -o, -e and 
 A step that asks for GPUs, -c, --exact or --exclusive gets its own share of the job, and waits for
 it. Other steps overlap. A step needs no server, and ends with its srun.
 
+With --container-image, the tasks of each node share a container, as under Pyxis. It ends with the
+step, unless --container-name keeps it for later ones.
+
 The exit code is the highest of the tasks. With -K, the first failure ends the others.`,
 		Example: `  muster sbatch --wait --output step.out --wrap 'srun --label echo hello'
   srun --kill-on-bad-exit python3 train.py`,
@@ -39,7 +42,7 @@ func runSrun(k *call) error {
 		return errors.New("srun starts steps in a job of 'muster sbatch', and this is none: " +
 			"use 'muster shell' for a terminal, or 'muster submit --wait -- PROGRAM'")
 	}
-	given := slices.Concat(slurm.SrunVariables(os.LookupEnv), k.given)
+	given := slices.Concat(slurm.PyxisVariables(os.LookupEnv), slurm.SrunVariables(os.LookupEnv), k.given)
 	if err := k.check(given); err != nil {
 		return err
 	}

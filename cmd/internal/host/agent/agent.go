@@ -252,6 +252,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	guarding, stopGuard := context.WithCancel(context.WithoutCancel(ctx)) // ranks have their grace after ctx
 	defer stopGuard()
 	a.running.Go(func() { a.serveGuard(guarding) })
+	a.running.Go(func() { a.serveNodes(guarding) })
 	surplus := make(chan struct{})
 	a.running.Go(func() { a.awaitSurplus(following, m, surplus) })
 	second := time.NewTicker(time.Second)

@@ -83,6 +83,7 @@ func (a *Agent) containerRequest(order *musterv1.SpawnOrder, u *machine.User, im
 		r.Needed = append(r.Needed, filepath.Dir(a.cfg.State.RankDir(0)))
 	}
 	r.Usual = []string{r.Home, rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u)), a.uploads.FilesOf(order, u)}
+	r.Usual = append(r.Usual, ownDirsOfBatch(order.GetExec())...)
 	for _, v := range order.GetExec().GetVariables() {
 		if v.GetKey() == "HOME" || v.GetKey() == "TMPDIR" {
 			r.Usual = append(r.Usual, v.GetValue())

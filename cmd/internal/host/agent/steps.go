@@ -20,7 +20,8 @@ import (
 )
 
 // In a world with Exec.Steps, the program of each rank is a node of package steps. That runs the
-// script of the job or its tasks. The agent only starts it, and leaves notices in its inbox.
+// script of the job or its tasks. The agent starts it, leaves notices in its inbox, and provides
+// the containers of its steps.
 
 const featureSteps = "steps"
 
@@ -49,6 +50,9 @@ func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, progress
 		cfg.ArrayJobID, cfg.ArrayTaskID = fmt.Sprint(replica.Generation), fmt.Sprint(replica.Number)
 	} else if replica != nil {
 		cfg.JobID = fmt.Sprint(replica.Generation)
+	}
+	if err := a.describeImages(&cfg, order, progress); err != nil {
+		return fmt.Errorf("prepare the rank for a batch script: %w", err)
 	}
 	spec.Program, spec.Args = muster, append([]string{steps.Command, spec.Program}, spec.Args...)
 	spec.Env = append(rankenv.Delete(spec.Env, steps.ConfigVariable), cfg.Variable())

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/container"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -41,12 +42,22 @@ type Config struct {
 	// StopSignal asks the processes of the job to end, and they are killed after Grace.
 	StopSignal syscall.Signal
 	Grace      time.Duration
+
+	// AgentFile has an AgentAddress, if the host runs images.
+	AgentFile string `json:",omitempty"`
+	// Image and Container are those of the job, if it has any. Credentials are for its registry.
+	Image       *musterv1.Image `json:",omitempty"`
+	Container   *container.Info `json:",omitempty"`
+	Credentials []byte          `json:",omitempty"`
+	// Explicit names the variables of --env and --secret-env.
+	Explicit []string `json:",omitempty"`
 }
 
 // Node is a host of the job, with the room that the job has there.
 type Node struct {
 	Name, Address string
 	Room          slurm.Share
+	RunsImages    bool `json:",omitempty"`
 }
 
 // Variable returns the Config as NAME=value.

@@ -13,7 +13,8 @@
 //	launch    One node runs its part of the step: the tasks, as its own children. The stream carries
 //	          their input, output, signals and exits. They are killed if it ends.
 //
-// So a step needs neither the servers nor the agents, not even to start.
+// So a step needs neither the servers nor the agents, not even to start. Only a step with a
+// container of its own waits for the agents of its nodes.
 //
 // # How a job ends
 //
@@ -41,4 +42,12 @@
 //	pmi.go        the keys and barriers of MPICH
 //	plan.go       what the options of srun ask for
 //	srun*.go      srun: how it starts a step, follows it, and passes on input and output
+//
+// These files are about images:
+//
+//	containers.go           the containers of a node, and how long each lasts
+//	container_enter.go      how a process starts inside
+//	container_variables.go  the variables inside
+//	pins.go                 the digest that the name of an image has in a job
+//	agent_calls.go          how a node gets a container from its agent
 package steps

@@ -31,11 +31,14 @@ type head struct {
 	*node
 	output *scriptOutput
 	room   *room
+	pins   sync.Map // see pinOnce
 
 	mu       sync.Mutex
 	lost     string // the first node that a step has lost
 	gaveUp   string // why the head has ended the script
 	failures []failure
+
+	reportedWaiting time.Time
 }
 
 // failure is a step in which a task has failed.
@@ -111,16 +114,17 @@ func (h *head) startScript(command []string) (<-chan Status, error) {
 		return nil, fmt.Errorf("cannot read the file of --input: %v", err)
 	}
 	defer input.Close()
-	env := h.scriptVariables()
+	script, err := h.scriptProcess(command)
+	if err != nil {
+		return nil, fmt.Errorf("cannot run the script in its image: %w", err)
+	}
+	script.files = []*os.File{input, h.output.stdout, h.output.stderr}
 	h.partsMu.Lock()
 	defer h.partsMu.Unlock() // so that a stop either prevents the script, or reaches it
 	if err := h.ending.Err(); err != nil {
 		return nil, err
 	}
-	pid, ended, err := h.children.start(process{
-		path: command[0], args: command, env: env.list(), step: noStep,
-		files: []*os.File{input, h.output.stdout, h.output.stderr},
-	})
+	pid, ended, err := h.children.start(script)
 	if errors.Is(err, syscall.ENOENT) {
 		return nil, fmt.Errorf("bad interpreter: %s lacks the program in the first line of the script: %w", h.cfg.Own.Name, err)
 	}
@@ -129,6 +133,17 @@ func (h *head) startScript(command []string) (<-chan Status, error) {
 	}
 	h.script.Store(int64(pid))
 	return ended, nil
+}
+
+func (h *head) scriptProcess(command []string) (process, error) {
+	env := h.scriptVariables()
+	script := process{path: command[0], args: command, step: noStep}
+	if h.jobContainer != nil {
+		script.dir = h.directoryOfScript()
+		env["PWD"] = script.dir
+	}
+	script.env = env.list()
+	return h.jobContainer.enter(script)
 }
 
 // checkNames warns of nodes that a script cannot reach by their names.
@@ -249,11 +264,25 @@ func (h *head) serveStep(s *stream, w want) {
 		if m.Lost != "" {
 			h.noteLoss(m.Lost)
 		}
+		if m.AwaitsImage {
+			h.reportWaitingEverywhere()
+		}
 		if m.Ended != nil {
 			h.noteOutcome(began, *m.Ended)
 			h.awaitStopIfLost()
 			return
 		}
+	}
+}
+
+// reportWaitingEverywhere merges the reports of steps that wait at the same time.
+func (h *head) reportWaitingEverywhere() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.reportedWaiting) >= waitingInterval/2 {
+		h.reportedWaiting = time.Now()
+		h.tellWorkers(message{AwaitsImage: true})
+		go h.reportWaiting()
 	}
 }
 

@@ -31,6 +31,11 @@ type node struct {
 	links []*link
 	head  *head // nil on a worker
 
+	// hostEnv is job.Env without the image of the job.
+	hostEnv      []string
+	jobContainer *nodeContainer // nil if the job has no image
+	slots        sync.Map       // each *containerSlot by its name
+
 	// stopped ends when the cluster asks this node to end. ending ends then, or with the script.
 	stopped, ending context.Context
 	stopReason      atomic.Value // a string
@@ -55,6 +60,9 @@ func failedEnding(err error) Ending { return Ending{Status: Status{Code: 1}, Fai
 
 // Run is a node, and returns its exit code. command is the script with its arguments.
 func Run(command []string) (code int, err error) {
+	if len(command) == 2 && command[0] == pinArgument {
+		return 0, runPin(command[1])
+	}
 	errorFile := os.Getenv(errorFileVariable)
 	n, err := newNode()
 	if err != nil {
@@ -153,7 +161,11 @@ func (n *node) obey(notices []Notice) {
 
 // open lets srun use this node, once all nodes are known.
 func (n *node) open(nodes []Node) error {
-	commands, err := linkCommands(n.cfg.Dir)
+	// That path is this very binary, even after an upgrade has replaced its file.
+	commands, err := linkCommands(n.cfg.Dir, fmt.Sprintf("/proc/%d/exe", os.Getpid()))
+	if err == nil && n.cfg.Container != nil {
+		n.jobContainer, err = n.newContainer(*n.cfg.Container)
+	}
 	if err != nil {
 		return fmt.Errorf("provide srun: %w", err)
 	}
@@ -164,6 +176,7 @@ func (n *node) open(nodes []Node) error {
 		return fmt.Errorf("listen for srun: %w", err)
 	}
 	n.job = n.describe(nodes, commands, address)
+	n.describeContainer()
 	go acceptAll(listener, n.serveLocal)
 	for _, l := range n.links {
 		if l != nil {
@@ -176,13 +189,12 @@ func (n *node) open(nodes []Node) error {
 // commandsDir is the name of the directory with Slurm's commands.
 const commandsDir = "slurm-commands"
 
-// linkCommands returns a new directory in which Slurm's commands are this very binary, even after
-// an upgrade has replaced its file.
-func linkCommands(parent string) (string, error) {
+// linkCommands returns a new directory in which Slurm's commands are links to a binary.
+func linkCommands(parent, binary string) (string, error) {
 	dir := filepath.Join(parent, commandsDir)
 	err := os.Mkdir(dir, 0o700)
 	for _, name := range slurm.Commands {
-		err = errors.Join(err, os.Symlink(fmt.Sprintf("/proc/%d/exe", os.Getpid()), filepath.Join(dir, name)))
+		err = errors.Join(err, os.Symlink(binary, filepath.Join(dir, name)))
 	}
 	return dir, err
 }
@@ -215,6 +227,7 @@ func (n *node) serveLink(l *link) {
 func (n *node) serve(s *stream) {
 	defer s.Close()
 	request, err := s.receive()
+	_, isLocal := s.Conn.(*net.UnixConn)
 	to := 0
 	if request.Launch != nil {
 		to = request.Launch.To
@@ -223,6 +236,8 @@ func (n *node) serve(s *stream) {
 	case err != nil:
 	case request.Describe:
 		s.send(message{Job: &n.job})
+	case request.Pin != nil && isLocal:
+		s.send(message{Error: "only the nodes of a job may look up its images"})
 	case to < 0 || to >= n.cfg.Nodes:
 		s.send(message{Error: "the job has no such node"})
 	case to != n.cfg.Rank:
@@ -231,6 +246,8 @@ func (n *node) serve(s *stream) {
 		n.runPart(s, request.Launch)
 	case request.Reserve != nil:
 		n.head.serveStep(s, *request.Reserve)
+	case request.Pin != nil:
+		s.send(n.head.pinOnce(*request.Pin))
 	case request.Cancel:
 		n.head.giveUp("its script has cancelled it")
 	}

@@ -80,7 +80,7 @@ func TestTaskVariables_KeepThoseOfTheirHost(t *testing.T) {
 	ofWorker := variables{"NIC": "ib0", "TMPDIR": own, "LR": "1", "OLD": "x", "SLURM_JOB_ID": "7", "CUDA_VISIBLE_DEVICES": "4,6"}
 	ofSrun := variables{"NIC": "eth0", "TMPDIR": gone, "LR": "2", "CACHE": gone + "/c", "SLURM_JOB_ID": "7", "CUDA_VISIBLE_DEVICES": "1"}
 	seen := func(export string) string {
-		worker := &node{job: job{Env: ofWorker.list()}, cfg: Config{Own: Node{Room: slurm.Share{GPUs: 2}}}}
+		worker := &node{hostEnv: ofWorker.list(), cfg: Config{Own: Node{Room: slurm.Share{GPUs: 2}}}}
 		l := &launch{Tasks: []task{{ID: 5, GPUs: []int{1}}}, Env: changesFor(ofSrun, ofHead, slurm.ParseExport(export, ofSrun.lookUp))}
 		env := (&part{launch: l, node: worker, paths: localPaths([]string{gone}, []string{own})}).taskVariables(0)
 		text := os.Expand("$NIC|$TMPDIR|$LR|$OLD|$CACHE|$SLURM_JOB_ID|$SLURM_PROCID|$CUDA_VISIBLE_DEVICES", func(name string) string { return env[name] })

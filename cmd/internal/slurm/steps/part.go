@@ -29,8 +29,9 @@ type part struct {
 	node   *node
 	stream *stream
 	paths  *strings.Replacer
-	dir    string
-	pmi    *pmiSpace // nil if the tasks get no PMI
+	dir    string         // on the host
+	inside *nodeContainer // nil if the tasks run on the host
+	pmi    *pmiSpace      // nil if the tasks get no PMI
 
 	files   map[string]*outputFile
 	pids    []int
@@ -57,6 +58,10 @@ func (n *node) runPart(s *stream, l *launch) {
 	for i, word := range p.Command {
 		p.Command[i] = p.paths.Replace(word)
 	}
+	if !p.awaitContainer() {
+		p.leaveContainer()
+		return
+	}
 	p.dir = p.workingDirectory()
 	p.offerPMI()
 	for local := range p.Tasks {
@@ -72,6 +77,7 @@ func (n *node) runPart(s *stream, l *launch) {
 	}()
 	p.exits.Wait()
 	p.finish()
+	p.leaveContainer()
 	var lines []byte
 	if failed := p.failed.Load(); failed != nil {
 		lines = failed.lines()
@@ -90,7 +96,11 @@ func (p *part) complain(format string, args ...any) {
 // workingDirectory returns that of srun if this node has it. Otherwise Slurm uses /tmp.
 func (p *part) workingDirectory() string {
 	dir := p.paths.Replace(string(p.Dir))
-	if err := unix.Access(dir+"/.", unix.X_OK); err != nil {
+	err := unix.Access(dir+"/.", unix.X_OK)
+	if err != nil && p.inside != nil {
+		return "." // only the files of --output and the like need it
+	}
+	if err != nil {
 		p.complain("error: couldn't chdir to %q: %v: going to /tmp instead", dir, err)
 		return "/tmp"
 	}

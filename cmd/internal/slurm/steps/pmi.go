@@ -66,9 +66,7 @@ func (p *part) offerPMI() {
 		return
 	}
 	env := p.taskVariables(0)
-	isMPICH, isOpenMPI := keeper.LinkedMPI(keeper.Spec{
-		Program: lookPath(p.Command[0], env["PATH"], p.dir), Args: p.Command[1:], Env: env.list(), WorkingDirectory: p.dir,
-	})
+	isMPICH, isOpenMPI := keeper.LinkedMPI(p.inside.specOf(p.processOfTask(env)))
 	if isOpenMPI && p.Size > 1 && p.NodeID == 0 {
 		p.complain("warning: this program is linked against Open MPI, so its tasks will not find each other: %s", openMPIRemedy)
 	}

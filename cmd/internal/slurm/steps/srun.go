@@ -54,6 +54,10 @@ type srun struct {
 	parts   []*remotePart
 	streams streams
 
+	// container and workdir are as in launch.
+	container *stepContainer
+	workdir   string
+
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	writing        sync.Mutex
@@ -94,9 +98,12 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	if err := s.launch(names.JobName); err != nil {
 		return 0, err
 	}
-	go s.feed()
-	result := s.supervise(signals)
-	s.head.send(message{Ended: &result})
+	result := s.awaitContainers(signals)
+	if result == nil {
+		go s.feed()
+		result = new(s.supervise(signals))
+	}
+	s.head.send(message{Ended: result})
 	_, _ = s.head.receive() // it ends the stream when the script may go on
 	return result.Code, nil
 }
@@ -163,6 +170,9 @@ func (s *srun) prepare() error {
 	for _, note := range s.plan.notes {
 		s.notef("%s", note)
 	}
+	if err := s.readContainer(); err != nil {
+		return err
+	}
 	return s.readMPI()
 }
 
@@ -202,6 +212,9 @@ func (s *srun) launch(jobName string) error {
 	for _, node := range s.grant.Nodes {
 		nodes = append(nodes, s.job.Nodes[node])
 	}
+	if err := s.checkImageSupport(nodes); err != nil {
+		return err
+	}
 	own := variablesOf(s.Env)
 	export := slurm.ParseExport(s.Given.Value("export"), own.lookUp)
 	if export.All { // the job's --export=ALL,X=1 must not undo what the script has changed since
@@ -211,6 +224,7 @@ func (s *srun) launch(jobName string) error {
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
 		Env: changesFor(own, variablesOf(s.job.Env), export), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
+		Container: s.container, Workdir: s.workdir,
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)

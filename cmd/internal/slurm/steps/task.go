@@ -32,15 +32,18 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 	if err := t.openFiles(); err != nil {
 		return nil, err
 	}
-	env["PWD"] = t.dir
+	env["PWD"] = t.directoryOfTasks()
 	socket, err := t.givePMI(env)
 	if err != nil {
 		return nil, err
 	}
-	pid, ended, err := t.node.children.start(process{
-		path: lookPath(t.Command[0], env["PATH"], t.dir), args: t.Command, dir: t.dir, env: env.list(),
-		files: t.theirs, ulimits: t.Ulimits, step: t.Step,
-	})
+	child, err := t.inside.enter(t.processOfTask(env))
+	if err != nil {
+		_ = socket.Close()
+		return nil, err
+	}
+	child.files = t.theirs
+	pid, ended, err := t.node.children.start(child)
 	if err != nil {
 		_ = socket.Close()
 		return nil, fmt.Errorf("execve(): %s: %w", t.Command[0], err)
@@ -48,6 +51,15 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 	t.pids = append(t.pids, pid)
 	go t.servePMI(socket, pid)
 	return ended, nil
+}
+
+func (p *part) processOfTask(env variables) process {
+	dir, find := p.directoryOfTasks(), lookPath
+	if p.inside != nil {
+		find = p.inside.lookPath
+	}
+	path := find(p.Command[0], env["PATH"], dir)
+	return process{path: path, args: p.Command, dir: dir, env: env.list(), ulimits: p.Ulimits, step: p.Step}
 }
 
 // lookPath finds a program in PATH, and else in the working directory, as Slurm does.

@@ -172,7 +172,8 @@ if [ "${BASH_ENV-}" = "$BASH_SOURCE" ]; then BASH_ENV=$MUSTER_BASH_ENV; fi
 unset MUSTER_BASH_ENV
 if [ -z "$BASH_ENV" ]; then unset BASH_ENV; elif [ -r "$BASH_ENV" ]; then . "$BASH_ENV"; fi
 `
-	path := filepath.Join(h.job.Dirs[0], ".bash-env")
+	commands, _, _ := strings.Cut(env["PATH"], ":")
+	path := filepath.Join(commands, ".bash-env")
 	if os.WriteFile(path, []byte(restore), 0o600) == nil {
 		env["MUSTER_BASH_ENV"], env["BASH_ENV"] = env["BASH_ENV"], path
 	}
@@ -206,10 +207,13 @@ func changesFor(own, ofNode variables, export slurm.Export) changes {
 
 // taskVariables returns those of one task of a part.
 func (p *part) taskVariables(local int) variables {
-	ofNode := variablesOf(p.node.job.Env)
+	ofNode := variablesOf(p.node.hostEnv)
 	env := maps.Clone(ofNode)
 	if p.Env.Clean {
-		maps.DeleteFunc(env, func(name, _ string) bool { return !essential.Has(name) })
+		env = env.only(essential)
+	}
+	if p.Container == nil { // the script has begun with these too, so its changes override them
+		p.node.addImageOfJob(env)
 	}
 	for _, name := range p.Env.Unset {
 		delete(env, name)
@@ -233,6 +237,7 @@ func (p *part) taskVariables(local int) variables {
 		showGPUs(env, ofNode, t.GPUs)
 		env.set(p.GPUs, "SLURM_GPUS_ON_NODE")
 	}
+	p.addImageOfStep(env)
 	return env
 }
 

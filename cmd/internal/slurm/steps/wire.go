@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm"
+	"muster/transport/image"
 )
 
 // A stream consists of frames: one byte for the kind, four for the length, and the content.
@@ -40,6 +41,10 @@ type message struct {
 	Terminate bool    `json:",omitempty"` // head: the script has ended
 	Blame     *Ending `json:",omitempty"` // head: end in this way
 
+	// On a stream of their own, see pins.go.
+	Pin    *pinRequest   `json:",omitempty"` // worker
+	Pinned *image.Pinned `json:",omitempty"` // head
+
 	// The requests with which a stream of srun begins.
 	Describe bool    `json:",omitempty"`
 	Reserve  *want   `json:",omitempty"`
@@ -55,6 +60,12 @@ type message struct {
 	Grant *grant   `json:",omitempty"` // head
 	Lost  string   `json:",omitempty"` // srun: this node has left the step
 	Ended *outcome `json:",omitempty"` // srun; the head then ends the stream
+	// AwaitsImage is repeated by srun, and the head passes it on to the workers.
+	AwaitsImage bool `json:",omitempty"`
+
+	// After a Launch with a Container, before all others.
+	Ready bool `json:",omitempty"` // node: it has the container
+	Start bool `json:",omitempty"` // srun: all nodes have
 
 	// After Launch.
 	Signal     syscall.Signal `json:",omitempty"` // srun
@@ -82,6 +93,8 @@ type job struct {
 	// Env has the variables with which this node was started, and Dirs its own directories.
 	Env  keeper.Strings
 	Dirs []string
+	// Container is as in slurm.Batch, but also has the image of a #MUSTER line.
+	Container slurm.Container `json:",omitzero"`
 }
 
 // want asks for the nodes of a step. A node is its index in the job.
@@ -120,6 +133,9 @@ type launch struct {
 	CPUs, GPUs int
 	Streams    streams
 	MPI        mpiOptions
+	// Container is nil for that of the job, or none. Workdir replaces Dir inside of either.
+	Container *stepContainer `json:",omitempty"`
+	Workdir   string         `json:",omitempty"`
 }
 
 // task is a process of a step. GPUs has indexes into those of the job on its node.

@@ -36,6 +36,8 @@ func (n *node) followHead(toHead *link, blamed chan<- Ending) {
 			return
 		case m.Terminate:
 			go n.endAll()
+		case m.AwaitsImage:
+			go n.reportWaiting()
 		case m.Blame != nil:
 			blamed <- *m.Blame
 			return

@@ -1,0 +1,85 @@
+package agent
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/slurm/steps"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// describeImages adds to the Config of a node what it needs for containers.
+func (a *Agent) describeImages(cfg *steps.Config, order *musterv1.SpawnOrder, progress string) error {
+	exec := order.GetExec()
+	if exec.Image != nil {
+		u, err := a.users.ofOrder(order)
+		if err != nil {
+			return err
+		}
+		if cfg.Container, err = a.findContainer(order, u); err != nil {
+			return err
+		}
+	}
+	if !a.servesNodes() {
+		return nil
+	}
+	cfg.Own.RunsImages, cfg.AgentFile, cfg.Image = true, agentFileOf(progress), exec.Image
+	cfg.Credentials, _ = rankenv.ImageCredentials(exec)
+	for _, v := range exec.Variables {
+		cfg.Explicit = append(cfg.Explicit, v.GetKey())
+	}
+	for _, v := range exec.Secrets {
+		cfg.Explicit = append(cfg.Explicit, v.GetName())
+	}
+	return a.publishAddress(progress)
+}
+
+// ownDirsOfBatch returns the HOME and the TMPDIR that a batch job has from its submitter.
+func ownDirsOfBatch(exec *musterv1.Exec) []string {
+	for _, v := range exec.GetVariables() {
+		if v.GetKey() == slurm.BatchVariable {
+			batch, _ := slurm.DecodeBatch(v.GetValue()) // the node reports the error
+			return []string{batch.OwnDirs["HOME"], batch.OwnDirs["TMPDIR"]}
+		}
+	}
+	return nil
+}
+
+func (a *Agent) servesNodes() bool { return a.images.Lack() == nil && a.cfg.State.IsLocal() }
+
+func agentFileOf(progress string) string { return filepath.Join(agentsDir(progress), "agent") }
+
+// nodeSocket is like guardAddress. After a crash it changes, so no user can take it meanwhile.
+func (a *Agent) nodeSocket() string {
+	sum := sha256.Sum256(fmt.Append(nil, a.cfg.State.Key(), "/nodes/", os.Getpid()))
+	return fmt.Sprintf("@muster-%x", sum[:12])
+}
+
+func (a *Agent) publishAddress(progress string) error {
+	address := steps.AgentAddress{Socket: a.nodeSocket(), PID: os.Getpid(), User: uint32(os.Geteuid())}
+	text, _ := json.Marshal(address) // cannot fail
+	return writePublic(agentFileOf(progress), bytes.NewReader(text), 0o644)
+}
+
+// publishToAdopted gives the address of this agent to the nodes that an earlier one has started.
+func (a *Agent) publishToAdopted() {
+	for _, order := range a.orders {
+		if !order.GetSpawn().GetExec().GetSteps() || a.adopted[order.GetId()] == nil {
+			continue
+		}
+		progress, err := a.cfg.State.ProgressPath(order.GetId())
+		if err == nil {
+			err = a.publishAddress(progress)
+		}
+		if err != nil && !errors.Is(err, os.ErrNotExist) { // the run may have ended
+			a.log.Warn("the steps of a batch job get no containers until the agent is reloaded", "error", err)
+		}
+	}
+}

@@ -1,0 +1,217 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"muster/cmd/internal/container"
+	"muster/cmd/internal/host/images"
+	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/slurm/steps"
+	"muster/cmd/internal/sshd"
+)
+
+// A node calls its agent for the containers of its steps: see agent_calls.go in package steps. The
+// job's user controls the node, so its requests are untrusted. The user, the owner and the world
+// are those of the run whose keeper has started the caller.
+
+const (
+	// maxStepContainers bounds the containers of one node, with those that it waits for.
+	maxStepContainers = 256
+	// maxNodeCalls leaves room for the other requests. A node repeats a call that gets no reply.
+	maxNodeCalls = maxStepContainers + 16
+	// These bound one request.
+	maxNodeRequestBytes, maxStepMounts, maxStepText = 128 << 10, 64, 4096
+)
+
+// nodeServer answers the nodes of an agent.
+type nodeServer struct {
+	agent *Agent
+	// calls counts the connections of each run, and starts those that wait for a container.
+	calls, starts runCounter
+}
+
+type runCounter struct {
+	mu     sync.Mutex
+	counts map[*run]int
+}
+
+// add returns the new count.
+func (c *runCounter) add(one *run, delta int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.counts == nil {
+		c.counts = map[*run]int{}
+	}
+	c.counts[one] += delta
+	if c.counts[one] == 0 {
+		delete(c.counts, one)
+	}
+	return c.counts[one]
+}
+
+// serveNodes answers the nodes until ctx ends.
+func (a *Agent) serveNodes(ctx context.Context) {
+	if !a.servesNodes() {
+		return
+	}
+	server := &nodeServer{agent: a}
+	for reported := false; ctx.Err() == nil; reported = true {
+		err := server.accept(ctx)
+		if ctx.Err() == nil && !reported {
+			a.log.Warn("steps wait for their images until the agent can listen for them", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(guardPause):
+		}
+	}
+}
+
+// accept closes the connections of all other processes at once, since any user can connect.
+func (s *nodeServer) accept(ctx context.Context) error {
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: s.agent.nodeSocket()})
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
+	s.agent.publishToAdopted()
+	for {
+		conn, err := listener.AcceptUnix()
+		if err != nil {
+			return err
+		}
+		if one := s.runOf(conn); one != nil {
+			go s.serve(ctx, conn, one)
+		} else {
+			_ = conn.Close()
+		}
+	}
+}
+
+// runOf returns the run whose node has connected, or nil.
+func (s *nodeServer) runOf(conn *net.UnixConn) *run {
+	pid, caller, err := sshd.PeerOf(conn)
+	if err != nil {
+		return nil
+	}
+	for _, one := range s.agent.all() {
+		user := uint32(os.Geteuid())
+		if one.user != nil {
+			user = one.user.Uid
+		}
+		if user == caller && one.hasSteps() && one.program.(*keeper.Program).IsParentOf(pid) {
+			return one
+		}
+	}
+	return nil
+}
+
+func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
+	defer conn.Close()
+	calls := s.calls.add(one, 1)
+	defer s.calls.add(one, -1)
+	if calls > maxNodeCalls {
+		return
+	}
+	var request steps.AgentRequest
+	var reply steps.AgentReply
+	_ = conn.SetDeadline(time.Now().Add(questionTimeout))
+	if json.NewDecoder(io.LimitReader(conn, maxNodeRequestBytes)).Decode(&request) != nil {
+		reply.Error = "the request for the container is too long or malformed: give fewer mounts"
+		_ = json.NewEncoder(conn).Encode(reply)
+		return
+	}
+	_ = conn.SetDeadline(time.Time{})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		_, _ = io.CopyN(io.Discard, conn, maxNodeRequestBytes) // until the node hangs up
+		cancel()
+	}()
+	info, err := s.handle(ctx, one, request)
+	reply.Container = info
+	if err != nil {
+		reply.Error = err.Error()
+	}
+	if ctx.Err() == nil {
+		_ = conn.SetDeadline(time.Now().Add(questionTimeout))
+		_ = json.NewEncoder(conn).Encode(reply)
+	}
+}
+
+// handle gives each run its own names, so a request never reaches the container of the job.
+func (s *nodeServer) handle(ctx context.Context, one *run, request steps.AgentRequest) (none container.Info, _ error) {
+	a := s.agent
+	prefix := fmt.Sprintf("%d-", one.rank.Number)
+	name := prefix + request.Name
+	isOfSteps := func(r images.Record) bool { return r.World == one.of && r.Name != "" }
+	switch {
+	case request.IsWaiting:
+		a.monitor.restartTime(one)
+		return none, nil
+	case request.End:
+		a.images.End(func(r images.Record) bool { return isOfSteps(r) && r.Name == name })
+		return none, nil
+	}
+	if err := checkStepImage(request); err != nil {
+		return none, err
+	}
+	isOfEarlierRun := func(r images.Record) bool { return isOfSteps(r) && !strings.HasPrefix(r.Name, prefix) }
+	a.images.End(isOfEarlierRun)
+	starting := s.starts.add(one, 1)
+	defer s.starts.add(one, -1)
+	isUncounted := func(r images.Record) bool { return !isOfSteps(r) || r.Name == name }
+	others := slices.DeleteFunc(a.images.Records(), isUncounted)
+	if len(others)+starting > maxStepContainers {
+		return none, fmt.Errorf("the job has %d containers on this host: let steps share one with --container-name",
+			maxStepContainers)
+	}
+	return a.provideContainer(ctx, one.rank.Order, one.user, request.Image, request.Credentials, name)
+}
+
+// checkStepImage checks what the servers check for the image of a job.
+func checkStepImage(request steps.AgentRequest) error {
+	image := request.Image
+	if image.GetName() == "" || !regexp.MustCompile(`^sha256:[0-9a-f]{64}$`).MatchString(image.Digest) {
+		return errors.New("the image lacks a name or a digest: give a tag, or @sha256: and 64 hexadecimal digits")
+	}
+	if len(image.Mounts) > maxStepMounts {
+		return fmt.Errorf("the step has more than %d mounts: mount a common parent", maxStepMounts)
+	}
+	texts := []string{request.Name, image.Name}
+	for _, m := range image.Mounts {
+		if !filepath.IsAbs(m.GetSource()) || !filepath.IsAbs(m.GetTarget()) {
+			return fmt.Errorf("the mount of %.80q has a relative path: begin it with /", m.GetSource())
+		}
+		texts = append(texts, m.Source, m.Target)
+	}
+	for _, text := range texts {
+		if len(text) > maxStepText || strings.ContainsFunc(text, unicode.IsControl) {
+			return fmt.Errorf("%.80q is invalid: give at most %d bytes, and no control character", text, maxStepText)
+		}
+	}
+	return nil
+}
+
+// restartTime lets the time after which a run hangs begin anew.
+func (m *monitor) restartTime(one *run) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if w := m.worlds[one.of]; w != nil {
+		w.resumed = time.Now()
+	}
+}
