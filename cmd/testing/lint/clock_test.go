@@ -25,6 +25,7 @@ var wallClockReaders = []string{
 	"cmd/internal/host/logs/stored.go", "cmd/internal/host/agent/notices.go", "cmd/internal/host/agent/saves.go",
 	"cmd/internal/render/queue.go", "cmd/internal/node/sample_teams.go", "cmd/testing/e2e/simulation/host_files.go",
 	"cmd/internal/keeper/keeper_standby.go", "cmd/internal/sshd/sftp_listing.go",
+	"cmd/internal/host/puller/source.go", "cmd/internal/host/puller/tree.go", "transport/image/fingerprint.go",
 	"cmd/internal/cli/batch/job_row.go", "cmd/internal/cli/batch/sacct_times.go",
 	"cmd/internal/keeper/output/times.go", "cmd/internal/host/logs/excerpt.go", "system/output/hosts.go", "transport/client/host_output.go",
 	"system/system.go", "system/restore.go", "cmd/internal/node/node.go",
