@@ -59,7 +59,7 @@ func TestImage_PyTorchThroughAKilledRank(t *testing.T) {
 	registry.Setenv(t)
 	files := imagetest.ZstdLayer(t, slices.Concat(hostLibc(t), imagetest.FromHost(t, "image", conda))...)
 	image := registry.Push(t, "lab/torch:1", imagetest.Busybox(t, "torch", files))
-	c := New(t, "--lease", "30s")
+	c := New(t, "--lease", "10s")
 	c.patience = 10 * patience
 	for _, name := range []string{"a", "b"} {
 		startImageHost(t, c, name, "--slots", "1", "--image-dir", DiskDir(t))
