@@ -55,12 +55,6 @@ func TestLogin_IsBoundToItsRegistry(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", it.Login(t, own.Host, it.Password))
 	pinned := mustPin(t, ownName)
 
-	setDockerConfig(t, "{}")
-	_, err := PinWith(t.Context(), ownName, pinned.Credentials)
-	require.NoError(t, err)
-	_, err = PinWith(t.Context(), otherName, pinned.Credentials)
-	require.ErrorIs(t, err, ErrDenied)
-
 	pinned.Image.Name = otherName
 	repository, err := NewRepository(pinned)
 	require.NoError(t, err)

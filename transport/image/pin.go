@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 
 	musterv1 "muster/proto/muster/v1"
@@ -35,17 +34,11 @@ type Pinned struct {
 // a digest, Pin contacts no registry. It also accepts docker://NAME and REGISTRY#REPOSITORY:TAG.
 //
 // If the name is a path, Pin makes it absolute and takes its Fingerprint.
-func Pin(ctx context.Context, name string) (Pinned, error) {
-	return PinWith(ctx, name, nil)
-}
-
-// PinWith is Pin with the Credentials of another image. It uses them if they are for the same
-// registry, and Docker has no login for that.
-func PinWith(ctx context.Context, name string, fallback []byte) (pinned Pinned, err error) {
+func Pin(ctx context.Context, name string) (pinned Pinned, err error) {
 	if IsPath(name) {
 		pinned, err = pinPath(ctx, name)
 	} else {
-		pinned, err = pinReference(ctx, name, fallback)
+		pinned, err = pinReference(ctx, name)
 	}
 	if err != nil {
 		return Pinned{}, fmt.Errorf("image %q: %w", name, err)
@@ -127,11 +120,11 @@ func parseReference(text string) (name.Reference, error) {
 	return reference, nil
 }
 
-func pinReference(ctx context.Context, text string, fallback []byte) (Pinned, error) {
+func pinReference(ctx context.Context, text string) (Pinned, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	pinned := Pinned{Image: &musterv1.Image{Name: standardName(text)}}
-	err := pinned.resolve(ctx, fallback)
+	err := pinned.resolve(ctx)
 	if err == nil {
 		return pinned, nil
 	}
@@ -146,15 +139,12 @@ func pinReference(ctx context.Context, text string, fallback []byte) (Pinned, er
 
 // resolve fills in the digest and the credentials. A public image works despite a faulty login.
 // It keeps a valid login, since registries throttle anonymous pulls.
-func (p *Pinned) resolve(ctx context.Context, fallback []byte) error {
+func (p *Pinned) resolve(ctx context.Context) error {
 	reference, err := parseReference(p.Image.Name)
 	if err != nil {
 		return err
 	}
 	credentials, loginErr := findLogin(ctx, reference.Context())
-	if credentials == nil && authenticator(fallback, reference.Context().RegistryStr()) != authn.Anonymous {
-		credentials, loginErr = fallback, nil
-	}
 	if digest, hasDigest := reference.(name.Digest); hasDigest {
 		p.Image.Digest, p.Credentials = digest.DigestStr(), credentials
 		return loginErr

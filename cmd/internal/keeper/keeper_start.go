@@ -137,12 +137,15 @@ func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error
 	if s.WorkingDirectory == "" {
 		return lookPath(files, s)
 	}
-	const remedy = "; 'muster submit --upload' sends a directory to the hosts"
+	remedy := "; 'muster submit --upload' sends a directory to the hosts"
+	if s.Container != nil {
+		remedy = ", as its image shows it; mount it, or choose another one"
+	}
 	switch info, err := files.Stat(s.WorkingDirectory); {
 	case errors.Is(err, os.ErrPermission) || err == nil && info.IsDir() && !files.MayExecute(s.WorkingDirectory):
-		return "", CodeCannotRun, fmt.Errorf("working directory %q is closed to the program's user on this machine"+remedy, s.WorkingDirectory)
+		return "", CodeCannotRun, fmt.Errorf("working directory %q is closed to the program's user on this machine%s", s.WorkingDirectory, remedy)
 	case errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR):
-		return "", CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine"+remedy, s.WorkingDirectory)
+		return "", CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine%s", s.WorkingDirectory, remedy)
 	case err != nil:
 		return "", CodeCannotRun, fmt.Errorf("working directory %q: %w", s.WorkingDirectory, err)
 	case !info.IsDir():

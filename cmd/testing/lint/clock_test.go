@@ -21,7 +21,7 @@ var wallClockReaders = []string{
 	"cmd/testing/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/serve/server_recover.go",
 	"cmd/internal/node/saves/directory.go", "transport/server/services.go", "transport/server/jobs.go",
 	"cmd/internal/host/logs/recent.go", "cmd/internal/host/statedir/tempdir.go", "cmd/internal/cli/inspect/logs.go",
-	"cmd/internal/host/uploads/cleaner.go", "transport/archive/pack.go",
+	"cmd/internal/host/uploads/cleaner.go", "cmd/internal/host/images/space.go", "transport/archive/pack.go",
 	"cmd/internal/host/logs/stored.go", "cmd/internal/host/agent/notices.go", "cmd/internal/host/agent/saves.go",
 	"cmd/internal/render/queue.go", "cmd/internal/node/sample_teams.go", "cmd/testing/e2e/simulation/host_files.go",
 	"cmd/internal/keeper/keeper_standby.go", "cmd/internal/sshd/sftp_listing.go",

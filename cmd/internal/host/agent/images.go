@@ -22,7 +22,7 @@ import (
 
 // A world with an image has one container on this host. fetch provides it before a run starts. All
 // ranks, parked processes and commands of the world enter it, also those of later attempts. It ends
-// with the world, or when that has no place here any more.
+// with the world, or when that no longer has a place here.
 
 // fetchImage provides the container of a run, if that has an image. u is nil for the agent's user.
 func (a *Agent) fetchImage(ctx context.Context, rank *client.Rank, u *machine.User) error {
@@ -101,19 +101,13 @@ func ownAccount() (name, home string) {
 	return own.Username, cmp.Or(os.Getenv("HOME"), own.HomeDir)
 }
 
-// containerOf returns the container in which the program of an order starts; nil if it has none.
-// The node of a batch job stays outside, and starts its script and its tasks inside.
+// containerOf returns the container that fetchImage has provided; nil if the order has no image. It
+// does not block.
 func (a *Agent) containerOf(order *musterv1.SpawnOrder, u *machine.User) (*container.Info, error) {
 	exec := order.GetExec()
-	if exec.GetImage() == nil || exec.GetSteps() {
+	if exec.GetImage() == nil {
 		return nil, nil
 	}
-	return a.findContainer(order, u)
-}
-
-// findContainer returns the container that fetchImage has provided. It does not block.
-func (a *Agent) findContainer(order *musterv1.SpawnOrder, u *machine.User) (*container.Info, error) {
-	exec := order.GetExec()
 	info, err := a.images.Find(a.containerRequest(order, u, exec.Image, ""))
 	if err == nil && exec.Program == "" && len(info.Command) == 0 {
 		err = errors.New("it has no entry point; give a command after --")
@@ -141,7 +135,7 @@ func (a *Agent) enterBesideNode(spec *keeper.Spec, one *run) error {
 	if one.rank.Order.GetExec().GetImage() == nil || !one.hasSteps() {
 		return nil
 	}
-	info, err := a.findContainer(one.rank.Order, one.user)
+	info, err := a.containerOf(one.rank.Order, one.user)
 	if err != nil {
 		return err
 	}

@@ -181,7 +181,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		files.Close()
 		return nil, err
 	}
-	if err := errors.Join(forMpirun(&spec, order, progress), a.forSteps(&spec, order, progress)); err != nil {
+	if err := errors.Join(forMpirun(&spec, order, progress), a.forSteps(&spec, order, inside, progress)); err != nil {
 		files.Close()
 		return nil, unwellError{err}
 	}
@@ -208,6 +208,9 @@ func (a *Agent) specOf(
 	rank *client.Rank, order *musterv1.SpawnOrder, u *machine.User, inside *container.Info, mark, progress string,
 ) keeper.Spec {
 	exec := order.GetExec()
+	if exec.GetSteps() { // a node stays outside, and starts its script and its tasks inside
+		inside = nil
+	}
 	var user *syscall.Credential
 	if u != nil {
 		user = &u.Credential

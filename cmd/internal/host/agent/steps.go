@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/container"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm"
@@ -26,7 +27,8 @@ import (
 const featureSteps = "steps"
 
 // forSteps makes a rank the node of a batch job, if its world has steps. spec has the script.
-func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
+// ofJob is the container of the job, or nil.
+func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, ofJob *container.Info, progress string) error {
 	if !order.GetExec().GetSteps() {
 		return nil
 	}
@@ -45,6 +47,7 @@ func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, progress
 		Own:  steps.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
 		Head: net.JoinHostPort(order.GetMasterAddress(), fmt.Sprint(order.GetMasterPort())), Key: order.GetAttemptKey(),
 		Dir: filepath.Dir(progress), Inbox: inboxOf(progress), StopSignal: spec.StopSignal, Grace: spec.Grace,
+		Container: ofJob,
 	}
 	if replica := order.GetReplica(); replica.GetIsTask() {
 		cfg.ArrayJobID, cfg.ArrayTaskID = fmt.Sprint(replica.Generation), fmt.Sprint(replica.Number)

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
@@ -18,20 +17,10 @@ import (
 // describeImages adds to the Config of a node what it needs for containers.
 func (a *Agent) describeImages(cfg *steps.Config, order *musterv1.SpawnOrder, progress string) error {
 	exec := order.GetExec()
-	if exec.Image != nil {
-		u, err := a.users.ofOrder(order)
-		if err != nil {
-			return err
-		}
-		if cfg.Container, err = a.findContainer(order, u); err != nil {
-			return err
-		}
-	}
-	if !a.servesNodes() {
+	if !a.servesNodes() || a.images.Lack() != nil {
 		return nil
 	}
 	cfg.Own.RunsImages, cfg.AgentFile, cfg.Image = true, agentFileOf(progress), exec.Image
-	cfg.Credentials, _ = rankenv.ImageCredentials(exec)
 	for _, v := range exec.Variables {
 		cfg.Explicit = append(cfg.Explicit, v.GetKey())
 	}
@@ -52,7 +41,7 @@ func ownDirsOfBatch(exec *musterv1.Exec) []string {
 	return nil
 }
 
-func (a *Agent) servesNodes() bool { return a.images.Lack() == nil && a.cfg.State.IsLocal() }
+func (a *Agent) servesNodes() bool { return a.cfg.Images != nil && a.cfg.State.IsLocal() }
 
 func agentFileOf(progress string) string { return filepath.Join(agentsDir(progress), "agent") }
 

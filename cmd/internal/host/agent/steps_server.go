@@ -18,6 +18,7 @@ import (
 
 	"muster/cmd/internal/container"
 	"muster/cmd/internal/host/images"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm/steps"
 	"muster/cmd/internal/sshd"
@@ -179,6 +180,9 @@ func (s *nodeServer) handle(ctx context.Context, one *run, request steps.AgentRe
 	if len(others)+starting > maxStepContainers {
 		return none, fmt.Errorf("the job has %d containers on this host: let steps share one with --container-name",
 			maxStepContainers)
+	}
+	if request.Credentials == nil { // the puller ignores the job's if they are for another registry
+		request.Credentials, _ = rankenv.ImageCredentials(one.rank.Order.GetExec())
 	}
 	return a.provideContainer(ctx, one.rank.Order, one.user, request.Image, request.Credentials, name)
 }

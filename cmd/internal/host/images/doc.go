@@ -10,6 +10,7 @@
 //	containers/ID/upper/, work/   what the programs of a container have written
 //	containers/ID/keeper/         where the next agent finds its holder
 //	containers/ID/container.json  its Record
+//	probed                        the boot in which a trial container has worked
 //
 // All `muster run` of a user share one such directory. So a process has a shared flock on each
 // directory that it uses, and deletes only under an exclusive one.
@@ -20,6 +21,7 @@
 //	local.go    Local: how containers start, and are adopted
 //	cache.go    how an image gets into the cache
 //	space.go    the bound of the cache, and the reserve of its disk
+//	files.go    locks, and the deletion of an image
 //	cdi.go      NVIDIA's driver
 //
 // Package puller unpacks an image, and package container builds a container.

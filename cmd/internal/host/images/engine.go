@@ -46,7 +46,7 @@ type Container interface {
 	Record() Record
 	// Kill ends it. The programs in it go on.
 	Kill()
-	// Wait returns when no program can enter it any more. Remove then deletes its files.
+	// Wait returns when programs can no longer enter it. Remove then deletes its files.
 	Wait()
 	Remove()
 }

@@ -74,7 +74,7 @@ func readJSON(path string, into any) (ok bool) {
 	return err == nil && json.Unmarshal(text, into) == nil
 }
 
-// writeJSON is for files that are written once. readJSON refuses a part of one.
+// writeJSON need not be atomic, since readJSON refuses a part of a file.
 func writeJSON(path string, value any) error {
 	text, _ := json.Marshal(value) // cannot fail
 	return os.WriteFile(path, text, 0o600)

@@ -20,6 +20,7 @@ import (
 
 const (
 	containersDir, keeperDir, recordFile = "containers", "keeper", "container.json"
+	probedFile                           = "probed"
 	// buildTimeout ends the build of a container that waits for a dead mount, or for a hook.
 	buildTimeout = 2 * time.Minute
 )
@@ -61,7 +62,7 @@ func (l *Local) Open(host Host) (adopted []Container, lack error) {
 	if _, err := l.readDriver(); err != nil {
 		return nil, err
 	}
-	return nil, l.probe()
+	return nil, l.probeOnce()
 }
 
 // makeDirs precedes each use of Dir, since a cleaner or an operator may have deleted it.
@@ -78,6 +79,19 @@ func (l *Local) makeDirs() error {
 }
 
 func (l *Local) path(names ...string) string { return filepath.Join(l.Dir, filepath.Join(names...)) }
+
+// probeOnce remembers a success until the next boot, so that it delays no agent after a crash.
+func (l *Local) probeOnce() error {
+	var earlier string
+	present := keyOf(thisMachine.Boot(), l.host.User)
+	if readJSON(l.path(probedFile), &earlier) && earlier == present {
+		return nil
+	}
+	if err := l.probe(); err != nil {
+		return err
+	}
+	return l.diskError(writeJSON(l.path(probedFile), present))
+}
 
 // probe builds a container without files.
 func (l *Local) probe() error {
@@ -179,7 +193,7 @@ func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err err
 		}
 	}
 	// A user need not have access to each of the host's mounts, so these have no remedy.
-	const remedy = "give --mount a path that you can reach on each host"
+	const remedy = "mount only paths that you can reach on each host"
 	named := slices.Concat(bindsOf(l.Mounts, ""), bindsOf(r.Image.GetMounts(), remedy))
 	binds, err := container.Binds(r.Needed, r.Usual, named)
 	return container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}, gpus.env, err

@@ -45,10 +45,9 @@ type Config struct {
 
 	// AgentFile has an AgentAddress, if the host runs images.
 	AgentFile string `json:",omitempty"`
-	// Image and Container are those of the job, if it has any. Credentials are for its registry.
-	Image       *musterv1.Image `json:",omitempty"`
-	Container   *container.Info `json:",omitempty"`
-	Credentials []byte          `json:",omitempty"`
+	// Image and Container are those of the job, if it has any. Its credentials stay with the agent.
+	Image     *musterv1.Image `json:",omitempty"`
+	Container *container.Info `json:",omitempty"`
 	// Explicit names the variables of --env and --secret-env.
 	Explicit []string `json:",omitempty"`
 }

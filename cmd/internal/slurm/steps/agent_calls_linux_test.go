@@ -43,7 +43,7 @@ func TestCallAgent_SendsNothingToAnotherProcess(t *testing.T) {
 
 func TestServe_GivesTheScriptNoCredentials(t *testing.T) {
 	listener := listenLocally(t)
-	n := &node{cfg: Config{Nodes: 1, Image: &musterv1.Image{Name: "/image"}, Credentials: []byte("login")}}
+	n := &node{cfg: Config{Nodes: 1, Image: &musterv1.Image{Name: "/image"}}}
 	go acceptAll(listener, func(conn net.Conn) { n.serve(&stream{Conn: conn}) })
 	s, err := dial(listener.Addr().String(), message{Pin: &pinRequest{Name: "/image"}})
 	require.NoError(t, err)

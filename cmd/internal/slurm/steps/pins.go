@@ -16,14 +16,13 @@ import (
 )
 
 // The head turns the name of an image into a digest at its first use, for all nodes and all later
-// steps of the attempt. The result may have the credentials of the job, so only nodes get it.
+// steps of the attempt. The result may have the login that Docker has there, so only nodes get it.
 //
 // A child of the head does the look-up. Docker's credential helpers are programs, and no library
 // in a node may wait for one: see adoptOrphans.
 
-// pinArgument takes the place of the script in the command of that child, and pinVariable has its
-// fallback for credentials.
-const pinArgument, pinVariable = "--pin", environ.ImageCredentials
+// pinArgument takes the place of the script in the command of that child.
+const pinArgument = "--pin"
 
 // ofRegistries has the variables of srun that apply to the look-up.
 var ofRegistries = environ.List{"DOCKER_CONFIG", "SSL_CERT_FILE", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"}
@@ -36,7 +35,7 @@ type pinRequest struct {
 // pin returns the image that a name means in this job.
 func (n *node) pin(ctx context.Context, request pinRequest) (*image.Pinned, error) {
 	if request.Name == n.imageOfJob() || request.Name == n.cfg.Image.GetName() {
-		return &image.Pinned{Image: n.cfg.Image, Credentials: n.cfg.Credentials}, nil
+		return &image.Pinned{Image: n.cfg.Image}, nil
 	}
 	answer := make(chan message, 1)
 	go func() { answer <- n.pinOnHead(request) }() // other steps may need it, even if ctx ends
@@ -93,7 +92,6 @@ func (h *head) pinInChild(request pinRequest) (m message, _ error) {
 	defer reader.Close()
 	env := variablesOf(h.hostEnv)
 	maps.Copy(env, variablesOf(request.Env).only(ofRegistries))
-	env[pinVariable] = string(h.cfg.Credentials)
 	_, _, err = h.children.start(process{
 		path: "/proc/self/exe", args: []string{"muster", Command, pinArgument, request.Name}, env: env.list(),
 		files: []*os.File{os.Stdin, writer, os.Stderr}, step: noStep,
@@ -108,9 +106,7 @@ func (h *head) pinInChild(request pinRequest) (m message, _ error) {
 
 // runPin is that child.
 func runPin(name string) error {
-	fallback := os.Getenv(pinVariable)
-	_ = os.Unsetenv(pinVariable) // credential helpers would inherit it
-	pinned, err := image.PinWith(context.Background(), name, []byte(fallback))
+	pinned, err := image.Pin(context.Background(), name)
 	m := message{Pinned: &pinned}
 	if err != nil {
 		m = message{Error: err.Error()}

@@ -251,28 +251,31 @@ func TestPyxis_Guards(t *testing.T) {
 	ann.env = append(ann.env, "DOCKER_CONFIG="+imagetest.Login(t, p.registry.Host, imagetest.Password))
 	ann.requirePrints("", "srun --container-image $ONE cat /marker", "one", "one")
 
-	// Without DOCKER_CONFIG, the step has only the login of the job.
+	// Without DOCKER_CONFIG, the step has only the login of the job, which its agent adds.
+	two, err := imagetest.Busybox(t, "two").Digest()
+	require.NoError(t, err)
 	ann.sbatch("--export SSL_CERT_FILE,TWO --container-image $ONE", pyxisHeader+
-		"srun --container-image $TWO --container-name c sh -c 'cat /marker; exec sleep 600'")
+		"srun --container-image $TWO@"+two.String()+" --container-name c sh -c 'cat /marker; exec sleep 600'")
 	ann.awaitText("out", "two\ntwo\n")
 	var nodes []steps.Config
-	var others []int
+	var processes []int
 	places := []string{p.Servers[0].Dir, p.Servers[0].log, ann.dir}
 	for _, h := range p.hosts {
 		places = append(places, h.log, filepath.Join(string(h.stateDir), "ranks"))
 		for _, pid := range processesBelow(h.run.PID()) {
 			if cfg := configOfNode(pid); cfg.Key != nil {
 				nodes = append(nodes, cfg)
-			} else {
-				others = append(others, pid)
 			}
+			processes = append(processes, pid)
 		}
 	}
 	password := []byte(imagetest.Password)
 	require.Len(t, nodes, 2)
-	require.True(t, hasInAnyEncoding(nodes[0].Credentials, password), "the check finds it")
+	encoded, err := json.Marshal(steps.AgentRequest{Credentials: password})
+	require.NoError(t, err)
+	require.True(t, hasInAnyEncoding(encoded, password), "the check would find it")
 	require.Empty(t, filesWith(t, password, places...))
-	for _, pid := range others {
+	for _, pid := range processes {
 		line := fileOfProcess(pid, "cmdline")
 		require.False(t, hasInAnyEncoding(slices.Concat(line, fileOfProcess(pid, "environ")), password), "%q", line)
 	}

@@ -9,7 +9,7 @@ import (
 // withImage returns a root directory of root, with some programs of the machine.
 func (m machine) withImage() string {
 	m.run(`programs=$(echo /bin/{sh,cat,dd,grep,head,id,mv}); mkdir /srv/image; echo inside >/srv/image/marker
-		cp -L --parents $programs $(ldd /bin/id | grep -o '/[^ ]*') /srv/image`)
+		cp -L --parents $programs $(ldd /bin/mv | grep -o '/[^ ]*') /srv/image`)
 	m.t.Cleanup(func() { m.run("rm -r /srv/image") })
 	return "/srv/image"
 }
