@@ -1,7 +1,6 @@
 package submit
 
 import (
-	"strings"
 	"time"
 
 	"muster/fsm"
@@ -53,11 +52,8 @@ exit $code`
 const checkTools = `command -pv mkfifo >/dev/null && command -pv sleep >/dev/null || exit 127
 `
 
-// lacksTools reports whether a rank in an image has ended for lack of sh, or in checkTools.
-func lacksTools(exit *musterv1.Exit) bool {
-	hasStarted := exit.GetFailure() == ""
-	return exit.GetCode() == 127 && (hasStarted || strings.Contains(exit.GetFailure(), `"/bin/sh"`))
-}
+// lacksTools reports whether a rank has ended in checkTools. The host itself reports a missing sh.
+func lacksTools(exit *musterv1.Exit) bool { return exit.GetCode() == 127 && exit.GetFailure() == "" }
 
 // setPlaceholder makes placeholderScript the program of a world. Its first words are for lists of
 // jobs.

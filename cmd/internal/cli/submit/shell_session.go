@@ -201,7 +201,7 @@ func (s *shell) ended(world *musterv1.WorldView) error {
 		advice = "a shell without --preemptible keeps its room"
 	}
 	if world.GetSpec().GetExec().GetImage() != nil && lacksTools(cause.GetExit()) {
-		advice = "a shell needs /bin/sh, mkfifo and sleep in its image; add them, or use 'muster submit --wait'"
+		advice = "a shell needs mkfifo and sleep in its image; add them, or use 'muster submit --wait'"
 	}
 	why := render.OneLine(cmp.Or(cause.GetText(), world.GetCondition().GetReason()))
 	return base.WithCode(code, fmt.Errorf("%s has ended: %s; %s", s.name, why, advice))

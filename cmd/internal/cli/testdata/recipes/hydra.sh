@@ -38,6 +38,15 @@ grep ZeroDivisionError errors
 results 'run 1: 0.5, rank 0, attempt 1, 2 GPUs'
 muster jobs | grep '^[0-9 ]*partly-.* 1 failed'
 
+echo '== A sweep runs with the Python of an image, and its results outlast the container.'
+mkdir -p image/usr/bin
+ln -s "$CONDA/bin/python3" image/usr/bin/python3
+software=$(printf "'%s:ro'," "$CONDA" /lib* "$(realpath deploy)")
+sweep hydra.launcher.name=boxed hydra.launcher.image=./image "hydra.launcher.mounts=[${software%,}]" hydra.sweep.dir=boxed
+results 'run 0: 1, rank 0, attempt 1, 2 GPUs'
+ls boxed/0/.hydra/config.yaml
+muster world get "$(muster jobs | grep -om1 'boxed-[0-9]*')" | grep "^Image: *$PWD/image"
+
 echo '== Only a launch needs submitit.'
 cat >without.py <<'END'
 import runpy, sys
