@@ -103,7 +103,7 @@ var rules = []rule{
 		may: []string{
 			host + "agent", host + "hardware", host + "statedir",
 			in + "daemon", in + "node", in + "parse", in + "render", in + "slurm", in + "terminal",
-			"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
+			"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/environ", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
 		},
 	},
 
@@ -136,7 +136,7 @@ var rules = []rule{
 	{packages: []string{in + "keeper/output", in + "keeper/shm"}, may: []string{in + "userpath", unix, "std"}},
 	{packages: []string{in + "userpath"}, may: []string{unix, "std"}},
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
-	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
+	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/environ", "transport/tlsconf", protobuf, "std"}},
 	{packages: []string{in + "terminal"}, may: []string{host + "logs", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},

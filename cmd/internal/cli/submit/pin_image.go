@@ -32,7 +32,8 @@ func NewPinImage() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := pinnedImage{Name: pinned.Image.Name, Digest: pinned.Image.Digest, NeedsCredentials: pinned.NeedsCredentials}
+			out := pinnedImage{Name: pinned.Image.Name, Digest: pinned.Image.Digest}
+			out.NeedsCredentials = pinned.NeedsCredentials
 			if withCredentials {
 				out.Credentials = string(pinned.Credentials)
 			}

@@ -30,6 +30,8 @@ const (
 	endPatience = 3 * time.Second
 	// reasonInterval is the least time between two lines on why a shell waits.
 	reasonInterval = 30 * time.Second
+	// quietPull is how long a shell waits for its image in silence. A cached one needs far less.
+	quietPull = 3 * time.Second
 )
 
 var errGone = errors.New("is gone: it was deleted, or a state without it was restored; open a new shell")
@@ -122,7 +124,7 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 			failure = cmp.Or(failure, s.ended(world))
 			return true
 		case rank.GetAssignment().GetState() != musterv1.Assignment_STATE_STARTED || status == musterv1.Status_STATUS_RESTARTING:
-			explain()
+			explain(world)
 			return false
 		}
 		call, cancel := context.WithTimeout(ctx, s.c.Timeout)
@@ -142,16 +144,26 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 
 // explainer returns a function that prints why the job waits, if that is news. Its queries also
 // keep the job in the queue: see fsm.AttendedLabel.
-func (s *shell) explainer(ctx context.Context) func() {
+func (s *shell) explainer(ctx context.Context) func(*musterv1.WorldView) {
 	var shown string
 	var shownAt time.Time
-	return func() {
+	began := time.Now()
+	show := func(why string) {
+		if why != shown && time.Since(shownAt) > reasonInterval {
+			fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s %s\n", s.name, why)
+			shown, shownAt = why, time.Now()
+		}
+	}
+	return func(world *musterv1.WorldView) {
 		queue, _ := s.cluster.Queue(ctx, &musterv1.QueueRequest{Worlds: []string{s.name}}) // poll reports a lasting error
 		for _, waiting := range queue.GetWorlds() {
-			if why := render.WaitText(waiting, queue.NowUnixMs); why != shown && time.Since(shownAt) > reasonInterval {
-				fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s waits: %s\n", s.name, why)
-				shown, shownAt = why, time.Now()
-			}
+			show("waits: " + render.WaitText(waiting, queue.NowUnixMs))
+		}
+		if world.GetSpec().GetExec().GetImage() == nil || time.Since(began) < quietPull {
+			return
+		}
+		if found, _ := s.cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: s.name}); found.GetJob().GetPull() != nil {
+			show(render.OneLine(found.Job.Reason))
 		}
 	}
 }

@@ -2,6 +2,7 @@ package process
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -70,6 +71,16 @@ func TestImage_WaysToStart(t *testing.T) {
 			lacking := imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, files...))
 			startShell(t, c, me, "--image", imagetest.OCIArchive(t, lacking)).ends(93, cause)
 		}
+	})
+	t.Run("a shell shows its pull", func(t *testing.T) {
+		slow := imagetest.StartPublicRegistry(t)
+		img := imagetest.Busybox(t, "slow")
+		digest, err := img.Digest()
+		require.NoError(t, err)
+		name := slow.Push(t, "slow:1", img) + "@" + digest.String()
+		slow.Intercept(func(http.ResponseWriter, *http.Request, http.Handler) { <-t.Context().Done() })
+		startShell(t, c, me, "--image", name, "--name", "slow").notes("muster: slow .*pull")
+		me.must(t, "cancel", "slow", "--wait")
 	})
 	t.Run("the tag moves", func(t *testing.T) {
 		runNode(t, "split")
