@@ -245,6 +245,10 @@ srun -N1 -r1 --container-name c ls /kept; sleep 600`)
 func TestPyxis_Guards(t *testing.T) {
 	need.Long(t, "test-long")
 	p := newPyxisPool(t)
+	second := imagetest.Busybox(t, "two")
+	p.registry.Push(t, "lab/two:1", second)
+	two, err := second.Digest()
+	require.NoError(t, err)
 	p.registry.Intercept(imagetest.RequireLogin)
 	ann := p.user(t)
 	ann.logIn("ann")
@@ -252,8 +256,6 @@ func TestPyxis_Guards(t *testing.T) {
 	ann.requirePrints("", "srun --container-image $ONE cat /marker", "one", "one")
 
 	// Without DOCKER_CONFIG, the step has only the login of the job, which its agent adds.
-	two, err := imagetest.Busybox(t, "two").Digest()
-	require.NoError(t, err)
 	ann.sbatch("--export SSL_CERT_FILE,TWO --container-image $ONE", pyxisHeader+
 		"srun --container-image $TWO@"+two.String()+" --container-name c sh -c 'cat /marker; exec sleep 600'")
 	ann.awaitText("out", "two\ntwo\n")
