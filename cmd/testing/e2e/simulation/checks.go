@@ -15,8 +15,9 @@ import (
 
 // The checks that only the simulation has.
 const (
-	bugReported workload.Check = "bug"   // no server logs that it has found a bug
-	crashed     workload.Check = "crash" // nothing panics, and no goroutine waits for ever with a mutex
+	bugReported workload.Check = "bug"       // no server logs that it has found a bug
+	crashed     workload.Check = "crash"     // nothing panics, and no goroutine waits for ever with a mutex
+	pulledOnce  workload.Check = "pull-once" // a host has one pull at a time for an owner and an image
 )
 
 // leftoverTime is how long processes and files may outlast the last world. A keeper without an
@@ -92,6 +93,9 @@ func (h *host) leftovers() (left []string) {
 	}
 	if h.down.isHeld() {
 		return left
+	}
+	for c := range h.containers.Range {
+		left = append(left, "the container of "+c.(*imageContainer).record.World.World)
 	}
 	for _, order := range h.files.list(path.Join(stateDir, "ranks")) {
 		left = append(left, "the directory of order "+order)

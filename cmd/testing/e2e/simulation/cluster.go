@@ -52,10 +52,13 @@ type cluster struct {
 // execute runs a plan. It must be called in a synctest bubble, and leaves the cluster running.
 func execute(p plan) *workload.Record {
 	setup := newSetup(p.Seed)
-	if p.Greedy {
+	switch {
+	case p.Greedy:
 		setup = setup.forGreedy()
-	} else if p.GPUs {
+	case p.GPUs:
 		setup = setup.forGPUs()
+	case p.Pulls:
+		setup = setup.forPulls()
 	}
 	c := newCluster(p.Seed, setup)
 	go c.compareReplicas()
@@ -65,7 +68,7 @@ func execute(p plan) *workload.Record {
 	}
 	users := workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
-		ConnectAs: c.connectAs(), Uploads: true,
+		ConnectAs: c.connectAs(), Uploads: true, Images: true,
 	}
 	if p.Greedy {
 		c.executeGreedy(p, users)
@@ -73,6 +76,10 @@ func execute(p plan) *workload.Record {
 	}
 	if p.GPUs {
 		c.executeGPUs(p, users)
+		return c.record
+	}
+	if p.Pulls {
+		c.executePulls(p, users)
 		return c.record
 	}
 	c.users = workload.Start(users)

@@ -29,6 +29,8 @@ type host struct {
 	member atomic.Pointer[client.Member] // of its last agent
 	// deadWorlds has the names of the worlds whose paths hang. keeperOf has all keepers by directory.
 	deadWorlds, keeperOf sync.Map
+	// The keys are each images.Source.CacheKey, and each *imageContainer that lives.
+	cachedImages, containers sync.Map
 
 	mu      sync.Mutex
 	keepers []*rankKeeper // that run
@@ -58,6 +60,7 @@ func (h *host) run(p *process) error {
 		Client: cl, Insecure: !c.setup.secured, Name: h.name, Advertise: h.name, Labels: h.offer.Labels, State: state, Ports: ports,
 		Offer:  &musterv1.HostSpec{Slots: h.offer.Slots, Devices: h.offer.Devices, MilliCpus: 8000, MemoryBytes: 64 << 30},
 		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read), OnJoin: h.joined, AllowExec: true,
+		Images: &imageEngine{host: h, process: p},
 	})
 	if err != nil {
 		return err
@@ -86,6 +89,9 @@ func (h *host) powerOff() (restart func()) {
 	restart = h.machine.powerOff()
 	for _, k := range h.running() {
 		k.kill()
+	}
+	for c := range h.containers.Range {
+		c.(*imageContainer).end()
 	}
 	h.mu.Lock()
 	h.boots++

@@ -37,6 +37,8 @@ type plan struct {
 	Greedy bool
 	// GPUs is true for a plan of newGPUPlan.
 	GPUs bool
+	// Pulls is true for a plan of newPullPlan.
+	Pulls bool
 }
 
 // fault is one entry of a plan. Its effect does not depend on the others, so a plan can be shrunk.

@@ -24,7 +24,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
-	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or \"greedy\", or \"gpus\"")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or \"greedy\", \"gpus\" or \"pulls\"")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
 	shrinks   = flag.Int("shrink", 1, "shrink the plans of this many failures")
@@ -35,6 +35,10 @@ var (
 
 // onlyGreedy, as the value of -having, keeps only the run of greedy users of each fourth seed.
 const onlyGreedy = "greedy"
+
+func skipsUsualPlans() bool {
+	return *having == onlyGreedy || *having == onlyGPUs || *having == onlyPulls
+}
 
 // manySeeds is the number of seeds that must reach all required situations.
 const manySeeds = 100
@@ -59,6 +63,10 @@ func TestSeeds(t *testing.T) {
 				}
 				if seed%4 == 2 && (*having == "" || *having == onlyGPUs) {
 					p := keepFaults(newGPUPlan(seed), *only)
+					sum.add(p, runPlan(p))
+				}
+				if (seed%50 == 11 && *having == "") || *having == onlyPulls {
+					p := keepFaults(newPullPlan(seed), *only)
 					sum.add(p, runPlan(p))
 				}
 				p := keepFaults(newPlan(seed), *only)
@@ -90,7 +98,7 @@ func TestSeeds(t *testing.T) {
 		t.Errorf("only %d seeds have run: the rare situations are demanded from %d on; run that many", sum.runs, manySeeds)
 	}
 	for _, situation := range required {
-		if sum.runs >= manySeeds && *having != onlyGreedy && *having != onlyGPUs && sum.reached[situation] == 0 {
+		if sum.runs >= manySeeds && !skipsUsualPlans() && sum.reached[situation] == 0 {
 			t.Errorf("no seed has reached the situation %q", situation)
 		}
 	}
@@ -145,7 +153,7 @@ type summary struct {
 func (s *summary) add(p plan, r result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !p.Greedy && !p.GPUs || *having == onlyGreedy || *having == onlyGPUs {
+	if isUsual := !p.Greedy && !p.GPUs && !p.Pulls; isUsual || skipsUsualPlans() {
 		s.runs++
 	}
 	if s.reached == nil {

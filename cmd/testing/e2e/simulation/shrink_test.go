@@ -67,7 +67,7 @@ func shrink(p plan, tries int, fails func(plan) bool) plan {
 	}
 	for length := len(p.Faults); length > 0; length /= 2 {
 		for i := 0; i < len(p.Faults); {
-			smaller := plan{p.Seed, slices.Delete(slices.Clone(p.Faults), i, min(i+length, len(p.Faults))), p.Greedy, p.GPUs}
+			smaller := plan{p.Seed, slices.Delete(slices.Clone(p.Faults), i, min(i+length, len(p.Faults))), p.Greedy, p.GPUs, p.Pulls}
 			if stillFails(smaller) {
 				p = smaller
 			} else {

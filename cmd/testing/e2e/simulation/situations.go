@@ -25,6 +25,9 @@ const (
 	progressHung      workload.Situation = "an agent read a progress file on a dead mount"
 	hungStartStopped  workload.Situation = "a start on a dead mount obeyed a stop"
 	setAside          workload.Situation = "a host set itself aside"
+	pullHung          workload.Situation = "a pull hung"
+	pullCanceled      workload.Situation = "a pull ended because no run needed it"
+	pullOrphaned      workload.Situation = "an agent ended in the middle of a pull"
 	faultHitAim       workload.Situation = "a fault struck during a recovery"
 )
 
@@ -32,6 +35,7 @@ const (
 var required = append([]workload.Situation{
 	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, rulesMoved, fileLost, programAdopted, exitAdopted,
 	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
+	pullHung, pullCanceled, pullOrphaned,
 }, workload.Situations...)
 
 // Common situations, which only faults look for.

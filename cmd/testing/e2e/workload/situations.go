@@ -7,5 +7,5 @@ var Situations = []Situation{
 	WorldCompleted, OutOfRestarts, HangDetected, KilledAfterGrace, PreemptedResumed, TimeLimitReached,
 	RankRanTwice, WaitedForDevices, DrainMovedWorld, LostHostReplaced, UpdateRestarted,
 	UploadRan, UploadRanElsewhere, JobCompleted, JobRestarted, ArrayCompleted,
-	WorldShrank, WorldGrew,
+	WorldShrank, WorldGrew, RegistryOutlasted,
 }

@@ -34,6 +34,8 @@ type Config struct {
 	Restores bool
 	// Uploads gives some worlds an upload. Their programs need Process.ReadFile.
 	Uploads bool
+	// Images gives some worlds an Image, which the hosts must act.
+	Images bool
 }
 
 // Host is what a host offers.

@@ -31,6 +31,8 @@ type owners struct {
 	*poolHistory
 	cfg   *Config
 	users []*owner
+	// imageDice leaves the other draws of a seed the same with and without images. mu guards it.
+	imageDice dice
 	// The watch of events goes on while the cluster settles.
 	stopWatching context.CancelFunc
 	watching     sync.WaitGroup
@@ -48,7 +50,7 @@ type owner struct {
 }
 
 func newOwners(cfg *Config, events *watchers) *owners {
-	o := &owners{cfg: cfg, poolHistory: newPoolHistory(cfg, events)}
+	o := &owners{cfg: cfg, poolHistory: newPoolHistory(cfg, events), imageDice: dice{cfg.random(4000)}}
 	for i, team := range ownerTeams {
 		machine := fmt.Sprintf("owner-%d", i+1)
 		o.users = append(o.users, &owner{owners: o, dice: dice{cfg.random(uint64(1000 + i))}, machine: machine, team: team, admin: cfg.Connect(machine)})
@@ -166,6 +168,9 @@ func (u *owner) prepare(small bool) (create func()) {
 	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, !u.version2.IsZero())
 	if choosesHosts {
 		u.hostChoice(j, u.cfg.Hosts)
+	}
+	if u.cfg.Images && u.rules >= imageRules {
+		j.Exec.Image = u.imageDice.image()
 	}
 	u.jobs[j.World] = j
 	u.mu.Unlock()
