@@ -53,7 +53,10 @@ const checkTools = `command -pv mkfifo >/dev/null && command -pv sleep >/dev/nul
 `
 
 // lacksTools reports whether a rank has ended in checkTools. The host itself reports a missing sh.
-func lacksTools(exit *musterv1.Exit) bool { return exit.GetCode() == 127 && exit.GetFailure() == "" }
+func lacksTools(world *musterv1.WorldView) bool {
+	exit := world.GetFirstCause().GetExit()
+	return world.GetSpec().GetExec().GetImage() != nil && exit.GetCode() == 127 && exit.GetFailure() == ""
+}
 
 // setPlaceholder makes placeholderScript the program of a world. Its first words are for lists of
 // jobs.

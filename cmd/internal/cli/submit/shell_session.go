@@ -120,6 +120,9 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 	err := s.poll(ctx, func(world *musterv1.WorldView, rank *musterv1.ProcView) bool {
 		status := world.GetCondition().GetStatus()
 		switch {
+		case lacksTools(world): // that also explains a start that has failed
+			failure = s.ended(world)
+			return true
 		case isEnding(world) || status == musterv1.Status_STATUS_COMPLETED:
 			failure = cmp.Or(failure, s.ended(world))
 			return true
@@ -212,7 +215,7 @@ func (s *shell) ended(world *musterv1.WorldView) error {
 	case musterv1.Cause_FAULT_PREEMPTION:
 		advice = "a shell without --preemptible keeps its room"
 	}
-	if world.GetSpec().GetExec().GetImage() != nil && lacksTools(cause.GetExit()) {
+	if lacksTools(world) {
 		advice = "a shell needs mkfifo and sleep in its image; add them, or use 'muster submit --wait'"
 	}
 	why := render.OneLine(cmp.Or(cause.GetText(), world.GetCondition().GetReason()))
