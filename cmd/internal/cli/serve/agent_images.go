@@ -1,7 +1,6 @@
 package serve
 
 import (
-	"cmp"
 	"fmt"
 	"hash/crc32"
 	"os"
@@ -40,12 +39,12 @@ func (f *imageFlags) registerMounts(cmd *cobra.Command) {
 		"path SOURCE[:TARGET][:ro] that each job with --image sees, such as /scratch; may be repeated")
 }
 
-// engine returns the value of agent.Config.Images. stateDir is empty for `muster run`.
+// engine returns the value of agent.Config.Images. stateDir is empty for `muster run` and `dev`.
 func (f *imageFlags) engine(stateDir string) (_ images.Engine, err error) {
 	if f.bound < 0 {
 		return nil, parse.Usagef("--image-cache %d: give a size such as 500G", f.bound)
 	}
-	local := &images.Local{Bound: uint64(f.bound), NVIDIA: gpu.HasNVIDIA(), OneJob: stateDir == ""}
+	local := &images.Local{Bound: uint64(f.bound), NVIDIA: gpu.HasNVIDIA(), Transient: stateDir == ""}
 	if f.cdiDir != "" {
 		local.CDIDirs, local.NVIDIA = []string{f.cdiDir}, true
 	}
@@ -66,12 +65,16 @@ func (f *imageFlags) ownDir(stateDir string) (string, error) {
 	if f.dir == "" && stateDir != "" {
 		return filepath.Join(stateDir, "images"), nil
 	}
-	parent, err := resolveDir("--image-dir", cmp.Or(f.dir, runImageDir))
+	ofUser := fmt.Sprint("muster-images-user-", os.Geteuid())
+	if f.dir == "" {
+		return filepath.Join(runImageDir, ofUser), nil
+	}
+	parent, err := resolveDir("--image-dir", f.dir)
 	if err != nil {
 		return "", err
 	}
 	if stateDir == "" {
-		return filepath.Join(parent, fmt.Sprint("muster-images-user-", os.Geteuid())), nil
+		return filepath.Join(parent, ofUser), nil
 	}
 	if part := uploads.ChangeablePart(parent, stateDir); part != "" && os.Geteuid() == 0 {
 		return "", parse.Usagef("--image-dir %s: other users can change %s; give a directory that only root can change", f.dir, part)

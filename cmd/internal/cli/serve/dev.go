@@ -137,5 +137,8 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 	}
 	cfg.LogBytes, cfg.Confinement = defaultLogBytes, agent.Confinement{Enabled: true}
 	cfg.AllowExec = true
+	if cfg.Images, err = flags.images.engine(""); err != nil {
+		return nil, err
+	}
 	return agent.New(cfg)
 }

@@ -37,8 +37,9 @@ type Local struct {
 	CDIDirs []string
 	// NVIDIA means that the host has GPUs which need such a file.
 	NVIDIA bool
-	// OneJob means `muster run`. No agent follows it, and its first container shows what it lacks.
-	OneJob bool
+	// Transient means that no agent follows, as under `muster run`. Its first container then shows
+	// what the machine lacks.
+	Transient bool
 
 	host  Host
 	space space
@@ -47,16 +48,16 @@ type Local struct {
 // Open implements Engine.
 func (l *Local) Open(host Host) (adopted []Container, lack error) {
 	l.host = host
+	if l.Transient && (!exists(l.Dir) || l.makeDirs() != nil) {
+		return nil, nil // Start creates it, or reports why it cannot
+	}
 	if err := l.makeDirs(); err != nil {
-		if l.OneJob {
-			return nil, nil // Start reports it
-		}
 		return nil, err
 	}
 	adopted = l.adopt()
 	go l.sweep()
 	// A host that lost the feature would also lose the jobs that still run.
-	if l.OneJob || len(adopted) > 0 {
+	if l.Transient || len(adopted) > 0 {
 		return adopted, nil
 	}
 	if _, err := l.readDriver(); err != nil {
@@ -171,7 +172,7 @@ func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
 // launch builds a container whose image is set, and stores its record.
 func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan container.Plan) (err error) {
 	holder := keeper.Spec{User: r.User}
-	if !l.OneJob {
+	if !l.Transient {
 		holder.Dir, holder.Keep = filepath.Join(c.dir.Name(), keeperDir), l.host.Keep
 	}
 	if holder.Group, err = l.host.NewGroup(c.id()); err != nil {
