@@ -191,7 +191,8 @@ func (s *State) countsAgainstHost(w *world, cause *musterv1.Cause) bool {
 	if cause.Fault == musterv1.Cause_FAULT_EARLIER || cause.Exit.GetOrdered() || cause.Exit.GetRegistryFailed() {
 		return false
 	}
-	return !s.missesPeers(w, cause.Exit) && !isMissingPath(cause)
+	hasBadImage := hasImage(w.rec.Spec) && wasNotStarted(cause.Exit) && !cause.Exit.Unwell
+	return !s.missesPeers(w, cause.Exit) && !isMissingPath(cause) && !hasBadImage
 }
 
 // newCause returns a cause with the present time and number. It names no rank.

@@ -17,6 +17,7 @@ import (
 // A host that cannot provide an image does not start the rank. That counts like a missing program
 // (rules_restart_hosts.go), unless the registry has failed. No party answers for a registry. So a
 // restart policy tries again without a limit, and without a pause: the agent has waited already.
+// Since no time limit ends such tries, a lone world gives up its hosts after each one.
 //
 // Scripts in testdata: image_update.txt and image_failures.txt.
 
@@ -28,6 +29,20 @@ const (
 )
 
 func hasImage(spec *musterv1.WorldSpec) bool { return spec.GetExec().GetImage() != nil }
+
+// yieldToQueue puts w behind the waiting worlds if its registry has failed, and none of its ranks
+// runs. It reports whether it did. The caller then releases the hosts of w.
+func (s *State) yieldToQueue(w *world, cause *musterv1.Cause) bool {
+	if cause.GetFault() != musterv1.Cause_FAULT_REGISTRY || !s.runsNothing(w) {
+		return false
+	}
+	if r := s.roleInWorldLikeJob(w.rec); r != nil && len(r.job.worlds()) > 1 {
+		return false // the other worlds of its job would start without it
+	}
+	s.core.Generation++ // as in takeNewTurn
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Turn = s.core.Generation })
+	return true
+}
 
 // checkImageUpdate refuses an update that would add, change or remove the image of w or its mounts.
 func checkImageUpdate(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {

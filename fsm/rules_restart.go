@@ -432,7 +432,7 @@ func (s *State) renewRanks(w *world, ranks []uint32) {
 // It reports whether w has given up all its hosts for a requeue, a fresh time limit or a
 // preemption. cause is that of the episode, and all is true if all ranks start again.
 func (s *State) giveUpHostsAfterEpisode(w *world, cause *musterv1.Cause, all bool) (gaveUpAll bool) {
-	isRequeued := s.takeNewTurn(w, cause)
+	isRequeued := s.takeNewTurn(w, cause) || s.yieldToQueue(w, cause)
 	hasFreshTime := s.renewTimeLimit(w, cause)
 	isPreempted := cause.GetFault() == musterv1.Cause_FAULT_PREEMPTION
 	endedBeforePreemption := all && w.rec.Preemption != nil // a pending preemption has nothing left to end
