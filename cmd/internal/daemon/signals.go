@@ -39,6 +39,18 @@ func SignalOf(ctx context.Context) syscall.Signal {
 	return 0
 }
 
+// Terminated returns a channel that is closed if SIGTERM ends ctx. A command that catches signals
+// itself needs it for one that UntilSignal has taken just before.
+func Terminated(ctx context.Context) <-chan struct{} {
+	terminated := make(chan struct{})
+	context.AfterFunc(ctx, func() {
+		if SignalOf(ctx) == syscall.SIGTERM {
+			close(terminated)
+		}
+	})
+	return terminated
+}
+
 // sameRequest is the time within which two signals are one request. timeout(1) signals its
 // child, and then the whole group.
 const sameRequest = 50 * time.Millisecond

@@ -44,7 +44,8 @@ func (l *launch) end(code int) {
 // SIGTERM. If patient, it first waits for all their processes, which may be saving their work.
 //
 // The end of a daemon does not end it. mpirun reports that, and a script may run another mpirun.
-func Hold(path string, patient bool) (code int, err error) {
+// terminated is closed for a SIGTERM that may have preceded the call.
+func Hold(terminated <-chan struct{}, path string, patient bool) (code int, err error) {
 	// All other signals are dropped: mpirun passes its own on. Ignored ones would be inherited.
 	signal.Notify(make(chan os.Signal, 1))
 	stop, children := make(chan os.Signal, 1), make(chan os.Signal, 1)
@@ -72,6 +73,8 @@ func Hold(path string, patient bool) (code int, err error) {
 			return 0, err
 		case <-stop:
 			stopping = true
+		case <-terminated:
+			stopping, terminated = true, nil
 		case <-children:
 		}
 		if left := s.reap(); stopping && (!patient || !left) {

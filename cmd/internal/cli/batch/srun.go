@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/slurm/steps"
 	"muster/transport/client"
@@ -74,7 +75,9 @@ func newNode(c *base.Globals) *cobra.Command {
 			c.Parsed = true
 			return nil
 		},
-		RunE: func(_ *cobra.Command, command []string) error { return withExitCode(steps.Run(command)) },
+		RunE: func(cmd *cobra.Command, command []string) error {
+			return withExitCode(steps.Run(daemon.Terminated(cmd.Context()), command))
+		},
 	}
 }
 

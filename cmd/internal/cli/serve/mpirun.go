@@ -52,7 +52,7 @@ func runMpirun(c *base.Globals, cmd *cobra.Command, args []string) (code int, er
 		}
 		return base.ExitDone, err
 	case is("hold", 1):
-		return mpirun.Hold(args[1], len(args) > 2)
+		return mpirun.Hold(daemon.Terminated(cmd.Context()), args[1], len(args) > 2)
 	case is("rename", 2):
 		return base.ExitDone, mpirun.Rename(args[1], args[2:])
 	}

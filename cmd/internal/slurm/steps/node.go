@@ -59,12 +59,13 @@ var stoppedEnding = Ending{Status: Status{Code: signalExit + int(syscall.SIGTERM
 func failedEnding(err error) Ending { return Ending{Status: Status{Code: 1}, Failure: err.Error()} }
 
 // Run is a node, and returns its exit code. command is the script with its arguments.
-func Run(command []string) (code int, err error) {
+// terminated is closed for a SIGTERM that may have preceded the call.
+func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 	if len(command) == 2 && command[0] == pinArgument {
 		return 0, runPin(command[1])
 	}
 	errorFile := os.Getenv(errorFileVariable)
-	n, err := newNode()
+	n, err := newNode(terminated)
 	if err != nil {
 		return 0, err
 	}
@@ -87,7 +88,7 @@ func Run(command []string) (code int, err error) {
 	return end.Status.ShellCode(), nil
 }
 
-func newNode() (n *node, err error) {
+func newNode(terminated <-chan struct{}) (n *node, err error) {
 	n = &node{}
 	if n.cfg, err = takeConfig(); err != nil {
 		return nil, err
@@ -98,7 +99,7 @@ func newNode() (n *node, err error) {
 	if n.children, err = adoptOrphans(); err != nil {
 		return nil, err
 	}
-	n.handleSignals()
+	n.handleSignals(terminated)
 	return n, nil
 }
 
@@ -107,7 +108,7 @@ func newNode() (n *node, err error) {
 const afterContinue = 50 * time.Millisecond
 
 // handleSignals obeys the agent from now on.
-func (n *node) handleSignals() {
+func (n *node) handleSignals(terminated <-chan struct{}) {
 	var stop, end context.CancelFunc
 	n.stopped, stop = context.WithCancel(context.Background())
 	n.ending, end = context.WithCancel(context.Background())
@@ -125,6 +126,10 @@ func (n *node) handleSignals() {
 	doorbell, stops := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(doorbell, Doorbell)
 	signal.Notify(stops, syscall.SIGTERM)
+	go func() {
+		<-terminated
+		stops <- syscall.SIGTERM // a second one changes nothing
+	}()
 	go func() {
 		in := inbox{path: n.cfg.Inbox}
 		n.obey(in.next()) // their doorbell was ignored
