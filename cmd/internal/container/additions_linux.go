@@ -67,8 +67,11 @@ func putAccount(file string, fields ...string) error {
 
 // linkMuster lets programs call muster, as they can on the host. An image may have its own.
 func linkMuster() {
+	binary := keeper.Container{Pid: os.Getpid()}.Muster()
+	_ = os.Remove(rootDir + MusterPath) // that of an earlier holder
+	_ = os.Symlink(binary, rootDir+MusterPath)
 	dir, err := securejoin.SecureJoin(rootDir, "/usr/local/bin")
 	if err == nil && os.MkdirAll(dir, 0o755) == nil {
-		_ = os.Symlink(keeper.Container{Pid: os.Getpid()}.Muster(), filepath.Join(dir, "muster"))
+		_ = os.Symlink(MusterPath, filepath.Join(dir, "muster"))
 	}
 }

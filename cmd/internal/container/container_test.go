@@ -32,6 +32,10 @@ func TestBinds(t *testing.T) {
 	require.Equal(t, "/proc /sys /dev /tmp /workspace2 /code /tmp /etc/hosts /etc/hostname /etc/resolv.conf /home/ann /sets",
 		strings.Join(sources, " "))
 
+	binds, err = Binds(nil, []string{"/shared/home/ann"}, []Bind{{Source: "/shared", Target: "/shared", ReadOnly: true}})
+	require.NoError(t, err)
+	require.Equal(t, Bind{Source: "/shared/home/ann", Target: "/shared/home/ann"}, binds[len(binds)-1], "the home stays writable")
+
 	_, err = Binds([]string{"/var/tmp"}, nil, []Bind{{Source: "/data", Target: "/var"}})
 	require.ErrorContains(t, err, `the mount on "/var" would hide /var/tmp`)
 }

@@ -11,6 +11,9 @@ import (
 	"muster/cmd/internal/keeper"
 )
 
+// MusterPath leads to the muster binary in each container.
+const MusterPath = "/.muster"
+
 // Info describes a container that runs. Agents of later releases read it.
 type Info struct {
 	keeper.Container
@@ -45,15 +48,14 @@ var systemDirs = []string{
 	"/usr/local", "/usr/local/bin", "/usr/local/lib", "/usr/sbin", "/usr/share", "/var", "/var/lib",
 }
 
-// Binds returns the binds of a container, each after those above it. A named bind replaces the
-// usual paths at and below its target. It must not hide a needed path.
+// Binds returns the binds of a container, each after those above it. A named bind of another path
+// replaces the usual ones at and below its target. It must not hide a needed one.
 func Binds(needed, usual []string, named []Bind) ([]Bind, error) {
 	needed = append([]string{"/proc", "/sys", "/dev"}, needed...)
 	usual = append([]string{"/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/tmp"}, usual...)
 	var all []Bind
 	for _, path := range needed {
-		hides := func(b Bind) bool { return b.covers(path) && b.Source != b.Target }
-		if i := slices.IndexFunc(named, hides); i >= 0 {
+		if i := slices.IndexFunc(named, func(b Bind) bool { return b.hides(path) }); i >= 0 {
 			return nil, fmt.Errorf("the mount on %q would hide %s, which the job needs; give it another target",
 				named[i].Target, path)
 		}
@@ -62,7 +64,7 @@ func Binds(needed, usual []string, named []Bind) ([]Bind, error) {
 	for _, path := range usual {
 		path = filepath.Clean(path)
 		same := Bind{Source: path, Target: path}
-		isReplaced := slices.ContainsFunc(named, func(b Bind) bool { return b.covers(path) })
+		isReplaced := slices.ContainsFunc(named, func(b Bind) bool { return b.hides(path) })
 		if filepath.IsAbs(path) && !isReplaced && !slices.Contains(systemDirs, path) && !slices.Contains(all, same) {
 			all = append(all, same)
 		}
@@ -72,7 +74,7 @@ func Binds(needed, usual []string, named []Bind) ([]Bind, error) {
 	return all, nil
 }
 
-// covers reports whether a path is the target, or lies below it.
-func (b Bind) covers(path string) bool {
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(b.Target, "/")+"/")
+// hides reports whether b puts other files at a path.
+func (b Bind) hides(path string) bool {
+	return b.Source != b.Target && strings.HasPrefix(path+"/", strings.TrimSuffix(b.Target, "/")+"/")
 }

@@ -35,6 +35,10 @@ func inspectInContainer(host userpath.FS, s Spec) (_ programFile, code uint32, _
 	}
 	files := filesOf(s, host)
 	file, code, err := inspectProgram(files, s)
+	if code == CodeNotFound && s.Program == "muster" { // its link leads through /proc
+		s.Program = s.Container.Muster()
+		file, code, err = inspectProgram(files, s)
+	}
 	if code == CodeNotFound {
 		return file, code, missingInImage(s)
 	}

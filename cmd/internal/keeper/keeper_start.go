@@ -139,7 +139,7 @@ func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error
 	}
 	remedy := "; 'muster submit --upload' sends a directory to the hosts"
 	if s.Container != nil {
-		remedy = ", as its image shows it; mount it, or choose another one"
+		remedy = ", or its image hides it; mount it, or choose another one"
 	}
 	switch info, err := files.Stat(s.WorkingDirectory); {
 	case errors.Is(err, os.ErrPermission) || err == nil && info.IsDir() && !files.MayExecute(s.WorkingDirectory):

@@ -51,7 +51,7 @@ var pathCalls = map[string]int{
 
 	// The puller's child, which has become the user and may hang. The agent itself only changes the
 	// owner of the finished tree, which no user can reach.
-	"puller/child": 2, "puller/directory": 4, "puller/disk": 4, "puller/pull": 1, "puller/settings": 2,
+	"puller/child": 3, "puller/directory": 4, "puller/disk": 4, "puller/pull": 1, "puller/settings": 2,
 	"puller/source": 1, "puller/squashfs": 7, "puller/tree": 12,
 
 	// Processes that start as the user.

@@ -390,11 +390,7 @@ func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 	of := machine.Generation{World: e.GetWorld(), Number: e.GetGeneration()}
 	a.standbys.dismiss(func(s *standby) bool { return s.run.of == of })
 	a.running.Go(func() {
-		for _, one := range a.all() {
-			if one.of == of {
-				<-one.done
-			}
-		}
+		a.awaitRuns(of)
 		a.cfg.Ports.Release(of)
 		a.images.End(func(r images.Record) bool { return r.World == of })
 		a.pmi.WorldEnded(of)
@@ -410,6 +406,15 @@ func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 			close(a.done)
 		}
 	})
+}
+
+// awaitRuns waits for the runs that a world has now.
+func (a *Agent) awaitRuns(of machine.Generation) {
+	for _, one := range a.all() {
+		if one.of == of {
+			<-one.done
+		}
+	}
 }
 
 // outcome returns how the worlds ended that the host was reserved for.

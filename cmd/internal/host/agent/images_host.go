@@ -31,7 +31,7 @@ var holderLimits = cgroup.Limits{MemoryBytes: 256 << 20, Processes: 256}
 
 // openImages follows openFence.
 func (a *Agent) openImages() {
-	host := images.Host{Keep: a.cfg.Keep, NewGroup: a.newHolderGroup, ResumeGroup: a.resumeHolderGroup}
+	host := images.Host{Keep: a.cfg.Keep, NewGroup: a.newHolderGroup, ResumeGroup: a.resumeHolderGroup, AwaitRuns: a.awaitRuns}
 	if a.cfg.User != nil {
 		host.User = &a.cfg.User.Credential
 	}
@@ -77,7 +77,9 @@ func (a *Agent) followImages(ctx context.Context, m *client.Member) {
 			m.AddHostFeature(featureImage)
 		}
 	}
-	a.endIdleContainers(ctx)
+	if len(a.cfg.Offer.GetWorlds()) == 0 { // a reserved host learns of each end, and keeps its places
+		a.endIdleContainers(ctx)
+	}
 }
 
 // Pulls returns the progress of the images that worlds wait for.

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/container"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/mpirun"
@@ -63,6 +64,9 @@ func forMpirun(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) e
 		}
 		spec.StopSignal = syscall.SIGTERM
 		return nil
+	}
+	if spec.Container != nil { // the daemons on other hosts look for the same path
+		muster = container.MusterPath
 	}
 	hostFile := filepath.Join(agentsDir(progress), "hosts")
 	if strings.ContainsAny(muster+hostFile, mpirun.Separators) {

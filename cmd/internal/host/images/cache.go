@@ -24,6 +24,8 @@ const (
 	syncedFile = "synced"
 	// pullDir is locked by the process that pulls. Others look every pullPoll whether it has ended.
 	pullDir, pullPoll = "pull", 100 * time.Millisecond
+	// maxPullers bounds the processes of one owner, since their memory counts toward no job.
+	maxPullers = 4
 )
 
 // cacheNote describes a complete image. Agents of later releases read it. The time of its file is
@@ -91,11 +93,13 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	dir := entry.Name()
 	defer l.sweep() // after an error, that deletes this entry
 	defer unlock(entry)
-	turn, err := awaitTurn(ctx, dir, func() { progress(0, 0) })
+	m := &meter{report: progress}
+	var release func()
+	m.excuse(func() { release, err = l.awaitTurn(ctx, dir, source.Owner) })
 	if err != nil {
 		return l.diskError(err)
 	}
-	defer unlock(turn)
+	defer release()
 	if _, isWhole := readNote(dir); isWhole {
 		return nil
 	}
@@ -105,9 +109,10 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	defer l.space.release(dir)
 	result, err := puller.Pull(ctx, puller.Request{
 		Image: source.Image, Credentials: source.Credentials, User: source.User, Dir: filepath.Join(dir, rootfsDir),
-		Progress: progress,
-		Reserve: func(bytes, files uint64) error {
-			return l.reserve(dir, machine.Space{Bytes: int64(bytes), Files: int64(files)})
+		Progress: m.advance,
+		Reserve: func(bytes, files uint64) (err error) {
+			m.excuse(func() { err = l.reserve(dir, machine.Space{Bytes: int64(bytes), Files: int64(files)}, m) })
+			return err
 		},
 	})
 	if err != nil {
@@ -123,23 +128,32 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	return nil
 }
 
-// awaitTurn returns a lock once no other pull writes to an entry. That one has its own watchdog, so
-// this calls alive meanwhile.
-func awaitTurn(ctx context.Context, dir string, alive func()) (*os.File, error) {
+// awaitTurn waits until the owner may run another puller, and no other one writes to an entry.
+func (l *Local) awaitTurn(ctx context.Context, dir, owner string) (release func(), _ error) {
 	path := filepath.Join(dir, pullDir)
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
+	stored, _ := l.pullers.LoadOrStore(owner, make(chan struct{}, maxPullers))
+	pullers := stored.(chan struct{})
 	for {
-		if turn, err := lockUnused(path); !errors.Is(err, unix.EWOULDBLOCK) {
-			return turn, err
-		}
-		alive()
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(pullPoll):
+		case pullers <- struct{}{}:
 		}
+		turn, err := lockUnused(path)
+		if err == nil {
+			return func() {
+				unlock(turn)
+				<-pullers
+			}, nil
+		}
+		<-pullers
+		if !errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, err
+		}
+		time.Sleep(pullPoll)
 	}
 }
 

@@ -1,9 +1,11 @@
 package images
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -39,11 +41,11 @@ func TestCache_EvictsTheLeastRecentlyUsedThatNoJobHolds(t *testing.T) {
 	require.NoError(t, err)
 	unlock(user)
 
-	require.ErrorContains(t, l.reserve("huge", machine.Space{Bytes: 301}), "--image-cache")
+	require.ErrorContains(t, l.reserve("huge", machine.Space{Bytes: 301}, &meter{}), "--image-cache")
 	require.Equal(t, []bool{true, true, true, true}, present(), "a step that cannot fit evicts nothing")
-	require.NoError(t, l.reserve("one", machine.Space{Bytes: 100}))
+	require.NoError(t, l.reserve("one", machine.Space{Bytes: 100}, &meter{}))
 	require.Equal(t, []bool{true, true, false, true}, present())
-	require.NoError(t, l.reserve("another", machine.Space{Bytes: 1}))
+	require.NoError(t, l.reserve("another", machine.Space{Bytes: 1}, &meter{}))
 	require.Equal(t, []bool{true, true, false, false}, present(), "pulls in flight count")
 }
 
@@ -70,4 +72,32 @@ func TestDriver_ADamagedFileIsNamed(t *testing.T) {
 	l.NVIDIA = false
 	_, err = l.readDriver()
 	require.NoError(t, err, "other GPUs need no file")
+}
+
+func TestCache_CountsAWrittenStepOnlyOnce(t *testing.T) {
+	m := &meter{report: func(_, _ uint64) {}}
+	g := grant{step: machine.Space{Bytes: 60}, meter: m, remaining: m.remaining()}
+	m.advance(45, 60)
+	require.EqualValues(t, 15, g.unwrittenBytes())
+}
+
+func TestCache_BoundsThePullersOfEachOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, shared := &Local{}, t.TempDir()
+		getsTurn := func(dir, owner string) bool {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			release, err := l.awaitTurn(ctx, dir, owner)
+			if err == nil {
+				t.Cleanup(release)
+			}
+			return err == nil
+		}
+		for range maxPullers {
+			require.True(t, getsTurn(t.TempDir(), "ann"))
+		}
+		require.False(t, getsTurn(t.TempDir(), "ann"))
+		require.True(t, getsTurn(shared, "bob"))
+		require.False(t, getsTurn(shared, "bob"), "one pull writes to an entry")
+	})
 }

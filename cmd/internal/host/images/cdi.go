@@ -64,9 +64,12 @@ func driverOf(all ...cdispecs.ContainerEdits) (d driver, _ error) {
 		}
 	}
 	for _, m := range spec.Mounts {
+		if !exists(m.Source) {
+			return d, fmt.Errorf("the CDI file of the driver names %s, which is gone; %s", m.Source, generateRemedy)
+		}
 		d.binds = append(d.binds, container.Bind{
 			Source: m.Source, Target: m.Destination, ReadOnly: slices.Contains(m.Options, "ro"),
-			Remedy: "the driver has changed, so " + generateRemedy,
+			Remedy: "let all users read the files of the driver",
 		})
 	}
 	d.hooks, d.env = spec.Hooks.CreateContainer, spec.Process.Env

@@ -20,6 +20,7 @@
 //	flights.go  work that several callers wait for
 //	local.go    Local: how containers start, and are adopted
 //	cache.go    how an image gets into the cache
+//	meter.go    the progress of one try
 //	space.go    the bound of the cache, and the reserve of its disk
 //	files.go    locks, and the deletion of an image
 //	cdi.go      NVIDIA's driver

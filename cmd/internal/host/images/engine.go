@@ -29,7 +29,7 @@ type Engine interface {
 // ErrNotCached means that an image must be pulled first.
 var ErrNotCached = errors.New("the image is not in the cache")
 
-// Host is what an Engine needs of its agent.
+// Host is what a Store and its Engine need of their agent.
 type Host struct {
 	// User is that of most programs; nil = the agent's.
 	User *syscall.Credential
@@ -39,6 +39,8 @@ type Host struct {
 	NewGroup func(name string) (*keeper.Group, error)
 	// ResumeGroup takes over such a group from an earlier agent.
 	ResumeGroup func(*keeper.Group)
+	// AwaitRuns waits for the runs that a world has now.
+	AwaitRuns func(machine.Generation)
 }
 
 // Container is one that has started.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -43,6 +44,8 @@ type Local struct {
 
 	host  Host
 	space space
+	// pullers has a channel for each owner, with one element for each pull that runs.
+	pullers sync.Map
 }
 
 // Open implements Engine.

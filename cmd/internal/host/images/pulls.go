@@ -17,12 +17,14 @@ import (
 	"muster/transport/client"
 )
 
-// A pull has no deadline, since a large image may take an hour. A try ends when it has made no
-// progress for stallTimeout. If its failure may pass, the next try follows after a growing pause.
-// The pull fails when no try has come further than the earlier ones for giveUpAfter.
+// A try ends when it has made no progress for stallTimeout. If its failure may pass, the next try
+// follows after a growing pause. The pull fails when no try has come further than the earlier ones
+// for giveUpAfter. A large image may take an hour, but its world holds hosts meanwhile. So even a
+// pull that advances ends after maxPullTime.
 const (
 	stallTimeout          = time.Minute
 	firstPause, lastPause = time.Second, time.Minute
+	maxPullTime           = 4 * time.Hour
 	giveUpAfter           = 10 * time.Minute
 	// pullLinger keeps a pull whose runs are withdrawn and ordered again, as after a lost host.
 	pullLinger = 2 * time.Second
@@ -32,6 +34,8 @@ const (
 )
 
 var errStalled = fmt.Errorf("no data has arrived for %v; check the registry or the file server", stallTimeout)
+
+var errTooSlow = registryError{fmt.Errorf("its pull has taken %v; use a nearer registry, or a file", maxPullTime)}
 
 // registryError is a client.ErrRegistry.
 type registryError struct{ error }
@@ -73,6 +77,8 @@ func (p *pulls) locked(f func()) {
 func (p *pulls) pull(ctx context.Context, source Source) error {
 	key, log := source.pullKey(), p.log.With("image", source.Image.GetName())
 	defer p.locked(func() { delete(p.progress, key) })
+	ctx, cancel := context.WithTimeoutCause(ctx, maxPullTime, errTooSlow)
+	defer cancel()
 	log.Info("pulling an image")
 	var furthest uint64
 	advanced := time.Now()
@@ -95,7 +101,7 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 		log.Warn("pulling an image failed; retrying", "error", err, "pause", pause)
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return context.Cause(ctx)
 		case <-time.After(pause):
 		}
 	}
@@ -117,10 +123,10 @@ func (p *pulls) try(ctx context.Context, source Source) error {
 			p.progress[key] = next
 		})
 	})
-	if err == nil {
-		return nil
+	if err != nil && errors.Is(err, ctx.Err()) {
+		return context.Cause(ctx)
 	}
-	return cmp.Or(context.Cause(ctx), err)
+	return err // also if the watchdog has fired while the engine cleaned up
 }
 
 // Pulls returns one pull for each world that waits for an image, the oldest world first.

@@ -28,7 +28,16 @@ type space struct {
 }
 
 // grant is the room of one pull. Its last step may not be written yet.
-type grant struct{ total, step machine.Space }
+type grant struct {
+	total, step machine.Space
+	meter       *meter
+	remaining   float64 // that of meter at the last step
+}
+
+// unwrittenBytes estimates the rest of the last step. For a squashfs, one step is the whole image.
+func (g grant) unwrittenBytes() int64 {
+	return int64(float64(g.step.Bytes) * min(g.meter.remaining()/g.remaining, 1))
+}
 
 func (s *space) release(dir string) {
 	s.mu.Lock()
@@ -50,14 +59,15 @@ type shortage struct{ cacheBytes, diskBytes, diskFiles int64 }
 func (s shortage) exists() bool { return max(s.cacheBytes, s.diskBytes, s.diskFiles) > 0 }
 
 // reserve lets the pull of an entry grow to a size.
-func (l *Local) reserve(dir string, total machine.Space) error {
+func (l *Local) reserve(dir string, total machine.Space, m *meter) error {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
 	if l.space.granted == nil {
 		l.space.granted = map[string]grant{}
 	}
 	before := l.space.granted[dir].total
-	l.space.granted[dir] = grant{total, machine.Space{Bytes: total.Bytes - before.Bytes, Files: total.Files - before.Files}}
+	step := machine.Space{Bytes: total.Bytes - before.Bytes, Files: total.Files - before.Files}
+	l.space.granted[dir] = grant{total: total, step: step, meter: m, remaining: m.remaining()}
 
 	images := l.listCache()
 	short, bound := l.shortageWith(images)
@@ -71,7 +81,7 @@ func (l *Local) reserve(dir string, total machine.Space) error {
 		}
 	}
 	if short.exists() {
-		l.space.granted[dir] = grant{total: before} // so that the refused step fails no other pull
+		delete(l.space.granted, dir) // so that the refused step fails no other pull
 	}
 	switch {
 	case short.cacheBytes > 0:
@@ -100,7 +110,7 @@ func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
 	}
 	for _, g := range l.space.granted {
 		short.cacheBytes += g.total.Bytes
-		short.diskBytes += g.step.Bytes
+		short.diskBytes += g.unwrittenBytes()
 		short.diskFiles += g.step.Files
 	}
 	// Some file systems do not report their size, and Btrfs has no limit on files.

@@ -135,7 +135,10 @@ func (s *Store) add(c Container) {
 	s.containers[key] = h
 	s.ending.Go(func() {
 		c.Wait()
-		s.end(func(other *held) bool { return other == h })
+		wasStillWanted := s.end(func(other *held) bool { return other == h })
+		if wasStillWanted { // only its holder was killed, and its programs need their files
+			s.host.AwaitRuns(c.Record().World)
+		}
 		c.Remove()
 	})
 }
@@ -166,15 +169,17 @@ func (s *Store) EndUnasked(world machine.Generation, since time.Time) {
 	s.end(func(h *held) bool { return h.Record().World == world && h.asked.Before(since) })
 }
 
-func (s *Store) end(matches func(*held) bool) {
+func (s *Store) end(matches func(*held) bool) (found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, h := range s.containers {
 		if matches(h) {
 			h.Kill()
 			delete(s.containers, key)
+			found = true
 		}
 	}
+	return found
 }
 
 // Close ends all pulls and containers, and waits until their files are gone.

@@ -174,3 +174,27 @@ func TestStore_AStaleAnswerEndsNoContainer(t *testing.T) {
 		require.Empty(t, s.Records())
 	})
 }
+
+func TestStore_ASlowCleanupKeepsTheCause(t *testing.T) {
+	tooMany := errors.New("too many files")
+	pull := func(context.Context, int, func(_, _ uint64)) error {
+		time.Sleep(2 * stallTimeout)
+		return tooMany
+	}
+	withStore(t, pull, func(t *testing.T, s *Store, _ *fakeEngine) {
+		require.Equal(t, tooMany, <-provide(t.Context(), s, "ann", 1))
+	})
+}
+
+func TestStore_EndsATrickle(t *testing.T) {
+	pull := func(ctx context.Context, _ int, progress func(_, _ uint64)) error {
+		for done := uint64(0); ctx.Err() == nil; done++ {
+			progress(done, 1<<30)
+			time.Sleep(stallTimeout - time.Second)
+		}
+		return ctx.Err()
+	}
+	withStore(t, pull, func(t *testing.T, s *Store, _ *fakeEngine) {
+		require.Equal(t, errTooSlow, <-provide(t.Context(), s, "ann", 1))
+	})
+}

@@ -39,6 +39,7 @@ type child struct {
 func childMain() {
 	debug.SetMemoryLimit(softMemoryLimit)
 	syscall.Umask(0)
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // the kernel kills it before any rank
 	// Only the form for a group reaches all threads. The priority for disks follows from it.
 	_ = syscall.Setpriority(syscall.PRIO_PGRP, os.Getpid(), niceness)
 

@@ -44,7 +44,7 @@ func (by person) inImage(t *testing.T, image, script string, flags ...string) st
 
 // holderOf returns the process that holds the container of a rank.
 func (by person) holderOf(t *testing.T, rank string) (pid int) {
-	_, err := fmt.Sscanf(by.must(t, "exec", rank, "--", "readlink", "/usr/local/bin/muster"), "/proc/%d/exe", &pid)
+	_, err := fmt.Sscanf(by.must(t, "exec", rank, "--", "readlink", "/.muster"), "/proc/%d/exe", &pid)
 	require.NoError(t, err)
 	return pid
 }
@@ -78,6 +78,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 	t.Run("the entry point, and a program behind an absolute link", func(t *testing.T) {
 		require.Contains(t, me.must(t, "submit", "--wait", "--image", image), "entry point of first")
 		require.Contains(t, me.must(t, "submit", "--wait", "--image", image, "--", "tool"), "the tool")
+		require.Contains(t, me.must(t, "submit", "--wait", "--image", image, "--", "muster", "version"), "muster v")
 	})
 	t.Run("causes", func(t *testing.T) {
 		bare := imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, imagetest.File("data", ""))))
@@ -110,8 +111,9 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 		require.Equal(t, "0\n0\n1\n1\nfirst", c.must("exec", "w/1", "--", "sort", "/marker"))
 
 		require.NoError(t, syscall.Kill(holder, syscall.SIGKILL))
-		c.Eventually("its files to go", func() bool { return len(host.images("containers/*")) == 0 })
+		requireGone(t, c, []int{holder})
 		c.refuses("its container has ended", "exec", "w/0", "--", "true")
+		require.Len(t, host.images("containers/*/upper/marker"), 1, "the ranks keep their files")
 		c.must("world", "restart", "w", "--all")
 		ranks = pids(t, c, dir, 6)
 		c.wait(t, 0, "w", "live")
@@ -125,7 +127,7 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 }
 
 func TestImage_MPICH(t *testing.T) {
-	need.RealTime(t)
+	need.Long(t, "test-long")
 	t.Parallel()
 	program := compileAllreduce(t, "mpicc.mpich", "mpich and libmpich-dev")
 	files := imagetest.PlainLayer(t, imagetest.Program(t, "usr/bin/allreduce", program)...)
@@ -134,4 +136,22 @@ func TestImage_MPICH(t *testing.T) {
 	startImageHost(t, c, "a")
 	c.must("submit", "--wait", "--procs", "2", "--image", image, dir.flag(), "--", "allreduce") // PMI follows from its libraries
 	require.Equal(t, []string{"3 with 2", "3 with 2"}, dir.read("sum", 1, 2))
+}
+
+// The daemon on the second host looks for the launcher at the path that the first one has named.
+func TestImage_OpenMPI(t *testing.T) {
+	need.Long(t, "test-long")
+	need.Command(t, "install libopenmpi-dev", "mpirun.openmpi", "--version")
+	entries := []imagetest.Entry{imagetest.File("marker", "inside\n")}
+	for _, dir := range []string{"bin", "lib", "lib64"} {
+		entries = append(entries, imagetest.Symlink(dir, "usr/"+dir))
+	}
+	image := imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, entries...)))
+	c := OneServer(t, "--lease", "10s")
+	for _, name := range []string{"a", "b"} {
+		startImageHost(t, c, name, "--image-mount", "/usr:ro", "--image-mount", "/etc/alternatives:ro")
+	}
+	out := c.must("submit", "--wait", "--image", image, "--procs", "2", "--procs-per-host", "1", "--mpirun", "--",
+		"mpirun.openmpi", "--allow-run-as-root", "--mca", "oob_tcp_if_include", "lo", "cat", "/marker")
+	require.Equal(t, 2, strings.Count(out, "inside"))
 }

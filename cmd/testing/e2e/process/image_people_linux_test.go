@@ -40,7 +40,7 @@ func TestImage_Guards(t *testing.T) {
 	p.wait(t, 0, "w", "live")
 
 	t.Run("credentials reach only the puller", func(t *testing.T) {
-		out := ann.inImage(t, private, "cat /marker; id -un; env; cd $(dirname $(readlink /usr/local/bin/muster)); cat cmdline environ")
+		out := ann.inImage(t, private, "cat /marker; id -un; env; cd $(dirname $(readlink /.muster)); cat cmdline environ")
 		require.Regexp(t, "^private\nann\n", out)
 		requireNoPassword(t, "the program", out)
 		require.NotContains(t, ann.must(t, "exec", "w", "--", "env"), "CREDENTIALS")

@@ -1,0 +1,44 @@
+package images
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// meter passes on the progress of one try.
+type meter struct {
+	report      func(done, total uint64)
+	done, total atomic.Uint64
+}
+
+func (m *meter) advance(done, total uint64) {
+	m.done.Store(done)
+	m.total.Store(total)
+	m.report(done, total)
+}
+
+// remaining returns the share of the source that is still to be unpacked; 1 if that is unknown.
+func (m *meter) remaining() float64 {
+	done, total := m.done.Load(), m.total.Load()
+	if total == 0 || done >= total {
+		return 1
+	}
+	return float64(total-done) / float64(total)
+}
+
+// excuse repeats the last report during a wait that is no stall, such as that for an eviction.
+func (m *meter) excuse(wait func()) {
+	over := make(chan struct{})
+	go func() {
+		defer close(over)
+		wait()
+	}()
+	for {
+		select {
+		case <-over:
+			return
+		case <-time.After(stallTimeout / 4):
+			m.report(m.done.Load(), m.total.Load())
+		}
+	}
+}
