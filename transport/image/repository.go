@@ -79,12 +79,9 @@ func (r *Repository) Close() { r.network.CloseIdleConnections() }
 
 func (r *Repository) host() string { return r.reference.Context().RegistryStr() }
 
-// authorities skips unreadable files. If they were needed, the handshake fails with a remedy.
+// authorities skips unreadable files. If they were needed, the handshake fails with a remedy. nil
+// means those of the system, which Go parses only when it has a certificate to verify.
 func authorities(host string) *x509.CertPool {
-	pool, err := x509.SystemCertPool()
-	if err != nil {
-		pool = x509.NewCertPool()
-	}
 	files := []string{os.Getenv("SSL_CERT_FILE")} // Go ignores it on macOS
 	entries, _ := os.ReadDir(filepath.Join(certificatesDir, host))
 	for _, entry := range entries {
@@ -92,11 +89,20 @@ func authorities(host string) *x509.CertPool {
 			files = append(files, filepath.Join(certificatesDir, host, entry.Name()))
 		}
 	}
+	var added []byte
 	for _, file := range files {
 		if text, err := smallfile.Read(file); err == nil {
-			pool.AppendCertsFromPEM([]byte(text))
+			added = fmt.Appendf(added, "%s\n", text)
 		}
 	}
+	if added == nil {
+		return nil
+	}
+	pool, err := x509.SystemCertPool()
+	if err != nil {
+		pool = x509.NewCertPool()
+	}
+	pool.AppendCertsFromPEM(added)
 	return pool
 }
 

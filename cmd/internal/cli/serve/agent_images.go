@@ -77,7 +77,8 @@ func (f *imageFlags) ownDir(stateDir string) (string, error) {
 		return filepath.Join(parent, ofUser), nil
 	}
 	if part := uploads.ChangeablePart(parent, stateDir); part != "" && os.Geteuid() == 0 {
-		return "", parse.Usagef("--image-dir %s: other users can change %s; give a directory that only root can change", f.dir, part)
+		return "", parse.Usagef("--image-dir %s: other users can change %s; give a directory that only root can change",
+			f.dir, part)
 	}
 	return filepath.Join(parent, fmt.Sprintf("muster-images-%08x", crc32.ChecksumIEEE([]byte(stateDir)))), nil
 }

@@ -64,7 +64,9 @@ func (a *Agent) provideContainer(
 }
 
 // containerRequest returns the same request for all runs of a world.
-func (a *Agent) containerRequest(order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, name string) images.Request {
+func (a *Agent) containerRequest(
+	order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, name string,
+) images.Request {
 	r := images.Request{
 		Source:  images.Source{Image: image, Owner: order.GetOwner()},
 		World:   machine.GenerationOf(order),

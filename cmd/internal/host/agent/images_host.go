@@ -128,7 +128,8 @@ func (a *Agent) endIdleContainers(ctx context.Context) {
 		for _, record := range idle {
 			w := record.World
 			isPlaced := slices.ContainsFunc(places, func(p *musterv1.HostedPlace) bool { return p.GetWorld() == w.World })
-			hasSuccessor := slices.ContainsFunc(a.all(), func(one *run) bool { return one.of.World == w.World && one.of.Number > w.Number })
+			isOfSuccessor := func(one *run) bool { return one.of.World == w.World && one.of.Number > w.Number }
+			hasSuccessor := slices.ContainsFunc(a.all(), isOfSuccessor)
 			if (err == nil && !isPlaced) || hasSuccessor {
 				a.images.EndUnasked(w, asked)
 			}
