@@ -472,6 +472,7 @@ func TestExamples_AreValid(t *testing.T) {
 	address := f.serve(t)
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("muster.state", []byte("MUSTER01"), 0o600))
+	require.NoError(t, os.WriteFile("train.sif", []byte("image"), 0o600))
 	for _, example := range examples(newRoot(&base.Globals{})) {
 		example, _, _ = strings.Cut(strings.Replace(example, " >> ", " > ", 1), " > ")
 		args := splitQuoted(example)
