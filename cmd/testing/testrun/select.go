@@ -62,6 +62,9 @@ func testsThatCall(dir string, callees []string) (tests []string, err error) {
 					caller = "." + caller
 				}
 				for _, callee := range calls(f) {
+					if callee == "need." && !mayUseNeed(name, file) {
+						continue
+					}
 					callers[callee] = append(callers[callee], caller)
 				}
 			}
@@ -81,6 +84,12 @@ func testsThatCall(dir string, callees []string) (tests []string, err error) {
 	}
 	slices.Sort(tests)
 	return tests, nil
+}
+
+// mayUseNeed is false for a file of the product, where need can only be the name of a variable.
+func mayUseNeed(name string, file *ast.File) bool {
+	isNeed := func(i *ast.ImportSpec) bool { return strings.HasSuffix(i.Path.Value, `/need"`) }
+	return strings.HasSuffix(name, "_test.go") || slices.ContainsFunc(file.Imports, isNeed)
 }
 
 // calls returns what a function calls or passes to a call: "f" for f, and "x." and ".f" for x.f.

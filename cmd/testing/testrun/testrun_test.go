@@ -143,3 +143,18 @@ func TestLong(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"TestLarger", "TestOnlyLong"}, tests)
 }
+
+func TestGuarded_AVariableNamedNeedIsNoGuard(t *testing.T) {
+	dir := filepath.Join(module(t, map[string]string{"some": `
+		func TestProduct(t *testing.T) { place() }
+		func TestEquipment(t *testing.T) { start(t) }`}), "some")
+	for name, source := range map[string]string{
+		"product.go":   `package some; func place() { need := size(); need.Max(1) }`,
+		"equipment.go": `package some; import "muster/cmd/testing/need"; func start(t T) { need.Command(t) }`,
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(source), 0o644))
+	}
+	tests, err := testsThatCall(dir, guards)
+	require.NoError(t, err)
+	require.Equal(t, []string{"TestEquipment"}, tests)
+}
