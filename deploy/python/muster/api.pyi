@@ -15,6 +15,86 @@ class _Enum:
 _methods: dict[str, tuple[str, t.Any]]
 _Status: t.Any
 
+class TimeAccount(Message):
+    total_ms: b.int
+    productive_ms: b.int
+    saving_ms: b.int
+    starting_ms: b.int
+    repeated_ms: b.int
+    stuck_ms: b.int
+    restarting_ms: b.int
+    waiting_ms: b.int
+    running_ms: b.int
+    def __init__(_self, *, total_ms: b.int | None = ..., productive_ms: b.int | None = ..., saving_ms: b.int | None = ..., starting_ms: b.int | None = ..., repeated_ms: b.int | None = ..., stuck_ms: b.int | None = ..., restarting_ms: b.int | None = ..., waiting_ms: b.int | None = ..., running_ms: b.int | None = ...) -> None: ...
+
+class Participant(Message):
+    class Group(Message):
+        name: b.str
+        entered: b.int
+        pending: Collective
+        members: b.bytes
+        def __init__(_self, *, name: b.str | None = ..., entered: b.int | None = ..., pending: Collective | None = ..., members: b.bytes | None = ...) -> None: ...
+    rank: b.int
+    port: b.int
+    groups: t.MutableSequence[Participant.Group]
+    silence: b.str
+    awaits_peer: b.bool
+    line: b.str
+    function: b.str
+    stack: b.str
+    def __init__(_self, *, rank: b.int | None = ..., port: b.int | None = ..., groups: t.Iterable[Participant.Group] | None = ..., silence: b.str | None = ..., awaits_peer: b.bool | None = ..., line: b.str | None = ..., function: b.str | None = ..., stack: b.str | None = ...) -> None: ...
+
+class Collective(Message):
+    number: b.int
+    operation: b.str
+    inputs: b.str
+    def __init__(_self, *, number: b.int | None = ..., operation: b.str | None = ..., inputs: b.str | None = ...) -> None: ...
+
+class Waits(Message):
+    order: b.int
+    rank: b.int
+    peers: b.int
+    percents: b.bytes
+    step_us: b.int
+    world_rank: b.int
+    def __init__(_self, *, order: b.int | None = ..., rank: b.int | None = ..., peers: b.int | None = ..., percents: b.bytes | None = ..., step_us: b.int | None = ..., world_rank: b.int | None = ...) -> None: ...
+
+class StallVerdict(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_MISSING: b.int
+    KIND_MISMATCH: b.int
+    KIND_INCOMPLETE: b.int
+    kind: b.int
+    rank: b.int
+    text: b.str
+    code: b.str
+    stack: b.str
+    def __init__(_self, *, kind: b.int | None = ..., rank: b.int | None = ..., text: b.str | None = ..., code: b.str | None = ..., stack: b.str | None = ...) -> None: ...
+
+class SlowRank(Message):
+    rank: b.int
+    torch_rank: b.int
+    machine: b.str
+    last_percent: b.int
+    cost_ns: b.int
+    step_ns: b.int
+    text: b.str
+    def __init__(_self, *, rank: b.int | None = ..., torch_rank: b.int | None = ..., machine: b.str | None = ..., last_percent: b.int | None = ..., cost_ns: b.int | None = ..., step_ns: b.int | None = ..., text: b.str | None = ...) -> None: ...
+
+class SlowJob(Message):
+    generation: b.int
+    at_ns: b.int
+    def __init__(_self, *, generation: b.int | None = ..., at_ns: b.int | None = ...) -> None: ...
+
+class CollectiveFinding(Message):
+    generation: b.int
+    attempt: b.int
+    verdict: StallVerdict
+    stall_ns: b.int
+    slow: SlowRank
+    def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., verdict: StallVerdict | None = ..., stall_ns: b.int | None = ..., slow: SlowRank | None = ...) -> None: ...
+
 class GPU(Message):
     Driver: _Enum
     DRIVER_UNSPECIFIED: b.int
@@ -151,7 +231,8 @@ class Exec(Message):
     steps: b.bool
     script: b.str
     image: Image
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ..., image: Image | None = ...) -> None: ...
+    watch_collectives: b.bool
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ..., no_torchrun: b.bool | None = ..., steps: b.bool | None = ..., script: b.str | None = ..., image: Image | None = ..., watch_collectives: b.bool | None = ...) -> None: ...
 
 class Image(Message):
     name: b.str
@@ -415,6 +496,7 @@ class Event(Message):
     KIND_JOB: b.int
     KIND_PRIORITY: b.int
     KIND_GPU: b.int
+    KIND_SLOW: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -588,7 +670,9 @@ class WorldView(Message):
     grows_to: b.int
     unix_user: b.str
     replica: Replica
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ...) -> None: ...
+    slow: SlowRank
+    account: TimeAccount
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -1396,7 +1480,13 @@ class DumpRequest(Request[DumpResponse]):
 class DumpResponse(Message):
     ranks: t.MutableSequence[RankDump]
     notes: t.MutableSequence[b.str]
-    def __init__(_self, *, ranks: t.Iterable[RankDump] | None = ..., notes: t.Iterable[b.str] | None = ...) -> None: ...
+    groups: t.MutableSequence[StackGroup]
+    def __init__(_self, *, ranks: t.Iterable[RankDump] | None = ..., notes: t.Iterable[b.str] | None = ..., groups: t.Iterable[StackGroup] | None = ...) -> None: ...
+
+class StackGroup(Message):
+    ranks: t.MutableSequence[b.int]
+    example: RankDump
+    def __init__(_self, *, ranks: t.Iterable[b.int] | None = ..., example: RankDump | None = ...) -> None: ...
 
 class RankDump(Message):
     class Process(Message):
@@ -1458,7 +1548,8 @@ class OutputQuery(Message):
     last_lines: b.int
     until_unix_ms: b.int
     dump: b.bool
-    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ...) -> None: ...
+    participants: b.bool
+    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ..., participants: b.bool | None = ...) -> None: ...
 
 class HostOutput(Message):
     host: ProcRef
@@ -1470,7 +1561,8 @@ class HostOutput(Message):
     tails: t.MutableSequence[Excerpt]
     seq: b.int
     fates: LogFatesQuery
-    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ...) -> None: ...
+    participants: t.MutableSequence[Participant]
+    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ..., participants: t.Iterable[Participant] | None = ...) -> None: ...
 
 class TailsReceipt(Message):
     seq: b.int
@@ -1731,7 +1823,9 @@ class JobSummary(Message):
     gpus_idle_ns: b.int
     private: b.bool
     pull: ImagePull
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ...) -> None: ...
+    slow: SlowRank
+    account: TimeAccount
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -1954,7 +2048,8 @@ class HostRecord(Message):
     gpu_stream: b.int
     gpu_seq: b.int
     awaits_gpu_report: b.bool
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ...) -> None: ...
+    slow_jobs: t.MutableSequence[SlowJob]
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ..., awaits_gpu_report: b.bool | None = ..., slow_jobs: t.Iterable[SlowJob] | None = ...) -> None: ...
 
 class GPUState(Message):
     gpu: GPU
@@ -2036,7 +2131,8 @@ class HostView(Message):
     avoided_by: t.MutableSequence[b.str]
     gpus: t.MutableSequence[GPUState]
     drain_in_ns: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ...) -> None: ...
+    slow_jobs: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -2476,7 +2572,9 @@ class HostUsage(Message):
         standbys: t.MutableSequence[Standby]
         hangs: t.MutableSequence[HostUsage.Hang]
         gpus: t.MutableSequence[GPUUsage]
-        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ..., gpus: t.Iterable[GPUUsage] | None = ...) -> None: ...
+        waits: t.MutableSequence[Waits]
+        unwatched: b.str
+        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ..., gpus: t.Iterable[GPUUsage] | None = ..., waits: t.Iterable[Waits] | None = ..., unwatched: b.str | None = ...) -> None: ...
     class Hang(Message):
         order: b.int
         path: b.bytes
@@ -2647,7 +2745,8 @@ class Usage(Message):
     memory_gib_ms: b.int
     sampled_gpu_ms: b.int
     busy_gpu_ms: b.int
-    def __init__(_self, *, day: b.int | None = ..., team: b.str | None = ..., owner: b.str | None = ..., gpu_ms: b.int | None = ..., slot_ms: b.int | None = ..., lost_gpu_ms: b.int | None = ..., lost_slot_ms: b.int | None = ..., cpu_ms: b.int | None = ..., memory_gib_ms: b.int | None = ..., sampled_gpu_ms: b.int | None = ..., busy_gpu_ms: b.int | None = ...) -> None: ...
+    gpu_account: TimeAccount
+    def __init__(_self, *, day: b.int | None = ..., team: b.str | None = ..., owner: b.str | None = ..., gpu_ms: b.int | None = ..., slot_ms: b.int | None = ..., lost_gpu_ms: b.int | None = ..., lost_slot_ms: b.int | None = ..., cpu_ms: b.int | None = ..., memory_gib_ms: b.int | None = ..., sampled_gpu_ms: b.int | None = ..., busy_gpu_ms: b.int | None = ..., gpu_account: TimeAccount | None = ...) -> None: ...
 
 class GPUFindings(Message):
     class Idle(Message):
@@ -2714,3 +2813,46 @@ class Postpone(Message):
     together: t.MutableSequence[b.int]
     spare: t.MutableSequence[b.int]
     def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., hosts: b.int | None = ..., together: t.Iterable[b.int] | None = ..., spare: t.Iterable[b.int] | None = ...) -> None: ...
+
+class StatsRequest(Request[StatsResponse]):
+    world: b.str
+    generation: b.int
+    rank: b.int
+    points: b.int
+    within_ns: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., points: b.int | None = ..., within_ns: b.int | None = ...) -> None: ...
+
+class StatsResponse(Message):
+    class Mark(Message):
+        unix_ms: b.int
+        attempt: b.int
+        def __init__(_self, *, unix_ms: b.int | None = ..., attempt: b.int | None = ...) -> None: ...
+    from_unix_ms: b.int
+    interval_ms: b.int
+    curves: t.MutableSequence[Curve]
+    attempts: t.MutableSequence[StatsResponse.Mark]
+    saves: t.MutableSequence[StatsResponse.Mark]
+    ranks: b.int
+    notes: t.MutableSequence[b.str]
+    def __init__(_self, *, from_unix_ms: b.int | None = ..., interval_ms: b.int | None = ..., curves: t.Iterable[Curve] | None = ..., attempts: t.Iterable[StatsResponse.Mark] | None = ..., saves: t.Iterable[StatsResponse.Mark] | None = ..., ranks: b.int | None = ..., notes: t.Iterable[b.str] | None = ...) -> None: ...
+
+class Curve(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_STEPS: b.int
+    KIND_GPU: b.int
+    KIND_GPU_MEMORY: b.int
+    KIND_CPU: b.int
+    KIND_MEMORY: b.int
+    class Line(Message):
+        rank: b.int
+        machine: b.str
+        values: t.MutableSequence[b.float]
+        def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., values: t.Iterable[b.float] | None = ...) -> None: ...
+    kind: b.int
+    median: t.MutableSequence[b.float]
+    low: t.MutableSequence[b.float]
+    high: t.MutableSequence[b.float]
+    lines: t.MutableSequence[Curve.Line]
+    outlier: Curve.Line
+    def __init__(_self, *, kind: b.int | None = ..., median: t.Iterable[b.float] | None = ..., low: t.Iterable[b.float] | None = ..., high: t.Iterable[b.float] | None = ..., lines: t.Iterable[Curve.Line] | None = ..., outlier: Curve.Line | None = ...) -> None: ...

@@ -176,6 +176,7 @@ type Command struct {
 	//	*Command_PlaceGang
 	//	*Command_Grow
 	//	*Command_GpuFindings
+	//	*Command_CollectiveFinding
 	//	*Command_KeepArchive
 	//	*Command_Exec
 	//	*Command_SubmitJob
@@ -603,6 +604,15 @@ func (x *Command) GetGpuFindings() *GPUFindings {
 	return nil
 }
 
+func (x *Command) GetCollectiveFinding() *CollectiveFinding {
+	if x != nil {
+		if x, ok := x.Body.(*Command_CollectiveFinding); ok {
+			return x.CollectiveFinding
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetKeepArchive() *KeepArchive {
 	if x != nil {
 		if x, ok := x.Body.(*Command_KeepArchive); ok {
@@ -869,6 +879,11 @@ type Command_GpuFindings struct {
 	GpuFindings *GPUFindings `protobuf:"bytes,341,opt,name=gpu_findings,json=gpuFindings,proto3,oneof"`
 }
 
+type Command_CollectiveFinding struct {
+	// Names the stuck or the slow rank of a world.
+	CollectiveFinding *CollectiveFinding `protobuf:"bytes,450,opt,name=collective_finding,json=collectiveFinding,proto3,oneof"`
+}
+
 type Command_KeepArchive struct {
 	// Records an archive.
 	KeepArchive *KeepArchive `protobuf:"bytes,265,opt,name=keep_archive,json=keepArchive,proto3,oneof"`
@@ -977,6 +992,8 @@ func (*Command_PlaceGang) isCommand_Body() {}
 func (*Command_Grow) isCommand_Body() {}
 
 func (*Command_GpuFindings) isCommand_Body() {}
+
+func (*Command_CollectiveFinding) isCommand_Body() {}
 
 func (*Command_KeepArchive) isCommand_Body() {}
 
@@ -2665,7 +2682,7 @@ var File_muster_v1_entry_proto protoreflect.FileDescriptor
 
 const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
-	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x19muster/v1/scheduler.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
+	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x19muster/v1/scheduler.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x14\n" +
@@ -2673,7 +2690,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xd5\x14\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xa5\x15\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2720,7 +2737,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"place_gang\x18\xd8\x01 \x01(\v2\x14.muster.v1.PlaceGangH\x00R\tplaceGang\x12&\n" +
 	"\x04grow\x18\xdc\x01 \x01(\v2\x0f.muster.v1.GrowH\x00R\x04grow\x12<\n" +
-	"\fgpu_findings\x18\xd5\x02 \x01(\v2\x16.muster.v1.GPUFindingsH\x00R\vgpuFindings\x12<\n" +
+	"\fgpu_findings\x18\xd5\x02 \x01(\v2\x16.muster.v1.GPUFindingsH\x00R\vgpuFindings\x12N\n" +
+	"\x12collective_finding\x18\xc2\x03 \x01(\v2\x1c.muster.v1.CollectiveFindingH\x00R\x11collectiveFinding\x12<\n" +
 	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12,\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12=\n" +
 	"\n" +
@@ -2921,45 +2939,46 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*PlaceGang)(nil),            // 46: muster.v1.PlaceGang
 	(*Grow)(nil),                 // 47: muster.v1.Grow
 	(*GPUFindings)(nil),          // 48: muster.v1.GPUFindings
-	(*ExecRecord)(nil),           // 49: muster.v1.ExecRecord
-	(*SubmitJobRequest)(nil),     // 50: muster.v1.SubmitJobRequest
-	(*ChangeJobRequest)(nil),     // 51: muster.v1.ChangeJobRequest
-	(*SetPriorityRequest)(nil),   // 52: muster.v1.SetPriorityRequest
-	(*Caller)(nil),               // 53: muster.v1.Caller
-	(*Refusal)(nil),              // 54: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 55: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 56: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 57: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 58: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 59: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 60: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 61: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 62: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 63: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 64: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 65: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 66: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 67: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 68: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 69: muster.v1.RevokeResponse
-	(*Security)(nil),             // 70: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 71: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 72: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 73: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 74: muster.v1.ChangeJobResponse
-	(*SetPriorityResponse)(nil),  // 75: muster.v1.SetPriorityResponse
-	(*Settings)(nil),             // 76: muster.v1.Settings
-	(*Archive)(nil),              // 77: muster.v1.Archive
-	(*ProcReport)(nil),           // 78: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 79: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 80: muster.v1.ProcRef
-	(Brake_State)(0),             // 81: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 82: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 83: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 84: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 85: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 86: muster.v1.SecretVariable
-	(*Environment)(nil),          // 87: muster.v1.Environment
+	(*CollectiveFinding)(nil),    // 49: muster.v1.CollectiveFinding
+	(*ExecRecord)(nil),           // 50: muster.v1.ExecRecord
+	(*SubmitJobRequest)(nil),     // 51: muster.v1.SubmitJobRequest
+	(*ChangeJobRequest)(nil),     // 52: muster.v1.ChangeJobRequest
+	(*SetPriorityRequest)(nil),   // 53: muster.v1.SetPriorityRequest
+	(*Caller)(nil),               // 54: muster.v1.Caller
+	(*Refusal)(nil),              // 55: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 56: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 57: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 58: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 59: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 60: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 61: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 62: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 63: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 64: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 65: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 66: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 67: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 68: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 69: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 70: muster.v1.RevokeResponse
+	(*Security)(nil),             // 71: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 72: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 73: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 74: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 75: muster.v1.ChangeJobResponse
+	(*SetPriorityResponse)(nil),  // 76: muster.v1.SetPriorityResponse
+	(*Settings)(nil),             // 77: muster.v1.Settings
+	(*Archive)(nil),              // 78: muster.v1.Archive
+	(*ProcReport)(nil),           // 79: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 80: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 81: muster.v1.ProcRef
+	(Brake_State)(0),             // 82: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 83: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 84: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 85: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 86: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 87: muster.v1.SecretVariable
+	(*Environment)(nil),          // 88: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -3005,58 +3024,59 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	46, // 40: muster.v1.Command.place_gang:type_name -> muster.v1.PlaceGang
 	47, // 41: muster.v1.Command.grow:type_name -> muster.v1.Grow
 	48, // 42: muster.v1.Command.gpu_findings:type_name -> muster.v1.GPUFindings
-	4,  // 43: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
-	49, // 44: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
-	50, // 45: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
-	51, // 46: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
-	52, // 47: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
-	53, // 48: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	54, // 49: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	55, // 50: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	56, // 51: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	57, // 52: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	58, // 53: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	59, // 54: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	60, // 55: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	61, // 56: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	62, // 57: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	63, // 58: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	64, // 59: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	65, // 60: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	66, // 61: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	67, // 62: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	68, // 63: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	69, // 64: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	70, // 65: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	71, // 66: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	72, // 67: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	73, // 68: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	74, // 69: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	75, // 70: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
-	76, // 71: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	77, // 72: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 73: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	78, // 74: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	79, // 75: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 76: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	80, // 77: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	81, // 78: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	80, // 79: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 80: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 81: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	80, // 82: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	82, // 83: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	83, // 84: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	84, // 85: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	85, // 86: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	86, // 87: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	86, // 88: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	87, // 89: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	90, // [90:90] is the sub-list for method output_type
-	90, // [90:90] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	49, // 43: muster.v1.Command.collective_finding:type_name -> muster.v1.CollectiveFinding
+	4,  // 44: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
+	50, // 45: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
+	51, // 46: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
+	52, // 47: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
+	53, // 48: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
+	54, // 49: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	55, // 50: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	56, // 51: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	57, // 52: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	58, // 53: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	59, // 54: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	60, // 55: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	61, // 56: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	62, // 57: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	63, // 58: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	64, // 59: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	65, // 60: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	66, // 61: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	67, // 62: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	68, // 63: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	69, // 64: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	70, // 65: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	71, // 66: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	72, // 67: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	73, // 68: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	74, // 69: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	75, // 70: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	76, // 71: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
+	77, // 72: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	78, // 73: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 74: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	79, // 75: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	80, // 76: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 77: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	81, // 78: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	82, // 79: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	81, // 80: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 81: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 82: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	81, // 83: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	83, // 84: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	84, // 85: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	85, // 86: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	86, // 87: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	87, // 88: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	87, // 89: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	88, // 90: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	91, // [91:91] is the sub-list for method output_type
+	91, // [91:91] is the sub-list for method input_type
+	91, // [91:91] is the sub-list for extension type_name
+	91, // [91:91] is the sub-list for extension extendee
+	0,  // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -3066,6 +3086,7 @@ func file_muster_v1_entry_proto_init() {
 	}
 	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_job_proto_init()
@@ -3118,6 +3139,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_PlaceGang)(nil),
 		(*Command_Grow)(nil),
 		(*Command_GpuFindings)(nil),
+		(*Command_CollectiveFinding)(nil),
 		(*Command_KeepArchive)(nil),
 		(*Command_Exec)(nil),
 		(*Command_SubmitJob)(nil),

@@ -368,8 +368,10 @@ type HostRecord struct {
 	GpuSeq uint64 `protobuf:"varint,313,opt,name=gpu_seq,json=gpuSeq,proto3" json:"gpu_seq,omitempty"`
 	// Its agent may remember faults of GPUs that it has not reported yet. No rank starts on them.
 	AwaitsGpuReport bool `protobuf:"varint,420,opt,name=awaits_gpu_report,json=awaitsGpuReport,proto3" json:"awaits_gpu_report,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The last jobs whose slow rank it ran, oldest first; at most 16.
+	SlowJobs      []*SlowJob `protobuf:"bytes,450,rep,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostRecord) Reset() {
@@ -484,6 +486,13 @@ func (x *HostRecord) GetAwaitsGpuReport() bool {
 		return x.AwaitsGpuReport
 	}
 	return false
+}
+
+func (x *HostRecord) GetSlowJobs() []*SlowJob {
+	if x != nil {
+		return x.SlowJobs
+	}
+	return nil
 }
 
 // GPUState is what the cluster knows of a GPU. Views omit the boot, and the fields from failed_ns
@@ -1071,7 +1080,9 @@ type HostView struct {
 	// As HostRecord.gpus.
 	Gpus []*GPUState `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	// Time until its planned drain begins, in nanoseconds. See Scheduling.drain_by_ns.
-	DrainInNs     int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
+	DrainInNs int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
+	// Number of jobs whose slow rank it ran within a week, if that is at least three; else 0.
+	SlowJobs      uint32 `protobuf:"varint,450,opt,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1284,6 +1295,13 @@ func (x *HostView) GetGpus() []*GPUState {
 func (x *HostView) GetDrainInNs() int64 {
 	if x != nil {
 		return x.DrainInNs
+	}
+	return 0
+}
+
+func (x *HostView) GetSlowJobs() uint32 {
+	if x != nil {
+		return x.SlowJobs
 	}
 	return 0
 }
@@ -1631,7 +1649,7 @@ var File_muster_v1_host_proto protoreflect.FileDescriptor
 
 const file_muster_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/host.proto\x12\tmuster.v1\x1a\x13muster/v1/gpu.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xca\x01\n" +
+	"\x14muster/v1/host.proto\x12\tmuster.v1\x1a\x1bmuster/v1/collectives.proto\x1a\x13muster/v1/gpu.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xca\x01\n" +
 	"\bHostSpec\x12\x14\n" +
 	"\x05slots\x18\x01 \x01(\rR\x05slots\x12\x18\n" +
 	"\adevices\x18\x02 \x03(\tR\adevices\x120\n" +
@@ -1659,7 +1677,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\xbf\x03\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\xf1\x03\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1676,7 +1694,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"gpu_stream\x18\xb8\x02 \x01(\x06R\tgpuStream\x12\x18\n" +
 	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\x12+\n" +
-	"\x11awaits_gpu_report\x18\xa4\x03 \x01(\bR\x0fawaitsGpuReport\"\xba\x03\n" +
+	"\x11awaits_gpu_report\x18\xa4\x03 \x01(\bR\x0fawaitsGpuReport\x120\n" +
+	"\tslow_jobs\x18\xc2\x03 \x03(\v2\x12.muster.v1.SlowJobR\bslowJobs\"\xba\x03\n" +
 	"\bGPUState\x12 \n" +
 	"\x03gpu\x18\x01 \x01(\v2\x0e.muster.v1.GPUR\x03gpu\x12%\n" +
 	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +
@@ -1726,7 +1745,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xbd\a\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xdb\a\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1758,7 +1777,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"avoided_by\x18\x88\x03 \x03(\tR\tavoidedBy\x12(\n" +
 	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1f\n" +
-	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\"\x89\x01\n" +
+	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\x12\x1c\n" +
+	"\tslow_jobs\x18\xc2\x03 \x01(\rR\bslowJobs\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
@@ -1818,14 +1838,15 @@ var file_muster_v1_host_proto_goTypes = []any{
 	(*ScheduleHostRequest)(nil),  // 12: muster.v1.ScheduleHostRequest
 	(*ScheduleHostResponse)(nil), // 13: muster.v1.ScheduleHostResponse
 	(*Survivor)(nil),             // 14: muster.v1.Survivor
-	(*GPU)(nil),                  // 15: muster.v1.GPU
-	(*GPUFault)(nil),             // 16: muster.v1.GPUFault
-	(*ProcRef)(nil),              // 17: muster.v1.ProcRef
-	(*GPUNews)(nil),              // 18: muster.v1.GPUNews
-	(*Label)(nil),                // 19: muster.v1.Label
-	(*Staleness)(nil),            // 20: muster.v1.Staleness
-	(Health)(0),                  // 21: muster.v1.Health
-	(*RequestMeta)(nil),          // 22: muster.v1.RequestMeta
+	(*SlowJob)(nil),              // 15: muster.v1.SlowJob
+	(*GPU)(nil),                  // 16: muster.v1.GPU
+	(*GPUFault)(nil),             // 17: muster.v1.GPUFault
+	(*ProcRef)(nil),              // 18: muster.v1.ProcRef
+	(*GPUNews)(nil),              // 19: muster.v1.GPUNews
+	(*Label)(nil),                // 20: muster.v1.Label
+	(*Staleness)(nil),            // 21: muster.v1.Staleness
+	(Health)(0),                  // 22: muster.v1.Health
+	(*RequestMeta)(nil),          // 23: muster.v1.RequestMeta
 }
 var file_muster_v1_host_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.HostSpec.worlds:type_name -> muster.v1.ReservedWorld
@@ -1835,32 +1856,33 @@ var file_muster_v1_host_proto_depIdxs = []int32{
 	7,  // 4: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
 	14, // 5: muster.v1.HostRecord.survivors:type_name -> muster.v1.Survivor
 	5,  // 6: muster.v1.HostRecord.gpus:type_name -> muster.v1.GPUState
-	15, // 7: muster.v1.GPUState.gpu:type_name -> muster.v1.GPU
-	16, // 8: muster.v1.GPUState.out:type_name -> muster.v1.GPUFault
-	3,  // 9: muster.v1.GPUState.cordon:type_name -> muster.v1.Scheduling
-	17, // 10: muster.v1.GPUReport.host:type_name -> muster.v1.ProcRef
-	15, // 11: muster.v1.GPUReport.gpus:type_name -> muster.v1.GPU
-	18, // 12: muster.v1.GPUReport.news:type_name -> muster.v1.GPUNews
-	19, // 13: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
-	10, // 14: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
-	20, // 15: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
-	17, // 16: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
-	21, // 17: muster.v1.HostView.health:type_name -> muster.v1.Health
-	19, // 18: muster.v1.HostView.labels:type_name -> muster.v1.Label
-	1,  // 19: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
-	3,  // 20: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
-	11, // 21: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
-	7,  // 22: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
-	14, // 23: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
-	5,  // 24: muster.v1.HostView.gpus:type_name -> muster.v1.GPUState
-	22, // 25: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 26: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
-	3,  // 27: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	15, // 7: muster.v1.HostRecord.slow_jobs:type_name -> muster.v1.SlowJob
+	16, // 8: muster.v1.GPUState.gpu:type_name -> muster.v1.GPU
+	17, // 9: muster.v1.GPUState.out:type_name -> muster.v1.GPUFault
+	3,  // 10: muster.v1.GPUState.cordon:type_name -> muster.v1.Scheduling
+	18, // 11: muster.v1.GPUReport.host:type_name -> muster.v1.ProcRef
+	16, // 12: muster.v1.GPUReport.gpus:type_name -> muster.v1.GPU
+	19, // 13: muster.v1.GPUReport.news:type_name -> muster.v1.GPUNews
+	20, // 14: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
+	10, // 15: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
+	21, // 16: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
+	18, // 17: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
+	22, // 18: muster.v1.HostView.health:type_name -> muster.v1.Health
+	20, // 19: muster.v1.HostView.labels:type_name -> muster.v1.Label
+	1,  // 20: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
+	3,  // 21: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
+	11, // 22: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
+	7,  // 23: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
+	14, // 24: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
+	5,  // 25: muster.v1.HostView.gpus:type_name -> muster.v1.GPUState
+	23, // 26: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 27: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
+	3,  // 28: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_host_proto_init() }
@@ -1868,6 +1890,7 @@ func file_muster_v1_host_proto_init() {
 	if File_muster_v1_host_proto != nil {
 		return
 	}
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_gpu_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()

@@ -143,7 +143,11 @@ type JobSummary struct {
 	// As WorldSpec.private.
 	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	// Present while ranks wait for hosts that pull their image. `reason` then describes it.
-	Pull          *ImagePull `protobuf:"bytes,410,opt,name=pull,proto3" json:"pull,omitempty"`
+	Pull *ImagePull `protobuf:"bytes,410,opt,name=pull,proto3" json:"pull,omitempty"`
+	// The rank that the others wait for in most steps; absent if none is known.
+	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
+	// Where its time has gone; absent if it has not started under rules of version 4.
+	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,6 +395,20 @@ func (x *JobSummary) GetPrivate() bool {
 func (x *JobSummary) GetPull() *ImagePull {
 	if x != nil {
 		return x.Pull
+	}
+	return nil
+}
+
+func (x *JobSummary) GetSlow() *SlowRank {
+	if x != nil {
+		return x.Slow
+	}
+	return nil
+}
+
+func (x *JobSummary) GetAccount() *TimeAccount {
+	if x != nil {
+		return x.Account
 	}
 	return nil
 }
@@ -930,7 +948,8 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xd7\t\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xb4\n" +
+	"\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -969,7 +988,9 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\fgpus_idle_ns\x18\xd6\x02 \x01(\x03R\n" +
 	"gpusIdleNs\x12\x19\n" +
 	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x12)\n" +
-	"\x04pull\x18\x9a\x03 \x01(\v2\x14.muster.v1.ImagePullR\x04pull\x1a\x8b\x01\n" +
+	"\x04pull\x18\x9a\x03 \x01(\v2\x14.muster.v1.ImagePullR\x04pull\x12(\n" +
+	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x121\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1050,6 +1071,8 @@ var file_muster_v1_job_summary_proto_goTypes = []any{
 	(*FindJobResponse_Part)(nil), // 8: muster.v1.FindJobResponse.Part
 	(*Label)(nil),                // 9: muster.v1.Label
 	(Status)(0),                  // 10: muster.v1.Status
+	(*SlowRank)(nil),             // 11: muster.v1.SlowRank
+	(*TimeAccount)(nil),          // 12: muster.v1.TimeAccount
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
@@ -1057,17 +1080,19 @@ var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	10, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
 	7,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
 	2,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
-	10, // 5: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	9,  // 6: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	1,  // 7: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	1,  // 8: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	8,  // 9: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	10, // 10: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	11, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
+	12, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
+	10, // 7: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	9,  // 8: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	1,  // 9: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	1,  // 10: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	8,  // 11: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	10, // 12: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }
@@ -1075,6 +1100,8 @@ func file_muster_v1_job_summary_proto_init() {
 	if File_muster_v1_job_summary_proto != nil {
 		return
 	}
+	file_muster_v1_account_proto_init()
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_summary_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}

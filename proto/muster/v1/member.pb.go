@@ -4088,7 +4088,12 @@ type HostUsage_World struct {
 	// Only the runs whose start waits for a file system.
 	Hangs []*HostUsage_Hang `protobuf:"bytes,310,rep,name=hangs,proto3" json:"hangs,omitempty"`
 	// As RankUsage.gpus, with an empty element for a run without a sample. The list may be empty.
-	Gpus          []*GPUUsage `protobuf:"bytes,341,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	Gpus []*GPUUsage `protobuf:"bytes,341,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	// Of the processes whose collectives are watched, and flow; at most 4,096. Not one for each run.
+	Waits []*Waits `protobuf:"bytes,450,rep,name=waits,proto3" json:"waits,omitempty"`
+	// Why the collectives of these runs are not watched, in spite of Exec.watch_collectives; at most
+	// 512 bytes.
+	Unwatched     string `protobuf:"bytes,451,opt,name=unwatched,proto3" json:"unwatched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4177,6 +4182,20 @@ func (x *HostUsage_World) GetGpus() []*GPUUsage {
 		return x.Gpus
 	}
 	return nil
+}
+
+func (x *HostUsage_World) GetWaits() []*Waits {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetUnwatched() string {
+	if x != nil {
+		return x.Unwatched
+	}
+	return ""
 }
 
 // Hang is a start that waits for a file system.
@@ -4320,7 +4339,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x1bmuster/v1/collectives.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -4611,12 +4630,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xa2\x05\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xea\x05\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
 	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x120\n" +
 	"\x05pulls\x18\x9a\x03 \x03(\v2\x19.muster.v1.HostUsage.PullR\x05pulls\x12\x1c\n" +
-	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x1a\xa8\x02\n" +
+	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x1a\xf0\x02\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
@@ -4625,7 +4644,9 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\x12/\n" +
 	"\bstandbys\x18\xf9\x01 \x03(\v2\x12.muster.v1.StandbyR\bstandbys\x120\n" +
 	"\x05hangs\x18\xb6\x02 \x03(\v2\x19.muster.v1.HostUsage.HangR\x05hangs\x12(\n" +
-	"\x04gpus\x18\xd5\x02 \x03(\v2\x13.muster.v1.GPUUsageR\x04gpus\x1a0\n" +
+	"\x04gpus\x18\xd5\x02 \x03(\v2\x13.muster.v1.GPUUsageR\x04gpus\x12'\n" +
+	"\x05waits\x18\xc2\x03 \x03(\v2\x10.muster.v1.WaitsR\x05waits\x12\x1d\n" +
+	"\tunwatched\x18\xc3\x03 \x01(\tR\tunwatched\x1a0\n" +
 	"\x04Hang\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x1a\x96\x01\n" +
@@ -4770,6 +4791,7 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*PMIReply)(nil),        // 75: muster.v1.PMIReply
 	(*Standby)(nil),         // 76: muster.v1.Standby
 	(*GPUUsage)(nil),        // 77: muster.v1.GPUUsage
+	(*Waits)(nil),           // 78: muster.v1.Waits
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	42,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4875,11 +4897,12 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	76,  // 100: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
 	40,  // 101: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
 	77,  // 102: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	103, // [103:103] is the sub-list for method output_type
-	103, // [103:103] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	78,  // 103: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	104, // [104:104] is the sub-list for method output_type
+	104, // [104:104] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4887,6 +4910,7 @@ func file_muster_v1_member_proto_init() {
 	if File_muster_v1_member_proto != nil {
 		return
 	}
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_output_proto_init()

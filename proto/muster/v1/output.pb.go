@@ -75,7 +75,7 @@ func (x LogFates_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogFates_Kind.Descriptor instead.
 func (LogFates_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13, 0}
 }
 
 // LogsRequest reads the output of ranks. To follow it, repeat the request with the last cursor.
@@ -331,7 +331,9 @@ type DumpResponse struct {
 	// By rank.
 	Ranks []*RankDump `protobuf:"bytes,1,rep,name=ranks,proto3" json:"ranks,omitempty"`
 	// Which ranks are missing and why, in sentences.
-	Notes         []string `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The ranks with equal stacks, the smallest group first.
+	Groups        []*StackGroup `protobuf:"bytes,490,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -380,6 +382,68 @@ func (x *DumpResponse) GetNotes() []string {
 	return nil
 }
 
+func (x *DumpResponse) GetGroups() []*StackGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+// StackGroup is the ranks whose processes have equal stacks.
+type StackGroup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ranks, ascending.
+	Ranks []uint32 `protobuf:"varint,1,rep,packed,name=ranks,proto3" json:"ranks,omitempty"`
+	// The dump of the first of them.
+	Example       *RankDump `protobuf:"bytes,2,opt,name=example,proto3" json:"example,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StackGroup) Reset() {
+	*x = StackGroup{}
+	mi := &file_muster_v1_output_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StackGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StackGroup) ProtoMessage() {}
+
+func (x *StackGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StackGroup.ProtoReflect.Descriptor instead.
+func (*StackGroup) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *StackGroup) GetRanks() []uint32 {
+	if x != nil {
+		return x.Ranks
+	}
+	return nil
+}
+
+func (x *StackGroup) GetExample() *RankDump {
+	if x != nil {
+		return x.Example
+	}
+	return nil
+}
+
 // RankDump describes the program of a rank.
 type RankDump struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -397,7 +461,7 @@ type RankDump struct {
 
 func (x *RankDump) Reset() {
 	*x = RankDump{}
-	mi := &file_muster_v1_output_proto_msgTypes[4]
+	mi := &file_muster_v1_output_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +473,7 @@ func (x *RankDump) String() string {
 func (*RankDump) ProtoMessage() {}
 
 func (x *RankDump) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[4]
+	mi := &file_muster_v1_output_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +486,7 @@ func (x *RankDump) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankDump.ProtoReflect.Descriptor instead.
 func (*RankDump) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RankDump) GetRank() uint32 {
@@ -477,7 +541,7 @@ type LogsCursor struct {
 
 func (x *LogsCursor) Reset() {
 	*x = LogsCursor{}
-	mi := &file_muster_v1_output_proto_msgTypes[5]
+	mi := &file_muster_v1_output_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +553,7 @@ func (x *LogsCursor) String() string {
 func (*LogsCursor) ProtoMessage() {}
 
 func (x *LogsCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[5]
+	mi := &file_muster_v1_output_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +566,7 @@ func (x *LogsCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsCursor.ProtoReflect.Descriptor instead.
 func (*LogsCursor) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LogsCursor) GetGeneration() uint64 {
@@ -588,7 +652,7 @@ type OutputRun struct {
 
 func (x *OutputRun) Reset() {
 	*x = OutputRun{}
-	mi := &file_muster_v1_output_proto_msgTypes[6]
+	mi := &file_muster_v1_output_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -600,7 +664,7 @@ func (x *OutputRun) String() string {
 func (*OutputRun) ProtoMessage() {}
 
 func (x *OutputRun) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[6]
+	mi := &file_muster_v1_output_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -613,7 +677,7 @@ func (x *OutputRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRun.ProtoReflect.Descriptor instead.
 func (*OutputRun) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OutputRun) GetWorld() string {
@@ -721,7 +785,7 @@ type Excerpt struct {
 
 func (x *Excerpt) Reset() {
 	*x = Excerpt{}
-	mi := &file_muster_v1_output_proto_msgTypes[7]
+	mi := &file_muster_v1_output_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +797,7 @@ func (x *Excerpt) String() string {
 func (*Excerpt) ProtoMessage() {}
 
 func (x *Excerpt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[7]
+	mi := &file_muster_v1_output_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +810,7 @@ func (x *Excerpt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Excerpt.ProtoReflect.Descriptor instead.
 func (*Excerpt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Excerpt) GetRun() *OutputRun {
@@ -805,14 +869,16 @@ type OutputQuery struct {
 	// Not 0: instead, read the last output up to this time of the host, with marks.
 	UntilUnixMs int64 `protobuf:"varint,5,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	// Instead, describe the processes.
-	Dump          bool `protobuf:"varint,6,opt,name=dump,proto3" json:"dump,omitempty"`
+	Dump bool `protobuf:"varint,6,opt,name=dump,proto3" json:"dump,omitempty"`
+	// Instead, describe the processes that use torch.distributed.
+	Participants  bool `protobuf:"varint,450,opt,name=participants,proto3" json:"participants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OutputQuery) Reset() {
 	*x = OutputQuery{}
-	mi := &file_muster_v1_output_proto_msgTypes[8]
+	mi := &file_muster_v1_output_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +890,7 @@ func (x *OutputQuery) String() string {
 func (*OutputQuery) ProtoMessage() {}
 
 func (x *OutputQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[8]
+	mi := &file_muster_v1_output_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +903,7 @@ func (x *OutputQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputQuery.ProtoReflect.Descriptor instead.
 func (*OutputQuery) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OutputQuery) GetId() uint64 {
@@ -882,6 +948,13 @@ func (x *OutputQuery) GetDump() bool {
 	return false
 }
 
+func (x *OutputQuery) GetParticipants() bool {
+	if x != nil {
+		return x.Participants
+	}
+	return false
+}
+
 // HostOutput is the answer to an OutputQuery, or tails for the servers to keep; at most 64 KiB.
 type HostOutput struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -902,14 +975,16 @@ type HostOutput struct {
 	// Not 0: the host sends no further data in tails until a TailsReceipt has this number.
 	Seq uint64 `protobuf:"varint,8,opt,name=seq,proto3" json:"seq,omitempty"`
 	// In place of tails: the host asks which of its logs can go. An older leader ignores it.
-	Fates         *LogFatesQuery `protobuf:"bytes,215,opt,name=fates,proto3" json:"fates,omitempty"`
+	Fates *LogFatesQuery `protobuf:"bytes,215,opt,name=fates,proto3" json:"fates,omitempty"`
+	// The requested participants.
+	Participants  []*Participant `protobuf:"bytes,450,rep,name=participants,proto3" json:"participants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostOutput) Reset() {
 	*x = HostOutput{}
-	mi := &file_muster_v1_output_proto_msgTypes[9]
+	mi := &file_muster_v1_output_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +996,7 @@ func (x *HostOutput) String() string {
 func (*HostOutput) ProtoMessage() {}
 
 func (x *HostOutput) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[9]
+	mi := &file_muster_v1_output_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1009,7 @@ func (x *HostOutput) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostOutput.ProtoReflect.Descriptor instead.
 func (*HostOutput) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HostOutput) GetHost() *ProcRef {
@@ -1000,6 +1075,13 @@ func (x *HostOutput) GetFates() *LogFatesQuery {
 	return nil
 }
 
+func (x *HostOutput) GetParticipants() []*Participant {
+	if x != nil {
+		return x.Participants
+	}
+	return nil
+}
+
 // TailsReceipt is the response to tails.
 type TailsReceipt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1015,7 +1097,7 @@ type TailsReceipt struct {
 
 func (x *TailsReceipt) Reset() {
 	*x = TailsReceipt{}
-	mi := &file_muster_v1_output_proto_msgTypes[10]
+	mi := &file_muster_v1_output_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1109,7 @@ func (x *TailsReceipt) String() string {
 func (*TailsReceipt) ProtoMessage() {}
 
 func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[10]
+	mi := &file_muster_v1_output_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1122,7 @@ func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsReceipt.ProtoReflect.Descriptor instead.
 func (*TailsReceipt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TailsReceipt) GetSeq() uint64 {
@@ -1075,7 +1157,7 @@ type LogFatesQuery struct {
 
 func (x *LogFatesQuery) Reset() {
 	*x = LogFatesQuery{}
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1169,7 @@ func (x *LogFatesQuery) String() string {
 func (*LogFatesQuery) ProtoMessage() {}
 
 func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1182,7 @@ func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFatesQuery.ProtoReflect.Descriptor instead.
 func (*LogFatesQuery) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LogFatesQuery) GetWorlds() []*LogFatesQuery_World {
@@ -1127,7 +1209,7 @@ type LogFates struct {
 
 func (x *LogFates) Reset() {
 	*x = LogFates{}
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1221,7 @@ func (x *LogFates) String() string {
 func (*LogFates) ProtoMessage() {}
 
 func (x *LogFates) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1234,7 @@ func (x *LogFates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFates.ProtoReflect.Descriptor instead.
 func (*LogFates) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LogFates) GetFates() []*LogFates_Fate {
@@ -1196,7 +1278,7 @@ type TailsRequest struct {
 
 func (x *TailsRequest) Reset() {
 	*x = TailsRequest{}
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1290,7 @@ func (x *TailsRequest) String() string {
 func (*TailsRequest) ProtoMessage() {}
 
 func (x *TailsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1303,7 @@ func (x *TailsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsRequest.ProtoReflect.Descriptor instead.
 func (*TailsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TailsRequest) GetTails() []*Excerpt {
@@ -1249,7 +1331,7 @@ type TailsResponse struct {
 
 func (x *TailsResponse) Reset() {
 	*x = TailsResponse{}
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1343,7 @@ func (x *TailsResponse) String() string {
 func (*TailsResponse) ProtoMessage() {}
 
 func (x *TailsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1356,7 @@ func (x *TailsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsResponse.ProtoReflect.Descriptor instead.
 func (*TailsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TailsResponse) GetTails() []*Excerpt {
@@ -1299,7 +1381,7 @@ type LogsResponse_Chunk struct {
 
 func (x *LogsResponse_Chunk) Reset() {
 	*x = LogsResponse_Chunk{}
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1393,7 @@ func (x *LogsResponse_Chunk) String() string {
 func (*LogsResponse_Chunk) ProtoMessage() {}
 
 func (x *LogsResponse_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1451,7 @@ type RankDump_Process struct {
 
 func (x *RankDump_Process) Reset() {
 	*x = RankDump_Process{}
-	mi := &file_muster_v1_output_proto_msgTypes[16]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1463,7 @@ func (x *RankDump_Process) String() string {
 func (*RankDump_Process) ProtoMessage() {}
 
 func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[16]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1476,7 @@ func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RankDump_Process.ProtoReflect.Descriptor instead.
 func (*RankDump_Process) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{4, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{5, 0}
 }
 
 func (x *RankDump_Process) GetPid() uint32 {
@@ -1454,7 +1536,7 @@ type LogsCursor_Position struct {
 
 func (x *LogsCursor_Position) Reset() {
 	*x = LogsCursor_Position{}
-	mi := &file_muster_v1_output_proto_msgTypes[17]
+	mi := &file_muster_v1_output_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1466,7 +1548,7 @@ func (x *LogsCursor_Position) String() string {
 func (*LogsCursor_Position) ProtoMessage() {}
 
 func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[17]
+	mi := &file_muster_v1_output_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1479,7 +1561,7 @@ func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsCursor_Position.ProtoReflect.Descriptor instead.
 func (*LogsCursor_Position) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{5, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{6, 0}
 }
 
 func (x *LogsCursor_Position) GetOrder() uint64 {
@@ -1518,7 +1600,7 @@ type LogFatesQuery_World struct {
 
 func (x *LogFatesQuery_World) Reset() {
 	*x = LogFatesQuery_World{}
-	mi := &file_muster_v1_output_proto_msgTypes[18]
+	mi := &file_muster_v1_output_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1530,7 +1612,7 @@ func (x *LogFatesQuery_World) String() string {
 func (*LogFatesQuery_World) ProtoMessage() {}
 
 func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[18]
+	mi := &file_muster_v1_output_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1543,7 +1625,7 @@ func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFatesQuery_World.ProtoReflect.Descriptor instead.
 func (*LogFatesQuery_World) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{11, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *LogFatesQuery_World) GetGeneration() uint64 {
@@ -1580,7 +1662,7 @@ type LogFates_Fate struct {
 
 func (x *LogFates_Fate) Reset() {
 	*x = LogFates_Fate{}
-	mi := &file_muster_v1_output_proto_msgTypes[19]
+	mi := &file_muster_v1_output_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1674,7 @@ func (x *LogFates_Fate) String() string {
 func (*LogFates_Fate) ProtoMessage() {}
 
 func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[19]
+	mi := &file_muster_v1_output_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1687,7 @@ func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFates_Fate.ProtoReflect.Descriptor instead.
 func (*LogFates_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *LogFates_Fate) GetKind() LogFates_Kind {
@@ -1626,7 +1708,7 @@ var File_muster_v1_output_proto protoreflect.FileDescriptor
 
 const file_muster_v1_output_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\x8f\x02\n" +
+	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\x8f\x02\n" +
 	"\vLogsRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -1655,10 +1737,15 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\vDumpRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x17\n" +
 	"\x04rank\x18\x02 \x01(\rH\x00R\x04rank\x88\x01\x01B\a\n" +
-	"\x05_rank\"O\n" +
+	"\x05_rank\"\x7f\n" +
 	"\fDumpResponse\x12)\n" +
 	"\x05ranks\x18\x01 \x03(\v2\x13.muster.v1.RankDumpR\x05ranks\x12\x14\n" +
-	"\x05notes\x18\x02 \x03(\tR\x05notes\"\xb3\x02\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\x12.\n" +
+	"\x06groups\x18\xea\x03 \x03(\v2\x15.muster.v1.StackGroupR\x06groups\"Q\n" +
+	"\n" +
+	"StackGroup\x12\x14\n" +
+	"\x05ranks\x18\x01 \x03(\rR\x05ranks\x12-\n" +
+	"\aexample\x18\x02 \x01(\v2\x13.muster.v1.RankDumpR\aexample\"\xb3\x02\n" +
 	"\bRankDump\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12-\n" +
@@ -1711,7 +1798,7 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x14\n" +
 	"\x05marks\x18\x05 \x03(\x03R\x05marks\x12\x17\n" +
-	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\xc8\x01\n" +
+	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\xed\x01\n" +
 	"\vOutputQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x03run\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x03run\x12\x16\n" +
@@ -1719,8 +1806,9 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\n" +
 	"last_lines\x18\x04 \x01(\rH\x00R\tlastLines\x88\x01\x01\x12\"\n" +
 	"\runtil_unix_ms\x18\x05 \x01(\x03R\vuntilUnixMs\x12\x12\n" +
-	"\x04dump\x18\x06 \x01(\bR\x04dumpB\r\n" +
-	"\v_last_lines\"\xc8\x02\n" +
+	"\x04dump\x18\x06 \x01(\bR\x04dump\x12#\n" +
+	"\fparticipants\x18\xc2\x03 \x01(\bR\fparticipantsB\r\n" +
+	"\v_last_lines\"\x85\x03\n" +
 	"\n" +
 	"HostOutput\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x1e\n" +
@@ -1731,7 +1819,8 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12(\n" +
 	"\x05tails\x18\a \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12\x10\n" +
 	"\x03seq\x18\b \x01(\x04R\x03seq\x12/\n" +
-	"\x05fates\x18\xd7\x01 \x01(\v2\x18.muster.v1.LogFatesQueryR\x05fates\"`\n" +
+	"\x05fates\x18\xd7\x01 \x01(\v2\x18.muster.v1.LogFatesQueryR\x05fates\x12;\n" +
+	"\fparticipants\x18\xc2\x03 \x03(\v2\x16.muster.v1.ParticipantR\fparticipants\"`\n" +
 	"\fTailsReceipt\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04busy\x18\x02 \x01(\bR\x04busy\x12*\n" +
@@ -1777,55 +1866,60 @@ func file_muster_v1_output_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_output_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_muster_v1_output_proto_goTypes = []any{
 	(LogFates_Kind)(0),          // 0: muster.v1.LogFates.Kind
 	(*LogsRequest)(nil),         // 1: muster.v1.LogsRequest
 	(*LogsResponse)(nil),        // 2: muster.v1.LogsResponse
 	(*DumpRequest)(nil),         // 3: muster.v1.DumpRequest
 	(*DumpResponse)(nil),        // 4: muster.v1.DumpResponse
-	(*RankDump)(nil),            // 5: muster.v1.RankDump
-	(*LogsCursor)(nil),          // 6: muster.v1.LogsCursor
-	(*OutputRun)(nil),           // 7: muster.v1.OutputRun
-	(*Excerpt)(nil),             // 8: muster.v1.Excerpt
-	(*OutputQuery)(nil),         // 9: muster.v1.OutputQuery
-	(*HostOutput)(nil),          // 10: muster.v1.HostOutput
-	(*TailsReceipt)(nil),        // 11: muster.v1.TailsReceipt
-	(*LogFatesQuery)(nil),       // 12: muster.v1.LogFatesQuery
-	(*LogFates)(nil),            // 13: muster.v1.LogFates
-	(*TailsRequest)(nil),        // 14: muster.v1.TailsRequest
-	(*TailsResponse)(nil),       // 15: muster.v1.TailsResponse
-	(*LogsResponse_Chunk)(nil),  // 16: muster.v1.LogsResponse.Chunk
-	(*RankDump_Process)(nil),    // 17: muster.v1.RankDump.Process
-	(*LogsCursor_Position)(nil), // 18: muster.v1.LogsCursor.Position
-	(*LogFatesQuery_World)(nil), // 19: muster.v1.LogFatesQuery.World
-	(*LogFates_Fate)(nil),       // 20: muster.v1.LogFates.Fate
-	(*ProcRef)(nil),             // 21: muster.v1.ProcRef
+	(*StackGroup)(nil),          // 5: muster.v1.StackGroup
+	(*RankDump)(nil),            // 6: muster.v1.RankDump
+	(*LogsCursor)(nil),          // 7: muster.v1.LogsCursor
+	(*OutputRun)(nil),           // 8: muster.v1.OutputRun
+	(*Excerpt)(nil),             // 9: muster.v1.Excerpt
+	(*OutputQuery)(nil),         // 10: muster.v1.OutputQuery
+	(*HostOutput)(nil),          // 11: muster.v1.HostOutput
+	(*TailsReceipt)(nil),        // 12: muster.v1.TailsReceipt
+	(*LogFatesQuery)(nil),       // 13: muster.v1.LogFatesQuery
+	(*LogFates)(nil),            // 14: muster.v1.LogFates
+	(*TailsRequest)(nil),        // 15: muster.v1.TailsRequest
+	(*TailsResponse)(nil),       // 16: muster.v1.TailsResponse
+	(*LogsResponse_Chunk)(nil),  // 17: muster.v1.LogsResponse.Chunk
+	(*RankDump_Process)(nil),    // 18: muster.v1.RankDump.Process
+	(*LogsCursor_Position)(nil), // 19: muster.v1.LogsCursor.Position
+	(*LogFatesQuery_World)(nil), // 20: muster.v1.LogFatesQuery.World
+	(*LogFates_Fate)(nil),       // 21: muster.v1.LogFates.Fate
+	(*ProcRef)(nil),             // 22: muster.v1.ProcRef
+	(*Participant)(nil),         // 23: muster.v1.Participant
 }
 var file_muster_v1_output_proto_depIdxs = []int32{
-	16, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
-	5,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
-	17, // 2: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
-	18, // 3: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
-	7,  // 4: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
-	7,  // 5: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
-	21, // 6: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
-	8,  // 7: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
-	5,  // 8: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
-	8,  // 9: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
-	12, // 10: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
-	13, // 11: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
-	19, // 12: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
-	20, // 13: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
-	8,  // 14: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
-	7,  // 15: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
-	8,  // 16: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
-	0,  // 17: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	17, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
+	6,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
+	5,  // 2: muster.v1.DumpResponse.groups:type_name -> muster.v1.StackGroup
+	6,  // 3: muster.v1.StackGroup.example:type_name -> muster.v1.RankDump
+	18, // 4: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
+	19, // 5: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
+	8,  // 6: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
+	8,  // 7: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
+	22, // 8: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
+	9,  // 9: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
+	6,  // 10: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
+	9,  // 11: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
+	13, // 12: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
+	23, // 13: muster.v1.HostOutput.participants:type_name -> muster.v1.Participant
+	14, // 14: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
+	20, // 15: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
+	21, // 16: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
+	9,  // 17: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
+	8,  // 18: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
+	9,  // 19: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
+	0,  // 20: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_output_proto_init() }
@@ -1833,17 +1927,18 @@ func file_muster_v1_output_proto_init() {
 	if File_muster_v1_output_proto != nil {
 		return
 	}
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_output_proto_msgTypes[0].OneofWrappers = []any{}
 	file_muster_v1_output_proto_msgTypes[2].OneofWrappers = []any{}
-	file_muster_v1_output_proto_msgTypes[8].OneofWrappers = []any{}
+	file_muster_v1_output_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_output_proto_rawDesc), len(file_muster_v1_output_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1153,7 +1153,9 @@ type Usage struct {
 	// GPUs times the milliseconds for which their use was sampled.
 	SampledGpuMs uint64 `protobuf:"varint,341,opt,name=sampled_gpu_ms,json=sampledGpuMs,proto3" json:"sampled_gpu_ms,omitempty"`
 	// The part of sampled_gpu_ms in which they computed.
-	BusyGpuMs     uint64 `protobuf:"varint,342,opt,name=busy_gpu_ms,json=busyGpuMs,proto3" json:"busy_gpu_ms,omitempty"`
+	BusyGpuMs uint64 `protobuf:"varint,342,opt,name=busy_gpu_ms,json=busyGpuMs,proto3" json:"busy_gpu_ms,omitempty"`
+	// The accounts of the worlds, times their GPUs. Rules before version 4 have not recorded it.
+	GpuAccount    *TimeAccount `protobuf:"bytes,470,opt,name=gpu_account,json=gpuAccount,proto3" json:"gpu_account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1263,6 +1265,13 @@ func (x *Usage) GetBusyGpuMs() uint64 {
 		return x.BusyGpuMs
 	}
 	return 0
+}
+
+func (x *Usage) GetGpuAccount() *TimeAccount {
+	if x != nil {
+		return x.GpuAccount
+	}
+	return nil
 }
 
 // GPUFindings is what the leader has concluded from samples of GPUs. It is never retried.
@@ -1940,7 +1949,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\xcf\x03\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x16muster/v1/system.proto\"\xcf\x03\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -2031,7 +2040,7 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\breserved\x18\n" +
 	" \x01(\bR\breserved\x12)\n" +
 	"\x11starts_by_unix_ms\x18\v \x01(\x03R\x0estartsByUnixMs\x12\x10\n" +
-	"\x03why\x18\f \x01(\tR\x03why\"\xba\x02\n" +
+	"\x03why\x18\f \x01(\tR\x03why\"\xf4\x02\n" +
 	"\x05Usage\x12\x10\n" +
 	"\x03day\x18\x01 \x01(\rR\x03day\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -2044,7 +2053,9 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x06cpu_ms\x18\xfc\x02 \x01(\x04R\x05cpuMs\x12#\n" +
 	"\rmemory_gib_ms\x18\xfd\x02 \x01(\x04R\vmemoryGibMs\x12%\n" +
 	"\x0esampled_gpu_ms\x18\xd5\x02 \x01(\x04R\fsampledGpuMs\x12\x1f\n" +
-	"\vbusy_gpu_ms\x18\xd6\x02 \x01(\x04R\tbusyGpuMs\"\xbd\x01\n" +
+	"\vbusy_gpu_ms\x18\xd6\x02 \x01(\x04R\tbusyGpuMs\x128\n" +
+	"\vgpu_account\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\n" +
+	"gpuAccount\"\xbd\x01\n" +
 	"\vGPUFindings\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12/\n" +
 	"\x04idle\x18\x02 \x03(\v2\x1b.muster.v1.GPUFindings.IdleR\x04idle\x12$\n" +
@@ -2147,6 +2158,7 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*GPUFindings_Idle)(nil),     // 24: muster.v1.GPUFindings.Idle
 	(*RequestMeta)(nil),          // 25: muster.v1.RequestMeta
 	(*Staleness)(nil),            // 26: muster.v1.Staleness
+	(*TimeAccount)(nil),          // 27: muster.v1.TimeAccount
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
@@ -2159,20 +2171,21 @@ var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	25, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
 	25, // 8: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
 	14, // 9: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	24, // 10: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
-	15, // 11: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
-	15, // 12: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	15, // 13: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	26, // 14: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	19, // 15: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	19, // 16: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	19, // 17: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 18: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	27, // 10: muster.v1.Usage.gpu_account:type_name -> muster.v1.TimeAccount
+	24, // 11: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	15, // 12: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	15, // 13: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	15, // 14: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	26, // 15: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	19, // 16: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	19, // 17: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	19, // 18: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 19: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -2180,6 +2193,7 @@ func file_muster_v1_scheduler_proto_init() {
 	if File_muster_v1_scheduler_proto != nil {
 		return
 	}
+	file_muster_v1_account_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_scheduler_proto_msgTypes[0].OneofWrappers = []any{}
 	file_muster_v1_scheduler_proto_msgTypes[21].OneofWrappers = []any{}

@@ -2133,8 +2133,14 @@ type WorldRecord struct {
 	AwaitsImage bool `protobuf:"varint,410,opt,name=awaits_image,json=awaitsImage,proto3" json:"awaits_image,omitempty"`
 	// When `awaits_image` last became false, on the cluster clock; 0 = never.
 	ImageWaitEndedNs int64 `protobuf:"varint,411,opt,name=image_wait_ended_ns,json=imageWaitEndedNs,proto3" json:"image_wait_ended_ns,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The slow rank of the attempt `slow_attempt`; absent if there is none.
+	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
+	// The last attempt that had a slow rank.
+	SlowAttempt uint32 `protobuf:"varint,451,opt,name=slow_attempt,json=slowAttempt,proto3" json:"slow_attempt,omitempty"`
+	// The hosts that an event has named for a slow rank; at most 16.
+	SlowHosts     []string `protobuf:"bytes,452,rep,name=slow_hosts,json=slowHosts,proto3" json:"slow_hosts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -2783,6 +2789,27 @@ func (x *WorldRecord) GetImageWaitEndedNs() int64 {
 	return 0
 }
 
+func (x *WorldRecord) GetSlow() *SlowRank {
+	if x != nil {
+		return x.Slow
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetSlowAttempt() uint32 {
+	if x != nil {
+		return x.SlowAttempt
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetSlowHosts() []string {
+	if x != nil {
+		return x.SlowHosts
+	}
+	return nil
+}
+
 // PlannedMove is the effect of planned drains on a world.
 type PlannedMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3178,7 +3205,9 @@ type Stalled struct {
 	// Clock at the first report of a stalled rank of the world, nanoseconds.
 	FirstNs int64 `protobuf:"varint,3,opt,name=first_ns,json=firstNs,proto3" json:"first_ns,omitempty"`
 	// Whether the verdict was given.
-	Named         bool `protobuf:"varint,4,opt,name=named,proto3" json:"named,omitempty"`
+	Named bool `protobuf:"varint,4,opt,name=named,proto3" json:"named,omitempty"`
+	// What the collectives have shown; only with `named`.
+	Verdict       *StallVerdict `protobuf:"bytes,450,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3239,6 +3268,13 @@ func (x *Stalled) GetNamed() bool {
 		return x.Named
 	}
 	return false
+}
+
+func (x *Stalled) GetVerdict() *StallVerdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
 }
 
 // Progress is how far the program of a rank has come.
@@ -4649,7 +4685,7 @@ var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
+	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4852,7 +4888,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xd0\x1b\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xbe\x1c\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4960,7 +4996,11 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\rrequeue_asked\x18\xb8\x03 \x01(\bR\frequeueAsked\x12&\n" +
 	"\x0easked_requeues\x18\xb9\x03 \x01(\rR\raskedRequeues\x12\"\n" +
 	"\fawaits_image\x18\x9a\x03 \x01(\bR\vawaitsImage\x12.\n" +
-	"\x13image_wait_ended_ns\x18\x9b\x03 \x01(\x03R\x10imageWaitEndedNs\x1a\xa1\x01\n" +
+	"\x13image_wait_ended_ns\x18\x9b\x03 \x01(\x03R\x10imageWaitEndedNs\x12(\n" +
+	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x12\"\n" +
+	"\fslow_attempt\x18\xc3\x03 \x01(\rR\vslowAttempt\x12\x1e\n" +
+	"\n" +
+	"slow_hosts\x18\xc4\x03 \x03(\tR\tslowHosts\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5014,12 +5054,13 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x06health\x18\x01 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12#\n" +
-	"\x04exit\x18\x04 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"\x8a\x01\n" +
+	"\x04exit\x18\x04 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"\xbe\x01\n" +
 	"\aStalled\x123\n" +
 	"\bprogress\x18\x01 \x01(\v2\x17.muster.v1.RankProgressR\bprogress\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x19\n" +
 	"\bfirst_ns\x18\x03 \x01(\x03R\afirstNs\x12\x14\n" +
-	"\x05named\x18\x04 \x01(\bR\x05named\"\xd2\x01\n" +
+	"\x05named\x18\x04 \x01(\bR\x05named\x122\n" +
+	"\averdict\x18\xc2\x03 \x01(\v2\x17.muster.v1.StallVerdictR\averdict\"\xd2\x01\n" +
 	"\bProgress\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x04R\x04step\x12\x14\n" +
 	"\x05phase\x18\x02 \x01(\tR\x05phase\x12\x13\n" +
@@ -5173,15 +5214,17 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(RestartPolicy_Ranks)(0),      // 56: muster.v1.RestartPolicy.Ranks
 	(*Place)(nil),                 // 57: muster.v1.Place
 	(*Replica)(nil),               // 58: muster.v1.Replica
-	(*RankProgress)(nil),          // 59: muster.v1.RankProgress
-	(*ProcRef)(nil),               // 60: muster.v1.ProcRef
-	(Mode)(0),                     // 61: muster.v1.Mode
-	(Health)(0),                   // 62: muster.v1.Health
-	(*Assignment)(nil),            // 63: muster.v1.Assignment
-	(*FailedActor)(nil),           // 64: muster.v1.FailedActor
-	(*TimeWarning)(nil),           // 65: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 66: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 67: muster.v1.Exit
+	(*SlowRank)(nil),              // 59: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 60: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 61: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 62: muster.v1.ProcRef
+	(Mode)(0),                     // 63: muster.v1.Mode
+	(Health)(0),                   // 64: muster.v1.Health
+	(*Assignment)(nil),            // 65: muster.v1.Assignment
+	(*FailedActor)(nil),           // 66: muster.v1.FailedActor
+	(*TimeWarning)(nil),           // 67: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 68: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 69: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	11, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -5248,32 +5291,34 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	47, // 61: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
 	15, // 62: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
 	34, // 63: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	1,  // 64: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	35, // 65: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	59, // 66: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	60, // 67: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	55, // 68: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	61, // 69: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	62, // 70: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	54, // 71: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	63, // 72: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	64, // 73: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	21, // 74: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	60, // 75: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	60, // 76: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	28, // 77: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	18, // 78: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	46, // 79: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	54, // 80: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	65, // 81: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	62, // 82: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	66, // 83: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	67, // 84: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	85, // [85:85] is the sub-list for method output_type
-	85, // [85:85] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	59, // 64: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	1,  // 65: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	35, // 66: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	60, // 67: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	61, // 68: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	62, // 69: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	55, // 70: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	63, // 71: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	64, // 72: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	54, // 73: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	65, // 74: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	66, // 75: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	21, // 76: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	62, // 77: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	62, // 78: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	28, // 79: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	18, // 80: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	46, // 81: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	54, // 82: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	67, // 83: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	64, // 84: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	68, // 85: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	69, // 86: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -5283,6 +5328,7 @@ func file_muster_v1_snapshot_proto_init() {
 	}
 	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_gpu_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_job_proto_init()

@@ -1202,7 +1202,11 @@ type WorldView struct {
 	// The Unix user of its programs; empty = the one that the agent of each host uses.
 	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	// Absent unless the world belongs to a job.
-	Replica       *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
+	Replica *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
+	// The rank that the others wait for in most steps; absent if none is known.
+	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
+	// Where its time has gone; absent if it has not started under rules of version 4.
+	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1464,6 +1468,20 @@ func (x *WorldView) GetUnixUser() string {
 func (x *WorldView) GetReplica() *Replica {
 	if x != nil {
 		return x.Replica
+	}
+	return nil
+}
+
+func (x *WorldView) GetSlow() *SlowRank {
+	if x != nil {
+		return x.Slow
+	}
+	return nil
+}
+
+func (x *WorldView) GetAccount() *TimeAccount {
+	if x != nil {
+		return x.Account
 	}
 	return nil
 }
@@ -3886,7 +3904,7 @@ var File_muster_v1_system_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"5\n" +
+	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\x9a\x03\n" +
@@ -3980,7 +3998,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\x85\t\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xe2\t\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4021,7 +4039,9 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x15procs_per_host_chosen\x18\x1e \x01(\bR\x12procsPerHostChosen\x12\x1a\n" +
 	"\bgrows_to\x18\xdc\x01 \x01(\rR\agrowsTo\x12\x1c\n" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12-\n" +
-	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\"h\n" +
+	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12(\n" +
+	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x121\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
@@ -4293,15 +4313,17 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*Timeouts)(nil),                    // 49: muster.v1.Timeouts
 	(*Cause)(nil),                       // 50: muster.v1.Cause
 	(*Replica)(nil),                     // 51: muster.v1.Replica
-	(*ProcRef)(nil),                     // 52: muster.v1.ProcRef
-	(Health)(0),                         // 53: muster.v1.Health
-	(Mode)(0),                           // 54: muster.v1.Mode
-	(*Assignment)(nil),                  // 55: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 56: muster.v1.RankUsage
-	(*Exec)(nil),                        // 57: muster.v1.Exec
-	(Event_Kind)(0),                     // 58: muster.v1.Event.Kind
-	(*Event)(nil),                       // 59: muster.v1.Event
-	(Assignment_State)(0),               // 60: muster.v1.Assignment.State
+	(*SlowRank)(nil),                    // 52: muster.v1.SlowRank
+	(*TimeAccount)(nil),                 // 53: muster.v1.TimeAccount
+	(*ProcRef)(nil),                     // 54: muster.v1.ProcRef
+	(Health)(0),                         // 55: muster.v1.Health
+	(Mode)(0),                           // 56: muster.v1.Mode
+	(*Assignment)(nil),                  // 57: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 58: muster.v1.RankUsage
+	(*Exec)(nil),                        // 59: muster.v1.Exec
+	(Event_Kind)(0),                     // 60: muster.v1.Event.Kind
+	(*Event)(nil),                       // 61: muster.v1.Event
+	(Assignment_State)(0),               // 62: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
@@ -4328,49 +4350,51 @@ var file_muster_v1_system_proto_depIdxs = []int32{
 	37, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
 	14, // 22: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
 	51, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
-	52, // 24: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	53, // 25: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	54, // 26: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	45, // 27: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	16, // 28: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	55, // 29: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	56, // 30: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	3,  // 31: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	46, // 32: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	15, // 33: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	10, // 34: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	4,  // 35: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	57, // 36: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	40, // 37: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
-	4,  // 38: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 39: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
-	4,  // 40: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	58, // 41: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	59, // 42: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	41, // 43: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	10, // 44: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	33, // 45: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	10, // 46: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	52, // 47: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	13, // 48: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	15, // 49: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	36, // 50: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	37, // 51: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	59, // 52: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	10, // 53: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	52, // 54: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	42, // 55: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	43, // 56: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	10, // 57: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	13, // 58: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	59, // 59: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	53, // 60: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	60, // 61: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	62, // [62:62] is the sub-list for method output_type
-	62, // [62:62] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	52, // 24: muster.v1.WorldView.slow:type_name -> muster.v1.SlowRank
+	53, // 25: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
+	54, // 26: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	55, // 27: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	56, // 28: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	45, // 29: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	16, // 30: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	57, // 31: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	58, // 32: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	3,  // 33: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	46, // 34: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	15, // 35: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	10, // 36: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	4,  // 37: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	59, // 38: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	40, // 39: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	4,  // 40: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 41: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
+	4,  // 42: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	60, // 43: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	61, // 44: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	41, // 45: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	10, // 46: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	33, // 47: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	10, // 48: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	54, // 49: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	13, // 50: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	15, // 51: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	36, // 52: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	37, // 53: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	61, // 54: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	10, // 55: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	54, // 56: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	42, // 57: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	43, // 58: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	10, // 59: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	13, // 60: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	61, // 61: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	55, // 62: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	62, // 63: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	64, // [64:64] is the sub-list for method output_type
+	64, // [64:64] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
@@ -4378,6 +4402,8 @@ func file_muster_v1_system_proto_init() {
 	if File_muster_v1_system_proto != nil {
 		return
 	}
+	file_muster_v1_account_proto_init()
+	file_muster_v1_collectives_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_system_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}

@@ -817,6 +817,8 @@ const (
 	Event_KIND_PRIORITY Event_Kind = 390
 	// A GPU has a fault, is out, or has returned.
 	Event_KIND_GPU Event_Kind = 311
+	// The other ranks of a world wait for one rank in most steps.
+	Event_KIND_SLOW Event_Kind = 450
 )
 
 // Enum value maps for Event_Kind.
@@ -855,6 +857,7 @@ var (
 		290: "KIND_JOB",
 		390: "KIND_PRIORITY",
 		311: "KIND_GPU",
+		450: "KIND_SLOW",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -890,6 +893,7 @@ var (
 		"KIND_JOB":             290,
 		"KIND_PRIORITY":        390,
 		"KIND_GPU":             311,
+		"KIND_SLOW":            450,
 	}
 )
 
@@ -1157,9 +1161,12 @@ type Exec struct {
 	Script string `protobuf:"bytes,401,opt,name=script,proto3" json:"script,omitempty"`
 	// The files that the program sees; absent = those of its host. With an image, `program` may be
 	// empty, which means the image's entry point. The world needs hosts with the feature "image".
-	Image         *Image `protobuf:"bytes,410,opt,name=image,proto3" json:"image,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Image *Image `protobuf:"bytes,410,opt,name=image,proto3" json:"image,omitempty"`
+	// Hosts read the collectives of each Python process that uses torch.distributed. A host without
+	// the feature "collectives" runs its ranks unwatched.
+	WatchCollectives bool `protobuf:"varint,450,opt,name=watch_collectives,json=watchCollectives,proto3" json:"watch_collectives,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Exec) Reset() {
@@ -1316,6 +1323,13 @@ func (x *Exec) GetImage() *Image {
 		return x.Image
 	}
 	return nil
+}
+
+func (x *Exec) GetWatchCollectives() bool {
+	if x != nil {
+		return x.WatchCollectives
+	}
+	return false
 }
 
 // Image is the software that a program brings along. Credentials for its registry are the secret
@@ -3787,7 +3801,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xbe\x05\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xec\x05\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -3810,7 +3824,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"noTorchrun\x12\x15\n" +
 	"\x05steps\x18\x90\x03 \x01(\bR\x05steps\x12\x17\n" +
 	"\x06script\x18\x91\x03 \x01(\tR\x06script\x12'\n" +
-	"\x05image\x18\x9a\x03 \x01(\v2\x10.muster.v1.ImageR\x05image\"Q\n" +
+	"\x05image\x18\x9a\x03 \x01(\v2\x10.muster.v1.ImageR\x05image\x12,\n" +
+	"\x11watch_collectives\x18\xc2\x03 \x01(\bR\x10watchCollectives\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
@@ -4031,7 +4046,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xb8\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xc8\n" +
 	"\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
@@ -4059,7 +4074,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\x92\x05\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xa2\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -4097,7 +4112,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tKIND_EXEC\x10\x93\x02\x12\r\n" +
 	"\bKIND_JOB\x10\xa2\x02\x12\x12\n" +
 	"\rKIND_PRIORITY\x10\x86\x03\x12\r\n" +
-	"\bKIND_GPU\x10\xb7\x02\"Z\n" +
+	"\bKIND_GPU\x10\xb7\x02\x12\x0e\n" +
+	"\tKIND_SLOW\x10\xc2\x03\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +

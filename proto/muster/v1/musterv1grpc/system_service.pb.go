@@ -25,7 +25,7 @@ var File_muster_v1_system_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto2\xcb\f\n" +
+	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x15muster/v1/stats.proto\x1a\x16muster/v1/system.proto2\x87\r\n" +
 	"\rSystemService\x12L\n" +
 	"\vUpsertWorld\x12\x1d.muster.v1.UpsertWorldRequest\x1a\x1e.muster.v1.UpsertWorldResponse\x127\n" +
 	"\x04Stop\x12\x16.muster.v1.StopRequest\x1a\x17.muster.v1.StopResponse\x127\n" +
@@ -35,7 +35,8 @@ const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\aRestart\x12\x19.muster.v1.RestartRequest\x1a\x1a.muster.v1.RestartResponse\x12=\n" +
 	"\x06Signal\x12\x18.muster.v1.SignalRequest\x1a\x19.muster.v1.SignalResponse\x127\n" +
 	"\x04Logs\x12\x16.muster.v1.LogsRequest\x1a\x17.muster.v1.LogsResponse\x127\n" +
-	"\x04Dump\x12\x16.muster.v1.DumpRequest\x1a\x17.muster.v1.DumpResponse\x12;\n" +
+	"\x04Dump\x12\x16.muster.v1.DumpRequest\x1a\x17.muster.v1.DumpResponse\x12:\n" +
+	"\x05Stats\x12\x17.muster.v1.StatsRequest\x1a\x18.muster.v1.StatsResponse\x12;\n" +
 	"\x04Exec\x12\x16.muster.v1.ExecRequest\x1a\x17.muster.v1.ExecResponse(\x010\x01\x12L\n" +
 	"\vDeleteWorld\x12\x1d.muster.v1.DeleteWorldRequest\x1a\x1e.muster.v1.DeleteWorldResponse\x12:\n" +
 	"\x05Start\x12\x17.muster.v1.StartRequest\x1a\x18.muster.v1.StartResponse\x12<\n" +
@@ -62,45 +63,47 @@ var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.SignalRequest)(nil),            // 6: muster.v1.SignalRequest
 	(*v1.LogsRequest)(nil),              // 7: muster.v1.LogsRequest
 	(*v1.DumpRequest)(nil),              // 8: muster.v1.DumpRequest
-	(*v1.ExecRequest)(nil),              // 9: muster.v1.ExecRequest
-	(*v1.DeleteWorldRequest)(nil),       // 10: muster.v1.DeleteWorldRequest
-	(*v1.StartRequest)(nil),             // 11: muster.v1.StartRequest
-	(*v1.WatchRequest)(nil),             // 12: muster.v1.WatchRequest
-	(*v1.HistoryRequest)(nil),           // 13: muster.v1.HistoryRequest
-	(*v1.ViewStopRequest)(nil),          // 14: muster.v1.ViewStopRequest
-	(*v1.HostsRequest)(nil),             // 15: muster.v1.HostsRequest
-	(*v1.ScheduleHostRequest)(nil),      // 16: muster.v1.ScheduleHostRequest
-	(*v1.ExplainRequest)(nil),           // 17: muster.v1.ExplainRequest
-	(*v1.QueueRequest)(nil),             // 18: muster.v1.QueueRequest
-	(*v1.UsageRequest)(nil),             // 19: muster.v1.UsageRequest
-	(*v1.TeamsRequest)(nil),             // 20: muster.v1.TeamsRequest
-	(*v1.SetTeamRequest)(nil),           // 21: muster.v1.SetTeamRequest
-	(*v1.SetTimeLimitRequest)(nil),      // 22: muster.v1.SetTimeLimitRequest
-	(*v1.SetPriorityRequest)(nil),       // 23: muster.v1.SetPriorityRequest
-	(*v1.UpsertWorldResponse)(nil),      // 24: muster.v1.UpsertWorldResponse
-	(*v1.StopResponse)(nil),             // 25: muster.v1.StopResponse
-	(*v1.ViewResponse)(nil),             // 26: muster.v1.ViewResponse
-	(*v1.RanksResponse)(nil),            // 27: muster.v1.RanksResponse
-	(*v1.WorldSupervisionResponse)(nil), // 28: muster.v1.WorldSupervisionResponse
-	(*v1.RestartResponse)(nil),          // 29: muster.v1.RestartResponse
-	(*v1.SignalResponse)(nil),           // 30: muster.v1.SignalResponse
-	(*v1.LogsResponse)(nil),             // 31: muster.v1.LogsResponse
-	(*v1.DumpResponse)(nil),             // 32: muster.v1.DumpResponse
-	(*v1.ExecResponse)(nil),             // 33: muster.v1.ExecResponse
-	(*v1.DeleteWorldResponse)(nil),      // 34: muster.v1.DeleteWorldResponse
-	(*v1.StartResponse)(nil),            // 35: muster.v1.StartResponse
-	(*v1.WatchResponse)(nil),            // 36: muster.v1.WatchResponse
-	(*v1.HistoryResponse)(nil),          // 37: muster.v1.HistoryResponse
-	(*v1.ViewStopResponse)(nil),         // 38: muster.v1.ViewStopResponse
-	(*v1.HostsResponse)(nil),            // 39: muster.v1.HostsResponse
-	(*v1.ScheduleHostResponse)(nil),     // 40: muster.v1.ScheduleHostResponse
-	(*v1.ExplainResponse)(nil),          // 41: muster.v1.ExplainResponse
-	(*v1.QueueResponse)(nil),            // 42: muster.v1.QueueResponse
-	(*v1.UsageResponse)(nil),            // 43: muster.v1.UsageResponse
-	(*v1.TeamsResponse)(nil),            // 44: muster.v1.TeamsResponse
-	(*v1.SetTeamResponse)(nil),          // 45: muster.v1.SetTeamResponse
-	(*v1.SetTimeLimitResponse)(nil),     // 46: muster.v1.SetTimeLimitResponse
-	(*v1.SetPriorityResponse)(nil),      // 47: muster.v1.SetPriorityResponse
+	(*v1.StatsRequest)(nil),             // 9: muster.v1.StatsRequest
+	(*v1.ExecRequest)(nil),              // 10: muster.v1.ExecRequest
+	(*v1.DeleteWorldRequest)(nil),       // 11: muster.v1.DeleteWorldRequest
+	(*v1.StartRequest)(nil),             // 12: muster.v1.StartRequest
+	(*v1.WatchRequest)(nil),             // 13: muster.v1.WatchRequest
+	(*v1.HistoryRequest)(nil),           // 14: muster.v1.HistoryRequest
+	(*v1.ViewStopRequest)(nil),          // 15: muster.v1.ViewStopRequest
+	(*v1.HostsRequest)(nil),             // 16: muster.v1.HostsRequest
+	(*v1.ScheduleHostRequest)(nil),      // 17: muster.v1.ScheduleHostRequest
+	(*v1.ExplainRequest)(nil),           // 18: muster.v1.ExplainRequest
+	(*v1.QueueRequest)(nil),             // 19: muster.v1.QueueRequest
+	(*v1.UsageRequest)(nil),             // 20: muster.v1.UsageRequest
+	(*v1.TeamsRequest)(nil),             // 21: muster.v1.TeamsRequest
+	(*v1.SetTeamRequest)(nil),           // 22: muster.v1.SetTeamRequest
+	(*v1.SetTimeLimitRequest)(nil),      // 23: muster.v1.SetTimeLimitRequest
+	(*v1.SetPriorityRequest)(nil),       // 24: muster.v1.SetPriorityRequest
+	(*v1.UpsertWorldResponse)(nil),      // 25: muster.v1.UpsertWorldResponse
+	(*v1.StopResponse)(nil),             // 26: muster.v1.StopResponse
+	(*v1.ViewResponse)(nil),             // 27: muster.v1.ViewResponse
+	(*v1.RanksResponse)(nil),            // 28: muster.v1.RanksResponse
+	(*v1.WorldSupervisionResponse)(nil), // 29: muster.v1.WorldSupervisionResponse
+	(*v1.RestartResponse)(nil),          // 30: muster.v1.RestartResponse
+	(*v1.SignalResponse)(nil),           // 31: muster.v1.SignalResponse
+	(*v1.LogsResponse)(nil),             // 32: muster.v1.LogsResponse
+	(*v1.DumpResponse)(nil),             // 33: muster.v1.DumpResponse
+	(*v1.StatsResponse)(nil),            // 34: muster.v1.StatsResponse
+	(*v1.ExecResponse)(nil),             // 35: muster.v1.ExecResponse
+	(*v1.DeleteWorldResponse)(nil),      // 36: muster.v1.DeleteWorldResponse
+	(*v1.StartResponse)(nil),            // 37: muster.v1.StartResponse
+	(*v1.WatchResponse)(nil),            // 38: muster.v1.WatchResponse
+	(*v1.HistoryResponse)(nil),          // 39: muster.v1.HistoryResponse
+	(*v1.ViewStopResponse)(nil),         // 40: muster.v1.ViewStopResponse
+	(*v1.HostsResponse)(nil),            // 41: muster.v1.HostsResponse
+	(*v1.ScheduleHostResponse)(nil),     // 42: muster.v1.ScheduleHostResponse
+	(*v1.ExplainResponse)(nil),          // 43: muster.v1.ExplainResponse
+	(*v1.QueueResponse)(nil),            // 44: muster.v1.QueueResponse
+	(*v1.UsageResponse)(nil),            // 45: muster.v1.UsageResponse
+	(*v1.TeamsResponse)(nil),            // 46: muster.v1.TeamsResponse
+	(*v1.SetTeamResponse)(nil),          // 47: muster.v1.SetTeamResponse
+	(*v1.SetTimeLimitResponse)(nil),     // 48: muster.v1.SetTimeLimitResponse
+	(*v1.SetPriorityResponse)(nil),      // 49: muster.v1.SetPriorityResponse
 }
 var file_muster_v1_system_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.SystemService.UpsertWorld:input_type -> muster.v1.UpsertWorldRequest
@@ -112,47 +115,49 @@ var file_muster_v1_system_service_proto_depIdxs = []int32{
 	6,  // 6: muster.v1.SystemService.Signal:input_type -> muster.v1.SignalRequest
 	7,  // 7: muster.v1.SystemService.Logs:input_type -> muster.v1.LogsRequest
 	8,  // 8: muster.v1.SystemService.Dump:input_type -> muster.v1.DumpRequest
-	9,  // 9: muster.v1.SystemService.Exec:input_type -> muster.v1.ExecRequest
-	10, // 10: muster.v1.SystemService.DeleteWorld:input_type -> muster.v1.DeleteWorldRequest
-	11, // 11: muster.v1.SystemService.Start:input_type -> muster.v1.StartRequest
-	12, // 12: muster.v1.SystemService.Watch:input_type -> muster.v1.WatchRequest
-	13, // 13: muster.v1.SystemService.History:input_type -> muster.v1.HistoryRequest
-	14, // 14: muster.v1.SystemService.ViewStop:input_type -> muster.v1.ViewStopRequest
-	15, // 15: muster.v1.SystemService.Hosts:input_type -> muster.v1.HostsRequest
-	16, // 16: muster.v1.SystemService.ScheduleHost:input_type -> muster.v1.ScheduleHostRequest
-	17, // 17: muster.v1.SystemService.Explain:input_type -> muster.v1.ExplainRequest
-	18, // 18: muster.v1.SystemService.Queue:input_type -> muster.v1.QueueRequest
-	19, // 19: muster.v1.SystemService.Usage:input_type -> muster.v1.UsageRequest
-	20, // 20: muster.v1.SystemService.Teams:input_type -> muster.v1.TeamsRequest
-	21, // 21: muster.v1.SystemService.SetTeam:input_type -> muster.v1.SetTeamRequest
-	22, // 22: muster.v1.SystemService.SetTimeLimit:input_type -> muster.v1.SetTimeLimitRequest
-	23, // 23: muster.v1.SystemService.SetPriority:input_type -> muster.v1.SetPriorityRequest
-	24, // 24: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
-	25, // 25: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
-	26, // 26: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
-	27, // 27: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
-	28, // 28: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
-	29, // 29: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
-	30, // 30: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
-	31, // 31: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
-	32, // 32: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
-	33, // 33: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
-	34, // 34: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
-	35, // 35: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
-	36, // 36: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
-	37, // 37: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
-	38, // 38: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
-	39, // 39: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
-	40, // 40: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
-	41, // 41: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
-	42, // 42: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
-	43, // 43: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
-	44, // 44: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
-	45, // 45: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
-	46, // 46: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
-	47, // 47: muster.v1.SystemService.SetPriority:output_type -> muster.v1.SetPriorityResponse
-	24, // [24:48] is the sub-list for method output_type
-	0,  // [0:24] is the sub-list for method input_type
+	9,  // 9: muster.v1.SystemService.Stats:input_type -> muster.v1.StatsRequest
+	10, // 10: muster.v1.SystemService.Exec:input_type -> muster.v1.ExecRequest
+	11, // 11: muster.v1.SystemService.DeleteWorld:input_type -> muster.v1.DeleteWorldRequest
+	12, // 12: muster.v1.SystemService.Start:input_type -> muster.v1.StartRequest
+	13, // 13: muster.v1.SystemService.Watch:input_type -> muster.v1.WatchRequest
+	14, // 14: muster.v1.SystemService.History:input_type -> muster.v1.HistoryRequest
+	15, // 15: muster.v1.SystemService.ViewStop:input_type -> muster.v1.ViewStopRequest
+	16, // 16: muster.v1.SystemService.Hosts:input_type -> muster.v1.HostsRequest
+	17, // 17: muster.v1.SystemService.ScheduleHost:input_type -> muster.v1.ScheduleHostRequest
+	18, // 18: muster.v1.SystemService.Explain:input_type -> muster.v1.ExplainRequest
+	19, // 19: muster.v1.SystemService.Queue:input_type -> muster.v1.QueueRequest
+	20, // 20: muster.v1.SystemService.Usage:input_type -> muster.v1.UsageRequest
+	21, // 21: muster.v1.SystemService.Teams:input_type -> muster.v1.TeamsRequest
+	22, // 22: muster.v1.SystemService.SetTeam:input_type -> muster.v1.SetTeamRequest
+	23, // 23: muster.v1.SystemService.SetTimeLimit:input_type -> muster.v1.SetTimeLimitRequest
+	24, // 24: muster.v1.SystemService.SetPriority:input_type -> muster.v1.SetPriorityRequest
+	25, // 25: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
+	26, // 26: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
+	27, // 27: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
+	28, // 28: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
+	29, // 29: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
+	30, // 30: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
+	31, // 31: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
+	32, // 32: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
+	33, // 33: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
+	34, // 34: muster.v1.SystemService.Stats:output_type -> muster.v1.StatsResponse
+	35, // 35: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
+	36, // 36: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
+	37, // 37: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
+	38, // 38: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
+	39, // 39: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
+	40, // 40: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
+	41, // 41: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
+	42, // 42: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
+	43, // 43: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
+	44, // 44: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
+	45, // 45: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
+	46, // 46: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
+	47, // 47: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
+	48, // 48: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
+	49, // 49: muster.v1.SystemService.SetPriority:output_type -> muster.v1.SetPriorityResponse
+	25, // [25:50] is the sub-list for method output_type
+	0,  // [0:25] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

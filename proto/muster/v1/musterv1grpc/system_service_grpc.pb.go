@@ -29,6 +29,7 @@ const (
 	SystemService_Signal_FullMethodName           = "/muster.v1.SystemService/Signal"
 	SystemService_Logs_FullMethodName             = "/muster.v1.SystemService/Logs"
 	SystemService_Dump_FullMethodName             = "/muster.v1.SystemService/Dump"
+	SystemService_Stats_FullMethodName            = "/muster.v1.SystemService/Stats"
 	SystemService_Exec_FullMethodName             = "/muster.v1.SystemService/Exec"
 	SystemService_DeleteWorld_FullMethodName      = "/muster.v1.SystemService/DeleteWorld"
 	SystemService_Start_FullMethodName            = "/muster.v1.SystemService/Start"
@@ -71,6 +72,8 @@ type SystemServiceClient interface {
 	Logs(ctx context.Context, in *v1.LogsRequest, opts ...grpc.CallOption) (*v1.LogsResponse, error)
 	// Dump reads the stacks and open files of programs that hosts run.
 	Dump(ctx context.Context, in *v1.DumpRequest, opts ...grpc.CallOption) (*v1.DumpResponse, error)
+	// Stats reads from hosts how fast the ranks of a world were over time, and what they used.
+	Stats(ctx context.Context, in *v1.StatsRequest, opts ...grpc.CallOption) (*v1.StatsResponse, error)
 	// Exec runs a command beside one rank or all of them. Only the leader serves it. The commands end
 	// with the call, unless they can resume.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.ExecRequest, v1.ExecResponse], error)
@@ -198,6 +201,16 @@ func (c *systemServiceClient) Dump(ctx context.Context, in *v1.DumpRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.DumpResponse)
 	err := c.cc.Invoke(ctx, SystemService_Dump_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *systemServiceClient) Stats(ctx context.Context, in *v1.StatsRequest, opts ...grpc.CallOption) (*v1.StatsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.StatsResponse)
+	err := c.cc.Invoke(ctx, SystemService_Stats_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -391,6 +404,8 @@ type SystemServiceServer interface {
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
 	// Dump reads the stacks and open files of programs that hosts run.
 	Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error)
+	// Stats reads from hosts how fast the ranks of a world were over time, and what they used.
+	Stats(context.Context, *v1.StatsRequest) (*v1.StatsResponse, error)
 	// Exec runs a command beside one rank or all of them. Only the leader serves it. The commands end
 	// with the call, unless they can resume.
 	Exec(grpc.BidiStreamingServer[v1.ExecRequest, v1.ExecResponse]) error
@@ -460,6 +475,9 @@ func (UnimplementedSystemServiceServer) Logs(context.Context, *v1.LogsRequest) (
 }
 func (UnimplementedSystemServiceServer) Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Dump not implemented")
+}
+func (UnimplementedSystemServiceServer) Stats(context.Context, *v1.StatsRequest) (*v1.StatsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Stats not implemented")
 }
 func (UnimplementedSystemServiceServer) Exec(grpc.BidiStreamingServer[v1.ExecRequest, v1.ExecResponse]) error {
 	return status.Error(codes.Unimplemented, "method Exec not implemented")
@@ -685,6 +703,24 @@ func _SystemService_Dump_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(SystemServiceServer).Dump(ctx, req.(*v1.DumpRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SystemService_Stats_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.StatsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SystemServiceServer).Stats(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SystemService_Stats_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SystemServiceServer).Stats(ctx, req.(*v1.StatsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -983,6 +1019,10 @@ var SystemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Dump",
 			Handler:    _SystemService_Dump_Handler,
+		},
+		{
+			MethodName: "Stats",
+			Handler:    _SystemService_Stats_Handler,
 		},
 		{
 			MethodName: "DeleteWorld",
