@@ -56,8 +56,7 @@ class Waits(Message):
     peers: b.int
     percents: b.bytes
     step_us: b.int
-    world_rank: b.int
-    def __init__(_self, *, order: b.int | None = ..., rank: b.int | None = ..., peers: b.int | None = ..., percents: b.bytes | None = ..., step_us: b.int | None = ..., world_rank: b.int | None = ...) -> None: ...
+    def __init__(_self, *, order: b.int | None = ..., rank: b.int | None = ..., peers: b.int | None = ..., percents: b.bytes | None = ..., step_us: b.int | None = ...) -> None: ...
 
 class StallVerdict(Message):
     Kind: _Enum

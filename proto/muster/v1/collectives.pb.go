@@ -263,9 +263,7 @@ type Waits struct {
 	// The percent of a step for which it has waited: 20 quantiles, ascending.
 	Percents []byte `protobuf:"bytes,4,opt,name=percents,proto3" json:"percents,omitempty"`
 	// The median time of a step, in microseconds.
-	StepUs uint32 `protobuf:"varint,5,opt,name=step_us,json=stepUs,proto3" json:"step_us,omitempty"`
-	// The rank of its run in the world.
-	WorldRank     uint32 `protobuf:"varint,6,opt,name=world_rank,json=worldRank,proto3" json:"world_rank,omitempty"`
+	StepUs        uint32 `protobuf:"varint,5,opt,name=step_us,json=stepUs,proto3" json:"step_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -331,13 +329,6 @@ func (x *Waits) GetPercents() []byte {
 func (x *Waits) GetStepUs() uint32 {
 	if x != nil {
 		return x.StepUs
-	}
-	return 0
-}
-
-func (x *Waits) GetWorldRank() uint32 {
-	if x != nil {
-		return x.WorldRank
 	}
 	return 0
 }
@@ -758,15 +749,13 @@ const file_muster_v1_collectives_proto_rawDesc = "" +
 	"Collective\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1c\n" +
 	"\toperation\x18\x02 \x01(\tR\toperation\x12\x16\n" +
-	"\x06inputs\x18\x03 \x01(\tR\x06inputs\"\x9b\x01\n" +
+	"\x06inputs\x18\x03 \x01(\tR\x06inputs\"|\n" +
 	"\x05Waits\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x14\n" +
 	"\x05peers\x18\x03 \x01(\aR\x05peers\x12\x1a\n" +
 	"\bpercents\x18\x04 \x01(\fR\bpercents\x12\x17\n" +
-	"\astep_us\x18\x05 \x01(\rR\x06stepUs\x12\x1d\n" +
-	"\n" +
-	"world_rank\x18\x06 \x01(\rR\tworldRank\"\xf8\x01\n" +
+	"\astep_us\x18\x05 \x01(\rR\x06stepUs\"\xf8\x01\n" +
 	"\fStallVerdict\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.muster.v1.StallVerdict.KindR\x04kind\x12\x17\n" +
 	"\x04rank\x18\x02 \x01(\rH\x00R\x04rank\x88\x01\x01\x12\x12\n" +

@@ -2137,7 +2137,7 @@ type WorldRecord struct {
 	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
 	// The last attempt that had a slow rank.
 	SlowAttempt uint32 `protobuf:"varint,451,opt,name=slow_attempt,json=slowAttempt,proto3" json:"slow_attempt,omitempty"`
-	// The hosts that an event has named for a slow rank; at most 16.
+	// The hosts that an event has named for a slow rank; at most 4.
 	SlowHosts     []string `protobuf:"bytes,452,rep,name=slow_hosts,json=slowHosts,proto3" json:"slow_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
