@@ -27,6 +27,12 @@ class TimeAccount(Message):
     running_ms: b.int
     def __init__(_self, *, total_ms: b.int | None = ..., productive_ms: b.int | None = ..., saving_ms: b.int | None = ..., starting_ms: b.int | None = ..., repeated_ms: b.int | None = ..., stuck_ms: b.int | None = ..., restarting_ms: b.int | None = ..., waiting_ms: b.int | None = ..., running_ms: b.int | None = ...) -> None: ...
 
+class RunTimes(Message):
+    saving_ms: b.int
+    first_step: b.int
+    stepping_ms: b.int
+    def __init__(_self, *, saving_ms: b.int | None = ..., first_step: b.int | None = ..., stepping_ms: b.int | None = ...) -> None: ...
+
 class Participant(Message):
     class Group(Message):
         name: b.str
@@ -1698,7 +1704,8 @@ class JobView(Message):
     avoided_hosts: t.MutableSequence[b.str]
     log_file_note: b.str
     private: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ...) -> None: ...
+    account: TimeAccount
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str
@@ -2418,7 +2425,8 @@ class RankProgress(Message):
     unreadable: b.str
     no_step_ns: b.int
     saved_age_ns: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., step: b.int | None = ..., phase: b.str | None = ..., age_ns: b.int | None = ..., step_time_ns: b.int | None = ..., stall: Stall | None = ..., unreadable: b.str | None = ..., no_step_ns: b.int | None = ..., saved_age_ns: b.int | None = ...) -> None: ...
+    times: RunTimes
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., step: b.int | None = ..., phase: b.str | None = ..., age_ns: b.int | None = ..., step_time_ns: b.int | None = ..., stall: Stall | None = ..., unreadable: b.str | None = ..., no_step_ns: b.int | None = ..., saved_age_ns: b.int | None = ..., times: RunTimes | None = ...) -> None: ...
 
 class Stall(Message):
     blocked: b.bool

@@ -140,6 +140,70 @@ func (x *TimeAccount) GetRunningMs() uint64 {
 	return 0
 }
 
+// RunTimes is what a host has seen of a run between its reports. An agent that restarts counts anew.
+type RunTimes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time in the phase "save" up to the last progress, in milliseconds.
+	SavingMs uint64 `protobuf:"varint,1,opt,name=saving_ms,json=savingMs,proto3" json:"saving_ms,omitempty"`
+	// The first step above 0 that the host has read; 0 = none.
+	FirstStep uint64 `protobuf:"varint,2,opt,name=first_step,json=firstStep,proto3" json:"first_step,omitempty"`
+	// The time from that step to the last progress, in milliseconds.
+	SteppingMs    uint64 `protobuf:"varint,3,opt,name=stepping_ms,json=steppingMs,proto3" json:"stepping_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunTimes) Reset() {
+	*x = RunTimes{}
+	mi := &file_muster_v1_account_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunTimes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunTimes) ProtoMessage() {}
+
+func (x *RunTimes) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_account_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunTimes.ProtoReflect.Descriptor instead.
+func (*RunTimes) Descriptor() ([]byte, []int) {
+	return file_muster_v1_account_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RunTimes) GetSavingMs() uint64 {
+	if x != nil {
+		return x.SavingMs
+	}
+	return 0
+}
+
+func (x *RunTimes) GetFirstStep() uint64 {
+	if x != nil {
+		return x.FirstStep
+	}
+	return 0
+}
+
+func (x *RunTimes) GetSteppingMs() uint64 {
+	if x != nil {
+		return x.SteppingMs
+	}
+	return 0
+}
+
 var File_muster_v1_account_proto protoreflect.FileDescriptor
 
 const file_muster_v1_account_proto_rawDesc = "" +
@@ -158,7 +222,13 @@ const file_muster_v1_account_proto_rawDesc = "" +
 	"\n" +
 	"waiting_ms\x18\b \x01(\x04R\twaitingMs\x12\x1d\n" +
 	"\n" +
-	"running_ms\x18\t \x01(\x04R\trunningMsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"running_ms\x18\t \x01(\x04R\trunningMs\"g\n" +
+	"\bRunTimes\x12\x1b\n" +
+	"\tsaving_ms\x18\x01 \x01(\x04R\bsavingMs\x12\x1d\n" +
+	"\n" +
+	"first_step\x18\x02 \x01(\x04R\tfirstStep\x12\x1f\n" +
+	"\vstepping_ms\x18\x03 \x01(\x04R\n" +
+	"steppingMsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_account_proto_rawDescOnce sync.Once
@@ -172,9 +242,10 @@ func file_muster_v1_account_proto_rawDescGZIP() []byte {
 	return file_muster_v1_account_proto_rawDescData
 }
 
-var file_muster_v1_account_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_muster_v1_account_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_muster_v1_account_proto_goTypes = []any{
 	(*TimeAccount)(nil), // 0: muster.v1.TimeAccount
+	(*RunTimes)(nil),    // 1: muster.v1.RunTimes
 }
 var file_muster_v1_account_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -195,7 +266,7 @@ func file_muster_v1_account_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_account_proto_rawDesc), len(file_muster_v1_account_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -841,7 +841,9 @@ type JobView struct {
 	// The first rank that could not write WorldSpec.log_file, and why; for display.
 	LogFileNote string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
 	// As WorldSpec.private, which all its roles have or none.
-	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	// As JobSummary.account.
+	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,6 +974,13 @@ func (x *JobView) GetPrivate() bool {
 		return x.Private
 	}
 	return false
+}
+
+func (x *JobView) GetAccount() *TimeAccount {
+	if x != nil {
+		return x.Account
+	}
+	return nil
 }
 
 // RoleView describes a role, and counts its replicas or tasks.
@@ -1996,7 +2005,7 @@ var File_muster_v1_job_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x13muster/v1/job.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x99\x02\n" +
+	"\x13muster/v1/job.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x99\x02\n" +
 	"\aJobSpec\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12)\n" +
 	"\x05roles\x18\x02 \x03(\v2\x13.muster.v1.RoleSpecR\x05roles\x12\x18\n" +
@@ -2068,7 +2077,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xdf\x03\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\x92\x04\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2087,7 +2096,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\bis_array\x18\v \x01(\bR\aisArray\x12$\n" +
 	"\ravoided_hosts\x18\x86\x03 \x03(\tR\favoidedHosts\x12#\n" +
 	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x12\x19\n" +
-	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\"\x8b\x02\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x121\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +
@@ -2208,7 +2218,8 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*Staleness)(nil),               // 31: muster.v1.Staleness
 	(*Condition)(nil),               // 32: muster.v1.Condition
 	(*Cause)(nil),                   // 33: muster.v1.Cause
-	(Status)(0),                     // 34: muster.v1.Status
+	(*TimeAccount)(nil),             // 34: muster.v1.TimeAccount
+	(Status)(0),                     // 35: muster.v1.Status
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
@@ -2229,21 +2240,22 @@ var file_muster_v1_job_proto_depIdxs = []int32{
 	32, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
 	11, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
 	33, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
-	12, // 18: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	34, // 19: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
-	20, // 20: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	30, // 21: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
-	21, // 22: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
-	22, // 23: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
-	23, // 24: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	25, // 25: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	24, // 26: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
-	34, // 27: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	34, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
+	12, // 19: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
+	35, // 20: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	20, // 21: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
+	30, // 22: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	21, // 23: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
+	22, // 24: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
+	23, // 25: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
+	25, // 26: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	24, // 27: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
+	35, // 28: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }
@@ -2251,6 +2263,7 @@ func file_muster_v1_job_proto_init() {
 	if File_muster_v1_job_proto != nil {
 		return
 	}
+	file_muster_v1_account_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_proto_msgTypes[1].OneofWrappers = []any{}

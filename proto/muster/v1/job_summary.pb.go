@@ -146,7 +146,7 @@ type JobSummary struct {
 	Pull *ImagePull `protobuf:"bytes,410,opt,name=pull,proto3" json:"pull,omitempty"`
 	// The rank that the others wait for in most steps; absent if none is known.
 	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
-	// Where its time has gone; absent if it has not started under rules of version 4.
+	// Where its time has gone; absent if no host has run it under rules of version 4.
 	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

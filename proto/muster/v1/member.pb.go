@@ -1558,7 +1558,9 @@ type RankProgress struct {
 	NoStepNs int64 `protobuf:"varint,231,opt,name=no_step_ns,json=noStepNs,proto3" json:"no_step_ns,omitempty"`
 	// Time since the program last left the phase "save", in nanoseconds; absent if it never has.
 	// Rules of version 1 ignore it.
-	SavedAgeNs    *int64 `protobuf:"varint,200,opt,name=saved_age_ns,json=savedAgeNs,proto3,oneof" json:"saved_age_ns,omitempty"`
+	SavedAgeNs *int64 `protobuf:"varint,200,opt,name=saved_age_ns,json=savedAgeNs,proto3,oneof" json:"saved_age_ns,omitempty"`
+	// For the account of the job's time; absent from older agents, and before a step or a save.
+	Times         *RunTimes `protobuf:"bytes,470,opt,name=times,proto3" json:"times,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1661,6 +1663,13 @@ func (x *RankProgress) GetSavedAgeNs() int64 {
 		return *x.SavedAgeNs
 	}
 	return 0
+}
+
+func (x *RankProgress) GetTimes() *RunTimes {
+	if x != nil {
+		return x.Times
+	}
+	return nil
 }
 
 // Stall describes a program that makes no progress.
@@ -4339,7 +4348,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x1bmuster/v1/collectives.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -4490,7 +4499,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04exit\x18\x03 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"g\n" +
 	"\x0eProgressReport\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
-	"\x05ranks\x18\x02 \x03(\v2\x17.muster.v1.RankProgressR\x05ranks\"\xd0\x02\n" +
+	"\x05ranks\x18\x02 \x03(\v2\x17.muster.v1.RankProgressR\x05ranks\"\xfc\x02\n" +
 	"\fRankProgress\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
@@ -4506,7 +4515,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"no_step_ns\x18\xe7\x01 \x01(\x03R\bnoStepNs\x12&\n" +
 	"\fsaved_age_ns\x18\xc8\x01 \x01(\x03H\x00R\n" +
-	"savedAgeNs\x88\x01\x01B\x0f\n" +
+	"savedAgeNs\x88\x01\x01\x12*\n" +
+	"\x05times\x18\xd6\x03 \x01(\v2\x13.muster.v1.RunTimesR\x05timesB\x0f\n" +
 	"\r_saved_age_ns\"7\n" +
 	"\x05Stall\x12\x18\n" +
 	"\ablocked\x18\x01 \x01(\bR\ablocked\x12\x14\n" +
@@ -4772,26 +4782,27 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Replica)(nil),         // 56: muster.v1.Replica
 	(*Ulimits)(nil),         // 57: muster.v1.Ulimits
 	(*Exit)(nil),            // 58: muster.v1.Exit
-	(SignalScope)(0),        // 59: muster.v1.SignalScope
-	(*GPUReport)(nil),       // 60: muster.v1.GPUReport
-	(*ReservedWorld)(nil),   // 61: muster.v1.ReservedWorld
-	(*Survivor)(nil),        // 62: muster.v1.Survivor
-	(*Post)(nil),            // 63: muster.v1.Post
-	(*Receipt)(nil),         // 64: muster.v1.Receipt
-	(*Interest)(nil),        // 65: muster.v1.Interest
-	(*HostOutput)(nil),      // 66: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 67: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 68: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 69: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 70: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 71: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 72: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 73: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 74: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 75: muster.v1.PMIReply
-	(*Standby)(nil),         // 76: muster.v1.Standby
-	(*GPUUsage)(nil),        // 77: muster.v1.GPUUsage
-	(*Waits)(nil),           // 78: muster.v1.Waits
+	(*RunTimes)(nil),        // 59: muster.v1.RunTimes
+	(SignalScope)(0),        // 60: muster.v1.SignalScope
+	(*GPUReport)(nil),       // 61: muster.v1.GPUReport
+	(*ReservedWorld)(nil),   // 62: muster.v1.ReservedWorld
+	(*Survivor)(nil),        // 63: muster.v1.Survivor
+	(*Post)(nil),            // 64: muster.v1.Post
+	(*Receipt)(nil),         // 65: muster.v1.Receipt
+	(*Interest)(nil),        // 66: muster.v1.Interest
+	(*HostOutput)(nil),      // 67: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 68: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 69: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 70: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 71: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 72: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 73: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 74: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 75: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 76: muster.v1.PMIReply
+	(*Standby)(nil),         // 77: muster.v1.Standby
+	(*GPUUsage)(nil),        // 78: muster.v1.GPUUsage
+	(*Waits)(nil),           // 79: muster.v1.Waits
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	42,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4830,79 +4841,80 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
 	46,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	46,  // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	59,  // 37: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	46,  // 38: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	37,  // 39: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	46,  // 40: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	46,  // 41: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	58,  // 42: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	57,  // 43: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
-	21,  // 44: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27,  // 45: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23,  // 46: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11,  // 47: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12,  // 48: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13,  // 49: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	60,  // 50: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	46,  // 51: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	46,  // 52: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25,  // 53: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19,  // 54: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	46,  // 55: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	61,  // 56: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	62,  // 57: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	50,  // 58: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	46,  // 59: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28,  // 60: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	38,  // 61: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
-	24,  // 62: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30,  // 63: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27,  // 64: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23,  // 65: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11,  // 66: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12,  // 67: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	63,  // 68: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	64,  // 69: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	65,  // 70: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13,  // 71: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18,  // 72: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	66,  // 73: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	67,  // 74: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	68,  // 75: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	60,  // 76: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
-	5,   // 77: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,   // 78: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31,  // 79: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	39,  // 80: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	41,  // 81: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
-	35,  // 82: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34,  // 83: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,   // 84: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	69,  // 85: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	70,  // 86: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	63,  // 87: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	64,  // 88: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	71,  // 89: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26,  // 90: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16,  // 91: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33,  // 92: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	72,  // 93: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	73,  // 94: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17,  // 95: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	74,  // 96: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	75,  // 97: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,   // 98: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	46,  // 99: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
-	76,  // 100: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	40,  // 101: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	77,  // 102: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	78,  // 103: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
-	104, // [104:104] is the sub-list for method output_type
-	104, // [104:104] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	59,  // 36: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
+	46,  // 37: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	60,  // 38: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	46,  // 39: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	37,  // 40: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	46,  // 41: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	46,  // 42: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	58,  // 43: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	57,  // 44: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21,  // 45: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27,  // 46: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23,  // 47: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11,  // 48: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12,  // 49: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13,  // 50: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	61,  // 51: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	46,  // 52: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	46,  // 53: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25,  // 54: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19,  // 55: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	46,  // 56: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	62,  // 57: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	63,  // 58: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	50,  // 59: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	46,  // 60: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28,  // 61: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	38,  // 62: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
+	24,  // 63: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30,  // 64: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27,  // 65: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23,  // 66: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11,  // 67: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12,  // 68: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	64,  // 69: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	65,  // 70: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	66,  // 71: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13,  // 72: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18,  // 73: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	67,  // 74: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	68,  // 75: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	69,  // 76: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	61,  // 77: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,   // 78: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,   // 79: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31,  // 80: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	39,  // 81: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	41,  // 82: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	35,  // 83: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34,  // 84: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,   // 85: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	70,  // 86: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	71,  // 87: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	64,  // 88: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	65,  // 89: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	72,  // 90: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26,  // 91: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16,  // 92: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33,  // 93: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	73,  // 94: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	74,  // 95: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17,  // 96: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	75,  // 97: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	76,  // 98: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,   // 99: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	46,  // 100: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	77,  // 101: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	40,  // 102: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	78,  // 103: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	79,  // 104: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	105, // [105:105] is the sub-list for method output_type
+	105, // [105:105] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4910,6 +4922,7 @@ func file_muster_v1_member_proto_init() {
 	if File_muster_v1_member_proto != nil {
 		return
 	}
+	file_muster_v1_account_proto_init()
 	file_muster_v1_collectives_proto_init()
 	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()

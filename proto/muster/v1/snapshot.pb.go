@@ -131,6 +131,63 @@ func (PlannedMove_Room) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
 }
 
+// Activity is what a world does.
+type Ledger_Activity int32
+
+const (
+	// It is between two attempts.
+	Ledger_ACTIVITY_UNSPECIFIED Ledger_Activity = 0
+	// It lacks hosts.
+	Ledger_ACTIVITY_WAITING Ledger_Activity = 1
+	// Its hosts start its programs.
+	Ledger_ACTIVITY_STARTING Ledger_Activity = 2
+	// Its programs run.
+	Ledger_ACTIVITY_RUNNING Ledger_Activity = 3
+)
+
+// Enum value maps for Ledger_Activity.
+var (
+	Ledger_Activity_name = map[int32]string{
+		0: "ACTIVITY_UNSPECIFIED",
+		1: "ACTIVITY_WAITING",
+		2: "ACTIVITY_STARTING",
+		3: "ACTIVITY_RUNNING",
+	}
+	Ledger_Activity_value = map[string]int32{
+		"ACTIVITY_UNSPECIFIED": 0,
+		"ACTIVITY_WAITING":     1,
+		"ACTIVITY_STARTING":    2,
+		"ACTIVITY_RUNNING":     3,
+	}
+)
+
+func (x Ledger_Activity) Enum() *Ledger_Activity {
+	p := new(Ledger_Activity)
+	*p = x
+	return p
+}
+
+func (x Ledger_Activity) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Ledger_Activity) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_snapshot_proto_enumTypes[2].Descriptor()
+}
+
+func (Ledger_Activity) Type() protoreflect.EnumType {
+	return &file_muster_v1_snapshot_proto_enumTypes[2]
+}
+
+func (x Ledger_Activity) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Ledger_Activity.Descriptor instead.
+func (Ledger_Activity) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25, 0}
+}
+
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
 // format: the magic "MUSTER01", then frames. A frame has the length of its body (4 bytes, little
 // endian), the CRC-32C of its body (4 bytes, little endian) and the body. The first body is the
@@ -846,7 +903,9 @@ type Totals struct {
 	// How long a world ran before its last requeue, in nanoseconds.
 	EarlierRanNs int64 `protobuf:"varint,9,opt,name=earlier_ran_ns,json=earlierRanNs,proto3" json:"earlier_ran_ns,omitempty"`
 	// The most GPUs that a world has held.
-	Gpus          uint32 `protobuf:"varint,10,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	Gpus uint32 `protobuf:"varint,10,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	// As JobSummary.account. A living world has a Ledger instead.
+	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -949,6 +1008,13 @@ func (x *Totals) GetGpus() uint32 {
 		return x.Gpus
 	}
 	return 0
+}
+
+func (x *Totals) GetAccount() *TimeAccount {
+	if x != nil {
+		return x.Account
+	}
+	return nil
 }
 
 // JobRecord is a living or ended job. Its worlds name it in WorldRecord.replica.
@@ -2138,7 +2204,9 @@ type WorldRecord struct {
 	// The last attempt that had a slow rank.
 	SlowAttempt uint32 `protobuf:"varint,451,opt,name=slow_attempt,json=slowAttempt,proto3" json:"slow_attempt,omitempty"`
 	// The hosts that an event has named for a slow rank; at most 4.
-	SlowHosts     []string `protobuf:"bytes,452,rep,name=slow_hosts,json=slowHosts,proto3" json:"slow_hosts,omitempty"`
+	SlowHosts []string `protobuf:"bytes,452,rep,name=slow_hosts,json=slowHosts,proto3" json:"slow_hosts,omitempty"`
+	// Absent before version 4, before its first start, and after its end.
+	Ledger        *Ledger `protobuf:"bytes,470,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2806,6 +2874,13 @@ func (x *WorldRecord) GetSlowAttempt() uint32 {
 func (x *WorldRecord) GetSlowHosts() []string {
 	if x != nil {
 		return x.SlowHosts
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetLedger() *Ledger {
+	if x != nil {
+		return x.Ledger
 	}
 	return nil
 }
@@ -4015,6 +4090,106 @@ func (x *RequestRecord) GetTeam() string {
 	return ""
 }
 
+// Ledger is the state from which the TimeAccount of a living world follows.
+type Ledger struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The booked time before the last change of the world's places.
+	Charged *TimeAccount `protobuf:"bytes,1,opt,name=charged,proto3" json:"charged,omitempty"`
+	// The booked time since then, which Usage.gpu_account still lacks.
+	Uncharged *TimeAccount `protobuf:"bytes,2,opt,name=uncharged,proto3" json:"uncharged,omitempty"`
+	// Clock up to which the time is booked, nanoseconds.
+	BookedNs int64 `protobuf:"varint,3,opt,name=booked_ns,json=bookedNs,proto3" json:"booked_ns,omitempty"`
+	// What the world has done since then.
+	Activity Ledger_Activity `protobuf:"varint,4,opt,name=activity,proto3,enum=muster.v1.Ledger_Activity" json:"activity,omitempty"`
+	// Clock at which its present stop began, nanoseconds; 0 if it has none.
+	StopNs int64 `protobuf:"varint,5,opt,name=stop_ns,json=stopNs,proto3" json:"stop_ns,omitempty"`
+	// Absent until a run of the attempt has reported a step or a save.
+	Reporter *Ledger_Reporter `protobuf:"bytes,6,opt,name=reporter,proto3" json:"reporter,omitempty"`
+	// Earlier runs have done the steps up to this one.
+	DoneStep      uint64 `protobuf:"varint,7,opt,name=done_step,json=doneStep,proto3" json:"done_step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ledger) Reset() {
+	*x = Ledger{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ledger) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ledger) ProtoMessage() {}
+
+func (x *Ledger) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
+func (*Ledger) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Ledger) GetCharged() *TimeAccount {
+	if x != nil {
+		return x.Charged
+	}
+	return nil
+}
+
+func (x *Ledger) GetUncharged() *TimeAccount {
+	if x != nil {
+		return x.Uncharged
+	}
+	return nil
+}
+
+func (x *Ledger) GetBookedNs() int64 {
+	if x != nil {
+		return x.BookedNs
+	}
+	return 0
+}
+
+func (x *Ledger) GetActivity() Ledger_Activity {
+	if x != nil {
+		return x.Activity
+	}
+	return Ledger_ACTIVITY_UNSPECIFIED
+}
+
+func (x *Ledger) GetStopNs() int64 {
+	if x != nil {
+		return x.StopNs
+	}
+	return 0
+}
+
+func (x *Ledger) GetReporter() *Ledger_Reporter {
+	if x != nil {
+		return x.Reporter
+	}
+	return nil
+}
+
+func (x *Ledger) GetDoneStep() uint64 {
+	if x != nil {
+		return x.DoneStep
+	}
+	return 0
+}
+
 // Role is the progress of a role since the job last started or restarted.
 type JobRecord_Role struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4034,7 +4209,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4221,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4124,7 +4299,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4136,7 +4311,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4232,7 +4407,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4244,7 +4419,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4476,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4313,7 +4488,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4358,7 +4533,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4370,7 +4545,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4424,7 +4599,7 @@ type JobRecord_Terms struct {
 
 func (x *JobRecord_Terms) Reset() {
 	*x = JobRecord_Terms{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4611,7 @@ func (x *JobRecord_Terms) String() string {
 func (*JobRecord_Terms) ProtoMessage() {}
 
 func (x *JobRecord_Terms) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4668,7 @@ type TaskHosts_Failing struct {
 
 func (x *TaskHosts_Failing) Reset() {
 	*x = TaskHosts_Failing{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4505,7 +4680,7 @@ func (x *TaskHosts_Failing) String() string {
 func (*TaskHosts_Failing) ProtoMessage() {}
 
 func (x *TaskHosts_Failing) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4552,7 +4727,7 @@ type WorldRecord_Submitted struct {
 
 func (x *WorldRecord_Submitted) Reset() {
 	*x = WorldRecord_Submitted{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4564,7 +4739,7 @@ func (x *WorldRecord_Submitted) String() string {
 func (*WorldRecord_Submitted) ProtoMessage() {}
 
 func (x *WorldRecord_Submitted) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[32]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4625,7 +4800,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4637,7 +4812,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[33]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4681,11 +4856,102 @@ func (x *EndedRanks_Fate) GetExit() *Exit {
 	return nil
 }
 
+// Reporter is the run whose progress stands for the world.
+type Ledger_Reporter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its rank.
+	Rank uint32 `protobuf:"varint,1,opt,name=rank,proto3" json:"rank,omitempty"`
+	// Its spawn order.
+	Order uint64 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	// It has reported a step.
+	HasStepped bool `protobuf:"varint,3,opt,name=has_stepped,json=hasStepped,proto3" json:"has_stepped,omitempty"`
+	// Its last step.
+	Step uint64 `protobuf:"varint,4,opt,name=step,proto3" json:"step,omitempty"`
+	// Its last RunTimes.saving_ms.
+	SavingMs uint64 `protobuf:"varint,5,opt,name=saving_ms,json=savingMs,proto3" json:"saving_ms,omitempty"`
+	// It is in the phase "save".
+	IsSaving      bool `protobuf:"varint,6,opt,name=is_saving,json=isSaving,proto3" json:"is_saving,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ledger_Reporter) Reset() {
+	*x = Ledger_Reporter{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ledger_Reporter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ledger_Reporter) ProtoMessage() {}
+
+func (x *Ledger_Reporter) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ledger_Reporter.ProtoReflect.Descriptor instead.
+func (*Ledger_Reporter) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{25, 0}
+}
+
+func (x *Ledger_Reporter) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *Ledger_Reporter) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *Ledger_Reporter) GetHasStepped() bool {
+	if x != nil {
+		return x.HasStepped
+	}
+	return false
+}
+
+func (x *Ledger_Reporter) GetStep() uint64 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
+func (x *Ledger_Reporter) GetSavingMs() uint64 {
+	if x != nil {
+		return x.SavingMs
+	}
+	return 0
+}
+
+func (x *Ledger_Reporter) GetIsSaving() bool {
+	if x != nil {
+		return x.IsSaving
+	}
+	return false
+}
+
 var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
+	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/account.proto\x1a\x17muster/v1/cluster.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4731,7 +4997,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
 	"\asummary\x18\x03 \x01(\fR\asummary\x12\x1c\n" +
 	"\tunix_user\x18\xd9\x02 \x01(\tR\bunixUser\x12\"\n" +
-	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\xc3\x02\n" +
+	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\xf6\x02\n" +
 	"\x06Totals\x12*\n" +
 	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
@@ -4744,7 +5010,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
-	" \x01(\rR\x04gpus\"\xb5\x10\n" +
+	" \x01(\rR\x04gpus\x121\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\"\xb5\x10\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4888,7 +5155,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xbe\x1c\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xea\x1c\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5000,7 +5267,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x12\"\n" +
 	"\fslow_attempt\x18\xc3\x03 \x01(\rR\vslowAttempt\x12\x1e\n" +
 	"\n" +
-	"slow_hosts\x18\xc4\x03 \x03(\tR\tslowHosts\x1a\xa1\x01\n" +
+	"slow_hosts\x18\xc4\x03 \x03(\tR\tslowHosts\x12*\n" +
+	"\x06ledger\x18\xd6\x03 \x01(\v2\x11.muster.v1.LedgerR\x06ledger\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +
 	"\rtime_limit_ns\x18\x02 \x01(\x03R\vtimeLimitNs\x12*\n" +
@@ -5138,7 +5406,28 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\fR\aoutcome\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x05 \x01(\x03R\aclockNs\x12\x12\n" +
-	"\x04team\x18\x06 \x01(\tR\x04teamB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04team\x18\x06 \x01(\tR\x04team\"\xc2\x04\n" +
+	"\x06Ledger\x120\n" +
+	"\acharged\x18\x01 \x01(\v2\x16.muster.v1.TimeAccountR\acharged\x124\n" +
+	"\tuncharged\x18\x02 \x01(\v2\x16.muster.v1.TimeAccountR\tuncharged\x12\x1b\n" +
+	"\tbooked_ns\x18\x03 \x01(\x03R\bbookedNs\x126\n" +
+	"\bactivity\x18\x04 \x01(\x0e2\x1a.muster.v1.Ledger.ActivityR\bactivity\x12\x17\n" +
+	"\astop_ns\x18\x05 \x01(\x03R\x06stopNs\x126\n" +
+	"\breporter\x18\x06 \x01(\v2\x1a.muster.v1.Ledger.ReporterR\breporter\x12\x1b\n" +
+	"\tdone_step\x18\a \x01(\x04R\bdoneStep\x1a\xa3\x01\n" +
+	"\bReporter\x12\x12\n" +
+	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x14\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x1f\n" +
+	"\vhas_stepped\x18\x03 \x01(\bR\n" +
+	"hasStepped\x12\x12\n" +
+	"\x04step\x18\x04 \x01(\x04R\x04step\x12\x1b\n" +
+	"\tsaving_ms\x18\x05 \x01(\x04R\bsavingMs\x12\x1b\n" +
+	"\tis_saving\x18\x06 \x01(\bR\bisSaving\"g\n" +
+	"\bActivity\x12\x18\n" +
+	"\x14ACTIVITY_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10ACTIVITY_WAITING\x10\x01\x12\x15\n" +
+	"\x11ACTIVITY_STARTING\x10\x02\x12\x14\n" +
+	"\x10ACTIVITY_RUNNING\x10\x03B!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_snapshot_proto_rawDescOnce sync.Once
@@ -5152,173 +5441,183 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0),   // 0: muster.v1.WorldRecord.Regrouping
 	(PlannedMove_Room)(0),         // 1: muster.v1.PlannedMove.Room
-	(*SnapshotHeader)(nil),        // 2: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),       // 3: muster.v1.SnapshotTrailer
-	(*Record)(nil),                // 4: muster.v1.Record
-	(*PastJob)(nil),               // 5: muster.v1.PastJob
-	(*Totals)(nil),                // 6: muster.v1.Totals
-	(*JobRecord)(nil),             // 7: muster.v1.JobRecord
-	(*TaskHosts)(nil),             // 8: muster.v1.TaskHosts
-	(*JobOutcomes)(nil),           // 9: muster.v1.JobOutcomes
-	(*ArchiveRecord)(nil),         // 10: muster.v1.ArchiveRecord
-	(*CoreRecord)(nil),            // 11: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),            // 12: muster.v1.NotifyLoss
-	(*Backlog)(nil),               // 13: muster.v1.Backlog
-	(*WorldRecord)(nil),           // 14: muster.v1.WorldRecord
-	(*PlannedMove)(nil),           // 15: muster.v1.PlannedMove
-	(*Preemption)(nil),            // 16: muster.v1.Preemption
-	(*Growth)(nil),                // 17: muster.v1.Growth
-	(*CountedRestart)(nil),        // 18: muster.v1.CountedRestart
-	(*EndedRanks)(nil),            // 19: muster.v1.EndedRanks
-	(*Stalled)(nil),               // 20: muster.v1.Stalled
-	(*Progress)(nil),              // 21: muster.v1.Progress
-	(*PlaceRecord)(nil),           // 22: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),            // 23: muster.v1.ProcRecord
-	(*StopRecord)(nil),            // 24: muster.v1.StopRecord
-	(*StopTarget)(nil),            // 25: muster.v1.StopTarget
-	(*RequestRecord)(nil),         // 26: muster.v1.RequestRecord
-	(*JobRecord_Role)(nil),        // 27: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),        // 28: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),     // 29: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),     // 30: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),     // 31: muster.v1.JobRecord.Awaited
-	(*JobRecord_Terms)(nil),       // 32: muster.v1.JobRecord.Terms
-	(*TaskHosts_Failing)(nil),     // 33: muster.v1.TaskHosts.Failing
-	(*WorldRecord_Submitted)(nil), // 34: muster.v1.WorldRecord.Submitted
-	(*EndedRanks_Fate)(nil),       // 35: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),            // 36: muster.v1.NodeRecord
-	(*Event)(nil),                 // 37: muster.v1.Event
-	(*HostRecord)(nil),            // 38: muster.v1.HostRecord
-	(*AccessRecord)(nil),          // 39: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),         // 40: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),            // 41: muster.v1.TeamRecord
-	(*Usage)(nil),                 // 42: muster.v1.Usage
-	(*Environment)(nil),           // 43: muster.v1.Environment
-	(*JobSpec)(nil),               // 44: muster.v1.JobSpec
-	(*Condition)(nil),             // 45: muster.v1.Condition
-	(*Cause)(nil),                 // 46: muster.v1.Cause
-	(*GPUFault)(nil),              // 47: muster.v1.GPUFault
-	(*Archive)(nil),               // 48: muster.v1.Archive
-	(Phase)(0),                    // 49: muster.v1.Phase
-	(*Settings)(nil),              // 50: muster.v1.Settings
-	(*Brake)(nil),                 // 51: muster.v1.Brake
-	(*Security)(nil),              // 52: muster.v1.Security
-	(*WorldSpec)(nil),             // 53: muster.v1.WorldSpec
-	(*Timeouts)(nil),              // 54: muster.v1.Timeouts
-	(*Label)(nil),                 // 55: muster.v1.Label
-	(RestartPolicy_Ranks)(0),      // 56: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),                 // 57: muster.v1.Place
-	(*Replica)(nil),               // 58: muster.v1.Replica
-	(*SlowRank)(nil),              // 59: muster.v1.SlowRank
-	(*RankProgress)(nil),          // 60: muster.v1.RankProgress
-	(*StallVerdict)(nil),          // 61: muster.v1.StallVerdict
-	(*ProcRef)(nil),               // 62: muster.v1.ProcRef
-	(Mode)(0),                     // 63: muster.v1.Mode
-	(Health)(0),                   // 64: muster.v1.Health
-	(*Assignment)(nil),            // 65: muster.v1.Assignment
-	(*FailedActor)(nil),           // 66: muster.v1.FailedActor
-	(*TimeWarning)(nil),           // 67: muster.v1.TimeWarning
-	(Assignment_State)(0),         // 68: muster.v1.Assignment.State
-	(*Exit)(nil),                  // 69: muster.v1.Exit
+	(Ledger_Activity)(0),          // 2: muster.v1.Ledger.Activity
+	(*SnapshotHeader)(nil),        // 3: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),       // 4: muster.v1.SnapshotTrailer
+	(*Record)(nil),                // 5: muster.v1.Record
+	(*PastJob)(nil),               // 6: muster.v1.PastJob
+	(*Totals)(nil),                // 7: muster.v1.Totals
+	(*JobRecord)(nil),             // 8: muster.v1.JobRecord
+	(*TaskHosts)(nil),             // 9: muster.v1.TaskHosts
+	(*JobOutcomes)(nil),           // 10: muster.v1.JobOutcomes
+	(*ArchiveRecord)(nil),         // 11: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),            // 12: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),            // 13: muster.v1.NotifyLoss
+	(*Backlog)(nil),               // 14: muster.v1.Backlog
+	(*WorldRecord)(nil),           // 15: muster.v1.WorldRecord
+	(*PlannedMove)(nil),           // 16: muster.v1.PlannedMove
+	(*Preemption)(nil),            // 17: muster.v1.Preemption
+	(*Growth)(nil),                // 18: muster.v1.Growth
+	(*CountedRestart)(nil),        // 19: muster.v1.CountedRestart
+	(*EndedRanks)(nil),            // 20: muster.v1.EndedRanks
+	(*Stalled)(nil),               // 21: muster.v1.Stalled
+	(*Progress)(nil),              // 22: muster.v1.Progress
+	(*PlaceRecord)(nil),           // 23: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),            // 24: muster.v1.ProcRecord
+	(*StopRecord)(nil),            // 25: muster.v1.StopRecord
+	(*StopTarget)(nil),            // 26: muster.v1.StopTarget
+	(*RequestRecord)(nil),         // 27: muster.v1.RequestRecord
+	(*Ledger)(nil),                // 28: muster.v1.Ledger
+	(*JobRecord_Role)(nil),        // 29: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),        // 30: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),     // 31: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),     // 32: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),     // 33: muster.v1.JobRecord.Awaited
+	(*JobRecord_Terms)(nil),       // 34: muster.v1.JobRecord.Terms
+	(*TaskHosts_Failing)(nil),     // 35: muster.v1.TaskHosts.Failing
+	(*WorldRecord_Submitted)(nil), // 36: muster.v1.WorldRecord.Submitted
+	(*EndedRanks_Fate)(nil),       // 37: muster.v1.EndedRanks.Fate
+	(*Ledger_Reporter)(nil),       // 38: muster.v1.Ledger.Reporter
+	(*NodeRecord)(nil),            // 39: muster.v1.NodeRecord
+	(*Event)(nil),                 // 40: muster.v1.Event
+	(*HostRecord)(nil),            // 41: muster.v1.HostRecord
+	(*AccessRecord)(nil),          // 42: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),         // 43: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),            // 44: muster.v1.TeamRecord
+	(*Usage)(nil),                 // 45: muster.v1.Usage
+	(*Environment)(nil),           // 46: muster.v1.Environment
+	(*TimeAccount)(nil),           // 47: muster.v1.TimeAccount
+	(*JobSpec)(nil),               // 48: muster.v1.JobSpec
+	(*Condition)(nil),             // 49: muster.v1.Condition
+	(*Cause)(nil),                 // 50: muster.v1.Cause
+	(*GPUFault)(nil),              // 51: muster.v1.GPUFault
+	(*Archive)(nil),               // 52: muster.v1.Archive
+	(Phase)(0),                    // 53: muster.v1.Phase
+	(*Settings)(nil),              // 54: muster.v1.Settings
+	(*Brake)(nil),                 // 55: muster.v1.Brake
+	(*Security)(nil),              // 56: muster.v1.Security
+	(*WorldSpec)(nil),             // 57: muster.v1.WorldSpec
+	(*Timeouts)(nil),              // 58: muster.v1.Timeouts
+	(*Label)(nil),                 // 59: muster.v1.Label
+	(RestartPolicy_Ranks)(0),      // 60: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),                 // 61: muster.v1.Place
+	(*Replica)(nil),               // 62: muster.v1.Replica
+	(*SlowRank)(nil),              // 63: muster.v1.SlowRank
+	(*RankProgress)(nil),          // 64: muster.v1.RankProgress
+	(*StallVerdict)(nil),          // 65: muster.v1.StallVerdict
+	(*ProcRef)(nil),               // 66: muster.v1.ProcRef
+	(Mode)(0),                     // 67: muster.v1.Mode
+	(Health)(0),                   // 68: muster.v1.Health
+	(*Assignment)(nil),            // 69: muster.v1.Assignment
+	(*FailedActor)(nil),           // 70: muster.v1.FailedActor
+	(*TimeWarning)(nil),           // 71: muster.v1.TimeWarning
+	(Assignment_State)(0),         // 72: muster.v1.Assignment.State
+	(*Exit)(nil),                  // 73: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	11, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	36, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	14, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	23, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	23, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	24, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	25, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	14, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	26, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	37, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	38, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	22, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	39, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	37, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	40, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	19, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	41, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	42, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	13, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	10, // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	43, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	7,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
-	9,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	5,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	44, // 24: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	45, // 25: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	45, // 26: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	27, // 27: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	31, // 28: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	46, // 29: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	6,  // 30: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	29, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	30, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	8,  // 33: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	47, // 34: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	32, // 35: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
-	33, // 36: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	48, // 37: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	49, // 38: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	50, // 39: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	51, // 40: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	52, // 41: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	12, // 42: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	37, // 43: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	53, // 44: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	54, // 45: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	55, // 46: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	45, // 47: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	46, // 48: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	46, // 49: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	45, // 50: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	20, // 51: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	56, // 52: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	18, // 53: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	16, // 54: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	57, // 55: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	17, // 56: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	58, // 57: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	6,  // 58: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,  // 59: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	46, // 60: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	47, // 61: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	15, // 62: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
-	34, // 63: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
-	59, // 64: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
-	1,  // 65: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
-	35, // 66: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	60, // 67: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	61, // 68: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
-	62, // 69: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	55, // 70: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	63, // 71: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	64, // 72: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	54, // 73: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	65, // 74: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	66, // 75: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	21, // 76: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	62, // 77: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	62, // 78: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	28, // 79: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	18, // 80: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	46, // 81: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	54, // 82: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
-	67, // 83: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
-	64, // 84: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	68, // 85: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	69, // 86: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	12, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	39, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	15, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	24, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	24, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	25, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	26, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	15, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	27, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	40, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	41, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	23, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	42, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	40, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	43, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	20, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	44, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	45, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	14, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	11, // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	46, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	8,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
+	10, // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	6,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
+	47, // 24: muster.v1.Totals.account:type_name -> muster.v1.TimeAccount
+	48, // 25: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	49, // 26: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	49, // 27: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	29, // 28: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	33, // 29: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	50, // 30: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	7,  // 31: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	31, // 32: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	32, // 33: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	9,  // 34: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	51, // 35: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	34, // 36: muster.v1.JobRecord.terms:type_name -> muster.v1.JobRecord.Terms
+	35, // 37: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	52, // 38: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	53, // 39: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	54, // 40: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	55, // 41: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	56, // 42: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	13, // 43: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	40, // 44: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	57, // 45: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	58, // 46: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	59, // 47: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	49, // 48: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	50, // 49: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	50, // 50: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	49, // 51: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	21, // 52: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	60, // 53: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	19, // 54: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	17, // 55: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	61, // 56: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	18, // 57: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	62, // 58: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	7,  // 59: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,  // 60: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	50, // 61: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	51, // 62: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	16, // 63: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	36, // 64: muster.v1.WorldRecord.submitted:type_name -> muster.v1.WorldRecord.Submitted
+	63, // 65: muster.v1.WorldRecord.slow:type_name -> muster.v1.SlowRank
+	28, // 66: muster.v1.WorldRecord.ledger:type_name -> muster.v1.Ledger
+	1,  // 67: muster.v1.PlannedMove.room:type_name -> muster.v1.PlannedMove.Room
+	37, // 68: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	64, // 69: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	65, // 70: muster.v1.Stalled.verdict:type_name -> muster.v1.StallVerdict
+	66, // 71: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	59, // 72: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	67, // 73: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	68, // 74: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	58, // 75: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	69, // 76: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	70, // 77: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	22, // 78: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	66, // 79: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	66, // 80: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	47, // 81: muster.v1.Ledger.charged:type_name -> muster.v1.TimeAccount
+	47, // 82: muster.v1.Ledger.uncharged:type_name -> muster.v1.TimeAccount
+	2,  // 83: muster.v1.Ledger.activity:type_name -> muster.v1.Ledger.Activity
+	38, // 84: muster.v1.Ledger.reporter:type_name -> muster.v1.Ledger.Reporter
+	30, // 85: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	19, // 86: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	50, // 87: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	58, // 88: muster.v1.JobRecord.Terms.timeouts:type_name -> muster.v1.Timeouts
+	71, // 89: muster.v1.WorldRecord.Submitted.warn:type_name -> muster.v1.TimeWarning
+	68, // 90: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	72, // 91: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	73, // 92: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	93, // [93:93] is the sub-list for method output_type
+	93, // [93:93] is the sub-list for method input_type
+	93, // [93:93] is the sub-list for extension type_name
+	93, // [93:93] is the sub-list for extension extendee
+	0,  // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -5327,6 +5626,7 @@ func file_muster_v1_snapshot_proto_init() {
 		return
 	}
 	file_muster_v1_access_proto_init()
+	file_muster_v1_account_proto_init()
 	file_muster_v1_cluster_proto_init()
 	file_muster_v1_collectives_proto_init()
 	file_muster_v1_gpu_proto_init()
@@ -5367,8 +5667,8 @@ func file_muster_v1_snapshot_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   34,
+			NumEnums:      3,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
