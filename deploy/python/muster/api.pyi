@@ -1554,7 +1554,25 @@ class OutputQuery(Message):
     until_unix_ms: b.int
     dump: b.bool
     participants: b.bool
-    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ..., participants: b.bool | None = ...) -> None: ...
+    series: SeriesAxis
+    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ..., participants: b.bool | None = ..., series: SeriesAxis | None = ...) -> None: ...
+
+class SeriesAxis(Message):
+    from_unix_ms: b.int
+    interval_ms: b.int
+    points: b.int
+    def __init__(_self, *, from_unix_ms: b.int | None = ..., interval_ms: b.int | None = ..., points: b.int | None = ...) -> None: ...
+
+class Series(Message):
+    class Values(Message):
+        means: t.MutableSequence[b.float]
+        def __init__(_self, *, means: t.Iterable[b.float] | None = ...) -> None: ...
+    first: b.int
+    kinds: t.MutableSequence[Series.Values]
+    saves_unix_ms: t.MutableSequence[b.int]
+    began_unix_ms: b.int
+    damaged: b.bool
+    def __init__(_self, *, first: b.int | None = ..., kinds: t.Iterable[Series.Values] | None = ..., saves_unix_ms: t.Iterable[b.int] | None = ..., began_unix_ms: b.int | None = ..., damaged: b.bool | None = ...) -> None: ...
 
 class HostOutput(Message):
     host: ProcRef
@@ -1567,7 +1585,8 @@ class HostOutput(Message):
     seq: b.int
     fates: LogFatesQuery
     participants: t.MutableSequence[Participant]
-    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ..., participants: t.Iterable[Participant] | None = ...) -> None: ...
+    series: Series
+    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ..., participants: t.Iterable[Participant] | None = ..., series: Series | None = ...) -> None: ...
 
 class TailsReceipt(Message):
     seq: b.int

@@ -75,7 +75,7 @@ func (x LogFates_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogFates_Kind.Descriptor instead.
 func (LogFates_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{13, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // LogsRequest reads the output of ranks. To follow it, repeat the request with the last cursor.
@@ -328,11 +328,11 @@ func (x *DumpRequest) GetRank() uint32 {
 // DumpResponse describes running programs.
 type DumpResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// By rank.
+	// By rank; at most the first 64.
 	Ranks []*RankDump `protobuf:"bytes,1,rep,name=ranks,proto3" json:"ranks,omitempty"`
 	// Which ranks are missing and why, in sentences.
 	Notes []string `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
-	// The ranks with equal stacks, the smallest group first.
+	// The ranks with equal stacks, the smallest group first. They cover up to 4,096 ranks.
 	Groups        []*StackGroup `protobuf:"bytes,490,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -394,7 +394,7 @@ type StackGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The ranks, ascending.
 	Ranks []uint32 `protobuf:"varint,1,rep,packed,name=ranks,proto3" json:"ranks,omitempty"`
-	// The dump of the first of them.
+	// The dump of the first of them. It has processes in at most 128 groups.
 	Example       *RankDump `protobuf:"bytes,2,opt,name=example,proto3" json:"example,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -773,7 +773,7 @@ type Excerpt struct {
 	Offset int64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	// At most 32 KiB.
 	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	// Number of bytes that the run has written so far.
+	// Number of bytes that the run has written so far. A tail with 0 announces a run with a series.
 	Size int64 `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
 	// Ascending offsets at which writes began; at most 512.
 	Marks []int64 `protobuf:"varint,5,rep,packed,name=marks,proto3" json:"marks,omitempty"`
@@ -871,7 +871,9 @@ type OutputQuery struct {
 	// Instead, describe the processes.
 	Dump bool `protobuf:"varint,6,opt,name=dump,proto3" json:"dump,omitempty"`
 	// Instead, describe the processes that use torch.distributed.
-	Participants  bool `protobuf:"varint,450,opt,name=participants,proto3" json:"participants,omitempty"`
+	Participants bool `protobuf:"varint,450,opt,name=participants,proto3" json:"participants,omitempty"`
+	// Present: instead, read the series of the run at these points. An older agent sends an excerpt.
+	Series        *SeriesAxis `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -955,6 +957,159 @@ func (x *OutputQuery) GetParticipants() bool {
 	return false
 }
 
+func (x *OutputQuery) GetSeries() *SeriesAxis {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
+// SeriesAxis divides a time into points of equal length.
+type SeriesAxis struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Start of the first point on the host's clock, in Unix milliseconds.
+	FromUnixMs int64 `protobuf:"varint,1,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
+	// The time that a point stands for, in milliseconds.
+	IntervalMs int64 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
+	// Number of points; at most 1,000.
+	Points        uint32 `protobuf:"varint,3,opt,name=points,proto3" json:"points,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeriesAxis) Reset() {
+	*x = SeriesAxis{}
+	mi := &file_muster_v1_output_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeriesAxis) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeriesAxis) ProtoMessage() {}
+
+func (x *SeriesAxis) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeriesAxis.ProtoReflect.Descriptor instead.
+func (*SeriesAxis) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SeriesAxis) GetFromUnixMs() int64 {
+	if x != nil {
+		return x.FromUnixMs
+	}
+	return 0
+}
+
+func (x *SeriesAxis) GetIntervalMs() int64 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
+
+func (x *SeriesAxis) GetPoints() uint32 {
+	if x != nil {
+		return x.Points
+	}
+	return 0
+}
+
+// Series is how fast one run was at the points of a SeriesAxis, and what it used.
+type Series struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Index of the first point that the run has.
+	First uint32 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	// In the order of Curve.Kind, from KIND_STEPS.
+	Kinds []*Series_Values `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	// The ends of saves, at most one for each point, in Unix milliseconds.
+	SavesUnixMs []int64 `protobuf:"varint,3,rep,packed,name=saves_unix_ms,json=savesUnixMs,proto3" json:"saves_unix_ms,omitempty"`
+	// Time of the run's first sample, in Unix milliseconds; 0 if it has none.
+	BeganUnixMs int64 `protobuf:"varint,4,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
+	// Some samples are missing, since their file is damaged.
+	Damaged       bool `protobuf:"varint,5,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Series) Reset() {
+	*x = Series{}
+	mi := &file_muster_v1_output_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Series) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Series) ProtoMessage() {}
+
+func (x *Series) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Series.ProtoReflect.Descriptor instead.
+func (*Series) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Series) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Series) GetKinds() []*Series_Values {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+func (x *Series) GetSavesUnixMs() []int64 {
+	if x != nil {
+		return x.SavesUnixMs
+	}
+	return nil
+}
+
+func (x *Series) GetBeganUnixMs() int64 {
+	if x != nil {
+		return x.BeganUnixMs
+	}
+	return 0
+}
+
+func (x *Series) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
 // HostOutput is the answer to an OutputQuery, or tails for the servers to keep; at most 64 KiB.
 type HostOutput struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -977,14 +1132,16 @@ type HostOutput struct {
 	// In place of tails: the host asks which of its logs can go. An older leader ignores it.
 	Fates *LogFatesQuery `protobuf:"bytes,215,opt,name=fates,proto3" json:"fates,omitempty"`
 	// The requested participants.
-	Participants  []*Participant `protobuf:"bytes,450,rep,name=participants,proto3" json:"participants,omitempty"`
+	Participants []*Participant `protobuf:"bytes,450,rep,name=participants,proto3" json:"participants,omitempty"`
+	// The requested series.
+	Series        *Series `protobuf:"bytes,490,opt,name=series,proto3" json:"series,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostOutput) Reset() {
 	*x = HostOutput{}
-	mi := &file_muster_v1_output_proto_msgTypes[10]
+	mi := &file_muster_v1_output_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +1153,7 @@ func (x *HostOutput) String() string {
 func (*HostOutput) ProtoMessage() {}
 
 func (x *HostOutput) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[10]
+	mi := &file_muster_v1_output_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1166,7 @@ func (x *HostOutput) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostOutput.ProtoReflect.Descriptor instead.
 func (*HostOutput) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HostOutput) GetHost() *ProcRef {
@@ -1082,6 +1239,13 @@ func (x *HostOutput) GetParticipants() []*Participant {
 	return nil
 }
 
+func (x *HostOutput) GetSeries() *Series {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
 // TailsReceipt is the response to tails.
 type TailsReceipt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1097,7 +1261,7 @@ type TailsReceipt struct {
 
 func (x *TailsReceipt) Reset() {
 	*x = TailsReceipt{}
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1109,7 +1273,7 @@ func (x *TailsReceipt) String() string {
 func (*TailsReceipt) ProtoMessage() {}
 
 func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1122,7 +1286,7 @@ func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsReceipt.ProtoReflect.Descriptor instead.
 func (*TailsReceipt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TailsReceipt) GetSeq() uint64 {
@@ -1157,7 +1321,7 @@ type LogFatesQuery struct {
 
 func (x *LogFatesQuery) Reset() {
 	*x = LogFatesQuery{}
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1333,7 @@ func (x *LogFatesQuery) String() string {
 func (*LogFatesQuery) ProtoMessage() {}
 
 func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1346,7 @@ func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFatesQuery.ProtoReflect.Descriptor instead.
 func (*LogFatesQuery) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LogFatesQuery) GetWorlds() []*LogFatesQuery_World {
@@ -1209,7 +1373,7 @@ type LogFates struct {
 
 func (x *LogFates) Reset() {
 	*x = LogFates{}
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1385,7 @@ func (x *LogFates) String() string {
 func (*LogFates) ProtoMessage() {}
 
 func (x *LogFates) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1398,7 @@ func (x *LogFates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFates.ProtoReflect.Descriptor instead.
 func (*LogFates) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LogFates) GetFates() []*LogFates_Fate {
@@ -1278,7 +1442,7 @@ type TailsRequest struct {
 
 func (x *TailsRequest) Reset() {
 	*x = TailsRequest{}
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1290,7 +1454,7 @@ func (x *TailsRequest) String() string {
 func (*TailsRequest) ProtoMessage() {}
 
 func (x *TailsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1303,7 +1467,7 @@ func (x *TailsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsRequest.ProtoReflect.Descriptor instead.
 func (*TailsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TailsRequest) GetTails() []*Excerpt {
@@ -1331,7 +1495,7 @@ type TailsResponse struct {
 
 func (x *TailsResponse) Reset() {
 	*x = TailsResponse{}
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1507,7 @@ func (x *TailsResponse) String() string {
 func (*TailsResponse) ProtoMessage() {}
 
 func (x *TailsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1520,7 @@ func (x *TailsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsResponse.ProtoReflect.Descriptor instead.
 func (*TailsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TailsResponse) GetTails() []*Excerpt {
@@ -1381,7 +1545,7 @@ type LogsResponse_Chunk struct {
 
 func (x *LogsResponse_Chunk) Reset() {
 	*x = LogsResponse_Chunk{}
-	mi := &file_muster_v1_output_proto_msgTypes[16]
+	mi := &file_muster_v1_output_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1557,7 @@ func (x *LogsResponse_Chunk) String() string {
 func (*LogsResponse_Chunk) ProtoMessage() {}
 
 func (x *LogsResponse_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[16]
+	mi := &file_muster_v1_output_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1615,7 @@ type RankDump_Process struct {
 
 func (x *RankDump_Process) Reset() {
 	*x = RankDump_Process{}
-	mi := &file_muster_v1_output_proto_msgTypes[17]
+	mi := &file_muster_v1_output_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1627,7 @@ func (x *RankDump_Process) String() string {
 func (*RankDump_Process) ProtoMessage() {}
 
 func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[17]
+	mi := &file_muster_v1_output_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1536,7 +1700,7 @@ type LogsCursor_Position struct {
 
 func (x *LogsCursor_Position) Reset() {
 	*x = LogsCursor_Position{}
-	mi := &file_muster_v1_output_proto_msgTypes[18]
+	mi := &file_muster_v1_output_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1712,7 @@ func (x *LogsCursor_Position) String() string {
 func (*LogsCursor_Position) ProtoMessage() {}
 
 func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[18]
+	mi := &file_muster_v1_output_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,6 +1749,52 @@ func (x *LogsCursor_Position) GetRank() uint32 {
 	return 0
 }
 
+// Values are the means of one quantity.
+type Series_Values struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each point from `first` on; -1 = none. The list may end early.
+	Means         []float32 `protobuf:"fixed32,1,rep,packed,name=means,proto3" json:"means,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Series_Values) Reset() {
+	*x = Series_Values{}
+	mi := &file_muster_v1_output_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Series_Values) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Series_Values) ProtoMessage() {}
+
+func (x *Series_Values) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Series_Values.ProtoReflect.Descriptor instead.
+func (*Series_Values) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11, 0}
+}
+
+func (x *Series_Values) GetMeans() []float32 {
+	if x != nil {
+		return x.Means
+	}
+	return nil
+}
+
 // World is one generation of a world.
 type LogFatesQuery_World struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1600,7 +1810,7 @@ type LogFatesQuery_World struct {
 
 func (x *LogFatesQuery_World) Reset() {
 	*x = LogFatesQuery_World{}
-	mi := &file_muster_v1_output_proto_msgTypes[19]
+	mi := &file_muster_v1_output_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1822,7 @@ func (x *LogFatesQuery_World) String() string {
 func (*LogFatesQuery_World) ProtoMessage() {}
 
 func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[19]
+	mi := &file_muster_v1_output_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1835,7 @@ func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFatesQuery_World.ProtoReflect.Descriptor instead.
 func (*LogFatesQuery_World) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *LogFatesQuery_World) GetGeneration() uint64 {
@@ -1662,7 +1872,7 @@ type LogFates_Fate struct {
 
 func (x *LogFates_Fate) Reset() {
 	*x = LogFates_Fate{}
-	mi := &file_muster_v1_output_proto_msgTypes[20]
+	mi := &file_muster_v1_output_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +1884,7 @@ func (x *LogFates_Fate) String() string {
 func (*LogFates_Fate) ProtoMessage() {}
 
 func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[20]
+	mi := &file_muster_v1_output_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +1897,7 @@ func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFates_Fate.ProtoReflect.Descriptor instead.
 func (*LogFates_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{13, 0}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{15, 0}
 }
 
 func (x *LogFates_Fate) GetKind() LogFates_Kind {
@@ -1798,7 +2008,7 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x14\n" +
 	"\x05marks\x18\x05 \x03(\x03R\x05marks\x12\x17\n" +
-	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\xed\x01\n" +
+	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\x9d\x02\n" +
 	"\vOutputQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x03run\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x03run\x12\x16\n" +
@@ -1807,8 +2017,24 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"last_lines\x18\x04 \x01(\rH\x00R\tlastLines\x88\x01\x01\x12\"\n" +
 	"\runtil_unix_ms\x18\x05 \x01(\x03R\vuntilUnixMs\x12\x12\n" +
 	"\x04dump\x18\x06 \x01(\bR\x04dump\x12#\n" +
-	"\fparticipants\x18\xc2\x03 \x01(\bR\fparticipantsB\r\n" +
-	"\v_last_lines\"\x85\x03\n" +
+	"\fparticipants\x18\xc2\x03 \x01(\bR\fparticipants\x12.\n" +
+	"\x06series\x18\xea\x03 \x01(\v2\x15.muster.v1.SeriesAxisR\x06seriesB\r\n" +
+	"\v_last_lines\"g\n" +
+	"\n" +
+	"SeriesAxis\x12 \n" +
+	"\ffrom_unix_ms\x18\x01 \x01(\x03R\n" +
+	"fromUnixMs\x12\x1f\n" +
+	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
+	"intervalMs\x12\x16\n" +
+	"\x06points\x18\x03 \x01(\rR\x06points\"\xd0\x01\n" +
+	"\x06Series\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\rR\x05first\x12.\n" +
+	"\x05kinds\x18\x02 \x03(\v2\x18.muster.v1.Series.ValuesR\x05kinds\x12\"\n" +
+	"\rsaves_unix_ms\x18\x03 \x03(\x03R\vsavesUnixMs\x12\"\n" +
+	"\rbegan_unix_ms\x18\x04 \x01(\x03R\vbeganUnixMs\x12\x18\n" +
+	"\adamaged\x18\x05 \x01(\bR\adamaged\x1a\x1e\n" +
+	"\x06Values\x12\x14\n" +
+	"\x05means\x18\x01 \x03(\x02R\x05means\"\xb1\x03\n" +
 	"\n" +
 	"HostOutput\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x1e\n" +
@@ -1820,7 +2046,8 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x05tails\x18\a \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12\x10\n" +
 	"\x03seq\x18\b \x01(\x04R\x03seq\x12/\n" +
 	"\x05fates\x18\xd7\x01 \x01(\v2\x18.muster.v1.LogFatesQueryR\x05fates\x12;\n" +
-	"\fparticipants\x18\xc2\x03 \x03(\v2\x16.muster.v1.ParticipantR\fparticipants\"`\n" +
+	"\fparticipants\x18\xc2\x03 \x03(\v2\x16.muster.v1.ParticipantR\fparticipants\x12*\n" +
+	"\x06series\x18\xea\x03 \x01(\v2\x11.muster.v1.SeriesR\x06series\"`\n" +
 	"\fTailsReceipt\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04busy\x18\x02 \x01(\bR\x04busy\x12*\n" +
@@ -1866,7 +2093,7 @@ func file_muster_v1_output_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_output_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_muster_v1_output_proto_goTypes = []any{
 	(LogFates_Kind)(0),          // 0: muster.v1.LogFates.Kind
 	(*LogsRequest)(nil),         // 1: muster.v1.LogsRequest
@@ -1879,47 +2106,53 @@ var file_muster_v1_output_proto_goTypes = []any{
 	(*OutputRun)(nil),           // 8: muster.v1.OutputRun
 	(*Excerpt)(nil),             // 9: muster.v1.Excerpt
 	(*OutputQuery)(nil),         // 10: muster.v1.OutputQuery
-	(*HostOutput)(nil),          // 11: muster.v1.HostOutput
-	(*TailsReceipt)(nil),        // 12: muster.v1.TailsReceipt
-	(*LogFatesQuery)(nil),       // 13: muster.v1.LogFatesQuery
-	(*LogFates)(nil),            // 14: muster.v1.LogFates
-	(*TailsRequest)(nil),        // 15: muster.v1.TailsRequest
-	(*TailsResponse)(nil),       // 16: muster.v1.TailsResponse
-	(*LogsResponse_Chunk)(nil),  // 17: muster.v1.LogsResponse.Chunk
-	(*RankDump_Process)(nil),    // 18: muster.v1.RankDump.Process
-	(*LogsCursor_Position)(nil), // 19: muster.v1.LogsCursor.Position
-	(*LogFatesQuery_World)(nil), // 20: muster.v1.LogFatesQuery.World
-	(*LogFates_Fate)(nil),       // 21: muster.v1.LogFates.Fate
-	(*ProcRef)(nil),             // 22: muster.v1.ProcRef
-	(*Participant)(nil),         // 23: muster.v1.Participant
+	(*SeriesAxis)(nil),          // 11: muster.v1.SeriesAxis
+	(*Series)(nil),              // 12: muster.v1.Series
+	(*HostOutput)(nil),          // 13: muster.v1.HostOutput
+	(*TailsReceipt)(nil),        // 14: muster.v1.TailsReceipt
+	(*LogFatesQuery)(nil),       // 15: muster.v1.LogFatesQuery
+	(*LogFates)(nil),            // 16: muster.v1.LogFates
+	(*TailsRequest)(nil),        // 17: muster.v1.TailsRequest
+	(*TailsResponse)(nil),       // 18: muster.v1.TailsResponse
+	(*LogsResponse_Chunk)(nil),  // 19: muster.v1.LogsResponse.Chunk
+	(*RankDump_Process)(nil),    // 20: muster.v1.RankDump.Process
+	(*LogsCursor_Position)(nil), // 21: muster.v1.LogsCursor.Position
+	(*Series_Values)(nil),       // 22: muster.v1.Series.Values
+	(*LogFatesQuery_World)(nil), // 23: muster.v1.LogFatesQuery.World
+	(*LogFates_Fate)(nil),       // 24: muster.v1.LogFates.Fate
+	(*ProcRef)(nil),             // 25: muster.v1.ProcRef
+	(*Participant)(nil),         // 26: muster.v1.Participant
 }
 var file_muster_v1_output_proto_depIdxs = []int32{
-	17, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
+	19, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
 	6,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
 	5,  // 2: muster.v1.DumpResponse.groups:type_name -> muster.v1.StackGroup
 	6,  // 3: muster.v1.StackGroup.example:type_name -> muster.v1.RankDump
-	18, // 4: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
-	19, // 5: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
+	20, // 4: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
+	21, // 5: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
 	8,  // 6: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
 	8,  // 7: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
-	22, // 8: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
-	9,  // 9: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
-	6,  // 10: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
-	9,  // 11: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
-	13, // 12: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
-	23, // 13: muster.v1.HostOutput.participants:type_name -> muster.v1.Participant
-	14, // 14: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
-	20, // 15: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
-	21, // 16: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
-	9,  // 17: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
-	8,  // 18: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
-	9,  // 19: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
-	0,  // 20: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	11, // 8: muster.v1.OutputQuery.series:type_name -> muster.v1.SeriesAxis
+	22, // 9: muster.v1.Series.kinds:type_name -> muster.v1.Series.Values
+	25, // 10: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
+	9,  // 11: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
+	6,  // 12: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
+	9,  // 13: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
+	15, // 14: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
+	26, // 15: muster.v1.HostOutput.participants:type_name -> muster.v1.Participant
+	12, // 16: muster.v1.HostOutput.series:type_name -> muster.v1.Series
+	16, // 17: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
+	23, // 18: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
+	24, // 19: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
+	9,  // 20: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
+	8,  // 21: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
+	9,  // 22: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
+	0,  // 23: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_output_proto_init() }
@@ -1938,7 +2171,7 @@ func file_muster_v1_output_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_output_proto_rawDesc), len(file_muster_v1_output_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
