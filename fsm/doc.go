@@ -103,6 +103,9 @@
 //	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace
 //	rules_time_limit.go         time limits, warnings, requeues and idle hosts
 //	rules_elastic.go            how elastic worlds shrink and grow
+//	rules_account.go            the account of a world's time, and its GPU hours
+//	rules_account_steps.go      how steps and saves enter that account
+//	rules_account_sums.go       the parts of accounts, and sums that cannot overflow
 //	rules_exec.go               commands beside ranks: rights, checks and events
 //
 // Members and runs:

@@ -91,3 +91,26 @@ func (s *State) CheckShift(t Timer) error {
 
 // SlotGPUs reports whether the slots of a living world bring their GPUs.
 func (s *State) SlotGPUs(world string) bool { return s.worlds[world].rec.SlotGpus }
+
+// KeepsAccounts reports whether jobs have accounts of their time.
+func (s *State) KeepsAccounts() bool { return s.follows(jobsKeepAccounts) }
+
+// WorldAccount is the account of a world, up to now or to its end.
+type WorldAccount struct {
+	Generation uint64
+	IsPlaced   bool
+	UntilNs    int64
+	Account    *musterv1.TimeAccount
+}
+
+// WorldAccounts returns the accounts of all living and ended worlds.
+func (s *State) WorldAccounts() (all []WorldAccount) {
+	now := s.core.ClockNs
+	for _, w := range s.worldsFrom("") {
+		all = append(all, WorldAccount{w.rec.Generation, w.rec.PlacedNs != 0, now, timeAccount(w.rec, now)})
+	}
+	for _, rec := range s.ended {
+		all = append(all, WorldAccount{rec.Generation, false, rec.Condition.SinceNs, timeAccount(rec, now)})
+	}
+	return all
+}

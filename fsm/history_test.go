@@ -79,6 +79,7 @@ type history struct {
 	index         timerIndex
 	given         fsm.Given
 	ledger        ledger
+	stopwatch     stopwatch
 }
 
 func runHistory(seed uint64, every bool) (err error) {
@@ -197,6 +198,9 @@ func (h *history) entry(e *musterv1.Entry, a fsm.Applied) error {
 		return err
 	}
 	if err := h.ledger.check(s, e, a, h.g.Extreme); err != nil {
+		return err
+	}
+	if err := h.stopwatch.check(s); err != nil && !h.ledger.forged {
 		return err
 	}
 	if !h.every {

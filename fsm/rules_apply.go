@@ -389,6 +389,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		s.seedNewSettings(t.Settings)
 	}
 	s.reviewAllowances()
+	s.openOlderLedgers()
 	s.adoptSecret(t, isNew)
 	s.beginGrace()
 	s.core.BareTermStarts++

@@ -273,6 +273,7 @@ func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *muster
 		StartedUnixMs:   t.StartedUnixMs,
 		GpuSeconds:      t.GpuMs / 1000,
 		PeakMemoryBytes: t.PeakMemoryBytes,
+		Account:         t.Account,
 	}
 }
 
@@ -435,9 +436,10 @@ func (s *State) totalsOf(rec *musterv1.WorldRecord, allocation Room) *musterv1.T
 	return t
 }
 
-// totalsWithHosts returns the totals of a living world up to now, with its present hosts.
+// totalsWithHosts returns the totals of a living world up to now, with its hosts and its account.
 func (s *State) totalsWithHosts(w *world) *musterv1.Totals {
 	t := s.totalsOf(w.rec, w.allocation)
+	t.Account = timeAccount(w.rec, s.core.ClockNs)
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
 		addHostName(t, s.hostAt(p.Host).name)
 		return !t.MoreHosts
@@ -529,6 +531,7 @@ func (j *job) addTotals(sum, t *musterv1.Totals, ranNs int64) {
 		sum.StartedUnixMs = t.StartedUnixMs
 	}
 	sum.GpuMs += t.GpuMs
+	sum.Account = addAccounts(sum.Account, t.Account)
 	sum.PeakMemoryBytes = max(sum.PeakMemoryBytes, t.PeakMemoryBytes)
 	if j.isArray() {
 		sum.Restarts += t.Restarts
@@ -552,8 +555,10 @@ func (s *State) reopenTotals(rec *musterv1.JobRecord) {
 	}
 }
 
-// fitsTotals reports whether totals, which may be nil, are within their bounds. It bounds only the
-// hosts and the unknown fields, so totals that fit still do when their numbers have grown.
+// fitsTotals reports whether totals, which may be nil, are within their bounds. It bounds no
+// number, so totals that fit still do when their numbers have grown.
 func fitsTotals(t *musterv1.Totals) bool {
-	return hostBytes(t.GetHosts()) <= maxHostBytes && len(t.ProtoReflect().GetUnknown()) <= MaxName
+	return hostBytes(t.GetHosts()) <= maxHostBytes &&
+		fits(t.GetAccount(), 0) &&
+		len(t.ProtoReflect().GetUnknown()) <= MaxName
 }

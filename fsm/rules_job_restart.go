@@ -287,6 +287,9 @@ func (s *State) inheritPastOfRole(r *role, w *world) {
 			s.inheritFailuresOfJob(rec, jobRec)
 		}
 	})
+	if jobRec.Episode != nil {
+		s.openLedger(w, past.EarlierStep) // its pause and its wait for hosts belong to the restart
+	}
 	s.armTimeLimit(w)
 	if w.rec.PausedUntilNs != 0 {
 		s.beginPause(w)

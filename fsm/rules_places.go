@@ -311,6 +311,7 @@ func (s *State) endPending(w *world) {
 func (s *State) beforePlacesChange(w *world) {
 	if s.follows(LeaderSchedules) {
 		s.chargeUsage(w)
+		s.chargeAccount(w)
 		s.worldChanged(w)
 		s.touch(w)
 	}

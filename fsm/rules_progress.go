@@ -57,6 +57,7 @@ func (s *State) applyProgress(host *musterv1.ProcRef, report *musterv1.RankProgr
 	}
 	w := s.worlds[m.World]
 	s.addWarnings(w, progress, report)
+	s.bookProgress(w, rec, progress, report.Times)
 	s.noteSave(w, rec, progress, report)
 	rec = rec.clone()
 	rec.setProgress(progress)

@@ -288,6 +288,7 @@ func (s *State) nextAttempt(w *world) {
 			ranks = append(ranks, rank)
 		}
 	}
+	s.bookEpisode(w)
 	s.advanceAttempt(w, pauseNs)
 	s.renewRanks(w, ranks)
 

@@ -213,6 +213,7 @@ func (s *State) replaceByFile(file *State, unixMicros uint64) {
 	if leavesVersion1 {
 		s.leaveVersion1()
 	}
+	s.openOlderLedgers()
 	if changesRings {
 		s.resizeEvents()
 	}
@@ -310,6 +311,10 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 	shiftIfSet(&rec.PlacedNs, ns)
 	shiftIfSet(&rec.ChargedNs, ns)
 	shiftIfSet(&rec.SavedNs, ns)
+	if rec.Ledger != nil {
+		shiftTime(&rec.Ledger.BookedNs, ns)
+		shiftIfSet(&rec.Ledger.StopNs, ns)
+	}
 	if rec.Move != nil {
 		shiftIfSet(&rec.Move.DeadlineNs, ns)
 		shiftIfSet(&rec.Move.NoticeNs, ns)

@@ -61,7 +61,18 @@ func (c calendar) unchargedUsage(rec *musterv1.WorldRecord, allocation Room) ite
 		if rec.ChargedNs == 0 || allocation.Slots == 0 {
 			return
 		}
-		leftMs := min(c.clockNs/millisecond-rec.ChargedNs/millisecond, maxUsageDaysKept*DayMs)
+		for day, ms := range c.lastDays(c.clockNs/millisecond - rec.ChargedNs/millisecond) {
+			if !yield(usageOnDay(rec, allocation, day, ms)) {
+				return
+			}
+		}
+	}
+}
+
+// lastDays yields the days of a span that ends now, each with its milliseconds, the latest first.
+func (c calendar) lastDays(spanMs int64) iter.Seq2[uint32, int64] {
+	return func(yield func(uint32, int64) bool) {
+		leftMs := min(spanMs, maxUsageDaysKept*DayMs)
 		endUnixMs := min(c.wallMs, maxUsageUnixMs)
 		for leftMs > 0 {
 			lastDay := max(endUnixMs-1, 0) / DayMs // of the last millisecond that is left
@@ -69,7 +80,7 @@ func (c calendar) unchargedUsage(rec *musterv1.WorldRecord, allocation Room) ite
 			if lastDay > 0 { // day 0 takes all the rest, since there is no earlier day
 				ms = min(leftMs, endUnixMs-lastDay*DayMs)
 			}
-			if !yield(usageOnDay(rec, allocation, uint32(lastDay), ms)) {
+			if !yield(uint32(lastDay), ms) {
 				return
 			}
 			leftMs -= ms

@@ -88,6 +88,8 @@ const (
 	movesAwaitRoom = version4
 	// Before, a planned drain gave no notice to a role that restarts its job, and did not move it.
 	drainsMoveJobs = version4
+	// Before, the state kept no account of the time of a job.
+	jobsKeepAccounts = version4
 
 	// Before, a host got new ranks on its other GPUs when its driver could not serve any of them.
 	driversCloseHosts = version4

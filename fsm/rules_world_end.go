@@ -44,12 +44,14 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 
 	// Build the final record, without the fields that only a living world needs.
 	s.chargeUsage(w)
+	s.chargeAccount(w)
 	totals := s.closeTotals(w)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
 	rec.Totals = totals
 	rec.Ended = s.core.Number
 	rec.Preemption = nil
+	rec.Ledger = nil
 	rec.FormerHosts = nil
 	rec.HostsWithoutUser = nil
 	s.stopRunClock(rec)

@@ -227,6 +227,7 @@ func (s *State) settleUseOfHosts(w *world) {
 	}
 	s.settleImageWait(w)
 	s.trackRunTime(w)
+	s.trackActivity(w)
 }
 
 // setCondition gives w a new status, and emits the event of that change.

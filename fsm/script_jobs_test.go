@@ -112,6 +112,8 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 		w := generations[len(generations)-1].World
 		return fmt.Sprintf("generation %d: priority %d, time limit %v, start timeout %v, GPUs of slots %v", w.Generation,
 			w.Spec.Priority, time.Duration(w.Spec.TimeLimitNs), time.Duration(w.Timeouts.StartNs), s.State.SlotGPUs(w.World)), true
+	case "account":
+		return s.accountQuery(rights, args), true
 	case "list", "find":
 		return s.listQuery(rights, words[0], args, o), true
 	case "tasks":

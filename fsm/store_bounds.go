@@ -169,6 +169,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		s.hasValidUserFields(w) &&
 		s.hasValidUpload(w) &&
 		s.fitsElastic(w) &&
+		s.fitsLedger(w.Ledger) &&
 		fitsTotals(w.Totals)
 	if !ok {
 		return errBounds

@@ -79,7 +79,11 @@ const maxPastBytes = maxPastTexts + 3*MaxName + 256
 // fitsPast reports whether a record is within its bounds, and describes a job that can have ended
 // in this state.
 func (s *State) fitsPast(p *pastJob) bool {
-	isBounded := fitsWorldName(p.name) && len(p.encoded) <= maxPastBytes
+	maxBytes := maxPastBytes
+	if s.follows(jobsKeepAccounts) {
+		maxBytes += maxAccountBytes
+	}
+	isBounded := fitsWorldName(p.name) && len(p.encoded) <= maxBytes
 	hasEnded := isFinal(p.status) && p.ended > 0 && s.arePast(p.endedNs)
 	hasDrawnNumbers := p.generation > 0 && s.areDrawn(p.ended, p.generation)
 	if !isBounded || !hasEnded || !hasDrawnNumbers {

@@ -88,6 +88,7 @@ func addUsage(sum, more *musterv1.Usage) {
 	sum.LostSlotMs += more.LostSlotMs
 	sum.SampledGpuMs += more.SampledGpuMs
 	sum.BusyGpuMs += more.BusyGpuMs
+	sum.GpuAccount = addAccounts(sum.GpuAccount, more.GpuAccount)
 }
 
 // usageIndexFrom returns the index of the first record of a day or of a later one; the length of

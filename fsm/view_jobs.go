@@ -83,10 +83,14 @@ func (s *State) viewJob(j *job) *musterv1.JobView {
 	return v
 }
 
-// viewJobInFull returns the view of j with its spec and its worlds.
+// viewJobInFull returns the view of j with its spec, its account and its worlds.
 func (s *State) viewJobInFull(rights Rights, j *job) *musterv1.JobView {
 	v := s.viewJob(j)
 	v.Spec = viewJobSpec(rights, j)
+	v.Account = j.rec.Totals.GetAccount()
+	for _, w := range j.worlds() {
+		v.Account = addAccounts(v.Account, timeAccount(w.rec, s.core.ClockNs))
+	}
 	ended := s.endedReplicas(j)
 	for i, r := range j.roles {
 		v.Roles[i].Worlds = r.viewReplicas(ended[r])
@@ -436,6 +440,7 @@ func (s *State) explainPast(rights Rights, q *musterv1.ExplainRequest) *musterv1
 		Labels:     summary.Labels,
 		Condition:  p.condition(),
 		TimeUsedNs: summary.RanNs,
+		Account:    summary.Account,
 	}
 	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: view}
 	addNote(r, "only its record in the history is left; `muster jobs --since` lists it")

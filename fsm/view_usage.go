@@ -85,6 +85,9 @@ func (u *UsageReport) Answer() *musterv1.UsageResponse {
 		for one := range u.calendar.unchargedUsage(w.rec, w.allocation) {
 			add(one)
 		}
+		for _, one := range u.calendar.unchargedGPUAccounts(w.rec, w.allocation) {
+			add(one)
+		}
 	}
 	r := &musterv1.UsageResponse{Number: u.number, Totals: unsorted(nil, totals), Days: unsorted(nil, days)}
 	slices.SortFunc(r.Totals, compareUsage)

@@ -396,6 +396,7 @@ type capturedWorld struct {
 	lostNs          int64
 	restarts, gpus  uint32
 	timeUsedNs      int64
+	clockNs         int64
 	places          []*musterv1.PlaceView // only on request
 }
 
@@ -407,6 +408,7 @@ func (s *State) captureWorld(r Rights, rec *musterv1.WorldRecord) capturedWorld 
 		lostNs:     s.timeInTrouble(rec),
 		restarts:   rec.Restarts,
 		timeUsedNs: TimeUsed(rec, s.core.ClockNs),
+		clockNs:    s.core.ClockNs,
 	}
 	if next := s.nextActions(rec); len(next) > 0 {
 		c.next = next[0]
@@ -434,7 +436,7 @@ func (c capturedWorld) view() *musterv1.WorldView {
 		MasterAddress: rec.MasterAddress, MasterPort: rec.MasterPort,
 		FirstCause: rec.FirstCause, EarlierCauses: rec.EarlierCauses,
 		Attempt: rec.Attempt, Restarts: c.restarts, PausedUntilNs: rec.PausedUntilNs,
-		Step: rec.Step, TimeUsedNs: c.timeUsedNs, LostNs: c.lostNs,
+		Step: rec.Step, TimeUsedNs: c.timeUsedNs, LostNs: c.lostNs, Account: timeAccount(rec, c.clockNs),
 		Stop: rec.Stop, StoppedBy: rec.StoppedBy, PreemptedAtNs: rec.Preemption.GetDeadlineNs(),
 	}
 	v.Wanted, _ = wantedSize(rec.Spec)

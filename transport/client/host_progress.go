@@ -28,6 +28,36 @@ type Progress struct {
 	NoStepSince time.Time
 	// Saved is when the program last ended the phase PhaseSave; zero if it never has.
 	Saved time.Time
+	// Saving is how long the program has been in that phase in all, up to Since.
+	Saving time.Duration
+	// FirstStep is the first step above 0 that the host has seen; 0 = none.
+	FirstStep uint64
+	// FirstStepAt is when the host saw it.
+	FirstStepAt time.Time
+}
+
+// timesRules is the first version of the rules that accepts RankProgress.Times.
+const timesRules = 4
+
+// times returns the facts for the account of the job's time; nil if there are none.
+func (p *Progress) times() *musterv1.RunTimes {
+	if p.FirstStep == 0 && p.Saving <= 0 {
+		return nil
+	}
+	times := &musterv1.RunTimes{SavingMs: uint64(max(0, p.Saving.Milliseconds())), FirstStep: p.FirstStep}
+	if p.FirstStep != 0 {
+		times.SteppingMs = uint64(max(0, p.Since.Sub(p.FirstStepAt).Milliseconds()))
+	}
+	return times
+}
+
+// limitProgressTo removes from a report what some rules lack.
+func limitProgressTo(rules uint32, report *musterv1.ProgressReport) {
+	if rules < timesRules {
+		for _, rank := range report.Ranks {
+			rank.Times = nil
+		}
+	}
 }
 
 // maxUnreadable is what a leader accepts of Progress.Unreadable, in bytes.
@@ -96,7 +126,7 @@ func (h *hosting) progressSince(sent map[uint64]*Progress) (reports []*musterv1.
 		urgent = urgent || saveNews || r.exit != nil || r.isUrgent(p, before)
 		one := &musterv1.RankProgress{
 			Proc: r.proc(), Order: r.Number, Step: p.Step, Phase: p.Phase, AgeNs: int64(max(0, time.Since(p.Since))), StepTimeNs: int64(p.StepTime), Stall: p.Stall,
-			Unreadable: p.Unreadable,
+			Unreadable: p.Unreadable, Times: p.times(),
 		}
 		if !p.NoStepSince.IsZero() {
 			one.NoStepNs = int64(max(1, time.Since(p.NoStepSince)))
@@ -128,6 +158,7 @@ func (s *session) sendProgress(due bool) {
 	s.progress, s.progressing = now, true
 	for i, report := range reports {
 		last := i == len(reports)-1
+		limitProgressTo(s.rules, report)
 		s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Progress{Progress: report}}, func() { s.progressing = !last })
 	}
 }

@@ -83,3 +83,25 @@ func TestRank_UrgentProgress(t *testing.T) {
 		require.False(t, rank(1).isUrgent(warning, warning))
 	}
 }
+
+func TestHosting_SendsTimesOnlyToRulesThatKnowThem(t *testing.T) {
+	for rules, want := range map[uint32]string{
+		3: "progress [700 step=9 stalled=false]",
+		4: "progress [700 step=9 stalled=false] saving=1000 first=2 stepping=60000",
+	} {
+		var heard timeline
+		r := newRecorder(&heard)
+		session := func(s *fakeSession) error {
+			s.rules = rules
+			return orders(&heard, spawn(700, 0, 7))(s)
+		}
+		hosted(t, r, []func(*fakeSession) error{session}, func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.ranks[700].ReportProgress(Progress{
+				Step: 9, Since: time.Now(), Saving: time.Second, FirstStep: 2, FirstStepAt: time.Now().Add(-time.Minute),
+			})
+		})
+		require.Contains(t, heard.all(), want)
+	}
+}

@@ -149,6 +149,9 @@ func record(heard *timeline, message *musterv1.SessionRequest) {
 		text := "progress"
 		for _, p := range message.GetProgress().GetRanks() {
 			text += fmt.Sprintf(" [%d step=%d%s stalled=%v]", p.GetOrder(), p.GetStep(), p.GetPhase(), p.GetStall() != nil)
+			if t := p.GetTimes(); t != nil {
+				text += fmt.Sprintf(" saving=%d first=%d stepping=%d", t.SavingMs, t.FirstStep, t.SteppingMs)
+			}
 		}
 		heard.add("%s", text)
 	case message.GetStarted() != nil:

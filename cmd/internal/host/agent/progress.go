@@ -49,6 +49,7 @@ type progress struct {
 	ended   bool      // the program has
 
 	saves   saves
+	times   runTimes
 	storage storage
 
 	file       fileWatch
@@ -366,6 +367,7 @@ func (r *run) reportProgress() {
 	report := client.Progress{Step: p.step, Phase: p.phase, Since: p.since, StepTime: p.stepTime, Stall: p.stall}
 	report.Unreadable = cmp.Or(p.storage.problem, p.unreadable)
 	report.Saved = p.saves.ended
+	p.times.addTo(&report)
 	if p.overdue {
 		report.NoStepSince = p.began
 	}

@@ -1,0 +1,33 @@
+package agent
+
+import (
+	"time"
+
+	"muster/transport/client"
+)
+
+// runTimes keeps the first step and the saves of a program for the account of its job's time. The
+// cluster gets only the latest progress with each report, and would miss both.
+//
+// The time between two polls belongs to the phase at the first of them. So a save that is shorter
+// than a poll counts as a whole poll or not at all, which is right on average.
+type runTimes struct {
+	firstStep   uint64
+	firstStepAt time.Time
+	saving      time.Duration // up to at
+	at          time.Time     // of the last progress
+	isSaving    bool          // since then
+}
+
+// addTo counts the progress in a report, and adds the results to that report.
+func (t *runTimes) addTo(report *client.Progress) {
+	if t.isSaving {
+		t.saving += max(report.Since.Sub(t.at), 0)
+	}
+	t.at = report.Since
+	t.isSaving = report.Phase == client.PhaseSave
+	if t.firstStep == 0 && report.Step > 0 {
+		t.firstStep, t.firstStepAt = report.Step, report.Since
+	}
+	report.Saving, report.FirstStep, report.FirstStepAt = t.saving, t.firstStep, t.firstStepAt
+}
