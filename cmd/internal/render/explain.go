@@ -26,6 +26,7 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 		e.why()
 		e.missing()
 		e.unhealthy()
+		accountLine(t, r.GetWorld().GetAccount(), max(r.GetWorld().GetAttempt(), 1)-1, "")
 	}
 	e.orders()
 	for _, next := range r.GetNext() {

@@ -203,6 +203,7 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 		t.Line("first cause: %s", cause)
 		t.WriteString(LastLines(job.GetFirstCause().GetExit()))
 	}
+	accountLine(t, job.GetAccount(), job.GetRestarts(), allParts(job.GetIsArray()))
 	if hosts := job.GetAvoidedHosts(); len(hosts) > 0 {
 		t.Line("note: it %s", OneLine(fsm.DescribeAvoided(hosts)))
 	}

@@ -79,8 +79,9 @@ func summaryLabels(job *musterv1.JobSummary) string {
 // SummariesCSV writes jobs for spreadsheets. Scripts count the columns, so add new ones at the end.
 func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 	w := csv.NewWriter(out) // it keeps the error of a write
-	_ = w.Write(strings.Fields(`job generation owner team status exit_code ranks gpus waiting running completed failed stopped
-		submitted started ended ran_seconds limit_seconds restarts gpu_hours peak_memory_bytes hosts labels command reason idle_gpus`))
+	columns := strings.Fields(`job generation owner team status exit_code ranks gpus waiting running completed failed stopped
+		submitted started ended ran_seconds limit_seconds restarts gpu_hours peak_memory_bytes hosts labels command reason idle_gpus`)
+	_ = w.Write(append(columns, accountColumns("seconds")...))
 	at := func(unixMs int64) string { return textIf(unixMs != 0, UTCText(unixMs, time.RFC3339)) }
 	for _, j := range answer.GetJobs() {
 		var row []string
@@ -93,7 +94,7 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 			text := fmt.Sprint(cell)
 			row = append(row, textIf(text != "", withoutFormula(OneLine(text))))
 		}
-		_ = w.Write(row)
+		_ = w.Write(append(row, accountCells(j.Account, inSeconds)...))
 	}
 	w.Flush()
 	return w.Error()
@@ -103,7 +104,9 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 func HistoryRecord(t *Buffer, job *musterv1.JobSummary) {
 	at := func(unixMs int64) string { return textIf(unixMs != 0, UTCText(unixMs, "2006-01-02 15:04:05 UTC")) }
 	t.Line("job %s, generation %d: %s since %s", job.Job, job.Generation, EnumText(job.Status, "STATUS_"), at(job.EndedUnixMs))
-	t.Line("why: %s\nnote: only its record in the history is left\n", OneLine(job.Reason))
+	t.Line("why: %s", OneLine(job.Reason))
+	accountLine(t, job.Account, job.Restarts, textIf(job.Parts != nil, allParts(job.Kind == musterv1.JobSummary_KIND_ARRAY)))
+	t.Line("note: only its record in the history is left\n")
 	plannedPairs(t, [][2]string{
 		{"Owner", job.Owner}, {"Team", job.Team}, {"Labels", summaryLabels(job)}, {"Program", job.Command},
 		{"Size", partsText(job)}, {"GPUs", unlessZero(job.Gpus)}, {"Hosts", job.Hosts},

@@ -62,9 +62,11 @@ Total since 1970-01-02 (UTC): 12.00 GPU hours and 3.00 slot hours.
 	rows, err := csv.NewReader(strings.NewReader(out.String())).ReadAll()
 	require.NoError(t, err)
 	require.Equal(t, [][]string{
-		{"team", "owner", "gpu_hours", "slot_hours", "lost_gpu_hours", "lost_slot_hours", "gpu_busy_percent"},
-		{"", "root", "0.000000", "0.001000", "0.000000", "0.000000", ""},
-		{"'=1+1", `'@a,"b"`, "12.000000", "3.000000", "1.000000", "0.250000", ""},
+		{"team", "owner", "gpu_hours", "slot_hours", "lost_gpu_hours", "lost_slot_hours", "gpu_busy_percent",
+			"accounted_gpu_hours", "productive_gpu_hours", "saving_gpu_hours", "starting_gpu_hours", "repeated_gpu_hours",
+			"stuck_gpu_hours", "restarting_gpu_hours", "waiting_gpu_hours", "running_gpu_hours"},
+		{"", "root", "0.000000", "0.001000", "0.000000", "0.000000", "", "", "", "", "", "", "", "", "", ""},
+		{"'=1+1", `'@a,"b"`, "12.000000", "3.000000", "1.000000", "0.250000", "", "", "", "", "", "", "", "", "", ""},
 	}, rows)
 }
 

@@ -41,13 +41,17 @@ func Usage(t *Buffer, req *musterv1.UsageRequest, answer *musterv1.UsageResponse
 	}
 	t.Table("TEAM OWNER GPU-HOURS SLOT-HOURS LOST-GPU-HOURS LOST-SLOT-HOURS"+textIf(sampled, " GPU-BUSY"), rows)
 	t.Line("\nTotal%s: %s GPU hours and %s slot hours.", since, hoursText(gpuMs), hoursText(slotMs))
+	gpuAccounts(t, answer.GetTotals())
 }
 
 // UsageCSV writes the table of Usage for spreadsheets.
 func UsageCSV(out io.Writer, answer *musterv1.UsageResponse) error {
 	rows := [][]string{{"team", "owner", "gpu_hours", "slot_hours", "lost_gpu_hours", "lost_slot_hours", "gpu_busy_percent"}}
+	rows[0] = append(rows[0], accountColumns("gpu_hours")...)
+	hours := func(ms uint64) string { return inHours(ms, 6) }
 	for _, u := range answer.GetTotals() {
-		rows = append(rows, append(usageRow(u, withoutFormula, func(ms uint64) string { return inHours(ms, 6) }), busyText(u, "%.1f")))
+		row := append(usageRow(u, withoutFormula, hours), busyText(u, "%.1f"))
+		rows = append(rows, append(row, accountCells(u.GetGpuAccount(), hours)...))
 	}
 	return csv.NewWriter(out).WriteAll(rows)
 }
