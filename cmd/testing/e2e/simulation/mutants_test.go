@@ -48,6 +48,9 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 		}`,
 		"err := s.closeGap(logs)", "err := s.closeGap(nil)",
 	}},
+	{"an account loses the time of restarts", "outcome", "fsm/rules_account.go", []string{
+		"l.bookAs(duringStop, untilNs)", "_, l.BookedNs = duringStop, untilNs",
+	}},
 	{"a request id is forgotten", "linearizable", "fsm/rules_requests.go", []string{
 		"s.rememberRequest(meta.GetId(), sum, outcome, number)", "_ = number",
 	}},

@@ -274,6 +274,7 @@ func (o *owners) look() (s sighting, ok bool) {
 		return s, false
 	}
 	s.To, s.worlds, s.hosts = time.Now(), view.Worlds, hosts.Hosts
+	s.clockNs = view.ClockNs
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.sightings = append(o.sightings, s)

@@ -13,6 +13,7 @@ import (
 // checkWorlds compares what the cluster has said of each world with what its programs and users
 // did.
 func (h *poolHistory) checkWorlds(runs []Run) {
+	h.checkAccounts()
 	// Each violation would show again in every later read.
 	reported, judged := map[uint64]bool{}, map[uint64]bool{}
 	for _, s := range h.sightings {

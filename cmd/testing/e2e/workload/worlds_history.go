@@ -75,6 +75,8 @@ type sighting struct {
 	Span
 	worlds []*musterv1.WorldView
 	hosts  []*musterv1.HostView
+	// clockNs is the cluster clock at the read of the worlds.
+	clockNs int64
 }
 
 // leeway is the time that real processes may take to note what happens to them.
