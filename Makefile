@@ -260,6 +260,10 @@ bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, 
 bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload of 200 MiB: one minute
 	.build/bench upload $(UPLOAD)
 
+.PHONY: bench-goodput
+bench-goodput: build heal-torch ## compare the useful share of a training under crashes and hangs with torchrun: 11 minutes
+	PATH='$(HEAL_TORCH)/bin':"$$PATH" go run ./cmd/testing/bench goodput $(BENCH_GOODPUT)
+
 .PHONY: bench-jobs
 bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 7 minutes
 	go run ./cmd/testing/bench jobs $(BENCH_JOBS)

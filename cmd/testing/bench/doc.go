@@ -1,8 +1,9 @@
 // Command bench measures Muster and compares it with etcd, on clusters that it starts on this
 // machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-images",
 // "make bench-jobs", "make bench-release", "make bench-saves", "make bench-sbatch", "make
-// bench-scale", "make bench-scheduler", "make bench-storm", "make bench-upload", "make bench-ways"
-// and "make soak" run it. The page deploy/docs/reference/benchmarks.md explains the figures.
+// bench-scale", "make bench-scheduler", "make bench-storm", "make bench-upload", "make bench-ways",
+// "make bench-goodput" and "make soak" run it. The page deploy/docs/reference/benchmarks.md
+// explains the figures.
 //
 // Smaller parts have benchmarks for "go test -run '^$' -bench": Array, JobHistory and Million in
 // fsm, GPUSamples in system, JobsCommand and GPUFault in cmd/testing/e2e/process, and Start in

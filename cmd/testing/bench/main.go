@@ -71,6 +71,7 @@ func main() {
 	var r releaseConfig
 	var b sbatchConfig
 	var i imagesConfig
+	var g goodputConfig
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -80,6 +81,7 @@ func main() {
 	}{
 		"compare":   {compare, c.run},
 		"failover":  {failover, func(ctx context.Context) error { return failovers(ctx, *percent) }},
+		"goodput":   {g.flags(), g.run},
 		"heal":      {healing, func(ctx context.Context) error { return measureHealing(ctx, *healPercent, *healOnly) }},
 		"hosts":     {hosts, h.run},
 		"images":    {i.flags(), i.run},
@@ -95,7 +97,7 @@ func main() {
 		"ways":      {w.flags(), w.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|images|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|goodput|heal|hosts|images|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
