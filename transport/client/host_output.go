@@ -14,7 +14,7 @@ import (
 
 // OutputHandler is a HostHandler that serves the output and the stacks of its programs.
 type OutputHandler interface {
-	// Query returns the excerpt or the dump, in at most 48 KiB. It is called concurrently.
+	// Query returns the excerpt, dump or series, in at most 48 KiB. It is called concurrently.
 	Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error)
 }
 
@@ -182,6 +182,11 @@ func (s *session) sendOutput() {
 }
 
 func (s *session) sendHostOutput(o *musterv1.HostOutput) {
+	// An older leader would take a run with an empty tail for the latest one with output.
+	const tailsMayBeEmpty = 4
+	if s.rules < tailsMayBeEmpty {
+		o.Tails = slices.DeleteFunc(slices.Clone(o.Tails), func(e *musterv1.Excerpt) bool { return e.GetSize() == 0 })
+	}
 	o.Host, o.NowUnixMs = s.member.Proc(), time.Now().UnixMilli()
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Output{Output: o}})
 }

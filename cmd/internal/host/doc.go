@@ -5,6 +5,7 @@
 //	uploads   fetches and keeps the directories that were submitted with jobs
 //	scratch   gives each world a TMPDIR, and deletes its temporary files
 //	logs      stores, reads and deletes the output of ranks
+//	series    records the speed and the usage of a run over time
 //	stacks    reads the states and stacks of processes
 //	pmi       exchanges the keys of MPI programs
 //	standby   contains the hook that parks a Python program for a warm start

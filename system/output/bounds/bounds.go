@@ -10,4 +10,8 @@ const (
 	MaxFates = 512
 	// MaxOffset keeps sums of offsets from overflowing.
 	MaxOffset = 1 << 60
+	// MaxPoints bounds the points of a series, and Kinds is the number of its quantities.
+	MaxPoints, Kinds = 1000, 5
+	// NoValue stands for a quantity that is unknown at a point.
+	NoValue = -1
 )

@@ -25,6 +25,10 @@ func (a *Agent) Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.H
 		dump, err := a.dump(ctx, q.GetRun())
 		return &musterv1.HostOutput{Dump: dump}, err
 	}
+	if q.GetSeries() != nil {
+		series, err := a.output.Series(q.GetRun(), q.GetSeries())
+		return &musterv1.HostOutput{Series: series}, err
+	}
 	return a.output.Query(q)
 }
 

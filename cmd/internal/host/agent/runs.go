@@ -363,6 +363,7 @@ func (a *Agent) awaitExit(one *run, log hclog.Logger, endPMI func()) {
 	}
 	lines := withException(a.output.LastLines(rank, status), status.Error)
 	a.monitor.readLast(one)
+	a.output.Record(rank.Number, a.readingOf(one, keeper.Usage{}, nil)) // for its last steps and its last save
 	a.output.End(rank)
 	status.Usage.Memory = max(status.Usage.Memory, one.peak.Load())
 	a.reportEnd(rank, status, rankenv.Redact(lines, rank.Order.GetExec()))

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/host/series"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -44,6 +45,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 			last = time.Now()
 			a.storeUsage(a.sample(runs))
 			pause = pauseAfterSample(time.Since(last))
+			a.running.Go(a.output.StoreSeries) // apart, since the disk of the logs may hang
 		}
 	}
 }
@@ -95,7 +97,7 @@ func (a *Agent) sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 	return worlds
 }
 
-// sampleRun appends what a run uses to the lists of its world, and updates its peak.
+// sampleRun appends what a run uses to the lists of its world, and updates its peak and series.
 //
 // Standbys and Gpus stay empty until a run has an entry. From then on they are parallel to Orders.
 func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper.Program) {
@@ -118,6 +120,7 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper
 		path = path[:min(len(path), maxHungPath)]
 		w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path)})
 	}
+	a.output.Record(one.rank.Number, a.readingOf(one, used, one.gpus.usage))
 	one.samples++
 	if used.Memory > one.peak.Load() {
 		one.peak.Store(used.Memory)
@@ -127,6 +130,28 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper
 	w.CpuNs = append(w.CpuNs, uint64(used.CPU))
 	w.MemoryBytes = append(w.MemoryBytes, used.Memory)
 	w.PeakMemoryBytes = append(w.PeakMemoryBytes, one.peak.Load())
+}
+
+// readingOf combines the progress of a run with what it uses. If they are unknown, used is the zero
+// value, and gpus is nil.
+func (a *Agent) readingOf(one *run, used keeper.Usage, gpus *musterv1.GPUUsage) series.Reading {
+	r := series.Reading{
+		At: time.Now(), CPUSeconds: series.None, MemoryBytes: series.None,
+		GPUPercent: series.None, GPUMemoryBytes: series.None,
+	}
+	if used.Memory > 0 {
+		r.CPUSeconds, r.MemoryBytes = used.CPU.Seconds(), float64(used.Memory)
+	}
+	if gpus != nil && gpus.BusyPercent != nil {
+		r.GPUPercent = float64(gpus.GetBusyPercent())
+	}
+	if gpus.GetTotalMemoryBytes() > 0 {
+		r.GPUMemoryBytes = float64(gpus.MemoryBytes)
+	}
+	a.monitor.mu.Lock()
+	defer a.monitor.mu.Unlock()
+	r.Step, r.StepAt, r.Saved = one.progress.step, one.progress.since, one.progress.saves.ended
+	return r
 }
 
 // exitUsage returns the Exit.Usage of a program; nil if its keeper has reported none.

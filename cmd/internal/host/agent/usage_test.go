@@ -5,6 +5,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/host/series"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
 )
 
 func TestUsage_OneStallDoesNotStopTheSamples(t *testing.T) {
@@ -17,4 +21,15 @@ func TestUsage_OneStallDoesNotStopTheSamples(t *testing.T) {
 		require.Equal(t, want, pauseAfterSample(took), took)
 	}
 	require.Less(t, maxUsagePause, maxUnwatched, "each pause would reset the idle time of GPUs")
+}
+
+func TestUsage_ReadingDistinguishesIdleFromUnknown(t *testing.T) {
+	valuesOf := func(used keeper.Usage, gpus *musterv1.GPUUsage) []float64 {
+		r := (&Agent{}).readingOf(&run{}, used, gpus)
+		return []float64{r.CPUSeconds, r.MemoryBytes, r.GPUPercent, r.GPUMemoryBytes}
+	}
+	idle := &musterv1.GPUUsage{BusyPercent: new(uint32(0)), MemoryBytes: 5, TotalMemoryBytes: 80}
+	require.Equal(t, []float64{0, 9, 0, 5}, valuesOf(keeper.Usage{Memory: 9}, idle))
+	unknown := []float64{series.None, series.None, series.None, series.None}
+	require.Equal(t, unknown, valuesOf(keeper.Usage{}, &musterv1.GPUUsage{}))
 }

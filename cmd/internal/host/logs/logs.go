@@ -146,6 +146,7 @@ func setAside(path string) error {
 		return nil
 	}
 	earlier := earlierLog(path, serialOf(path))
+	_ = os.Rename(seriesOf(path), seriesOf(earlier)) // a short run has none
 	for _, names := range [][2]string{{keeper.RotatedLog(path), keeper.RotatedLog(earlier)}, {path, earlier}} {
 		err := os.Rename(names[0], names[1])
 		if err == nil {

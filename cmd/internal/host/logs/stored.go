@@ -20,7 +20,7 @@ import (
 // of our names, in a directory with the id of a cluster in its name. No link is followed.
 var (
 	generationName = regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`)
-	runFileName    = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times)?$`)
+	runFileName    = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times|\.series)?$`)
 	noteFileName   = regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
 )
 
@@ -238,7 +238,7 @@ func (l Store) unlinkRun(name string, r storedRun, open map[fileID]bool) (releas
 // close the files, also after an error.
 func openUnused(dir *os.Root, r storedRun, open map[fileID]bool) (files []*os.File, names []string, err error) {
 	older := keeper.RotatedLog(r.name())
-	for _, name := range []string{older, keeper.TimesOf(older), r.name(), keeper.TimesOf(r.name())} {
+	for _, name := range []string{older, keeper.TimesOf(older), r.name(), keeper.TimesOf(r.name()), seriesOf(r.name())} {
 		info, err := dir.Lstat(name)
 		if err != nil || !info.Mode().IsRegular() {
 			continue

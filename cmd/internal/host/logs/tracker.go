@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/host/series"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
@@ -45,8 +46,9 @@ type Tracker struct {
 	output    Output
 	isRunning func(order uint64) bool
 
-	sending  sync.Mutex // held while tails are sent
-	renaming sync.Mutex // held while logs are set aside or opened
+	sending  sync.Mutex  // held while tails are sent
+	renaming sync.Mutex  // held while logs are set aside or opened
+	storing  atomic.Bool // StoreSeries runs
 
 	mu      sync.Mutex
 	tracked map[uint64]*tracked // by spawn order
@@ -75,6 +77,9 @@ type tracked struct {
 	seen   unix.Stat_t // of the log at that offset; guarded by Tracker.sending
 
 	unwritten atomic.Pointer[unwritten] // nil unless the run has ended in a gap
+
+	series    *series.Series
+	announced bool // the servers have confirmed its empty tail; guarded by Tracker.sending
 }
 
 // pathOf returns the log of the latest run of a rank.
@@ -100,7 +105,7 @@ func (k *Tracker) Track(rank *client.Rank, later uint32) {
 		World: o.GetProc().GetWorld(), Generation: o.GetGeneration(), Rank: o.GetProc().GetRank(), Order: rank.Number,
 		Attempt: o.GetAttempt(), ClusterId: o.GetClusterId(), Pass: o.GetPass(),
 	}
-	t := &tracked{run: run}
+	t := &tracked{run: run, series: series.New(run.Order)}
 	if r, ok := k.output.(recorder); ok {
 		t.recent = r.Recent(run.Rank)
 	}
@@ -111,6 +116,11 @@ func (k *Tracker) Track(rank *client.Rank, later uint32) {
 		}
 		k.renaming.Lock()
 		run.Serial = serialOf(t.path)
+		log := t.path
+		if later > 0 {
+			log = earlierLog(t.path, run.Serial-later)
+		}
+		t.series, _ = readSeries(log, run.Order) // only an adopted run has a file
 		k.renaming.Unlock()
 		k.touch(t.path)
 	}
@@ -152,12 +162,16 @@ func (k *Tracker) End(rank *client.Rank) {
 	defer t.ended.Store(true)
 	if t.recent == nil {
 		t.restoreNotes(rank.Order.GetCreated())
+		k.storeSeries(t)
 		k.touch(t.path)
 	}
 	if t.sent.Load() > 0 {
 		return
 	}
 	if t.isSilent() {
+		if tail := t.emptyTail(); tail != nil {
+			rank.AnnounceOutput(tail.Run, 0)
+		}
 		k.Untrack(t.run.Order)
 	} else if tail := k.tailOf(t, 0); tail != nil {
 		rank.AnnounceOutput(tail.Run, tail.Size)
@@ -278,17 +292,22 @@ type tailBatch struct {
 	confirmations []func() // to call once the servers have the tails
 }
 
+func (b *tailBatch) add(tail *musterv1.Excerpt) {
+	b.tails = append(b.tails, tail)
+	b.bytes += proto.Size(tail)
+}
+
 // addTail adds the new output of a run to a batch. k.sending must be held.
 func (k *Tracker) addTail(batch *tailBatch, t *tracked) {
 	ended := t.ended.Load()
 	var now unix.Stat_t
 	if !ended && !t.hasChanged(&now) {
+		t.announceSeries(batch)
 		return
 	}
 	tail := k.tailOf(t, bounds.MaxTail)
 	if tail != nil {
-		batch.tails = append(batch.tails, tail)
-		batch.bytes += proto.Size(tail)
+		batch.add(tail)
 	}
 	batch.confirmations = append(batch.confirmations, func() {
 		t.sent.Store(max(t.sent.Load(), tail.GetSize()))

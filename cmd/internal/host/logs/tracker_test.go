@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/series"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
@@ -83,7 +84,7 @@ func TestRecent_KeepsTheEnd(t *testing.T) {
 // TestOutput_OfTheThirdRun: the logs of the first two runs were deleted.
 func TestOutput_OfTheThirdRun(t *testing.T) {
 	k := NewTracker(Store{Dir: t.TempDir()}, func(order uint64) bool { return order == 7 })
-	third := &tracked{run: &musterv1.OutputRun{World: "w", Order: 7, Serial: 3}}
+	third := &tracked{run: &musterv1.OutputRun{World: "w", Order: 7, Serial: 3}, series: series.New(7)}
 	third.path, _ = k.pathOf(third.run)
 	require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(third.path), 0o700), os.WriteFile(third.path, nil, 0o600)))
 
