@@ -128,6 +128,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
 	case *musterv1.LogsRequest:
 		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
+	case *musterv1.StatsRequest:
+		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
 	case *musterv1.DumpRequest:
 		return s.permitRead(r, q.GetWorld())
 	case *musterv1.ExplainRequest:

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxDumped bounds the ranks in a dump.
-	maxDumped = 64
+	// maxDumped bounds the ranks that a dump has one by one, and maxGrouped those in its groups.
+	maxDumped, maxGrouped = 64, 4096
 	// dumpsPerHost is the number of ranks that a host describes at once. Each can take half of
 	// callTimeout.
 	dumpsPerHost = 8
@@ -22,30 +22,59 @@ const (
 // Dump describes the programs of a world, or of one rank; nil if no host runs any.
 func (s *Service) Dump(ctx context.Context, w *musterv1.WorldRecord, rank *uint32) *musterv1.DumpResponse {
 	from, to := rangeOf(rank)
-	runs, _ := s.running(w, from, to, maxDumped+1)
+	runs, _ := s.running(w, from, to, maxGrouped+1)
 	if len(runs) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var missing notes
+	var groups stackGroups
 	dumps := make([]*musterv1.RankDump, min(len(runs), maxDumped))
-	each(len(dumps), func(i int) {
-		m, err := s.query(ctx, &musterv1.OutputQuery{Run: runs[i], Dump: true})
-		if m.GetDump() == nil {
-			missing.add(runs[i].Rank, "no dump from host %s: %v", runs[i].Machine, cmp.Or(err, errMalformed))
+	eachByHost(runs[:min(len(runs), maxGrouped)], dumpsPerHost, func(run *musterv1.OutputRun) {
+		dump := s.dumpRun(ctx, run, &missing)
+		if dump == nil {
 			return
 		}
-		dumps[i], m.Dump.Rank, m.Dump.Machine = m.Dump, runs[i].Rank, runs[i].Machine
-		if m.Dump.LastOutputUnixMs != 0 {
-			m.Dump.LastOutputUnixMs += skewOf(m)
+		groups.add(dump)
+		if i := slices.Index(runs[:len(dumps)], run); i >= 0 {
+			dumps[i] = dump
 		}
 	})
-	r := &musterv1.DumpResponse{Ranks: slices.DeleteFunc(dumps, func(d *musterv1.RankDump) bool { return d == nil }), Notes: missing.sentences()}
+	r := &musterv1.DumpResponse{
+		Ranks:  slices.DeleteFunc(dumps, func(d *musterv1.RankDump) bool { return d == nil }),
+		Groups: groups.sorted(),
+		Notes:  missing.first(),
+	}
 	if len(runs) > maxDumped {
-		r.Notes = append(r.Notes, omitted(runs[maxDumped].Rank))
+		const note = "ranks from %d on are only in the groups of equal stacks: name a rank to see all of it"
+		r.Notes = append(r.Notes, fmt.Sprintf(note, runs[maxDumped].Rank))
+	}
+	if len(r.Groups) > maxExamples {
+		r.Notes = append(r.Notes, fmt.Sprintf("only %d groups have their stacks: name a rank to see it", maxExamples))
+	}
+	if len(runs) > maxGrouped {
+		r.Notes = append(r.Notes, omitted(runs[maxGrouped].Rank))
 	}
 	return r
+}
+
+// dumpRun returns the dump of a run, or adds a note and returns nil.
+func (s *Service) dumpRun(ctx context.Context, run *musterv1.OutputRun, missing *notes) *musterv1.RankDump {
+	if ctx.Err() != nil {
+		missing.add(run.Rank, "no time was left for a dump; name a rank to see it")
+		return nil
+	}
+	m, err := s.query(ctx, &musterv1.OutputQuery{Run: run, Dump: true})
+	if m.GetDump() == nil {
+		missing.add(run.Rank, "no dump from host %s: %v", run.Machine, cmp.Or(err, errMalformed))
+		return nil
+	}
+	m.Dump.Rank, m.Dump.Machine = run.Rank, run.Machine
+	if m.Dump.LastOutputUnixMs != 0 {
+		m.Dump.LastOutputUnixMs += skewOf(m)
+	}
+	return m.Dump
 }
 
 func omitted(from uint32) string {

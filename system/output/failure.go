@@ -92,6 +92,9 @@ func (s *Service) causeOf(w *musterv1.WorldRecord, attempt uint32, untilMs int64
 	began, ended := int64(math.MaxInt64), int64(math.MaxInt64)
 	tails, _ := s.store.list(keyOf(w), 0, allRanks, maxMerged)
 	for _, e := range tails {
+		if e.Size == 0 {
+			continue
+		}
 		if e.Run.Attempt == attempt {
 			began = min(began, e.Run.BeganUnixMs)
 		} else if e.Run.Attempt > attempt {
@@ -125,7 +128,9 @@ func runAt(w *musterv1.WorldRecord, runs []source, unixMs int64) source {
 		}
 	}
 	for _, one := range slices.Backward(runs) {
-		if began := one.run.BeganUnixMs; began != 0 && began <= unixMs && one.run.Order <= lastOrder {
+		began := one.run.BeganUnixMs
+		hadWritten := one.tail.GetSize() > 0 && began != 0 && began <= unixMs
+		if hadWritten && one.run.Order <= lastOrder {
 			return one
 		}
 	}

@@ -30,6 +30,10 @@ const (
 	minSkewMs = 1000
 	// width is the number of ranks that one call queries at once.
 	width = 64
+	// hostWidth is the number of hosts that a call about all ranks queries at once.
+	hostWidth = 256
+	// maxNotes bounds the notes of such a call.
+	maxNotes = 64
 )
 
 var (
@@ -147,13 +151,32 @@ func shift(e *musterv1.Excerpt, ms int64) {
 }
 
 // each calls f for 0 to n-1, up to width at once.
-func each(n int, f func(i int)) {
+func each(n int, f func(i int)) { eachUpTo(width, n, f) }
+
+func eachUpTo(atOnce, n int, f func(i int)) {
 	var calls errgroup.Group
-	calls.SetLimit(width)
+	calls.SetLimit(atOnce)
 	for i := range n {
 		calls.Go(func() error { f(i); return nil })
 	}
 	_ = calls.Wait()
+}
+
+// eachByHost calls f for each run: in their order for each host, and up to perHost at once. So a
+// silent host delays only its own runs.
+func eachByHost(runs []*musterv1.OutputRun, perHost int, f func(*musterv1.OutputRun)) {
+	var hosts []string
+	byHost := map[string][]*musterv1.OutputRun{}
+	for _, run := range runs {
+		if byHost[run.Machine] == nil {
+			hosts = append(hosts, run.Machine)
+		}
+		byHost[run.Machine] = append(byHost[run.Machine], run)
+	}
+	eachUpTo(hostWidth, len(hosts), func(h int) {
+		own := byHost[hosts[h]]
+		eachUpTo(perHost, len(own), func(i int) { f(own[i]) })
+	})
 }
 
 // notes collects the ranks to which each text applies. Safe for concurrent use.
@@ -194,4 +217,13 @@ func (n *notes) sentences() (all []string) {
 	}
 	slices.Sort(all)
 	return all
+}
+
+// first returns up to maxNotes sentences, and one that counts the rest.
+func (n *notes) first() []string {
+	all := n.sentences()
+	if len(all) <= maxNotes {
+		return all
+	}
+	return append(all[:maxNotes], fmt.Sprintf("%d more notes are omitted", len(all)-maxNotes))
 }

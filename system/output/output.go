@@ -1,4 +1,4 @@
-// Package output serves the output and the stacks of ranks. None of it enters the Raft log.
+// Package output serves the output, stacks and curves of ranks. None of it enters the Raft log.
 //
 // Output stays on its host. The leader queries it over the host's session, one excerpt at a time,
 // so reports never wait for much of it.
@@ -9,6 +9,7 @@
 // on its disk, until the state forgets their world.
 //
 // Tails are also the index of runs that have ended: they name the host that has the whole log.
+// That host also has the run's series. A run with a series and no output has an empty tail.
 //
 // Hosts ask for the fates of the worlds whose logs they have, and delete the logs themselves.
 package output

@@ -35,8 +35,18 @@ func (s *Service) running(w *musterv1.WorldRecord, from, to uint32, limit int) (
 }
 
 // sources returns the runs of up to limit ranks in [from, to), oldest first. It has visited the
-// ranks below next. Attempt 0 stands for all.
+// ranks below next. Attempt 0 stands for all. It omits runs that have ended without output.
 func (s *Service) sources(w *musterv1.WorldRecord, attempt, from, to uint32, limit int) (ranks [][]source, next uint32) {
+	return s.sourcesIf(w, from, to, limit, func(one source) bool {
+		isOfAttempt := attempt == 0 || one.run.Attempt == attempt
+		return isOfAttempt && (one.running || one.tail.Size > 0)
+	})
+}
+
+// sourcesIf is sources for the runs that a function selects.
+func (s *Service) sourcesIf(
+	w *musterv1.WorldRecord, from, to uint32, limit int, selects func(source) bool,
+) (ranks [][]source, next uint32) {
 	running, next := s.running(w, from, to, limit) // first: a run is in the store before it ends
 	tails, next := s.store.list(keyOf(w), from, next, limit)
 	var all []source
@@ -56,7 +66,7 @@ func (s *Service) sources(w *musterv1.WorldRecord, attempt, from, to uint32, lim
 	slices.SortFunc(all, func(a, b source) int { return compareRuns(a.run, b.run) })
 	for _, one := range all {
 		switch n := len(ranks); {
-		case attempt != 0 && one.run.Attempt != attempt:
+		case !selects(one):
 		case n > 0 && ranks[n-1][0].run.Rank == one.run.Rank:
 			ranks[n-1] = append(ranks[n-1], one)
 		case n == limit:

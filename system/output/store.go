@@ -95,7 +95,9 @@ func (s *store) add(e *musterv1.Excerpt) {
 			return
 		}
 		merged.Run = proto.CloneOf(e.Run)
-		merged.Run.BeganUnixMs = min(e.Run.BeganUnixMs, old.Run.BeganUnixMs)
+		if old.Size > 0 { // an empty tail has the start of the series instead of the first output
+			merged.Run.BeganUnixMs = min(e.Run.BeganUnixMs, old.Run.BeganUnixMs)
+		}
 		s.put(w, merged)
 	} else {
 		s.put(w, trim(e, w.tailBytes))

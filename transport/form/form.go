@@ -45,6 +45,11 @@ func Check(m proto.Message) error {
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.LogsRequest:
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
+	case *musterv1.StatsRequest:
+		if m.GetWithinNs() < 0 {
+			return Invalid("within_ns", "is negative: give a length of time, or 0 for all attempts")
+		}
+		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.DumpRequest:
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.ServeExecRequest:

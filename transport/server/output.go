@@ -59,6 +59,20 @@ func (v *systemService) Dump(ctx context.Context, q *musterv1.DumpRequest) (*mus
 	return nil, notFound("world", "no host runs a rank of job %s now", q.GetWorld())
 }
 
+func (v *systemService) Stats(ctx context.Context, q *musterv1.StatsRequest) (*musterv1.StatsResponse, error) {
+	world, leave, err := v.s.beginOutput(ctx, q, q.GetGeneration())
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	term := v.s.cfg.System.TermContext()
+	r := v.s.cfg.Output.Stats(ctx, world, q)
+	if term.Err() != nil { // the hosts have left for the next leader
+		return nil, errNotLeading
+	}
+	return r, nil
+}
+
 type outputRequest interface {
 	proto.Message
 	GetWorld() string
@@ -68,9 +82,13 @@ type outputRequest interface {
 // beginOutput returns the world of a request, and waits for the caller's turn. These calls wait for
 // hosts, so they do not share the turns of pages.
 func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation uint64) (world *musterv1.WorldRecord, leave func(), err error) {
+	action := "read the output or stacks of"
+	if _, isStats := q.(*musterv1.StatsRequest); isStats {
+		action = "read the curves of"
+	}
 	world, err = query(ctx, s, q, func(st *fsm.State, r fsm.Rights, q outputRequest) (*musterv1.WorldRecord, *musterv1.Refusal) {
 		rec := st.Record(r, q.GetWorld(), generation) // a cursor may name another generation than the request
-		refusal := r.PermitPrivate("read the output or stacks of", rec)
+		refusal := r.PermitPrivate(action, rec)
 		if refusal != nil {
 			refusal.Message = strings.Replace(refusal.Message, " of world ", " of job ", 1)
 		}

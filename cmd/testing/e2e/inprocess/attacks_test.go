@@ -198,6 +198,8 @@ var attacks = map[string]attack{
 				&musterv1.RanksRequest{World: "ours"}, &musterv1.RanksRequest{World: "ended"}, &musterv1.RanksRequest{World: "free", Generation: 1})
 			s.refuses(eve, notFound, &musterv1.LogsRequest{World: "ours"}, &musterv1.LogsRequest{World: "ended"}, &musterv1.DumpRequest{World: "ours"},
 				&musterv1.LogsRequest{World: "other", Generation: 1})
+			s.refuses(eve, notFound, &musterv1.StatsRequest{World: "ours"}, &musterv1.StatsRequest{World: "ended"},
+				&musterv1.StatsRequest{World: "other", Generation: 1})
 			s.refuses(eve, notAllowed, &musterv1.WatchRequest{Access: true}, &musterv1.TailsRequest{After: &musterv1.OutputRun{}})
 			api := musterv1grpc.NewSystemServiceClient(s.ConnAs(eve, s.target))
 			view, err := api.View(Soon(s.t), &musterv1.ViewRequest{PageToken: page.NextPageToken, IncludeEnded: true})
@@ -308,6 +310,7 @@ var attacks = map[string]attack{
 		return func() {
 			s.refuses(fresh, notAllowed, hostJoin("a"), hostJoin("evil"), hostJoin("new", "ours"), &musterv1.LeaveRequest{Proc: victim.Proc, Nonce: victim.Nonce})
 			s.refuses(eve, notFound, &musterv1.LogsRequest{World: "ours"}, &musterv1.DumpRequest{World: "ours"})
+			s.refuses(eve, notFound, &musterv1.StatsRequest{World: "ours"})
 			s.refuses(eve, notAllowed, append(readPool, execOurs, &musterv1.TailsRequest{})...)
 			s.session(eve, victim, notAllowed)
 			s.session(eve, own, musterv1.Reason_REASON_SUPERSEDED, exitOf(s.Proc("ours", 0)))

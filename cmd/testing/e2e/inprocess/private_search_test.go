@@ -28,7 +28,7 @@ import (
 
 // Each method is in one of these lists. Before you add one, see that requestFor makes it answer.
 var (
-	readingMethods = strings.Fields(`View Ranks WorldSupervision Logs Dump Watch History ViewStop Hosts Explain Queue Usage Teams
+	readingMethods = strings.Fields(`View Ranks WorldSupervision Logs Dump Stats Watch History ViewStop Hosts Explain Queue Usage Teams
 		Jobs Tasks RoleAddress ListJobs FindJob DownloadArchive Status SaveState Tails`)
 	otherMethods = strings.Fields(`UpsertWorld SubmitJob Exec Signal SetTimeLimit SetPriority Restart ChangeJob Stop DeleteWorld
 		Start ScheduleHost SetTeam Join Leave Session FindArchive UploadArchive HeldArchives CopyArchive ReadArchive CommitArchive
@@ -83,6 +83,7 @@ func TestPrivate_OnlyConcealedViewsHaveWords(t *testing.T) {
 		"Event.exit",          // has no last lines
 		"LogsResponse.chunks", // refused
 		"SpawnOrder.exec",     // for the job's hosts
+		"StackGroup.example",  // refused
 		"TailsResponse.tails", // for nodes
 	}, slices.Compact(found))
 }

@@ -299,6 +299,8 @@ func TestPrivate_WhoMayAct(t *testing.T) {
 		allow("all," + planted)
 		s.must(admin.Cluster().RunAgain(Soon(t), "w"))
 		refused(&musterv1.LogsRequest{World: "w"})
+		refused(&musterv1.StatsRequest{World: "w"})
+		s.must(s.ann.Cluster().Stats(Soon(t), &musterv1.StatsRequest{World: "w"}))
 		s.must(s.ann.Cluster().Logs(Soon(t), &musterv1.LogsRequest{World: "w"}))
 
 		mixed := s.job("mixed", "a", "b")
