@@ -137,6 +137,10 @@ func (idleHost) Query(_ context.Context, q *musterv1.OutputQuery) (*musterv1.Hos
 		process := &musterv1.RankDump_Process{Stack: "stack of " + q.Run.World}
 		return &musterv1.HostOutput{Dump: &musterv1.RankDump{Processes: []*musterv1.RankDump_Process{process}}}, nil
 	}
+	if q.Series != nil {
+		steps := &musterv1.Series_Values{Means: []float32{7}}
+		return &musterv1.HostOutput{Series: &musterv1.Series{Kinds: []*musterv1.Series_Values{steps}}}, nil
+	}
 	text := []byte("output of " + q.Run.World + "\n")
 	rest := text[min(int(q.Offset), len(text)):]
 	return &musterv1.HostOutput{Excerpt: &musterv1.Excerpt{Offset: q.Offset, Data: rest, Size: int64(len(text))}}, nil

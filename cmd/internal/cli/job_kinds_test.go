@@ -115,6 +115,18 @@ var commandRows = []commandRow{
 		{"waiting", 0, awaitsTurn.pattern},
 	}},
 	{"logs $arg/0", sharedJob, []cell{{oneWorld, 0, `^output of $world\n$`}, listsWorlds, {"waiting", 0, awaitsTurn.pattern}}},
+	{"stats $arg", sharedJob, []cell{
+		{oneWorld, 0, `^$world: [12] ranks?, .*steps a second: last 7,`},
+		{several, 0, `^$world: 1 rank, .*last 7,.*\n$job-(1|b-0): 1 rank, .*last 7,`},
+		awaitsTurn,
+	}},
+	{"stats $arg -o csv", sharedJob, []cell{
+		{oneWorld, 0, `^job,time,[^\n]*\n($world,[^\n]*\n)+$`},
+		{several, 0, `^job,time,[^\n]*\n($world,[^\n]*\n)+($job-(1|b-0),[^\n]*\n)+$`},
+		awaitsTurn,
+	}},
+	{"stats $arg --rank 0", sharedJob, []cell{{oneWorld, 0, `^$world: 1 rank, `}, listsWorlds, awaitsTurn}},
+	{"stats $arg", sharedEndedJob, []cell{{oneWorld + several, 0, `^$world has no curves`}, neverRan}},
 	{"explain $arg", sharedJob, []cell{
 		{oneWorld + several, 0, `^(job|task|replica) $name, generation \d+: Live`},
 		{"waiting", 0, `waits for its turn`},

@@ -55,7 +55,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	c.Register(root)
 	addSection(root, "Jobs",
 		submit.New(c), submit.NewShell(c), inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
-		inspect.NewForward(c), inspect.NewSSHConfig(c), inspect.NewSSHProxy(c), inspect.NewSSHServer(),
+		inspect.NewForward(c), inspect.NewSSHConfig(c), inspect.NewSSHProxy(c), inspect.NewSSHServer(), jobs.NewStats(c),
 		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), jobs.NewRequeue(c), serve.NewRun(c), admin.NewUI(c))
 	addSection(root, "Slurm's commands", batch.Commands(c)...)
 	addSection(root, "Sharing", admin.NewQueue(c), admin.NewUsage(c), admin.NewTeam(c))

@@ -18,7 +18,7 @@ import (
 
 // jobCommands are those of a person who submits jobs. They say job, rank and GPU.
 var jobCommands = []string{
-	"submit", "shell", "jobs", "queue", "explain", "ps", "hosts", "wait", "cancel", "again", "requeue", "logs", "exec",
+	"submit", "shell", "jobs", "queue", "explain", "ps", "hosts", "wait", "cancel", "again", "requeue", "logs", "stats", "exec",
 	"sbatch", "srun", "squeue", "sacct", "scancel", "sinfo", "scontrol", "links",
 }
 

@@ -53,26 +53,6 @@ func WorldTable(t *Buffer, view *musterv1.ViewResponse) {
 	t.Table("WORLD STATUS SHAPE JOINED HEALTHY SINCE GENERATION REASON OWNER TEAM", rows)
 }
 
-func DumpText(t *Buffer, dump *musterv1.DumpResponse) {
-	for _, r := range dump.GetRanks() {
-		wrote := "no output in its log"
-		if at := r.GetLastOutputUnixMs(); at != 0 {
-			wrote = "last output at " + UTCText(at, time.DateTime) + " UTC"
-		}
-		t.Line("Rank %d on %s, %s", r.GetRank(), OneLine(r.GetMachine()), wrote)
-		for _, p := range r.GetProcesses() {
-			t.Line("  process %d (%s): %s, processor time %v", p.GetPid(), OneLine(p.GetCommand()), OneLine(p.GetState()), time.Duration(p.GetCpuNs()))
-			t.Line("    files: %s", OneLine(strings.Join(p.GetFiles(), ", ")))
-			for line := range strings.Lines(p.GetStack()) {
-				t.Line("    | %s", strings.TrimRight(OneLine(line), " "))
-			}
-		}
-	}
-	for _, note := range dump.GetNotes() {
-		t.Line("Note: %s", OneLine(note))
-	}
-}
-
 func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView) {
 	spec, condition, timeouts := world.GetSpec(), world.GetCondition(), world.GetTimeouts()
 	since := fmt.Sprintf("%s ago", sinceText(view, condition))

@@ -24,7 +24,7 @@ from ._job_set import JobSet
 from ._job_spec import job_request
 from ._logs import LogLine, Reader
 from ._owner import RankTransport
-from ._resources import Span, limit_ns, since_ms
+from ._resources import Span, duration_ns, limit_ns, since_ms
 from ._settings import MoreSettings, Procs, SubmitSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, NUMBER_PROBE, Transport, pauses
 from ._upload import Progress, upload_directory
@@ -297,6 +297,21 @@ class Client:
             return self._handle(job).logs(follow=follow, lines=lines, on_note=on_note)
 
         return _names.on_world(self, world, of_world, of_job)
+
+    def stats(
+        self, world: str | int, rank: int | None = None, *, last: Span = 0, points: int = 0, generation: int = 0,
+    ) -> api.StatsResponse:
+        """Return the curves of all ranks or of one, over all attempts. The arguments are the flags of `muster stats`.
+
+        Of an array or a job of roles, name one task or replica. A value of -1 is a gap, and notes has the reasons.
+        """
+
+        def of_world(name: str) -> api.StatsResponse:
+            request = api.StatsRequest(world=name, rank=rank, generation=generation, points=points)
+            request.within_ns = duration_ns("last", last)
+            return self.call(request)
+
+        return _names.on_world(self, world, of_world)
 
     def update_world(
         self, world: str | int, command: Sequence[StrPath] = (), *, env: Mapping[str, StrPath] | None = None,

@@ -86,6 +86,12 @@ class Job(JobHandle):
         """Return the output of all ranks or of one, as Client.logs does."""
         return self._client.logs(self.name, rank, follow=follow, attempt=attempt, generation=self.generation, lines=lines, on_note=on_note)
 
+    def stats(self, rank: int | None = None, *, last: Span = 0, points: int = 0) -> api.StatsResponse:
+        """Return the curves of all ranks or of one, as Client.stats does."""
+        request = api.StatsRequest(world=self.name, rank=rank, generation=self.generation, points=points)
+        request.within_ns = duration_ns("last", last)
+        return self._client.call(request)
+
     def stop(self, *, reason: str = "", grace: Span = 0) -> api.StopResponse:
         """Begin to stop the job, unless it has ended. wait() waits for the end."""
         request = api.StopRequest(worlds=[self.name], generation=self.generation, reason=text("reason", reason))

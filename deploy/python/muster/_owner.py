@@ -34,6 +34,7 @@ _NAMING_FIELD = {
     "LogsRequest": "world",
     "RanksRequest": "world",
     "RoleAddressRequest": "job",
+    "StatsRequest": "world",
     "TasksRequest": "job",
     "ViewRequest": "worlds",
     "WatchRequest": "worlds",
@@ -88,7 +89,7 @@ class RankTransport(Transport):
         is_read, names = type(request).__name__ in _NAMING_FIELD, _named_jobs(request)
         is_stale = is_read and getattr(request, "stale", False)
         # A pass does not see the ended tasks and replicas of its job.
-        needs_ended = isinstance(request, (api.LogsRequest, api.ExplainRequest, api.HistoryRequest))
+        needs_ended = isinstance(request, (api.LogsRequest, api.StatsRequest, api.ExplainRequest, api.HistoryRequest))
         may_suffice = bool(names) and (is_stale or not needs_ended or set(names) == {os.environ.get("MUSTER_WORLD")})
         if may_suffice and self._own_names.issuperset(names):
             return self

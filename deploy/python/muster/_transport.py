@@ -29,7 +29,7 @@ FAILURES = (grpc.RpcError, OSError, Untrusted)
 # Seconds that an attempt may take before another server is tried. The limit doubles when it is reached.
 FIRST_ATTEMPT, _LONGEST_ATTEMPT = 2.0, 16.0
 # A server may wait for hosts for five seconds before it answers with their output.
-_FIRST_ATTEMPT_OF = {"LogsRequest": 8.0}
+_FIRST_ATTEMPT_OF = {"LogsRequest": 8.0, "StatsRequest": 8.0}
 # A server can give these refusals in place of the remembered answer, so an earlier attempt may have been applied.
 _INCONCLUSIVE = (
     api.REASON_UNSPECIFIED, api.REASON_REQUEST_TOO_OLD, api.REASON_UNKNOWN_CALLER, api.REASON_NOT_ALLOWED, api.REASON_NOT_FOUND,
@@ -45,8 +45,8 @@ _SERVERS, _FORMER_SERVERS = "muster-servers", "muster-former-servers"
 _ADDRESS = re.compile(r"[\w.:%\[\]-]{1,255}:\d{1,5}", re.ASCII)
 _READS = {
     name + "Request" for name in
-    "Explain FindArchive FindJob FindLeader History Hosts Jobs List ListJobs Logs Queue RoleAddress Status Tasks Teams Usage View "
-    "ViewStop WhoAmI WorldSupervision".split()
+    "Explain FindArchive FindJob FindLeader History Hosts Jobs List ListJobs Logs Queue RoleAddress Stats Status Tasks Teams Usage "
+    "View ViewStop WhoAmI WorldSupervision".split()
 }
 # A read that only serves to learn the number of the state.
 NUMBER_PROBE = api.ViewRequest(worlds=["_"], omit_procs=True)

@@ -158,6 +158,16 @@ class Logs(unittest.TestCase):
         self.assertEqual([muster.LogLine(1, b"1 b\n")], list(operator.logs(job.name, 1, lines=1)))
         self.assertRaises(muster.NotFound, operator.logs, "no-such-world")
 
+    def test_stats(self) -> None:
+        job = shell("exec sleep 600", procs=2)
+        self.addCleanup(job.wait, PATIENCE)
+        self.addCleanup(job.stop)
+        eventually(lambda: job.stats().ranks == 2)
+        for stats in job.stats(1, last="1h", points=1), operator.stats(job.name, 1, last="1h", points=1):
+            self.assertEqual(api.Curve.KIND_MEMORY, stats.curves[-1].kind)
+            self.assertEqual([(1, 1)], [(line.rank, len(line.values)) for line in stats.curves[-1].lines])
+        self.assertRaises(muster.NotFound, operator.stats, "no-such-world")
+
     def test_follow_survives_the_leader(self) -> None:
         go = Path(directory(self), "go")
         job = shell(rf"printf 'one\n\303'; {until(go)}; printf '\251\nlast'")

@@ -47,7 +47,7 @@ func (c *Globals) Register(cmd *cobra.Command) {
 	flagdef.Path(cmd, &c.Access.KeyFile, "key", "", "key of --cert")
 	flagdef.Path(cmd, &c.Access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
 	flagdef.Duration(cmd, &c.Timeout, "timeout", 10*time.Second, "time limit of the command")
-	flagdef.Choice(cmd, &c.Output, "output,o", "table", "output format: table or json; for 'muster jobs' and 'muster usage' also csv")
+	flagdef.Choice(cmd, &c.Output, "output,o", "table", "output format: table or json; for 'muster jobs', 'stats' and 'usage' also csv")
 	cmd.PersistentFlags().AddFlagSet(cmd.Flags())
 }
 

@@ -41,11 +41,11 @@ var (
 	}
 	// readsJobs has the commands that omit, without an error, the jobs that the caller may not see.
 	readsJobs = []string{
-		"jobs", "logs", "explain", "ps", "wait", "address", "view", "watch",
+		"jobs", "logs", "stats", "explain", "ps", "wait", "address", "view", "watch",
 		"job list", "job get", "job wait", "world list", "world get", "world wait", "world dump", "world history",
 	}
 	// readsEnded has the reads that also need ended tasks and replicas, which a pass does not see.
-	readsEnded = []string{"logs", "explain", "world history"}
+	readsEnded = []string{"logs", "stats", "explain", "world history"}
 	// keepsScope has the reads with which programs find and follow their own ranks. Other jobs would
 	// mislead those programs.
 	keepsScope = []string{"view", "watch"}

@@ -55,6 +55,8 @@ type worldCommand[A proto.Message] struct {
 	stale         bool
 	// onlyReads lets the number of an earlier run stand for the name of its job.
 	onlyReads bool
+	// earlier gets the generation if the argument is the number of an earlier run, for call to use.
+	earlier *uint64
 }
 
 // run applies the command to the world or the job that arg means.
@@ -65,6 +67,9 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 			return err
 		}
 		err = w.runOnWorld(ctx, c.Printer(cmd), cluster, name)
+		if w.earlier != nil && *w.earlier != 0 { // the worlds of the latest run are no substitute
+			return err
+		}
 		found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name, Stale: w.stale})
 		switch {
 		case found != nil:
@@ -78,6 +83,11 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 
 // nameOf returns the full name of the world or the job that arg means.
 func (w worldCommand[A]) nameOf(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
+	if w.earlier != nil {
+		name, generation, err := lookup.Run(ctx, cluster, arg)
+		*w.earlier = generation
+		return name, err
+	}
 	if w.onlyReads {
 		return lookup.NameToRead(ctx, cluster, arg, w.stale)
 	}

@@ -1,0 +1,118 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// defaultColumns is the width of output that goes to no terminal.
+const defaultColumns = 80
+
+// statsCommand is one call of `muster stats`.
+type statsCommand struct {
+	globals   *base.Globals
+	cmd       *cobra.Command
+	request   musterv1.StatsRequest
+	rank      uint32
+	last      time.Duration
+	hasHeader bool // of the CSV, which all tasks or replicas share
+}
+
+// NewStats returns `muster stats`.
+func NewStats(c *base.Globals) *cobra.Command {
+	s := &statsCommand{globals: c}
+	s.cmd = &cobra.Command{
+		Use:   "stats JOB[/RANK]",
+		Short: "Draw the speed of a job over time, and what it used",
+		Long: `Draw steps a second, the use and memory of GPUs, processors and memory, over all attempts of a job.
+Values are those of one rank: the median, and below it each of up to four ranks. A larger job shows the
+highest and lowest values, and a rank that stands out. Steps and saves need a program that reports them.
+
+Hosts keep the curves beside the logs, so those of a host that has gone are missing. An array or a job
+of roles has curves for each task or replica.
+
+` + lookup.TargetHelp,
+		Example: `  muster stats train
+  muster stats train --rank 3 --last 10m
+  muster stats train -o csv > train.csv`,
+		Args:        base.ExactArgs("one job, or JOB/RANK"),
+		Annotations: map[string]string{base.PrintsCSV: "yes"},
+		RunE:        func(_ *cobra.Command, args []string) error { return s.run(args[0]) },
+	}
+	flagdef.Uint32(s.cmd, &s.rank, "rank", 0, "only this rank, as with JOB/RANK (default: all)")
+	flagdef.Duration(s.cmd, &s.last, "last", 0, "only this much of the job's latest time (default: all)")
+	flagdef.Uint32(s.cmd, &s.request.Points, "points", 0,
+		"most points in a curve, up to 1000 (default: the width of the terminal; 240 for json and csv)")
+	return s.cmd
+}
+
+func (s *statsCommand) run(target string) error {
+	name, rank, err := lookup.ParseTarget(target)
+	if err != nil {
+		return err
+	}
+	if s.cmd.Flags().Changed("rank") {
+		if rank != nil && *rank != s.rank {
+			return parse.Usagef("%s and --rank %d name different ranks: omit one", target, s.rank)
+		}
+		rank = &s.rank
+	}
+	if s.last < 0 {
+		return parse.Usagef("--last %v is negative: give a length of time, such as 10m", s.last)
+	}
+	q := &s.request
+	q.Rank, q.WithinNs = rank, int64(s.last)
+	if q.Points == 0 && s.globals.Output == "table" {
+		columns := cmp.Or(terminal.Size(s.cmd.OutOrStdout()).GetColumns(), defaultColumns)
+		q.Points = max(columns, 2*render.StatsMargin) - render.StatsMargin
+	}
+	return worldCommand[*musterv1.StatsResponse]{
+		call:  s.call,
+		write: s.write,
+		worlds: func(ctx context.Context, cluster *client.Cluster, job *musterv1.JobView) ([]string, error) {
+			return lookup.KeptWorlds(ctx, cluster, job, false)
+		},
+		needsOneWorld: rank != nil,
+		earlier:       &q.Generation,
+	}.run(s.globals, s.cmd, name)
+}
+
+func (s *statsCommand) call(ctx context.Context, cluster *client.Cluster, world string) (*musterv1.StatsResponse, error) {
+	s.request.World = world
+	stats, err := cluster.Stats(ctx, &s.request)
+	if status.Code(err) == codes.Unimplemented {
+		return nil, errors.New("cannot read curves: the servers are too old for that; upgrade them, or use 'muster ps'")
+	}
+	return stats, err
+}
+
+func (s *statsCommand) write(t *render.Buffer, world string, stats *musterv1.StatsResponse) {
+	for _, note := range stats.GetNotes() {
+		fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s: %s\n", world, render.OneLine(note))
+	}
+	if s.globals.Output != "csv" {
+		render.Stats(t, world, stats)
+		return
+	}
+	if !s.hasHeader {
+		render.StatsHeader(t)
+		s.hasHeader = true
+	}
+	render.StatsCSV(t, world, stats)
+}
