@@ -235,6 +235,14 @@ func (h *head) awaitStopIfLost() {
 	}
 }
 
+// awaitSignalIfEnding returns when the script of a job that is ending has had its stop signal. If
+// srun returned earlier, the script would run its next lines, which may delete a checkpoint.
+func (h *head) awaitSignalIfEnding() {
+	if h.ending.Err() != nil {
+		h.terminate() // a further call waits for the first
+	}
+}
+
 // serveStep holds the room of a step, and learns how the step has ended.
 func (h *head) serveStep(s *stream, w want) {
 	news := make(chan message)
@@ -254,6 +262,7 @@ func (h *head) serveStep(s *stream, w want) {
 	}()
 	g, release, err := h.room.reserve(gone, w, func() { s.send(message{Waits: true}) })
 	if err != nil {
+		h.awaitSignalIfEnding()
 		s.send(message{Error: fmt.Sprintf("Unable to create step for job %s: %v", h.cfg.JobID, err)})
 		return
 	}
@@ -270,6 +279,7 @@ func (h *head) serveStep(s *stream, w want) {
 		if m.Ended != nil {
 			h.noteOutcome(began, *m.Ended)
 			h.awaitStopIfLost()
+			h.awaitSignalIfEnding()
 			return
 		}
 	}

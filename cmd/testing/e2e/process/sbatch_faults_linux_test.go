@@ -98,6 +98,24 @@ echo "srun has returned $?"
 	}
 }
 
+// A stop reaches the script before any step that it has broken returns.
+func TestSbatch_StopPrecedesTheNextLine(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	p := batchPoolOn(t, OneServer(t, patientLease...), 1)
+	u := p.user(t)
+	job := u.sbatch("-o out", `#!/bin/sh
+srun --exclusive sh -c 'trap "exit 3" CONT; touch runs; sleep 600 & wait' || echo "went on after a step" &
+until [ -e runs ]; do sleep 0.1; done
+srun --exclusive true
+echo "went on without a step"
+`)
+	u.awaitText("out", "step creation temporarily disabled")
+	u.sh("scancel " + job)
+	u.requireEnd(job, "CANCELLED")
+	require.NotContains(t, u.read("out"), "went on")
+}
+
 // TestSbatch_StepsNeedNoCluster: one step runs, and others start, without servers, without agents
 // and after a restore. A job that was waiting still has its script then.
 func TestSbatch_StepsNeedNoCluster(t *testing.T) {
