@@ -57,7 +57,7 @@ func allRequests(t *testing.T) (ofMethods, ofCommands []proto.Message) {
 
 // leadersOwn are the commands that have no caller.
 var leadersOwn = strings.Fields(`TermStart Tick Expire Due Undeliverable BrakeChange NodeStart ReportBatch RestoreAbort Notified Reseal
-	Place PlaceGang Preempt Postpone Grow GPUFindings`)
+	Place PlaceGang Preempt Postpone Grow GPUFindings CollectiveFinding`)
 
 func nameOf(m proto.Message) string { return string(proto.MessageName(m).Name()) }
 

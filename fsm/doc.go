@@ -116,6 +116,7 @@
 //	rules_orders.go             spawn orders; all orders until they are accepted
 //	rules_runs.go               how the run of a hosted rank starts and ends
 //	rules_progress.go           steps of programs; which rank has stalled first
+//	rules_collectives.go        the stuck and the slow rank of a watched world
 //
 // Failures:
 //
@@ -214,6 +215,7 @@
 //	view_explain_notes.go       the notes of explain
 //	view_images.go              the hosts that pull an image; notes on images
 //	view_events.go              watches, histories of worlds, notices for receivers
+//	view_collectives.go         watched worlds, and slow hosts
 //	view_usage.go               the usage of teams, and the survey of GPU samples
 //	view_output.go              which host has a run's output; when logs may go
 //	view_access.go              reads of credentials, ciphertexts and uploads

@@ -318,6 +318,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 			return s.applyRoomToMove(c.Grow)
 		}
 		return s.applyGrow(c.Grow)
+	case *musterv1.Command_CollectiveFinding:
+		return s.applyCollectiveFinding(c.CollectiveFinding)
 	case *musterv1.Command_GpuFindings:
 		return s.applyGPUFindings(c.GpuFindings)
 	case *musterv1.Command_Postpone:

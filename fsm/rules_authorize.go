@@ -73,7 +73,7 @@ func (s *State) authorizeCommand(c *musterv1.Command) (Rights, *musterv1.Refusal
 		*musterv1.Command_Due, *musterv1.Command_Undeliverable, *musterv1.Command_Brake, *musterv1.Command_NodeStart,
 		*musterv1.Command_Notified, *musterv1.Command_RestoreAbort, *musterv1.Command_Reseal, *musterv1.Command_Place,
 		*musterv1.Command_Preempt, *musterv1.Command_Postpone, *musterv1.Command_PlaceGang, *musterv1.Command_Grow,
-		*musterv1.Command_GpuFindings:
+		*musterv1.Command_GpuFindings, *musterv1.Command_CollectiveFinding:
 		if c.Caller == nil {
 			return Rights{}, nil
 		}

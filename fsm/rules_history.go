@@ -175,6 +175,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 		v.Reason = rec.FirstCause.Text
 	}
 	raiseSummaryStep(v, rec)
+	v.Slow = slowRankOf(rec)
 	return v
 }
 
@@ -205,6 +206,10 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 		v.TimeLimitNs = max(v.TimeLimitNs, w.rec.Spec.TimeLimitNs)
 		if !j.isArray() {
 			raiseSummaryStep(v, w.rec)
+		}
+		if slow := slowRankOf(w.rec); slow.GetCostNs() > v.Slow.GetCostNs() {
+			slow.Text = w.rec.World + ": " + slow.Text
+			v.Slow = slow
 		}
 	}
 	v.RanNs = s.runTimeOfJob(j, totals, v.EndedUnixMs)

@@ -221,6 +221,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if former := s.pool.byKey[j.Key]; former != nil && former != h {
 		hostRec.Scheduling = former.rec.Scheduling
 		hostRec.Failures = former.rec.Failures
+		hostRec.SlowJobs = former.rec.SlowJobs
 		hostRec.Gpus = former.rec.Gpus
 		s.removeHost(former, "has another name now")
 	}

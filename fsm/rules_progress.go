@@ -133,9 +133,12 @@ func (s *State) noteStall(w *world, rec *record, report *musterv1.RankProgress, 
 // endStallOf drops the candidate of w, which is rec and no longer stalls. If the rank was named in
 // an event, another event reports its recovery.
 func (s *State) endStallOf(w *world, rec *record) {
-	wasNamed := w.rec.Stalled.Named
+	stalled := w.rec.Stalled
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
-	if wasNamed {
+	switch {
+	case stalled.Verdict != nil: // it may have named another rank
+		s.emitWorld(w, musterv1.Event_KIND_STALLED, "the job makes progress again")
+	case stalled.Named:
 		s.emitMember(w, musterv1.Event_KIND_STALLED, rec, "makes progress again")
 	}
 }
@@ -163,9 +166,24 @@ func (s *State) putStallCandidate(w *world, stalled *musterv1.Stalled) {
 	s.reportTimer(Timer{AtNs: stalled.FirstNs + stallWindowNs, Kind: TimerStall, ID: w.rec.Generation})
 }
 
+// awaitsNaming reports whether a world has a candidate whose timer runs.
+func awaitsNaming(rec *musterv1.WorldRecord) bool {
+	return rec.Stalled != nil && !rec.Stalled.Named && !rec.AwaitsImage
+}
+
+// endOfStallWindow returns when hosts have had their time to report further stalled ranks.
+func endOfStallWindow(rec *musterv1.WorldRecord) int64 {
+	// The rank may have waited for others whose host was pulling, so it gets its time again.
+	excusedNs := afterImageWait(rec, rec.Stalled.GetSinceNs()) - rec.Stalled.GetSinceNs()
+	return rec.Stalled.GetFirstNs() + excusedNs + stallWindowNs
+}
+
 // nameStalled is the action of TimerStall. It names the candidate of w as the rank that has stalled
 // first. It drops a candidate that no longer runs under the same incarnation.
-func (s *State) nameStalled(w *world) {
+func (s *State) nameStalled(w *world) { s.nameStalledBy(w, nil) }
+
+// nameStalledBy is nameStalled, but prefers a verdict that has a text. verdict may be nil.
+func (s *State) nameStalledBy(w *world, verdict *musterv1.StallVerdict) {
 	proc := w.rec.Stalled.Progress.Proc
 	_, rec := s.lookup(id.SeatOf(proc))
 	if !rec.isRunning() || rec.incarnation != proc.Incarnation {
@@ -181,10 +199,15 @@ func (s *State) nameStalled(w *world) {
 		return
 	}
 	stalled.Named = true
+	if verdict.GetText() != "" {
+		s.giveVerdict(w, stalled, rec, verdict)
+		return
+	}
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
 	text := w.describeStall(stalled, s.core.ClockNs)
 	s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), text))
 	if w.rec.Spec.GetHang().GetRestart() && w.rec.Stop == 0 {
+		text = fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
 		s.beginEpisodeForStall(w, rec, text, stalled.Progress.Stall.GetStack())
 	}
 }
@@ -223,18 +246,15 @@ func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 
 // beginEpisodeForStall treats the stall of rec as a failure of its program, with the stack in place
 // of its last lines. The stall replaces any first cause of w, and is noted against the host.
+// rec is nil if no rank is to blame.
 func (s *State) beginEpisodeForStall(w *world, rec *record, text, stack string) {
-	cause := &musterv1.Cause{
-		Rank:     rec.rank,
-		Machine:  rec.machine(),
-		Text:     clip(fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)),
-		Exit:     &musterv1.Exit{Failure: "no progress", LastLines: stack},
-		Number:   s.core.Number,
-		AtNs:     s.core.ClockNs,
-		AtUnixMs: s.entry.wallMs,
-	}
-	if h := s.hostOf(w, rec.rank); h != nil {
-		s.noteHostFailure(h, w, cause)
+	cause := s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, text)
+	cause.Exit = &musterv1.Exit{Failure: "no progress", LastLines: stack}
+	if rec != nil {
+		cause.Rank, cause.Machine = rec.rank, rec.machine()
+		if h := s.hostOf(w, rec.rank); h != nil {
+			s.noteHostFailure(h, w, cause)
+		}
 	}
 	s.setFirstCause(w, cause)
 	s.beginEpisode(w, false)

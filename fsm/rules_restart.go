@@ -406,7 +406,7 @@ func (s *State) advanceAttempt(w *world, pauseNs int64) {
 		rec.Stop = 0
 		rec.Restarting = musterv1.RestartPolicy_RANKS_UNSPECIFIED
 		rec.LostSinceNs = 0
-		rec.Stalled = nil
+		rec.Stalled, rec.Slow = nil, nil
 		addEarlierCause(rec, rec.FirstCause)
 		rec.FirstCause = nil
 	})

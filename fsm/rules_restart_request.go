@@ -314,6 +314,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 	exec.Script = scriptAfterUpdate(have, exec, q)
 	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
 	exec.Standby = exec.Standby || have.Standby
+	exec.WatchCollectives = exec.WatchCollectives || have.WatchCollectives
 	if out := s.checkMPIUpdate(w, exec); out != nil {
 		return nil, out
 	}

@@ -135,7 +135,7 @@ func (s *State) applyWhileStaged(c *musterv1.Command) (out *musterv1.Outcome, ha
 		return &musterv1.Outcome{}, true
 	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified, *musterv1.Command_Reseal,
 		*musterv1.Command_Place, *musterv1.Command_PlaceGang, *musterv1.Command_Preempt, *musterv1.Command_Postpone,
-		*musterv1.Command_Grow, *musterv1.Command_GpuFindings:
+		*musterv1.Command_Grow, *musterv1.Command_GpuFindings, *musterv1.Command_CollectiveFinding:
 		return refuseDuringRestore(), true // these are no client requests, so they draw no number
 	default:
 		s.draw() // every client request draws a number
@@ -388,6 +388,9 @@ func shiftHost(rec *musterv1.HostRecord, ns int64) {
 	}
 	for _, f := range rec.Failures {
 		shiftTime(&f.AtNs, ns)
+	}
+	for _, j := range rec.SlowJobs {
+		shiftTime(&j.AtNs, ns)
 	}
 }
 

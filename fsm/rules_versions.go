@@ -53,6 +53,8 @@ const (
 	finishNeedsLimit = version4
 	// Before, the text on why a world waits treated the feature "image" like any other.
 	waitsNameImages = version4
+	// Before, no stall had a verdict, and no world a slow rank.
+	collectivesAreWatched = version4
 
 	// Before, the team with the most ended worlds or jobs lost its oldest, whoever owned that.
 	ownersShareRecords = version4

@@ -135,11 +135,11 @@ func init() {
 		kind:  TimerStall,
 		brake: ignoresBrake,
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Hangs }),
-		deadline: func(_ *State, rec *musterv1.WorldRecord) (int64, bool) {
-			isRankUnknown := rec.Stalled != nil && !rec.Stalled.Named
-			// The rank may have waited for others whose host was pulling, so it gets its time again.
-			excusedNs := afterImageWait(rec, rec.Stalled.GetSinceNs()) - rec.Stalled.GetSinceNs()
-			return rec.Stalled.GetFirstNs() + excusedNs + stallWindowNs, isRankUnknown && !rec.AwaitsImage
+		deadline: func(s *State, rec *musterv1.WorldRecord) (int64, bool) {
+			if s.isWatched(rec) {
+				return endOfStallWindow(rec) + verdictPatienceNs, awaitsNaming(rec)
+			}
+			return endOfStallWindow(rec), awaitsNaming(rec)
 		},
 		act:     onLiving((*State).nameStalled),
 		explain: fixedText(""), // explainRestart reports a stall once the rank is known

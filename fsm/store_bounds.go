@@ -238,6 +238,7 @@ func (s *State) fitsWorldTrouble(w *musterv1.WorldRecord) bool {
 		len(w.Counted) <= maxCounted &&
 		s.fitsStoredCause(w.FirstCause) &&
 		s.fitsStalled(w.Stalled) &&
+		fitsSlowRank(w) &&
 		s.fitsGPUTrouble(w.GpuStrikes, w.GpuCause)
 }
 
@@ -334,6 +335,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		isSpanUpTo(rec.Scheduling.GetGraceNs(), maxClock) &&
 		fitsDrainPlan(rec.Scheduling) &&
 		len(rec.Failures) <= maxListedHostFailures &&
+		s.fitsSlowJobs(rec.SlowJobs) &&
 		len(rec.Owner) <= MaxName &&
 		len(rec.Team) <= MaxName &&
 		len(rec.Unwell) <= maxText &&

@@ -153,7 +153,10 @@ func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
 	if isRestarting := w.rec.Stop != 0 && w.rec.End == nil; isRestarting {
 		addNote(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
 	}
-	if stalled := w.rec.Stalled; stalled.GetNamed() {
+	s.explainOldWatchers(r, w)
+	if stalled := w.rec.Stalled; stalled.GetVerdict() != nil {
+		addNote(r, "%s", stalled.Verdict.Text)
+	} else if stalled.GetNamed() {
 		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
 			addNote(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
 		}

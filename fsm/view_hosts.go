@@ -131,6 +131,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 		Unwell:          h.rec.Unwell,
 		Failures:        s.viewHostFailures(r, h),
 		AvoidedBy:       avoiders[h.name],
+		SlowJobs:        s.slowJobsOf(h),
 		Gpus:            s.viewGPUs(r, h),
 		Allowance:       uint32(h.allowance),
 		UsedAllowance:   usedAllowance,

@@ -440,6 +440,7 @@ func (c capturedWorld) view() *musterv1.WorldView {
 		Stop: rec.Stop, StoppedBy: rec.StoppedBy, PreemptedAtNs: rec.Preemption.GetDeadlineNs(),
 	}
 	v.Wanted, _ = wantedSize(rec.Spec)
+	v.Slow = slowRankOf(rec)
 	if c.hidesURL {
 		v.Spec = proto.CloneOf(v.Spec)
 		v.Spec.Notify = HiddenURL

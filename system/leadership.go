@@ -73,6 +73,7 @@ type leadership struct {
 	attended  attendance
 	returns   returns
 	signals   signals
+	stalls    stalls
 	waiting   share.Table  // bytes of proposals
 	lanes     share.Lanes  // by team
 	brake     brakeWatch   // belongs to watch
@@ -93,6 +94,7 @@ func newLeadership(t Term, s *System) *leadership {
 		term: t, state: s.state, sessions: s.sessions, counts: &s.counts, now: s.now, timers: health.NewIndex(), orders: deliver.NewQueue(),
 		absent: newAbsentees(), keys: s.keys, lastSeal: s.now(), planner: newPlanner(), log: s.log, wallMs: s.wallMs,
 	}
+	l.stalls = stalls{ask: s.participants, news: make(chan struct{}, 1)}
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
 	l.pmi = pmi.NewTable(pmiState{l})
@@ -137,6 +139,7 @@ func (l *leadership) addTimers(s *fsm.State, from fsm.Slot) (more bool) {
 	if from == 0 {
 		for t := range s.OtherTimers() {
 			l.timers.Add(t)
+			l.stalls.note(t)
 		}
 	}
 	return to < s.Slots()
@@ -154,6 +157,8 @@ func (l *leadership) run() {
 	if l.schedules {
 		g.Go(func() error { l.schedule(ctx); return nil })
 		g.Go(func() error { l.followGPUs(ctx); return nil })
+		g.Go(func() error { l.followStalls(ctx); return nil })
+		g.Go(func() error { l.followSlowRanks(ctx); return nil })
 		g.Go(func() error { l.stopAbandoned(ctx); return nil })
 	}
 	_ = g.Wait()
@@ -351,6 +356,7 @@ func (l *leadership) locate(member, p *musterv1.ProcRef) *musterv1.Located {
 // block.
 func (l *leadership) applied(e fsm.Effects) {
 	l.timers.Add(e.Timers...)
+	l.stalls.note(e.Timers...)
 	l.orders.Add(e.Orders...)
 	l.orders.Add(e.Notices...)
 	l.planner.note(e.Pool)

@@ -30,6 +30,8 @@ type System struct {
 	onBuild   func() error
 	poster    webhook.Poster
 
+	participants participants // may be nil
+
 	changes changes
 	counts  counts
 	uploads atomic.Int64 // state files that are being restored

@@ -82,10 +82,11 @@ func (s *Service) query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1
 		return nil, errGone
 	}
 	limit := 1
-	if q.Dump {
+	inspects := q.Dump || q.Participants
+	if inspects {
 		limit = dumpsPerHost
 	}
-	leave, err := s.lanes.Enter(ctx, fmt.Sprint(host.Rank, q.Dump), 1, limit)
+	leave, err := s.lanes.Enter(ctx, fmt.Sprint(host.Rank, inspects), 1, limit)
 	if err != nil {
 		return nil, errSilent
 	}

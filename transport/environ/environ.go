@@ -83,6 +83,8 @@ const (
 	mpirunSign = " mpirun launch"
 	// standbyPath begins the PYTHONPATH of a world with --standby.
 	standbyPath = "/proc/self/fd/62"
+	// collectivesHook ends the first path in that of a world with --watch-collectives.
+	collectivesHook = "/muster-collectives.zip"
 )
 
 // Checksum identifies a variable with its value.
@@ -123,7 +125,7 @@ func Portable(environ []string) map[string]string {
 			delete(env, name)
 		}
 	}
-	removeStandbyPath(env)
+	removeHooks(env)
 	return env
 }
 
@@ -132,13 +134,14 @@ func isOfMPILauncher(name, pair string) bool {
 	return IdentifiesMPIProcess(name) || mpiJob.Has(name) || mpiJob.Has(pair)
 }
 
-// removeStandbyPath removes standbyPath from PYTHONPATH, and the variable if it has no other path.
-func removeStandbyPath(env map[string]string) {
+// removeHooks removes those of Muster from PYTHONPATH, and the variable if it has no other path.
+func removeHooks(env map[string]string) {
+	isHook := func(path string) bool { return path == standbyPath || strings.HasSuffix(path, collectivesHook) }
 	paths := strings.Split(env["PYTHONPATH"], ":")
-	if !slices.Contains(paths, standbyPath) {
+	if !slices.ContainsFunc(paths, isHook) {
 		return
 	}
-	paths = slices.DeleteFunc(paths, func(path string) bool { return path == standbyPath })
+	paths = slices.DeleteFunc(paths, isHook)
 	if len(paths) == 0 {
 		delete(env, "PYTHONPATH")
 	} else {

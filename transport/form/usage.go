@@ -19,7 +19,7 @@ func hostUsage(u *musterv1.HostUsage) error {
 		if err := world("report.usage.worlds.world", w.GetWorld()); err != nil {
 			return err
 		}
-		if err := cmp.Or(standbys(w.GetStandbys(), n), hangs(w.GetHangs(), n), gpuUsage(w.GetGpus(), n)); err != nil {
+		if err := cmp.Or(standbys(w.GetStandbys(), n), hangs(w.GetHangs(), n), gpuUsage(w.GetGpus(), n), waits(w)); err != nil {
 			return err
 		}
 		runs += n
@@ -38,6 +38,17 @@ func gpuUsage(all []*musterv1.GPUUsage, runs int) error {
 		}
 	}
 	return nil
+}
+
+func waits(w *musterv1.HostUsage_World) error {
+	const field, quantiles, maxUnwatched = "report.usage.worlds.waits", 20, 512
+	for _, one := range w.GetWaits() {
+		if len(one.GetPercents()) != quantiles {
+			return Invalid(field, "percents has another length: give %d quantiles", quantiles)
+		}
+	}
+	return cmp.Or(atMost(field, len(w.GetWaits()), maxSlots),
+		maxBytes("report.usage.worlds.unwatched", len(w.GetUnwatched()), maxUnwatched))
 }
 
 func hangs(all []*musterv1.HostUsage_Hang, runs int) error {

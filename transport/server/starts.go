@@ -58,6 +58,7 @@ func (s *Server) startTexts(world string, p fsm.Program) (texts []string) {
 		if runs.World == world {
 			texts = append(texts, hangTexts(runs, p.Order)...)
 			texts = append(texts, standbyTexts(standbyOf(runs, p.Order))...)
+			texts = append(texts, unwatchedTexts(runs, p.Order)...)
 		}
 	}
 	return texts
@@ -70,6 +71,15 @@ func hangTexts(runs *musterv1.HostUsage_World, order uint64) []string {
 		}
 	}
 	return nil
+}
+
+// unwatchedTexts spares a run that has waits, since a host has one reason for all runs of a world.
+func unwatchedTexts(runs *musterv1.HostUsage_World, order uint64) []string {
+	hasWaits := slices.ContainsFunc(runs.Waits, func(w *musterv1.Waits) bool { return w.Order == order })
+	if runs.Unwatched == "" || hasWaits || !slices.Contains(runs.Orders, order) {
+		return nil
+	}
+	return []string{"not watched for collectives: " + runs.Unwatched}
 }
 
 // standbyTexts returns the rest of each note after "rank N". s may be nil.

@@ -59,6 +59,9 @@ func (j *job) eventKinds() []musterv1.Event_Kind {
 	if j.spec.GetElastic() != nil {
 		kinds = append(kinds, musterv1.Event_KIND_SIZE)
 	}
+	if j.spec.GetExec().GetWatchCollectives() {
+		kinds = append(kinds, musterv1.Event_KIND_SLOW)
+	}
 	return kinds
 }
 
@@ -107,6 +110,8 @@ func (n *narrator) read(answer *musterv1.WatchResponse) error {
 			}
 		case musterv1.Event_KIND_TIME_LIMIT, musterv1.Event_KIND_SIZE:
 			n.print(render.EventText(e))
+		case musterv1.Event_KIND_SLOW:
+			n.print("slow: " + e.GetText())
 		case musterv1.Event_KIND_RESTARTED:
 			n.reportOthers()
 		case musterv1.Event_KIND_WORLD_STATUS:
@@ -136,7 +141,8 @@ func (n *narrator) readStatus(e *musterv1.Event) error {
 // cause.
 func restartsFor(e, stall *musterv1.Event) bool {
 	_, how, found := strings.Cut(stall.GetText(), ": ")
-	return found && e.GetStatus() == musterv1.Status_STATUS_RESTARTING && strings.HasSuffix(e.GetText(), how)
+	isRepeated := e.GetText() == stall.GetText() || found && strings.HasSuffix(e.GetText(), how)
+	return isRepeated && e.GetStatus() == musterv1.Status_STATUS_RESTARTING
 }
 
 // reportOthers reports the failed ranks that the cause of their restart has not named.

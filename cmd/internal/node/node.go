@@ -180,6 +180,7 @@ func Start(cfg Config) (*Node, error) {
 		HasRoom: func() bool { return len(n.Disk()) == 0 }, Logger: cfg.Logger.Named("output"),
 	})
 	n.hub.OnOutput(n.output.Receive)
+	n.system.AskHostsThrough(n.output.Participants)
 	n.archives = n.newArchives()
 	n.machine = &machine{
 		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),

@@ -123,6 +123,7 @@ func (n *Node) sample() *metrics.Sample {
 	}
 	n.Read(func(at StateAt) { s.OrdersDue, s.Jobs = at.State.PendingOrders(), at.State.JobsByStatus() })
 	n.Read(func(at StateAt) { s.GPUsOut = at.State.GPUsOut() })
+	s.Watched = fsm.WatchedWorlds(reader{n}.Read)
 	for from, more := "", true; more; more = from != "" { // so that the lock is held briefly
 		n.Read(func(at StateAt) {
 			var found []fsm.Straggler

@@ -24,6 +24,9 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 	} else {
 		e.world()
 		e.why()
+		if slow := r.GetWorld().GetSlow(); slow != nil {
+			e.Line("slow: %s", OneLine(slow.Text))
+		}
 		e.missing()
 		e.unhealthy()
 		accountLine(t, r.GetWorld().GetAccount(), max(r.GetWorld().GetAttempt(), 1)-1, "")
@@ -128,7 +131,14 @@ func (e explanation) earlier() {
 		e.Line("earlier trouble:")
 	}
 	for _, cause := range causes[max(0, len(causes)-maxEarlier):] {
-		e.Line("  %s ago: %s", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()), earlierSentence(cause))
+		when := fmt.Sprintf("  %s ago: ", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()))
+		const ofStuckRank = "it was "
+		sentence, where, isVerdict := strings.Cut(earlierSentence(cause), "); "+ofStuckRank)
+		if isVerdict {
+			e.Line("%s%s)", when, sentence)
+			when, sentence = strings.Repeat(" ", len(when)), ofStuckRank+where
+		}
+		e.Line("%s%s", when, sentence)
 	}
 }
 

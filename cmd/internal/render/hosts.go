@@ -85,7 +85,8 @@ func hostReason(h *musterv1.HostView) string {
 	if arrays := h.GetAvoidedBy(); len(arrays) > 0 {
 		reason = strings.TrimPrefix(reason+"; avoided by "+strings.Join(arrays, ", ")+", whose tasks only fail here", "; ")
 	}
-	return reason
+	slow := fmt.Sprintf("was the slow host of %d jobs within a week", h.GetSlowJobs())
+	return joinGiven("; ", reason, textIf(h.GetSlowJobs() > 0, slow))
 }
 
 // imagesText returns whether a host runs images, and why not.

@@ -63,8 +63,13 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason))
 	}
-	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), text,
+	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), slowText(job.Slow), text,
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
+}
+
+func slowText(slow *musterv1.SlowRank) string {
+	return textIf(slow != nil, fmt.Sprintf("slow: rank %d on %s costs %d %%",
+		slow.GetTorchRank(), slow.GetMachine(), 100*slow.GetCostNs()/max(slow.GetStepNs(), 1)))
 }
 
 func idleText(job *musterv1.JobSummary) string {

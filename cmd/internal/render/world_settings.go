@@ -56,6 +56,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(exec.GetJax(), "JAX", "yes")
 	add(exec.GetNoTorchrun(), "No torchrun", "the program starts its own workers")
 	add(exec.GetStandby(), "Standby", "yes")
+	add(exec.GetWatchCollectives(), "Collectives", "watched")
 	add(spec.FinishWithinNs != 0, "Finish within", time.Duration(spec.FinishWithinNs).String())
 	add(hang != nil, "Hang after", hangAfterText(hang))
 	add(hang != nil, "On hang", onHangText(hang))

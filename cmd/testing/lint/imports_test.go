@@ -114,6 +114,7 @@ var rules = []rule{
 	hostPart("series", "system/output/bounds"),
 	hostPart("logs", host+"series", in+"atomicfile", "system/output/bounds", "transport/client"),
 	hostPart("stacks", host+"rankenv", "system/output/bounds"),
+	hostPart("collectives", in+"sshd", "fsm/id"),
 	hostPart("pmi", "transport/client"),
 	{packages: []string{host + "standby"}, may: []string{"std"}},
 	hostPart("statedir", "transport/client", "transport/smallfile"),
@@ -147,7 +148,7 @@ var rules = []rule{
 		packages: []string{in + "slurm/steps"},
 		may: []string{
 			in + "slurm", in + "keeper", in + "sshd", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
-			in + "container", in + "userpath", "transport/image",
+			in + "container", in + "userpath", "transport/image", host + "collectives",
 		},
 	},
 	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},

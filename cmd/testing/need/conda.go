@@ -22,6 +22,7 @@ var condaPackages = map[string]string{
 	"torch": "pytorch-cpu torchvision lightning accelerate transformers",
 
 	"submitit": "submitit grpcio protobuf pathspec",
+	"torch210": "pytorch-cpu=2.10 numpy",
 }
 
 var creating sync.Mutex

@@ -53,6 +53,7 @@ class MoreSettings(TypedDict, total=False):
     jax: bool
     no_torchrun: bool
     standby: bool
+    watch_collectives: bool
     on_failure: Literal["stop", "keep"] | None
     restart_window: Span | None
     backoff: Span | tuple[Span, Span] | None
@@ -117,7 +118,7 @@ class SubmitSettings(WorldSettings, total=False):
     requeue_at_limit: int | None
 
 
-_OF_STARTUP = "mpi", "mpirun", "jax", "no_torchrun", "standby"
+_OF_STARTUP = "mpi", "mpirun", "jax", "no_torchrun", "standby", "watch_collectives"
 _OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", *_OF_STARTUP
 _OF_PROGRAM = "hang_after", "replace_after", "finish_within"
 _OF_RESTART = "max_restarts", "restart_window", "backoff", "give_up_on"
@@ -275,6 +276,7 @@ def _program(command: Sequence[StrPath], settings: WorldSettings) -> api.Exec | 
     program.ready_join = bool(_choice("ready", settings.get("ready"), start=False, join=True))
     program.mpirun, program.jax = bool(settings.get("mpirun")), bool(settings.get("jax"))
     program.no_torchrun = bool(settings.get("no_torchrun"))
+    program.watch_collectives = bool(settings.get("watch_collectives"))
     program.standby = bool(settings.get("standby"))
     program.signal_to = (
         _choice("signal_to", settings.get("signal_to"), program=api.Exec.SIGNAL_TO_PROGRAM, group=api.Exec.SIGNAL_TO_GROUP) or 0

@@ -49,6 +49,7 @@ PROGRAMS: dict[str, dict[str, Any]] = {
         replace_after=0, finish_within=90, hang_after={"": 300, "start": "20m"}, on_hang="restart", grace="2m", on={"no": "host"},
     ),
     "--procs 2 --mpirun --jax --on no=host": dict(procs=2, mpirun=True, jax=True, on={"no": "host"}),
+    "--procs 2 --watch-collectives --on no=host": dict(procs=2, watch_collectives=True, on={"no": "host"}),
     "--procs 1 --gpus 2 --no-torchrun --on no=host": dict(gpus=2, no_torchrun=True, on={"no": "host"}),
     "--procs 2:8 --procs-per-host 2 --restart all --grow-after 1m": dict(procs=(2, 8), procs_per_host=2, restart="all", grow_after=60),
     "--procs 1 --restart all --backoff 0s --give-up-on 3 --hang-after 30s --gpus 0 --max-processes 500": dict(

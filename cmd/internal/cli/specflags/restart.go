@@ -20,7 +20,7 @@ type Restart struct {
 	replaceAfter, finishWithin time.Duration
 	hangAfter, onHang          string
 	stopSignal                 string
-	standby                    bool
+	standby, watchCollectives  bool
 
 	requeue   bool                    // World declares it, since only a pool has a queue
 	ofJob     bool                    // a failure for good restarts the job
@@ -55,6 +55,9 @@ func (f *Restart) Register(cmd *cobra.Command) {
 		failuresHelp.At(90), NotForShell.At(190), needsProgram)
 	flagdef.Choice(cmd, &f.onHang, "on-hang", "report", "action when a rank hangs: report or restart",
 		failuresHelp.At(100), NotForShell.At(200), needsProgram)
+	flagdef.Bool(cmd, &f.watchCollectives, "watch-collectives", false,
+		"name the stuck and the slow rank of an unchanged PyTorch program; its collectives count as progress for --hang-after",
+		failuresHelp.At(105), NotForShell.At(205), needsProgram)
 	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "TERM", "signal that asks the program to end",
 		NotForShell.At(210), needsProgram)
 	flagdef.Bool(cmd, &f.standby, "standby", false,
@@ -68,6 +71,7 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 	if spec.GetExec() == nil {
 		return nil // Program.Exec has refused these flags
 	}
+	spec.Exec.WatchCollectives = f.watchCollectives
 	onlyRequeues := f.requeue && !f.flags.Changed("restart")
 	if onlyRequeues {
 		f.restart = "all"

@@ -10,6 +10,7 @@ import (
 // features are what this agent does and that of some release does not, sorted. A feature is never
 // removed. The page on compatibility lists them.
 var features = []string{
+	"collectives",  // it knows Exec.WatchCollectives
 	"environment",  // it knows SpawnOrder.Environment
 	"error-file",   // it knows SpawnOrder.ErrorFile
 	featureExec,    // it runs commands beside ranks; see Agent.offer

@@ -21,6 +21,9 @@ const busyPause = 10 * time.Second
 
 // Query implements client.OutputHandler.
 func (a *Agent) Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error) {
+	if q.GetParticipants() {
+		return a.participants(ctx, q.GetRun())
+	}
 	if q.GetDump() {
 		dump, err := a.dump(ctx, q.GetRun())
 		return &musterv1.HostOutput{Dump: dump}, err
@@ -46,7 +49,8 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 }
 
 func (r *run) stackReader() stacks.Reader {
-	return stacks.Reader{User: r.user, Exec: r.rank.Order.GetExec()}
+	ask := func(ctx context.Context, pid int) string { return r.collectives.Stack(ctx, pid, r.redact) }
+	return stacks.Reader{User: r.user, Exec: r.rank.Order.GetExec(), Ask: ask}
 }
 
 // startTails sends new output in the background, unless that is in progress or no run can have any.

@@ -50,6 +50,7 @@ type progress struct {
 
 	saves   saves
 	times   runTimes
+	signs   signs
 	storage storage
 
 	file       fileWatch
@@ -118,7 +119,8 @@ func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool
 	if after < 0 {
 		after = leastAuto
 	}
-	if p.overdue || p.stepped || p.doubted || p.storage.lost || after == 0 || now.Sub(p.began) < after {
+	isUnderWay := p.stepped || p.signs.count > 0
+	if p.overdue || isUnderWay || p.doubted || p.storage.lost || after == 0 || now.Sub(p.began) < after {
 		return false
 	}
 	p.overdue = true
@@ -168,6 +170,9 @@ func (p *progress) limitIfStored(hang *musterv1.HangPolicy) time.Duration {
 func (p *progress) limitOfPhase(hang *musterv1.HangPolicy) time.Duration {
 	if p.unreadable != "" {
 		return 0 // the text may name a long phase, so it proves nothing that it stays the same
+	}
+	if !p.wrote && p.signs.count > 0 {
+		return p.limitOfCollectives(hang)
 	}
 	for _, limit := range hang.GetPhases() {
 		if limit.GetPhase() == p.phase {
@@ -307,7 +312,11 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 		p.began = p.began.Add(paused)
 	}
 	p.storage.lastSign = p.storage.lastSign.Add(paused)
+	if !p.signs.last.IsZero() {
+		p.signs.last = p.signs.last.Add(paused)
+	}
 	progressed = r.update(now)
+	isAlive := r.followCollectives(now)
 	storageChanged := p.followStorage(r.hangPolicy(), now)
 	r.endIfExcuseIsOver(now)
 	overdue := p.becomesOverdue(r.hangPolicy(), now)
@@ -325,12 +334,12 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 		p.logged = true
 		logOf(r.rank).Warn("rank has an unreadable progress file; write STEP, STEP PHASE or PHASE to it", "problem", p.unreadable)
 	}
-	return progressed
+	return progressed || isAlive
 }
 
 // hasUsed reports whether a program has made no progress for this part of the time that it may.
 func (w *hang) hasUsed(part float64, one *run, now time.Time) bool {
-	since := one.progress.since
+	since := one.progress.lastSign()
 	if w.resumed.After(since) {
 		since = w.resumed
 	}
@@ -365,6 +374,9 @@ func (m *monitor) readLast(one *run) {
 func (r *run) reportProgress() {
 	p := &r.progress
 	report := client.Progress{Step: p.step, Phase: p.phase, Since: p.since, StepTime: p.stepTime, Stall: p.stall}
+	if p.stall != nil {
+		report.Since = p.lastSign()
+	}
 	report.Unreadable = cmp.Or(p.storage.problem, p.unreadable)
 	report.Saved = p.saves.ended
 	p.times.addTo(&report)

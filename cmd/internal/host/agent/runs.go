@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/container"
+	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
@@ -39,6 +40,8 @@ type run struct {
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
 	standby  *standby      // nil unless its world has one
+
+	collectives *collectives.Watch // nil unless its world is watched
 }
 
 // stoppedByAgent is why programs end that their agent has ended by itself.
@@ -181,6 +184,9 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		files.Close()
 		return nil, err
 	}
+	if err := a.forCollectives(&spec, order, progress); err != nil {
+		a.logOf(rank).Warn("the collectives of a rank are not watched, since its hook cannot be written", "error", err)
+	}
 	if err := errors.Join(forMpirun(&spec, order, progress), a.forSteps(&spec, order, inside, progress)); err != nil {
 		files.Close()
 		return nil, unwellError{err}
@@ -310,6 +316,7 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 		go a.expectEnd(one, time.Second) // it may have been killed under the earlier agent
 	}
 	a.addStandby(one)
+	one.watchCollectives()
 	a.mu.Lock()
 	a.runs[rank.Number] = one
 	a.mu.Unlock()

@@ -31,7 +31,7 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	for _, one := range w.runs {
 		p := &one.progress
 		suspects = append(suspects, &suspect{
-			run: one, step: p.step, since: p.since, silent: w.hasUsed(0.5, one, now), judged: p.limit(one.hangPolicy()) > 0,
+			run: one, step: p.step, since: p.lastSign(), silent: w.hasUsed(0.5, one, now), judged: p.limit(one.hangPolicy()) > 0,
 			probe: p.storage.probe,
 		})
 	}
@@ -51,7 +51,7 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w.searching = false
-	if p := &origin.run.progress; p.since.Equal(origin.since) && slices.Contains(w.runs, origin.run) {
+	if p := &origin.run.progress; p.lastSign().Equal(origin.since) && slices.Contains(w.runs, origin.run) {
 		w.origin, p.stall = origin.run, stall
 		origin.run.reportProgress()
 	}

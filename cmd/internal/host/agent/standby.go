@@ -45,7 +45,7 @@ const (
 )
 
 // withheldVariables would let a parked process act as the rank that runs.
-var withheldVariables = []string{"MUSTER_TOKEN", "MUSTER_PROGRESS", "MUSTER_PREEMPTED"}
+var withheldVariables = []string{"MUSTER_TOKEN", "MUSTER_PROGRESS", "MUSTER_PREEMPTED", "MUSTER_COLLECTIVES"}
 
 // standby is the parked process of one run, or the reason why it has none.
 type standby struct {

@@ -121,6 +121,7 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper
 		w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path)})
 	}
 	a.output.Record(one.rank.Number, a.readingOf(one, used, one.gpus.usage))
+	one.sampleCollectives(w)
 	one.samples++
 	if used.Memory > one.peak.Load() {
 		one.peak.Store(used.Memory)

@@ -165,7 +165,9 @@ func PreemptedPath(progressPath string) string {
 }
 
 // attemptVariables differ between attempts, as do those of rankVariables.
-var attemptVariables = environ.List{errorFileVariable, environ.ChosenVariable, "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*"}
+var attemptVariables = environ.List{
+	errorFileVariable, environ.ChosenVariable, "MUSTER_COLLECTIVES", "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*",
+}
 
 // ChangesWithAttempt reports whether a variable may differ between two attempts of a rank.
 func ChangesWithAttempt(name string) bool {

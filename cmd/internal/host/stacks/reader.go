@@ -23,6 +23,9 @@ import (
 type Reader struct {
 	User *machine.User  // nil for that of the agent
 	Exec *musterv1.Exec // has the secret values
+	// Ask returns the stack that a process tells itself, or none. It stands in for py-spy, and may be
+	// nil.
+	Ask func(ctx context.Context, pid int) string
 }
 
 // spyReader leaves a py-spy behind that cannot be killed. It opens the files of the program, which

@@ -51,6 +51,17 @@ var stateNames = map[byte]string{
 	'R': "is running", 'S': "is sleeping", 'D': "waits for a device", 'T': "was stopped by a signal", 't': "is held by a debugger",
 }
 
+// Silence returns why the threads of a Python process cannot answer, as the rest of a sentence.
+func (s Snapshot) Silence() string {
+	switch {
+	case slices.ContainsFunc(s.threads, thread.isStopped):
+		return "was stopped by a signal or a debugger"
+	case s.Blocked:
+		return "was waiting for a device or a file system"
+	}
+	return "was silent, as in a call that holds the interpreter's lock"
+}
+
 // Describe returns what a program does: the state of each process, and the stack of the first
 // Python program, or those of the kernel.
 func (s Reader) Describe(ctx context.Context, program Snapshot) string {

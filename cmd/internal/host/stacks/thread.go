@@ -81,6 +81,16 @@ func (t thread) checkPython() error {
 
 // pythonStack returns the stacks of the thread's process, or why there are none.
 func (t thread) pythonStack(ctx context.Context, s Reader) (string, error) {
+	stack, err := t.spiedStack(ctx, s)
+	if err != nil && s.Ask != nil {
+		if told := s.Ask(ctx, t.pid); told != "" {
+			return told, nil
+		}
+	}
+	return stack, err
+}
+
+func (t thread) spiedStack(ctx context.Context, s Reader) (string, error) {
 	if err := t.checkPython(); err != nil {
 		return "", err
 	}

@@ -21,9 +21,11 @@ FRAMEWORKS = frozenset(
 # These differ in each attempt, so a parked process waits before it reads one. Others are checked at the wake.
 EVER_NEW = frozenset(
     "MUSTER_ATTEMPT MUSTER_RUN MUSTER_TOKEN MUSTER_PROGRESS MUSTER_PREEMPTED MASTER_PORT JAX_COORDINATOR_ADDRESS "
-    "MUSTER_INCARNATION TORCHELASTIC_RESTART_COUNT TORCHELASTIC_ERROR_FILE".split()
+    "MUSTER_INCARNATION TORCHELASTIC_RESTART_COUNT TORCHELASTIC_ERROR_FILE MUSTER_COLLECTIVES".split()
 )
 STANDARD, HERE = os.path.dirname(os.__file__) + "/", os.path.dirname(__file__) + "/"
+# The hook of --watch-collectives counts as a part of the interpreter.
+WATCHER = "/muster-collectives.zip/"
 
 # Reads of this dictionary are no reads of os.environ.
 variables: dict[bytes, bytes] = vars(os.environ)["_data"]
@@ -74,7 +76,7 @@ def top_of(module: object) -> str:
 
 
 def is_standard(path: str) -> bool:
-    return path.startswith((STANDARD, "<frozen ")) and "-packages/" not in path
+    return (path.startswith((STANDARD, "<frozen ")) and "-packages/" not in path) or WATCHER in path
 
 
 class Program:
@@ -101,6 +103,8 @@ class Program:
         self.libraries = (STANDARD, *(p + "/" for p in sys.path if os.path.basename(p) in installed))
 
     def is_installed(self, name: str, path: str) -> bool:
+        if WATCHER in path:
+            return True
         inside = self.directory + "/"
         is_beside_script = inside.startswith(self.libraries) and path.startswith(inside)
         return path.startswith(self.libraries) and not is_beside_script and name.partition(".")[0] != self.package

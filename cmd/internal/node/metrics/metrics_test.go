@@ -48,6 +48,7 @@ func full() *Sample {
 			Orders: []uint64{1, 2}, MemoryBytes: []uint64{3, 4}, PeakMemoryBytes: []uint64{6, 5}, CpuNs: []uint64{1e9, 5e8},
 			Gpus: []*musterv1.GPUUsage{{}, {BusyPercent: new(uint32(80))}},
 		})},
+		Watched:   []*musterv1.WorldRecord{{World: "v"}, {World: "w", Slow: &musterv1.SlowRank{TorchRank: 3, Machine: "c", CostNs: 1, StepNs: 4}}},
 		OrdersDue: 11, Stragglers: []fsm.Straggler{{World: "w", Rank: 7, Machine: "c", StepTimeNs: 5, OthersNs: 2}},
 	}
 }
@@ -124,7 +125,8 @@ func TestValues_ComeFromTheSample(t *testing.T) {
 		"muster_raft_servers voter": 2, "muster_raft_servers nonvoter": 1, "muster_raft_follower_last_contact_seconds n2": 0.02,
 		"muster_raft_follower_last_contact_seconds n3": 60, "muster_state_bytes": 4096, "muster_state_unhealthy_members": 4,
 		"muster_state_phase stopping": 1, "muster_state_phase running": 0, "muster_state_brake on": 1, "muster_state_brake armed": 0,
-		"muster_state_orders_due": 11, "muster_state_straggler_ratio c 7 w": 2.5, "muster_expiries_total": 5, "muster_expiries_held_total": 7, "muster_clock_uncharged_seconds_total": 1.5,
+		"muster_state_slow_rank_cost_ratio c 3 w": 0.25,
+		"muster_state_orders_due":                 11, "muster_state_straggler_ratio c 7 w": 2.5, "muster_expiries_total": 5, "muster_expiries_held_total": 7, "muster_clock_uncharged_seconds_total": 1.5,
 		"muster_proposals_refused_total stale": 1, "muster_proposals_refused_total full": 0, "muster_entry_commands": 1,
 		"muster_grpc_requests_total OK /muster.v1.SystemService/View":        1,
 		"muster_grpc_request_duration_seconds /muster.v1.SystemService/View": 1, "muster_world_lost_seconds_total w": 2.5, "muster_host_keepers h": 3,

@@ -26,6 +26,8 @@ type Sample struct {
 	Jobs map[musterv1.Status]int
 	// Stragglers are the ranks of all worlds that are slower than the others.
 	Stragglers []fsm.Straggler
+	// Watched are the worlds that may have a slow rank.
+	Watched []*musterv1.WorldRecord
 	// Worlds, Hosts and Teams are by name. Only the leader has them, so that sums count each once.
 	Worlds map[string]*musterv1.WorldView
 	Hosts  map[string]Host

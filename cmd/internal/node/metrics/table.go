@@ -107,6 +107,8 @@ var ofState = []metric{
 		"Orders that have not been confirmed yet.", value(func(s *Sample) int { return s.OrdersDue })},
 	{"muster_state_straggler_ratio", gauge, []string{"world", "rank", "host"},
 		"Ranks that are slower than the others: the time of their steps, divided by the median of the world.", stragglers},
+	{"muster_state_slow_rank_cost_ratio", gauge, []string{"world", "rank", "host"},
+		"The slow rank of a world with --watch-collectives: the share of a step for which the others wait for it.", slowRanks},
 	{"muster_state_phase", gauge, []string{"phase"},
 		"1 for the current phase of the system.", state(phases, phase)},
 	{"muster_state_brake", gauge, []string{"state"},
@@ -224,6 +226,14 @@ func hosts(s *Sample, out emit) {
 func stragglers(s *Sample, out emit) {
 	for _, g := range s.Stragglers {
 		out(g.Factor(), g.World, strconv.FormatUint(uint64(g.Rank), 10), g.Machine)
+	}
+}
+
+func slowRanks(s *Sample, out emit) {
+	for _, w := range s.Watched {
+		if slow := w.Slow; slow.GetStepNs() > 0 {
+			out(float64(slow.CostNs)/float64(slow.StepNs), w.World, strconv.FormatUint(uint64(slow.TorchRank), 10), slow.Machine)
+		}
 	}
 }
 

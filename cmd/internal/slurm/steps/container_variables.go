@@ -43,6 +43,7 @@ func (n *node) addImage(env variables, c *nodeContainer, asked slurm.Container) 
 		maps.Copy(env, variablesOf(c.Env))
 	}
 	maps.Copy(env, kept)
+	n.keepHook(env)
 	c.addCommands(env)
 }
 

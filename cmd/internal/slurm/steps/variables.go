@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm"
 	"muster/transport/environ"
@@ -238,7 +239,16 @@ func (p *part) taskVariables(local int) variables {
 		env.set(p.GPUs, "SLURM_GPUS_ON_NODE")
 	}
 	p.addImageOfStep(env)
+	p.node.keepHook(env)
 	return env
+}
+
+// keepHook puts this node's hook of --watch-collectives back into a PYTHONPATH, which a script or an
+// image may have replaced.
+func (n *node) keepHook(env variables) {
+	if hook := collectives.HookIn(variablesOf(n.hostEnv)["PYTHONPATH"]); hook != "" {
+		env["PYTHONPATH"] = collectives.WithHook(env["PYTHONPATH"], hook)
+	}
 }
 
 // showGPUs narrows the lists of a node to the GPUs at some indexes.

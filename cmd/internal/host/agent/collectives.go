@@ -1,0 +1,208 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/host/collectives"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/host/scratch"
+	"muster/cmd/internal/host/stacks"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A run with Exec.WatchCollectives gets the hook of package collectives, and a Watch.
+//
+// A completed collective is a sign of life, except in a reported phase with a limit of its own. A
+// program that reports nothing is in phaseCollectives while it has process groups. Afterwards it
+// has no limit, since a script may go on with other work.
+
+const (
+	phaseCollectives = "collectives"
+	// steadySigns ends the limit of the start. Programs meet a few times before they load or compile.
+	steadySigns = 20
+	// maxParticipantBytes bounds the answer for one run, and maxWaits the Waits of a world.
+	maxParticipantBytes, maxWaits = 44 << 10, 256
+)
+
+// signs is what a run's progress knows of its collectives.
+type signs struct {
+	count    uint64
+	isActive bool
+	last     time.Time
+	longest  time.Duration // between two of them
+}
+
+func collectivesSocket(progress string) string {
+	return filepath.Join(agentsDir(progress), "collectives")
+}
+
+// forCollectives gives a program the hook, if its world wants that. After an error it runs without.
+func (a *Agent) forCollectives(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
+	if !order.GetExec().GetWatchCollectives() || !a.cfg.State.IsLocal() || progress == "" {
+		return nil
+	}
+	dir := filepath.Join(agentsDir(progress), "hook")
+	if order.Exec.Standby { // a parked process has the path, and becomes the next run
+		dir = cmp.Or(scratch.ScriptDir(spec.Scratch), dir)
+		if spec.TempDir != "" {
+			dir = filepath.Dir(spec.TempDir)
+		}
+	}
+	hook := filepath.Join(dir, collectives.ArchiveName)
+	if err := writeScript(hook, collectives.Archive(), spec.User); err != nil {
+		return err
+	}
+	search := ""
+	for _, pair := range spec.Env {
+		if value, found := strings.CutPrefix(pair, "PYTHONPATH="); found {
+			search = value
+		}
+	}
+	spec.Env = append(rankenv.Delete(spec.Env, "PYTHONPATH", collectives.SocketVariable),
+		"PYTHONPATH="+collectives.WithHook(search, hook), collectives.SocketVariable+"="+collectivesSocket(progress))
+	return nil
+}
+
+// watchCollectives serves the hooks of a run until it has ended, if its world wants that.
+func (r *run) watchCollectives() {
+	_, isLocal := r.program.(*keeper.Program)
+	if !isLocal || !r.rank.Order.GetExec().GetWatchCollectives() || r.progress.path == "" {
+		return
+	}
+	var user *syscall.Credential
+	if r.user != nil {
+		user = &r.user.Credential
+	}
+	r.collectives = &collectives.Watch{}
+	ctx, cancel := context.WithCancel(context.Background())
+	go r.collectives.Serve(ctx, collectivesSocket(r.progress.path), user)
+	go func() {
+		<-r.done
+		cancel()
+	}()
+}
+
+func (r *run) redact(text string) string { return rankenv.Redact(text, r.rank.Order.GetExec()) }
+
+// followCollectives returns whether the time of a program begins anew. Such signs stay out of the
+// log, unless they end a stall or a warning. monitor.mu must be held.
+func (r *run) followCollectives(now time.Time) (isAlive bool) {
+	if r.collectives == nil {
+		return false
+	}
+	p := &r.progress
+	hadTrouble := p.stall != nil || p.overdue
+	count, isActive := r.collectives.Life()
+	isAlive = p.noteSigns(count, isActive, r.rank.Order.GetHang(), now)
+	if isAlive && hadTrouble {
+		r.reportProgress()
+	}
+	return isAlive
+}
+
+// noteSigns applies a result of Watch.Life.
+func (p *progress) noteSigns(count uint64, isActive bool, hang *musterv1.HangPolicy, now time.Time) (isAlive bool) {
+	before := p.signs
+	p.signs.count, p.signs.isActive = count, isActive
+	if count == before.count {
+		return false
+	}
+	if !p.wrote {
+		p.phase, p.since = phaseCollectives, now
+	} else if ownLimit(hang, p.phase) != 0 {
+		return false
+	}
+	if before.isActive && !before.last.IsZero() {
+		p.signs.longest = max(before.longest, now.Sub(before.last))
+	}
+	p.signs.last, p.stall, p.overdue = now, nil, false
+	p.storage.lastSign = now
+	return true
+}
+
+// limitOfCollectives is the limit of a program that has no other signs of life.
+func (p *progress) limitOfCollectives(hang *musterv1.HangPolicy) time.Duration {
+	after := time.Duration(hang.GetAfterNs())
+	switch {
+	case !p.signs.isActive || after == 0:
+		return 0
+	case p.signs.count < steadySigns:
+		return max(after, ownLimit(hang, phaseStart))
+	case after < 0:
+		return max(5*p.signs.longest, leastAuto)
+	}
+	return after
+}
+
+// ownLimit returns the limit that a policy names for a phase; else 0.
+func ownLimit(hang *musterv1.HangPolicy, phase string) time.Duration {
+	for _, limit := range hang.GetPhases() {
+		if limit.GetPhase() == phase {
+			return time.Duration(limit.GetAfterNs())
+		}
+	}
+	return 0
+}
+
+// lastSign returns when a program has last reported progress, or completed a collective.
+func (p *progress) lastSign() time.Time {
+	if p.signs.last.After(p.since) {
+		return p.signs.last
+	}
+	return p.since
+}
+
+// sampleCollectives adds the waits of a run to the usage of its world, or why it has none.
+func (r *run) sampleCollectives(w *musterv1.HostUsage_World) {
+	if r.collectives == nil {
+		return
+	}
+	w.Unwatched = cmp.Or(w.Unwatched, r.collectives.Unwatched(r.redact))
+	for _, waits := range r.collectives.Waits() {
+		if len(w.Waits) < maxWaits {
+			waits.Order = r.rank.Number
+			w.Waits = append(w.Waits, waits)
+		}
+	}
+}
+
+// participants answers OutputQuery.Participants.
+func (a *Agent) participants(ctx context.Context, of *musterv1.OutputRun) (*musterv1.HostOutput, error) {
+	one := a.run(of.GetOrder())
+	if one == nil {
+		return nil, errors.New("the program does not run")
+	}
+	all := one.collectives.Participants(ctx, one.redact, func(pid int, p *musterv1.Participant) {
+		p.Silence = "did not answer"
+		if slices.Contains(machine.Processes(one.program)[0], pid) { // others of its user can connect too
+			snapshot := stacks.Inspect([][]int{{pid}})[0]
+			p.Silence, p.Stack = snapshot.Silence(), one.stackReader().Describe(ctx, snapshot)
+		}
+	})
+	answer := &musterv1.HostOutput{Participants: all}
+	// The stacks of those that wait explain least, so they are the first to make room.
+	waits := func(p *musterv1.Participant) bool {
+		return slices.ContainsFunc(p.Groups, func(g *musterv1.Participant_Group) bool { return g.Pending != nil })
+	}
+	slices.SortStableFunc(all, func(a, b *musterv1.Participant) int { return compareBool(waits(a), waits(b)) })
+	for _, p := range all {
+		if proto.Size(answer) > maxParticipantBytes {
+			p.Stack = ""
+		}
+	}
+	if proto.Size(answer) > maxParticipantBytes {
+		return nil, errors.New("the program has too many process groups")
+	}
+	return answer, nil
+}

@@ -1,0 +1,30 @@
+// Package collectives reads what the PyTorch processes of a rank do, for --watch-collectives.
+//
+// A hook on PYTHONPATH starts a thread in each process that creates a process group. That thread
+// reads PyTorch's Flight Recorder, and talks to a Watch of the agent on a Unix socket of the run.
+// It connects again after a restart of the agent. The agent learns three things:
+//
+//	signs of life   that collectives complete
+//	waits           for how much of each step the process waits in them
+//	participants    on request, what it has entered, and where it is in its code
+//
+// The leader draws the conclusions, in system/internal/diagnose.
+//
+// PyTorch has a server for its recorder, which would answer without the interpreter's lock. But it
+// writes to the program's output, knows no members of Gloo's groups, and always sends all records,
+// which is too slow to measure waits. So a process that holds that lock is known by its silence.
+//
+// # Files
+//
+//	collectives_hook.py      the sitecustomize, which waits for the first process group
+//	collectives_reporter.py  the thread
+//	collectives_recorder.py  all that depends on the format of the recorder
+//	hook.go                  their archive, and PYTHONPATH
+//	watch.go                 the socket of a run
+//	process.go               one connection, and the dialogue on it
+//	report.go                its messages
+//	waits.go                 from samples to the waits of steps
+//
+// A program controls all that arrives here, so each size and rate is bounded. A process keeps its
+// hook through an upgrade of the agent, so the dialogue can only grow.
+package collectives

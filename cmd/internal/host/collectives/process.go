@@ -1,0 +1,182 @@
+package collectives
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A process sends a report four times a second, as a line of JSON. The agent may send a request of
+// one byte at any time. The next report then comes at once, and has the answer.
+
+const (
+	askGroups = "g" // with the stack
+	askStack  = "s"
+	askPace   = "p"
+)
+
+const (
+	maxReport = 512 << 10
+	// After each report, the agent pauses for readPause, and for pausePerByte of its length.
+	readPause, pausePerByte = 20 * time.Millisecond, 2 * time.Microsecond
+	// A process is silent when it has sent nothing for silentAfter. Even then it gets leastPatience
+	// for an answer, since the agent may have been the one that was held up.
+	silentAfter, leastPatience = 3 * time.Second, 250 * time.Millisecond
+	// The pace costs a process up to 0.1 s, so the time between two requests doubles within these
+	// bounds. NCCL's waits come only with the pace, every timedInterval.
+	firstPaceInterval, lastPaceInterval, timedInterval = 10 * time.Second, 5 * time.Minute, 30 * time.Second
+)
+
+// process is a connection of the hook.
+type process struct {
+	conn    net.Conn
+	pid     int
+	asking  chan struct{} // full while ask waits
+	answers chan *report
+
+	mu       sync.Mutex
+	heard    time.Time
+	advanced time.Time
+	state    state
+	marks    []mark
+	pace     pace
+	// The pace was last requested at paced, and is due again after paceInterval.
+	paced        time.Time
+	paceInterval time.Duration
+}
+
+// read passes each report to note. It returns nil when the connection has ended.
+func (p *process) read(note func(*report)) error {
+	lines := bufio.NewScanner(p.conn)
+	lines.Buffer(nil, maxReport)
+	for lines.Scan() {
+		r := &report{}
+		if json.Unmarshal(lines.Bytes(), r) != nil {
+			return errors.New("a process has sent a report that cannot be read")
+		}
+		if wantsPace := p.store(r, time.Now()); wantsPace {
+			p.send(askPace)
+		}
+		note(r)
+		if r.Answers == askGroups || r.Answers == askStack || r.Problem != "" {
+			select {
+			case p.answers <- r:
+			default:
+			}
+		}
+		time.Sleep(readPause + pausePerByte*time.Duration(len(lines.Bytes())))
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return fmt.Errorf("a process has sent a report of more than %d KiB", maxReport>>10)
+	}
+	return nil
+}
+
+func (p *process) store(r *report, now time.Time) (wantsPace bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.heard, p.state = now, r.state
+	p.marks = lastMarks(append(p.marks, r.Marks...))
+	if r.Pace != nil {
+		p.pace = *r.Pace
+		p.pace.Timed = lastMarks(p.pace.Timed)
+	}
+	if !r.Advanced {
+		return false
+	}
+	p.advanced = now
+	hasWaits := r.Timed || len(r.Marks) > 0 && len(p.marks) >= quantiles
+	if !hasWaits || now.Sub(p.paced) < p.paceInterval {
+		return false
+	}
+	p.paced = now
+	p.paceInterval = min(max(2*p.paceInterval, firstPaceInterval), lastPaceInterval)
+	if r.Timed {
+		p.paceInterval = timedInterval
+	}
+	return true
+}
+
+func (p *process) send(request string) {
+	_ = p.conn.SetWriteDeadline(time.Now().Add(leastPatience))
+	_, _ = p.conn.Write([]byte(request)) // after an error no answer comes
+}
+
+// ask returns the answer to a request; nil if the process is silent.
+func (p *process) ask(ctx context.Context, request string) *report {
+	ctx, cancel := context.WithTimeout(ctx, max(silentAfter-p.silence(), leastPatience))
+	defer cancel()
+	select {
+	case p.asking <- struct{}{}:
+		defer func() { <-p.asking }()
+	case <-ctx.Done():
+		return nil
+	}
+	if len(p.answers) > 0 {
+		<-p.answers // it was too late for an earlier request
+	}
+	p.send(request)
+	for {
+		select {
+		case r := <-p.answers:
+			if r.Answers == request || r.Problem != "" {
+				return r
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (p *process) silence() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.heard)
+}
+
+func (p *process) isSilent() bool { return p.silence() >= silentAfter }
+
+func (p *process) isActive() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.Active
+}
+
+// identity returns nil while the process has no rank.
+func (p *process) identity() *musterv1.Participant {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.state.Rank == nil {
+		return nil
+	}
+	port, _ := strconv.ParseUint(p.state.Port, 10, 16) // 0 if the program needs none
+	return &musterv1.Participant{Rank: *p.state.Rank, Port: uint32(port)}
+}
+
+// waits returns nil unless the process has lately made enough steps.
+func (p *process) waits() *musterv1.Waits {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.state.Rank == nil || !p.state.Active || time.Since(p.advanced) > maxWaitsAge {
+		return nil
+	}
+	marks := p.marks
+	if p.state.UsesNCCL {
+		marks = p.pace.Timed
+	}
+	waits := waitsOf(marks, p.pace.PerStep)
+	if waits != nil {
+		waits.Rank = *p.state.Rank
+		waits.Peers = crc32.ChecksumIEEE([]byte(p.state.Port + " " + p.pace.Group))
+	}
+	return waits
+}

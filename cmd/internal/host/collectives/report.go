@@ -1,0 +1,131 @@
+package collectives
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// The bounds of what a leader gets. Those of texts are in bytes.
+const maxProblem, maxName, maxStack, maxGroups = 400, 100, 4 << 10, 64
+
+// report is a message of the hook.
+type report struct {
+	state
+	// Problem is why the recorder cannot be read. Such a report has nothing else.
+	Problem string
+	// Advanced means that a collective has completed since the last report.
+	Advanced bool
+	Marks    []mark
+	// Timed means that NCCL measures the durations of its collectives.
+	Timed bool
+
+	// Answers is the request that the following fields answer.
+	Answers    string
+	Pace       *pace
+	Groups     []group
+	AwaitsPeer bool `json:"awaits_peer"`
+	Stack      []frame
+}
+
+// state is the part of a report that holds until the next one.
+type state struct {
+	Rank *uint32
+	Port string
+	// Active means that the process has a group, and has completed a collective.
+	Active   bool
+	UsesNCCL bool `json:"nccl"`
+}
+
+// pace describes the steps of a process.
+type pace struct {
+	// PerStep is the number of collectives in a step, and Group the widest group among them.
+	PerStep uint16 `json:"per_step"`
+	Group   string
+	Timed   []mark
+}
+
+// group is as musterv1.Participant_Group.
+type group struct {
+	Name              string
+	Entered           uint64
+	Pending           *uint64
+	Operation, Inputs string
+	Members           []uint32
+}
+
+// frame is a part of a stack, which begins with the innermost one.
+type frame struct {
+	File, Function string
+	Line           int
+	Library        bool
+}
+
+// A Redactor removes secret values from a text of the program. It may withhold the whole text.
+type Redactor func(string) string
+
+func (redact Redactor) text(text string, most int) string { return printable(redact(text), most) }
+
+// printable returns one line of at most that many bytes, without control characters.
+func printable(text string, most int) string {
+	text = strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, text)
+	return strings.ToValidUTF8(text[:min(len(text), most)], "")
+}
+
+// describe adds an answer to askGroups to a participant.
+func (r *report) describe(p *musterv1.Participant, redact Redactor) {
+	for _, g := range r.Groups[max(len(r.Groups)-maxGroups, 0):] {
+		p.Groups = append(p.Groups, g.describe())
+	}
+	p.AwaitsPeer = r.AwaitsPeer || slices.ContainsFunc(r.Stack, frame.isTransfer)
+	p.Stack = r.stack(redact)
+	if p.Stack == "" {
+		return
+	}
+	own := slices.IndexFunc(r.Stack, func(f frame) bool { return !f.Library })
+	f := r.Stack[max(own, 0)]
+	p.Line = fmt.Sprintf("%s:%d", printable(filepath.Base(redact(f.File)), maxName), f.Line)
+	p.Function = redact.text(f.Function, maxName)
+}
+
+// isTransfer reports whether a frame is in send or recv, which Gloo does not record.
+func (f frame) isTransfer() bool {
+	return filepath.Base(f.File) == "distributed_c10d.py" && (f.Function == "send" || f.Function == "recv")
+}
+
+func (g group) describe() *musterv1.Participant_Group {
+	described := &musterv1.Participant_Group{Name: printable(g.Name, maxName), Entered: g.Entered}
+	if g.Pending == nil {
+		return described
+	}
+	described.Pending = &musterv1.Collective{
+		Number: *g.Pending, Operation: printable(g.Operation, maxName), Inputs: printable(g.Inputs, maxName),
+	}
+	members := slices.DeleteFunc(g.Members, func(rank uint32) bool { return rank >= id.MaxProcs })
+	slices.Sort(members)
+	described.Members = id.AppendRuns(nil, slices.Compact(members))
+	return described
+}
+
+// stack returns the frames as py-spy prints them.
+func (r *report) stack(redact Redactor) string {
+	var text strings.Builder
+	for _, f := range r.Stack {
+		line := redact.text(fmt.Sprintf("    %s (%s:%d)", f.Function, f.File, f.Line), 4*maxName)
+		if line == "" || text.Len()+len(line) >= maxStack {
+			break
+		}
+		text.WriteString(line + "\n")
+	}
+	return text.String()
+}

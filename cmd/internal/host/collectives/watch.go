@@ -1,0 +1,198 @@
+package collectives
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/sshd"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// maxProcesses bounds the watched processes of a run.
+	maxProcesses = 256
+	// acceptPause bounds the rate of connections.
+	acceptPause = 5 * time.Millisecond
+)
+
+// Watch follows the processes of one run. The zero value is ready for Serve, and a nil Watch has no
+// processes. Safe for concurrent use.
+type Watch struct {
+	mu        sync.Mutex
+	processes []*process
+	signs     uint64
+	problem   string // the last one, which outlasts its process
+}
+
+// Serve listens at a path until ctx ends. Only user can connect; nil is that of this process. No
+// other user may be able to write to the directory.
+func (w *Watch) Serve(ctx context.Context, path string, user *syscall.Credential) {
+	listener, err := listen(path, user)
+	if err != nil {
+		w.noteProblem("its host cannot listen for them: " + err.Error())
+		return
+	}
+	context.AfterFunc(ctx, func() { _ = listener.Close() })
+	for ; ctx.Err() == nil; time.Sleep(acceptPause) {
+		if conn, err := listener.AcceptUnix(); err == nil {
+			go w.follow(ctx, conn)
+		}
+	}
+}
+
+func listen(path string, user *syscall.Credential) (*net.UnixListener, error) {
+	dir, err := os.OpenFile(filepath.Dir(path), syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	address := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path)) // path may be too long
+	_ = os.Remove(address)                                                       // that of an earlier agent
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: address})
+	if err != nil {
+		return nil, err
+	}
+	listener.SetUnlinkOnClose(false) // the descriptor will be another file by then
+	if err = os.Chmod(address, 0o600); err == nil && user != nil {
+		err = os.Lchown(address, int(user.Uid), int(user.Gid))
+	}
+	if err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+	return listener, nil
+}
+
+// follow reads the reports of a process until it hangs up, or breaks the dialogue.
+func (w *Watch) follow(ctx context.Context, conn *net.UnixConn) {
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	pid, _, _ := sshd.PeerOf(conn) // without an id, it only gets no state from the kernel
+	p := &process{conn: conn, pid: pid, heard: time.Now(), asking: make(chan struct{}, 1), answers: make(chan *report, 1)}
+	if !w.admit(p) {
+		w.noteProblem(fmt.Sprintf("more than %d of its processes have process groups; start them as ranks", maxProcesses))
+		return
+	}
+	if err := p.read(w.note); err != nil {
+		w.noteProblem(err.Error())
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.processes = slices.DeleteFunc(w.processes, func(other *process) bool { return other == p })
+}
+
+func (w *Watch) admit(p *process) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.processes) == maxProcesses {
+		return false
+	}
+	w.processes = append(w.processes, p)
+	return true
+}
+
+func (w *Watch) note(r *report) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.problem = cmp.Or(r.Problem, w.problem)
+	if r.Advanced || r.Active && w.signs == 0 { // it may have advanced under an earlier agent
+		w.signs++
+	}
+}
+
+func (w *Watch) noteProblem(problem string) { w.note(&report{Problem: problem}) }
+
+func (w *Watch) all() []*process {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.processes)
+}
+
+// Life returns a count that grows while collectives complete, and whether more are expected.
+func (w *Watch) Life() (signs uint64, isActive bool) {
+	isActive = slices.ContainsFunc(w.all(), (*process).isActive)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.signs, isActive
+}
+
+// Unwatched returns why the run gives no signs of life; empty if it gives them.
+func (w *Watch) Unwatched(redact Redactor) string {
+	signs, isActive := w.Life()
+	isSilent := slices.ContainsFunc(w.all(), (*process).isSilent)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case isActive:
+		return ""
+	case w.problem != "":
+		return cmp.Or(redact.text(w.problem, maxProblem), "the Flight Recorder cannot be read")
+	case signs > 0:
+		return "its process groups have ended"
+	case isSilent:
+		return "the Flight Recorder does not answer"
+	case len(w.processes) > 0:
+		return "no collective of Gloo or NCCL has completed yet"
+	}
+	return "no process has called init_process_group of PyTorch yet; " +
+		"if one has, keep the head of PYTHONPATH, and run Python without -E, -I and -S"
+}
+
+// Waits returns those of the processes that have made enough steps, without their Order.
+func (w *Watch) Waits() (all []*musterv1.Waits) {
+	for _, p := range w.all() {
+		if waits := p.waits(); waits != nil {
+			all = append(all, waits)
+		}
+	}
+	return all
+}
+
+// Participants asks all processes how far they have come. describeSilent completes the Participant
+// of one that does not answer.
+func (w *Watch) Participants(
+	ctx context.Context, redact Redactor, describeSilent func(pid int, p *musterv1.Participant),
+) []*musterv1.Participant {
+	processes := w.all()
+	all := make([]*musterv1.Participant, len(processes))
+	var asking sync.WaitGroup
+	for i, p := range processes {
+		asking.Go(func() {
+			answer := p.ask(ctx, askGroups)
+			all[i] = p.identity()
+			switch {
+			case all[i] == nil:
+			case answer == nil:
+				describeSilent(p.pid, all[i])
+			default:
+				answer.describe(all[i], redact)
+			}
+		})
+	}
+	asking.Wait()
+	return slices.DeleteFunc(all, func(p *musterv1.Participant) bool { return p == nil })
+}
+
+// Stack returns the Python stack of a process; empty if it is not watched, or does not answer.
+func (w *Watch) Stack(ctx context.Context, pid int, redact Redactor) string {
+	for _, p := range w.all() {
+		if p.pid != pid {
+			continue
+		}
+		if answer := p.ask(ctx, askStack); answer != nil {
+			return answer.stack(redact)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,147 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// This file stores what the leader concludes from the collectives of a watched world.
+//
+// The stuck rank. Hosts report a stall as in rules_progress.go, but its timer leaves the leader
+// verdictPatienceNs more to ask them. Its verdict then takes the place of the candidate in the event
+// and in the cause. A verdict that names no rank blames no host. If none comes, or no process is
+// watched, the candidate is named as in any other world.
+//
+// The slow rank. It is stored until the leader withdraws it, or the attempt ends. A world gets one
+// event for each host with such a rank. The host remembers the job, and views name a host that has
+// had leastSlowJobs within a week. Nothing is moved for that.
+//
+// Scripts in testdata: collectives_verdict.txt, collectives_slow.txt.
+
+// applyCollectiveFinding ignores a finding that the world has outlived, so a retry is harmless.
+func (s *State) applyCollectiveFinding(f *musterv1.CollectiveFinding) *musterv1.Outcome {
+	if !s.follows(collectivesAreWatched) {
+		return refuse(musterv1.Reason_REASON_UNSUPPORTED,
+			"this requires rules of version 4; see 'muster cluster upgrade-check'")
+	}
+	w := s.byGeneration[f.GetGeneration()]
+	switch {
+	case w == nil || !s.isWatched(w.rec) || w.rec.Attempt != f.Attempt || w.rec.Stop != 0:
+	case f.Verdict == nil:
+		s.putSlowRank(w, f.Slow)
+	case awaitsNaming(w.rec) && w.rec.Stalled.FirstNs == f.StallNs:
+		s.nameStalledBy(w, f.Verdict)
+	}
+	return &musterv1.Outcome{}
+}
+
+func (s *State) isWatched(rec *musterv1.WorldRecord) bool {
+	return rec.Spec.GetExec().GetWatchCollectives() && s.follows(collectivesAreWatched)
+}
+
+// The stuck rank.
+
+const verdictPatienceNs = 15 * second
+
+// giveVerdict names the stall of w, which is a copy, by a verdict. candidate is its reported rank.
+func (s *State) giveVerdict(w *world, stalled *musterv1.Stalled, candidate *record, verdict *musterv1.StallVerdict) {
+	text, stack := clip(verdict.Text+verdict.Code), verdict.Stack
+	if w.isPrivate() { // only the owner reads the last lines of a cause
+		text, stack = clip(verdict.Text), stack+strings.TrimLeft(verdict.Code, "; ")
+	}
+	stalled.Progress.Stall = nil // this makes room for the text
+	stalled.Verdict = &musterv1.StallVerdict{Kind: verdict.Kind, Text: text}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Stalled = stalled })
+	s.emitWorld(w, musterv1.Event_KIND_STALLED, text)
+	if !w.rec.Spec.GetHang().GetRestart() {
+		return
+	}
+	var culprit *record
+	if s.areIndependent(w.rec) { // only the rank of the cause starts again
+		culprit = candidate
+	}
+	if _, named := s.lookup(id.Worker(w.rec.World, verdict.GetRank())); verdict.Rank != nil && named.isRunning() {
+		culprit = named
+	}
+	s.beginEpisodeForStall(w, culprit, text, clipLines(stack, maxLines))
+}
+
+// The slow rank.
+
+const (
+	// maxSlowHosts bounds the events of a world, and maxSlowJobs what a host remembers.
+	maxSlowHosts, maxSlowJobs = 4, 16
+	leastSlowJobs             = 3
+	slowJobsWithinNs          = 7 * 24 * 3600 * second
+)
+
+// putSlowRank stores the slow rank of w. found is nil if there is none.
+func (s *State) putSlowRank(w *world, found *musterv1.SlowRank) {
+	_, rec := s.lookup(id.Worker(w.rec.World, found.GetRank()))
+	h := s.hostOf(w, found.GetRank())
+	if found == nil || !rec.isRunning() || h == nil {
+		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Slow = nil })
+		return
+	}
+	slow := &musterv1.SlowRank{
+		Rank: found.Rank, TorchRank: found.TorchRank, Machine: h.name, LastPercent: min(found.LastPercent, 100),
+		CostNs: min(max(found.CostNs, 0), maxTimeout), StepNs: min(max(found.StepNs, 1), maxTimeout),
+	}
+	isNews := !slices.Contains(w.rec.SlowHosts, h.name) && len(w.rec.SlowHosts) < maxSlowHosts
+	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
+		wrec.Slow = slow
+		if isNews {
+			wrec.SlowHosts = append(wrec.SlowHosts, h.name)
+		}
+	})
+	if isNews {
+		s.emitWorld(w, musterv1.Event_KIND_SLOW, describeSlow(slow))
+	}
+	s.noteSlowJob(h, w)
+}
+
+// noteSlowJob lets h remember the job of w. All worlds of an array or of roles are one job.
+func (s *State) noteSlowJob(h *host, w *world) {
+	generation := w.rec.Generation
+	if j := s.jobAbove(w); j != nil {
+		generation = j.rec.Generation
+	}
+	s.updateHost(h, func(rec *musterv1.HostRecord) {
+		jobs := slices.DeleteFunc(rec.SlowJobs, func(j *musterv1.SlowJob) bool { return j.Generation == generation })
+		jobs = append(jobs, &musterv1.SlowJob{Generation: generation, AtNs: s.core.ClockNs})
+		rec.SlowJobs = jobs[max(len(jobs)-maxSlowJobs, 0):]
+	})
+}
+
+func describeSlow(slow *musterv1.SlowRank) string {
+	inMs := func(ns int64) int64 { return time.Duration(ns).Round(time.Millisecond).Milliseconds() }
+	return fmt.Sprintf("rank %d on %s arrives last at %d %% of the collectives, and costs %d ms of each step of %d ms",
+		slow.TorchRank, slow.Machine, slow.LastPercent, inMs(slow.CostNs), inMs(slow.StepNs))
+}
+
+// slowRankOf returns the slow rank of a world with its text; nil unless the world runs and has one.
+func slowRankOf(rec *musterv1.WorldRecord) *musterv1.SlowRank {
+	if rec.Slow == nil || rec.Ended != 0 || rec.Condition.GetStatus() != musterv1.Status_STATUS_LIVE {
+		return nil
+	}
+	slow := proto.CloneOf(rec.Slow)
+	slow.Text = describeSlow(slow)
+	return slow
+}
+
+func fitsSlowRank(rec *musterv1.WorldRecord) bool {
+	isLong := func(name string) bool { return len(name) > MaxName }
+	return fits(rec.Slow, MaxName) && len(rec.SlowHosts) <= maxSlowHosts && !slices.ContainsFunc(rec.SlowHosts, isLong)
+}
+
+func (s *State) fitsSlowJobs(jobs []*musterv1.SlowJob) bool {
+	isInvalid := func(j *musterv1.SlowJob) bool { return !fits(j, 0) || !s.arePast(j.AtNs) }
+	return len(jobs) <= maxSlowJobs && !slices.ContainsFunc(jobs, isInvalid)
+}
