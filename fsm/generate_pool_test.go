@@ -133,6 +133,10 @@ func (g *generator) poolCommand() *musterv1.Command {
 		return g.decision()
 	case n < 90:
 		return g.gpuFindings()
+	case n < 94:
+		if c := g.collectiveFinding(); c != nil {
+			return c
+		}
 	}
 	if c := g.obeyAsHost(); c != nil {
 		return c

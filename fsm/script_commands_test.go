@@ -274,6 +274,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 			SignalTo: signalTo(o),
 		}
 		u.Spec.Exec.Mpi, u.Spec.Exec.Standby = mpiOption(o), o.has("standby")
+		u.Spec.Exec.WatchCollectives = o.has("watched")
 		u.Spec.Exec.NoTorchrun = o.has("no-torchrun")
 		u.Spec.Exec.Image = o.image()
 		u.Spec.ErrorFile = o["errors"]

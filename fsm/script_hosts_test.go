@@ -39,6 +39,8 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 			a.Host = s.ref(o["by"])
 		}
 		return answers, nil
+	case "verdict", "slow":
+		return s.finding(name, args[0], o), nil
 	case "progress":
 		ref := s.ref(args[0] + "@0")
 		p := &musterv1.RankProgress{

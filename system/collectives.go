@@ -111,21 +111,27 @@ func (l *leadership) proposeFinding(ctx context.Context, w *musterv1.WorldRecord
 
 // followSlowRanks surveys the waits of all watched worlds until ctx ends.
 func (l *leadership) followSlowRanks(ctx context.Context) {
-	type attempt struct{ generation, number uint64 }
-	var trends map[attempt]diagnose.Trend
+	var trends slowTrends
 	for clock.Sleep(ctx, slowSurveyInterval) {
-		earlier := trends
-		trends = map[attempt]diagnose.Trend{}
-		for _, w := range fsm.WatchedWorlds(l.state.Read) {
-			key := attempt{w.Generation, w.AttemptNumber}
-			trend := earlier[key]
-			slow, host := l.slowRankOf(w.World)
-			if trend.Add(slow, host, w.Slow) {
-				l.proposeFinding(ctx, w, &musterv1.CollectiveFinding{Slow: slow})
-			}
-			trends[key] = trend
-		}
+		trends = l.surveyWaits(ctx, trends)
 	}
+}
+
+// slowTrends has the trend of each attempt, by the generation and its AttemptNumber.
+type slowTrends map[[2]uint64]diagnose.Trend
+
+func (l *leadership) surveyWaits(ctx context.Context, earlier slowTrends) slowTrends {
+	trends := slowTrends{}
+	for _, w := range fsm.WatchedWorlds(l.state.Read) {
+		attempt := [2]uint64{w.Generation, w.AttemptNumber}
+		trend := earlier[attempt]
+		slow, host := l.slowRankOf(w.World)
+		if trend.Add(slow, host, w.Slow) {
+			l.proposeFinding(ctx, w, &musterv1.CollectiveFinding{Slow: slow})
+		}
+		trends[attempt] = trend
+	}
+	return trends
 }
 
 // slowRankOf returns the slow rank by the last samples, and the number of its host. The state names

@@ -222,10 +222,11 @@ func BenchmarkGPUSamples(b *testing.B) {
 	p := newGPUPool(b, hosts)
 	p.Manual = true
 	for i := range jobs {
-		p.Create("red", fmt.Sprint("u", i%100), gpuWorld(fmt.Sprint("w", i), 8*hosts/jobs))
+		p.Create("red", fmt.Sprint("u", i%100), watchedWorld(fmt.Sprint("w", i), 8*hosts/jobs))
 	}
 	p.Settle()
 	p.sample(idleFor(time.Hour), nil)
+	p.addWaits(0)
 	sent := map[uint32][]byte{}
 	for host, u := range p.sessions.usage {
 		report := &musterv1.SessionReport{Seq: 1, Usage: u}
@@ -240,6 +241,7 @@ func BenchmarkGPUSamples(b *testing.B) {
 			}
 			p.sessions.usage[host] = q.GetReport().Usage
 		}
+		require.Len(b, p.leader.surveyWaits(b.Context(), nil), jobs)
 		for range interval / minSurveyPause {
 			require.Equal(b, jobs, len(p.leader.surveyGPUs().Idle))
 		}

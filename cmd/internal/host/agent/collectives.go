@@ -24,24 +24,26 @@ import (
 // A run with Exec.WatchCollectives gets the hook of package collectives, and a Watch.
 //
 // A completed collective is a sign of life, except in a reported phase with a limit of its own. A
-// program that reports nothing is in phaseCollectives while it has process groups. Afterwards it
-// has no limit, since a script may go on with other work.
+// program that reports nothing is in phaseCollectives from its first one on, and has these limits:
+//
+//	until they flow steadily   that of the start; without one, the usual one for a wait in them
+//	then                       the usual one
+//	after its process groups   none, since a script may go on with other work
 
 const (
 	phaseCollectives = "collectives"
-	// steadySigns ends the limit of the start. Programs meet a few times before they load or compile.
-	steadySigns = 20
 	// maxParticipantBytes bounds the answer for one run, and maxWaits the Waits of a world.
 	maxParticipantBytes, maxWaits = 44 << 10, 256
 )
 
 // signs is what a run's progress knows of its collectives.
 type signs struct {
-	count    uint64
-	isActive bool
-	last     time.Time
-	longest  time.Duration // between two of them
+	collectives.Life
+	last    time.Time
+	longest time.Duration // between two of them
 }
+
+func (s signs) haveCome() bool { return !s.last.IsZero() }
 
 func collectivesSocket(progress string) string {
 	return filepath.Join(agentsDir(progress), "collectives")
@@ -103,19 +105,23 @@ func (r *run) followCollectives(now time.Time) (isAlive bool) {
 	}
 	p := &r.progress
 	hadTrouble := p.stall != nil || p.overdue
-	count, isActive := r.collectives.Life()
-	isAlive = p.noteSigns(count, isActive, r.rank.Order.GetHang(), now)
+	isAlive = p.noteLife(r.collectives.Life(), r.rank.Order.GetHang(), now)
 	if isAlive && hadTrouble {
 		r.reportProgress()
 	}
 	return isAlive
 }
 
-// noteSigns applies a result of Watch.Life.
-func (p *progress) noteSigns(count uint64, isActive bool, hang *musterv1.HangPolicy, now time.Time) (isAlive bool) {
+// noteLife returns whether a collective has completed that counts as a sign of life.
+func (p *progress) noteLife(life collectives.Life, hang *musterv1.HangPolicy, now time.Time) (isAlive bool) {
 	before := p.signs
-	p.signs.count, p.signs.isActive = count, isActive
-	if count == before.count {
+	p.signs.Life = life
+	begins := life.IsActive && !before.IsActive // also under a new agent
+	if life.Signs == before.Signs && !begins {
+		isPreparing := life.IsActive && !life.IsSteady && !life.IsWaiting
+		if isPreparing && !p.wrote && ownLimit(hang, phaseStart) == 0 {
+			p.signs.last = now
+		}
 		return false
 	}
 	if !p.wrote {
@@ -123,11 +129,11 @@ func (p *progress) noteSigns(count uint64, isActive bool, hang *musterv1.HangPol
 	} else if ownLimit(hang, p.phase) != 0 {
 		return false
 	}
-	if before.isActive && !before.last.IsZero() {
+	if before.IsActive && before.haveCome() {
 		p.signs.longest = max(before.longest, now.Sub(before.last))
 	}
-	p.signs.last, p.stall, p.overdue = now, nil, false
-	p.storage.lastSign = now
+	p.signs.last, p.storage.lastSign = now, now
+	p.stall, p.overdue = nil, false
 	return true
 }
 
@@ -135,9 +141,9 @@ func (p *progress) noteSigns(count uint64, isActive bool, hang *musterv1.HangPol
 func (p *progress) limitOfCollectives(hang *musterv1.HangPolicy) time.Duration {
 	after := time.Duration(hang.GetAfterNs())
 	switch {
-	case !p.signs.isActive || after == 0:
+	case !p.signs.IsActive || after == 0:
 		return 0
-	case p.signs.count < steadySigns:
+	case !p.signs.IsSteady:
 		return max(after, ownLimit(hang, phaseStart))
 	case after < 0:
 		return max(5*p.signs.longest, leastAuto)

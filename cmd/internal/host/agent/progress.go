@@ -119,7 +119,7 @@ func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool
 	if after < 0 {
 		after = leastAuto
 	}
-	isUnderWay := p.stepped || p.signs.count > 0
+	isUnderWay := p.stepped || p.signs.haveCome()
 	if p.overdue || isUnderWay || p.doubted || p.storage.lost || after == 0 || now.Sub(p.began) < after {
 		return false
 	}
@@ -171,7 +171,7 @@ func (p *progress) limitOfPhase(hang *musterv1.HangPolicy) time.Duration {
 	if p.unreadable != "" {
 		return 0 // the text may name a long phase, so it proves nothing that it stays the same
 	}
-	if !p.wrote && p.signs.count > 0 {
+	if !p.wrote && p.signs.haveCome() {
 		return p.limitOfCollectives(hang)
 	}
 	for _, limit := range hang.GetPhases() {
@@ -312,7 +312,7 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 		p.began = p.began.Add(paused)
 	}
 	p.storage.lastSign = p.storage.lastSign.Add(paused)
-	if !p.signs.last.IsZero() {
+	if p.signs.haveCome() {
 		p.signs.last = p.signs.last.Add(paused)
 	}
 	progressed = r.update(now)

@@ -120,7 +120,7 @@ func withFailureOfNode(status keeper.Status) keeper.Status {
 // programs, so the others count as soon as one of their tasks has reported.
 func (r *run) hangPolicy() *musterv1.HangPolicy {
 	order := r.rank.Order
-	hasReported := r.progress.wrote || r.progress.signs.count > 0
+	hasReported := r.progress.wrote || r.progress.signs.haveCome()
 	if order.GetExec().GetSteps() && order.GetProc().GetRank() > 0 && !hasReported {
 		return nil
 	}

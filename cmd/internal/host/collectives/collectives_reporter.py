@@ -21,6 +21,8 @@ BEAT, SAMPLE = 0.25, 0.01
 # PyTorch adds a group to its status without a lock for readers. So samples begin only after this
 # many beats with progress and without a new group.
 SETTLED = 4
+# The start of a program ends after this many beats with progress.
+STEADY = 20
 MAX_FRAMES = 40
 STANDARD = os.path.dirname(os.__file__) + "/"
 
@@ -51,12 +53,13 @@ def stack_of(thread: int) -> list[dict[str, Any]]:
     frame = frames.get(thread) or frames.get(sys.modules["threading"].main_thread().ident)
     frames.clear()  # it has this frame, and the cycle would keep the program's tensors
     stack: list[dict[str, Any]] = []
-    while frame and len(stack) < MAX_FRAMES:
+    while frame:
         path = frame.f_code.co_filename
         is_library = "-packages/" in path or path.startswith((STANDARD, "<frozen "))
         stack.append({"file": path[-200:], "line": frame.f_lineno, "function": frame.f_code.co_name[:100], "library": is_library})
         frame = frame.f_back
-    return stack
+    own = [outer for outer in stack[MAX_FRAMES:] if not outer["library"]]
+    return stack[:MAX_FRAMES] + own[:1]
 
 
 class Reporter:
@@ -69,7 +72,7 @@ class Reporter:
         self._problem = ""
         self._progress: object = None
         self._has_progressed = False
-        self._groups = self._settled = 0
+        self._groups = self._settled = self._advances = 0
         # The interpreter must not end while the thread is within PyTorch.
         self._in_torch = _thread.allocate_lock()
         try:
@@ -136,7 +139,9 @@ class Reporter:
         if world is not None:
             self._rank = world.rank()
         gloo, nccl = self._recorder.status("gloo"), self._recorder.status("nccl")
-        advanced = self._note_progress([completed for _, completed in (*gloo.values(), *nccl.values())])
+        counts = [*gloo.values(), *nccl.values()]
+        advanced = self._note_progress([completed for _, completed in counts])
+        self._advances += advanced
         if nccl:  # its counts follow the GPU too late to show waits
             self._settled = 0
         marks, self._sampler.marks = self._sampler.marks, []
@@ -144,6 +149,8 @@ class Reporter:
             "rank": self._rank,
             "port": os.environ.get("MASTER_PORT", "")[:10],
             "active": world is not None and self._has_progressed,
+            "steady": self._advances >= STEADY,
+            "waiting": any(enqueued > completed for enqueued, completed in counts),
             "advanced": advanced,
             "marks": marks,
             "nccl": bool(nccl),

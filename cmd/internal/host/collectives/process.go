@@ -145,10 +145,10 @@ func (p *process) silence() time.Duration {
 
 func (p *process) isSilent() bool { return p.silence() >= silentAfter }
 
-func (p *process) isActive() bool {
+func (p *process) lastState() state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.state.Active
+	return p.state
 }
 
 // identity returns nil while the process has no rank.

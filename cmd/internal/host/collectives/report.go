@@ -38,8 +38,10 @@ type state struct {
 	Rank *uint32
 	Port string
 	// Active means that the process has a group, and has completed a collective.
-	Active   bool
-	UsesNCCL bool `json:"nccl"`
+	Active bool
+	// Steady and Waiting are as in Life.
+	Steady, Waiting bool
+	UsesNCCL        bool `json:"nccl"`
 }
 
 // pace describes the steps of a process.

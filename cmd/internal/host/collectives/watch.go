@@ -103,7 +103,7 @@ func (w *Watch) note(r *report) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.problem = cmp.Or(r.Problem, w.problem)
-	if r.Advanced || r.Active && w.signs == 0 { // it may have advanced under an earlier agent
+	if r.Advanced {
 		w.signs++
 	}
 }
@@ -119,26 +119,44 @@ func (w *Watch) all() []*process {
 	return slices.Clone(w.processes)
 }
 
-// Life returns a count that grows while collectives complete, and whether more are expected.
-func (w *Watch) Life() (signs uint64, isActive bool) {
-	isActive = slices.ContainsFunc(w.all(), (*process).isActive)
+// Life is how the collectives of a run go.
+type Life struct {
+	// Signs grows while they complete.
+	Signs uint64
+	// IsActive means that more are expected, and IsWaiting that one is pending.
+	IsActive, IsWaiting bool
+	// IsSteady means that they have flowed for some seconds. Programs meet a few times before they
+	// load their data or compile.
+	IsSteady bool
+}
+
+// Life joins the states of all processes.
+func (w *Watch) Life() (life Life) {
+	for _, p := range w.all() {
+		if s := p.lastState(); s.Active {
+			life.IsActive = true
+			life.IsWaiting = life.IsWaiting || s.Waiting
+			life.IsSteady = life.IsSteady || s.Steady
+		}
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.signs, isActive
+	life.Signs = w.signs
+	return life
 }
 
 // Unwatched returns why the run gives no signs of life; empty if it gives them.
 func (w *Watch) Unwatched(redact Redactor) string {
-	signs, isActive := w.Life()
+	life := w.Life()
 	isSilent := slices.ContainsFunc(w.all(), (*process).isSilent)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case isActive:
+	case life.IsActive:
 		return ""
 	case w.problem != "":
 		return cmp.Or(redact.text(w.problem, maxProblem), "the Flight Recorder cannot be read")
-	case signs > 0:
+	case life.Signs > 0:
 		return "its process groups have ended"
 	case isSilent:
 		return "the Flight Recorder does not answer"

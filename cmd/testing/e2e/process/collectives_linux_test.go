@@ -30,7 +30,7 @@ for step in range(1, 10000):
 const (
 	stuckVerdict = `rank 1 on \S+ never entered all_reduce 11, in which rank 0 waited for \d+s`
 	stuckCode    = ` \(train.py:7\);?\s+it was in <b>\?\[2J.py:1, read`
-	restartHung  = " --watch-collectives --hang-after 3s --on-hang restart --restart all "
+	restartHung  = " --watch-collectives --hang-after 5s --on-hang restart --restart all "
 	runTraining  = " -- " + need.DebianPython + " train.py"
 )
 
@@ -77,7 +77,7 @@ func TestCollectives_NameTheStuckRank(t *testing.T) {
 	private.submit("private", ranks+" --private --max-restarts 0"+restartHung+runTraining)
 	job := batch.sbatch("", `#!/bin/sh
 #SBATCH --nodes 2
-#MUSTER --watch-collectives --hang-after 3s
+#MUSTER --watch-collectives --hang-after 5s
 PYTHONPATH=site-packages srun `+need.DebianPython+" train.py\n")
 
 	local := p.trainer(t, stuckTraining)
