@@ -15,6 +15,7 @@ func TestSlowHost_NeedsThreeJobsWithinAWeek(t *testing.T) {
 	p := fsmtest.NewPool(nil)
 	p.AddHost("h", fsmtest.GPUHost(8, 8))
 	slowJobs := func() uint32 {
+		p.Do(commandOf(nil, &musterv1.Tick{}))
 		hosts, err := p.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
 		require.NoError(t, err)
 		return hosts.Hosts[0].SlowJobs

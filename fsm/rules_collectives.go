@@ -19,9 +19,9 @@ import (
 // and in the cause. A verdict that names no rank blames no host. If none comes, or no process is
 // watched, the candidate is named as in any other world.
 //
-// The slow rank. It is stored until the leader withdraws it, or the attempt ends. A world gets one
-// event for each host with such a rank. The host remembers the job, and views name a host that has
-// had leastSlowJobs within a week. Nothing is moved for that.
+// The slow rank. It is stored until the leader withdraws it, the attempt ends, or the world stalls:
+// its record has no room for both. An attempt gets one event. The host remembers the job, and views
+// name a host that has had leastSlowJobs within a week. Nothing is moved for that.
 //
 // Scripts in testdata: collectives_verdict.txt, collectives_slow.txt.
 
@@ -76,17 +76,17 @@ func (s *State) giveVerdict(w *world, stalled *musterv1.Stalled, candidate *reco
 // The slow rank.
 
 const (
-	// maxSlowHosts bounds the events of a world, and maxSlowJobs what a host remembers.
-	maxSlowHosts, maxSlowJobs = 4, 16
-	leastSlowJobs             = 3
-	slowJobsWithinNs          = 7 * 24 * 3600 * second
+	// maxSlowJobs bounds what a host remembers.
+	maxSlowJobs      = 16
+	leastSlowJobs    = 3
+	slowJobsWithinNs = 7 * 24 * 3600 * second
 )
 
 // putSlowRank stores the slow rank of w. found is nil if there is none.
 func (s *State) putSlowRank(w *world, found *musterv1.SlowRank) {
 	_, rec := s.lookup(id.Worker(w.rec.World, found.GetRank()))
 	h := s.hostOf(w, found.GetRank())
-	if found == nil || !rec.isRunning() || h == nil {
+	if found == nil || !rec.isRunning() || h == nil || w.rec.Stalled != nil {
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Slow = nil })
 		return
 	}
@@ -94,13 +94,8 @@ func (s *State) putSlowRank(w *world, found *musterv1.SlowRank) {
 		Rank: found.Rank, TorchRank: found.TorchRank, Machine: h.name, LastPercent: min(found.LastPercent, 100),
 		CostNs: min(max(found.CostNs, 0), maxTimeout), StepNs: min(max(found.StepNs, 1), maxTimeout),
 	}
-	isNews := !slices.Contains(w.rec.SlowHosts, h.name) && len(w.rec.SlowHosts) < maxSlowHosts
-	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
-		wrec.Slow = slow
-		if isNews {
-			wrec.SlowHosts = append(wrec.SlowHosts, h.name)
-		}
-	})
+	isNews := w.rec.SlowAttempt != w.rec.Attempt
+	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Slow, wrec.SlowAttempt = slow, wrec.Attempt })
 	if isNews {
 		s.emitWorld(w, musterv1.Event_KIND_SLOW, describeSlow(slow))
 	}
@@ -134,11 +129,6 @@ func slowRankOf(rec *musterv1.WorldRecord) *musterv1.SlowRank {
 	slow := proto.CloneOf(rec.Slow)
 	slow.Text = describeSlow(slow)
 	return slow
-}
-
-func fitsSlowRank(rec *musterv1.WorldRecord) bool {
-	isLong := func(name string) bool { return len(name) > MaxName }
-	return fits(rec.Slow, MaxName) && len(rec.SlowHosts) <= maxSlowHosts && !slices.ContainsFunc(rec.SlowHosts, isLong)
 }
 
 func (s *State) fitsSlowJobs(jobs []*musterv1.SlowJob) bool {

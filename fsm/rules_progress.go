@@ -162,7 +162,7 @@ func compareStalled(a, b *musterv1.Stalled) int {
 
 // putStallCandidate stores the candidate of w, and sets the timer that will name it.
 func (s *State) putStallCandidate(w *world, stalled *musterv1.Stalled) {
-	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
+	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled, wrec.Slow = stalled, nil })
 	s.reportTimer(Timer{AtNs: stalled.FirstNs + stallWindowNs, Kind: TimerStall, ID: w.rec.Generation})
 }
 

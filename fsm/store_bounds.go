@@ -238,7 +238,7 @@ func (s *State) fitsWorldTrouble(w *musterv1.WorldRecord) bool {
 		len(w.Counted) <= maxCounted &&
 		s.fitsStoredCause(w.FirstCause) &&
 		s.fitsStalled(w.Stalled) &&
-		fitsSlowRank(w) &&
+		fits(w.Slow, MaxName) && (w.Slow == nil || w.Stalled == nil) &&
 		s.fitsGPUTrouble(w.GpuStrikes, w.GpuCause)
 }
 

@@ -123,6 +123,9 @@ type slowTrends map[[2]uint64]diagnose.Trend
 func (l *leadership) surveyWaits(ctx context.Context, earlier slowTrends) slowTrends {
 	trends := slowTrends{}
 	for _, w := range fsm.WatchedWorlds(l.state.Read) {
+		if w.Stalled != nil {
+			continue
+		}
 		attempt := [2]uint64{w.Generation, w.AttemptNumber}
 		trend := earlier[attempt]
 		slow, host := l.slowRankOf(w.World)
