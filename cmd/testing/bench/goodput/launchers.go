@@ -35,7 +35,7 @@ func Muster(ctx context.Context, muster string, p Plan) (r Result, account *must
 			return err
 		}
 		submit := exec.Command(c.Muster, "submit", servers, "--name", "train", "--procs", fmt.Sprint(ranks), "--wait",
-			"--restart", "all", "--max-restarts", "100", "--standby",
+			"--restart", "all", "--max-restarts", "100", "--standby", "--watch-collectives",
 			"--hang-after", p.HangAfter.String(), "--on-hang", "restart", "--", "python3")
 		if r, err = p.train(ctx, c.Group, submit, limit); err != nil {
 			return err

@@ -38,7 +38,8 @@ def fail_once(step: int, hangs: bool) -> None:
 
 
 def train() -> None:
-    import torch  # after BEGAN, since the import belongs to the measured time
+    # The import belongs to the measured time, so it follows BEGAN. The linters have no PyTorch.
+    import torch  # type: ignore[import-not-found]
 
     plan = json.loads((DIRECTORY / "plan.json").read_text())
     hangs = {fault["step"]: fault["hangs"] for fault in plan["faults"] if fault["rank"] == RANK}
