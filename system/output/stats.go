@@ -48,7 +48,9 @@ type rankSeries struct {
 }
 
 // Stats returns the curves of a world, or of one rank.
-func (s *Service) Stats(ctx context.Context, w *musterv1.WorldRecord, q *musterv1.StatsRequest) *musterv1.StatsResponse {
+func (s *Service) Stats(
+	ctx context.Context, w *musterv1.WorldRecord, q *musterv1.StatsRequest,
+) *musterv1.StatsResponse {
 	if w.Ended != 0 {
 		s.awaitRecovery(ctx, w)
 	}
@@ -89,7 +91,8 @@ func axisOf(w *musterv1.WorldRecord, q *musterv1.StatsRequest, ranks [][]source)
 	lengthMs := max(untilMs-fromMs, 1)
 	most := min(int64(cmp.Or(q.Points, defaultPoints)), bounds.MaxPoints, int64(maxCells/max(len(ranks), 1)))
 	intervalMs := divideUp(lengthMs, most*secondMs) * secondMs
-	return &musterv1.SeriesAxis{FromUnixMs: fromMs, IntervalMs: intervalMs, Points: uint32(divideUp(lengthMs, intervalMs))}
+	points := uint32(divideUp(lengthMs, intervalMs))
+	return &musterv1.SeriesAxis{FromUnixMs: fromMs, IntervalMs: intervalMs, Points: points}
 }
 
 func divideUp(a, b int64) int64 { return (a + b - 1) / b }

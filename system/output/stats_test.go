@@ -14,7 +14,9 @@ import (
 
 // statsOf returns the curves of a world that is four seconds old. Its ranks have ended on host a,
 // whose answer may be nil.
-func statsOf(t *testing.T, ranks uint32, answer func(*musterv1.OutputQuery) *musterv1.HostOutput) *musterv1.StatsResponse {
+func statsOf(
+	t *testing.T, ranks uint32, answer func(*musterv1.OutputQuery) *musterv1.HostOutput,
+) *musterv1.StatsResponse {
 	s := serviceWithHost()
 	s.cfg.Send = func(host *musterv1.ProcRef, r *musterv1.SessionResponse) bool {
 		if m := answer(r.GetOutputQuery()); m != nil {
@@ -44,7 +46,9 @@ func TestStats_BadAnswers(t *testing.T) {
 			{Series: &musterv1.Series{Damaged: true, Kinds: make([]*musterv1.Series_Values, 99)}},
 			{Series: &musterv1.Series{BeganUnixMs: math.MaxInt64, SavesUnixMs: []int64{math.MinInt64, 1, math.MaxInt64}}},
 		}
-		r := statsOf(t, uint32(len(answers)), func(q *musterv1.OutputQuery) *musterv1.HostOutput { return answers[q.Run.Rank] })
+		r := statsOf(t, uint32(len(answers)), func(q *musterv1.OutputQuery) *musterv1.HostOutput {
+			return answers[q.Run.Rank]
+		})
 		require.Equal(t, []float64{-1, -1, -1, 0.1}, r.Curves[0].Median)
 		require.EqualValues(t, 1, r.Ranks)
 		require.Empty(t, append(r.Saves, r.Attempts...))

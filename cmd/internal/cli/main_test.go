@@ -48,6 +48,8 @@ type fake struct {
 	ended musterv1.Status
 	// hasJobs adds fakeJobs. With lacksLeader, their FindJob never answers.
 	hasJobs, lacksLeader bool
+	// lacksStats makes it answer Stats as an older release does.
+	lacksStats bool
 }
 
 func (f *fake) UpsertWorld(_ context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
@@ -105,6 +107,13 @@ func (f *fake) Signal(_ context.Context, req *musterv1.SignalRequest) (*musterv1
 
 func (f *fake) Dump(context.Context, *musterv1.DumpRequest) (*musterv1.DumpResponse, error) {
 	return &musterv1.DumpResponse{}, nil
+}
+
+func (f *fake) Stats(ctx context.Context, req *musterv1.StatsRequest) (*musterv1.StatsResponse, error) {
+	if f.lacksStats {
+		return f.UnimplementedSystemServiceServer.Stats(ctx, req)
+	}
+	return &musterv1.StatsResponse{}, nil
 }
 
 func (f *fake) DeleteWorld(context.Context, *musterv1.DeleteWorldRequest) (*musterv1.DeleteWorldResponse, error) {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestStats_Errors(t *testing.T) {
-	withoutStats := (&fake{}).serve(t)
+	withoutStats := (&fake{lacksStats: true}).serve(t)
 	for line, want := range map[string]string{
 		"stats train":            "the servers are too old",
 		"stats train/1 --rank 2": "name different ranks",

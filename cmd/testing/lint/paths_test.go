@@ -22,7 +22,7 @@ var (
 var pathCalls = map[string]int{
 	// The agent's own directories, configuration and tools. No user can change a name on the way.
 	"agent/check": 1, "agent/fitness": 3, "agent/leftovers": 1, "agent/mpirun": 6, "agent/script": 4, "agent/shell": 1, "agent/steps": 1,
-	"logs/copy": 5, "logs/excerpt": 3, "logs/logs": 21,
+	"logs/copy": 5, "logs/excerpt": 3, "logs/logs": 22, "logs/series": 2,
 	"logs/powercut": 1, "logs/stored": 5, "logs/tracker": 3, "machine/accounts": 2, "machine/disk": 10, "machine/disk_linux": 3,
 	"machine/local": 6, "scratch/cleaner": 6, "scratch/scratch": 5, "statedir/peak": 1, "statedir/removal": 3, "statedir/shared": 4,
 	"statedir/spares": 8, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 6, "uploads/store": 1,

@@ -93,7 +93,9 @@ func (s *statsCommand) run(target string) error {
 	}.run(s.globals, s.cmd, name)
 }
 
-func (s *statsCommand) call(ctx context.Context, cluster *client.Cluster, world string) (*musterv1.StatsResponse, error) {
+func (s *statsCommand) call(
+	ctx context.Context, cluster *client.Cluster, world string,
+) (*musterv1.StatsResponse, error) {
 	s.request.World = world
 	stats, err := cluster.Stats(ctx, &s.request)
 	if status.Code(err) == codes.Unimplemented {

@@ -20,7 +20,8 @@ func newWorldDump(c *base.Globals) *cobra.Command {
 rank last wrote output. Python stacks need py-spy on the host. Kernel stacks need an agent with CAP_SYS_ADMIN.
 Where a stack is missing, the dump names the reason.
 
-Ranks with equal stacks are shown once. The smallest group comes first, since it often holds up the others.` + worldsHelp,
+Ranks with equal stacks are shown once. The smallest group comes first, since it often holds up the others.` +
+			worldsHelp,
 		Example: "  muster world dump train/1",
 		Args:    base.ExactArgs("a world or WORLD/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) error {
