@@ -81,12 +81,14 @@ func (s *Service) query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1
 	if s.cfg.Read(func(st *fsm.State) { host = st.HostOfOutput(q.Run) }); host == nil {
 		return nil, errGone
 	}
-	limit := 1
-	inspects := q.Dump || q.Participants
-	if inspects {
-		limit = dumpsPerHost
+	lane, limit := "output", 1
+	switch {
+	case q.Dump || q.Participants:
+		lane, limit = "processes", dumpsPerHost
+	case q.Series != nil:
+		lane, limit = "series", seriesPerHost
 	}
-	leave, err := s.lanes.Enter(ctx, fmt.Sprint(host.Rank, inspects), 1, limit)
+	leave, err := s.lanes.Enter(ctx, fmt.Sprint(host.Rank, lane), 1, limit)
 	if err != nil {
 		return nil, errSilent
 	}

@@ -19,6 +19,8 @@ import (
 
 const (
 	defaultPoints = 240
+	// seriesPerHost is the number of runs that a host is queried for at once.
+	seriesPerHost = 6
 	// maxCharted bounds the ranks in curves, and maxCells the product of ranks and points.
 	maxCharted, maxCells = 1024, 256 << 10
 	// maxAxis bounds the time in curves.
@@ -63,7 +65,9 @@ func (s *Service) Stats(
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	eachByHost(runsSince(charted, c.axis.FromUnixMs), 1, func(run *musterv1.OutputRun) { s.chartRun(ctx, c, run) })
+	eachByHost(runsSince(charted, c.axis.FromUnixMs), seriesPerHost, func(run *musterv1.OutputRun) {
+		s.chartRun(ctx, c, run)
+	})
 	r := c.response(w.Attempt)
 	if len(ranks) > maxCharted {
 		r.Notes = append(r.Notes, omitted(ranks[maxCharted][0].run.Rank))

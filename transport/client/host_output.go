@@ -18,8 +18,8 @@ type OutputHandler interface {
 	Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error)
 }
 
-// maxQueries bounds the queries that a host works on. The leader sends one for output and eight for
-// dumps at a time, so there are more only if the disk hangs.
+// maxQueries bounds the queries that a host works on. The leader sends one for output, six for
+// series and eight for dumps at a time, so there are more only if the disk hangs.
 const maxQueries = 16
 
 var (

@@ -25,9 +25,22 @@ func (a *Agent) watchGPUs(runs []*run) (changed bool) {
 	for _, one := range runs {
 		before := one.gpus.usage
 		one.gpus.update(time.Now(), one.rank.Order.GetDevices(), a.gpus.Sample)
+		one.ownGPUs.update(time.Now(), ownDevices(one.rank.Order), a.gpus.Sample)
 		changed = changed || !proto.Equal(before, one.gpus.usage)
 	}
 	return changed
+}
+
+// ownDevices returns the GPUs that are meant for a rank. The ranks of a place see all its GPUs, and
+// select theirs by LOCAL_RANK. If the GPUs cannot be divided evenly, all of them count.
+func ownDevices(order *musterv1.SpawnOrder) []string {
+	devices, rank, ranks := order.GetDevices(), int(order.GetLocalRank()), int(order.GetLocalWorldSize())
+	seesOnlyOwn := order.GetExec().GetDevicesPerProc() > 0
+	if seesOnlyOwn || rank >= ranks || len(devices)%ranks != 0 {
+		return devices
+	}
+	each := len(devices) / ranks
+	return devices[rank*each : (rank+1)*each]
 }
 
 // update reads the last samples. The idle time ends with those, so it does not grow without new

@@ -37,6 +37,7 @@ type run struct {
 	peak     atomic.Uint64 // the most memory in a sample
 	samples  int           // only followUsage uses it
 	gpus     gpuWatch      // the same
+	ownGPUs  gpuWatch      // the same, for its series
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
 	standby  *standby      // nil unless its world has one

@@ -120,7 +120,7 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper
 		path = path[:min(len(path), maxHungPath)]
 		w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path)})
 	}
-	a.output.Record(one.rank.Number, a.readingOf(one, used, one.gpus.usage))
+	a.output.Record(one.rank.Number, a.readingOf(one, used, one.ownGPUs.usage))
 	one.sampleCollectives(w)
 	one.samples++
 	if used.Memory > one.peak.Load() {

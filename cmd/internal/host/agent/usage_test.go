@@ -33,3 +33,13 @@ func TestUsage_ReadingDistinguishesIdleFromUnknown(t *testing.T) {
 	unknown := []float64{series.None, series.None, series.None, series.None}
 	require.Equal(t, unknown, valuesOf(keeper.Usage{}, &musterv1.GPUUsage{}))
 }
+
+func TestUsage_OwnDevices(t *testing.T) {
+	all := []string{"4", "5", "6", "7"}
+	for ranks, want := range map[uint32][]string{0: all, 2: {"6", "7"}, 3: all, 4: {"5"}} {
+		order := &musterv1.SpawnOrder{Devices: all, LocalRank: 1, LocalWorldSize: ranks}
+		require.Equal(t, want, ownDevices(order), ranks)
+		order.Exec = &musterv1.Exec{DevicesPerProc: 4}
+		require.Equal(t, all, ownDevices(order), ranks)
+	}
+}
