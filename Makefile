@@ -228,7 +228,7 @@ test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pict
 	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -v -count=1 -parallel 3 -timeout 15m
 
 console-pictures: build ## make the pictures of deploy/docs/guides/console.md again
-	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/guides/console
+	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -count=1 -run '^TestPictures' -pictures $(CURDIR)/deploy/docs/guides/console
 
 demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
 	go build -o .build/ ./cmd/testing/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train

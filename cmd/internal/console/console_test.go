@@ -57,5 +57,5 @@ func TestFiles(t *testing.T) {
 		}
 	}
 	t.Logf("%d bytes over the wire", size)
-	require.LessOrEqual(t, size, 60_000)
+	require.LessOrEqual(t, size, 100_000)
 }

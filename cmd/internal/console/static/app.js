@@ -12,24 +12,29 @@ import { Queue } from "./queue.js";
 import { feed, fleet, invalidate, me, pump, status, track } from "./source.js";
 import { go, onDraw, rankLink, redraw, route, set, ui } from "./state.js";
 import { Usage } from "./usage.js";
-import { worldLook } from "./words.js";
 import { WorldPage } from "./world.js";
 
 const HOME = "#/jobs";
+const lostHosts = () => status().data?.state?.pool?.lost ?? 0;
+/** Counts what needs an operator now. Only that is red: a failed job is a matter for its owner. */
+const urgent = () => alarms().length + lostHosts();
+/** @param {Kind} kind @param {number} n */
+const badge = (kind, n) => n > 0 && h("span", { class: "badge fill " + kind }, n);
+
 const TABS = [
-  { page: "jobs", name: "Jobs", view: Jobs, badge: () => 0 },
-  { page: "", name: "Fleet", view: Fleet, badge: () => needy().length },
-  { page: "queue", name: "Queue", view: Queue, badge: () => 0 },
-  { page: "usage", name: "Usage", view: Usage, badge: () => 0 },
-  { page: "hosts", name: "Hosts", view: Hosts, badge: () => status().data?.state?.pool?.lost ?? 0 },
-  { page: "events", name: "Events", view: Events, badge: () => 0 },
-  { page: "cluster", name: "Cluster", view: Cluster, badge: () => alarms().length },
+  { page: "jobs", name: "Jobs", view: Jobs },
+  { page: "", name: "Fleet", view: Fleet, badge: () => badge("vacant", needy().length) },
+  { page: "queue", name: "Queue", view: Queue },
+  { page: "usage", name: "Usage", view: Usage },
+  { page: "hosts", name: "Hosts", view: Hosts, badge: () => badge("failed", lostHosts()) },
+  { page: "events", name: "Events", view: Events },
+  { page: "cluster", name: "Cluster", view: Cluster, badge: () => badge("failed", alarms().length) },
 ];
 
 const prefersDark = matchMedia("(prefers-color-scheme: dark)");
 const theme = () => ui.theme || (prefersDark.matches ? "dark" : "light");
 const toggleTheme = () => set({ theme: theme() === "dark" ? "light" : "dark" });
-const worst = () => needy().length ? worldLook(needy()[0]).kind : alarms().length || status().error ? "hurt" : "done";
+const worst = () => urgent() ? "failed" : status().error ? "hurt" : "done";
 
 /** Warns when the page may not show the present. */
 function banner() {
@@ -49,7 +54,7 @@ function frame() {
     h("nav", { class: "top" }, h("div", null,
       h("a", { class: "mark", href: HOME }, h("span", { class: "logo " + (stranger ? "done" : worst()) }, Array.from({ length: 9 }, () => h("i", null))), "muster"),
       !stranger && h("div", { class: "tabs" }, TABS.map(t =>
-        h("a", { href: "#/" + t.page, "aria-current": t === tab && "page" }, t.name, t.badge() > 0 && h("span", { class: "badge fill failed" }, t.badge())))),
+        h("a", { href: "#/" + t.page, "aria-current": t === tab && "page" }, t.name, t.badge?.()))),
       !stranger && h("button", { class: "search", onClick: find }, sign({ sign: "find" }), h("span", null, "Find"), h("kbd", null, "/")),
       h("button", { class: "quiet", "aria-label": "Light or dark", onClick: toggleTheme }, sign({ sign: "theme" })),
       name && h("button", { class: "quiet account", "aria-label": "Account: " + name, onClick: account }, sign({ sign: "user" }), h("span", null, name)))),
@@ -60,9 +65,9 @@ function frame() {
   ];
 }
 
-/** The title and the icon show among many tabs whether this one needs attention. */
+/** The title and the icon show among many tabs whether the cluster needs an operator. */
 function markTab() {
-  const n = needy().length + alarms().length, { name } = route(), icon = document.querySelector("link[rel=icon]");
+  const n = urgent(), { name } = route(), icon = document.querySelector("link[rel=icon]");
   const colour = getComputedStyle(document.documentElement).getPropertyValue("--" + worst());
   const image = "data:image/svg+xml," + encodeURIComponent(
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><rect width="16" height="16" rx="4" fill="${colour}"/></svg>`);

@@ -19,7 +19,7 @@ function eventLook(e) {
     case "KIND_PREEMPTION": return look("stopped", "half", word + ":");
     case "KIND_SIZE": return look("waiting", "half", word + ":");
     case "KIND_TIME_LIMIT": return look("waiting", "clock", word + ":");
-    case "KIND_IDLE": return look("hurt", "clock", word + ":");
+    case "KIND_IDLE": case "KIND_SLOW": return look("hurt", "clock", word + ":");
     case "KIND_GPU": return look("hurt", "bang", "GPU:");
     case "KIND_EXEC": return look("stopped", "dot", word + ":");
     case "KIND_STARTED": case "KIND_PROC_JOINED": return { ...RANK.alive, word };

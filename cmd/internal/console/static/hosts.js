@@ -15,6 +15,7 @@ const memory = ({ usedMemoryBytes, spec }) => spec?.memoryBytes && `${usedMemory
 /** @param {Host} host */
 const problem = host => host.cause ?? host.unwell ?? [
   host.scheduling?.state && host.scheduling.reason, ...gpusOut(host).slice(0, 2).map(g => `GPU ${g.gpu?.device} is out: ${plain(g.whyOut)}`),
+  host.slowJobs && `it ran the slow rank of ${plural(host.slowJobs, "job")} within a week`,
 ].filter(Boolean).join("; ");
 
 /** @param {Host} host */

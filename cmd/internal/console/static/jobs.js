@@ -1,4 +1,5 @@
 // One job with its roles, worlds and failed tasks.
+import { accountCard } from "./account.js";
 import { retry, stopJob } from "./acts.js";
 import { call } from "./api.js";
 import { lastLines } from "./output.js";
@@ -50,6 +51,7 @@ function page() {
         facts([
           ["First cause", cause && [link(worldLink(failedWorld), failedWorld), ": ", causeText(cause)]],
           ["Queue", statusOf(job) === "STATUS_PENDING" && summary?.status === "STATUS_PENDING" && whereOrWhy(summary)],
+          ["Slow", capital(summary?.slow?.text)],
           ["Hosts", summary?.hosts],
           ["GPUs", summary?.gpus],
           ["Restarts", job.restarts],
@@ -63,6 +65,7 @@ function page() {
         mayChange(job) && h("div", { class: "acts" },
           toRetry > 0 && button("Retry failed…", () => retry(job, toRetry)), !ended(job) && button("Stop…", () => stopJob(job)))),
       toRetry > 0 && failedTasks(job, toRetry),
+      summary && accountCard(summary),
       card("Roles", grid("Roles", ["Role", ...COUNTS.map(name => capital(name)), "After", "Program"], roles.map((role, i) => [
         role.name, ...COUNTS.map(name => role[name] && count(role[name])),
         spec.roles?.[i].after?.map(other => other.role + (other.until === "UNTIL_LIVE" ? " live" : " completed")).join(", "),

@@ -1,9 +1,9 @@
 // The output and the stacks of ranks.
 import { call, fromBase64 } from "./api.js";
-import { button, copy, dim, notes, pending } from "./parts.js";
+import { button, copy, gaps, notes, pending } from "./parts.js";
 import { Component, createRef, h } from "./preact.js";
 import { query } from "./source.js";
-import { duration, plain, plural, timeText } from "./words.js";
+import { plain, timeText } from "./words.js";
 
 const LAST_LINES = 200;
 /** The page keeps this many characters of output, and of those this many lines. */
@@ -91,28 +91,11 @@ class Tail {
 export function output(request, run, command, exit) {
   const key = JSON.stringify([request, run]), full = request.aroundFailure ? request : { ...request, lastLines: LAST_LINES };
   const q = query(key, { args: Boolean(exit), every: exit ? 10_000 : 750 }, (/** @type {Tail | undefined} */ tail) => (tail ?? new Tail()).read(full));
-  const text = q.data?.text || plain(exit?.lastLines), gaps = q.data?.notes ?? [];
+  const text = q.data?.text || plain(exit?.lastLines);
   return [
     text && h(Terminal, { key, name: "Output", text }),
-    gaps.length > 2 ? h("details", { class: "note" }, h("summary", null, "Some output is missing"), notes(gaps)) : notes(gaps),
+    gaps("Some output is missing", q.data?.notes),
     q.error || !q.data ? pending(q) : notes([!text ? "No output." : exit || q.data.last.ended ? "End of the output." : "Following…"]),
     copy(`${command} --generation ${request.generation}`),
-  ];
-}
-
-/** @param {World} w @param {number} rank */
-export function stacks({ world }, rank) {
-  const q = query(`stacks ${world} ${rank}`, { every: Infinity }, () => call("SystemService/Dump", { world, rank })), dump = q.data?.ranks?.[0];
-  return [
-    (q.error || !q.data) && pending(q),
-    notes(q.data?.notes),
-    h("div", { class: "line spread" },
-      dim(dump && (dump.lastOutputUnixMs ? `Last output: ${timeText(dump.lastOutputUnixMs)}` : "No output so far.")),
-      button("Dump again", () => q.busy || q.refresh())),
-    dump?.processes?.map(p => h("div", { key: p.pid, class: "process" },
-      h("p", null, h("b", { class: "mono" }, p.command), dim(` pid ${p.pid}, ${p.state}, processor time ${duration(p.cpuNs)}`)),
-      p.stack && h("pre", { class: "output", tabIndex: 0 }, plain(p.stack)),
-      p.files && h("details", null, h("summary", null, plural(p.files.length, "open file")), h("pre", null, plain(p.files.join("\n")))))),
-    copy(`muster world dump ${world}/${rank}`),
   ];
 }

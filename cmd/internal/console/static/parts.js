@@ -40,6 +40,11 @@ export const card = (title, ...body) => h("section", { class: "card" }, h("h2", 
 export const head = (title, ...lead) => h("header", { class: "head" }, h("h1", null, title), h("p", { class: "lead" }, lead));
 /** @param {string[]} [list] */
 export const notes = list => list?.map(note => h("p", { class: "note" }, capital(note)));
+/** Shows notes on missing data, and folds many away. @param {string} title @param {string[]} list */
+export const gaps = (title, list = []) =>
+  list.length > 2 ? h("details", { class: "note" }, h("summary", null, title), notes(list)) : notes(list);
+/** Shows a colour in a legend. @param {string} style */
+export const swatch = style => h("i", { class: "swatch " + style });
 /** Shows the commands that the server has put between backquotes as code. */
 export const prose = (text = "") => text.split("`").map((part, i) => i % 2 ? h("code", null, part) : part);
 /** Stands in for data that has not arrived. @param {{error?: Error}} query */

@@ -1,9 +1,10 @@
 // One rank of a world: its state, its output and its stacks.
 import { restart } from "./acts.js";
-import { atFlag, lastLines, output, stacks } from "./output.js";
+import { atFlag, lastLines, output } from "./output.js";
 import { button, chip, dim, facts, link, pending, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { about, mayChange, me, query, readProcs } from "./source.js";
+import { about, mayChange, mayReadOutput, query, readProcs } from "./source.js";
+import { stacks } from "./stacks.js";
 import { hostLink, option, rankLink, setOptions } from "./state.js";
 import { RANK, bytes, capital, duration, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
 
@@ -77,6 +78,6 @@ export function rankCard(w, rank, m) {
       ["Labels", p.labels?.map(labelText).join(", ")],
       ["Failed actors", p.failedActors?.map(actor => h("p", null, h("b", null, actor.actor), " ", actor.cause))],
     ]),
-    (p || ended(w)) && w.spec?.exec && (me().mayReadOutput ? inside(w, rank, p) : lastLines(p?.assignment?.exit)),
+    (p || ended(w)) && w.spec?.exec && (mayReadOutput(w) ? inside(w, rank, p) : lastLines(p?.assignment?.exit)),
     h("div", { class: "acts" }, p && w.spec?.exec && !ended(w) && mayChange(w) && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
 }

@@ -28,6 +28,7 @@ export const feed = {
  * @typedef {object} Options
  * @property {unknown} [args] If they change, the query is loaded again and keeps its data until then.
  * @property {number} [every] The greatest age of the data, in milliseconds.
+ * @property {number} [retry] The pause after an error, in milliseconds.
  * @property {(e: ClusterEvent) => boolean} [on] Selects the events that make the data stale.
  * @property {boolean} [aside] Whether the data is secondary, and may lag by some seconds.
  * @property {boolean} [hidden] Whether a hidden page refreshes it, too, twice a minute.
@@ -70,7 +71,7 @@ class Query {
     // Expensive and frequent queries wait longer, so that a storm of events does not load the server.
     const pause = 100 * Math.min(Math.max(this.streak, 3), 10) + 2 * this.took + 10 * (Object(this.data).list?.length ?? 0);
     if (this.stale || this.changed > this.number) return age > (this.options.aside ? 3000 : Math.min(3000, pause));
-    return age > (this.error ? 2000 : this.options.every ?? 60_000);
+    return age > (this.error ? this.options.retry ?? 2000 : this.options.every ?? 60_000);
   }
 
   async refresh() {
@@ -180,6 +181,10 @@ const isMine = w => Boolean(w.owner) && w.owner === me().owner;
 export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && isMine(w);
 /** Only its owner runs a world again that has a Unix user or a submitted environment. @param {World} w */
 export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
+/** The server replaces the program of a private job for those who may not read it. @param {World} w */
+export const isConcealed = w => Boolean(w.spec?.private) && w.spec?.exec?.program === "(private)";
+/** Stacks and curves need the same right as output. @param {World} w */
+export const mayReadOutput = w => Boolean(w.spec?.exec && me().mayReadOutput) && !isConcealed(w);
 
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 export const hasLeader = () => Boolean(status().data?.leader?.node);
@@ -206,7 +211,7 @@ export async function readWorlds(filter) {
  * @param {string} key @param {WorldFilter} filter
  */
 export const worlds = (key, filter) => query(key, {
-  args: filter, on: e => Boolean(e.world), hidden: true, aside: key === "fleet" && route().page === "w",
+  args: filter, on: e => Boolean(e.world), aside: key === "fleet" && route().page === "w",
 }, async () => {
   /** @param {Status[]} statuses */
   const newest = (...statuses) => readWorlds({ ...filter, statuses, includeEnded: true, order: "ORDER_NEWEST" });

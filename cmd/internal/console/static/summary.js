@@ -1,4 +1,5 @@
 // Jobs of all kinds, one line each, and the record that the history keeps of them.
+import { accountCard } from "./account.js";
 import { call, refusal } from "./api.js";
 import { bar, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, prose, state, table } from "./parts.js";
 import { h } from "./preact.js";
@@ -33,6 +34,10 @@ export const whereOrWhy = job => prose([
 const idleMark = ({ idleGpus, gpus = 0, gpusIdleNs }) => idleGpus
   && h("b", { class: "ink hurt" }, idleGpus < gpus && `${count(idleGpus)} of ${count(gpus)} `, `GPUs idle for ${duration(gpusIdleNs)}; `);
 
+/** @param {Summary} job */
+const slowMark = ({ slow }) => slow
+  && h("b", { class: "ink hurt", title: plain(slow.text) }, `rank ${slow.rank ?? 0} on ${slow.machine} is slow; `);
+
 /** A later job may have the name of an ended one. @param {Summary} job */
 function linkOf(job) {
   const isLatest = !isFinal(job.status) || fleet().data?.list.some(w => w.generation === job.generation);
@@ -45,7 +50,7 @@ const row = job => h("tr", { key: job.generation },
   h("td", null, state(lookOf(job)), job.endedUnixMs && dim(` ${since(job.endedUnixMs)} ago`)),
   h("td", null, sizeOf(job)),
   h("td", { class: "num" }, job.gpus && plural(job.gpus, "GPU")),
-  h("td", { class: "reason dim" }, idleMark(job), whereOrWhy(job)),
+  h("td", { class: "reason dim" }, idleMark(job), slowMark(job), whereOrWhy(job)),
   h("td", { class: "num" }, job.ranNs ? duration(job.ranNs) : "–",
     job.timeLimitNs && dim(job.kind === "KIND_ARRAY" ? ", each task up to " : " of ", duration(job.timeLimitNs))),
   h("td", { class: "name" }, job.owner),
@@ -134,5 +139,6 @@ export function record(name, generation) {
       ["Owner", job.owner],
       ["Team", job.team],
     ])),
+    accountCard(job),
   ];
 }

@@ -1,12 +1,14 @@
 // Short names for the messages of the API. "make check-console" generates their types from the
 // .proto files.
 import type * as access from "api/access_pb";
+import type * as account from "api/account_pb";
 import type * as cluster from "api/cluster_pb";
 import type * as host from "api/host_pb";
 import type * as job from "api/job_pb";
 import type * as summary from "api/job_summary_pb";
 import type * as output from "api/output_pb";
 import type * as scheduler from "api/scheduler_pb";
+import type * as stats from "api/stats_pb";
 import type * as system from "api/system_pb";
 import type * as world from "api/world_pb";
 
@@ -20,6 +22,12 @@ declare global {
   type Parts = summary.JobSummary_PartsJson;
   type Queued = scheduler.QueuedWorldJson;
   type Usage = scheduler.UsageJson;
+  type Account = account.TimeAccountJson;
+  type Stats = stats.StatsResponseJson;
+  type Curve = stats.CurveJson;
+  /** A value for each point of a curve; -1 = none. */
+  type Values = NonNullable<Curve["median"]>;
+  type RankDump = output.RankDumpJson;
   type Server = cluster.NodeStatusJson;
   type Cause = world.CauseJson;
   type Exit = world.ExitJson;
@@ -52,6 +60,7 @@ declare global {
     "SystemService/Ranks": [system.RanksRequestJson, system.RanksResponseJson];
     "SystemService/Restart": [system.RestartRequestJson, system.RestartResponseJson];
     "SystemService/ScheduleHost": [host.ScheduleHostRequestJson, host.ScheduleHostResponseJson];
+    "SystemService/Stats": [stats.StatsRequestJson, stats.StatsResponseJson];
     "SystemService/Stop": [system.StopRequestJson, system.StopResponseJson];
     "SystemService/Teams": [scheduler.TeamsRequestJson, scheduler.TeamsResponseJson];
     "SystemService/UpsertWorld": [system.UpsertWorldRequestJson, system.UpsertWorldResponseJson];

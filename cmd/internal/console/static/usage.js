@@ -1,11 +1,12 @@
 // The hours for which teams and their users have held GPUs and slots.
+import { PARTS, breakdown } from "./account.js";
 import { call, now } from "./api.js";
-import { card, chip, dim, grid, head, notes, pending, prose } from "./parts.js";
+import { card, chip, dim, grid, head, notes, pending, prose, swatch } from "./parts.js";
 import { h } from "./preact.js";
 import { upgradeNote } from "./queue.js";
 import { query } from "./source.js";
 import { option } from "./state.js";
-import { teamName } from "./words.js";
+import { capital, teamName } from "./words.js";
 
 const DAY = 86_400_000;
 const HOUR = 3_600_000;
@@ -71,6 +72,24 @@ function cells(list, measure, lost) {
 /** @param {Usage[]} list */
 const busy = list => sum(list, "sampledGpuMs") > 0 && whole.format(100 * sum(list, "busyGpuMs") / sum(list, "sampledGpuMs")) + "%";
 
+/** Shows the sum of the accounts, and then each. Older rules have kept none. @param {Usage[]} totals */
+function accounts(totals) {
+  const list = totals.filter(u => u.gpuAccount?.totalMs);
+  if (!list.length) return null;
+  /** @param {keyof Account} field */
+  const total = field => list.reduce((ms, u) => ms + Number(u.gpuAccount?.[field] ?? 0), 0);
+  const parts = PARTS.filter(part => total(part.field) > 0);
+  const all = /** @type {Account} */ ({ totalMs: String(total("totalMs")) });
+  for (const { field } of parts) all[field] = String(total(field));
+  /** @param {Int} ms */
+  const cell = ms => ms && hours(Number(ms) / HOUR);
+  const rows = list.map(u => [teamName(u.team), u.owner, ...parts.map(part => cell(u.gpuAccount?.[part.field]))]);
+  return card("Where the GPU hours went",
+    breakdown(all, ms => cell(ms) + " h"),
+    grid("Accounts", ["Team", "User", ...parts.map(part => capital(part.name))], rows, "figures users"),
+    all.runningMs && notes(["Running is the time of programs that report no steps, so its useful share is unknown."]));
+}
+
 /** @param {Methods["SystemService/Usage"][1]} usage @param {number} first @param {number} length */
 function report({ totals = [], days = [], truncated }, first, length) {
   const hasGPUs = sum(totals, "gpuMs") > 0, measure = hasGPUs && !option("of") ? "gpuMs" : "slotMs";
@@ -93,7 +112,7 @@ function report({ totals = [], days = [], truncated }, first, length) {
       h("div", { class: "line" }, h("h2", null, "By day"),
         h("div", { class: "chips" }, hasGPUs ? [chip("of", "", "GPU hours"), chip("of", "slots", "Slot hours")] : dim(unit))),
       stacks.size ? chart(stacks, series, first, length, unit) : notes([`There are no ${unit}.`]),
-      h("div", { class: "chips" }, series.map((name, i) => chip("team", name, [h("i", { class: "swatch series" + i }), name]))),
+      h("div", { class: "chips" }, series.map((name, i) => chip("team", name, [swatch("series" + i), name]))),
       h("details", { class: "earlier" }, h("summary", null, "Show the numbers"),
         grid("Days", ["Day", ...series], [...stacks].reverse().map(([day, stack]) => [date(day), ...stack.map(n => n > 0 && hours(n))]), "figures"))),
     card("By team and user", grid("Usage", ["Team", "User", "GPU hours", "GPU hours lost", "Slot hours", "Slot hours lost", "GPUs busy"],
@@ -103,6 +122,7 @@ function report({ totals = [], days = [], truncated }, first, length) {
       ]), "figures users"),
     notes(["Lost hours are a part of the hours held: the time from a failure until the job is Live again."]),
     truncated && notes(["The period has more teams or users than one answer holds, so some are missing. Choose a shorter period."])),
+    accounts(teams.flatMap(([, list]) => list).filter(chosen)),
   ];
 }
 

@@ -68,7 +68,8 @@ export function hostLook(host) {
   if (host.scheduling?.state === "STATE_CORDONED") return look("hurt", "square", "Cordoned");
   if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots || host.usedAllowance ? "Draining" : "Drained");
   if (host.unwell) return look("hurt", "square", "Set aside");
-  return gpusOut(host).length ? look("hurt", "bang", plural(gpusOut(host).length, "GPU") + " out") : RANK.alive;
+  if (gpusOut(host).length) return look("hurt", "bang", plural(gpusOut(host).length, "GPU") + " out");
+  return host.slowJobs ? look("hurt", "clock", "Slow") : RANK.alive;
 }
 
 /** @param {Int} ns */
@@ -103,7 +104,7 @@ export const processors = thousandths => count(Number(thousandths ?? 0) / 1000);
 
 /** @param {Int} n */
 export function bytes(n) {
-  const power = Math.min(4, Math.floor(Math.log2(Number(n) || 1) / 10));
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, Number(n) || 1)) / 10));
   return Number((Number(n) / 1024 ** power).toFixed(1)) + " " + ["B", "KiB", "MiB", "GiB", "TiB"][power];
 }
 

@@ -1,6 +1,8 @@
-// One world: the cause of its state, its ranks, and its history.
+// One world: its state and output, its curves, its account and ranks, and its history.
+import { accountCard } from "./account.js";
 import { restart, runAgain, stop } from "./acts.js";
 import { call } from "./api.js";
+import { curves } from "./curves.js";
 import { eventList, lines } from "./events.js";
 import { members } from "./members.js";
 import { atFlag, lastLines, output } from "./output.js";
@@ -9,8 +11,11 @@ import { h } from "./preact.js";
 import { turn } from "./queue.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
-import { about, mayChange, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents } from "./source.js";
-import { jobLink, option, rankLink, route, worldLink } from "./state.js";
+import {
+  about, isConcealed, mayChange, mayReadOutput, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents,
+} from "./source.js";
+import { groupedStacks } from "./stacks.js";
+import { jobLink, option, rankLink, route, setOptions, worldLink } from "./state.js";
 import { record } from "./summary.js";
 import { worldTimeline } from "./timeline.js";
 import {
@@ -37,7 +42,7 @@ const causeLink = (w, cause) => rankLink(cause.rank ?? 0) + (cause === w.firstCa
 /** @param {World} w @param {Cause} cause @param {boolean} load Whether output is loaded if the cause has no last lines. */
 function evidence(w, cause, load = false) {
   const { world, generation } = w, { atUnixMs = "", rank = 0 } = cause, at = atFlag(atUnixMs);
-  if (!w.spec?.exec || !me().mayReadOutput) return lastLines(cause.exit);
+  if (!mayReadOutput(w)) return lastLines(cause.exit);
   return [
     h("div", { class: "line" }, h("div", { class: "chips" },
       chip("around", isAround(cause) ? "" : option("around"), "Its last lines"), chip("around", atUnixMs, "All ranks at that time"))),
@@ -46,34 +51,77 @@ function evidence(w, cause, load = false) {
   ];
 }
 
+/** Whether a world may have output and curves for this user. @param {World} w */
+function hasOutput(w) {
+  const awaitsFirstStart = statusOf(w) === "STATUS_PENDING" && !w.earlierCauses && !w.account;
+  return mayReadOutput(w) && !awaitsFirstStart;
+}
+
+/** @param {World} w */
+const hasStacks = w => mayReadOutput(w) && !ended(w) && (w.healthy ?? 0) > 0;
+
+/** Follows rank 0, which prints the progress of most programs. @param {World} w */
+function mainOutput(w) {
+  const { world, generation, attempt, condition } = w;
+  const command = `muster logs ${world}/0` + (ended(w) ? "" : " -f");
+  return output({ world, generation, rank: 0 }, [attempt, condition?.sinceUnixMs], command);
+}
+
+/** Describes a world that is in no trouble. @param {World} w */
+function sentence(w) {
+  if (statusOf(w) !== "STATUS_LIVE" || !w.spec?.exec) return plain(w.condition?.reason);
+  const restarts = (w.attempt ?? 1) - 1;
+  return [
+    plural(w.healthy, "rank is", "ranks are") + " running",
+    w.gpus && " on " + plural(w.gpus, "GPU"),
+    w.step && ", at step " + count(w.step),
+    restarts && ", after " + plural(restarts, "restart"),
+    ".",
+  ].filter(Boolean).join("");
+}
+
+/** @param {World} w */
+const slowRank = ({ slow }) => slow && h("p", { class: "slow ink hurt" },
+  sign({ sign: "clock" }), h("b", null, " Slow: "), plain(slow.text), ". ",
+  h("a", { href: rankLink(slow.rank ?? 0) }, "Show rank ", slow.rank ?? 0));
+
 /** @param {World} w @param {Members} [m] @param {Explanation} [explained] */
 function why(w, m, explained) {
-  const cause = causeOf(w), reason = plain(w.condition?.reason), text = cause ? causeText(cause) : reason;
+  const cause = causeOf(w), reason = plain(w.condition?.reason);
+  // The verdict on a stall ends with the code that the rank was in, which gets a line of its own.
+  const [text, ...details] = (cause ? causeText(cause) : sentence(w)).split(/\n|; (?=(?:it|rank \d+) was in )/);
   const missing = m?.runs("missing") ?? [], broken = m ? union([...m.runs("failed"), ...m.runs("lost")]) : [];
   const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
   const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "));
+  // A job that only reports its stall stays Live, so its notes must not hide below the output.
+  const isLive = statusOf(w) === "STATUS_LIVE";
   return h("section", { key: "why", class: "card focus why" },
     h("h2", null, cause ? FAULTS[cause.fault ?? ""] ?? "First cause" : "State"),
     h("p", { class: "say" }, capital(text)),
-    cause?.machine && evidence(w, cause, true),
+    details.map(line => h("p", { class: "detail" }, capital(line.trim()))),
+    isLive && notes?.map(note => h("p", { class: "remark" }, prose(capital(note)))),
+    slowRank(w),
+    cause?.machine ? evidence(w, cause, true) : lastLines(cause?.exit) || (hasOutput(w) && mainOutput(w)),
+    isConcealed(w) && h("p", { class: "note" }, "This job is private, so its output, stacks and curves are hidden."),
     facts([
       ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, "Rank ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
       ["When", cause && [timeText(cause.atUnixMs), dim(`, ${since(cause.atUnixMs)} ago`)]],
-      [ended(w) ? "Outcome" : "Now", !reason.startsWith(text) && `${worldLook(w).word}: ${reason}`],
+      [ended(w) ? "Outcome" : "Now", cause && !reason.startsWith(text) && `${worldLook(w).word}: ${reason}`],
       ["Queue", queued],
       ["Missing", missing.length && capital(ranksText(missing))],
-      ["Note", notes?.length && notes.map(note => h("p", null, prose(capital(note))))],
+      ["Note", !isLive && notes?.length && notes.map(note => h("p", null, prose(capital(note))))],
       ["Next", (explained?.next ?? (w.next && [w.next]))?.map(next)],
       ["Add a host", me().mayScheduleHosts && explained?.missingPlaces && copy("muster host" + (w.spec?.reservedOnly ? " --world " + w.world : ""))],
       ["Stopped by", w.stoppedBy],
     ]),
     mayRunAgain(w) && exec && ended(w) && !route().generation && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
-    mayAct && !ended(w) && h("div", { class: "acts" },
+    !ended(w) && h("div", { class: "acts" }, mayAct && [
       exec && broken.length > 0 && statusOf(w) !== "STATUS_RESTARTING" && button("Restart failed…", () => restart(w, broken), "main"),
       exec && statusOf(w) !== "STATUS_PENDING" && button("Restart all…", () => restart(w)),
-      button("Stop…", () => stop(w))));
+      button("Stop…", () => stop(w)),
+    ], hasStacks(w) && button("Compare stacks", () => setOptions({ tab: "stacks" }))));
 }
 
 /** Lists the ranks in trouble by machine and cause, the earliest first. @param {World} w @param {Members} m */
@@ -114,11 +162,11 @@ function attempts(w) {
     facts([
       ["Attempt", w.attempt],
       ["Restarts", policy?.ranks && [`${w.restarts ?? 0} of ${policy.maxRestarts ?? 0} used`, dim("; lost hosts and requests do not count")]],
-      ["Time lost", w.lostNs && duration(w.lostNs)],
+      ["Time lost", !w.account && w.lostNs && duration(w.lostNs)],
     ]),
     causes.map((cause, i) => h("details", { key: cause.atNs, class: "earlier", open: isAround(cause) || (i === 0 && !causeOf(w) && route().rank < 0) },
       h("summary", null, h("time", null, timeText(cause.atUnixMs)), " ", capital(causeText(cause))),
-      cause.machine && evidence(w, cause),
+      cause.machine ? evidence(w, cause) : lastLines(cause.exit),
       cause.machine && h("a", { href: causeLink(w, cause) }, "Show rank ", cause.rank ?? 0))));
 }
 
@@ -150,7 +198,7 @@ function placement(w, m, explained) {
 function specification(w) {
   const { exec, shape, elastic, restart, onFailure, timeLimitNs, warn } = w.spec ?? {}, t = w.timeouts ?? {};
   const stops = onFailure ? onFailure === "FAILURE_POLICY_STOP" : exec;
-  return card("Specification", facts([
+  return h("details", { class: "card specification" }, h("summary", null, "Specification"), facts([
     ["Program", exec && h("code", null, program(w))],
     ["Image", exec?.image?.name],
     ["Digest", exec?.image?.digest],
@@ -165,6 +213,7 @@ function specification(w) {
     ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ranks restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
       : stops ? "All ranks are stopped" : "The other ranks continue"],
     ["Standby", exec?.standby && (restart?.firstAtOnce ? "yes, and the first restart has no pause" : "yes")],
+    ["Collectives", exec?.watchCollectives && "Watched"],
     ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],
     ["Time limit", timeLimitNs && `${duration(w.timeUsedNs)} of ${limit(timeLimitNs)} used`],
     ["At the limit", w.spec?.requeueAtLimit && `It queues again, up to ${plural(w.spec.requeueAtLimit, "time")}`],
@@ -189,7 +238,9 @@ export function WorldPage() {
   const explained = ended(run) ? undefined
     : query(`explain ${world} ${run.generation}`, { args: [statusOf(run), run.attempt], on, aside: true, every: 15_000 },
       () => call("SystemService/Explain", { world, omitEvents: true, stale: true })).data;
-  const { step, lostNs, timeUsedNs } = explained?.world ?? run, w = { ...run, lostNs, timeUsedNs };
+  const { step, lostNs, timeUsedNs, account, slow } = explained?.world ?? run;
+  const w = { ...run, step, lostNs, timeUsedNs, account, slow };
+  const showsRank = rank >= 0;
   const age = since(w.condition?.sinceUnixMs);
   const ranks = members(w, true), m = ranks.data, events = worldEvents(w).data?.events;
   return [
@@ -199,9 +250,17 @@ export function WorldPage() {
       w.replica && [w.replica.isTask ? "A task" : "A replica", " of job ", link(jobLink(w.replica.job), w.replica.job), ". "],
       w.preemptedAtNs && h("b", null, "It is about to be preempted. "), labels(w.labels, "#/")),
     h("div", { key: w.generation, class: "split" },
-      h("div", { class: "stack" }, rank < 0 ? why(w, m, explained) : rankCard(w, rank, m), attempts(w), placement(w, m, explained), specification(w)),
       h("div", { class: "stack" },
+        showsRank ? rankCard(w, rank, m) : why(w, m, explained),
+        !showsRank && option("tab") === "stacks" && hasStacks(w) && groupedStacks(w),
+        !showsRank && accountCard(w),
+        attempts(w),
+        placement(w, m, explained),
+        specification(w)),
+      h("div", { class: "stack" },
+        !showsRank && hasOutput(w) && curves(w),
         roll(w, ranks),
+        showsRank && hasOutput(w) && rank < (w.wanted ?? 0) && curves(w, rank),
         events && card("Timeline", worldTimeline(w, lines(events))),
         events && card("Latest events", eventList(lines(events), 10), h("a", { class: "more", href: "#/events?q=" + encodeURIComponent(world) }, "More events")),
         runs.length > 1 && card("Runs with this name", h("ul", { class: "troubles" }, runs.slice(0, MAX_RUNS).map(other => h("li", null,

@@ -16,6 +16,7 @@ func TestJobs(t *testing.T) {
 		s.cue("sweep-1.0.fail", traceback)
 		p.see(".facts div", "Exit code 17Task 1", "First causesweep-1")
 		p.see(".why", lastLine)
+		p.see(".spent", "in all tasks", "% running")
 		p.accessible("job")
 		p.keep("job")
 

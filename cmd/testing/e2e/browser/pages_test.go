@@ -16,6 +16,10 @@ import (
 	"muster/transport/client"
 )
 
+// titleCountsRedBadges allows for alarms that the machine causes, such as a full disk.
+const titleCountsRedBadges = `Number(/^\((\d+)/.exec(document.title)?.[1] ?? 0) ===
+	[...document.querySelectorAll(".badge.failed")].reduce((n, badge) => n + Number(badge.textContent), 0)`
+
 // TestStory follows a job through a failure, two restarts, a stop and another run.
 func TestStory(t *testing.T) {
 	t.Parallel()
@@ -30,7 +34,8 @@ func TestStory(t *testing.T) {
 		p.see("h1", "1 job needs you.")
 		t.Logf("a failure is on the page after %v (budget: 1 s)", time.Since(began).Round(time.Millisecond))
 		p.see(".need", "Rank 3 on gpu-b exited with code 17", lastLine)
-		p.until(`document.title.startsWith("(")`)
+		p.see("[href='#/'] .badge:not(.failed)", "1")
+		p.until(titleCountsRedBadges)
 		p.click(".need a", "train")
 		p.see(".why .output", traceback)
 		p.see(".places", "gpu-b ranks 2–3")
@@ -227,6 +232,8 @@ func TestJoinedRanks(t *testing.T) {
 		}
 		p.visit("#/")
 		p.see("h1", "The cluster needs you.")
+		p.see("[href='#/cluster'] .badge.failed", "")
+		p.until(titleCountsRedBadges)
 		p.click(".need a", "Cluster")
 		p.see(".need .copy", "muster alarm release")
 		p.see(".say", "Engaged")
@@ -377,6 +384,7 @@ func TestHostileText(t *testing.T) {
 		digest := "sha256:" + strings.Repeat("1", 64)
 		s.muster("world create boxed --procs 1 --on no=host --image 127.0.0.1:1/lab/train@"+digest, "--mount", "/<u>:/in:ro")
 		p.visit("#/w/boxed")
+		p.click("summary", "Specification")
 		for _, text := range []string{"(the entry point of its image)", "127.0.0.1:1/lab/train", digest, "/<u>:/in:ro"} {
 			p.see("main", text)
 		}

@@ -3,6 +3,7 @@ package browser
 import (
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"muster/cmd/testing/fakegpu"
 	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -91,6 +93,7 @@ func TestLargeWorld(t *testing.T) {
 			p.fits()
 			p.see(".troubles li:first-child", "rank 11")
 			p.see(".troubles", "rank 99999")
+			p.miss(".loading", "") // the curves move the squares
 			p.clickAt(p.redSquares(5)[2])
 			p.seeAtOnce(".rank h2", "Rank 47207 Failed")
 			p.see(".rank .output", "connection reset by peer")
@@ -269,7 +272,6 @@ func TestPictures(t *testing.T) {
 		p.theme("dark")
 		take("world", "#/w/climate")
 		p.phone()
-		take("phone-world", "#/w/climate")
 		p.theme("light")
 		take("phone-fleet", "#/")
 	})
@@ -279,5 +281,53 @@ func TestPictures(t *testing.T) {
 		p.visit("#/queue")
 		p.see(".queue", "large", "tune", "eval")
 		p.picture(filepath.Join(*pictures, "queue"), "webp")
+	})
+}
+
+// TestPictures_Job lets a training run for some minutes, with one failure. Its GPUs are simulated.
+func TestPictures_Job(t *testing.T) {
+	if *pictures == "" {
+		t.Skip("only for make console-pictures")
+	}
+	play(t, func(s *stage) {
+		var machines []*fakegpu.Machine
+		for _, name := range []string{"gpu-a", "gpu-b"} {
+			gpus := fakegpu.New(t, 4)
+			t.Setenv("PATH", strings.TrimPrefix(gpus.Path(), "PATH="))
+			s.host(name, 4, "--devices", "0-3", "--kernel-log", gpus.Log, "--gpu-poll", "2s")
+			machines = append(machines, gpus)
+		}
+		// work keeps the GPUs busy for some seconds, and one of them less so.
+		work := func(seconds, lag int) {
+			for range seconds {
+				for rank := range 8 {
+					busy := 88 + rand.IntN(10)
+					if rank == 5 {
+						busy -= lag
+					}
+					machines[rank/4].Set(rank%4, "utilization.gpu", fmt.Sprint(busy))
+					machines[rank/4].Set(rank%4, "memory.used", fmt.Sprint(62_000+700*rank))
+				}
+				time.Sleep(time.Second)
+			}
+		}
+		work(3, 0)
+		s.training("pretrain", "--procs 8 --gpus 1 --backoff 6s --label team=language", 400)
+		work(92, 0)
+		s.cue("pretrain.6.fail", "RuntimeError: CUDA error: unspecified launch failure")
+		work(30, 0)
+		work(90, 45)
+		p := s.open(s.url("#/w/pretrain"))
+		p.enterToken(s.muster("access add ada --role operator --lasting"))
+		p.spansRestart(".median")
+		p.see(".why .output", "loss")
+		p.picture(filepath.Join(*pictures, "job"), "webp")
+		p.keep("light")
+		p.theme("dark")
+		p.keep("dark")
+		p.phone()
+		p.until(`(document.querySelector(".curves").scrollIntoView(), true)`)
+		p.picture(filepath.Join(*pictures, "phone-world"), "webp")
+		p.keep("phone")
 	})
 }

@@ -58,6 +58,7 @@ func TestQueue(t *testing.T) {
 		p.see(".why", "Position 1 of 3, starts by ")
 		p.keep("waiting")
 		p.visit("#/w/train")
+		p.click("summary", "Specification")
 		p.see(".facts div", "Ownerann", "Teamvision", "1 per rank, 5 held", "2.5 per rank", "16 GiB per rank", " of 4h used",
 			"USR1, 5m before")
 		p.keep("world")
