@@ -104,7 +104,7 @@ func (s *State) isHostListed(rights Rights, q *musterv1.HostsRequest, h *host) b
 		return false
 	}
 	if q.GetInTrouble() {
-		return h.closed != noObstacle || len(s.recentFailures(h)) > 0 || h.roomOut().GPUs > 0
+		return h.closed != noObstacle || len(s.recentFailures(h)) > 0 || h.roomOut().GPUs > 0 || s.slowJobsOf(h) > 0
 	}
 	return true
 }

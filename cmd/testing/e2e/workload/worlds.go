@@ -168,6 +168,7 @@ func (u *owner) prepare(small bool) (create func()) {
 	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, !u.version2.IsZero())
 	if choosesHosts {
 		u.hostChoice(j, u.cfg.Hosts)
+		j.Exec.WatchCollectives = len(u.jobs)%2 == 0 // the same rules have it
 	}
 	if u.cfg.Images && u.rules >= imageRules {
 		j.Exec.Image = u.imageDice.image()
