@@ -15,7 +15,7 @@ import (
 // This file stores what the leader concludes from the collectives of a watched world.
 //
 // The stuck rank. Hosts report a stall as in rules_progress.go, but its timer leaves the leader
-// verdictPatienceNs more to ask them. Its verdict then takes the place of the candidate in the event
+// verdictPatienceNs more to ask them. Its verdict then replaces the candidate in the event
 // and in the cause. A verdict that names no rank blames no host. If none comes, or no process is
 // watched, the candidate is named as in any other world.
 //

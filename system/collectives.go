@@ -24,8 +24,8 @@ const (
 // participants is output.Service.Participants.
 type participants = func(context.Context, *musterv1.WorldRecord, func(*musterv1.OutputRun, *musterv1.Participant))
 
-// AskHostsThrough sets how the leader learns the participants of a stalled world. Without it, stalls
-// get no verdict. Call it before Lead.
+// AskHostsThrough sets how the leader learns the participants of a stalled world. Without it,
+// stalls get no verdict. Call it before Lead.
 func (s *System) AskHostsThrough(ask participants) { s.participants = ask }
 
 // stalls has the worlds whose stalls may need a verdict.

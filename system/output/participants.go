@@ -27,14 +27,14 @@ func (s *Service) Participants(
 	runs, _ := s.running(w, 0, allRanks, maxAsked)
 	var mu sync.Mutex
 	size := 0
-	each(len(runs), func(i int) {
-		m, _ := s.query(ctx, &musterv1.OutputQuery{Run: runs[i], Participants: true})
+	eachByHost(runs, dumpsPerHost, func(run *musterv1.OutputRun) {
+		m, _ := s.query(ctx, &musterv1.OutputQuery{Run: run, Participants: true})
 		mu.Lock()
 		defer mu.Unlock()
 		for _, p := range m.GetParticipants() {
 			const overhead = 200 // of a decoded message
 			if size += proto.Size(p) + overhead*(1+len(p.Groups)); size <= maxParticipantBytes {
-				found(runs[i], p)
+				found(run, p)
 			}
 		}
 	})

@@ -50,7 +50,10 @@ func (v *systemService) Dump(ctx context.Context, q *musterv1.DumpRequest) (*mus
 		return nil, err
 	}
 	defer leave()
+	term := v.s.cfg.System.TermContext()
 	switch r := v.s.cfg.Output.Dump(ctx, world, q.Rank); {
+	case term.Err() != nil: // the hosts have left for the next leader
+		return nil, errNotLeading
 	case r != nil:
 		return r, nil
 	case q.Rank != nil:

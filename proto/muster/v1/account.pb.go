@@ -140,7 +140,7 @@ func (x *TimeAccount) GetRunningMs() uint64 {
 	return 0
 }
 
-// RunTimes is what a host has seen of a run between its reports. An agent that restarts counts anew.
+// RunTimes is what a host has seen of a run between its reports. A restarted agent counts anew.
 type RunTimes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The time in the phase "save" up to the last progress, in milliseconds.

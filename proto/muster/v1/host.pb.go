@@ -842,7 +842,8 @@ type HostsRequest struct {
 	NameContains string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
 	// Only hosts that have all of these labels.
 	Labels []*Label `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
-	// Only hosts that are not alive, get no new work, or have failures in the last 24 hours.
+	// Only hosts that are not alive, get no new work, have failures in the last 24 hours, or have
+	// HostView.slow_jobs.
 	InTrouble     bool `protobuf:"varint,8,opt,name=in_trouble,json=inTrouble,proto3" json:"in_trouble,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

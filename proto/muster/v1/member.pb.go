@@ -4098,10 +4098,9 @@ type HostUsage_World struct {
 	Hangs []*HostUsage_Hang `protobuf:"bytes,310,rep,name=hangs,proto3" json:"hangs,omitempty"`
 	// As RankUsage.gpus, with an empty element for a run without a sample. The list may be empty.
 	Gpus []*GPUUsage `protobuf:"bytes,341,rep,name=gpus,proto3" json:"gpus,omitempty"`
-	// Of the processes whose collectives are watched, and flow; at most 4,096. Not one for each run.
+	// One for each watched process that makes steps, and not for each run; at most 4,096.
 	Waits []*Waits `protobuf:"bytes,450,rep,name=waits,proto3" json:"waits,omitempty"`
-	// Why the collectives of these runs are not watched, in spite of Exec.watch_collectives; at most
-	// 512 bytes.
+	// Why one of the runs is not watched in spite of Exec.watch_collectives; at most 512 bytes.
 	Unwatched     string `protobuf:"bytes,451,opt,name=unwatched,proto3" json:"unwatched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

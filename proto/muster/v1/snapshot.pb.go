@@ -2199,12 +2199,10 @@ type WorldRecord struct {
 	AwaitsImage bool `protobuf:"varint,410,opt,name=awaits_image,json=awaitsImage,proto3" json:"awaits_image,omitempty"`
 	// When `awaits_image` last became false, on the cluster clock; 0 = never.
 	ImageWaitEndedNs int64 `protobuf:"varint,411,opt,name=image_wait_ended_ns,json=imageWaitEndedNs,proto3" json:"image_wait_ended_ns,omitempty"`
-	// The slow rank of the attempt `slow_attempt`; absent if there is none.
+	// The slow rank of the present attempt; absent if there is none, or with `stalled`.
 	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
 	// The last attempt that had a slow rank.
 	SlowAttempt uint32 `protobuf:"varint,451,opt,name=slow_attempt,json=slowAttempt,proto3" json:"slow_attempt,omitempty"`
-	// The hosts that an event has named for a slow rank; at most 4.
-	SlowHosts []string `protobuf:"bytes,452,rep,name=slow_hosts,json=slowHosts,proto3" json:"slow_hosts,omitempty"`
 	// Absent before version 4, before its first start, and after its end.
 	Ledger        *Ledger `protobuf:"bytes,470,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2871,13 +2869,6 @@ func (x *WorldRecord) GetSlowAttempt() uint32 {
 	return 0
 }
 
-func (x *WorldRecord) GetSlowHosts() []string {
-	if x != nil {
-		return x.SlowHosts
-	}
-	return nil
-}
-
 func (x *WorldRecord) GetLedger() *Ledger {
 	if x != nil {
 		return x.Ledger
@@ -3281,7 +3272,7 @@ type Stalled struct {
 	FirstNs int64 `protobuf:"varint,3,opt,name=first_ns,json=firstNs,proto3" json:"first_ns,omitempty"`
 	// Whether the verdict was given.
 	Named bool `protobuf:"varint,4,opt,name=named,proto3" json:"named,omitempty"`
-	// What the collectives have shown; only with `named`.
+	// The kind and the text of its verdict; only with `named`.
 	Verdict       *StallVerdict `protobuf:"bytes,450,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4099,7 +4090,7 @@ type Ledger struct {
 	Uncharged *TimeAccount `protobuf:"bytes,2,opt,name=uncharged,proto3" json:"uncharged,omitempty"`
 	// Clock up to which the time is booked, nanoseconds.
 	BookedNs int64 `protobuf:"varint,3,opt,name=booked_ns,json=bookedNs,proto3" json:"booked_ns,omitempty"`
-	// What the world has done since then.
+	// The activity since then.
 	Activity Ledger_Activity `protobuf:"varint,4,opt,name=activity,proto3,enum=muster.v1.Ledger_Activity" json:"activity,omitempty"`
 	// Clock at which its present stop began, nanoseconds; 0 if it has none.
 	StopNs int64 `protobuf:"varint,5,opt,name=stop_ns,json=stopNs,proto3" json:"stop_ns,omitempty"`
@@ -5155,7 +5146,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xea\x1c\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xca\x1c\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -5265,9 +5256,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\fawaits_image\x18\x9a\x03 \x01(\bR\vawaitsImage\x12.\n" +
 	"\x13image_wait_ended_ns\x18\x9b\x03 \x01(\x03R\x10imageWaitEndedNs\x12(\n" +
 	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x12\"\n" +
-	"\fslow_attempt\x18\xc3\x03 \x01(\rR\vslowAttempt\x12\x1e\n" +
-	"\n" +
-	"slow_hosts\x18\xc4\x03 \x03(\tR\tslowHosts\x12*\n" +
+	"\fslow_attempt\x18\xc3\x03 \x01(\rR\vslowAttempt\x12*\n" +
 	"\x06ledger\x18\xd6\x03 \x01(\v2\x11.muster.v1.LedgerR\x06ledger\x1a\xa1\x01\n" +
 	"\tSubmitted\x12\x1a\n" +
 	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12\"\n" +

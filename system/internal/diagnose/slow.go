@@ -10,8 +10,8 @@ import (
 )
 
 // The others wait for the slow rank, so it is the one that waits least. Each process has measured
-// its own waits, so no clocks are compared. The one with the least median is set against the typical
-// one of its peers. A host with many slow ranks is then found too.
+// its own waits, so no clocks are compared. The one with the least median is set against the
+// typical one of its peers. A host with many slow ranks is then found too.
 
 const (
 	// leastCost is the percent of a step, and leastLast that of the steps, from which a rank is slow.

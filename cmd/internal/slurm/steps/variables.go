@@ -243,8 +243,8 @@ func (p *part) taskVariables(local int) variables {
 	return env
 }
 
-// keepHook puts this node's hook of --watch-collectives back into a PYTHONPATH, which a script or an
-// image may have replaced.
+// keepHook puts this node's hook of --watch-collectives back into a PYTHONPATH, which a script or
+// an image may have replaced.
 func (n *node) keepHook(env variables) {
 	if hook := collectives.HookIn(variablesOf(n.hostEnv)["PYTHONPATH"]); hook != "" {
 		env["PYTHONPATH"] = collectives.WithHook(env["PYTHONPATH"], hook)

@@ -99,7 +99,7 @@ func TestCollectivesOfPyTorch_SlowRank(t *testing.T) {
 	})
 }
 
-// A step takes 0.17 s on average, with the chores of rank 0. So the training takes over ten minutes.
+// A step takes 0.17 s on average, with the chores of rank 0. So it trains for over ten minutes.
 func TestCollectivesOfPyTorch_SoundTrainingGetsNoVerdict(t *testing.T) {
 	need.Long(t, "test-long")
 	t.Parallel()
