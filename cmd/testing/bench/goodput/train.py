@@ -39,7 +39,7 @@ def fail_once(step: int, hangs: bool) -> None:
 
 def train() -> None:
     # The import belongs to the measured time, so it follows BEGAN. The linters have no PyTorch.
-    import torch  # type: ignore[import-not-found]
+    import torch  # type: ignore[import-not-found, unused-ignore]
 
     plan = json.loads((DIRECTORY / "plan.json").read_text())
     hangs = {fault["step"]: fault["hangs"] for fault in plan["faults"] if fault["rank"] == RANK}
