@@ -27,10 +27,7 @@ func (s *State) bookProgress(w *world, rec *record, p *musterv1.Progress, times 
 	if stored.GetActivity() != activityRunning && stored.GetActivity() != activityStarting {
 		return
 	}
-	endsStall := stored.isStalled(w.rec) && p.AtNs > w.rec.Stalled.FirstNs
-	if endsStall {
-		s.updateLedger(w, func(l ledger) { l.bookPending(w.rec, p.AtNs) })
-	}
+	s.bookStall(w, p.AtNs)
 	isReporter := stored.Reporter.GetOrder() == rec.order
 	if isReporter && !hasAdvanced(stored.Reporter, rec, p, times) {
 		return
@@ -45,6 +42,14 @@ func (s *State) bookProgress(w *world, rec *record, p *musterv1.Progress, times 
 		}
 		l.bookSteps(from, p, times)
 	})
+}
+
+// bookStall books the stall of w, if it has one that a sign of life at some moment has ended.
+func (s *State) bookStall(w *world, atNs int64) {
+	stored := ledger{w.rec.Ledger}
+	if stored.Ledger != nil && stored.isStalled(w.rec) && atNs > w.rec.Stalled.FirstNs {
+		s.updateLedger(w, func(l ledger) { l.bookPending(w.rec, atNs) })
+	}
 }
 
 // hasAdvanced reports whether the reporter has made progress. A report may also bring a warning, or

@@ -133,6 +133,7 @@ func (s *State) noteStall(w *world, rec *record, report *musterv1.RankProgress, 
 // endStallOf drops the candidate of w, which is rec and no longer stalls. If the rank was named in
 // an event, another event reports its recovery.
 func (s *State) endStallOf(w *world, rec *record) {
+	s.bookStall(w, s.core.ClockNs)
 	stalled := w.rec.Stalled
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
 	switch {

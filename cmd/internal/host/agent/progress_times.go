@@ -21,10 +21,12 @@ type runTimes struct {
 
 // addTo counts the progress in a report, and adds the results to that report.
 func (t *runTimes) addTo(report *client.Progress) {
-	if t.isSaving {
-		t.saving += max(report.Since.Sub(t.at), 0)
+	if report.Since.After(t.at) { // it goes back when a stall of collectives ends
+		if t.isSaving {
+			t.saving += report.Since.Sub(t.at)
+		}
+		t.at = report.Since
 	}
-	t.at = report.Since
 	t.isSaving = report.Phase == client.PhaseSave
 	if t.firstStep == 0 && report.Step > 0 {
 		t.firstStep, t.firstStepAt = report.Step, report.Since
