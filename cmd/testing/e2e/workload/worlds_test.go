@@ -50,7 +50,7 @@ func newPoolStory() *poolStory {
 	}
 	s.host = views[0]
 	s.place("job-1", "0")
-	s.sightings = []sighting{{Span: Span{second(5), second(5)}}, {Span{second(20), second(20)}, []*musterv1.WorldView{s.world}, views}}
+	s.sightings = []sighting{{Span: Span{second(5), second(5)}}, {Span{second(20), second(20)}, []*musterv1.WorldView{s.world}, views, 0}}
 	return s
 }
 
