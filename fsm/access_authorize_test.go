@@ -91,7 +91,7 @@ func TestAuthorize_NobodyMayNothing(t *testing.T) {
 
 // TestAuthorize_MethodsOfEachRole lists all methods that a role may call at all.
 func TestAuthorize_MethodsOfEachRole(t *testing.T) {
-	const reads = "FindLeader Status WhoAmI View Ranks ViewStop Watch History Explain WorldSupervision Logs Dump Jobs Tasks RoleAddress ListJobs FindJob "
+	const reads = "FindLeader Status WhoAmI View Ranks ViewStop Watch History Explain WorldSupervision Logs Dump Stats Jobs Tasks RoleAddress ListJobs FindJob "
 	m, _ := secured(nil)
 	ofMethods, _ := allRequests(t)
 	for role, want := range map[musterv1.Grant_Role]string{

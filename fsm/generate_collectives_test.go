@@ -21,7 +21,7 @@ func (g *generator) collectiveFinding() *musterv1.Command {
 			}
 			break
 		}
-		f.Slow = &musterv1.SlowRank{Rank: rank, CostNs: g.rng.Int64()}
+		f.Slow = &musterv1.SlowRank{Rank: rank / 2, CostNs: g.rng.Int64()}
 	}
 	if f == nil {
 		return nil

@@ -73,7 +73,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		}
 		if g.rng.IntN(2) == 0 {
 			u.Spec.Hang = &musterv1.HangPolicy{AfterNs: int64(time.Minute), Restart: true}
-			u.Spec.Exec.WatchCollectives = g.State.MachineVersion() >= 4 && g.State.Number()%2 == 0
+			u.Spec.Exec.WatchCollectives = g.State.MachineVersion() >= 4 && g.State.Number()%4 != 0
 		}
 		if g.rng.IntN(4) == 0 {
 			u.Spec.ReplaceAfterNs = proto.Int64(int64(g.rng.IntN(20)) * int64(time.Second))

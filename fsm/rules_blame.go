@@ -275,7 +275,7 @@ func (s *State) blamePeerWorld(w *world) {
 // failure of a rank that was started, with an exit code on which the policy does not give up. Both
 // arguments may be nil.
 func mayFollowPeer(c *musterv1.Cause, policy *musterv1.RestartPolicy) bool {
-	isFailureOfRank := isProgramAtFault(c) && c.GetMachine() != ""
+	isFailureOfRank := isProgramAtFault(c) && (c.GetMachine() != "" || isStall(c))
 	return isFailureOfRank && !wasNotStarted(c.Exit) && !slices.Contains(policy.GetGiveUpOn(), exitCode(c.Exit))
 }
 
@@ -678,7 +678,7 @@ func (s *State) noteGPUsLeftInTrouble(w *world, p *musterv1.PlaceRecord, h *host
 	if len(h.rec.Gpus) == 0 || len(p.Devices) == 0 {
 		return
 	}
-	leavesInTrouble := w.rec.InTrouble || w.rec.Dismissed || w.rec.FirstCause.GetMachine() != ""
+	leavesInTrouble := w.rec.InTrouble || w.rec.Dismissed || w.rec.FirstCause.GetMachine() != "" || isStall(w.rec.FirstCause)
 	if !leavesInTrouble {
 		return
 	}

@@ -50,6 +50,20 @@ func (s *State) isWatched(rec *musterv1.WorldRecord) bool {
 
 const verdictPatienceNs = 15 * second
 
+// reportsExcuseUntil returns how long the reports of other ranks excuse a candidate that has only
+// collectives; else 0. It may wait for a rank 0 that evaluates, and reports its steps meanwhile.
+func (s *State) reportsExcuseUntil(w *world) (atNs int64) {
+	const phaseCollectives, leastAutoNs = "collectives", 30 * second // as in the agent
+	hasOnlyCollectives := s.isWatched(w.rec) && w.rec.Stalled.Progress.Phase == phaseCollectives
+	if !hasOnlyCollectives || w.rec.Step == 0 || s.areIndependent(w.rec) {
+		return 0
+	}
+	if afterNs := w.rec.Spec.GetHang().GetAfterNs(); afterNs > 0 {
+		return w.rec.StepNs + afterNs
+	}
+	return w.rec.StepNs + leastAutoNs
+}
+
 // giveVerdict names the stall of w, which is a copy, by a verdict. candidate is its reported rank.
 func (s *State) giveVerdict(w *world, stalled *musterv1.Stalled, candidate *record, verdict *musterv1.StallVerdict) {
 	text, stack := clip(verdict.Text+verdict.Code), verdict.Stack

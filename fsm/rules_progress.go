@@ -192,7 +192,7 @@ func (s *State) nameStalledBy(w *world, verdict *musterv1.StallVerdict) {
 		return
 	}
 	stalled := proto.CloneOf(w.rec.Stalled)
-	if until := s.lastPhaseDeadline(w); until > s.core.ClockNs {
+	if until := max(s.lastPhaseDeadline(w), s.reportsExcuseUntil(w)); until > s.core.ClockNs {
 		// The stalled ranks may only wait for a rank that is within the limit of its phase. So the
 		// decision waits until that limit has passed.
 		stalled.FirstNs = until
@@ -245,12 +245,17 @@ func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 	return text
 }
 
+const stallFailure = "no progress"
+
+// isStall reports whether a cause, which may be nil, is a stall. A verdict may name no rank.
+func isStall(c *musterv1.Cause) bool { return c.GetExit().GetFailure() == stallFailure }
+
 // beginEpisodeForStall treats the stall of rec as a failure of its program, with the stack in place
 // of its last lines. The stall replaces any first cause of w, and is noted against the host.
 // rec is nil if no rank is to blame.
 func (s *State) beginEpisodeForStall(w *world, rec *record, text, stack string) {
 	cause := s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, text)
-	cause.Exit = &musterv1.Exit{Failure: "no progress", LastLines: stack}
+	cause.Exit = &musterv1.Exit{Failure: stallFailure, LastLines: stack}
 	if rec != nil {
 		cause.Rank, cause.Machine = rec.rank, rec.machine()
 		if h := s.hostOf(w, rec.rank); h != nil {

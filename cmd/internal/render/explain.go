@@ -201,7 +201,7 @@ func (e explanation) member(ref *musterv1.ProcRef) {
 		return
 	}
 	exit := assignment.GetExit()
-	if cause := e.r.GetWorld().GetFirstCause(); HasEnded(e.r.GetWorld()) && cause.GetExit() != nil && cause.GetRank() == ref.GetRank() {
+	if cause := e.r.GetWorld().GetFirstCause(); HasEnded(e.r.GetWorld()) && cause.GetExit() != nil && mayBeOfRank(cause, ref) {
 		exit = cause.GetExit() // it has more lines
 	}
 	e.WriteString(LastLines(exit))
@@ -222,7 +222,7 @@ func (e explanation) absent(ref *musterv1.ProcRef) {
 	switch {
 	case !HasEnded(e.r.GetWorld()):
 		e.Line("%s: has not joined", procText(ref))
-	case cause != nil && cause.GetRank() == ref.GetRank():
+	case cause != nil && mayBeOfRank(cause, ref):
 		e.Line("%s: %s", procText(ref), CauseSentence(cause))
 		e.WriteString(LastLines(cause.GetExit()))
 	default:

@@ -238,6 +238,27 @@ func CauseSentence(cause *musterv1.Cause) string {
 	return fmt.Sprintf("%s exited with code %d", rank, exit.GetCode())
 }
 
+// isStallWithoutRank reports whether a cause is a verdict that blames no rank. Its last lines are
+// the stack of any one.
+func isStallWithoutRank(cause *musterv1.Cause) bool {
+	return cause.GetMachine() == "" && cause.GetExit().GetFailure() == "no progress"
+}
+
+func mayBeOfRank(cause *musterv1.Cause, ref *musterv1.ProcRef) bool {
+	return cause.GetRank() == ref.GetRank() && !isStallWithoutRank(cause)
+}
+
+// lastOutput writes the last lines of a cause, if it has any. prefix precedes its rank.
+func lastOutput(t *Buffer, prefix string, cause *musterv1.Cause) {
+	heading := fmt.Sprint("Last output of ", prefix, cause.GetRank())
+	if isStallWithoutRank(cause) {
+		heading = "Stack of one of its ranks"
+	}
+	if lines := LastLines(cause.GetExit()); lines != "" {
+		t.Line("\n%s:\n%s", heading, strings.TrimSuffix(lines, "\n"))
+	}
+}
+
 // LastLines returns the last output of a program, each line indented and terminated.
 func LastLines(exit *musterv1.Exit) string {
 	var text strings.Builder

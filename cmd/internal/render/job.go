@@ -90,9 +90,7 @@ func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*mus
 		t.Line("")
 		failedTaskTable(t, failed)
 	}
-	if lines := LastLines(job.GetFirstCause().GetExit()); lines != "" {
-		t.Line("\nLast output of %s/%d:\n%s", OneLine(job.GetFailedWorld()), job.GetFirstCause().GetRank(), strings.TrimSuffix(lines, "\n"))
-	}
+	lastOutput(t, OneLine(job.GetFailedWorld())+"/", job.GetFirstCause())
 }
 
 // roleRestartText returns what a failure of a role restarts, and how; empty if nothing.

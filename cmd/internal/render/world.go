@@ -121,9 +121,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		[2]string{"Proc timeout", TimeoutText(timeouts.GetProcTimeoutNs())},
 	)
 	t.Pairs(pairs...)
-	if lines := LastLines(world.GetFirstCause().GetExit()); lines != "" {
-		t.Line("\nLast output of rank %d:\n%s", world.GetFirstCause().GetRank(), strings.TrimSuffix(lines, "\n"))
-	}
+	lastOutput(t, "rank ", world.GetFirstCause())
 }
 
 // programPairs describes the program that hosts run, if there is one.

@@ -201,11 +201,21 @@ func (s Stall) ifDifferent(w *wait) *musterv1.StallVerdict {
 }
 
 func (s Stall) ifAbsent(isCause func(*Process) bool) func(*wait) *musterv1.StallVerdict {
-	return func(w *wait) *musterv1.StallVerdict { return s.missing(only(w.absent, isCause), "never entered", w) }
+	return func(w *wait) *musterv1.StallVerdict {
+		absent := only(w.absent, isCause)
+		// Each may wait for a silent peer in a way that is not recorded. Many silent ones rather wait
+		// for the absent, with the interpreter's lock.
+		if len(w.silent) > 0 && len(w.silent) <= len(absent) {
+			return s.missing(slices.Concat(w.silent, absent), ofSilent, w)
+		}
+		return s.missing(absent, "never entered", w)
+	}
 }
 
+const ofSilent = "never entered or never finished"
+
 func (s Stall) ifSilent(w *wait) *musterv1.StallVerdict {
-	return s.missing(w.silent, "never entered or never finished", w)
+	return s.missing(w.silent, ofSilent, w)
 }
 
 func (s Stall) ifUnseen(w *wait) *musterv1.StallVerdict {

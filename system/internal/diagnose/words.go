@@ -143,6 +143,7 @@ func ranksOf(processes []*Process) (ranks []uint32) {
 	for _, p := range processes {
 		ranks = append(ranks, p.Rank)
 	}
+	slices.Sort(ranks)
 	return ranks
 }
 

@@ -77,7 +77,7 @@ func (a *Agent) forCollectives(spec *keeper.Spec, order *musterv1.SpawnOrder, pr
 }
 
 // watchCollectives serves the hooks of a run until it has ended, if its world wants that.
-func (r *run) watchCollectives() {
+func (r *run) watchCollectives(isAdopted bool) {
 	_, isLocal := r.program.(*keeper.Program)
 	if !isLocal || !r.rank.Order.GetExec().GetWatchCollectives() || r.progress.path == "" {
 		return
@@ -85,6 +85,9 @@ func (r *run) watchCollectives() {
 	var user *syscall.Credential
 	if r.user != nil {
 		user = &r.user.Credential
+	}
+	if isAdopted { // its training may be over, and the limit of the start must not end what follows
+		r.progress.signs.last = time.Now()
 	}
 	r.collectives = &collectives.Watch{}
 	ctx, cancel := context.WithCancel(context.Background())

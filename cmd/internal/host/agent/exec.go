@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm/steps"
@@ -171,6 +172,9 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 		for _, arg := range command[1:] {
 			spec.Args = append(spec.Args, string(arg))
 		}
+	}
+	if !order.GetLaunch() { // only the processes of mpirun belong to the training
+		spec.Env = rankenv.Delete(spec.Env, collectives.SocketVariable)
 	}
 	spec.Env = append(rankenv.Delete(spec.Env, rankOnlyVariables...), mark)
 	spec.StopSignal, spec.SignalGroup, spec.Grace = syscall.SIGTERM, true, commandGrace

@@ -317,7 +317,7 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 		go a.expectEnd(one, time.Second) // it may have been killed under the earlier agent
 	}
 	a.addStandby(one)
-	one.watchCollectives()
+	one.watchCollectives(a.adopted[rank.Number] != nil)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
 	a.mu.Unlock()

@@ -10,9 +10,9 @@ import json
 import os
 import sys
 from collections import Counter
-from typing import Any, Dict
+from typing import Any
 
-Entry = Dict[str, Any]
+Entry = dict[str, Any]
 
 MAX_ANSWER = 32 << 20
 # The number of entries that a recorder keeps, unless the user has chosen one.
@@ -34,6 +34,8 @@ class Recorder:
         functions = {"gloo": "_dump_fr_trace_json", "nccl": "_dump_nccl_trace_json"}
         self._dumps = {backend: getattr(native, name) for backend, name in functions.items() if hasattr(native, name)}
         self._last_status: dict[str, tuple[bytes, dict[str, tuple[int, int]]]] = {}
+        # Older entries are of destroyed groups, whose names and numbers are used again.
+        self.since_ns = 0
         if not self._dumps:
             raise UnreadableError(f"PyTorch {torch.__version__} has no Flight Recorder that Muster can read; use 2.10 or newer")
 
@@ -65,7 +67,13 @@ class Recorder:
 
     def entries(self) -> list[Entry]:
         """Return those of each backend in the order of their creation."""
-        return [entry for backend in self._dumps for entry in json.loads(self._dump(backend, True)).get("entries", [])]
+        entries = self.entries_of("gloo") + self.entries_of("nccl")
+        retire_parts(entries)
+        return entries
+
+    def entries_of(self, backend: str) -> list[Entry]:
+        recorded = json.loads(self._dump(backend, True)).get("entries", [])
+        return [entry for entry in recorded if entry["time_created_ns"] >= self.since_ns]
 
 
 def name_of_group(entry: Entry) -> str:
@@ -78,10 +86,24 @@ def members_of(entry: Entry, members: dict[str, list[int]]) -> list[int]:
     return members.get(entry["process_group"][0], [])
 
 
-def is_pending(entry: Entry, now_ns: int) -> bool:
+def is_complete(entry: Entry) -> bool:
     """Gloo only retires an entry. NCCL marks it as completed, and retires it later."""
-    is_complete = entry["retired"] or entry["state"] == "completed"
-    return not is_complete and now_ns - entry["time_created_ns"] >= LEAST_PENDING_NS
+    return bool(entry["retired"] or entry["state"] == "completed")
+
+
+def retire_parts(entries: list[Entry]) -> None:
+    """NCCL completes only the last entry of a coalesced batch. It works in order, so that covers all before."""
+    passed = set()
+    for entry in reversed(entries):
+        queue = name_of_group(entry), entry["is_p2p"]
+        if queue in passed:
+            entry["retired"] = True
+        elif is_complete(entry) and entry["profiling_name"].startswith("nccl:"):
+            passed.add(queue)
+
+
+def is_pending(entry: Entry, now_ns: int) -> bool:
+    return not is_complete(entry) and now_ns - entry["time_created_ns"] >= LEAST_PENDING_NS
 
 
 def describe_groups(entries: list[Entry], members: dict[str, list[int]], now_ns: int) -> list[dict[str, Any]]:
@@ -94,7 +116,7 @@ def describe_groups(entries: list[Entry], members: dict[str, list[int]], now_ns:
         group = groups.setdefault(name, {"name": name})
         group["entered"] = entry["collective_seq_id"]
         if "pending" not in group and is_pending(entry, now_ns):
-            inputs = (f"{kind}{sizes}".replace(" ", "") for kind, sizes in zip(entry["input_dtypes"], entry["input_sizes"]))
+            inputs = (f"{kind}{entry['input_sizes'][i]}".replace(" ", "") for i, kind in enumerate(entry["input_dtypes"]))
             group["pending"] = entry["collective_seq_id"]
             group["operation"] = entry["profiling_name"].partition(":")[2]
             group["inputs"] = " ".join(inputs)[:200]

@@ -14,7 +14,7 @@ import sys
 import time
 from typing import Any
 
-from collectives_recorder import Recorder, Sampler, UnreadableError, describe_groups, describe_pace, is_pending
+from collectives_recorder import Recorder, Sampler, UnreadableError, describe_groups, describe_pace, is_complete, is_pending
 
 # The times between two reports and between two samples, in seconds.
 BEAT, SAMPLE = 0.25, 0.01
@@ -33,6 +33,12 @@ def start(c10d: Any) -> None:
     """A forked process has no thread. It gets its own only if it creates a group."""
     if os.getpid() not in reporters:
         reporters[os.getpid()] = Reporter(c10d, os.environ["MUSTER_COLLECTIVES"])
+    elif c10d._world.default_pg is None:
+        reporters[os.getpid()].begin_again()
+
+
+def lags(status: dict[str, tuple[int, int]]) -> bool:
+    return any(enqueued > completed for enqueued, completed in status.values())
 
 
 def explain(error: Exception) -> str:
@@ -72,6 +78,7 @@ class Reporter:
         self._problem = ""
         self._progress: object = None
         self._has_progressed = False
+        self._checked: tuple[object, bool] = None, False
         self._groups = self._settled = self._advances = 0
         # The interpreter must not end while the thread is within PyTorch.
         self._in_torch = _thread.allocate_lock()
@@ -83,6 +90,11 @@ class Reporter:
         atexit.register(self._retire)
         os.register_at_fork(after_in_child=self._hang_up)
         _thread.start_new_thread(self._run, ())
+
+    def begin_again(self) -> None:
+        """Forget the groups that the program has destroyed."""
+        self._advances = self._settled = 0
+        self._recorder.since_ns = time.time_ns()
 
     def _retire(self) -> None:
         """End the reports. Other handlers of the exit may take any time."""
@@ -139,18 +151,17 @@ class Reporter:
         if world is not None:
             self._rank = world.rank()
         gloo, nccl = self._recorder.status("gloo"), self._recorder.status("nccl")
-        counts = [*gloo.values(), *nccl.values()]
-        advanced = self._note_progress([completed for _, completed in counts])
+        advanced = self._note_progress([completed for _, completed in (*gloo.values(), *nccl.values())])
         self._advances += advanced
         if nccl:  # its counts follow the GPU too late to show waits
             self._settled = 0
         marks, self._sampler.marks = self._sampler.marks, []
-        report = {
+        report: dict[str, Any] = {
             "rank": self._rank,
             "port": os.environ.get("MASTER_PORT", "")[:10],
             "active": world is not None and self._has_progressed,
             "steady": self._advances >= STEADY,
-            "waiting": any(enqueued > completed for enqueued, completed in counts),
+            "waiting": self._advances < STEADY and not advanced and (lags(nccl) or self._waits_in_gloo(gloo)),
             "advanced": advanced,
             "marks": marks,
             "nccl": bool(nccl),
@@ -181,8 +192,19 @@ class Reporter:
 
     def _transfers(self) -> int:
         """Return a count that grows with Gloo's send and recv, which the recorder omits. A pipeline may use nothing else."""
-        groups = self._c10d._world.pg_map.copy()
-        return sum(group._get_sequence_number_for_group() for group, (backend, *_) in groups.items() if backend == "gloo")
+        backends = [
+            group._get_backend(device)
+            for group in self._c10d._world.pg_names.copy()
+            for device in group._device_types
+            if device.type == "cpu"
+        ]
+        return sum(backend._get_sequence_number_for_group() for backend in backends if backend.name() == "gloo")
+
+    def _waits_in_gloo(self, status: dict[str, tuple[int, int]]) -> bool:
+        """Its count also lags after collectives have completed out of order, so the entries decide."""
+        if status != self._checked[0]:
+            self._checked = status, lags(status) and not all(map(is_complete, self._recorder.entries_of("gloo")))
+        return self._checked[1]
 
     def _members(self) -> dict[str, list[int]]:
         world = self._c10d._world

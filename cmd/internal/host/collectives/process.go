@@ -2,6 +2,7 @@ package collectives
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,7 +26,8 @@ const (
 )
 
 const (
-	maxReport = 512 << 10
+	// A report has at most that many bytes and objects, which grow when they are decoded.
+	maxReport, maxObjects = 512 << 10, 4096
 	// After each report, the agent pauses for readPause, and for pausePerByte of its length.
 	readPause, pausePerByte = 20 * time.Millisecond, 2 * time.Microsecond
 	// A process is silent when it has sent nothing for silentAfter. Even then it gets leastPatience
@@ -60,14 +62,15 @@ func (p *process) read(note func(*report)) error {
 	lines.Buffer(nil, maxReport)
 	for lines.Scan() {
 		r := &report{}
-		if json.Unmarshal(lines.Bytes(), r) != nil {
+		if bytes.Count(lines.Bytes(), []byte("{")) > maxObjects || json.Unmarshal(lines.Bytes(), r) != nil {
 			return errors.New("a process has sent a report that cannot be read")
 		}
 		if wantsPace := p.store(r, time.Now()); wantsPace {
 			p.send(askPace)
 		}
 		note(r)
-		if r.Answers == askGroups || r.Answers == askStack || r.Problem != "" {
+		isAnswer := r.Answers == askGroups || r.Answers == askStack || r.Problem != ""
+		if isAnswer && len(p.asking) > 0 {
 			select {
 			case p.answers <- r:
 			default:

@@ -123,7 +123,7 @@ func (w *Watch) all() []*process {
 type Life struct {
 	// Signs grows while they complete.
 	Signs uint64
-	// IsActive means that more are expected, and IsWaiting that one is pending.
+	// IsActive means that more are expected, and IsWaiting that one is pending before IsSteady.
 	IsActive, IsWaiting bool
 	// IsSteady means that they have flowed for some seconds. Programs meet a few times before they
 	// load their data or compile.

@@ -5,7 +5,7 @@
 // a hang is --hang-after. Under torchrun, the same limit is the timeout of the process group.
 //
 // The measurement uses neither launcher. Rank 0 writes the times of its steps to a journal, and the
-// last execution of each step is useful. The whole lasts from the first line of the program to its
+// last execution of each step is useful. The whole lasts from the first start of the program to its
 // last step, so it omits the start of the launcher.
 //
 // It needs Linux, and a python3 with torch.

@@ -11,9 +11,16 @@ import time
 from datetime import timedelta
 from pathlib import Path
 
-BEGAN = time.monotonic()
+import torch  # type: ignore[import-not-found, unused-ignore]
+
 DIRECTORY = Path(sys.argv[1])
 RANK = int(os.environ["RANK"])
+
+
+def age() -> float:
+    """Return the seconds since the start of this process, which include its imports."""
+    ticks = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
+    return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
 
 
 def journal(step: int, began: float) -> None:
@@ -38,9 +45,6 @@ def fail_once(step: int, hangs: bool) -> None:
 
 
 def train() -> None:
-    # The import belongs to the measured time, so it follows BEGAN. The linters have no PyTorch.
-    import torch  # type: ignore[import-not-found, unused-ignore]
-
     plan = json.loads((DIRECTORY / "plan.json").read_text())
     hangs = {fault["step"]: fault["hangs"] for fault in plan["faults"] if fault["rank"] == RANK}
     torch.set_num_threads(1)
@@ -72,5 +76,5 @@ def train() -> None:
     torch.distributed.destroy_process_group()
 
 
-journal(0, BEGAN)
+journal(0, time.monotonic() - age())
 train()

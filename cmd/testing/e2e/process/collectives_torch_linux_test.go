@@ -108,13 +108,25 @@ func TestCollectivesOfPyTorch_SoundTrainingGetsNoVerdict(t *testing.T) {
 		u := newUser(t)
 		u.limit = 30 * time.Minute
 		u.submit("sound", fourWatched+"--hang-after 30s --env CHORES=1 --env STEPS=3600 -- python train.py ddp")
-		u.submit("pipeline", "--procs 2 --watch-collectives --hang-after 10s --env STEPS=300 -- python train.py pipeline")
 		u.sees("trains", "logs", "sound")
 		u.Eventually("that it is watched", func() bool { return !strings.Contains(u.must("explain", "sound"), "not watched") })
-		for _, name := range []string{"pipeline", "sound"} {
-			u.sh("muster wait " + name)
-			require.NotRegexp(t, "no progress|waited|arrives last", u.history(name))
-		}
+		u.sh("muster wait sound")
+		require.NotRegexp(t, "no progress|waited|arrives last", u.history("sound"))
+	})
+}
+
+func TestCollectivesOfPyTorch_UnusualPrograms(t *testing.T) {
+	need.Long(t, "test-long")
+	withEachTorch(t, func(t *testing.T, newUser func(*testing.T) *batchUser) {
+		u := newUser(t)
+		const flags = "--procs 2 --watch-collectives --hang-after 5s --env STEPS=130 -- python train.py "
+		u.submit("again", flags+"again sleep:1:0")
+		u.submit("pipeline", flags+"pipeline sleep:1:120")
+		u.submit("loads", flags+"loads")
+		u.sees(`rank 1 on \S+ never entered all_reduce 1,`, "explain", "again")
+		u.sees(`no rank is seen to wait in a collective; rank 1 was in train.py:\d+, sleep`, "explain", "pipeline")
+		u.sh("muster wait loads")
+		require.NotRegexp(t, "no progress|waited", u.history("loads"))
 	})
 }
 

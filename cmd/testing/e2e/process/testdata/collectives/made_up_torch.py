@@ -56,26 +56,28 @@ def step():
     os.mkdir(f"{meeting}{RANK}")
     while len(glob.glob(meeting + "*")) < SIZE:
         time.sleep(0.02)
-    entries[-2].update(state="completed", retired=True, duration_ms=1000 * (time.monotonic() - began))
+    entries[-2].update(duration_ms=1000 * (time.monotonic() - began))  # it stays scheduled, like a part of a batch
     entries[-1].update(state="completed", duration_ms=0.1)
     completed = len(entries)
 
 
 class Group:
+    _device_types = (SimpleNamespace(type="cuda"),)
+
     def rank(self):
         return RANK
 
 
 def _new_process_group_helper():
     group = _world.default_pg = Group()
-    _world.pg_map[group], _world.pg_names[group], _world.pg_group_ranks[group] = ("nccl", None), "0", range(SIZE)
+    _world.pg_names[group], _world.pg_group_ranks[group] = "0", range(SIZE)
 
 
 def init_process_group():
     _new_process_group_helper()
 
 
-_world = SimpleNamespace(default_pg=None, pg_map={}, pg_names={}, pg_group_ranks={})
+_world = SimpleNamespace(default_pg=None, pg_names={}, pg_group_ranks={})
 _C = SimpleNamespace(_distributed_c10d=None if os.environ.get("RECORDER") == "absent" else sys.modules[__name__])
 sys.modules["torch.distributed.distributed_c10d"] = sys.modules[__name__]
 __import__("colorsys")  # PyTorch goes on to import other modules

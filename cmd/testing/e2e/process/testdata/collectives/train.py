@@ -67,10 +67,21 @@ def pass_on():
 
 
 kind, faults = sys.argv[1], [fault.split(":") for fault in sys.argv[2:]]
-dist.init_process_group("gloo")
+if kind == "again":  # an earlier group had the same name, and has come further
+    position = {"rank": int(os.environ["RANK"]), "world_size": int(os.environ["WORLD_SIZE"])}
+    dist.init_process_group("gloo", f"file://{os.getcwd()}/store", **position)
+    for _ in range(30):
+        dist.barrier()
+    dist.destroy_process_group()
+dist.init_process_group(None if kind == "pipeline" else "gloo")
 rank, size = dist.get_rank(), dist.get_world_size()
 torch.manual_seed(rank)
-dist.barrier()
+if kind != "again":
+    dist.barrier()
+if kind == "loads":  # these complete out of order
+    for work in [dist.all_reduce(torch.ones(length), async_op=True) for length in (10**7, 1)]:
+        work.wait()
+    time.sleep(15)
 if kind == "groups":
     pair = [dist.new_group([first, first + 1]) for first in range(0, size, 2)][rank // 2]
 if kind == "ddp":
