@@ -173,7 +173,7 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 			spec.Args = append(spec.Args, string(arg))
 		}
 	}
-	if !order.GetLaunch() { // only the processes of mpirun belong to the training
+	if order.GetLaunch() == "" { // only the processes of mpirun belong to the training
 		spec.Env = rankenv.Delete(spec.Env, collectives.SocketVariable)
 	}
 	spec.Env = append(rankenv.Delete(spec.Env, rankOnlyVariables...), mark)
