@@ -178,8 +178,13 @@ func decoded(t *testing.T, text string) (value any) {
 }
 
 // lostValues returns the values of a JSON document that a later one lacks. It allows new keys, and
-// ignores the clocks, the number of the state, and text for people.
+// ignores the clocks, the number of the state, and text for people. The account of a job may grow.
 func lostValues(path string, earlier, later any) (lost []string) {
+	// Only the whole can be compared, since the latest time changes its part when a step or a failure
+	// explains it. An account that has not grown must be the same.
+	if strings.HasSuffix(path, ".account") && totalMs(later) > totalMs(earlier) {
+		return nil
+	}
 	switch earlier := earlier.(type) {
 	case map[string]any:
 		object, _ := later.(map[string]any)
@@ -202,6 +207,21 @@ func lostValues(path string, earlier, later any) (lost []string) {
 		}
 	}
 	return []string{fmt.Sprintf("%s was %v, and is %v", path, earlier, later)}
+}
+
+// totalMs returns the whole of an account in JSON, or 0 if there is none.
+func totalMs(account any) float64 {
+	object, _ := account.(map[string]any)
+	ms, _ := object["totalMs"].(float64)
+	return ms
+}
+
+func TestLostValues_AnAccountMayOnlyGrow(t *testing.T) {
+	earlier := decoded(t, `{"account": {"totalMs": 5, "runningMs": 5}}`)
+	require.Empty(t, lostValues("", earlier, decoded(t, `{"account": {"totalMs": 9, "stuckMs": 9}}`)))
+	for _, account := range []string{`{"totalMs": 4, "runningMs": 4}`, `{"totalMs": 5, "stuckMs": 5}`, `null`} {
+		require.NotEmpty(t, lostValues("", earlier, decoded(t, `{"account": `+account+`}`)), account)
+	}
 }
 
 func TestLostValues(t *testing.T) {
