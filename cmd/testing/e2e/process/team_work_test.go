@@ -7,6 +7,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -210,16 +211,17 @@ func lostValues(path string, earlier, later any) (lost []string) {
 }
 
 // totalMs returns the whole of an account in JSON, or 0 if there is none.
-func totalMs(account any) float64 {
+func totalMs(account any) uint64 {
 	object, _ := account.(map[string]any)
-	ms, _ := object["totalMs"].(float64)
+	text, _ := object["totalMs"].(string) // as each number of 64 bits
+	ms, _ := strconv.ParseUint(text, 10, 64)
 	return ms
 }
 
 func TestLostValues_AnAccountMayOnlyGrow(t *testing.T) {
-	earlier := decoded(t, `{"account": {"totalMs": 5, "runningMs": 5}}`)
-	require.Empty(t, lostValues("", earlier, decoded(t, `{"account": {"totalMs": 9, "stuckMs": 9}}`)))
-	for _, account := range []string{`{"totalMs": 4, "runningMs": 4}`, `{"totalMs": 5, "stuckMs": 5}`, `null`} {
+	earlier := decoded(t, `{"account": {"totalMs": "5", "runningMs": "5"}}`)
+	require.Empty(t, lostValues("", earlier, decoded(t, `{"account": {"totalMs": "9", "stuckMs": "9"}}`)))
+	for _, account := range []string{`{"totalMs": "4", "runningMs": "4"}`, `{"totalMs": "5", "stuckMs": "5"}`, `null`} {
 		require.NotEmpty(t, lostValues("", earlier, decoded(t, `{"account": `+account+`}`)), account)
 	}
 }
