@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// condaPackages has the packages of each environment.
+// condaPackages has the packages of each environment. Python is 3.12, unless a list begins with it.
 var condaPackages = map[string]string{
 	"conda": "conda",
 	"dask":  "dask distributed dask-jobqueue",
@@ -22,7 +22,11 @@ var condaPackages = map[string]string{
 	"torch": "pytorch-cpu torchvision lightning accelerate transformers",
 
 	"submitit": "submitit grpcio protobuf pathspec",
-	"torch210": "pytorch-cpu=2.10 numpy",
+
+	// The frameworks in "torch" can hold PyTorch back, and so can the version of Python.
+	"torch20":     "python=3.11 pytorch-cpu=2.0 numpy<2",
+	"torch210":    "pytorch-cpu=2.10 numpy",
+	"torchnewest": "python pytorch-cpu>=2.14 numpy",
 }
 
 var creating sync.Mutex
@@ -40,7 +44,10 @@ func Conda(t testing.TB, name string) (prefix string) {
 		return prefix
 	}
 	Command(t, "install micromamba", "micromamba", "--version")
-	args := []string{"create", "--quiet", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge", "python=3.12"}
+	args := []string{"create", "--quiet", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge"}
+	if !strings.HasPrefix(condaPackages[name], "python") {
+		args = append(args, "python=3.12")
+	}
 	if out, err := exec.Command("micromamba", append(args, strings.Fields(condaPackages[name])...)...).CombinedOutput(); err != nil {
 		_ = os.RemoveAll(prefix)
 		t.Fatalf("cannot install %s: %v\n%s", condaPackages[name], err, out)

@@ -91,6 +91,12 @@ def standard_callers() -> list[str]:
     return found
 
 
+def is_generated(path: str) -> bool:
+    """Report whether the module that begins to run is text that a framework has made, and has passed to a loader itself."""
+    is_imported = any(name.endswith("._find_and_load") for name in standard_callers())
+    return not is_imported and not os.path.lexists(path) and program.acting_library() in FRAMEWORKS
+
+
 def shows_the_rank(path: str) -> bool:
     entry = path.split("/")[2]
     return entry in SHOW_THE_RANK or (entry.isdigit() and entry not in ("1", str(os.getpid())))
@@ -309,7 +315,9 @@ class Guard:
             path = code.co_filename
             if any(module_of(frame) == "site" for frame in callers(caller)):  # a .pth file or sitecustomize
                 return
-            if not (path.startswith("<") or self._is_private(path) or program.is_installed(self._parked.lines.importing(), path)):
+            if path.startswith("<") or program.is_installed(self._parked.lines.importing(), path):
+                return
+            if not self._is_private(path) and not is_generated(path):
                 self._parked.before_own_module(path)
 
     def _spawn(self, event: str, command: Any, *args: Any) -> None:

@@ -18,7 +18,7 @@ const fourWatched = "--procs 4 --procs-per-host 2 --watch-collectives "
 // withEachTorch runs a test with PyTorch 2.10, and with the newest. newUser returns someone who has
 // that and train.py, in a pool of two hosts.
 func withEachTorch(t *testing.T, test func(t *testing.T, newUser func(*testing.T) *batchUser)) {
-	for _, version := range []string{"torch210", "torch"} {
+	for _, version := range []string{"torch210", "torchnewest"} {
 		t.Run(version, func(t *testing.T) {
 			conda := need.Conda(t, version)
 			p := newBatchPool(t, 2, patientLease...)

@@ -19,7 +19,16 @@ sys.path.append(directory.name)
 open(directory.name + "/generated.py", "w").close()
 import generated
 def save(): pass
-def step(): import torch.lazy`
+def step(): import torch.lazy
+def call(): import torch.remote`
+
+// generatesInMemory runs a module that has no file, as torch.distributed.nn does in PyTorch 2.10.
+const generatesInMemory = `import importlib.abc, importlib.util
+class Loader(importlib.abc.SourceLoader):
+    def get_data(self, path): return b"import torch"
+    def get_filename(self, name): return name
+spec = importlib.util.spec_from_loader("_generated", Loader())
+spec.loader.exec_module(importlib.util.module_from_spec(spec))`
 
 // TestStandby_HowFarItRuns has a program for each kind of first lines. All start warm.
 func TestStandby_HowFarItRuns(t *testing.T) {
@@ -37,6 +46,8 @@ func TestStandby_HowFarItRuns(t *testing.T) {
 		{name: "gpu", above: "import other, eager", imports: "other", omits: "eager", note: "imports eager, and that opens /dev/shm/nvidia"},
 		{name: "native", above: "import torch\ntorch.save()", imports: "torch", omits: "library", note: "which calls torch.save"},
 		{name: "lazy", above: "import torch", below: "torch.step()", imports: "torch.lazy"},
+		{name: "generated", above: "import torch.remote", imports: "library"},
+		{name: "lazy-generated", above: "import torch", below: "torch.call()", imports: "torch.remote"},
 		{name: "lazy-set", above: "import torch", below: "torch.save(); os.environ['MODE'] = 'a'; torch.step()", omits: "torch.lazy",
 			note: "it leaves out torch.lazy, which reads MODE before the program has set it"},
 		{name: "saves", above: "import other\nos.path.exists('saved')", below: "while True: open('saved', 'a').write('.'); time.sleep(0.1)",
@@ -49,6 +60,7 @@ func TestStandby_HowFarItRuns(t *testing.T) {
 
 			"site-packages/library.py": "", "site-packages/other.py": "", "site-packages/eager.py": opensGPU,
 			"site-packages/torch/__init__.py": likeTorch, "site-packages/torch/lazy.py": "os.getenv('MODE')",
+			"site-packages/torch/remote.py": generatesInMemory,
 		}).create("-- python main.py"))
 	}
 	for i, one := range cases {

@@ -362,6 +362,16 @@ func TestStandby_Frameworks(t *testing.T) {
 	}
 }
 
+// Each of these versions loads other parts of itself late, or generates them in another way.
+func TestStandby_VersionsOfPyTorch(t *testing.T) {
+	need.Long(t, "test-long")
+	for _, version := range []string{"torch20", "torch210", "torchnewest"} {
+		t.Run(version, func(t *testing.T) {
+			requireEqualLosses(t, filepath.Join(need.Conda(t, version), "bin", "python"), "torch", 2)
+		})
+	}
+}
+
 // endsLazily poses as a part of PyTorch, so that a test can wait for the last lazy import.
 const endsLazily = `
 import torch
