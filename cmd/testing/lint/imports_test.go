@@ -121,7 +121,7 @@ var rules = []rule{
 	hostPart("rankenv", host+"hardware", in+"container", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
 	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
-	hostPart("images", host+"puller", host+"rankenv", in+"container", "transport/client", ociSpec, "tags.cncf.io/**"),
+	hostPart("images", host+"puller", host+"rankenv", in+"container", "transport/client", "transport/image", ociSpec, "tags.cncf.io/**"),
 	hostPart("puller", "transport/image", "transport/smallfile", "github.com/cyphar/filepath-securejoin", "github.com/klauspost/compress/gzip"),
 	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host"}},

@@ -13,6 +13,7 @@ import (
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/image"
 )
 
 // Engine has the images and the containers of a machine. It must be safe for concurrent use.
@@ -56,7 +57,8 @@ type Container interface {
 // Record describes a container. Agents of later releases read it.
 type Record struct {
 	World machine.Generation
-	// Name, Key and CacheKey are those of its Request.
+	// Created, Name, Key and CacheKey are those of its Request.
+	Created             uint64
 	Name, Key, CacheKey string
 	Info                container.Info
 }
@@ -71,10 +73,15 @@ type Source struct {
 
 // CacheKey differs for each owner, so that knowing a digest gives no access to another's image.
 func (s Source) CacheKey() string {
-	if s.User == nil {
-		return keyOf(s.Image.GetDigest(), s.Owner)
+	parts := []any{s.Image.GetDigest(), s.Owner}
+	if s.User != nil {
+		parts = append(parts, s.User.Uid, s.User.Gid)
 	}
-	return keyOf(s.Image.GetDigest(), s.Owner, s.User.Uid, s.User.Gid)
+	// The digest of a path covers only a part of its content, so two paths can have the same one.
+	if image.IsPath(s.Image.GetName()) {
+		parts = append(parts, s.Image.GetName())
+	}
+	return keyOf(parts...)
 }
 
 // Request describes a container. Equal requests get the same one.
@@ -85,8 +92,8 @@ type Request struct {
 	Created uint64
 	// Name tells the containers of a world's steps apart. It is empty for the world's own.
 	Name string
-	// Predecessor has the same name and image, but other mounts. It passes on the files that programs
-	// have written. The Store sets it; nil = none.
+	// Predecessor has the same world, name and image, but other mounts, as after an update of the
+	// directory. It passes on the files that programs have written. The Store sets it; nil = none.
 	Predecessor Container
 	// UserName and Home are those of the user.
 	UserName, Home string
@@ -99,6 +106,11 @@ type Request struct {
 // Key identifies the container. It leaves out the credentials, which a stored order lacks.
 func (r Request) Key() string {
 	return keyOf(r.CacheKey(), r.World, r.Created, r.Name, r.Needed, r.Usual, bindsOf(r.Image.GetMounts(), ""), r.GPUs)
+}
+
+// Record returns the record of a container for the request, without its Info.
+func (r Request) Record() Record {
+	return Record{World: r.World, Created: r.Created, Name: r.Name, Key: r.Key(), CacheKey: r.CacheKey()}
 }
 
 func keyOf(parts ...any) string {

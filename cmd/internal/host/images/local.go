@@ -155,11 +155,12 @@ func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
 		return nil, err
 	}
 	c.image = image
-	c.record = Record{World: r.World, Name: r.Name, Key: r.Key(), CacheKey: r.CacheKey(), Info: container.Info{
+	c.record = r.Record()
+	c.record.Info = container.Info{
 		Env:        slices.Concat(note.Env, driverVariables),
 		Command:    slices.Concat(note.Entrypoint, note.Cmd),
 		WorkingDir: note.WorkingDir,
-	}}
+	}
 	earlier, inherits := r.Predecessor.(*localContainer)
 	inherits = inherits && earlier.moveFiles(c) == nil // else it has just ended
 	if err := l.launch(ctx, c, r, plan); err != nil {

@@ -88,6 +88,10 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 		if !mayPass {
 			return err
 		}
+		// The first try may have waited long for its turn, which is no fault of the registry.
+		if pause == firstPause && time.Since(advanced) > stallTimeout {
+			advanced = time.Now().Add(-stallTimeout)
+		}
 		p.locked(func() {
 			reached := p.progress[key]
 			if reached.done > furthest {

@@ -115,7 +115,8 @@ func (s *Store) predecessorOf(r Request) Container {
 	defer s.mu.Unlock()
 	for _, h := range s.containers {
 		other := h.Record()
-		if r.Name != "" && other.Name == r.Name && other.World == r.World && other.CacheKey == r.CacheKey() {
+		isSameWorld := other.World == r.World && other.Created == r.Created
+		if isSameWorld && other.Name == r.Name && other.CacheKey == r.CacheKey() {
 			return h.Container
 		}
 	}

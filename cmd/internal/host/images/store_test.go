@@ -42,7 +42,7 @@ func (e *fakeEngine) Start(_ context.Context, r Request) (Container, error) {
 		return nil, ErrNotCached
 	}
 	e.started.Add(1)
-	c := &fakeContainer{record: Record{World: r.World, Key: r.Key()}}
+	c := &fakeContainer{record: r.Record()}
 	c.alive, c.kill = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -197,4 +197,27 @@ func TestStore_EndsATrickle(t *testing.T) {
 	withStore(t, pull, func(t *testing.T, s *Store, _ *fakeEngine) {
 		require.Equal(t, errTooSlow, <-provide(t.Context(), s, "ann", 1))
 	})
+}
+
+func TestStore_AWaitForItsTurnUsesNoRetries(t *testing.T) {
+	pull := func(_ context.Context, try int, progress func(_, _ uint64)) error {
+		for began := time.Now(); try == 1 && time.Since(began) < 2*giveUpAfter; time.Sleep(time.Second) {
+			progress(0, 0)
+		}
+		if try < 10 {
+			return puller.ErrUnavailable
+		}
+		return nil
+	}
+	withStore(t, pull, func(t *testing.T, s *Store, _ *fakeEngine) {
+		require.NoError(t, <-provide(t.Context(), s, "ann", 1))
+	})
+}
+
+func TestCacheKey_KeepsPathsApart(t *testing.T) {
+	key := func(name string) string {
+		return Source{Image: &musterv1.Image{Name: name, Digest: "sha256:1"}}.CacheKey()
+	}
+	require.NotEqual(t, key("/images/v1"), key("/images/v2"))
+	require.Equal(t, key("lab/train:1"), key("lab/train:latest"))
 }

@@ -95,6 +95,16 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 			me.refused(t, cause, append([]string{"submit", "--wait", "--image"}, args...)...)
 		}
 	})
+	t.Run("progress counts, and an update of the directory keeps the written files", func(t *testing.T) {
+		c.create(t, "moves", 1, "echo $MUSTER_ATTEMPT >>/marker; echo 4711 >$MUSTER_PROGRESS; sort /marker | xargs; exec sleep 1000",
+			"--image", image)
+		c.shows(`"step": *"4711"`, "world", "get", "moves", "-o", "json")
+		holder := me.holderOf(t, "moves/0")
+		c.must("world", "update", "moves", "--cwd", t.TempDir())
+		c.logsShow("1 2 first", "moves/0")
+		requireGone(t, c, []int{holder})
+		c.must("cancel", "moves")
+	})
 	t.Run("one container outlasts ranks and the agent, and not the job", func(t *testing.T) {
 		dir := c.create(t, "w", 2, "echo $RANK >>/marker; echo $$ >$DIR/$MUSTER_ATTEMPT.$RANK; exec sleep 1000",
 			"--image", image, "--restart", "all", "--backoff", "0s")
@@ -138,15 +148,20 @@ func TestImage_MPICH(t *testing.T) {
 	require.Equal(t, []string{"3 with 2", "3 with 2"}, dir.read("sum", 1, 2))
 }
 
-// The daemon on the second host looks for the launcher at the path that the first one has named.
-func TestImage_OpenMPI(t *testing.T) {
-	need.Long(t, "test-long")
-	need.Command(t, "install libopenmpi-dev", "mpirun.openmpi", "--version")
+// imageOfLinksToUsr returns an image that runs the programs of the host, once /usr is mounted.
+func imageOfLinksToUsr(t *testing.T) string {
 	entries := []imagetest.Entry{imagetest.File("marker", "inside\n")}
 	for _, dir := range []string{"bin", "lib", "lib64"} {
 		entries = append(entries, imagetest.Symlink(dir, "usr/"+dir))
 	}
-	image := imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, entries...)))
+	return imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, entries...)))
+}
+
+// The daemon on the second host looks for the launcher at the path that the first one has named.
+func TestImage_OpenMPI(t *testing.T) {
+	need.Long(t, "test-long")
+	need.Command(t, "install libopenmpi-dev", "mpirun.openmpi", "--version")
+	image := imageOfLinksToUsr(t)
 	c := OneServer(t, "--lease", "10s")
 	for _, name := range []string{"a", "b"} {
 		startImageHost(t, c, name, "--image-mount", "/usr:ro", "--image-mount", "/etc/alternatives:ro")

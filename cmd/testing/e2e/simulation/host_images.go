@@ -73,7 +73,7 @@ func (e *imageEngine) Start(_ context.Context, r images.Request) (images.Contain
 		return nil, images.ErrNotCached
 	}
 	c := &imageContainer{
-		record: images.Record{World: r.World, Name: r.Name, Key: r.Key(), CacheKey: r.CacheKey()},
+		record: r.Record(),
 		ended:  make(chan struct{}),
 	}
 	c.end = sync.OnceFunc(func() {
