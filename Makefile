@@ -261,7 +261,7 @@ bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload 
 	.build/bench upload $(UPLOAD)
 
 .PHONY: bench-goodput
-bench-goodput: build heal-torch ## compare the useful share of a training under crashes and hangs with torchrun: 11 minutes
+bench-goodput: build heal-torch ## compare the useful share of a training under crashes and hangs with torchrun, and time --watch-collectives: 14 minutes
 	PATH='$(HEAL_TORCH)/bin':"$$PATH" go run ./cmd/testing/bench goodput $(BENCH_GOODPUT)
 
 .PHONY: bench-jobs

@@ -17,6 +17,7 @@ import (
 type goodputConfig struct {
 	seed            uint64
 	faults, stretch int
+	rounds          int
 	hangAfter       time.Duration
 }
 
@@ -26,6 +27,7 @@ func (c *goodputConfig) flags() *flag.FlagSet {
 	f.IntVar(&c.faults, "faults", 6, "number of faults; each third is a hang")
 	f.IntVar(&c.stretch, "stretch", 400, "steps of 100 ms for each fault")
 	f.DurationVar(&c.hangAfter, "hang-after", 10*time.Second, "limit for a hang")
+	f.IntVar(&c.rounds, "rounds", 3, "runs with and without --watch-collectives, for its cost")
 	return f
 }
 
@@ -65,5 +67,27 @@ func (c *goodputConfig) run(ctx context.Context) error {
 	fmt.Printf("Muster loses %.2f times as much as torchrun (aim: at most 0.5)\n", lost(ours)/lost(theirs))
 	fmt.Printf("its account has %.1f %% productive, %+.1f points from the measurement (aim: within 2)\n%v\n",
 		claimed, claimed-share(ours), account)
+	return c.timeWatching(ctx)
+}
+
+// timeWatching prints the cost of a step with and without --watch-collectives, measured in turn.
+func (c *goodputConfig) timeWatching(ctx context.Context) error {
+	rows := [][]string{{"A STEP, ms", "PLAIN", "WATCHED", "PROCESSOR, PLAIN", "PROCESSOR, WATCHED"}}
+	ms := func(seconds float64) string { return fmt.Sprintf("%.2f", 1000*seconds) }
+	for round := range c.rounds {
+		plain, err := goodput.TimeStep(ctx, muster, false)
+		if err != nil {
+			return fmt.Errorf("time plain steps: %w", err)
+		}
+		watched, err := goodput.TimeStep(ctx, muster, true)
+		if err != nil {
+			return fmt.Errorf("time watched steps: %w", err)
+		}
+		rows = append(rows, []string{
+			fmt.Sprint("round ", round+1), ms(plain.Duration), ms(watched.Duration), ms(plain.Processor), ms(watched.Processor),
+		})
+	}
+	rig.Table(os.Stdout, rows)
+	fmt.Println("aim: watching adds at most 1 ms")
 	return nil
 }

@@ -8,5 +8,7 @@
 // last execution of each step is useful. The whole lasts from the first start of the program to its
 // last step, so it omits the start of the launcher.
 //
+// TimeStep measures what --watch-collectives costs a training without faults, which is steps.py.
+//
 // It needs Linux, and a python3 with torch.
 package goodput

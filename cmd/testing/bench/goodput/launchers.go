@@ -73,20 +73,24 @@ func (p Plan) train(ctx context.Context, g *local.Group, launcher *exec.Cmd, tim
 		return Result{}, err
 	}
 	launcher.Args = append(launcher.Args, args...)
-	process, err := g.Start("launcher", launcher)
-	if err != nil {
-		return Result{}, err
-	}
-	for !process.Ended() { // Wait has less patience than a training needs
-		if err := load.Sleep(ctx, time.Second); err != nil {
-			return Result{}, err
-		}
-	}
-	if err := process.Wait(ctx); err != nil {
+	if err := runToItsEnd(ctx, g, launcher); err != nil {
 		return Result{}, err
 	}
 	r, err := p.measure(g.Dir)
 	averages, _ := os.ReadFile("/proc/loadavg") // it is only for readers
 	_, _ = fmt.Sscan(string(averages), new(float64), &r.Load)
 	return r, err
+}
+
+func runToItsEnd(ctx context.Context, g *local.Group, launcher *exec.Cmd) error {
+	process, err := g.Start("launcher", launcher)
+	if err != nil {
+		return err
+	}
+	for !process.Ended() { // Wait has less patience than a training needs
+		if err := load.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	return process.Wait(ctx)
 }
