@@ -128,9 +128,16 @@ func (r *role) viewReplicas(latest map[uint32]*musterv1.WorldRecord) (views []*m
 	for _, rec := range sorted(latest) {
 		views = append(views, &musterv1.ReplicaView{
 			Replica: rec.Replica.Number, World: rec.World, Generation: rec.Generation, Status: rec.Condition.Status,
+			IsHeldUp: isHeldUp(rec),
 		})
 	}
 	return views
+}
+
+// isHeldUp returns ReplicaView.is_held_up.
+func isHeldUp(rec *musterv1.WorldRecord) bool {
+	isLive := rec.Condition.Status == musterv1.Status_STATUS_LIVE
+	return isLive && (rec.Slow != nil || rec.Stalled.GetNamed())
 }
 
 const (

@@ -41,14 +41,24 @@ func gpuUsage(all []*musterv1.GPUUsage, runs int) error {
 }
 
 func waits(w *musterv1.HostUsage_World) error {
-	const field, quantiles, maxUnwatched = "report.usage.worlds.waits", 20, 512
+	const field, quantiles = "report.usage.worlds.waits", 20
 	for _, one := range w.GetWaits() {
 		if len(one.GetPercents()) != quantiles {
 			return Invalid(field, "percents has another length: give %d quantiles", quantiles)
 		}
 	}
-	return cmp.Or(atMost(field, len(w.GetWaits()), maxSlots),
-		maxBytes("report.usage.worlds.unwatched", len(w.GetUnwatched()), maxUnwatched))
+	return cmp.Or(atMost(field, len(w.GetWaits()), maxSlots), unwatched(w.GetUnwatched(), len(w.GetOrders())))
+}
+
+func unwatched(all []*musterv1.HostUsage_Unwatched, runs int) error {
+	const field, maxReasons, maxReason = "report.usage.worlds.unwatched", 8, 512
+	orders, longest := 0, 0
+	for _, u := range all {
+		orders += len(u.GetOrders())
+		longest = max(longest, len(u.GetReason()))
+	}
+	return cmp.Or(atMost(field, len(all), maxReasons), atMost(field+".orders", orders, runs),
+		maxBytes(field+".reason", longest, maxReason))
 }
 
 func hangs(all []*musterv1.HostUsage_Hang, runs int) error {

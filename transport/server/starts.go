@@ -73,13 +73,13 @@ func hangTexts(runs *musterv1.HostUsage_World, order uint64) []string {
 	return nil
 }
 
-// unwatchedTexts spares a run that has waits, since a host has one reason for all runs of a world.
 func unwatchedTexts(runs *musterv1.HostUsage_World, order uint64) []string {
-	hasWaits := slices.ContainsFunc(runs.Waits, func(w *musterv1.Waits) bool { return w.Order == order })
-	if runs.Unwatched == "" || hasWaits || !slices.Contains(runs.Orders, order) {
-		return nil
+	for _, unwatched := range runs.GetUnwatched() {
+		if slices.Contains(unwatched.GetOrders(), order) {
+			return []string{"not watched for collectives: " + unwatched.GetReason()}
+		}
 	}
-	return []string{"not watched for collectives: " + runs.Unwatched}
+	return nil
 }
 
 // standbyTexts returns the rest of each note after "rank N". s may be nil.

@@ -76,6 +76,7 @@ restart: ALL
 Max_Restarts: 010
 give-up-on: [2, 64-65]
 hang-after: [5m, start=20m]
+watch-collectives: true
 eviction: never
 preemptible: yes
 distinct-hosts: no
@@ -88,7 +89,7 @@ env: A=b,c=d
 	require.Equal(t, "main", job.Roles[0].GetName())
 	requireRole(t, job.Roles[0], "--shape 2,3 --gpus 1 --cpus 0.5 --memory 1536M --time 36h --warn USR1@5m --restart all --max-restarts 10 "+
 		"--give-up-on 2,64,65 --hang-after 5m,start=20m --eviction never --preemptible --on gpu=h100 --needs fencing --secret-env PATH "+
-		"--label a=1,b=2 --env A=b,c=d -- p -x")
+		"--watch-collectives --label a=1,b=2 --env A=b,c=d -- p -x")
 }
 
 func TestJobFile_Defaults(t *testing.T) {

@@ -27,7 +27,7 @@ var pathCalls = map[string]int{
 	"machine/local": 6, "scratch/cleaner": 6, "scratch/scratch": 5, "statedir/peak": 1, "statedir/removal": 3, "statedir/shared": 4,
 	"statedir/spares": 8, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 6, "uploads/store": 1,
 	"images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 2,
-	"collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
+	"agent/collectives": 2, "collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
 	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 4, "keeper/shared_status": 2,
 	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,

@@ -1743,7 +1743,8 @@ class ReplicaView(Message):
     world: b.str
     generation: b.int
     status: b.int
-    def __init__(_self, *, replica: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., status: b.int | None = ...) -> None: ...
+    is_held_up: b.bool
+    def __init__(_self, *, replica: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., status: b.int | None = ..., is_held_up: b.bool | None = ...) -> None: ...
 
 class TasksRequest(Request[TasksResponse]):
     job: b.str
@@ -2599,8 +2600,12 @@ class HostUsage(Message):
         hangs: t.MutableSequence[HostUsage.Hang]
         gpus: t.MutableSequence[GPUUsage]
         waits: t.MutableSequence[Waits]
-        unwatched: b.str
-        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ..., gpus: t.Iterable[GPUUsage] | None = ..., waits: t.Iterable[Waits] | None = ..., unwatched: b.str | None = ...) -> None: ...
+        unwatched: t.MutableSequence[HostUsage.Unwatched]
+        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ..., gpus: t.Iterable[GPUUsage] | None = ..., waits: t.Iterable[Waits] | None = ..., unwatched: t.Iterable[HostUsage.Unwatched] | None = ...) -> None: ...
+    class Unwatched(Message):
+        reason: b.str
+        orders: t.MutableSequence[b.int]
+        def __init__(_self, *, reason: b.str | None = ..., orders: t.Iterable[b.int] | None = ...) -> None: ...
     class Hang(Message):
         order: b.int
         path: b.bytes

@@ -1111,7 +1111,9 @@ type ReplicaView struct {
 	// Generation of the world.
 	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Status of the world.
-	Status        Status `protobuf:"varint,4,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
+	Status Status `protobuf:"varint,4,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
+	// The world is Live, but has a stuck or a slow rank.
+	IsHeldUp      bool `protobuf:"varint,450,opt,name=is_held_up,json=isHeldUp,proto3" json:"is_held_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1172,6 +1174,13 @@ func (x *ReplicaView) GetStatus() Status {
 		return x.Status
 	}
 	return Status_STATUS_UNSPECIFIED
+}
+
+func (x *ReplicaView) GetIsHeldUp() bool {
+	if x != nil {
+		return x.IsHeldUp
+	}
+	return false
 }
 
 // TasksRequest reads the outcomes of the tasks of an array.
@@ -2107,14 +2116,16 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x06failed\x18\x06 \x01(\rR\x06failed\x12\x18\n" +
 	"\astopped\x18\a \x01(\rR\astopped\x12.\n" +
 	"\x06worlds\x18\b \x03(\v2\x16.muster.v1.ReplicaViewR\x06worlds\x12\x1b\n" +
-	"\brestarts\x18\xc0\x02 \x01(\rR\brestarts\"\x88\x01\n" +
+	"\brestarts\x18\xc0\x02 \x01(\rR\brestarts\"\xa7\x01\n" +
 	"\vReplicaView\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\rR\areplica\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x03 \x01(\x04R\n" +
 	"generation\x12)\n" +
-	"\x06status\x18\x04 \x01(\x0e2\x11.muster.v1.StatusR\x06status\"\x80\x01\n" +
+	"\x06status\x18\x04 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x1d\n" +
+	"\n" +
+	"is_held_up\x18\xc2\x03 \x01(\bR\bisHeldUp\"\x80\x01\n" +
 	"\fTasksRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +

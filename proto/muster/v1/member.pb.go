@@ -4100,8 +4100,8 @@ type HostUsage_World struct {
 	Gpus []*GPUUsage `protobuf:"bytes,341,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	// One for each watched process that makes steps, and not for each run; at most 4,096.
 	Waits []*Waits `protobuf:"bytes,450,rep,name=waits,proto3" json:"waits,omitempty"`
-	// Why one of the runs is not watched in spite of Exec.watch_collectives; at most 512 bytes.
-	Unwatched     string `protobuf:"bytes,451,opt,name=unwatched,proto3" json:"unwatched,omitempty"`
+	// The runs that are not watched in spite of Exec.watch_collectives; at most 8 reasons.
+	Unwatched     []*HostUsage_Unwatched `protobuf:"bytes,451,rep,name=unwatched,proto3" json:"unwatched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4199,11 +4199,66 @@ func (x *HostUsage_World) GetWaits() []*Waits {
 	return nil
 }
 
-func (x *HostUsage_World) GetUnwatched() string {
+func (x *HostUsage_World) GetUnwatched() []*HostUsage_Unwatched {
 	if x != nil {
 		return x.Unwatched
 	}
+	return nil
+}
+
+// Unwatched has the runs whose collectives give no signs of life for one reason.
+type HostUsage_Unwatched struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// That reason; at most 512 bytes.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Their spawn orders.
+	Orders        []uint64 `protobuf:"varint,2,rep,packed,name=orders,proto3" json:"orders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostUsage_Unwatched) Reset() {
+	*x = HostUsage_Unwatched{}
+	mi := &file_muster_v1_member_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostUsage_Unwatched) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostUsage_Unwatched) ProtoMessage() {}
+
+func (x *HostUsage_Unwatched) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostUsage_Unwatched.ProtoReflect.Descriptor instead.
+func (*HostUsage_Unwatched) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 1}
+}
+
+func (x *HostUsage_Unwatched) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
 	return ""
+}
+
+func (x *HostUsage_Unwatched) GetOrders() []uint64 {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
 }
 
 // Hang is a start that waits for a file system.
@@ -4219,7 +4274,7 @@ type HostUsage_Hang struct {
 
 func (x *HostUsage_Hang) Reset() {
 	*x = HostUsage_Hang{}
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4231,7 +4286,7 @@ func (x *HostUsage_Hang) String() string {
 func (*HostUsage_Hang) ProtoMessage() {}
 
 func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[39]
+	mi := &file_muster_v1_member_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4244,7 +4299,7 @@ func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostUsage_Hang.ProtoReflect.Descriptor instead.
 func (*HostUsage_Hang) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 1}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 2}
 }
 
 func (x *HostUsage_Hang) GetOrder() uint64 {
@@ -4280,7 +4335,7 @@ type HostUsage_Pull struct {
 
 func (x *HostUsage_Pull) Reset() {
 	*x = HostUsage_Pull{}
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4292,7 +4347,7 @@ func (x *HostUsage_Pull) String() string {
 func (*HostUsage_Pull) ProtoMessage() {}
 
 func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[40]
+	mi := &file_muster_v1_member_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4305,7 +4360,7 @@ func (x *HostUsage_Pull) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostUsage_Pull.ProtoReflect.Descriptor instead.
 func (*HostUsage_Pull) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 2}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 3}
 }
 
 func (x *HostUsage_Pull) GetWorld() string {
@@ -4639,12 +4694,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xea\x05\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xc7\x06\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
 	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x120\n" +
 	"\x05pulls\x18\x9a\x03 \x03(\v2\x19.muster.v1.HostUsage.PullR\x05pulls\x12\x1c\n" +
-	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x1a\xf0\x02\n" +
+	"\tno_images\x18\x9b\x03 \x01(\tR\bnoImages\x1a\x90\x03\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
@@ -4654,8 +4709,11 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\bstandbys\x18\xf9\x01 \x03(\v2\x12.muster.v1.StandbyR\bstandbys\x120\n" +
 	"\x05hangs\x18\xb6\x02 \x03(\v2\x19.muster.v1.HostUsage.HangR\x05hangs\x12(\n" +
 	"\x04gpus\x18\xd5\x02 \x03(\v2\x13.muster.v1.GPUUsageR\x04gpus\x12'\n" +
-	"\x05waits\x18\xc2\x03 \x03(\v2\x10.muster.v1.WaitsR\x05waits\x12\x1d\n" +
-	"\tunwatched\x18\xc3\x03 \x01(\tR\tunwatched\x1a0\n" +
+	"\x05waits\x18\xc2\x03 \x03(\v2\x10.muster.v1.WaitsR\x05waits\x12=\n" +
+	"\tunwatched\x18\xc3\x03 \x03(\v2\x1e.muster.v1.HostUsage.UnwatchedR\tunwatched\x1a;\n" +
+	"\tUnwatched\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06orders\x18\x02 \x03(\x04R\x06orders\x1a0\n" +
 	"\x04Hang\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x1a\x96\x01\n" +
@@ -4720,151 +4778,152 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_muster_v1_member_proto_goTypes = []any{
-	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
-	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
-	(*JoinResponse)(nil),    // 2: muster.v1.JoinResponse
-	(*LeaveRequest)(nil),    // 3: muster.v1.LeaveRequest
-	(*LeaveResponse)(nil),   // 4: muster.v1.LeaveResponse
-	(*RankRuns)(nil),        // 5: muster.v1.RankRuns
-	(*ProcReport)(nil),      // 6: muster.v1.ProcReport
-	(*Verdict)(nil),         // 7: muster.v1.Verdict
-	(*Order)(nil),           // 8: muster.v1.Order
-	(*SpawnOrder)(nil),      // 9: muster.v1.SpawnOrder
-	(*StopRankOrder)(nil),   // 10: muster.v1.StopRankOrder
-	(*Started)(nil),         // 11: muster.v1.Started
-	(*Exited)(nil),          // 12: muster.v1.Exited
-	(*ProgressReport)(nil),  // 13: muster.v1.ProgressReport
-	(*RankProgress)(nil),    // 14: muster.v1.RankProgress
-	(*Stall)(nil),           // 15: muster.v1.Stall
-	(*RankSignal)(nil),      // 16: muster.v1.RankSignal
-	(*Notices)(nil),         // 17: muster.v1.Notices
-	(*Signalled)(nil),       // 18: muster.v1.Signalled
-	(*HeldRank)(nil),        // 19: muster.v1.HeldRank
-	(*Answers)(nil),         // 20: muster.v1.Answers
-	(*Answer)(nil),          // 21: muster.v1.Answer
-	(*StopOrder)(nil),       // 22: muster.v1.StopOrder
-	(*StopResult)(nil),      // 23: muster.v1.StopResult
-	(*Hello)(nil),           // 24: muster.v1.Hello
-	(*HelloMember)(nil),     // 25: muster.v1.HelloMember
-	(*WorldEnded)(nil),      // 26: muster.v1.WorldEnded
-	(*Confirm)(nil),         // 27: muster.v1.Confirm
-	(*MasterPort)(nil),      // 28: muster.v1.MasterPort
-	(*SessionRequest)(nil),  // 29: muster.v1.SessionRequest
-	(*SessionReport)(nil),   // 30: muster.v1.SessionReport
-	(*HostUsage)(nil),       // 31: muster.v1.HostUsage
-	(*SessionResponse)(nil), // 32: muster.v1.SessionResponse
-	(*ServerList)(nil),      // 33: muster.v1.ServerList
-	(*Verdicts)(nil),        // 34: muster.v1.Verdicts
-	(*Welcome)(nil),         // 35: muster.v1.Welcome
-	(*Verdict_Vacated)(nil), // 36: muster.v1.Verdict.Vacated
-	(*Notices_Notice)(nil),  // 37: muster.v1.Notices.Notice
-	(*Confirm_Fetched)(nil), // 38: muster.v1.Confirm.Fetched
-	(*HostUsage_World)(nil), // 39: muster.v1.HostUsage.World
-	(*HostUsage_Hang)(nil),  // 40: muster.v1.HostUsage.Hang
-	(*HostUsage_Pull)(nil),  // 41: muster.v1.HostUsage.Pull
-	(Role)(0),               // 42: muster.v1.Role
-	(*HostSpec)(nil),        // 43: muster.v1.HostSpec
-	(*Label)(nil),           // 44: muster.v1.Label
-	(Mode)(0),               // 45: muster.v1.Mode
-	(*ProcRef)(nil),         // 46: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 47: muster.v1.Timeouts
-	(Health)(0),             // 48: muster.v1.Health
-	(*FailedActor)(nil),     // 49: muster.v1.FailedActor
-	(Status)(0),             // 50: muster.v1.Status
-	(*Exec)(nil),            // 51: muster.v1.Exec
-	(*HangPolicy)(nil),      // 52: muster.v1.HangPolicy
-	(*Resources)(nil),       // 53: muster.v1.Resources
-	(*Archive)(nil),         // 54: muster.v1.Archive
-	(*Environment)(nil),     // 55: muster.v1.Environment
-	(*Replica)(nil),         // 56: muster.v1.Replica
-	(*Ulimits)(nil),         // 57: muster.v1.Ulimits
-	(*Exit)(nil),            // 58: muster.v1.Exit
-	(*RunTimes)(nil),        // 59: muster.v1.RunTimes
-	(SignalScope)(0),        // 60: muster.v1.SignalScope
-	(*GPUReport)(nil),       // 61: muster.v1.GPUReport
-	(*ReservedWorld)(nil),   // 62: muster.v1.ReservedWorld
-	(*Survivor)(nil),        // 63: muster.v1.Survivor
-	(*Post)(nil),            // 64: muster.v1.Post
-	(*Receipt)(nil),         // 65: muster.v1.Receipt
-	(*Interest)(nil),        // 66: muster.v1.Interest
-	(*HostOutput)(nil),      // 67: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 68: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 69: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 70: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 71: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 72: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 73: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 74: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 75: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 76: muster.v1.PMIReply
-	(*Standby)(nil),         // 77: muster.v1.Standby
-	(*GPUUsage)(nil),        // 78: muster.v1.GPUUsage
-	(*Waits)(nil),           // 79: muster.v1.Waits
+	(Verdict_Kind)(0),           // 0: muster.v1.Verdict.Kind
+	(*JoinRequest)(nil),         // 1: muster.v1.JoinRequest
+	(*JoinResponse)(nil),        // 2: muster.v1.JoinResponse
+	(*LeaveRequest)(nil),        // 3: muster.v1.LeaveRequest
+	(*LeaveResponse)(nil),       // 4: muster.v1.LeaveResponse
+	(*RankRuns)(nil),            // 5: muster.v1.RankRuns
+	(*ProcReport)(nil),          // 6: muster.v1.ProcReport
+	(*Verdict)(nil),             // 7: muster.v1.Verdict
+	(*Order)(nil),               // 8: muster.v1.Order
+	(*SpawnOrder)(nil),          // 9: muster.v1.SpawnOrder
+	(*StopRankOrder)(nil),       // 10: muster.v1.StopRankOrder
+	(*Started)(nil),             // 11: muster.v1.Started
+	(*Exited)(nil),              // 12: muster.v1.Exited
+	(*ProgressReport)(nil),      // 13: muster.v1.ProgressReport
+	(*RankProgress)(nil),        // 14: muster.v1.RankProgress
+	(*Stall)(nil),               // 15: muster.v1.Stall
+	(*RankSignal)(nil),          // 16: muster.v1.RankSignal
+	(*Notices)(nil),             // 17: muster.v1.Notices
+	(*Signalled)(nil),           // 18: muster.v1.Signalled
+	(*HeldRank)(nil),            // 19: muster.v1.HeldRank
+	(*Answers)(nil),             // 20: muster.v1.Answers
+	(*Answer)(nil),              // 21: muster.v1.Answer
+	(*StopOrder)(nil),           // 22: muster.v1.StopOrder
+	(*StopResult)(nil),          // 23: muster.v1.StopResult
+	(*Hello)(nil),               // 24: muster.v1.Hello
+	(*HelloMember)(nil),         // 25: muster.v1.HelloMember
+	(*WorldEnded)(nil),          // 26: muster.v1.WorldEnded
+	(*Confirm)(nil),             // 27: muster.v1.Confirm
+	(*MasterPort)(nil),          // 28: muster.v1.MasterPort
+	(*SessionRequest)(nil),      // 29: muster.v1.SessionRequest
+	(*SessionReport)(nil),       // 30: muster.v1.SessionReport
+	(*HostUsage)(nil),           // 31: muster.v1.HostUsage
+	(*SessionResponse)(nil),     // 32: muster.v1.SessionResponse
+	(*ServerList)(nil),          // 33: muster.v1.ServerList
+	(*Verdicts)(nil),            // 34: muster.v1.Verdicts
+	(*Welcome)(nil),             // 35: muster.v1.Welcome
+	(*Verdict_Vacated)(nil),     // 36: muster.v1.Verdict.Vacated
+	(*Notices_Notice)(nil),      // 37: muster.v1.Notices.Notice
+	(*Confirm_Fetched)(nil),     // 38: muster.v1.Confirm.Fetched
+	(*HostUsage_World)(nil),     // 39: muster.v1.HostUsage.World
+	(*HostUsage_Unwatched)(nil), // 40: muster.v1.HostUsage.Unwatched
+	(*HostUsage_Hang)(nil),      // 41: muster.v1.HostUsage.Hang
+	(*HostUsage_Pull)(nil),      // 42: muster.v1.HostUsage.Pull
+	(Role)(0),                   // 43: muster.v1.Role
+	(*HostSpec)(nil),            // 44: muster.v1.HostSpec
+	(*Label)(nil),               // 45: muster.v1.Label
+	(Mode)(0),                   // 46: muster.v1.Mode
+	(*ProcRef)(nil),             // 47: muster.v1.ProcRef
+	(*Timeouts)(nil),            // 48: muster.v1.Timeouts
+	(Health)(0),                 // 49: muster.v1.Health
+	(*FailedActor)(nil),         // 50: muster.v1.FailedActor
+	(Status)(0),                 // 51: muster.v1.Status
+	(*Exec)(nil),                // 52: muster.v1.Exec
+	(*HangPolicy)(nil),          // 53: muster.v1.HangPolicy
+	(*Resources)(nil),           // 54: muster.v1.Resources
+	(*Archive)(nil),             // 55: muster.v1.Archive
+	(*Environment)(nil),         // 56: muster.v1.Environment
+	(*Replica)(nil),             // 57: muster.v1.Replica
+	(*Ulimits)(nil),             // 58: muster.v1.Ulimits
+	(*Exit)(nil),                // 59: muster.v1.Exit
+	(*RunTimes)(nil),            // 60: muster.v1.RunTimes
+	(SignalScope)(0),            // 61: muster.v1.SignalScope
+	(*GPUReport)(nil),           // 62: muster.v1.GPUReport
+	(*ReservedWorld)(nil),       // 63: muster.v1.ReservedWorld
+	(*Survivor)(nil),            // 64: muster.v1.Survivor
+	(*Post)(nil),                // 65: muster.v1.Post
+	(*Receipt)(nil),             // 66: muster.v1.Receipt
+	(*Interest)(nil),            // 67: muster.v1.Interest
+	(*HostOutput)(nil),          // 68: muster.v1.HostOutput
+	(*ExecReport)(nil),          // 69: muster.v1.ExecReport
+	(*PMIReport)(nil),           // 70: muster.v1.PMIReport
+	(*LeaderHint)(nil),          // 71: muster.v1.LeaderHint
+	(*Refusal)(nil),             // 72: muster.v1.Refusal
+	(*AddressUpdate)(nil),       // 73: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),         // 74: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),        // 75: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),           // 76: muster.v1.ExecOrder
+	(*PMIReply)(nil),            // 77: muster.v1.PMIReply
+	(*Standby)(nil),             // 78: muster.v1.Standby
+	(*GPUUsage)(nil),            // 79: muster.v1.GPUUsage
+	(*Waits)(nil),               // 80: muster.v1.Waits
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	42,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	43,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	44,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	45,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	46,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	47,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	46,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	42,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	46,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	48,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	49,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	46,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	43,  // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	44,  // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	45,  // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	46,  // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	47,  // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	48,  // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	47,  // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	43,  // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	47,  // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	49,  // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	50,  // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	47,  // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,   // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	50,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	51,  // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
 	36,  // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
-	46,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	47,  // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22,  // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,   // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10,  // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	46,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	51,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	52,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	53,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	54,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	55,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	56,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	57,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	46,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	46,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	57,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	46,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	58,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	46,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	47,  // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	52,  // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	53,  // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	54,  // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	55,  // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	56,  // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	57,  // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	58,  // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	47,  // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	47,  // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	58,  // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	47,  // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	59,  // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	47,  // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14,  // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	46,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	47,  // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15,  // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	59,  // 36: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
-	46,  // 37: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	60,  // 38: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
-	46,  // 39: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	60,  // 36: muster.v1.RankProgress.times:type_name -> muster.v1.RunTimes
+	47,  // 37: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	61,  // 38: muster.v1.RankSignal.scope:type_name -> muster.v1.SignalScope
+	47,  // 39: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
 	37,  // 40: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	46,  // 41: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	46,  // 42: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	58,  // 43: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	57,  // 44: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	47,  // 41: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	47,  // 42: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	59,  // 43: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	58,  // 44: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
 	21,  // 45: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	27,  // 46: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	23,  // 47: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11,  // 48: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12,  // 49: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13,  // 50: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	61,  // 51: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
-	46,  // 52: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	46,  // 53: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	62,  // 51: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	47,  // 52: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	47,  // 53: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	25,  // 54: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	19,  // 55: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	46,  // 56: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	62,  // 57: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	63,  // 58: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	50,  // 59: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	46,  // 60: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	47,  // 56: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	63,  // 57: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	64,  // 58: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	51,  // 59: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	47,  // 60: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	28,  // 61: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
 	38,  // 62: muster.v1.Confirm.fetched:type_name -> muster.v1.Confirm.Fetched
 	24,  // 63: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
@@ -4873,47 +4932,48 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	23,  // 66: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
 	11,  // 67: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
 	12,  // 68: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	64,  // 69: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	65,  // 70: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	66,  // 71: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	65,  // 69: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	66,  // 70: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	67,  // 71: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13,  // 72: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	18,  // 73: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	67,  // 74: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	68,  // 75: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	69,  // 76: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	61,  // 77: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	68,  // 74: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	69,  // 75: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	70,  // 76: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	62,  // 77: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
 	5,   // 78: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
 	6,   // 79: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
 	31,  // 80: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
 	39,  // 81: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	41,  // 82: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
+	42,  // 82: muster.v1.HostUsage.pulls:type_name -> muster.v1.HostUsage.Pull
 	35,  // 83: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
 	34,  // 84: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
 	8,   // 85: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	70,  // 86: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	71,  // 87: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	64,  // 88: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	65,  // 89: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	72,  // 90: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	71,  // 86: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	72,  // 87: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	65,  // 88: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	66,  // 89: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	73,  // 90: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
 	26,  // 91: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
 	16,  // 92: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
 	33,  // 93: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	73,  // 94: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	74,  // 95: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	74,  // 94: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	75,  // 95: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
 	17,  // 96: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	75,  // 97: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	76,  // 98: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	76,  // 97: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	77,  // 98: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
 	7,   // 99: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	46,  // 100: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
-	77,  // 101: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	40,  // 102: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	78,  // 103: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
-	79,  // 104: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
-	105, // [105:105] is the sub-list for method output_type
-	105, // [105:105] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	47,  // 100: muster.v1.Confirm.Fetched.proc:type_name -> muster.v1.ProcRef
+	78,  // 101: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	41,  // 102: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	79,  // 103: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	80,  // 104: muster.v1.HostUsage.World.waits:type_name -> muster.v1.Waits
+	40,  // 105: muster.v1.HostUsage.World.unwatched:type_name -> muster.v1.HostUsage.Unwatched
+	106, // [106:106] is the sub-list for method output_type
+	106, // [106:106] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4988,7 +5048,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

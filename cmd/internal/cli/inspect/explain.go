@@ -112,7 +112,7 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	return p.Value(both, func(t *render.Buffer) { render.JobExplanation(t, answer, worlds) })
 }
 
-// mostTroubled returns nil if all worlds run, or have ended as they should.
+// mostTroubled returns nil if all worlds run well, or have ended as they should.
 func mostTroubled(worlds []*musterv1.ReplicaView) *musterv1.ReplicaView {
 	for _, status := range []musterv1.Status{
 		musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_RESTARTING, musterv1.Status_STATUS_STOPPING,
@@ -121,6 +121,9 @@ func mostTroubled(worlds []*musterv1.ReplicaView) *musterv1.ReplicaView {
 		if i := slices.IndexFunc(worlds, func(w *musterv1.ReplicaView) bool { return w.GetStatus() == status }); i >= 0 {
 			return worlds[i]
 		}
+	}
+	if i := slices.IndexFunc(worlds, (*musterv1.ReplicaView).GetIsHeldUp); i >= 0 {
+		return worlds[i]
 	}
 	return nil
 }

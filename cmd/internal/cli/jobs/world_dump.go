@@ -17,8 +17,8 @@ func newWorldDump(c *base.Globals) *cobra.Command {
 		Use:   "dump WORLD[/RANK]",
 		Short: "Show what the programs of a world are doing",
 		Long: `Show the processes of running ranks: their states, processor time, open files and stacks, and when each
-rank last wrote output. Python stacks need py-spy on the host. Kernel stacks need an agent with CAP_SYS_ADMIN.
-Where a stack is missing, the dump names the reason.
+rank last wrote output. Python stacks need py-spy on the host, or --watch-collectives. Kernel stacks need an
+agent with CAP_SYS_ADMIN. Where a stack is missing, the dump names the reason.
 
 Ranks with equal stacks are shown once. The smallest group comes first, since it often holds up the others.` +
 			worldsHelp,

@@ -36,7 +36,7 @@ const idleMark = ({ idleGpus, gpus = 0, gpusIdleNs }) => idleGpus
 
 /** @param {Summary} job */
 const slowMark = ({ slow }) => slow
-  && h("b", { class: "ink hurt", title: plain(slow.text) }, `rank ${slow.rank ?? 0} on ${slow.machine} is slow; `);
+  && h("b", { class: "ink hurt", title: plain(slow.text) }, `rank ${slow.torchRank ?? 0} on ${slow.machine} is slow; `);
 
 /** A later job may have the name of an ended one. @param {Summary} job */
 function linkOf(job) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,6 +35,8 @@ const (
 	phaseCollectives = "collectives"
 	// maxParticipantBytes bounds the answer for one run, and maxWaits the Waits of a world.
 	maxParticipantBytes, maxWaits = 44 << 10, 256
+	// The leader accepts so many reasons why runs of a world are not watched.
+	maxUnwatchedReasons = 8
 )
 
 // signs is what a run's progress knows of its collectives.
@@ -47,6 +50,19 @@ func (s signs) haveCome() bool { return !s.last.IsZero() }
 
 func collectivesSocket(progress string) string {
 	return filepath.Join(agentsDir(progress), "collectives")
+}
+
+// signsMark is an empty file that shows the next agent that a run has left its start. The training
+// may be over by then, and the limit of the start must not end what follows.
+func signsMark(progress string) string { return collectivesSocket(progress) + ".began" }
+
+func hasHadCollectives(progress string) bool {
+	_, err := os.Lstat(signsMark(progress))
+	return err == nil
+}
+
+func markCollectives(progress string) {
+	_ = os.WriteFile(signsMark(progress), nil, 0o600) // the next collective also shows it
 }
 
 // forCollectives gives a program the hook, if its world wants that. After an error it runs without.
@@ -86,7 +102,7 @@ func (r *run) watchCollectives(isAdopted bool) {
 	if r.user != nil {
 		user = &r.user.Credential
 	}
-	if isAdopted { // its training may be over, and the limit of the start must not end what follows
+	if isAdopted && hasHadCollectives(r.progress.path) {
 		r.progress.signs.last = time.Now()
 	}
 	r.collectives = &collectives.Watch{}
@@ -107,8 +123,11 @@ func (r *run) followCollectives(now time.Time) (isAlive bool) {
 		return false
 	}
 	p := &r.progress
-	hadTrouble := p.stall != nil || p.overdue
+	hadTrouble, hadSigns := p.stall != nil || p.overdue, p.signs.haveCome()
 	isAlive = p.noteLife(r.collectives.Life(), r.rank.Order.GetHang(), now)
+	if !hadSigns && p.signs.haveCome() {
+		go markCollectives(p.path) // a disk must not hold up the monitor
+	}
 	if isAlive && hadTrouble {
 		r.reportProgress()
 	}
@@ -177,12 +196,26 @@ func (r *run) sampleCollectives(w *musterv1.HostUsage_World) {
 	if r.collectives == nil {
 		return
 	}
-	w.Unwatched = cmp.Or(w.Unwatched, r.collectives.Unwatched(r.redact))
+	if reason := r.collectives.Unwatched(r.redact); reason != "" {
+		addUnwatched(w, reason, r.rank.Number)
+	}
 	for _, waits := range r.collectives.Waits() {
 		if len(w.Waits) < maxWaits {
 			waits.Order = r.rank.Number
 			w.Waits = append(w.Waits, waits)
 		}
+	}
+}
+
+func addUnwatched(w *musterv1.HostUsage_World, reason string, order uint64) {
+	for _, known := range w.Unwatched {
+		if known.Reason == reason {
+			known.Orders = append(known.Orders, order)
+			return
+		}
+	}
+	if len(w.Unwatched) < maxUnwatchedReasons {
+		w.Unwatched = append(w.Unwatched, &musterv1.HostUsage_Unwatched{Reason: reason, Orders: []uint64{order}})
 	}
 }
 

@@ -12,6 +12,8 @@ import select
 import signal
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from collectives_recorder import Recorder, Sampler, UnreadableError, describe_groups, describe_pace, is_complete, is_pending
@@ -23,6 +25,8 @@ BEAT, SAMPLE = 0.25, 0.01
 SETTLED = 4
 # The start of a program ends after this many beats with progress.
 STEADY = 20
+# The recorder counts as silent when one call lasts this many beats in which other threads can run.
+PATIENCE = 10
 MAX_FRAMES = 40
 STANDARD = os.path.dirname(os.__file__) + "/"
 
@@ -82,6 +86,8 @@ class Reporter:
         self._groups = self._settled = self._advances = 0
         # The interpreter must not end while the thread is within PyTorch.
         self._in_torch = _thread.allocate_lock()
+        self._call: object = None  # stands for the present call of PyTorch
+        self._sending = _thread.allocate_lock()
         try:
             self._recorder = Recorder()
             self._recorder.enable()
@@ -107,6 +113,7 @@ class Reporter:
 
     def _run(self) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        _thread.start_new_thread(self._watch_calls, ())
         while True:
             try:
                 self._serve(self._connect())
@@ -116,6 +123,36 @@ class Reporter:
                 self._problem = explain(error)
             self._hang_up()
             time.sleep(BEAT)
+
+    def _watch_calls(self) -> None:
+        """Report a recorder that hangs, or its silence would pass for a hang of the program.
+
+        It counts beats instead of time, since a process that is stopped or holds the interpreter's lock does hang.
+        """
+        last, beats = None, 0
+        while True:
+            time.sleep(BEAT)
+            call = self._call
+            beats = beats + 1 if call is not None and call is last else 0
+            last = call
+            if beats >= PATIENCE and self._socket:
+                try:
+                    self._send(self._socket, {"problem": "the Flight Recorder does not answer"})
+                except OSError:
+                    pass  # the next agent expects no signs of this process
+
+    @contextmanager
+    def _calling_torch(self) -> Iterator[None]:
+        with self._in_torch:
+            self._call = object()
+            try:
+                yield
+            finally:
+                self._call = None
+
+    def _send(self, agent: _socket.socket, report: dict[str, Any]) -> None:
+        with self._sending:
+            agent.sendall(json.dumps(report).encode() + b"\n", _socket.MSG_NOSIGNAL)
 
     def _connect(self) -> _socket.socket:
         directory, name = os.path.split(self._address)
@@ -140,11 +177,11 @@ class Reporter:
                     if not request:
                         return
                 elif is_sampling:
-                    with self._in_torch:
+                    with self._calling_torch():
                         self._sampler.add(self._recorder.status("gloo"), time.monotonic_ns())
-            with self._in_torch:
+            with self._calling_torch():
                 report = {"problem": self._problem} if self._problem else self._report(request)
-            agent.sendall(json.dumps(report).encode() + b"\n", _socket.MSG_NOSIGNAL)
+            self._send(agent, report)
 
     def _report(self, request: bytes) -> dict[str, Any]:
         world = self._c10d._world.default_pg  # None before init_process_group has ended, and after its destruction

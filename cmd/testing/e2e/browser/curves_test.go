@@ -241,7 +241,7 @@ func TestCurves_Absent(t *testing.T) {
 // verdict on a stall.
 const findings = `{
 	const parse = JSON.parse;
-	const slow = { rank: 2, machine: "gpu-b", text: "rank 2 on gpu-b arrives last at 94 % of the collectives" };
+	const slow = { rank: 2, torchRank: 17, machine: "gpu-b", text: "rank 17 on gpu-b arrives last at 94 % of the collectives" };
 	JSON.parse = text => parse(text, (key, value) => {
 		if (value?.world === "train" || value?.job === "train") value.slow = slow;
 		if (value?.name === "gpu-b") value.slowJobs = 3;
@@ -256,7 +256,7 @@ func TestFindings(t *testing.T) {
 	play(t, func(s *stage) {
 		s.train("--on-failure keep")
 		p := s.enter(axe, findings)
-		p.see(".jobs .reason", "rank 2 on gpu-b is slow")
+		p.see(".jobs .reason", "rank 17 on gpu-b is slow")
 		p.visit("#/hosts")
 		p.see(".hosts tr", "gpu-bSlow", "the slow rank of 3 jobs within a week")
 		s.cue("train.3.fail", traceback)

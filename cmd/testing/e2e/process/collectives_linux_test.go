@@ -1,10 +1,14 @@
 package process
 
 import (
+	"bytes"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
+	"sync"
 	"testing"
 	"time"
 
@@ -66,6 +70,24 @@ func (u *batchUser) sees(pattern string, args ...string) {
 	}, u.limit, 300*time.Millisecond)
 }
 
+// startReceiver returns the URL of a webhook, and a function that returns all its posts.
+func startReceiver(t *testing.T) (url string, posts func() string) {
+	var mu sync.Mutex
+	var all bytes.Buffer
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		_, err := all.ReadFrom(q.Body)
+		assert.NoError(t, err)
+	}))
+	t.Cleanup(receiver.Close)
+	return receiver.URL, func() string {
+		mu.Lock()
+		defer mu.Unlock()
+		return all.String()
+	}
+}
+
 func TestCollectives_NameTheStuckRank(t *testing.T) {
 	need.RealTime(t)
 	needPython(t)
@@ -80,11 +102,18 @@ func TestCollectives_NameTheStuckRank(t *testing.T) {
 #MUSTER --watch-collectives --hang-after 5s
 PYTHONPATH=site-packages srun `+need.DebianPython+" train.py\n")
 
+	roles := p.trainer(t, stuckTraining)
+	roles.write("job.yaml", "roles: {trainer: {procs: 2, watch-collectives: true, hang-after: 5s}, board: {command: [sleep, '3600']}}")
+	roles.submit("roles", "-f job.yaml"+runTraining)
+
 	local := p.trainer(t, stuckTraining)
-	code, _, errs := local.try("unset MUSTER_SERVERS; muster run -n 2 --max-restarts 0" + restartHung + runTraining)
+	receiver, posts := startReceiver(t)
+	code, _, errs := local.try("unset MUSTER_SERVERS; muster run -n 2 --max-restarts 0 --notify " + receiver + restartHung + runTraining)
 	require.NotZero(t, code)
 	require.Regexp(t, stuckVerdict+stuckCode, errs)
+	require.Regexp(t, stuckVerdict, posts())
 
+	roles.sees("note: "+stuckVerdict+stuckCode, "explain", "roles")
 	plain.sees(`earlier trouble:\n.* ago: `+stuckVerdict+stuckCode, "explain", "plain")
 	batch.sees("note: "+stuckVerdict+stuckCode, "explain", job)
 	batch.sees(`read \(.*py:1\)`, "world", "dump", "job-"+job)
@@ -106,6 +135,65 @@ func TestCollectives_OutlastAgentAndLeader(t *testing.T) {
 	}
 	p.Leader().Kill()
 	u.sees("note: "+stuckVerdict+stuckCode, "explain", "train")
+}
+
+// A new agent keeps the limit of the start only for a program that has had no collective yet.
+func TestCollectives_TheStartOutlastsTheAgent(t *testing.T) {
+	need.Long(t, "test-long")
+	needPython(t)
+	p := newBatchPool(t, 1, patientLease...)
+	const flags = "--watch-collectives --hang-after 5s,start=10s --on-hang restart --restart all --max-restarts 0"
+	stuck := p.trainer(t, "import time\nprint('waits', flush=True)\ntime.sleep(3600)")
+	done := p.trainer(t, `import os, sys, time, torch
+torch.init_process_group()
+for _ in range(20):
+    torch.step()
+    time.sleep(0.1)
+os.execlp("sh", "sh", "-c", "echo waits; sleep 25")
+`)
+	stuck.submit("stuck", flags+runTraining)
+	done.submit("done", flags+runTraining)
+	stuck.sees("waits", "logs", "stuck")
+	done.sees("waits", "logs", "done")
+	for _, h := range p.hosts {
+		h.Kill()
+		h.Again()
+	}
+	stuck.sees("no progress", "explain", "stuck")
+	done.sh("muster wait done")
+}
+
+func TestCollectives_ExplainNamesOnlyTheUnwatchedRank(t *testing.T) {
+	need.Long(t, "test-long")
+	needPython(t)
+	t.Parallel()
+	u := newBatchPool(t, 1, patientLease...).trainer(t, `import time, torch
+torch.init_process_group()
+while True:
+    time.sleep(0.1)
+    torch.step()
+`)
+	u.submit("train", "--procs 3 --watch-collectives --env RECORDER=garbage --env BREAKS_IN=1"+runTraining)
+	u.sees("note: rank 1 not watched for collectives: .* cannot be read", "explain", "train")
+}
+
+func TestCollectives_InAnImage(t *testing.T) {
+	need.Long(t, "test-long")
+	needPython(t)
+	need.Containers(t)
+	t.Parallel()
+	image := imageOfLinksToUsr(t)
+	p := newBatchPool(t, 2, patientLease...)
+	plain, step := p.trainer(t, stuckTraining), p.trainer(t, stuckTraining)
+	plain.submit("plain", "--procs 2 --procs-per-host 1 --watch-collectives --hang-after 5s "+
+		"--mount /usr:ro --env PYTHONPATH=site-packages --image "+image+runTraining)
+	job := step.sbatch("", `#!/bin/sh
+#SBATCH --nodes 2
+#MUSTER --watch-collectives --hang-after 5s
+export PYTHONPATH=site-packages
+srun --container-image `+image+` --container-mounts /usr:/usr:ro,$PWD --container-workdir $PWD `+need.DebianPython+" train.py\n")
+	plain.sees("note: "+stuckVerdict+stuckCode, "explain", "plain")
+	step.sees("note: "+stuckVerdict+stuckCode, "explain", job)
 }
 
 func TestCollectives_NameTheSlowRankByNCCLsTimes(t *testing.T) {
@@ -142,6 +230,7 @@ while not os.path.exists("end"):
 		{"RECORDER=huge", "has answered with 100 MiB"},
 		{"RECORDER=absent", "PyTorch 0.1 has no Flight Recorder"},
 		{"RECORDER=silent", "does not answer"},
+		{"RECORDER=silent --env BREAKS_AT=20", "does not answer"},
 		{"TORCH_FR_BUFFER_SIZE=0", "unset it"},
 		{"NO_TORCH=1", "no process has called init_process_group"},
 		{"FORKS=1000", ""},

@@ -1,7 +1,7 @@
 """Stands in for PyTorch with NCCL. Ranks meet in files of the working directory.
 
 The records have the fields of FlightRecorderDetail.hpp. As on a GPU, the next collective is already
-enqueued while one waits. RECORDER selects a way to be broken.
+enqueued while one waits. RECORDER selects a way to be broken, BREAKS_AT the collective, and BREAKS_IN the rank.
 """
 
 import glob
@@ -19,7 +19,8 @@ completed = 0
 
 
 def _dump_nccl_trace_json(with_entries, only_active):
-    fault = os.environ.get("RECORDER")
+    is_due = completed >= int(os.environ.get("BREAKS_AT", 0)) and os.environ.get("BREAKS_IN", str(RANK)) == str(RANK)
+    fault = is_due and os.environ.get("RECORDER")
     if fault == "silent":
         time.sleep(3600)
     if fault:
