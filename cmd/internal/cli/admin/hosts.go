@@ -81,9 +81,9 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
 		cmd.Short = "Move or stop the jobs on a host, and give it no new work"
-		cmd.Long = `Give a host no new work, and ask its ranks to end. A job with --restart starts again on other hosts
-as soon as they have room, and that does not count against --max-restarts. Any other job is
-stopped as a whole, also on its other hosts.
+		cmd.Long = `Give a host no new work, and ask its ranks to end. A job with --restart or --requeue starts again
+on other hosts as soon as they have room, and that does not count against --max-restarts. Any other
+job is stopped as a whole, also on its other hosts.
 
 The command waits until nothing runs on the host, without a time limit unless --timeout is given.`
 		cmd.Example += ` --grace 5m --reason "new disk"`
