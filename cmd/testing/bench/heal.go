@@ -39,7 +39,10 @@ var healings = []struct {
 
 // thousandShells is the floor of heal.Thousand.
 func thousandShells(ctx context.Context, _ string, rounds int) (heal.Result, error) {
-	return heal.Measure(rounds, func() (time.Duration, error) { return runXargs(ctx, batch{jobs: 1000, file: os.DevNull}) })
+	return heal.Measure(rounds, func() (time.Duration, error) {
+		spent, err := runXargs(ctx, batch{jobs: 1000, file: os.DevNull})
+		return spent.took, err
+	})
 }
 
 // measureHealing prints a table, and the same as JSON in the last line. It measures the failures

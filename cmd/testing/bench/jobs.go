@@ -83,11 +83,18 @@ func (b batch) check() error {
 	return nil
 }
 
-// launcher runs a batch, and returns the time from the first submit until it reports the last end.
+// cost is what a batch has taken.
+type cost struct {
+	took time.Duration // from the first submit until the last end is reported
+	// cpu is the processor time of agents and keepers, or that of xargs with its shells.
+	cpu time.Duration
+}
+
+// launcher runs a batch.
 type launcher struct {
 	name  string
 	sizes []int
-	run   func(context.Context, batch) (time.Duration, error)
+	run   func(context.Context, batch) (cost, error)
 }
 
 func (cfg *jobsConfig) launchers() ([]launcher, error) {
@@ -129,52 +136,59 @@ func (cfg *jobsConfig) run(ctx context.Context) error {
 		name string
 		jobs int
 	}
-	rates := map[row][]float64{}
+	costs := map[row][]cost{}
 	for range cfg.rounds {
 		for _, l := range launchers {
 			for _, jobs := range l.sizes {
-				rate, err := cfg.measure(ctx, l, jobs)
+				spent, err := cfg.measure(ctx, l, jobs)
 				if err != nil {
 					return fmt.Errorf("%s: %w", l.name, err)
 				}
-				fmt.Fprintf(os.Stderr, "%s: %d jobs, %.0f a second\n", l.name, jobs, rate)
-				rates[row{l.name, jobs}] = append(rates[row{l.name, jobs}], rate)
+				fmt.Fprintf(os.Stderr, "%s: %d jobs, %.0f a second\n", l.name, jobs, spent.rate(jobs))
+				costs[row{l.name, jobs}] = append(costs[row{l.name, jobs}], spent)
 			}
 		}
 	}
 	rateOf := func(name string, jobs int) float64 {
-		return median(rates[row{name, jobs}], func(rate float64) float64 { return rate })
+		return median(costs[row{name, jobs}], func(c cost) float64 { return c.rate(jobs) })
 	}
-	table := [][]string{{"", "jobs", "per second", "against xargs", "against the first size"}}
+	cpuOfJob := func(name string, jobs int) float64 {
+		return median(costs[row{name, jobs}], func(c cost) float64 { return c.cpu.Seconds() * 1000 / float64(jobs) })
+	}
+	table := [][]string{{"", "jobs", "per second", "against xargs", "against the first size", "processor ms", "against xargs"}}
 	for _, l := range launchers {
 		for _, jobs := range l.sizes {
-			rate, ofXargs := rateOf(l.name, jobs), 0.0
-			if len(rates[row{"xargs", jobs}]) > 0 {
-				ofXargs = rate / rateOf("xargs", jobs)
+			rate, cpu := rateOf(l.name, jobs), cpuOfJob(l.name, jobs)
+			var rateRatio, cpuRatio float64
+			if len(costs[row{"xargs", jobs}]) > 0 {
+				rateRatio, cpuRatio = rate/rateOf("xargs", jobs), cpu/cpuOfJob("xargs", jobs)
 			}
 			ofFirst := rate / rateOf(l.name, l.sizes[0])
-			table = append(table, []string{l.name, strconv.Itoa(jobs), rig.Number(rate), rig.Number(ofXargs), rig.Number(ofFirst)})
+			table = append(table, []string{
+				l.name, strconv.Itoa(jobs), rig.Number(rate), rig.Number(rateRatio), rig.Number(ofFirst), rig.Number(cpu), rig.Number(cpuRatio),
+			})
 		}
 	}
 	rig.Table(os.Stdout, table)
 	return nil
 }
 
-// measure returns the jobs per second of one batch.
-func (cfg *jobsConfig) measure(ctx context.Context, l launcher, jobs int) (rate float64, err error) {
+// rate returns the jobs per second.
+func (c cost) rate(jobs int) float64 { return float64(jobs) / c.took.Seconds() }
+
+// measure runs one batch, and checks it.
+func (cfg *jobsConfig) measure(ctx context.Context, l launcher, jobs int) (spent cost, err error) {
 	err = local.Run(ctx, jobsLimit, func(ctx context.Context, g *local.Group) error {
 		b := batch{jobs: jobs, file: filepath.Join(g.Dir, "ran"), more: cfg.more}
-		took, err := l.run(ctx, b)
-		if err != nil {
+		if spent, err = l.run(ctx, b); err != nil {
 			return err
 		}
-		rate = float64(jobs) / took.Seconds()
 		return b.check()
 	})
-	return rate, err
+	return spent, err
 }
 
-func runXargs(ctx context.Context, b batch) (time.Duration, error) {
+func runXargs(ctx context.Context, b batch) (cost, error) {
 	var numbers strings.Builder
 	for i := range b.jobs {
 		fmt.Fprintln(&numbers, i)
@@ -182,30 +196,34 @@ func runXargs(ctx context.Context, b batch) (time.Duration, error) {
 	cmd := exec.CommandContext(ctx, "xargs", "-P", strconv.Itoa(jobHosts*jobSlots), "-n", "1", "sh", "-c", b.script("$0"))
 	cmd.Stdin, cmd.Stderr = strings.NewReader(numbers.String()), os.Stderr
 	began := time.Now()
-	err := cmd.Run()
-	return time.Since(began), err
+	if err := cmd.Run(); err != nil {
+		return cost{}, err
+	}
+	return cost{took: time.Since(began), cpu: cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}, nil
 }
 
 // submitter submits a batch, and returns a function that reports whether all its jobs have ended.
 type submitter func(context.Context, *client.Cluster, batch) (ended func() (bool, error), err error)
 
 // onPool gives each batch new servers and agents.
-func (cfg *jobsConfig) onPool(binary string, submit submitter) func(context.Context, batch) (time.Duration, error) {
-	return func(ctx context.Context, b batch) (took time.Duration, err error) {
+func (cfg *jobsConfig) onPool(binary string, submit submitter) func(context.Context, batch) (cost, error) {
+	return func(ctx context.Context, b batch) (spent cost, err error) {
 		defaults := []string{"--report-interval", "2s", "--lease", "10s"}
 		err = onClusterOf(ctx, binary, jobsLimit, defaults, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
-			return cfg.withAgents(ctx, c, jobHosts, func() error {
+			return cfg.withAgents(ctx, c, jobHosts, func(agents []*local.Process) error {
 				if err := load.Sleep(ctx, idleTime); err != nil {
 					return err
 				}
-				before := lastEntry(ctx, c)
-				if took, err = timeBatch(ctx, m.Cluster, submit, b); err == nil {
-					fmt.Fprintf(os.Stderr, "%.2f log entries for each job\n", float64(lastEntry(ctx, c)-before)/float64(b.jobs))
+				before, idleCPU := lastEntry(ctx, c), cpuOfHosts(agents)
+				if spent.took, err = timeBatch(ctx, m.Cluster, submit, b); err != nil {
+					return err
 				}
-				return err
+				spent.cpu = cpuOfHosts(agents) - idleCPU
+				fmt.Fprintf(os.Stderr, "%.2f log entries for each job\n", float64(lastEntry(ctx, c)-before)/float64(b.jobs))
+				return nil
 			})
 		})
-		return took, err
+		return spent, err
 	}
 }
 
@@ -218,7 +236,7 @@ func lastEntry(ctx context.Context, c *cluster.Cluster) (index uint64) {
 
 // withAgents calls do while the pool has its hosts. They then end in order, so that they remove
 // their control groups.
-func (cfg *jobsConfig) withAgents(ctx context.Context, c *cluster.Cluster, hosts int, do func() error) (err error) {
+func (cfg *jobsConfig) withAgents(ctx context.Context, c *cluster.Cluster, hosts int, do func([]*local.Process) error) (err error) {
 	dir := c.Dir
 	if cfg.stateDirs != "" {
 		dir = filepath.Join(cfg.stateDirs, filepath.Base(c.Dir))
@@ -230,7 +248,7 @@ func (cfg *jobsConfig) withAgents(ctx context.Context, c *cluster.Cluster, hosts
 	if err != nil {
 		return err
 	}
-	return do()
+	return do(agents)
 }
 
 func timeBatch(ctx context.Context, c *client.Cluster, submit submitter, b batch) (time.Duration, error) {

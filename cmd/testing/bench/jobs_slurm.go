@@ -55,13 +55,14 @@ while [ -n "$(squeue -h -o %i)" ]; do sleep .2; done
 echo "$(($(date +%s%N) - began))ns"`
 
 // runSlurm runs a batch as an "array" or as single "jobs".
-func runSlurm(mode string) func(context.Context, batch) (time.Duration, error) {
-	return func(ctx context.Context, b batch) (time.Duration, error) {
+func runSlurm(mode string) func(context.Context, batch) (cost, error) {
+	return func(ctx context.Context, b batch) (cost, error) {
 		job := b.script("${SLURM_ARRAY_TASK_ID:-$1}")
 		out, err := underSlurm(ctx, filepath.Dir(b.file), b.jobs, slurmBatch, mode, strconv.Itoa(jobSubmitters), job).Output()
 		if err != nil {
-			return 0, err
+			return cost{}, err
 		}
-		return time.ParseDuration(strings.TrimSpace(string(out)))
+		took, err := time.ParseDuration(strings.TrimSpace(string(out)))
+		return cost{took: took}, err
 	}
 }

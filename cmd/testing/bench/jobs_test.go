@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/cluster"
+	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
 	"muster/cmd/testing/need"
 )
@@ -19,13 +20,14 @@ func TestJobs_RunOnceEach(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
-		require.NoError(t, new(jobsConfig).withAgents(ctx, c, 1, func() error {
+		require.NoError(t, new(jobsConfig).withAgents(ctx, c, 1, func(agents []*local.Process) error {
 			for jobs, submit := range map[int]submitter{3 * jobSlots: runArray, 3: runWorlds} {
 				b := batch{jobs: jobs, file: filepath.Join(t.TempDir(), "ran")}
 				_, err := timeBatch(ctx, m.Cluster, submit, b)
 				require.NoError(t, err)
 				require.NoError(t, b.check())
 			}
+			require.Greater(t, cpuOfHosts(agents), cpuOf(agents[0].PID()), "the time of the keepers counts")
 			return nil
 		}))
 	})

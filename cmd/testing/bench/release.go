@@ -54,7 +54,9 @@ func releaseRows(stateDirs string) []releaseRow {
 		{"standby", "a rank of a training with --standby is killed, ms", false, timeToHeal(heal.TrainingStandby, 3)},
 		{"array", "tasks of an array/s", true, func(ctx context.Context, binary string) (float64, error) {
 			jobs := jobsConfig{stateDirs: stateDirs}
-			return jobs.measure(ctx, launcher{run: jobs.onPool(binary, runArray)}, 2000)
+			const tasks = 2000
+			spent, err := jobs.measure(ctx, launcher{run: jobs.onPool(binary, runArray)}, tasks)
+			return spent.rate(tasks), err
 		}},
 		{"thousand", "a rank of 1,000 is killed, ms", false, timeToHeal(heal.Thousand, 3)},
 	}
