@@ -50,14 +50,16 @@ func TestSpares_PassNoEditedLimitOn(t *testing.T) {
 		"memory.limit_in_bytes": func(g *keeper.Group) string { return g.Memory },
 		"cpu.cfs_quota_us":      func(g *keeper.Group) string { return g.CPU },
 	} {
-		used, err := h.tree.Create(1, limits)
+		first, _, _ := h.small(limits, "true")
+		want, err := cgroups.ReadFile(dirOf(first), file)
 		require.NoError(t, err)
-		want, err := cgroups.ReadFile(dirOf(used), file)
+		parent := filepath.Dir(dirOf(first))
+		used, _, _ := h.small(limits, fmt.Sprintf(`echo 4096000 >"%s/${GROUP##*/}/%s"`, parent, file))
+		edited, err := cgroups.ReadFile(dirOf(used), file)
 		require.NoError(t, err)
-		require.NoError(t, cgroups.WriteFile(dirOf(used), file, "8192"))
-		h.tree.Recycle(used, limits)
+		require.NotEqual(t, want, edited, file)
 
-		next, err := h.tree.Create(2, limits)
+		next, err := h.tree.Create(1000, limits)
 		require.NoError(t, err)
 		requireFiles(t, dirOf(next), map[string]string{file: want})
 		requireGone(t, used)

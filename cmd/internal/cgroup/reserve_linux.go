@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/opencontainers/cgroups"
-	"github.com/opencontainers/cgroups/fscommon"
 )
 
 // A few runs within their own limits can use all processes that runs share. So each slot has a
@@ -33,8 +32,7 @@ func (t *Tree) adjustBound(starting int) {
 // boundFor returns the bound for a number of runs. They may have taken the reserve of one that has
 // ended. Then they keep their room, and a start still gets a reserve. The caller holds t.mu.
 func (t *Tree) boundFor(runs int, starts bool) uint32 {
-	used, _ := fscommon.GetCgroupParamUint(t.parent.Pids, "pids.current")
-	least := uint32(used) + t.reserve
+	least := t.parent.Processes() + t.reserve
 	if !starts {
 		least = min(least, t.bound)
 	}

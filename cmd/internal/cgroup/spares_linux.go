@@ -56,13 +56,16 @@ func (t *Tree) noteFresh(g *keeper.Group, l Limits) {
 	if t.fresh == nil || len(t.fresh) >= maxKinds {
 		t.fresh = map[Limits]string{}
 	}
-	t.fresh[l] = g.Settings()
+	t.fresh[l] = g.ReadSettings()
 }
 
 // reuse turns a spare group into g, and reports whether it could.
 func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
 	t.mu.Lock()
-	i := slices.IndexFunc(t.spares, func(s spare) bool { return s.limits == l })
+	i := len(t.spares) - 1 // the newest, whose keeper the processor's caches may still have
+	for i >= 0 && t.spares[i].limits != l {
+		i--
+	}
 	if i < 0 {
 		t.mu.Unlock()
 		return false
@@ -70,7 +73,7 @@ func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
 	used, fresh := t.spares[i].group, t.fresh[l]
 	t.spares = slices.Delete(t.spares, i, i+1)
 	t.mu.Unlock()
-	if used.Settings() != fresh || used.Become(g) != nil {
+	if used.Settings != fresh || used.Become(g) != nil {
 		used.Remove()
 		g.Remove()
 		return false

@@ -1,8 +1,8 @@
 package keeper
 
 import (
-	"cmp"
 	"errors"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,23 +37,8 @@ func (p *Program) admitGuest() error {
 	return nil
 }
 
-// Settings returns the limits of a group of cgroup 1 as one text, which changes if a program of
-// root edits one. The limit with swap cannot fall below that of memory, so it is left out.
-func (g *Group) Settings() string {
-	text := readControl(g.Pids, "pids.max")
-	for _, name := range []string{
-		"limit_in_bytes", "soft_limit_in_bytes", "kmem.limit_in_bytes", "kmem.tcp.limit_in_bytes", "swappiness", "oom_control",
-	} {
-		text += readControl(g.Memory, "memory."+name)
-	}
-	for _, name := range []string{"cfs_quota_us", "cfs_period_us", "cfs_burst_us", "shares"} {
-		text += readControl(cmp.Or(g.CPU, g.CPUAcct), "cpu."+name) // most machines mount the two together
-	}
-	return text
-}
-
-// Become gives a group from Program.Wait the directories of another with the same limits, and
-// resets its counters. After an error the caller removes both.
+// Become gives a group from Program.Wait the directories of another with the same limits. After an
+// error the caller removes both.
 func (g *Group) Become(next *Group) error {
 	to := next.Dirs()
 	for i, dir := range g.Dirs() {
@@ -61,5 +46,22 @@ func (g *Group) Become(next *Group) error {
 			return err
 		}
 	}
-	return errors.Join(writeControl(next.Memory, "memory.max_usage_in_bytes", "0"), writeControl(next.CPUAcct, "cpuacct.usage", "0"))
+	next.Serial = g.Serial
+	return nil
+}
+
+// lastGroupSerial is the highest Group.Serial of this process.
+var lastGroupSerial atomic.Uint64
+
+// numberGroup returns the Serial of a run's group, which it sets if the group is new. The result is
+// 0 unless a later run may get the group.
+func numberGroup(spec Spec) uint64 {
+	g := spec.reusableGroup()
+	if g == nil {
+		return 0
+	}
+	if g.Serial == 0 {
+		g.Serial = lastGroupSerial.Add(1)
+	}
+	return g.Serial
 }

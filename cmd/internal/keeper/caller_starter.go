@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -35,6 +36,7 @@ type Starter struct {
 type idle struct {
 	socket *os.File
 	ended  chan struct{}
+	group  uint64 // the Serial of the group whose files it has open; 0 = none
 }
 
 // Prepare makes sure that n keepers are ready, unless programs are starting. From then on,
@@ -92,17 +94,23 @@ func (s *Starter) Release() {
 	}
 }
 
-// take returns a keeper that is ready, or nil.
-func (s *Starter) take() *idle {
+// take returns a keeper that is ready, or nil. It prefers the one that has left a group.
+func (s *Starter) take(group uint64) *idle {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used = time.Now()
 	if len(s.ready) == 0 {
 		return nil
 	}
-	last := len(s.ready) - 1 // the processor's caches may still have its memory
-	k := s.ready[last]
-	s.ready = s.ready[:last]
+	chosen := len(s.ready) - 1 // the processor's caches may still have its memory
+	for i, k := range slices.Backward(s.ready) {
+		if k.group == group {
+			chosen = i
+			break
+		}
+	}
+	k := s.ready[chosen]
+	s.ready = slices.Delete(s.ready, chosen, chosen+1)
 	return k
 }
 
@@ -134,6 +142,7 @@ func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *P
 	s.mu.Unlock()
 	spec.TimerSlack = inheritedSlack
 	spec.Tag = tagOf(mark)
+	group := numberGroup(spec)
 	p := &Program{mark: mark, starter: s, spec: &spec, group: spec.ownGroup()}
 	news, control, err := p.connect(spec.Dir)
 	if err != nil {
@@ -157,7 +166,7 @@ func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *P
 			return p, nil
 		}
 	}
-	for k := s.take(); k != nil; k = s.take() {
+	for k := s.take(group); k != nil; k = s.take(group) {
 		if err := p.sendTo(k, text, passed); err == nil {
 			return p, nil
 		}
@@ -175,6 +184,7 @@ func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *P
 func (p *Program) sendTo(k *idle, spec []byte, files []*os.File) error {
 	err := k.run(spec, files)
 	if err == nil && p.spec.Reuse {
+		k.group = numberGroup(*p.spec)
 		p.lent.Store(k)
 	} else {
 		_ = k.socket.Close()
@@ -202,7 +212,7 @@ func newIdle() (*idle, error) {
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true}, Stderr: os.Stderr,
 		}
 		if err = keeper.Start(); err == nil {
-			k := &idle{ours, make(chan struct{})}
+			k := &idle{socket: ours, ended: make(chan struct{})}
 			go func() {
 				defer close(k.ended)
 				_ = keeper.Wait() // the news say how it went

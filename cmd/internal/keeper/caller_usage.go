@@ -79,3 +79,6 @@ func MemoryIsShort() bool {
 	}
 	return false
 }
+
+// Processes returns the number of processes and threads in and below a group; 0 if it is unknown.
+func (g *Group) Processes() uint32 { return uint32(readNumber(g.Pids, "pids.current")) }

@@ -46,6 +46,7 @@
 // The keeper; start at keeper_run.go:
 //
 //	keeper_main.go           Main, which receives one Spec after the other
+//	keeper_slot.go           what stays from one run to the next
 //	keeper_run.go            one run, from its start to its last status
 //	keeper_start.go          the start of the program
 //	keeper_start_hung.go     a start that waits for a dead mount still obeys a stop
@@ -115,6 +116,7 @@
 //	shared_processes.go      the process table
 //	shared_locks.go          Hold, which keeps cleaners from directories; locks on ports
 //	shared_user_dirs.go      the directory that only a program's user can enter
+//	shared_control.go        the small files of the kernel
 //	shared_raw.go            files and pipes without Go's poller
 //	shared_system_*.go       system calls that only Linux has
 package keeper

@@ -3,7 +3,6 @@ package keeper
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -41,7 +40,7 @@ func (g *Group) enter(attributes *syscall.SysProcAttr, fork func() (int, error))
 		return fork()
 	}
 	if !g.Unified {
-		return g.visit("tasks", func(dir string) string { return filepath.Dir(filepath.Dir(dir)) }, fork)
+		return g.visit("tasks", homeOf, fork)
 	}
 	fd, err := unix.Open(g.Pids, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -70,14 +69,25 @@ func (g *Group) visit(members string, homeOf func(dir string) string, fork func(
 }
 
 // mayLeaveGroup reports whether the group of a program that has ended is as good as new, given the
-// result of kernelPeak. A limit on memory must not count the remains of another run.
+// result of kernelPeak.
 func (k *process) mayLeaveGroup(peak uint64) bool {
-	g := k.spec.ownGroup()
-	if g == nil || g.Unified || g.MemoryBytes > 0 || !k.spec.Reuse || k.spec.Standby != nil || peak == 0 || peak > smallPeak {
+	g := k.spec.reusableGroup()
+	if g == nil || peak == 0 || peak > smallPeak {
 		return false
 	}
 	return k.guard.isUntouched() && strings.TrimSpace(readControl(g.Pids, "pids.current")) == "0" &&
 		!slices.ContainsFunc(g.Dirs(), hasSubgroups)
+}
+
+// leftForReuse resets the counters of a group, and returns it as the next run will find it; nil if
+// that fails.
+func (g *Group) leftForReuse() *Group {
+	if writeControl(g.Memory, "memory.max_usage_in_bytes", "0") != nil || writeControl(g.CPUAcct, "cpuacct.usage", "0") != nil {
+		return nil
+	}
+	left := *g
+	left.Settings = g.ReadSettings()
+	return &left
 }
 
 func hasSubgroups(dir string) bool {

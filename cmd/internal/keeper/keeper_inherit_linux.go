@@ -50,4 +50,4 @@ func ownNice() (nice int, reversible bool) {
 	return nice, unix.Setpriority(unix.PRIO_PROCESS, 0, nice) == nil
 }
 
-func setOOMScore(score int) { _ = writeControl("", oomScoreFile, strconv.Itoa(score)) }
+func setOOMScore(score int) { _ = writeControl(ownProcDir, oomScoreFile, strconv.Itoa(score)) }

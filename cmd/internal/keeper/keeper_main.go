@@ -59,6 +59,7 @@ func serveSpecs(signals <-chan os.Signal) error {
 	defer socket.Close()
 	groups, memory := controlGroups(), memoryGroup() // a keeper whose groups change takes no other program
 	kernel := openKernelLog()
+	kept := newSlot()
 	var waiting *parked
 	defer func() { waiting.discard() }()
 	for {
@@ -80,6 +81,7 @@ func serveSpecs(signals <-chan os.Signal) error {
 		for len(signals) > 0 {
 			<-signals // there was no program yet
 		}
+		kept.prepare(spec)
 		k := newProcess(spec, passed[0], passed[1])
 		k.groups = groups
 		k.oom = newOOMJudgeOf(spec, memory, kernel)

@@ -17,7 +17,7 @@ const (
 	// oomWindow is the time that a script has to exit after the kernel has killed its child.
 	oomWindow = time.Second
 
-	oomScoreFile = "/proc/self/oom_score_adj"
+	oomScoreFile = "oom_score_adj" // in ownProcDir
 )
 
 // guestScore is the oom_score_adj of a guest, so that the kernel kills it before the rank.
@@ -29,7 +29,7 @@ func rankScore(keeper int) int { return min(max(keeper+500, 0), 1000) }
 
 // oomScore returns the oom_score_adj of this process.
 func oomScore() (score int, known bool) {
-	score, err := strconv.Atoi(strings.TrimSpace(readControl("", oomScoreFile)))
+	score, err := strconv.Atoi(strings.TrimSpace(readControl(ownProcDir, oomScoreFile)))
 	return score, err == nil
 }
 

@@ -271,7 +271,7 @@ func TestProgram_IsPreferredAsVictim(t *testing.T) {
 	keepers := map[int]bool{}
 	for range 2 {
 		log := filepath.Join(t.TempDir(), "log")
-		spec := Spec{Program: "sh", Args: []string{"-c", "cat " + oomScoreFile + " & wait"}, Log: log}
+		spec := Spec{Program: "sh", Args: []string{"-c", "cat /proc/self/oom_score_adj & wait"}, Log: log}
 		// Without a directory, a slow read of the error file would retire the keeper.
 		spec.Dir = filepath.Join(t.TempDir(), "rank")
 		p, err := starter.Start(spec, "MUSTER_RUN="+log, nil)

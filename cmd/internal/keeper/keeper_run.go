@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"os"
 	"sync"
@@ -113,7 +112,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	// Start the program. It inherits the settings that the keeper has at that moment.
 	restore := bequeath(k.spec.Tag)
 	if k.spec.Guest {
-		_ = writeControl("", oomScoreFile, guestScore)
+		_ = writeControl(ownProcDir, oomScoreFile, guestScore)
 	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
@@ -211,7 +210,9 @@ func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	end.usage = usage
 	finishScratch()
 	if end.left == "" && k.mayLeaveGroup(peak) {
-		end.spareGroup = k.spec.Group
+		end.spareGroup = k.spec.Group.leftForReuse()
+	}
+	if end.spareGroup != nil {
 		k.guard.leave()
 	} else {
 		leftInGroup := k.guard.close()
@@ -284,14 +285,15 @@ func (k *process) publish(change func(*Status)) {
 
 // send stores a status for the next agent, and tells the present one.
 func (k *process) send(s Status) {
+	line := statusLine(k.spec.Dir, s)
 	switch { // a disk that is full must not keep the program from ending
 	case k.spec.Dir == "":
 	case !s.Late:
-		_ = writeStatus(k.spec.Dir, s)
+		_ = writeStatusLine(k.spec.Dir, s, line)
 	case k.starting.named:
 		_ = writeStatus(k.spec.Dir, Status{})
 	}
-	if err := json.NewEncoder(k.news).Encode(s); err != nil && s.Ended { // the agent has gone
+	if _, err := k.news.Write(line); err != nil && s.Ended { // the agent has gone
 		removeTemp(k.spec.TempDir)
 	}
 }

@@ -73,7 +73,7 @@ func (p *parked) start(news, journal *os.File) (err error) {
 		return err
 	}
 	defer bequeath(p.spec.Tag)()
-	_ = writeControl("", oomScoreFile, guestScore)
+	_ = writeControl(ownProcDir, oomScoreFile, guestScore)
 	smallPages(0)
 	defer smallPages(1)
 	setTimerSlack(p.spec.TimerSlack)

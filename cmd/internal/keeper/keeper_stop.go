@@ -99,6 +99,9 @@ func (k *process) askOtherGroups(program int) {
 
 // awaitReaped reports whether all children end within a time.
 func (k *process) awaitReaped(most time.Duration) bool {
+	if isClosed(k.reaped) { // the usual case, in which a timer would wake another thread
+		return true
+	}
 	select {
 	case <-k.reaped:
 		return true

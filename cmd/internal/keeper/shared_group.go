@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -26,6 +27,10 @@ type Group struct {
 	Home string `json:",omitempty"`
 	// MemoryBytes is its limit; 0 = none.
 	MemoryBytes uint64 `json:",omitempty"`
+	// Serial tells a keeper that it has had this group under another name. Start sets it.
+	Serial uint64 `json:",omitempty"`
+	// Settings is the result of ReadSettings after a run, if its keeper has left the group.
+	Settings string `json:",omitempty"`
 }
 
 // ownGroup returns nil if the program has no group, or is a guest in it.
@@ -34,6 +39,31 @@ func (s Spec) ownGroup() *Group {
 		return nil
 	}
 	return s.Group
+}
+
+// reusableGroup returns nil unless a later run may get the group of the program. A limit on memory
+// must not count the remains of another run.
+func (s Spec) reusableGroup() *Group {
+	g := s.ownGroup()
+	if g == nil || g.Unified || g.MemoryBytes > 0 || !s.Reuse || s.Standby != nil {
+		return nil
+	}
+	return g
+}
+
+// ReadSettings returns the limits of a group of cgroup 1 as one text, which changes if a program of
+// root edits one. The limit with swap cannot fall below that of memory, so it is left out.
+func (g *Group) ReadSettings() string {
+	text := readControl(g.Pids, "pids.max")
+	for _, name := range []string{
+		"limit_in_bytes", "soft_limit_in_bytes", "kmem.limit_in_bytes", "kmem.tcp.limit_in_bytes", "swappiness", "oom_control",
+	} {
+		text += readControl(g.Memory, "memory."+name)
+	}
+	for _, name := range []string{"cfs_quota_us", "cfs_period_us", "cfs_burst_us", "shares"} {
+		text += readControl(cmp.Or(g.CPU, g.CPUAcct), "cpu."+name) // most machines mount the two together
+	}
+	return text
 }
 
 // Dirs returns each directory of the group once, beginning with Pids.

@@ -1,7 +1,7 @@
 package keeper
 
 import (
-	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 )
@@ -87,8 +87,8 @@ type oomKills struct {
 
 func countOOMKills(group string) oomKills {
 	for _, file := range []string{"memory.events", "memory.oom_control"} { // of cgroup 2 and 1
-		if n, ok := readCounter(filepath.Join(group, file), "oom_kill"); ok {
-			return oomKills{group, n}
+		if text := readControl(group, file); strings.Contains(text, "oom_kill ") {
+			return oomKills{group, sumOf(text, "oom_kill")}
 		}
 	}
 	return oomKills{"", machineOOMKills()}

@@ -3,7 +3,6 @@ package keeper
 import (
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 )
@@ -22,29 +21,6 @@ func openRaw(path string, flags int, mode uint32) (*os.File, error) {
 			return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 		}
 	}
-}
-
-// writeControl writes to a file of the kernel, such as one of a group. dir may be empty.
-func writeControl(dir, file, text string) error {
-	fd, err := unix.Open(filepath.Join(dir, file), unix.O_WRONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	_, err = unix.Write(fd, []byte(text))
-	return err
-}
-
-// readControl returns the first 4 KiB of a file of the kernel; empty if it cannot be read.
-func readControl(dir, file string) string {
-	fd, err := unix.Open(filepath.Join(dir, file), unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return ""
-	}
-	defer unix.Close(fd)
-	var text [4 << 10]byte
-	n, _ := unix.Read(fd, text[:])
-	return string(text[:max(n, 0)])
 }
 
 // Pipe returns a pipe for the output of a program. Go's poller does not watch it, since that would

@@ -129,9 +129,18 @@ func readStatus(dir string) (s Status, err error) {
 	return s, nil
 }
 
-// writeStatus adds a line to the status file. On a disk that is full, the short one still fits in
-// the block that the file has.
-func writeStatus(dir string, s Status) error {
+// statusLine returns the record of a status, for the file in dir and for the agent.
+func statusLine(dir string, s Status) []byte {
+	text, _ := json.Marshal(storedStatus{s, filepath.Base(dir)}) // it has no field that could fail
+	return append(text, '\n')
+}
+
+// writeStatus adds a line to the status file.
+func writeStatus(dir string, s Status) error { return writeStatusLine(dir, s, statusLine(dir, s)) }
+
+// writeStatusLine is writeStatus for a caller that has the statusLine. On a disk that is full, a
+// short line still fits in the block that the file has.
+func writeStatusLine(dir string, s Status, line []byte) error {
 	f, err := openRaw(filepath.Join(dir, statusFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -141,16 +150,10 @@ func writeStatus(dir string, s Status) error {
 	if err != nil {
 		return err
 	}
-	write := func() error {
-		text, err := json.Marshal(storedStatus{s, filepath.Base(dir)})
-		if err == nil {
-			_, err = f.WriteAt(append(text, '\n'), end)
-		}
-		return err
-	}
-	if write() == nil {
+	if _, err := f.WriteAt(line, end); err == nil {
 		return nil
 	}
 	s.Hangs, s.Error, s.LogError, s.Left, s.Unwritten, s.Standby = "", "", "", "", nil, nil // they are of any length
-	return write()
+	_, err = f.WriteAt(statusLine(dir, s), end)
+	return err
 }

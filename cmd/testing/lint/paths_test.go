@@ -29,7 +29,7 @@ var pathCalls = map[string]int{
 	"images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 2,
 	"agent/collectives": 2, "collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
-	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 4, "keeper/shared_status": 2,
+	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
 	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,
 
 	// Files of the kernel. No link of a user's process is followed, and keeper.ReadProc reads
@@ -42,7 +42,7 @@ var pathCalls = map[string]int{
 	"keeper/keeper_descendants": 1, "keeper/keeper_fault": 1, "keeper/keeper_files": 1, "keeper/keeper_group": 2,
 	"keeper/keeper_guard": 2, "keeper/keeper_inherit_linux": 1, "keeper/keeper_kernel_log": 2, "keeper/keeper_main": 2,
 	"keeper/keeper_memory_linux": 1, "keeper/keeper_oom": 1, "keeper/keeper_standby_park": 1, "keeper/shared_group": 5,
-	"keeper/shared_memory_limit": 4, "keeper/shared_processes": 5,
+	"keeper/shared_control": 1, "keeper/shared_memory_limit": 4, "keeper/shared_processes": 5,
 
 	// Directories that users can change, which are entered with userpath.OpenBelow alone.
 	"machine/disk_remove":     6,

@@ -54,8 +54,10 @@ func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.S
 		maps.DeleteFunc(chosen, func(name, _ string) bool { return name != "PYTHONUNBUFFERED" })
 	}
 	inherited := inherit(agents, order)
-	env := maps.Clone(inherited)
-	maps.Copy(env, submitted(order))
+	ofSubmitter, ofRank := submitted(order), rankVariables(servers, order, mark, progress)
+	env := make(map[string]string, len(inherited)+len(ofSubmitter)+len(ofRank)+len(chosen)) // so that it need not grow
+	maps.Copy(env, inherited)
+	maps.Copy(env, ofSubmitter)
 	if inside != nil {
 		container.AddVariables(env, inside.Env)
 	}
@@ -69,7 +71,7 @@ func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.S
 		env[v.GetName()] = string(v.GetValue())
 	}
 	hardware.ShowDevices(env, inherited, order)
-	maps.Copy(env, rankVariables(servers, order, mark, progress))
+	maps.Copy(env, ofRank)
 	maps.DeleteFunc(chosen, func(name, _ string) bool { _, isSet := env[name]; return isSet })
 	describeToJAX(chosen, order)
 	addChosen(env, chosen, inherited[environ.ChosenVariable])

@@ -1,0 +1,82 @@
+package keeper
+
+import (
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// A slot of a host runs one program after the other. It keeps what would be the same each time:
+//
+//	the keeper         Starter takes it back, and gives it a run in the group that it has left
+//	the control group  renamed for the next run, see caller_group_reuse.go
+//	its control files  open in the keeper, as this file arranges
+//	the directory      renamed for the next run, see caller_reset.go
+//
+// The new names keep a process of an earlier run, such as one that it has started through cron,
+// from the next run. No program inherits a kept descriptor.
+
+// ownProcDir has the control files of the keeper itself.
+const ownProcDir = "/proc/self"
+
+// slot knows the group whose control files are open.
+type slot struct {
+	group *Group // under the name of the last run; nil if there is none
+}
+
+func newSlot() *slot {
+	keepDir(ownProcDir, ownProcDir)
+	return &slot{}
+}
+
+// prepare keeps the files of a run's group from now on, if a later run may get that group. It
+// closes those of another group.
+func (s *slot) prepare(spec Spec) {
+	last, next := s.group, spec.reusableGroup()
+	s.group = next
+	if last != nil && next != nil && last.Serial == next.Serial {
+		names := next.Dirs()
+		for i, dir := range last.Dirs() {
+			keepDir(dir, names[i])
+		}
+		return
+	}
+	if last != nil {
+		for _, dir := range last.Dirs() {
+			releaseDir(dir)
+		}
+	}
+	if next != nil {
+		for _, dir := range next.Dirs() {
+			keepDir(dir, dir)
+			keepDir(homeOf(dir), homeOf(dir))
+		}
+	}
+}
+
+// homeOf returns the group of the keeper, given a directory of a run in cgroup 1.
+func homeOf(dir string) string { return filepath.Dir(filepath.Dir(dir)) }
+
+// keepDir keeps the control files of a directory open. It had the name earlier before.
+func keepDir(earlier, dir string) {
+	keptDirs.Lock()
+	defer keptDirs.Unlock()
+	files := keptDirs.files[earlier]
+	if files == nil {
+		files = map[controlFileKey]openedFile{}
+	}
+	delete(keptDirs.files, earlier)
+	keptDirs.files[dir] = files
+}
+
+// releaseDir closes the files of a kept directory.
+func releaseDir(dir string) {
+	keptDirs.Lock()
+	defer keptDirs.Unlock()
+	for _, file := range keptDirs.files[dir] {
+		if file.err == nil {
+			_ = unix.Close(file.fd)
+		}
+	}
+	delete(keptDirs.files, dir)
+}
