@@ -225,3 +225,11 @@ func compareWaiting(a, b *world) int {
 		cmp.Compare(a.generation, b.generation),
 	)
 }
+
+// Free returns the room of all hosts that no world has.
+func (p *Pool) Free() (free fsm.Room) {
+	for _, h := range p.inOrder {
+		free = free.Plus(h.Free)
+	}
+	return free
+}

@@ -90,6 +90,34 @@ func (w Waiting) LacksHosts() bool {
 	return why.kind == lacksRoom && why.together == nil && !waitsForPolicy
 }
 
+// Obstacle is what keeps a world waiting, in broad terms.
+type Obstacle uint8
+
+// The obstacles.
+const (
+	Other       Obstacle = iota // mostly a lack of room
+	TeamLimit                   // of its team or its owner, or a reservation within that limit
+	Reservation                 // of hosts, for an earlier world
+	Victims                     // the worlds that it has preempted
+)
+
+// Obstacle returns the first obstacle that the pass has met for the world.
+func (w Waiting) Obstacle() Obstacle {
+	if w.reason == nil {
+		return Other
+	}
+	switch w.reason.kind {
+	case overLimit, isBehindInTeam, isBehindOwn:
+		return TeamLimit
+	case isBehind:
+		return Reservation
+	case hasVictims:
+		return Victims
+	default:
+		return Other
+	}
+}
+
 type reasonKind uint8
 
 const (

@@ -48,6 +48,7 @@ type gpuTime struct{ used, hours float64 }
 type replayed struct {
 	// waiting is the time in which a job has waited, and arriving its part until the last arrival.
 	waiting, arriving gpuTime
+	idle              idleShares // GPU hours of waiting
 	took              time.Duration
 	waits             []time.Duration // of each job, over all its attempts
 	preemptions       int
@@ -75,8 +76,11 @@ type replay struct {
 	jobs             map[string]*running
 	line             []*running // with inOrder: those that have not started
 	waitingJobs      int
-	gpus, ended      int
+	demand           demand // as of the last plan
+	size, gpus       int    // of the pool, and in use
+	ended            int
 	countedNs, endNs int64 // endNs is the last arrival
+	changedNs        int64 // when a job last arrived, started or stopped
 }
 
 // addHosts adds hosts in racks and zones. Half of the zones have another model of GPU.
@@ -112,7 +116,7 @@ func (how policy) replay(ctx context.Context, trace []job, hosts int, a assumed)
 	settings.MaxGraceNs = &settings.Timeouts.ProcTimeoutNs // the least that cuts no grace
 	settings.EndedWorlds = 0                               // to keep them would only slow the replay down
 	p := fsmtest.NewPool(settings)
-	r := &replay{policy: how, pool: p, jobs: map[string]*running{}}
+	r := &replay{policy: how, pool: p, size: hosts * gpusPerHost, jobs: map[string]*running{}}
 	if addHosts(p, hosts); !how.inOrder {
 		a.setTeams(p, hosts)
 	}
@@ -127,25 +131,36 @@ func (how policy) replay(ctx context.Context, trace []job, hosts int, a assumed)
 		case i < len(trace):
 			p.Run(time.Duration(startNs + int64(trace[i].arrives) - p.ClockNs))
 			r.arrive(&running{job: trace[i], index: i, waitsNs: p.ClockNs})
-		case r.gpus == 0 && p.ClockNs-r.countedNs > int64(longestJob):
+		case r.gpus == 0 && p.ClockNs-r.changedNs > int64(longestJob):
 			return replayed{}, fmt.Errorf("%s: %d jobs wait in an idle pool", how.name, r.waitingJobs)
 		default:
 			p.Run(time.Hour)
 		}
 	}
-	r.took = time.Duration(r.countedNs - startNs)
+	r.took = time.Duration(r.changedNs - startNs)
 	return r.replayed, nil
 }
 
-// count adds the time since the last call. Then the GPUs in use and the waiting jobs change.
+// count notes that the GPUs in use and the waiting jobs change.
 func (r *replay) count(gpus, waitingJobs int) {
+	r.addTime()
+	r.changedNs = r.pool.ClockNs
+	r.gpus += gpus
+	r.waitingJobs += waitingJobs
+}
+
+// addTime adds the time since its last call to the sums.
+func (r *replay) addTime() {
 	if hours := time.Duration(r.pool.ClockNs - r.countedNs).Hours(); r.waitingJobs > 0 {
 		r.waiting = gpuTime{r.waiting.used + hours*float64(r.gpus), r.waiting.hours + hours}
+		for cause, gpus := range r.demand.divide(r.size - r.gpus) {
+			r.idle[cause] += hours * gpus
+		}
 		if r.countedNs < r.endNs {
 			r.arriving = r.waiting
 		}
 	}
-	r.countedNs, r.gpus, r.waitingJobs = r.pool.ClockNs, r.gpus+gpus, r.waitingJobs+waitingJobs
+	r.countedNs = r.pool.ClockNs
 }
 
 func (r *replay) arrive(j *running) {
@@ -209,8 +224,10 @@ func (r *replay) save(j *running) {
 	}
 }
 
-// planned lets the victims of a plan save early.
+// planned notes why jobs wait, and lets the victims of a plan save early.
 func (r *replay) planned(result *scheduler.Result, _ time.Duration) {
+	r.addTime()
+	r.demand = r.demandOf(result)
 	for _, c := range result.Commands {
 		for _, generation := range c.GetPreempt().GetVictims() {
 			if w, _ := r.pool.State.PoolWorld(generation); r.savesEarly && r.pool.Runs(w.Record.World) {

@@ -144,7 +144,10 @@ func (cfg *schedulerConfig) printReplays(ctx context.Context, out io.Writer) err
 		return rig.Number(100 * t.used / max(t.hours, 1e-9) / float64(hosts*gpusPerHost))
 	}
 	add("GPUs in use while jobs wait, %", func(r replayed) string { return percent(r.waiting) })
-	add("the same until the last arrival, %", func(r replayed) string { return percent(r.arriving) })
+	for cause, name := range idleNames {
+		add("idle for "+name+", %", func(r replayed) string { return percent(gpuTime{r.idle[cause], r.waiting.hours}) })
+	}
+	add("in use until the last arrival, %", func(r replayed) string { return percent(r.arriving) })
 	add("hours until the last job has ended", func(r replayed) string { return rig.Number(r.took.Hours()) })
 	for _, class := range sizeClasses {
 		add(fmt.Sprintf("wait with %s GPUs, minutes: p50, p99, max", printClass(class)), func(r replayed) string {
