@@ -23,6 +23,8 @@ type Pool struct {
 	Interval time.Duration
 	// StopTakes is how long programs run after they were asked to stop.
 	StopTakes time.Duration
+	// StopsApart ends each world in an entry of its own, also if one plan has stopped several.
+	StopsApart bool
 	// Deaf makes the hosts ignore their orders, so that worlds have places and never run.
 	Deaf bool
 

@@ -115,7 +115,7 @@ func (p *Pool) obey() {
 		if p.ordered = nil; len(all) > 0 {
 			p.apply(answers(all...))
 		}
-		p.stop(stopped)
+		p.stopAll(stopped)
 	}
 }
 
@@ -128,6 +128,17 @@ func (p *Pool) spawn(r run) *musterv1.Answer {
 	}
 	p.programs[world].runs = append(p.programs[world].runs, r)
 	return &musterv1.Answer{Host: r.host, Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: r.rank, Order: r.order}}}
+}
+
+// stopAll calls stop once, or with StopsApart for each world.
+func (p *Pool) stopAll(runs []run) {
+	for p.StopsApart && len(runs) > 0 {
+		world := runs[0].rank.World
+		isOfWorld := func(r run) bool { return r.rank.World == world }
+		p.stop(slices.DeleteFunc(slices.Clone(runs), func(r run) bool { return !isOfWorld(r) }))
+		runs = slices.DeleteFunc(runs, isOfWorld)
+	}
+	p.stop(runs)
 }
 
 // stop ends some programs after StopTakes.

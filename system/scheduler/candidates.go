@@ -27,8 +27,8 @@ import (
 // So no chain of preemptions leads back to its first world. The first case exists because loans
 // have overtaken their lender. The second is for worlds that block GPUs without using any.
 //
-// Borrowers are preempted before the others, each in the order of compareCandidates. A pass finds
-// the candidates once, and the eligible ones once for each different preemptor.
+// Borrowers are preempted before the others, each in the order of compareCandidates. Until it
+// preempts, a pass finds the candidates once, and the eligible ones once for each preemptor.
 //
 // Tests: TestPreempt_NeedsAPreemptibleWorldOfALowerPriority,
 // TestPreempt_BorrowersOnlyForAWorldWithinItsQuota, TestPreempt_AWorldWithoutGPUsThatNoQuotaCovers,
@@ -75,6 +75,8 @@ func (p *pass) findCandidates() *candidates {
 			p.noteLeavingWorld(found, v)
 		case !v.isPreemptible || v.hasClaim:
 			continue
+		case slices.Contains(p.preempted, v):
+			found.staying[v.team] = found.staying[v.team].Minus(v.Held)
 		case p.nowNs-v.placedNs < p.settings.GetMinRunNs():
 			found.young = append(found.young, v)
 			found.soonestNs = min(found.soonestNs, p.goneNs(v))

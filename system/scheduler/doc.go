@@ -97,6 +97,7 @@
 //	loan.go           loans of reserved room, and their recall
 //	candidates.go     which worlds may be preempted, and by whom
 //	preempt.go        the choice of victims
+//	preempt_more.go   further preemptions in the same pass
 //	prospect.go       room that a world will soon have
 //	claim.go          room that is kept while victims end
 //	deadlock.go       worlds that wait for each other's hosts

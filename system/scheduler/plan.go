@@ -51,12 +51,17 @@ func Replan(pool *Pool, nowNs int64, earlier *Result) *Result {
 	p.advanceReplacements(promised)
 	p.classifyStuckJobs()
 	for i := range p.queue {
-		if p.cut || p.hasReachedBound(p.placed) {
+		if p.cut || p.hasReachedBound(p.placed+p.preemptions) {
 			p.cut = true
 			break
 		}
-		p.queue[i].reason = p.visit(i)
+		if p.preemptions > 0 {
+			p.queue[i].reason = p.visitToPreempt(i)
+		} else {
+			p.queue[i].reason = p.visit(i)
+		}
 	}
+	p.cut = p.cut || p.preemptions > 0 // the next pass sees the claims
 	p.planMoves()
 	p.planGrowths()
 
@@ -98,9 +103,11 @@ type pass struct {
 	limits map[string]*musterv1.TeamLimits
 
 	commands          []*musterv1.Command
-	placed, postponed int  // numbers of worlds
-	visited           int  // the number of hosts that searches for a layout have visited
-	cut               bool // the rest of the queue is left to the next pass
+	placed, postponed int      // numbers of worlds
+	preemptions       int      // the number of claims that this pass has made
+	preempted         []*world // their victims, see goOnAfter
+	visited           int      // the number of hosts that searches for a layout have visited
+	cut               bool     // the rest of the queue is left to the next pass
 	reservations      []*reservation
 	prospects         int   // how many of the reservations are prospects
 	dueNs             int64 // see Result.DueNs
@@ -201,10 +208,10 @@ func (p *pass) visit(position int) *reason {
 	return p.consider(w, position)
 }
 
-// hasLostTier reports whether the worlds that this pass has placed move a waiting world to a later
+// hasLostTier reports whether the room that this pass has given moves a waiting world to a later
 // tier of the queue.
 func (p *pass) hasLostTier(waiting *Waiting) bool {
-	return p.placed > 0 && waiting.tier < lacksQuota && p.tierOf(waiting.world) > waiting.tier
+	return p.placed+p.preemptions > 0 && waiting.tier < lacksQuota && p.tierOf(waiting.world) > waiting.tier
 }
 
 // consider takes the four steps for a world with a program, at a position in the queue. It returns
@@ -238,10 +245,10 @@ func (p *pass) consider(w *world, position int) *reason {
 	}
 
 	// Step 3: make room.
-	victims, prospect := p.preempt(w, v, why)
-	if victims != nil {
-		p.cut = true // the next pass sees the claim
-		return p.reasonForVictims(victims)
+	decided, prospect := p.preempt(w, v, why)
+	if decided != nil {
+		p.goOnAfter(w, v, *decided)
+		return p.reasonForVictims(decided.victims)
 	}
 	if w.Unannounced {
 		p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)

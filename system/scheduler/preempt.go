@@ -46,9 +46,9 @@ type victimSearch struct {
 	endNs int64    // when the world ends if it first waits for victims
 }
 
-// preempt makes room for a world that waits for a reason, if it then fits. It returns the victims
-// that it has preempted, or a prospect, or neither.
-func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservation) {
+// preempt makes room for a world that waits for a reason, if it then fits. It returns the
+// preemption that it has decided, or a prospect, or neither.
+func (p *pass) preempt(w *world, v *verdict, why *reason) (*preemption, *reservation) {
 	hasLoans := len(p.loansOf(w)) > 0
 	switch {
 	case v.cannotPreempt && !hasLoans: // an earlier world of its kind has tried
@@ -82,7 +82,7 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservatio
 	victims, l, prospect := s.victimsOrProspect(e)
 	if l != nil {
 		p.addPreempt(p.preemptMessage(w, l, victims))
-		return victims, nil
+		return &preemption{victims, l}, nil
 	}
 	if prospect == nil && len(p.reservations) > 0 {
 		why.victimsAreReserved = !p.fits(search{w: w, hosts: s.q.hosts, room: p.openTo(w, e.view, s.endNs)})

@@ -45,6 +45,7 @@ func measureDecisions(ctx context.Context, seed uint64, hosts, changes int) (too
 	p, r := fsmtest.NewPool(settings), rand.New(rand.NewPCG(seed, 1))
 	var started []string
 	p.Manual, p.Interval, p.StopTakes, p.OnStart = true, time.Hour, stopTakes, func(world string) { started = append(started, world) }
+	p.StopsApart = true // else a change would grow with the number of preemptions in a plan
 	addHosts(p, hosts)
 	defaults.setTeams(p, hosts)
 	created := 0
