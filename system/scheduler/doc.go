@@ -61,7 +61,7 @@
 // # Cost
 //
 // A pass visits each host and each waiting world a few times. Worlds of one kind ask for the same,
-// and room only shrinks during a pass. So once one of them has not fitted, the others need no
+// and free room only shrinks during a pass. So once one of them has not fitted, the others need no
 // search. Worlds that may preempt the same others share one view of the pool without those.
 //
 // # Files

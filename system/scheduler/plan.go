@@ -23,6 +23,7 @@ import (
 //
 // A pass is cut when it reaches a bound, or when a decision changes the pool in a way that the pass
 // does not track. The rest of the queue is then left to the next pass, which follows the commands.
+// After a preemption it may only add further ones, and always counts as cut (preempt_more.go).
 //
 // A pass never gives the same room twice (TestPlan_GivesNothingTwice), and does not change the pool
 // (TestPlan_IsAFunctionOfTheState). TestPlan_RunsEveryWorldThatCouldEverFit shows that a world
@@ -269,8 +270,8 @@ func (p *pass) consider(w *world, position int) *reason {
 	return p.reserve(w, v, why)
 }
 
-// verdict is what a pass has found out about the worlds of one kind. Room only shrinks during a
-// pass, so a step that has failed for one of them is not tried for the others.
+// verdict is what a pass has found out about the worlds of one kind. Free room only shrinks during
+// a pass, so a step that has failed for one of them is not tried for the others.
 type verdict struct {
 	choice *choice
 	team   *team

@@ -9,7 +9,8 @@ import (
 // One change can let many worlds preempt, and a pass for each of them would take long in a large
 // pool. So a pass goes on after a simple preemption (isSimple). It then counts that claim as the
 // next pass would, and may only preempt for further worlds. Any other decision is dropped, and left
-// to the next pass, which reads the claims from the state.
+// to the next pass, which reads the claims from the state. That pass also offers the room that
+// victims leave over to the worlds whose kinds have already failed in this one.
 //
 // Tests: TestPreempt_ForManyWorldsInOnePlan, TestPreempt_InOnePlanSharesAVictim.
 
@@ -35,15 +36,19 @@ func (p *pass) goOnAfter(w *world, v *verdict, decided preemption) {
 		p.running = replace(p.running, nil, expected, compareEnds)
 	}
 	p.preempted = append(p.preempted, c.victims...)
-	p.candidates = nil
-	v.cannotPreempt = false // the next world of its kind may find other victims
+	p.candidates, p.ports = nil, nil // both are found again
+	v.cannotPreempt = false          // the next world of its kind may find other victims
 }
 
 // isSimple reports whether a preemption changes nothing but the room of its own worlds. The pass
 // does not track what becomes of reservations, loans, and jobs with several worlds.
 func (p *pass) isSimple(w *world, decided preemption) bool {
-	isEntangled := func(v *world) bool { return len(v.lenders) > 0 || v.hasEnd || v.Record.Growth != nil || hasSiblings(v) }
-	isReserved := func(n *node) bool { return n.reservation != nil }
+	isReserved := func(n *node) bool { return n != nil && n.reservation != nil }
+	isOnReservedHost := func(place fsm.PoolPlace) bool { return isReserved(p.nodeOf(place.Host)) }
+	isEntangled := func(v *world) bool {
+		wantsHosts := len(v.Vacant) > 0 || v.Record.Growth != nil
+		return wantsHosts || len(v.lenders) > 0 || v.hasEnd || hasSiblings(v) || slices.ContainsFunc(v.Places, isOnReservedHost)
+	}
 	return w.isPlain() && w.gang == nil && !hasSiblings(w) &&
 		!slices.ContainsFunc(decided.victims, isEntangled) &&
 		!slices.ContainsFunc(decided.layout.nodes, isReserved)
