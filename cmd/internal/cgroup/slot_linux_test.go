@@ -79,3 +79,18 @@ func TestSlot_GetsItsKeeperBack(t *testing.T) {
 	_, _, again := h.run(Limits{Processes: 8}, "true", nil)
 	require.Equal(t, first.Keeper, again.Keeper)
 }
+
+func TestSlot_StartsNothingInAGroupThatWasEditedBetweenRuns(t *testing.T) {
+	need.RealTime(t)
+	h, ran := newHost(t), filepath.Join(t.TempDir(), "ran")
+	spare, _, _ := h.small(Limits{}, "true")
+	require.NoError(t, os.WriteFile(filepath.Join(spare.Pids, "pids.max"), []byte("7"), 0))
+
+	edited, _, status := h.run(Limits{}, "echo >"+ran, nil)
+	require.True(t, status.Late, status.Failure)
+	require.NoFileExists(t, ran)
+	requireGone(t, edited)
+
+	h.run(Limits{}, "echo >"+ran, nil)
+	require.FileExists(t, ran)
+}

@@ -46,7 +46,7 @@ func (g *Group) Become(next *Group) error {
 			return err
 		}
 	}
-	next.Serial = g.Serial
+	next.Serial, next.Settings = g.Serial, g.Settings
 	return nil
 }
 

@@ -79,15 +79,25 @@ func (k *process) mayLeaveGroup(peak uint64) bool {
 		!slices.ContainsFunc(g.Dirs(), hasSubgroups)
 }
 
-// leftForReuse resets the counters of a group, and returns it as the next run will find it; nil if
-// that fails.
+// leftForReuse resets the counters of a group, and returns it as the next run will find it. If that
+// fails, it removes the group and returns nil.
 func (g *Group) leftForReuse() *Group {
 	if writeControl(g.Memory, "memory.max_usage_in_bytes", "0") != nil || writeControl(g.CPUAcct, "cpuacct.usage", "0") != nil {
+		g.Remove()
 		return nil
 	}
 	left := *g
 	left.Settings = g.ReadSettings()
 	return &left
+}
+
+// checkUnchanged fails if the limits of a used group have changed since its last run. The start
+// then counts as late, so the agent repeats it in another group. g may be nil.
+func (g *Group) checkUnchanged() error {
+	if g == nil || g.Settings == "" || g.ReadSettings() == g.Settings {
+		return nil
+	}
+	return fmt.Errorf("its control group was edited while it waited for a run, so %w", errLate)
 }
 
 func hasSubgroups(dir string) bool {

@@ -210,10 +210,8 @@ func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	end.usage = usage
 	finishScratch()
 	if end.left == "" && k.mayLeaveGroup(peak) {
+		k.guard.leave() // first, since a stop that arrives until then changes the group
 		end.spareGroup = k.spec.Group.leftForReuse()
-	}
-	if end.spareGroup != nil {
-		k.guard.leave()
 	} else {
 		leftInGroup := k.guard.close()
 		end.left = cmp.Or(end.left, leftInGroup)

@@ -17,6 +17,9 @@ var errLate = errors.New("the time to start the program has passed")
 // start starts the program, or returns an exit code and the reason in words for people.
 func (k *process) start() (pid int, code uint32, err error) {
 	s := k.spec
+	if err := s.ownGroup().checkUnchanged(); err != nil {
+		return 0, CodeCannotRun, err
+	}
 	var file programFile
 	inspect := inspectProgram
 	if s.Container != nil {

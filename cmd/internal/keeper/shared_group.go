@@ -29,7 +29,7 @@ type Group struct {
 	MemoryBytes uint64 `json:",omitempty"`
 	// Serial tells a keeper that it has had this group under another name. Start sets it.
 	Serial uint64 `json:",omitempty"`
-	// Settings is the result of ReadSettings after a run, if its keeper has left the group.
+	// Settings is the result of ReadSettings after its last run; empty if the group is new.
 	Settings string `json:",omitempty"`
 }
 

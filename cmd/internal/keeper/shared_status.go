@@ -47,8 +47,8 @@ type Status struct {
 	LogFileError string `json:",omitempty"`
 	// Left names processes that could not be killed.
 	Left string
-	// Late is true if Spec.StartBy had passed. Dir then looks as if it never had a keeper, and can be
-	// used again after Program.Close.
+	// Late is true if Spec.StartBy had passed, or a used Group was edited. Dir then looks as if it
+	// never had a keeper, and can be used again after Program.Close.
 	Late bool `json:",omitempty"`
 	// Reusable is true if the keeper waits for another Spec.
 	Reusable bool `json:",omitempty"`

@@ -349,7 +349,7 @@ func (a *Agent) awaitExit(one *run, log hclog.Logger, endPMI func()) {
 		a.groups.Recycle(status.Group, limitsOf(rank.Order))
 	}
 	if status.Late {
-		a.postpone(one)
+		a.postpone(one, status.Failure)
 		return
 	}
 	if status.Left != "" {
@@ -395,9 +395,9 @@ func withException(lines, exception string) string {
 }
 
 // postpone returns a run to the client, since its keeper was too late to start the program.
-func (a *Agent) postpone(one *run) {
-	a.logOf(one.rank).Warn("the rank was not started within a lease, and starts only if the cluster still wants it; " +
-		"if that repeats, check the file system of its program")
+func (a *Agent) postpone(one *run, reason string) {
+	a.logOf(one.rank).Warn("the rank was not started within a lease, and starts only if the cluster still wants it; "+
+		"if that repeats, check the file system of its program", "reason", reason)
 	one.program.Close() // the next keeper needs its directory
 	a.output.Untrack(one.rank.Number)
 	a.mu.Lock()
