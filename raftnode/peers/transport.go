@@ -97,15 +97,30 @@ func (t *Transport) forward() {
 			if t.intercept(rpc) {
 				continue
 			}
-			select {
-			case t.requests <- rpc:
-			case <-t.closed:
-				return
+			if q, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest); isSnapshot {
+				t.deliver(heartbeatBefore(q))
 			}
+			t.deliver(rpc)
 		case <-t.closed:
 			return
 		}
 	}
+}
+
+// deliver waits until Raft takes a request, or the transport is closed.
+func (t *Transport) deliver(rpc raft.RPC) {
+	select {
+	case t.requests <- rpc:
+	case <-t.closed:
+	}
+}
+
+// heartbeatBefore returns a heartbeat from the sender of a snapshot, which makes a candidate a
+// follower. With the snapshot alone Raft stays a candidate, but notes a leader that it never
+// forgets. If that leader then dies, the node refuses every pre-vote, and no other is elected.
+func heartbeatBefore(q *raft.InstallSnapshotRequest) raft.RPC {
+	heartbeat := &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term}
+	return raft.RPC{Command: heartbeat, RespChan: make(chan raft.RPCResponse, 1)}
 }
 
 // intercept answers requests that Raft must not see. Those are invalid ones, and requests for votes
