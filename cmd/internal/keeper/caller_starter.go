@@ -94,7 +94,8 @@ func (s *Starter) Release() {
 	}
 }
 
-// take returns a keeper that is ready, or nil. It prefers the one that has left a group.
+// take returns a keeper that is ready, or nil. It prefers one whose last run had the group with
+// this Serial.
 func (s *Starter) take(group uint64) *idle {
 	s.mu.Lock()
 	defer s.mu.Unlock()

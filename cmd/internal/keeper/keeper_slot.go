@@ -13,8 +13,8 @@ import (
 //	its control files  open in the keeper, as this file arranges
 //	the directory      renamed for the next run, see caller_reset.go
 //
-// The new names keep a process of an earlier run, such as one that it has started through cron,
-// from the next run. No program inherits a kept descriptor.
+// A process may have escaped an earlier run, as through cron. It only knows the old names, so it
+// cannot write to the files of the next run. No program inherits a kept descriptor.
 
 // ownProcDir has the control files of the keeper itself.
 const ownProcDir = "/proc/self"
@@ -25,7 +25,7 @@ type slot struct {
 }
 
 func newSlot() *slot {
-	keepDir(ownProcDir, ownProcDir)
+	keepDir(ownProcDir)
 	return &slot{}
 }
 
@@ -37,7 +37,7 @@ func (s *slot) prepare(spec Spec) {
 	if last != nil && next != nil && last.Serial == next.Serial {
 		names := next.Dirs()
 		for i, dir := range last.Dirs() {
-			keepDir(dir, names[i])
+			renameKeptDir(dir, names[i])
 		}
 		return
 	}
@@ -48,8 +48,8 @@ func (s *slot) prepare(spec Spec) {
 	}
 	if next != nil {
 		for _, dir := range next.Dirs() {
-			keepDir(dir, dir)
-			keepDir(homeOf(dir), homeOf(dir))
+			keepDir(dir)
+			keepDir(homeOf(dir))
 		}
 	}
 }
@@ -57,16 +57,22 @@ func (s *slot) prepare(spec Spec) {
 // homeOf returns the group of the keeper, given a directory of a run in cgroup 1.
 func homeOf(dir string) string { return filepath.Dir(filepath.Dir(dir)) }
 
-// keepDir keeps the control files of a directory open. It had the name earlier before.
-func keepDir(earlier, dir string) {
+// keepDir keeps the control files of a directory open from now on.
+func keepDir(dir string) {
 	keptDirs.Lock()
 	defer keptDirs.Unlock()
-	files := keptDirs.files[earlier]
-	if files == nil {
-		files = map[controlFileKey]openedFile{}
+	if keptDirs.files[dir] == nil {
+		keptDirs.files[dir] = map[controlFileKey]openedFile{}
 	}
-	delete(keptDirs.files, earlier)
-	keptDirs.files[dir] = files
+}
+
+// renameKeptDir notes that the agent has renamed a kept directory.
+func renameKeptDir(from, to string) {
+	keptDirs.Lock()
+	defer keptDirs.Unlock()
+	files := keptDirs.files[from]
+	delete(keptDirs.files, from)
+	keptDirs.files[to] = files
 }
 
 // releaseDir closes the files of a kept directory.

@@ -28,7 +28,7 @@ type openedFile struct {
 	err error
 }
 
-// writeControl writes to a control file. dir may be empty.
+// writeControl writes to a control file.
 func writeControl(dir, file, text string) error {
 	return withControl(dir, file, unix.O_WRONLY, func(fd int) error {
 		_, err := unix.Pwrite(fd, []byte(text), 0)
@@ -67,7 +67,7 @@ func withControl(dir, file string, flags int, use func(fd int) error) error {
 	if !isKnown {
 		opened.fd, opened.err = open()
 	}
-	if opened.err == nil || opened.err == unix.ENOENT { // other errors may pass
+	if opened.err == nil || opened.err == unix.ENOENT { // after other errors it tries again
 		kept[key] = opened
 	}
 	if opened.err != nil {
