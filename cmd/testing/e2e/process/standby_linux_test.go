@@ -322,7 +322,9 @@ sys.exit(1)`})
 	}, 2*patience, 50*time.Millisecond)
 }
 
-// TestStandby_HostIsShortOfMemory: the rank has no limit, and fills its agent's cage to 96 %.
+// TestStandby_HostIsShortOfMemory: the rank has no limit, and fills its agent's cage to 96 %. It
+// adds up the processes in there. The cage's memory.stat can lag by more than the remaining 4 %,
+// and the kernel would then kill the rank.
 func TestStandby_HostIsShortOfMemory(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -330,15 +332,22 @@ func TestStandby_HostIsShortOfMemory(t *testing.T) {
 	cage, c := newCage(t), OneServer(t)
 	cage.start(t, "host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--cgroups", "delegated")
 	w := newStandbyWorld(t, c, "w", map[string]string{"site-packages/library.py": "", "main.py": `
-import signal, time
+import contextlib, pathlib, re, signal, time
 held = []
 def used():
-    stat = dict(line.split() for line in open("` + cage["memory"] + `/memory.stat"))
-    return sum(int(stat[name]) for name in (("anon", "shmem") if "anon" in stat else ("total_rss", "total_shmem")))
+    total = 0
+    for group, _, _ in os.walk("` + cage["memory"] + `"):
+        with contextlib.suppress(OSError):  # the group of the parked process disappears
+            total += sum(map(memory_of, set(pathlib.Path(group, "cgroup.procs").read_text().split())))
+    return total
+def memory_of(pid):
+    with contextlib.suppress(OSError):
+        return sum(int(kib) << 10 for kib in re.findall(r"RssAnon:\s+(\d+)", pathlib.Path("/proc", pid, "status").read_text()))
+    return 0
 def fill(*_):
     while True:
-        while used() < 0.96 * (512 << 20):
-            held.append(b"x" * (1 << 20))
+        if (missing := int(0.96 * (512 << 20)) - used()) > 0:
+            held.append(b"x" * missing)
         time.sleep(0.05)
 signal.signal(signal.SIGUSR1, fill)` + importsLibrary}).create("-- python main.py")
 	rank, parked := w.pid(1), w.parked(0, "library")
