@@ -10,14 +10,14 @@ import (
 )
 
 // A garbage collection competes with Raft and with starts, and can delay heartbeats. Servers
-// and agents therefore collect less often: a small heap may grow to five times its live size, a
+// and agents therefore collect less often: a small heap may grow to four times its live size, a
 // large one by a fixed allowance or to double its size.
 const (
 	// ServerGarbage and AgentGarbage are that allowance, in bytes. A host's memory is for its ranks.
 	ServerGarbage, AgentGarbage = 512 << 20, 32 << 20
 
 	minPercent = 100
-	maxPercent = 400
+	maxPercent = 300
 
 	// Go also collects after two minutes without a collection. That was a sixth of the processor time
 	// in "bench hosts", so a quiet server waits for maxQuiet instead.

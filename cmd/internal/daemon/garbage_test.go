@@ -10,7 +10,7 @@ import (
 
 func TestGarbagePercent(t *testing.T) {
 	for live, percent := range map[uint64]int{
-		0: 400, 4 << 20: 400, 128 << 20: 400, 256 << 20: 200, 512 << 20: 100, 8 << 30: 100,
+		0: 300, 4 << 20: 300, 128 << 20: 300, 256 << 20: 200, 512 << 20: 100, 8 << 30: 100,
 	} {
 		require.Equal(t, percent, garbagePercent(live, ServerGarbage), "%d MiB", live>>20)
 	}
