@@ -31,7 +31,9 @@ import (
 // Rule 6 uses the turn instead, which a world keeps until it is requeued. An array has one turn,
 // for its next task, and arrives anew with each start. Its other tasks come last by rule 6.
 //
-// A world that has lost a host or a GPU then advances within its tier (replacement.go).
+// Some worlds then advance within their tier, against rules 4 to 6: those that had a prospect in
+// the last plan (prospect.go), and those that have lost a host or a GPU (replacement.go). Both take
+// along the worlds whose reservations they would otherwise overtake.
 //
 // The first row that applies gives the tier of a world (tierOf):
 //
@@ -80,6 +82,23 @@ func (p *pass) order() []Waiting {
 		queue[i] = Waiting{world: entries[index], tier: tier(key >> keyTierShift)}
 	}
 	return queue
+}
+
+// unpromotedByTier returns a part of the queue for each tier of each priority, without the promoted
+// worlds of the fair order. Only within such a part may a world advance. No part is empty.
+func (p *pass) unpromotedByTier() (parts [][]Waiting) {
+	for from, to := 0, 0; from < len(p.queue); from = to {
+		first := p.queue[from]
+		for ; to < len(p.queue) && p.queue[to].tier == first.tier && p.queue[to].world.priority == first.world.priority; to++ {
+			if p.pool.isFair() && p.isPromoted(p.queue[to].world) { // those come first in a tier
+				from = to + 1
+			}
+		}
+		if from < to {
+			parts = append(parts, p.queue[from:to])
+		}
+	}
+	return parts
 }
 
 // isFair reports whether the fair order applies.

@@ -33,8 +33,8 @@ import (
 // the pool.
 func Plan(pool *Pool, nowNs int64) *Result { return Replan(pool, nowNs, nil) }
 
-// Replan is Plan after an earlier plan for the same pool, which may be nil. A world that has lost a
-// host does not overtake the reservations of that plan.
+// Replan is Plan after an earlier plan for the same pool, which may be nil. The prospects of that
+// plan keep their turns, and a world that has lost a host does not overtake its reservations.
 func Replan(pool *Pool, nowNs int64, earlier *Result) *Result {
 	if len(pool.waiting)+len(pool.growing)+len(pool.leaving) == 0 {
 		hosts := &Pool{settings: pool.settings, topology: pool.topology, inOrder: slices.Clone(pool.inOrder)}
@@ -49,6 +49,7 @@ func Replan(pool *Pool, nowNs int64, earlier *Result) *Result {
 	p.keepGrowths()
 	p.keepClaims()
 	p.queue = p.order()
+	p.keepTurnsOfProspects(promised)
 	p.advanceReplacements(promised)
 	p.classifyStuckJobs()
 	for i := range p.queue {
@@ -113,7 +114,8 @@ type pass struct {
 	prospects         int   // how many of the reservations are prospects
 	dueNs             int64 // see Result.DueNs
 	needs             needs
-	advanced          map[uint64]bool // the jobs that advanceReplacements has moved up, by jobOf
+	advanced          map[uint64]bool   // the jobs that have lost room and have passed others, by jobOf
+	holders           map[uint64]holder // by generation
 
 	// Caches and buffers.
 	kinds       map[unique.Handle[kind]]*verdict
@@ -148,6 +150,8 @@ func newPass(pool *Pool, nowNs int64) *pass {
 		pool:      pool,
 		limits:    pool.limits,
 		dueNs:     never,
+		advanced:  map[uint64]bool{},
+		holders:   map[uint64]holder{},
 		choices:   map[choiceKey]*choice{},
 		byLabel:   map[string]map[string][]*node{},
 		values:    map[string]int{},

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"slices"
 
 	"muster/fsm"
@@ -16,8 +17,14 @@ import (
 // Unlike other reservations, a prospect may be on hosts that earlier worlds could use, and its room
 // is not lent. Otherwise new borrowers would take the room, and min-run would protect them in turn.
 //
+// A world with a prospect does without the claim that a preemption would give it. So within its
+// quota it keeps its turn (keepTurnsOfProspects). Otherwise new worlds with less usage could take
+// one prospect after the other from it, and it would never preempt. A new leader knows no
+// earlier prospects.
+//
 // Tests: TestPreempt_NotWithinMinRun, TestPreempt_NewBorrowersDoNotRenewMinRun,
-// TestPreempt_TwoWorldsDoNotAwaitOneTimeLimit, TestPreempt_AtOnceForManySmallWorlds.
+// TestPreempt_TwoWorldsDoNotAwaitOneTimeLimit, TestPreempt_AtOnceForManySmallWorlds, and
+// TestProspect_* in prospect_test.go.
 
 const (
 	// maxProspects bounds the prospects of a pass.
@@ -90,9 +97,69 @@ func (s *victimSearch) awaitMinRun(victims []*world, l *layout, atNs int64) *res
 // keepProspect keeps the room of a prospect, and returns the reason why w waits.
 func (p *pass) keepProspect(w *world, v *verdict, r *reservation, why *reason) *reason {
 	p.prospects++
+	p.noteHolder(w, true)
 	v.team.promised = v.team.promised.Plus(r.layout.total(w))
 	// The next world of this kind needs other room, so it searches again until the bound is reached.
 	v.cannotPreempt = p.prospects >= maxProspects
 	p.keepReserved(w, v.team, r, false)
 	return p.withReservation(w, why, r)
+}
+
+// holder is a world for which a pass has reserved room: on hosts, in its team, or for its owner.
+type holder struct {
+	turn        int // how many worlds became holders before it
+	hasProspect bool
+}
+
+// noteHolder records that the pass has reserved room for w. A world may reserve several kinds.
+func (p *pass) noteHolder(w *world, isProspect bool) {
+	h, isKnown := p.holders[w.generation]
+	if !isKnown {
+		h.turn = len(p.holders)
+	}
+	h.hasProspect = h.hasProspect || isProspect
+	p.holders[w.generation] = h
+}
+
+// keepTurnsOfProspects moves the worlds that had a prospect in an earlier pass to the front of the
+// first tier, behind the promoted ones. The holders that came before them move too, so that no
+// reservation is overtaken. earlier may be nil.
+func (p *pass) keepTurnsOfProspects(earlier *pass) {
+	if earlier == nil || earlier.prospects == 0 {
+		return
+	}
+	for _, part := range p.unpromotedByTier() {
+		if part[0].tier != usesQuota {
+			continue
+		}
+		lastProspect := -1
+		for _, waiting := range part {
+			if h := earlier.holders[waiting.world.generation]; h.hasProspect {
+				lastProspect = max(lastProspect, h.turn)
+			}
+		}
+		p.moveToFront(part, earlier.holders, lastProspect)
+	}
+}
+
+// moveToFront puts the holders with turns up to lastTurn first, in the order of those turns. The
+// other worlds keep their order.
+func (p *pass) moveToFront(queue []Waiting, holders map[uint64]holder, lastTurn int) {
+	var front, others []Waiting
+	for _, waiting := range queue {
+		w := waiting.world
+		if h, isHolder := holders[w.generation]; !isHolder || h.turn > lastTurn {
+			others = append(others, waiting)
+			continue
+		}
+		if w.replaces && len(others) > 0 {
+			p.advanced[w.jobOf()] = true
+		}
+		front = append(front, waiting)
+	}
+	slices.SortFunc(front, func(a, b Waiting) int {
+		return cmp.Compare(holders[a.world.generation].turn, holders[b.world.generation].turn)
+	})
+	copy(queue, front)
+	copy(queue[len(front):], others)
 }

@@ -42,16 +42,9 @@ func (p *pass) advanceReplacements(earlier *pass) {
 	if replacing == nil {
 		return
 	}
-	p.advanced = map[uint64]bool{}
 	reserved := earlier.reservationsWithout(replacing)
-	for from, to := 0, 0; from < len(p.queue); from = to { // once for each tier of each priority
-		first := p.queue[from]
-		for ; to < len(p.queue) && p.queue[to].tier == first.tier && p.queue[to].world.priority == first.world.priority; to++ {
-			if p.pool.isFair() && p.isPromoted(p.queue[to].world) { // those come first in a tier
-				from = to + 1
-			}
-		}
-		p.advanceInTier(p.queue[from:to], reserved)
+	for _, part := range p.unpromotedByTier() {
+		p.advanceInTier(part, reserved)
 	}
 }
 

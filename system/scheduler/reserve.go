@@ -289,6 +289,7 @@ func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
 		n.contested = true
 	}
 	p.reservations = append(p.reservations, r)
+	p.noteHolder(w, false)
 }
 
 // Reservations within the limits of a team.
@@ -362,6 +363,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 		then = t.held
 	}
 	t.reservation = kept
+	p.noteHolder(w, false)
 	t.heldThen = w.addTo(then, need)
 }
 
