@@ -59,6 +59,25 @@ func (s *State) firstStopDeadline(endings []ending, everything bool, timeout int
 	return deadline + s.core.Settings.GetStopMarginNs()
 }
 
+// stopEndWithoutLeases returns a time by which the stop of w is over if its hosts answer. It
+// returns unbounded if the stop waits for no lease, or if no such time is known.
+func (s *State) stopEndWithoutLeases(w *world) int64 {
+	op := s.stops[w.rec.Stop]
+	if op == nil || !s.mayRunAgain(w, w.rec.End) {
+		return unbounded
+	}
+	margin := s.core.Settings.GetStopMarginNs()
+	end := unbounded
+	if w.rec.LeaveByNs != 0 {
+		end = w.rec.LeaveByNs + margin
+	}
+	// The operation does not store from when a timeout of its own counts.
+	if op.rec.ProcTimeoutNs == 0 {
+		end = min(end, w.rec.Condition.GetSinceNs()+s.procTimeout(0, w)+margin)
+	}
+	return end
+}
+
 // procTimeout returns the given timeout or, if that is 0, the default for the members of w. w is
 // nil for Detached members, whose default is a setting.
 func (s *State) procTimeout(given int64, w *world) int64 {

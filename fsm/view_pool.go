@@ -75,7 +75,9 @@ type PoolWorld struct {
 	Held Room
 	// StopsByNs is when its stop operation ceases to wait for its ranks, or 0 if it has no operation.
 	StopsByNs int64
-	Role      PoolRole
+	// GoneByNs is StopsByNs if its hosts answer, so without a wait for their leases.
+	GoneByNs int64
+	Role     PoolRole
 
 	// Vacant has the places that want a host. The fields below are set only if there are some, except
 	// where they state otherwise.
@@ -135,6 +137,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	if at := w.rec.GiveUpNs; at != 0 {
 		pw.StopsByNs = min(pw.StopsByNs, at)
 	}
+	pw.GoneByNs = min(pw.StopsByNs, s.stopEndWithoutLeases(w))
 	waits := len(w.vacant) > 0
 	wantsToMove := w.rec.Stop == 0 && w.rec.Move.GetRoom() != musterv1.PlannedMove_ROOM_UNSPECIFIED
 	if waits || wantsToMove || w.rec.Spec.GetElastic() != nil {

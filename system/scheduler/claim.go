@@ -298,10 +298,10 @@ func (p *pass) reasonForVictims(victims []*world) *reason {
 // a preemption at the earliest time.
 func (p *pass) goneNs(v *world) int64 {
 	preemption := v.Record.Preemption
-	isStopping := v.StopsByNs != 0
+	isStopping := v.GoneByNs != 0
 	switch {
 	case isStopping && preemption != nil, isStopping && p.isEnding(v):
-		return v.StopsByNs
+		return v.GoneByNs
 	case preemption != nil: // it may still save
 		return preemption.DeadlineNs + v.stopNs
 	}
@@ -326,5 +326,5 @@ func (p *pass) isEnding(v *world) bool {
 		return false
 	}
 	_, cutsGrace := fsm.MaxGrace(p.settings)
-	return !cutsGrace || v.StopsByNs <= p.nowNs+p.yieldNs(v)
+	return !cutsGrace || v.GoneByNs <= p.nowNs+p.yieldNs(v)
 }

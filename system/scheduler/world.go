@@ -26,6 +26,9 @@ import (
 //   - the pauses before the restarts that it has left, as far as it keeps its hosts through them,
 //   - its grace and the stop margin.
 //
+// Ends assume that hosts answer. A stop may also wait for the lease of a silent host, but an end
+// must not grow by that when the stop begins: backfill would use the time, and delay a reservation.
+//
 // A world without a time limit has the length and the end never.
 //
 // TestBackfill_StartsWorldsThatEndInTime shows each part of the length, and
@@ -254,7 +257,7 @@ func (w *world) endWith(lengthNs int64) int64 {
 	case len(w.Vacant) > 0: // its time may stand still while it waits
 		return never
 	case rec.End != nil:
-		return w.StopsByNs
+		return w.GoneByNs
 	case lengthNs == never:
 		return never
 	case rec.AwaitsRoles: // its time has not begun
@@ -265,7 +268,7 @@ func (w *world) endWith(lengthNs int64) int64 {
 		return never
 	}
 	// The world runs again after its pause and its stop.
-	return max(rec.PausedUntilNs, w.StopsByNs) + lengthNs
+	return max(rec.PausedUntilNs, w.GoneByNs) + lengthNs
 }
 
 // endFrom returns when a waiting world has ended if it gets its hosts at a time.
