@@ -98,9 +98,10 @@ func (t *Transport) forward() {
 				continue
 			}
 			if q, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest); isSnapshot {
-				t.deliver(heartbeatBefore(q))
+				t.deliverSnapshot(rpc, q)
+			} else {
+				t.deliver(rpc)
 			}
-			t.deliver(rpc)
 		case <-t.closed:
 			return
 		}
@@ -115,12 +116,21 @@ func (t *Transport) deliver(rpc raft.RPC) {
 	}
 }
 
-// heartbeatBefore returns a heartbeat from the sender of a snapshot, which makes a candidate a
-// follower. With the snapshot alone Raft stays a candidate, but notes a leader that it never
-// forgets. If that leader then dies, the node refuses every pre-vote, and no other is elected.
-func heartbeatBefore(q *raft.InstallSnapshotRequest) raft.RPC {
+// deliverSnapshot passes a snapshot to Raft, unless this node has a later one (compacted.go).
+//
+// A heartbeat from the sender goes first, which makes a candidate a follower. With the snapshot
+// alone Raft stays a candidate, but notes a leader that it never forgets. If that leader then dies,
+// the node refuses every pre-vote, and no other is elected.
+func (t *Transport) deliverSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
+	answered := make(chan raft.RPCResponse, 1)
 	heartbeat := &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term}
-	return raft.RPC{Command: heartbeat, RespChan: make(chan raft.RPCResponse, 1)}
+	t.deliver(raft.RPC{Command: heartbeat, RespChan: answered})
+	// Raft has taken the heartbeat, so it has finished installing any earlier snapshot.
+	if q.LastLogIndex < t.network.loadedSnapshotIndex() {
+		go t.confirmOldSnapshot(rpc, answered)
+		return
+	}
+	t.deliver(rpc)
 }
 
 // intercept answers requests that Raft must not see. Those are invalid ones, and requests for votes
@@ -133,6 +143,7 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 	switch q := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		t.network.noteCommitted(string(q.ID), q.LeaderCommitIndex)
+		t.network.skipCompacted(q)
 	case *raft.RequestVoteRequest:
 		return t.interceptVote(rpc, q)
 	case *raft.TimeoutNowRequest:

@@ -214,6 +214,20 @@ func (s *Store) LastEntry() (index, term uint64, err error) {
 // SnapshotIndex returns the index at which the newest snapshot ends; 0 without a snapshot.
 func (s *Store) SnapshotIndex() uint64 { return s.snapshots.index.Load() }
 
+// CompactedIndex returns the last entry that is in the newest snapshot, and no longer in the log.
+// It returns 0 if there is none, or if the log cannot be read.
+func (s *Store) CompactedIndex() uint64 {
+	snapshot := s.SnapshotIndex()
+	first, err := s.cache.FirstIndex()
+	switch {
+	case err != nil:
+		return 0
+	case first == 0: // the log is empty
+		return snapshot
+	}
+	return min(snapshot, first-1)
+}
+
 // SnapshotBytes returns the size of the newest snapshot; 0 without a snapshot.
 func (s *Store) SnapshotBytes() int64 { return s.snapshots.bytes.Load() }
 

@@ -190,3 +190,21 @@ type noMachine struct{}
 func (noMachine) Apply(*raft.Log) any                 { return nil }
 func (noMachine) Snapshot() (raft.FSMSnapshot, error) { return nil, io.EOF }
 func (noMachine) Restore(r io.ReadCloser) error       { return r.Close() }
+
+// A crash can leave the old log beside an installed snapshot. Its entries may differ from that.
+func TestCompactedIndex_EndsBeforeTheLog(t *testing.T) {
+	s := newLog(t, t.TempDir(), Bolt, 150)
+	defer s.Close()
+	logs, _, snapshots := s.Raft()
+	sink, err := snapshots.Create(1, 100, 3, raft.Configuration{}, 1, nil)
+	require.NoError(t, err)
+	require.NoError(t, sink.Close())
+	require.Zero(t, s.CompactedIndex())
+
+	require.NoError(t, logs.DeleteRange(1, 89))
+	require.EqualValues(t, 89, s.CompactedIndex())
+	require.NoError(t, logs.DeleteRange(90, 120))
+	require.EqualValues(t, 100, s.CompactedIndex())
+	require.NoError(t, logs.DeleteRange(121, 150))
+	require.EqualValues(t, 100, s.CompactedIndex())
+}
