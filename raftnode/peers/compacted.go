@@ -33,7 +33,7 @@ func (n *Network) loadedSnapshotIndex() uint64 {
 
 // skipCompacted removes from a request what this node has compacted.
 func (n *Network) skipCompacted(q *raft.AppendEntriesRequest) {
-	if q.PrevLogEntry > n.cfg.Storage.SnapshotIndex() { // as usual, so the log need not be read
+	if q.PrevLogEntry > n.cfg.Storage.SnapshotIndex() { // the usual case, which reads no log
 		return
 	}
 	skipCovered(q, min(n.loadedSnapshotIndex(), n.cfg.Storage.CompactedIndex()))
