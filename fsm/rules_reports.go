@@ -268,11 +268,11 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 	if v != nil {
 		return v
 	}
-	s.markGreeted(member.Proc)
+	isFirstHello := s.markGreeted(member.Proc)
 	s.confirmOrders(member.Proc, member.HighestOrder)
 	// The leader splits a long hello into several entries. Only the first one describes the host.
 	if member.Proc.GetRole() == musterv1.Role_ROLE_HOST && !member.Again {
-		s.endVanishedRuns(member)
+		s.endVanishedRuns(member, isFirstHello)
 		s.declareFeatures(member)
 		s.noteUnwell(member)
 		s.noteSurvivors(member)
@@ -281,17 +281,18 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 	return nil
 }
 
-// markGreeted notes that a session has opened for a member. Only such members count as agents for
-// the mass-expiry brake.
-func (s *State) markGreeted(p *musterv1.ProcRef) {
+// markGreeted notes that a session has opened for a member, and reports whether it is the first of
+// its incarnation. Only such members count as agents for the mass-expiry brake.
+func (s *State) markGreeted(p *musterv1.ProcRef) (isFirst bool) {
 	m := id.SeatOf(p)
 	slot, rec := s.lookup(m)
 	if rec == nil || rec.greeted {
-		return // the member is Detached, or has had a session before
+		return false // the member is Detached, or has had a session before
 	}
 	rec = rec.clone()
 	rec.greeted = true
 	s.replaceMember(s.worldOrPool(m), slot, rec)
+	return true
 }
 
 // applyHelloRun applies a run that a hello lists. The run has an effect only if its host is among

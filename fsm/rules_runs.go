@@ -154,12 +154,20 @@ func (s *State) rankEnded(w *world, slot Slot, present *record, reported *muster
 }
 
 // endVanishedRuns ends the runs whose orders a host has accepted, but which its hello does not
-// list. That happens when a restored state is older than the state of the host.
-func (s *State) endVanishedRuns(member *musterv1.HelloMember) {
+// list. That happens when a restored state is older than the state of the host, or when the host
+// has lost the files of a run with its power.
+//
+// A run can start while its host still holds back the confirmation, because an earlier order waits
+// for its check or its upload. A hello may have been written before such a run, and arrive after
+// it. The first hello of an incarnation cannot be late in that way, so it must list that run, too.
+func (s *State) endVanishedRuns(member *musterv1.HelloMember, isFirstHello bool) {
+	listsAllStarted := isFirstHello && s.follows(firstHelloListsStartedRuns)
 	h := s.hostAt(member.Proc.GetRank())
 	for m, w := range s.ranksOn(h) {
 		slot, rec := s.lookup(m)
-		mustBeListed := rec.isRunning() && rec.order <= member.GetHighestOrder()
+		isConfirmed := rec.isRunning() && rec.order <= member.GetHighestOrder()
+		hasStarted := rec.isRunning() && rec.assigned() == musterv1.Assignment_STATE_STARTED
+		mustBeListed := isConfirmed || hasStarted && listsAllStarted
 		if mustBeListed && !slices.Contains(member.GetHeld(), rec.order) {
 			s.rankVanished(w, slot, rec, "its host no longer runs it")
 		}

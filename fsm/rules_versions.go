@@ -111,6 +111,8 @@ const (
 	textsSpeakOfJobs = version4
 	// Before, a requeue during a restart of some ranks took the hosts from those that still ran.
 	requeuesStopSparedRanks = version4
+	// Before, a host could lose a started run unnoticed if it had not confirmed the order yet.
+	firstHelloListsStartedRuns = version4
 )
 
 // The gates of version 3, which is released and closed.
