@@ -111,6 +111,7 @@
 //	shared_waits.go          times on which both sides rely
 //	shared_behind_env.go     the command that env(1) runs
 //	shared_group.go          Group: its counters and its removal
+//	shared_group_visits.go   why that removal waits for the keeper of a guest
 //	shared_memory_limit.go   the control group that limits the memory of this process
 //	shared_oom.go            the watch on the kernel's counter of OOM kills
 //	shared_processes.go      the process table

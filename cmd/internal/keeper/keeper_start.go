@@ -125,6 +125,9 @@ func (k *process) forkExec(path string, args []string, attributes *syscall.ProcA
 	// wait for it, with all other goroutines.
 	debug.SetGCPercent(-1)
 	defer debug.SetGCPercent(startupGCPercent)
+	if k.spec.Guest {
+		defer k.spec.Group.announceVisit()()
+	}
 	return k.spec.Group.forkInside(attributes.Sys, func() (int, error) {
 		defer k.starting.beginFork()()
 		if k.spec.StartBy != 0 && Uptime() >= k.spec.StartBy { // last, since all steps before it may hang

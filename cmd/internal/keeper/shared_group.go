@@ -146,12 +146,13 @@ func removeGroups(dirs []string, timeout time.Duration) (left string) {
 	}
 }
 
-// Remove kills all processes of the group, and removes it. It names those that are left after
-// killTimeout. g may be nil.
+// Remove waits for the keepers that visit the group, kills all its processes, and removes it. It
+// names those that are left after killTimeout. g may be nil.
 func (g *Group) Remove() (left string) {
 	if g == nil {
 		return ""
 	}
+	g.awaitVisits()
 	return removeGroups(g.Dirs(), killTimeout)
 }
 

@@ -27,11 +27,17 @@ func (c *site) shellCode(script string) int {
 	terminal, err := pty.Start(cmd)
 	require.NoError(c.t, err)
 	defer terminal.Close()
-	go func() { _, _ = io.Copy(io.Discard, terminal) }()
+	printed := make(chan []byte, 1)
+	go func() {
+		text, _ := io.ReadAll(terminal) // it fails when the command has closed its end
+		printed <- text
+	}()
 	if err, exit := cmd.Wait(), new(exec.ExitError); !errors.As(err, &exit) {
 		require.NoError(c.t, err)
 	}
-	return cmd.ProcessState.ExitCode()
+	code := cmd.ProcessState.ExitCode()
+	c.t.Logf("a shell that runs %q exits with %d, and prints %q", script, code, <-printed)
+	return code
 }
 
 // addVariablesOfShell needs a host with a free slot.
