@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
@@ -108,10 +107,16 @@ func (s *execStream) put(frame proto.Message) error {
 	if s.closed {
 		return ErrExecEnded
 	}
-	_, err := protodelim.MarshalTo(&s.out, frame)
+	size := proto.Size(frame)
+	s.out.Grow(binary.MaxVarintLen64 + size) // so that the frame is encoded in its place
+	record, err := proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(s.out.AvailableBuffer(), uint64(size)), frame)
+	if err != nil {
+		return err
+	}
+	s.out.Write(record)
 	s.resized()
 	nudge(s.due)
-	return err
+	return nil
 }
 
 func (s *execStream) write(frame proto.Message) error {

@@ -11,8 +11,9 @@ import (
 // minPooled is the smallest message that is worth a large buffer of gRPC's pool.
 const minPooled = 256 << 10
 
-// segmentCodec is gRPC's codec for protobuf, but small messages get buffers of their own size. The
-// pool gives 1 MiB to each message above 32 KiB, and every stream of a host may have one waiting.
+// segmentCodec is gRPC's codec for protobuf, but small messages get buffers of their own size.
+// Every stream of a host may have one waiting, and gRPC's default pool would give 1 MiB to each
+// message above 32 KiB.
 type segmentCodec struct{ encoding.CodecV2 }
 
 func withSegmentCodec() grpc.CallOption {

@@ -29,8 +29,10 @@ const (
 	// Pauses before a dead server is dialled again. Thousands of clients that dial a dead server
 	// delay the next leader. redialNow ends the pause, and so does the loss of all servers.
 	firstRedial, longestRedial = time.Second, 3 * time.Second
-	// bufferBytes is per connection and direction. Thousands of clients may share a process.
-	bufferBytes = 8 << 10
+	// readBuffer is per connection. Thousands of clients may share a process.
+	readBuffer = 8 << 10
+	// writeBuffer lets each write fill its records of TLS. A connection has one only while it writes.
+	writeBuffer = 64 << 10
 	// The flow control windows have a fixed size. For windows that grow, gRPC sends a ping after
 	// nearly every message of a quiet connection.
 	streamWindow, connWindow = 1 << 20, 4 << 20
@@ -84,7 +86,7 @@ func newServers(cfg Config, identity *identity) (*servers, error) {
 			Backoff:           backoff.Config{BaseDelay: firstRedial, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestRedial},
 			MinConnectTimeout: handshakeTimeout,
 		}),
-		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
+		grpc.WithReadBufferSize(readBuffer), grpc.WithWriteBufferSize(writeBuffer),
 		grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow),
 		grpc.WithIdleTimeout(0), grpc.WithChainUnaryInterceptor(s.discover),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
@@ -157,8 +159,8 @@ func (s *servers) add(address string) error {
 }
 
 // newConn returns a connection that is dialled when it is first used.
-func (s *servers) newConn(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	return grpc.NewClient(scheme+address, slices.Concat(s.options, more)...)
+func (s *servers) newConn(address string) (*grpc.ClientConn, error) {
+	return grpc.NewClient(scheme+address, s.options...)
 }
 
 func (s *servers) all() []string {

@@ -23,8 +23,6 @@ const (
 	transferStall = time.Minute
 	// replicationTimeout is how long an upload waits for the servers to copy it among themselves.
 	replicationTimeout = 6 * time.Minute
-	// transferBuffer lets each write fill its records of TLS.
-	transferBuffer = 64 << 10
 )
 
 var errStalled = errors.New("the server has stopped to respond")
@@ -127,7 +125,7 @@ func (t *transfer) order() []string {
 }
 
 func (t *transfer) attempt(ctx context.Context, address string, send func(context.Context, grpc.ClientConnInterface) error) error {
-	conn, err := t.client.servers.newConn(address, grpc.WithWriteBufferSize(transferBuffer))
+	conn, err := t.client.servers.newConn(address)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return nil, fmt.Errorf("encode a response: %T is not a protobuf message", m.message)
 	}
-	// A buffer of gRPC's pool may be thirty times as large as its content.
+	// A buffer of gRPC's default pool may be thirty times as large as its content.
 	exact, err := proto.Marshal(message)
 	if err != nil || mem.IsBelowBufferPoolingThreshold(len(exact)) { // a small response costs less than its stream
 		return mem.BufferSlice{mem.SliceBuffer(exact)}, err
