@@ -3,4 +3,4 @@ package paced
 
 // PieceBytes is how much is written or freed between two syncs. A sync of the log may have to wait
 // for all unwritten data of its file system.
-const PieceBytes = 512 << 10
+const PieceBytes = 256 << 10
