@@ -42,7 +42,8 @@ var pathCalls = map[string]int{
 	"keeper/keeper_descendants": 1, "keeper/keeper_fault": 1, "keeper/keeper_files": 1, "keeper/keeper_group": 2,
 	"keeper/keeper_guard": 2, "keeper/keeper_inherit_linux": 1, "keeper/keeper_kernel_log": 2, "keeper/keeper_main": 2,
 	"keeper/keeper_memory_linux": 1, "keeper/keeper_oom": 1, "keeper/keeper_standby_park": 1, "keeper/shared_group": 5,
-	"keeper/shared_control": 1, "keeper/shared_memory_limit": 4, "keeper/shared_processes": 5,
+	"keeper/shared_group_visits": 1,
+	"keeper/shared_control":      1, "keeper/shared_memory_limit": 4, "keeper/shared_processes": 5,
 
 	// Directories that users can change, which are entered with userpath.OpenBelow alone.
 	"machine/disk_remove":     6,
