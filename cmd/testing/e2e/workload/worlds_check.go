@@ -34,7 +34,7 @@ func (h *poolHistory) checkWorlds(runs []Run) {
 // judge returns what is wrong with a view of a world; an empty text if nothing is.
 func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Check, text string) {
 	j, life, hosts := h.jobs[w.World], h.lifeUntil(w.World, s.To), h.placed[w.Generation]
-	failures := h.ownFailures(j, w.Generation, runs, s.To)
+	failures := h.ownFailures(j, w.Generation, runs, s.To) + h.unstartedUnderVersion1(w, life)
 	if w.Restarts > failures && !h.blamedForItsHost(w, life) {
 		return Restarts, fmt.Sprintf("has used %d restarts after %d failures of its programs", w.Restarts, failures)
 	}
@@ -112,6 +112,24 @@ func (h *poolHistory) undoneUnderVersion1(run Run, by time.Time) bool {
 		by = h.version2
 	}
 	return !run.Signaled.IsZero() && run.Signaled.Before(by) && h.record.restoredDuring(Span{run.Signaled, by})
+}
+
+// unstartedUnderVersion1 counts the same for runs that were stopped during their start. They had no
+// program, so only the causes of their world show them.
+func (h *poolHistory) unstartedUnderVersion1(w *musterv1.WorldView, life Span) (n uint32) {
+	if !h.version2.IsZero() && h.version2.Before(life.To) {
+		life.To = h.version2
+	}
+	if !h.jobs[w.World].created.Before(life.To) || !h.record.restoredDuring(life) {
+		return 0
+	}
+	for _, cause := range append(slices.Clip(w.EarlierCauses), w.FirstCause) {
+		isCharged := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED
+		if isCharged && cause.GetExit().GetFailure() == "stopped before it was started" {
+			n++
+		}
+	}
+	return n
 }
 
 // blamedForItsHost reports whether a world may have met a full disk under rules of version 1. Those

@@ -163,6 +163,10 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.world.Restarts, s.first.Signaled = 1, second(12)
 			s.record.restores = []Span{{second(13), second(14)}}
 		}, func(s *poolStory) { s.version2 = second(15) }},
+		{Restarts, "after 0 failures", func(s *poolStory) {
+			s.world.Restarts, s.world.FirstCause = 1, &musterv1.Cause{Exit: &musterv1.Exit{Failure: "stopped before it was started"}}
+			s.record.restores = []Span{{second(13), second(14)}}
+		}, func(s *poolStory) { s.version2 = second(15) }},
 		{Restarts, "has given up", func(s *poolStory) { s.end(Crashed, 12); s.is(musterv1.Status_STATUS_FAILED) }, func(s *poolStory) { s.job.Restart.MaxRestarts = 0 }},
 		{Outcome, "has failed", func(s *poolStory) { s.job.Restart = nil; s.is(musterv1.Status_STATUS_FAILED) }, func(s *poolStory) { s.strike("h1", 11, 19) }},
 		{Outcome, "time limit", func(s *poolStory) {
