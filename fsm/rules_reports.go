@@ -282,7 +282,7 @@ func (s *State) applyHelloMember(member *musterv1.HelloMember, proven map[id.Sea
 }
 
 // markGreeted notes that a session has opened for a member, and reports whether it is the first of
-// its incarnation. Only such members count as agents for the mass-expiry brake.
+// its incarnation. Only greeted members count as agents for the mass-expiry brake.
 func (s *State) markGreeted(p *musterv1.ProcRef) (isFirst bool) {
 	m := id.SeatOf(p)
 	slot, rec := s.lookup(m)

@@ -105,21 +105,25 @@ func (h *poolHistory) ownFailures(j job, generation uint64, runs []Run, by time.
 	return n + uint32(len(finishing))
 }
 
+// endOfVersion1 returns when the rules moved, or by if they had not moved until then.
+func (h *poolHistory) endOfVersion1(by time.Time) time.Time {
+	if !h.version2.IsZero() && h.version2.Before(by) {
+		return h.version2
+	}
+	return by
+}
+
 // undoneUnderVersion1 reports whether a restore may have undone the stop of a run before the rules
 // moved. Those rules are released, so they still charge the program for it.
 func (h *poolHistory) undoneUnderVersion1(run Run, by time.Time) bool {
-	if !h.version2.IsZero() && h.version2.Before(by) {
-		by = h.version2
-	}
+	by = h.endOfVersion1(by)
 	return !run.Signaled.IsZero() && run.Signaled.Before(by) && h.record.restoredDuring(Span{run.Signaled, by})
 }
 
 // unstartedUnderVersion1 counts the same for runs that were stopped during their start. They had no
 // program, so only the causes of their world show them.
 func (h *poolHistory) unstartedUnderVersion1(w *musterv1.WorldView, life Span) (n uint32) {
-	if !h.version2.IsZero() && h.version2.Before(life.To) {
-		life.To = h.version2
-	}
+	life.To = h.endOfVersion1(life.To)
 	if !h.jobs[w.World].created.Before(life.To) || !h.record.restoredDuring(life) {
 		return 0
 	}
@@ -135,9 +139,7 @@ func (h *poolHistory) unstartedUnderVersion1(w *musterv1.WorldView, life Span) (
 // blamedForItsHost reports whether a world may have met a full disk under rules of version 1. Those
 // take a start that has failed for a failure of the program.
 func (h *poolHistory) blamedForItsHost(w *musterv1.WorldView, life Span) bool {
-	if !h.version2.IsZero() && h.version2.Before(life.To) {
-		life.To = h.version2
-	}
+	life.To = h.endOfVersion1(life.To)
 	return h.jobs[w.World].created.Before(life.To) && slices.ContainsFunc(h.record.Outages(), func(o Outage) bool {
 		return o.Fault == DiskFull && slices.Contains(h.placed[w.Generation], o.Machine) && o.Overlaps(life)
 	})
