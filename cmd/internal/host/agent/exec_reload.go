@@ -45,7 +45,13 @@ type newsReader struct {
 
 func (r newsReader) Read(p []byte) (int, error) {
 	news, _ := r.program.Pipes()
-	return readStep(r.of, news, p, func(data []byte) { r.news = append(r.news, data...) })
+	var data []byte
+	err := step(r.of, news, syscall.RawConn.Read, func(fd int) (err error) {
+		data, err = readOnce(fd, p)
+		r.news = append(r.news, data...)
+		return err
+	})
+	return len(data), err
 }
 
 // Bequeath freezes the commands, and returns the variables by which the next agent in this process

@@ -19,6 +19,9 @@ import (
 	"muster/transport/client"
 )
 
+// outputFrameSize is the most that client.Command.Put accepts.
+const outputFrameSize = 16 << 10
+
 // drainTimeout is how long the output of a command that has ended may pause. Only a process that is
 // not the command's, or that cannot be killed, keeps it open.
 const drainTimeout = 2 * time.Second
@@ -32,6 +35,10 @@ type commandStreams struct {
 
 	copying sync.WaitGroup // of the output
 	ended   atomic.Bool    // the command has ended
+
+	outputBuffer [outputFrameSize]byte
+	errorsMu     sync.Mutex // held from a read of stderr until its data is sent
+	errorsBuffer [outputFrameSize]byte
 }
 
 // inputPosition is how far the input of a command has come.
@@ -109,9 +116,9 @@ func (s *commandStreams) resize(size *musterv1.WindowSize) {
 // relay starts to copy input and output.
 func (s *commandStreams) relay(c *client.Command) {
 	go s.copyInput(c) // until the handler has returned
-	s.copying.Go(func() { s.copyOutput(c, s.stdout) })
+	s.copying.Go(func() { s.copyOutput(c, s.stdout, s.sendOutput) })
 	if !s.isTerminal() {
-		s.copying.Go(func() { s.copyOutput(c, s.stderr) })
+		s.copying.Go(func() { s.copyOutput(c, s.stderr, s.sendErrors) })
 	}
 }
 
@@ -153,15 +160,46 @@ func (s *commandStreams) copyInput(c *client.Command) {
 }
 
 // copyOutput discards the output once the caller has gone, so that the command can end in order.
-func (s *commandStreams) copyOutput(c *client.Command, from *os.File) {
-	buffer := make([]byte, 16<<10)
+func (s *commandStreams) copyOutput(c *client.Command, from *os.File, send func(c *client.Command, fd int) error) {
 	for c.AwaitRoom() == nil || !s.ended.Load() {
 		if s.ended.Load() {
 			_ = from.SetReadDeadline(time.Now().Add(drainTimeout)) // anew, since the caller may have paused for long
 		}
-		if _, err := readStep(c, from, buffer, func(data []byte) { _ = c.Put(data, from == s.stderr) }); err != nil {
+		if err := step(c, from, syscall.RawConn.Read, func(fd int) error { return send(c, fd) }); err != nil {
 			return // a terminal fails when no process has it open
 		}
+	}
+}
+
+// sendOutput sends one read of stdout. An SSH server writes the reason for a refusal to stderr, and
+// then the refusal to stdout. The reason must arrive first, since ssh may exit at the refusal.
+func (s *commandStreams) sendOutput(c *client.Command, fd int) error {
+	data, err := readOnce(fd, s.outputBuffer[:])
+	if err != nil {
+		return err
+	}
+	if c.Order.GetSsh() {
+		s.sendWaitingErrors(c)
+	}
+	_ = c.Put(data, false)
+	return nil
+}
+
+// sendErrors sends one read of stderr.
+func (s *commandStreams) sendErrors(c *client.Command, fd int) error {
+	s.errorsMu.Lock()
+	defer s.errorsMu.Unlock()
+	data, err := readOnce(fd, s.errorsBuffer[:])
+	if err == nil {
+		_ = c.Put(data, true)
+	}
+	return err
+}
+
+// sendWaitingErrors does not wait for more. It leaves a failure to the copy of stderr.
+func (s *commandStreams) sendWaitingErrors(c *client.Command) {
+	if conn, err := s.stderr.SyscallConn(); err == nil {
+		_ = conn.Control(func(fd uintptr) { _ = s.sendErrors(c, int(fd)) })
 	}
 }
 
@@ -181,16 +219,13 @@ func step(c *client.Command, file *os.File, await func(syscall.RawConn, func(uin
 	return cmp.Or(waitErr, err)
 }
 
-// readStep reads from a file, and calls keep in the same step.
-func readStep(c *client.Command, from *os.File, buffer []byte, keep func([]byte)) (n int, err error) {
-	err = step(c, from, syscall.RawConn.Read, func(fd int) (err error) {
-		if n, err = unix.Read(fd, buffer); n <= 0 {
-			return cmp.Or(err, io.EOF)
-		}
-		keep(buffer[:n])
-		return nil
-	})
-	return max(n, 0), err
+// readOnce returns the part of the buffer that one read has filled. It is empty only with an error.
+func readOnce(fd int, buffer []byte) ([]byte, error) {
+	n, err := unix.Read(fd, buffer)
+	if n <= 0 {
+		return nil, cmp.Or(err, io.EOF)
+	}
+	return buffer[:n], nil
 }
 
 // drain waits until the caller has the output of a command that has ended, or has gone.

@@ -19,10 +19,12 @@ import (
 
 	"github.com/creack/pty"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
 	"golang.org/x/net/proxy"
 
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/internal/sshd"
 	"muster/cmd/testing/need"
 )
 
@@ -142,6 +144,29 @@ func requireChecksum(t *testing.T, via proxy.Dialer, address string) {
 	require.Equal(t, checksum(noise(size)), got)
 }
 
+// clientOfProxy connects through `muster ssh-proxy`, whose standard error goes to a new file.
+func clientOfProxy(t *testing.T, c *Cluster, host, errorsPath string) *ssh.Client {
+	t.Helper()
+	errs, err := os.Create(errorsPath)
+	require.NoError(t, err)
+	defer errs.Close()
+	cmd := exec.Command(Binary(t), "--servers", c.Addresses(), "ssh-proxy", host)
+	cmd.Stderr, cmd.SysProcAttr = errs, local.Attributes()
+	toServer, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	fromServer, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+	config := &ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()}
+	conn, channels, requests, err := ssh.NewClientConn(sshd.Conn(fromServer, toServer), "", config)
+	require.NoError(t, err)
+	return ssh.NewClient(conn, channels, requests)
+}
+
 // paramikoLogins begins with each method but "none".
 const paramikoLogins = `
 import paramiko, sys
@@ -228,6 +253,18 @@ func TestSSH(t *testing.T) {
 		require.NoError(t, err)
 		requireChecksum(t, socks, "127.0.0.1:"+ports[0][1]) // through the second forward to the first
 		l.start(t, "ssh -o ExitOnForwardFailure=yes -R "+ports[0][1]+" W.muster true").ends(255, `port \d+ is in use`)
+	})
+	t.Run("gives the reason for a refusal before the refusal", func(t *testing.T) {
+		notes := filepath.Join(t.TempDir(), "notes")
+		client := clientOfProxy(t, c, "W.muster", notes)
+		used := "127.0.0.1:" + serveChecksums(t, "tcp", "127.0.0.1:0")
+		for refusals := 1; refusals <= 200; refusals++ { // ssh may exit at any of them
+			_, err := client.Listen("tcp", used)
+			require.ErrorContains(t, err, "denied")
+			printed, err := os.ReadFile(notes)
+			require.NoError(t, err)
+			require.Equal(t, refusals, strings.Count(string(printed), "is in use"))
+		}
 	})
 	t.Run("admits paramiko by each method", func(t *testing.T) {
 		need.Command(t, "install python3-paramiko", need.DebianPython, "-c", "import paramiko")
