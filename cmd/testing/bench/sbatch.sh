@@ -24,11 +24,14 @@ one_line() { timed sbatch "$1" sbatch --quiet --wait --output /dev/null --wrap t
 empty_step() { in_job srun "$1" srun true; }
 
 # printing_step BYTES prints lines of 100 bytes. They pass through srun, as those of a training do.
+# The input of srun never ends. Slurm 22.05 would send that end to each node, where it resets a
+# connection that was closed already, and the rest of the output would be lost.
 printing_step() {
 	printf 'yes %099d | head -c %d\n' 0 $(($1 / HOSTS)) >print.sh
-	in_job printing 1 sh -c 'srun sh print.sh >printed'
+	mkfifo silent
+	in_job printing 1 sh -c 'srun sh print.sh <>silent >printed'
 	[ "$(wc -c <printed)" = "$1" ] || { echo "the step has not printed $1 bytes" >&2; exit 1; }
-	rm printed
+	rm printed silent
 }
 
 idle_step() { in_job idle 1 srun sleep "$1"; }
