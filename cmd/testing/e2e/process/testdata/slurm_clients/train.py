@@ -1,6 +1,7 @@
 """Stands for a training: each step needs all ranks, prints a line, and is saved.
 
-The last rank crashes once the file `crash` exists.
+The rank of task 1 crashes once the file `crash` exists. That may be any rank, since torchrun orders its nodes by their addresses and
+process ids.
 """
 
 import os
@@ -19,7 +20,7 @@ restarts = os.environ.get("SLURM_RESTART_COUNT", "unset")
 print(f"rank {rank} starts on {socket.gethostname()} after step {step}, SLURM_RESTART_COUNT {restarts}")
 
 while True:
-    if crash.exists() and rank == dist.get_world_size() - 1:
+    if crash.exists() and os.environ["SLURM_PROCID"] == "1":
         raise ValueError("the loss is not a number")
     try:
         dist.all_reduce(torch.ones(1))
