@@ -24,8 +24,8 @@ one_line() { timed sbatch "$1" sbatch --quiet --wait --output /dev/null --wrap t
 empty_step() { in_job srun "$1" srun true; }
 
 # printing_step BYTES prints lines of 100 bytes. They pass through srun, as those of a training do.
-# The input of srun never ends. Slurm 22.05 would send that end to each node, where it resets a
-# connection that was closed already, and the rest of the output would be lost.
+# srun reads from a FIFO that stays open. Otherwise Slurm 22.05 tells each node that the input has
+# ended, and a node that has finished by then drops the output that it has not sent yet.
 printing_step() {
 	printf 'yes %099d | head -c %d\n' 0 $(($1 / HOSTS)) >print.sh
 	mkfifo silent

@@ -196,7 +196,8 @@ func (s *commandStreams) sendErrors(c *client.Command, fd int) error {
 	return err
 }
 
-// sendWaitingErrors does not wait for more. It leaves a failure to the copy of stderr.
+// sendWaitingErrors sends what is in the pipe of stderr now, and does not wait for more. It ignores
+// a failed read, which the goroutine that copies stderr also meets.
 func (s *commandStreams) sendWaitingErrors(c *client.Command) {
 	if conn, err := s.stderr.SyscallConn(); err == nil {
 		_ = conn.Control(func(fd uintptr) { _ = s.sendErrors(c, int(fd)) })
