@@ -114,3 +114,6 @@ func (s *State) WorldAccounts() (all []WorldAccount) {
 	}
 	return all
 }
+
+// MaxPastBytes bounds a summary in the history, without its account.
+const MaxPastBytes = maxPastBytes

@@ -1,6 +1,8 @@
 package fsm_test
 
 import (
+	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -8,8 +10,43 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"muster/fsm"
+	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
 )
+
+// drawnHistories are the logs of some histories, and the results of checks between their entries.
+type drawnHistories struct {
+	logs         [][]fsmtest.Logged
+	unseenTimers map[fsm.TimerKind]bool
+	wrongShift   error // the first one
+}
+
+// drawHistories takes seconds, so two tests share its result.
+var drawHistories = sync.OnceValue(func() drawnHistories {
+	drawn := drawnHistories{unseenTimers: fsm.WorldTimerKinds()}
+	for seed := range uint64(140) {
+		g := newGenerator(seed)
+		for range historyLength {
+			g.Step()
+			if seed < 100 {
+				drawn.checkTimers(g.State, seed)
+			}
+		}
+		drawn.logs = append(drawn.logs, g.Log)
+	}
+	return drawn
+})
+
+func (d *drawnHistories) checkTimers(s *fsm.State, seed uint64) {
+	for timer := range s.OtherTimers() {
+		delete(d.unseenTimers, timer.Kind)
+		err := s.CheckShift(timer)
+		if err != nil && d.wrongShift == nil {
+			d.wrongShift = fmt.Errorf("seed %d: %w", seed, err)
+		}
+	}
+}
 
 // Every kind of command, answer, refusal, event, verdict, order and status occurs in the histories,
 // often enough to find a broken rule. The test fails if the protocol has a new kind that the
@@ -17,12 +54,8 @@ import (
 func TestGenerator_DrawsEverything(t *testing.T) {
 	t.Parallel()
 	counted := newTally()
-	for seed := range uint64(140) {
-		g := newGenerator(seed)
-		for range historyLength {
-			g.Step()
-		}
-		require.NoError(t, counted.History(g.Log))
+	for _, log := range drawHistories().logs {
+		require.NoError(t, counted.History(log))
 	}
 	for seed := range uint64(40) {
 		g := newTeamsGenerator(seed)

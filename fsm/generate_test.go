@@ -40,7 +40,7 @@ type generator struct {
 }
 
 // newGenerator starts a cluster with small tables, which overflow soon. Every fifth one begins
-// under rules of version 1, and a tenth each under versions 2 and 3. Teams share two pools in
+// under rules of version 1, and a tenth each under versions 2, 3 and 4. Teams share two pools in
 // seven.
 func newGenerator(seed uint64) *generator {
 	g := &generator{Machine: fsmtest.NewMachine(), rng: rand.New(rand.NewPCG(seed, 1))}
@@ -67,6 +67,9 @@ func newGenerator(seed uint64) *generator {
 	}
 	if seed%10 == 8 {
 		start.MachineVersion = 3
+	}
+	if seed%10 == 6 {
+		start.MachineVersion = 4
 	}
 	if seed%7 < 2 {
 		start.Fingerprints, g.ending, g.obedient = []string{"aaaa"}, 1, 90

@@ -138,6 +138,9 @@ var gpuStories = map[string]string{
 		"gpu b 1 74, ? a/0 out, ? b/1 out, ! own fault",
 	"a large array meets faults sooner": "leave host:a, join host:a key=new slots=4 devices=" + manyDevices + " features=gpus, " +
 		"submit j array=0-3 + t shape=1 gpus=128, obey, +1s, gpu a 0 119, +7h, gpu a 1 119, +7h, gpu a 2 119, ? a/0 out, ? a/2 out",
+	"the class of a fatal Xid of a link": "classes 145=repair, gpu a 0 needs_reset xid=145, ? Xid 145; repair",
+	"a full list keeps an earlier incident": "leave host:a, join host:a key=new slots=4 devices=" + manyDevices + " features=gpus, " +
+		"upsert w shape=1 exec gpus=32 restart=all, obey, +1s, gpu a 0 48, obey, +1s, " + sixteenFaults + "obey, ? w Live #3 used 0",
 	"another host reports it late": hostB + ", " + hostC + ", " + hostD + ", upsert w shape=8 per=4 exec gpus=1 restart=all, obey, +1s, " +
 		"gpu a 0 needs_reset, gpu a 1 needs_reset, obey, +1s, ? w Live #2, ? b[0, " +
 		"gpu b 0 needs_reset within=30s, gpu b 1 needs_reset within=30s, obey, ? w Live #3 used 0",
@@ -170,6 +173,14 @@ var gpuStories = map[string]string{
 		"? other Live #1 used 0 on b[1]",
 	"a host remembers the clearing": "gpu a 0 48, cards a A B C D faults=1, ! out:, gpu a 0 48, cards a A B C D faults=1, ? a/0 out",
 }
+
+// sixteenFaults fills the list of the faults that count against a world.
+var sixteenFaults = func() (story string) {
+	for gpu := 1; gpu <= 16; gpu++ {
+		story += fmt.Sprintf("gpu a %d 74, ", gpu)
+	}
+	return story
+}()
 
 // manyDevices names 512 GPUs, for which incidents count for half a day.
 var manyDevices = func() string {
@@ -211,11 +222,14 @@ func stepsHost(name string) string {
 	return "join host:" + name + " key=new-" + name + " slots=4 devices=0,1,2,3 features=gpus,steps, obey"
 }
 
+// gpuPrologue precedes each of gpuStories.
+const gpuPrologue = "term, " + hostA + ", cards a A B C D, "
+
 func TestGPUs(t *testing.T) {
 	for name, story := range gpuStories {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			playGPUs(t, "term, "+hostA+", cards a A B C D, "+story)
+			playGPUs(t, gpuPrologue+story)
 		})
 	}
 }
@@ -267,6 +281,8 @@ func (s *script) gpuCommand(words []string) *musterv1.Command {
 		n.WithinNs, n.AgeNs = o.duration("within"), o.duration("age")
 		if n.Kind = musterv1.GPUNews_Kind(musterv1.GPUNews_Kind_value["KIND_"+strings.ToUpper(args[2])]); n.Kind == 0 {
 			n.Kind, n.Xid = musterv1.GPUNews_KIND_XID, atou(args[2])
+		} else {
+			n.Xid = uint32(o.number("xid", 0))
 		}
 		r.News = append(r.News, n)
 	case "cards":

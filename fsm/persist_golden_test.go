@@ -24,11 +24,11 @@ const goldenDir = "testdata/golden"
 // golden is these files, in goldenDir or in a zip file there:
 //
 //	NAME.log     an entry on each line: index, term, base64
-//	NAME.trace   the result of traceEntry for each entry; version 1 has none
+//	NAME.trace   the line of replay for each entry; version 1 has none
 //	NAME.state   the state after the last entry
 //	NAME.digest  its digest
 //
-// MUSTER_GOLDEN=v4 writes v4.zip. Do that once, for a release.
+// MUSTER_GOLDEN=v5 writes v5.zip. Do that once, for a release.
 func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))
@@ -85,10 +85,15 @@ func checkGolden(t *testing.T, base string) {
 func replay(t *testing.T, log []fsmtest.Logged) (*fsm.State, string) {
 	s := fsm.New()
 	var trace strings.Builder
+	tasks := taskTrace{known: map[uint64]taskFacts{}}
 	for _, l := range log {
 		applied, err := l.Apply(s)
 		require.NoError(t, err)
-		trace.WriteString(traceEntry(s, applied.Effects) + "\n")
+		trace.WriteString(traceEntry(s, applied.Effects))
+		if s.KeepsAccounts() { // the traces before version 4 lack these facts
+			trace.WriteString(traceVacated(applied.Effects) + tasks.next(s, l.Term, applied.Effects))
+		}
+		trace.WriteString("\n")
 	}
 	return s, trace.String()
 }
@@ -121,6 +126,45 @@ func traceEntry(s *fsm.State, effects fsm.Effects) string {
 		line += " surveys"
 	}
 	return line
+}
+
+// traceVacated returns the runs that hosts must end.
+func traceVacated(effects fsm.Effects) (text string) {
+	for _, verdict := range effects.Verdicts {
+		if v := verdict.GetVacated(); v != nil {
+			text += fmt.Sprintf(" vacated=%d/%d+%d", v.Generation, v.FirstRank, v.Ranks)
+		}
+	}
+	return text
+}
+
+// taskTrace follows the turns of waiting tasks as the scheduler does: it reads only the worlds that
+// an entry reports as changed.
+type taskTrace struct {
+	term  uint64
+	known map[uint64]taskFacts // by generation
+}
+
+type taskFacts struct {
+	agesSinceNs int64
+	follows     bool
+}
+
+// next returns the facts that an entry has changed. For the start of a term, it also returns the
+// unchanged facts of each reported task, since only the term of an upgrade needs to report them.
+func (tr *taskTrace) next(s *fsm.State, term uint64, effects fsm.Effects) (text string) {
+	beginsTerm := term != tr.term
+	tr.term = term
+	for _, generation := range slices.Compact(slices.Sorted(slices.Values(effects.Pool.Worlds))) {
+		w, _ := s.PoolWorld(generation)
+		facts := taskFacts{w.AgesSinceNs, w.FollowsTask}
+		isWaitingTask := facts != taskFacts{}
+		if facts != tr.known[generation] || (beginsTerm && isWaitingTask) {
+			text += fmt.Sprintf(" task=%d,ages=%d,follows=%t", generation, facts.agesSinceNs, facts.follows)
+		}
+		tr.known[generation] = facts
+	}
+	return text
 }
 
 func resumesExecs(s *fsm.State, generation uint64) bool {

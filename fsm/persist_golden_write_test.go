@@ -5,8 +5,10 @@ import (
 	"bytes"
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,7 +49,15 @@ func writeGoldens(t *testing.T, path string) {
 	}
 	writeGolden(t, archive, "growth_on_closed_host", playGPUs(t, growthOnClosedHost).Log)
 	writeGolden(t, archive, "upgrade_with_flags", leaveVersion1(fsm.MachineVersion).Log)
-	writeGolden(t, archive, "paused_without_spec", pausedWithoutSpec(t))
+	writeGolden(t, archive, "paused_without_spec", timerWithoutSpec(t, "pause", func(w *musterv1.WorldRecord) { w.PausedUntilNs = 2e9 }))
+	writeGolden(t, archive, "finish_without_spec", timerWithoutSpec(t, "finish", func(w *musterv1.WorldRecord) { w.CompletedSinceNs = 1 }))
+	writeGolden(t, archive, "history_largest", largestSummary(t))
+	writeGolden(t, archive, "execs_upgraded", execsOfVersion3(t, "upgrade"))
+	writeGolden(t, archive, "execs_restored", execsOfVersion3(t, "save A", "upgrade", "restore A"))
+	for _, name := range slices.Sorted(maps.Keys(gpuStories)) {
+		inFileName := strings.NewReplacer(" ", "_", ",", "", "'", "").Replace(name)
+		writeGolden(t, archive, "gpu_story_"+inFileName, playGPUs(t, gpuPrologue+gpuStories[name]).Log)
+	}
 	require.NoError(t, archive.Close())
 	require.NoError(t, os.WriteFile(path, packed.Bytes(), 0o644))
 }
@@ -99,27 +109,66 @@ func rebuiltFrom(t *testing.T, rules uint32) []fsmtest.Logged {
 	return s.Log
 }
 
-// pausedWithoutSpec returns the log of a cluster that restores an edited file. In that file, a
-// world that awaits its creation has a pause, and the log ends after that pause.
-func pausedWithoutSpec(t *testing.T) []fsmtest.Logged {
-	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, saved: map[string]*file{}}
-	for _, line := range []string{"term", "join w/0", "save edited"} {
-		_, err := s.line(line)
-		require.NoError(t, err, line)
-	}
+// restoreEdited plays the lines of a script, and then restores its state with edited records.
+func restoreEdited(t *testing.T, lines []string, edit func(*musterv1.Record)) *script {
+	s := playLines(t, append(lines, "save edited"))
 	edited := s.saved["edited"]
 	for i, encoded := range edited.records {
 		record := &musterv1.Record{}
 		require.NoError(t, proto.Unmarshal(encoded, record))
-		if world := record.GetWorld(); world != nil {
-			world.PausedUntilNs = int64(time.Second)
-			edited.records[i] = marshal(record)
-		}
+		edit(record)
+		edited.records[i] = marshal(record)
 	}
 	edited.records, edited.header, edited.trailer = fsmtest.Records(fsmtest.File(edited.records))
 	_, err := s.restore("edited")
 	require.NoError(t, err)
-	s.ClockNs += int64(2 * time.Second)
-	s.Apply(commandOf(nil, &musterv1.Due{Restarts: []uint64{s.State.Generation("w")}}))
+	return s
+}
+
+func playLines(t *testing.T, lines []string) *script {
+	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}, saved: map[string]*file{}}
+	for _, line := range lines {
+		_, err := s.line("quiet " + line)
+		require.NoError(t, err, line)
+	}
+	return s
+}
+
+// timerWithoutSpec returns the log of a cluster that restores an edited file. In that file, a
+// world that awaits its creation has a timer, and the log ends after that is due.
+func timerWithoutSpec(t *testing.T, timer string, start func(*musterv1.WorldRecord)) []fsmtest.Logged {
+	s := restoreEdited(t, []string{"term", "at 1s", "join w/0"}, func(record *musterv1.Record) {
+		if world := record.GetWorld(); world != nil {
+			start(world)
+		}
+	})
+	s.ClockNs += int64(time.Minute)
+	_, err := s.line("due " + timer + " w")
+	require.NoError(t, err)
 	return s.Log
+}
+
+// largestSummary restores a record of the history that needs the room of an account.
+func largestSummary(t *testing.T) []fsmtest.Logged {
+	return restoreEdited(t, []string{"term", "upsert w shape=1 exec", "stop w", "delete w"}, func(record *musterv1.Record) {
+		if past := record.GetPastJob(); past != nil {
+			summary := &musterv1.JobSummary{}
+			require.NoError(t, proto.Unmarshal(past.Summary, summary))
+			for len(past.Summary) <= fsm.MaxPastBytes {
+				summary.Reason += "."
+				past.Summary = marshal(summary)
+			}
+		}
+	}).Log
+}
+
+// execsOfVersion3 lets execs displace the other events of a world, and then plays lines that move
+// the state to newer rules. Afterwards, the events of a host fill the ring of the cluster, so that
+// only the world's own ring keeps its events.
+func execsOfVersion3(t *testing.T, move ...string) []fsmtest.Logged {
+	execs := []string{
+		"term version=3", "set events:100 world-events:3", "join host:a features=exec", "upsert w shape=1 exec port=7000", "obey",
+		"exec w rank=0 program=one", "exec w rank=0 program=two", "exec w rank=0 program=three",
+	}
+	return playLines(t, slices.Concat(execs, move, slices.Repeat([]string{"cordon a", "open a"}, 51))).Log
 }

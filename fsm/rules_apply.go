@@ -372,7 +372,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		// later. Only a clock that is behind would do harm.
 		s.dateCredentials(max(s.core.WallMs, s.entry.wallMs))
 	}
-	changesRings := !isNew && !s.follows(execsKeepHistory) && version >= execsKeepHistory
+	isUpgrade := !isNew && version > s.core.MachineVersion
 	if !s.follows(arraysAgeAsOne) && version >= arraysAgeAsOne {
 		for _, w := range s.pool.waiting.Items() {
 			s.worldChanged(w) // the scheduler sees the age of a task differently
@@ -380,7 +380,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 	}
 	s.core.MachineVersion = version
 	s.core.WallMs = s.entry.wallMs
-	if changesRings {
+	if isUpgrade && s.follows(execsKeepHistory) {
 		s.resizeEvents()
 	}
 	switch {

@@ -198,7 +198,7 @@ func (s *State) replaceByFile(file *State, unixMicros uint64) {
 	// continueCore overwrites the clock and the version of the file, so both are read first.
 	shiftNs := s.core.ClockNs - file.core.ClockNs
 	leavesVersion1 := s.follows(LeaderSchedules) && !file.follows(LeaderSchedules)
-	changesRings := s.follows(execsKeepHistory) && !file.follows(execsKeepHistory)
+	isUpgrade := s.core.MachineVersion > file.core.MachineVersion
 
 	s.skipGenerations(file.core, unixMicros) // before continueCore overwrites the file's wall clock
 	continueCore(file.core, s.core, unixMicros)
@@ -214,7 +214,7 @@ func (s *State) replaceByFile(file *State, unixMicros uint64) {
 		s.leaveVersion1()
 	}
 	s.openOlderLedgers()
-	if changesRings {
+	if isUpgrade && s.follows(execsKeepHistory) {
 		s.resizeEvents()
 	}
 }

@@ -18,12 +18,13 @@ import musterv1 "muster/proto/muster/v1"
 // upgrade_*.txt show clusters that move to the next one.
 
 // MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = version4
+const MachineVersion = version5
 
 const (
 	version2 = 2
 	version3 = 3
 	version4 = 4
+	version5 = 5
 )
 
 // follows reports whether the behaviour of a gate applies.
@@ -45,7 +46,10 @@ func refuseVersion2() *musterv1.Outcome {
 		"this requires rules of version 3; see 'muster cluster upgrade-check'")
 }
 
-// The gates of version 4, which is open.
+// The gates of version 5, which is open.
+const ()
+
+// The gates of version 4, which is released and closed.
 const (
 	// Before, a job restarted after the fault of a host only if a role asked for job restarts.
 	jobsOutliveHosts = version4

@@ -45,7 +45,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		ref := s.ref(args[0] + "@0")
 		p := &musterv1.RankProgress{
 			Proc: ref, Order: s.order(args[0], ""), Step: o.number("step", 0), Phase: o["phase"], AgeNs: o.duration("age"), StepTimeNs: o.duration("each"),
-			Unreadable: o["unreadable"], NoStepNs: o.duration("nostep"), Times: runTimes(o),
+			Unreadable: strings.ReplaceAll(o["unreadable"], "_", " "), NoStepNs: o.duration("nostep"), Times: runTimes(o),
 		}
 		if o.has("saved") {
 			p.SavedAgeNs = proto.Int64(o.duration("saved"))

@@ -128,6 +128,8 @@ func TestNumbers_PlantedBreaks(t *testing.T) {
 		{2, "muster.v1.WorldSpec", "muster.v1.WorldSpec.needs"},
 		{2, "muster.v1.Grant.Role", "muster.v1.Grant.ROLE_USER"},
 		{2, "muster.v1.SubmitJobRequest", "muster.v1.SubmitJobRequest.spec"},
+		{4, "muster.v1.WorldSpec", "muster.v1.WorldSpec.whole_hosts"},
+		{4, "muster.v1.Image", "muster.v1.Image.digest"},
 	} {
 		known, all := released(t, c.rules), present()
 		known[c.parent] = slices.DeleteFunc(known[c.parent], func(n int) bool { return slices.Contains(all[c.parent], numbered{c.name, n}) })

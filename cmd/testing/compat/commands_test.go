@@ -20,6 +20,7 @@ var (
 func observeCommands(t *testing.T, p product, released []string) surface {
 	w := commandWalk{user: newUser(t, p), found: surface{}, listed: surface{}, visited: surface{}}
 	w.visit(nil)
+	w.visit([]string{"pin-image"}) // it is hidden, and released Python packages call it
 	w.addOptionsOfSlurm()
 	for _, entry := range released {
 		m := commandEntry.FindStringSubmatch(entry)

@@ -27,7 +27,8 @@
 //	metrics     the name, type and labels of each series, and the values of enumerated labels
 //	routes      each method over gRPC and over HTTP, and the other paths of HTTP
 //	python      public names, bases and members of classes, parameters with their positions and
-//	            defaults, and the variables that the package reads
+//	            defaults, and the variables that the package reads; the settings of the launcher
+//	            for Hydra
 //
 // TestPlantedBreaks builds a copy of the tree with breaks of each kind and some compatible changes.
 // Each guard must name its breaks, and nothing else.
@@ -38,7 +39,8 @@
 // keys of protobuf messages, and the names of enum values. Exit code 5 needs a disk that hangs; see
 // process.TestDiskHangs_ServerEnds. The codes 93 and 124 of "shell" depend on how soon the cluster
 // learns of an end; see process.TestShell. The plugin for submitit needs that package, so only its
-// own tests hold it. Text for people, and the defaults of flags, are in no list.
+// own tests hold it. Text for people, and the defaults of flags, are in no list. Not every
+// machine can run a container, so process.TestImage_ChangesOnlyTheFiles holds the variables in one.
 //
 // Some stored bytes do not come from generated code, so buf cannot see them:
 //

@@ -96,6 +96,7 @@ func addExitCodesOfJobs(found surface, c *site) {
 	addExitCodesOfAnyJob(found, c)
 	addExitCodesOfWaysIn(found, c)
 	addExitCodesOfSlurm(found, c)
+	addExitCodesOfImages(found, c)
 	attend := func(name, line string) *local.Process {
 		p := c.start(name, line+" -- sh -c", "echo begun; exec sleep 600")
 		require.True(c.t, eventually(func() bool { return strings.Contains(c.read(name+".log"), "begun") }), c.read(name+".log"))

@@ -41,6 +41,7 @@ func observeJobFiles(t *testing.T, p product, released []string) surface {
 	addLevel("top key ", "%s: null", schema.Properties)
 	addLevel("role key ", "roles: {main: {%s: null}}", schema.Definitions.Role.Properties)
 
+	u.write("stored.sh", "#!/bin/sh\n") // the script of stored.yaml
 	files, _ := filepath.Glob(absolute(t, "testdata/jobs/*"))
 	for _, file := range files {
 		var request any

@@ -85,6 +85,8 @@ func (o tour) show(name, arguments string, more ...string) string {
 func observeJSON(t *testing.T, p product, _ []string) surface {
 	// With --lease, a change of that setting raises an alarm.
 	o := tour{startCluster(t, p, 3, "--report-interval 200ms --lease 10s"), surface{}}
+	watched := tour{startCluster(t, p, 1, ""), o.found} // apart, so that no other step sees its job
+	watched.startSlowJob(p)
 	agent := o.startHost("a")
 	o.must("state save empty.state")
 	o.show("team set", "vision --gpus 1 --max-gpus 2 --slots 1 --max-slots 2 --weight 2 --default-time 1m --max-time 1h")
@@ -96,9 +98,10 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o.sharing()
 	o.anyJob()
 	o.show("links", "slurm-bin")
-	o.show("pin-image", "--credentials 127.0.0.1:1/train@sha256:"+strings.Repeat("1", 64)) // for the Python SDK
+	o.images()
 	o.gpus()
 	o.access()
+	watched.slowJob()
 	o.files()
 	o.show("bench joins", "--callers 1 --duration 100ms")
 	o.show("bench reports", "--sessions 1 --duration 100ms")
@@ -107,6 +110,10 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	stop(agent)
 	o.nodes()
 	o.show("bench failover", "--mode transfer --trials 1")
+	// A periodic charge moves time from one of these keys to the other, so no list can have them.
+	maps.DeleteFunc(o.found, func(entry string, _ bool) bool {
+		return strings.Contains(entry, ".ledger.charged") || strings.Contains(entry, ".ledger.uncharged")
+	})
 	return o.found
 }
 

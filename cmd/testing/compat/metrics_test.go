@@ -21,6 +21,7 @@ var (
 	lateMetrics = []string{
 		"muster_state_straggler_ratio gauge", "muster_world_memory_bytes gauge", "muster_world_gpu_busy_ratio gauge",
 		"muster_host_drain_in_seconds gauge", `muster_host_gpu_out{reason="fault"}`, `muster_host_gpu_out{reason="cordon"}`,
+		"muster_state_slow_rank_cost_ratio gauge",
 	}
 )
 
@@ -36,6 +37,7 @@ func observeMetrics(t *testing.T, p product, _ []string) surface {
 	token := strings.TrimSpace(c.must("access add ann --role operator --team vision --lasting"))
 	c.with("MUSTER_TOKEN="+token).must("world create job --procs 2 --grace 1s -- sh -c", straggling)
 	c.await("world wait job --for live")
+	c.startSlowJob(p)
 	c.startTroubledHost()
 	eventually(func() bool {
 		for _, address := range c.addresses {

@@ -100,7 +100,7 @@ var plants = map[string]plant{
 	"the code of a time limit": {".go", `(?m)(xit\w+ += )124$`, `${1}125`, map[string]string{
 		"exit-codes": `time limit is reached: 124$`, "go": `fsm\.ExitTimeLimit: value changed`,
 	}},
-	"a variable of arrays": {".go", `"MUSTER_ARRAY_INDEX"`, `"PLANTED"`, by("variables", `gets MUSTER_ARRAY_INDEX=7$`)},
+	"a variable of arrays": {".go", `"MUSTER_ARRAY_INDEX"`, `"PLANTED"`, by("variables", `gets MUSTER_ARRAY_INDEX(=7)?$`)},
 	"a metric of teams":    {".go", `"muster_team_amount"`, `"muster_team_planted"`, by("metrics", `^muster_team_amount`)},
 	"a method for uploads": {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
 	"a key of job files":   {".go", `"notify", "", NotifyUsage`, `$0, CommandLineOnly`, by("job-files", `^(top|role) key notify$`)},
@@ -123,6 +123,27 @@ var plants = map[string]plant{
 	"a metric of GPUs":        {".go", `"muster_host_gpu_faults_total"`, `"muster_planted_total"`, by("metrics", `^muster_host_gpu_faults_total`)},
 	"the meaning of log-file": {".go", `(Spec\.LogFile = )f\.logFile`, `${1}""`, by("job-files", `\.logFile = `)},
 	"a Python name of v1.2.0": {".py", `\bcancel_jobs\b`, `planted_jobs`, by("python", `^muster\.Client\.cancel_jobs`)},
+
+	// Only v1.3.0 has these.
+	"a field of accounts": {".proto", `Ledger ledger = 470;`, `Ledger ledger = 999;`, by("protocol", `"ledger" on message "WorldRecord"`)},
+	"a function of image": {".go", `\bParseMount\b`, `PlantedMount`, by("go", `image\.ParseMount: removed`)},
+	"a flag of stats":     {".go", `(&s\.last, )"last"`, `$1"planted"`, by("commands", `^muster stats: --last duration$`)},
+	"an option of Pyxis":  {".go", ` container-writable `, ` `, by("commands", `^muster (sbatch|srun): --container-writable bool$`)},
+	"a key of pin-image":  {".go", `json:"credentials,`, `json:"planted,`, by("json", `^muster pin-image: \.credentials string$`)},
+	"a column of stats":   {".go", `"gpu_percent"`, `"planted"`, by("json", `^muster stats live -o csv: column \d+ is gpu_percent`)},
+	"the code of requeue": {
+		".go", `parse\.Usagef\("give a job: only.*`, `os.NewSyscallError($0.Error(), os.ErrInvalid)`,
+		by("exit-codes", `^requeue: no job is named: 2$`),
+	},
+	"a code of sbatch":           {".go", `(!hasExited\(cause\) \{\s+return) 1`, `$1 9`, by("exit-codes", `^sbatch --wait: .* signal 9: 1$`)},
+	"a variable of steps":        {".go", `"SLURM_TOPOLOGY_ADDR"`, `"PLANTED"`, by("variables", ` gets SLURM_TOPOLOGY_ADDR$`)},
+	"a variable of srun":         {".go", ` SLURM_WAIT:wait`, ``, by("variables", `^muster srun reads SLURM_WAIT$`)},
+	"a variable of sbatch":       {".go", ` TIMELIMIT:time`, ``, by("variables", `^muster sbatch reads SBATCH_TIMELIMIT$`)},
+	"a variable of workers":      {".go", `"MUSTER_LOCAL_RANK"`, `"PLANTED_RANK"`, by("variables", ` gets MUSTER_LOCAL_RANK=0$`)},
+	"a label of slow ranks":      {".go", `(slow_rank_cost_ratio", .*)"host"`, `$1"planted"`, by("metrics", `^muster_state_slow_rank_cost_ratio\{host\}$`)},
+	"the meaning of whole-hosts": {".go", `(spec\.WholeHosts = )f\.whole`, `${1}false`, by("job-files", `\.wholeHosts = true$`)},
+	"a Python name of v1.3.0":    {".py", `\bImageError\b`, `PlantedError`, by("python", `^muster\.ImageError`)},
+	"a setting for Hydra":        {".py", `\barray_parallelism\b`, `planted`, by("python", `^hydra\.launcher\.array_parallelism`)},
 }
 
 // TestPlantedBreaks builds one copy of the tree with all plants. Each guard must name its breaks,

@@ -38,10 +38,10 @@ func build(t *testing.T, source string) product {
 	return product{source: source, binary: filepath.Join(source, "muster")}
 }
 
-// member builds testdata/member with the Go SDK of the product.
-func (p product) member(t *testing.T) string {
-	path := filepath.Join(t.TempDir(), "member")
-	tool(t, p.source, "go", "build", "-ldflags", "-s -w", "-o", path, absolute(t, "testdata/member/main.go"))
+// program builds a program in testdata with the Go SDK of the product.
+func (p product) program(t *testing.T, name string) string {
+	path := filepath.Join(t.TempDir(), name)
+	tool(t, p.source, "go", "build", "-ldflags", "-s -w", "-o", path, absolute(t, "testdata/"+name+"/main.go"))
 	return path
 }
 

@@ -11,15 +11,22 @@ import (
 const optionsOfJobsAndSteps = `job-name= J= chdir= D= export= input= i= output= o= error= e= open-mode= time= t= nodes= N= ntasks= n=
 	ntasks-per-node= tasks-per-node= ntasks-per-gpu= cpus-per-task= c= overcommit O nodelist= w= nodefile= F= exclude= x= exclusive
 	gres= gpus= G= gpus-per-node= gpus-per-task= gpu-bind= cpus-per-gpu= mem= mem-per-cpu= mem-per-gpu= distribution= m= quiet Q
-	account= A= qos= q= partition= p= constraint= C= comment= mincpus= mail-type= mail-user= hint= wckey= `
+	account= A= qos= q= partition= p= constraint= C= comment= mincpus= mail-type= mail-user= hint= wckey= verbose v
+	clusters= cluster= M= cluster-constraint= reservation= licenses= L= mcs-label= nice priority= time-min= tmp= propagate profile=
+	acctg-freq= power= reboot delay-boot= network= switches= contiguous spread-job use-min-nodes oversubscribe s no-kill k mem-bind=
+	mem_bind= cpu-freq= gpu-freq= gres-flags= extra-node-info= B= core-spec= S= thread-spec= sockets-per-node= cores-per-socket=
+	threads-per-core= ntasks-per-core= ntasks-per-socket= prefer=
+	container-image= container-mounts= container-workdir= container-env= container-name= container-mount-home no-container-mount-home
+	container-writable container-readonly container-remap-root no-container-remap-root no-container-entrypoint container-entrypoint-log `
 
 // optionsOfSlurm has the options of Slurm's commands that work, or that scripts often give. Their
 // help has no list of them. An option with "=" takes a value.
 var optionsOfSlurm = map[string]string{
 	"sbatch": optionsOfJobsAndSteps + `wrap= parsable wait W test-only array= a= dependency= d= kill-on-invalid-dep= requeue no-requeue
-		signal= wait-all-nodes= ignore-pbs`,
+		signal= wait-all-nodes= ignore-pbs get-user-env batch=`,
 	"srun": optionsOfJobsAndSteps + `jobid= label l unbuffered u kill-on-bad-exit K wait= W= overlap exact relative= r= mpi=
-		preserve-env E disable-status X quit-on-interrupt cpu-bind= cpu_bind=`,
+		preserve-env E disable-status X quit-on-interrupt cpu-bind= cpu_bind= whole accel-bind= resv-ports threads= T= slurmd-debug=
+		msg-timeout= compress`,
 	"squeue": `jobs= j= user= u= me name= n= states= t= partition= p= account= A= nodelist= w= noheader h long l array r sort= S=
 		format= o= Format= O= start all a clusters= M=`,
 	"sacct": `jobs= j= user= u= allusers a name= state= s= partition= r= account= A= nodelist= N= starttime= S= endtime= E=
@@ -79,7 +86,7 @@ func addVariablesOfSlurmCommands(found surface, c *site) {
 	for line, names := range map[string]string{
 		"sbatch --test-only --wrap true": `SBATCH_ARRAY_INX SBATCH_CONSTRAINT SBATCH_CPUS_PER_GPU SBATCH_DISTRIBUTION SBATCH_GPUS
 			SBATCH_GPUS_PER_NODE SBATCH_GPUS_PER_TASK SBATCH_GRES SBATCH_MEM_PER_CPU SBATCH_MEM_PER_GPU SBATCH_MEM_PER_NODE
-			SBATCH_OPEN_MODE SBATCH_SIGNAL SBATCH_TIMELIMIT`,
+			SBATCH_OPEN_MODE SBATCH_SIGNAL SBATCH_TIMELIMIT PYXIS_CONTAINER_MOUNTS PYXIS_CONTAINER_IMAGE`,
 		"squeue": "SQUEUE_FORMAT2 SQUEUE_SORT",
 		"sinfo":  "SINFO_SORT",
 		"sacct":  "SACCT_FORMAT",
@@ -101,6 +108,23 @@ func addVariablesOfSlurmCommands(found surface, c *site) {
 		must("sbatch --wrap", "echo SBATCH_WAIT SBATCH_OUTPUT $SLURM_JOB_NAME $SLURM_JOB_ACCOUNT")
 	for name := range strings.FieldsSeq(c.read("of-variables")) {
 		found.add("muster sbatch reads %s", name)
+	}
+}
+
+// addVariablesOfSteps gives each variable of srun a wrong value, with which a step must fail. It
+// needs a host.
+func addVariablesOfSteps(found surface, c *site) {
+	const script = `for name; do env $name=%made-up srun true || echo $name >>read-by-srun; done; srun true`
+	const names = `SLURM_DISTRIBUTION SLURM_GPUS_PER_NODE SLURM_GPUS_PER_TASK SLURM_GRES SLURM_JOB_NUM_NODES SLURM_MPI_TYPE
+		SLURM_NTASKS SLURM_NTASKS_PER_GPU SLURM_NTASKS_PER_NODE SLURM_OPEN_MODE SLURM_WAIT SRUN_CPUS_PER_TASK PYXIS_CONTAINER_MOUNTS`
+	c.must("sbatch --wait", append([]string{c.write("steps.sh", "#!/bin/sh\n"+script)}, strings.Fields(names)...)...)
+	for _, name := range lines(c.read("read-by-srun")) {
+		found.add("muster srun reads %s", name)
+	}
+	for _, name := range []string{"SLURM_JOB_NODELIST", "SLURM_NODELIST"} {
+		if c.with(name+"=n[1-2]").run("scontrol show hostnames").out == "n1\nn2\n" {
+			found.add("muster scontrol reads %s", name)
+		}
 	}
 }
 

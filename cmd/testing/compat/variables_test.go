@@ -30,10 +30,12 @@ func observeVariables(t *testing.T, p product, _ []string) surface {
 	addVariablesOfShell(found, c)
 	addVariablesOfBatchJobs(found, c)
 	addVariablesOfSlurmCommands(found, c)
+	addVariablesOfSteps(found, c)
+	addVariablesOfImages(found, c)
 	addVariablesOfGPUHost(found, c)
 	addVariablesOfClients(found, c, open)
 	addVariablesOfMachines(found, c)
-	addVariablesOfSDK(found, open, p.member(t))
+	addVariablesOfSDK(found, open, p.program(t, "member"))
 	return found
 }
 

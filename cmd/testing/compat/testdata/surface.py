@@ -1,5 +1,6 @@
 """Print the public surface of the package muster in the directory of the argument, an entry a line."""
 
+import ast
 import contextlib
 import dis
 import importlib
@@ -7,6 +8,7 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 from unittest import mock
@@ -99,12 +101,25 @@ def variables(package: ModuleType, environment: Environment) -> Iterator[str]:
             yield from (f"muster.{public}() reads {variable}" for variable in environment.read)
 
 
+def launcher_settings(source: Path) -> Iterator[str]:
+    """Yield the settings of the launcher for Hydra. They come from its source, since an import needs Hydra."""
+    for node in ast.parse(source.read_text()).body:
+        if isinstance(node, ast.ClassDef) and node.name == "MusterLauncherConf":
+            for setting in node.body:
+                if isinstance(setting, ast.AnnAssign):
+                    name = f"hydra.launcher.{ast.unparse(setting.target)}"
+                    yield name
+                    if isinstance(setting.value, ast.Constant):
+                        yield f"{name} defaults to {setting.value.value!r}"
+
+
 def main() -> None:
     sys.path.insert(0, sys.argv[1])
     environment = Environment()
     with mock.patch("os.environ", environment):
         package = importlib.import_module("muster")
         print(*variables(package, environment), *public_names(package), sep="\n")
+    print(*launcher_settings(Path(sys.argv[1], "hydra_plugins", "muster_launcher.py")), sep="\n")
 
 
 if __name__ == "__main__":

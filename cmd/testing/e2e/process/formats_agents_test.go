@@ -34,6 +34,8 @@ import (
 //	teams               the files of keepAnswers for that work
 //	pool                from v1.2.0 on, the state directory of an agent that runs a poolWork
 //	pools               the token of that work
+//	batch               from v1.3.0 on, the state directory of an agent that runs a batchWork
+//	batches             the token of that work
 //	config              XDG_CONFIG_HOME of the user ann, with her login
 //	ci.token            a file for MUSTER_TOKEN_FILE
 //
@@ -153,6 +155,15 @@ func TestFormats_WriteAgents(t *testing.T) {
 	pool := newPoolWork(t, a.Cluster, "pool", a.path("pools"))
 	poolAgent := pool.startHost(Binary(t), dir, "--keep", "2m")
 	pool.begin(Binary(t))
+	batch := newBatchWork(t, a.Cluster, "batch", a.path("batches"))
+	batchAgent := batch.startHost(Binary(t), dir, "--keep", "2m")
+	batch.beginForArchive()
+	for _, pattern := range []string{"images/cache/*/synced", "logs/batch-slow/*/*.series"} {
+		a.Eventually("the files "+pattern, func() bool {
+			files, _ := filepath.Glob(a.path("batch/" + pattern))
+			return len(files) > 0
+		})
+	}
 	var ending []int
 	for _, host := range archivedHosts {
 		a.launch(host, "rotated", "completed", fmt.Sprintf("echo %s; sleep 1; echo %s", rotatedLines[0], rotatedLines[1]))
@@ -179,6 +190,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 
 	shared.Kill()
 	poolAgent.Kill()
+	batchAgent.Kill()
 	keepAnswers(work)
 	a.asRoot("state", "save", a.path("saved.state"))
 	keepRecords(t, a.path("saved.state"))
@@ -199,6 +211,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 	a.start(a.Servers...)
 	require.Zero(t, a.startAgent("shared", teamHost...).Stop()) // ends its programs
 	require.Zero(t, pool.startHost(Binary(t), dir).Stop())
+	require.Zero(t, batch.startHost(Binary(t), dir).Stop())
 }
 
 // printed runs a command that must succeed, and returns its standard output.
@@ -236,6 +249,12 @@ func TestFormats_AgentsOfAllReleases(t *testing.T) {
 		for _, w := range archivedPoolWork(t, a.Cluster, a.path("pools")) {
 			agent := w.startHost(Binary(t), dir)
 			w.finish()
+			require.Zero(t, agent.Stop())
+		}
+		for _, w := range archivedBatchWork(t, a.Cluster, a.path("batches")) {
+			agent := w.startHost(Binary(t), dir)
+			w.finish()
+			w.requireFilesOfHost()
 			require.Zero(t, agent.Stop())
 		}
 		for _, host := range archivedHosts {

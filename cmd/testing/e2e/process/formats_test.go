@@ -25,7 +25,8 @@ var release = flag.String("release", "", "write the archives of this release bel
 
 // An archive of a release has a secret, and for each log store a data directory with a state file.
 // From v1.1.0 on, STORE.teams has the files of keepAnswers. From v1.2.0 on, STORE.pools has the
-// tokens of poolWork, and STORE.state.records is the file of keepRecords.
+// tokens of poolWork, and STORE.state.records is the file of keepRecords. From v1.3.0 on,
+// STORE.batches has the tokens of batchWork.
 const archives = "testdata/formats"
 
 var logStores = []string{"boltdb", "wal"}
@@ -125,6 +126,9 @@ func TestFormats_WriteServers(t *testing.T) {
 			pool := newPoolWork(t, c, part+"-pool", filepath.Join(dir, store+".pools"))
 			agents = append(agents, pool.startHost(Binary(t), t.TempDir(), "--keep", "100ms"))
 			pool.begin(Binary(t))
+			batch := newBatchWork(t, c, part+"-batch", filepath.Join(dir, store+".batches"))
+			agents = append(agents, batch.startHost(Binary(t), t.TempDir(), "--keep", "100ms"))
+			batch.beginForArchive()
 			return w
 		}
 		snapshotBytes := func() float64 { return c.Servers[0].metric("muster_state_bytes") }
@@ -182,6 +186,11 @@ func TestFormats_OfAllReleases(t *testing.T) {
 				require.Zero(t, agent.Stop())
 			}
 			for _, w := range archivedPoolWork(t, c, pools) {
+				agent := w.startHost(Binary(t), t.TempDir(), "--keep", "100ms", "--take-over")
+				w.finish()
+				require.Zero(t, agent.Stop())
+			}
+			for _, w := range archivedBatchWork(t, c, filepath.Join(dir, store+".batches")) {
 				agent := w.startHost(Binary(t), t.TempDir(), "--keep", "100ms", "--take-over")
 				w.finish()
 				require.Zero(t, agent.Stop())

@@ -148,15 +148,6 @@ func TestImage_MPICH(t *testing.T) {
 	require.Equal(t, []string{"3 with 2", "3 with 2"}, dir.read("sum", 1, 2))
 }
 
-// imageOfLinksToUsr returns an image that runs the programs of the host, once /usr is mounted.
-func imageOfLinksToUsr(t *testing.T) string {
-	entries := []imagetest.Entry{imagetest.File("marker", "inside\n")}
-	for _, dir := range []string{"bin", "lib", "lib64"} {
-		entries = append(entries, imagetest.Symlink(dir, "usr/"+dir))
-	}
-	return imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, entries...)))
-}
-
 // The daemon on the second host looks for the launcher at the path that the first one has named.
 func TestImage_OpenMPI(t *testing.T) {
 	need.Long(t, "test-long")

@@ -196,9 +196,10 @@ func (w poolWork) finish() {
 // keepRecords stores the records of a state file, as the release prints them, beside that file.
 func keepRecords(t *testing.T, file string) {
 	text := recordsOf(t, file)
-	for _, key := range poolKeys {
-		require.Contains(t, text, `"`+key+`":`, "the archive lacks a kind of data")
+	for _, key := range slices.Concat(poolKeys, batchKeys) {
+		assert.True(t, strings.Contains(text, `"`+key+`":`), "the archive lacks a kind of data: %s", key)
 	}
+	require.False(t, t.Failed())
 	require.NoError(t, os.WriteFile(file+".records", []byte(text), 0o600))
 }
 
