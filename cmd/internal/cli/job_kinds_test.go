@@ -98,6 +98,11 @@ type commandRow struct {
 	cells []cell
 }
 
+// cellOf returns the result for a kind. TestCommands_HaveRowsForKindsOfJobs checks that it exists.
+func (row commandRow) cellOf(kind string) cell {
+	return row.cells[slices.IndexFunc(row.cells, func(c cell) bool { return slices.Contains(strings.Fields(c.kinds), kind) })]
+}
+
 var (
 	awaitsTurn  = cell{"waiting", 1, `task $name waits for its turn; see 'muster explain $job'`}
 	listsWorlds = cell{several, 1, `name one of them, as $job-[A-Z-]+; it now has $world, $job-(1|b-0)\n`}
@@ -432,9 +437,8 @@ func (p *kindsPool) try(t *testing.T, row commandRow, kind jobKind, shared share
 		"$id", number+regexp.MustCompile(`^-(b-)?`).ReplaceAllString(kind.part, "_"),
 		"$arg", arg, "$job", job, "$name", job+kind.part, "$world", job+kind.world, "$first", fmt.Sprint(shared.first),
 	).Replace
-	i := slices.IndexFunc(row.cells, func(c cell) bool { return slices.Contains(strings.Fields(c.kinds), kind.name) })
-	require.NotEqual(t, -1, i, "%s has no cell for this kind", row.line)
-	p.expect(t, fill(row.line), row.cells[i].code, fill(row.cells[i].pattern))
+	want := row.cellOf(kind.name)
+	p.expect(t, fill(row.line), want.code, fill(want.pattern))
 }
 
 // expect runs a command line, and checks its exit code and all that it prints.

@@ -46,20 +46,25 @@ def job_of(client: Caller, name: str) -> api.JobView | None:
         return None
 
 
-def worldless(client: Caller, name: str) -> api.FindJobResponse | None:
-    """Return a task or a replica that has no world now, or a job of which only the history is left."""
+def find(client: Caller, name: str) -> api.FindJobResponse:
+    """Return the job, task or replica with a name. The answer is empty if there is none."""
     try:
-        found = client.call(api.FindJobRequest(name=name))
+        return client.call(api.FindJobRequest(name=name))
     except Refused:
-        return None
-    return found if found.job.only_history or found.HasField("part") and not found.part.generation else None
+        return api.FindJobResponse()
+
+
+def is_worldless(found: api.FindJobResponse) -> bool:
+    """Report whether it is a task or a replica that has no world now, or a job of which only the history is left."""
+    return found.job.only_history or (found.HasField("part") and not found.part.generation)
 
 
 def stand_in(client: Caller, name: str) -> api.WorldView | None:
     """Return the status of a job, or of a task without a world, in the form of a world."""
     if job := job_of(client, name):
         return api.WorldView(world=name, generation=job.generation, condition=job.condition, first_cause=job.first_cause)
-    if (found := worldless(client, name)) and found.HasField("part"):
+    found = find(client, name)
+    if is_worldless(found) and found.HasField("part"):
         return api.WorldView(world=name, condition=api.Condition(status=found.part.status, reason="it does not run now"))
     return None
 
@@ -93,16 +98,21 @@ def on_world(
 ) -> _R:
     """Return the result of call for the world that a name means, or that of on_job for a job."""
     name = full_name(client, given)
-    try:
-        return call(name)
-    except NotFound:
-        job = job_of(client, name)
-        if job is None and (found := worldless(client, name)):
-            status = found.part.status if found.HasField("part") else found.job.status
-            why = "it has ended, and only its outcome is left" if status in ENDED else "it waits for its turn"
-            raise NotFound(f"{name} has no world: {why}; use find_job({name!r})", api.REASON_NOT_FOUND) from None
-        if job is None:
-            raise
+    tried = 0
+    while True:
+        try:
+            return call(name)
+        except NotFound:
+            if job := job_of(client, name):
+                break
+            found = find(client, name)
+            if is_worldless(found):
+                status = found.part.status if found.HasField("part") else found.job.status
+                why = "it has ended, and only its outcome is left" if status in ENDED else "it waits for its turn"
+                raise NotFound(f"{name} has no world: {why}; use find_job({name!r})", api.REASON_NOT_FOUND) from None
+            if found.part.generation <= tried:
+                raise
+            tried = found.part.generation  # The task may have got this world since the call.
     return on_job(job) if on_job else call(only_world(job))
 
 

@@ -4,7 +4,7 @@ import io
 import unittest
 from pathlib import Path
 
-from fake import directory
+from fake import Server, directory
 from harness import PATIENCE, eventually, operator, token
 
 import muster
@@ -14,6 +14,14 @@ NOWHERE = {"rack": "none"}
 
 
 class Handles(unittest.TestCase):
+    def test_a_task_gets_its_world_between_two_calls(self) -> None:
+        world = api.WorldView(world="sweep-1", generation=7)
+        views = iter([api.ViewResponse(), api.ViewResponse(worlds=[world])])
+        found = api.FindJobResponse(part=api.FindJobResponse.Part(world="sweep-1", generation=7))
+        client = Server(self, View=lambda *_: next(views, api.ViewResponse()), FindJob=lambda *_: found).client()
+        self.assertEqual(world, client.world("sweep-1"))
+        self.assertRaises(muster.NotFound, client.world, "sweep-1")  # a lasting refusal is reported
+
     def test_both_kinds(self) -> None:
         for kind in {}, {"array": [4], "max_failed": 1}:
             with self.subTest(kind):

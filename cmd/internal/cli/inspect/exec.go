@@ -116,7 +116,11 @@ func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *clie
 	running, err := cluster.Exec(ctx, q)
 	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: q.World})
 	if found == nil {
-		return running, lookup.OrAbsent(ctx, cluster, err, q.World, 0)
+		err = lookup.OrAbsent(ctx, cluster, err, q.World, 0, func() (err error) {
+			running, err = cluster.Exec(ctx, q)
+			return err
+		})
+		return running, err
 	}
 	if q.World, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
 		return nil, err

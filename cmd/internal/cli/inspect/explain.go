@@ -40,20 +40,21 @@ in the history.
 				if req.World, err = lookup.NameToRead(ctx, cluster, req.World, stale); err != nil {
 					return err
 				}
-				err := explainWorld(ctx, c.Printer(cmd), cluster, req)
+				explain := func() error { return explainWorld(ctx, c.Printer(cmd), cluster, req) }
+				err := explain()
 				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Stale: stale})
 				switch {
 				case found == nil && stale: // OrAbsent would wait for a leader
 					return err
 				case found == nil:
-					return explainAbsent(c.Printer(cmd), lookup.OrAbsent(ctx, cluster, err, req.World, 0))
+					return explainAbsent(c.Printer(cmd), lookup.OrAbsent(ctx, cluster, err, req.World, 0, explain))
 				case rank == nil:
 					return explainJob(ctx, c.Printer(cmd), cluster, found, stale)
 				}
 				if req.World, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
 					return err
 				}
-				return explainWorld(ctx, c.Printer(cmd), cluster, req)
+				return explain()
 			})
 		},
 	}

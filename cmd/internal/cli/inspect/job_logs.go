@@ -40,12 +40,14 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 	defer cancel()
 	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: q.World, Generation: q.Generation})
 	if found == nil {
-		err = lookup.OrAbsent(ctx, cluster, err, q.World, q.Generation)
+		err = lookup.OrAbsent(ctx, cluster, err, q.World, q.Generation, func() error {
+			if q.Cursor != nil { // The world was found, and has gone since.
+				return err
+			}
+			return f.printRemote(c, cmd, cluster)
+		})
 		if absent, ok := errors.AsType[*lookup.Absent](err); ok && absent.Waits() {
 			return f.printAtItsTurn(c, cmd, cluster, absent)
-		}
-		if q.Cursor == nil && client.RefusalOf(err).GetField() == "world" && lookup.IsNotFound(err) {
-			return f.printRemote(c, cmd, cluster) // the turn of a task may have come between the two calls
 		}
 		return err
 	}

@@ -50,7 +50,8 @@ func printWorldOrJobProcs(
 	if err != nil {
 		return err
 	}
-	err = printProcs(ctx, p, cluster, name, rank)
+	list := func() error { return printProcs(ctx, p, cluster, name, rank) }
+	err = list()
 	if found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name}); found != nil {
 		if rank == nil {
 			return printJobProcs(ctx, p, cluster, found.Jobs[0])
@@ -61,7 +62,7 @@ func printWorldOrJobProcs(
 		}
 		return printProcs(ctx, p, cluster, world, rank)
 	}
-	err = lookup.OrAbsent(ctx, cluster, err, name, 0)
+	err = lookup.OrAbsent(ctx, cluster, err, name, 0, list)
 	absent, isAbsent := errors.AsType[*lookup.Absent](err)
 	if isAbsent && rank == nil && !absent.Found.Job.GetOnlyHistory() {
 		// This part of a job has no world. Its list is empty, which is no error.

@@ -66,7 +66,8 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 		if err != nil {
 			return err
 		}
-		err = w.runOnWorld(ctx, c.Printer(cmd), cluster, name)
+		call := func() error { return w.runOnWorld(ctx, c.Printer(cmd), cluster, name) }
+		err = call()
 		if w.earlier != nil && *w.earlier != 0 { // the worlds of the latest run are no substitute
 			return err
 		}
@@ -77,7 +78,7 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 		case w.stale: // OrAbsent would wait for a leader
 			return err
 		}
-		return lookup.OrAbsent(ctx, cluster, err, name, 0)
+		return lookup.OrAbsent(ctx, cluster, err, name, 0, call)
 	})
 }
 

@@ -99,7 +99,8 @@ func getJob(ctx context.Context, p render.Printer, cluster *client.Cluster, arg 
 	case tasks:
 		return cmp.Or(refuseSingleWorld(ctx, cluster, name, "list the tasks of", "omit --tasks"), noJob(name))
 	}
-	err = lookup.OrAbsent(ctx, cluster, printWorld(ctx, p, cluster, name), name, 0)
+	show := func() error { return printWorld(ctx, p, cluster, name) }
+	err = lookup.OrAbsent(ctx, cluster, show(), name, 0, show)
 	if lookup.IsNotFound(err) {
 		return noJob(name)
 	}

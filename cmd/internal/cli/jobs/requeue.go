@@ -47,7 +47,8 @@ func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	for _, arg := range args {
 		name, err := lookup.CurrentName(ctx, cluster, arg)
 		if err == nil {
-			err = lookup.OrAbsent(ctx, cluster, requeue(ctx, p, cluster, name), name, 0)
+			call := func() error { return requeue(ctx, p, cluster, name) }
+			err = lookup.OrAbsent(ctx, cluster, call(), name, 0, call)
 		}
 		failures = append(failures, err)
 		if err != nil && ctx.Err() != nil {

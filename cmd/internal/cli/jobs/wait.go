@@ -67,7 +67,7 @@ can no longer become true, and with 4 after --timeout.`,
 				if !lookup.IsNotFound(err) {
 					return false, err
 				}
-				if f.findAbsent(ctx, cluster, name) == nil {
+				if f.findPartOrPast(ctx, cluster, name) == nil {
 					return false, noJob(name)
 				}
 				return false, nil
@@ -104,24 +104,47 @@ func (f *waitFlags) wait(
 		case job:
 			return waitJob(ctx, c.Printer(cmd), cluster, name, f.generation, until)
 		}
-		if absent := f.findAbsent(first, cluster, name); absent != nil {
-			return waitAbsent(ctx, c.Printer(cmd), cluster, absent, until)
+		if found := f.findPartOrPast(first, cluster, name); found != nil {
+			return waitFound(ctx, c.Printer(cmd), cluster, found, until)
 		}
 		return waitWorld(ctx, c.Printer(cmd), cluster, name, f.generation, until)
 	})
 }
 
-// findAbsent returns the task or the job of a name if it has no world, and else nil. It ignores the
-// history for `--for live`, which also waits for a new world with an old name.
-func (f *waitFlags) findAbsent(ctx context.Context, cluster *client.Cluster, name string) *lookup.Absent {
+// findPartOrPast returns the task, the replica or the record in the history that has a name, and
+// else nil. It ignores the history for `--for live`, which also waits for a new world with an old
+// name.
+func (f *waitFlags) findPartOrPast(ctx context.Context, cluster *client.Cluster, name string) *musterv1.FindJobResponse {
 	if f.generation != 0 {
 		return nil
 	}
-	absent := lookup.FindAbsent(ctx, cluster, name, 0)
-	if until, _ := parse.Until(f.until); absent != nil && absent.Found.GetPart() == nil && until == client.UntilLive {
-		return nil
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}) // older servers lack it
+	until, _ := parse.Until(f.until)
+	if found.GetPart() != nil || (found.GetJob().GetOnlyHistory() && until != client.UntilLive) {
+		return found
 	}
-	return absent
+	return nil
+}
+
+// waitFound is waitWorld for a result of findPartOrPast. A task may get or lose its world at any
+// moment, but its job keeps the outcome.
+func waitFound(ctx context.Context, p render.Printer, cluster *client.Cluster, found *musterv1.FindJobResponse, until client.Until) error {
+	if lookup.IsAbsent(found) {
+		return waitAbsent(ctx, p, cluster, &lookup.Absent{Found: found}, until)
+	}
+	name := client.FoundName(found)
+	var generation uint64
+	if _, ended := client.FoundOutcome(found); ended {
+		generation = found.Part.Generation // Otherwise `--for live` would wait for a successor.
+	}
+	err := waitWorld(ctx, p, cluster, name, generation, until)
+	if !lookup.IsNotFound(err) {
+		return err
+	}
+	if absent := lookup.FindAbsent(ctx, cluster, name, found.Job.GetGeneration()); absent != nil {
+		return waitAbsent(ctx, p, cluster, absent, until)
+	}
+	return err
 }
 
 // turnPause is the time between two checks whether the turn of a task has come.
@@ -142,7 +165,7 @@ func waitAbsent(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 		case err != nil:
 			return err
 		case found.GetPart().GetGeneration() != 0:
-			return waitWorld(ctx, p, cluster, req.Name, 0, until)
+			return waitFound(ctx, p, cluster, found, until)
 		}
 		absent.Found = found
 	}

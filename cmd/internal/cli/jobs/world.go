@@ -151,7 +151,8 @@ func deleteByName(c *base.Globals, cmd *cobra.Command, arg string, expected, oth
 		if _, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}); err != nil {
 			return notFound // also from older servers, which would refuse the other kind in other words
 		}
-		return lookup.OrAbsent(ctx, cluster, other(ctx, c.Printer(cmd), cluster, name), name, 0)
+		err = other(ctx, c.Printer(cmd), cluster, name)
+		return lookup.OrAbsent(ctx, cluster, err, name, 0, func() error { return deleteWorld(ctx, c.Printer(cmd), cluster, name) })
 	})
 }
 

@@ -25,11 +25,12 @@ func newWorldGet(c *base.Globals) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				err = printWorld(ctx, c.Printer(cmd), cluster, name)
+				show := func() error { return printWorld(ctx, c.Printer(cmd), cluster, name) }
+				err = show()
 				if job := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name}); job != nil {
 					return printJob(ctx, c.Printer(cmd), cluster, job)
 				}
-				return lookup.OrAbsent(ctx, cluster, err, name, 0)
+				return lookup.OrAbsent(ctx, cluster, err, name, 0, show)
 			})
 		},
 	}

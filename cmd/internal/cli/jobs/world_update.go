@@ -115,15 +115,18 @@ func (f *worldUpdateFlags) update(
 			}
 		}
 	}
-	// These changes come first, so that a refusal restarts nothing.
-	done, err := f.updateInPlace(ctx, cmd.Flags(), cluster, name, world)
-	if err == nil && req != nil {
-		done, err = restartUpdated(ctx, cmd, cluster, world, req, done)
+	apply := func() error {
+		// These changes come first, so that a refusal restarts nothing.
+		done, err := f.updateInPlace(ctx, cmd.Flags(), cluster, name, world)
+		if err == nil && req != nil {
+			done, err = restartUpdated(ctx, cmd, cluster, world, req, done)
+		}
+		if err != nil {
+			return err
+		}
+		return c.Printer(cmd).Message(done.answer, func(t *render.Buffer) { t.WriteString(done.text) })
 	}
-	if err != nil {
-		return lookup.OrAbsent(ctx, cluster, err, name, 0)
-	}
-	return c.Printer(cmd).Message(done.answer, func(t *render.Buffer) { t.WriteString(done.text) })
+	return lookup.OrAbsent(ctx, cluster, apply(), name, 0, apply)
 }
 
 // updateJob is update for a job of several worlds, unless only its priority changes.

@@ -168,11 +168,23 @@ func (a *Absent) Error() string {
 }
 
 // OrAbsent returns an *Absent if that is why a call has not found a name, and otherwise err.
-func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64) error {
-	if IsNotFound(err) {
-		if absent := FindAbsent(ctx, cluster, name, generation); absent != nil {
-			return absent
+//
+// A task or replica may have got its world since the call, so that err is out of date. OrAbsent
+// then repeats the call with again. It does so once for each world, since the call may have missed
+// something else, such as a rank.
+func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64, again func() error) error {
+	var tried uint64
+	for IsNotFound(err) {
+		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // older servers lack it
+		if IsAbsent(found) {
+			return &Absent{found}
 		}
+		world := found.GetPart().GetGeneration()
+		if world <= tried {
+			break
+		}
+		tried = world
+		err = again()
 	}
 	return err
 }
@@ -180,9 +192,14 @@ func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name stri
 // FindAbsent returns nil unless the cluster knows a name that has no world.
 func FindAbsent(ctx context.Context, cluster *client.Cluster, name string, generation uint64) *Absent {
 	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // older servers lack it
-	isPartWithoutWorld := found.GetPart() != nil && found.Part.Generation == 0
-	if found.GetJob().GetOnlyHistory() || isPartWithoutWorld {
+	if IsAbsent(found) {
 		return &Absent{found}
 	}
 	return nil
+}
+
+// IsAbsent reports whether FindJob has found a name that has no world.
+func IsAbsent(found *musterv1.FindJobResponse) bool {
+	isPartWithoutWorld := found.GetPart() != nil && found.Part.Generation == 0
+	return found.GetJob().GetOnlyHistory() || isPartWithoutWorld
 }
