@@ -48,6 +48,12 @@ type applier struct {
 	parked  atomic.Pointer[string] // why; nil while entries are applied
 	// configIndex is the index of the last applied configuration; 0 if it is in a snapshot.
 	configIndex atomic.Uint64
+
+	// Raft takes the snapshot that ends last for its newest one. If this node's own, at 20, ended
+	// after that of the leader, at 100, Raft would vote as if it lacked 21 to 100. So the two take
+	// turns, and a state that was frozen before a restore is not written.
+	snapshotTurn chan struct{} // capacity one: full during a restore, and from Persist to Release
+	restores     atomic.Uint64
 }
 
 var _ raft.BatchingFSM = (*applier)(nil)
@@ -145,7 +151,7 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &frozenState{frozen, a, a.bytes.Load()}, nil
+	return &frozenState{frozen: frozen, applier: a, bytes: a.bytes.Load(), restores: a.restores.Load()}, nil
 }
 
 // Restore replaces the state by that of a snapshot, at the start or because the leader's log no
@@ -159,6 +165,9 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("decode the snapshot at index %d: %w", index, err)
 	}
+	a.snapshotTurn <- struct{}{}
+	defer func() { <-a.snapshotTurn }()
+	a.restores.Add(1)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	swap()
@@ -170,14 +179,28 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	return nil
 }
 
+// checkSnapshot returns the error that Restore would, and changes nothing.
+func (a *applier) checkSnapshot(r io.Reader) error {
+	_, err := a.machine.Decode(bufio.NewReaderSize(r, 1<<16))
+	return err
+}
+
 // frozenState writes a frozen state into a snapshot.
 type frozenState struct {
 	frozen  Frozen
 	applier *applier
 	bytes   int64 // of log that the snapshot replaces
+
+	restores uint64 // before the state was frozen
+	hasTurn  bool
 }
 
 func (s *frozenState) Persist(sink raft.SnapshotSink) error {
+	s.applier.snapshotTurn <- struct{}{}
+	s.hasTurn = true
+	if s.applier.restores.Load() != s.restores {
+		return errors.Join(errors.New("a snapshot of the leader has made this one needless"), sink.Cancel())
+	}
 	w := bufio.NewWriterSize(sink, 1<<16)
 	_, err := s.frozen.WriteTo(w)
 	if err == nil {
@@ -193,7 +216,12 @@ func (s *frozenState) Persist(sink raft.SnapshotSink) error {
 	return nil
 }
 
-func (s *frozenState) Release() {}
+// Release is called after Raft has noted the snapshot and compacted the log, or has given up.
+func (s *frozenState) Release() {
+	if s.hasTurn {
+		<-s.applier.snapshotTurn
+	}
+}
 
 // watermark is an index that only grows. Goroutines can wait for it.
 type watermark struct {
@@ -235,7 +263,8 @@ func (w *watermark) wait(ctx context.Context, index uint64) error {
 
 // Recover rebuilds the state of a stopped node in an empty machine; see storage.Recover.
 func Recover(dir string, machine StateMachine, uncommitted bool) (storage.Recovery, error) {
-	a := &applier{machine: machine, logger: hclog.NewNullLogger(), snapshotBytes: math.MaxInt64, onPark: func() {}}
+	a := &applier{machine: machine, logger: hclog.NewNullLogger(), snapshotBytes: math.MaxInt64, onPark: func() {},
+		snapshotTurn: make(chan struct{}, 1)}
 	return storage.Recover(dir, replayer{a}, uncommitted)
 }
 

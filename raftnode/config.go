@@ -47,8 +47,6 @@ type Config struct {
 	// SnapshotBytes is how much log is applied between snapshots.
 	SnapshotBytes int64
 	// TrailingLogs is how many entries a snapshot leaves in the log, for followers that missed few.
-	// Below 256, a follower whose answers were lost may delete entries that its leader sends again.
-	// It then stays behind until the leader's next snapshot.
 	TrailingLogs uint64
 
 	// DiskFence is how late a write to the disk may be before the node stops leading and voting.

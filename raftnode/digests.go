@@ -185,15 +185,13 @@ func (n *Node) handleDivergence(d *divergence) {
 	case d == nil:
 	case d.minority:
 		if n.applier.problem() == "" {
-			n.applier.park(fmt.Sprintf("parked: after the entry at index %d the state of this node differs from that of a majority (%v); the node "+
-				"serves and applies nothing more: save its files for a report, start it with an empty data directory and run "+
-				"`muster cluster rejoin %s`", d.index, d.others, n.cfg.Name))
+			n.parkDiverged(d)
 		}
 	case d.majority:
 		text = fmt.Sprintf("after the entry at index %d the state of %v differs from that of a majority: it should have parked by itself", d.index, d.others)
 	default:
 		text = fmt.Sprintf("after the entry at index %d the state of %v differs from that of this node, and only a majority can decide which is "+
-			"right: start the other nodes, and save the files of all for a report", d.index, d.others)
+			"right: run `muster state save --stale FILE` on each running node, and then start the others (runbook: diverged.md)", d.index, d.others)
 	}
 	if old := n.divergence.Swap(&text); text != "" && (old == nil || *old != text) {
 		n.logger.Error("the states of nodes differ", "index", d.index, "others", d.others)

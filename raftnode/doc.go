@@ -10,6 +10,9 @@
 // carries the Raft term in which it was sealed. The state machine drops an entry that reaches the
 // log in another term, so that no decision of an earlier leadership takes effect in a later one.
 //
+// The Raft library has faults that would lose writes. The design page lists them with their
+// workarounds, and search_test.go looks for more.
+//
 // The package has these goroutines:
 //
 //   - run starts the node, and then publishes and ends its terms.

@@ -1,6 +1,10 @@
 package raftnode
 
-import "github.com/hashicorp/raft"
+import (
+	"context"
+
+	"github.com/hashicorp/raft"
+)
 
 // AfterReadIndex registers f. It is called between the read index and the proof of leadership.
 func AfterReadIndex(c *Config, f func()) { c.afterReadIndex = f }
@@ -27,3 +31,15 @@ func (n *Node) ApplyRaw(data []byte) error { return n.raft.Load().Apply(data, 0)
 
 // Fence returns the state of the node's fence.
 func (n *Node) Fence() (closed, mayLead bool) { return n.fence.Closed(), n.fence.MayLead() }
+
+// Stand starts an election, as the failover does.
+func (n *Node) Stand(ctx context.Context) error { return n.raft.Load().transport.StandForElection(ctx) }
+
+// SetVote promotes or demotes a server as the autopilot does, but regardless of its health.
+func (n *Node) SetVote(ctx context.Context, id string, votes bool) error {
+	s := step{demote, id}
+	if votes {
+		s.verb = reinstate
+	}
+	return n.reconfigure(ctx, func(c *reconfiguration) error { return c.take(ctx, s) })
+}

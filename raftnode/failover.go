@@ -142,6 +142,11 @@ func (f *failover) examineSilence() time.Duration {
 	if left := time.Until(s.since.Add(usual)); left > 0 {
 		return left
 	}
+	// A candidate that was ordered to stand and has lost notes the winner, and never forgets it. It
+	// would refuse every pre-vote after the death of that leader. Another order clears the note.
+	if s.leader != "" && r.State() == raft.Candidate {
+		f.stand(r, "this candidate has lost to a leader that is silent")
+	}
 	if s.leader != "" && f.isOpen(r, s) && !f.answers(s.leader, probe+stepDownTime) && f.isOpen(r, s) {
 		f.n.logger.Info("the leader is silent: asking the other voters", "leader", s.leader, "term", s.term)
 		f.campaign(r, s, "is silent")

@@ -26,6 +26,8 @@ type disk struct {
 	hangs   chan struct{} // closed when writes continue; nil while they do not hang
 	refuses error
 	takes   atomic.Int64 // nanoseconds for each write
+	// after is called after a write or a deletion of entries, and returns its error. May be nil.
+	after atomic.Pointer[func(isDeletion bool) error]
 }
 
 func (d *disk) write(do func() error) error {
@@ -42,12 +44,19 @@ func (d *disk) write(do func() error) error {
 	return do()
 }
 
+func (d *disk) changed(isDeletion bool) error {
+	if after := d.after.Load(); after != nil {
+		return (*after)(isDeletion)
+	}
+	return nil
+}
+
 func (d *disk) StoreLogs(logs []*raft.Log) error {
-	return d.write(func() error { return d.InmemStore.StoreLogs(logs) })
+	return d.write(func() error { return errors.Join(d.InmemStore.StoreLogs(logs), d.changed(false)) })
 }
 
 func (d *disk) DeleteRange(first, last uint64) error {
-	return d.write(func() error { return d.InmemStore.DeleteRange(first, last) })
+	return d.write(func() error { return errors.Join(d.InmemStore.DeleteRange(first, last), d.changed(true)) })
 }
 
 func (d *disk) Set(key, v []byte) error {

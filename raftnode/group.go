@@ -171,9 +171,10 @@ func (n *Node) apply(p *pendingEntry, data []byte) {
 	n.pendingMu.Lock()
 	n.pending[p] = struct{}{}
 	n.pendingMu.Unlock()
-	future := n.raft.Load().Apply(data, enqueueTimeout)
+	r := n.raft.Load()
+	future := r.Apply(data, enqueueTimeout)
 	n.spawn(func() {
-		outcomes, err := outcomesOf(future)
+		outcomes, err := r.outcomesOf(future)
 		if err == nil {
 			n.cfg.Observer.Committed(time.Since(p.since))
 		}
@@ -196,8 +197,8 @@ func (n *Node) failPending(why string) {
 }
 
 // outcomesOf waits until an entry has been applied.
-func outcomesOf(future raft.ApplyFuture) ([]*musterv1.Outcome, error) {
-	if err := future.Error(); err != nil {
+func (e *engine) outcomesOf(future raft.ApplyFuture) ([]*musterv1.Outcome, error) {
+	if err := e.result(future); err != nil {
 		return nil, applyError(err)
 	}
 	res := future.Response().(*applied)

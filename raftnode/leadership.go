@@ -87,7 +87,9 @@ func (n *Node) lead() {
 		case <-n.parked:
 			k.endTermAndResign(ErrNotServing, "the node has parked")
 		case <-n.outdated:
-			return
+			if n.storage.Outdated() { // The signal may be older than this Raft.
+				return
+			}
 		case <-n.ctx.Done():
 			return
 		}
@@ -160,7 +162,7 @@ func (k *termKeeper) proposeTermStart() {
 	k.retry = time.After(termStartTimeout)
 	k.n.spawn(func() {
 		future := k.r.Apply(data, enqueueTimeout)
-		outcomes, err := outcomesOf(future)
+		outcomes, err := k.r.outcomesOf(future)
 		if err == nil {
 			if refusal := outcomes[0].GetRefusal(); refusal != nil {
 				err = fmt.Errorf("TermStart was refused: %s", refusal.GetMessage())

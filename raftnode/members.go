@@ -126,7 +126,7 @@ func (c *reconfiguration) change(ctx context.Context, verb, id string, f func() 
 			return raft.ErrLeadershipTransferInProgress
 		}
 		future := f()
-		if err := future.Error(); err != nil {
+		if err := c.r.result(future); err != nil {
 			return err
 		}
 		index = future.Index()

@@ -77,12 +77,6 @@ type Node struct {
 	tasks   sync.WaitGroup // goroutines that call Raft
 }
 
-// engine is one Raft with its transport.
-type engine struct {
-	*raft.Raft
-	transport *peers.Transport
-}
-
 // Start starts a node and returns at once. The node then looks for its cluster; Status reports the
 // progress. On success the node closes storage and listener, otherwise the caller does.
 func Start(cfg Config) (*Node, error) {
@@ -99,7 +93,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),
-		onPark: func() { signal(n.parked) }, onCommit: n.announceCommit}
+		snapshotTurn: make(chan struct{}, 1), onPark: func() { signal(n.parked) }, onCommit: n.announceCommit}
 	n.failover = &failover{n: n, disconnects: make(chan process, 16), agreed: make(chan struct{}, 1)}
 	n.fence = n.storage.Fence(cfg.DiskFence, storage.Events{
 		Changed:  func() { signal(n.fenceChanged) },
@@ -112,7 +106,7 @@ func Start(cfg Config) (*Node, error) {
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
 		Listener: cfg.Listener, Dial: cfg.Dial, Verify: cfg.Verify, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
-		Voters: n.voters, Leader: n.leaderName, Impaired: n.impaired, Admit: n.admit,
+		Voters: n.voters, Leader: n.leaderName, Standing: n.isCandidate, Impaired: n.impaired, Admit: n.admit,
 		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Promised: n.failover.hasPromised,
 		Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
 	})
@@ -191,6 +185,9 @@ func (n *Node) serve() error {
 
 func (n *Node) startRaft() error {
 	n.setState(RoleStarting, "")
+	if err := n.storage.Prepare(n.applier.checkSnapshot); err != nil {
+		return fmt.Errorf("compare the log with the snapshot: %w", err)
+	}
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(n.storage.Identity().ServerID)
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.cfg.Timeout, n.cfg.Timeout, n.cfg.Timeout
@@ -204,7 +201,7 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("start Raft: %w", err), t.Close())
 	}
-	n.raft.Store(&engine{r, t})
+	n.raft.Store(&engine{Raft: r, transport: t, stopped: make(chan struct{})})
 	return nil
 }
 
@@ -222,16 +219,8 @@ func (n *Node) stopRaft(ctx context.Context) error {
 	if e == nil {
 		return nil
 	}
-	future := e.Shutdown()
-	_ = e.transport.Close() // interrupts calls to other nodes
-	e.transport.CloseStreams()
-	stopped := make(chan struct{})
-	go func() {
-		_ = future.Error()
-		e.transport.EndHeartbeats()
-		close(stopped)
-	}()
-	if err := wait(ctx, stopped); err != nil {
+	e.stop()
+	if err := wait(ctx, e.stopped); err != nil {
 		return fmt.Errorf("stop Raft: it did not end in time; its files stay open until the process exits: %w", err)
 	}
 	return nil
@@ -269,8 +258,8 @@ func (n *Node) close(ctx context.Context) error {
 		_ = n.network.Close()
 		return fmt.Errorf("stop the node: it is still busy starting Raft: %w", err)
 	}
-	// A Raft that stops may never answer pending calls. So they first get the time in which an
-	// isolated leader steps down and answers them.
+	// A Raft that stops leaves the outcome of pending calls unknown. So they first get the time in
+	// which an isolated leader steps down and answers them.
 	pending, cancel := context.WithTimeout(ctx, 4*n.cfg.Timeout)
 	defer cancel()
 	unanswered := wait(pending, n.lastTask())

@@ -44,7 +44,7 @@ func (n *Node) verifyLeadership() error {
 	r := n.raft.Load()
 	round := r.transport.BeginRound()
 	for first := true; ; first = false {
-		if err := r.VerifyLeader().Error(); err != nil {
+		if err := r.result(r.VerifyLeader()); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}
 		if n.hasMajority(r, round) {

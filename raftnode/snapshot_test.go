@@ -128,19 +128,11 @@ func TestSnapshot_DivergentFollowerInstallsOnce(t *testing.T) {
 	cfg := compacting
 	cfg.Machine = func(name string) raftnode.StateMachine { return &journal{decoded: func() { decoded[name]++ }} }
 	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		write(t, c, "first")
-		old := c.Leader()
-		shared := old.Node.Status().LastIndex
-		c.Isolate(old.Name)
-		raw := encode(t, &musterv1.Entry{Format: 1, RaftTerm: old.Term().Number(), Commands: []*musterv1.Command{line("never")}})
-		for range 200 { // more than the others commit meanwhile
-			old.Node.Raft().Apply(raw, 0)
-		}
-		fill(t, c, shared)
-		require.Less(t, c.Leader().Node.Status().LastIndex, old.Node.Status().LastIndex)
+		old := divergeLeader(t, c)
 		c.Heal()
 		c.RequireConverged()
 		time.Sleep(10 * time.Second) // virtual: enough for more installations
+		write(t, c, "after")
 		c.RequireConverged()
 		require.NotContains(t, lines(old), "never")
 		require.LessOrEqual(t, decoded[old.Name], 4, "once from the leader, perhaps again before Raft restarts, and at that restart")

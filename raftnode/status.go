@@ -79,6 +79,8 @@ func (n *Node) Status() Status {
 	if s.Role != RoleStopped {
 		s.Problem = cmp.Or(n.fence.Problem(), s.Problem)
 	}
+	// The state is restored from a snapshot before Raft runs.
+	s.AppliedIndex, s.SnapshotIndex = n.applier.index.value.Load(), n.storage.SnapshotIndex()
 	r := n.raft.Load()
 	if r == nil {
 		return s
@@ -86,8 +88,10 @@ func (n *Node) Status() Status {
 	if s.Role != RoleStopped {
 		s.Role = roleOf(r.State())
 	}
+	if s.Role == RoleLeader && n.isStuckAsLeader(r) {
+		s.Role = RoleFollower
+	}
 	s.Term, s.LastIndex, s.CommitIndex = r.CurrentTerm(), r.LastIndex(), r.CommitIndex()
-	s.AppliedIndex, s.SnapshotIndex = n.applier.index.value.Load(), n.storage.SnapshotIndex()
 	if last := r.LastContact(); s.Role == RoleLeader {
 		s.LastContact = n.fence.Overdue() // another node may lead since then
 	} else if !last.IsZero() {
@@ -113,6 +117,17 @@ func (n *Node) Status() Status {
 }
 
 func (n *Node) impaired() bool { return n.applier.problem() != "" || n.fence.Closed() }
+
+func (n *Node) isCandidate() bool {
+	r := n.raft.Load()
+	return r != nil && r.State() == raft.Candidate
+}
+
+// isStuckAsLeader reports whether Raft has not stepped down although its disk refuses writes. It
+// may wait for a write that must succeed, and the other nodes elect another leader meanwhile.
+func (n *Node) isStuckAsLeader(r *engine) bool {
+	return r.State() == raft.Leader && n.fence.Closed() && n.fence.Overdue() == 0
+}
 
 // setState sets what Status reports while Raft does not run.
 func (n *Node) setState(role Role, problem string) {
@@ -146,7 +161,7 @@ func (n *Node) Leader() (Leader, bool) {
 		return Leader{}, false
 	}
 	_, id := r.LeaderWithID()
-	if id == "" {
+	if id == "" || n.isStuckAsLeader(r) {
 		return Leader{}, false
 	}
 	name := storage.NodeName(string(id))

@@ -1,7 +1,6 @@
 package peers
 
 import (
-	"io"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -9,13 +8,11 @@ import (
 
 // A leader that has missed responses sends entries again. The follower may have applied and
 // compacted them by then, and Raft rejects entries whose predecessor it cannot read. The leader
-// then sends its snapshot, and Raft installs that even if it is older than the follower's own. That
-// deletes the log, and leaves a follower that neither snapshot can bring up to date.
+// then sends its snapshot, which the follower does not need, and the same entries after it.
 //
 // Entries in a snapshot are committed, so every later leader has the same ones. The transport
-// therefore confirms compacted entries and old snapshots without a comparison. Raft still checks
-// the term of the sender. It also compares each entry that is still in the log: after an
-// interrupted installation, those may differ from the snapshot.
+// therefore confirms compacted entries without a comparison. Raft still checks the term of the
+// sender, and compares each entry that is still in the log.
 //
 // Tests: raftnode.TestSnapshot_FollowerConfirmsWhatItHasCompacted, TestSkipCovered,
 // storage.TestCompactedIndex_EndsBeforeTheLog.
@@ -46,24 +43,4 @@ func skipCovered(q *raft.AppendEntriesRequest, covered uint64) {
 	}
 	q.PrevLogEntry, q.PrevLogTerm = 0, 0 // Raft then looks for no predecessor
 	q.Entries = slices.DeleteFunc(q.Entries, func(entry *raft.Log) bool { return entry.Index <= covered })
-	if len(q.Entries) == 0 { // the later entries of this node may differ from the leader's
-		q.LeaderCommitIndex = min(q.LeaderCommitIndex, covered)
-	}
-}
-
-// confirmOldSnapshot answers a snapshot as Raft has answered the heartbeat before it, and does not
-// install it. It ends with the connection at the latest.
-func (t *Transport) confirmOldSnapshot(rpc raft.RPC, heartbeat <-chan raft.RPCResponse) {
-	_, _ = io.Copy(io.Discard, rpc.Reader)
-	select {
-	case answer := <-heartbeat:
-		resp, ok := answer.Response.(*raft.AppendEntriesResponse)
-		if !ok {
-			rpc.Respond(nil, answer.Error)
-			return
-		}
-		rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: t.Header(), Term: resp.Term, Success: resp.Success}, answer.Error)
-	case <-t.closed:
-		rpc.Respond(nil, raft.ErrTransportShutdown)
-	}
 }

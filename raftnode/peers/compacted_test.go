@@ -17,12 +17,13 @@ func TestSkipCovered(t *testing.T) {
 	}
 	const covered = 10
 	for name, test := range map[string]struct{ sent, want *raft.AppendEntriesRequest }{
-		"after the snapshot": {request(11, 20, 12), request(11, 20, 12)},
-		"at its end":         {request(10, 20, 11), request(0, 20, 11)},
-		"across its end":     {request(8, 20, 9, 10, 11), request(0, 20, 11)},
-		"within it":          {request(7, 20, 8, 9), request(0, covered)},
+		"after the snapshot": {request(11, 20, 12), request(11, 12, 12)},
+		"at its end":         {request(10, 20, 11), request(0, 11, 11)},
+		"across its end":     {request(8, 20, 9, 10, 11), request(0, 11, 11)},
+		"within it":          {request(7, 20, 8, 9), request(0, 9)},
 		"only a commit":      {request(10, 20), request(0, covered)},
 	} {
+		limitCommit(test.sent)
 		skipCovered(test.sent, covered)
 		require.Equal(t, test.want, test.sent, name)
 	}

@@ -25,7 +25,8 @@ type Peer struct {
 	Address string // host:port
 }
 
-// Config of a Network. All fields but Verify are required. The functions are called concurrently.
+// Config of a Network. All fields but Verify and Standing are required. The functions are called
+// concurrently.
 type Config struct {
 	Self     Peer           // this node at the address that the others use
 	Peers    []Peer         // the nodes that bootstrap the cluster, with or without Self
@@ -45,6 +46,8 @@ type Config struct {
 	Voters func() []string
 	// Leader returns the name of the leader; empty if none is known.
 	Leader func() string
+	// Standing reports whether this node is a candidate.
+	Standing func() bool
 	// Impaired reports whether this node has parked, or its disk is at fault.
 	Impaired func() bool
 	// Admit adds a server without a vote. Unless it refuses the server, it calls accepted before.

@@ -99,8 +99,8 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	if err := p.transport.awaitDemotion(p.follower, req); err != nil {
 		return nil, err
 	}
-	if p.transport.network.cfg.Fence.Closed() {
-		return nil, errFenced
+	if err := p.transport.checkLeading(req.Term); err != nil {
+		return nil, err
 	}
 	p.sending <- struct{}{}
 	defer func() {
@@ -133,7 +133,8 @@ func (p *pipeline) announce() {
 			p.announcer.Reset(0) // the call for that commit may have found this one busy
 		}
 	}()
-	if at == nil || at.index <= p.committed || *at != (position{req.PrevLogEntry, req.PrevLogTerm}) || p.transport.network.cfg.Fence.Closed() {
+	isTailCommitted := at != nil && *at == position{req.PrevLogEntry, req.PrevLogTerm}
+	if !isTailCommitted || at.index <= p.committed || p.transport.checkLeading(req.Term) != nil {
 		return
 	}
 	p.sent, p.committed, req.LeaderCommitIndex = time.Now(), at.index, at.index

@@ -1,7 +1,6 @@
 package peers
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -19,6 +18,8 @@ const (
 	rpcTimeout = 3 * time.Second
 	// pooledConnections is how many used connections to each server Raft keeps.
 	pooledConnections = 3
+	// fencedWait is how long a request waits for a Raft whose disk is at fault.
+	fencedWait = time.Second
 )
 
 // errFenced is why a node with a closed fence sends nothing.
@@ -37,12 +38,11 @@ type Transport struct {
 	committed atomic.Pointer[position] // see Committed
 
 	requests chan raft.RPC // for Raft
+	orders   chan order    // for forward
 	closed   chan struct{}
 	close    func() error
 
-	heartbeats      sync.WaitGroup // that Raft is answering
-	heartbeatsMu    sync.Mutex
-	heartbeatsEnded bool
+	confirmedHeartbeat atomic.Pointer[time.Time] // see ConfirmedHeartbeat
 }
 
 var (
@@ -62,7 +62,7 @@ func newTransport(n *Network, layer raft.StreamLayer) *Transport {
 			Logger:                  n.cfg.Logger.Named("raft"),
 			MsgpackUseNewTimeFormat: true,
 		}),
-		network: n, requests: make(chan raft.RPC), closed: make(chan struct{}),
+		network: n, requests: make(chan raft.RPC), orders: make(chan order), closed: make(chan struct{}),
 	}
 	forwarded := make(chan struct{})
 	go func() {
@@ -94,43 +94,59 @@ func (t *Transport) forward() {
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if t.intercept(rpc) {
-				continue
+			if !t.intercept(rpc) {
+				t.dispatch(rpc)
 			}
-			if q, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest); isSnapshot {
-				t.deliverSnapshot(rpc, q)
-			} else {
-				t.deliver(rpc)
-			}
+		case o := <-t.orders:
+			t.deliverOrder(o)
 		case <-t.closed:
 			return
 		}
 	}
 }
 
-// deliver waits until Raft takes a request, or the transport is closed.
-func (t *Transport) deliver(rpc raft.RPC) {
-	select {
-	case t.requests <- rpc:
-	case <-t.closed:
+func (t *Transport) dispatch(rpc raft.RPC) {
+	snapshot, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest)
+	entries, isAppend := rpc.Command.(*raft.AppendEntriesRequest)
+	switch {
+	case isSnapshot:
+		t.deliverSnapshot(rpc, snapshot)
+	case isAppend && t.network.mayChangeMembers(entries):
+		t.deliverConfiguration(rpc, entries)
+	default:
+		t.deliver(rpc)
 	}
 }
 
-// deliverSnapshot passes a snapshot to Raft, unless this node has a later one (compacted.go).
-//
-// A heartbeat from the sender goes first, which makes a candidate a follower. With the snapshot
-// alone Raft stays a candidate, but notes a leader that it never forgets. If that leader then dies,
-// the node refuses every pre-vote, and no other is elected.
-func (t *Transport) deliverSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
-	answered := make(chan raft.RPCResponse, 1)
-	heartbeat := &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term}
-	t.deliver(raft.RPC{Command: heartbeat, RespChan: answered})
-	// Raft has taken the heartbeat, so it has finished installing any earlier snapshot.
-	if q.LastLogIndex < t.network.loadedSnapshotIndex() {
-		go t.confirmOldSnapshot(rpc, answered)
-		return
+// deliver waits until Raft takes a request, or the transport is closed. Raft may wait for a full
+// disk for hours. Requests are refused meanwhile, since each would keep its connection open.
+func (t *Transport) deliver(rpc raft.RPC) {
+	for {
+		select {
+		case t.requests <- rpc:
+			return
+		case <-t.closed:
+			return
+		case <-time.After(fencedWait):
+		}
+		if t.network.cfg.Fence.Closed() {
+			refuse(rpc, errFenced)
+			return
+		}
 	}
+}
+
+// callRaft delivers a request, and returns the response in place of sending it.
+func (t *Transport) callRaft(rpc raft.RPC) raft.RPCResponse {
+	answered := make(chan raft.RPCResponse, 1)
+	rpc.RespChan = answered
 	t.deliver(rpc)
+	select {
+	case response := <-answered:
+		return response
+	case <-t.closed:
+		return raft.RPCResponse{Error: raft.ErrTransportShutdown}
+	}
 }
 
 // intercept answers requests that Raft must not see. Those are invalid ones, and requests for votes
@@ -140,9 +156,14 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 		refuse(rpc, err)
 		return true
 	}
+	if t.network.cfg.Storage.Outdated() {
+		refuse(rpc, errOutdated)
+		return true
+	}
 	switch q := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		t.network.noteCommitted(string(q.ID), q.LeaderCommitIndex)
+		limitCommit(q)
 		t.network.skipCompacted(q)
 	case *raft.RequestVoteRequest:
 		return t.interceptVote(rpc, q)
@@ -156,6 +177,12 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 		return ok
 	}
 	return false
+}
+
+// limitCommit keeps the commit index within the part of the log that a request compares. Raft would
+// commit up to the end of its own log, whose further entries may be those of a deposed leader.
+func limitCommit(q *raft.AppendEntriesRequest) {
+	q.LeaderCommitIndex = min(q.LeaderCommitIndex, q.PrevLogEntry+uint64(len(q.Entries)))
 }
 
 // interceptVote denies the vote while the fence is closed. Otherwise Raft answers, and the request
@@ -242,24 +269,6 @@ func refuse(rpc raft.RPC, err error) {
 	}()
 }
 
-// StandForElection makes this node's own Raft start an election at once.
-func (t *Transport) StandForElection(ctx context.Context) error {
-	resp := make(chan raft.RPCResponse, 1)
-	select {
-	case t.requests <- raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: t.Header()}, RespChan: resp}:
-	case <-t.closed:
-		return raft.ErrTransportShutdown
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	select {
-	case r := <-resp:
-		return r.Error
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
 // OrderElection makes another server start an election at once, as Raft's own transfer does.
 func (t *Transport) OrderElection(server string) error {
 	order := &raft.TimeoutNowRequest{RPCHeader: t.Header()}
@@ -268,40 +277,20 @@ func (t *Transport) OrderElection(server string) error {
 	})
 }
 
-// SetHeartbeatHandler registers the function that answers heartbeats outside of Raft's main loop.
-func (t *Transport) SetHeartbeatHandler(answer func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if !t.beginHeartbeat() {
-			rpc.Respond(nil, raft.ErrRaftShutdown)
-			return
-		}
-		defer t.heartbeats.Done()
-		if err := t.checkRequest(rpc); err != nil {
-			rpc.Respond(nil, err)
-			return
-		}
-		answer(rpc)
-	})
-}
-
-// beginHeartbeat reports false after EndHeartbeats. The answer holds no mutex, since it may wait
-// for the disk, and virtual time would stand still.
-func (t *Transport) beginHeartbeat() bool {
-	t.heartbeatsMu.Lock()
-	defer t.heartbeatsMu.Unlock()
-	if !t.heartbeatsEnded {
-		t.heartbeats.Add(1)
+// checkLeading returns an error if this node must send no message as the leader of a term.
+//
+// The goroutines that replicate outlive a leadership, and read the log as the next leader changes
+// it. They would send its entries and its commit index in their old term, to a follower that has
+// not left that term. Raft stores a later term before it changes the log, so a message that passes
+// this check after it was built has none of that.
+func (t *Transport) checkLeading(term uint64) error {
+	switch {
+	case t.network.cfg.Fence.Closed():
+		return errFenced
+	case term < t.network.cfg.Storage.Term():
+		return raft.ErrLeadershipLost
 	}
-	return !t.heartbeatsEnded
-}
-
-// EndHeartbeats waits until Raft has answered its last heartbeat, and refuses later ones. The
-// shutdown of Raft does not: a late heartbeat would write a term into a closed log, and panic.
-func (t *Transport) EndHeartbeats() {
-	t.heartbeatsMu.Lock()
-	t.heartbeatsEnded = true
-	t.heartbeatsMu.Unlock()
-	t.heartbeats.Wait()
+	return nil
 }
 
 // AppendEntries sends entries or a heartbeat, and records the response of the follower.
@@ -312,8 +301,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	if err := t.awaitDemotion(id, req); err != nil {
 		return err
 	}
-	if t.network.cfg.Fence.Closed() {
-		return errFenced
+	if err := t.checkLeading(req.Term); err != nil {
+		return err
 	}
 	round := t.acks.current()
 	err := resend(func() error { return t.NetworkTransport.AppendEntries(id, address, req, resp) })
@@ -348,8 +337,8 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, address raft.ServerA
 
 // InstallSnapshot sends a snapshot.
 func (t *Transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if t.network.cfg.Fence.Closed() {
-		return errFenced
+	if err := t.checkLeading(req.Term); err != nil {
+		return err
 	}
 	if err := t.NetworkTransport.InstallSnapshot(id, address, req, resp, data); err != nil {
 		return err
@@ -364,6 +353,9 @@ func (t *Transport) RequestVote(id raft.ServerID, address raft.ServerAddress, re
 	}
 	if !t.isVoter() { // it was ordered to stand while it stored its demotion
 		return errNoVote
+	}
+	if t.network.cfg.Storage.Outdated() {
+		return errOutdated
 	}
 	if err := resend(func() error { return t.NetworkTransport.RequestVote(id, address, req, resp) }); err != nil {
 		return err

@@ -39,7 +39,7 @@ func (n *Network) isNewer(last position) bool {
 // applied it. Before the commit, which does not depend on it, the receiver may have to stand.
 func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntriesRequest) error {
 	for _, e := range req.Entries {
-		if e.Type != raft.LogConfiguration || e.Index <= req.LeaderCommitIndex || hasVote(receiver, e) {
+		if !isConfiguration(e) || e.Index <= req.LeaderCommitIndex || hasVote(receiver, e) {
 			continue
 		}
 		// A new leader does not know the commit index yet, and a later entry may give the vote.

@@ -18,6 +18,8 @@ type conn struct {
 	network *Network
 	owner   *Sockets
 	peer    *conn
+	dialled bool
+	tap     Tap // may be nil
 
 	queue              []segment // on their way here, or unread
 	queued             int       // bytes
@@ -108,6 +110,9 @@ func (c *conn) Write(b []byte) (written int, err error) {
 
 func (c *conn) send(s segment) {
 	link, to := c.link(), c.peer
+	if c.tap != nil && s.err == nil {
+		link.Delay += c.tap(c.dialled, s.data)
+	}
 	if link.drops || to.closed {
 		c.lostData = true
 		return

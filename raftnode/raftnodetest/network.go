@@ -18,6 +18,7 @@ type Network struct {
 
 	mu        sync.Mutex // also guards all sockets, listeners and connections
 	delay     time.Duration
+	newTap    func(caller, callee string) Tap // may be nil
 	faults    []*Fault
 	sockets   map[string]*Sockets // the newest of each address
 	listeners map[string]*listener
@@ -63,6 +64,17 @@ func (n *Network) Delay() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.delay
+}
+
+// Tap receives each write to one connection, and returns how long it is delayed. Later writes in
+// the same direction wait for it, as with TCP. It must neither block nor call the Network.
+type Tap func(byCaller bool, data []byte) time.Duration
+
+// SetTaps registers f, which returns the Tap of each new connection between two machines.
+func (n *Network) SetTaps(f func(caller, callee string) Tap) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.newTap = f
 }
 
 // Impair adds a fault. Faults may overlap.

@@ -80,8 +80,12 @@ func (s *Sockets) Dial(ctx context.Context, address string) (net.Conn, error) {
 		case l == nil || there.refuses:
 			return fail(os.NewSyscallError("connect", syscall.ECONNREFUSED))
 		default:
-			client, server := &conn{network: n, owner: s}, &conn{network: n, owner: l.owner}
+			client, server := &conn{network: n, owner: s, dialled: true}, &conn{network: n, owner: l.owner}
 			client.peer, server.peer = server, client
+			if n.newTap != nil {
+				client.tap = n.newTap(s.machine, to)
+				server.tap = client.tap
+			}
 			n.conns[client], n.conns[server] = struct{}{}, struct{}{}
 			l.backlog = append(l.backlog, server)
 			l.changed.announce()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -49,6 +50,8 @@ type Fence struct {
 	write  func() error  // a probe
 	failed chan struct{} // capacity one: a write has failed, so probes are needed
 
+	insisting atomic.Int32 // the number of writes that are being repeated
+
 	mu      sync.Mutex
 	late    map[*diskWrite]struct{}
 	hung    bool
@@ -68,8 +71,12 @@ func (s *Store) Fence(delay time.Duration, e Events) *Fence {
 	f := &Fence{delay: delay, events: e, write: s.probe, failed: make(chan struct{}, 1), late: map[*diskWrite]struct{}{}}
 	s.log.fence, s.votes.fence, s.snapshots.fence = f, f, f
 	s.log.stored = e.Stored
-	s.log.emptied = func(last uint64) {
-		if e.Outdated != nil && last >= s.SnapshotIndex() {
+	s.log.emptied = func(first, last uint64) {
+		if snapshot := s.SnapshotIndex(); snapshot < first || last < snapshot {
+			return
+		}
+		s.outdated.Store(true)
+		if e.Outdated != nil {
 			e.Outdated()
 		}
 	}
@@ -87,6 +94,24 @@ func (f *Fence) watch(what string, write func() error) error {
 	late.Stop()
 	f.ended(w, err)
 	return err
+}
+
+// insist repeats a write until it succeeds. A nil Fence runs it once.
+//
+// Probes do not count meanwhile. A disk may take them and still refuse this write, and a leader
+// that waits for it would go on sending heartbeats.
+func (f *Fence) insist(what string, write func() error) error {
+	err := f.watch(what, write)
+	if err == nil || f == nil {
+		return err
+	}
+	f.insisting.Add(1)
+	defer f.insisting.Add(-1)
+	for err != nil {
+		time.Sleep(probeInterval)
+		err = f.watch(what, write)
+	}
+	return nil
 }
 
 func (f *Fence) ended(w *diskWrite, err error) {
@@ -244,7 +269,7 @@ func (f *Fence) probed(began time.Time, err error) bool {
 	case f.err == nil:
 	case err != nil:
 		f.err, f.healthy = fmt.Errorf("probe the disk: %w", err), time.Time{}
-	case time.Since(began) > f.delay:
+	case time.Since(began) > f.delay, f.insisting.Load() > 0:
 		f.healthy = time.Time{}
 	case f.healthy.IsZero():
 		f.healthy = began

@@ -1,23 +1,39 @@
 package storage
 
 import (
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// deleteChunk is how many entries one transaction deletes. Deleting 90,000 entries in one would
-// block appends for a tenth of a second.
+// Raft keeps the end of its log and the members in memory. After some failed writes it goes on with
+// a memory that differs from the disk:
+//
+//	the failed write                        Raft would
+//	follows the deletion of the log's end   remember the deleted entries, and reject all appends
+//	deletes the log's end, or all of it     append to a log that it takes for deleted, or the reverse
+//	has a configuration                     use those members as leader, although no log has them
+//	is visible, since only its sync failed  overwrite a part of its entries, and keep the rest
+//
+// So these are repeated until they succeed. Meanwhile Raft waits, and the fence is closed and
+// reports the error. Any other failure reaches Raft, which steps down or rejects the entries.
+
+// deleteChunk is how many entries one transaction of a compaction deletes. Deleting 90,000 entries
+// in one would block appends for a tenth of a second.
 const deleteChunk = 2048
 
 // logStore adapts a log store to Raft's needs and reports its writes.
 type logStore struct {
 	raft.LogStore
 	fence *Fence // nil before the node starts
-	// emptied is called after the whole log was deleted, with the index at which it ended.
-	emptied func(last uint64)
+	// emptied is called after the whole log was deleted, with its former bounds.
+	emptied func(first, last uint64)
 	// stored is called with the duration of each write of entries.
 	stored func(time.Duration)
+	// truncated is set from the deletion of the log's end until the next write of entries.
+	truncated atomic.Bool
 }
 
 // StoreLog stores one entry.
@@ -28,17 +44,24 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if err := s.closeGap(logs); err != nil {
 		return err
 	}
+	const what = "a write to the log"
+	write := func() error { return s.LogStore.StoreLogs(logs) }
 	began := time.Now()
-	err := s.fence.watch("a write to the log", func() error { return s.LogStore.StoreLogs(logs) })
-	if err == nil && s.stored != nil {
+	err := s.fence.watch(what, write)
+	if err != nil && s.mustSucceed(logs) {
+		err = s.fence.insist(what, write)
+	}
+	if err != nil {
+		return err
+	}
+	s.truncated.Store(false)
+	if s.stored != nil {
 		s.stored(time.Since(began))
 	}
-	return err
+	return nil
 }
 
-// closeGap deletes a log that ends before the entries which follow a snapshot. Raft deletes it when
-// it installs the snapshot, but goes on if that fails or a crash comes between. Its last entries
-// may never have been committed, and as leader this node would pass them on.
+// closeGap deletes a log that ends before the entries which follow a snapshot, if Prepare has not.
 func (s *logStore) closeGap(next []*raft.Log) error {
 	last, err := s.LastIndex()
 	if err != nil || last == 0 || len(next) == 0 || next[0].Index <= last+1 {
@@ -51,38 +74,48 @@ func (s *logStore) closeGap(next []*raft.Log) error {
 	return s.DeleteRange(first, last)
 }
 
+// mustSucceed reports whether Raft cannot cope with the failure of a write.
+func (s *logStore) mustSucceed(logs []*raft.Log) bool {
+	last, _ := s.LastIndex()
+	isVisible := len(logs) > 0 && last >= logs[0].Index
+	hasConfiguration := slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type == raft.LogConfiguration })
+	return s.truncated.Load() || hasConfiguration || isVisible
+}
+
 // IsMonotonic makes Raft delete the log after it has installed a snapshot. Otherwise a follower
 // whose log diverges from the leader's would install the snapshot again and again (raft#697).
 func (s *logStore) IsMonotonic() bool { return true }
 
-// DeleteRange deletes entries. It splits a prefix of the log into several transactions: a crash
-// between them leaves a shorter prefix. A suffix takes one, since a remainder would leave a gap.
+// DeleteRange deletes a prefix or a suffix of the log. A suffix takes one transaction, even if it
+// is the whole log: after a crash, a remainder would seem to follow the snapshot.
 func (s *logStore) DeleteRange(first, last uint64) error {
-	begin, err := s.FirstIndex()
+	begin, end, err := bounds(s)
+	if err != nil || end == 0 {
+		return err
+	}
+	if last < end {
+		return s.compact(first, last)
+	}
+	err = s.fence.insist(deletion, func() error { return s.LogStore.DeleteRange(first, last) })
 	if err != nil {
 		return err
 	}
-	end, err := s.LastIndex()
-	if err != nil {
-		return err
-	}
-	all := first <= begin && last >= end
-	if first <= begin {
-		for ; last-first >= deleteChunk; first += deleteChunk {
-			if err := s.deleteRange(first, first+deleteChunk-1); err != nil {
-				return err
-			}
-		}
-	}
-	if err := s.deleteRange(first, last); err != nil {
-		return err
-	}
-	if all && s.emptied != nil {
-		s.emptied(end)
+	s.truncated.Store(true)
+	if first <= begin && s.emptied != nil {
+		s.emptied(begin, end)
 	}
 	return nil
 }
 
-func (s *logStore) deleteRange(first, last uint64) error {
-	return s.fence.watch("a deletion from the log", func() error { return s.LogStore.DeleteRange(first, last) })
+const deletion = "a deletion from the log"
+
+// compact deletes a prefix in several transactions. A crash between them leaves a shorter prefix.
+func (s *logStore) compact(first, last uint64) error {
+	for ; first <= last; first += deleteChunk {
+		err := s.fence.watch(deletion, func() error { return s.LogStore.DeleteRange(first, min(last, first+deleteChunk-1)) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

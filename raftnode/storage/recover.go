@@ -92,6 +92,15 @@ func replay(dir string, log raft.LogStore, state Replayer, uncommitted bool) (Re
 	case snapshot == 0 && last == 0:
 		return Recovery{}, fmt.Errorf("%s contains no state: this node never took part in a cluster", dir)
 	}
+	if all := readSnapshots(dir); len(all) > 0 && all[0].Index == snapshot {
+		replaced, err := isReplaced(log, &all[0])
+		if err != nil {
+			return Recovery{}, err
+		}
+		if replaced {
+			last = snapshot
+		}
+	}
 	r := Recovery{Last: max(last, snapshot)}
 	r.LastTerm, err = lastTerm(dir, log, snapshot, last)
 	if err != nil {

@@ -169,6 +169,10 @@ func (s *snapshotSink) end(err error) error {
 	if err != nil {
 		err = errors.Join(err, s.store.removePartial())
 	}
+	// Close can fail after its rename. That would leave an emptied snapshot as the newest one.
+	if err != nil && s.store.dir != "" {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(s.store.dir, s.ID())))
+	}
 	if s.file != nil {
 		if err != nil {
 			_ = s.file.Truncate(0)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -28,6 +29,7 @@ type Store struct {
 	close     func() error
 	probe     func() error // writes something, to find out whether the disk works
 	freeBytes func() (int64, error)
+	outdated  atomic.Bool // see Outdated
 
 	mu        sync.Mutex
 	identity  Identity
@@ -210,6 +212,9 @@ func (s *Store) LastEntry() (index, term uint64, err error) {
 	}
 	return metas[0].Index, metas[0].Term, nil
 }
+
+// Term returns the current term as the disk has it.
+func (s *Store) Term() uint64 { return s.votes.term.Load() }
 
 // SnapshotIndex returns the index at which the newest snapshot ends; 0 without a snapshot.
 func (s *Store) SnapshotIndex() uint64 { return s.snapshots.index.Load() }

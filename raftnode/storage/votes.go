@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -67,16 +66,11 @@ func (s *voteStore) SetUint64(key []byte, v uint64) error {
 		return nil
 	}
 	// Raft panics if this fails. A retry keeps the process alive, so that it can report the problem.
-	for {
-		err := s.fence.watch("a write of the term", func() error { return s.StableStore.SetUint64(key, v) })
-		if err == nil {
-			s.term.Store(v)
-		}
-		if err == nil || s.fence == nil {
-			return err
-		}
-		time.Sleep(probeInterval)
+	err := s.fence.insist("a write of the term", func() error { return s.StableStore.SetUint64(key, v) })
+	if err == nil {
+		s.term.Store(v)
 	}
+	return err
 }
 
 // Set stores a vote together with its term.
