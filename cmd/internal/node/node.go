@@ -223,6 +223,7 @@ func Start(cfg Config) (*Node, error) {
 	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) })
 	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })
 	n.wait.Go(func() { n.followRules(ctx) })
+	n.wait.Go(func() { n.handOverWhenShort(ctx) })
 	n.wait.Go(func() { n.archives.Run(ctx) })
 	n.wait.Go(func() { n.saver.Run(ctx) })
 	n.wait.Go(func() {

@@ -231,13 +231,19 @@ func (n *Node) register(ctx context.Context, leader *musterv1.LeaderHint, server
 		}
 		return err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+leader.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(n.dialer(tlsconf.ProtocolCluster)))
+	conn, err := n.connect(leader.Address)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	_, err = musterv1grpc.NewClusterServiceClient(conn).RegisterNode(ctx, &musterv1.RegisterNodeRequest{Node: rec})
 	return err
+}
+
+// connect returns a connection to the API of another node. The caller closes it.
+func (n *Node) connect(address string) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(n.dialer(tlsconf.ProtocolCluster)))
 }
 
 // System returns the API of this node for callers in the same process.

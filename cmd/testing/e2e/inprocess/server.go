@@ -3,6 +3,8 @@ package inprocess
 import (
 	"slices"
 
+	"github.com/hashicorp/raft"
+
 	"muster/cmd/internal/node"
 	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
@@ -23,11 +25,13 @@ func PeerAt(machine string) peers.Peer { return peers.Peer{Name: machine, Addres
 // Wipe gives the next process an empty disk.
 func (s *Server) Wipe() { s.storage = nil }
 
-// Mount gives the next process a log that can, for example, fail. The rest of the disk stays.
-func (s *Server) Mount(log storage.Backend) error {
+// Mount gives the next process a log that can, for example, fail. The rest of the disk stays, so
+// only an empty disk takes the store of snapshots.
+func (s *Server) Mount(log storage.Backend, snapshots raft.SnapshotStore) (err error) {
 	if s.storage == nil {
-		s.storage, s.archives = raftnodetest.NewStorageOn(s.Name, log), archives.NewMemory()
-		return nil
+		s.archives = archives.NewMemory()
+		s.storage, err = storage.New(s.Name, log, snapshots)
+		return err
 	}
 	reopened, err := s.storage.Reopen(log)
 	if err == nil {
