@@ -17,6 +17,7 @@ import (
 const (
 	bugReported workload.Check = "bug"       // no server logs that it has found a bug
 	crashed     workload.Check = "crash"     // nothing panics, and no goroutine waits for ever with a mutex
+	repeats     workload.Check = "repeats"   // two runs of a plan have the same timeline
 	pulledOnce  workload.Check = "pull-once" // a host has one pull at a time for an owner and an image
 )
 

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/e2e/workload"
+	"muster/cmd/testing/replay"
 )
 
 var (
@@ -27,9 +27,9 @@ var (
 	profile = flag.String("profile", "", "write a profile of the last run's processor time to this file")
 )
 
-// A run takes a few seconds of processor time, and far more with the race detector. The kernel
-// kills one that loops. On a busy machine it may have to wait long for those seconds.
-const childSeconds, childTimeout = 300, 30 * time.Minute
+// A run takes a few seconds of processor time, and far more with the race detector. On a busy
+// machine it may have to wait long for those seconds.
+const childTimeout = 30 * time.Minute
 
 // result is the outcome of one run of a plan.
 type result struct {
@@ -52,7 +52,6 @@ func (r result) fails(check workload.Check) bool {
 func actAsChild(t *testing.T) {
 	var p plan
 	require.NoError(t, json.NewDecoder(os.Stdin).Decode(&p))
-	require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_CPU, &syscall.Rlimit{Cur: childSeconds, Max: childSeconds}))
 	never := make(chan struct{})
 	if *profile != "" {
 		file, err := os.Create(*profile)
@@ -68,18 +67,25 @@ func actAsChild(t *testing.T) {
 		}
 		os.Exit(0)
 	}()
-	synctest.Test(t, func(*testing.T) {
-		record := execute(p)
-		r := result{Violations: record.Violations(), Reached: record.Reached(), Simulated: time.Since(record.Began)}
-		if r.failed() {
-			r.Timeline = record.Timeline(r.Violations[0])
-		}
-		if r.failed() || *logs {
-			r.WholeTimeline = record.WholeTimeline()
-		}
-		results <- r
-		<-never
+	replay.Run(t, p.Seed, func() {
+		execute(p, func(record *workload.Record) {
+			results <- resultOf(record)
+			<-never
+		})
 	})
+}
+
+func resultOf(record *workload.Record) result {
+	r := result{Violations: record.Violations(), Reached: record.Reached(), Simulated: time.Since(record.Began)}
+	r.WholeTimeline = record.WholeTimeline()
+	for _, v := range r.Violations {
+		r.WholeTimeline += fmt.Sprintln("VIOLATION", v)
+	}
+	r.WholeTimeline += replay.Fingerprint() + "\n"
+	if r.failed() {
+		r.Timeline = record.Timeline(r.Violations[0])
+	}
+	return r
 }
 
 // culprits returns the start of the output of a crash, without the goroutines that only wait in
@@ -92,22 +98,36 @@ func culprits(output string) string {
 	return text[:min(len(text), 6<<10)]
 }
 
+// runTwice is runPlan, and also requires that a plan which passes has the same timeline again.
+func runTwice(p plan) result {
+	r := runPlan(p)
+	if r.failed() {
+		return r
+	}
+	second := runPlan(p)
+	if err := replay.Compare(r.WholeTimeline, second.WholeTimeline); err != nil {
+		r.Violations = []workload.Violation{{Check: repeats, Text: err.Error()}}
+		r.Timeline = second.Timeline
+		r.WholeTimeline += "THE SECOND RUN\n" + second.WholeTimeline
+	}
+	return r
+}
+
 // runPlan runs a plan in another process of this binary, on one processor.
 func runPlan(p plan) result {
 	ctx, cancel := context.WithTimeout(context.Background(), childTimeout)
 	defer cancel()
 	input, _ := json.Marshal(p) // cannot fail
-	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSeeds$", "-child", fmt.Sprint("-logs=", *logs), "-profile="+*profile)
+	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSeeds$", "-child", "-profile="+*profile)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints all stacks
-	// No login of the user is read, handshakes are cheap, and no signal changes the order of
-	// goroutines. The first report of the race detector ends the run.
-	cmd.Env = []string{"GOMAXPROCS=1", "GOGC=800", "GODEBUG=tlsmlkem=0,asyncpreemptoff=1", "HOME=/nonexistent", "GORACE=halt_on_error=1"}
+	cmd.Env = replay.Environment(p.Seed)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
 	var r result
 	err := cmd.Run()
 	if err == nil {
 		err = json.Unmarshal(stdout.Bytes(), &r)
+		r.WholeTimeline += stderr.String() // of a println, which does not change the run
 	}
 	if err != nil {
 		output := stdout.String() + stderr.String()

@@ -30,6 +30,8 @@ type cluster struct {
 	setup   setup
 	record  *workload.Record
 	network *raftnodetest.Network
+	links   *raftLinks
+	disks   *disks
 	chance  *chance
 	moments moments
 	secret  *tlsconf.Secret
@@ -49,39 +51,32 @@ type cluster struct {
 	clients []string  // the machines of the workload
 }
 
-// execute runs a plan. It must be called in a synctest bubble, and leaves the cluster running.
-func execute(p plan) *workload.Record {
-	setup := newSetup(p.Seed)
-	switch {
-	case p.Greedy:
-		setup = setup.forGreedy()
-	case p.GPUs:
-		setup = setup.forGPUs()
-	case p.Pulls:
-		setup = setup.forPulls()
+// execute runs a plan in a synctest bubble, and leaves the cluster running. It ends with a call of
+// finish, which must not return. After some violations, another goroutine makes that call at once.
+func execute(p plan, finish func(*workload.Record)) {
+	setup, run := newSetup(p.Seed), (*cluster).executeUsual
+	switch p.Variant {
+	case greedyPlan:
+		setup, run = setup.forGreedy(), (*cluster).executeGreedy
+	case gpuPlan:
+		setup, run = setup.forGPUs(), (*cluster).executeGPUs
+	case pullPlan:
+		setup, run = setup.forPulls(), (*cluster).executePulls
 	}
-	c := newCluster(p.Seed, setup)
+	c := newCluster(p.Seed, setup, finish)
 	go c.compareReplicas()
 	if !eventually(leaderTime, func() bool { return c.leader() != nil }) {
 		c.record.Failf(workload.Progress, time.Now(), nil, "a new cluster has no leader after %v", leaderTime)
-		return c.record
+		finish(c.record)
 	}
-	users := workload.Config{
+	run(c, p, workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
 		ConnectAs: c.connectAs(), Uploads: true, Images: true,
-	}
-	if p.Greedy {
-		c.executeGreedy(p, users)
-		return c.record
-	}
-	if p.GPUs {
-		c.executeGPUs(p, users)
-		return c.record
-	}
-	if p.Pulls {
-		c.executePulls(p, users)
-		return c.record
-	}
+	})
+	finish(c.record)
+}
+
+func (c *cluster) executeUsual(p plan, users workload.Config) {
 	c.users = workload.Start(users)
 	striking, cancel := context.WithTimeout(context.Background(), faultTime)
 	defer cancel()
@@ -98,16 +93,19 @@ func execute(p plan) *workload.Record {
 	calling.Wait()
 	c.checkLeftovers()
 	c.checkConverged()
-	return c.record
 }
 
-func newCluster(seed uint64, setup setup) *cluster {
+func newCluster(seed uint64, setup setup, finish func(*workload.Record)) *cluster {
 	c := &cluster{
 		setup: setup, record: workload.NewRecord(), chance: &chance{random: rand.New(rand.NewPCG(seed, chanceStream))},
 		secret: tlsconf.NewSecret(), changing: make(chan struct{}, 1), network: raftnodetest.NewNetwork(),
 	}
 	c.network.Unbounded, c.record.OnReach = true, c.moments.pass
+	c.record.Notef("setup", "%+v", setup)
 	c.network.SetDelay(c.setup.networkDelay)
+	c.links = newRaftLinks(seed, c.record)
+	c.network.SetTaps(c.links.newTap)
+	c.disks = newDisks(c.record, finish)
 	for range firstServers {
 		c.addServer(!c.setup.oldRules)
 	}

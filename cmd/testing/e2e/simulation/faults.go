@@ -39,6 +39,11 @@ func (c *cluster) strike(ctx context.Context, f fault) {
 		if s.subject, came = c.moments.await(ctx, f.Aim); !came || f.Delay > 0 && !sleep(ctx, f.Delay) {
 			return
 		}
+	}
+	if f.IsOmitted {
+		return
+	}
+	if f.Aim != "" {
 		c.record.Reach(faultHitAim, s.subject)
 	}
 	all := append(slices.Clone(kinds), upgrade)

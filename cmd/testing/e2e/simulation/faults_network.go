@@ -29,6 +29,7 @@ var networkFaults = []kind{
 		s.last(mend...)
 	}},
 	{"the network splits", split},
+	{"single connections of Raft stall", stallConnections},
 	{"a link between servers is cut", func(s *strike) {
 		from := s.someServer()
 		to := pick(s.random, slices.DeleteFunc(s.allServers(), func(other *server) bool { return other == from })...)

@@ -15,7 +15,7 @@ import (
 // newGPUPlan returns a run in which GPUs fail under programs that never fail by themselves. So
 // each charge is wrong. Servers and agents crash meanwhile.
 func newGPUPlan(seed uint64) plan {
-	r, p := rand.New(rand.NewPCG(seed, faultStream)), plan{Seed: seed, GPUs: true}
+	r, p := rand.New(rand.NewPCG(seed, faultStream)), plan{Seed: seed, Variant: gpuPlan}
 	for i, kind := range slices.Repeat([]string{"a server crashes", "an agent crashes"}, 2) {
 		at := between(r, time.Second, time.Minute)
 		p.Faults = append(p.Faults, fault{Number: i, Kind: kind, At: at, For: time.Second, Pick: r.Uint64()})

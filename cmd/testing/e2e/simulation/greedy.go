@@ -14,7 +14,7 @@ import (
 func newGreedyPlan(seed uint64) plan {
 	r := rand.New(rand.NewPCG(seed, faultStream))
 	crash := fault{Kind: "a server crashes", At: between(r, time.Second, time.Minute), For: time.Second, Pick: r.Uint64()}
-	return plan{Seed: seed, Greedy: true, Faults: []fault{crash}}
+	return plan{Seed: seed, Variant: greedyPlan, Faults: []fault{crash}}
 }
 
 // forGreedy returns a setup with teams, and with the hosts that workload.RunGreedy needs.

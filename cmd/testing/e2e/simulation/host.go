@@ -139,7 +139,10 @@ func (m *agentMachine) Start(spec keeper.Spec, _ string, _ *keeper.Files) (hostm
 	if err := m.write(); err != nil {
 		return nil, err
 	}
-	k := m.newKeeper(spec)
+	var k *rankKeeper
+	if err := m.process.whileAlive(func() { k = m.newKeeper(spec) }); err != nil {
+		return nil, err
+	}
 	hold := m.hold(k)
 	go k.run()
 	return hold, nil

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"io/fs"
 	"maps"
 	"path"
@@ -152,11 +153,10 @@ func (m *agentMachine) MkdirAll(dir string) error {
 	if _, err := m.files.get(dir); err == nil {
 		return nil
 	}
-	err := m.write()
-	if err == nil {
-		m.files.mkdirAll(dir)
+	if err := m.write(); err != nil {
+		return err
 	}
-	return err
+	return m.process.whileAlive(func() { m.files.mkdirAll(dir) })
 }
 
 func (m *agentMachine) ReadDir(dir string) ([]string, error) {
@@ -179,23 +179,21 @@ func (m *agentMachine) WriteFile(name string, data []byte, mode hostmachine.Writ
 	if err := m.write(); err != nil {
 		return err
 	}
-	if m.process.alive.Err() != nil {
-		return errKilled
-	}
-	if mode == hostmachine.InPlace && m.files.overwrite(name, data) {
-		return nil
-	}
-	return m.files.write(name, data, mode == hostmachine.Durable || mode == hostmachine.InPlace)
+	var err error
+	killed := m.process.whileAlive(func() {
+		if isDone := mode == hostmachine.InPlace && m.files.overwrite(name, data); !isDone {
+			err = m.files.write(name, data, mode == hostmachine.Durable || mode == hostmachine.InPlace)
+		}
+	})
+	return cmp.Or(killed, err)
 }
 
 func (m *agentMachine) RemoveAll(name string) error {
-	if m.process.alive.Err() != nil {
-		return errKilled
-	}
-	if name != "" {
-		m.files.removeAll(name)
-	}
-	return nil
+	return m.process.whileAlive(func() {
+		if name != "" {
+			m.files.removeAll(name)
+		}
+	})
 }
 
 func (m *agentMachine) Stat(name string) (hostmachine.FileStamp, error) {

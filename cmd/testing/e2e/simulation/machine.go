@@ -69,6 +69,17 @@ func (p *process) atEnd(step func()) {
 	p.cleanup = append(p.cleanup, step)
 }
 
+// whileAlive makes a change before the end of the process, or not at all. It must not wait.
+func (p *process) whileAlive(change func()) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.alive.Err() != nil {
+		return errKilled
+	}
+	change()
+	return nil
+}
+
 // kill cuts the process off from everything, before it can notice.
 func (p *process) kill() {
 	p.mu.Lock()

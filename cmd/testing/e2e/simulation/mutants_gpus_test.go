@@ -1,8 +1,5 @@
 package simulation
 
-// onlyGPUs, as the value of -having, keeps only the run with failing GPUs of each fourth seed.
-const onlyGPUs = "gpus"
-
 var gpuMutants = []mutant{
 	{"a place gets a GPU that is out", "gpu-out", "fsm/store_hosts.go", []string{
 		"h.isDeviceOut(device)", "false",
@@ -19,6 +16,6 @@ var gpuMutants = []mutant{
 
 func init() {
 	for _, m := range gpuMutants {
-		neededFaults[m.name] = onlyGPUs
+		neededFaults[m.name] = string(gpuPlan)
 	}
 }

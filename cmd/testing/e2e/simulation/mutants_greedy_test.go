@@ -24,6 +24,6 @@ var greedyMutants = []mutant{
 
 func init() {
 	for _, m := range greedyMutants {
-		neededFaults[m.name] = onlyGreedy
+		neededFaults[m.name] = string(greedyPlan)
 	}
 }

@@ -1,9 +1,5 @@
 package simulation
 
-// onlyPulls, as the value of -having, gives each seed only a run with long pulls. Otherwise each
-// fiftieth seed has one.
-const onlyPulls = "pulls"
-
 // pullMutants let a world pay for its pull, or start too early.
 var pullMutants = []mutant{
 	{"a pull counts toward the time limit", "pull-charge", "fsm/rules_time_limit.go", []string{
@@ -19,6 +15,6 @@ var pullMutants = []mutant{
 
 func init() {
 	for _, m := range pullMutants {
-		neededFaults[m.name] = onlyPulls
+		neededFaults[m.name] = string(pullPlan)
 	}
 }

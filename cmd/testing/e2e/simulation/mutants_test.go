@@ -1,9 +1,7 @@
 package simulation
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -14,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/need"
+	"muster/cmd/testing/plant"
+	"muster/cmd/testing/replay"
 )
 
 // mutantSeeds bound the search. Most mutants fail one of the first few.
@@ -34,7 +34,7 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	{"an order is executed after the lease", "fencing", "transport/client/lease.go", []string{
 		"return m.lease, m.client.now().Before(m.lease)", "return m.lease.Add(time.Hour), true",
 	}},
-	{"a write is acknowledged before it is synced", "linearizable", "raftnode/storage/log.go", []string{
+	{"a write is acknowledged before it is synced", "raft-commit,raft-leader,raft-author", "raftnode/storage/log.go", []string{
 		"func() error { return s.LogStore.StoreLogs(logs) }",
 		`func() error {
 			synced := make(chan error, 1)
@@ -47,6 +47,25 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 			}
 		}`,
 		"err := s.closeGap(logs)", "err := s.closeGap(nil)",
+	}},
+	{"a vote takes two writes", "raft-vote", "raftnode/storage/votes.go", []string{
+		"s.pendingTerm = v\n", "s.pendingTerm = v\nif s.candidate != nil { return s.Set(lastVoteCandKey, s.candidate) }\n",
+	}},
+	{"a client reads the real clock", "repeats", "transport/client/delay.go", []string{
+		"rand.N(pause)", "readClock(clockAwake)%pause",
+	}},
+	{"a stop gives hosts away before its ranks have ended", "taken-early", "fsm/rules_stop.go", []string{
+		"default:\n\t\ti := s.addTarget(op, w, member)\n\t\ts.stopThroughHost(op, w, i)",
+		"default:\ns.finishTarget(op, w, s.addTarget(op, w, member), notStarted)",
+	}},
+	{"a planned drain begins at once", "outcome", "fsm/rules_drain.go", []string{
+		"q.GetByNs() != 0 &&", "false &&",
+	}},
+	{"a planned drain never begins", "devices", "fsm/rules_drain.go", []string{
+		"s.armDrain(h)", "",
+	}},
+	{"a requeue is counted as a restart", "restarts", "fsm/rules_requeue.go", []string{
+		"musterv1.Cause_FAULT_REQUEST", "musterv1.Cause_FAULT_UNSPECIFIED",
 	}},
 	{"an account loses the time of restarts", "outcome", "fsm/rules_account.go", []string{
 		"l.bookAs(duringStop, untilNs)", "_, l.BookedNs = duringStop, untilNs",
@@ -144,26 +163,13 @@ var neededFaults = map[string]string{
 func (m mutant) apply(t *testing.T) (path, text string) {
 	path, err := filepath.Abs(filepath.Join("../../../..", m.file))
 	require.NoError(t, err)
-	source, err := os.ReadFile(path)
-	require.NoError(t, err)
-	text = string(source)
-	for i := 0; i < len(m.edits); i += 2 {
-		require.Equal(t, 1, strings.Count(text, m.edits[i]), "%s must have %q once: adapt the mutant %q", m.file, m.edits[i], m.name)
-		text = strings.Replace(text, m.edits[i], m.edits[i+1], 1)
-	}
-	return path, text
+	return path, plant.Edit(t, m.name, path, m.edits)
 }
 
 // overlay returns the flag of the go command that applies the mutant.
 func (m mutant) overlay(t *testing.T) string {
-	dir := t.TempDir()
 	path, text := m.apply(t)
-	mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
-	replace, err := json.Marshal(map[string]map[string]string{"Replace": {path: mutated}})
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(mutated, []byte(text), 0o600))
-	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
-	return "-overlay=" + overlay
+	return plant.Overlay(t, map[string]string{path: text})
 }
 
 // TestMutants_FitTheSource notices at once when a change has outdated the text of a mutant.
@@ -194,9 +200,15 @@ func TestMutants_AreCaught(t *testing.T) {
 				fmt.Printf("%s: caught by %s\n", m.name, test)
 				return
 			}
-			output, err := exec.CommandContext(t.Context(), "go", "test", m.overlay(t), "-vet=off", "-v", "-count=1", "-timeout=0",
-				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, "-having", neededFaults[m.name],
-				fmt.Sprint("-workers=", *workers)).CombinedOutput()
+			path, text := m.apply(t)
+			args := []string{
+				"test", replay.OverlayWith(t, map[string]string{path: text}), "-vet=off", "-v", "-count=1", "-timeout=0", "-run=^TestSeeds$", ".",
+				"-seeds", mutantSeeds, "-expect", m.checks, "-having", neededFaults[m.name], fmt.Sprint("-workers=", *workers),
+			}
+			if m.checks == string(repeats) {
+				args = append(args, "-twice=20")
+			}
+			output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
 			require.NoError(t, err, "%s", output)
 			fmt.Printf("%s: %s\n", m.name, regexp.MustCompile(`(?m)^caught by .*`).Find(output))
 		})

@@ -27,19 +27,27 @@ const (
 	faultStream
 	chanceStream
 	execStream
+	linkStream
 )
 
-// plan is one run. The seed also decides the setup and the workload.
+// variant names the users of a plan. Some need a cluster to themselves.
+type variant string
+
+const (
+	usualPlan  variant = "usual"
+	greedyPlan variant = "greedy"
+	gpuPlan    variant = "gpus"
+	pullPlan   variant = "pulls"
+)
+
+// plan is one run. The seed also decides the setup, the workload and the order of goroutines.
 type plan struct {
-	Seed   uint64
-	Faults []fault
-	// Greedy is true for a plan of newGreedyPlan.
-	Greedy bool
-	// GPUs is true for a plan of newGPUPlan.
-	GPUs bool
-	// Pulls is true for a plan of newPullPlan.
-	Pulls bool
+	Seed    uint64
+	Variant variant
+	Faults  []fault
 }
+
+func (p plan) String() string { return fmt.Sprintf("seed %d (%s)", p.Seed, p.Variant) }
 
 // fault is one entry of a plan. Its effect does not depend on the others, so a plan can be shrunk.
 type fault struct {
@@ -54,6 +62,9 @@ type fault struct {
 	For   time.Duration
 	// Pick decides its target and its details.
 	Pick uint64
+	// IsOmitted is true for a fault that waits for At and Aim, and then does nothing. Until then,
+	// the run is the same as with the fault.
+	IsOmitted bool
 }
 
 func (f fault) String() string {
@@ -72,7 +83,7 @@ func newPlan(seed uint64) plan {
 	for _, i := range r.Perm(len(kinds))[:2+r.IntN(7)] {
 		enabled = append(enabled, kinds[i].name)
 	}
-	p := plan{Seed: seed}
+	p := plan{Seed: seed, Variant: usualPlan}
 	draw := func(kind string) fault {
 		return fault{Kind: kind, At: between(r, time.Second, faultTime-5*time.Second), For: drawLength(r), Pick: r.Uint64()}
 	}

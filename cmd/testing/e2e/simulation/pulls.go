@@ -12,7 +12,7 @@ import (
 // newPullPlan returns a run whose pulls take too long for the usual plans. A server and some agents
 // fail in the middle of them.
 func newPullPlan(seed uint64) plan {
-	r, p := rand.New(rand.NewPCG(seed, faultStream)), plan{Seed: seed, Pulls: true}
+	r, p := rand.New(rand.NewPCG(seed, faultStream)), plan{Seed: seed, Variant: pullPlan}
 	for i, kind := range []string{"a server crashes", "an agent crashes", pick(r, "an agent is stopped", "a host loses power")} {
 		at := between(r, 5*time.Second, workload.PullFaultTime-lease)
 		p.Faults = append(p.Faults, fault{Number: i, Kind: kind, At: at, For: time.Second, Pick: r.Uint64()})

@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/internal/node"
 	"muster/cmd/testing/e2e/inprocess"
+	"muster/cmd/testing/ledger"
 	"muster/fsm"
 )
 
@@ -26,7 +27,8 @@ type server struct {
 	diskLost  atomic.Bool  // the next process finds an empty one
 	node      atomic.Pointer[node.Node]
 
-	content *diskContent // only run uses it
+	disk    atomic.Pointer[serverDisk] // of its latest process
+	content *ledger.Disk               // only run uses it
 }
 
 func (s *server) run(p *process) error {
@@ -36,12 +38,13 @@ func (s *server) run(p *process) error {
 	}
 	disk := mount(s, p)
 	defer func() { s.content = disk.detach() }()
-	if err := s.Mount(disk); err != nil {
+	if err := s.Mount(disk, serverSnapshots{s}); err != nil {
 		return fmt.Errorf("open its storage: %w", err)
 	}
 	hangs, hung := context.WithCancelCause(p.wanted)
 	defer hung(nil)
 	cfg := s.config(p)
+	disk.label(cfg.Storage.Identity().ServerID)
 	cfg.DiskHangs = func(what string) {
 		s.cluster.record.Reach(diskHung, s.name)
 		hung(errors.New(what))

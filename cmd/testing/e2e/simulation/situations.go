@@ -13,6 +13,8 @@ const (
 	writeLost         workload.Situation = "a server lost a write that was not synced"
 	diskHung          workload.Situation = "a server exited because its disk hung"
 	snapshotInstalled workload.Situation = "a server installed a snapshot of the leader"
+	requestOvertaken  workload.Situation = "a request of Raft overtook another by a second"
+	suffixDeleted     workload.Situation = "a server deleted entries that its leader lacked"
 	serverRejoined    workload.Situation = "a server rejoined with an empty disk"
 	serverReplaced    workload.Situation = "a server was replaced"
 	rulesMoved        workload.Situation = "the rules moved to the latest version"
@@ -35,7 +37,7 @@ const (
 var required = append([]workload.Situation{
 	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, rulesMoved, fileLost, programAdopted, exitAdopted,
 	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
-	pullHung, pullCanceled, pullOrphaned,
+	pullHung, pullCanceled, pullOrphaned, requestOvertaken, suffixDeleted,
 }, workload.Situations...)
 
 // Common situations, which only faults look for.

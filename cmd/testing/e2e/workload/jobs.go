@@ -136,6 +136,9 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	if rules >= requeueRules {
 		u.drawOrder(spec)
 	}
+	if rules >= hostChoiceRules && spec.Array != nil {
+		spec.Roles[0].World.WholeHosts = u.percent(15)
+	}
 	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now(), rules: rules}
 	u.pool.mu.Lock()
 	for _, role := range spec.Roles {

@@ -49,10 +49,10 @@ func (o *owners) configure(ctx context.Context) {
 
 // administer closes a host, or changes the limits of a team.
 func (u *owner) administer() {
-	if host := drawOne(u.dice, u.hosts...).Name; u.percent(40) {
-		u.schedule(host, toDrain, u.drawGrace())
+	if host := drawOne(u.dice, u.hosts...).Name; u.percent(55) {
+		u.drain(host)
 	} else if u.percent(25) {
-		u.schedule(host, toCordon, 0)
+		u.schedule(host, toCordon)
 	} else {
 		_ = u.limit(drawOne(u.dice, ownerTeams[1:]...), u.limits())
 	}
@@ -64,15 +64,22 @@ func (u *owner) limit(team string, limits *musterv1.TeamLimits) error {
 		&musterv1.SetTeamRequest{Team: team, Limits: limits, ResetFields: []string{"gpus", "max_gpus", "slots", "max_slots"}})
 }
 
-func (u *owner) schedule(host string, v wish, grace time.Duration) {
-	request := &musterv1.ScheduleHostRequest{Host: host, ProcTimeoutNs: int64(grace)}
-	if v != toOpen {
+func (u *owner) schedule(host string, v wish) {
+	u.changeHost(change{wish: v, subject: host})
+}
+
+func (u *owner) changeHost(c change) {
+	request := &musterv1.ScheduleHostRequest{Host: c.subject, ProcTimeoutNs: int64(c.grace), ByNs: int64(c.by)}
+	if c.wish != toOpen {
 		request.State, request.Reason = musterv1.Scheduling_STATE_CORDONED, closedReason
 	}
-	if v == toDrain {
+	if c.wish == toDrain {
 		request.State = musterv1.Scheduling_STATE_DRAINING
 	}
-	_ = submit(u, change{wish: v, subject: host, grace: grace}, u.admin.Cluster().ScheduleHost, request)
+	if c.by > 0 {
+		request.Reason = plannedReason
+	}
+	_ = submit(u, c, u.admin.Cluster().ScheduleHost, request)
 }
 
 // reopen opens the hosts that were closed, and reports whether there were any.
@@ -80,7 +87,7 @@ func (u *owner) reopen(s sighting) (found bool) {
 	for _, host := range s.hosts {
 		if host.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
 			found = true
-			u.schedule(host.Name, toOpen, 0)
+			u.schedule(host.Name, toOpen)
 		}
 	}
 	return found
@@ -122,7 +129,7 @@ func (u *owner) scheduleAll(hosts []Host, v wish, within time.Duration) {
 		delay := time.Duration(u.Int64N(int64(within) + 1))
 		asking.Go(func() {
 			time.Sleep(delay)
-			u.schedule(host.Name, v, 0)
+			u.schedule(host.Name, v)
 		})
 	}
 	asking.Wait()

@@ -13,7 +13,7 @@ import (
 func (h *poolHistory) checkPool(runs []Run) {
 	for i, s := range h.sightings {
 		for _, host := range s.hosts {
-			text := cmp.Or(h.checkRoom(host), h.checkWishes(s, host))
+			text := cmp.Or(h.checkRoom(host), h.checkWishes(s, host), h.checkPlannedDrain(s, host))
 			if text == "" && i > 0 {
 				text = h.checkTeams(h.sightings[i-1], s, host)
 			}
@@ -26,7 +26,7 @@ func (h *poolHistory) checkPool(runs []Run) {
 				return
 			}
 			if run, found := h.lostItsDevices(s, host, runs); found {
-				h.record.Failf(Devices, s.To, []string{run.World, host.Name},
+				h.record.Failf(TakenEarly, s.To, []string{run.World, host.Name},
 					"host %s gives away the devices %v of %v, which still runs at %s (%s); its places are %v",
 					host.Name, run.Devices, run, h.record.Since(s.To), h.record.lifeOf(run), host.Places)
 				return

@@ -17,6 +17,7 @@ const (
 	Once         Check = "once"         // no order runs twice
 	Fencing      Check = "fencing"      // no order runs after the cluster has given its rank away
 	Devices      Check = "devices"      // no device or slot has two live holders
+	TakenEarly   Check = "taken-early"  // no world gets the devices of a rank that runs
 	Expiry       Check = "expiry"       // no healthy member expires
 	Restarts     Check = "restarts"     // only a program's own failures use its restarts
 	Outcome      Check = "outcome"      // a world ends as its programs and users have decided
@@ -165,7 +166,11 @@ func (r *Record) beginRestore() (end func()) {
 
 // restoredDuring reports whether a restore may have taken effect in a span.
 func (r *Record) restoredDuring(span Span) bool {
+	return slices.ContainsFunc(r.allRestores(), span.Overlaps)
+}
+
+func (r *Record) allRestores() []Span {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.ContainsFunc(r.restores, span.Overlaps)
+	return slices.Clone(r.restores)
 }

@@ -104,13 +104,6 @@ func (h *poolHistory) checkShared(earlier, run Run) {
 	}
 }
 
-func (h *poolHistory) drains(hosts []string, span Span) (found []change) {
-	for _, host := range hosts {
-		found = append(found, h.asked(host, span, toDrain)...)
-	}
-	return found
-}
-
 // drainedUnderOldRules reports whether a host of the world may have been drained under rules of
 // version 1.
 func (h *poolHistory) drainedUnderOldRules(run Run, span Span) bool {
@@ -146,17 +139,4 @@ func (h *poolHistory) checkKill(run Run) {
 	if isEarly && !h.disturbed(Span{run.Signaled, run.To}, run.Host) {
 		h.failRun(Outcome, run.To, run, run, "%v is killed %v after its signal, but its grace is %v", run, had, grace)
 	}
-}
-
-// drainHasRunOut reports whether a run has ended after the grace of a recent drain. That grace
-// bounds the whole world, and counts from the drain. A world that restarts ranks alone signals the
-// others only if it is stopped meanwhile, so they get what is left of it.
-func (h *poolHistory) drainHasRunOut(run Run) bool {
-	if !h.jobs[run.World].restartsRanksAlone() {
-		return false
-	}
-	restartMayLast := Span{run.Signaled.Add(-h.lease), run.Signaled} // it waits that long for a silent host
-	return slices.ContainsFunc(h.drains(h.placed[run.Generation], restartMayLast), func(c change) bool {
-		return c.grace != 0 && run.To.Sub(c.From) >= c.grace
-	})
 }

@@ -50,7 +50,7 @@ func (h *poolHistory) hasCause(run Run, runs []Run, span Span) bool {
 		// A rank that starts alone stays completed in all later attempts.
 		return other.End == Completed && j.FinishWithinNs != 0 && other.To.Before(span.To) && (other.To.After(span.From) || j.restartsRanksAlone())
 	}
-	return len(h.asked(run.World, span, toStop, toRestart, toUpdate)) > 0 || len(h.drains(hosts, span)) > 0 ||
+	return len(h.asked(run.World, span, toStop, toRestart, toUpdate, toRequeue)) > 0 || h.isDrained(run, span) ||
 		h.disturbed(span, hosts...) || slices.ContainsFunc(runs, failed)
 }
 
@@ -80,7 +80,7 @@ func (h *poolHistory) jobLostHost(name string, runs []Run, span Span) bool {
 			hosts = append(hosts, h.hostsIn(e)...)
 		}
 	}
-	return h.disturbed(span, hosts...) || len(h.drains(hosts, span)) > 0
+	return h.disturbed(span, hosts...) || h.hasDrainBegun(hosts, span)
 }
 
 // isOutOfTime reports whether the world of a run may have reached a time limit at its signal.

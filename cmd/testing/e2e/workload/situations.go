@@ -8,4 +8,5 @@ var Situations = []Situation{
 	RankRanTwice, WaitedForDevices, DrainMovedWorld, LostHostReplaced, UpdateRestarted,
 	UploadRan, UploadRanElsewhere, JobCompleted, JobRestarted, ArrayCompleted,
 	WorldShrank, WorldGrew, RegistryOutlasted,
+	WorldRequeued, RanOnWholeHosts, RanOnNamedHosts, PlannedDrainStopped,
 }

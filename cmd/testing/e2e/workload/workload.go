@@ -96,8 +96,8 @@ func Start(cfg Config) *Workload {
 // Drain drains a host as the administrator among the users. It is for a fault that needs a restart
 // at a certain moment. Both calls must precede Finish.
 func (w *Workload) Drain(host string) (reopen func()) {
-	w.admin.schedule(host, toDrain, 0)
-	return func() { w.admin.schedule(host, toOpen, 0) }
+	w.admin.schedule(host, toDrain)
+	return func() { w.admin.schedule(host, toOpen) }
 }
 
 // WriteOff lets the owner of a world stop it at the end, in place of waiting for it to run. It is

@@ -163,12 +163,15 @@ func (u *owner) prepare(small bool) (create func()) {
 	if u.joinTeam() {
 		creator, team = u.member, u.team
 	}
-	choosesHosts := !small && u.mayChooseHosts()
+	choosesHosts := !small && u.follows(hostChoiceRules)
 	u.mu.Lock()
 	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, !u.version2.IsZero())
 	if choosesHosts {
 		u.hostChoice(j, u.cfg.Hosts)
 		j.Exec.WatchCollectives = len(u.jobs)%2 == 0 // the same rules have it
+	}
+	if u.rules >= requeueRules {
+		u.requeues(j)
 	}
 	if u.cfg.Images && u.rules >= imageRules {
 		j.Exec.Image = u.imageDice.image()
@@ -183,16 +186,16 @@ func (u *owner) prepare(small bool) (create func()) {
 	}
 }
 
-// mayChooseHosts reports whether the cluster has reached hostChoiceRules. It queries the cluster
+// follows reports whether the cluster has reached a version of the rules. It queries the cluster
 // only until then, so that worlds are also created while there is no leader.
-func (u *owner) mayChooseHosts() bool {
-	if u.rules < hostChoiceRules {
+func (u *owner) follows(rules uint32) bool {
+	if u.rules < rules {
 		ctx, cancel := patiently()
 		defer cancel()
 		found, _ := u.admin.Cluster().Status(ctx, &musterv1.StatusRequest{})
 		u.rules = found.GetState().GetMachineVersion()
 	}
-	return u.rules >= hostChoiceRules
+	return u.rules >= rules
 }
 
 // joinTeam reports whether the owner has the credential of its team. If not, it asks for one.
@@ -225,6 +228,9 @@ func (u *owner) change(w *musterv1.WorldView) {
 	case worldEnded(w) && n < 6:
 		_ = submit(u, as(toDelete), cluster.DeleteWorld, &musterv1.DeleteWorldRequest{World: w.World})
 	case worldEnded(w):
+	case w.Spec.Requeue && u.percent(40):
+		restart.All, restart.Requeue = true, true
+		_ = submit(u, as(toRequeue), cluster.Restart, restart)
 	case n < 4:
 		u.stop(w, u.drawGrace())
 	case n < 7:

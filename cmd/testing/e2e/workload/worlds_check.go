@@ -38,6 +38,9 @@ func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Ch
 	if w.Restarts > failures && !h.blamedForItsHost(w, life) {
 		return Restarts, fmt.Sprintf("has used %d restarts after %d failures of its programs", w.Restarts, failures)
 	}
+	if name := missingHost(j, w); name != "" {
+		return Devices, "has no rank on " + name + ", which it has named"
+	}
 	switch w.Condition.Status {
 	case musterv1.Status_STATUS_COMPLETED:
 		for rank := range max(j.size(), w.Wanted) {
@@ -48,7 +51,7 @@ func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Ch
 	case musterv1.Status_STATUS_FAILED:
 		return h.judgeFailure(w, failures, life)
 	case musterv1.Status_STATUS_STOPPED:
-		if len(h.asked(w.World, life, toStop)) == 0 && (j.Restart != nil || len(h.drains(hosts, life)) == 0) {
+		if len(h.asked(w.World, life, toStop)) == 0 && (j.Restart != nil || !h.hasDrainBegun(hosts, life)) {
 			return Outcome, "has stopped, but nobody has asked for that"
 		}
 	case musterv1.Status_STATUS_STOPPING:
@@ -62,11 +65,27 @@ func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Ch
 	return "", ""
 }
 
+// missingHost returns a host that a Live world must have, and lacks.
+func missingHost(j job, w *musterv1.WorldView) string {
+	if w.Condition.Status != musterv1.Status_STATUS_LIVE || !j.needsMoreThanNamed() {
+		return ""
+	}
+	for _, name := range j.Hosts {
+		if !slices.ContainsFunc(w.Procs, func(p *musterv1.ProcView) bool { return p.Machine == name }) {
+			return name
+		}
+	}
+	return ""
+}
+
 // judgeFailure is judge for a world that has failed.
 func (h *poolHistory) judgeFailure(w *musterv1.WorldView, failures uint32, life Span) (_ Check, text string) {
 	j := h.jobs[w.World]
 	switch limit := w.Spec.TimeLimitNs; {
 	case w.FirstCause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
+		if usesEachTurn := j.Warn == nil && len(h.asked(w.World, life, toLimitTime)) == 0; usesEachTurn {
+			limit *= 1 + int64(j.RequeueAtLimit)
+		}
 		if limit == 0 || life.To.Sub(j.created) < time.Duration(limit) {
 			return Outcome, "has not lived for its time limit"
 		}

@@ -154,16 +154,29 @@ func (d dice) resources(j job) {
 // hostChoiceRules is the first version of the rules that has whole, named and avoided hosts.
 const hostChoiceRules = 4
 
-// hostChoice draws those settings. Only a world whose places may share hosts names some, so it
-// runs on no others.
+// hostChoice draws those settings.
 func (d dice) hostChoice(j job, hosts []Host) {
-	j.WholeHosts = d.percent(12)
+	j.WholeHosts = d.percent(15)
 	one, other := drawOne(d, hosts...).Name, drawOne(d, hosts...).Name
 	switch n := d.IntN(12); {
 	case n == 0:
 		j.AvoidHosts = []string{one}
-	case n == 1 && !j.WholeHosts && !j.DistinctHosts:
+	case n < 3:
 		j.Hosts = slices.Compact([]string{min(one, other), max(one, other)})
+		if j.needsMoreThanNamed() {
+			j.Same = "" // poolHistory.fits does not know which domain those hosts would choose
+		}
+	}
+}
+
+// requeues may let a world queue again on request, or at its time limit.
+func (d dice) requeues(j job) {
+	if j.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL {
+		return
+	}
+	j.Requeue = d.percent(50)
+	if j.TimeLimitNs != 0 {
+		j.RequeueAtLimit = d.between(0, 2)
 	}
 }
 

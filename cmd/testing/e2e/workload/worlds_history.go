@@ -47,7 +47,9 @@ type change struct {
 	// generation is that of a stop.
 	generation uint64
 	// grace is that of a stop or a drain; 0 if the worlds keep their own.
-	grace     time.Duration
+	grace time.Duration
+	// by is the time from the request of a planned drain to its deadline.
+	by        time.Duration
 	timeLimit time.Duration
 	limits    *musterv1.TeamLimits
 }
@@ -59,6 +61,7 @@ const (
 	toRunAgain  wish = "run again"
 	toStop      wish = "stop"
 	toRestart   wish = "restart"
+	toRequeue   wish = "requeue"
 	toUpdate    wish = "update"
 	toLimitTime wish = "set the time limit of"
 	toScale     wish = "scale"
@@ -164,12 +167,18 @@ func (j job) gpus() (n uint32, named bool) {
 
 // suits reports whether a host has the labels that the world asks for, and a name that it allows.
 func (j job) suits(host Host) bool {
-	isNamed := len(j.Hosts) == 0 || slices.Contains(j.Hosts, host.Name)
-	if !isNamed || slices.Contains(j.AvoidHosts, host.Name) {
+	isAllowed := len(j.Hosts) == 0 || j.needsMoreThanNamed() || slices.Contains(j.Hosts, host.Name)
+	if !isAllowed || slices.Contains(j.AvoidHosts, host.Name) {
 		return false
 	}
 	lacks := func(l *musterv1.Label) bool { return host.Labels[l.Key] != l.Value }
 	return !slices.ContainsFunc(j.On, lacks) && (j.Same == "" || host.Labels[j.Same] != "")
+}
+
+// needsMoreThanNamed reports whether a world runs on all the hosts that it names, and on others.
+func (j job) needsMoreThanNamed() bool {
+	hasFixedHostCount := (j.WholeHosts || j.DistinctHosts) && j.ProcsPerHost > 0 && j.Elastic == nil
+	return hasFixedHostCount && uint32(len(j.Hosts))*j.ProcsPerHost < j.size()
 }
 
 func (j job) restartsRanksAlone() bool {

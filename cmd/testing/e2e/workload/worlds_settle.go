@@ -145,6 +145,9 @@ func (h *poolHistory) fits(s sighting, w *musterv1.WorldView, begun bool) bool {
 	case w.ProcsPerHostChosen && !h.version2.IsZero():
 		each, places, distinct = 1, j.size(), false
 	}
+	if j.needsMoreThanNamed() && !h.namedHostsFit(s, j) {
+		return false
+	}
 	room := map[string]uint32{} // for places, by domain
 	for _, view := range s.hosts {
 		if host := h.hostNamed(view.Name); hostWorks(view) && j.suits(host) {
@@ -158,6 +161,14 @@ func (h *poolHistory) fits(s sighting, w *musterv1.WorldView, begun bool) bool {
 		}
 	}
 	return false
+}
+
+// namedHostsFit reports whether each host that a world names could take a place of it.
+func (h *poolHistory) namedHostsFit(s sighting, j job) bool {
+	return !slices.ContainsFunc(j.Hosts, func(name string) bool {
+		view := s.host(name)
+		return !hostWorks(view) || !j.suits(h.hostNamed(name)) || j.ranksOn(view.Spec) < j.ProcsPerHost
+	})
 }
 
 // ranksOn returns how many ranks of the world an empty host could run.

@@ -9,17 +9,21 @@ import (
 
 // The situations of worlds with programs.
 const (
-	OutOfRestarts    Situation = "a world ran out of restarts"
-	HangDetected     Situation = "a hang was detected"
-	KilledAfterGrace Situation = "a program was killed after its grace"
-	PreemptedResumed Situation = "a preempted world resumed"
-	TimeLimitReached Situation = "a time limit ended a world"
-	RankRanTwice     Situation = "a rank ran on two hosts at once"
-	WaitedForDevices Situation = "a run waited for the devices of an older one"
-	DrainMovedWorld  Situation = "a drain moved a world"
-	LostHostReplaced Situation = "a world went on after it had lost a host"
-	UpdateRestarted  Situation = "an update restarted a world"
-	WorldCompleted   Situation = "a world completed"
+	OutOfRestarts       Situation = "a world ran out of restarts"
+	HangDetected        Situation = "a hang was detected"
+	KilledAfterGrace    Situation = "a program was killed after its grace"
+	PreemptedResumed    Situation = "a preempted world resumed"
+	TimeLimitReached    Situation = "a time limit ended a world"
+	RankRanTwice        Situation = "a rank ran on two hosts at once"
+	WaitedForDevices    Situation = "a run waited for the devices of an older one"
+	DrainMovedWorld     Situation = "a drain moved a world"
+	LostHostReplaced    Situation = "a world went on after it had lost a host"
+	UpdateRestarted     Situation = "an update restarted a world"
+	WorldCompleted      Situation = "a world completed"
+	WorldRequeued       Situation = "a world ran again after a requeue"
+	RanOnWholeHosts     Situation = "a world ran on whole hosts"
+	RanOnNamedHosts     Situation = "a world ran on hosts that it had named"
+	PlannedDrainStopped Situation = "a planned drain stopped a world"
 )
 
 // countSituations counts each situation once for a generation.
@@ -43,13 +47,18 @@ func (h *poolHistory) countSituations() {
 			seen(WorldCompleted, status == musterv1.Status_STATUS_COMPLETED)
 			seen(OutOfRestarts, status == musterv1.Status_STATUS_FAILED && w.Restarts > 0 && w.Restarts == w.Spec.Restart.GetMaxRestarts())
 			seen(TimeLimitReached, w.FirstCause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT)
+			live := status == musterv1.Status_STATUS_LIVE
+			seen(RanOnWholeHosts, live && w.Spec.WholeHosts)
+			seen(RanOnNamedHosts, live && len(w.Spec.Hosts) > 0)
 			for _, c := range w.EarlierCauses {
-				live, ofHost := status == musterv1.Status_STATUS_LIVE, c.Fault == musterv1.Cause_FAULT_HOST
+				ofHost := c.Fault == musterv1.Cause_FAULT_HOST
 				seen(HangDetected, c.Exit.GetFailure() == "no progress")
 				seen(PreemptedResumed, live && c.Fault == musterv1.Cause_FAULT_PREEMPTION && w.Spec.Preemptible)
 				seen(WorldGrew, live && c.Fault == musterv1.Cause_FAULT_GROWTH)
 				seen(DrainMovedWorld, live && ofHost && strings.Contains(c.Text, "drained"))
 				seen(LostHostReplaced, live && ofHost && c.Machine != "" && w.Attempt > 1)
+				seen(WorldRequeued, live && strings.HasSuffix(c.Text, "asked for a requeue"))
+				seen(PlannedDrainStopped, ofHost && strings.HasSuffix(c.Text, plannedReason))
 				seen(UpdateRestarted, live && c.Fault == musterv1.Cause_FAULT_REQUEST && c.Text == "it gets another program")
 			}
 			for _, run := range runs {

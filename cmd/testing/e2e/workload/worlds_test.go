@@ -152,7 +152,17 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Devices, "lacks the labels", func(s *poolStory) { s.job.On = []*musterv1.Label{{Key: "rack", Value: "b"}} }, func(s *poolStory) { s.job.On[0].Value = "a" }},
 		{Devices, "beside that on h1", func(s *poolStory) { s.job.DistinctHosts = true; s.place("job-1", "1") }, func(s *poolStory) { s.job.DistinctHosts = false }},
 		{Devices, "is a whole host", func(s *poolStory) { s.job.WholeHosts = true; s.place("job-2", "1") }, func(s *poolStory) { s.job.WholeHosts = false }},
-		{Devices, "which still runs", func(s *poolStory) { s.host.Places[0].World = "job-2" }, func(s *poolStory) { s.strike("h1", 11, 19) }},
+		{Devices, "which it has named", func(s *poolStory) {
+			s.job.DistinctHosts, s.job.Shape.Dims[0], s.job.Hosts = true, 2, []string{"h2"}
+		}, func(s *poolStory) { s.job.Hosts[0] = "h1" }},
+		{Devices, "is not drained 3s after", func(s *poolStory) {
+			s.host.Scheduling, s.sightings[1].clockNs = &musterv1.Scheduling{SinceNs: 12e9, DrainByNs: 5e9}, 20e9
+		}, func(s *poolStory) { s.host.Scheduling.DrainByNs = 8e9 }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.job.Restart, s.first.Signaled = nil, second(30)
+			s.ask(change{wish: toDrain, subject: "h1", by: 20 * time.Second}, 15)
+		}, func(s *poolStory) { s.first.Signaled = second(35) }},
+		{TakenEarly, "which still runs", func(s *poolStory) { s.host.Places[0].World = "job-2" }, func(s *poolStory) { s.strike("h1", 11, 19) }},
 		{Devices, "team red holds", func(s *poolStory) {
 			s.place("job-2", "1")
 			s.ask(change{wish: toLimitTeam, subject: "red", limits: &musterv1.TeamLimits{Gpus: proto.Uint32(1)}}, 2)
@@ -173,6 +183,11 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.is(musterv1.Status_STATUS_FAILED)
 			s.world.FirstCause, s.job.TimeLimitNs = &musterv1.Cause{Fault: musterv1.Cause_FAULT_TIME_LIMIT}, int64(time.Minute)
 		}, func(s *poolStory) { s.job.TimeLimitNs = int64(time.Second) }},
+		{Outcome, "time limit", func(s *poolStory) {
+			s.is(musterv1.Status_STATUS_FAILED)
+			s.world.FirstCause = &musterv1.Cause{Fault: musterv1.Cause_FAULT_TIME_LIMIT}
+			s.job.TimeLimitNs, s.job.RequeueAtLimit = int64(8*time.Second), 2
+		}, func(s *poolStory) { s.job.RequeueAtLimit = 1 }},
 		{Outcome, "has completed", func(s *poolStory) { s.is(musterv1.Status_STATUS_COMPLETED) }, func(s *poolStory) {
 			s.end(Completed, 15)
 			s.start("h1", 30, 2, 101) // after the read
@@ -204,6 +219,11 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.stopDuringDrain(32)
 			s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_ALL
 		}, func(s *poolStory) { s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_FAILED }},
+		{Outcome, "its grace is 4s", func(s *poolStory) {
+			s.stopDuringDrain(32)
+			s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_ALL
+			s.strike("h2", 27, 29)
+		}, func(s *poolStory) { s.strike("h1", 27, 29) }},
 	} {
 		t.Run(c.text, func(t *testing.T) {
 			s := newPoolStory()
