@@ -24,6 +24,11 @@ SEEDS ?= 1-100
 RACED_SEEDS ?= 1-8
 SIM ?=
 
+# How long "make raft-search" runs fresh seeds, unless it gets a range such as 7-7. SEARCH has its other flags.
+SEARCH_TIME ?= 2m
+SEARCH_SEEDS ?=
+SEARCH ?=
+
 # The percentage of the trials that "make failover" runs.
 FAILOVER ?= 100
 # The same for "make heal".
@@ -64,7 +69,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 # Rare garbage collections save a fifth of the time of the compiler, and of tests that only compute. Benchmarks, and tests that measure
 # memory, keep the default.
 RARE_GC := 400
-build keeper lint regenerate test test-race histories fuzz check-gates check-mutants sim-mutants check-compat: export GOGC := $(RARE_GC)
+build keeper lint regenerate test test-race histories fuzz check-gates check-replay sim raft-search check-mutants sim-mutants raft-mutants check-compat: export GOGC := $(RARE_GC)
 $(TOOLS)/% $(CURDIR)/.build/released/%: export GOGC := $(RARE_GC)
 
 help: ## list the targets
@@ -92,8 +97,9 @@ dist: build ## build the archives of a release for PLATFORMS in .build/dist, and
 
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.
+# With the stamp of a commit in it, each commit would invalidate the test binaries that contain it.
 keeper:
-	go build -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/rank-keeper ./cmd/keeper
+	go build -buildvcs=false -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/rank-keeper ./cmd/keeper
 
 PACKAGES := go list ./... | sed 's/^muster/./'
 # lint runs vet.
@@ -121,6 +127,13 @@ test: build $(TESTRUN) ## run the tests that pass however slow the machine is
 test-real: build $(TESTRUN) ## run the tests that need real time, on an idle machine; RACED=1 adds the race detector: ten minutes
 	@selection=$$($(TESTRUN) real $$($(PACKAGES))); \
 	MUSTER_REAL_TIME=1 $(TEST_ENV) $(if $(RACED),$(TEST_RACE),$(GO_TEST)) -p 1 -timeout 30m $$selection $(REPORT)
+
+# The real-time tests of these packages start muster. Those of compat belong to "make check-compat".
+START_MUSTER := ./cmd/testing/e2e/process ./cmd/internal/cli ./cmd/testing/bench ./transport/client
+.PHONY: test-race-product
+test-race-product: build $(TESTRUN) ## run the real-time tests against a muster that has the race detector; ONLY=PATTERN selects tests
+	@selection=$$($(TESTRUN) real $(START_MUSTER)); \
+	MUSTER_REAL_TIME=1 RACE='$(RACE)' .ci/raced $(GO_TEST) -count=1 -p 1 -parallel 3 -timeout 1h $$selection $(if $(ONLY),-run '$(value ONLY)') $(REPORT)
 
 .PHONY: test-guarded test-install test-bare test-bare-user
 test-guarded: build $(TESTRUN) ## run only the tests that need a tool or a privilege, with the race detector
@@ -303,21 +316,35 @@ cluster: build ## start three servers on this machine in the background, with th
 cluster-stop: ## stop the servers that "make cluster" started, and keep their data
 	@deploy/cluster.sh stop
 
-.PHONY: sim sim-race check-mutants sim-mutants
+# The flag for a runtime on which a seed repeats. It has no effect if the installed Go does not allow that.
+REPLAY = "$$(go run muster/cmd/testing/replay/overlay '$(CURDIR)/.build/replay/$@')"
+
+.PHONY: check-replay sim sim-race check-mutants sim-mutants
+check-replay: ## test the runtime on which the seeds of sim and raft-search repeat
+	MUSTER_LONG=1 $(GO_TEST) -count=1 ./cmd/testing/replay
+
 # The test prints as it goes only if it runs in the directory of its package.
-sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: three minutes
-	cd cmd/testing/e2e/simulation && go test -vet=off -count=1 -timeout 0 -run '^TestSeeds$$' \
+sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: five minutes
+	cd cmd/testing/e2e/simulation && $(GO_TEST) $(REPLAY) -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
 	cd cmd/testing/e2e/simulation && $(TEST_RACE) -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(RACED_SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
-check-mutants: ## check that each mutant of sim-mutants compiles: one minute
-	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation
+check-mutants: ## check that the mutants of sim-mutants and raft-mutants compile: two minutes
+	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation ./raftnode
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
 	cd cmd/testing/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
+
+.PHONY: raft-search raft-mutants
+raft-search: ## search for violations of Raft's invariants under faults, in virtual time, for SEARCH_TIME (2m)
+	cd raftnode && $(GO_TEST) $(REPLAY) -count=1 -timeout 0 -run '^TestSearch$$' \
+		-search.time '$(SEARCH_TIME)' -search.seeds '$(SEARCH_SEEDS)' -search.traces '$(CURDIR)/.build/raft-search' $(SEARCH)
+
+raft-mutants: ## check that the search catches each missing workaround, and faults that are planted in Raft: 20 minutes
+	cd raftnode && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SEARCH)
 
 .PHONY: check-gates
 check-gates: ## check that a golden log depends on each use of a released gate: three minutes

@@ -9,6 +9,9 @@
 //	rig      measures what processes use, and prints the figures
 //	fakegpu  stands in for nvidia-smi and the kernel's log
 //	need     skips tests that lack a tool, a privilege or real time
+//	plant    builds code with planted faults
+//	replay   makes a run in virtual time repeat exactly
+//	ledger   checks Raft's invariants at simulated disks
 //	bulk     marks tests that are too slow for the race detector
 //	testrun  selects tests for the Makefile, and reports those that were skipped
 //

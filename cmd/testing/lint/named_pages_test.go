@@ -20,6 +20,9 @@ var namedPage = regexp.MustCompile(`(runbook: )?([\w./-]*\w\.md)\b`)
 // may begin at the top, in the folder of that file, or in the manual. A name without a folder may
 // be that of any page.
 func unknownPages(file, text string, files map[string]string) []string {
+	if !strings.Contains(text, ".md") { // far faster than the pattern
+		return nil
+	}
 	var unknown []string
 	for _, m := range namedPage.FindAllStringSubmatch(text, -1) {
 		isRunbook, name := m[1] != "", m[2]

@@ -17,6 +17,8 @@ var untidy = []string{}
 
 // A habit is a phrase that is hard to read, and what to write instead.
 type habit struct {
+	// Each match contains one of the hints. Searching for those is far faster than the pattern.
+	hints   []string
 	pattern *regexp.Regexp
 	instead string
 }
@@ -25,14 +27,14 @@ type habit struct {
 const sentence = "(?:^|^# |[.!:|] |// |\"|`)"
 
 var habits = []habit{
-	{regexp.MustCompile(sentence + `(?:Who|Whoever|Whatever|Nobody|Everybody) [a-z]`), "name the actor: \"a caller that\", \"the leader\", \"no process\""},
-	{regexp.MustCompile(sentence + `What [^?]*$`), "name the thing, or make it a question"},
-	{regexp.MustCompile(`\bbehind (?:it|its|the|their|that|a|an|them|each|one) (?:lease|deadline|snapshot|term|restore|election|start|stop|end|expiry|pause|change|kill|write|other)\b`), "\"after\" is time, \"behind\" is place"},
-	{regexp.MustCompile(`\b(?:ms|s|seconds|only|first|directly) behind\b`), "\"after\" or \"late\""},
-	{regexp.MustCompile(`\b(?:has|have|had|having) (?:f|it|them|him|(?:a|an|the|its|their|each|another) \w+) (?:called|built|told|sent|run|started|stopped|given|made|written|done|wait|call|tell)\b`), "no causative \"has\": \"registers f\""},
-	{regexp.MustCompile(`\bany more\b`), "\"no longer\""},
-	{regexp.MustCompile(`\bof which there\b`), "a sentence of its own"},
-	{regexp.MustCompile(`\b(?:tells|says|tell|say) (?:whether|who|whom)\b`), "\"reports whether\""},
+	{[]string{"Wh", "body"}, regexp.MustCompile(sentence + `(?:Who|Whoever|Whatever|Nobody|Everybody) [a-z]`), "name the actor: \"a caller that\", \"the leader\", \"no process\""},
+	{[]string{"What"}, regexp.MustCompile(sentence + `What [^?]*$`), "name the thing, or make it a question"},
+	{[]string{"behind"}, regexp.MustCompile(`\bbehind (?:it|its|the|their|that|a|an|them|each|one) (?:lease|deadline|snapshot|term|restore|election|start|stop|end|expiry|pause|change|kill|write|other)\b`), "\"after\" is time, \"behind\" is place"},
+	{[]string{"behind"}, regexp.MustCompile(`\b(?:ms|s|seconds|only|first|directly) behind\b`), "\"after\" or \"late\""},
+	{[]string{"has ", "hav", "had "}, regexp.MustCompile(`\b(?:has|have|had|having) (?:f|it|them|him|(?:a|an|the|its|their|each|another) \w+) (?:called|built|told|sent|run|started|stopped|given|made|written|done|wait|call|tell)\b`), "no causative \"has\": \"registers f\""},
+	{[]string{"any more"}, regexp.MustCompile(`\bany more\b`), "\"no longer\""},
+	{[]string{"of which"}, regexp.MustCompile(`\bof which there\b`), "a sentence of its own"},
+	{[]string{"tell", "say"}, regexp.MustCompile(`\b(?:tells|says|tell|say) (?:whether|who|whom)\b`), "\"reports whether\""},
 }
 
 // maxComment is the last column of a comment line in Go and Protobuf files. A tab is one column.
@@ -44,6 +46,9 @@ func complaints(name, text string) []string {
 	code := slices.Contains([]string{".go", ".proto"}, path.Ext(name))
 	for i, line := range strings.Split(text, "\n") {
 		for _, h := range habits {
+			if !slices.ContainsFunc(h.hints, func(hint string) bool { return strings.Contains(line, hint) }) {
+				continue
+			}
 			if found := h.pattern.FindString(line); found != "" {
 				out = append(out, name+":"+strconv.Itoa(i+1)+": "+strings.TrimSpace(found)+": write "+h.instead)
 			}

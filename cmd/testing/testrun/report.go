@@ -18,7 +18,10 @@ import (
 )
 
 // event is a line of "go test -json". Test is empty if the event is about the whole package.
-type event struct{ Action, Package, Test, Output string }
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64 // in seconds
+}
 
 var (
 	// progress matches the lines that only "go test -v" prints.
@@ -92,6 +95,7 @@ func (r *reporter) handle(e event) {
 func (r *reporter) endPackage(e event) {
 	output := r.packages[e.Package]
 	delete(r.packages, e.Package)
+	r.tally.times = append(r.tally.times, packageTime{e.Package, e.Elapsed})
 	switch e.Action {
 	case "pass":
 		r.write(r.out, lastLine(output.text("")))

@@ -109,8 +109,8 @@ func calls(f *ast.FuncDecl) (names []string) {
 			case *ast.SelectorExpr:
 				names = append(names, "."+used.Sel.Name)
 				// These functions are in package need, but they guard against no missing tool.
-				isAboutRealTime := strings.Contains(used.Sel.Name, "RealTime")
-				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun && !isAboutRealTime {
+				isAboutTime := strings.Contains(used.Sel.Name, "RealTime") || used.Sel.Name == "Long"
+				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun && !isAboutTime {
 					names = append(names, x.Name+".")
 				}
 			}

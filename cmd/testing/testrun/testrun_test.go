@@ -33,6 +33,7 @@ func reported(t *testing.T, dir string) (out, skips string) {
 	var printed, skipped strings.Builder
 	counted, err := report(strings.NewReader(string(events)), &printed, &skipped)
 	require.NoError(t, err)
+	counted.times = nil // a busy machine can make a sample slow
 	require.NoError(t, counted.summarize(&printed, "FILE"))
 	return printed.String(), skipped.String()
 }
@@ -98,6 +99,25 @@ func TestSummary_NamesOnlyTheFirstFailures(t *testing.T) {
 	require.Equal(t, "\nPassed: 0\nFAILED: 7 (a, b, c, d, e, …)\n", out.String())
 }
 
+func TestSummary_ListsTheSlowestPackagesFirst(t *testing.T) {
+	const events = `{"Action":"pass","Package":"quick","Elapsed":1}
+		{"Action":"pass","Package":"slow","Test":"TestA","Elapsed":6}
+		{"Action":"pass","Package":"slow","Elapsed":7.2}
+		{"Action":"fail","Package":"slower","Elapsed":120}`
+	var out strings.Builder
+	counted, err := report(strings.NewReader(events), &out, &out)
+	require.NoError(t, err)
+	require.NoError(t, counted.summarize(&out, "FILE"))
+	require.Equal(t, `
+Slowest packages, of 128 s in all:
+   120 s  slower
+     7 s  slow
+
+Passed: 1
+FAILED: 1 (slower)
+`, out.String())
+}
+
 func TestGuarded(t *testing.T) {
 	dir := module(t, map[string]string{
 		"plain": `func TestPlain(t *testing.T) {}`,
@@ -142,6 +162,9 @@ func TestLong(t *testing.T) {
 	tests, err := testsThatCall(filepath.Join(dir, "some"), longMarks)
 	require.NoError(t, err)
 	require.Equal(t, []string{"TestLarger", "TestOnlyLong"}, tests)
+	tests, err = testsThatCall(filepath.Join(dir, "some"), guards)
+	require.NoError(t, err)
+	require.Equal(t, []string{"TestShort"}, tests)
 }
 
 func TestGuarded_AVariableNamedNeedIsNoGuard(t *testing.T) {
