@@ -52,7 +52,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Server {{ $labels.instance }} takes no part in its cluster"
-          description: "'muster status' names the cause and the remedy."
+          description: "'muster status' names the cause and the remedy. Read it before you restart the server."
           manual: deploy/docs/runbooks/README.md
 
       - alert: MusterFrequentElections
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has less than 4 GiB free"
-          description: "Free space. Below --min-free, a leader refuses new worlds and members."
+          description: "Free space. Below --min-free, a leader hands over to a voter with room, or else refuses new worlds and members."
           manual: deploy/docs/runbooks/disk-full.md
 
       - alert: MusterDiskSlow

@@ -57,6 +57,13 @@ one_disk_lost() {
 	three_voters follow runbooks/one-disk-lost 5
 }
 
+# The state of n3 is sound here. TestRunbook_Diverged runs the same blocks on one that differs.
+diverged() {
+	for i in 1 2 3 4; do follow runbooks/diverged $i; done
+	on n3 sh -c 'muster state verify diverged/disk-*.state'
+	on n3 systemctl start muster-server
+}
+
 # damage FILE prints the message of n2 about it.
 damage() {
 	on n2 systemctl stop muster-server
@@ -131,7 +138,7 @@ all_lost() {
 
 follow_runbooks() {
 	on n1 systemctl stop prometheus
-	for runbook in upgrade_and_back one_disk_lost damaged_files majority_lost all_lost 'all_lost 1'; do
+	for runbook in upgrade_and_back one_disk_lost diverged damaged_files majority_lost all_lost 'all_lost 1'; do
 		$runbook
 		is_unharmed
 	done
