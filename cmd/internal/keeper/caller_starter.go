@@ -230,7 +230,16 @@ func newIdle() (*idle, error) {
 func (k *idle) run(spec []byte, files []*os.File) error {
 	descriptors := make([]int, len(files))
 	for i, file := range files {
-		descriptors[i] = int(file.Fd())
+		raw, err := file.SyscallConn()
+		if err != nil {
+			return err
+		}
+		// Another goroutine closes a pipe when its output ends, and Control synchronizes with that.
+		// Fd also puts the file into blocking mode.
+		err = raw.Control(func(uintptr) { descriptors[i] = int(file.Fd()) })
+		if err != nil {
+			return err
+		}
 	}
 	n, err := unix.SendmsgN(int(k.socket.Fd()), spec, unix.UnixRights(descriptors...), nil, unix.MSG_NOSIGNAL)
 	if err != nil || n == len(spec) { // a keeper that has everything may close the socket, so write nothing more
