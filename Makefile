@@ -99,7 +99,7 @@ dist: build ## build the archives of a release for PLATFORMS in .build/dist, and
 # build it again before tests that start programs.
 # With the stamp of a commit in it, each commit would invalidate the test binaries that contain it.
 keeper:
-	go build -buildvcs=false -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/rank-keeper ./cmd/keeper
+	go build -buildvcs=false -tags alone -ldflags "-s -w" -o cmd/internal/child/keeper/binary/rank-keeper ./cmd/keeper
 
 PACKAGES := go list ./... | sed 's/^muster/./'
 # lint runs vet.

@@ -11,7 +11,7 @@ mkdir -p "$out"
 rm -f "$out"/muster_*.tar.gz "$out/SHA256SUMS"
 
 # Each binary embeds the keeper of its own platform. The overlay leaves the one in the tree alone.
-echo "{\"Replace\": {\"cmd/internal/keeper/binary/rank-keeper\": \"$work/keeper\"}}" >"$work/overlay.json"
+echo "{\"Replace\": {\"cmd/internal/child/keeper/binary/rank-keeper\": \"$work/keeper\"}}" >"$work/overlay.json"
 
 for platform; do
 	export GOOS=${platform%/*} GOARCH=${platform#*/} CGO_ENABLED=0

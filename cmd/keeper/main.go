@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 func main() {

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/node/paced"
+	"muster/cmd/internal/sys/atomicfile"
 	"muster/system/archives"
 )
 

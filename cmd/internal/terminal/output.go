@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/logs"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/creack/pty"
 	"golang.org/x/term"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // readInput returns a channel with the content of in, closed at its end. One reader serves all

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/sys/atomicfile"
 )
 
 // script prints a line for each directory of a query's table, with a file for each field.

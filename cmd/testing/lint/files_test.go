@@ -19,7 +19,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		}
 	}
 	require.Equal(t, map[string]int{
-		in + "atomicfile/atomicfile.go":  1,
+		sys + "atomicfile/atomicfile.go": 1,
 		in + "host/statedir/statedir.go": 1, // the order of a rank, which ends with its machine
 		in + "host/agent/notices.go":     2, // notices for a program, which ends with its machine
 		in + "host/machine/local.go":     1, // for those two
@@ -30,8 +30,8 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "host/images/files.go":      1, // an evicted image, whose note is durably gone
 		in + "host/images/local.go":      1, // the files of a container, which ends with its machine
 		in + "host/logs/logs.go":         4, // logs, with their markers and series
-		in + "keeper/output/log.go":      1, // the rotation of a log
-		in + "keeper/output/times.go":    1,
+		child + "keeper/output/log.go":   1, // the rotation of a log
+		child + "keeper/output/times.go": 1,
 
 		"cmd/testing/e2e/simulation/host_uploads.go": 2, // the model of an unpacked copy
 	}, found)

@@ -24,9 +24,11 @@ type rule struct {
 }
 
 const (
-	in   = "cmd/internal/"
-	cli  = in + "cli/"
-	host = in + "host/"
+	in    = "cmd/internal/"
+	cli   = in + "cli/"
+	host  = in + "host/"
+	child = in + "child/"
+	sys   = in + "sys/"
 
 	cobra     = "github.com/spf13/**" // with its package of flags
 	yaml      = "go.yaml.in/yaml/v3"
@@ -61,14 +63,14 @@ var equipment = []string{
 // command returns the rule for a package of the command line. Each may parse, call and print.
 func command(name string, more ...string) rule {
 	return rule{packages: []string{path.Join(cli, name)}, mayNot: serverParts, may: append(more,
-		cli+"flagdef", in+"parse", in+"render", in+"terminal", in+"daemon", in+"atomicfile",
+		cli+"flagdef", in+"parse", in+"render", in+"terminal", in+"daemon", sys+"atomicfile",
 		"fsm", "fsm/id", "proto/**", "transport/**", cobra, grpc, protobuf, hclog, unix, "std")}
 }
 
 // hostPart returns the rule for a package of the agent.
 func hostPart(name string, more ...string) rule {
 	return rule{packages: []string{host + name}, may: append(more,
-		host+"machine", in+"keeper", in+"userpath", "proto/muster/v1", protobuf, hclog, unix, "std")}
+		host+"machine", child+"keeper", sys+"userpath", "proto/muster/v1", protobuf, hclog, unix, "std")}
 }
 
 // rules describes the architecture. The first rule that names a package applies to it, and each
@@ -78,16 +80,16 @@ var rules = []rule{
 	{packages: []string{"deploy/**"}, may: []string{"*"}, mayNot: slices.Concat([]string{"cmd/**", cobra}, serverParts)},
 
 	{packages: []string{"cmd/muster"}, may: []string{in + "cli", "std"}},
-	{packages: []string{"cmd/keeper"}, may: []string{in + "keeper", "std"}},
+	{packages: []string{"cmd/keeper"}, may: []string{child + "keeper", "std"}},
 
 	// Only the command line imports cobra, so all other code works without one.
 	command("", cli+"**", in+"slurm", in+"bench/members", host+"hardware"),
 	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
-	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm/**"),
+	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
-	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", in+"sshd", "golang.org/x/crypto/ssh"),
+	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),
 	command("admin", cli+"base", cli+"lookup", in+"statefile", "system/migrate", "system/webhook"),
-	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", in+"keeper", in+"mpirun", in+"slurm",
+	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", child+"keeper", child+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
 	command("bench", cli+"base", in+"bench/**"),
 	command("jobfile", cli+"specflags"),
@@ -108,50 +110,56 @@ var rules = []rule{
 	},
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	hostPart("agent", host+"**", in+"cgroup", in+"container", in+"mpirun", in+"slurm/**", in+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("agent", host+"**", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("series", "system/output/bounds"),
-	hostPart("logs", host+"series", in+"atomicfile", "system/output/bounds", "transport/client"),
+	hostPart("logs", host+"series", sys+"atomicfile", "system/output/bounds", "transport/client"),
 	hostPart("stacks", host+"rankenv", "system/output/bounds"),
-	hostPart("collectives", in+"sshd", "fsm/id"),
+	hostPart("collectives", child+"sshd", "fsm/id"),
 	hostPart("pmi", "transport/client"),
 	{packages: []string{host + "standby"}, may: []string{"std"}},
 	hostPart("statedir", "transport/client", "transport/smallfile"),
-	hostPart("rankenv", host+"hardware", in+"container", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
+	hostPart("rankenv", host+"hardware", child+"container", in+"slurm", "fsm/id", "transport/environ", "transport/tlsconf"),
 	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
-	hostPart("images", host+"puller", host+"rankenv", in+"container", "transport/client", "transport/image", ociSpec, "tags.cncf.io/**"),
-	hostPart("puller", "transport/image", "transport/smallfile", "github.com/cyphar/filepath-securejoin", "github.com/klauspost/compress/gzip"),
-	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
+	hostPart("images", child+"puller", host+"rankenv", child+"container", "transport/client", "transport/image", ociSpec, "tags.cncf.io/**"),
+	hostPart("machine", sys+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
-	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
+	{packages: []string{sys + "cgroup"}, may: []string{child + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
 	{
-		packages: []string{in + "container"},
-		may:      []string{in + "keeper", "transport/environ", ociSpec, "github.com/cyphar/filepath-securejoin", unix, "std"},
+		packages: []string{child + "container"},
+		may:      []string{child + "keeper", "transport/environ", ociSpec, "github.com/cyphar/filepath-securejoin", unix, "std"},
 	},
-	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
-	{packages: []string{in + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/creack/pty", unix, "std"}},
+	{
+		packages: []string{child + "puller"},
+		may: []string{
+			"transport/image", "transport/smallfile", "proto/muster/v1",
+			"github.com/cyphar/filepath-securejoin", "github.com/klauspost/compress/gzip", protobuf, unix, "std",
+		},
+	},
+	{packages: []string{child + "mpirun"}, may: []string{child + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
+	{packages: []string{child + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/creack/pty", unix, "std"}},
 	// Each rank pays for the memory of its keeper.
-	{packages: []string{in + "keeper"}, may: []string{in + "keeper/output", in + "keeper/shm", in + "userpath", unix, "std"}},
-	{packages: []string{in + "keeper/output", in + "keeper/shm"}, may: []string{in + "userpath", unix, "std"}},
-	{packages: []string{in + "userpath"}, may: []string{unix, "std"}},
+	{packages: []string{child + "keeper"}, may: []string{child + "keeper/output", child + "keeper/shm", sys + "userpath", unix, "std"}},
+	{packages: []string{child + "keeper/output", child + "keeper/shm"}, may: []string{sys + "userpath", unix, "std"}},
+	{packages: []string{sys + "userpath"}, may: []string{unix, "std"}},
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/environ", "transport/tlsconf", protobuf, "std"}},
-	{packages: []string{in + "terminal"}, may: []string{host + "logs", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
+	{packages: []string{in + "terminal"}, may: []string{host + "logs", child + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
 	{packages: []string{in + "slurm"}, may: []string{"transport/input", "transport/smallfile", "std"}},
 	// A step needs no server, so this has no client.
 	{
-		packages: []string{in + "slurm/steps"},
+		packages: []string{child + "batchnode"},
 		may: []string{
-			in + "slurm", in + "keeper", in + "sshd", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
-			in + "container", in + "userpath", "transport/image", host + "collectives",
+			in + "slurm", child + "keeper", child + "sshd", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
+			child + "container", sys + "userpath", "transport/image", host + "collectives",
 		},
 	},
-	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
+	{packages: []string{sys + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
 
 	// These run servers and agents in one process.
 	{
@@ -280,8 +288,8 @@ func TestImports_Rules(t *testing.T) {
 	}{
 		{"cmd/muster", "muster/cmd/internal/cli", true},
 		{"cmd/muster", "muster/raftnode", false},
-		{"cmd/internal/keeper", "golang.org/x/sys/unix", true},
-		{"cmd/internal/keeper", "muster/proto/muster/v1", false},
+		{"cmd/internal/child/keeper", "golang.org/x/sys/unix", true},
+		{"cmd/internal/child/keeper", "muster/proto/muster/v1", false},
 		{"cmd/internal/host/rankenv", "muster/fsm/id", true},
 		{"cmd/internal/host/agent", "muster/fsm", false},
 		{"cmd/internal/host/agent", "muster/raftnode", false},
@@ -387,7 +395,7 @@ func TestImports_Layers(t *testing.T) {
 		require.Equal(t, match(cli+"**", pkg), allowed(pkg, "github.com/spf13/cobra"), "%s imports cobra", pkg)
 		require.Equal(t, pkg == "cmd/muster" || pkg == in+"cli", allowed(pkg, "muster/"+in+"cli"), "%s imports cli", pkg)
 	}
-	for _, pkg := range []string{"parse", "render", "terminal", "slurm", "daemon", "host/agent", "keeper"} {
+	for _, pkg := range []string{"parse", "render", "terminal", "slurm", "daemon", "host/agent", "child/keeper"} {
 		require.False(t, allowed(in+pkg, "muster/"+in+"launch"), "%s imports launch", pkg)
 		require.False(t, allowed(in+pkg, "muster/"+in+"node"), "%s imports node", pkg)
 	}

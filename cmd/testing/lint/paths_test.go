@@ -66,8 +66,8 @@ func TestPaths_OfUsersGoThroughUserpath(t *testing.T) {
 		if match(host+"**", name) {
 			require.Empty(t, hangingCall.FindString(texts[name]), "%s could hang the agent; use a keeper.Reader", name)
 		}
-		if n := len(pathCall.FindAllString(texts[name], -1)); n > 0 && matchAny([]string{host + "**", in + "keeper/**"}, name) {
-			found[strings.NewReplacer(host, "", in, "", ".go", "").Replace(name)] = n
+		if n := len(pathCall.FindAllString(texts[name], -1)); n > 0 && matchAny([]string{host + "**", child + "keeper/**", child + "puller/**"}, name) {
+			found[strings.NewReplacer(host, "", child, "", in, "", ".go", "").Replace(name)] = n
 		}
 	}
 	require.Equal(t, pathCalls, found, "see pathCalls")

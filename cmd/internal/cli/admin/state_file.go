@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/render"
+	"muster/cmd/internal/sys/atomicfile"
 )
 
 // SaveState calls save with standard output if name is "-". Otherwise it saves to that path and

@@ -14,10 +14,10 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/slurm"
-	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/environ"
@@ -228,7 +228,7 @@ func (s *submission) readEnvironment() error {
 	maps.Copy(variables, export.Named)
 	maps.DeleteFunc(s.batch.OwnDirs, func(name, _ string) bool { return export.Named[name] != "" })
 	if path, isSet := variables["PATH"]; isSet {
-		variables["PATH"] = steps.WithoutCommands(path)
+		variables["PATH"] = batchnode.WithoutCommands(path)
 	}
 	if setting.Value != "" { // it may have secrets, so it travels with the others
 		variables["SLURM_EXPORT_ENV"] = setting.Value

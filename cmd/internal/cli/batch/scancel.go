@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/slurm"
-	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -77,7 +77,7 @@ func runScancel(k *call) error {
 func (c *cancellation) cancelFromInside(refusal error) error {
 	own := []string{os.Getenv("SLURM_JOB_ID"), os.Getenv("SLURM_ARRAY_JOB_ID") + "_" + os.Getenv("SLURM_ARRAY_TASK_ID")}
 	namesOnlyItself := len(c.args) == 1 && slices.Contains(own, c.args[0])
-	if c.signal != 0 || !namesOnlyItself || steps.Cancel() != nil {
+	if c.signal != 0 || !namesOnlyItself || batchnode.Cancel() != nil {
 		return refusal
 	}
 	return nil

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/slurm"
-	"muster/cmd/internal/slurm/steps"
 	"muster/transport/client"
 )
 
@@ -54,12 +54,12 @@ func runSrun(k *call) error {
 	if err != nil {
 		return fmt.Errorf("cannot find the working directory: %w", err)
 	}
-	step := steps.Step{
+	step := batchnode.Step{
 		Given: given, Command: k.args, Env: os.Environ(), Dir: dir,
 		Stdin: k.cmd.InOrStdin(), Stdout: k.cmd.OutOrStdout(), Stderr: k.cmd.ErrOrStderr(),
 	}
 	if u := client.OwnUlimits(); u != nil {
-		step.Ulimits = &steps.Ulimits{
+		step.Ulimits = &batchnode.Ulimits{
 			Umask: u.Umask, StackBytes: u.StackBytes, OpenFiles: u.OpenFiles, CoreBytes: u.CoreBytes, LockedBytes: u.LockedBytes,
 		}
 	}
@@ -69,14 +69,14 @@ func runSrun(k *call) error {
 // newNode returns the program that agents give each rank of a job of sbatch.
 func newNode(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use: steps.Command, Short: "Be a node of a job of sbatch (for agents only)", Hidden: true, DisableFlagParsing: true,
-		Example: "  muster " + steps.Command + " ./job.sh", Args: cobra.MinimumNArgs(1),
+		Use: batchnode.Command, Short: "Be a node of a job of sbatch (for agents only)", Hidden: true, DisableFlagParsing: true,
+		Example: "  muster " + batchnode.Command + " ./job.sh", Args: cobra.MinimumNArgs(1),
 		PersistentPreRunE: func(*cobra.Command, []string) error {
 			c.Parsed = true
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, command []string) error {
-			return withExitCode(steps.Run(daemon.Terminated(cmd.Context()), command))
+			return withExitCode(batchnode.Run(daemon.Terminated(cmd.Context()), command))
 		},
 	}
 }

@@ -18,12 +18,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
-	"muster/cmd/internal/sshd"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

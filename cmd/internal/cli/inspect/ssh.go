@@ -17,11 +17,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
-	"muster/cmd/internal/sshd"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

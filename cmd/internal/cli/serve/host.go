@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
@@ -24,7 +25,6 @@ import (
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/host/uploads"
-	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"

@@ -17,12 +17,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/cli/admin"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/parse"
+	"muster/cmd/internal/sys/atomicfile"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/smallfile"

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/child/mpirun"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
-	"muster/cmd/internal/mpirun"
 	"muster/cmd/internal/parse"
 	"muster/transport/client"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/images"
@@ -24,7 +24,7 @@ import (
 	"muster/cmd/internal/host/scratch"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/host/uploads"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

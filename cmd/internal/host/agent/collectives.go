@@ -13,12 +13,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/host/scratch"
 	"muster/cmd/internal/host/stacks"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

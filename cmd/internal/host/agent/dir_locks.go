@@ -4,8 +4,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/statedir"
-	"muster/cmd/internal/keeper"
 )
 
 // dirLocks keeps cleaners of /tmp from the directories of an agent and its programs. Keepers lock

@@ -13,10 +13,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -35,7 +35,7 @@ const (
 )
 
 // rankOnlyVariables would let a command report the progress of the rank, or join in its place.
-var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN", steps.ConfigVariable}
+var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN", batchnode.ConfigVariable}
 
 // shellScript runs the shell of the present user. An account of a service has none, and gets bash.
 // getent also finds the users of LDAP. With arguments it runs those instead, and only sets SHELL.

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	"muster/transport/client"
 )
 

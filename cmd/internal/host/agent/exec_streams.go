@@ -14,7 +14,7 @@ import (
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

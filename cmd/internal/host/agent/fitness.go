@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	"muster/transport/client"
 )
 

@@ -15,11 +15,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 )
 

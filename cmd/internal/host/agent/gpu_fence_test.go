@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/gpu"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

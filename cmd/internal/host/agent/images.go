@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/puller"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/host/puller"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

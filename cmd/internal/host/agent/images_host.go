@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/images"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

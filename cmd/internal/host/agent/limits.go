@@ -6,10 +6,10 @@ import (
 	"encoding/hex"
 	"errors"
 
-	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/statedir"
-	"muster/cmd/internal/keeper"
 	"muster/cmd/testing/need"
 )
 

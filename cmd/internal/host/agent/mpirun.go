@@ -13,10 +13,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/mpirun"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/mpirun"
 	musterv1 "muster/proto/muster/v1"
 )
 

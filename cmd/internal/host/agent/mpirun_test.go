@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/cgroup"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 )
 

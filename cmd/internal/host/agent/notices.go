@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/slurm/steps"
 	"muster/transport/client"
 )
 
@@ -52,7 +52,7 @@ func (a *Agent) warn(one *run, notice client.Notice) {
 	}
 	a.logOf(one.rank).Info("rank is warned of its time limit", "signal", notice.Signal)
 	if one.hasSteps() {
-		a.tellNode(one, steps.Notice{Signal: notice.Signal, Warns: true})
+		a.tellNode(one, batchnode.Notice{Signal: notice.Signal, Warns: true})
 	} else {
 		one.program.Warn(notice.Signal)
 	}

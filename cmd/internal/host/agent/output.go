@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/stacks"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

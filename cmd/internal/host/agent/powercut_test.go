@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

@@ -11,7 +11,7 @@ import (
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	parse "muster/cmd/internal/parse/progress"
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/sys/userpath"
 )
 
 const (

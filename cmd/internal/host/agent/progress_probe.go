@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/sys/userpath"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -14,14 +14,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -419,7 +419,7 @@ func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string
 		local.Explain(reason)
 	}
 	if one.hasSteps() {
-		a.tellNode(one, steps.Notice{Stop: reason})
+		a.tellNode(one, batchnode.Notice{Stop: reason})
 	}
 	if len(a.cfg.Offer.GetWorlds()) > 0 {
 		one.program.Stop(timeout, "") // the cluster knows why

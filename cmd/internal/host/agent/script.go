@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/scratch"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/sys/userpath"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

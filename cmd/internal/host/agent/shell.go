@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"slices"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // Muster finds a user's shell with a script for /bin/sh. On Debian that is dash, which drops each

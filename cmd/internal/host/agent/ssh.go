@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/sshd"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/sshd"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/sshd"
 )
 
 // An SSH server asks its agent whether a socket or a process belongs to another person's job: see

@@ -13,11 +13,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	hook "muster/cmd/internal/host/standby"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 )
 

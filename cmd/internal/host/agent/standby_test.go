@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	hook "muster/cmd/internal/host/standby"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

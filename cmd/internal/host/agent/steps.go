@@ -11,16 +11,16 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/slurm"
-	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
-// In a world with Exec.Steps, the program of each rank is a node of package steps. That runs the
+// In a world with Exec.Steps, the program of each rank is a node of package batchnode. That runs the
 // script of the job or its tasks. The agent starts it, leaves notices in its inbox, and provides
 // the containers of its steps.
 
@@ -41,10 +41,10 @@ func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, ofJob *c
 		CPUs: max(int(order.GetResources().GetMilliCpus()/milli), 1), GPUs: len(order.GetDevices()),
 		Memory: int(order.GetResources().GetMemoryBytes() / megabyte),
 	}
-	cfg := steps.Config{
+	cfg := batchnode.Config{
 		JobID: strconv.FormatUint(order.GetGeneration(), 10), Attempt: int(max(order.GetAttempt(), 1)),
 		Rank: int(order.GetProc().GetRank()), Nodes: int(order.GetWorldSize()),
-		Own:  steps.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
+		Own:  batchnode.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
 		Head: net.JoinHostPort(order.GetMasterAddress(), fmt.Sprint(order.GetMasterPort())), Key: order.GetAttemptKey(),
 		Dir: filepath.Dir(progress), Inbox: inboxOf(progress), StopSignal: spec.StopSignal, Grace: spec.Grace,
 		Container: ofJob,
@@ -57,8 +57,8 @@ func (a *Agent) forSteps(spec *keeper.Spec, order *musterv1.SpawnOrder, ofJob *c
 	if err := a.describeImages(&cfg, order, progress); err != nil {
 		return fmt.Errorf("prepare the rank for a batch script: %w", err)
 	}
-	spec.Program, spec.Args = muster, append([]string{steps.Command, spec.Program}, spec.Args...)
-	spec.Env = append(rankenv.Delete(spec.Env, steps.ConfigVariable), cfg.Variable())
+	spec.Program, spec.Args = muster, append([]string{batchnode.Command, spec.Program}, spec.Args...)
+	spec.Env = append(rankenv.Delete(spec.Env, batchnode.ConfigVariable), cfg.Variable())
 	spec.StopSignal, spec.SignalGroup, spec.MPI = syscall.SIGTERM, false, nil
 	return nil
 }
@@ -80,7 +80,7 @@ func (r *run) nodeLast(pids []int) []int {
 }
 
 // tellNode leaves a notice for the node of a run.
-func (a *Agent) tellNode(one *run, notice steps.Notice) {
+func (a *Agent) tellNode(one *run, notice batchnode.Notice) {
 	// A program of the agent's own user can write to that directory. It must not stall the agent.
 	const flags = os.O_WRONLY | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW | syscall.O_NONBLOCK
 	inbox, err := os.OpenFile(inboxOf(one.progress.path), flags, 0o644)
@@ -93,14 +93,14 @@ func (a *Agent) tellNode(one *run, notice steps.Notice) {
 		a.logOf(one.rank).Warn("a batch job misses a signal or the reason of its stop", "error", err)
 	}
 	if notice.Signal != 0 {
-		one.program.Signal(steps.Doorbell)
+		one.program.Signal(batchnode.Doorbell)
 	}
 }
 
 // SignalScope implements client.ScopeHandler.
 func (a *Agent) SignalScope(rank *client.Rank, signal syscall.Signal, scope musterv1.SignalScope) {
 	if one := a.run(rank.Number); one != nil && one.hasSteps() {
-		a.tellNode(one, steps.Notice{Signal: signal, Scope: scope})
+		a.tellNode(one, batchnode.Notice{Signal: signal, Scope: scope})
 	} else {
 		a.SignalRank(rank, signal)
 	}

@@ -9,13 +9,13 @@ import (
 	"os"
 	"path/filepath"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/slurm"
-	"muster/cmd/internal/slurm/steps"
 	musterv1 "muster/proto/muster/v1"
 )
 
 // describeImages adds to the Config of a node what it needs for containers.
-func (a *Agent) describeImages(cfg *steps.Config, order *musterv1.SpawnOrder, progress string) error {
+func (a *Agent) describeImages(cfg *batchnode.Config, order *musterv1.SpawnOrder, progress string) error {
 	exec := order.GetExec()
 	if !a.servesNodes() || a.images.Lack() != nil {
 		return nil
@@ -52,7 +52,7 @@ func (a *Agent) nodeSocket() string {
 }
 
 func (a *Agent) publishAddress(progress string) error {
-	address := steps.AgentAddress{Socket: a.nodeSocket(), PID: os.Getpid(), User: uint32(os.Geteuid())}
+	address := batchnode.AgentAddress{Socket: a.nodeSocket(), PID: os.Getpid(), User: uint32(os.Geteuid())}
 	text, _ := json.Marshal(address) // cannot fail
 	return writePublic(agentFileOf(progress), bytes.NewReader(text), 0o644)
 }

@@ -16,15 +16,15 @@ import (
 	"time"
 	"unicode"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/batchnode"
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/slurm/steps"
-	"muster/cmd/internal/sshd"
 )
 
-// A node calls its agent for the containers of its steps: see agent_calls.go in package steps. The
+// A node calls its agent for the containers of its steps: see agent_calls.go in package batchnode. The
 // job's user controls the node, so its requests are untrusted. The user, the owner and the world
 // are those of the run whose keeper has started the caller.
 
@@ -128,8 +128,8 @@ func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
 	if calls > maxNodeCalls {
 		return
 	}
-	var request steps.AgentRequest
-	var reply steps.AgentReply
+	var request batchnode.AgentRequest
+	var reply batchnode.AgentReply
 	_ = conn.SetDeadline(time.Now().Add(questionTimeout))
 	if json.NewDecoder(io.LimitReader(conn, maxNodeRequestBytes)).Decode(&request) != nil {
 		reply.Error = "the request for the container is too long or malformed: give fewer mounts"
@@ -155,7 +155,7 @@ func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
 }
 
 // handle gives each run its own names, so a request never reaches the container of the job.
-func (s *nodeServer) handle(ctx context.Context, one *run, request steps.AgentRequest) (none container.Info, _ error) {
+func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.AgentRequest) (none container.Info, _ error) {
 	a := s.agent
 	prefix := fmt.Sprintf("%d-", one.rank.Number)
 	name := prefix + request.Name
@@ -188,7 +188,7 @@ func (s *nodeServer) handle(ctx context.Context, one *run, request steps.AgentRe
 }
 
 // checkStepImage checks what the servers check for the image of a job.
-func checkStepImage(request steps.AgentRequest) error {
+func checkStepImage(request batchnode.AgentRequest) error {
 	image := request.Image
 	if image.GetName() == "" || !regexp.MustCompile(`^sha256:[0-9a-f]{64}$`).MatchString(image.Digest) {
 		return errors.New("the image lacks a name or a digest: give a tag, or @sha256: and 64 hexadecimal digits")

@@ -10,15 +10,15 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/host/images"
-	"muster/cmd/internal/slurm/steps"
 	"muster/transport/client"
 )
 
 func TestNodeServer_BoundsRequests(t *testing.T) {
 	s := &nodeServer{agent: &Agent{images: images.Open(nil, images.Host{}, hclog.NewNullLogger())}}
 	one := &run{rank: &client.Rank{Number: 1}}
-	call := func(request string) (reply steps.AgentReply, err error) {
+	call := func(request string) (reply batchnode.AgentReply, err error) {
 		node, agent := net.Pipe()
 		defer node.Close()
 		go s.serve(t.Context(), agent, one)

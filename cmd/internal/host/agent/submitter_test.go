@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/mpirun"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/mpirun"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	"muster/transport/client"
 )
 

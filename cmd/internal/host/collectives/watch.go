@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/sshd"
+	"muster/cmd/internal/child/sshd"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/puller"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/host/puller"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/puller"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/host/puller"
 )
 
 // plant stores an image of 100 bytes for an owner.

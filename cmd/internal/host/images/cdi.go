@@ -11,7 +11,7 @@ import (
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 	cdispecs "tags.cncf.io/container-device-interface/specs-go"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/container"
 )
 
 // An image lacks the libraries of NVIDIA's driver, since they must match the kernel of the host. A

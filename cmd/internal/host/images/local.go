@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

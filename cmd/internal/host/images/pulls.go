@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"muster/cmd/internal/host/puller"
+	"muster/cmd/internal/child/puller"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

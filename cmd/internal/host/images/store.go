@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/container"
 	"muster/cmd/internal/host/machine"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/puller"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/host/puller"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

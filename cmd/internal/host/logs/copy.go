@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // Copy writes the last lines of a log (all for a negative number), also those in the file that was

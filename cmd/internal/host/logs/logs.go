@@ -17,9 +17,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/sys/atomicfile"
 	musterv1 "muster/proto/muster/v1"
 )
 

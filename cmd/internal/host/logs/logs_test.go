@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )

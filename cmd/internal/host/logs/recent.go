@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	"muster/system/output/bounds"
 )
 

@@ -5,8 +5,8 @@ import (
 	"math"
 	"syscall"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 )
 
 // leastBound is the space that logs may take of a large disk, however full it is. Deleting less

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/series"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
 	"muster/transport/client"

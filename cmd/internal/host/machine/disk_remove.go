@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/sys/userpath"
 )
 
 // maxOpenDirs bounds the descriptors of one removal, however deep its tree is.

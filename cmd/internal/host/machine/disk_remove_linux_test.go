@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/testing/need"
 )
 

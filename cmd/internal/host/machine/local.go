@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/atomicfile"
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/atomicfile"
+	"muster/cmd/internal/sys/userpath"
 	"muster/transport/smallfile"
 )
 

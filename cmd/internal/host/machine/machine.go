@@ -5,8 +5,8 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/keeper"
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/userpath"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // Ports are those where rank 0 of a world may listen for its peers: the free ones of a range. An

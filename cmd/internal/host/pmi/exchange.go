@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/pmi"

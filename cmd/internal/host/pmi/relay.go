@@ -4,8 +4,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"muster/cmd/internal/container"
+	"muster/cmd/internal/child/container"
 	"muster/cmd/internal/host/hardware"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"

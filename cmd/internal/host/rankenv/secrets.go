@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/environ"
 )

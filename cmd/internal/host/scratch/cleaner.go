@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
 )

@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
 )

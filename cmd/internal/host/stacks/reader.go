@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 

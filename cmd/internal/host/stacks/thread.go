@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // The test binary is the keeper of the programs that the tests run.

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 )
 
 // A tree that a program has written can take any time to delete. So each gets a goroutine of its

@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 )
 
 // sharedLink in the directory of a rank leads to a directory that its program can write to.

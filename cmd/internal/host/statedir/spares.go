@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // maxUsed bounds the directories of ended runs that wait for another run.

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 )
 
 // An agent without a state directory keeps the progress files of its ranks in a temporary one. The

@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"time"
 
-	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/node/paced"
+	"muster/cmd/internal/sys/atomicfile"
 	"muster/fsm"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"muster/cmd/internal/bench/local"
-	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/sys/cgroup"
 	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )

@@ -19,8 +19,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/slurm"
-	"muster/cmd/internal/slurm/steps"
 	"muster/cmd/testing/need"
 )
 
@@ -48,7 +48,7 @@ srun bash -c 'echo $`+slurm.NodeVariable+` >socket-$SLURM_PROCID; echo "task $SL
 		processes = append(processes, processesBelow(h.run.PID())...)
 	}
 	nodes := slices.DeleteFunc(slices.Clone(processes), func(pid int) bool {
-		return !bytes.Contains(fileOfProcess(pid, "cmdline"), []byte("\x00"+steps.Command+"\x00")) || configOfNode(pid).Key == nil
+		return !bytes.Contains(fileOfProcess(pid, "cmdline"), []byte("\x00"+batchnode.Command+"\x00")) || configOfNode(pid).Key == nil
 	})
 	require.Len(t, nodes, 2)
 
@@ -107,7 +107,7 @@ print(node.makefile("rb").read())' $`+slurm.NodeVariable)
 		for rank := range 2 {
 			variables := ann.sh(fmt.Sprintf("muster exec %s/%d -- env", id, rank))
 			require.Contains(t, variables, "MUSTER_WORLD=")
-			require.NotContains(t, variables, steps.ConfigVariable)
+			require.NotContains(t, variables, batchnode.ConfigVariable)
 			require.False(t, hasInAnyEncoding([]byte(variables), key), "the variables of muster exec")
 		}
 		places := []string{p.Servers[0].Dir, p.Servers[0].log, ann.dir}
@@ -159,9 +159,9 @@ func fileOfProcess(pid int, name string) []byte {
 }
 
 // configOfNode returns what an agent has told a process; nothing if that is no node.
-func configOfNode(pid int) (cfg steps.Config) {
+func configOfNode(pid int) (cfg batchnode.Config) {
 	for variable := range bytes.SplitSeq(fileOfProcess(pid, "environ"), []byte{0}) {
-		if text, isConfig := bytes.CutPrefix(variable, []byte(steps.ConfigVariable+"=")); isConfig {
+		if text, isConfig := bytes.CutPrefix(variable, []byte(batchnode.ConfigVariable+"=")); isConfig {
 			_ = json.Unmarshal(text, &cfg)
 		}
 	}

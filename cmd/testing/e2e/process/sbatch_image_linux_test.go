@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/slurm/steps"
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/testing/imagetest"
 	"muster/cmd/testing/need"
 )
@@ -259,7 +259,7 @@ func TestPyxis_Guards(t *testing.T) {
 	ann.sbatch("--export SSL_CERT_FILE,TWO --container-image $ONE", pyxisHeader+
 		"srun --container-image $TWO@"+two.String()+" --container-name c sh -c 'cat /marker; exec sleep 600'")
 	ann.awaitText("out", "two\ntwo\n")
-	var nodes []steps.Config
+	var nodes []batchnode.Config
 	var processes []int
 	places := []string{p.Servers[0].Dir, p.Servers[0].log, ann.dir}
 	for _, h := range p.hosts {
@@ -273,7 +273,7 @@ func TestPyxis_Guards(t *testing.T) {
 	}
 	password := []byte(imagetest.Password)
 	require.Len(t, nodes, 2)
-	encoded, err := json.Marshal(steps.AgentRequest{Credentials: password})
+	encoded, err := json.Marshal(batchnode.AgentRequest{Credentials: password})
 	require.NoError(t, err)
 	require.True(t, hasInAnyEncoding(encoded, password), "the check would find it")
 	require.Empty(t, filesWith(t, password, places...))
@@ -289,7 +289,7 @@ func TestPyxis_Guards(t *testing.T) {
 	require.Contains(t, bob.read("err"), `no container "c"`)
 	require.Contains(t, bob.read("err"), "denies access")
 
-	var agent steps.AgentAddress
+	var agent batchnode.AgentAddress
 	text, err := os.ReadFile(nodes[0].AgentFile)
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &agent))

@@ -24,7 +24,7 @@ import (
 
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/scratch"
-	"muster/cmd/internal/sshd"
+	"muster/cmd/internal/child/sshd"
 	"muster/cmd/testing/need"
 )
 

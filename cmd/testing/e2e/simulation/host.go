@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/agent"
 	hostmachine "muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
-	"muster/cmd/internal/keeper"
 	"muster/cmd/testing/e2e/workload"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/internal/child/puller"
 	"muster/cmd/internal/host/images"
-	"muster/cmd/internal/host/puller"
 	"muster/cmd/testing/e2e/workload"
 )
 

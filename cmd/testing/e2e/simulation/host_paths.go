@@ -8,7 +8,7 @@ import (
 	"time"
 
 	hostmachine "muster/cmd/internal/host/machine"
-	"muster/cmd/internal/userpath"
+	"muster/cmd/internal/sys/userpath"
 )
 
 // hangPaths puts the program and the progress files of a world on a dead mount of one host. It

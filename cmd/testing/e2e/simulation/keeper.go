@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/testing/e2e/workload"
 )
 

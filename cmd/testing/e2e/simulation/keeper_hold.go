@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/child/keeper"
 )
 
 // keeperHold is the machine.Program of a rankKeeper.

@@ -1,0 +1,117 @@
+package batchnode
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// An agent may adopt a node of an older release, and the nodes of a job may differ in their
+// releases. So the JSON here and in wire.go only ever gains fields.
+
+const (
+	// Command is the hidden command of the binary that calls Run.
+	Command = "batch-node"
+	// ConfigVariable has the Config of a node. No other process may get it.
+	ConfigVariable = "MUSTER_SBATCH_CONFIG"
+	// Doorbell tells a node that its inbox has grown. A process that is still starting ignores it.
+	Doorbell = syscall.SIGWINCH
+)
+
+// Config is what an agent tells a node.
+type Config struct {
+	// JobID is Slurm's number. The other two are empty outside of an array.
+	JobID, ArrayJobID, ArrayTaskID string
+	// Attempt counts from 1.
+	Attempt     int
+	Rank, Nodes int
+	Own         Node
+	// Head is the address at which rank 0 awaits the others, which know each other by Key.
+	Head string
+	Key  []byte
+	// Dir is a directory that only the job's user can enter. Inbox is a file of the agent.
+	Dir, Inbox string
+	// StopSignal asks the processes of the job to end, and they are killed after Grace.
+	StopSignal syscall.Signal
+	Grace      time.Duration
+
+	// AgentFile has an AgentAddress, if the host runs images.
+	AgentFile string `json:",omitempty"`
+	// Image and Container are those of the job, if it has any. Its credentials stay with the agent.
+	Image     *musterv1.Image `json:",omitempty"`
+	Container *container.Info `json:",omitempty"`
+	// Explicit names the variables of --env and --secret-env.
+	Explicit []string `json:",omitempty"`
+}
+
+// Node is a host of the job, with the room that the job has there.
+type Node struct {
+	Name, Address string
+	Room          slurm.Share
+	RunsImages    bool `json:",omitempty"`
+}
+
+// Variable returns the Config as NAME=value.
+func (c Config) Variable() string {
+	text, _ := json.Marshal(c) // cannot fail
+	return ConfigVariable + "=" + string(text)
+}
+
+// takeConfig reads the Config, and removes it from the environment.
+func takeConfig() (c Config, _ error) {
+	text, isSet := os.LookupEnv(ConfigVariable)
+	if !isSet {
+		return c, errors.New("this command is not called by hand; use: muster sbatch SCRIPT")
+	}
+	if err := json.Unmarshal([]byte(text), &c); err != nil {
+		return c, fmt.Errorf("%s: %w", ConfigVariable, err)
+	}
+	return c, os.Unsetenv(ConfigVariable)
+}
+
+// A Notice is a line in the inbox of a node. A signal alone could not name its receivers, and
+// SIGTERM would end the node itself.
+type Notice struct {
+	Signal syscall.Signal       `json:",omitempty"`
+	Scope  musterv1.SignalScope `json:",omitempty"`
+	// Warns means the signal before the time limit, whose scope the job has chosen.
+	Warns bool `json:",omitempty"`
+	// Stop is the reason of the stop that follows.
+	Stop string `json:",omitempty"`
+}
+
+// Line returns the notice as the inbox has it.
+func (n Notice) Line() []byte {
+	text, _ := json.Marshal(n) // cannot fail
+	return append(text, '\n')
+}
+
+// inbox reads the notices that an agent appends to a file.
+type inbox struct {
+	path string
+	read int // bytes
+}
+
+// next returns the complete lines since the last call.
+func (in *inbox) next() (notices []Notice) {
+	text, _ := os.ReadFile(in.path) // it exists from the first notice on
+	for line := range bytes.Lines(text[min(in.read, len(text)):]) {
+		if !bytes.HasSuffix(line, []byte("\n")) {
+			break
+		}
+		in.read += len(line)
+		var n Notice
+		if json.Unmarshal(line, &n) == nil {
+			notices = append(notices, n)
+		}
+	}
+	return notices
+}

@@ -1,0 +1,90 @@
+package batchnode
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/sshd"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Only the agent can reach the cache of images, so a node calls it for the container of a step. A
+// call is one connection with one request and one reply. Each request may be repeated, and the end
+// of its connection cancels it.
+
+// AgentAddress is the content of Config.AgentFile, which each new agent replaces.
+type AgentAddress struct {
+	Socket string
+	PID    int
+	User   uint32
+}
+
+// An AgentRequest has End, IsWaiting or Image.
+type AgentRequest struct {
+	// Name identifies a container among those of the node.
+	Name        string          `json:",omitempty"`
+	Image       *musterv1.Image `json:",omitempty"`
+	Credentials []byte          `json:",omitempty"`
+	End         bool            `json:",omitempty"`
+	// IsWaiting means that a step waits for its image on some node, so the job does not hang.
+	IsWaiting bool `json:",omitempty"`
+}
+
+// An AgentReply has the container for an Image, or an error.
+type AgentReply struct {
+	Container container.Info
+	Error     string `json:",omitempty"`
+}
+
+// callAgent repeats a request until an agent replies, or ctx ends.
+func (n *node) callAgent(ctx context.Context, request AgentRequest) (container.Info, error) {
+	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+		reply, err := n.callAgentOnce(ctx, request)
+		if reply.Error != "" {
+			return container.Info{}, errors.New(reply.Error)
+		}
+		if err == nil {
+			return reply.Container, nil
+		}
+		select {
+		case <-ctx.Done():
+			return container.Info{}, ctx.Err()
+		case <-time.After(pause):
+		}
+	}
+}
+
+func (n *node) callAgentOnce(ctx context.Context, request AgentRequest) (reply AgentReply, _ error) {
+	var agent AgentAddress
+	text, err := os.ReadFile(n.cfg.AgentFile)
+	if err := errors.Join(err, json.Unmarshal(text, &agent)); err != nil {
+		return reply, err
+	}
+	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: agent.Socket})
+	if err != nil {
+		return reply, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	// The request may have credentials, and anyone can take the name of a socket that is gone.
+	if pid, user, err := sshd.PeerOf(conn); err != nil || pid != agent.PID || user != agent.User {
+		return reply, errors.New("another process has the socket of the agent")
+	}
+	if err := json.NewEncoder(conn).Encode(request); err != nil {
+		return reply, err
+	}
+	err = json.NewDecoder(conn).Decode(&reply)
+	return reply, err
+}
+
+// reportWaiting restarts the time after which the agent takes this node to hang.
+func (n *node) reportWaiting() {
+	ctx, cancel := context.WithTimeout(n.ending, noteWaitAfter)
+	defer cancel()
+	_, _ = n.callAgentOnce(ctx, AgentRequest{IsWaiting: true}) // the next report follows soon
+}

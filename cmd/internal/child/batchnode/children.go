@@ -1,0 +1,193 @@
+package batchnode
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// A node starts each task in a process group of its own, and adopts all orphans. So each process
+// below it has one of these origins:
+//
+//	a child that the node has started    the script, or a task
+//	an orphan                            a task, if it has that task's group or its step's variable
+//	any other process                    that of its parent
+
+// pollInterval is how often a node looks whether its processes have ended.
+const pollInterval = 5 * time.Millisecond
+
+// noStep is the origin of the script and of what that has started.
+const noStep = -1
+
+// children starts processes, and collects their exits.
+type children struct {
+	mu      sync.Mutex
+	running map[int]chan<- Status // by process id
+	steps   map[int]int           // by the id of a task, until forget
+	relays  map[int]int           // how many streams each srun has open
+}
+
+// adoptOrphans returns the children of this process. Nothing else in it may wait for a child.
+func adoptOrphans() (*children, error) {
+	if err := keeper.BecomeReaper(); err != nil {
+		return nil, fmt.Errorf("become the reaper of the tasks: %w", err)
+	}
+	c := &children{running: map[int]chan<- Status{}, steps: map[int]int{}, relays: map[int]int{}}
+	ended := make(chan os.Signal, 1)
+	signal.Notify(ended, syscall.SIGCHLD)
+	go func() {
+		for range ended {
+			c.reap()
+		}
+	}()
+	return c, nil
+}
+
+// process is a child to start.
+type process struct {
+	path    string
+	args    []string
+	dir     string
+	env     []string
+	files   []*os.File
+	ulimits *keeper.Ulimits
+	step    int
+}
+
+// start returns the id of a new process, and the channel on which its status will arrive.
+func (c *children) start(p process) (int, <-chan Status, error) {
+	attributes := &syscall.ProcAttr{Dir: p.dir, Env: p.env, Sys: &syscall.SysProcAttr{Setpgid: true}}
+	for _, file := range p.files {
+		attributes.Files = append(attributes.Files, file.Fd())
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock() // so that reap finds the process
+	restore := p.ulimits.Lend()
+	pid, err := syscall.ForkExec(p.path, p.args, attributes)
+	restore()
+	if err != nil {
+		return 0, nil, err
+	}
+	ended := make(chan Status, 1)
+	c.running[pid] = ended
+	if p.step != noStep {
+		c.steps[pid] = p.step
+	}
+	return pid, ended, nil
+}
+
+// reap collects the children that have ended, and reports whether others are left.
+func (c *children) reap() (left bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for {
+		var status unix.WaitStatus
+		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
+		if pid <= 0 {
+			return !errors.Is(err, unix.ECHILD)
+		}
+		switch ended := c.running[pid]; {
+		case ended == nil:
+		case status.Signaled():
+			ended <- Status{Signal: status.Signal()}
+		default:
+			ended <- Status{Code: status.ExitStatus()}
+		}
+		delete(c.running, pid)
+	}
+}
+
+// awaitNone returns when no process is left below this one, or after a time.
+func (c *children) awaitNone(most time.Duration) {
+	for deadline := time.Now().Add(most); c.reap() && time.Now().Before(deadline); {
+		time.Sleep(pollInterval)
+	}
+}
+
+// noteRelay notes that a process is an srun, until the result is called. Such a process gets no
+// signal: it would pass that on to tasks which have had it.
+func (c *children) noteRelay(pid int) (over func()) {
+	count := func(change int) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.relays[pid] += change; c.relays[pid] == 0 {
+			delete(c.relays, pid)
+		}
+	}
+	count(1)
+	return func() { count(-1) }
+}
+
+// forget drops what is known of a step that has ended.
+func (c *children) forget(tasks []int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, pid := range tasks {
+		if c.running[pid] == nil { // else a later task has the same id
+			delete(c.steps, pid)
+		}
+	}
+}
+
+// signal sends a signal to the processes whose step is selected, and returns their number. The
+// signal 0 only counts them.
+func (c *children) signal(selects func(step int) bool, s syscall.Signal) (reached int) {
+	selected := keeper.Descendants(func(child int) bool { return selects(c.originOf(child)) })
+	if s != syscall.SIGKILL {
+		c.mu.Lock()
+		selected = slices.DeleteFunc(selected, func(pid int) bool { return c.relays[pid] > 0 })
+		c.mu.Unlock()
+	}
+	for _, pid := range selected {
+		_ = unix.Kill(pid, s) // it may have ended
+	}
+	return len(selected)
+}
+
+// maxKillRounds bounds the hunt for processes that fork, or that no signal can end.
+const maxKillRounds = 20
+
+// kill ends the processes whose step is selected. The keeper ends whatever outlasts that.
+func (c *children) kill(selects func(step int) bool) {
+	for round := 0; round < maxKillRounds && c.signal(selects, syscall.SIGKILL) > 0; round++ {
+		time.Sleep(pollInterval)
+	}
+}
+
+// originOf returns the step of a child, which may be an orphan.
+func (c *children) originOf(pid int) int {
+	group, _ := unix.Getpgid(pid)
+	c.mu.Lock()
+	step, isTask := c.steps[pid]
+	if !isTask {
+		step, isTask = c.steps[group]
+	}
+	isScript := !isTask && c.running[pid] != nil
+	c.mu.Unlock()
+	if isTask {
+		return step
+	}
+	if isScript {
+		return noStep
+	}
+	variables, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+	_, value, _ := bytes.Cut(append([]byte{0}, variables...), []byte("\x00"+stepVariable+"="))
+	if _, err := fmt.Sscanf(string(value), "%d", &step); err != nil {
+		return noStep
+	}
+	return step
+}
+
+func anyOrigin(int) bool { return true }
+
+func anyStep(step int) bool { return step != noStep }

@@ -1,0 +1,115 @@
+package batchnode
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"muster/cmd/internal/child/container"
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/userpath"
+)
+
+// nodeContainer is a container in which this node starts processes.
+type nodeContainer struct {
+	container.Info
+	// commands is a directory in which Slurm's commands work inside.
+	commands string
+}
+
+func (n *node) newContainer(info container.Info) (*nodeContainer, error) {
+	parent, err := os.MkdirTemp(n.cfg.Dir, "container-")
+	if err != nil {
+		return nil, err
+	}
+	commands, err := linkCommands(parent, info.Muster())
+	return &nodeContainer{Info: info, commands: commands}, err
+}
+
+// enter returns a process that runs p inside. If c is nil, that is p itself.
+func (c *nodeContainer) enter(p process) (process, error) {
+	if c == nil {
+		return p, nil
+	}
+	if c.checkProgram(p.dir) == syscall.ENOENT {
+		return p, fmt.Errorf("image %s has no directory %.200q: mount it, or give another --container-workdir",
+			c.Image, p.dir)
+	}
+	path, args, env, err := keeper.CommandIn(c.specOf(p))
+	if err != nil {
+		return p, startError{error: err, errno: cmp.Or(c.checkProgram(pathIn(p.dir, p.path)), syscall.ENOENT)}
+	}
+	p.path, p.args, p.env, p.dir = path, args, env, "/"
+	return p, nil
+}
+
+// startError adds the number that execve would return, since Slurm has that as the exit code.
+type startError struct {
+	error
+	errno syscall.Errno
+}
+
+func (e startError) Unwrap() error { return e.errno }
+
+// checkProgram returns 0 if a path inside can be run, and ENOENT if it does not exist.
+func (c *nodeContainer) checkProgram(path string) (errno syscall.Errno) {
+	_ = userpath.As(nil, nil, func(host userpath.FS) { // without a user it cannot fail
+		files := host.In(fmt.Sprintf("/proc/%d/root", c.Pid))
+		if info, err := files.Stat(path); err != nil {
+			errno = syscall.ENOENT
+		} else if !info.Mode().IsRegular() || !files.MayExecute(path) {
+			errno = syscall.EACCES
+		}
+	})
+	return errno
+}
+
+// lookPath leaves the search in PATH to nsenter, but also finds a program in the working directory.
+func (c *nodeContainer) lookPath(name, search, workingDirectory string) string {
+	hasIt := func(dir string) bool { return c.checkProgram(pathIn(workingDirectory, filepath.Join(dir, name))) == 0 }
+	if !strings.Contains(name, "/") && hasIt(".") && !slices.ContainsFunc(filepath.SplitList(search), hasIt) {
+		return "./" + name
+	}
+	return name
+}
+
+// removeCommands is for a container that no step will enter again. c may be nil.
+func (c *nodeContainer) removeCommands() {
+	if c != nil {
+		_ = os.RemoveAll(filepath.Dir(c.commands))
+	}
+}
+
+// specOf describes a process for package keeper. c may be nil.
+func (c *nodeContainer) specOf(p process) keeper.Spec {
+	spec := keeper.Spec{Program: p.path, Args: p.args[1:], Env: p.env, WorkingDirectory: p.dir}
+	if c != nil {
+		spec.Container = &c.Container
+	}
+	return spec
+}
+
+// directoryOfTasks returns their working directory. Under Pyxis, the default is that of the image.
+func (p *part) directoryOfTasks() string {
+	switch {
+	case p.inside == nil:
+		return p.dir
+	case p.Container == nil:
+		return p.paths.Replace(cmp.Or(p.Workdir, string(p.Dir)))
+	}
+	return cmp.Or(p.paths.Replace(p.Workdir), p.inside.WorkingDir, "/")
+}
+
+// directoryOfScript is directoryOfTasks for the script in a container.
+func (n *node) directoryOfScript() string {
+	asked := n.batch.Container
+	if asked.Image != "" {
+		return cmp.Or(asked.Workdir, n.jobContainer.WorkingDir, "/")
+	}
+	own, _ := os.Getwd()
+	return cmp.Or(asked.Workdir, own)
+}

@@ -1,0 +1,143 @@
+package batchnode
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/image"
+)
+
+// A node stays outside of all containers, and starts the script and the tasks inside. It has three
+// kinds of container:
+//
+//	the job's   It exists before the node. It has the script, and each step that asks for no other.
+//	named       It lasts for the attempt. A later step finds its files, whatever image it names. That
+//	            step gets its own mounts, unless another one still runs there.
+//	unnamed     It ends with its step.
+
+// containerSlot has the container of one name.
+type containerSlot struct {
+	// lock guards the next three fields. A step that waits for it can be cancelled.
+	lock    chan struct{}
+	current *nodeContainer // nil until the first step has created it
+	pinned  *image.Pinned
+	mounts  []string
+	steps   atomic.Int32 // that run in it
+}
+
+// stepContainer is what a step asks for, with the defaults of its job.
+type stepContainer struct {
+	slurm.Container
+	// PinEnv is as pinRequest.Env.
+	PinEnv keeper.Strings
+}
+
+// awaitContainer provides the container of a part, and waits until all other nodes have theirs. It
+// reports whether the tasks may start. The caller must call leaveContainer in any case.
+func (p *part) awaitContainer() bool {
+	if p.Container == nil {
+		p.inside = p.node.jobContainer
+		return true
+	}
+	ctx, cancel := context.WithCancel(p.node.ending)
+	var mayStart atomic.Bool
+	go func() {
+		defer cancel()
+		m, _ := p.stream.receive()
+		mayStart.Store(m.Start)
+	}()
+	switch err := p.provideContainer(ctx); {
+	case ctx.Err() != nil:
+		return false
+	case err != nil:
+		p.stream.send(message{Error: err.Error()})
+		return false
+	}
+	p.stream.send(message{Ready: true})
+	<-ctx.Done()
+	return mayStart.Load()
+}
+
+// slotName is also the name of the container for the agent.
+func (p *part) slotName() string {
+	if p.Container.Name == "" {
+		return fmt.Sprint("step-", p.Step)
+	}
+	return "named-" + p.Container.Name
+}
+
+func (p *part) slot() *containerSlot {
+	slot, _ := p.node.slots.LoadOrStore(p.slotName(), &containerSlot{lock: make(chan struct{}, 1)})
+	return slot.(*containerSlot)
+}
+
+func (p *part) provideContainer(ctx context.Context) error {
+	slot := p.slot()
+	select {
+	case slot.lock <- struct{}{}:
+		defer func() { <-slot.lock }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	switch mounts := p.Container.Mounts; {
+	case slot.steps.Load() == 0:
+		if err := p.fill(ctx, slot); err != nil {
+			return err
+		}
+	case mounts != nil && !slices.Equal(mounts, slot.mounts):
+		p.complain("warning: %s", mountsAreFixed)
+	}
+	slot.steps.Add(1)
+	p.inside = slot.current
+	return nil
+}
+
+const mountsAreFixed = "--container-mounts has no effect, since other processes run in that container"
+
+// fill gives an idle slot a container with the mounts of this step.
+func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
+	asked, pinned := p.Container, slot.pinned
+	if pinned == nil && asked.Image == "" {
+		return fmt.Errorf("this node has no container %q: create it with --container-image", asked.Name)
+	}
+	if pinned == nil {
+		if pinned, err = p.node.pin(ctx, pinRequest{Name: asked.Image, Env: asked.PinEnv}); err != nil {
+			return err
+		}
+	}
+	wanted := &musterv1.Image{Name: pinned.Image.GetName(), Digest: pinned.Image.GetDigest()}
+	for _, text := range asked.Mounts {
+		mount, err := image.ParseMount(p.paths.Replace(text))
+		if err != nil {
+			return err
+		}
+		wanted.Mounts = append(wanted.Mounts, mount)
+	}
+	info, err := p.node.callAgent(ctx, AgentRequest{Name: p.slotName(), Image: wanted, Credentials: pinned.Credentials})
+	if err != nil {
+		return err
+	}
+	slot.pinned, slot.mounts = pinned, asked.Mounts
+	slot.current.removeCommands()
+	slot.current, err = p.node.newContainer(info)
+	return err
+}
+
+// leaveContainer ends the container of a part, unless other steps may use it.
+func (p *part) leaveContainer() {
+	switch {
+	case p.Container == nil:
+	case p.Container.Name == "":
+		p.inside.removeCommands()
+		p.node.slots.Delete(p.slotName())
+		// The step does not wait for an absent agent. The container ends with the job at the latest.
+		go func() { _, _ = p.node.callAgent(p.node.ending, AgentRequest{Name: p.slotName(), End: true}) }()
+	case p.inside != nil:
+		p.slot().steps.Add(-1)
+	}
+}

@@ -1,0 +1,53 @@
+// Package batchnode is the inside of a job of `muster sbatch`: its nodes, its script, and the steps
+// that srun starts.
+//
+// The program of each rank is a node (Run). Rank 0 is the head, which runs the script. The other
+// nodes are workers. At the start each worker connects to the head, over TLS with the key of the
+// attempt. The head then stops listening, so a running job has no open port.
+//
+// A node serves srun on a Unix socket, and only for its own descendants. The head passes streams
+// on between nodes. A step takes three kinds of stream, each of which begins with one request:
+//
+//	describe  srun learns its job from its own node.
+//	reserve   The head chooses the nodes of the step, and holds their room until the stream ends.
+//	launch    One node runs its part of the step: the tasks, as its own children. The stream carries
+//	          their input, output, signals and exits. They are killed if it ends.
+//
+// So a step needs neither the servers nor the agents, not even to start. Only a step with a
+// container of its own waits for the agents of its nodes.
+//
+// # How a job ends
+//
+//	the script exits      All nodes end what is left. The head exits as the script has.
+//	after a failed task   The node of that task exits first, and with the code of the script. So
+//	                      the cluster takes that host and that task's last lines for the cause.
+//	the cluster stops it  Each node signals all its processes except srun, and waits for them.
+//	a node is lost        A step that needs it never returns, so the script cannot mistake that for
+//	                      a failed task. The cluster notices the loss, and stops the attempt.
+//
+// # Files
+//
+//	agent.go      what an agent tells a node: Config, and the inbox for signals
+//	node.go       Run; what all nodes do
+//	head.go       the script, and the end of the job
+//	worker.go     the other nodes
+//	links.go      how the nodes find and trust each other
+//	wire.go       the messages
+//	children.go   the processes below a node
+//	room.go       which nodes and GPUs a step gets, and when
+//	part.go       the tasks of a step on one node
+//	task.go       one of them, with its files
+//	output.go     lines, labels, files and last lines
+//	variables.go  the variables of the script and of tasks
+//	pmi.go        the keys and barriers of MPICH
+//	plan.go       what the options of srun ask for
+//	srun*.go      srun: how it starts a step, follows it, and passes on input and output
+//
+// These files are about images:
+//
+//	containers.go           the containers of a node, and how long each lasts
+//	container_enter.go      how a process starts inside
+//	container_variables.go  the variables inside
+//	pins.go                 the digest that the name of an image has in a job
+//	agent_calls.go          how a node gets a container from its agent
+package batchnode

@@ -1,0 +1,354 @@
+package batchnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"muster/cmd/internal/slurm"
+)
+
+const (
+	// patience is how long the head waits for the cluster to stop an attempt that cannot go on. If it
+	// exits first, the cluster can still find that a lost host was the cause.
+	patience = 2 * time.Minute
+	// lookupTimeout bounds the check of the nodes' names, of which maxLookups run at once.
+	lookupTimeout, maxLookups = 2 * time.Second, 32
+)
+
+// head is the part of rank 0 that workers lack.
+type head struct {
+	*node
+	output *scriptOutput
+	room   *room
+	pins   sync.Map // see pinOnce
+
+	mu       sync.Mutex
+	lost     string // the first node that a step has lost
+	gaveUp   string // why the head has ended the script
+	failures []failure
+
+	reportedWaiting time.Time
+}
+
+// failure is a step in which a task has failed.
+type failure struct {
+	culprit
+	at   time.Time
+	code int // that of srun
+	// outlived means that a later step has succeeded, so the script may have expected this failure.
+	outlived bool
+}
+
+// runHead runs the script, and ends the job after it.
+func (n *node) runHead(command []string) Ending {
+	h := &head{node: n}
+	n.head = h
+	output, err := openScriptOutput(n.batch, n.names())
+	if err != nil {
+		return failedEnding(err)
+	}
+	h.output = output
+	defer output.close()
+	status, err := h.runScript(command)
+	if err != nil && n.stopped.Err() != nil {
+		return stoppedEnding
+	}
+	if err != nil {
+		output.notef("%v", err)
+		return Ending{Status: Status{Code: cmp.Or(errnoOf(err), 1)}, Failure: err.Error()}
+	}
+	h.awaitStopIfLost()
+	h.endEverywhere()
+	h.endAll()
+	return h.endingAfter(status)
+}
+
+// runScript gathers the nodes, and returns when the script has ended.
+func (h *head) runScript(command []string) (Status, error) {
+	nodes, links, err := gather(h.stopped, h.cfg, func(ranks []int) {
+		h.output.notef("the script waits for the ranks %v to connect to %s; a firewall may be in the way", ranks, h.cfg.Head)
+	})
+	if err != nil {
+		return Status{}, fmt.Errorf("%v", err) // its errno is no exit code
+	}
+	h.links, h.room = links, newRoom(nodes)
+	if err := h.open(nodes); err != nil {
+		return Status{}, fmt.Errorf("%v", err)
+	}
+	h.tellWorkers(message{Welcome: nodes})
+	if h.batch.NamesHosts {
+		h.checkNames()
+	}
+	ended, err := h.startScript(command)
+	if err != nil {
+		return Status{}, err
+	}
+	defer h.script.Store(0)
+	var status Status
+	select {
+	case status = <-ended:
+		if h.stopped.Err() != nil {
+			h.noteStop()
+		}
+	case <-h.stopped.Done():
+		h.noteStop()
+		status = <-ended
+	}
+	return status, nil
+}
+
+func (h *head) startScript(command []string) (<-chan Status, error) {
+	input, err := os.Open(cmp.Or(h.job.Names.Expand(h.batch.Input), os.DevNull))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the file of --input: %v", err)
+	}
+	defer input.Close()
+	script, err := h.scriptProcess(command)
+	if err != nil {
+		return nil, fmt.Errorf("cannot run the script in its image: %w", err)
+	}
+	script.files = []*os.File{input, h.output.stdout, h.output.stderr}
+	h.partsMu.Lock()
+	defer h.partsMu.Unlock() // so that a stop either prevents the script, or reaches it
+	if err := h.ending.Err(); err != nil {
+		return nil, err
+	}
+	pid, ended, err := h.children.start(script)
+	if errors.Is(err, syscall.ENOENT) {
+		return nil, fmt.Errorf("bad interpreter: %s lacks the program in the first line of the script: %w", h.cfg.Own.Name, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot run the script: %w", err)
+	}
+	h.script.Store(int64(pid))
+	return ended, nil
+}
+
+func (h *head) scriptProcess(command []string) (process, error) {
+	env := h.scriptVariables()
+	script := process{path: command[0], args: command, step: noStep}
+	if h.jobContainer != nil {
+		script.dir = h.directoryOfScript()
+		env["PWD"] = script.dir
+	}
+	script.env = env.list()
+	return h.jobContainer.enter(script)
+}
+
+// checkNames warns of nodes that a script cannot reach by their names.
+func (h *head) checkNames() {
+	ctx, cancel := context.WithTimeout(h.stopped, lookupTimeout)
+	defer cancel()
+	unknown := make([]string, len(h.job.Nodes))
+	var lookups errgroup.Group
+	lookups.SetLimit(maxLookups)
+	for i, node := range h.job.Nodes {
+		lookups.Go(func() error {
+			if !resolves(ctx, node.Name) {
+				unknown[i] = node.Name
+			}
+			return nil
+		})
+	}
+	_ = lookups.Wait() // none fails
+	first := slices.IndexFunc(unknown, func(name string) bool { return name != "" })
+	if first < 0 {
+		return
+	}
+	example := h.job.Nodes[first]
+	unknown = slices.DeleteFunc(unknown, func(name string) bool { return name == "" })
+	h.output.notef("warning: in SLURM_JOB_NODELIST, %s does not resolve on %s, so no program can connect by that name: "+
+		"add a line such as '%s %s' to /etc/hosts of each host, or start the agent with a --machine that resolves",
+		slurm.FoldHosts(unknown), h.cfg.Own.Name, example.Address, example.Name)
+}
+
+// resolves is false only if a name is surely unknown, or no name server can be reached at all.
+func resolves(ctx context.Context, name string) bool {
+	_, err := net.DefaultResolver.LookupHost(ctx, name)
+	return err == nil || ctx.Err() != nil
+}
+
+// noteStop writes Slurm's line about a stopped job, which people and tools look for.
+func (h *head) noteStop() {
+	reason, _ := h.stopReason.Load().(string)
+	due := ""
+	if strings.Contains(reason, "time limit") && !strings.Contains(reason, "fresh") {
+		due = " DUE TO TIME LIMIT"
+	}
+	h.output.notef("*** JOB %s ON %s CANCELLED AT %s%s *** %s",
+		h.cfg.JobID, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
+	h.endEverywhere() // the cluster may not know of this stop yet, as when an agent shuts down
+}
+
+func (h *head) tellWorkers(m message) {
+	for _, l := range h.links[1:] {
+		go l.control.send(m) // one of them may be frozen
+	}
+}
+
+// endEverywhere ends the tasks of all nodes, and the processes of this one.
+func (h *head) endEverywhere() {
+	h.terminate()
+	h.tellWorkers(message{Terminate: true})
+	for _, l := range h.links[1:] {
+		l.dropIfSilent()
+	}
+}
+
+// giveUp ends the script, and lets the job fail for a reason.
+func (h *head) giveUp(why string) {
+	h.mu.Lock()
+	h.gaveUp = cmp.Or(h.gaveUp, why)
+	h.mu.Unlock()
+	h.endEverywhere()
+	go h.endAll()
+}
+
+// noteLoss gives up the attempt after a while, unless the cluster stops it first.
+func (h *head) noteLoss(node string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.lost == "" && h.ending.Err() == nil {
+		h.lost = node
+		time.AfterFunc(patience, func() { h.giveUp("it has lost its connection to " + node + "; check the network between the hosts") })
+	}
+}
+
+// awaitStopIfLost keeps an attempt from completing if one of its steps has lost a node.
+func (h *head) awaitStopIfLost() {
+	h.mu.Lock()
+	isLost := h.lost != ""
+	h.mu.Unlock()
+	if isLost {
+		<-h.ending.Done()
+	}
+}
+
+// awaitSignalIfEnding returns when the script of a job that is ending has had its stop signal. If
+// srun returned earlier, the script would run its next lines, which may delete a checkpoint.
+func (h *head) awaitSignalIfEnding() {
+	if h.ending.Err() != nil {
+		h.terminate() // a further call waits for the first
+	}
+}
+
+// serveStep holds the room of a step, and learns how the step has ended.
+func (h *head) serveStep(s *stream, w want) {
+	news := make(chan message)
+	gone, leave := context.WithCancel(h.ending)
+	defer leave()
+	go func() {
+		defer close(news)
+		defer leave()
+		for m, err := s.receive(); err == nil; m, err = s.receive() {
+			news <- m
+		}
+	}()
+	defer func() {
+		_ = s.Close()
+		for range news { // lets the receiver end
+		}
+	}()
+	g, release, err := h.room.reserve(gone, w, func() { s.send(message{Waits: true}) })
+	if err != nil {
+		h.awaitSignalIfEnding()
+		s.send(message{Error: fmt.Sprintf("Unable to create step for job %s: %v", h.cfg.JobID, err)})
+		return
+	}
+	defer release()
+	began := time.Now()
+	s.send(message{Grant: &g})
+	for m := range news {
+		if m.Lost != "" {
+			h.noteLoss(m.Lost)
+		}
+		if m.AwaitsImage {
+			h.reportWaitingEverywhere()
+		}
+		if m.Ended != nil {
+			h.noteOutcome(began, *m.Ended)
+			h.awaitStopIfLost()
+			h.awaitSignalIfEnding()
+			return
+		}
+	}
+}
+
+// reportWaitingEverywhere merges the reports of steps that wait at the same time.
+func (h *head) reportWaitingEverywhere() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.reportedWaiting) >= waitingInterval/2 {
+		h.reportedWaiting = time.Now()
+		h.tellWorkers(message{AwaitsImage: true})
+		go h.reportWaiting()
+	}
+}
+
+func (h *head) noteOutcome(began time.Time, o outcome) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.ending.Err() != nil:
+	case o.Culprit != nil:
+		// Of failures with one code, an outlived one can no longer be the cause.
+		h.failures = slices.DeleteFunc(h.failures, func(f failure) bool { return f.outlived && f.code == o.Code })
+		h.failures = append(h.failures, failure{culprit: *o.Culprit, at: time.Now().Add(-o.Culprit.Ago), code: o.Code})
+		slices.SortStableFunc(h.failures, func(a, b failure) int { return a.at.Compare(b.at) })
+		h.failures = h.failures[:min(len(h.failures), maxFailures)]
+	case o.Code == 0:
+		for i, f := range h.failures {
+			h.failures[i].outlived = f.outlived || f.at.Before(began)
+		}
+	}
+}
+
+// maxFailures bounds the failed steps that the head remembers.
+const maxFailures = 256
+
+// endingAfter returns how the head exits. If a task of a worker has failed the script, it first
+// lets that worker exit.
+func (h *head) endingAfter(script Status) Ending {
+	h.mu.Lock()
+	gaveUp := h.gaveUp
+	// An outlived failure still counts if the script exits with its code, as after a cleanup.
+	first := slices.IndexFunc(h.failures, func(f failure) bool { return !f.outlived || f.code == script.Code })
+	h.mu.Unlock()
+	switch {
+	case h.stopped.Err() != nil:
+		return Ending{Status: script}
+	case gaveUp != "":
+		return failedEnding(errors.New(gaveUp))
+	case script.Code == 0 || first < 0:
+		return Ending{Status: script}
+	}
+	f := h.failures[first] // no step adds any, since the node is ending
+	end := Ending{Status: script, Failure: f.Text, Lines: f.Lines}
+	if f.Node <= 0 || f.Node >= len(h.links) || h.links[f.Node].IsClosed() {
+		return end
+	}
+	go h.links[f.Node].control.send(message{Blame: &end})
+	select {
+	case <-h.stopped.Done():
+		return stoppedEnding
+	case <-time.After(patience):
+		return end
+	}
+}
+
+// errnoOf returns the number of a system error, which Slurm has as the exit code; else 0.
+func errnoOf(err error) int {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return int(errno)
+}

@@ -1,0 +1,293 @@
+package batchnode
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/sshd"
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// node is the program of one rank.
+type node struct {
+	cfg      Config
+	batch    slurm.Batch
+	job      job
+	children *children
+	// links has those of the workers by their ranks. A worker has only that of the head.
+	links []*link
+	head  *head // nil on a worker
+
+	// hostEnv is job.Env without the image of the job.
+	hostEnv      []string
+	jobContainer *nodeContainer // nil if the job has no image
+	slots        sync.Map       // each *containerSlot by its name
+
+	// stopped ends when the cluster asks this node to end. ending ends then, or with the script.
+	stopped, ending context.Context
+	stopReason      atomic.Value // a string
+	terminate       func()
+	script          atomic.Int64 // its process id while it runs
+	parts           sync.WaitGroup
+	partsMu         sync.Mutex // orders parts.Add before the end of ending
+}
+
+// An Ending is how a node exits.
+type Ending struct {
+	Status Status
+	// Failure replaces the exit code in the cause of the job, and Lines are its last lines.
+	Failure string
+	Lines   []byte
+}
+
+// stoppedEnding is that of a program which has obeyed its stop signal.
+var stoppedEnding = Ending{Status: Status{Code: signalExit + int(syscall.SIGTERM)}}
+
+func failedEnding(err error) Ending { return Ending{Status: Status{Code: 1}, Failure: err.Error()} }
+
+// Run is a node, and returns its exit code. command is the script with its arguments.
+// terminated is closed for a SIGTERM that may have preceded the call.
+func Run(terminated <-chan struct{}, command []string) (code int, err error) {
+	if len(command) == 2 && command[0] == pinArgument {
+		return 0, runPin(command[1])
+	}
+	errorFile := os.Getenv(errorFileVariable)
+	n, err := newNode(terminated)
+	if err != nil {
+		return 0, err
+	}
+	var end Ending
+	if n.cfg.Rank == 0 {
+		end = n.runHead(command)
+	} else {
+		end = n.runWorker()
+	}
+	_, _ = os.Stdout.Write(end.Lines)
+	if end.Failure != "" {
+		text, _ := json.Marshal(map[string]string{"message": end.Failure}) // the form that keepers read
+		if err := os.WriteFile(errorFile, text, 0o600); err != nil {
+			fmt.Println("muster:", end.Failure)
+		}
+	}
+	if s := end.Status.Signal; s != 0 { // Go would handle most signals, so a shell dies in its place
+		_ = syscall.Exec("/bin/sh", []string{"sh", "-c", fmt.Sprintf("ulimit -c 0; kill -%d $$", s)}, nil)
+	}
+	return end.Status.ShellCode(), nil
+}
+
+func newNode(terminated <-chan struct{}) (n *node, err error) {
+	n = &node{}
+	if n.cfg, err = takeConfig(); err != nil {
+		return nil, err
+	}
+	if n.batch, err = slurm.DecodeBatch(os.Getenv(slurm.BatchVariable)); err != nil {
+		return nil, err
+	}
+	if n.children, err = adoptOrphans(); err != nil {
+		return nil, err
+	}
+	n.handleSignals(terminated)
+	return n, nil
+}
+
+// afterContinue is the pause between SIGCONT and the stop signal. Bash can miss the second of two
+// trapped signals that arrive together.
+const afterContinue = 50 * time.Millisecond
+
+// handleSignals obeys the agent from now on.
+func (n *node) handleSignals(terminated <-chan struct{}) {
+	var stop, end context.CancelFunc
+	n.stopped, stop = context.WithCancel(context.Background())
+	n.ending, end = context.WithCancel(context.Background())
+	n.terminate = sync.OnceFunc(func() {
+		n.partsMu.Lock()
+		end()
+		n.partsMu.Unlock()
+		if n.children.signal(anyOrigin, syscall.SIGCONT) > 0 {
+			time.Sleep(afterContinue)
+			n.children.signal(anyOrigin, n.cfg.StopSignal)
+		}
+	})
+	// Other signals are dropped. They must not be ignored, since the script would inherit that.
+	signal.Notify(make(chan os.Signal, 1))
+	doorbell, stops := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	signal.Notify(doorbell, Doorbell)
+	signal.Notify(stops, syscall.SIGTERM)
+	go func() {
+		<-terminated
+		stops <- syscall.SIGTERM // a second one changes nothing
+	}()
+	go func() {
+		in := inbox{path: n.cfg.Inbox}
+		n.obey(in.next()) // their doorbell was ignored
+		for {
+			select {
+			case <-doorbell:
+				n.obey(in.next())
+			case <-stops:
+				n.obey(in.next())
+				stop()
+				n.terminate()
+			}
+		}
+	}()
+}
+
+func (n *node) obey(notices []Notice) {
+	for _, notice := range notices {
+		if notice.Warns && n.batch.WarnsScript {
+			notice.Scope = musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM
+		}
+		switch script := int(n.script.Load()); {
+		case notice.Signal == 0:
+			n.stopReason.Store(notice.Stop)
+		case notice.Scope == musterv1.SignalScope_SIGNAL_SCOPE_ALL:
+			n.children.signal(anyOrigin, notice.Signal)
+		case notice.Scope != musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM:
+			n.children.signal(anyStep, notice.Signal)
+		case script != 0:
+			_ = syscall.Kill(script, notice.Signal)
+		}
+	}
+}
+
+// open lets srun use this node, once all nodes are known.
+func (n *node) open(nodes []Node) error {
+	// That path is this very binary, even after an upgrade has replaced its file.
+	commands, err := linkCommands(n.cfg.Dir, fmt.Sprintf("/proc/%d/exe", os.Getpid()))
+	if err == nil && n.cfg.Container != nil {
+		n.jobContainer, err = n.newContainer(*n.cfg.Container)
+	}
+	if err != nil {
+		return fmt.Errorf("provide srun: %w", err)
+	}
+	// An abstract socket has no path that could be too long, or that a script could remove.
+	address := "@muster-node-" + rand.Text()
+	listener, err := net.Listen("unix", address)
+	if err != nil {
+		return fmt.Errorf("listen for srun: %w", err)
+	}
+	n.job = n.describe(nodes, commands, address)
+	n.describeContainer()
+	go acceptAll(listener, n.serveLocal)
+	for _, l := range n.links {
+		if l != nil {
+			go n.serveLink(l)
+		}
+	}
+	return nil
+}
+
+// commandsDir is the name of the directory with Slurm's commands.
+const commandsDir = "slurm-commands"
+
+// linkCommands returns a new directory in which Slurm's commands are links to a binary.
+func linkCommands(parent, binary string) (string, error) {
+	dir := filepath.Join(parent, commandsDir)
+	err := os.Mkdir(dir, 0o700)
+	for _, name := range slurm.Commands {
+		err = errors.Join(err, os.Symlink(binary, filepath.Join(dir, name)))
+	}
+	return dir, err
+}
+
+// serveLocal serves a process of this job. Anyone on the machine can connect, and other jobs may
+// even have the same Unix user.
+func (n *node) serveLocal(conn net.Conn) {
+	s := &stream{Conn: conn}
+	pid, user, err := sshd.PeerOf(conn.(*net.UnixConn))
+	if err != nil || int(user) != os.Geteuid() || !keeper.IsDescendant(pid) {
+		s.send(message{Error: "Access/permission denied: only the script of a job and its tasks may start steps in it"})
+		_ = conn.Close()
+		return
+	}
+	defer n.children.noteRelay(pid)()
+	n.serve(s)
+}
+
+func (n *node) serveLink(l *link) {
+	for {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		go n.serve(&stream{Conn: conn})
+	}
+}
+
+// serve answers the request of a stream, or passes the stream on to the node that it is for.
+func (n *node) serve(s *stream) {
+	defer s.Close()
+	request, err := s.receive()
+	_, isLocal := s.Conn.(*net.UnixConn)
+	to := 0
+	if request.Launch != nil {
+		to = request.Launch.To
+	}
+	switch {
+	case err != nil:
+	case request.Describe:
+		s.send(message{Job: &n.job})
+	case request.Pin != nil && isLocal:
+		s.send(message{Error: "only the nodes of a job may look up its images"})
+	case to < 0 || to >= n.cfg.Nodes:
+		s.send(message{Error: "the job has no such node"})
+	case to != n.cfg.Rank:
+		n.forward(s, request, to)
+	case request.Launch != nil:
+		n.runPart(s, request.Launch)
+	case request.Reserve != nil:
+		n.head.serveStep(s, *request.Reserve)
+	case request.Pin != nil:
+		s.send(n.head.pinOnce(*request.Pin))
+	case request.Cancel:
+		n.head.giveUp("its script has cancelled it")
+	}
+}
+
+// forward passes a stream on. If the link is broken, the stream ends, and srun notices that.
+func (n *node) forward(s *stream, request message, to int) {
+	if n.head == nil {
+		to = 0
+	}
+	next, err := n.links[to].Open()
+	if err != nil {
+		return
+	}
+	(&stream{Conn: next}).send(request)
+	splice(s.Conn, next)
+}
+
+// beginPart counts a new part, unless the node is ending.
+func (n *node) beginPart() bool {
+	n.partsMu.Lock()
+	defer n.partsMu.Unlock()
+	if n.ending.Err() != nil {
+		return false
+	}
+	n.parts.Add(1)
+	return true
+}
+
+// endAll ends all processes of the node. During a stop, the keeper ends the grace period.
+func (n *node) endAll() {
+	n.terminate()
+	n.children.awaitNone(n.cfg.Grace)
+	if n.stopped.Err() != nil {
+		n.children.awaitNone(forever)
+	}
+	n.children.kill(anyOrigin)
+}

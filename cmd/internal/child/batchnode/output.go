@@ -1,0 +1,225 @@
+package batchnode
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"muster/cmd/internal/slurm"
+)
+
+const (
+	// readSize is how much of a pipe is read at once. It is also where a line without an end is cut.
+	readSize = 64 << 10
+	// maxTail is how much of a task's output is kept for the cause of a job, in bytes.
+	// It has room for the report of torchrun, which lists each failed worker.
+	maxTail = 16 << 10
+	// maxLastLines is how much of that becomes the last lines of the job, in bytes.
+	maxLastLines = 3 << 10
+	// drainTimeout is how long a pipe is read after its processes were killed. One that no signal can
+	// end may still hold it.
+	drainTimeout = 5 * time.Second
+)
+
+// outputFile is a file of the user. An error in writing it ends no program, and is reported once.
+type outputFile struct {
+	file   *os.File
+	report func(error)
+	once   sync.Once
+}
+
+// openOutput opens a file for appending, as Slurm does also after it has truncated one.
+func openOutput(path string, appends bool, umask uint32, report func(error)) (*outputFile, error) {
+	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND
+	if !appends {
+		flags |= os.O_TRUNC
+	}
+	file, err := os.OpenFile(path, flags, os.FileMode(0o666&^umask))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("cannot create the output file %q: create its directory first", path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot write the output file %q: %v", path, errors.Unwrap(err))
+	}
+	return &outputFile{file: file, report: report}, nil
+}
+
+func (f *outputFile) Write(p []byte) (int, error) {
+	if _, err := f.file.Write(p); err != nil {
+		f.once.Do(func() { f.report(err) })
+	}
+	return len(p), nil
+}
+
+// scriptOutput copies the output of the script to its files, and to the log of the rank.
+type scriptOutput struct {
+	// stdout and stderr are the ends of pipes. They are one pipe if both go to one file, which keeps
+	// their order.
+	stdout, stderr *os.File
+	copies         sync.WaitGroup
+	readers        []*os.File
+}
+
+func openScriptOutput(b slurm.Batch, names slurm.Names) (o *scriptOutput, err error) {
+	o = &scriptOutput{}
+	output, errs := names.Expand(b.Output), names.Expand(b.Error)
+	if o.stdout, err = o.pipeTo(output, b.Append); err != nil {
+		return nil, err
+	}
+	if o.stderr = o.stdout; errs != "" && errs != output {
+		o.stderr, err = o.pipeTo(errs, b.Append)
+	}
+	return o, err
+}
+
+func (o *scriptOutput) pipeTo(path string, appends bool) (*os.File, error) {
+	if path == "none" || path == "/dev/stdout" || path == "/dev/stderr" { // the log gets it anyway
+		path = os.DevNull
+	}
+	file, err := openOutput(path, appends, 0, func(err error) { fmt.Printf("muster: warning: output is missing in a file: %v\n", err) })
+	if err != nil {
+		return nil, err
+	}
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	o.readers = append(o.readers, reader)
+	o.copies.Go(func() {
+		defer file.file.Close()
+		copyAll(io.MultiWriter(file, os.Stdout), reader)
+	})
+	return writer, nil
+}
+
+// notef adds a line of Muster to the standard error of the script.
+func (o *scriptOutput) notef(format string, args ...any) {
+	fmt.Fprintln(o.stderr, "muster:", strings.TrimSpace(fmt.Sprintf(format, args...)))
+}
+
+// close returns when the files have all output.
+func (o *scriptOutput) close() {
+	_, _ = o.stdout.Close(), o.stderr.Close()
+	drain(o.readers, &o.copies)
+}
+
+// drain waits for the copies of pipes whose writers have ended.
+func drain(readers []*os.File, copies *sync.WaitGroup) {
+	for _, reader := range readers {
+		_ = reader.SetReadDeadline(time.Now().Add(drainTimeout))
+	}
+	copies.Wait()
+}
+
+// copyAll copies a pipe until its end, whatever happens to the output. After the deadline of drain,
+// it still takes what the pipe holds, since a slow writer may have used up that time.
+func copyAll(to io.Writer, pipe *os.File) {
+	defer pipe.Close()
+	buffer := make([]byte, readSize)
+	for extended := false; ; {
+		n, err := pipe.Read(buffer)
+		if n > 0 {
+			_, _ = to.Write(buffer[:n])
+		}
+		if errors.Is(err, os.ErrDeadlineExceeded) && !extended {
+			extended = true
+			_ = pipe.SetReadDeadline(time.Now().Add(time.Second))
+		} else if err != nil {
+			return
+		}
+	}
+}
+
+// lineWriter passes on whole lines, so that those of several tasks do not mix.
+type lineWriter struct {
+	to io.Writer
+	// label begins each line, such as " 3: ". Without one, a progress bar's CR ends a line too.
+	label   string
+	partial []byte
+}
+
+func (w *lineWriter) Write(p []byte) (int, error) {
+	w.partial = append(w.partial, p...)
+	end := bytes.LastIndexByte(w.partial, '\n') + 1
+	if w.label == "" {
+		end += bytes.LastIndexByte(w.partial[end:], '\r') + 1
+	}
+	if len(w.partial)-end >= readSize {
+		end = len(w.partial)
+	}
+	w.pass(end)
+	return len(p), nil
+}
+
+// pass writes the first bytes of what waits.
+func (w *lineWriter) pass(end int) {
+	text := w.partial[:end]
+	if w.label != "" {
+		text = nil
+		for line := range bytes.Lines(w.partial[:end]) {
+			text = append(append(text, w.label...), bytes.TrimSuffix(line, []byte("\n"))...)
+			text = append(text, '\n')
+		}
+	}
+	if len(text) > 0 {
+		_, _ = w.to.Write(text)
+	}
+	w.partial = w.partial[:copy(w.partial, w.partial[end:])]
+}
+
+// tail keeps the end of a task's output.
+type tail struct {
+	mu   sync.Mutex
+	text []byte
+	cut  bool
+}
+
+func (t *tail) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cut = t.cut || len(t.text)+len(p) > maxTail
+	t.text = append(t.text, p[max(len(p)-maxTail, 0):]...)
+	t.text = t.text[:copy(t.text, t.text[max(len(t.text)-maxTail, 0):])]
+	return len(p), nil
+}
+
+// torchrunReport matches what torchrun prints after a worker has exited with an error: that it ends
+// the others, which one has failed, and then its own traceback. A worker that a signal has ended
+// leaves no exception, so that report does not match.
+const torchrunReport = `(?m)(^.*elastic/multiprocessing/api\.py:\d+\] Sending process.*\n)*` +
+	`^.*elastic/multiprocessing/api\.py:\d+\] failed \(exitcode: \d`
+
+// withoutTorchrunReport returns the output up to the exception of torchrun's worker.
+func withoutTorchrunReport(text []byte) []byte {
+	reports := regexp.MustCompile(torchrunReport).FindAllIndex(text, -1)
+	if len(reports) == 0 || !bytes.HasSuffix(text, []byte("=====\n")) {
+		return text
+	}
+	return text[:reports[len(reports)-1][0]]
+}
+
+// lines returns the last lines. It omits final ones without a word, such as a row of dashes.
+func (t *tail) lines() []byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	text := withoutTorchrunReport(t.text)
+	lastWord := bytes.LastIndexFunc(text, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) })
+	if lastWord < 0 {
+		return nil
+	}
+	if end := bytes.IndexByte(text[lastWord:], '\n'); end >= 0 {
+		text = text[:lastWord+end]
+	}
+	if t.cut || len(text) > maxLastLines {
+		text = text[max(len(text)-maxLastLines, 0):]
+		text = text[bytes.IndexByte(text, '\n')+1:]
+	}
+	return append(bytes.Clone(text), '\n')
+}

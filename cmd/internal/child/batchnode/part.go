@@ -1,0 +1,202 @@
+package batchnode
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// linger is how long the children of tasks that have all succeeded may still write, as tee does.
+// Then they are killed.
+const linger = 5 * time.Second
+
+// savingPoll is how often a part looks for its processes while they obey a stop.
+const savingPoll = 50 * time.Millisecond
+
+// part is the tasks of a step on one node.
+type part struct {
+	*launch
+	node   *node
+	stream *stream
+	paths  *strings.Replacer
+	dir    string         // on the host
+	inside *nodeContainer // nil if the tasks run on the host
+	pmi    *pmiSpace      // nil if the tasks get no PMI
+
+	files   map[string]*outputFile
+	pids    []int
+	inputs  []*os.File // the pipes to the tasks that read the input of srun
+	readers []*os.File
+	exits   sync.WaitGroup
+	copies  sync.WaitGroup
+	// failed has the last lines of the first task that has failed. reporting makes that the first
+	// for srun too.
+	reporting sync.Mutex
+	failed    atomic.Pointer[tail]
+}
+
+// runPart runs tasks until they have ended, or srun has.
+func (n *node) runPart(s *stream, l *launch) {
+	if !n.beginPart() {
+		return // to srun, this node is lost
+	}
+	defer n.parts.Done()
+	p := &part{launch: l, node: n, stream: s, paths: localPaths(l.Dirs, n.job.Dirs), files: map[string]*outputFile{}}
+	if len(p.Command) == 0 {
+		return
+	}
+	for i, word := range p.Command {
+		p.Command[i] = p.paths.Replace(word)
+	}
+	if !p.awaitContainer() {
+		p.leaveContainer()
+		return
+	}
+	p.dir = p.workingDirectory()
+	p.offerPMI()
+	for local := range p.Tasks {
+		p.startTask(local)
+	}
+	if n.ending.Err() != nil { // the stop may have missed the last of them
+		n.children.signal(p.isOwn, n.cfg.StopSignal)
+	}
+	srunGone := make(chan struct{})
+	go func() {
+		defer close(srunGone)
+		p.obey()
+	}()
+	p.exits.Wait()
+	p.finish()
+	p.leaveContainer()
+	var lines []byte
+	if failed := p.failed.Load(); failed != nil {
+		lines = failed.lines()
+	}
+	s.send(message{Done: &done{lines}})
+	<-srunGone
+}
+
+func (p *part) isOwn(step int) bool { return step == p.Step }
+
+// complain adds a line to the standard error of srun.
+func (p *part) complain(format string, args ...any) {
+	fmt.Fprintf(frameWriter{p.stream, frameStderr}, "srun: %s: %s\n", p.node.cfg.Own.Name, fmt.Sprintf(format, args...))
+}
+
+// workingDirectory returns that of srun if this node has it. Otherwise Slurm uses /tmp.
+func (p *part) workingDirectory() string {
+	dir := p.paths.Replace(string(p.Dir))
+	err := unix.Access(dir+"/.", unix.X_OK)
+	if err != nil && p.inside != nil {
+		return "." // only the files of --output and the like need it
+	}
+	if err != nil {
+		p.complain("error: couldn't chdir to %q: %v: going to /tmp instead", dir, err)
+		return "/tmp"
+	}
+	return dir
+}
+
+// startTask starts a task, and reports its exit later. One that cannot start has failed.
+func (p *part) startTask(local int) {
+	t := &runningTask{part: p, task: p.Tasks[local], tail: &tail{}, pmiEnded: make(chan keeper.PMIEnd, 1)}
+	ended, err := t.start(p.taskVariables(local))
+	for _, file := range t.theirs {
+		_ = file.Close()
+	}
+	if err != nil {
+		p.complain("error: task %d: %v", t.ID, err)
+		fmt.Fprintln(t.tail, err)
+		t.report(exit{Status: Status{Code: cmp.Or(errnoOf(err), 1)}, Aborts: p.pmi != nil})
+		return
+	}
+	p.exits.Go(func() { t.report(t.awaitExit(ended)) })
+}
+
+// obey follows srun until its stream ends. Then it kills the tasks, unless they are ending anyway.
+func (p *part) obey() {
+	input := make(chan []byte, 1) // srun waits for InputTaken
+	defer close(input)
+	go p.feed(input)
+	for {
+		kind, m, content, err := p.stream.receiveFrame()
+		switch {
+		case err != nil:
+			p.pmi.abandon()
+			if p.node.ending.Err() == nil {
+				p.node.children.kill(p.isOwn)
+			}
+			return
+		case kind == frameStdin:
+			input <- slices.Clone(content)
+		case m.InputEnds:
+			input <- nil
+		case m.Signal == syscall.SIGKILL:
+			p.node.children.kill(p.isOwn)
+		case m.Signal != 0:
+			p.node.children.signal(p.isOwn, m.Signal)
+		case m.Barrier != nil && p.pmi != nil:
+			p.pmi.leave(m.Barrier.Keys)
+		}
+	}
+}
+
+// feed writes each piece of input to all tasks that read it. nil ends the input.
+func (p *part) feed(input <-chan []byte) {
+	for piece := range input {
+		for _, pipe := range p.inputs {
+			if piece == nil {
+				_ = pipe.Close()
+			} else {
+				_, _ = pipe.Write(piece) // a task may have closed it
+			}
+		}
+		if piece != nil {
+			p.stream.send(message{InputTaken: true})
+		}
+	}
+}
+
+// finish ends what the tasks have left, and returns when their output is complete.
+func (p *part) finish() {
+	for _, pipe := range p.inputs {
+		_ = pipe.Close()
+	}
+	isOwn, children := p.isOwn, p.node.children
+	switch {
+	case p.node.ending.Err() != nil: // a wrapper may have ended while its child saves
+		for children.signal(isOwn, 0) > 0 {
+			time.Sleep(savingPoll)
+		}
+	case p.failed.Load() == nil:
+		awaitAtMost(&p.copies, linger)
+	}
+	children.kill(isOwn)
+	children.forget(p.pids)
+	drain(p.readers, &p.copies)
+	for _, f := range p.files {
+		_ = f.file.Close()
+	}
+}
+
+func awaitAtMost(group *sync.WaitGroup, most time.Duration) {
+	over := make(chan struct{})
+	go func() {
+		group.Wait()
+		close(over)
+	}()
+	select {
+	case <-over:
+	case <-time.After(most):
+	}
+}

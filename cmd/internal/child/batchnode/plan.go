@@ -1,0 +1,237 @@
+package batchnode
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/slurm"
+)
+
+// The size of a step follows Slurm 22.05. Each option of srun defaults to the job's variable:
+//
+//   - The step has all nodes of the job, or as many as --nodes says, but no more than it has tasks.
+//     --nodelist names nodes that must be among them.
+//   - Its tasks are --ntasks, or else --ntasks-per-node for each node, or else one for each. They
+//     are spread evenly, and numbered node by node.
+//   - A task sees all GPUs that the step has on its node. Those are the job's, unless the step asks
+//     for some.
+//   - --cpus-per-task implies --exact. Without it, a task of an exact step holds one processor.
+
+// plan is what the options of srun ask for.
+type plan struct {
+	size slurm.Size
+	want want
+	// tasks has the number of tasks for each node of the step.
+	tasks    []int
+	isCyclic bool
+	isExact  bool
+	// seesAllGPUs is for a job that has named no GPUs, and has those of whole hosts.
+	seesAllGPUs bool
+	binding     slurm.GPUBinding
+	notes       []string
+}
+
+func planStep(given slurm.Settings, j *job) (p plan, err error) {
+	asksGPUs := func(s slurm.Setting) bool { return slices.Contains(gpuOptions, s.Name) }
+	typesGPUs := slices.ContainsFunc(given, func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin == "" })
+	if typesGPUs { // they replace whatever the step has inherited
+		given = slices.DeleteFunc(slices.Clone(given), func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin != "" })
+	}
+	if p.size, err = slurm.ReadSize(given); err != nil {
+		return p, err
+	}
+	if p.isCyclic, err = given.IsCyclic(); err != nil {
+		return p, err
+	}
+	if err := p.readGPUs(given, j); err != nil {
+		return p, err
+	}
+	p.isExact = !given.Has("whole") && (given.Has("exact") || given.Has("exclusive") || given.Has("cpus-per-task"))
+	wantsOwnGPUs := typesGPUs && !p.size.NoGPUs || p.size.GPUsPerTask > 0
+	p.want.Overlaps = given.Has("overlap") || !p.isExact && !wantsOwnGPUs
+	if err := p.chooseNodes(given, j.Nodes); err != nil {
+		return p, err
+	}
+	return p, p.checkRoom(j.Nodes)
+}
+
+var gpuOptions = []string{"gres", "gpus", "gpus-per-node", "gpus-per-task"}
+
+// readGPUs gives the step the GPUs of its job unless it names some, and reads which a task sees.
+func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
+	s := &p.size
+	if !slices.ContainsFunc(gpuOptions, given.Has) {
+		s.GPUsPerNode = j.GPUs
+	}
+	p.seesAllGPUs = !s.NoGPUs && s.GPUs+s.GPUsPerNode+s.GPUsPerTask == 0
+	var note string
+	if p.binding, note, err = given.GPUBinding(); note != "" && given.IsTyped("gpu-bind") {
+		p.notes = append(p.notes, note)
+	}
+	if (p.binding == slurm.GPUBinding{}) {
+		p.binding = slurm.GPUBinding{GPUsPerTask: s.GPUsPerTask, TasksPerGPU: s.TasksPerGPU}
+	}
+	s.TasksPerGPU = 0 // the job's SLURM_NTASKS counts them already
+	return err
+}
+
+// chooseNodes decides the number of nodes and tasks, and from which nodes the head may choose.
+func (p *plan) chooseNodes(given slurm.Settings, nodes []Node) error {
+	s := &p.size
+	relative := 0
+	if setting, isGiven := given.Last("relative"); isGiven {
+		var err error
+		if relative, err = slurm.ParseCount(setting.Value, 0); err != nil {
+			return setting.Errorf("%w", err)
+		}
+	}
+	for i, n := range nodes {
+		_, isRequired := slices.BinarySearch(s.Hosts, n.Name)
+		_, isExcluded := slices.BinarySearch(s.Excluded, n.Name)
+		if isRequired {
+			p.want.Required = append(p.want.Required, i)
+		} else if !isExcluded && i >= relative {
+			p.want.Candidates = append(p.want.Candidates, i)
+		}
+	}
+	if len(p.want.Required) < len(s.Hosts) {
+		return s.Blame("nodelist nodefile", "Requested node configuration is not available: the job has only %s", namesOf(nodes))
+	}
+
+	available := len(p.want.Required) + len(p.want.Candidates)
+	count := min(cmp.Or(s.MaxNodes, available), available)
+	if available == 0 || given.IsTyped("nodes") && s.MinNodes > available {
+		return s.Blame("relative exclude nodes", "Only allocated %d nodes asked for %d", available, max(s.MinNodes, 1))
+	}
+	if s.Tasks > 0 && s.Tasks < count {
+		count = s.Tasks
+		if given.IsTyped("nodes") && s.MinNodes > count {
+			p.notes = append(p.notes, fmt.Sprintf("Warning: can't run %d processes on %d nodes, setting nnodes to %[1]d", count, s.MinNodes))
+		}
+	}
+	if len(p.want.Required) > count {
+		p.notes = append(p.notes, fmt.Sprintf("--nodelist has more nodes than the step, which takes the first %d", count))
+		p.want.Required = p.want.Required[:count]
+	}
+	if given.Has("relative") {
+		p.want.Candidates = p.want.Candidates[:count-len(p.want.Required)]
+	}
+	p.tasks = slurm.Spread(s.TasksOn(count), count)
+	if given.IsTyped("ntasks-per-node") && p.tasks[0] > s.TasksPerNode {
+		p.notes = append(p.notes, fmt.Sprintf("Warning: can't honor --ntasks-per-node set to %d which doesn't match the requested tasks %d "+
+			"with the number of requested nodes %d. Ignoring --ntasks-per-node.", s.TasksPerNode, s.Tasks, count))
+	}
+	if p.tasks[0] > slurm.MaxTasksPerNode {
+		return s.Blame("ntasks ntasks-per-node", "a node runs at most %d tasks", slurm.MaxTasksPerNode)
+	}
+	return nil
+}
+
+// checkRoom refuses a step that the job could never hold, and notes the room that the step holds.
+func (p *plan) checkRoom(nodes []Node) error {
+	needs := func(tasks int) slurm.Share {
+		share := p.size.ShareOf(tasks, len(p.tasks))
+		if nodes[0].Room.Memory == 0 {
+			share.Memory = 0 // the job has no limit that steps could divide
+		}
+		return share
+	}
+	isTooSmall := func(node int) bool { return !nodes[node].Room.Holds(needs(p.tasks[0])) }
+	all := slices.Concat(p.want.Required, p.want.Candidates)
+	p.want.Candidates = slices.DeleteFunc(p.want.Candidates, isTooSmall)
+	if slices.ContainsFunc(p.want.Required, isTooSmall) || len(p.want.Required)+len(p.want.Candidates) < len(p.tasks) {
+		small := nodes[all[slices.IndexFunc(all, isTooSmall)]]
+		return p.size.Shortage(needs(p.tasks[0]), small.Room, "the job has")
+	}
+	for _, tasks := range p.tasks {
+		share := needs(tasks)
+		if !p.isExact {
+			share.CPUs = 0
+		}
+		p.want.Shares = append(p.want.Shares, share)
+	}
+	return nil
+}
+
+// taskCount returns the number of tasks on all nodes.
+func (p *plan) taskCount() (n int) {
+	for _, tasks := range p.tasks {
+		n += tasks
+	}
+	return n
+}
+
+// gpusOn returns the GPUs of the step on a node. granted are those that the head has chosen.
+func (p *plan) gpusOn(node Node, granted []int) (gpus []int) {
+	if !p.seesAllGPUs {
+		return granted
+	}
+	for gpu := range node.Room.GPUs {
+		gpus = append(gpus, gpu)
+	}
+	return gpus
+}
+
+// tasksOf returns the tasks on a node of the step, which has some GPUs there.
+func (p *plan) tasksOf(nodeID int, gpus []int) []task {
+	first := 0
+	for _, earlier := range p.tasks[:nodeID] {
+		first += earlier
+	}
+	tasks := make([]task, p.tasks[nodeID])
+	for local := range tasks {
+		tasks[local] = task{ID: first + local, GPUs: p.bind(gpus, local)}
+		if p.isCyclic {
+			tasks[local].ID = local*len(p.tasks) + nodeID
+		}
+	}
+	return tasks
+}
+
+// bind returns those of a node's GPUs that one of its tasks sees.
+func (p *plan) bind(gpus []int, local int) (seen []int) {
+	switch b := p.binding; {
+	case len(gpus) == 0:
+	case b.GPUsPerTask > 0:
+		for i := range min(b.GPUsPerTask, len(gpus)) {
+			seen = append(seen, gpus[(local*b.GPUsPerTask+i)%len(gpus)])
+		}
+		return seen
+	case b.TasksPerGPU > 0:
+		return []int{gpus[local/b.TasksPerGPU%len(gpus)]}
+	}
+	return gpus
+}
+
+// variables returns those that all tasks of the step get. nodes are the ones of the step.
+func (p *plan) variables(given slurm.Settings, step int, nodes []Node, own Node) variables {
+	env := variables{}
+	env.set(step, stepVariable, "SLURM_STEPID")
+	env.set(namesOf(nodes), "SLURM_STEP_NODELIST")
+	env.set(len(nodes), "SLURM_STEP_NUM_NODES")
+	env.set(p.taskCount(), "SLURM_STEP_NUM_TASKS")
+	env.set(slurm.FoldCounts(p.tasks), "SLURM_STEP_TASKS_PER_NODE")
+	env.set(own.Address, "SLURM_LAUNCH_NODE_IPADDR", "SLURM_SRUN_COMM_HOST")
+	if !given.Has("preserve-env") {
+		env.set(len(nodes), "SLURM_NNODES")
+		env.set(p.taskCount(), "SLURM_NTASKS", "SLURM_NPROCS")
+		env.set(slurm.FoldCounts(p.tasks), "SLURM_TASKS_PER_NODE")
+	}
+	for _, name := range []string{"ntasks-per-node", "cpus-per-task", "job-name"} {
+		isIgnored := name == "ntasks-per-node" && p.tasks[0] > p.size.TasksPerNode
+		if given.Has(name) && !isIgnored {
+			env.set(given.Value(name), "SLURM_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_")))
+		}
+	}
+	return env
+}
+
+func namesOf(nodes []Node) string {
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	return slurm.FoldHosts(names)
+}

@@ -1,0 +1,184 @@
+package batchnode
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// The tasks of a step find each other through PMI-1 if their program is linked against MPICH, or
+// --mpi asks for it. Each node serves the sockets of its tasks, with the dialog of package keeper.
+//
+// When all tasks of a node have entered a barrier, the node sends srun the keys that they have put.
+// When all nodes have, srun sends each of them all those keys.
+
+// mpiOptions are the same for all parts of a step.
+type mpiOptions struct {
+	// Always gives the tasks PMI, and Never does not. Otherwise their program decides.
+	Always, Never bool
+	// Name is that of the key-value space. Mapping tells MPICH which tasks share a node.
+	Name, Mapping string
+}
+
+type barrier struct{ Keys map[string]string }
+
+// openMPIRemedy is for programs that need PMIx.
+const openMPIRemedy = "for Open MPI, write mpirun in place of srun; it finds the nodes of the job by itself"
+
+// processMapping returns the value of PMI_process_mapping for the numbers of tasks on each node.
+func processMapping(tasks []int, isCyclic bool) string {
+	if isCyclic { // the mapping repeats
+		return fmt.Sprintf("(vector,(0,%d,1))", len(tasks))
+	}
+	blocks := []string{"(vector"}
+	for first := 0; first < len(tasks); {
+		equal := 1
+		for first+equal < len(tasks) && tasks[first+equal] == tasks[first] {
+			equal++
+		}
+		blocks = append(blocks, fmt.Sprintf("(%d,%d,%d)", first, equal, tasks[first]))
+		first += equal
+	}
+	return strings.Join(blocks, ",") + ")"
+}
+
+// pmiSpace implements keeper.PMISpace for the tasks of a part.
+type pmiSpace struct {
+	part *part
+
+	mu        sync.Mutex
+	keys      map[string]string
+	fresh     map[string]string // those that no barrier has published
+	entered   int
+	left      chan struct{} // closed and replaced at the end of a barrier
+	abandoned chan struct{}
+}
+
+// offerPMI decides whether the tasks of p get PMI.
+func (p *part) offerPMI() {
+	if p.MPI.Never {
+		return
+	}
+	env := p.taskVariables(0)
+	isMPICH, isOpenMPI := keeper.LinkedMPI(p.inside.specOf(p.processOfTask(env)))
+	if isOpenMPI && p.Size > 1 && p.NodeID == 0 {
+		p.complain("warning: this program is linked against Open MPI, so its tasks will not find each other: %s", openMPIRemedy)
+	}
+	if isMPICH || p.MPI.Always && !isOpenMPI {
+		p.pmi = &pmiSpace{
+			part: p, keys: map[string]string{"PMI_process_mapping": p.MPI.Mapping}, fresh: map[string]string{},
+			left: make(chan struct{}), abandoned: make(chan struct{}),
+		}
+	}
+}
+
+// givePMI adds the socket of PMI to a task, and returns the other end; nil if the task gets none.
+func (t *runningTask) givePMI(env variables) (*os.File, error) {
+	for _, name := range []string{"PMI_FD", "PMI_RANK", "PMI_SIZE"} { // srun may be a task itself
+		delete(env, name)
+	}
+	if t.pmi == nil {
+		return nil, nil
+	}
+	socket, theirs, err := keeper.PMISocket()
+	if err != nil {
+		return nil, err
+	}
+	env.set(len(t.theirs), "PMI_FD")
+	env.set(t.ID, "PMI_RANK")
+	env.set(t.Size, "PMI_SIZE")
+	t.theirs = append(t.theirs, theirs)
+	return socket, nil
+}
+
+// servePMI serves the socket of a task, which may be nil, and ends a task that aborts.
+func (t *runningTask) servePMI(socket *os.File, pid int) {
+	if socket == nil {
+		t.pmiEnded <- keeper.PMIEnd{}
+		return
+	}
+	defer socket.Close()
+	end := keeper.ServePMI(keeper.MPI{Rank: uint32(t.ID), Size: uint32(t.Size), Name: t.MPI.Name}, t.pmi, socket)
+	t.pmiEnded <- end
+	if end.Code != 0 {
+		_ = syscall.Kill(-pid, syscall.SIGKILL)
+	}
+}
+
+// Put implements keeper.PMISpace.
+func (s *pmiSpace) Put(key, value string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.keys[key], s.fresh[key] = value, value
+}
+
+// Get implements keeper.PMISpace.
+func (s *pmiSpace) Get(key string) (value string, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	value, found = s.keys[key]
+	return value, found
+}
+
+// Barrier implements keeper.PMISpace.
+func (s *pmiSpace) Barrier() error {
+	s.mu.Lock()
+	left, fresh := s.left, s.fresh
+	s.entered++
+	isLast := s.entered == len(s.part.Tasks)
+	if isLast {
+		s.entered, s.fresh = 0, map[string]string{}
+	}
+	s.mu.Unlock()
+	if isLast {
+		s.part.stream.send(message{Barrier: &barrier{fresh}})
+	}
+	select {
+	case <-left:
+		return nil
+	case <-s.abandoned:
+		return errors.New("its step has ended")
+	}
+}
+
+// leave ends a barrier with the keys of all nodes.
+func (s *pmiSpace) leave(keys map[string]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.Copy(s.keys, keys)
+	close(s.left)
+	s.left = make(chan struct{})
+}
+
+// abandon ends all barriers for good. s may be nil.
+func (s *pmiSpace) abandon() {
+	if s != nil {
+		close(s.abandoned)
+	}
+}
+
+// meeting is the side of srun.
+type meeting struct {
+	keys    map[string]string
+	entered int
+}
+
+// enter notes that a node has entered the barrier. It returns the answer for all after the last.
+func (m *meeting) enter(b *barrier, nodes int) *barrier {
+	if m.keys == nil {
+		m.keys = map[string]string{}
+	}
+	maps.Copy(m.keys, b.Keys)
+	if m.entered++; m.entered < nodes {
+		return nil
+	}
+	all := &barrier{m.keys}
+	*m = meeting{}
+	return all
+}

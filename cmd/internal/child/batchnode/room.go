@@ -1,0 +1,121 @@
+package batchnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"muster/cmd/internal/slurm"
+)
+
+// A step that asks for GPUs, --exact or --exclusive holds its share of each of its nodes, and waits
+// until that is free. Any other step overlaps: it starts at once, and holds nothing.
+//
+// Where a step has a choice, it gets the nodes with the fewest steps. So steps that a script starts
+// in the background spread over the job, as they do under Slurm.
+
+var errEnding = errors.New("the job is ending")
+
+// room is what the steps of a job have left of its nodes.
+type room struct {
+	mu      sync.Mutex
+	nodes   []nodeRoom
+	steps   int           // that were granted
+	changed chan struct{} // closed and replaced when a step has ended
+}
+
+type nodeRoom struct {
+	free    slurm.Share
+	heldGPU []bool
+	steps   int
+}
+
+func newRoom(nodes []Node) *room {
+	r := &room{changed: make(chan struct{})}
+	for _, n := range nodes {
+		r.nodes = append(r.nodes, nodeRoom{free: n.Room, heldGPU: make([]bool, n.Room.GPUs)})
+	}
+	return r
+}
+
+// reserve waits for the room of a step until ctx ends. It calls waits once if it has to.
+func (r *room) reserve(ctx context.Context, w want, waits func()) (_ grant, release func(), _ error) {
+	isForeign := func(node int) bool { return node < 0 || node >= len(r.nodes) }
+	if len(w.Shares) == 0 || len(w.Required) > len(w.Shares) || slices.ContainsFunc(slices.Concat(w.Required, w.Candidates), isForeign) {
+		return grant{}, nil, errors.New("the job has no such nodes")
+	}
+	for waits = sync.OnceFunc(waits); ctx.Err() == nil; {
+		r.mu.Lock()
+		g, isGranted := r.take(w)
+		changed := r.changed
+		r.mu.Unlock()
+		if isGranted {
+			return g, func() { r.release(w, g) }, nil
+		}
+		waits()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return grant{}, nil, errEnding
+}
+
+// take grants a step if its room is free.
+func (r *room) take(w want) (g grant, isGranted bool) {
+	isBusy := func(node int) bool { return !w.Overlaps && !r.nodes[node].free.Holds(w.Shares[0]) }
+	others := slices.DeleteFunc(slices.Clone(w.Candidates), isBusy)
+	slices.SortStableFunc(others, func(a, b int) int { return cmp.Compare(r.nodes[a].steps, r.nodes[b].steps) })
+	g.Nodes = slices.Concat(w.Required, others)
+	if len(g.Nodes) < len(w.Shares) || slices.ContainsFunc(w.Required, isBusy) {
+		return grant{}, false
+	}
+	g.Nodes = g.Nodes[:len(w.Shares)]
+	slices.Sort(g.Nodes)
+	for i, node := range g.Nodes {
+		g.GPUs = append(g.GPUs, r.nodes[node].chooseGPUs(w.Shares[i].GPUs))
+	}
+	g.Step = r.steps
+	r.steps++
+	r.account(w, g, 1)
+	return g, true
+}
+
+// chooseGPUs prefers free GPUs. Only a step that overlaps can need others.
+func (n *nodeRoom) chooseGPUs(count int) (chosen []int) {
+	for _, takesHeld := range []bool{false, true} {
+		for gpu, isHeld := range n.heldGPU {
+			if isHeld == takesHeld && len(chosen) < count {
+				chosen = append(chosen, gpu)
+			}
+		}
+	}
+	slices.Sort(chosen)
+	return chosen
+}
+
+// account adds a step if sign is 1, and removes it if sign is -1.
+func (r *room) account(w want, g grant, sign int) {
+	for i, node := range g.Nodes {
+		n, share := &r.nodes[node], w.Shares[i]
+		if n.steps += sign; w.Overlaps {
+			continue
+		}
+		n.free.CPUs -= sign * share.CPUs
+		n.free.GPUs -= sign * share.GPUs
+		n.free.Memory -= sign * share.Memory
+		for _, gpu := range g.GPUs[i] {
+			n.heldGPU[gpu] = sign > 0
+		}
+	}
+}
+
+func (r *room) release(w want, g grant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.account(w, g, -1)
+	close(r.changed)
+	r.changed = make(chan struct{})
+}

@@ -1,0 +1,242 @@
+package batchnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/child/sshd"
+	"muster/cmd/internal/slurm"
+)
+
+// ErrNoJob means that this process does not run below a node.
+var ErrNoJob = errors.New("this is no job of 'muster sbatch'")
+
+// Ulimits are the umask and the limits that tasks get.
+type Ulimits = keeper.Ulimits
+
+// Step is a call of srun.
+type Step struct {
+	// Given has the settings of the variables, and then those of the command line.
+	Given   slurm.Settings
+	Command []string
+	Env     []string
+	Dir     string
+	Ulimits *Ulimits
+
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+}
+
+// srun is a step in the making.
+type srun struct {
+	Step
+	socket  string
+	job     *job
+	plan    plan
+	policy  policy
+	mpi     mpiOptions
+	dir     string
+	head    *stream
+	grant   *grant
+	parts   []*remotePart
+	streams streams
+
+	// container and workdir are as in launch.
+	container *stepContainer
+	workdir   string
+
+	stdin          io.Reader
+	stdout, stderr io.Writer
+	writing        sync.Mutex
+}
+
+// remotePart is a part as srun sees it.
+type remotePart struct {
+	node   int // in the job
+	tasks  []task
+	stream *stream
+	taken  chan struct{} // gets each InputTaken, and is closed with the stream
+}
+
+// Run runs the step, and returns the exit code of srun. ctx only ends the wait for room.
+func (step Step) Run(ctx context.Context) (code int, err error) {
+	s := &srun{Step: step, socket: variablesOf(step.Env)[slurm.NodeVariable]}
+	if err := s.prepare(); err != nil {
+		return 0, err
+	}
+	if s.head, err = dial(s.socket, message{Reserve: &s.plan.want}); err != nil {
+		return 0, err
+	}
+	defer s.head.Close()
+	if err := s.awaitGrant(ctx); err != nil {
+		return 0, err
+	}
+	names := s.job.Names
+	names.JobName, names.Step = cmp.Or(s.Given.Value("job-name"), names.JobName), strconv.Itoa(s.grant.Step)
+	if err := s.openStreams(names); err != nil {
+		return 0, err
+	}
+	signals := make(chan os.Signal, 8)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
+	defer signal.Stop(signals)
+	if err := ctx.Err(); err != nil { // a signal has come just before
+		return 0, err
+	}
+	if err := s.launch(names.JobName); err != nil {
+		return 0, err
+	}
+	result := s.awaitContainers(signals)
+	if result == nil {
+		go s.feed()
+		result = new(s.supervise(signals))
+	}
+	s.head.send(message{Ended: result})
+	_, _ = s.head.receive() // it ends the stream when the script may go on
+	return result.Code, nil
+}
+
+// Cancel ends the job below whose node this process runs.
+func Cancel() error {
+	s, err := dial(os.Getenv(slurm.NodeVariable), message{Cancel: true})
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if _, err := s.receive(); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}
+
+// dial sends a request to a node.
+func dial(socket string, request message) (*stream, error) {
+	if !strings.HasPrefix(socket, "@") {
+		return nil, ErrNoJob
+	}
+	conn, err := net.Dial("unix", socket)
+	for errors.Is(err, syscall.EAGAIN) { // thousands of steps may start at once
+		time.Sleep(pollInterval)
+		conn, err = net.Dial("unix", socket)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot reach the node of this job, which may have ended: %w", err)
+	}
+	// The request has the variables of the job, and anyone can take the name of a socket that is gone.
+	if _, user, err := sshd.PeerOf(conn.(*net.UnixConn)); err != nil || int(user) != os.Geteuid() {
+		_ = conn.Close()
+		return nil, fmt.Errorf("%w: that job belongs to another user", slurm.ErrDenied)
+	}
+	s := &stream{Conn: conn}
+	s.send(request)
+	return s, nil
+}
+
+// prepare learns the job, and checks the options.
+func (s *srun) prepare() error {
+	node, err := dial(s.socket, message{Describe: true})
+	if err != nil {
+		return err
+	}
+	m, err := node.receive()
+	_ = node.Close()
+	if s.job = m.Job; s.job == nil {
+		return err
+	}
+	if setting, isGiven := s.Given.Last("jobid"); isGiven && setting.Value != s.job.Names.JobID {
+		return setting.Errorf("srun starts steps only in its own job, which is %s; for another one, use 'muster exec'", s.job.Names.JobID)
+	}
+	if s.dir = s.Dir; s.Given.Has("chdir") {
+		s.dir = pathIn(s.Dir, s.Given.Value("chdir"))
+	}
+	if s.plan, err = planStep(s.Given, s.job); err != nil {
+		return err
+	}
+	if s.policy, err = readPolicy(s.Given); err != nil {
+		return err
+	}
+	for _, note := range s.plan.notes {
+		s.notef("%s", note)
+	}
+	if err := s.readContainer(); err != nil {
+		return err
+	}
+	return s.readMPI()
+}
+
+func (s *srun) readMPI() error {
+	setting, _ := s.Given.Last("mpi")
+	switch kind := setting.Value; {
+	case strings.HasPrefix(kind, "pmix"):
+		s.notef("Muster has no PMIx, so the tasks get PMI, which MPICH and its relatives use; %s", openMPIRemedy)
+		s.mpi.Always = true
+	case kind == "pmi2" || kind == "pmi":
+		s.mpi.Always = true
+	case kind == "none":
+		s.mpi.Never = true
+	case kind != "":
+		return setting.Errorf("give none or pmi2; %s", openMPIRemedy)
+	}
+	return nil
+}
+
+func (s *srun) awaitGrant(ctx context.Context) error {
+	defer context.AfterFunc(ctx, func() { _ = s.head.Close() })()
+	for s.grant == nil {
+		m, err := s.head.receive()
+		if err != nil {
+			return err
+		}
+		if s.grant = m.Grant; m.Waits && !s.Given.Has("quiet") {
+			s.notef("Job %s step creation temporarily disabled, retrying (Requested nodes are busy)", s.job.Names.JobID)
+		}
+	}
+	return nil
+}
+
+// launch sends each node its part.
+func (s *srun) launch(jobName string) error {
+	var nodes []Node
+	for _, node := range s.grant.Nodes {
+		nodes = append(nodes, s.job.Nodes[node])
+	}
+	if err := s.checkImageSupport(nodes); err != nil {
+		return err
+	}
+	own := variablesOf(s.Env)
+	export := slurm.ParseExport(s.Given.Value("export"), own.lookUp)
+	if export.All { // the job's --export=ALL,X=1 must not undo what the script has changed since
+		maps.DeleteFunc(export.Named, func(name, _ string) bool { _, isSet := own[name]; return isSet })
+	}
+	maps.Copy(export.Named, s.plan.variables(s.Given, s.grant.Step, nodes, s.job.Nodes[s.job.Names.NodeID]))
+	l := launch{
+		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
+		Env: changesFor(own, variablesOf(s.job.Env), export), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
+		Container: s.container, Workdir: s.workdir,
+	}
+	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
+	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)
+	for i, node := range nodes {
+		gpus := s.plan.gpusOn(node, s.grant.GPUs[i])
+		l.To, l.NodeID, l.Tasks = s.grant.Nodes[i], i, s.plan.tasksOf(i, gpus)
+		l.CPUs, l.GPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs), len(gpus)
+		stream, err := dial(s.socket, message{Launch: &l})
+		if err != nil {
+			return err // the end of this process ends the other parts
+		}
+		s.parts = append(s.parts, &remotePart{node: l.To, tasks: l.Tasks, stream: stream, taken: make(chan struct{}, 1)})
+	}
+	return nil
+}

@@ -1,0 +1,160 @@
+package batchnode
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"muster/cmd/internal/slurm"
+)
+
+// A route is the value of --input, --output or --error:
+//
+//	empty, or all           all tasks use the stream of srun
+//	none                    no task does
+//	a number                only that task does
+//	a name with %t, %n, %N  each node opens such files for its tasks
+//	any other name          srun opens that file, and uses it as its stream
+type route string
+
+const noRoute route = "none"
+
+// includes reports whether a task uses the stream of srun.
+func (r route) includes(task int) bool { return r == "" || r == route(strconv.Itoa(task)) }
+
+func (r route) isFileOfNode() bool {
+	_, err := strconv.Atoi(string(r))
+	return r != "" && r != noRoute && err != nil
+}
+
+// streams says how the tasks of a step read and write.
+type streams struct {
+	Input, Output, Error route
+	// Together means that both outputs end up in one file. They then share a pipe, and keep their
+	// order.
+	Together                  bool
+	Append, Label, Unbuffered bool
+}
+
+// openStreams reads the options about input and output, and opens the files that srun itself uses.
+func (s *srun) openStreams(names slurm.Names) (err error) {
+	given := s.Given
+	st := streams{Label: given.Has("label"), Unbuffered: given.Has("unbuffered")}
+	if st.Append, err = given.Appends(); err != nil {
+		return err
+	}
+	var input, output, errs string
+	st.Input, input = s.readRoute(given.Value("input"), names)
+	st.Output, output = s.readRoute(given.Value("output"), names)
+	st.Error, errs = s.readRoute(cmp.Or(given.Value("error"), given.Value("output")), names)
+	s.stdin, s.stdout, s.stderr = s.Stdin, s.Stdout, s.Stderr
+	if input != "" {
+		if s.stdin, err = os.Open(input); err != nil {
+			return fmt.Errorf("cannot read the file of --input: %w", err)
+		}
+	}
+	if null, err := os.Open(os.DevNull); err == nil {
+		if !st.Input.isFileOfNode() && isSameFile(s.stdin, null) {
+			st.Input = noRoute
+		}
+		_ = null.Close()
+	}
+	if s.stdout, err = s.openOr(output, s.stdout, st.Append); err != nil {
+		return err
+	}
+	if errs != "" && errs == output {
+		s.stderr = s.stdout
+	} else if s.stderr, err = s.openOr(errs, s.stderr, st.Append); err != nil {
+		return err
+	}
+	st.Together = st.Output == st.Error && (st.Output.isFileOfNode() || s.stdout == s.stderr || isSameFile(s.stdout, s.stderr))
+	s.streams = st
+	return nil
+}
+
+// readRoute returns the route for the nodes, and the file that srun must open, if any.
+func (s *srun) readRoute(text string, names slurm.Names) (_ route, path string) {
+	r := route(text)
+	switch {
+	case text == "-" || strings.EqualFold(text, "all"):
+		return "", ""
+	case strings.EqualFold(text, string(noRoute)):
+		return noRoute, ""
+	case !r.isFileOfNode() || regexp.MustCompile(`%\d*[tnN]`).MatchString(strings.ReplaceAll(text, "%%", "")):
+		return r, ""
+	}
+	return "", pathIn(s.Dir, names.Expand(text)) // --chdir is only for the tasks
+}
+
+// openOr opens an output file, or returns a stream if path is empty.
+func (s *srun) openOr(path string, stream io.Writer, appends bool) (io.Writer, error) {
+	if path == "" {
+		return stream, nil
+	}
+	return openOutput(path, appends, 0, func(err error) { s.notef("error: %v", err) })
+}
+
+func isSameFile(a, b any) bool {
+	infoOf := func(stream any) os.FileInfo {
+		file, _ := stream.(*os.File)
+		info, _ := file.Stat() // nil after an error, which equals no file
+		return info
+	}
+	return os.SameFile(infoOf(a), infoOf(b))
+}
+
+// inputSize is how much input is in flight, in bytes.
+const inputSize = 32 << 10
+
+// feed sends the input to the parts that read it. It reads on when all of them have taken a piece,
+// so a task that reads nothing costs no memory.
+func (s *srun) feed() {
+	var readers []*remotePart
+	for _, p := range s.parts {
+		for _, t := range p.tasks {
+			if s.streams.Input.includes(t.ID) {
+				readers = append(readers, p)
+				break
+			}
+		}
+	}
+	for buffer := make([]byte, inputSize); len(readers) > 0; {
+		n, err := s.stdin.Read(buffer)
+		for _, p := range readers {
+			if n > 0 {
+				_ = p.stream.sendFrame(frameStdin, buffer[:n])
+			}
+		}
+		for _, p := range readers {
+			if n > 0 {
+				<-p.taken
+			}
+			if err != nil {
+				p.stream.send(message{InputEnds: true})
+			}
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// write passes on the output of tasks. As under Slurm, a reader that has gone ends no task.
+func (s *srun) write(kind frameKind, content []byte) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if kind == frameStdout {
+		_, _ = s.stdout.Write(content)
+	} else {
+		_, _ = s.stderr.Write(content)
+	}
+}
+
+// notef prints a line of srun itself.
+func (s *srun) notef(format string, args ...any) {
+	fmt.Fprintf(s.Stderr, "srun: %s\n", fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,202 @@
+package batchnode
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/slurm"
+)
+
+// policy says when srun ends its tasks.
+type policy struct {
+	killsOnFailure bool
+	// wait is how long they may outlive the first that has ended, and limit how long they may run.
+	wait, limit time.Duration
+}
+
+func readPolicy(given slurm.Settings) (p policy, err error) {
+	if setting, isGiven := given.Last("kill-on-bad-exit"); isGiven {
+		p.killsOnFailure = strings.TrimPrefix(setting.Value, "=") != "0"
+	}
+	if setting, isGiven := given.Last("wait"); isGiven {
+		seconds, err := slurm.ParseCount(setting.Value, 0)
+		if err != nil {
+			return p, setting.Errorf("%w", err)
+		}
+		p.wait = time.Duration(seconds) * time.Second
+	}
+	p.limit, err = given.TimeLimit()
+	return p, err
+}
+
+// maxReported bounds the failed tasks that get a line. More would hide the first one.
+const maxReported = 16
+
+// supervision is the state of a step that runs.
+type supervision struct {
+	*srun
+	status   Status // that of srun
+	culprit  *culprit
+	failedAt time.Time
+	failures int
+	// isEnding means that srun has begun to end the tasks, so their exits are no causes.
+	isEnding    bool
+	kill        <-chan time.Time
+	interrupted time.Time
+	meeting     meeting
+}
+
+// news is a message of a part. Without one, its stream has ended too early.
+type news struct {
+	part *remotePart
+	message
+	isLost bool
+}
+
+// supervise follows the parts until all have ended.
+func (s *srun) supervise(signals <-chan os.Signal) outcome {
+	arriving := make(chan news)
+	for _, p := range s.parts {
+		go s.listen(p, arriving)
+	}
+	v := &supervision{srun: s}
+	var limit <-chan time.Time
+	if s.policy.limit > 0 {
+		limit = time.After(s.policy.limit)
+	}
+	for left := len(s.parts); left > 0; {
+		select {
+		case n := <-arriving:
+			if v.handle(n); n.Done != nil || n.isLost {
+				left--
+			}
+		case received := <-signals:
+			v.obey(received.(syscall.Signal))
+		case <-limit:
+			v.terminate("DUE TO TIME LIMIT")
+		case <-v.kill:
+			v.killAll("Job step aborted")
+		}
+	}
+	if v.failures > maxReported {
+		s.notef("error: %d more tasks have failed", v.failures-maxReported)
+	}
+	if v.culprit != nil {
+		v.culprit.Ago = time.Since(v.failedAt)
+	}
+	return outcome{Code: v.status.ShellCode(), Culprit: v.culprit}
+}
+
+// listen passes on the output of a part, and its messages up to the last one.
+func (s *srun) listen(p *remotePart, arriving chan<- news) {
+	defer close(p.taken)
+	defer p.stream.Close()
+	for {
+		kind, m, content, err := p.stream.receiveFrame()
+		switch {
+		case err != nil:
+			arriving <- news{part: p, isLost: true}
+			return
+		case kind != frameMessage:
+			s.write(kind, content)
+		case m.InputTaken:
+			p.taken <- struct{}{}
+		default:
+			if arriving <- (news{part: p, message: m}); m.Done != nil {
+				return
+			}
+		}
+	}
+}
+
+func (v *supervision) handle(n news) {
+	name := v.job.Nodes[n.part.node].Name
+	switch {
+	case n.isLost:
+		v.notef("error: Node failure on %s", name)
+		v.status = Status{Code: max(v.status.Code, 1), Signal: v.status.Signal}
+		v.head.send(message{Lost: name})
+	case n.Exit != nil:
+		if n.Exit.Stopped {
+			v.head.send(message{Lost: name})
+		}
+		v.noteExit(n.part.node, *n.Exit)
+	case n.Done != nil && v.culprit != nil && v.culprit.Node == n.part.node:
+		v.culprit.Lines = n.Done.Lines
+	case n.Barrier != nil:
+		if all := v.meeting.enter(n.Barrier, len(v.parts)); all != nil {
+			v.tellAll(message{Barrier: all})
+		}
+	}
+}
+
+// noteExit keeps the highest exit code, unless a task was signalled. Then the first signal counts.
+func (v *supervision) noteExit(node int, e exit) {
+	if v.kill == nil && v.policy.wait > 0 {
+		v.kill = time.After(v.policy.wait)
+	}
+	if (e.Status == Status{}) {
+		return
+	}
+	what, slurmsWords := fmt.Sprint("exited with code ", e.Status.Code), fmt.Sprint("Exited with exit code ", e.Status.Code)
+	if s := e.Status.Signal; s != 0 {
+		what, slurmsWords = "was ended by "+cmp.Or(unix.SignalName(s), s.String()), strings.ToUpper(s.String()[:1])+s.String()[1:]
+	}
+	if v.failures++; v.failures <= maxReported {
+		v.notef("error: %s: task %d: %s", v.job.Nodes[node].Name, e.Task, slurmsWords)
+	}
+	v.status = Status{Code: max(v.status.Code, e.Status.Code), Signal: cmp.Or(v.status.Signal, e.Status.Signal)}
+	if v.isEnding || e.Stopped {
+		return
+	}
+	if v.culprit == nil {
+		v.culprit, v.failedAt = &culprit{Node: node, Text: fmt.Sprintf("task %d of step %d %s", e.Task, v.grant.Step, what)}, time.Now()
+	}
+	if e.Aborts {
+		v.killAll("Job step aborted, since the other tasks of this MPI program would wait for ever")
+	} else if v.policy.killsOnFailure {
+		v.terminate(fmt.Sprint("since task ", e.Task, " has failed"))
+	}
+}
+
+// obey treats a signal as Slurm's srun does.
+func (v *supervision) obey(s syscall.Signal) {
+	isRepeated := time.Since(v.interrupted) < time.Second
+	switch {
+	case s == syscall.SIGPIPE:
+	case slices.Contains([]syscall.Signal{syscall.SIGUSR1, syscall.SIGUSR2}, s), s == syscall.SIGINT && v.Given.Has("disable-status"):
+		v.tellAll(message{Signal: s})
+	case s == syscall.SIGINT && !isRepeated && !v.Given.Has("quit-on-interrupt"):
+		v.interrupted = time.Now()
+		v.notef("interrupt (one more within 1 sec to abort)")
+	default:
+		v.killAll("forcing job termination")
+	}
+}
+
+// terminate asks all tasks to end, and kills them after the grace period of the job.
+func (v *supervision) terminate(why string) {
+	v.notef("*** STEP %s.%d CANCELLED %s ***", v.job.Names.JobID, v.grant.Step, why)
+	v.isEnding, v.kill = true, time.After(v.job.Grace)
+	v.tellAll(message{Signal: syscall.SIGCONT})
+	v.tellAll(message{Signal: syscall.SIGTERM})
+}
+
+func (v *supervision) killAll(why string) {
+	v.notef("%s", why)
+	v.isEnding = true
+	v.tellAll(message{Signal: syscall.SIGKILL})
+}
+
+func (v *supervision) tellAll(m message) {
+	for _, p := range v.parts {
+		p.stream.send(m)
+	}
+}

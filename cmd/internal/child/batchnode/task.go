@@ -1,0 +1,223 @@
+package batchnode
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// lastWords is how long the exit of a failed task waits for its output, which should precede it.
+const lastWords = 20 * time.Millisecond
+
+// runningTask is a task of a part.
+type runningTask struct {
+	*part
+	task
+	tail     *tail
+	theirs   []*os.File // its descriptors, from 0 on
+	output   sync.WaitGroup
+	pmiEnded chan keeper.PMIEnd
+}
+
+func (t *runningTask) start(env variables) (<-chan Status, error) {
+	if err := t.openFiles(); err != nil {
+		return nil, err
+	}
+	env["PWD"] = t.directoryOfTasks()
+	socket, err := t.givePMI(env)
+	if err != nil {
+		return nil, err
+	}
+	child, err := t.inside.enter(t.processOfTask(env))
+	if err != nil {
+		_ = socket.Close()
+		return nil, err
+	}
+	child.files = t.theirs
+	pid, ended, err := t.node.children.start(child)
+	if err != nil {
+		_ = socket.Close()
+		return nil, fmt.Errorf("execve(): %s: %w", t.Command[0], err)
+	}
+	t.pids = append(t.pids, pid)
+	go t.servePMI(socket, pid)
+	return ended, nil
+}
+
+func (p *part) processOfTask(env variables) process {
+	dir, find := p.directoryOfTasks(), lookPath
+	if p.inside != nil {
+		find = p.inside.lookPath
+	}
+	path := find(p.Command[0], env["PATH"], dir)
+	return process{path: path, args: p.Command, dir: dir, env: env.list(), ulimits: p.Ulimits, step: p.Step}
+}
+
+// lookPath finds a program in PATH, and else in the working directory, as Slurm does.
+func lookPath(name, search, workingDirectory string) string {
+	if strings.Contains(name, "/") {
+		return name
+	}
+	for _, dir := range filepath.SplitList(search) {
+		path := filepath.Join(dir, name)
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(workingDirectory, path)
+		}
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && unix.Access(path, unix.X_OK) == nil {
+			return path
+		}
+	}
+	return name
+}
+
+// openFiles provides the three standard files of the task.
+func (t *runningTask) openFiles() error {
+	input, err := t.openInput()
+	if err != nil {
+		return err
+	}
+	t.theirs = append(t.theirs, input)
+	stdout, err := t.pipeTo(t.Streams.Output, frameStdout)
+	if err != nil {
+		return err
+	}
+	t.theirs = append(t.theirs, stdout)
+	stderr := stdout
+	if !t.Streams.Together {
+		if stderr, err = t.pipeTo(t.Streams.Error, frameStderr); err != nil {
+			return err
+		}
+	}
+	t.theirs = append(t.theirs, stderr)
+	return nil
+}
+
+func (t *runningTask) openInput() (*os.File, error) {
+	switch route := t.Streams.Input; {
+	case route.isFileOfNode():
+		file, err := os.Open(t.pathOf(route))
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the file of --input: %v", err)
+		}
+		return file, nil
+	case !route.includes(t.ID):
+		return os.Open(os.DevNull)
+	}
+	reader, writer, err := os.Pipe()
+	if err == nil {
+		t.inputs = append(t.inputs, writer)
+	}
+	return reader, err
+}
+
+// pipeTo returns a pipe whose content takes a route.
+func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
+	to, err := t.sinkOf(route, kind)
+	if err != nil {
+		return nil, err
+	}
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	lines := &lineWriter{to: to}
+	if t.Streams.Label {
+		lines.label = fmt.Sprintf("%*d: ", len(strconv.Itoa(t.Size-1)), t.ID)
+	}
+	mayMix := t.Size > 1 && !t.Streams.Unbuffered
+	if t.Streams.Label || mayMix {
+		to = lines
+	}
+	t.readers = append(t.readers, reader)
+	t.output.Add(1)
+	t.copies.Go(func() {
+		defer t.output.Done()
+		copyAll(io.MultiWriter(t.tail, to), reader)
+		lines.pass(len(lines.partial))
+	})
+	return writer, nil
+}
+
+func (t *runningTask) sinkOf(route route, kind frameKind) (io.Writer, error) {
+	switch {
+	case route.includes(t.ID):
+		return frameWriter{t.stream, kind}, nil
+	case !route.isFileOfNode():
+		return io.Discard, nil
+	}
+	path := t.pathOf(route)
+	if t.files[path] == nil {
+		file, err := openOutput(path, t.Streams.Append, umaskOf(t.Ulimits), func(err error) { t.complain("error: %v", err) })
+		if err != nil {
+			return nil, err
+		}
+		t.files[path] = file
+	}
+	return t.files[path], nil
+}
+
+// pathOf returns the file that a route means for this task.
+func (t *runningTask) pathOf(r route) string {
+	names := t.node.job.Names
+	names.JobName, names.Step, names.NodeID, names.Task = t.JobName, strconv.Itoa(t.Step), t.NodeID, t.ID
+	return pathIn(t.dir, names.Expand(t.paths.Replace(string(r))))
+}
+
+// pathIn returns the file that a path means in a directory.
+func pathIn(dir, path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return dir + "/" + path // Join would resolve ".." without regard to links
+}
+
+func umaskOf(u *keeper.Ulimits) uint32 {
+	if u == nil || u.Umask == nil {
+		return 0
+	}
+	return *u.Umask
+}
+
+// awaitExit returns the exit of the task, as the rules of MPI see it.
+func (t *runningTask) awaitExit(ended <-chan Status) exit {
+	e := exit{Status: <-ended}
+	var pmi keeper.PMIEnd
+	select {
+	case pmi = <-t.pmiEnded:
+	case <-time.After(lastWords): // it waits in a barrier, or a child has its socket
+		pmi.Unfinished = t.pmi != nil && e.Status != Status{}
+	}
+	if pmi.Code != 0 {
+		e.Status = Status{Code: pmi.Code}
+	}
+	if pmi.Unfinished && (e.Status == Status{}) {
+		e.Status, pmi.Failure = Status{Code: 1}, "it exited without calling MPI_Finalize"
+	}
+	if (e.Status != Status{}) {
+		awaitAtMost(&t.output, lastWords)
+	}
+	if pmi.Failure != "" {
+		t.complain("error: task %d: %s", t.ID, pmi.Failure)
+	}
+	e.Aborts = pmi.Unfinished
+	return e
+}
+
+func (t *runningTask) report(e exit) {
+	e.Task, e.Stopped = t.ID, t.node.ending.Err() != nil
+	t.reporting.Lock()
+	defer t.reporting.Unlock()
+	if (e.Status != Status{}) {
+		t.failed.CompareAndSwap(nil, t.tail)
+	}
+	t.stream.send(message{Exit: &e})
+}

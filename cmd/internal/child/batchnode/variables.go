@@ -1,0 +1,290 @@
+package batchnode
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/host/collectives"
+	"muster/cmd/internal/slurm"
+	"muster/transport/environ"
+)
+
+// Each node has the variables of its rank, and adds those of the job. The script gets the head's.
+//
+// A task gets those of its own node, with the changes that srun has found in its environment. So
+// whatever a script exports reaches all tasks, and whatever a host gives its ranks, such as its
+// GPUs, its progress file or the name of its network card, stays that of each host.
+
+const (
+	stepVariable = "SLURM_STEP_ID"
+	// errorFileVariable names the file in which a node tells its keeper why it has failed.
+	errorFileVariable = "TORCHELASTIC_ERROR_FILE"
+)
+
+var (
+	// gpuLists select the GPUs of a process.
+	gpuLists = []string{"CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES"}
+	// ofSlurm has the variables that srun passes on, whatever --export says.
+	ofSlurm = environ.List{"SLURM_*", "SRUN_*"}
+	// essential has those of its node that a task keeps, whatever --export says.
+	essential = environ.List{
+		"SLURM_*", "SLURMD_NODENAME", "MUSTER_*", "PATH", "HOME", "USER", "LOGNAME", "HOSTNAME", "TMPDIR",
+		"CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER",
+	}
+)
+
+// variables is an environment.
+type variables map[string]string
+
+func variablesOf(list []string) variables {
+	env := variables{}
+	for _, pair := range list {
+		if name, value, ok := strings.Cut(pair, "="); ok {
+			env[name] = value
+		}
+	}
+	return env
+}
+
+func (env variables) list() (list []string) {
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		list = append(list, name+"="+env[name])
+	}
+	return list
+}
+
+func (env variables) lookUp(name string) (string, bool) {
+	value, isSet := env[name]
+	return value, isSet
+}
+
+// set gives variables a value, which may be a number.
+func (env variables) set(value any, names ...string) {
+	for _, name := range names {
+		env[name] = fmt.Sprint(value)
+	}
+}
+
+// names returns the values for the patterns of files on this node.
+func (n *node) names() slurm.Names {
+	name := os.Getenv("USER")
+	if account, err := user.Current(); err == nil {
+		name = account.Username
+	}
+	return slurm.Names{
+		JobID: n.cfg.JobID, ArrayJobID: n.cfg.ArrayJobID, ArrayTaskID: n.cfg.ArrayTaskID,
+		JobName: n.batch.Name, User: name, Node: n.cfg.Own.Name, NodeID: n.cfg.Rank,
+	}
+}
+
+// describe returns the job as this node sees it. commands is the directory with srun.
+func (n *node) describe(nodes []Node, commands, socket string) job {
+	j := job{Names: n.names(), Attempt: n.cfg.Attempt, Nodes: nodes, GPUs: n.batch.GPUs, Grace: n.cfg.Grace}
+	env := variablesOf(os.Environ())
+	j.Dirs = []string{commands, env["TMPDIR"], env["MUSTER_UPLOAD_DIR"]}
+	delete(env, errorFileVariable)
+	delete(env, slurm.BatchVariable)
+	env[slurm.NodeVariable] = socket
+	env["PATH"] = commands + ":" + WithoutCommands(env["PATH"])
+	if _, isSet := env["SLURM_TMPDIR"]; !isSet {
+		env["SLURM_TMPDIR"] = os.TempDir()
+	}
+	for name, dir := range n.batch.OwnDirs {
+		if unix.Access(dir, unix.W_OK) == nil {
+			env[name] = dir
+		}
+	}
+
+	var names []string
+	var cpus []int
+	tasks := slurm.Spread(n.batch.Tasks, len(nodes))
+	for i, node := range nodes {
+		names, cpus = append(names, node.Name), append(cpus, node.Room.CPUs)
+		if n.batch.Count("SLURM_NTASKS") == 0 { // mpirun then fills the processors
+			tasks[i] = max(node.Room.CPUs/max(n.batch.Count("SLURM_CPUS_PER_TASK"), 1), 1)
+		}
+	}
+	maps.Copy(env, n.batch.Variables)
+	env.set(n.cfg.JobID, "SLURM_JOB_ID", "SLURM_JOBID")
+	env.set(n.batch.Name, "SLURM_JOB_NAME")
+	env.set("muster", "SLURM_CLUSTER_NAME")
+	env.set(cmp.Or(n.batch.Partition, slurm.DefaultPartition), "SLURM_JOB_PARTITION")
+	env.set(j.Names.User, "SLURM_JOB_USER")
+	env.set(os.Getuid(), "SLURM_JOB_UID")
+	env.set(os.Getgid(), "SLURM_JOB_GID")
+	env.set(n.batch.SubmitDir, "SLURM_SUBMIT_DIR")
+	env.set(n.batch.SubmitHost, "SLURM_SUBMIT_HOST")
+	env.set(slurm.FoldHosts(names), "SLURM_JOB_NODELIST", "SLURM_NODELIST")
+	env.set(len(nodes), "SLURM_JOB_NUM_NODES", "SLURM_NNODES")
+	env.set(slurm.FoldCounts(cpus), "SLURM_JOB_CPUS_PER_NODE")
+	env.set(slurm.FoldCounts(tasks), "SLURM_TASKS_PER_NODE")
+	env.set(n.cfg.Own.Name, "SLURMD_NODENAME", "SLURM_TOPOLOGY_ADDR", "HOSTNAME")
+	env.set(n.cfg.Own.Room.CPUs, "SLURM_CPUS_ON_NODE")
+	env.set(0, "SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS")
+	env.set("BATCH", "ENVIRONMENT")
+	for name, value := range map[string]string{
+		"SLURM_JOB_ACCOUNT": n.batch.Account, "SLURM_JOB_QOS": n.batch.QOS,
+		"SLURM_ARRAY_JOB_ID": n.cfg.ArrayJobID, "SLURM_ARRAY_TASK_ID": n.cfg.ArrayTaskID, "SLURM_JOB_GPUS": env[gpuLists[0]],
+	} {
+		if value != "" {
+			env[name] = value
+		}
+	}
+	if gpus := n.cfg.Own.Room.GPUs; gpus > 0 {
+		env.set(gpus, "SLURM_GPUS_ON_NODE")
+	}
+	if n.cfg.Attempt > 1 {
+		env.set(n.cfg.Attempt-1, "SLURM_RESTART_COUNT")
+	}
+	j.Env = env.list()
+	return j
+}
+
+// WithoutCommands removes from a PATH the directories in which the nodes of jobs have srun.
+func WithoutCommands(path string) string {
+	dirs := slices.DeleteFunc(strings.Split(path, ":"), func(dir string) bool { return filepath.Base(dir) == commandsDir })
+	if path = strings.Join(dirs, ":"); path == "" {
+		return "/usr/local/bin:/usr/bin:/bin"
+	}
+	return path
+}
+
+// scriptVariables returns those of the script.
+//
+// The profile of a login shell may replace PATH, as Debian's does. Bash reads $BASH_ENV after it,
+// and that file then restores both variables.
+func (h *head) scriptVariables() variables {
+	env := variablesOf(h.job.Env)
+	if !h.batch.LoginShell {
+		return env
+	}
+	const restore = `PATH=${BASH_SOURCE%/*}:$PATH
+if [ "${BASH_ENV-}" = "$BASH_SOURCE" ]; then BASH_ENV=$MUSTER_BASH_ENV; fi
+unset MUSTER_BASH_ENV
+if [ -z "$BASH_ENV" ]; then unset BASH_ENV; elif [ -r "$BASH_ENV" ]; then . "$BASH_ENV"; fi
+`
+	commands, _, _ := strings.Cut(env["PATH"], ":")
+	path := filepath.Join(commands, ".bash-env")
+	if os.WriteFile(path, []byte(restore), 0o600) == nil {
+		env["MUSTER_BASH_ENV"], env["BASH_ENV"] = env["BASH_ENV"], path
+	}
+	return env
+}
+
+// changes turn the variables of a node into those of a task.
+type changes struct {
+	// Clean first drops all that are not essential.
+	Clean      bool
+	Set, Unset keeper.Strings
+}
+
+// changesFor returns what makes the variables of srun out of those of its node.
+func changesFor(own, ofNode variables, export slurm.Export) changes {
+	c := changes{Clean: !export.All}
+	set := maps.Clone(own)
+	maps.DeleteFunc(set, func(name, value string) bool {
+		base, isOfNode := ofNode[name]
+		return isOfNode && base == value || c.Clean && !ofSlurm.Has(name)
+	})
+	maps.Copy(set, export.Named)
+	for name := range ofNode {
+		if _, isKept := own[name]; !isKept && name != slurm.NodeVariable {
+			c.Unset = append(c.Unset, name)
+		}
+	}
+	c.Set = variables(set).list()
+	return c
+}
+
+// taskVariables returns those of one task of a part.
+func (p *part) taskVariables(local int) variables {
+	ofNode := variablesOf(p.node.hostEnv)
+	env := maps.Clone(ofNode)
+	if p.Env.Clean {
+		env = env.only(essential)
+	}
+	if p.Container == nil { // the script has begun with these too, so its changes override them
+		p.node.addImageOfJob(env)
+	}
+	for _, name := range p.Env.Unset {
+		delete(env, name)
+	}
+	for name, value := range variablesOf(p.Env.Set) {
+		env[name] = p.paths.Replace(value)
+	}
+	t := p.Tasks[local]
+	var ids []int
+	for _, t := range p.Tasks {
+		ids = append(ids, t.ID)
+	}
+	env.set(ofNode[slurm.NodeVariable], slurm.NodeVariable)
+	env.set(p.node.cfg.Own.Name, "SLURMD_NODENAME")
+	env.set(t.ID, "SLURM_PROCID")
+	env.set(local, "SLURM_LOCALID")
+	env.set(p.NodeID, "SLURM_NODEID")
+	env.set(joinNumbers(ids), "SLURM_GTIDS")
+	env.set(p.CPUs, "SLURM_CPUS_ON_NODE")
+	if p.node.cfg.Own.Room.GPUs > 0 {
+		showGPUs(env, ofNode, t.GPUs)
+		env.set(p.GPUs, "SLURM_GPUS_ON_NODE")
+	}
+	p.addImageOfStep(env)
+	p.node.keepHook(env)
+	return env
+}
+
+// keepHook puts this node's hook of --watch-collectives back into a PYTHONPATH, which a script or
+// an image may have replaced.
+func (n *node) keepHook(env variables) {
+	if hook := collectives.HookIn(variablesOf(n.hostEnv)["PYTHONPATH"]); hook != "" {
+		env["PYTHONPATH"] = collectives.WithHook(env["PYTHONPATH"], hook)
+	}
+}
+
+// showGPUs narrows the lists of a node to the GPUs at some indexes.
+func showGPUs(env, ofNode variables, indexes []int) {
+	for _, name := range gpuLists {
+		list, isSet := ofNode[name]
+		all := strings.Split(list, ",")
+		var shown []string
+		for _, i := range indexes {
+			if i >= 0 && i < len(all) {
+				shown = append(shown, all[i])
+			}
+		}
+		if isSet {
+			env[name] = strings.Join(shown, ",")
+		}
+	}
+	env.set(env[gpuLists[0]], "SLURM_STEP_GPUS")
+}
+
+// localPaths returns a replacer for the directories of another node that this machine lacks. Under
+// Slurm, a path such as $SLURM_TMPDIR is the same on all nodes, and scripts pass it to their tasks.
+func localPaths(theirs, own []string) *strings.Replacer {
+	var pairs []string
+	for i, dir := range theirs[:min(len(theirs), len(own))] {
+		if _, err := os.Stat(dir); dir != "" && err != nil {
+			pairs = append(pairs, dir, own[i])
+		}
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+func joinNumbers(numbers []int) string {
+	var texts []string
+	for _, n := range numbers {
+		texts = append(texts, strconv.Itoa(n))
+	}
+	return strings.Join(texts, ",")
+}

@@ -1,0 +1,267 @@
+package batchnode
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/slurm"
+	"muster/transport/image"
+)
+
+// A stream consists of frames: one byte for the kind, four for the length, and the content.
+
+type frameKind byte
+
+const (
+	frameMessage frameKind = iota // a message in JSON
+	frameStdin
+	frameStdout
+	frameStderr
+)
+
+const (
+	headerBytes = 5
+	// maxFrame leaves room for the longest command line, and for the keys of a large MPI program.
+	maxFrame = 64 << 20
+)
+
+// A message has one of its fields. The comments name its sender.
+type message struct {
+	// Between a worker and the head, on their first stream.
+	Hello     *hello  `json:",omitempty"` // worker
+	Welcome   []Node  `json:",omitempty"` // head
+	Terminate bool    `json:",omitempty"` // head: the script has ended
+	Blame     *Ending `json:",omitempty"` // head: end in this way
+
+	// On a stream of their own, see pins.go.
+	Pin    *pinRequest   `json:",omitempty"` // worker
+	Pinned *image.Pinned `json:",omitempty"` // head
+
+	// The requests with which a stream of srun begins.
+	Describe bool    `json:",omitempty"`
+	Reserve  *want   `json:",omitempty"`
+	Launch   *launch `json:",omitempty"`
+	Cancel   bool    `json:",omitempty"` // the job asks for its own end
+
+	// Error is the last message of a node that refuses a request.
+	Error string `json:",omitempty"`
+	Job   *job   `json:",omitempty"` // node, after Describe
+
+	// After Reserve.
+	Waits bool     `json:",omitempty"` // head: other steps have the room
+	Grant *grant   `json:",omitempty"` // head
+	Lost  string   `json:",omitempty"` // srun: this node has left the step
+	Ended *outcome `json:",omitempty"` // srun; the head then ends the stream
+	// AwaitsImage is repeated by srun, and the head passes it on to the workers.
+	AwaitsImage bool `json:",omitempty"`
+
+	// After a Launch with a Container, before all others.
+	Ready bool `json:",omitempty"` // node: it has the container
+	Start bool `json:",omitempty"` // srun: all nodes have
+
+	// After Launch.
+	Signal     syscall.Signal `json:",omitempty"` // srun
+	InputEnds  bool           `json:",omitempty"` // srun
+	InputTaken bool           `json:",omitempty"` // node: the next frame of input may follow
+	Barrier    *barrier       `json:",omitempty"` // both, see pmi.go
+	Exit       *exit          `json:",omitempty"` // node
+	Done       *done          `json:",omitempty"` // node: all its tasks and their output have ended
+}
+
+type hello struct {
+	Rank int
+	Node Node
+}
+
+// job is what a node knows of its job.
+type job struct {
+	// Names has no step, and this node.
+	Names   slurm.Names
+	Attempt int
+	Nodes   []Node
+	// GPUs is as in slurm.Batch.
+	GPUs  int
+	Grace time.Duration
+	// Env has the variables with which this node was started, and Dirs its own directories.
+	Env  keeper.Strings
+	Dirs []string
+	// Container is as in slurm.Batch, but also has the image of a #MUSTER line.
+	Container slurm.Container `json:",omitzero"`
+}
+
+// want asks for the nodes of a step. A node is its index in the job.
+type want struct {
+	// Shares has an element for each node of the step, the greatest first.
+	Shares []slurm.Share
+	// Required are among the nodes, and Candidates may be.
+	Required, Candidates []int
+	// Overlaps means that the step holds no room, and waits for none.
+	Overlaps bool
+}
+
+// grant has the nodes of a step in the order of the job, and the indexes of their GPUs.
+type grant struct {
+	Step  int
+	Nodes []int
+	GPUs  [][]int
+}
+
+// launch is the part of a step on one node.
+type launch struct {
+	// To is the index of that node in the job, and NodeID that in the step.
+	To, NodeID int
+	Step       int
+	JobName    string
+	Tasks      []task
+	// Size is the number of tasks on all nodes.
+	Size    int
+	Command keeper.Strings
+	Dir     []byte
+	Env     changes
+	// Dirs is job.Dirs of the node on which srun runs.
+	Dirs    []string
+	Ulimits *keeper.Ulimits
+	// CPUs and GPUs count those of the step on that node.
+	CPUs, GPUs int
+	Streams    streams
+	MPI        mpiOptions
+	// Container is nil for that of the job, or none. Workdir replaces Dir inside of either.
+	Container *stepContainer `json:",omitempty"`
+	Workdir   string         `json:",omitempty"`
+}
+
+// task is a process of a step. GPUs has indexes into those of the job on its node.
+type task struct {
+	ID   int
+	GPUs []int
+}
+
+// exit is the end of a task.
+type exit struct {
+	Task   int
+	Status Status
+	// Aborts means that the other tasks would wait for this one, see pmi.go.
+	Aborts bool `json:",omitempty"`
+	// Stopped means that its node was ending.
+	Stopped bool `json:",omitempty"`
+}
+
+// done has the last lines of the first task that has failed on a node.
+type done struct{ Lines []byte }
+
+// outcome is the end of a step.
+type outcome struct {
+	Code int
+	// Culprit is nil unless a task has failed by itself.
+	Culprit *culprit
+}
+
+// culprit is the first task of a step that has failed.
+type culprit struct {
+	Node int
+	// Text is like "task 3 of step 0 exited with code 7".
+	Text  string
+	Lines []byte
+	// Ago is the time since the failure.
+	Ago time.Duration
+}
+
+// Status is how a process has ended.
+type Status struct {
+	Code   int            `json:",omitempty"`
+	Signal syscall.Signal `json:",omitempty"`
+}
+
+// signalExit plus the number of a signal is the exit code that shells report for it.
+const signalExit = 128
+
+// ShellCode returns the status as a shell reports it.
+func (s Status) ShellCode() int {
+	if s.Signal != 0 {
+		return signalExit + int(s.Signal)
+	}
+	return s.Code
+}
+
+// stream sends and receives frames. Any goroutine may send, and one at a time may receive.
+type stream struct {
+	net.Conn
+	sending sync.Mutex
+	buffer  []byte // of the last frame
+}
+
+func (s *stream) sendFrame(kind frameKind, content []byte) error {
+	header := binary.BigEndian.AppendUint32([]byte{byte(kind)}, uint32(len(content)))
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	_, err := s.Write(append(header, content...))
+	return err
+}
+
+// send drops its error, since the receiver of a stream notices when that breaks.
+func (s *stream) send(m message) {
+	text, _ := json.Marshal(m) // cannot fail
+	_ = s.sendFrame(frameMessage, text)
+}
+
+// receiveFrame returns a message, or else content that is valid until the next call.
+func (s *stream) receiveFrame() (kind frameKind, m message, content []byte, err error) {
+	var header [headerBytes]byte
+	if _, err := io.ReadFull(s, header[:]); err != nil {
+		return 0, m, nil, err
+	}
+	kind, size := frameKind(header[0]), int(binary.BigEndian.Uint32(header[1:]))
+	if size > maxFrame {
+		return 0, m, nil, fmt.Errorf("a frame has %d bytes", size)
+	}
+	if cap(s.buffer) < size {
+		s.buffer = make([]byte, size)
+	}
+	content = s.buffer[:size]
+	if _, err = io.ReadFull(s, content); err == nil && kind == frameMessage {
+		content, err = nil, json.Unmarshal(content, &m)
+	}
+	return kind, m, content, err
+}
+
+// receive returns the next message, or the error that it has.
+func (s *stream) receive() (message, error) {
+	_, m, _, err := s.receiveFrame()
+	if err == nil && m.Error != "" {
+		return m, errors.New(m.Error)
+	}
+	return m, err
+}
+
+// frameWriter sends what is written to it as frames of one kind.
+type frameWriter struct {
+	stream *stream
+	kind   frameKind
+}
+
+// Write never fails. Output that has lost its reader must not hurt a task that is saving.
+func (w frameWriter) Write(p []byte) (int, error) {
+	_ = w.stream.sendFrame(w.kind, p)
+	return len(p), nil
+}
+
+// splice connects two streams until both have ended.
+func splice(a, b net.Conn) {
+	pass := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		_ = to.Close()
+		_, _ = io.Copy(io.Discard, from) // else its sender would block
+	}
+	var other sync.WaitGroup
+	other.Go(func() { pass(a, b) })
+	pass(b, a)
+	other.Wait()
+}

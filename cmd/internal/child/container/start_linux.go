@@ -1,0 +1,178 @@
+package container
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// The standard output and error of the holder are one socket, with this dialogue:
+//
+//	agent    the length of the Plan in four bytes, and the Plan as JSON
+//	mounter  one byte, with the overlay
+//	holder   readyLine or an error, after which it closes the socket
+
+const (
+	readyLine = "ready %d %d %s\n" // with the Pid, the Namespace and the Shell of a keeper.Container
+	maxAnswer = 600
+
+	namespaceRemedy = "allow user namespaces: set the sysctl user.max_user_namespaces above 0, " +
+		"and on Ubuntu install Muster's AppArmor profile"
+)
+
+// The two processes begin here and not in main. So they skip most of the binary's initialization,
+// and stay on the main thread, whose capabilities are those that /proc checks.
+func init() {
+	if len(os.Args) < 2 {
+		return
+	}
+	var err error
+	switch os.Args[1] {
+	case holderCommand:
+		err = runHolder()
+	case mounterCommand:
+		err = runMounter(os.Args[2:])
+	default:
+		return
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	syscall.Exit(0) // with the race detector, os.Exit would sleep
+}
+
+// Start builds a container, which lasts until its holder and all its programs have ended. If the
+// holder is not nil, the caller must kill it and wait for it, also after an error.
+func Start(ctx context.Context, cfg Config) (holder *keeper.Program, c keeper.Container, err error) {
+	if c.Nsenter, err = findTool("nsenter"); err != nil {
+		return nil, c, err
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, c, fmt.Errorf("make a socket: %w", err)
+	}
+	_ = unix.SetNonblock(pair[0], true) // so that Close ends a read
+	socket, theirs := os.NewFile(uintptr(pair[0]), "holder"), os.NewFile(uintptr(pair[1]), "agent")
+	defer socket.Close()
+	if holder, err = startHolder(cfg, theirs); err != nil {
+		return nil, c, err
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	context.AfterFunc(ctx, func() { _ = socket.Close() })
+
+	plan, _ := json.Marshal(cfg.Plan) // cannot fail
+	length := binary.BigEndian.AppendUint32(nil, uint32(len(plan)))
+	_, _ = socket.Write(append(length, plan...)) // after an error, the answer has the reason
+	if err := startMounter(cfg, socket, fail); err != nil {
+		return holder, c, err
+	}
+	answer, _ := io.ReadAll(io.LimitReader(socket, maxAnswer))
+	if ctx.Err() != nil {
+		return holder, c, context.Cause(ctx)
+	}
+	if _, err := fmt.Sscanf(string(answer), readyLine, &c.Pid, &c.Namespace, &c.Shell); err != nil {
+		return holder, c, holderError(string(answer))
+	}
+	return holder, c, nil
+}
+
+// holderError explains an answer that is no readyLine.
+func holderError(answer string) error {
+	text := strings.ToValidUTF8(strings.Join(strings.Fields(answer), " "), "")
+	switch {
+	case text == "":
+		return errors.New("the process that builds its container could not start, or was killed; " +
+			"check the user's limit on processes")
+	case strings.Contains(text, "unrecognized option"):
+		return errors.New("unshare is too old; install util-linux 2.35 or later")
+	case strings.HasPrefix(text, "unshare:"):
+		return fmt.Errorf("%s; %s", text, namespaceRemedy)
+	}
+	return errors.New(text)
+}
+
+// findTool prefers the system's directory, since other users may not reach all of the agent's PATH.
+func findTool(name string) (string, error) {
+	for _, candidate := range []string{"/usr/bin/" + name, name} {
+		if path, err := exec.LookPath(candidate); err == nil {
+			return path, nil
+		}
+	}
+	return "", fmt.Errorf("%s is missing; install util-linux", name)
+}
+
+// startHolder starts the holder, and closes its end of the socket. unshare creates the namespaces,
+// since Go would do that before it changes the user, and they would then belong to the agent.
+func startHolder(cfg Config, socket *os.File) (*keeper.Program, error) {
+	defer socket.Close()
+	unshare, err := findTool("unshare")
+	if err != nil {
+		return nil, err
+	}
+	self, err := openSelf()
+	if err != nil {
+		return nil, fmt.Errorf("open the muster binary: %w", err)
+	}
+	defer self.Close()
+	null, err := os.Open(os.DevNull)
+	if err != nil {
+		return nil, err
+	}
+	defer null.Close()
+	spec := cfg.Holder
+	spec.Program = unshare
+	// As a slave, the container gets the host's later mounts, such as those of an automounter. The
+	// binary is the standard input, since the user may not reach its path, or an upgrade has taken it.
+	spec.Args = []string{
+		"--user", "--map-current-user", "--keep-caps", "--mount", "--propagation", "slave", "/proc/self/fd/0", holderCommand,
+	}
+	spec.Env = []string{"GOMAXPROCS=1", "PATH=" + defaultPath, cfg.Mark}
+	spec.WorkingDirectory = "/"
+	spec.StopSignal = syscall.SIGKILL
+	files := &keeper.Files{Stdin: self, Stdout: socket, Stderr: socket, StdoutReader: null, StderrReader: null}
+	return new(keeper.Starter).Start(spec, cfg.Mark, files) // the keepers that are ready are for ranks
+}
+
+const selfPath = "/proc/self/exe"
+
+// openSelf opens this binary, or a copy if its mode would keep other users from it.
+func openSelf() (*os.File, error) {
+	const forOthers = 0o005
+	if info, err := os.Stat(selfPath); err != nil || info.Mode()&forOthers == forOthers || os.Geteuid() != 0 {
+		return os.Open(selfPath)
+	}
+	copied, err := copyOfSelf()
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(pathOf(copied))
+}
+
+var copyOfSelf = sync.OnceValues(func() (*os.File, error) {
+	content, err := os.ReadFile(selfPath)
+	if err != nil {
+		return nil, err
+	}
+	file, err := keeper.FileInMemory("muster", content)
+	if err != nil {
+		return nil, err
+	}
+	return file, file.Chmod(0o555)
+})
+
+// pathOf returns a path of an open file that needs no right to the directories above it.
+func pathOf(file *os.File) string { return fmt.Sprint("/proc/self/fd/", file.Fd()) }

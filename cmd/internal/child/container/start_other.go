@@ -1,0 +1,14 @@
+//go:build !linux
+
+package container
+
+import (
+	"context"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// Start fails, since programs run only on Linux.
+func Start(context.Context, Config) (*keeper.Program, keeper.Container, error) {
+	return nil, keeper.Container{}, keeper.Supported()
+}

@@ -1,0 +1,34 @@
+package keeper
+
+import (
+	"io"
+	"os"
+
+	"muster/cmd/internal/child/keeper/output"
+)
+
+// Package output defines and describes the format of logs. These are the parts that callers need.
+
+// Parts of a log.
+const (
+	NotePrefix = output.NotePrefix
+	GapNote    = output.GapNote
+	GapMode    = output.GapMode
+	MarkBytes  = output.MarkBytes
+	Redacted   = output.Redacted
+)
+
+// OpenLog opens a log like that of Spec.Log, without marks.
+func OpenLog(path string, limit int64) (io.WriteCloser, error) { return output.OpenLog(path, limit) }
+
+// RotatedLog is where a log goes when it is full.
+func RotatedLog(path string) string { return output.RotatedLog(path) }
+
+// TimesOf returns the name of the file with the marks of a log.
+func TimesOf(log string) string { return output.TimesOf(log) }
+
+// IsWritten reports whether a keeper has a log open.
+func IsWritten(log *os.File) bool { return output.IsWritten(log) }
+
+// MissingGapNote returns the end of GapNote that a log of some size does not end with.
+func MissingGapNote(log io.ReaderAt, size int64) string { return output.MissingGapNote(log, size) }

@@ -1,0 +1,77 @@
+package keeper
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+	"syscall"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// Reader calls userpath.Follow in a keeper without a program. A thread that hangs in a file system
+// can keep its process from exec and exit, so it must not be one of the agent. The zero value is
+// ready for use.
+type Reader struct {
+	mu     sync.Mutex
+	keeper *idle    // nil before the first call, and after a failure
+	answer *os.File // of the last call
+	closed bool
+}
+
+// Follow returns at the latest when Close is called. Only one call may be in progress.
+func (r *Reader) Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
+	var a readAnswer
+	answer, err := r.ask(Spec{User: user, Read: &ReadRequest{path, most}})
+	if err == nil {
+		defer answer.Close()
+		err = json.NewDecoder(answer).Decode(&a)
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("the process that reads it has failed: %v", err)
+	case a.Missing:
+		err = fs.ErrNotExist
+	case a.Error != "":
+		err = errors.New(a.Error)
+	}
+	return a.Written, err
+}
+
+func (r *Reader) ask(spec Spec) (answer *os.File, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return nil, os.ErrClosed
+	}
+	text, err := encodeSpec(spec)
+	if err == nil && r.keeper == nil {
+		r.keeper, err = newIdle()
+	}
+	if err != nil {
+		return nil, err
+	}
+	var theirs *os.File
+	if r.answer, theirs, err = os.Pipe(); err != nil {
+		return nil, err
+	}
+	defer theirs.Close()
+	if err = r.keeper.run(text, []*os.File{theirs}); err != nil {
+		_, _ = r.keeper.socket.Close(), r.answer.Close()
+		r.keeper = nil
+	}
+	return r.answer, err
+}
+
+// Close lets the keeper end, and does not wait for it.
+func (r *Reader) Close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed = true; r.keeper != nil {
+		_ = r.keeper.socket.Close()
+	}
+	_ = r.answer.Close()
+}

@@ -1,0 +1,73 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// lookPath finds the program as a shell would, in the PATH that the program itself gets. The code
+// goes with the error.
+func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
+	if strings.Contains(s.Program, "/") {
+		path = s.Program
+		if !filepath.IsAbs(path) && s.WorkingDirectory != "" {
+			path = filepath.Join(s.WorkingDirectory, path)
+		}
+		code, err = checkProgram(files, s.Program, path)
+		return path, code, err
+	}
+	search := "/usr/local/bin:/usr/bin:/bin" // the default of shells
+	for _, v := range s.Env {
+		if value, ok := strings.CutPrefix(v, "PATH="); ok {
+			search = value
+		}
+	}
+	for _, dir := range filepath.SplitList(search) {
+		if !filepath.IsAbs(dir) {
+			continue // found by accident, or planted
+		}
+		path = filepath.Join(dir, s.Program)
+		if info, err := files.Stat(path); err == nil && info.Mode().IsRegular() && files.MayExecute(path) {
+			return path, 0, nil
+		}
+	}
+	if hint := shellHint(s.Program); hint != "" {
+		return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH%s", s.Program, hint)
+	}
+	return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH %q of this machine", s.Program, search)
+}
+
+func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
+	info, err := files.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return CodeNotFound, fmt.Errorf("program %q was not found on this machine%s", name, shellHint(name))
+	case err != nil:
+		return CodeCannotRun, fmt.Errorf("program %q: %w", name, err)
+	case info.IsDir():
+		return CodeCannotRun, fmt.Errorf("program %q is a directory", name)
+	case !info.Mode().IsRegular():
+		return CodeCannotRun, fmt.Errorf("program %q is no regular file", name)
+	case !files.MayExecute(path):
+		return CodeCannotRun, fmt.Errorf("program %q is not executable", name)
+	}
+	return 0, nil
+}
+
+// shellHint returns a remedy if the name of a program is meant for a shell, or else "". The remedy
+// begins with a semicolon.
+func shellHint(program string) string {
+	name, _, isAssignment := strings.Cut(program, "=")
+	switch {
+	case strings.ContainsAny(program, " \t\n"):
+		return "; no shell splits it into words: leave out the quotes, or put sh -c before it"
+	case isAssignment && name != "" && !strings.ContainsAny(name, "/-."):
+		return "; no shell sets that variable: give it to --env, or put env before it"
+	}
+	return ""
+}

@@ -1,0 +1,194 @@
+package keeper
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// With a Standby, a second keeper runs the program of a rank once more. That process prepares
+// itself and waits: it is parked. Its keeper gets the Spec of the next run, and wakes it in place
+// of a start. Until then both end with the agent.
+//
+// A program learns its part from standbyVariable, which has the id of its keeper and the words
+// "parked" and "python". It inherits these files:
+//
+//	journalFD  a file in memory. A rank that can be parked appends to it, and the parked one reads
+//	channelFD  only if it is parked: a socket to its keeper
+//	hookFD     a zip archive at the head of PYTHONPATH, with which Python does all this by itself
+//
+// This is the dialogue on the socket. Programs contain the SDK of any release, so it can only grow.
+//
+//	program  "ready NOTE\n" or "busy\n", at any time, or "again REASON\n" to be replaced
+//	keeper   the changed variables: "NAME=value\0" or "NAME\0" for each, and then "\0"
+//	program  "yes\n", or at any time "no REASON\n". With "yes whole\n", none of its output may be lost
+//	keeper   one byte, with standard input, output and error, and the journal of the new run
+
+const (
+	standbyVariable = "MUSTER_STANDBY"
+	// The numbers are above those that scripts use.
+	journalFD, channelFD, hookFD = 60, 61, 62
+)
+
+// stampOf takes the script of a shell for a part of the program.
+func stampOf(user userpath.FS, program string, args []string, directory string) (s Stamp) {
+	files := []string{program}
+	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
+		files = append(files, pathFrom(directory, args[0]))
+	}
+	for _, file := range files {
+		if info, err := user.Stat(file); err == nil {
+			stat := info.Sys().(*syscall.Stat_t)
+			s.Program += fmt.Sprintln(stat.Dev, stat.Ino, stat.Size, info.ModTime().UnixNano())
+		}
+	}
+	if info, err := user.Stat(cmp.Or(directory, ".")); err == nil {
+		stat := info.Sys().(*syscall.Stat_t)
+		s.Directory = fmt.Sprint(stat.Dev, stat.Ino)
+	}
+	return s
+}
+
+// since returns what has changed; empty if nothing has.
+func (s Stamp) since(earlier Stamp) string {
+	switch {
+	case s.Program != earlier.Program:
+		return "the file of the program has changed"
+	case s.Directory != earlier.Directory:
+		return "the working directory was replaced"
+	}
+	return ""
+}
+
+// standbyFiles are the keeper's copies of the files that a program with a Standby inherits.
+type standbyFiles struct{ journal, channel, hook *os.File }
+
+func (f *standbyFiles) close() {
+	for _, file := range []*os.File{f.journal, f.channel, f.hook} {
+		_ = file.Close()
+	}
+}
+
+func newMemoryFile(name string, content []byte) (*os.File, error) {
+	fd, err := memoryFile(name)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), name)
+	if _, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, unix.O_APPEND); err == nil {
+		_, err = file.Write(content)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// overriddenByEnv returns why a parked process cannot be woken, if that would undo the work of env.
+func overriddenByEnv(parked, next Spec) string {
+	_, names := BehindEnv(next)
+	for _, name := range names {
+		if valueOf(parked.Env, name) != valueOf(next.Env, name) {
+			return "the command overrides " + name + ", which changes with the attempt"
+		}
+	}
+	return ""
+}
+
+// prepareStandby wakes the parked process and returns its id, or else adds the files and variables
+// of a Standby to those of a new one.
+func (k *process) prepareStandby(attributes *syscall.ProcAttr, guessed guess) (woken int, err error) {
+	s := k.spec.Standby
+	status := &StandbyStatus{Stamp: guessed.stamp, Cold: s.Cold}
+	k.status.Standby = status
+	switch {
+	case s.parks() && guessed.stamp != *s.Beside: // it may not wait, and would run as a second rank
+		return 0, errors.New(guessed.stamp.since(*s.Beside))
+	case k.pmi != nil:
+		status.Unfit = "the program uses PMI"
+	case k.files.terminal:
+		status.Unfit = "the rank has a terminal"
+	default:
+		err := k.standby.create(s.Hook, k.spec.Tag)
+		switch {
+		case err == nil:
+			status.Journal = int(k.standby.journal.Fd())
+		case s.parks():
+			return 0, err
+		default:
+			status.Unfit = "create a file in memory: " + err.Error()
+		}
+	}
+	if k.parked != nil {
+		if err := k.wakeOrKillParked(status); err != nil {
+			return 0, err
+		}
+		if status.Warm {
+			return k.parked.pid, nil
+		}
+	}
+	if status.Cold != "" {
+		_, _ = fmt.Fprintln(k.files.stderr, "muster: cold start:", status.Cold)
+	}
+	if status.Unfit == "" {
+		k.standby.pass(attributes, guessed.python)
+	}
+	return 0, nil
+}
+
+// wakeOrKillParked wakes the parked process if it can become the program, and else kills it. It
+// records the result in status. The only error is errLate.
+func (k *process) wakeOrKillParked(status *StandbyStatus) (err error) {
+	p := k.parked
+	status.Cold = cmp.Or(status.Unfit, status.Stamp.since(p.stamp), overriddenByEnv(p.spec, k.spec))
+	if status.Cold == "" {
+		status.Cold, err = p.wake(k.spec, &k.files, k.standby.journal)
+	}
+	status.Warm = status.Cold == "" && err == nil
+	if !status.Warm {
+		p.kill()
+		return err
+	}
+	status.Mark = p.spec.Env[len(p.spec.Env)-1] // see Park
+	return nil
+}
+
+// create creates the hook, and a journal unless the agent has passed one.
+func (f *standbyFiles) create(hook []byte, tag uint64) (err error) {
+	f.hook, err = newMemoryFile("muster-hook", hook)
+	if err == nil && f.journal == nil {
+		f.journal, err = newMemoryFile(journalName(tag), nil)
+	}
+	return err
+}
+
+// pass adds the files, and the variables that announce them.
+func (f *standbyFiles) pass(attributes *syscall.ProcAttr, python bool) {
+	const closed = ^uintptr(0)
+	attributes.Files = append(attributes.Files, slices.Repeat([]uintptr{closed}, hookFD+1-len(attributes.Files))...)
+	attributes.Files[journalFD], attributes.Files[hookFD] = f.journal.Fd(), f.hook.Fd()
+	part, search := fmt.Sprint(standbyVariable, "=", os.Getpid()), fmt.Sprint("PYTHONPATH=/proc/self/fd/", hookFD)
+	if f.channel != nil {
+		attributes.Files[channelFD], part = f.channel.Fd(), part+",parked"
+	}
+	if python {
+		part += ",python"
+	}
+	attributes.Env = slices.DeleteFunc(slices.Clone(attributes.Env), func(v string) bool {
+		name, value, _ := strings.Cut(v, "=")
+		if name == "PYTHONPATH" && value != "" {
+			search += ":" + value
+		}
+		return name == "PYTHONPATH" || name == standbyVariable
+	})
+	attributes.Env = append(attributes.Env, part, search)
+}

@@ -1,0 +1,338 @@
+package keeper
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// reach is how far the stop signal has come. Each value includes those before it.
+type reach int
+
+const (
+	reachedNone reach = iota
+	reachedProgram
+	reachedGroup // the process group of the program
+	reachedAll
+)
+
+// endRest ends what the program has left, and names what it may not kill. After a stop, these
+// processes have the rest of the grace period: the program may be a script whose child saves.
+func (k *process) endRest(program int, ended unix.WaitStatus) string {
+	reached, saving := k.noteExit(ended)
+	var until time.Time
+	if saving {
+		until = time.Now().Add(k.spec.Grace) // its agent may be away
+	}
+	if reached < reachedGroup {
+		_ = unix.Kill(-program, k.spec.StopSignal)
+	}
+	if reached < reachedAll && !k.awaitReaped(broadcastDelay) {
+		k.askOtherGroups(program)
+	}
+	if k.awaitReaped(leftoverGrace) {
+		return ""
+	}
+	k.unlessOver(func() {
+		if k.deadline != nil {
+			until = k.until
+		}
+	})
+	if k.awaitReaped(time.Until(until)) {
+		return ""
+	}
+	return k.killAll(k.killEverything)
+}
+
+// noteExit returns which descendants of the program have had the stop signal. From now on only
+// endRest sends it. saving is true if they got a signal that was not part of a stop order, and may
+// be saving their work.
+func (k *process) noteExit(ended unix.WaitStatus) (reached reach, saving bool) {
+	k.mu.Lock()
+	k.exited = true
+	reached = k.reached
+	k.mu.Unlock()
+	same := k.stopSignals()
+	ending := append([]syscall.Signal{syscall.SIGTERM}, same...)
+	if reached == reachedNone && slices.ContainsFunc(ending, func(s syscall.Signal) bool { return diedOf(ended, s) }) {
+		k.awaitReaped(broadcastDelay) // the keeper may be among the last that a signal to all processes reaches
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	lately := func(s syscall.Signal) bool { return time.Since(k.heard[s]) < echoWindow }
+	switch {
+	case slices.ContainsFunc(same, lately):
+		return reachedAll, true
+	case k.reachedByPassed() == reachedGroup:
+		return max(k.reached, reachedGroup), true
+	}
+	return k.reached, lately(syscall.SIGTERM)
+}
+
+// diedOf reports whether a signal has ended a program, or the child of a script.
+func diedOf(ended unix.WaitStatus, s syscall.Signal) bool {
+	return ended.Signal() == s || ended.ExitStatus() == 128+int(s)
+}
+
+// askOtherGroups sends the stop signal to the process groups that descendants of the program have
+// created, as timeout(1) does.
+func (k *process) askOtherGroups(program int) {
+	done := map[int]bool{program: true, unix.Getpgrp(): true}
+	for _, e := range ownDescendants() {
+		if group, err := unix.Getpgid(e.pid); err == nil && group > 1 && !done[group] {
+			done[group] = true
+			_ = unix.Kill(-group, k.spec.StopSignal)
+		}
+	}
+}
+
+// awaitReaped reports whether all children end within a time.
+func (k *process) awaitReaped(most time.Duration) bool {
+	if isClosed(k.reaped) { // the usual case, in which a timer would wake another thread
+		return true
+	}
+	select {
+	case <-k.reaped:
+		return true
+	case <-time.After(most):
+		return false
+	}
+}
+
+// killAll repeats kill until nothing is left below the keeper, since processes may fork meanwhile.
+// After killTimeout it returns the last result of kill, which names the processes that are left.
+func (k *process) killAll(kill func() string) string {
+	over := time.After(killTimeout)
+	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
+		var left string
+		k.unlessOver(func() { left = kill() })
+		select {
+		case <-k.reaped:
+			return ""
+		case <-over:
+			return left
+		case <-time.After(pause):
+		}
+	}
+}
+
+// obey carries out the orders of one agent after the other. When there has been none for Spec.Keep,
+// it asks the program to end.
+func (k *process) obey() {
+	for control := k.control; control != nil; control = k.awaitAgent() {
+		for lines := bufio.NewScanner(control); lines.Scan(); {
+			var o order
+			if err := json.Unmarshal(lines.Bytes(), &o); err == nil {
+				k.carryOut(o)
+			}
+		}
+		_ = control.Close()
+		if isClosed(k.reaped) {
+			return
+		}
+	}
+}
+
+// carryOut carries out each part of an order. During the start it drops those that need a program.
+func (k *process) carryOut(o order) {
+	if k.isStarting() {
+		o.OOM, o.Signal, o.PMI = 0, 0, nil
+	}
+	k.noteExplanation(o)
+	if o.OOM != 0 {
+		k.oom.recount(o.OOM)
+	}
+	if o.Signal != 0 {
+		time.AfterFunc(broadcastDelay, k.acceptSignal(o))
+	}
+	if o.PMI != nil {
+		k.pmi.obey(*o.PMI)
+	}
+	if o.SendSpec {
+		go k.sendSpec()
+	}
+	if o.Stop {
+		k.stop(o.Grace, o.Delay, o.Reason)
+	}
+}
+
+// noteExplanation keeps the parts of an order that whyEnded may need.
+func (k *process) noteExplanation(o order) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.explanation = cmp.Or(o.Explanation, k.explanation)
+	if o.Warning {
+		k.warning = o.Signal
+	}
+}
+
+const (
+	// stopFile is $MUSTER_PROGRESS.stop. A program that has joined its world gets the order to stop
+	// instead of its host, so its SDK leaves the reason there.
+	stopFile    = "progress.stop"
+	maxStopFile = 4096
+)
+
+// readStopFile returns the reason in the stopFile; empty if there is none, or no log file needs it.
+// It follows no link, since the program controls the file.
+func readStopFile(s Spec) string {
+	dir := cmp.Or(s.SharedDir, s.Dir, s.TempDir)
+	hasFile := s.LogFile != nil || s.StderrFile != nil
+	if !hasFile || dir == "" {
+		return ""
+	}
+	file, err := userpath.Peek(s.User, filepath.Join(dir, stopFile), maxStopFile)
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(file.End))
+}
+
+// whyEnded returns why Muster has ended the program; empty if that has ended by itself.
+func (k *process) whyEnded(ended unix.WaitStatus) string {
+	if why := readStopFile(k.spec); why != "" {
+		return why
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	diedOfWarning := k.warning != 0 && diedOf(ended, k.warning)
+	if k.stoppedFor == "" && diedOfWarning {
+		return "the signal that warns of its time limit (--warn) has ended it"
+	}
+	return k.stoppedFor
+}
+
+// awaitAgent stands in for an agent that has gone, and returns the FIFO with the orders of the next
+// one. It returns nil if none can come. Unless one comes, the program is stopped after Spec.Keep.
+func (k *process) awaitAgent() (control *os.File) {
+	k.files.agentGone()
+	alone := time.AfterFunc(k.spec.Keep, func() {
+		k.stop(k.spec.Grace, broadcastDelay, fmt.Sprintf("its agent was away for longer than --keep %v", k.spec.Keep))
+	})
+	if k.spec.Dir == "" {
+		return nil
+	}
+	unwatch := func() {}
+	if !k.isStarting() {
+		unwatch = k.oom.watchAlone()
+	}
+	control, err := os.OpenFile(filepath.Join(k.spec.Dir, controlFile), os.O_RDONLY, 0) // waits for an agent
+	if err != nil {
+		return nil // the directory is gone, so no agent will come
+	}
+	alone.Stop()
+	unwatch()
+	return control
+}
+
+// notice remembers that a signal went to the keeper's whole group, and so to the program.
+func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
+	for {
+		select {
+		case <-done:
+			return
+		case s := <-signals:
+			k.mu.Lock()
+			k.got[s.(syscall.Signal)], k.heard[s.(syscall.Signal)] = time.Now(), time.Now()
+			k.mu.Unlock()
+		}
+	}
+}
+
+// takeGot reports whether one of these signals went to the keeper itself since a time, and forgets
+// them. The caller holds k.mu.
+func (k *process) takeGot(since time.Time, signals ...syscall.Signal) (got bool) {
+	for _, s := range signals {
+		got = got || k.got[s].After(since)
+		delete(k.got, s)
+	}
+	return got
+}
+
+// stop asks the program to end after a delay, once, and ends everything after the grace period. A
+// later call can only shorten that.
+func (k *process) stop(grace, delay time.Duration, reason string) {
+	k.abandonStart(reason)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	defer k.abandonLater(reason != "")
+	if !k.exited {
+		k.stoppedFor = cmp.Or(k.stoppedFor, reason, k.explanation)
+	}
+	until := time.Now().Add(grace)
+	if k.deadline != nil && !until.Before(k.until) {
+		return
+	}
+	if k.deadline != nil {
+		k.deadline.Stop()
+	}
+	k.until = until
+	k.deadline = time.AfterFunc(grace, func() {
+		k.oom.beforeKill()
+		k.killAll(k.killEverything)
+	})
+	if !k.asked && grace > 0 {
+		k.asked, k.reason = true, reason
+		time.AfterFunc(delay, k.ask)
+	}
+}
+
+// stopSignals returns the signals that count as the stop signal when all processes get them.
+func (k *process) stopSignals() []syscall.Signal {
+	same := []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} // each asks most programs to end
+	if slices.Contains(same, k.spec.StopSignal) {
+		return same
+	}
+	return []syscall.Signal{k.spec.StopSignal}
+}
+
+// ask sends the signal of a stop, unless another one stands in for it: see keeper_pass.go.
+func (k *process) ask() {
+	k.unlessOver(func() {
+		k.sent = true
+		broadcast := k.takeGot(time.Now().Add(-broadcastWindow), k.stopSignals()...)
+		passed := k.reachedByPassed()
+		switch {
+		case broadcast:
+			k.reached = reachedAll
+		case passed != reachedNone:
+			k.reached = passed
+		case !k.exited:
+			k.reached = k.signal(k.spec.StopSignal)
+		}
+		_ = unix.Kill(-k.status.Program, unix.SIGCONT) // one that is stopped would not notice
+	})
+}
+
+// signal sends a signal to the program or its group, and returns which. The caller holds k.mu.
+func (k *process) signal(s syscall.Signal) reach {
+	switch {
+	case k.spec.SignalGroup:
+		_ = unix.Kill(-k.status.Program, s)
+		return reachedGroup
+	case k.exited:
+		return reachedNone
+	}
+	_ = unix.Kill(k.status.Program, s)
+	return reachedProgram
+}
+
+// obeys reports whether a program that was asked to end has ended as such programs do. One that
+// fails has a reason of its own.
+func obeys(s Status, asked syscall.Signal) bool {
+	if s.Signal != 0 {
+		return s.Signal == uint32(asked) || s.Signal == uint32(syscall.SIGKILL)
+	}
+	return s.Code == 0 || s.Code == 128+uint32(asked)
+}

@@ -1,0 +1,159 @@
+package keeper
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/child/keeper/output"
+)
+
+// Status is how a program is.
+type Status struct {
+	// Keeper and Program are process ids; 0 before they run.
+	Keeper, Program int
+	// Hangs is the path for which a slow start waits.
+	Hangs string `json:",omitempty"`
+	// Started is true once the program runs.
+	Started bool
+	// Ended is true once nothing of it is left, or it could not be started.
+	Ended bool
+	// Code and Signal are how the program ended. Failure says why it was not started, why it had to
+	// end, or what killed it.
+	Code    uint32
+	Signal  uint32
+	Failure string
+	// HostFault is true if the program is not the reason: the machine could not start it, was shut
+	// down, or has lost its keeper.
+	HostFault bool `json:",omitempty"`
+	// Ordered is true if the program was asked to end without a reason, as the cluster does. The
+	// agent that has passed that on may be gone.
+	Ordered bool `json:",omitempty"`
+	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.
+	Error string
+	// LogError is why the log is incomplete.
+	LogError string
+	// Unwritten comes with LogError, except from the keeper of an older release.
+	Unwritten *Unwritten `json:",omitempty"`
+	// LogFileError is the first reason why Spec.LogFile or StderrFile could not be written.
+	LogFileError string `json:",omitempty"`
+	// Left names processes that could not be killed.
+	Left string
+	// Late is true if Spec.StartBy had passed, or a used Group was edited. Dir then looks as if it
+	// never had a keeper, and can be used again after Program.Close.
+	Late bool `json:",omitempty"`
+	// Reusable is true if the keeper waits for another Spec.
+	Reusable bool `json:",omitempty"`
+	// Group is Spec.Group while the program runs, unless it is a guest. Afterwards it is set if the
+	// keeper has left the group for another run. The caller of Program.Wait then owns it.
+	Group *Group `json:",omitempty"`
+	// Usage is what the program has used, once it has ended.
+	Usage Usage `json:",omitzero"`
+	// Standby is nil unless the Spec has one.
+	Standby *StandbyStatus `json:",omitempty"`
+}
+
+// Usage is what all processes of a program have used. Memory is anonymous and shared memory in
+// bytes, without the page cache that the kernel can reclaim.
+type Usage struct {
+	// Memory is the present amount while the program runs, and an estimate of the peak afterwards.
+	Memory uint64
+	CPU    time.Duration
+}
+
+// Unwritten is the end of a log that did not reach its disk.
+type Unwritten = output.Unwritten
+
+// Exit codes of programs that could not be started, as shells have them.
+const (
+	CodeCannotRun = 126
+	CodeNotFound  = 127
+)
+
+// UnreadError begins a Status.Error that is no exception of the program.
+const UnreadError = "muster: cannot read the error file "
+
+// Abandoned returns the end of a start that a stop has found waiting for a path.
+func Abandoned(path, reason string) Status {
+	if reason == "" {
+		return Status{Ended: true, Code: CodeCannotRun, Ordered: true, Failure: describeHang(path)}
+	}
+	// With a code in place of the signal, the agent would set its host aside.
+	return Status{Ended: true, Signal: uint32(syscall.SIGTERM), HostFault: true, Failure: reason + "; " + describeHang(path)}
+}
+
+func describeHang(path string) string {
+	if path == "" {
+		return "its start has not finished"
+	}
+	return fmt.Sprintf("the file system of %.200q does not respond", path)
+}
+
+// The files in a Spec.Dir.
+const (
+	statusFile  = "status"
+	newsFile    = "news"
+	controlFile = "control"
+	specFile    = "spec" // only during Program.requestSpec
+)
+
+// storedStatus is a line of the status file. Of is the name that the directory had then; older
+// releases omit it. ResetDir syncs nothing, so a crash of the machine can bring back the lines of
+// an earlier program. Its success must not count for the present one.
+type storedStatus struct {
+	Status
+	Of string
+}
+
+// readStatus returns the zero Status where the keeper has not written one. Each line of the file is
+// a status; the last complete one counts.
+func readStatus(dir string) (s Status, err error) {
+	text, err := os.ReadFile(filepath.Join(dir, statusFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return s, err
+	}
+	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
+		var stored storedStatus
+		if json.Unmarshal(line, &stored) == nil && (stored.Of == "" || stored.Of == filepath.Base(dir)) {
+			return stored.Status, nil
+		}
+	}
+	return s, nil
+}
+
+// statusLine returns the record of a status, for the file in dir and for the agent.
+func statusLine(dir string, s Status) []byte {
+	text, _ := json.Marshal(storedStatus{s, filepath.Base(dir)}) // it has no field that could fail
+	return append(text, '\n')
+}
+
+// writeStatus adds a line to the status file.
+func writeStatus(dir string, s Status) error { return writeStatusLine(dir, s, statusLine(dir, s)) }
+
+// writeStatusLine is writeStatus for a caller that has the statusLine. On a disk that is full, a
+// short line still fits in the block that the file has.
+func writeStatusLine(dir string, s Status, line []byte) error {
+	f, err := openRaw(filepath.Join(dir, statusFile), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	end, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	if _, err := f.WriteAt(line, end); err == nil {
+		return nil
+	}
+	s.Hangs, s.Error, s.LogError, s.Left, s.Unwritten, s.Standby = "", "", "", "", nil, nil // they are of any length
+	_, err = f.WriteAt(statusLine(dir, s), end)
+	return err
+}

@@ -1,0 +1,72 @@
+package shm
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// Remove deletes the files in a list of Watch with the rights of their owner. It spares those
+// that are open or mapped, and those that have changed since the last run of the world.
+func Remove(list string) {
+	var listed unix.Stat_t
+	err := unix.Stat(list, &listed)
+	if err != nil {
+		return
+	}
+	top, _ := os.Open(mountPoint) // else no file can be opened
+	defer top.Close()
+	text, _ := os.ReadFile(list)
+	var dirs []func() // a later run may have added files to them
+	for line := range strings.Lines(string(text)) {
+		owner, inode, path := &syscall.Credential{}, uint64(0), ""
+		if _, err := fmt.Sscanf(line, listLine, &owner.Uid, &owner.Gid, &inode, &path); err != nil {
+			continue
+		}
+		if int(owner.Uid) == os.Geteuid() {
+			owner = nil
+		}
+		remove := func() {
+			_ = userpath.As(owner, nil, func(userpath.FS) { err = removeUnused(top, path, inode, listed.Mtim) })
+		}
+		if remove(); err == unix.ENOTEMPTY {
+			dirs = append(dirs, remove)
+		}
+	}
+	for _, remove := range dirs {
+		remove()
+	}
+}
+
+func removeUnused(top *os.File, path string, inode uint64, lastRun unix.Timespec) error {
+	dir, err := userpath.OpenBelow(int(top.Fd()), filepath.Dir(path), userpath.OnlyPath)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	fd, err := userpath.OpenBelow(dir, filepath.Base(path), unix.O_NONBLOCK)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	var f unix.Stat_t
+	switch err := unix.Fstat(fd, &f); {
+	case err != nil || f.Ino != inode:
+		return err
+	case f.Mode&unix.S_IFMT == unix.S_IFDIR:
+		return unix.Unlinkat(dir, filepath.Base(path), unix.AT_REMOVEDIR)
+	case f.Ctim.Nano() > lastRun.Nano():
+		return nil
+	}
+	// The kernel grants this lease only if no other process has the file, in whatever namespace.
+	if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		return err
+	}
+	return unix.Unlinkat(dir, filepath.Base(path), 0)
+}

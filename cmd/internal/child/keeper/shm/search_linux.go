@@ -1,0 +1,173 @@
+package shm
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+const (
+	mountPoint = "/dev/shm"
+	// batchSize files are open at once, in each of at most maxDepth directories.
+	batchSize, maxDepth = 256, 16
+	// A group that shows no such memory may still have some pages, since its counters lag. Those are
+	// worth only glanceEntries entries, so that staged data delays no restart.
+	glanceEntries = 2048
+	// listLine is a line of a list: user, group, inode and the path below mountPoint. Agents of later
+	// releases read it. A directory follows its files.
+	listLine = "%d %d %d %q\n"
+)
+
+// search finds the files of one run.
+type search struct {
+	group  string   // the directory of its control group for memory
+	stat   *os.File // the memory.stat of that
+	uid    uint32
+	start  unix.Stat_t // of a file that was made just before the run
+	budget budget
+	// turn is locked during a measurement, which other keepers of the user would disturb.
+	turn  *os.File
+	found bytes.Buffer
+	seen  int // entries
+}
+
+// Watch precedes the start of a program. note adds the files that it has made to a list, and sets
+// the time of that list to the present. group is the directory of the program's control group for
+// memory. user is nil for that of this process.
+func Watch(list, group string, user *syscall.Credential) (note func()) {
+	s := &search{group: group, uid: uint32(os.Geteuid())}
+	if err := s.markStart(); err != nil {
+		return func() {}
+	}
+	if user != nil {
+		s.uid = user.Uid
+	}
+	return func() {
+		s.budget = newBudget()
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			s.note(list, user)
+		}()
+		select {
+		case <-done:
+		case <-time.After(hungTimeout):
+		}
+	}
+}
+
+// markStart relies on tmpfs to number its inodes in order. It has no time of birth before Linux
+// 5.18.
+func (s *search) markStart() error {
+	fd, err := unix.Open(mountPoint, unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return unix.Fstat(fd, &s.start)
+}
+
+func (s *search) hasChanged(f *unix.Stat_t) bool { return f.Ctim.Nano() >= s.start.Ctim.Nano() }
+
+func (s *search) isNew(f *unix.Stat_t) bool {
+	return f.Uid == s.uid && f.Ino > s.start.Ino && s.hasChanged(f)
+}
+
+func (s *search) note(list string, user *syscall.Credential) {
+	s.turn, _ = os.OpenFile(filepath.Join(filepath.Dir(list), fmt.Sprint("turn-", s.uid)), os.O_RDONLY|os.O_CREATE, 0o600)
+	defer s.turn.Close()
+	s.stat, _ = os.Open(filepath.Join(s.group, "memory.stat")) // without either, no file is found
+	defer s.stat.Close()
+	_ = userpath.As(user, nil, func(userpath.FS) {
+		if top, err := os.Open(mountPoint); err == nil {
+			s.walk(top, ".")
+		}
+	})
+	if s.found.Len() > 0 {
+		if f, err := os.OpenFile(list, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
+			_, _ = s.found.WriteTo(f) // on a full disk the files stay
+			_ = f.Close()
+		}
+	}
+	_ = os.Chtimes(list, time.Time{}, time.Now())
+}
+
+// walk searches a directory, and closes it. A new one counts as the run's if it has such files.
+func (s *search) walk(dir *os.File, path string) {
+	defer dir.Close()
+	var self unix.Stat_t
+	if unix.Fstat(int(dir.Fd()), &self) != nil || strings.Count(path, "/") >= maxDepth {
+		return
+	}
+	changed := s.hasChanged(&self)
+	if !changed {
+		// Only a subdirectory can have new files. This spares restarts a walk through staged data.
+		hasSubdirectories := self.Nlink > 2
+		if !hasSubdirectories || s.counters()["shmem"] == 0 {
+			return
+		}
+	}
+	before := s.found.Len()
+	for s.mayContinue() {
+		entries, _ := dir.ReadDir(batchSize)
+		if len(entries) == 0 {
+			break
+		}
+		s.seen += len(entries)
+		s.searchBatch(dir, path, entries, changed)
+	}
+	if s.found.Len() > before && s.isNew(&self) {
+		fmt.Fprintf(&s.found, listLine, self.Uid, self.Gid, self.Ino, path)
+	}
+}
+
+// mayContinue reports whether there is time for another batch, and a reason to read one.
+func (s *search) mayContinue() bool {
+	if !s.budget.allows(searchTimeout) {
+		return false
+	}
+	return s.seen < glanceEntries || s.counters()["shmem"] > 0
+}
+
+// searchBatch walks the subdirectories among some entries of a directory. If that directory has
+// changed, it also lists the run's files among them.
+func (s *search) searchBatch(dir *os.File, path string, entries []os.DirEntry, changed bool) {
+	var files []candidate
+	for _, e := range entries {
+		below := filepath.Join(path, e.Name())
+		switch {
+		case e.IsDir():
+			if fd, err := userpath.OpenBelow(int(dir.Fd()), e.Name(), unix.O_DIRECTORY); err == nil {
+				s.walk(os.NewFile(uintptr(fd), below), below)
+			}
+		case e.Type().IsRegular() && changed:
+			files = s.appendIfNew(files, dir, below)
+		}
+	}
+	for _, f := range s.charged(files) {
+		fmt.Fprintf(&s.found, listLine, f.Uid, f.Gid, f.Ino, f.path)
+	}
+	for _, f := range files {
+		_ = unix.Close(f.fd)
+	}
+}
+
+func (s *search) appendIfNew(files []candidate, dir *os.File, path string) []candidate {
+	fd, err := userpath.OpenBelow(int(dir.Fd()), filepath.Base(path), unix.O_NONBLOCK|unix.O_NOATIME)
+	if err != nil {
+		return files
+	}
+	if f := (candidate{fd: fd, path: path}); unix.Fstat(fd, &f.Stat_t) == nil && s.isNew(&f.Stat_t) && f.chooseSample() {
+		return append(files, f)
+	}
+	_ = unix.Close(fd)
+	return files
+}

@@ -1,0 +1,171 @@
+package mpirun
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// signalExit plus the number of a signal is the exit code that shells report for it.
+const signalExit = 128
+
+// supervisor is the state of Hold. It starts the daemons of a place, and collects their exits.
+type supervisor struct {
+	name hostName
+
+	mu       sync.Mutex
+	launches map[string]*launch
+	running  map[int]*launch // by process id
+}
+
+// launch is a command that was started, or has failed to.
+type launch struct {
+	ended chan struct{}
+	code  int // set before ended is closed
+}
+
+func (l *launch) end(code int) {
+	l.code = code
+	close(l.ended)
+}
+
+// Hold starts the commands that Deliver passes to a directory, and returns an exit code after
+// SIGTERM. If patient, it first waits for all their processes, which may be saving their work.
+//
+// The end of a daemon does not end it. mpirun reports that, and a script may run another mpirun.
+// terminated is closed for a SIGTERM that may have preceded the call.
+func Hold(terminated <-chan struct{}, path string, patient bool) (code int, err error) {
+	// All other signals are dropped: mpirun passes its own on. Ignored ones would be inherited.
+	signal.Notify(make(chan os.Signal, 1))
+	stop, children := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
+	signal.Notify(children, syscall.SIGCHLD)
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil { // daemons leave their parents
+		return 0, fmt.Errorf("become the reaper of the daemons: %w", err)
+	}
+	dir, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer dir.Close()
+	listener, err := net.Listen("unix", socketIn(dir)) // only the rank's user can enter the directory
+	if err != nil {
+		return 0, err
+	}
+	defer listener.Close()
+	s := &supervisor{launches: map[string]*launch{}, running: map[int]*launch{}}
+	failed := make(chan error, 1)
+	go func() { failed <- s.accept(listener) }()
+	for stopping := false; ; {
+		select {
+		case err := <-failed:
+			return 0, err
+		case <-stop:
+			stopping = true
+		case <-terminated:
+			stopping, terminated = true, nil
+		case <-children:
+		}
+		if left := s.reap(); stopping && (!patient || !left) {
+			return signalExit + int(syscall.SIGTERM), nil
+		}
+	}
+}
+
+func (s *supervisor) accept(listener net.Listener) error {
+	for {
+		conn, err := listener.Accept()
+		if err != nil {
+			return err
+		}
+		go s.serve(conn)
+	}
+}
+
+func (s *supervisor) serve(conn net.Conn) {
+	defer conn.Close()
+	var q request
+	if json.NewDecoder(io.LimitReader(conn, maxRequest)).Decode(&q) != nil || len(q.Command) == 0 {
+		return
+	}
+	gone := make(chan struct{})
+	go func() {
+		_, _ = io.Copy(io.Discard, conn)
+		close(gone)
+	}()
+	l := s.startOnce(q)
+	select {
+	case <-l.ended:
+		_ = json.NewEncoder(conn).Encode(l.code)
+	case <-gone:
+	}
+}
+
+// startOnce returns the launch of a request, and starts it if it is new.
+func (s *supervisor) startOnce(q request) *launch {
+	s.mu.Lock()
+	defer s.mu.Unlock() // so that reap finds the process
+	if l := s.launches[q.Launch]; l != nil {
+		return l
+	}
+	l := &launch{ended: make(chan struct{})}
+	s.launches[q.Launch] = l
+	if pid, err := s.start(q); err == nil {
+		s.running[pid] = l
+	} else {
+		fmt.Fprintln(os.Stderr, "muster: cannot start a daemon of mpirun:", err)
+		l.end(keeper.CodeCannotRun)
+	}
+	return l
+}
+
+func (s *supervisor) start(q request) (pid int, err error) {
+	if !strings.HasPrefix(q.Launch, attemptOfRank()) {
+		return 0, errors.New("that mpirun belongs to another attempt")
+	}
+	_, machine, _ := strings.Cut(q.Launch, "@")
+	if name := s.name.other(machine); name != "" {
+		if pid, err = startRenamed(name, q.Command); err == nil {
+			return pid, nil
+		}
+		warnOfName(err)
+	}
+	return spawn(q.Command, syscall.SysProcAttr{})
+}
+
+func spawn(command []string, attributes syscall.SysProcAttr) (pid int, err error) {
+	attributes.Setpgid = true // with --signal-to group, the signals of this rank are not for the daemon
+	return syscall.ForkExec(command[0], command, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: &attributes})
+}
+
+// reap collects the children that have ended, and reports whether others are left.
+func (s *supervisor) reap() (left bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for {
+		var status unix.WaitStatus
+		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
+		if pid <= 0 {
+			return !errors.Is(err, unix.ECHILD)
+		}
+		switch l := s.running[pid]; {
+		case l == nil:
+		case status.Signaled():
+			l.end(signalExit + int(status.Signal()))
+		default:
+			l.end(status.ExitStatus())
+		}
+		delete(s.running, pid)
+	}
+}

@@ -1,0 +1,70 @@
+package cgroup
+
+import (
+	"cmp"
+	"errors"
+	"path/filepath"
+
+	"github.com/opencontainers/cgroups"
+	"github.com/opencontainers/cgroups/fs"
+	"github.com/opencontainers/cgroups/fs2"
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+const (
+	// leastMemory is the lowest limit. With less, starting a program fails as if the host were full.
+	leastMemory = 8 << 20
+	// leastProcesses leaves room for the thread of the keeper that starts the program.
+	leastProcesses = 2
+	// maxProcesses is the greatest limit that the kernel accepts.
+	maxProcesses = 1 << 22
+	// The kernel accepts a quota of 1 ms or more in a period of at most 1 s.
+	usualPeriodUs, longPeriodUs, leastQuotaUs = 100_000, 1_000_000, 1000
+)
+
+// limit sets the limits of a group.
+func (t *Tree) limit(g *keeper.Group, l Limits) error {
+	r := &cgroups.Resources{
+		SkipDevices: true,
+		PidsLimit:   new(int64(min(max(cmp.Or(l.Processes, t.each), leastProcesses), maxProcesses))),
+		// The second is the limit of memory and swap together.
+		Memory: int64(g.MemoryBytes), MemorySwap: int64(g.MemoryBytes),
+	}
+	if milli := uint64(l.MilliCPUs); milli > 0 {
+		if r.CpuPeriod = usualPeriodUs; milli*usualPeriodUs/1000 < leastQuotaUs {
+			r.CpuPeriod = longPeriodUs
+		}
+		r.CpuQuota = int64(milli * r.CpuPeriod / 1000)
+		// On a busy host a run weighs as much as one without a limit for each of its processors.
+		r.CpuShares, r.CpuWeight = min(max(milli*1024/1000, 2), 1<<18), min(max(milli/10, 1), 10_000)
+	}
+	if !g.Unified {
+		return limit1(g, r)
+	}
+	manager, err := fs2.NewManager(&cgroups.Cgroup{Resources: r}, g.Pids)
+	if err != nil {
+		return err
+	}
+	return manager.Set(r)
+}
+
+// limit1 does not use the library's manager, which would visit all controllers of the machine.
+func limit1(g *keeper.Group, r *cgroups.Resources) error {
+	if r.Memory > 0 {
+		if !cgroups.PathExists(filepath.Join(g.Memory, "memory.memsw.limit_in_bytes")) { // swap is not counted
+			r.MemorySwap, r.MemorySwappiness = 0, new(uint64(0))
+		}
+		if err := new(fs.MemoryGroup).Set(g.Memory, r); err != nil {
+			return err
+		}
+	}
+	if g.CPU != "" {
+		// EINVAL means that a group above has a lower quota, which then applies.
+		if err := new(fs.CpuGroup).Set(g.CPU, r); err != nil && !errors.Is(err, unix.EINVAL) {
+			return err
+		}
+	}
+	return new(fs.PidsGroup).Set(g.Pids, r)
+}

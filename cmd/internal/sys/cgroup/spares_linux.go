@@ -1,0 +1,82 @@
+package cgroup
+
+import (
+	"slices"
+	"time"
+
+	"muster/cmd/internal/child/keeper"
+)
+
+// spareTime is how long the group of an ended run waits for another run. The restart of a large
+// world takes seconds.
+const spareTime = 4 * time.Second
+
+// spare is a group that keeper.Program.Wait has returned.
+type spare struct {
+	group  *keeper.Group
+	limits Limits
+	since  time.Time
+}
+
+// Recycle lets Create use the group of an ended run again, which was created with these limits.
+func (t *Tree) Recycle(g *keeper.Group, l Limits) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spares = append(t.spares, spare{g, l, time.Now()})
+}
+
+// Trim removes the groups of Recycle that no run has needed for a while, and withdraws the reserves
+// of slots that have become free.
+func (t *Tree) Trim() {
+	t.trim(spareTime)
+	t.adjustBound(0)
+}
+
+func (t *Tree) trim(age time.Duration) {
+	t.mu.Lock()
+	var old []spare
+	for len(t.spares) > 0 && time.Since(t.spares[0].since) >= age {
+		old, t.spares = append(old, t.spares[0]), t.spares[1:]
+	}
+	t.mu.Unlock()
+	for _, s := range old {
+		s.group.Remove()
+	}
+}
+
+// noteFresh stores the settings of a new group, if it is the first with its limits and may become
+// a spare.
+func (t *Tree) noteFresh(g *keeper.Group, l Limits) {
+	const maxKinds = 100
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g.Unified || g.MemoryBytes > 0 || t.fresh[l] != "" {
+		return
+	}
+	if t.fresh == nil || len(t.fresh) >= maxKinds {
+		t.fresh = map[Limits]string{}
+	}
+	t.fresh[l] = g.ReadSettings()
+}
+
+// reuse turns a spare group into g, and reports whether it could.
+func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
+	t.mu.Lock()
+	i := len(t.spares) - 1 // the newest, whose keeper the processor's caches may still have
+	for i >= 0 && t.spares[i].limits != l {
+		i--
+	}
+	if i < 0 {
+		t.mu.Unlock()
+		return false
+	}
+	used, fresh := t.spares[i].group, t.fresh[l]
+	t.spares = slices.Delete(t.spares, i, i+1)
+	t.mu.Unlock()
+	if used.Settings != fresh || used.Become(g) != nil {
+		used.Remove()
+		g.Remove()
+		return false
+	}
+	return true
+}
