@@ -159,7 +159,7 @@ func New(cfg Config) (*Agent, error) {
 		monitor: monitor{worlds: map[machine.Generation]*hang{}, probes: cfg.State.IsLocal()},
 		checks:  checks{byWorld: map[machine.Generation]*checked{}},
 	}
-	a.keepers = cmp.Or(machine.Keepers(cfg.State.Machine()), &keeper.Starter{})
+	a.keepers = cmp.Or(cfg.State.Machine().Keepers(), &keeper.Starter{})
 	cfg.Ports.UseMachine(cfg.State.Machine())
 	orders, err := cfg.State.Orders()
 	if err != nil {

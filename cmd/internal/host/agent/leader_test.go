@@ -45,28 +45,36 @@ var theHost = &musterv1.ProcRef{Role: musterv1.Role_ROLE_HOST, Incarnation: 1}
 // startAgent starts an agent, and on it a shell script for each rank of world w. The order numbers
 // are the ranks plus 1. stop ends the agent.
 func startAgent(t testing.TB, state *statedir.Dir, hang *musterv1.HangPolicy, scripts ...string) (l *leader, agent *Agent) {
+	var orders []*musterv1.Order
+	for i, script := range scripts {
+		orders = append(orders, &musterv1.Order{Id: uint64(i + 1), Proc: theHost, What: &musterv1.Order_Spawn{Spawn: &musterv1.SpawnOrder{
+			Proc: &musterv1.ProcRef{World: "w", Rank: uint32(i)}, Generation: 1, Exec: &musterv1.Exec{Program: "sh", Args: []string{"-c", script}},
+			WorldSize: uint32(len(scripts)), MasterPort: 1, Hang: hang,
+		}}})
+	}
+	return startAgentWith(t, orders, func(cfg *Config) { cfg.State = state })
+}
+
+// startAgentWith starts an agent that gets some orders. configure must at least set its State.
+func startAgentWith(t testing.TB, orders []*musterv1.Order, configure func(*Config)) (l *leader, agent *Agent) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	l = &leader{address: listener.Addr().String()}
+	l = &leader{address: listener.Addr().String(), orders: orders}
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, l)
 	musterv1grpc.RegisterMemberServiceServer(server, l)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
-	for i, script := range scripts {
-		l.orders = append(l.orders, &musterv1.Order{Id: uint64(i + 1), Proc: theHost, What: &musterv1.Order_Spawn{Spawn: &musterv1.SpawnOrder{
-			Proc: &musterv1.ProcRef{World: "w", Rank: uint32(i)}, Generation: 1, Exec: &musterv1.Exec{Program: "sh", Args: []string{"-c", script}},
-			WorldSize: uint32(len(scripts)), MasterPort: 1, Hang: hang,
-		}}})
-	}
 	c, err := client.New(client.Config{Servers: []string{l.address}, Insecure: true})
 	require.NoError(t, err)
 	ports, err := machine.ParsePorts("1")
 	require.NoError(t, err)
-	agent, err = New(Config{
-		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, State: state, Ports: ports, Output: logs.Store{Dir: t.TempDir()},
+	cfg := Config{
+		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, Ports: ports, Output: logs.Store{Dir: t.TempDir()},
 		Keep: time.Minute, Logger: hclog.NewNullLogger(),
-	})
+	}
+	configure(&cfg)
+	agent, err = New(cfg)
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(t.Context())
 	hurry, ended := make(chan struct{}), make(chan error)
@@ -121,6 +129,10 @@ func (l *leader) Session(s musterv1grpc.MemberService_SessionServer) error {
 			send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: &musterv1.Welcome{Epoch: 1, RaftTerm: 1}}})
 			for _, o := range l.orders {
 				send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Order{Order: o}})
+				if o.GetSpawn().GetExec().GetImage() != nil {
+					release := &musterv1.Notices{Host: theHost, Released: []uint64{o.Id}}
+					send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Notices{Notices: release}})
+				}
 			}
 			continue
 		case m.GetReport() != nil:

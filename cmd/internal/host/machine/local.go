@@ -20,18 +20,12 @@ import (
 // Local returns the machine on which this process runs.
 func Local() Machine { return &localMachine{writeback: writeback{write: writeRange}} }
 
-// Keepers returns the starter of a Local machine, and nil for any other.
-func Keepers(m Machine) *keeper.Starter {
-	if local, ok := m.(*localMachine); ok {
-		return &local.keepers
-	}
-	return nil
-}
-
 type localMachine struct {
 	keepers   keeper.Starter
 	writeback writeback
 }
+
+func (m *localMachine) Keepers() *keeper.Starter { return &m.keepers }
 
 func (m *localMachine) Start(spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
 	return AsProgram(m.keepers.Start(spec, mark, files))

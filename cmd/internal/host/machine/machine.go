@@ -19,6 +19,8 @@ type Machine interface {
 	Adopt(dir, mark string) (Program, error)
 	Find(except []Program) []Stray
 	Uptime() time.Duration
+	// Keepers returns nil in the simulation.
+	Keepers() *keeper.Starter
 	// Boot is a text that changes when the machine starts again; empty if it is unknown.
 	Boot() string
 

@@ -87,7 +87,7 @@ func (d *Dir) Path() string { return d.path }
 func (d *Dir) Machine() machine.Machine { return d.machine }
 
 // IsLocal reports whether that machine is the one of this process.
-func (d *Dir) IsLocal() bool { return machine.Keepers(d.machine) != nil }
+func (d *Dir) IsLocal() bool { return d.machine.Keepers() != nil }
 
 // Close lets another agent have the directory.
 func (d *Dir) Close() error {

@@ -176,6 +176,8 @@ func (m *agentMachine) Find(except []hostmachine.Program) (all []hostmachine.Str
 	return all
 }
 
+func (*agentMachine) Keepers() *keeper.Starter { return nil }
+
 func (m *agentMachine) Uptime() time.Duration { return m.host.uptime() }
 
 func (m *agentMachine) Boot() string {
