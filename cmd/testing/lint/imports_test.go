@@ -57,7 +57,7 @@ var serverParts = []string{"raftnode", "system", "transport/server", "transport/
 
 // equipment serves tests alone.
 var equipment = []string{
-	"cmd/testing/**", "fsm/fsmtest", "raftnode/raftnodetest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
+	"cmd/testing/**", sys + "exe/exetest", "fsm/fsmtest", "raftnode/raftnodetest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
 }
 
 // command returns the rule for a package of the command line. Each may parse, call and print.
@@ -110,13 +110,13 @@ var rules = []rule{
 	},
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	hostPart("agent", host+"**", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("agent", host+"**", sys+"peer", sys+"proc", sys+"pythonpath", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("series", "system/output/bounds"),
 	hostPart("logs", host+"series", sys+"atomicfile", "system/output/bounds", "transport/client"),
-	hostPart("stacks", host+"rankenv", "system/output/bounds"),
-	hostPart("collectives", child+"sshd", "fsm/id"),
+	hostPart("stacks", sys+"proc", host+"rankenv", "system/output/bounds"),
+	hostPart("collectives", sys+"peer", sys+"pythonpath", "fsm/id"),
 	hostPart("pmi", "transport/client"),
 	{packages: []string{host + "standby"}, may: []string{"std"}},
 	hostPart("statedir", "transport/client", "transport/smallfile"),
@@ -125,9 +125,9 @@ var rules = []rule{
 	hostPart("hardware"),
 	hostPart("images", child+"puller", host+"rankenv", child+"container", "transport/client", "transport/image", ociSpec, "tags.cncf.io/**"),
 	hostPart("machine", sys+"atomicfile", "transport/archive", "transport/smallfile"),
-	{packages: []string{in + "host"}},
+	{packages: []string{in + "host", in + "child", in + "sys"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
-	{packages: []string{sys + "cgroup"}, may: []string{child + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
+	{packages: []string{sys + "cgroup"}, may: []string{sys + "cgroupfs", sys + "proc", "github.com/opencontainers/cgroups/**", unix, "std"}},
 	{
 		packages: []string{child + "container"},
 		may:      []string{child + "keeper", "transport/environ", ociSpec, "github.com/cyphar/filepath-securejoin", unix, "std"},
@@ -139,12 +139,19 @@ var rules = []rule{
 			"github.com/cyphar/filepath-securejoin", "github.com/klauspost/compress/gzip", protobuf, unix, "std",
 		},
 	},
-	{packages: []string{child + "mpirun"}, may: []string{child + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
-	{packages: []string{child + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/creack/pty", unix, "std"}},
+	{packages: []string{child + "mpirun"}, may: []string{child + "keeper", sys + "exe", sys + "proc", "proto/muster/v1", "transport/client", unix, "std"}},
+	{packages: []string{child + "sshd"}, may: []string{sys + "peer", "golang.org/x/crypto/ssh", "github.com/creack/pty", unix, "std"}},
 	// Each rank pays for the memory of its keeper.
-	{packages: []string{child + "keeper"}, may: []string{child + "keeper/output", child + "keeper/shm", sys + "userpath", unix, "std"}},
+	{
+		packages: []string{child + "keeper"},
+		may:      []string{child + "keeper/output", child + "keeper/shm", sys + "cgroupfs", sys + "exe", sys + "pmi", sys + "proc", sys + "userpath", unix, "std"},
+	},
 	{packages: []string{child + "keeper/output", child + "keeper/shm"}, may: []string{sys + "userpath", unix, "std"}},
-	{packages: []string{sys + "userpath"}, may: []string{unix, "std"}},
+	{packages: []string{sys + "cgroupfs"}, may: []string{sys + "proc", unix, "std"}},
+	{packages: []string{sys + "pmi"}, may: []string{sys + "exe", unix, "std"}},
+	{packages: []string{sys + "exe"}, may: []string{sys + "userpath", "std"}},
+	{packages: []string{sys + "exe/exetest"}, may: []string{sys + "exe", "github.com/stretchr/**", "std"}},
+	{packages: []string{sys + "userpath", sys + "proc", sys + "peer"}, may: []string{unix, "std"}},
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/environ", "transport/tlsconf", protobuf, "std"}},
 	{packages: []string{in + "terminal"}, may: []string{host + "logs", child + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
@@ -155,11 +162,11 @@ var rules = []rule{
 	{
 		packages: []string{child + "batchnode"},
 		may: []string{
-			in + "slurm", child + "keeper", child + "sshd", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
-			child + "container", sys + "userpath", "transport/image", host + "collectives",
+			in + "slurm", child + "keeper", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
+			child + "container", sys + "userpath", "transport/image", sys + "exe", sys + "peer", sys + "pmi", sys + "proc", sys + "pythonpath",
 		},
 	},
-	{packages: []string{sys + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
+	{packages: []string{sys + "atomicfile", sys + "pythonpath", in + "console", "system/output/bounds"}, may: []string{"std"}},
 
 	// These run servers and agents in one process.
 	{
@@ -398,6 +405,35 @@ func TestImports_Layers(t *testing.T) {
 	for _, pkg := range []string{"parse", "render", "terminal", "slurm", "daemon", "host/agent", "child/keeper"} {
 		require.False(t, allowed(in+pkg, "muster/"+in+"launch"), "%s imports launch", pkg)
 		require.False(t, allowed(in+pkg, "muster/"+in+"node"), "%s imports node", pkg)
+	}
+}
+
+// TestImports_HostSidePointsDown: host may import child, and both may import sys. No rule allows
+// the reverse.
+func TestImports_HostSidePointsDown(t *testing.T) {
+	above := map[string][]string{child + "**": {host + "**"}, sys + "**": {host + "**", child + "**"}}
+	all := packages(t)
+	for layer, higher := range above {
+		for _, pkg := range all {
+			for _, imported := range all {
+				if match(layer, pkg) && matchAny(higher, imported) {
+					require.NotEmpty(t, checkImports(pkg, []string{module + "/" + imported}), "%s may import %s", pkg, imported)
+				}
+			}
+		}
+	}
+}
+
+// TestImports_KeeperStaysSmall: each rank pays for the memory of its keeper, so that links neither
+// package net nor any library but x/sys.
+func TestImports_KeeperStaysSmall(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "-tags", "alone", module+"/cmd/keeper").Output()
+	require.NoError(t, err)
+	reached := strings.Fields(string(out))
+	require.Contains(t, reached, module+"/"+sys+"proc")
+	require.NotContains(t, reached, "net")
+	for _, pkg := range reached {
+		require.True(t, matchAny([]string{module + "/**", unix, "std"}, pkg), "the keeper links %s", pkg)
 	}
 }
 

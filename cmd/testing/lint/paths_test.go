@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -17,7 +18,13 @@ var (
 	hangingCall = regexp.MustCompile(`\buserpath\.(As|Follow|FS)\b`)
 )
 
-// pathCalls counts them in each file of the agent and the keeper. Raise a count only if the comment
+// countedPackages have the code of the agent, the keeper and the puller.
+var countedPackages = []string{
+	host + "**", child + "keeper/**", child + "puller/**",
+	sys + "cgroupfs", sys + "exe", sys + "peer", sys + "pmi", sys + "proc", sys + "pythonpath",
+}
+
+// pathCalls counts the matches of pathCall in each of their files. Raise a count only if the comment
 // above it holds for the new call. A path that a user has named needs package userpath.
 var pathCalls = map[string]int{
 	// The agent's own directories, configuration and tools. No user can change a name on the way.
@@ -32,18 +39,17 @@ var pathCalls = map[string]int{
 	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
 	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,
 
-	// Files of the kernel. No link of a user's process is followed, and keeper.ReadProc reads
+	// Files of the kernel. No link of a user's process is followed, and proc.Read reads
 	// those that can hang.
 	"agent/exec_streams": 1, "hardware/capacity": 1, "hardware/capacity_linux": 1, "hardware/devices": 1, "hardware/devices_amd": 3,
 	"hardware/processors": 1, "stacks/dump": 2, "stacks/thread": 3,
 	"gpu/amd": 2, "gpu/inventory": 6,
-	"keeper/caller_binary": 2, "keeper/caller_families": 3, "keeper/caller_find": 8, "keeper/caller_group_reuse": 1, "keeper/caller_orphans": 3,
-	"keeper/caller_proc_reader": 1, "keeper/caller_standby": 2, "keeper/caller_usage": 1,
-	"keeper/keeper_descendants": 1, "keeper/keeper_fault": 1, "keeper/keeper_files": 1, "keeper/keeper_group": 2,
+	"keeper/caller_binary": 2, "keeper/caller_families": 3, "keeper/caller_find": 8, "keeper/caller_orphans": 3,
+	"keeper/caller_standby": 2, "keeper/keeper_fault": 1, "keeper/keeper_files": 1, "keeper/keeper_group": 2,
 	"keeper/keeper_guard": 2, "keeper/keeper_inherit_linux": 1, "keeper/keeper_kernel_log": 2, "keeper/keeper_main": 2,
-	"keeper/keeper_memory_linux": 1, "keeper/keeper_oom": 1, "keeper/keeper_standby_park": 1, "keeper/shared_group": 5,
-	"keeper/shared_group_visits": 1,
-	"keeper/shared_control":      1, "keeper/shared_memory_limit": 4, "keeper/shared_processes": 5,
+	"keeper/keeper_memory_linux": 1, "keeper/keeper_oom": 1, "keeper/keeper_standby_park": 1, "keeper/shared_memory_limit": 4,
+	"cgroupfs/control": 1, "cgroupfs/group": 1, "cgroupfs/remove": 5, "cgroupfs/visits": 1,
+	"proc/descendants": 3, "proc/reader": 1, "proc/table": 3, "proc/usage": 1,
 
 	// Directories that users can change, which are entered with userpath.OpenBelow alone.
 	"machine/disk_remove":     6,
@@ -66,8 +72,8 @@ func TestPaths_OfUsersGoThroughUserpath(t *testing.T) {
 		if match(host+"**", name) {
 			require.Empty(t, hangingCall.FindString(texts[name]), "%s could hang the agent; use a keeper.Reader", name)
 		}
-		if n := len(pathCall.FindAllString(texts[name], -1)); n > 0 && matchAny([]string{host + "**", child + "keeper/**", child + "puller/**"}, name) {
-			found[strings.NewReplacer(host, "", child, "", in, "", ".go", "").Replace(name)] = n
+		if n := len(pathCall.FindAllString(texts[name], -1)); n > 0 && matchAny(countedPackages, path.Dir(name)) {
+			found[strings.NewReplacer(host, "", child, "", sys, "", in, "", ".go", "").Replace(name)] = n
 		}
 	}
 	require.Equal(t, pathCalls, found, "see pathCalls")

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/child/container"
-	"muster/cmd/internal/child/sshd"
+	"muster/cmd/internal/sys/peer"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -72,7 +72,7 @@ func (n *node) callAgentOnce(ctx context.Context, request AgentRequest) (reply A
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	// The request may have credentials, and anyone can take the name of a socket that is gone.
-	if pid, user, err := sshd.PeerOf(conn); err != nil || pid != agent.PID || user != agent.User {
+	if pid, user, err := peer.Of(conn); err != nil || pid != agent.PID || user != agent.User {
 		return reply, errors.New("another process has the socket of the agent")
 	}
 	if err := json.NewEncoder(conn).Encode(request); err != nil {

@@ -2,7 +2,6 @@ package batchnode
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -13,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/proc"
 )
 
 // A node starts each task in a process group of its own, and adopts all orphans. So each process
@@ -39,7 +38,7 @@ type children struct {
 
 // adoptOrphans returns the children of this process. Nothing else in it may wait for a child.
 func adoptOrphans() (*children, error) {
-	if err := keeper.BecomeReaper(); err != nil {
+	if err := proc.BecomeReaper(); err != nil {
 		return nil, fmt.Errorf("become the reaper of the tasks: %w", err)
 	}
 	c := &children{running: map[int]chan<- Status{}, steps: map[int]int{}, relays: map[int]int{}}
@@ -60,7 +59,7 @@ type process struct {
 	dir     string
 	env     []string
 	files   []*os.File
-	ulimits *keeper.Ulimits
+	ulimits *proc.Ulimits
 	step    int
 }
 
@@ -72,7 +71,7 @@ func (c *children) start(p process) (int, <-chan Status, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock() // so that reap finds the process
-	restore := p.ulimits.Lend()
+	restore := p.ulimits.LendKeepingFileLimit()
 	pid, err := syscall.ForkExec(p.path, p.args, attributes)
 	restore()
 	if err != nil {
@@ -90,12 +89,7 @@ func (c *children) start(p process) (int, <-chan Status, error) {
 func (c *children) reap() (left bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for {
-		var status unix.WaitStatus
-		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
-		if pid <= 0 {
-			return !errors.Is(err, unix.ECHILD)
-		}
+	return proc.Reap(func(pid int, status unix.WaitStatus) {
 		switch ended := c.running[pid]; {
 		case ended == nil:
 		case status.Signaled():
@@ -104,7 +98,7 @@ func (c *children) reap() (left bool) {
 			ended <- Status{Code: status.ExitStatus()}
 		}
 		delete(c.running, pid)
-	}
+	})
 }
 
 // awaitNone returns when no process is left below this one, or after a time.
@@ -142,14 +136,14 @@ func (c *children) forget(tasks []int) {
 // signal sends a signal to the processes whose step is selected, and returns their number. The
 // signal 0 only counts them.
 func (c *children) signal(selects func(step int) bool, s syscall.Signal) (reached int) {
-	selected := keeper.Descendants(func(child int) bool { return selects(c.originOf(child)) })
+	selected := proc.DescendantsOfChildren(func(child int) bool { return selects(c.originOf(child)) })
 	if s != syscall.SIGKILL {
 		c.mu.Lock()
-		selected = slices.DeleteFunc(selected, func(pid int) bool { return c.relays[pid] > 0 })
+		selected = slices.DeleteFunc(selected, func(e proc.Entry) bool { return c.relays[e.PID] > 0 })
 		c.mu.Unlock()
 	}
-	for _, pid := range selected {
-		_ = unix.Kill(pid, s) // it may have ended
+	for _, e := range selected {
+		_ = unix.Kill(e.PID, s) // it may have ended
 	}
 	return len(selected)
 }

@@ -11,6 +11,7 @@ import (
 
 	"muster/cmd/internal/child/container"
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/exe"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -58,7 +59,7 @@ func (e startError) Unwrap() error { return e.errno }
 // checkProgram returns 0 if a path inside can be run, and ENOENT if it does not exist.
 func (c *nodeContainer) checkProgram(path string) (errno syscall.Errno) {
 	_ = userpath.As(nil, nil, func(host userpath.FS) { // without a user it cannot fail
-		files := host.In(fmt.Sprintf("/proc/%d/root", c.Pid))
+		files := c.files(host)
 		if info, err := files.Stat(path); err != nil {
 			errno = syscall.ENOENT
 		} else if !info.Mode().IsRegular() || !files.MayExecute(path) {
@@ -84,13 +85,27 @@ func (c *nodeContainer) removeCommands() {
 	}
 }
 
-// specOf describes a process for package keeper. c may be nil.
+// specOf describes a process for package keeper.
 func (c *nodeContainer) specOf(p process) keeper.Spec {
-	spec := keeper.Spec{Program: p.path, Args: p.args[1:], Env: p.env, WorkingDirectory: p.dir}
-	if c != nil {
-		spec.Container = &c.Container
+	return keeper.Spec{Program: p.path, Args: p.args[1:], Env: p.env, WorkingDirectory: p.dir, Container: &c.Container}
+}
+
+// files returns the files as a process inside sees them. If c is nil, they are those of the host.
+func (c *nodeContainer) files(host userpath.FS) userpath.FS {
+	if c == nil {
+		return host
 	}
-	return spec
+	return host.In(fmt.Sprintf("/proc/%d/root", c.Pid))
+}
+
+// linkedMPI returns the MPI that the program of p loads, perhaps behind a wrapper. c may be nil.
+func (c *nodeContainer) linkedMPI(p process) (linked exe.MPIFamily) {
+	command := exe.Command{Program: p.path, Args: p.args[1:], Env: p.env, WorkingDirectory: p.dir}
+	_ = userpath.As(nil, nil, func(host userpath.FS) { // without a user it cannot fail
+		files := c.files(host)
+		linked = exe.Find(files, command).FollowEnv(files).LinkedMPI(files)
+	})
+	return linked
 }
 
 // directoryOfTasks returns their working directory. Under Pyxis, the default is that of the image.

@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
-	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/sys/peer"
+	"muster/cmd/internal/sys/proc"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -208,8 +208,8 @@ func linkCommands(parent, binary string) (string, error) {
 // even have the same Unix user.
 func (n *node) serveLocal(conn net.Conn) {
 	s := &stream{Conn: conn}
-	pid, user, err := sshd.PeerOf(conn.(*net.UnixConn))
-	if err != nil || int(user) != os.Geteuid() || !keeper.IsDescendant(pid) {
+	pid, user, err := peer.Of(conn.(*net.UnixConn))
+	if err != nil || int(user) != os.Geteuid() || !proc.IsDescendant(pid) {
 		s.send(message{Error: "Access/permission denied: only the script of a job and its tasks may start steps in it"})
 		_ = conn.Close()
 		return

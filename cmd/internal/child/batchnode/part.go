@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"muster/cmd/internal/child/keeper"
 )
 
 // linger is how long the children of tasks that have all succeeded may still write, as tee does.
@@ -109,7 +107,7 @@ func (p *part) workingDirectory() string {
 
 // startTask starts a task, and reports its exit later. One that cannot start has failed.
 func (p *part) startTask(local int) {
-	t := &runningTask{part: p, task: p.Tasks[local], tail: &tail{}, pmiEnded: make(chan keeper.PMIEnd, 1)}
+	t := &runningTask{part: p, task: p.Tasks[local], tail: &tail{}, pmiEnded: make(chan pmiEnd, 1)}
 	ended, err := t.start(p.taskVariables(local))
 	for _, file := range t.theirs {
 		_ = file.Close()

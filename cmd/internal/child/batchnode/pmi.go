@@ -3,17 +3,19 @@ package batchnode
 import (
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"strings"
 	"sync"
 	"syscall"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/exe"
+	"muster/cmd/internal/sys/pmi"
 )
 
 // The tasks of a step find each other through PMI-1 if their program is linked against MPICH, or
-// --mpi asks for it. Each node serves the sockets of its tasks, with the dialog of package keeper.
+// --mpi asks for it. Each node serves the sockets of its tasks, with the dialog of package pmi.
 //
 // When all tasks of a node have entered a barrier, the node sends srun the keys that they have put.
 // When all nodes have, srun sends each of them all those keys.
@@ -48,7 +50,7 @@ func processMapping(tasks []int, isCyclic bool) string {
 	return strings.Join(blocks, ",") + ")"
 }
 
-// pmiSpace implements keeper.PMISpace for the tasks of a part.
+// pmiSpace implements pmi.Store for the tasks of a part.
 type pmiSpace struct {
 	part *part
 
@@ -66,7 +68,8 @@ func (p *part) offerPMI() {
 		return
 	}
 	env := p.taskVariables(0)
-	isMPICH, isOpenMPI := keeper.LinkedMPI(p.inside.specOf(p.processOfTask(env)))
+	linked := p.inside.linkedMPI(p.processOfTask(env))
+	isMPICH, isOpenMPI := linked == exe.MPICH, linked == exe.OpenMPI
 	if isOpenMPI && p.Size > 1 && p.NodeID == 0 {
 		p.complain("warning: this program is linked against Open MPI, so its tasks will not find each other: %s", openMPIRemedy)
 	}
@@ -86,7 +89,7 @@ func (t *runningTask) givePMI(env variables) (*os.File, error) {
 	if t.pmi == nil {
 		return nil, nil
 	}
-	socket, theirs, err := keeper.PMISocket()
+	socket, theirs, err := pmi.Socket()
 	if err != nil {
 		return nil, err
 	}
@@ -100,33 +103,58 @@ func (t *runningTask) givePMI(env variables) (*os.File, error) {
 // servePMI serves the socket of a task, which may be nil, and ends a task that aborts.
 func (t *runningTask) servePMI(socket *os.File, pid int) {
 	if socket == nil {
-		t.pmiEnded <- keeper.PMIEnd{}
+		t.pmiEnded <- pmiEnd{}
 		return
 	}
 	defer socket.Close()
-	end := keeper.ServePMI(keeper.MPI{Rank: uint32(t.ID), Size: uint32(t.Size), Name: t.MPI.Name}, t.pmi, socket)
+	end := t.answerPMI(socket)
 	t.pmiEnded <- end
 	if end.Code != 0 {
 		_ = syscall.Kill(-pid, syscall.SIGKILL)
 	}
 }
 
-// Put implements keeper.PMISpace.
+// pmiEnd is how the dialog with a program has ended.
+type pmiEnd struct {
+	// Code is not 0 if the program has aborted, or broken the protocol. Failure may say more.
+	Code    int
+	Failure string
+	// Unfinished means that it has begun and not finalized, so other ranks would wait for it.
+	Unfinished bool
+}
+
+// answerPMI responds to the lines of the task until its socket ends, or the task must.
+func (t *runningTask) answerPMI(socket io.ReadWriter) pmiEnd {
+	dialog := pmi.Dialog{Size: uint32(t.Size), Name: t.MPI.Name, Store: t.pmi}
+	err := dialog.Serve(socket, func(line string) error {
+		_, err := io.WriteString(socket, line)
+		return err
+	})
+	if failure, ok := errors.AsType[*pmi.Failure](err); ok {
+		return pmiEnd{Code: int(failure.Code), Failure: failure.Text, Unfinished: true}
+	}
+	return pmiEnd{Unfinished: dialog.IsOpen()}
+}
+
+// Init implements pmi.Store. The space exists before its tasks, so it has nothing to prepare.
+func (*pmiSpace) Init() {}
+
+// Put implements pmi.Store.
 func (s *pmiSpace) Put(key, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.keys[key], s.fresh[key] = value, value
 }
 
-// Get implements keeper.PMISpace.
-func (s *pmiSpace) Get(key string) (value string, found bool) {
+// Get implements pmi.Store.
+func (s *pmiSpace) Get(key string) (value string, found bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	value, found = s.keys[key]
-	return value, found
+	return value, found, nil
 }
 
-// Barrier implements keeper.PMISpace.
+// Barrier implements pmi.Store.
 func (s *pmiSpace) Barrier() error {
 	s.mu.Lock()
 	left, fresh := s.left, s.fresh

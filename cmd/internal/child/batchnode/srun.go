@@ -16,16 +16,16 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
-	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/sys/peer"
+	"muster/cmd/internal/sys/proc"
 )
 
 // ErrNoJob means that this process does not run below a node.
 var ErrNoJob = errors.New("this is no job of 'muster sbatch'")
 
 // Ulimits are the umask and the limits that tasks get.
-type Ulimits = keeper.Ulimits
+type Ulimits = proc.Ulimits
 
 // Step is a call of srun.
 type Step struct {
@@ -135,7 +135,7 @@ func dial(socket string, request message) (*stream, error) {
 		return nil, fmt.Errorf("cannot reach the node of this job, which may have ended: %w", err)
 	}
 	// The request has the variables of the job, and anyone can take the name of a socket that is gone.
-	if _, user, err := sshd.PeerOf(conn.(*net.UnixConn)); err != nil || int(user) != os.Geteuid() {
+	if _, user, err := peer.Of(conn.(*net.UnixConn)); err != nil || int(user) != os.Geteuid() {
 		_ = conn.Close()
 		return nil, fmt.Errorf("%w: that job belongs to another user", slurm.ErrDenied)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/proc"
 )
 
 // lastWords is how long the exit of a failed task waits for its output, which should precede it.
@@ -25,7 +25,7 @@ type runningTask struct {
 	tail     *tail
 	theirs   []*os.File // its descriptors, from 0 on
 	output   sync.WaitGroup
-	pmiEnded chan keeper.PMIEnd
+	pmiEnded chan pmiEnd
 }
 
 func (t *runningTask) start(env variables) (<-chan Status, error) {
@@ -180,7 +180,7 @@ func pathIn(dir, path string) string {
 	return dir + "/" + path // Join would resolve ".." without regard to links
 }
 
-func umaskOf(u *keeper.Ulimits) uint32 {
+func umaskOf(u *proc.Ulimits) uint32 {
 	if u == nil || u.Umask == nil {
 		return 0
 	}
@@ -190,25 +190,25 @@ func umaskOf(u *keeper.Ulimits) uint32 {
 // awaitExit returns the exit of the task, as the rules of MPI see it.
 func (t *runningTask) awaitExit(ended <-chan Status) exit {
 	e := exit{Status: <-ended}
-	var pmi keeper.PMIEnd
+	var end pmiEnd
 	select {
-	case pmi = <-t.pmiEnded:
+	case end = <-t.pmiEnded:
 	case <-time.After(lastWords): // it waits in a barrier, or a child has its socket
-		pmi.Unfinished = t.pmi != nil && e.Status != Status{}
+		end.Unfinished = t.pmi != nil && e.Status != Status{}
 	}
-	if pmi.Code != 0 {
-		e.Status = Status{Code: pmi.Code}
+	if end.Code != 0 {
+		e.Status = Status{Code: end.Code}
 	}
-	if pmi.Unfinished && (e.Status == Status{}) {
-		e.Status, pmi.Failure = Status{Code: 1}, "it exited without calling MPI_Finalize"
+	if end.Unfinished && (e.Status == Status{}) {
+		e.Status, end.Failure = Status{Code: 1}, "it exited without calling MPI_Finalize"
 	}
 	if (e.Status != Status{}) {
 		awaitAtMost(&t.output, lastWords)
 	}
-	if pmi.Failure != "" {
-		t.complain("error: task %d: %s", t.ID, pmi.Failure)
+	if end.Failure != "" {
+		t.complain("error: task %d: %s", t.ID, end.Failure)
 	}
-	e.Aborts = pmi.Unfinished
+	e.Aborts = end.Unfinished
 	return e
 }
 

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/child/keeper"
-	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/sys/pythonpath"
 	"muster/transport/environ"
 )
 
@@ -246,8 +246,8 @@ func (p *part) taskVariables(local int) variables {
 // keepHook puts this node's hook of --watch-collectives back into a PYTHONPATH, which a script or
 // an image may have replaced.
 func (n *node) keepHook(env variables) {
-	if hook := collectives.HookIn(variablesOf(n.hostEnv)["PYTHONPATH"]); hook != "" {
-		env["PYTHONPATH"] = collectives.WithHook(env["PYTHONPATH"], hook)
+	if hook := pythonpath.HookIn(variablesOf(n.hostEnv)["PYTHONPATH"]); hook != "" {
+		env["PYTHONPATH"] = pythonpath.WithHook(env["PYTHONPATH"], hook)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/sys/proc"
 	"muster/transport/image"
 )
 
@@ -128,7 +129,7 @@ type launch struct {
 	Env     changes
 	// Dirs is job.Dirs of the node on which srun runs.
 	Dirs    []string
-	Ulimits *keeper.Ulimits
+	Ulimits *proc.Ulimits
 	// CPUs and GPUs count those of the step on that node.
 	CPUs, GPUs int
 	Streams    streams

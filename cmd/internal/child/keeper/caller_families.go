@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"muster/cmd/internal/sys/proc"
 )
 
 // A keeper adopts the orphans of its program, so all processes of a program stay below it. The
@@ -26,13 +28,13 @@ type Family struct {
 // FamilyOf returns the family of a process, or false if it has none. It ignores the keepers above
 // this process, since an agent may itself run in a job.
 func FamilyOf(pid int) (f Family, ok bool) {
-	own := lineage(os.Getpid())
-	for _, e := range lineage(pid) {
-		if slices.ContainsFunc(own, func(above entry) bool { return above.pid == e.pid }) {
+	own := proc.Lineage(os.Getpid())
+	for _, e := range proc.Lineage(pid) {
+		if slices.ContainsFunc(own, func(above proc.Entry) bool { return above.PID == e.PID }) {
 			break
 		}
-		if isKeeper(e.pid) {
-			f = Family{Keeper: e.pid, IsOwn: e.parent == os.Getpid()}
+		if isKeeper(e.PID) {
+			f = Family{Keeper: e.PID, IsOwn: e.Parent == os.Getpid()}
 		}
 	}
 	return f, f.Keeper != 0
@@ -40,8 +42,8 @@ func FamilyOf(pid int) (f Family, ok bool) {
 
 // IsParentOf reports whether a process is a child of the program's keeper.
 func (p *Program) IsParentOf(pid int) bool {
-	e, exists := readEntry(strconv.Itoa(pid))
-	return exists && e.parent != 0 && e.parent == int(p.keeper.Load())
+	e, exists := proc.ReadEntry(strconv.Itoa(pid))
+	return exists && e.Parent != 0 && e.Parent == int(p.keeper.Load())
 }
 
 // Families returns all families of the machine. It reads the process table, which is expensive.
@@ -58,40 +60,17 @@ func Families() (all []Family) {
 			keepers = append(keepers, pid)
 		}
 	}
-	for i, below := range descendants(keepers...) {
+	for i, below := range proc.Descendants(keepers...) {
 		for _, e := range below {
-			all[i].Processes = append(all[i].Processes, e.pid)
+			all[i].Processes = append(all[i].Processes, e.PID)
 		}
 	}
 	return all
 }
 
-// lineage returns a process, its parent, and so on.
-func lineage(pid int) (all []entry) {
-	const tries = 8
-	for range tries {
-		// If an ancestor ends during the walk, its child gets another parent.
-		all = walkUp(pid)
-		if len(all) == 0 || all[len(all)-1].parent == 0 {
-			break
-		}
-	}
-	return all
+func isKeeper(pid int) bool {
+	return strings.HasPrefix(string(proc.StatusOf(pid)), "Name:\trank-keeper\n")
 }
-
-// walkUp is one attempt at lineage. It stops early at a process that it cannot read.
-func walkUp(pid int) (all []entry) {
-	for {
-		e, ok := readEntry(strconv.Itoa(pid))
-		if !ok {
-			return all
-		}
-		all = append(all, e)
-		pid = e.parent
-	}
-}
-
-func isKeeper(pid int) bool { return strings.HasPrefix(string(statusOf(pid)), "Name:\trank-keeper\n") }
 
 // Claim returns the Spec.Claim of the keeper; empty if it has none, or is of another user.
 func (f Family) Claim() string {
@@ -115,7 +94,7 @@ func (f Family) Sockets() (inodes map[uint64]bool, hidden []uint32) {
 			continue
 		}
 		var user uint32
-		if _, err := fmt.Sscan(statusOf(pid).field("Uid"), &user); err == nil { // else it has ended
+		if _, err := fmt.Sscan(proc.StatusOf(pid).Field("Uid"), &user); err == nil { // else it has ended
 			hidden = append(hidden, user)
 		}
 	}

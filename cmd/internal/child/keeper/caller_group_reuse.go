@@ -3,8 +3,6 @@ package keeper
 import (
 	"errors"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 )
 
 // In cgroup 1, creating and removing a group takes half as long as a program such as `true`. So the
@@ -34,19 +32,6 @@ func (p *Program) admitGuest() error {
 	if p.groupState.CompareAndSwap(groupOpen, groupHasGuest); p.groupState.Load() == groupReturned {
 		return errors.New("it has ended")
 	}
-	return nil
-}
-
-// Become gives a group from Program.Wait the directories of another with the same limits. After an
-// error the caller removes both.
-func (g *Group) Become(next *Group) error {
-	to := next.Dirs()
-	for i, dir := range g.Dirs() {
-		if err := unix.Rename(dir, to[i]); err != nil {
-			return err
-		}
-	}
-	next.Serial, next.Settings = g.Serial, g.Settings
 	return nil
 }
 

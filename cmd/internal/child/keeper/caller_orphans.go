@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"muster/cmd/internal/sys/proc"
 )
 
 // When a keeper is killed, the descendants of its program get another parent. The agent recognises
@@ -30,12 +32,12 @@ func hasTag(pid int, tag uint64) bool {
 	return strings.HasPrefix(strings.TrimSpace(rest), strconv.FormatUint(tag, 10)+" ")
 }
 
-var environReader = ProcReader{Patience: time.Second}
+var environReader = proc.Reader{Patience: time.Second}
 
 // hasVariable reports whether a process was started with a variable, given as NAME=value.
-func hasVariable(e entry, variable string) bool {
-	dirs := []string{fmt.Sprintf("/proc/%d", e.pid)}
-	if e.exiting { // only its other threads still have the environment
+func hasVariable(e proc.Entry, variable string) bool {
+	dirs := []string{fmt.Sprintf("/proc/%d", e.PID)}
+	if e.Exiting { // only its other threads still have the environment
 		threads, _ := os.ReadDir(dirs[0] + "/task")
 		for _, thread := range threads {
 			dirs = append(dirs, dirs[0]+"/task/"+thread.Name())
@@ -45,14 +47,14 @@ func hasVariable(e entry, variable string) bool {
 		env, _ := os.ReadFile(dir + "/environ")
 		return bytes.Contains(append([]byte{0}, env...), []byte("\x00"+variable+"\x00"))
 	}
-	found, _ := ReadProc(&environReader, e.pid, func() bool { return slices.ContainsFunc(dirs, has) })
+	found, _ := proc.Read(&environReader, e.PID, func() bool { return slices.ContainsFunc(dirs, has) })
 	return found
 }
 
 // sessionOf returns the session of a killed keeper, or none. Another process gets that id sooner or
 // later, so only a witness of the keeper's death can rely on it.
 func sessionOf(keeper int, witness bool) []int {
-	if e, exists := readEntry(strconv.Itoa(keeper)); !witness || keeper == 0 || exists && !e.exiting {
+	if e, exists := proc.ReadEntry(strconv.Itoa(keeper)); !witness || keeper == 0 || exists && !e.Exiting {
 		return nil
 	}
 	return []int{keeper}
@@ -66,33 +68,33 @@ type orphans struct {
 }
 
 // find returns those that have not ended.
-func (o *orphans) find() (found []entry) {
-	rest := slices.DeleteFunc(table(), func(e entry) bool { return e.zombie || e.pid == os.Getpid() })
+func (o *orphans) find() (found []proc.Entry) {
+	rest := slices.DeleteFunc(proc.Table(), func(e proc.Entry) bool { return e.Zombie || e.PID == os.Getpid() })
 	tag, pids := tagOf(o.mark), map[int]bool{}
-	take := func(belongs func(entry) bool) (more bool) {
+	take := func(belongs func(proc.Entry) bool) (more bool) {
 		before := len(found)
-		rest = slices.DeleteFunc(rest, func(e entry) bool {
+		rest = slices.DeleteFunc(rest, func(e proc.Entry) bool {
 			if !belongs(e) {
 				return false
 			}
-			found, pids[e.pid], o.born[e.pid] = append(found, e), true, e.born
+			found, pids[e.PID], o.born[e.PID] = append(found, e), true, e.Born
 			return true
 		})
 		return len(found) > before
 	}
-	more := take(func(e entry) bool {
-		born, known := o.born[e.pid]
-		return known && born == e.born || slices.Contains(o.sessions, e.session) || hasTag(e.pid, tag) || hasVariable(e, o.mark)
+	more := take(func(e proc.Entry) bool {
+		born, known := o.born[e.PID]
+		return known && born == e.Born || slices.Contains(o.sessions, e.Session) || hasTag(e.PID, tag) || hasVariable(e, o.mark)
 	})
 	// A session counts only through its leader: a person may have copied the variable into a shell.
 	for more {
-		more = take(func(e entry) bool { return pids[e.parent] || pids[e.session] })
+		more = take(func(e proc.Entry) bool { return pids[e.Parent] || pids[e.Session] })
 	}
 	// A session may get new processes while its leader is killed. The id of an empty one is free.
 	var sessions []int
 	for _, e := range found {
-		if (pids[e.session] || slices.Contains(o.sessions, e.session)) && !slices.Contains(sessions, e.session) {
-			sessions = append(sessions, e.session)
+		if (pids[e.Session] || slices.Contains(o.sessions, e.Session)) && !slices.Contains(sessions, e.Session) {
+			sessions = append(sessions, e.Session)
 		}
 	}
 	o.sessions = sessions
@@ -100,27 +102,14 @@ func (o *orphans) find() (found []entry) {
 }
 
 // killMarked ends what a killed keeper has left: the processes that have inherited a mark, those in
-// some sessions, and their descendants. It names those that are left after killTimeout.
+// some sessions, and their descendants. It names those that are left after proc.KillTimeout.
 func killMarked(mark string, sessions ...int) (left string) {
 	o := orphans{mark: mark, sessions: sessions, born: map[int]uint64{}}
 	began := time.Now()
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
-		if left = killEach(o.find(), entry.kill); left == "" || time.Since(began) >= killTimeout {
+		if left = proc.KillEach(o.find(), proc.Entry.Kill); left == "" || time.Since(began) >= proc.KillTimeout {
 			return left
 		}
 		time.Sleep(pause)
 	}
-}
-
-// kill kills the process, and no later one with its id.
-func (e entry) kill() error {
-	p, err := os.FindProcess(e.pid) // holds a pidfd where the kernel has them
-	if err != nil {
-		return err
-	}
-	defer func() { _ = p.Release() }()
-	if now, ok := readEntry(strconv.Itoa(e.pid)); !ok || now.born != e.born {
-		return os.ErrProcessDone
-	}
-	return p.Kill()
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/testing/need"
 )
 
@@ -51,7 +52,7 @@ func needTags(t *testing.T) {
 
 // Each child keeps only one thing by which it is known. A keeper of an older release sets no tag.
 func TestOrphans_AreKilled(t *testing.T) {
-	need.RealTime(t) // killTimeout bounds the wait for the killed
+	need.RealTime(t) // proc.KillTimeout bounds the wait for the killed
 	needTags(t)
 	const child = ` sh -c "echo \$\$ >$DIR/child; exec sleep 600"`
 	const untagged, bare = "prlimit --locks=unlimited ", "env -i PATH=$PATH "
@@ -141,7 +142,7 @@ func TestOrphans_OfASessionWhoseLeaderHasEnded(t *testing.T) {
 	defer func() { _ = unix.Kill(child, unix.SIGKILL) }()
 	found := o.find()
 	require.Len(t, found, 1)
-	require.Equal(t, child, found[0].pid)
+	require.Equal(t, child, found[0].PID)
 }
 
 // The kernel never kills a zombie again, so one stands for a process that hangs in a driver.
@@ -150,14 +151,14 @@ func TestOrphans_AreNamed(t *testing.T) {
 	child := exec.Command("true")
 	require.NoError(t, child.Start())
 	defer func() { _ = child.Wait() }()
-	e, _ := readEntry(strconv.Itoa(child.Process.Pid))
-	require.Equal(t, fmt.Sprintf("process %d: was killed and has not ended", e.pid), killEach([]entry{e}, entry.kill))
-	e.born++
-	require.ErrorIs(t, e.kill(), os.ErrProcessDone, "a later process with the same id")
+	e, _ := proc.ReadEntry(strconv.Itoa(child.Process.Pid))
+	require.Equal(t, fmt.Sprintf("process %d: was killed and has not ended", e.PID), proc.KillEach([]proc.Entry{e}, proc.Entry.Kill))
+	e.Born++
+	require.ErrorIs(t, e.Kill(), os.ErrProcessDone, "a later process with the same id")
 }
 
 func TestProgram_WithoutItsMainThread(t *testing.T) {
-	need.RealTime(t) // killTimeout bounds the wait for the killed
+	need.RealTime(t) // proc.KillTimeout bounds the wait for the killed
 	needTags(t)
 	need.Command(t, "install python3", need.DebianPython, "-c", "import ctypes")
 	const program = need.DebianPython + ` -c '

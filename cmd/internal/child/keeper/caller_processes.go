@@ -3,11 +3,9 @@ package keeper
 import (
 	"fmt"
 	"os"
-	"slices"
-	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"muster/cmd/internal/sys/proc"
 )
 
 // Processes returns the ids of the processes that came of each program, parents before their
@@ -18,9 +16,9 @@ func Processes(programs []*Program) [][]int {
 		keepers[i] = int(p.keeper.Load())
 	}
 	all := make([][]int, len(programs))
-	for i, below := range descendants(keepers...) {
+	for i, below := range proc.Descendants(keepers...) {
 		for _, e := range below {
-			all[i] = append(all[i], e.pid)
+			all[i] = append(all[i], e.PID)
 		}
 	}
 	return all
@@ -29,34 +27,17 @@ func Processes(programs []*Program) [][]int {
 // ReapInherited reaps the children that this process had before an exec, each when it ends. Call it
 // before the process starts any other.
 func ReapInherited() {
-	for _, e := range table() {
-		if e.parent != os.Getpid() {
+	for _, e := range proc.Table() {
+		if e.Parent != os.Getpid() {
 			continue
 		}
-		if child, err := os.FindProcess(e.pid); err == nil {
+		if child, err := os.FindProcess(e.PID); err == nil {
 			go func() { _, _ = child.Wait() }()
 		}
 	}
 }
 
-// Survivors returns those of some processes that were sent SIGKILL and have not ended.
-func Survivors(pids []int) []int {
-	return slices.DeleteFunc(slices.Clone(pids), func(pid int) bool {
-		e, ok := readEntry(strconv.Itoa(pid))
-		return !ok || e.zombie || !isDying(e)
-	})
-}
-
-// isDying also knows a process that an earlier signal or an exit has doomed, so that the kernel has
-// dropped the SIGKILL. A main thread may end before the others in a healthy process.
-func isDying(e entry) bool {
-	status := statusOf(e.pid)
-	shared, _ := strconv.ParseUint(status.field("ShdPnd"), 16, 64)
-	own, _ := strconv.ParseUint(status.field("SigPnd"), 16, 64)
-	return (shared|own)&(1<<(unix.SIGKILL-1)) != 0 || e.exiting && (shared != 0 || !strings.HasPrefix(status.field("State"), "Z"))
-}
-
-// LeftProcesses returns the ids in Left. Keepers of all releases write that text with killEach.
+// LeftProcesses returns the ids in Left. Keepers of all releases write it as proc.KillEach does.
 func (s Status) LeftProcesses() (pids []int) {
 	for part := range strings.SplitSeq(s.Left, ", ") {
 		var pid int

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/proc"
 )
 
 // Parked is an agent's handle on a parked process. It ends with Starter.Wake or Discard.
@@ -112,7 +114,7 @@ func (p *Parked) Discard() {
 	_ = p.keeper.socket.Close()
 	select {
 	case <-p.keeper.ended:
-	case <-time.After(killTimeout):
+	case <-time.After(proc.KillTimeout):
 	}
 	p.group.Remove()
 }

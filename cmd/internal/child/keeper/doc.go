@@ -25,13 +25,13 @@
 // ends a run that breaches a limit. After the run it removes the group, or leaves it for the next.
 //
 // Each rank pays for the memory of its keeper. So this package and those below it import only the
-// standard library, x/sys and userpath. cmd/keeper is its main.
+// standard library, x/sys and the small packages of sys. cmd/keeper is its main.
 //
 // # Sides
 //
 // The package is two programs. The name of a file begins with the side on which its code runs:
 //
-//	keeper_  Only in the keeper process, below Main.
+//	keeper_  Only in the keeper process, below Main. A batch node also calls CommandIn.
 //	caller_  Only in the processes that use keepers: the agent, and `muster run`.
 //	shared_  On both sides. The two halves of a format or of a system call stay together here.
 //
@@ -39,7 +39,8 @@
 // an older release, so orders, statuses and the files in a Spec.Dir must stay compatible.
 //
 // Package output writes the log, and copies it to a file that the user has named. Package shm
-// cleans /dev/shm.
+// cleans /dev/shm. The code that other processes need too is in sys: the process table in proc,
+// control groups in cgroupfs, the search for a program in exe, and the protocol PMI-1 in pmi.
 //
 // # Files
 //
@@ -51,11 +52,7 @@
 //	keeper_start.go          the start of the program
 //	keeper_start_hung.go     a start that waits for a dead mount still obeys a stop
 //	keeper_container.go      the start of a program in a container
-//	keeper_lookpath.go       the search in PATH
 //	keeper_guess.go          whether a command is Python or an MPI program
-//	keeper_linked.go         the libraries that an ELF file names
-//	keeper_loader.go         the MPI library among those, and among theirs
-//	keeper_ulimits.go        the umask and the limits of the submitter
 //	keeper_inherit_linux.go  the tag and the OOM score that the program inherits
 //	keeper_keyring_linux.go  a new keyring for a program of another user
 //	keeper_files.go          the standard files of the program
@@ -64,7 +61,6 @@
 //	keeper_stop.go           orders, stops, and the processes that outlive the program
 //	keeper_pass.go           a stop signal that a user sends without a stop
 //	keeper_abandon.go        a program that outlives SIGKILL
-//	keeper_descendants.go    the processes below the keeper
 //	keeper_fault.go          whether the machine has caused a failure
 //	keeper_group.go          how the program enters its group; when that can be reused
 //	keeper_guard.go          breaches of the group's limits
@@ -72,11 +68,9 @@
 //	keeper_kernel_log.go     the victims of the OOM killer in /dev/kmsg
 //	keeper_usage.go          what an ended program has used
 //	keeper_pmi.go            the PMI server of an MPI program
-//	keeper_pmi_lines.go      the protocol PMI-1
 //	keeper_standby.go        standby: its protocol, and the choice of a warm or cold start
 //	keeper_standby_park.go   a process that is parked before the Spec of its run arrives
 //	keeper_requests.go       the answers to Find, Program.Spec and Reader
-//	keeper_steps.go          the parts that the node of a batch job borrows
 //	keeper_memory_linux.go   how a keeper stays small
 //	keeper_system_*.go       system calls that only Linux has
 //
@@ -90,8 +84,7 @@
 //	caller_find.go           keepers whose directories are unknown
 //	caller_families.go       the keeper above a process, and the sockets below a keeper
 //	caller_orphans.go        the processes that a killed keeper has left
-//	caller_processes.go      the processes of programs, and those that survive SIGKILL
-//	caller_proc_reader.go    reads in /proc that may hang
+//	caller_processes.go      the processes of programs, and those that they have left
 //	caller_reader.go         reads behind links, through a keeper without a program
 //	caller_usage.go          what a running program uses; the memory of the machine
 //	caller_group_reuse.go    a control group for the next run
@@ -109,15 +102,11 @@
 //	shared_standby.go        the messages about standby
 //	shared_owner.go          how a keeper shows whose program it runs
 //	shared_waits.go          times on which both sides rely
-//	shared_behind_env.go     the command that env(1) runs
-//	shared_group.go          Group: its counters and its removal
-//	shared_group_visits.go   why that removal waits for the keeper of a guest
+//	shared_group.go          whether a run owns its Group, and may leave it to the next
 //	shared_memory_limit.go   the control group that limits the memory of this process
 //	shared_oom.go            the watch on the kernel's counter of OOM kills
-//	shared_processes.go      the process table
 //	shared_locks.go          Hold, which keeps cleaners from directories; locks on ports
 //	shared_user_dirs.go      the directory that only a program's user can enter
-//	shared_control.go        the small files of the kernel
 //	shared_raw.go            files and pipes without Go's poller
 //	shared_system_*.go       system calls that only Linux has
 package keeper

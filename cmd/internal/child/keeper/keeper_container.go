@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"muster/cmd/internal/sys/exe"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -60,11 +61,11 @@ func missingInImage(s Spec) error {
 	case slices.Contains([]string{"sh", "/bin/sh"}, s.Program):
 		return fmt.Errorf("image %s has no shell: name one of its programs, or add /bin/sh to it", image)
 	case strings.Contains(s.Program, "/"):
-		remedy := cmp.Or(shellHint(s.Program), "; --mount adds a directory of the host")
+		remedy := cmp.Or(exe.ShellHint(s.Program), "; --mount adds a directory of the host")
 		return fmt.Errorf("program %q was not found in image %s%s", s.Program, image, remedy)
 	}
-	remedy := cmp.Or(shellHint(s.Program), "; give its path, or add it to the image")
-	return fmt.Errorf("program %q was not found in PATH %q of image %s%s", s.Program, valueOf(s.Env, "PATH"), image, remedy)
+	remedy := cmp.Or(exe.ShellHint(s.Program), "; give its path, or add it to the image")
+	return fmt.Errorf("program %q was not found in PATH %q of image %s%s", s.Program, exe.ValueOf(s.Env, "PATH"), image, remedy)
 }
 
 // wrapper is the command of the host that becomes a program in a container.
@@ -84,7 +85,7 @@ func wrapperOf(files userpath.FS, s Spec) wrapper {
 		c.Nsenter, "--target", strconv.Itoa(c.Pid), "--user", "--mount", "--preserve-credentials", "--wd=" + dir, "--",
 	}}
 	// The host's loader would look for the image's libraries, and complain in the program's output.
-	preload := valueOf(s.Env, "LD_PRELOAD")
+	preload := exe.ValueOf(s.Env, "LD_PRELOAD")
 	if preload != "" && files.MayExecute(envProgram) && !strings.Contains(s.Program, "=") {
 		w.withheld = []string{"LD_PRELOAD=" + preload}
 		w.args = slices.Concat(w.args, []string{envProgram}, w.withheld)

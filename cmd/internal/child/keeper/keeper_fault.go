@@ -46,7 +46,7 @@ func blameShortage(err error, g *Group) error {
 // since a directory is no program.
 func canFork(g *Group) bool {
 	attributes := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}}
-	_, err := g.enter(attributes.Sys, func() (int, error) { return syscall.ForkExec("/", []string{"/"}, attributes) })
+	_, err := enterGroup(g, attributes.Sys, func() (int, error) { return syscall.ForkExec("/", []string{"/"}, attributes) })
 	return !isShortage(err)
 }
 

@@ -15,7 +15,7 @@ func TestFault_NoErrorOfAPathIsTheMachines(t *testing.T) {
 	t.Parallel()
 	for _, errno := range []syscall.Errno{unix.EIO, unix.ESTALE, unix.ENOTCONN, unix.ENOSPC, unix.ENOMEM, unix.EAGAIN, unix.EMFILE, unix.ENFILE} {
 		require.False(t, isMachineError(&fs.PathError{Op: "stat", Path: "/home/ann", Err: errno}), errno)
-		_, err := (*Group)(nil).forkInside(&syscall.SysProcAttr{}, func() (int, error) { return 0, errno })
+		_, err := forkInside(nil, &syscall.SysProcAttr{}, func() (int, error) { return 0, errno })
 		require.ErrorIs(t, err, errno)
 		require.False(t, isMachineError(err), errno)
 	}
@@ -29,7 +29,7 @@ func TestKeyring_IsNewForEachStartOfAUser(t *testing.T) {
 	}
 	// start adds a key as a program would, and returns those that it has found.
 	start := func(name string, user *syscall.Credential) (found []string) {
-		_, err := (*Group)(nil).forkInside(&syscall.SysProcAttr{Credential: user}, func() (int, error) {
+		_, err := forkInside(nil, &syscall.SysProcAttr{Credential: user}, func() (int, error) {
 			for _, key := range []string{"agent", "ann", "bob"} {
 				if _, err := unix.KeyctlSearch(unix.KEY_SPEC_SESSION_KEYRING, "user", key, 0); err == nil {
 					found = append(found, key)

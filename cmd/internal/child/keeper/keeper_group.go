@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 // errGroup is a fault of the machine, whatever its cause.
@@ -18,7 +20,7 @@ var stranded bool
 
 // forkInside calls fork so that the new process is in the group, and has a keyring of its own if it
 // gets another user. g may be nil. The goroutine must be locked to its thread.
-func (g *Group) forkInside(attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
+func forkInside(g *Group, attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
 	if attributes.Credential != nil {
 		leave, err := joinKeyring()
 		if err != nil {
@@ -26,21 +28,21 @@ func (g *Group) forkInside(attributes *syscall.SysProcAttr, fork func() (int, er
 		}
 		defer leave()
 	}
-	pid, err := g.enter(attributes, fork)
+	pid, err := enterGroup(g, attributes, fork)
 	return pid, blameShortage(err, g)
 }
 
-// enter calls fork so that the new process is in the group from its first instruction.
+// enterGroup calls fork so that the new process is in the group from its first instruction.
 //
 // Moving a whole process waits for a grace period of RCU, which takes milliseconds. So cgroup 2
 // creates the process in the group, and in cgroup 1 only the calling thread enters it for a moment.
 // That must not be the main thread, whose group pays for the keeper's memory and may kill for it.
-func (g *Group) enter(attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
+func enterGroup(g *Group, attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
 	if g == nil {
 		return fork()
 	}
 	if !g.Unified {
-		return g.visit("tasks", homeOf, fork)
+		return visitGroup(g, "tasks", homeOf, fork)
 	}
 	fd, err := unix.Open(g.Pids, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -52,48 +54,36 @@ func (g *Group) enter(attributes *syscall.SysProcAttr, fork func() (int, error))
 	cloneInto(attributes, -1)
 	// Linux before 5.7 lacks CLONE_INTO_CGROUP, and the filters of some containers refuse it.
 	if errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.E2BIG) || errors.Is(err, unix.EPERM) {
-		return g.visit("cgroup.procs", func(string) string { return g.Home }, fork)
+		return visitGroup(g, "cgroup.procs", func(string) string { return g.Home }, fork)
 	}
 	return pid, err
 }
 
-// visit calls fork while the caller is in the group. members is the file that moves it.
-func (g *Group) visit(members string, homeOf func(dir string) string, fork func() (int, error)) (int, error) {
+// visitGroup calls fork while the caller is in the group. members is the file that moves it.
+func visitGroup(g *Group, members string, homeOf func(dir string) string, fork func() (int, error)) (int, error) {
 	for _, dir := range g.Dirs() {
-		if err := writeControl(dir, members, "0"); err != nil {
+		if err := cgroupfs.Write(dir, members, "0"); err != nil {
 			return 0, fmt.Errorf("%w: %s: %s", errGroup, dir, err.Error())
 		}
-		defer func() { stranded = writeControl(homeOf(dir), members, "0") != nil || stranded }()
+		defer func() { stranded = cgroupfs.Write(homeOf(dir), members, "0") != nil || stranded }()
 	}
 	return fork()
 }
 
 // mayLeaveGroup reports whether the group of a program that has ended is as good as new, given the
-// result of kernelPeak.
+// result of KernelPeak.
 func (k *process) mayLeaveGroup(peak uint64) bool {
 	g := k.spec.reusableGroup()
 	if g == nil || peak == 0 || peak > smallPeak {
 		return false
 	}
-	return k.guard.isUntouched() && strings.TrimSpace(readControl(g.Pids, "pids.current")) == "0" &&
+	return k.guard.isUntouched() && strings.TrimSpace(cgroupfs.Read(g.Pids, "pids.current")) == "0" &&
 		!slices.ContainsFunc(g.Dirs(), hasSubgroups)
-}
-
-// leftForReuse resets the counters of a group, and returns it as the next run will find it. If that
-// fails, it removes the group and returns nil.
-func (g *Group) leftForReuse() *Group {
-	if writeControl(g.Memory, "memory.max_usage_in_bytes", "0") != nil || writeControl(g.CPUAcct, "cpuacct.usage", "0") != nil {
-		g.Remove()
-		return nil
-	}
-	left := *g
-	left.Settings = g.ReadSettings()
-	return &left
 }
 
 // checkUnchanged fails if the limits of a used group have changed since its last run. The start
 // then counts as late, so the agent repeats it in another group. g may be nil.
-func (g *Group) checkUnchanged() error {
+func checkUnchanged(g *Group) error {
 	if g == nil || g.Settings == "" || g.ReadSettings() == g.Settings {
 		return nil
 	}

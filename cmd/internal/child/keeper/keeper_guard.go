@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/cgroupfs"
+	"muster/cmd/internal/sys/proc"
 )
 
 // At a limit the kernel only kills one process, or refuses one fork. The rest of the run would
@@ -48,7 +51,7 @@ func newGuard(group *Group) *guard {
 	}
 	g := &guard{group: group}
 	for _, dir := range group.Dirs() {
-		if fd, locked := tryLock(filepath.Dir(dir), unix.LOCK_SH); locked {
+		if fd, locked := cgroupfs.TryLock(filepath.Dir(dir), unix.LOCK_SH); locked {
 			g.descriptors = append(g.descriptors, fd)
 		}
 	}
@@ -78,7 +81,7 @@ func (g *guard) countOOMs(dir string) oomCounter {
 		return oomCounter{}
 	}
 	defer unix.Close(control)
-	if writeControl(dir, "cgroup.event_control", fmt.Sprintf("%d %d", events, control)) != nil {
+	if cgroupfs.Write(dir, "cgroup.event_control", fmt.Sprintf("%d %d", events, control)) != nil {
 		return oomCounter{}
 	}
 	return oomCounter{fd: events}
@@ -99,7 +102,7 @@ func (g *guard) memoryBreach() string {
 	switch {
 	case g.group.MemoryBytes == 0:
 	case g.group.Unified:
-		ranOut = sumOf(cmp.Or(readControl(dir, "memory.events.local"), readControl(dir, "memory.events")), "oom") > 0
+		ranOut = cgroupfs.SumOf(cmp.Or(cgroupfs.Read(dir, "memory.events.local"), cgroupfs.Read(dir, "memory.events")), "oom") > 0
 	default:
 		own := g.ownOOMs.read() // before that of the parent
 		ranOut = own > g.parentOOMs.read()
@@ -108,7 +111,7 @@ func (g *guard) memoryBreach() string {
 		return ""
 	}
 	return fmt.Sprintf("%sthe limit is %s, and the peak was %s; raise --memory", outOfMemory,
-		mebibytes(g.group.MemoryBytes), mebibytes(cmp.Or(g.group.kernelPeak(), g.group.MemoryBytes)))
+		mebibytes(g.group.MemoryBytes), mebibytes(cmp.Or(g.group.KernelPeak(), g.group.MemoryBytes)))
 }
 
 func mebibytes(bytes uint64) string { return fmt.Sprintf("%.0f MiB", float64(bytes)/(1<<20)) }
@@ -120,16 +123,16 @@ func isNearly(count, limit uint64) bool { return limit > 0 && count >= limit-lim
 // reason. Kernels differ in which group counts a refusal, so the numbers of processes decide.
 func (g *guard) processBreach() string {
 	dir, parent := g.group.Pids, filepath.Dir(g.group.Pids)
-	g.refused = sumOf(readControl(dir, "pids.events"), "max") > 0
-	if !g.refused && (!g.group.Unified || sumOf(readControl(parent, "pids.events"), "max") == 0) {
+	g.refused = cgroupfs.SumOf(cgroupfs.Read(dir, "pids.events"), "max") > 0
+	if !g.refused && (!g.group.Unified || cgroupfs.SumOf(cgroupfs.Read(parent, "pids.events"), "max") == 0) {
 		return ""
 	}
-	own, limit := readNumber(dir, "pids.current"), readNumber(dir, "pids.max")
-	if g.refused && isNearly(max(own, readNumber(dir, "pids.peak")), limit) {
+	own, limit := cgroupfs.ReadNumber(dir, "pids.current"), cgroupfs.ReadNumber(dir, "pids.max")
+	if g.refused && isNearly(max(own, cgroupfs.ReadNumber(dir, "pids.peak")), limit) {
 		return fmt.Sprintf("%sthe limit is %d, with threads; raise --max-processes", tooManyProcesses, limit)
 	}
 	// Several runs that fork without end reach the bound of the host before their own.
-	all, shared := readNumber(parent, "pids.current"), readNumber(parent, "pids.max")
+	all, shared := cgroupfs.ReadNumber(parent, "pids.current"), cgroupfs.ReadNumber(parent, "pids.max")
 	if isNearly(all, shared) && own*runsBelow(parent) >= all {
 		return fmt.Sprintf("%sall ranks of its host may have %d, with threads, and it had more than its share", tooManyProcesses, shared)
 	}
@@ -138,8 +141,8 @@ func (g *guard) processBreach() string {
 
 // runsBelow does not count the empty groups that wait for another run.
 func runsBelow(parent string) (runs uint64) {
-	for _, dir := range subgroups(parent) {
-		runs += min(readNumber(dir, "pids.current"), 1)
+	for _, dir := range cgroupfs.Subgroups(parent) {
+		runs += min(cgroupfs.ReadNumber(dir, "pids.current"), 1)
 	}
 	return runs
 }
@@ -164,7 +167,7 @@ func (g *guard) enforce() string {
 	defer g.mu.Unlock()
 	breach := g.check()
 	if breach != "" && !g.closed {
-		killGroup(g.group.Pids)
+		cgroupfs.Kill(g.group.Pids)
 	}
 	return breach
 }
@@ -178,14 +181,14 @@ func (g *guard) kill() {
 	defer g.mu.Unlock()
 	g.check()
 	if g.settled = true; !g.closed {
-		killGroup(g.group.Pids)
+		cgroupfs.Kill(g.group.Pids)
 	}
 }
 
 // killEverything kills all processes of the program, and names those that still run.
 func (k *process) killEverything() string {
 	k.guard.kill()
-	return killDescendants()
+	return proc.KillDescendants()
 }
 
 // watch calls enforce after each event of the group, until the first breach or close.
@@ -289,7 +292,7 @@ func (g *guard) end(remove func() (left string)) (left string) {
 		_ = unix.Close(fd)
 	}
 	for _, dir := range g.group.Dirs() {
-		RemoveStale(filepath.Dir(dir))
+		cgroupfs.RemoveStale(filepath.Dir(dir))
 	}
 	return left
 }

@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 // bequeath gives the keeper the tag and the oom_score_adj of a rank until restore is called. A
@@ -50,4 +52,4 @@ func ownNice() (nice int, reversible bool) {
 	return nice, unix.Setpriority(unix.PRIO_PROCESS, 0, nice) == nil
 }
 
-func setOOMScore(score int) { _ = writeControl(ownProcDir, oomScoreFile, strconv.Itoa(score)) }
+func setOOMScore(score int) { _ = cgroupfs.Write(ownProcDir, oomScoreFile, strconv.Itoa(score)) }

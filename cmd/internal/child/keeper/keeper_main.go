@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/proc"
 )
 
 // errNotByHand is the answer to a person who calls the verb.
@@ -21,7 +23,7 @@ var errNotByHand = errors.New("keep: an agent starts this for each rank; it is n
 // Main is `muster keep`. It returns when nothing of a program is left, and no other one follows.
 func Main() error {
 	runtime.LockOSThread() // the program dies with the thread that started it, if the keeper is killed
-	if isMainThread() {    // it must never enter the group of a program, see Group.forkInside
+	if isMainThread() {    // it must never enter the group of a program, see forkInside
 		result := make(chan error)
 		go func() { result <- Main() }()
 		return <-result
@@ -43,7 +45,7 @@ func becomeKeeper() (<-chan os.Signal, error) {
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	// This spares showOwner the first Notify and the last Stop, which wait for another thread.
 	signal.Notify(make(chan os.Signal, 1), dismissSignal)
-	if err := becomeReaper(); err != nil {
+	if err := proc.BecomeReaper(); err != nil {
 		return nil, fmt.Errorf("keep: become the reaper of what the program leaves: %w", err)
 	}
 	// The first use of a type by json is slow. A keeper that is ready ahead of time has done that.

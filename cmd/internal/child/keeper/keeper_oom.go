@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/cgroupfs"
+	"muster/cmd/internal/sys/proc"
 )
 
 const (
@@ -29,7 +32,7 @@ func rankScore(keeper int) int { return min(max(keeper+500, 0), 1000) }
 
 // oomScore returns the oom_score_adj of this process.
 func oomScore() (score int, known bool) {
-	score, err := strconv.Atoi(strings.TrimSpace(readControl(ownProcDir, oomScoreFile)))
+	score, err := strconv.Atoi(strings.TrimSpace(cgroupfs.Read(ownProcDir, oomScoreFile)))
 	return score, err == nil
 }
 
@@ -92,9 +95,9 @@ func (j *oomJudge) update(news oomNews) {
 
 // isDying reports whether the program has ended, or one of its processes is being killed.
 func (j *oomJudge) isDying() bool {
-	all := ownDescendants()
-	return !slices.ContainsFunc(all, func(e entry) bool { return e.pid == j.program }) ||
-		slices.ContainsFunc(all, func(e entry) bool { return isKilled(e.pid) })
+	all := proc.OwnDescendants()
+	return !slices.ContainsFunc(all, func(e proc.Entry) bool { return e.PID == j.program }) ||
+		slices.ContainsFunc(all, func(e proc.Entry) bool { return proc.IsKilled(e.PID) })
 }
 
 // followDeath returns when no process is dying. One with much memory or a GPU takes many seconds.

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/testing/need"
 )
 
@@ -146,12 +147,12 @@ func TestOOM_OfASlowDeath(t *testing.T) {
 		require.NoError(t, program.Start())
 		judge := newOOMJudge(memoryGroup(), -1)
 		judge.program = program.Process.Pid
-		require.False(t, isKilled(judge.program))
+		require.False(t, proc.IsKilled(judge.program))
 		setCount(t, 1)
 		require.NoError(t, program.Process.Kill())
 		judge.recount(oomCounted)
 		time.Sleep(oomWindow + oomPoll)
-		require.True(t, isKilled(judge.program))
+		require.True(t, proc.IsKilled(judge.program))
 		judge.beforeKill()
 		require.Error(t, program.Wait())
 		require.Equal(t, containerIsFull, judge.verdict(unix.WaitStatus(unix.SIGKILL)))

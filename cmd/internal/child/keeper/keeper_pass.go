@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/proc"
 )
 
 // The stop signal has three causes: a stop, an order to pass that signal on, and the end of the
@@ -73,7 +75,7 @@ func (k *process) reachedByPassed() reach {
 	if k.passed == nil || k.passed.outlived {
 		return reachedNone
 	}
-	if k.hasEnded() || isPending(k.status.Program, k.spec.StopSignal) {
+	if k.hasEnded() || proc.IsPending(k.status.Program, k.spec.StopSignal) {
 		return k.passed.reached
 	}
 	return reachedNone
@@ -85,8 +87,8 @@ func (k *process) hasEnded() bool {
 	if k.exited {
 		return true
 	}
-	if e, ok := readEntry(strconv.Itoa(k.status.Program)); ok {
-		return e.zombie
+	if e, ok := proc.ReadEntry(strconv.Itoa(k.status.Program)); ok {
+		return e.Zombie
 	}
 	return errors.Is(unix.Kill(k.status.Program, 0), syscall.ESRCH)
 }

@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/exe"
+	"muster/cmd/internal/sys/pmi"
 )
 
 // The keeper serves the PMI socket of a program, since both outlive the agent. It stores the keys
@@ -28,15 +31,16 @@ const (
 	pmiPage = 2 << 10
 )
 
-// pmiServer is the PMI of one program. It implements pmiStore.
+// pmiServer is the PMI of one program. It implements pmi.Store.
 type pmiServer struct {
 	socket, theirs *os.File
 	stderr         *os.File
-	dialog         pmiDialog
+	rank           uint32
+	dialog         pmi.Dialog
 	send           func(PMINews)
 	responses      chan PMIOrder // to the request that waits
 	ended, served  chan struct{}
-	failure        *pmiFailure // valid once served is closed
+	failure        *pmi.Failure // valid once served is closed
 
 	mu       sync.Mutex
 	keys     []PMIKey
@@ -45,19 +49,19 @@ type pmiServer struct {
 }
 
 // offerPMI returns the server for a program; nil if that gets no PMI.
-func offerPMI(mpi *MPI, linked mpiFamily, stderr *os.File) (*pmiServer, error) {
-	if mpi == nil || mpi.IfLinked && linked != mpich {
+func offerPMI(mpi *MPI, linked exe.MPIFamily, stderr *os.File) (*pmiServer, error) {
+	if mpi == nil || mpi.IfLinked && linked != exe.MPICH {
 		return nil, nil
 	}
-	socket, theirs, err := PMISocket()
+	socket, theirs, err := pmi.Socket()
 	if err != nil {
 		return nil, err
 	}
 	p := &pmiServer{
-		socket: socket, theirs: theirs,
+		socket: socket, theirs: theirs, rank: mpi.Rank,
 		responses: make(chan PMIOrder, 1), ended: make(chan struct{}), served: make(chan struct{}),
 	}
-	p.dialog = pmiDialog{mpi: *mpi, store: p}
+	p.dialog = pmi.Dialog{Size: mpi.Size, Name: mpi.Name, Store: p}
 	if fd, err := unix.FcntlInt(stderr.Fd(), unix.F_DUPFD_CLOEXEC, 0); err == nil {
 		p.stderr = os.NewFile(uintptr(fd), "stderr")
 	}
@@ -73,7 +77,7 @@ func (p *pmiServer) environment(env []string) []string {
 		name, _, _ := strings.Cut(v, "=")
 		return name == "PMI_FD" || name == "PMI_RANK" || name == "PMI_SIZE"
 	})
-	return append(env, fmt.Sprint("PMI_FD=", pmiFD), fmt.Sprint("PMI_RANK=", p.dialog.mpi.Rank), fmt.Sprint("PMI_SIZE=", p.dialog.mpi.Size))
+	return append(env, fmt.Sprint("PMI_FD=", pmiFD), fmt.Sprint("PMI_RANK=", p.rank), fmt.Sprint("PMI_SIZE=", p.dialog.Size))
 }
 
 // servePMI serves the program that has just started, if it has PMI.
@@ -88,7 +92,7 @@ func (k *process) servePMI() {
 	}
 	go func() {
 		defer close(p.served)
-		if err := p.dialog.serve(p.socket, p.respond); errors.As(err, &p.failure) {
+		if err := p.dialog.Serve(p.socket, p.respond); errors.As(err, &p.failure) {
 			k.stop(0, 0, "")
 		}
 	}()
@@ -98,7 +102,7 @@ func (p *pmiServer) respond(line string) error {
 	_ = p.socket.SetWriteDeadline(time.Now().Add(pmiTimeout))
 	_, err := p.socket.WriteString(line)
 	if errors.Is(err, os.ErrDeadlineExceeded) && p.isFull() {
-		return pmiViolation("does not read its responses")
+		return pmi.Violation("does not read its responses")
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) { // the keeper was frozen; a short line is written whole or not at all
 		return p.respond(line)
@@ -139,8 +143,8 @@ func (p *pmiServer) judge(s *Status, askedToEnd bool) {
 	switch {
 	case p == nil || s.Failure != "":
 	case p.failure != nil:
-		s.Code, s.Signal, s.Failure = p.failure.code, 0, p.failure.text
-	case p.dialog.open && s.Code == 0 && s.Signal == 0 && !askedToEnd: // the other ranks would wait for it
+		s.Code, s.Signal, s.Failure = p.failure.Code, 0, p.failure.Text
+	case p.dialog.IsOpen() && s.Code == 0 && s.Signal == 0 && !askedToEnd: // the other ranks would wait for it
 		s.Code, s.Failure = 1, "it exited without calling MPI_Finalize"
 	}
 }
@@ -169,7 +173,7 @@ func (p *pmiServer) publish(from int) {
 	news, size := p.state, 0
 	news.First = min(max(from, 0), news.Total)
 	for _, key := range p.keys[news.First:news.Total] {
-		if size += len(key.Key) + len(key.Value) + pmiKeyOverhead; size > pmiPage {
+		if size += len(key.Key) + len(key.Value) + pmi.KeyOverhead; size > pmiPage {
 			break
 		}
 		news.Keys = append(news.Keys, key)
@@ -177,7 +181,8 @@ func (p *pmiServer) publish(from int) {
 	p.send(news)
 }
 
-func (p *pmiServer) init() {
+// Init implements pmi.Store.
+func (p *pmiServer) Init() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.state.Round == 0 {
@@ -186,13 +191,15 @@ func (p *pmiServer) init() {
 	}
 }
 
-func (p *pmiServer) put(key, value string) {
+// Put implements pmi.Store.
+func (p *pmiServer) Put(key, value string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.keys = append(p.keys, PMIKey{[]byte(key), []byte(value), p.state.Round + 1})
 }
 
-func (p *pmiServer) get(key string) (value string, found bool, err error) {
+// Get implements pmi.Store.
+func (p *pmiServer) Get(key string) (value string, found bool, err error) {
 	p.mu.Lock()
 	unpublished := p.keys[p.state.Total:]
 	p.mu.Unlock()
@@ -205,7 +212,8 @@ func (p *pmiServer) get(key string) (value string, found bool, err error) {
 	return string(response.Value), response.Found, err
 }
 
-func (p *pmiServer) barrier() error {
+// Barrier implements pmi.Store.
+func (p *pmiServer) Barrier() error {
 	_, err := p.await(func(s *PMINews) { s.Round, s.Total = s.Round+1, len(p.keys) })
 	return err
 }
@@ -222,7 +230,7 @@ func (p *pmiServer) await(request func(*PMINews)) (PMIOrder, error) {
 	select {
 	case response := <-p.responses:
 		if response.Failure != "" {
-			return response, &pmiFailure{1, response.Failure}
+			return response, &pmi.Failure{Code: 1, Text: response.Failure}
 		}
 		return response, nil
 	case <-p.ended:

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 const (
@@ -112,7 +114,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	// Start the program. It inherits the settings that the keeper has at that moment.
 	restore := bequeath(k.spec.Tag)
 	if k.spec.Guest {
-		_ = writeControl(ownProcDir, oomScoreFile, guestScore)
+		_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
 	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
@@ -211,7 +213,7 @@ func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	finishScratch()
 	if end.left == "" && k.mayLeaveGroup(peak) {
 		k.guard.leave() // first, since a stop that arrives until then changes the group
-		end.spareGroup = k.spec.Group.leftForReuse()
+		end.spareGroup = k.spec.Group.ResetForReuse()
 	} else {
 		leftInGroup := k.guard.close()
 		end.left = cmp.Or(end.left, leftInGroup)

@@ -3,7 +3,7 @@ package keeper
 import (
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 // A slot of a host runs one program after the other. It keeps what would be the same each time:
@@ -25,7 +25,7 @@ type slot struct {
 }
 
 func newSlot() *slot {
-	keepDir(ownProcDir)
+	cgroupfs.KeepDir(ownProcDir)
 	return &slot{}
 }
 
@@ -37,52 +37,22 @@ func (s *slot) prepare(spec Spec) {
 	if last != nil && next != nil && last.Serial == next.Serial {
 		names := next.Dirs()
 		for i, dir := range last.Dirs() {
-			renameKeptDir(dir, names[i])
+			cgroupfs.RenameKeptDir(dir, names[i])
 		}
 		return
 	}
 	if last != nil {
 		for _, dir := range last.Dirs() {
-			releaseDir(dir)
+			cgroupfs.ReleaseDir(dir)
 		}
 	}
 	if next != nil {
 		for _, dir := range next.Dirs() {
-			keepDir(dir)
-			keepDir(homeOf(dir))
+			cgroupfs.KeepDir(dir)
+			cgroupfs.KeepDir(homeOf(dir))
 		}
 	}
 }
 
 // homeOf returns the group of the keeper, given a directory of a run in cgroup 1.
 func homeOf(dir string) string { return filepath.Dir(filepath.Dir(dir)) }
-
-// keepDir keeps the control files of a directory open from now on.
-func keepDir(dir string) {
-	keptDirs.Lock()
-	defer keptDirs.Unlock()
-	if keptDirs.files[dir] == nil {
-		keptDirs.files[dir] = map[controlFileKey]openedFile{}
-	}
-}
-
-// renameKeptDir notes that the agent has renamed a kept directory.
-func renameKeptDir(from, to string) {
-	keptDirs.Lock()
-	defer keptDirs.Unlock()
-	files := keptDirs.files[from]
-	delete(keptDirs.files, from)
-	keptDirs.files[to] = files
-}
-
-// releaseDir closes the files of a kept directory.
-func releaseDir(dir string) {
-	keptDirs.Lock()
-	defer keptDirs.Unlock()
-	for _, file := range keptDirs.files[dir] {
-		if file.err == nil {
-			_ = unix.Close(file.fd)
-		}
-	}
-	delete(keptDirs.files, dir)
-}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/sys/exe"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -43,7 +44,7 @@ const (
 func stampOf(user userpath.FS, program string, args []string, directory string) (s Stamp) {
 	files := []string{program}
 	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
-		files = append(files, pathFrom(directory, args[0]))
+		files = append(files, exe.PathFrom(directory, args[0]))
 	}
 	for _, file := range files {
 		if info, err := user.Stat(file); err == nil {
@@ -95,9 +96,9 @@ func newMemoryFile(name string, content []byte) (*os.File, error) {
 
 // overriddenByEnv returns why a parked process cannot be woken, if that would undo the work of env.
 func overriddenByEnv(parked, next Spec) string {
-	_, names := BehindEnv(next)
+	_, names := exe.BehindEnv(next.command())
 	for _, name := range names {
-		if valueOf(parked.Env, name) != valueOf(next.Env, name) {
+		if exe.ValueOf(parked.Env, name) != exe.ValueOf(next.Env, name) {
 			return "the command overrides " + name + ", which changes with the attempt"
 		}
 	}

@@ -16,6 +16,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/sys/cgroupfs"
+	"muster/cmd/internal/sys/proc"
 )
 
 const (
@@ -73,14 +76,14 @@ func (p *parked) start(news, journal *os.File) (err error) {
 		return err
 	}
 	defer bequeath(p.spec.Tag)()
-	_ = writeControl(ownProcDir, oomScoreFile, guestScore)
+	_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
 	smallPages(0)
 	defer smallPages(1)
 	setTimerSlack(p.spec.TimerSlack)
 	hung := time.AfterFunc(readyTimeout, func() { // see keeper_start_hung.go
 		k.starting.mu.Lock()
 		_ = json.NewEncoder(news).Encode(ParkedStatus{Ended: true, Note: describeHang(k.starting.trace.Path())})
-		killDescendants()
+		proc.KillDescendants()
 		os.Exit(0)
 	})
 	defer hung.Stop()
@@ -156,8 +159,8 @@ func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err erro
 		return cold, nil
 	}
 	p.restorePriority() // of a thread that it was just starting
-	for _, e := range ownDescendants() {
-		bequeathTo(e.pid, s.Tag)
+	for _, e := range proc.OwnDescendants() {
+		bequeathTo(e.PID, s.Tag)
 	}
 	time.Sleep(s.Standby.Delay)
 	if s.StartBy != 0 && Uptime() >= s.StartBy {
@@ -178,8 +181,8 @@ func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err erro
 
 // isGone also notices a process that is being killed, and still has its files.
 func (p *parked) isGone() bool {
-	e, exists := readEntry(strconv.Itoa(p.pid))
-	return !exists || e.exiting || isKilled(p.pid)
+	e, exists := proc.ReadEntry(strconv.Itoa(p.pid))
+	return !exists || e.Exiting || proc.IsKilled(p.pid)
 }
 
 func (p *parked) restorePriority() {
@@ -211,7 +214,7 @@ func (p *parked) kill() {
 	if p.pid != 0 {
 		_ = unix.Kill(-p.pid, unix.SIGKILL)
 	}
-	killDescendants()
+	proc.KillDescendants()
 	_ = p.channel.Close()
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"muster/cmd/internal/sys/exe"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -17,7 +18,7 @@ var errLate = errors.New("the time to start the program has passed")
 // start starts the program, or returns an exit code and the reason in words for people.
 func (k *process) start() (pid int, code uint32, err error) {
 	s := k.spec
-	if err := s.ownGroup().checkUnchanged(); err != nil {
+	if err := checkUnchanged(s.ownGroup()); err != nil {
 		return 0, CodeCannotRun, err
 	}
 	var file programFile
@@ -91,7 +92,7 @@ func inspectProgram(files userpath.FS, s Spec) (_ programFile, code uint32, err 
 	if err != nil {
 		return programFile{}, code, err
 	}
-	line := firstLine(files, path)
+	line := exe.FirstLine(files, path)
 	if interpreter := interpreterOf(line); interpreter != "" {
 		_, _ = files.Stat(interpreter) // if execve waited for the interpreter, the trace would name the script
 	}
@@ -126,22 +127,22 @@ func (k *process) forkExec(path string, args []string, attributes *syscall.ProcA
 	debug.SetGCPercent(-1)
 	defer debug.SetGCPercent(startupGCPercent)
 	if k.spec.Guest {
-		defer k.spec.Group.announceVisit()()
+		defer k.spec.Group.AnnounceVisit()()
 	}
-	return k.spec.Group.forkInside(attributes.Sys, func() (int, error) {
+	return forkInside(k.spec.Group, attributes.Sys, func() (int, error) {
 		defer k.starting.beginFork()()
 		if k.spec.StartBy != 0 && Uptime() >= k.spec.StartBy { // last, since all steps before it may hang
 			return 0, errLate
 		}
-		defer k.spec.Ulimits.lend()()
+		defer k.spec.Ulimits.Lend()()
 		return syscall.ForkExec(path, args, attributes)
 	})
 }
 
-// findProgram checks the working directory, and then is lookPath.
+// findProgram checks the working directory, and then is exe.LookPath.
 func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error) {
 	if s.WorkingDirectory == "" {
-		return lookPath(files, s)
+		return exe.LookPath(files, s.command())
 	}
 	remedy := "; 'muster submit --upload' sends a directory to the hosts"
 	if s.Container != nil {
@@ -157,7 +158,7 @@ func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error
 	case !info.IsDir():
 		return "", CodeCannotRun, fmt.Errorf("working directory %q is no directory", s.WorkingDirectory)
 	}
-	return lookPath(files, s)
+	return exe.LookPath(files, s.command())
 }
 
 // failsWithCRLF reports whether the first line of a script ends in a way that its interpreter would
@@ -175,14 +176,4 @@ func explain(name, line string, err error) error {
 		return fmt.Errorf("program %q cannot be run: it is for another kind of machine, or damaged", name)
 	}
 	return fmt.Errorf("program %q cannot be run: %w", name, err)
-}
-
-// firstLine is empty for a program that may be run but not read.
-func firstLine(files userpath.FS, path string) (line string) {
-	_ = files.Read(path, func(file *os.File) {
-		var start [256]byte
-		n, _ := file.ReadAt(start[:], 0)
-		line, _, _ = strings.Cut(string(start[:n]), "\n")
-	})
-	return line
 }

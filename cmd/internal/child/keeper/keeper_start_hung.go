@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -96,7 +97,7 @@ func (k *process) abandonStart(reason string) {
 	status := Abandoned(s.trace.Path(), reason)
 	status.Keeper = os.Getpid()
 	// A child may wait in chdir or execve, or be about to appear.
-	for began := time.Now(); s.forking.Load() && k.killEverything() == "" && time.Since(began) < killTimeout; {
+	for began := time.Now(); s.forking.Load() && k.killEverything() == "" && time.Since(began) < proc.KillTimeout; {
 		time.Sleep(time.Millisecond)
 	}
 	k.killEverything()

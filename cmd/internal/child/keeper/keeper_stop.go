@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/internal/sys/userpath"
 )
 
@@ -89,8 +90,8 @@ func diedOf(ended unix.WaitStatus, s syscall.Signal) bool {
 // created, as timeout(1) does.
 func (k *process) askOtherGroups(program int) {
 	done := map[int]bool{program: true, unix.Getpgrp(): true}
-	for _, e := range ownDescendants() {
-		if group, err := unix.Getpgid(e.pid); err == nil && group > 1 && !done[group] {
+	for _, e := range proc.OwnDescendants() {
+		if group, err := unix.Getpgid(e.PID); err == nil && group > 1 && !done[group] {
 			done[group] = true
 			_ = unix.Kill(-group, k.spec.StopSignal)
 		}
@@ -111,9 +112,9 @@ func (k *process) awaitReaped(most time.Duration) bool {
 }
 
 // killAll repeats kill until nothing is left below the keeper, since processes may fork meanwhile.
-// After killTimeout it returns the last result of kill, which names the processes that are left.
+// After proc.KillTimeout it returns the last result of kill, which names the remaining processes.
 func (k *process) killAll(kill func() string) string {
-	over := time.After(killTimeout)
+	over := time.After(proc.KillTimeout)
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
 		var left string
 		k.unlessOver(func() { left = kill() })

@@ -80,7 +80,7 @@ func TestStop_BehindATrap(t *testing.T) {
 }
 
 func TestStop_ChildrenThatGoOnAreKilled(t *testing.T) {
-	need.RealTime(t) // killTimeout bounds the wait for the killed
+	need.RealTime(t) // proc.KillTimeout bounds the wait for the killed
 	for name, signal := range map[string]syscall.Signal{"ignored after &": syscall.SIGINT, "only a checkpoint": syscall.SIGUSR1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -6,8 +6,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func becomeReaper() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
-
 func isMainThread() bool { return unix.Gettid() == unix.Getpid() }
 
 func newEventFD() (int, error) { return unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK) }

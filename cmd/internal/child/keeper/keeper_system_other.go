@@ -8,7 +8,6 @@ import "syscall"
 
 const gcPercent = 100
 
-func becomeReaper() error                    { return Supported() }
 func dieWithParent(*syscall.SysProcAttr)     {}
 func isMainThread() bool                     { return false }
 func newEventFD() (int, error)               { return 0, Supported() }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/testing/need"
 )
 
@@ -372,7 +373,7 @@ func TestProgram_StopSignal(t *testing.T) {
 }
 
 func TestProgram_GracePeriod(t *testing.T) {
-	need.RealTime(t) // killTimeout bounds the wait for the killed
+	need.RealTime(t) // proc.KillTimeout bounds the wait for the killed
 	s := run(t, `trap '' TERM; setsid sh -c 'trap "" TERM; echo $$ >$DIR/daemon; while :; do sleep 0.01; done' & while :; do sleep 0.01; done`)
 	daemon := s.file("daemon")
 	s.Stop(50*time.Millisecond, "")
@@ -406,7 +407,7 @@ func TestProgram_IsStopped(t *testing.T) {
 	s := run(t, `trap 'exit 6' TERM; echo up >$DIR/up; kill -STOP $$; while :; do sleep 0.01; done`)
 	s.file("up")
 	program := s.status().Program
-	isStopped := func() bool { return strings.Contains(statusOf(program).field("State"), "stop") }
+	isStopped := func() bool { return strings.Contains(proc.StatusOf(program).Field("State"), "stop") }
 	require.Eventually(t, isStopped, patience, 5*time.Millisecond)
 	s.Stop(patience, "")
 	require.EqualValues(t, 6, s.end().Code)
@@ -433,7 +434,7 @@ func TestProgram_StatusOnFullDisk(t *testing.T) {
 
 // A keeper that is killed takes its program with it. The agent ends what is left, and nothing else.
 func TestProgram_KeeperIsKilled(t *testing.T) {
-	need.RealTime(t) // killTimeout bounds the wait for the killed
+	need.RealTime(t) // proc.KillTimeout bounds the wait for the killed
 	for _, agentToo := range []bool{false, true} {
 		s := run(t, `setsid sleep 1000 & echo $! >$DIR/daemon; sleep 1000`)
 		other := exec.Command("sleep", "1000")
@@ -456,7 +457,7 @@ func TestProgram_KeeperIsKilled(t *testing.T) {
 }
 
 func TestProgram_ForksForEver(t *testing.T) {
-	need.RealTime(t) // killTimeout bounds the wait for the killed
+	need.RealTime(t) // proc.KillTimeout bounds the wait for the killed
 	s := run(t, `trap '' TERM; while :; do (setsid sleep 1000 & echo $! >>$DIR/pids); sleep 0.005; done`)
 	s.file("pids")
 	s.Stop(100*time.Millisecond, "")
@@ -468,7 +469,7 @@ func TestKeeper_GivesUpKilling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		require.Equal(t, "process 7", new(process).killAll(func() string { return "process 7" }))
-		require.Equal(t, killTimeout, time.Since(began))
+		require.Equal(t, proc.KillTimeout, time.Since(began))
 	})
 }
 
@@ -592,8 +593,8 @@ func TestStarter_Prepare(t *testing.T) {
 	require.NoError(t, s.Prepare(3))
 	t.Cleanup(s.Release)
 	ready := func() (pids []int) {
-		for _, e := range descendants(os.Getpid())[0] {
-			pids = append(pids, e.pid)
+		for _, e := range proc.Descendants(os.Getpid())[0] {
+			pids = append(pids, e.PID)
 		}
 		slices.Sort(pids)
 		return pids

@@ -18,7 +18,7 @@ func (k *process) addUsage(r *unix.Rusage) {
 // smallPeak is a peak whose page cache is not worth reading memory.stat, the slowest file.
 const smallPeak = 2 << 20
 
-// finalUsage returns the Status.Usage of a program that has ended, and the kernelPeak of its group.
+// finalUsage returns the Status.Usage of a program that has ended, and the KernelPeak of its group.
 //
 // The kernel keeps no peak without the page cache. That of the largest process includes the files
 // that it has mapped, and that of the group those that were deleted. So the lesser one counts.
@@ -30,23 +30,15 @@ func (k *process) finalUsage(breach string) (used Usage, peak uint64) {
 	if g == nil {
 		return used, 0
 	}
-	used.CPU = max(used.CPU, g.cpuTime())
+	used.CPU = max(used.CPU, g.CPUTime())
 	if strings.HasPrefix(breach, outOfMemory) {
 		used.Memory = g.MemoryBytes
-	} else if peak = g.kernelPeak(); peak > 0 {
+	} else if peak = g.KernelPeak(); peak > 0 {
 		var cache uint64
 		if peak > smallPeak {
-			_, cache = g.memory()
+			_, cache = g.MemoryUsage()
 		}
 		used.Memory = min(used.Memory, peak-min(cache, peak))
 	}
 	return used, peak
-}
-
-// kernelPeak includes the page cache. It is 0 in cgroup 2 before Linux 5.19.
-func (g *Group) kernelPeak() uint64 {
-	if g.Unified {
-		return readNumber(g.Memory, "memory.peak")
-	}
-	return readNumber(g.Memory, "memory.max_usage_in_bytes")
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/sys/cgroupfs"
+	"muster/cmd/internal/sys/proc"
 	"muster/cmd/testing/need"
 )
 
@@ -86,15 +88,15 @@ func TestUsage_WithoutAGroup(t *testing.T) {
 func realGroup2(t *testing.T) *Group {
 	_, own, _ := strings.Cut("\n"+controlGroups(), "\n0::")
 	home := filepath.Join("/sys/fs/cgroup/unified", strings.TrimSpace(own))
-	if readControl(home, "cgroup.procs") == "" {
+	if cgroupfs.Read(home, "cgroup.procs") == "" {
 		home = filepath.Join("/sys/fs/cgroup", strings.TrimSpace(own))
 	}
 	parent := filepath.Join(home, fmt.Sprint("muster-", t.Name(), os.Getpid()))
 	dir := filepath.Join(parent, "1")
-	if readControl(home, "cgroup.stat") == "" || os.MkdirAll(dir, 0o755) != nil {
+	if cgroupfs.Read(home, "cgroup.stat") == "" || os.MkdirAll(dir, 0o755) != nil {
 		t.Skip("run it as root, with the right to create groups of cgroup 2")
 	}
-	t.Cleanup(func() { require.Empty(t, removeGroups([]string{parent}, patience)) })
+	t.Cleanup(func() { require.Empty(t, cgroupfs.RemoveAll([]string{parent}, patience)) })
 	return &Group{Unified: true, Memory: dir, Pids: dir, CPUAcct: dir, Home: home}
 }
 
@@ -110,7 +112,7 @@ func TestGroup_HasTheProgramAndItsGuest(t *testing.T) {
 	guest := run(t, report, func(s *Spec) { s.Group, s.Guest = g, true })
 	require.Zero(t, guest.end().Code)
 	require.Equal(t, rank.file("own"), guest.file("own"))
-	require.Equal(t, fmt.Sprintln(rank.status().Program), readControl(g.Pids, "cgroup.procs"), "a guest leaves the rank alone")
+	require.Equal(t, fmt.Sprintln(rank.status().Program), cgroupfs.Read(g.Pids, "cgroup.procs"), "a guest leaves the rank alone")
 
 	guest = run(t, `echo up >$DIR/up; exec sleep 600`, func(s *Spec) { s.Group, s.Guest = g, true })
 	guest.file("up")
@@ -134,7 +136,7 @@ func TestGroup_EndsWhatHidesFromAnAdopter(t *testing.T) {
 	hidden, keeper := s.pid("hidden"), s.status().Keeper
 	s.restart(func() { require.NoError(t, unix.Kill(keeper, unix.SIGKILL)) })
 	require.Equal(t, "its keeper was killed", s.end().Failure)
-	e, exists := readEntry(fmt.Sprint(hidden))
-	require.True(t, !exists || e.exiting)
+	e, exists := proc.ReadEntry(fmt.Sprint(hidden))
+	require.True(t, !exists || e.Exiting)
 	require.NoDirExists(t, g.Pids)
 }

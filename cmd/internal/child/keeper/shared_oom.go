@@ -4,6 +4,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 // Ranks without a Group share the control group of their agent, and the kernel only counts its
@@ -87,8 +89,8 @@ type oomKills struct {
 
 func countOOMKills(group string) oomKills {
 	for _, file := range []string{"memory.events", "memory.oom_control"} { // of cgroup 2 and 1
-		if text := readControl(group, file); strings.Contains(text, "oom_kill ") {
-			return oomKills{group, sumOf(text, "oom_kill")}
+		if text := cgroupfs.Read(group, file); strings.Contains(text, "oom_kill ") {
+			return oomKills{group, cgroupfs.SumOf(text, "oom_kill")}
 		}
 	}
 	return oomKills{"", machineOOMKills()}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"muster/cmd/internal/child/keeper/output"
+	"muster/cmd/internal/sys/exe"
+	"muster/cmd/internal/sys/proc"
 )
 
 // Spec is what a keeper runs. It travels through a pipe, so that no argument, variable or file
@@ -77,6 +79,11 @@ type Spec struct {
 	Tag uint64
 }
 
+// command returns the part of a Spec that decides which files it runs.
+func (s *Spec) command() exe.Command {
+	return exe.Command{Program: s.Program, Args: s.Args, Env: s.Env, WorkingDirectory: s.WorkingDirectory}
+}
+
 // LogFile is a file of the user that gets the same output as Spec.Log.
 type LogFile = output.LogFile
 
@@ -92,12 +99,8 @@ type Scratch struct {
 	ShmList string `json:",omitempty"`
 }
 
-// Ulimits are the umask and the soft limits of a program's submitter. A nil field means the
-// agent's.
-type Ulimits struct {
-	Umask                                         *uint32
-	StackBytes, OpenFiles, CoreBytes, LockedBytes *uint64
-}
+// Ulimits are the umask and the soft limits of a program's submitter.
+type Ulimits = proc.Ulimits
 
 const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 
@@ -130,3 +133,6 @@ func splitStrings(all []byte) Strings {
 	}
 	return strings.Split(strings.TrimSuffix(string(all), "\x00"), "\x00")
 }
+
+// Supported returns an error on systems that cannot run ranks.
+func Supported() error { return proc.Supported() }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/child/keeper/output"
+	"muster/cmd/internal/sys/exe"
 )
 
 // Status is how a program is.
@@ -74,8 +75,8 @@ type Unwritten = output.Unwritten
 
 // Exit codes of programs that could not be started, as shells have them.
 const (
-	CodeCannotRun = 126
-	CodeNotFound  = 127
+	CodeCannotRun = exe.CodeCannotRun
+	CodeNotFound  = exe.CodeNotFound
 )
 
 // UnreadError begins a Status.Error that is no exception of the program.

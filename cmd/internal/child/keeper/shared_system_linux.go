@@ -6,9 +6,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Supported returns an error on systems that cannot run ranks.
-func Supported() error { return nil }
-
 // Flags that keep new files from programs.
 const (
 	socketCloseOnExec  = unix.SOCK_CLOEXEC

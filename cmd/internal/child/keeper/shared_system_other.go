@@ -2,18 +2,9 @@
 
 package keeper
 
-import (
-	"errors"
-	"runtime"
-	"time"
-)
+import "time"
 
 // This file lets the client commands compile for other systems.
-
-// Supported returns an error on systems that cannot run ranks.
-func Supported() error {
-	return errors.New("cannot run ranks on " + runtime.GOOS + ": they need Linux; use 'muster world create' with a cluster that has Linux hosts")
-}
 
 // Uptime returns 0, since no keeper runs on these systems.
 func Uptime() time.Duration { return 0 }

@@ -6,10 +6,6 @@ import "time"
 // of its own: see broadcastWindow.
 const broadcastDelay = 100 * time.Millisecond
 
-// killTimeout bounds the wait for processes that were killed: some hang in the kernel, others
-// belong to another user.
-const killTimeout = 10 * time.Second
-
 // slowStart is the time after which a keeper reports the path for which its start waits, and takes
 // orders meanwhile.
 const slowStart = time.Second

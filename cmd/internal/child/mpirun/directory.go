@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/exe"
 )
 
 // ownDirectory is, for each daemon, the directory of its place.
@@ -27,7 +27,7 @@ var switches = strings.Fields(`allow-run-as-root bind-to-core bind-to-socket byc
 // its place. By default it uses the path of its own, and the home directory where that is missing.
 // No MCA parameter changes that. The arguments of any other program stay as they are.
 func InOwnDirectories(program string, args []string) []string {
-	command, _ := keeper.BehindEnv(keeper.Spec{Program: program, Args: args})
+	command, _ := exe.BehindEnv(exe.Command{Program: program, Args: args})
 	name := strings.TrimSuffix(filepath.Base(command.Program), ".openmpi")
 	if name != "mpirun" && name != "mpiexec" || command.WorkingDirectory != "" || namesDirectory(command.Args) {
 		return args

@@ -14,7 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/exe"
+	"muster/cmd/internal/sys/proc"
 )
 
 // signalExit plus the number of a signal is the exit code that shells report for it.
@@ -51,7 +52,7 @@ func Hold(terminated <-chan struct{}, path string, patient bool) (code int, err 
 	stop, children := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM)
 	signal.Notify(children, syscall.SIGCHLD)
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil { // daemons leave their parents
+	if err := proc.BecomeReaper(); err != nil { // daemons leave their parents
 		return 0, fmt.Errorf("become the reaper of the daemons: %w", err)
 	}
 	dir, err := os.Open(path)
@@ -125,7 +126,7 @@ func (s *supervisor) startOnce(q request) *launch {
 		s.running[pid] = l
 	} else {
 		fmt.Fprintln(os.Stderr, "muster: cannot start a daemon of mpirun:", err)
-		l.end(keeper.CodeCannotRun)
+		l.end(exe.CodeCannotRun)
 	}
 	return l
 }
@@ -153,12 +154,7 @@ func spawn(command []string, attributes syscall.SysProcAttr) (pid int, err error
 func (s *supervisor) reap() (left bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for {
-		var status unix.WaitStatus
-		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
-		if pid <= 0 {
-			return !errors.Is(err, unix.ECHILD)
-		}
+	return proc.Reap(func(pid int, status unix.WaitStatus) {
 		switch l := s.running[pid]; {
 		case l == nil:
 		case status.Signaled():
@@ -167,5 +163,5 @@ func (s *supervisor) reap() (left bool) {
 			l.end(status.ExitStatus())
 		}
 		delete(s.running, pid)
-	}
+	})
 }

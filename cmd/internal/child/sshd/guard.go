@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"muster/cmd/internal/sys/peer"
 )
 
 // The jobs of a machine share its ports, and often an account. So a forward to port 8888 may find
@@ -160,7 +162,7 @@ func (g *guard) checkPeer(conn net.Conn) error {
 	if !isUnix || g.ask == nil {
 		return nil
 	}
-	pid, user, err := PeerOf(socket)
+	pid, user, err := peer.Of(socket)
 	if err != nil {
 		return err
 	}
@@ -208,7 +210,7 @@ func askOnce(agent Settings, q Question, deadline time.Time) (answer Answer, err
 	}
 	defer conn.Close()
 	// Any user can take the address while the agent is away.
-	pid, user, err := PeerOf(conn)
+	pid, user, err := peer.Of(conn)
 	isTrusted := user == 0 || int(user) == os.Geteuid() || (pid != 0 && pid == agent.GuardPid)
 	if err != nil || !isTrusted {
 		return answer, errors.New("another user has its socket")

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"muster/cmd/internal/sys/peer"
 )
 
 // For -R and -A the server listens, and opens a channel to the client for each connection. A port
@@ -234,7 +236,7 @@ func (s *server) accept(listener net.Listener, kind string, content func(net.Con
 // checkPeerLives refuses a connection whose process has ended. The guard finds that process in no
 // job, although it may have left the connection to a child.
 func checkPeerLives(conn net.Conn) error {
-	pid, _, err := PeerOf(conn.(*net.UnixConn))
+	pid, _, err := peer.Of(conn.(*net.UnixConn))
 	if err == nil && pid > 0 && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return errors.New("the program that has connected has ended")
 	}

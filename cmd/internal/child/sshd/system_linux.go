@@ -1,27 +1,11 @@
 package sshd
 
 import (
-	"cmp"
 	"encoding/binary"
-	"net"
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 )
-
-// PeerOf returns the process that has connected to a Unix socket, or has listened at its other end.
-func PeerOf(conn *net.UnixConn) (pid int, user uint32, err error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return 0, 0, err
-	}
-	var peer *unix.Ucred
-	closed := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	if err := cmp.Or(closed, err); err != nil {
-		return 0, 0, err
-	}
-	return int(peer.Pid), peer.Uid, nil
-}
 
 // setModes gives a terminal the client's keys, and the modes in which people's terminals differ.
 // Each of modes is a code and a 32-bit value.

@@ -19,6 +19,7 @@ import (
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/host/scratch"
 	"muster/cmd/internal/host/stacks"
+	"muster/cmd/internal/sys/pythonpath"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -88,7 +89,7 @@ func (a *Agent) forCollectives(spec *keeper.Spec, order *musterv1.SpawnOrder, pr
 		}
 	}
 	spec.Env = append(rankenv.Delete(spec.Env, "PYTHONPATH", collectives.SocketVariable),
-		"PYTHONPATH="+collectives.WithHook(search, hook), collectives.SocketVariable+"="+collectivesSocket(progress))
+		"PYTHONPATH="+pythonpath.WithHook(search, hook), collectives.SocketVariable+"="+collectivesSocket(progress))
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/child/sshd"
+	"muster/cmd/internal/sys/peer"
 )
 
 // An SSH server asks its agent whether a socket or a process belongs to another person's job: see
@@ -67,7 +68,7 @@ func acceptQuestions(ctx context.Context, address string) error {
 		if err != nil {
 			return err
 		}
-		pid, user, _ := sshd.PeerOf(conn) // after an error, no family is found
+		pid, user, _ := peer.Of(conn) // after an error, no family is found
 		family, _ := keeper.FamilyOf(pid)
 		if _, isBusy := busy.Load(family.Keeper); isBusy || !family.IsOwn {
 			_ = conn.Close()

@@ -19,9 +19,9 @@ import (
 	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/child/container"
 	"muster/cmd/internal/child/keeper"
-	"muster/cmd/internal/child/sshd"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/sys/peer"
 )
 
 // A node calls its agent for the containers of its steps: see agent_calls.go in package batchnode. The
@@ -105,7 +105,7 @@ func (s *nodeServer) accept(ctx context.Context) error {
 
 // runOf returns the run whose node has connected, or nil.
 func (s *nodeServer) runOf(conn *net.UnixConn) *run {
-	pid, caller, err := sshd.PeerOf(conn)
+	pid, caller, err := peer.Of(conn)
 	if err != nil {
 		return nil
 	}

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/sys/proc"
 	"muster/transport/client"
 )
 
@@ -41,7 +41,7 @@ func (a *Agent) expectEnd(one *run, within time.Duration) {
 
 // followSurvivors reports those processes of a run that were killed, until they have ended.
 func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
-	if pids = keeper.Survivors(pids); len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot {
+	if pids = proc.Survivors(pids); len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot {
 		return
 	}
 	s := &a.survivors
@@ -60,7 +60,7 @@ func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
 	a.logOf(rank).Error("SIGKILL has not ended some processes, so they keep their slot and devices", "processes", pids)
 	rank.Survives(pids)
 	go func() {
-		for ; len(pids) > 0; pids = keeper.Survivors(pids) {
+		for ; len(pids) > 0; pids = proc.Survivors(pids) {
 			if time.Sleep(time.Second); a.isClosed() {
 				return
 			}

@@ -19,7 +19,7 @@
 //	collectives_hook.py      the sitecustomize, which waits for the first process group
 //	collectives_reporter.py  the thread
 //	collectives_recorder.py  all that depends on the format of the recorder
-//	hook.go                  their archive, and PYTHONPATH
+//	hook.go                  their archive
 //	watch.go                 the socket of a run
 //	process.go               one connection, and the dialogue on it
 //	report.go                its messages

@@ -4,16 +4,15 @@ import (
 	"archive/zip"
 	"bytes"
 	"embed"
-	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
+
+	"muster/cmd/internal/sys/pythonpath"
 )
 
 const (
-	// ArchiveName is the name of the file with the hook. Package environ and the hook of --standby
-	// know it too.
-	ArchiveName = "muster-collectives.zip"
+	// ArchiveName is the name of the file with the hook.
+	ArchiveName = pythonpath.HookName
 	// SocketVariable tells the hook the address of its run's Watch.
 	SocketVariable = "MUSTER_COLLECTIVES"
 )
@@ -35,19 +34,3 @@ var Archive = sync.OnceValue(func() []byte {
 	_ = w.Close()
 	return archive.Bytes()
 })
-
-func isHook(path string) bool { return filepath.Base(path) == ArchiveName }
-
-// HookIn returns the hook at the head of a PYTHONPATH; empty if there is none.
-func HookIn(search string) string {
-	if head, _, _ := strings.Cut(search, ":"); isHook(head) {
-		return head
-	}
-	return ""
-}
-
-// WithHook returns a PYTHONPATH that begins with a hook, and has no other.
-func WithHook(search, hook string) string {
-	others := slices.DeleteFunc(filepath.SplitList(search), isHook)
-	return strings.Join(append([]string{hook}, others...), ":")
-}

@@ -44,11 +44,3 @@ func TestWaits_OfAnyMarksAreValid(t *testing.T) {
 		}
 	}
 }
-
-func TestWithHook(t *testing.T) {
-	const own, other = "/a/" + ArchiveName, "/b/" + ArchiveName
-	require.Equal(t, own, WithHook("", own))
-	require.Equal(t, own+":src:", WithHook("src:"+other+":", own))
-	require.Equal(t, own, HookIn(own+":src"))
-	require.Empty(t, HookIn("src"))
-}

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/child/sshd"
+	"muster/cmd/internal/sys/peer"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -75,7 +75,7 @@ func listen(path string, user *syscall.Credential) (*net.UnixListener, error) {
 func (w *Watch) follow(ctx context.Context, conn *net.UnixConn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	pid, _, _ := sshd.PeerOf(conn) // without an id, it only gets no state from the kernel
+	pid, _, _ := peer.Of(conn) // without an id, it only gets no state from the kernel
 	p := &process{conn: conn, pid: pid, heard: time.Now(), asking: make(chan struct{}, 1), answers: make(chan *report, 1)}
 	if !w.admit(p) {
 		w.noteProblem(fmt.Sprintf("more than %d of its processes have process groups; start them as ranks", maxProcesses))

@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/sys/proc"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
 )
@@ -42,7 +42,7 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 	}
 	p := &musterv1.RankDump_Process{
 		Pid: uint32(t.pid), Command: strings.ToValidUTF8(t.command(), "?"), State: cmp.Or(dumpStates[t.state], "ended"),
-		CpuNs: int64(keeper.ProcessorTime(t.pid, false)),
+		CpuNs: int64(proc.ProcessorTime(t.pid, false)),
 	}
 	kernel, noKernel := t.kernelStack()
 	if _, known := rankenv.SecretLines(s.Exec); !known {

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/sys/proc"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -30,7 +30,7 @@ type Reader struct {
 
 // spyReader leaves a py-spy behind that cannot be killed. It opens the files of the program, which
 // may be on a dead mount.
-var spyReader = keeper.ProcReader{Patience: Timeout + 250*time.Millisecond}
+var spyReader = proc.Reader{Patience: Timeout + 250*time.Millisecond}
 
 // stack returns the stacks of a process without secret values. The error tells a person why there
 // are none.
@@ -48,7 +48,7 @@ func (s Reader) stack(ctx context.Context, pid int) (string, error) {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &s.User.Credential}
 		allowTracing(cmd.SysProcAttr)
 	}
-	switch err, ended := keeper.ReadProc(&spyReader, pid, cmd.Run); {
+	switch err, ended := proc.Read(&spyReader, pid, cmd.Run); {
 	case !ended, err != nil && ctx.Err() != nil:
 		return "", fmt.Errorf("py-spy did not answer within %v", Timeout)
 	case err != nil:

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/proc"
 )
 
 var (
-	procReader = keeper.ProcReader{Patience: 500 * time.Millisecond}
+	procReader = proc.Reader{Patience: 500 * time.Millisecond}
 	errHangs   = errors.New("the process hangs in the kernel; check the file systems that it uses")
 )
 
@@ -40,7 +40,7 @@ func readAside[T any](t thread, name string, read func(path string) (T, error)) 
 		value T
 		err   error
 	}
-	r, answered := keeper.ReadProc(&procReader, t.pid, func() (r result) {
+	r, answered := proc.Read(&procReader, t.pid, func() (r result) {
 		r.value, r.err = read(t.path(name))
 		return r
 	})

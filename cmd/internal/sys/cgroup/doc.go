@@ -1,5 +1,5 @@
 // Package cgroup creates the control groups of runs, and sets their limits. Package keeper starts a
-// program in its group, watches the group, and removes it.
+// program in its group, watches the group, and removes it. Both describe it as a cgroupfs.Group.
 //
 // All groups are below the one that the agent was given:
 //

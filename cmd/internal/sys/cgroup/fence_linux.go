@@ -12,7 +12,7 @@ import (
 	devices "github.com/opencontainers/cgroups/devices/config"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 // Fence keeps groups from some device nodes. The kernel stores the rules with each group, so they
@@ -49,7 +49,7 @@ func (t *Tree) NewFence(nodes []string) (*Fence, error) {
 
 // Apply closes all nodes of the fence to a group that has no process, except its own. In a group
 // that is used again, it replaces the earlier rules. Other devices stay open.
-func (f *Fence) Apply(g *keeper.Group, own []string) error {
+func (f *Fence) Apply(g *cgroupfs.Group, own []string) error {
 	// The library remains for a group that an older agent has fenced, and for the error.
 	if g.Unified && attachFilter(g.Pids, denyFilter(f.denied(own))) == nil {
 		return nil
@@ -74,7 +74,7 @@ func (f *Fence) Apply(g *keeper.Group, own []string) error {
 
 // Change is Apply for a group that may have processes. No other node is open at any moment, whereas
 // Apply begins by opening all in cgroup 1. Files that are open stay so.
-func (f *Fence) Change(g *keeper.Group, own []string) error {
+func (f *Fence) Change(g *cgroupfs.Group, own []string) error {
 	if g.Unified {
 		return f.Apply(g, own)
 	}
@@ -100,4 +100,4 @@ func (f *Fence) denied(own []string) (numbers []uint64) {
 }
 
 // Exists returns false once a group was removed, or renamed for another run.
-func Exists(g *keeper.Group) bool { return cgroups.PathExists(g.Pids) }
+func Exists(g *cgroupfs.Group) bool { return cgroups.PathExists(g.Pids) }

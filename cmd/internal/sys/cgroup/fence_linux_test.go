@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 	"muster/cmd/testing/need"
 )
 
@@ -21,7 +21,7 @@ func TestFence_WidensAndNarrows(t *testing.T) {
 			need.Command(t, "run it as root, with cgroup 1", "test", "-w", parent+"/cgroup.procs")
 			dir, err := os.MkdirTemp(parent, "muster-test-")
 			require.NoError(t, err)
-			g := &keeper.Group{Unified: tree == "unified", Pids: dir, Devices: dir}
+			g := &cgroupfs.Group{Unified: tree == "unified", Pids: dir, Devices: dir}
 			defer g.Remove()
 			opens := func() string {
 				const script = `echo $$ >$0/cgroup.procs; for n in zero full random; do head -c0 /dev/$n && printf "$n "; done`

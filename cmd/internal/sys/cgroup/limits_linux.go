@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/cgroups/fs2"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 )
 
 // limit sets the limits of a group.
-func (t *Tree) limit(g *keeper.Group, l Limits) error {
+func (t *Tree) limit(g *cgroupfs.Group, l Limits) error {
 	r := &cgroups.Resources{
 		SkipDevices: true,
 		PidsLimit:   new(int64(min(max(cmp.Or(l.Processes, t.each), leastProcesses), maxProcesses))),
@@ -51,7 +51,7 @@ func (t *Tree) limit(g *keeper.Group, l Limits) error {
 }
 
 // limit1 does not use the library's manager, which would visit all controllers of the machine.
-func limit1(g *keeper.Group, r *cgroups.Resources) error {
+func limit1(g *cgroupfs.Group, r *cgroups.Resources) error {
 	if r.Memory > 0 {
 		if !cgroups.PathExists(filepath.Join(g.Memory, "memory.memsw.limit_in_bytes")) { // swap is not counted
 			r.MemorySwap, r.MemorySwappiness = 0, new(uint64(0))

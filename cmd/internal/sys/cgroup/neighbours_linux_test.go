@@ -8,13 +8,13 @@ import (
 	"github.com/opencontainers/cgroups"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 	"muster/cmd/testing/need"
 )
 
 func TestReserve_IsOnlyForSlotsInUse(t *testing.T) {
 	dir, runs := fakeTree(t, map[string]string{"pids.max": "400"}), 0
-	tree, err := openBelow(keeper.Group{Memory: dir, Pids: dir, CPU: dir, CPUAcct: dir}, Config{ID: "a", Slots: 4, Runs: func() int { return runs }})
+	tree, err := openBelow(cgroupfs.Group{Memory: dir, Pids: dir, CPU: dir, CPUAcct: dir}, Config{ID: "a", Slots: 4, Runs: func() int { return runs }})
 	require.NoError(t, err)
 	defer tree.Close()
 	for order, step := range []struct {
@@ -45,10 +45,10 @@ func TestReserve_IsOnlyForSlotsInUse(t *testing.T) {
 func TestSpares_PassNoEditedLimitOn(t *testing.T) {
 	need.RealTime(t)
 	h, limits := newHost(t), Limits{MilliCPUs: 500}
-	for file, dirOf := range map[string]func(*keeper.Group) string{
-		"pids.max":              func(g *keeper.Group) string { return g.Pids },
-		"memory.limit_in_bytes": func(g *keeper.Group) string { return g.Memory },
-		"cpu.cfs_quota_us":      func(g *keeper.Group) string { return g.CPU },
+	for file, dirOf := range map[string]func(*cgroupfs.Group) string{
+		"pids.max":              func(g *cgroupfs.Group) string { return g.Pids },
+		"memory.limit_in_bytes": func(g *cgroupfs.Group) string { return g.Memory },
+		"cpu.cfs_quota_us":      func(g *cgroupfs.Group) string { return g.CPU },
 	} {
 		first, _, _ := h.small(limits, "true")
 		want, err := cgroups.ReadFile(dirOf(first), file)

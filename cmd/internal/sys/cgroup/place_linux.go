@@ -11,7 +11,7 @@ import (
 	"github.com/opencontainers/cgroups"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 const (
@@ -24,22 +24,22 @@ const (
 var controllers = []string{"cpu", "memory", "pids"}
 
 // findBase returns the group below which this process may create others. It changes nothing.
-func findBase(delegated bool) (keeper.Group, error) {
+func findBase(delegated bool) (cgroupfs.Group, error) {
 	var mounted unix.Statfs_t
 	if err := unix.Statfs(mountPoint, &mounted); err != nil { // the library would panic
-		return keeper.Group{}, fmt.Errorf("%s: %w", mountPoint, err)
+		return cgroupfs.Group{}, fmt.Errorf("%s: %w", mountPoint, err)
 	}
 	if mounted.Type != unix.CGROUP2_SUPER_MAGIC {
 		return findBase1()
 	}
 	own, err := cgroups.ParseCgroupFile("/proc/self/cgroup")
 	if err != nil {
-		return keeper.Group{}, err
+		return cgroupfs.Group{}, err
 	}
 	return findBase2(filepath.Join(mountPoint, own[""]), delegated)
 }
 
-func findBase1() (base keeper.Group, err error) {
+func findBase1() (base cgroupfs.Group, err error) {
 	for _, c := range []struct {
 		name string
 		dir  *string
@@ -58,12 +58,12 @@ func findBase1() (base keeper.Group, err error) {
 }
 
 // findBase2 takes the directory of this process.
-func findBase2(own string, delegated bool) (keeper.Group, error) {
+func findBase2(own string, delegated bool) (cgroupfs.Group, error) {
 	dir, leaf := own, filepath.Join(own, ownLeaf)
 	if name := filepath.Base(own); name == ownLeaf || name == systemdLeaf {
 		dir, leaf = filepath.Dir(own), own
 	}
-	base := keeper.Group{Unified: true, Memory: dir, Pids: dir, CPU: dir, CPUAcct: dir, Home: leaf}
+	base := cgroupfs.Group{Unified: true, Memory: dir, Pids: dir, CPU: dir, CPUAcct: dir, Home: leaf}
 	if !hasThisProcess(own) {
 		return base, errors.New("the control group of the agent is not mounted")
 	}
@@ -112,7 +112,7 @@ func checkWritable(dir, file string) error {
 // vacate moves all processes of a delegated group of cgroup 2 to the leaf, and enables the
 // controllers. The kernel refuses that while a group has processes of its own. Those may include
 // the keepers of an earlier release, whose programs fork meanwhile.
-func vacate(base keeper.Group) (err error) {
+func vacate(base cgroupfs.Group) (err error) {
 	if err := os.Mkdir(base.Home, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
@@ -136,7 +136,7 @@ func enableControllers(dir string) error {
 }
 
 // below returns the group with a name below another one.
-func below(g keeper.Group, name string) keeper.Group {
+func below(g cgroupfs.Group, name string) cgroupfs.Group {
 	for _, dir := range []*string{&g.Memory, &g.Pids, &g.CPU, &g.CPUAcct, &g.Devices} {
 		if *dir != "" {
 			*dir = filepath.Join(*dir, name)

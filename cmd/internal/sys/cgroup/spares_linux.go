@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 // spareTime is how long the group of an ended run waits for another run. The restart of a large
@@ -13,13 +13,13 @@ const spareTime = 4 * time.Second
 
 // spare is a group that keeper.Program.Wait has returned.
 type spare struct {
-	group  *keeper.Group
+	group  *cgroupfs.Group
 	limits Limits
 	since  time.Time
 }
 
 // Recycle lets Create use the group of an ended run again, which was created with these limits.
-func (t *Tree) Recycle(g *keeper.Group, l Limits) {
+func (t *Tree) Recycle(g *cgroupfs.Group, l Limits) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.spares = append(t.spares, spare{g, l, time.Now()})
@@ -46,7 +46,7 @@ func (t *Tree) trim(age time.Duration) {
 
 // noteFresh stores the settings of a new group, if it is the first with its limits and may become
 // a spare.
-func (t *Tree) noteFresh(g *keeper.Group, l Limits) {
+func (t *Tree) noteFresh(g *cgroupfs.Group, l Limits) {
 	const maxKinds = 100
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -60,7 +60,7 @@ func (t *Tree) noteFresh(g *keeper.Group, l Limits) {
 }
 
 // reuse turns a spare group into g, and reports whether it could.
-func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
+func (t *Tree) reuse(g *cgroupfs.Group, l Limits) bool {
 	t.mu.Lock()
 	i := len(t.spares) - 1 // the newest, whose keeper the processor's caches may still have
 	for i >= 0 && t.spares[i].limits != l {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 	"muster/cmd/testing/need"
 )
 
@@ -35,7 +36,7 @@ func newHost(t *testing.T) *host {
 }
 
 // run returns the group of a script, its inode, and how the script ended. during may be nil.
-func (h *host) run(l Limits, script string, during func(*keeper.Program)) (*keeper.Group, uint64, keeper.Status) {
+func (h *host) run(l Limits, script string, during func(*keeper.Program)) (*cgroupfs.Group, uint64, keeper.Status) {
 	h.orders++
 	g, err := h.tree.Create(h.orders, l)
 	require.NoError(h, err)
@@ -63,7 +64,7 @@ func (h *host) run(l Limits, script string, during func(*keeper.Program)) (*keep
 
 // small runs a small script until its group is left. The kernel charges memory in batches for each
 // processor, so it may count as large.
-func (h *host) small(l Limits, script string) (*keeper.Group, uint64, keeper.Status) {
+func (h *host) small(l Limits, script string) (*cgroupfs.Group, uint64, keeper.Status) {
 	for range 20 {
 		if g, inode, status := h.run(l, script, nil); status.Group != nil {
 			return g, inode, status
@@ -73,7 +74,7 @@ func (h *host) small(l Limits, script string) (*keeper.Group, uint64, keeper.Sta
 	return nil, 0, keeper.Status{}
 }
 
-func requireGone(t *testing.T, g *keeper.Group) {
+func requireGone(t *testing.T, g *cgroupfs.Group) {
 	t.Helper()
 	for _, dir := range g.Dirs() {
 		require.NoDirExists(t, dir)

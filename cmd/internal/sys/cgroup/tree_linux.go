@@ -13,14 +13,14 @@ import (
 	"github.com/opencontainers/cgroups"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 )
 
 const treePrefix, standbyPrefix = "muster-host-", "standby-"
 
 // Tree has the groups of one agent's runs. Safe for concurrent use.
 type Tree struct {
-	parent keeper.Group
+	parent cgroupfs.Group
 	// The bounds on the processes of a run by default, and on those of all runs.
 	each, all uint32
 	// Each slot has a reserve beyond that: see reserve_linux.go.
@@ -53,7 +53,7 @@ func Open(cfg Config) (*Tree, error) {
 	return t, nil
 }
 
-func openBelow(base keeper.Group, cfg Config) (*Tree, error) {
+func openBelow(base cgroupfs.Group, cfg Config) (*Tree, error) {
 	if base.Unified {
 		if err := vacate(base); err != nil {
 			return nil, fmt.Errorf("enable the controllers: %w", err)
@@ -80,12 +80,12 @@ func Sweep() {
 	}
 }
 
-func sweep(base keeper.Group) {
+func sweep(base cgroupfs.Group) {
 	for _, dir := range base.Dirs() {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
 			if strings.HasPrefix(e.Name(), treePrefix) {
-				keeper.RemoveStale(filepath.Join(dir, e.Name()))
+				cgroupfs.RemoveStale(filepath.Join(dir, e.Name()))
 			}
 		}
 	}
@@ -162,11 +162,11 @@ func closeAll(files []*os.File) {
 }
 
 // groupOf returns the group of a run, which may not exist.
-func (t *Tree) groupOf(order uint64, l Limits) *keeper.Group {
+func (t *Tree) groupOf(order uint64, l Limits) *cgroupfs.Group {
 	return t.named(strconv.FormatUint(order, 10), l)
 }
 
-func (t *Tree) named(name string, l Limits) *keeper.Group {
+func (t *Tree) named(name string, l Limits) *cgroupfs.Group {
 	g := below(t.parent, name)
 	if l.MemoryBytes > 0 {
 		g.MemoryBytes = max(l.MemoryBytes, leastMemory)
@@ -178,7 +178,7 @@ func (t *Tree) named(name string, l Limits) *keeper.Group {
 }
 
 // Create creates the group of the run with a spawn order.
-func (t *Tree) Create(order uint64, l Limits) (*keeper.Group, error) {
+func (t *Tree) Create(order uint64, l Limits) (*cgroupfs.Group, error) {
 	t.adjustBound(1)
 	g := t.groupOf(order, l)
 	if t.reuse(g, l) {
@@ -189,19 +189,19 @@ func (t *Tree) Create(order uint64, l Limits) (*keeper.Group, error) {
 
 // CreateStandby creates the group of a parked process, which gets its order later. A process cannot
 // take the charges for its memory to another group, so its run stays in this one.
-func (t *Tree) CreateStandby(name string, l Limits) (*keeper.Group, error) {
+func (t *Tree) CreateStandby(name string, l Limits) (*cgroupfs.Group, error) {
 	return t.create(t.named(standbyPrefix+name, l), l)
 }
 
 // ResumeStandby is Resume for a run in a group of CreateStandby. It ignores other groups.
-func (t *Tree) ResumeStandby(g *keeper.Group, l Limits) error {
+func (t *Tree) ResumeStandby(g *cgroupfs.Group, l Limits) error {
 	if g == nil || !g.Unified || !strings.HasPrefix(filepath.Base(g.Pids), standbyPrefix) || !cgroups.PathExists(g.Pids) {
 		return nil
 	}
 	return t.limit(g, l)
 }
 
-func (t *Tree) create(g *keeper.Group, l Limits) (*keeper.Group, error) {
+func (t *Tree) create(g *cgroupfs.Group, l Limits) (*cgroupfs.Group, error) {
 	err := makeDirs(g)
 	if errors.Is(err, os.ErrExist) || errors.Is(err, os.ErrNotExist) {
 		// An earlier agent has died before it started the program, or somebody has removed the parent.
@@ -221,7 +221,7 @@ func (t *Tree) create(g *keeper.Group, l Limits) (*keeper.Group, error) {
 	return g, nil
 }
 
-func makeDirs(g *keeper.Group) error {
+func makeDirs(g *cgroupfs.Group) error {
 	for _, dir := range g.Dirs() {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return err
@@ -258,6 +258,6 @@ func (t *Tree) Close() {
 	closeAll(t.locks)
 	t.locks = nil
 	for _, dir := range t.parent.Dirs() {
-		keeper.RemoveStale(dir)
+		cgroupfs.RemoveStale(dir)
 	}
 }

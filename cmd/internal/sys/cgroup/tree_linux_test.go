@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/sys/cgroupfs"
 	"muster/cmd/testing/need"
 )
 
@@ -125,7 +126,7 @@ func TestTree_OfVersion2(t *testing.T) {
 func TestTree_OfVersion1WithoutSwapAccounting(t *testing.T) {
 	dir := fakeTree(t, map[string]string{"memory/tasks": "", "pids/tasks": "", "cpu,cpuacct/tasks": ""})
 	shared := filepath.Join(dir, "cpu,cpuacct")
-	base := keeper.Group{Memory: filepath.Join(dir, "memory"), Pids: filepath.Join(dir, "pids"), CPU: shared, CPUAcct: shared}
+	base := cgroupfs.Group{Memory: filepath.Join(dir, "memory"), Pids: filepath.Join(dir, "pids"), CPU: shared, CPUAcct: shared}
 	tree, err := openBelow(base, Config{ID: "a", Processes: 77})
 	require.NoError(t, err)
 	defer tree.Close()

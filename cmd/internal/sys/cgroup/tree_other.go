@@ -2,7 +2,10 @@
 
 package cgroup
 
-import "muster/cmd/internal/child/keeper"
+import (
+	"muster/cmd/internal/sys/cgroupfs"
+	"muster/cmd/internal/sys/proc"
+)
 
 // This file lets the client commands compile for other systems.
 
@@ -10,25 +13,25 @@ import "muster/cmd/internal/child/keeper"
 type Tree struct{}
 
 // Open fails.
-func Open(Config) (*Tree, error) { return nil, keeper.Supported() }
+func Open(Config) (*Tree, error) { return nil, proc.Supported() }
 
 // Sweep does nothing.
 func Sweep() {}
 
 // Create fails.
-func (*Tree) Create(uint64, Limits) (*keeper.Group, error) { return nil, keeper.Supported() }
+func (*Tree) Create(uint64, Limits) (*cgroupfs.Group, error) { return nil, proc.Supported() }
 
 // CreateStandby fails.
-func (*Tree) CreateStandby(string, Limits) (*keeper.Group, error) { return nil, keeper.Supported() }
+func (*Tree) CreateStandby(string, Limits) (*cgroupfs.Group, error) { return nil, proc.Supported() }
 
 // ResumeStandby does nothing.
-func (*Tree) ResumeStandby(*keeper.Group, Limits) error { return nil }
+func (*Tree) ResumeStandby(*cgroupfs.Group, Limits) error { return nil }
 
 // Resume does nothing.
 func (*Tree) Resume(map[uint64]Limits) error { return nil }
 
 // Recycle does nothing.
-func (*Tree) Recycle(*keeper.Group, Limits) {}
+func (*Tree) Recycle(*cgroupfs.Group, Limits) {}
 
 // Trim does nothing.
 func (*Tree) Trim() {}
@@ -40,13 +43,13 @@ func (*Tree) Close() {}
 type Fence struct{}
 
 // NewFence fails.
-func (*Tree) NewFence([]string) (*Fence, error) { return nil, keeper.Supported() }
+func (*Tree) NewFence([]string) (*Fence, error) { return nil, proc.Supported() }
 
 // Apply fails.
-func (*Fence) Apply(*keeper.Group, []string) error { return keeper.Supported() }
+func (*Fence) Apply(*cgroupfs.Group, []string) error { return proc.Supported() }
 
 // Change fails.
-func (*Fence) Change(*keeper.Group, []string) error { return keeper.Supported() }
+func (*Fence) Change(*cgroupfs.Group, []string) error { return proc.Supported() }
 
 // Exists returns false.
-func Exists(*keeper.Group) bool { return false }
+func Exists(*cgroupfs.Group) bool { return false }

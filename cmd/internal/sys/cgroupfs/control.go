@@ -1,15 +1,18 @@
-package keeper
+package cgroupfs
 
 import (
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
 )
 
-// Control files are the small files of the kernel, such as those of a group. A run needs thirty,
+// Control files are the small files of the kernel, of a group or of /proc. A run needs thirty,
 // and to open one costs several times as much as to read it. So a keeper keeps them open in the
-// directories that its next run will use too, see keeper_slot.go. In a caller no directory is kept.
+// directories that its next run will use too, with KeepDir. An agent keeps no directory.
 
 // keptDirs has the open control files of each directory that is kept.
 var keptDirs = struct {
@@ -28,16 +31,16 @@ type openedFile struct {
 	err error
 }
 
-// writeControl writes to a control file.
-func writeControl(dir, file, text string) error {
+// Write writes to a control file.
+func Write(dir, file, text string) error {
 	return withControl(dir, file, unix.O_WRONLY, func(fd int) error {
 		_, err := unix.Pwrite(fd, []byte(text), 0)
 		return err
 	})
 }
 
-// readControl returns the first 4 KiB of a control file; empty if it cannot be read.
-func readControl(dir, file string) (text string) {
+// Read returns the first 4 KiB of a control file; empty if it cannot be read.
+func Read(dir, file string) (text string) {
 	_ = withControl(dir, file, unix.O_RDONLY, func(fd int) error {
 		var buffer [4 << 10]byte
 		n, err := unix.Pread(fd, buffer[:], 0) // from offset 0 the kernel generates the text again
@@ -74,4 +77,51 @@ func withControl(dir, file string, flags int, use func(fd int) error) error {
 		return opened.err
 	}
 	return use(opened.fd)
+}
+
+// ReadNumber returns 0 unless a file of a group has one number.
+func ReadNumber(dir, file string) uint64 {
+	n, _ := strconv.ParseUint(strings.TrimSpace(Read(dir, file)), 10, 64)
+	return n
+}
+
+// SumOf adds the numbers in the lines of a text that begin with one of some names.
+func SumOf(text string, names ...string) (sum uint64) {
+	for line := range strings.Lines(text) {
+		if name, value, _ := strings.Cut(line, " "); slices.Contains(names, name) {
+			n, _ := strconv.ParseUint(strings.TrimSpace(value), 10, 64)
+			sum += n
+		}
+	}
+	return sum
+}
+
+// KeepDir keeps the control files of a directory open from now on.
+func KeepDir(dir string) {
+	keptDirs.Lock()
+	defer keptDirs.Unlock()
+	if keptDirs.files[dir] == nil {
+		keptDirs.files[dir] = map[controlFileKey]openedFile{}
+	}
+}
+
+// RenameKeptDir notes that the agent has renamed a kept directory.
+func RenameKeptDir(from, to string) {
+	keptDirs.Lock()
+	defer keptDirs.Unlock()
+	files := keptDirs.files[from]
+	delete(keptDirs.files, from)
+	keptDirs.files[to] = files
+}
+
+// ReleaseDir closes the files of a kept directory.
+func ReleaseDir(dir string) {
+	keptDirs.Lock()
+	defer keptDirs.Unlock()
+	for _, file := range keptDirs.files[dir] {
+		if file.err == nil {
+			_ = unix.Close(file.fd)
+		}
+	}
+	delete(keptDirs.files, dir)
 }

@@ -1,4 +1,4 @@
-package keeper
+package cgroupfs
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A keeper may be in the group of a rank for a moment, while it starts a guest: see Group.enter. If
+// A keeper may be in the group of a rank for a moment, while it starts a guest in that group. If
 // the guest is quick and makes the rank end, as `muster shell` does, the removal of the group would
 // kill that keeper, and the exit code of the guest would be lost. So the keeper holds a shared
 // flock on the group during its visit, and the removal waits for that. A rank that is killed, for
@@ -16,12 +16,12 @@ import (
 // visitTimeout bounds that wait, since a start may hang, and any program can take the lock.
 const visitTimeout = 2 * time.Second
 
-// announceVisit delays the removal of a group until end is called. g may be nil.
-func (g *Group) announceVisit() (end func()) {
+// AnnounceVisit delays the removal of a group until end is called. g may be nil.
+func (g *Group) AnnounceVisit() (end func()) {
 	if g == nil {
 		return func() {}
 	}
-	fd, locked := tryLock(g.Pids, unix.LOCK_SH)
+	fd, locked := TryLock(g.Pids, unix.LOCK_SH)
 	if !locked {
 		return func() {} // the rank has ended before the guest
 	}

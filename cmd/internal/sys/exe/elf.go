@@ -1,38 +1,11 @@
-package keeper
+package exe
 
 import (
 	"bytes"
 	"encoding/binary"
 	"io"
 	"slices"
-	"strings"
 )
-
-// mpiFamily is a group of MPI libraries that start in the same way.
-type mpiFamily int
-
-const (
-	noMPI     mpiFamily = iota
-	mpich               // also Intel MPI and MVAPICH, which have its names and versions
-	openMPI             // it needs PMIx
-	eitherMPI           // both have the library of the standard ABI, and mpi4py
-)
-
-// familyOf classifies the name of a shared library. Both families have a libmpi, with different
-// versions. A program in Fortran or C++ may name only the library for its language.
-func familyOf(library string) mpiFamily {
-	name, version, _ := strings.Cut(library[strings.LastIndexByte(library, '/')+1:], ".so")
-	major, _, _ := strings.Cut(strings.TrimPrefix(version, "."), ".")
-	switch {
-	case strings.HasPrefix(name, "libmpich"), major == "12" && (name == "libmpi" || name == "libmpifort" || name == "libmpicxx"):
-		return mpich
-	case name == "libmpi" && (major == "20" || major == "40"), name == "libmpi_mpifh", strings.HasPrefix(name, "libmpi_usempi"):
-		return openMPI
-	case name == "libmpi_abi":
-		return eitherMPI
-	}
-	return noMPI
-}
 
 // Sizes and tags of 64-bit ELF, and bounds on how much of a file is read.
 const (

@@ -1,4 +1,4 @@
-package keeper
+package exe
 
 import (
 	"path/filepath"
@@ -9,17 +9,17 @@ import (
 // BehindEnv returns the command that env(1) runs, with its variables and directory, and the names
 // of the variables that env changes. It returns any other command as it is. So it does for env with
 // an option such as -i, after which the program may lack the variables of its rank.
-func BehindEnv(s Spec) (command Spec, changed []string) {
-	if filepath.Base(s.Program) != "env" {
-		return s, nil
+func BehindEnv(c Command) (command Command, changed []string) {
+	if filepath.Base(c.Program) != "env" {
+		return c, nil
 	}
-	command = s
+	command = c
 	unset := func(name string) {
 		changed = append(changed, name)
 		command.Env = slices.DeleteFunc(slices.Clone(command.Env), func(v string) bool { return strings.HasPrefix(v, name+"=") })
 	}
-	for i := 0; i < len(s.Args); i++ {
-		word := s.Args[i]
+	for i := 0; i < len(c.Args); i++ {
+		word := c.Args[i]
 		name, value, hasValue := strings.Cut(word, "=")
 		switch isOption := strings.HasPrefix(word, "-"); {
 		case word == "--":
@@ -29,31 +29,41 @@ func BehindEnv(s Spec) (command Spec, changed []string) {
 			command.Env = append(command.Env, word)
 			continue
 		case !isOption:
-			command.Program, command.Args = word, s.Args[i+1:]
+			command.Program, command.Args = word, c.Args[i+1:]
 			inner, more := BehindEnv(command)
 			return inner, append(changed, more...)
 		case len(word) > 2 && word[1] != '-':
 			name, value = word[:2], word[2:]
-		case !hasValue && i+1 < len(s.Args):
+		case !hasValue && i+1 < len(c.Args):
 			i++
-			value = s.Args[i]
+			value = c.Args[i]
 		}
 		switch name {
 		case "-u", "--unset":
 			unset(value)
 		case "-C", "--chdir":
-			command.WorkingDirectory = pathFrom(s.WorkingDirectory, value)
+			command.WorkingDirectory = PathFrom(c.WorkingDirectory, value)
 		default:
-			return s, nil
+			return c, nil
 		}
 	}
-	return s, nil
+	return c, nil
 }
 
-// pathFrom returns the file that a path means in a working directory.
-func pathFrom(dir, path string) string {
+// PathFrom returns the file that a path means in a working directory.
+func PathFrom(dir, path string) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
 	return filepath.Join(dir, path)
+}
+
+// ValueOf returns the value of a variable; empty if env lacks it.
+func ValueOf(env []string, name string) string {
+	for _, v := range env {
+		if value, ok := strings.CutPrefix(v, name+"="); ok {
+			return value
+		}
+	}
+	return ""
 }

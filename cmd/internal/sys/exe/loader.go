@@ -1,4 +1,4 @@
-package keeper
+package exe
 
 import (
 	"bytes"
@@ -41,17 +41,17 @@ type object struct {
 
 // loader finds the libraries of one command.
 type loader struct {
-	files userpath.FS
-	spec  Spec
-	cache []byte // nil until it is needed
+	files   userpath.FS
+	command Command
+	cache   []byte // nil until it is needed
 }
 
-// linkedMPI returns the family of the first MPI library that the program at path loads.
-func linkedMPI(files userpath.FS, s Spec, path string) mpiFamily {
-	l := loader{files: files, spec: s}
+// loadedMPI returns the family of the first MPI library that the program at path loads.
+func loadedMPI(files userpath.FS, c Command, path string) MPIFamily {
+	l := loader{files: files, command: c}
 	program, ok := l.read(path)
 	if !ok {
-		return noMPI
+		return NoMPI
 	}
 	if len(program.rpath+program.runpath) > 0 {
 		program.path = files.Resolve(path) // the $ORIGIN of a program follows links
@@ -60,7 +60,7 @@ func linkedMPI(files userpath.FS, s Spec, path string) mpiFamily {
 	for queue := []object{program}; len(queue) > 0; queue = queue[1:] {
 		user := queue[0]
 		for _, name := range user.needed {
-			if family := familyOf(name); family != noMPI {
+			if family := familyOf(name); family != NoMPI {
 				return family
 			}
 		}
@@ -76,7 +76,7 @@ func linkedMPI(files userpath.FS, s Spec, path string) mpiFamily {
 			}
 		}
 	}
-	return noMPI
+	return NoMPI
 }
 
 // find returns the library that an object names.
@@ -86,7 +86,7 @@ func (l *loader) find(name string, user object) (object, bool) {
 		rpath = slices.Concat(l.dirsOf(user.rpath, user), rpath)
 		rpath = rpath[:min(len(rpath), maxLibraryDirs)]
 	}
-	dirs := slices.Concat(l.dirsOf(valueOf(l.spec.Env, "LD_LIBRARY_PATH"), user), l.dirsOf(user.runpath, user))
+	dirs := slices.Concat(l.dirsOf(ValueOf(l.command.Env, "LD_LIBRARY_PATH"), user), l.dirsOf(user.runpath, user))
 	if user.runpath == "" {
 		dirs = slices.Concat(rpath, dirs)
 	}
@@ -144,7 +144,7 @@ func (l *loader) expand(path string, user object) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
-	return pathFrom(l.spec.WorkingDirectory, ".") + "/" + path
+	return PathFrom(l.command.WorkingDirectory, ".") + "/" + path
 }
 
 // cachedDirs returns the directories in which ldconfig has found a library. Each format of its

@@ -1,4 +1,4 @@
-package keeper
+package exe
 
 import (
 	"errors"
@@ -10,19 +10,25 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// lookPath finds the program as a shell would, in the PATH that the program itself gets. The code
+// Exit codes of programs that could not be started, as shells have them.
+const (
+	CodeCannotRun = 126
+	CodeNotFound  = 127
+)
+
+// LookPath finds the program as a shell would, in the PATH that the program itself gets. The code
 // goes with the error.
-func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
-	if strings.Contains(s.Program, "/") {
-		path = s.Program
-		if !filepath.IsAbs(path) && s.WorkingDirectory != "" {
-			path = filepath.Join(s.WorkingDirectory, path)
+func LookPath(files userpath.FS, c Command) (path string, code uint32, err error) {
+	if strings.Contains(c.Program, "/") {
+		path = c.Program
+		if !filepath.IsAbs(path) && c.WorkingDirectory != "" {
+			path = filepath.Join(c.WorkingDirectory, path)
 		}
-		code, err = checkProgram(files, s.Program, path)
+		code, err = checkProgram(files, c.Program, path)
 		return path, code, err
 	}
 	search := "/usr/local/bin:/usr/bin:/bin" // the default of shells
-	for _, v := range s.Env {
+	for _, v := range c.Env {
 		if value, ok := strings.CutPrefix(v, "PATH="); ok {
 			search = value
 		}
@@ -31,22 +37,22 @@ func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
 		if !filepath.IsAbs(dir) {
 			continue // found by accident, or planted
 		}
-		path = filepath.Join(dir, s.Program)
+		path = filepath.Join(dir, c.Program)
 		if info, err := files.Stat(path); err == nil && info.Mode().IsRegular() && files.MayExecute(path) {
 			return path, 0, nil
 		}
 	}
-	if hint := shellHint(s.Program); hint != "" {
-		return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH%s", s.Program, hint)
+	if hint := ShellHint(c.Program); hint != "" {
+		return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH%s", c.Program, hint)
 	}
-	return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH %q of this machine", s.Program, search)
+	return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH %q of this machine", c.Program, search)
 }
 
 func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
 	info, err := files.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return CodeNotFound, fmt.Errorf("program %q was not found on this machine%s", name, shellHint(name))
+		return CodeNotFound, fmt.Errorf("program %q was not found on this machine%s", name, ShellHint(name))
 	case err != nil:
 		return CodeCannotRun, fmt.Errorf("program %q: %w", name, err)
 	case info.IsDir():
@@ -59,9 +65,9 @@ func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
 	return 0, nil
 }
 
-// shellHint returns a remedy if the name of a program is meant for a shell, or else "". The remedy
+// ShellHint returns a remedy if the name of a program is meant for a shell, or else "". The remedy
 // begins with a semicolon.
-func shellHint(program string) string {
+func ShellHint(program string) string {
 	name, _, isAssignment := strings.Cut(program, "=")
 	switch {
 	case strings.ContainsAny(program, " \t\n"):

@@ -1,4 +1,4 @@
-package keeper
+package pmi
 
 import (
 	"bufio"
@@ -7,45 +7,51 @@ import (
 	"io"
 	"strconv"
 	"strings"
-)
 
-// PMI-1 is a protocol of lines with NAME=VALUE pairs, in which the program waits for each response.
-// Flux RFC 13 specifies it, and MPICH's mpiexec is its reference.
+	"muster/cmd/internal/sys/exe"
+)
 
 const (
-	maxPMIName, maxPMIKey, maxPMIValue = 256, 64, 1024
-	maxPMILine                         = 4096
-	// maxPMIBytes bounds the keys of a rank. Each counts with pmiKeyOverhead.
-	maxPMIBytes, pmiKeyOverhead = 1 << 20, 64
-	// A rank may send pmiLines lines, and pmiLinesPerRank more for each rank of its world. The work
+	maxName, maxKey, maxValue = 256, 64, 1024
+	maxLine                   = 4096
+	// maxBytes bounds the keys of a rank.
+	maxBytes = 1 << 20
+	// KeyOverhead is what a key counts for, beyond the bytes of its name and value.
+	KeyOverhead = 64
+	// A rank may send baseLines lines, and linesPerRank more for each rank of its world. The work
 	// for them does not count towards its limits. MPICH sends a few for each rank.
-	pmiLines, pmiLinesPerRank = 1 << 16, 64
+	baseLines, linesPerRank = 1 << 16, 64
 )
 
-// pmiStore is the key-value space of a rank. An error means that the rank must fail, or has ended.
-type pmiStore interface {
-	init()
-	put(key, value string)
-	get(key string) (value string, found bool, err error)
-	barrier() error
+// Store is the key-value space of a rank. An error means that the rank must fail, or has ended.
+type Store interface {
+	// Init is called for each valid init of the program.
+	Init()
+	Put(key, value string)
+	Get(key string) (value string, found bool, err error)
+	// Barrier returns when all ranks have entered it.
+	Barrier() error
 }
 
-// pmiFailure ends a rank with an exit code.
-type pmiFailure struct {
-	code uint32
-	text string
+// Failure ends a rank with an exit code.
+type Failure struct {
+	Code uint32
+	Text string
 }
 
-func (f *pmiFailure) Error() string { return f.text }
+func (f *Failure) Error() string { return f.Text }
 
-func pmiViolation(format string, args ...any) error {
-	return &pmiFailure{1, "its PMI client " + fmt.Sprintf(format, args...)}
+// Violation returns the Failure of a program that has broken the protocol.
+func Violation(format string, args ...any) error {
+	return &Failure{1, "its PMI client " + fmt.Sprintf(format, args...)}
 }
 
-// pmiDialog is the server's side of the lines of one rank.
-type pmiDialog struct {
-	mpi   MPI
-	store pmiStore
+// Dialog is the server's side of the lines of one rank.
+type Dialog struct {
+	// Size is the number of ranks, and Name that of their key-value space.
+	Size  uint32
+	Name  string
+	Store Store
 
 	open     bool // between init and finalize
 	bytes    int  // of its keys
@@ -54,13 +60,16 @@ type pmiDialog struct {
 	spawns, spawnsSoFar string
 }
 
-// serve responds to lines until an error, which is a pmiFailure if the program is at fault.
-func (d *pmiDialog) serve(in io.Reader, respond func(line string) error) error {
-	lines, most := bufio.NewReaderSize(in, maxPMILine), pmiLines+pmiLinesPerRank*uint64(d.mpi.Size)
+// IsOpen reports whether the program has begun and not finalized, so other ranks would wait for it.
+func (d *Dialog) IsOpen() bool { return d.open }
+
+// Serve responds to lines until an error, which is a Failure if the program is at fault.
+func (d *Dialog) Serve(in io.Reader, respond func(line string) error) error {
+	lines, most := bufio.NewReaderSize(in, maxLine), baseLines+linesPerRank*uint64(d.Size)
 	for range most {
 		line, err := lines.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {
-			return pmiViolation("sent a line of more than %d bytes", maxPMILine)
+			return Violation("sent a line of more than %d bytes", maxLine)
 		}
 		if err != nil {
 			return err
@@ -73,11 +82,11 @@ func (d *pmiDialog) serve(in io.Reader, respond func(line string) error) error {
 			return err
 		}
 	}
-	return pmiViolation("sent %d requests, which is the limit", most)
+	return Violation("sent %d requests, which is the limit", most)
 }
 
-// pmiField returns a field of a line. The field "value" is the last one, and may contain spaces.
-func pmiField(line, name string) string {
+// field returns a field of a line. The field "value" is the last one, and may contain spaces.
+func field(line, name string) string {
 	head, value, _ := strings.Cut(line, " value=")
 	if name == "value" {
 		return value
@@ -91,62 +100,62 @@ func pmiField(line, name string) string {
 }
 
 // handle returns the response to a line; empty if it has none.
-func (d *pmiDialog) handle(line string) (string, error) {
-	if d.spawning || pmiField(line, "mcmd") == "spawn" {
+func (d *Dialog) handle(line string) (string, error) {
+	if d.spawning || field(line, "mcmd") == "spawn" {
 		return d.refuseSpawn(line), nil
 	}
-	command := pmiField(line, "cmd")
+	command := field(line, "cmd")
 	switch command {
 	case "init":
-		if pmiField(line, "pmi_version") != "1" {
+		if field(line, "pmi_version") != "1" {
 			return "cmd=response_to_init rc=-1 pmi_version=1 pmi_subversion=1", nil
 		}
 		d.open = true
-		d.store.init()
+		d.Store.Init()
 		return "cmd=response_to_init rc=0 pmi_version=1 pmi_subversion=1", nil
 	case "abort":
-		return "", aborted(pmiField(line, "exitcode"))
+		return "", aborted(field(line, "exitcode"))
 	case "finalize":
 		d.open = false
 		return "cmd=finalize_ack rc=0", nil
 	case "get_maxes":
-		return fmt.Sprintf("cmd=maxes rc=0 kvsname_max=%d keylen_max=%d vallen_max=%d", maxPMIName, maxPMIKey, maxPMIValue), nil
+		return fmt.Sprintf("cmd=maxes rc=0 kvsname_max=%d keylen_max=%d vallen_max=%d", maxName, maxKey, maxValue), nil
 	case "get_appnum":
 		return "cmd=appnum rc=0 appnum=0", nil
 	case "get_universe_size":
-		return fmt.Sprint("cmd=universe_size rc=0 size=", d.mpi.Size), nil
+		return fmt.Sprint("cmd=universe_size rc=0 size=", d.Size), nil
 	case "get_my_kvsname":
-		return "cmd=my_kvsname rc=0 kvsname=" + d.mpi.Name, nil
+		return "cmd=my_kvsname rc=0 kvsname=" + d.Name, nil
 	case "publish_name", "unpublish_name", "lookup_name":
 		return "cmd=" + strings.TrimSuffix(command, "name") + "result rc=-1 msg=not_supported", nil
 	case "put", "get", "barrier_in":
 		if !d.open {
-			return "", pmiViolation("sent %s without init", command)
+			return "", Violation("sent %s without init", command)
 		}
 		return d.access(command, line)
 	}
-	return "", pmiViolation("sent %+.60q, which is no request of PMI-1", line)
+	return "", Violation("sent %+.60q, which is no request of PMI-1", line)
 }
 
 // access handles the commands that need the store.
-func (d *pmiDialog) access(command, line string) (string, error) {
+func (d *Dialog) access(command, line string) (string, error) {
 	if command == "barrier_in" {
-		return "cmd=barrier_out rc=0", d.store.barrier()
+		return "cmd=barrier_out rc=0", d.Store.Barrier()
 	}
-	key, value := pmiField(line, "key"), pmiField(line, "value")
+	key, value := field(line, "key"), field(line, "value")
 	switch {
-	case pmiField(line, "kvsname") != d.mpi.Name:
+	case field(line, "kvsname") != d.Name:
 		return "cmd=" + command + "_result rc=-1 msg=unknown_kvsname", nil
-	case key == "" || len(key) > maxPMIKey || len(value) > maxPMIValue:
+	case key == "" || len(key) > maxKey || len(value) > maxValue:
 		return "cmd=" + command + "_result rc=-1 msg=invalid_length", nil
 	case command == "put":
-		if d.bytes += len(key) + len(value) + pmiKeyOverhead; d.bytes > maxPMIBytes {
-			return "", pmiViolation("put more than %d MiB of keys", maxPMIBytes>>20)
+		if d.bytes += len(key) + len(value) + KeyOverhead; d.bytes > maxBytes {
+			return "", Violation("put more than %d MiB of keys", maxBytes>>20)
 		}
-		d.store.put(strings.Clone(key), strings.Clone(value)) // without the rest of the line
+		d.Store.Put(strings.Clone(key), strings.Clone(value)) // without the rest of the line
 		return "cmd=put_result rc=0", nil
 	}
-	value, found, err := d.store.get(key)
+	value, found, err := d.Store.Get(key)
 	if !found {
 		return "cmd=get_result rc=-1 msg=key_not_found", err
 	}
@@ -154,7 +163,7 @@ func (d *pmiDialog) access(command, line string) (string, error) {
 }
 
 // refuseSpawn reads a line of MPI_Comm_spawn. The size of a world is fixed, so it gets an error.
-func (d *pmiDialog) refuseSpawn(line string) (response string) {
+func (d *Dialog) refuseSpawn(line string) (response string) {
 	d.spawning = line != "endcmd"
 	switch name, value, _ := strings.Cut(line, "="); {
 	case name == "totspawns":
@@ -175,8 +184,8 @@ func aborted(exitCode string) error {
 		n = 1
 	}
 	code := max(uint32(uint8(n)), 1)
-	if code == CodeCannotRun || code == CodeNotFound {
-		return &pmiFailure{code: code} // with a text, these would mean that it was never started
+	if code == exe.CodeCannotRun || code == exe.CodeNotFound {
+		return &Failure{Code: code} // with a text, these would mean that it was never started
 	}
-	return &pmiFailure{code, fmt.Sprintf("it called MPI_Abort with code %d", n)}
+	return &Failure{code, fmt.Sprintf("it called MPI_Abort with code %d", n)}
 }

@@ -1,45 +1,93 @@
-package keeper
+package proc
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strconv"
-
-	"golang.org/x/sys/unix"
+	"strings"
 )
 
-// ownDescendants returns the processes below this one. Where the kernel lists children, it does not
+// OwnDescendants returns the processes below this one. Where the kernel lists children, it does not
 // read the table, which all keepers of a machine would do at the same time. It may miss a process
 // while others end.
-func ownDescendants() []entry { return descendantsOfChildren(func(int) bool { return true }) }
+func OwnDescendants() []Entry { return DescendantsOfChildren(func(int) bool { return true }) }
 
-// descendantsOfChildren is ownDescendants for some children, and the processes below them.
-func descendantsOfChildren(selects func(child int) bool) []entry {
+// DescendantsOfChildren is OwnDescendants for some children, and the processes below them.
+func DescendantsOfChildren(selects func(child int) bool) []Entry {
 	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
 		omitted := map[int]bool{}
-		return slices.DeleteFunc(descendants(os.Getpid())[0], func(e entry) bool {
-			omitted[e.pid] = omitted[e.parent] || e.parent == os.Getpid() && !selects(e.pid)
-			return omitted[e.pid]
+		return slices.DeleteFunc(Descendants(os.Getpid())[0], func(e Entry) bool {
+			omitted[e.PID] = omitted[e.Parent] || e.Parent == os.Getpid() && !selects(e.PID)
+			return omitted[e.PID]
 		})
 	}
-	all := slices.DeleteFunc(childrenOf(os.Getpid()), func(e entry) bool { return !selects(e.pid) })
+	all := slices.DeleteFunc(ChildrenOf(os.Getpid()), func(e Entry) bool { return !selects(e.PID) })
 	for next := 0; next < len(all); next++ {
-		all = append(all, childrenOf(all[next].pid)...)
+		all = append(all, ChildrenOf(all[next].PID)...)
 	}
-	return slices.DeleteFunc(all, func(e entry) bool { return e.zombie })
+	return slices.DeleteFunc(all, func(e Entry) bool { return e.Zombie })
 }
 
-// killDescendants kills every process below this one, and names those that still run.
-func killDescendants() string {
-	return killEach(ownDescendants(), func(e entry) error { return unix.Kill(e.pid, unix.SIGKILL) })
+// ChildrenOf returns the children of all threads of a process.
+func ChildrenOf(pid int) (children []Entry) {
+	dir := fmt.Sprintf("/proc/%d/task/", pid)
+	threads, _ := os.ReadDir(dir)
+	for _, thread := range threads {
+		names, _ := os.ReadFile(dir + thread.Name() + "/children")
+		for name := range strings.FieldsSeq(string(names)) {
+			if e, ok := ReadEntry(name); ok && e.Parent == pid {
+				children = append(children, e)
+			}
+		}
+	}
+	return children
 }
 
-// isKilled reports whether a process was sent SIGKILL. The signal stays pending until it is reaped.
-func isKilled(pid int) bool { return isPending(pid, unix.SIGKILL) }
+// Descendants returns the processes below each of some others, parents before their children.
+func Descendants(of ...int) [][]Entry {
+	children := map[int][]Entry{}
+	for _, e := range processTable.get(Table) {
+		children[e.Parent] = append(children[e.Parent], e)
+	}
+	delete(children, 0) // of the kernel; a keeper that has not reported yet has none
+	all := make([][]Entry, len(of))
+	for i, pid := range of {
+		all[i] = slices.Clone(children[pid])
+		for next := 0; next < len(all[i]); next++ {
+			all[i] = append(all[i], children[all[i][next].PID]...)
+		}
+		all[i] = slices.DeleteFunc(all[i], func(e Entry) bool { return e.Zombie })
+	}
+	return all
+}
 
-// isPending reports whether a process has yet to receive a signal that was sent to it. A fatal one
-// stays pending while the process dies.
-func isPending(pid int, s unix.Signal) bool {
-	pending, _ := strconv.ParseUint(statusOf(pid).field("ShdPnd"), 16, 64)
-	return pending&(1<<(s-1)) != 0
+// Lineage returns a process, its parent, and so on.
+func Lineage(pid int) (all []Entry) {
+	const tries = 8
+	for range tries {
+		// If an ancestor ends during the walk, its child gets another parent.
+		all = walkUp(pid)
+		if len(all) == 0 || all[len(all)-1].Parent == 0 {
+			break
+		}
+	}
+	return all
+}
+
+// walkUp is one attempt at Lineage. It stops early at a process that it cannot read.
+func walkUp(pid int) (all []Entry) {
+	for {
+		e, ok := ReadEntry(strconv.Itoa(pid))
+		if !ok {
+			return all
+		}
+		all = append(all, e)
+		pid = e.Parent
+	}
+}
+
+// IsDescendant reports whether a process is below this one.
+func IsDescendant(pid int) bool {
+	return slices.ContainsFunc(Lineage(pid), func(e Entry) bool { return e.Parent == os.Getpid() })
 }

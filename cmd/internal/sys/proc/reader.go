@@ -1,4 +1,4 @@
-package keeper
+package proc
 
 import (
 	"strconv"
@@ -13,30 +13,30 @@ import (
 // there on some kernels. Only status, comm, limits, children and the lists of processes and
 // threads always answer.
 
-// maxOverdue bounds the threads that the processes of one user can take from a ProcReader.
+// maxOverdue bounds the threads that the processes of one user can take from a Reader.
 const maxOverdue = 8
 
-// ProcReader makes calls that may hang together with a process. Safe for concurrent use.
-type ProcReader struct {
+// Reader makes calls that may hang together with a process. Safe for concurrent use.
+type Reader struct {
 	// Patience is how long a caller waits.
 	Patience time.Duration
 
 	mu      sync.Mutex
-	overdue map[*procCall]bool
+	overdue map[*call]bool
 }
 
-type procCall struct {
+type call struct {
 	pid int
 	uid uint32
 }
 
-// ReadProc returns the result of read, or false if that takes too long. While such a call lasts,
+// Read returns the result of read, or false if that takes too long. While such a call lasts,
 // further ones for that process fail at once.
-func ReadProc[T any](r *ProcReader, pid int, read func() T) (result T, answered bool) {
+func Read[T any](r *Reader, pid int, read func() T) (result T, answered bool) {
 	var dir unix.Stat_t
 	_ = unix.Stat("/proc/"+strconv.Itoa(pid), &dir) // read notices if the process has ended
-	call := &procCall{pid, dir.Uid}
-	if !r.admits(call) {
+	c := &call{pid, dir.Uid}
+	if !r.admits(c) {
 		return result, false
 	}
 	done := make(chan T, 1)
@@ -49,27 +49,27 @@ func ReadProc[T any](r *ProcReader, pid int, read func() T) (result T, answered 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.overdue == nil {
-		r.overdue = map[*procCall]bool{}
+		r.overdue = map[*call]bool{}
 	}
-	r.overdue[call] = true
+	r.overdue[c] = true
 	go func() {
 		<-done
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		delete(r.overdue, call)
+		delete(r.overdue, c)
 	}()
 	return result, false
 }
 
-func (r *ProcReader) admits(call *procCall) bool {
+func (r *Reader) admits(c *call) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	ofUser := 0
 	for other := range r.overdue {
-		if other.pid == call.pid {
+		if other.pid == c.pid {
 			return false
 		}
-		if other.uid == call.uid {
+		if other.uid == c.uid {
 			ofUser++
 		}
 	}

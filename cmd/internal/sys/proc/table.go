@@ -1,9 +1,8 @@
-package keeper
+package proc
 
 import (
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,25 +11,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// entry is one process of the machine's process table.
-type entry struct {
-	pid, parent, session int
-	born                 uint64 // the inode of its directory, which a later process with the same id does not have
-	exiting              bool   // its main thread is ending, or has ended
-	zombie               bool   // all its threads have ended
+// Entry is one process of the machine's process table.
+type Entry struct {
+	PID, Parent, Session int
+	Born                 uint64 // the inode of its directory, which a later process with the same id does not have
+	Exiting              bool   // its main thread is ending, or has ended
+	Zombie               bool   // all its threads have ended
 }
 
-// table reads /proc. It is expensive, so that only the end of a program needs it.
-func table() []entry {
+// Table reads /proc. It is expensive, so that only the end of a program needs it.
+func Table() []Entry {
 	dir, err := os.Open("/proc")
 	if err != nil {
 		return nil
 	}
 	defer dir.Close()
 	names, _ := dir.Readdirnames(-1)
-	var all []entry
+	var all []Entry
 	for _, name := range names {
-		if e, ok := readEntry(name); ok {
+		if e, ok := ReadEntry(name); ok {
 			all = append(all, e)
 		}
 	}
@@ -42,13 +41,13 @@ func table() []entry {
 type sharedTable struct {
 	readings atomic.Uint64 // that have begun
 	mu       sync.Mutex
-	last     []entry
+	last     []Entry
 }
 
 var processTable sharedTable
 
 // get returns a reading that has begun after the call. The caller must not change it.
-func (t *sharedTable) get(read func() []entry) []entry {
+func (t *sharedTable) get(read func() []Entry) []Entry {
 	before := t.readings.Load()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,8 +57,8 @@ func (t *sharedTable) get(read func() []entry) []entry {
 	return t.last
 }
 
-// readEntry reads the process with a name in /proc. It avoids stat, which may hang: see ProcReader.
-func readEntry(name string) (e entry, ok bool) {
+// ReadEntry reads the process with a name in /proc. It avoids stat, which may hang: see Reader.
+func ReadEntry(name string) (e Entry, ok bool) {
 	pid, err := strconv.Atoi(name)
 	if err != nil {
 		return e, false
@@ -68,84 +67,33 @@ func readEntry(name string) (e entry, ok bool) {
 	if unix.Stat("/proc/"+name, &dir) != nil {
 		return e, false
 	}
-	status := statusOf(pid)
-	state := status.field("State") // of the main thread, which other threads may outlive
+	status := StatusOf(pid)
+	state := status.Field("State") // of the main thread, which other threads may outlive
 	if state == "" {
 		return e, false
 	}
-	parent, _ := strconv.Atoi(status.field("PPid"))
-	threads, _ := strconv.Atoi(status.field("Threads"))
+	parent, _ := strconv.Atoi(status.Field("PPid"))
+	threads, _ := strconv.Atoi(status.Field("Threads"))
 	session, _ := unix.Getsid(pid)
 	ended := state[0] == 'Z' || state[0] == 'X'
-	return entry{
-		pid: pid, parent: parent, session: session, born: dir.Ino, zombie: ended && threads <= 1,
-		exiting: ended || status.field("VmSize") == "", // a thread gives up its memory before its files
+	return Entry{
+		PID: pid, Parent: parent, Session: session, Born: dir.Ino, Zombie: ended && threads <= 1,
+		Exiting: ended || status.Field("VmSize") == "", // a thread gives up its memory before its files
 	}, true
 }
 
-// procStatus is the text of /proc/PID/status; empty if the process has gone.
-type procStatus string
+// Status is the text of /proc/PID/status; empty if the process has gone.
+type Status string
 
-func statusOf(pid int) procStatus {
+// StatusOf reads the status of a process, which answers even if the process hangs.
+func StatusOf(pid int) Status {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	return procStatus(text)
+	return Status(text)
 }
 
-// field returns the value of any line but the first. The kernel escapes newlines in the name.
-func (s procStatus) field(name string) string {
+// Field returns the value of any line but the first. The kernel escapes newlines in the name.
+func (s Status) Field(name string) string {
 	_, rest, _ := strings.Cut(string(s), "\n"+name+":")
 	value, _, _ := strings.Cut(rest, "\n")
 	return strings.TrimSpace(value)
-}
-
-// childrenOf returns the children of all threads of a process.
-func childrenOf(pid int) (children []entry) {
-	dir := fmt.Sprintf("/proc/%d/task/", pid)
-	threads, _ := os.ReadDir(dir)
-	for _, thread := range threads {
-		names, _ := os.ReadFile(dir + thread.Name() + "/children")
-		for name := range strings.FieldsSeq(string(names)) {
-			if e, ok := readEntry(name); ok && e.parent == pid {
-				children = append(children, e)
-			}
-		}
-	}
-	return children
-}
-
-// descendants returns the processes below each of some others, parents before their children.
-func descendants(of ...int) [][]entry {
-	children := map[int][]entry{}
-	for _, e := range processTable.get(table) {
-		children[e.parent] = append(children[e.parent], e)
-	}
-	delete(children, 0) // of the kernel; a keeper that has not reported yet has none
-	all := make([][]entry, len(of))
-	for i, pid := range of {
-		all[i] = slices.Clone(children[pid])
-		for next := 0; next < len(all[i]); next++ {
-			all[i] = append(all[i], children[all[i][next].pid]...)
-		}
-		all[i] = slices.DeleteFunc(all[i], func(e entry) bool { return e.zombie })
-	}
-	return all
-}
-
-// killEach calls kill for some processes, and describes them for Status.Left.
-func killEach(all []entry, kill func(entry) error) string {
-	const named = 16 // a fork bomb has thousands
-	var left []string
-	for i, e := range all {
-		if err := kill(e); i >= named {
-			continue
-		} else if err != nil {
-			left = append(left, fmt.Sprintf("process %d: %v", e.pid, err))
-		} else {
-			left = append(left, fmt.Sprintf("process %d: was killed and has not ended", e.pid))
-		}
-	}
-	if len(all) > named {
-		left = append(left, fmt.Sprintf("and %d more", len(all)-named))
-	}
-	return strings.Join(left, ", ")
 }

@@ -1,4 +1,4 @@
-package keeper
+package proc
 
 import (
 	"sync"
@@ -13,15 +13,15 @@ func TestSharedTable_IsSharedButNeverStale(t *testing.T) {
 	const callers, calls = 20, 10
 	var shared sharedTable
 	var readings, stale atomic.Int64
-	read := func() []entry {
+	read := func() []Entry {
 		defer time.Sleep(5 * time.Millisecond) // so that callers queue up; a mutex would stop virtual time
-		return []entry{{pid: int(readings.Add(1))}}
+		return []Entry{{PID: int(readings.Add(1))}}
 	}
 	var all sync.WaitGroup
 	for range callers {
 		all.Go(func() {
 			for range calls {
-				if before := int(readings.Load()); shared.get(read)[0].pid <= before {
+				if before := int(readings.Load()); shared.get(read)[0].PID <= before {
 					stale.Add(1)
 				}
 			}

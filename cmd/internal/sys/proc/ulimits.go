@@ -1,4 +1,4 @@
-package keeper
+package proc
 
 import (
 	"sync"
@@ -7,13 +7,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Ulimits are the umask and the soft limits of a program's submitter. A nil field means the
+// agent's.
+type Ulimits struct {
+	Umask                                         *uint32
+	StackBytes, OpenFiles, CoreBytes, LockedBytes *uint64
+}
+
 // regainFileLimit returns the keeper to its agent's limit of open files. Go raises that at the
 // start and does not reveal the former value. Exec restores it, even if there is no program to run.
 var regainFileLimit = sync.OnceFunc(func() { _ = syscall.Exec("", nil, nil) })
 
-// lend gives the keeper these values until restore is called, so that a child inherits them. The
+// Lend gives a keeper these values until restore is called, so that a child inherits them. The
 // kernel lays out the stack during exec, so a later prlimit would not do. u may be nil.
-func (u *Ulimits) lend() (restore func()) {
+func (u *Ulimits) Lend() (restore func()) {
 	if u == nil {
 		return func() {}
 	}
@@ -21,7 +28,20 @@ func (u *Ulimits) lend() (restore func()) {
 	return u.set()
 }
 
-// set is lend for a process that keeps its present limit of open files.
+// LendKeepingFileLimit is Lend for a batch node. That needs all the open files that Go has allowed
+// it, and passes this limit on. u may be nil.
+func (u *Ulimits) LendKeepingFileLimit() (restore func()) {
+	if u == nil {
+		return func() {}
+	}
+	var own syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &own) == nil {
+		_ = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &own) // else Go would lower it in each child
+	}
+	return u.set()
+}
+
+// set applies the values to this process until restore is called.
 func (u *Ulimits) set() (restore func()) {
 	var undo []func()
 	if u.Umask != nil {

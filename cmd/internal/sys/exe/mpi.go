@@ -1,0 +1,125 @@
+package exe
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// MPIFamily is a group of MPI libraries that start in the same way.
+type MPIFamily int
+
+// The families of MPI.
+const (
+	NoMPI     MPIFamily = iota
+	MPICH               // also Intel MPI and MVAPICH, which have its names and versions
+	OpenMPI             // it needs PMIx
+	EitherMPI           // both have the library of the standard ABI, and mpi4py
+)
+
+// familyOf classifies the name of a shared library. Both families have a libmpi, with different
+// versions. A program in Fortran or C++ may name only the library for its language.
+func familyOf(library string) MPIFamily {
+	name, version, _ := strings.Cut(library[strings.LastIndexByte(library, '/')+1:], ".so")
+	major, _, _ := strings.Cut(strings.TrimPrefix(version, "."), ".")
+	switch {
+	case strings.HasPrefix(name, "libmpich"), major == "12" && (name == "libmpi" || name == "libmpifort" || name == "libmpicxx"):
+		return MPICH
+	case name == "libmpi" && (major == "20" || major == "40"), name == "libmpi_mpifh", strings.HasPrefix(name, "libmpi_usempi"):
+		return OpenMPI
+	case name == "libmpi_abi":
+		return EitherMPI
+	}
+	return NoMPI
+}
+
+// maxWrappedWords bounds the search for a program among the arguments of wrappers.
+const maxWrappedWords = 64
+
+// mpiLaunchers start the processes of an MPI program themselves.
+var mpiLaunchers = []string{"mpirun", "mpiexec", "orterun", "prterun", "srun", "muster"}
+
+// plainWrappers run one command with their own variables and descriptors, so PMI reaches it.
+var plainWrappers = []string{
+	"nice", "ionice", "chrt", "choom", "taskset", "numactl", "hwloc-bind", "prlimit", "setarch",
+	"timeout", "stdbuf", "nohup", "setsid", "time",
+}
+
+// LinkedMPI returns the MPI of the program that the command runs in the end, which may follow env
+// and plainWrappers. It reads only files that the command will run.
+func (f Found) LinkedMPI(files userpath.FS) MPIFamily {
+	if !strings.HasPrefix(f.Line, elfMagic) {
+		return NoMPI
+	}
+	c, path := f.Command, f.Path
+	for range maxWrappedWords {
+		var inner Command
+		switch name := filepath.Base(c.Program); {
+		case name == "env":
+			inner, _ = BehindEnv(c)
+		case slices.Contains(plainWrappers, name):
+			inner = behindWrapper(files, c)
+		default:
+			return loadedMPI(files, c, path)
+		}
+		if len(inner.Args) == len(c.Args) { // it runs no command that is known
+			return loadedMPI(files, c, path)
+		}
+		var line string
+		c = inner
+		if path, line = readProgram(files, c); !strings.HasPrefix(line, elfMagic) {
+			break
+		}
+	}
+	return NoMPI
+}
+
+// behindWrapper returns the command of one of the plainWrappers, or c if it finds none. That begins
+// at the first word that names a program, since no value of their options does.
+func behindWrapper(files userpath.FS, c Command) Command {
+	for i, word := range c.Args[:min(len(c.Args), maxWrappedWords)] {
+		if strings.HasPrefix(word, "-") {
+			continue
+		}
+		command := c
+		command.Program, command.Args = word, c.Args[i+1:]
+		if _, _, err := LookPath(files, command); err == nil {
+			return command
+		}
+	}
+	return c
+}
+
+// WrappedMPI returns the first word of a command, or of a shell's line in it, that names an MPI
+// program. The words after Python or a launcher belong to those.
+func WrappedMPI(files userpath.FS, c Command) (string, MPIFamily) {
+	c, _ = BehindEnv(c)
+	line := os.Expand(strings.Join(c.Args, " "), func(name string) string { return ValueOf(c.Env, name) })
+	line = strings.NewReplacer(`"`, "", "'", "", ";", " ; ", "&", " ; ", "|", " ; ", "\n", " ; ").Replace(line)
+	words := append([]string{c.Program}, strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t()<>", r) })...)
+	var owner string // of the words until the end of a shell's command
+	for i, word := range words[:min(len(words), maxWrappedWords)] {
+		switch stem, _, _ := strings.Cut(filepath.Base(word), "."); {
+		case word == ";":
+			owner = ""
+		case hasPythonsName(owner) && words[i-1] == "-m" && stem == "mpi4py":
+			return stem, EitherMPI
+		case owner != "" || strings.HasPrefix(word, "-"):
+		case i > 0 && words[i-1] == "cd":
+			c.WorkingDirectory = PathFrom(c.WorkingDirectory, word)
+		case hasPythonsName(word) || slices.Contains(mpiLaunchers, stem):
+			owner = word
+		case i > 0:
+			c.Program = word
+			if path, _, err := LookPath(files, c); err == nil {
+				if family := loadedMPI(files, c, path); family != NoMPI {
+					return word, family
+				}
+			}
+		}
+	}
+	return "", NoMPI
+}

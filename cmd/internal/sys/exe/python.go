@@ -1,0 +1,45 @@
+package exe
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/sys/userpath"
+)
+
+// IsPython reports whether a program is the interpreter, or names it in its first line.
+func (f Found) IsPython(files userpath.FS) bool {
+	if isInterpreter(files, f.Path, f.Line) {
+		return true
+	}
+	line, isScript := strings.CutPrefix(f.Line, "#!")
+	words := slices.DeleteFunc(strings.Fields(line), func(word string) bool { return word == "-S" }) // with it, env splits the rest
+	if !isScript || len(words) == 0 {
+		return false
+	}
+	c := f.Command
+	c.Program, c.Args = words[0], words[1:]
+	c, _ = BehindEnv(c)
+	path, line := readProgram(files, c)
+	return isInterpreter(files, path, line)
+}
+
+// isInterpreter refuses a wrapper with Python's name. That would do its work, such as choosing a
+// checkpoint, long before the restart. The shims of pyenv and asdf only choose a version.
+func isInterpreter(files userpath.FS, path, line string) bool {
+	var shim []byte
+	if filepath.Base(filepath.Dir(path)) == "shims" {
+		_ = files.Read(path, func(file *os.File) { shim, _ = io.ReadAll(io.LimitReader(file, 4<<10)) })
+	}
+	isShim := bytes.Contains(shim, []byte(`pyenv" exec `)) || bytes.Contains(shim, []byte("asdf exec "))
+	return hasPythonsName(path) && (isShim || strings.HasPrefix(line, elfMagic))
+}
+
+func hasPythonsName(program string) bool {
+	version, ok := strings.CutPrefix(filepath.Base(program), "python")
+	return ok && strings.Trim(version, "0123456789.t") == ""
+}

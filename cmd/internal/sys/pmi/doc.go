@@ -1,0 +1,8 @@
+// Package pmi is the server's side of PMI-1, through which the processes of MPICH find each other.
+//
+// PMI-1 is a protocol of lines with NAME=VALUE pairs, in which the program waits for each response.
+// Flux RFC 13 specifies it, and MPICH's mpiexec is its reference.
+//
+// A Dialog serves one process, and bounds what that may send. Its Store exchanges the keys with the
+// other ranks. That of a keeper uses the agent's relay, host/pmi. That of a batch node uses srun.
+package pmi

@@ -1,0 +1,5 @@
+package pmi
+
+import "golang.org/x/sys/unix"
+
+const socketCloseOnExec = unix.SOCK_CLOEXEC

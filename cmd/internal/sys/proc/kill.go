@@ -1,0 +1,81 @@
+package proc
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// KillTimeout bounds the wait for processes that were killed: some hang in the kernel, others
+// belong to another user.
+const KillTimeout = 10 * time.Second
+
+// Kill kills the process, and no later one with its id.
+func (e Entry) Kill() error {
+	p, err := os.FindProcess(e.PID) // holds a pidfd where the kernel has them
+	if err != nil {
+		return err
+	}
+	defer func() { _ = p.Release() }()
+	if now, ok := ReadEntry(strconv.Itoa(e.PID)); !ok || now.Born != e.Born {
+		return os.ErrProcessDone
+	}
+	return p.Kill()
+}
+
+// KillEach calls kill for some processes, and describes them. The text must keep its form, since
+// keeper.Status.LeftProcesses parses it.
+func KillEach(all []Entry, kill func(Entry) error) string {
+	const named = 16 // a fork bomb has thousands
+	var left []string
+	for i, e := range all {
+		if err := kill(e); i >= named {
+			continue
+		} else if err != nil {
+			left = append(left, fmt.Sprintf("process %d: %v", e.PID, err))
+		} else {
+			left = append(left, fmt.Sprintf("process %d: was killed and has not ended", e.PID))
+		}
+	}
+	if len(all) > named {
+		left = append(left, fmt.Sprintf("and %d more", len(all)-named))
+	}
+	return strings.Join(left, ", ")
+}
+
+// KillDescendants kills every process below this one, and names those that still run.
+func KillDescendants() string {
+	return KillEach(OwnDescendants(), func(e Entry) error { return unix.Kill(e.PID, unix.SIGKILL) })
+}
+
+// IsKilled reports whether a process was sent SIGKILL. The signal stays pending until it is reaped.
+func IsKilled(pid int) bool { return IsPending(pid, unix.SIGKILL) }
+
+// IsPending reports whether a process has yet to receive a signal that was sent to it. A fatal one
+// stays pending while the process dies.
+func IsPending(pid int, s unix.Signal) bool {
+	pending, _ := strconv.ParseUint(StatusOf(pid).Field("ShdPnd"), 16, 64)
+	return pending&(1<<(s-1)) != 0
+}
+
+// Survivors returns those of some processes that were sent SIGKILL and have not ended.
+func Survivors(pids []int) []int {
+	return slices.DeleteFunc(slices.Clone(pids), func(pid int) bool {
+		e, ok := ReadEntry(strconv.Itoa(pid))
+		return !ok || e.Zombie || !isDying(e)
+	})
+}
+
+// isDying also knows a process that an earlier signal or an exit has doomed, so that the kernel has
+// dropped the SIGKILL. A main thread may end before the others in a healthy process.
+func isDying(e Entry) bool {
+	status := StatusOf(e.PID)
+	shared, _ := strconv.ParseUint(status.Field("ShdPnd"), 16, 64)
+	own, _ := strconv.ParseUint(status.Field("SigPnd"), 16, 64)
+	return (shared|own)&(1<<(unix.SIGKILL-1)) != 0 || e.Exiting && (shared != 0 || !strings.HasPrefix(status.Field("State"), "Z"))
+}

@@ -1,0 +1,41 @@
+package proc
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// MemoryOf returns the anonymous and shared memory of a process. Shared pages count for each.
+func MemoryOf(pid int) (used uint64) {
+	status := StatusOf(pid)
+	for _, name := range []string{"RssAnon", "RssShmem"} {
+		kib, _ := strconv.ParseUint(strings.TrimSuffix(status.Field(name), " kB"), 10, 48)
+		used += kib << 10
+	}
+	return used
+}
+
+// statReader has a short timeout, since one loop samples all programs.
+var statReader = Reader{Patience: 100 * time.Millisecond}
+
+// ProcessorTime returns the time that a process has used, optionally with the children that it has
+// waited for. It returns 0 if the process does not answer.
+func ProcessorTime(pid int, withChildren bool) (used time.Duration) {
+	stat, _ := Read(&statReader, pid, func() []byte {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return text
+	})
+	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
+	const utime, stime, cstime, tick = 11, 12, 14, 10 * time.Millisecond
+	for i, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:]) {
+		if i >= utime && (i <= stime || withChildren && i <= cstime) {
+			ticks, _ := strconv.ParseInt(string(field), 10, 64)
+			used += time.Duration(ticks) * tick
+		}
+	}
+	return used
+}
