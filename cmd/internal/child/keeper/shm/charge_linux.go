@@ -34,6 +34,7 @@ const (
 )
 
 // candidate is an open file, and the range of it that is mapped as a sample.
+// Slices hold pointers to it, since the code that sorts whole structs would enlarge the keeper.
 type candidate struct {
 	unix.Stat_t
 	fd             int
@@ -53,11 +54,11 @@ func (f *candidate) chooseSample() bool {
 }
 
 // charged returns the files whose samples the group pays for.
-func (s *search) charged(files []candidate) []candidate {
+func (s *search) charged(files []*candidate) []*candidate {
 	if len(files) == 0 || runtime.NumCPU() > fewCPUs && s.counters()["shmem"] == 0 {
 		return nil
 	}
-	slices.SortFunc(files, func(a, b candidate) int { return cmp.Compare(b.Blocks, a.Blocks) }) // time may run out
+	slices.SortFunc(files, func(a, b *candidate) int { return cmp.Compare(b.Blocks, a.Blocks) }) // time may run out
 	if !s.budget.lock(int(s.turn.Fd())) {
 		return nil
 	}
@@ -66,7 +67,7 @@ func (s *search) charged(files []candidate) []candidate {
 }
 
 // bisect measures many files at once, since mostly all or none are the run's.
-func (s *search) bisect(files []candidate, needed int, limit time.Duration) []candidate {
+func (s *search) bisect(files []*candidate, needed int, limit time.Duration) []*candidate {
 	for proofs, misses, doubts := 0, 0, 0; len(files) > 0 && doubts < chargeDoubts && s.budget.allows(limit); {
 		switch all, none := s.measure(files); {
 		case none: // also if another reader of the counters has just used up the changes that force an update
@@ -87,12 +88,12 @@ func (s *search) bisect(files []candidate, needed int, limit time.Duration) []ca
 }
 
 // measure reports whether a counter follows all samples, and whether no counter moves.
-func (s *search) measure(files []candidate) (all, none bool) {
+func (s *search) measure(files []*candidate) (all, none bool) {
 	total := int64(0)
 	for _, f := range files {
 		total += f.length
 	}
-	read := func(mapped []candidate) map[string]int64 {
+	read := func(mapped []*candidate) map[string]int64 {
 		for lag := int64((runtime.NumCPU() + 1) * statBatch * os.Getpagesize()); lag > 0; lag -= 2 * total {
 			mapSamples(files)() // enough changes make the kernel update its counters
 		}
@@ -105,7 +106,7 @@ func (s *search) measure(files []candidate) (all, none bool) {
 	return slices.ContainsFunc(chargeCounters, follows), !slices.ContainsFunc(chargeCounters, moves)
 }
 
-func mapSamples(files []candidate) (unmap func()) {
+func mapSamples(files []*candidate) (unmap func()) {
 	var samples [][]byte
 	for _, f := range files {
 		if b, err := unix.Mmap(f.fd, f.offset, int(f.length), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE); err == nil {

@@ -140,7 +140,7 @@ func (s *search) mayContinue() bool {
 // searchBatch walks the subdirectories among some entries of a directory. If that directory has
 // changed, it also lists the run's files among them.
 func (s *search) searchBatch(dir *os.File, path string, entries []os.DirEntry, changed bool) {
-	var files []candidate
+	var files []*candidate
 	for _, e := range entries {
 		below := filepath.Join(path, e.Name())
 		switch {
@@ -160,12 +160,12 @@ func (s *search) searchBatch(dir *os.File, path string, entries []os.DirEntry, c
 	}
 }
 
-func (s *search) appendIfNew(files []candidate, dir *os.File, path string) []candidate {
+func (s *search) appendIfNew(files []*candidate, dir *os.File, path string) []*candidate {
 	fd, err := userpath.OpenBelow(int(dir.Fd()), filepath.Base(path), unix.O_NONBLOCK|unix.O_NOATIME)
 	if err != nil {
 		return files
 	}
-	if f := (candidate{fd: fd, path: path}); unix.Fstat(fd, &f.Stat_t) == nil && s.isNew(&f.Stat_t) && f.chooseSample() {
+	if f := (&candidate{fd: fd, path: path}); unix.Fstat(fd, &f.Stat_t) == nil && s.isNew(&f.Stat_t) && f.chooseSample() {
 		return append(files, f)
 	}
 	_ = unix.Close(fd)
