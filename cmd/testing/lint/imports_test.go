@@ -110,7 +110,7 @@ var rules = []rule{
 	},
 
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	hostPart("agent", host+"**", sys+"peer", sys+"proc", sys+"pythonpath", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("agent", host+"**", child+"puller", sys+"peer", sys+"proc", sys+"pythonpath", sys+"cgroup", child+"container", child+"mpirun", in+"slurm", child+"batchnode", child+"sshd", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
 	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
 	hostPart("scratch", host+"logs", host+"statedir", "system/output/bounds"),
 	hostPart("series", "system/output/bounds"),
