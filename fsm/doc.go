@@ -121,6 +121,8 @@
 // Failures:
 //
 //	rules_blame.go              whose fault a failure was; corrections and refunds
+//	rules_blame_jobs.go         which trouble of a job came first, and which role pays
+//	rules_blame_gpus.go         the fault of a GPU that arrives after the crash
 //	rules_fault.go              who answers for a cause, and which counters count it
 //	rules_restart.go            episodes, the restart policy, pauses, the next attempt
 //	rules_restart_request.go    restarts on request, and updates of the program
@@ -129,7 +131,9 @@
 //	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
 //	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
 //	rules_gpus.go               which GPUs are in service: inventory, news, cordons
-//	rules_gpu_faults.go         what the fault of a GPU means for worlds; incidents
+//	rules_gpu_faults.go         what the fault of a GPU means for the GPU and its worlds
+//	rules_gpu_classes.go        which faults are fatal; the catalogue of Xids
+//	rules_gpu_incidents.go      when a program has provoked the faults of its GPUs
 //	rules_gpu_driver.go         advice of drivers; hosts whose GPUs are all closed
 //	rules_gpu_memory.go         verdicts on GPUs outlast a restore
 //	rules_gpu_inventory.go      no rank starts before its host has reported its GPUs

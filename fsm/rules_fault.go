@@ -16,7 +16,7 @@ import musterv1 "muster/proto/muster/v1"
 //
 // A hang is a cause like any other. It is the program's, unless a lost host, a GPU or a peer
 // explains it. The fault of a GPU is the machine's until its incidents show that the program
-// provokes it (rules_gpu_faults.go).
+// provokes it (rules_gpu_incidents.go).
 //
 // TestJobs_NeverPayForTheMachine shows each kind of job under each kind of trouble.
 

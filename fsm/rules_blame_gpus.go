@@ -1,0 +1,210 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Faults of GPUs that arrive late. A program may crash before its host learns of the fault of its
+// GPU. By then the world may have restarted, moved or ended.
+
+// blameLateGPUFault corrects the failures since sinceNs that the fault of a GPU explains (row 10).
+// generation names a living or ended world that has used the GPU. It corrects the earlier causes of
+// that world, then its first cause, and then its job.
+func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceNs int64) {
+	w := s.byGeneration[generation]  // nil if the world has ended
+	rec := s.worldRecord(generation) // stays as it was before the corrections
+	if w != nil {
+		gpu = proto.CloneOf(s.chargeableGPUCause(w, gpu))
+		gpu.Rank = s.firstRankOn(w, s.pool.byName[gpu.Machine])
+	}
+	firstNumber := s.firstNumberExplained(rec, gpu)
+	isResult := func(c *musterv1.Cause) bool {
+		// A cause that names a GPU's fault has its explanation already. A diagnosis may still
+		// change that cause, but another Xid may change only the first cause of a living world.
+		isPresentCause := w != nil && c == rec.FirstCause
+		if c.GetGpu() != nil && !isDriverDiagnosis(gpu.Gpu) && !isPresentCause {
+			return false
+		}
+		isRecent := c.GetAtNs() >= sinceNs && c.GetNumber() >= firstNumber
+		return isRecent && explainedByGPU(c, gpu) != c && s.mayDependOnGPU(rec, c, gpu)
+	}
+	refunds := isGPUAtFault(gpu) && !s.isReservedGPUAtFault(gpu)
+
+	for i, c := range rec.EarlierCauses {
+		if isResult(c) {
+			s.explainEarlierCause(w, rec, i, gpu, refunds)
+		}
+	}
+	if isResult(rec.FirstCause) {
+		s.explainFirstCause(w, rec, gpu)
+	}
+	r := s.roleInWorldLikeJob(rec)
+	if r == nil || !refunds || r.job.hasEnded() {
+		return
+	}
+	s.refundJobRestarts(r.job, gpu, isResult)
+	if c := r.job.rec.FirstCause; isResult(c) {
+		s.blameHostForJob(r, rec, explainedByGPU(c, gpu))
+	}
+}
+
+// firstNumberExplained returns the least Cause.number that the fault of a GPU can explain.
+//
+// A fault without an Xid comes from a poll, which may lag behind many crashes. An Xid comes from
+// the driver's log, which does not lag. So it explains only the latest crash of a world and of its
+// job.
+func (s *State) firstNumberExplained(rec *musterv1.WorldRecord, gpu *musterv1.Cause) uint64 {
+	if gpu.Gpu.Xid == 0 {
+		return 0
+	}
+	var ofJob []*musterv1.Cause
+	if r := s.roleInWorldLikeJob(rec); r != nil {
+		for _, failure := range r.job.rec.Failures {
+			ofJob = append(ofJob, failure.Cause)
+		}
+		ofJob = append(ofJob, r.job.rec.FirstCause)
+	}
+	ofWorld := append(slices.Clip(rec.EarlierCauses), rec.FirstCause)
+	return max(s.numberAfterOlderCrashes(rec, ofJob, gpu), s.numberAfterOlderCrashes(rec, ofWorld, gpu))
+}
+
+// numberAfterOlderCrashes returns the least number that excludes all crashes among causes but the
+// latest, or 0 if there is no crash. It considers the crashes that the GPU could explain. The
+// causes are listed oldest first, and may be nil.
+func (s *State) numberAfterOlderCrashes(
+	rec *musterv1.WorldRecord, causes []*musterv1.Cause, gpu *musterv1.Cause,
+) uint64 {
+	var afterOlder, latest uint64
+	for _, c := range causes {
+		isCrash := mayFollowPeer(c, nil) || isGPUAtFault(c)
+		if isCrash && s.mayDependOnGPU(rec, c, gpu) && c.Number > latest {
+			afterOlder = latest + 1 // latest is still the crash before c, or 0
+			latest = c.Number
+		}
+	}
+	return afterOlder
+}
+
+// mayDependOnGPU reports whether a GPU of the world rec can have brought down the rank of cause c.
+// If the ranks of that world are independent, the rank must have run on the GPU's host.
+func (s *State) mayDependOnGPU(rec *musterv1.WorldRecord, c, gpu *musterv1.Cause) bool {
+	return c.Machine == gpu.Machine || !s.areIndependent(rec)
+}
+
+// explainEarlierCause corrects the i-th earlier cause of a world by the fault of a GPU (row 16).
+// With refunds, the world also gets its restart back, and its pause ends. w is nil if the world has
+// ended.
+func (s *State) explainEarlierCause(w *world, rec *musterv1.WorldRecord, i int, gpu *musterv1.Cause, refunds bool) {
+	old := rec.EarlierCauses[i]
+	corrected := explainedByGPU(old, gpu)
+	s.updateWorldRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
+		rec.EarlierCauses[i] = corrected
+		if refunds && !isInheritedCause(rec, old) {
+			uncountLastRestart(&rec.Restarts, &rec.Counted)
+		}
+		rec.Condition = withCorrectedReason(rec.Condition, old, corrected)
+	})
+	if refunds {
+		s.withdrawBlameFromHost(rec.World, old)
+		s.endPauseNow(w)
+		s.renewTimeLimit(w, corrected)
+	}
+}
+
+// explainFirstCause corrects the first cause of a world by the fault of a GPU. If the world has
+// ended (w is nil), or if the program stays at fault, it rewrites the cause and the reasons. It
+// also corrects what the job of an ended world has counted.
+func (s *State) explainFirstCause(w *world, rec *musterv1.WorldRecord, gpu *musterv1.Cause) {
+	old := rec.FirstCause
+	corrected := explainedByGPU(old, gpu)
+	if isGPUAtFault(gpu) {
+		s.withdrawBlameFromHost(rec.World, old)
+	}
+	if w != nil && isGPUAtFault(gpu) {
+		s.correctCause(w, nil, corrected)
+		return
+	}
+	s.updateWorldRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
+		rec.FirstCause = corrected
+		rec.End = withCorrectedReason(rec.End, old, corrected)
+		rec.Condition = withCorrectedReason(rec.Condition, old, corrected)
+	})
+	if w == nil && isProgramAtFault(old) && !isProgramAtFault(corrected) {
+		s.excuseEndedPart(rec)
+	}
+}
+
+// withCorrectedReason returns a copy of a condition whose reason quotes the corrected cause instead
+// of the old cause. The condition may be nil.
+func withCorrectedReason(condition *musterv1.Condition, old, corrected *musterv1.Cause) *musterv1.Condition {
+	condition = proto.CloneOf(condition)
+	if condition != nil && !strings.Contains(condition.Reason, corrected.Text) {
+		condition.Reason = clip(strings.Replace(condition.Reason, old.Text, corrected.Text, 1))
+	}
+	return condition
+}
+
+// noteGPUsLeftInTrouble records w as the last user of the GPUs of a place that it gives up, if it
+// does so in trouble. A fault of those GPUs that arrives late then still finds the world.
+func (s *State) noteGPUsLeftInTrouble(w *world, p *musterv1.PlaceRecord, h *host) {
+	if len(h.rec.Gpus) == 0 || len(p.Devices) == 0 {
+		return
+	}
+	leavesInTrouble := w.rec.InTrouble || w.rec.Dismissed || w.rec.FirstCause.GetMachine() != "" || isStall(w.rec.FirstCause)
+	if !leavesInTrouble {
+		return
+	}
+	s.updateHost(h, func(rec *musterv1.HostRecord) {
+		for _, g := range rec.Gpus {
+			if slices.Contains(p.Devices, g.Gpu.Device) {
+				g.LeftBy, g.LeftNs = w.rec.Generation, s.core.ClockNs
+			}
+		}
+	})
+}
+
+// refundJobRestarts returns the restarts that a job has used for the fault of a GPU (row 17). It
+// then corrects the job's living worlds, and ends the pause that those restarts have given them.
+func (s *State) refundJobRestarts(j *job, gpu *musterv1.Cause, isResult func(*musterv1.Cause) bool) {
+	jobWasCharged := false
+	for i, failure := range j.rec.Failures {
+		failedWorld := s.latestRecord(failure.World)
+		if failedWorld == nil || !isResult(failure.Cause) {
+			continue
+		}
+		jobWasCharged = true
+		r := s.roleInWorldLikeJob(failedWorld)
+		roleHasPast := r != nil && r.job == j && r.progress().Past != nil
+		s.updateJob(j, func(rec *musterv1.JobRecord) {
+			rec.Failures[i].Cause = explainedByGPU(failure.Cause, gpu)
+			if roleHasPast {
+				past := rec.Roles[r.index].Past
+				uncountLastRestart(&past.Restarts, &past.Counted)
+			}
+			renewTimeOfRoles(rec, gpu)
+		})
+	}
+	for _, peer := range j.worlds() {
+		s.refundRestarts(peer, isResult)
+		if peer.rec.Stop != 0 && isResult(peer.rec.FirstCause) {
+			s.correctCause(peer, nil, explainedByGPU(peer.rec.FirstCause, gpu))
+		}
+		if jobWasCharged {
+			s.endPauseNow(peer)
+			s.renewTimeLimit(peer, gpu)
+		}
+	}
+}
+
+// endPauseNow lets the pause of w end at the present time, if it has one. w may be nil.
+func (s *State) endPauseNow(w *world) {
+	if w != nil && w.rec.PausedUntilNs > s.core.ClockNs {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.PausedUntilNs = nonZero(s.core.ClockNs) })
+		s.armTimer(TimerPause, w.rec)
+	}
+}
