@@ -41,7 +41,8 @@ func ReadLog(path string) (log []Logged, err error) {
 		var body string
 		_, wrong := fmt.Sscan(line, &l.Index, &l.Term, &body)
 		l.Entry, err = base64.StdEncoding.DecodeString(body)
-		if err = errors.Join(wrong, err); err != nil {
+		err = errors.Join(wrong, err)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 		log = append(log, l)

@@ -120,13 +120,16 @@ func (p *Pool) settle(isDue bool) {
 	for range maxRounds {
 		p.obey()
 		began := time.Now()
-		if p.read(); !p.Copy.TakeChanged() && !isDue {
+		p.read()
+		if !p.Copy.TakeChanged() && !isDue {
 			return
 		}
-		if p.Result = scheduler.Replan(p.Copy, p.ClockNs, p.Result); p.OnPlan != nil {
+		p.Result = scheduler.Replan(p.Copy, p.ClockNs, p.Result)
+		if p.OnPlan != nil {
 			p.OnPlan(p.Result, time.Since(began))
 		}
-		if isDue = len(p.Result.Commands) > 0; isDue {
+		isDue = len(p.Result.Commands) > 0
+		if isDue {
 			p.apply(p.Result.Commands...)
 		}
 	}

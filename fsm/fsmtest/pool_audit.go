@@ -109,7 +109,7 @@ func (a *Audit) judge(r *scheduler.Result) (within, covered map[uint64]int64) {
 	for _, w := range r.Queue {
 		rec := w.Record()
 		isWithin := a.isWithin(held[rec.Team], rec)
-		if rec.Claim != nil || rec.Spec.Preemptible && !isWithin {
+		if rec.Claim != nil || (rec.Spec.Preemptible && !isWithin) {
 			continue
 		}
 		if isWithin {
@@ -145,8 +145,10 @@ func (a *Audit) withoutBorrowers() (room []int64, held map[string]fsm.Holding, f
 			delete(a.placed, generation)
 			continue
 		}
-		if held[w.Record.Team] = held[w.Record.Team].With(w.Record, w.Held); w.Record.Preemption == nil && w.Record.End == nil {
-			running, staying[w.Record.Team] = append(running, w), staying[w.Record.Team]+w.Held.GPUs
+		held[w.Record.Team] = held[w.Record.Team].With(w.Record, w.Held)
+		if w.Record.Preemption == nil && w.Record.End == nil {
+			running = append(running, w)
+			staying[w.Record.Team] += w.Held.GPUs
 		}
 	}
 	slices.SortFunc(running, func(v, w fsm.PoolWorld) int {
@@ -154,7 +156,8 @@ func (a *Audit) withoutBorrowers() (room []int64, held map[string]fsm.Holding, f
 	})
 	for _, w := range running {
 		if rec := w.Record; rec.Spec.Preemptible && staying[rec.Team] > a.quotas[rec.Team] {
-			if staying[rec.Team] -= w.Held.GPUs; slices.Contains(a.started, rec.Generation) {
+			staying[rec.Team] -= w.Held.GPUs
+			if slices.Contains(a.started, rec.Generation) {
 				fresh = append(fresh, rec)
 			}
 			continue

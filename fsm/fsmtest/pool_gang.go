@@ -32,11 +32,13 @@ func (p *Pool) Gang(create func()) {
 			records[i] = encode(r)
 		}
 	}
-	if p.State, err = fsm.Decode(bytes.NewReader(File(records))); err != nil {
+	p.State, err = fsm.Decode(bytes.NewReader(File(records)))
+	if err != nil {
 		panic(err)
 	}
 	addChanges(&p.unread, scheduler.Everything(p.State))
-	if p.Manual = wasManual; !p.Manual {
+	p.Manual = wasManual
+	if !p.Manual {
 		p.Settle()
 	}
 }

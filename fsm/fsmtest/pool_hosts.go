@@ -112,7 +112,8 @@ func (p *Pool) obey() {
 				all = append(append(all, &musterv1.Answer{Host: host, Body: &musterv1.Answer_Confirm{Confirm: confirm}}), started...)
 			}
 		}
-		if p.ordered = nil; len(all) > 0 {
+		p.ordered = nil
+		if len(all) > 0 {
 			p.apply(answers(all...))
 		}
 		p.stopAll(stopped)
@@ -122,7 +123,8 @@ func (p *Pool) obey() {
 func (p *Pool) spawn(r run) *musterv1.Answer {
 	world := r.rank.World
 	if !p.Runs(world) {
-		if p.programs[world] = (&programs{}); p.OnStart != nil {
+		p.programs[world] = &programs{}
+		if p.OnStart != nil {
 			p.OnStart(world)
 		}
 	}
@@ -150,7 +152,8 @@ func (p *Pool) stop(runs []run) {
 	for _, r := range runs {
 		exits = append(exits, r.exited(&musterv1.Exit{Signal: sigterm}))
 		if world := r.rank.World; p.Runs(world) {
-			if p.programs[world].isStopped = true; p.OnStop != nil {
+			p.programs[world].isStopped = true
+			if p.OnStop != nil {
 				p.OnStop(world)
 			}
 		}
