@@ -56,7 +56,7 @@ func (s *State) settleSize(w *world) {
 // restartForResize stops all ranks of w, so that its next attempt can have another size.
 func (s *State) restartForResize(w *world, fault musterv1.Cause_Fault, why string) {
 	s.setFirstCause(w, s.newCause(fault, why))
-	s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, why)
+	s.stopRanks([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, why)
 }
 
 // hasSpawnOrders reports whether a host has got an order in the present attempt of w, and with it

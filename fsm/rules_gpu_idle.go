@@ -125,6 +125,6 @@ func (s *State) stopIdle(w *world) {
 	if j := s.jobAbove(w); j != nil && !j.isArray() {
 		s.stopJob(j, stoppedCondition(reason), 0)
 	} else {
-		s.beginStop(endAll([]*world{w}, stoppedCondition(reason)), false, 0, reason)
+		s.stopRanks(endAll([]*world{w}, stoppedCondition(reason)), reason)
 	}
 }

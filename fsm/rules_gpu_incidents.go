@@ -252,6 +252,6 @@ func (s *State) failProvokingWorld(rec *musterv1.WorldRecord, cause *musterv1.Ca
 	case w != nil && w.rec.Stop != 0:
 		s.endInsteadOfRestart(w, end)
 	case w != nil:
-		s.beginStop(endAll([]*world{w}, end), false, 0, end.Reason)
+		s.stopRanks(endAll([]*world{w}, end), end.Reason)
 	}
 }

@@ -186,7 +186,7 @@ func (s *State) ranksToYield(w *world) musterv1.RestartPolicy_Ranks {
 // hosts because of that cause.
 func (s *State) yieldHosts(w *world, ranks musterv1.RestartPolicy_Ranks, why string) {
 	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_PREEMPTION, why))
-	s.beginStop([]ending{{world: w, restarting: ranks, allFailed: true}}, false, 0, why)
+	s.stopRanks([]ending{{world: w, restarting: ranks, allFailed: true}}, why)
 }
 
 // hasYielded reports whether the latest of the earlier causes of a world is that of yieldHosts.

@@ -195,7 +195,7 @@ func (s *State) requeueWorlds(worlds []*world, why string) {
 		}
 	}
 	if len(endings) > 0 {
-		s.beginStop(endings, false, 0, why)
+		s.stopRanks(endings, why)
 	}
 }
 

@@ -139,7 +139,7 @@ func (s *State) beginEpisode(w *world, allFailed bool) {
 	if e.end == nil {
 		e.restarting = s.ranksToRenew(w)
 	}
-	s.beginStop([]ending{e}, false, 0, w.rec.FirstCause.GetText())
+	s.stopRanks([]ending{e}, w.rec.FirstCause.GetText())
 }
 
 // afterFailure decides by the first cause of w whether the world restarts or fails. It returns nil
@@ -311,7 +311,7 @@ func (s *State) nextAttempt(w *world) {
 
 	if h := s.drainedHost(w); h != nil { // its drain began during the episode
 		e := s.blameDrain(w, h, "") // stores the drain as the first cause
-		s.beginStop([]ending{e}, false, 0, w.rec.FirstCause.Text)
+		s.stopRanks([]ending{e}, w.rec.FirstCause.Text)
 		return
 	}
 	switch {

@@ -186,7 +186,7 @@ func (s *State) hostLacksUser(w *world, slot Slot, rec *record, exit *musterv1.E
 	s.unassignRank(w, slot, rec)
 	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, reason))
 	end := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}
-	s.beginStop(endAll([]*world{w}, end), false, 0, reason)
+	s.stopRanks(endAll([]*world{w}, end), reason)
 	return true
 }
 

@@ -121,7 +121,7 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 	cause := s.newCause(musterv1.Cause_FAULT_REQUEST, text)
 	cause.Caller = s.entry.caller
 	s.setFirstCause(w, cause)
-	s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, text)
+	s.stopRanks([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, text)
 	s.settle()
 	return s.restartAnswer(hosted)
 }

@@ -167,7 +167,7 @@ func (s *State) endVanishedRuns(member *musterv1.HelloMember, isFirstHello bool)
 		slot, rec := s.lookup(m)
 		isConfirmed := rec.isRunning() && rec.order <= member.GetHighestOrder()
 		hasStarted := rec.isRunning() && rec.assigned() == musterv1.Assignment_STATE_STARTED
-		mustBeListed := isConfirmed || hasStarted && listsAllStarted
+		mustBeListed := isConfirmed || (hasStarted && listsAllStarted)
 		if mustBeListed && !slices.Contains(member.GetHeld(), rec.order) {
 			s.rankVanished(w, slot, rec, "its host no longer runs it")
 		}

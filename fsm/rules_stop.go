@@ -217,6 +217,9 @@ func endAll(worlds []*world, end *musterv1.Condition) []ending {
 	return endings
 }
 
+// stopRanks begins a stop of some worlds, in which each has its own grace.
+func (s *State) stopRanks(endings []ending, reason string) { s.beginStop(endings, false, 0, reason) }
+
 // beginStop begins an operation for some worlds, and returns its number. With everything, the
 // operation is the stop of the system, and also stops the Detached members. A timeout of 0 gives
 // each world its own.

@@ -146,7 +146,7 @@ func (s *State) endAtTimeLimit(w *world) {
 	}
 	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, reason))
 	failed := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}
-	s.beginStop(endAll([]*world{w}, failed), false, 0, reason)
+	s.stopRanks(endAll([]*world{w}, failed), reason)
 }
 
 // A request can change the time limit of a world without a restart.
@@ -353,7 +353,7 @@ func TurnOf(w *musterv1.WorldRecord) uint64 { return cmp.Or(w.Turn, w.Generation
 // endTurn stops the ranks of w for a requeue.
 func (s *State) endTurn(w *world, why string) {
 	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, why))
-	s.beginStop([]ending{{world: w, restarting: s.ranksToYield(w), allFailed: true}}, false, 0, why)
+	s.stopRanks([]ending{{world: w, restarting: s.ranksToYield(w), allFailed: true}}, why)
 }
 
 // takeNewTurn completes a requeue of w, and reports whether there was one. There was if the attempt

@@ -206,7 +206,7 @@ func (s *State) finishPlaceholders(w *world) {
 	}
 	const reason = "the program of rank 0 completed"
 	end := &musterv1.Condition{Status: musterv1.Status_STATUS_COMPLETED, Reason: reason}
-	s.beginStop(endAll([]*world{w}, end), false, 0, reason)
+	s.stopRanks(endAll([]*world{w}, end), reason)
 }
 
 // permitLaunch allows only the program of a world to launch a daemon in it. An operator could use a

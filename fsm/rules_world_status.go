@@ -394,5 +394,5 @@ func (s *State) evictUnhealthy(w *world) {
 func (s *State) evict(w *world, why string) {
 	reason := "evicted: " + why
 	failed := &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(reason)}
-	s.beginStop(endAll([]*world{w}, failed), false, 0, reason)
+	s.stopRanks(endAll([]*world{w}, failed), reason)
 }

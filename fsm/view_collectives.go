@@ -26,7 +26,8 @@ func WatchedWorlds(read func(func(*State))) (watched []*musterv1.WorldRecord) {
 			visited := 0
 			more = false
 			for name, w := range s.worldsFrom(from) {
-				if visited++; visited > explainStep {
+				visited++
+				if visited > explainStep {
 					from, more = name, true
 					break
 				}

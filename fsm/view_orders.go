@@ -86,7 +86,8 @@ func (s *State) orderMessage(addressee *musterv1.ProcRef, pending pendingOrder) 
 // with it, if there is one. Then it must be the world's own reason, and name the caller: an
 // operation may have several worlds, and keeps its reason when a request cancels a restart.
 func reasonForHost(op *stop, w *world) string {
-	if w == nil || !hasOutputFile(w.rec.Spec) && !w.rec.Spec.GetExec().GetSteps() {
+	needsOwnReason := w != nil && (hasOutputFile(w.rec.Spec) || w.rec.Spec.GetExec().GetSteps())
+	if !needsOwnReason {
 		return op.rec.Reason
 	}
 	reason := cmp.Or(w.rec.End.GetReason(), w.rec.FirstCause.GetText(), op.rec.Reason)
