@@ -39,6 +39,11 @@
 //	exit code   as a shell reports it: a program that signal n has ended has 128 + n (exitCode)
 //	attempt     one try of a whole world; each restart begins the next
 //	episode     the stop of ranks after a failure; the next attempt or the world's end follows
+//	target      a member that a stop operation is to stop; the operation waits while it is open
+//	trouble     a failure or interruption of a world, with the failures that follow from it; it
+//	            has one first cause, and may spread to the other worlds of a job
+//	loss        of a member or host: it has expired. In a job: the end of a world that leaves its
+//	            role with too few replicas; a world that restarts by itself is no loss
 //	cause       the event that began a trouble, with its fault
 //	fault       the party that a cause blames, such as a host; FAULT_UNSPECIFIED is the program
 //	restarted   a world has a restart policy, or its role restarts the job, whether or not any

@@ -26,6 +26,12 @@ import (
 //   - The rule cordons at most a quarter of the pool, or one host of a small pool. It never cordons
 //     the last open host, or a reserved one.
 //
+// The first rule is off if the setting is 0. It counts the outage of a host once, however many
+// worlds that hits. The second counts only failures of the program, and a retry forgets them.
+//
+// For example, max-host-failures is 3 in a pool of 4. A program fails three times on host a, which
+// is cordoned. Failures then cordon no second host. If the program fails alike on b, a opens again.
+//
 // Rules of version 1 have neither limit. rules_restart_hosts.go decides when a single world leaves
 // a host.
 //

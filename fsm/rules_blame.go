@@ -19,10 +19,11 @@ import (
 // corrects the cause. Each row of the table names some evidence, the stored cause that it
 // overrides, and the fault that results. The table uses these words in a narrow sense:
 //
-//	failure   a cause that is the program's fault
-//	killed    ended by SIGKILL, SIGSEGV, SIGBUS, SIGILL or SIGFPE (wasKilled)
-//	exit      a failure with an exit code other than 0 that does not stand for a kill (isErrorExit)
-//	needed    a role needs the roles in its `after`, and those that they need
+//	failure      a cause that is the program's fault
+//	killed       ended by SIGKILL, SIGSEGV, SIGBUS, SIGILL or SIGFPE (wasKilled)
+//	exit         a failure with an exit code other than 0 that stands for no kill (isErrorExit)
+//	needed       a role needs the roles in its `after`, and those that they need
+//	just before  by at most 5 s for a kill, and 0.25 s for another crash (of a needed role)
 //
 //	    evidence                      overrides                   new fault   decided by
 //
@@ -83,6 +84,25 @@ import (
 //   - Blame passes between worlds only in a job that restarts like a world (roleInWorldLikeJob).
 //     That is every job but arrays, and jobs that were created before version 3 of the rules.
 //   - The cause of a job is corrected (rows 13 and 14) only in its episode, while its worlds end.
+//
+// Some rows have limits that the table has no room for:
+//
+//   - Row 1: a host that reports an end as its own fault is believed, except after 10 such ends of
+//     a running program within 10 minutes. The program may be killing its keeper.
+//   - Row 4 needs a restart policy. The other trouble must be in a needed role, or be a recent loss
+//     of hosts. It must have begun in this attempt, so it excuses one failure. A host is silent
+//     after two missed reports.
+//   - Rows 3, 4, 9 and 14 excuse no exit code of give_up_on, and no rank that was not started.
+//   - Row 5: an episode waits for the lease of a silent host, however short the grace is.
+//   - Row 6 holds whatever the exit code is, and even after the host has accepted the order to
+//     stop. But a rank that has only vanished, as in a reboot, is evidence only before that.
+//   - Rows 6 and 7 do not apply in a partial restart. After row 7, give_up_on sees the new code.
+//   - Row 14: a rank was asked to end once its host has accepted the order. After that only SIGKILL
+//     counts, as in row 7. rules_blame_jobs.go has more on jobs, and rules_blame_gpus.go on row 10.
+//
+// For example, a world has a policy but no restart left. Host b last reports at 5 s, and a rank on
+// host a exits with 1 at 7 s, so the world is failing. After its lease of 10 s, b is lost, and the
+// world restarts for free (row 5). Had b reported at 8 s, the program would stay at fault.
 //
 // Rules that end an attempt for reasons of their own store the cause with setFirstCause. Examples
 // are a drain, a preemption, a time limit, a stall and a request.

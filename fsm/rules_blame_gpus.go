@@ -11,6 +11,16 @@ import (
 
 // Faults of GPUs that arrive late. A program may crash before its host learns of the fault of its
 // GPU. By then the world may have restarted, moved or ended.
+//
+// A fault explains the failures of started ranks from 10 s before it may have happened. If the GPU
+// is at fault, their restarts are refunded, and the pause ends. But an Xid explains only the latest
+// crash, and among independent ranks only a crash on the GPU's host counts. A GPU of a reserved
+// host refunds nothing. A world that has ended gets the new cause, and stays ended.
+//
+// For example, a world crashes at 20 s, 22 s and 26 s. A fatal Xid at 27 s refunds one restart. If
+// a poll finds at 27 s that the GPU needs a reset, all three are refunded.
+//
+// The rows are those of the table in rules_blame.go. The stories in gpu_test.go show these rules.
 
 // blameLateGPUFault corrects the failures since sinceNs that the fault of a GPU explains (row 10).
 // generation names a living or ended world that has used the GPU. It corrects the earlier causes of

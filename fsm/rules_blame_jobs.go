@@ -14,6 +14,17 @@ import (
 // The role with that first trouble pays for the job's restart, and only if its program is at fault
 // (countRestartOfRole). The policy gives the limit and the pause, and may come from another role.
 // A role has a jobPolicy only if it asks for restarts of the job, as with job_restarts.
+//
+// Troubles are ordered by their arrival, with one exception: an exit can overtake the crash that
+// has caused it (wasOvertakenBy). And being first is not always enough. Trouble that the job would
+// survive explains a failure only if it began during the failed world's attempt (troubleBefore). It
+// must also be in a needed role, or be a host's fault or a preemption at most 10 minutes before. A
+// time limit, a missing path and the result of other trouble explain nothing (canExplain).
+//
+// For example, a worker needs a trainer, and exits with 1. A SIGSEGV of the trainer that arrives
+// 3 s later comes first. An exit of the trainer with 7 does so only within 0.25 s.
+//
+// The rows are those of the table in rules_blame.go, which also lists the scripts.
 
 // trouble is a cause in a living or ended world of a role.
 type trouble struct {

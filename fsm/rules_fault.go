@@ -18,6 +18,12 @@ import musterv1 "muster/proto/muster/v1"
 // explains it. The fault of a GPU is the machine's until its incidents show that the program
 // provokes it (rules_gpu_incidents.go).
 //
+// There are two more exceptions. A GPU of a reserved host uses restarts (chargeableGPUCause), and
+// so does a program that hosts lose too often (isLostTooOften). Also, a world without a restart
+// policy still ends for the machine. For example, an array with --max-failed 2 loses 3 such tasks
+// with a host, and a fourth crashes. Only that one counts, so the array goes on, and fails at its
+// end.
+//
 // TestJobs_NeverPayForTheMachine shows each kind of job under each kind of trouble.
 
 // party is the one that has to answer for a cause.

@@ -9,7 +9,13 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The classes of faults.
+// This file has the class and the description of each fault of a GPU. The class decides whether a
+// fault is fatal (rules_gpu_faults.go), and names its remedy. Advice and a missing driver have
+// fatal classes too, but let running ranks go on (rules_gpu_driver.go).
+//
+// The setting xid-classes overrides the class of an Xid. For example, Xid 109 is an error of the
+// program, but with "109=reset" it takes its GPU out. The setting changes no diagnosis, except one
+// that stands for a fatal Xid of NVLink (isFatalLinkXid).
 
 // gpuClass is what a fault means. The classes from needsReset on are fatal.
 type gpuClass int

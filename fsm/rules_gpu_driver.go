@@ -10,7 +10,8 @@ import (
 )
 
 // This file has the verdicts of a driver that keep new ranks off a GPU, and let its present ranks
-// go on. None of them is an incident.
+// go on. They are no incidents, and do not apply to reserved hosts. But the GPU that has left the
+// bus, or has caused the request for a reboot, has a fatal fault itself (rules_gpu_faults.go).
 //
 //	verdict                            keeps new ranks off   until
 //	advice to reset                    that GPU              a reset, a reboot or an operator
@@ -21,7 +22,11 @@ import (
 //
 // In the last three rows the host is closed: its driver serves no new process, and NCCL does not
 // start while any GPU of the machine is lost. Ranks without GPUs still start there. A world that
-// has started on the host before the cluster learned of the fault is excused.
+// may have started there after the fault, but before the cluster learned of it, is excused if it
+// fails. An older world is excused only if the driver requests a reboot for its GPU, too.
+//
+// For example, a poll finds at 60 s that GPU 3 has vanished within the last 30 s. Two worlds on
+// other GPUs go on, and then crash. One that has started at 50 s is excused, but not one from 10 s.
 //
 // The stories in gpu_test.go show these rules.
 

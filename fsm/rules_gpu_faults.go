@@ -11,9 +11,14 @@ import (
 // This file decides what a new fault of a GPU means for the GPU and for the worlds that use it.
 //
 // A fault is an Xid, the failure of a switch, or a diagnosis: the driver's own statement that the
-// GPU is unusable. A fault is fatal if its class calls for a reset, a reboot or a repair.
+// GPU is unusable. A fault is fatal if its class calls for a reset, a reboot or a repair
+// (rules_gpu_classes.go). Advice, and harmless or unknown Xids, never get here (rules_gpus.go).
+//
 // A fatal fault is provoked if the same job keeps meeting it, on one GPU after another. The
-// hardware is then unlikely to be the reason. See the section on incidents for the numbers.
+// hardware is then unlikely to be the reason. That takes three incidents within a day, or as a rule
+// two that each hit several GPUs. Alike faults in one attempt are one incident, and in an array
+// those within 10 s. The day shrinks for jobs of 512 GPUs or more. A diagnosis is also provoked if
+// an Xid of its GPU was, and the failure of a switch never is (rules_gpu_incidents.go).
 //
 // A further fault of a GPU that is out blames no world, and is no incident. It may only change what
 // it takes to return the GPU (applyFurtherGPUFault). For any other GPU, applyNewGPUFault decides.
@@ -29,13 +34,26 @@ import (
 //
 // A reserved host has no spare GPUs, so none goes out there. The fault is charged to the program
 // while the world has restarts left, so that they count. With none left, the world fails, and its
-// cause blames the GPU (chargeableGPUCause). A provoked Xid also returns the GPUs that it has taken
-// out before.
+// cause blames the GPU (chargeableGPUCause). The fault also explains the crashes of later attempts
+// there, until the program gets further. On such a host, a diagnosis ends no attempt of a world
+// that names no number of GPUs.
+//
+// A provoked Xid also returns the GPUs that it has taken out before, and their restarts stay free.
+// But a GPU stays out if a diagnosis has followed, or if it needs an operator, as after its second
+// fault within a week.
 //
 // A world stores the fault in WorldRecord.gpu_cause, as the cause of the failure that will follow.
-// A world that restarts after failures does not wait for that failure, since its program may hang.
-// Any other world goes on in the first four rows. If a program has crashed before the fault is
-// reported, rules_blame.go corrects the cause.
+// A world that restarts after failures, by itself or with its job, does not wait for that failure,
+// since its program may hang. A restart that counts fails it if none is left. Any other world goes
+// on in the first four rows, and may complete. If it fails, the table still gives the fault.
+//
+// A fault also explains a crash up to 10 s before it may have happened, and a restart that should
+// have been free is refunded (rules_blame_gpus.go). An Xid does so only for the latest crash, and
+// not if that was counted with another Xid already. No fault revives a world that has ended.
+//
+// For example, a world with one GPU meets the fatal Xid 119 on GPU 0, then on 1, and then on 2,
+// within an hour. The first two go out, and those restarts are free. The third fault is provoked:
+// all three GPUs are in service, and attempt 4 begins with 1 restart used.
 //
 // The stories in gpu_test.go show these rules. They have no script in testdata.
 

@@ -23,6 +23,9 @@ import (
 // The state trusts the durations in the findings. But it ignores a group that is stopping, or that
 // has begun an attempt since the survey began.
 //
+// For example, stop-idle-after is 1 h. An idle task stops after 1 h, even with a restart policy. An
+// idle role goes on, without an event, as long as one GPU of another role is busy.
+//
 // These rules have no script in testdata. system/gpu_usage_test.go shows them.
 
 // applyGPUFindings adds the sampled and the busy time of GPUs to the usage of the present day. It

@@ -8,7 +8,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Incidents.
+// Incidents: has a program provoked the faults of its GPUs? rules_gpu_faults.go has what follows.
 //
 // A program can provoke a fatal Xid wherever it runs. Each restart would then be free, and take
 // another GPU out. So each job, and each world without a job, lists the fatal faults of its GPUs in
@@ -17,7 +17,16 @@ import (
 //
 // Faults that are alike and hit one attempt form one incident, since a board fails as a whole and a
 // fabric reaches many hosts. The program has provoked a fault if the last day has three incidents
-// of that fault, or two that each hit several GPUs.
+// of that fault, or two that each hit several GPUs. There are these exceptions:
+//
+//   - Tasks share no attempt, so in an array only faults within 10 s form one incident.
+//   - A GPU that fails alike again stays in its incident. Another host's late poll joins it, too.
+//   - Two incidents never suffice for a diagnosis, except for the request for a reset.
+//   - A diagnosis needs no incidents of its own if another fault of its GPU was provoked.
+//   - The day is divided by the number of times that the job has 256 GPUs.
+//
+// For example, Xid 119 hits one GPU each at 0 h, 7 h and 14 h, in three attempts. A job of 8 GPUs
+// has provoked the third. A job of 512 GPUs has not, since its faults count for only 12 h.
 
 const (
 	// incidentsToBlameProgram is the number of incidents that show a fault to be provoked.

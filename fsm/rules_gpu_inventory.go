@@ -18,6 +18,9 @@ import (
 // GPU out, no rank of the world has begun on any host. So the world gets other GPUs in the same
 // attempt (vacateIfNotOrdered), even without a restart policy.
 //
+// Reserved hosts and ranks without GPUs cause no wait, and an empty report ends it. For example, a
+// world has 4 GPUs on each of the hosts a and b, and b has just joined. All 8 ranks wait for b.
+//
 // The stories in gpu_test.go show these rules.
 
 // featureGPUMemory is declared by an agent that keeps the faults of its GPUs on its disk.

@@ -19,6 +19,10 @@ import (
 // same count, the one without a fault is later, since that fault has been cleared. So an outdated
 // memory neither returns a broken GPU nor takes a cleared one out again.
 //
+// For example, a record has 1 fault, which was cleared. A host's memory of that fault changes
+// nothing, but one that counts 2 takes the GPU out, unless the host is reserved. The state before a
+// restore needs no higher count: a GPU that is out in it stays out.
+//
 // The stories in gpu_test.go show these rules.
 
 // keepGPUVerdicts applies what the cluster knew of the GPUs before a restore to the restored hosts.

@@ -13,7 +13,7 @@ import (
 
 // This file decides which GPUs of a host are in service. An agent reports its inventory of GPUs,
 // and news: its observations, such as an Xid, which is an error code in the driver's log. The agent
-// classifies nothing. rules_gpu_faults.go has the classes of faults, and their effects on worlds.
+// classifies nothing. rules_gpu_classes.go does, and rules_gpu_faults.go has the effects on worlds.
 //
 // A GPU is either in service or out. The host keeps offering a GPU that is out, but no new place
 // gets it. There are six reasons, and only the first disturbs the ranks that have the GPU already:
@@ -28,7 +28,12 @@ import (
 //
 // rules_gpu_driver.go has the advice and the last two reasons. rules_gpu_memory.go keeps a fault
 // through a restore. Only an operator ends a fault that needs a repair, or the second fault of a
-// GPU within a week.
+// GPU within a week. A reset does not end the failure of a switch. No fault, advice or driver takes
+// out a GPU of a reserved host. For any of the reasons, a place whose ranks still wait for their
+// orders, as in a pause, loses its host (vacateIfNotOrdered).
+//
+// For example, a GPU goes out for Xid 48, and returns with a reset. After another fatal Xid 100 h
+// later, not even a reboot returns it. After 200 h a reset would have been enough.
 //
 // applyGPUNews decides what a piece of news means for a GPU. The first row that applies decides:
 //

@@ -22,6 +22,13 @@ import (
 //	again    replaces an ended job by a new generation with the submitted spec, and its owner.
 //	delete   drops the records of an ended job and of its worlds.
 //
+// A role cannot be scaled if it is complete, while its job restarts, or to 0 or below min_replicas.
+// An array that has ended while it awaited dependencies is retried as by again. And again keeps the
+// size of the last scale, and is refused if a dependency has ended in the wrong way.
+//
+// For example, a role that shrinks from 4 to 2 stops the replicas 2 and 3, which is no loss. An
+// array that goes from 4 to 2 tasks at once stops none.
+//
 // Each change makes all its checks before it writes, so a refusal leaves the job as it was. The
 // rights of the caller were checked before (permitChangeJob). A change creates no world itself. The
 // job does that when it is settled, which happens before the answer.

@@ -18,6 +18,9 @@ import (
 //  4. Its record is kept like that of a world: for the retention, and among as many as the setting
 //     ended-worlds allows. Then only a summary remains in the history (dropOldJobs).
 //
+// Only a failure after a loss can be taken back, by a corrected cause while the worlds end
+// (rules_job_restart.go). A caller's stop rules that out, and the job still ends as Failed.
+//
 // A job can have dependencies (JobSpec.after), and creates no world until all are satisfied. Each
 // names a job, a world, or a part of a job: a task or a replica. The name is bound to a generation
 // when the job is submitted (findDependencies). When a dependency ends (reportEndToDependents):
@@ -26,6 +29,10 @@ import (
 //	it has completed, and only_failure is not set  The same.
 //	it has not completed, and only_failure is set  The same.
 //	otherwise                                      The job fails.
+//
+// The third row includes a stop, but not a job that has itself waited in vain for a failure. For
+// example, job 2 awaits the failure of job 1, and job 3 that of job 2. If job 1 completes, both
+// others fail without running.
 //
 // The job learns of each end in the entry in which that end happens. So it does not matter when the
 // record of the dependency is dropped. A part counts as ended only when no restart of its job can

@@ -17,6 +17,10 @@ import (
 // A job waits only for earlier arrivals, so no jobs wait for each other. A job arrives with its
 // generation. An ended array with after_namesakes arrives anew when it is retried.
 //
+// Without the label .title, the title is the name less a final "-" and number. For example, run-3
+// waits for run-2, and then for run-1 if that still lives, however they end. Once it has started it
+// never waits again, even if run-1 is an array and is retried.
+//
 // See jobs_namesakes.txt in testdata.
 
 // titleLabel is the label that gives a job a title, which other jobs may have too.

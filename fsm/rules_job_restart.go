@@ -14,21 +14,51 @@ import (
 // rules_job_settle.go), and carries out the restart. A job restarts by replacing its worlds. So
 // each role keeps in its Past what a world keeps between attempts: restarts, steps and used time.
 //
-// The loss may be only the result of trouble in another world. So firstTrouble finds the trouble
-// that came first, and the restart policy that applies. That is usually the jobPolicy of the role
-// with that trouble. The first case that applies then decides (restartOrFailJob):
+// A loss is the end of a world that leaves its role with too few replicas. So a world uses up its
+// own restarts first. If a caller has stopped that world, the job stops, whatever its policies. A
+// drain that ends a world counts as a failure by the fault of its host.
 //
-//	no policy applies                          The job fails.
+// The loss may be only the result of trouble in another world, so firstTrouble finds the trouble
+// that came first (rules_blame_jobs.go). That may be in a world that has failed earlier, but is
+// still ending. It may also be in a world that would have recovered, if the failed role needs it
+// (`after`), or if it has just lost hosts. The first row that applies gives the policy:
+//
+//	the role with the first trouble has job_restarts   its jobPolicy, with that limit
+//	that trouble is no program's fault, and the role   the jobPolicy of that role
+//	of the loss has job_restarts
+//	the job would have survived that trouble, but it   the own policy and limit of the first
+//	has brought down a role with job_restarts          world, or else the other role's jobPolicy
+//	that world is recovering from a lost host, and     its own policy
+//	the job outlives hosts
+//	otherwise, even if other roles have job_restarts   none
+//
+// A job outlives hosts if each role that has started and is not complete has a restart policy or
+// job_restarts. Callers must not have stopped more of its replicas than it can spare. With the
+// policy, the first case that applies decides (restartOrFailJob):
+//
+//	no policy applies                          The job fails, even if a host is at fault.
 //	the world with the first trouble ended at  The job fails.
 //	its time limit, or by its own give_up_on
 //	the world of the loss ended in that way    The job fails, unless a host is at fault.
 //	otherwise                                  The rules of worlds decide (rules_restart.go). In
 //	                                           short, the job fails if the program is at fault and
-//	                                           the role has used up its job_restarts.
+//	                                           the role has reached the policy's limit.
+//
+// Each role has its own count. As in a world, progress and the policy's window clear it, and the
+// late fault of a GPU refunds a restart. The policy's give_up_on fails the job with restarts left.
 //
 // Either way an episode of the job begins, in which its worlds end. Meanwhile a late report can
-// still correct the cause, and even turn a failure into a restart (rules_blame.go). A restart has
-// these steps:
+// still correct the cause, unless a caller has stopped the job:
+//
+//   - The fault of a host or GPU makes the restart free. It turns a failure into a restart if a
+//     policy has applied, if the host's role or that of the loss has job_restarts, or if the job
+//     outlives hosts.
+//   - A crash that an exit has only overtaken becomes the first trouble, and decides anew, for
+//     better or worse. That is a kill (such as SIGKILL or SIGSEGV) up to 5 s later, or another
+//     crash of a needed role up to 0.25 s later. An end that the job has asked for is no crash. A
+//     crash that the job would have survived must be of a needed role, and find a policy.
+//
+// A restart has these steps:
 //
 //  1. The job dismisses its worlds, and is Restarting until all have ended (restartJob).
 //  2. Each world that ends is added to the Past of its role (addToPastOfRole).
@@ -37,8 +67,16 @@ import (
 //  4. Those roles start as they did at first, and their worlds inherit the Past and the pause
 //     (inheritPastOfRole). The episode is over then (closeJobEpisode).
 //
-// A job keeps the rules of its creation. A job from before jobsRestartLikeWorlds has no episodes,
-// no Past and no pauses, and each restart counts for all its roles (restartOrFailOldJob).
+// The new worlds continue the attempts and the used time, but have all their own restarts again.
+// Completed and stopped replicas run again with their role, unless no role has job_restarts.
+//
+// For example, a server has 2 restarts of its own, and a client that needs it has job_restarts 9.
+// Each crash of the server brings the client down. The job restarts twice, and the server pays. Its
+// third crash fails the job, although the client has used none of its 9.
+//
+// A job keeps the rules of its creation. One from before version 4 does not outlive hosts. One from
+// before version 3 has no episodes, no Past and no pauses. Each of its restarts counts for all its
+// roles, even after the fault of a host (restartOrFailOldJob).
 //
 // See jobs_roles.txt, jobs_blame.txt, jobs_lost_host.txt and upgrade_job_restarts.txt in testdata.
 

@@ -38,6 +38,10 @@ import (
 // and stopped ones (resetRoles). But a job whose roles ask for no restarts may still restart after
 // the fault of a host (outlivesHosts). Then completed and stopped replicas keep their outcomes.
 //
+// For example, a role has 3 replicas and needs 2. The first that fails is not replaced. If a caller
+// then stops the second, the job is Stopped. If the second fails instead, job_restarts decides, and
+// a restart runs all 3.
+//
 // The tasks of an array are independent, and an array never restarts. When a task ends, the first
 // case that applies decides (settleArray):
 //
@@ -52,9 +56,9 @@ import (
 // stopped, unless a world was failing already. So does any replica or task still without a world.
 //
 // A job that is ending or restarting ignores further losses of replicas. But while the worlds of a
-// failing job end, a lost host can still take the blame, and turn the failure into a restart
-// (blameHostForJob). Once it is settled, a living job either has worlds, or waits for its
-// dependencies or namesakes and has none.
+// failing job end, a lost host, a GPU or a late crash can still take the blame, and turn the
+// failure into a restart (rules_blame_jobs.go). Once it is settled, a living job either has worlds,
+// or waits for its dependencies or namesakes and has none.
 //
 // See jobs_roles.txt, jobs_arrays.txt, jobs_max_failed.txt and jobs_room.txt in testdata.
 

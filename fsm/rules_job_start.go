@@ -22,6 +22,10 @@ import (
 // address which other roles use. While it is not Live, the worlds that await the role may run on,
 // but the ranks of a new attempt wait (awaitRoles).
 //
+// For example, a client awaits a server with 2 replicas. All 3 worlds get hosts together, and the
+// client starts when both servers are Live. Its next attempt waits if server 0 is restarting, but
+// not for server 1. After a restart of the job it waits for both again.
+//
 // Replicas that a request adds later join the gang of their role if that gang still waits for
 // hosts. Otherwise each of them waits by itself. An array uses only createReplica, without a gang.
 //

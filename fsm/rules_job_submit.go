@@ -28,7 +28,12 @@ import (
 //
 // A job creates some of its worlds long after its submission, when no caller could react to a
 // refusal. So step 5 checks their names and their room in advance. In the table of worlds, an array
-// is sure of room for only one task at a time.
+// is sure of room for only one task at a time. The limits of a team are checked as if it ran
+// nothing else. For example, with a limit of 8 GPUs, two roles of 6 are refused, unless one awaits
+// the completion of the other.
+//
+// A dependency that has already ended in the wrong way is no refusal: the job is created, and fails
+// at once. In step 4, a job that is stopping refuses even an equal spec.
 //
 // Jobs and worlds share one namespace. A job has its own name, and the names of all worlds that it
 // can have, also after a scale or a retry. These names belong to the job as long as its record

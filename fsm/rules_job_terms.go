@@ -25,6 +25,10 @@ import (
 // The last row is called a grant, and lasts for one run. A change by an administrator is a grant
 // even in their own job. The retry of an array that has ended counts as `again`.
 //
+// For example, an administrator raises a priority from 0 to 9, and the owner lowers it to 5.
+// `again` takes 0, since the rest of a grant is no choice. The first row has an exception, too: if
+// a spec needs a time limit and its team no longer has a default, the former limit stays.
+//
 // Scripts: jobs_terms.txt and again_grants.txt.
 
 // presentTerms returns the terms on which a job of a team would be accepted now.

@@ -12,6 +12,9 @@ import musterv1 "muster/proto/muster/v1"
 // A task that has run, and waits again after a preemption or a failure, keeps a turn of its own.
 // So does one whose priority is above that of the next task, which could hold it up for ever.
 //
+// For example, 100 tasks wait for one slot, and then job x arrives with the same priority. The
+// order is task 0, x, task 1. If task 0 is canceled while it waits, task 1 gets its turn before x.
+//
 // See jobs_turns.txt in testdata.
 
 // nextTask returns the task that has the turn of its array; nil if there is none.

@@ -15,18 +15,38 @@ import (
 //
 //  1. The scheduler proposes Preempt. The waiting world gets a claim on the room, and each victim
 //     gets a Preemption. Both are in the state, so the next leader keeps the room, too.
-//  2. A victim that reports saves may finish its next save, for at most the setting preempt-wait.
-//     A save is the writing of a checkpoint. Other victims skip this step.
-//  3. settlePreemption stops the ranks of the victim as for a restart, but uses no restart.
-//  4. When the ranks have ended, nextAttempt releases the hosts, and the victim waits again. The
-//     scheduler then places the world that has the claim.
+//  2. A victim that is known to save may finish its next save, for at most the setting
+//     preempt-wait. A save is the writing of a checkpoint. Other victims skip this step, and so
+//     does one that is stopping or has no living rank.
+//  3. settlePreemption stops the ranks of the victim as for a restart, with their grace. That uses
+//     no restart, and needs no restart policy.
+//  4. When the ranks have ended, nextAttempt releases all hosts of the victim, which waits again.
+//     That wait does not count toward its start timeout. The scheduler then places the world that
+//     has the claim.
 //
-// A claim ends when its world no longer waits, or when the scheduler withdraws it. Victims that
-// still run are then spared.
+// A victim must have hosts, and be preemptible or ending anyway. One that was only ending ceases to
+// be a victim if a corrected cause lets it restart. The rules check that the waiting world then
+// fits, but priorities and the setting min-run are up to the scheduler.
+//
+// A world is known to save if a rank is saving or has saved, even in an earlier attempt. Only a
+// save that ends after step 1 counts. Each running rank that saves must have ended one, and the
+// others are not awaited. For an older agent, a save ends with the phase "save".
+//
+// For example, preempt-wait is 5 min, and a victim with 8 ranks is marked at 10:00. Only ranks 0
+// and 4 save. If they finish at 10:01 and 10:03, its stop begins at 10:03. If rank 4 has finished
+// at 9:59 and does not save again, the stop begins at 10:05.
+//
+// All ranks of a victim run again, except completed ones under --restart rank without
+// --finish-within. A victim that restarts all ranks for another reason in step 2 goes on to step 4.
+//
+// A claim ends when its world no longer waits, or when the scheduler withdraws it because it is of
+// no use. Victims in step 2 are then spared, but a stop that has begun goes on. A restore keeps the
+// claims of its file, and the time that their victims had left.
 //
 // Two variants have their own sections below. A world can recall the reserved room that was lent to
 // others, which preempts them without a claim. And a job that has some hosts but lacks others can
-// give way: its worlds give up their hosts, and then wait as a gang.
+// give way: its worlds give up their hosts, and then wait as a gang. They need not be preemptible,
+// use no restart, and get no time for a save.
 //
 // Scripts in testdata: preempt_at_once.txt, preempt_saves.txt, preempt_completed.txt,
 // preempt_withdrawn.txt, preempt_failover.txt, hosts_lent.txt and jobs_give_way.txt.

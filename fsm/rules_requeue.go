@@ -10,9 +10,12 @@ import (
 
 // Requeues on request, and the other effects of WorldSpec.requeue.
 //
-// A requeue ends an attempt without a failure, and treats the world like a new submission. The
-// world gives up its hosts, queues last, gets a fresh time limit, and loses its grants. It first
-// rests for a pause, so that a program which always asks at once cannot keep the cluster busy.
+// A requeue ends an attempt without a failure, and treats the world almost like a new submission.
+// The world gives up its hosts, queues last, and gets a fresh time limit. It loses a granted
+// priority above 0, and time beyond the limit of its team. It first rests for the pause of its
+// policy, or at least a second, so that a program which always asks cannot keep the cluster busy.
+//
+// The request is refused unless the named world, or a role of the named job, has WorldSpec.requeue.
 //
 // The name in the request selects the worlds (findRequeued):
 //
@@ -32,6 +35,9 @@ import (
 // A world with WorldSpec.requeue also gets a fresh time limit after a preemption or the fault of a
 // host, since its program may begin anew. It keeps its turn then. But it gives up all its hosts,
 // because the scheduler may have promised those to others for the end of the old limit.
+//
+// For example, such a world has used 50 min of 60. After a drain it has 60 min again. After a
+// crash, a plain restart, or a start that a host has failed, it has 10.
 //
 // Scripts: requeue_asked.txt, requeue_jobs.txt, requeue_rights.txt and requeue_faults.txt.
 

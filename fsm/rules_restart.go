@@ -25,6 +25,26 @@ import (
 //     cannot keep. Drains, preemptions and requests end an attempt through the same step.
 //  5. After the pause, beginAttempt lets the ranks start.
 //
+// Lost ranks may return for --replace-after: by default 0 s if the world is restarted, and else
+// 30 s. Steps of the program extend that time, unless the ranks are independent (--restart rank).
+// lostDeadline also has the rules for a program that is silent while its host reports.
+//
+// A world that keeps its ranks after a failure has no step 1 (stopsOnFailure). One that was warned
+// of its time limit may be requeued instead (requeueWarned). Otherwise the first row that applies
+// decides in step 2:
+//
+//	the program is missing, and another host may have it (rules_restart_hosts.go)   restart
+//	the world has no restart policy                                                 fail
+//	it cannot leave an unwell host, or the cause blames a GPU of a reserved host    fail
+//	the program is not at fault, even if no restart is left                         restart
+//	the host could not execute it in the first attempt; an exit 127 is not enough   fail
+//	its exit code is in give_up_on, or --max-restarts restarts count already        fail
+//	otherwise                                                                       restart
+//
+// Independent ranks restart partially. Completed ranks are spared, and so are running and starting
+// ones, unless they are to blame or must move. But all start again if rank 0 needs another host. A
+// partial restart begins a new attempt, too, and all ranks share one limit.
+//
 // The fault in the first cause determines the price of a restart (countRestart, nextPause):
 //
 //	fault      counts toward --max-restarts   pause
@@ -34,10 +54,21 @@ import (
 //	any other  no                             the rest of a pause that has begun already
 //
 // The last row includes FAULT_EARLIER: a rank that a partial restart has spared fails before the
-// world is Live again. That failure still belongs to the previous episode (isOfPreviousEpisode).
+// world is Live again. That failure still belongs to the previous episode (isOfPreviousEpisode), so
+// the number of the attempt stays, too. Further failures during an episode cost nothing either.
+//
+// The doubling starts afresh after an attempt that has lived ten times as long as the program's
+// previous pause. With first_at_once, the first restart has no pause. Neither has one that starts
+// afresh, but its attempt must also have lived ten times as long as the policy's first pause.
 //
 // A restart is counted only in step 4, so a correction during the episode needs no refund. It
-// ceases to count when the program gets further than before, or when it leaves the policy's window.
+// ceases to count when it leaves the policy's window, or the program is replaced, or reports a step
+// beyond those of all earlier attempts. An independent rank clears only its own restarts in that
+// way, by passing the furthest step at which it has failed.
+//
+// For example, a world has 2 restarts and a first pause of 4 s. It crashes at once, and pauses for
+// 4 s. Attempt 2 loses a host, which costs nothing. Attempt 3 crashes after 30 s, and the pause is
+// 8 s; after 40 s it would be 4 s. A crash of attempt 4 fails the world, unless it got further.
 //
 // Scripts: restart_all.txt, restart_failed.txt, restart_hosts.txt, restart_codes.txt,
 // restart_independent.txt, restart_window.txt, restart_standby.txt and restart_finish.txt.

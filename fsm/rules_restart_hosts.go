@@ -33,10 +33,18 @@ import (
 //
 // None of these moves uses a restart. The first three reasons are called refusals. After a refusal
 // the place moves only if none of its ranks has started; otherwise the refused rank fails. A world
-// without a restart policy must not run a program twice, so it moves in fewer cases.
+// without a restart policy must not run a program twice. So it leaves an unwell host only if no
+// rank has started, and for a missing path it must also have only one place. The world of `muster
+// run` never leaves an unwell host, and each further place adds one move to the 10.
+//
+// For example, the hosts a, b and c lack a program. A world that tries them in turn fails in
+// attempt 3 with no restart used, even if d has the program. A script that runs and then exits with
+// 127 is no missing path, but an ordinary failure.
 //
 // A host may also be the reason for failures without being able to tell. So after two failures of
 // its program on one host, a world gives that host up if another one has room: vacateFailingHost.
+// Those failures do use restarts. A place stays while one of its ranks runs, and that of rank 0
+// while any rank runs.
 //
 // Scripts in testdata:
 //

@@ -31,7 +31,13 @@ import (
 //	otherwise                             some ranks get new incarnations    restartSomeRanks
 //	                                      within the same attempt
 //
-// A request for a requeue has rules of its own (rules_requeue.go).
+// An update, or a program that resumes, also ends the ranks that a partial restart has spared, in
+// an episode or a pause. The last row is refused for a batch script. A request for a requeue has
+// rules of its own (rules_requeue.go).
+//
+// For example, a world has used 2 restarts, and pauses for 60 s before attempt 3. A request begins
+// that attempt at once, and 2 restarts still count. With a new program, none counts. The same
+// request during the episode would not have skipped the pause.
 //
 // All ranks meet at the host of rank 0. So a restart of some ranks is refused if that host has
 // changed or would change, and other ranks would keep running with the old address.

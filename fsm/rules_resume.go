@@ -17,6 +17,10 @@ import (
 // requeue as at the time limit instead, if the world runs and has a requeue left. So a program gets
 // no more time than --requeue-at-limit allows. The other roles of its job are requeued with it.
 //
+// For example, a world has a limit of 60 min and one requeue, and asks for fresh time after each
+// 50 min. Attempt 2 has 60 min, and attempt 3 only the remaining 10. A request during an episode
+// brings no fresh time, and one for a world that is ending is refused.
+//
 // Script: restart_resume.txt.
 
 // resumesOwnWorld reports whether a rank asks to resume its own world, and for nothing else.

@@ -42,14 +42,21 @@ import (
 //	the deadline of the operation passes        stopTimedOut
 //	its world has kept its hosts for too long   endOverstay
 //
-// In the last three cases the end is not confirmed, so the host may still report it later.
+// In the last three cases the end is not confirmed, so the host may still report it later. The
+// fourth has an exception: if a host has accepted the order and is then lost, the target stays open
+// for its next agent. A world that restarts, or has only reserved hosts, does not wait for that.
 //
 // The first deadline is the present time plus the longest timeout of the worlds plus the setting
 // stop-margin (firstStopDeadline). After a failure, or if the ranks may run again, the operation
 // also waits for the present leases of its hosts, plus that margin. So a silent host is lost first.
 //
-// A request for a world that has an operation begins no second one. It cancels a restart, and may
-// shorten the time to stop. rules_stop_deadline.go has the rules of that time.
+// A partial restart has only some ranks as targets (mustEndInPartialRestart). A request for a world
+// that has an operation begins no second one. It cancels a restart, adds the spared ranks, and may
+// shorten the time to stop (rules_stop_deadline.go). A world that was failing still ends as Failed.
+//
+// For example, a world on the hosts a and b is stopped with a timeout of 30 s and a margin of 5 s.
+// Only a accepts the order, and both are lost at 12 s. The targets on b are done then. Those on a
+// stay open until its next agent reports them, or until 35 s.
 //
 // Scripts in testdata: stop.txt, stop_everything.txt, stop_during_move.txt, hosts_stop.txt,
 // hosts_stop_dead_agent.txt, hosts_stop_silent.txt and hosts_stop_unconfirmed.txt.

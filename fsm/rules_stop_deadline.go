@@ -12,32 +12,60 @@ import (
 
 // This file decides how long a stop operation (rules_stop.go) may take. There are three times:
 //
-//   - The timeout of a target, also called its grace, is the time that it has to stop. It is sent
-//     with the order, and a host kills the program when it has passed. See targetTimeout.
+//   - The timeout of a target, also called its grace, is the time that it has to stop: that of the
+//     request or drain, or else its world's own. It is sent with the order, and a host kills the
+//     program when it has passed. See targetTimeout.
 //   - The deadline of an operation is when it gives up all open targets. At first that is the
-//     longest timeout plus the setting stop-margin. See firstStopDeadline.
+//     longest timeout plus the setting stop-margin. After a failure, or if ranks may run again, it
+//     is at least the end of the hosts' present leases plus that margin. The ranks of a job's
+//     worlds may always run again. See firstStopDeadline.
 //   - The leave-by time of a world is when its ranks are killed, whatever their timeout. So a world
 //     cannot use a long grace to keep hosts that others need. See leaveBy and cutStop.
 //
-// A further stop can shorten a timeout, and with it the deadline: see shortenWorldStop. A deadline
-// moves later only for new targets: see targetSparedRanks.
+// A further stop of a world brings the timeout of its request, or else the world's own. That counts
+// from the further stop. The first row that applies decides (stopWorlds, shortenWorldStop):
 //
-// The first row that applies gives the leave-by time of a world:
+//	the further stop                                     applies to
+//	is by a team, and the operation has other teams      nothing
+//	has a timeout, and names all worlds still awaited    the whole operation
+//	is for the only world that is still awaited          the whole operation
+//	is for a world with an open target that got its      the whole operation, with its other
+//	order itself, since it has joined                    worlds: only a deadline binds that target
+//	otherwise                                            that world's targets with a longer timeout
+//
+// The whole operation changes only if the new timeout plus the margin makes its deadline earlier.
+// Then all its open targets get that timeout, and it no longer waits for leases. In the last row
+// the deadline stays. A stop of a job, or a second stop of everything, shortens nothing without a
+// timeout. A deadline moves later only for the ranks that a partial restart had spared: their
+// timeout begins when a further stop makes them targets (targetSparedRanks).
+//
+// For example, with a margin of 5 s a drain stops quick (grace 2 s) and slow (60 s), so its
+// deadline is at 65 s. A stop of quick with 1 s lets the host kill quick after 1 s. If the host
+// reports no exit, quick is still given up at 65 s.
+//
+// The first row that applies gives the leave-by time of a world, whatever has begun its stop:
 //
 //	the world                                   its leave-by time
 //	has a host whose drain has its own grace    the earliest end of such a grace
-//	has no max-grace                            none
-//	has a time limit, is preempted, or has a    at most max-grace after the limit, the preemption
-//	draining host                               or the drain, whichever is first
+//	has no max-grace: the setting is unset, or  none
+//	it may use only reserved hosts
+//	has a time limit, is preempted, or has a    max-grace after the limit, the preemption or the
+//	draining host                               drain, whichever is first; a limit may lie ahead
 //	otherwise                                   none
 //
-// The leave-by time follows from those events and not from the stop, so a world gains no time by a
-// further stop. It is stored in the world, since the operation may have other worlds, too. During
-// one operation it only moves earlier.
+// In the third row, a stop whose timeout exceeds the world's own grace has a second bound. That is
+// the own grace after the limit or the preemption, or after the present if those have passed.
 //
-// The grace of a drain counts from the drain, and bounds the whole world. A partial restart spares
-// the ranks on other hosts. If the world is stopped meanwhile, those ranks get only the rest of
-// that grace.
+// The leave-by time follows from those events and not from the stop, so a world gains no time by a
+// further stop or attempt. A new drain, limit or max-grace also cuts a stop that has begun, but
+// during one operation the time only moves earlier. It does not affect other worlds of the
+// operation. At that time hosts also kill the programs that have joined, if the world has a
+// max-grace. Its open targets are given up one margin later, or at the deadline if that is earlier.
+// If ranks may run again, that margin begins no earlier than the end of the leases (setLeaveBy).
+//
+// The grace of a drain counts from the drain. It may exceed max-grace, unless a team or a host has
+// asked for it (allowedDrainGrace). It bounds the whole world. So if a world is stopped during a
+// partial restart, the spared ranks on other hosts get only the rest of that grace.
 //
 // Scripts in testdata: stop_timeouts.txt, stop_shared.txt, stop_shared_everything.txt,
 // max_grace_limit.txt, max_grace_drain.txt and max_grace_restart.txt.
