@@ -232,7 +232,8 @@ func (s *submission) ofFlags(err error) error {
 
 // requeues reports whether the job runs again after a lost host. words are the flags of submit.
 func (s *submission) requeues(words []string) bool {
-	if _, cmd, _ := parseAsSubmit(words, io.Discard); cmd.Flag("restart").Changed && cmd.Flag("restart").Value.String() != "all" {
+	flags, _, _ := parseAsSubmit(words, io.Discard) // request reports the error
+	if !flags.AllowsRequeue() {
 		return false
 	}
 	for _, setting := range slices.Backward(s.given) {

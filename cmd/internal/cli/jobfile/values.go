@@ -38,6 +38,11 @@ func (v jobValue) word() string {
 // line or of a role.
 type jobValues map[string]jobValue
 
+func (values jobValues) has(key string) bool {
+	_, ok := values[key]
+	return ok
+}
+
 // isTyped reports whether the value of a key is from the command line.
 func (values jobValues) isTyped(key string) bool {
 	value, ok := values[key]
@@ -85,27 +90,41 @@ func (values jobValues) over(defaults jobValues) jobValues {
 			delete(merged, name)
 		}
 	}
-	merged.dropUnusedRestartKeys(values)
+	if merged.switchesRestartsOff(values) {
+		merged.dropUnusedRestartKeys(values)
+	}
 	return merged
 }
 
-// dropUnusedRestartKeys removes the defaults that only tune the restarts that own has switched off.
-func (values jobValues) dropUnusedRestartKeys(own jobValues) {
-	_, hasRestart := own["restart"]
-	_, hasOnFailure := own["on-failure"]
-	_, hasRequeue := values["requeue"] // it restarts ranks unless restart forbids that
-	restartsRanks := cmp.Or(values["restart"].word(), "never") != "never"
-	maySwitchOff := hasRestart || (hasOnFailure && !hasRequeue)
-	if restartsRanks || !maySwitchOff {
-		return
+// switchesRestartsOff reports whether the keys of one level, own, leave these merged values without
+// restarts of ranks. A contradiction does not count, so that it remains for the flags to refuse.
+func (values jobValues) switchesRestartsOff(own jobValues) bool {
+	if !own.has("restart") && !own.has("on-failure") {
+		return false
 	}
+	choice := specflags.RestartChoice{
+		Restart:      cmp.Or(values["restart"].word(), "never"),
+		RestartGiven: values.has("restart"),
+		Requeue:      values.has("requeue") && !own.has("restart"), // a level's own restart decides alone
+	}
+	return choice.Ranks() == "never" && !choice.IsContradictory()
+}
+
+// dropUnusedRestartKeys removes the inherited keys that need restarts of ranks, since the flags
+// would refuse them. With restart-job, most of them stay, and tune the restarts of the job.
+func (values jobValues) dropUnusedRestartKeys(own jobValues) {
+	restartsJob := values["on-failure"].word() == specflags.RestartJob
 	for _, name := range restartKeys {
-		tunesJob := name != "standby" && name != "requeue" && values["on-failure"].word() == specflags.RestartJob
-		if _, isOwn := own[name]; !isOwn && !tunesJob {
-			delete(values, name)
-		} else if value, ok := values[name]; ok && !isOwn {
+		value, ok := values[name]
+		if !ok || own.has(name) {
+			continue
+		}
+		tunesJob := restartsJob && name != "standby" && name != "requeue"
+		if tunesJob {
 			value.isUnasked = true
 			values[name] = value
+		} else {
+			delete(values, name)
 		}
 	}
 }

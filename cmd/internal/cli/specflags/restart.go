@@ -72,27 +72,9 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 		return nil // Program.Exec has refused these flags
 	}
 	spec.Exec.WatchCollectives = f.watchCollectives
-	onlyRequeues := f.requeue && !f.flags.Changed("restart")
-	if onlyRequeues {
-		f.restart = "all"
-	}
-	var err error
-	if spec.Restart, err = f.policy(); err != nil {
+	err := f.applyPolicy(spec)
+	if err != nil {
 		return err
-	}
-	if f.requeue && f.restart != "all" {
-		return parse.Usagef("--requeue contradicts --restart %s, since all ranks start again: omit --restart, or give all", f.restart)
-	}
-	spec.Requeue = f.requeue
-	if onlyRequeues && (f.ofJob || !f.flags.Changed("max-restarts")) { // that number may be the job's
-		spec.Restart.MaxRestarts = 0
-	}
-	if f.restart == "never" {
-		if f.ofJob && !f.clusterCanDeriveJobPolicy() {
-			f.jobPolicy = spec.Restart
-			f.jobPolicy.MaxRestarts = 0 // JobRestarts returns the number separately
-		}
-		spec.Restart = nil
 	}
 	if f.standby {
 		if spec.Restart == nil {
@@ -111,6 +93,34 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 		spec.Exec.StopSignal, err = ParseStopSignal(f.stopSignal)
 	}
 	return err
+}
+
+// applyPolicy sets which ranks restart, and whether the world requeues. If only the job of a role
+// restarts, flags such as --backoff tune those restarts, and the world gets no policy.
+func (f *Restart) applyPolicy(spec *musterv1.WorldSpec) (err error) {
+	choice := f.choice()
+	f.restart = choice.Ranks()
+	spec.Restart, err = f.policy()
+	if err != nil {
+		return err
+	}
+	if choice.IsContradictory() {
+		return parse.Usagef("--requeue contradicts --restart %s, since all ranks start again: omit --restart, or give all", f.restart)
+	}
+	spec.Requeue = f.requeue
+	// With restart-job, --max-restarts is meant for the restarts of the job.
+	asksForRankRestarts := f.flags.Changed("max-restarts") && !f.ofJob
+	if choice.onlyRequeues() && !asksForRankRestarts {
+		spec.Restart.MaxRestarts = 0
+	}
+	if f.restart == "never" {
+		if f.ofJob && !f.clusterCanDeriveJobPolicy() {
+			f.jobPolicy = spec.Restart
+			f.jobPolicy.MaxRestarts = 0 // JobRestarts returns the number separately
+		}
+		spec.Restart = nil
+	}
+	return nil
 }
 
 // clusterCanDeriveJobPolicy reports whether the number of restarts alone describes how the job
