@@ -67,7 +67,7 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 		return "", 0, err
 	}
 	if s.given.Has("test-only") {
-		if err := specflags.PinImages(k.cmd.Context(), k.Globals, cluster, r.spec); err != nil {
+		if _, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.TestOnly); err != nil {
 			return "", 0, err
 		}
 		s.notef("the job is valid, and would run %d tasks on %d nodes", s.batch.Tasks, placement.Nodes)
@@ -171,12 +171,10 @@ func (s *submission) findDependencies(ctx context.Context, cluster *client.Clust
 	return words, nil
 }
 
-// request is that for a world, or else for a job.
+// A request is for a single world, or for a job of one role if it has dependencies or is an array.
 type request struct {
-	flags *specflags.Submit
-	world *musterv1.UpsertWorldRequest
-	job   *jobfile.Plan
-	spec  *musterv1.WorldSpec // of either
+	submit.Request
+	spec *musterv1.WorldSpec // of that world or role
 }
 
 // request returns the request for the job. words are further flags of submit.
@@ -199,21 +197,21 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 	words = slices.Concat(own, words)
 	r = &request{}
 	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
-	if r.flags = flags; err != nil {
+	if r.Flags = flags; err != nil {
 		return nil, s.ofFlags(err)
 	}
 	if !submit.IsJob(cmd) {
-		if r.world, err = flags.Request(cmd, []string{placeholder}); err != nil {
+		if r.World, err = flags.Request(cmd, []string{placeholder}); err != nil {
 			return nil, s.ofFlags(err)
 		}
-		r.spec, r.world.Spec.Environment = r.world.Spec, s.environment
-		r.world.Labels = s.complete(r, r.world.Labels, placement)
-		return r, s.ofFlags(flags.Check(r.world))
+		r.spec, r.World.Spec.Environment = r.World.Spec, s.environment
+		r.World.Labels = s.complete(r, r.World.Labels, placement)
+		return r, s.ofFlags(flags.Check(r.World))
 	}
-	if r.job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr()); err != nil {
+	if r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr()); err != nil {
 		return nil, s.ofFlags(err)
 	}
-	job := r.job.Request.Spec
+	job := r.Job.Request.Spec
 	if s.array != nil {
 		job.Array.Ranges, job.Array.AtOnce = s.array.Ranges, s.array.AtOnce
 	}
@@ -270,11 +268,11 @@ func (s *submission) complete(r *request, labels []*musterv1.Label, placement sl
 	s.noteMounts(exec.Image)
 	exec.Steps, exec.Script, exec.Program, exec.Args = true, s.command[0], s.command[0], s.command[1:]
 	exec.Variables = withLabels(exec.Variables, map[string]string{slurm.BatchVariable: b.Encode()})
-	if r.flags.Upload == "" || s.given.Has("chdir") {
+	if r.Flags.Upload == "" || s.given.Has("chdir") {
 		exec.WorkingDirectory = s.dir
 	}
 	title := b.Name
-	if r.flags.IsPrivate() {
+	if r.Flags.IsPrivate() {
 		title = cmp.Or(s.given.Value("job-name"), specflags.PrivateName) // the name of a script is private
 	}
 	return withLabels(labels, map[string]string{
@@ -296,10 +294,9 @@ func withLabels(labels []*musterv1.Label, more map[string]string) []*musterv1.La
 }
 
 func (r *request) send(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
-	if r.job != nil {
-		created, err := submit.CreateJob(k.Globals, r.job, k.cmd, cluster)
-		return created.GetJob(), created.GetGeneration(), err
+	created, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.Create)
+	if r.Job != nil {
+		return created.Job.GetJob(), created.Job.GetGeneration(), err
 	}
-	created, err := submit.CreateWorld(k.cmd.Context(), k.Globals, r.flags, k.cmd, cluster, r.world)
-	return created.GetWorld(), created.GetGeneration(), err
+	return created.World.GetWorld(), created.World.GetGeneration(), err
 }

@@ -7,7 +7,8 @@
 //	World (has all of the above)  submit, world create
 //	Submit (has World)            submit, shell
 //
-// A spec with an image is complete only after PinImages.
+// A spec with an image is complete only after PinImages. submit.Request.Finish calls it for submit,
+// shell and sbatch, also in a dry run. Only `world create` and `run` call it themselves.
 //
 // # Adding a flag to submit
 //

@@ -37,7 +37,7 @@ func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []
 			"which ends the job; add it to primary\n", role)
 	}
 	if f.DryRun {
-		return printJob(c, plan, cmd)
+		return Request{Job: plan}.dryRun(c, cmd)
 	}
 	return c.Connect(func(cluster *client.Cluster) error { return submitJob(c, plan, cmd, cluster, f.Wait) })
 }
@@ -58,21 +58,21 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	if spec.Environment, err = sendableEnvironment(c, p.Flags, cmd, cluster, spec.Environment); err != nil {
 		return err
 	}
-	created, err := CreateJob(c, p, cmd, cluster)
+	answer, err := Request{Job: p}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
 		return withFlag(err)
 	}
+	created := answer.Job
 	return submission[*musterv1.JobView]{
 		name: created.Job, created: created, uploads: p.Uploads, wait: cluster.WaitJob, outcome: jobOutcome,
 		follow: func() error { return inspect.FollowJob(c, cmd, cluster, created.Job, created.Generation) },
 	}.report(c, cmd, wait)
 }
 
-// CreateJob pins each image and uploads each directory once, and creates the job.
-func CreateJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster) (_ *musterv1.SubmitJobResponse, err error) {
-	if err := specflags.PinImages(cmd.Context(), c, cluster, worldsOf(p)...); err != nil {
-		return nil, err
-	}
+// createJob uploads each directory once, and creates the job. ctx does not apply to the uploads.
+func createJob(
+	ctx context.Context, c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster,
+) (_ *musterv1.SubmitJobResponse, err error) {
 	uploads := map[string]*musterv1.Upload{}
 	for _, dir := range distinct(p.Uploads) {
 		first := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]
@@ -80,7 +80,7 @@ func CreateJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 			return nil, err
 		}
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	for i, role := range p.Request.Spec.Roles {
 		role.World.Upload = uploads[p.Uploads[i]]
@@ -94,18 +94,8 @@ func CreateJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	return sendJob(ctx, cmd, cluster, p.Request)
 }
 
-func worldsOf(p *jobfile.Plan) (worlds []*musterv1.WorldSpec) {
-	for _, role := range p.Request.Spec.Roles {
-		worlds = append(worlds, role.World)
-	}
-	return worlds
-}
-
-// printJob is --dry-run for a job.
+// printJob prints the job of a dry run, without its secrets and its environment.
 func printJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command) error {
-	if err := specflags.PinImages(cmd.Context(), c, nil, worldsOf(p)...); err != nil {
-		return err
-	}
 	spec := p.Request.Spec
 	if spec.Environment != nil {
 		spec.Environment = &musterv1.Environment{}

@@ -45,7 +45,7 @@ example by a preemption or a restore. The job does not queue again.`,
 			case err != nil:
 				return err
 			case f.DryRun:
-				return printWorld(c, f, cmd, req)
+				return Request{World: req, Flags: f}.dryRun(c, cmd)
 			case !terminal.IsTerminal(cmd.InOrStdin()):
 				return base.WithCode(base.ExitUsage, errors.New(
 					"cannot open a shell: the input is no terminal; use 'ssh -t', or in a script 'muster submit --wait -- PROGRAM'"))
@@ -103,11 +103,13 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 		return err
 	}
 	setPlaceholder(req.Spec)
-	created, err := CreateWorld(context.WithoutCancel(ctx), s.c, f, s.cmd, s.cluster, req)
+	answer, err := Request{World: req, Flags: f}.Finish(context.WithoutCancel(ctx), s.c, s.cmd, s.cluster, Create)
 	if err != nil {
 		return withFlag(err)
 	}
-	s.name, s.generation = cmp.Or(created.World, f.Name), created.Generation
+	created := answer.World
+	s.name = cmp.Or(created.World, f.Name)
+	s.generation = created.Generation
 	if !created.Changed {
 		return fmt.Errorf("cannot open a shell: job %s exists; enter it with 'muster exec %[1]s -t', or give another --name", s.name)
 	}

@@ -78,7 +78,7 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 		}
 	}
 	if f.DryRun {
-		return printWorld(c, f, cmd, req)
+		return Request{World: req, Flags: f}.dryRun(c, cmd)
 	}
 	return c.Connect(func(cluster *client.Cluster) error { return submitWorld(c, f, cmd, cluster, req) })
 }
@@ -94,10 +94,11 @@ func submitWorld(
 	if req.Spec.Environment, err = sendableEnvironment(c, f, cmd, cluster, req.Spec.Environment); err != nil {
 		return err
 	}
-	created, err := CreateWorld(cmd.Context(), c, f, cmd, cluster, req)
+	answer, err := Request{World: req, Flags: f}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
 		return withFlag(err)
 	}
+	created := answer.World
 	created.World = cmp.Or(created.World, f.Name)
 	return submission[*musterv1.WorldView]{
 		name: created.World, created: created, uploads: []string{f.Upload}, wait: cluster.WaitWorld, outcome: worldOutcome,
@@ -147,14 +148,11 @@ func sendableEnvironment(
 	return nil, nil
 }
 
-// CreateWorld pins the image, uploads the directory, and creates the world. ctx applies only to the
-// last step.
-func CreateWorld(
-	ctx context.Context, c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
+// createWorld uploads the directory, and creates the world. ctx does not apply to the upload.
+func createWorld(
+	ctx context.Context, c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster,
+	req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
-	if err := specflags.PinImages(cmd.Context(), c, cluster, req.Spec); err != nil {
-		return nil, err
-	}
 	if f.Upload != "" {
 		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload, req.Spec.Exec); err != nil {
 			return nil, err
@@ -166,14 +164,8 @@ func CreateWorld(
 	return sendWorld(ctx, cmd, cluster, req)
 }
 
-// printWorld is --dry-run for a world.
+// printWorld prints the world of a dry run, without its secrets.
 func printWorld(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, req *musterv1.UpsertWorldRequest) error {
-	if err := f.Check(req); err != nil {
-		return err
-	}
-	if err := specflags.PinImages(cmd.Context(), c, nil, req.Spec); err != nil {
-		return err
-	}
 	render.HideSecrets(req.Spec)
 	return c.Printer(cmd).Message(req, func(t *render.Buffer) { render.WorldPlan(t, req, f.Upload) })
 }
