@@ -52,10 +52,12 @@ func (k *call) newJobQuery(idLists []string) (q *jobQuery, err error) {
 		names: slices.Concat(itemsOf(k.given, "name"), valuesOf(k.given, "name")), // a name may have a comma
 		mine:  k.given.Has("me"),
 	}
-	if q.ids, err = parseJobIDs(idLists); err != nil {
+	q.ids, err = parseJobIDs(idLists)
+	if err != nil {
 		return nil, err
 	}
-	if q.states, err = parseStates(itemsOf(k.given, "states")); err != nil {
+	q.states, err = parseStates(itemsOf(k.given, "states"))
+	if err != nil {
 		return nil, err
 	}
 	if k.given.Has("nodelist") {
@@ -260,7 +262,8 @@ func (u *userNames) of(owner string) (name, uid string) {
 	if u.owns(owner) {
 		return u.name, u.uid
 	}
-	if owner = strings.TrimPrefix(owner, ofUnixUser); u.uids[owner] == "" {
+	owner = strings.TrimPrefix(owner, ofUnixUser)
+	if u.uids[owner] == "" {
 		u.uids[owner] = nobodyUID
 		if account, err := user.Lookup(owner); err == nil {
 			u.uids[owner] = account.Uid

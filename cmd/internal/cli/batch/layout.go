@@ -130,7 +130,8 @@ func (t fieldTable[R]) parseLetters(format string) (*layout[R], error) {
 		if part == "all" {
 			size = len(part) // it is refused, and not read as %a
 		}
-		if c.outputField, err = t.withLetter(c.suffix[:size]); err != nil {
+		c.outputField, err = t.withLetter(c.suffix[:size])
+		if err != nil {
 			return nil, err
 		}
 		c.suffix = c.suffix[size:]
@@ -151,7 +152,8 @@ func (t fieldTable[R]) parseNames(format string) (*layout[R], error) {
 		if err != nil {
 			return nil, err
 		}
-		if c.outputField, err = t.named(strings.TrimSpace(name)); err != nil {
+		c.outputField, err = t.named(strings.TrimSpace(name))
+		if err != nil {
 			return nil, err
 		}
 		l.columns = append(l.columns, c)

@@ -29,7 +29,8 @@ func newAccountPeriod(given slurm.Settings, q *jobQuery, now time.Time) (p accou
 	startsNow := q.ids == nil && q.states != nil
 	switch s, ok := given.Last("starttime"); {
 	case ok:
-		if p.start, err = parseMoment(s.Value, now); err != nil {
+		p.start, err = parseMoment(s.Value, now)
+		if err != nil {
 			return p, s.Errorf("%w", err)
 		}
 	case startsNow:
@@ -39,7 +40,8 @@ func newAccountPeriod(given slurm.Settings, q *jobQuery, now time.Time) (p accou
 	}
 	switch s, ok := given.Last("endtime"); {
 	case ok:
-		if p.end, err = parseMoment(s.Value, now); err != nil {
+		p.end, err = parseMoment(s.Value, now)
+		if err != nil {
 			return p, s.Errorf("%w", err)
 		}
 	case q.states != nil:

@@ -96,7 +96,8 @@ func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 		}
 		defer file.Close()
 		origin, from, k.args = k.args[0], file, k.args[1:]
-		if name, err = filepath.Abs(origin); err != nil {
+		name, err = filepath.Abs(origin)
+		if err != nil {
 			name = origin
 		}
 	}

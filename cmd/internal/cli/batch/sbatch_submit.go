@@ -197,18 +197,21 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 	words = slices.Concat(own, words)
 	r = &request{}
 	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
-	if r.Flags = flags; err != nil {
+	r.Flags = flags
+	if err != nil {
 		return nil, s.ofFlags(err)
 	}
 	if !submit.IsJob(cmd) {
-		if r.World, err = flags.Request(cmd, []string{placeholder}); err != nil {
+		r.World, err = flags.Request(cmd, []string{placeholder})
+		if err != nil {
 			return nil, s.ofFlags(err)
 		}
 		r.spec, r.World.Spec.Environment = r.World.Spec, s.environment
 		r.World.Labels = s.complete(r, r.World.Labels, placement)
 		return r, s.ofFlags(flags.Check(r.World))
 	}
-	if r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr()); err != nil {
+	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
+	if err != nil {
 		return nil, s.ofFlags(err)
 	}
 	job := r.Job.Request.Spec

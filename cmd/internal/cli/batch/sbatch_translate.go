@@ -53,7 +53,8 @@ func translate(name string, script slurm.Script, given slurm.Settings, args []st
 	}
 	firstLine, _, _ := strings.Cut(script.Text, "\n")
 	s.batch.LoginShell = regexp.MustCompile(`\s(--login|-\w*l)`).MatchString(firstLine)
-	if s.size, err = slurm.ReadSize(given); err != nil {
+	s.size, err = slurm.ReadSize(given)
+	if err != nil {
 		return nil, err
 	}
 	for _, read := range []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readOthers, s.readEnvironment} {
@@ -90,7 +91,8 @@ func (s *submission) readArray() (err error) {
 	if !isGiven {
 		return nil
 	}
-	if s.array, err = parse.Array(setting.Value); err != nil {
+	s.array, err = parse.Array(setting.Value)
+	if err != nil {
 		_, why, _ := strings.Cut(err.Error(), `": `)
 		return setting.Errorf("Invalid job array specification: %s", why)
 	}
@@ -111,11 +113,13 @@ func (s *submission) readArray() (err error) {
 
 func (s *submission) readFiles() (err error) {
 	b := &s.batch
-	if b.SubmitDir, err = os.Getwd(); err != nil {
+	b.SubmitDir, err = os.Getwd()
+	if err != nil {
 		return fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
 	}
 	b.SubmitHost, _ = os.Hostname()
-	if s.dir = s.given.Value("chdir"); !filepath.IsAbs(s.dir) {
+	s.dir = s.given.Value("chdir")
+	if !filepath.IsAbs(s.dir) {
 		s.dir = filepath.Join(b.SubmitDir, s.dir)
 	}
 	b.Input, b.Output, b.Error = s.given.Value("input"), s.given.Value("output"), s.given.Value("error")
@@ -126,7 +130,8 @@ func (s *submission) readFiles() (err error) {
 		b.Output = cmp.Or(b.Output, "slurm-%A_%a.out")
 	}
 	b.Output = cmp.Or(b.Output, "slurm-%j.out")
-	if b.Append, err = s.given.Appends(); s.given.Has("open-mode") && err == nil {
+	b.Append, err = s.given.Appends()
+	if s.given.Has("open-mode") && err == nil {
 		b.Variables["SLURM_OPEN_MODE"] = strings.ToLower(s.given.Value("open-mode")[:1])
 	}
 	return err
@@ -137,7 +142,8 @@ func (s *submission) readFiles() (err error) {
 const earliestWarning = 30 * time.Second
 
 func (s *submission) readTimes() (err error) {
-	if s.limit, err = s.given.TimeLimit(); err != nil {
+	s.limit, err = s.given.TimeLimit()
+	if err != nil {
 		return err
 	}
 	setting, isGiven := s.given.Last("signal")
@@ -164,7 +170,8 @@ func (s *submission) readTimes() (err error) {
 // readOthers reads the remaining options, and notes those that have no effect.
 func (s *submission) readOthers() (err error) {
 	if setting, isGiven := s.given.Last("dependency"); isGiven {
-		if s.dependencies, err = slurm.ParseDependencies(setting.Value); err != nil {
+		s.dependencies, err = slurm.ParseDependencies(setting.Value)
+		if err != nil {
 			return setting.Errorf("%w", err)
 		}
 	}
@@ -234,7 +241,8 @@ func (s *submission) readEnvironment() error {
 		variables["SLURM_EXPORT_ENV"] = setting.Value
 	}
 	var err error
-	if s.environment, err = client.NewScriptEnvironment(variables, []byte(s.script.Text)); err != nil {
+	s.environment, err = client.NewScriptEnvironment(variables, []byte(s.script.Text))
+	if err != nil {
 		return errors.New(strings.Replace(err.Error(), "with --upload", "with '#MUSTER --upload DIR'", 1))
 	}
 	return nil

@@ -101,7 +101,8 @@ func (k *call) changeJobs(idLists []string, change func(context.Context, *client
 	for _, id := range ids {
 		if err := k.changeJob(id, change); err != nil {
 			what, remedy, hasRemedy := strings.Cut(render.ErrorText(err), "; ")
-			if what += fmt.Sprint(" for job ", id); hasRemedy {
+			what += fmt.Sprint(" for job ", id)
+			if hasRemedy {
 				what += "; " + remedy
 			}
 			failure = k.failf("%s", what)

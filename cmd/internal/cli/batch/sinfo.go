@@ -141,7 +141,8 @@ func standardHostFormat(given slurm.Settings, hosts hostGroup) (format, order st
 func selectHosts(given slurm.Settings, hosts hostGroup) (selected hostGroup, err error) {
 	var names []string
 	if given.Has("nodes") {
-		if names, err = slurm.ExpandHosts(given.Value("nodes")); err != nil {
+		names, err = slurm.ExpandHosts(given.Value("nodes"))
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -122,7 +122,8 @@ func newQueueReport(k *call, q *jobQuery) (report *queueReport, err error) {
 		format = longQueueFormat
 	}
 	fields := queueFields()
-	if report.layout, err = fields.parseLayout(k, format); err != nil {
+	report.layout, err = fields.parseLayout(k, format)
+	if err != nil {
 		return nil, err
 	}
 	var traits fieldTraits

@@ -78,7 +78,8 @@ func readText(origin, text string, read parse.Reader) (clean, warning string, er
 	if read == nil {
 		return text, "", nil
 	}
-	if clean, warning, err = read(text); warning != "" {
+	clean, warning, err = read(text)
+	if warning != "" {
 		warning = fmt.Sprintf("%s %.200q %s", origin, text, warning)
 	}
 	return clean, warning, err

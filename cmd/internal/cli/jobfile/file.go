@@ -59,7 +59,8 @@ func readJobFile(path string, stdin io.Reader) (*jobFile, error) {
 	}
 	file.stem = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
 	dir, _ := filepath.Split(path) // Dir would remove a .. together with the link before it
-	if file.dir, err = input.Abs(dir); err != nil {
+	file.dir, err = input.Abs(dir)
+	if err != nil {
 		return nil, fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
 	}
 	return file, nil
@@ -80,7 +81,8 @@ func parseJobFile(name, text string) (*jobFile, error) {
 			own = append(own, item)
 		}
 	}
-	if file.top, err = topKeys().read(own); err != nil {
+	file.top, err = topKeys().read(own)
+	if err != nil {
 		return nil, err
 	}
 	for _, item := range own {
@@ -124,9 +126,11 @@ func (keys jobKeys) read(items []parse.Value) (jobValues, error) {
 			return nil, item.GivenTwice(earlier.Line)
 		}
 		value := jobValue{Place: item.Place, isRemoved: item.Kind == parse.Null && strings.EqualFold(item.Text, "null")}
-		if item.Key = name; !value.isRemoved {
+		item.Key = name
+		if !value.isRemoved {
 			var err error
-			if value.texts, err = key.form.texts(item); err != nil {
+			value.texts, err = key.form.texts(item)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -41,7 +41,8 @@ type Plan struct {
 func Load(cmd *cobra.Command, commandLine, command []string, log io.Writer) (_ *Plan, err error) {
 	file := &jobFile{}
 	if path := cmd.Flag("file"); path.Changed {
-		if file, err = readJobFile(path.Value.String(), cmd.InOrStdin()); err != nil {
+		file, err = readJobFile(path.Value.String(), cmd.InOrStdin())
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -79,7 +80,8 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 		if err != nil {
 			return nil, err
 		}
-		if script, err = roles[i].sharedScript(script, ofRole.Script); err != nil {
+		script, err = roles[i].sharedScript(script, ofRole.Script)
+		if err != nil {
 			return nil, err
 		}
 		role.World.Ulimits, role.World.Private = ulimits, flags.IsPrivate()
@@ -105,7 +107,8 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	if len(roles) == 1 {
 		overriding = spec.Roles[0].World.Exec
 	}
-	if spec.Environment, err = specflags.ExportedEnvironment(flags.Export, overriding, script); err != nil {
+	spec.Environment, err = specflags.ExportedEnvironment(flags.Export, overriding, script)
+	if err != nil {
 		return nil, top["export"].Errorf("%w", err)
 	}
 	return plan, nil
@@ -208,7 +211,8 @@ func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
 	if replicas != nil {
 		role.Replicas = *replicas
 	}
-	if role.MinReplicas, err = count("min-replicas", 0); err != nil {
+	role.MinReplicas, err = count("min-replicas", 0)
+	if err != nil {
 		return err
 	}
 	after := r.values["after"]

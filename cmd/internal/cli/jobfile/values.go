@@ -86,7 +86,8 @@ func (values jobValues) over(defaults jobValues) jobValues {
 		if form == formPairs || form == formRepeated {
 			value.texts = addItems(name, defaults[name].texts, value.texts)
 		}
-		if merged[name] = value; value.isRemoved {
+		merged[name] = value
+		if value.isRemoved {
 			delete(merged, name)
 		}
 	}

@@ -46,7 +46,8 @@ never run again, and with 4 after --timeout.`,
 				return err
 			}
 			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				if req.Job, err = lookup.FullName(first, cluster, req.Job); err != nil {
+				req.Job, err = lookup.FullName(first, cluster, req.Job)
+				if err != nil {
 					return err
 				}
 				answer, err := cluster.RoleAddress(first, req)

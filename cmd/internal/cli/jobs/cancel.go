@@ -183,7 +183,8 @@ func (f *canceler) cancelAll(jobs []*musterv1.FindJobResponse) error {
 	var errs []error
 	for _, found := range jobs {
 		canceled, err := f.cancelOne(found)
-		if errs = append(errs, err); errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		errs = append(errs, err)
+		if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 			return errors.Join(errs...)
 		}
 		if canceled && f.wait {
@@ -200,18 +201,24 @@ func (f *canceler) cancelOne(found *musterv1.FindJobResponse) (canceled bool, er
 	ctx, cancel := context.WithTimeout(f.cmd.Context(), f.c.Timeout)
 	defer cancel()
 	if f.pending { // it may have started while the user read the question
-		if found, err = f.cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: found.Job.Job, Generation: found.Job.Generation}); err != nil {
+		found, err = f.cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: found.Job.Job, Generation: found.Job.Generation})
+		if err != nil {
 			return false, err
 		}
 	}
-	text := "Nothing to cancel: %s has ended already."
-	how := &musterv1.ChangeJobRequest_Stop{Reason: cmp.Or(f.reason, "canceled"), ProcTimeoutNs: int64(f.procTimeout)}
-	if f.pending && found.Job.GetStatus() != musterv1.Status_STATUS_PENDING {
-		text = "Not canceled: %s is no longer Pending."
-	} else if canceled, err = f.cluster.CancelJob(ctx, found, how); err != nil {
-		return false, aboutJob(err, found)
-	} else if canceled {
-		text = "Canceled %s."
+	text := "Not canceled: %s is no longer Pending."
+	isStillSelected := !f.pending || found.Job.GetStatus() == musterv1.Status_STATUS_PENDING
+	if isStillSelected {
+		how := &musterv1.ChangeJobRequest_Stop{Reason: cmp.Or(f.reason, "canceled"), ProcTimeoutNs: int64(f.procTimeout)}
+		canceled, err = f.cluster.CancelJob(ctx, found, how)
+		switch {
+		case err != nil:
+			return false, aboutJob(err, found)
+		case canceled:
+			text = "Canceled %s."
+		default:
+			text = "Nothing to cancel: %s has ended already."
+		}
 	}
 	result := struct {
 		Name     string `json:"name"`

@@ -156,7 +156,8 @@ func readTasks(ctx context.Context, cluster *client.Cluster, job *musterv1.JobVi
 		if err != nil {
 			return nil, err
 		}
-		if all.Tasks = append(all.Tasks, page.GetTasks()...); page.NextIndex == nil {
+		all.Tasks = append(all.Tasks, page.GetTasks()...)
+		if page.NextIndex == nil {
 			return all, nil
 		}
 		req.FromIndex = page.GetNextIndex()

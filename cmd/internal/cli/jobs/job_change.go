@@ -45,7 +45,8 @@ role needs no ROLE. For an array, change how many tasks may run at once; 0 remov
 // request by the name. action and advice are those of refuseSingleWorld.
 func changeJob(action, advice string) func(*client.Cluster, context.Context, *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error) {
 	return func(cluster *client.Cluster, ctx context.Context, req *musterv1.ChangeJobRequest) (_ *musterv1.ChangeJobResponse, err error) {
-		if req.Job, err = lookup.CurrentName(ctx, cluster, req.Job); err != nil {
+		req.Job, err = lookup.CurrentName(ctx, cluster, req.Job)
+		if err != nil {
 			return nil, err
 		}
 		answer, err := cluster.ChangeJob(ctx, req)

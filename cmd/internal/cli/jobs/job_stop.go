@@ -43,7 +43,8 @@ type stoppedJob struct {
 
 // stopWorldsOrJobs expects the names to be those of worlds.
 func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
-	if s.worlds, err = s.cluster.Stop(ctx, s.request); err != nil {
+	s.worlds, err = s.cluster.Stop(ctx, s.request)
+	if err != nil {
 		return err
 	}
 	s.worlds.Worlds = slices.DeleteFunc(s.worlds.Worlds, func(w *musterv1.WorldStop) bool {
@@ -70,7 +71,8 @@ func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
 	}
 	if len(others.Worlds) > 0 {
 		var err error
-		if s.worlds, err = s.cluster.Stop(ctx, others); err != nil {
+		s.worlds, err = s.cluster.Stop(ctx, others)
+		if err != nil {
 			return errors.Join(s.print(), errors.Join(errs...), err)
 		}
 		s.markForgotten(ctx)

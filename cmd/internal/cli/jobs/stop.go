@@ -141,7 +141,8 @@ func stopByName(c *base.Globals, noun string, stop func(*stopper, context.Contex
 		return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
 			req.Worlds = slices.Clone(args)
 			for i, arg := range args {
-				if req.Worlds[i], err = lookup.CurrentName(first, cluster, arg); err != nil {
+				req.Worlds[i], err = lookup.CurrentName(first, cluster, arg)
+				if err != nil {
 					return err
 				}
 			}

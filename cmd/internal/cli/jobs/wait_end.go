@@ -78,7 +78,8 @@ func waitAll(ctx context.Context, p render.Printer, cluster *client.Cluster, job
 	var ends []func() (*musterv1.FindJobResponse, error)
 	for _, found := range jobs {
 		end := sync.OnceValues(func() (*musterv1.FindJobResponse, error) { return cluster.WaitEnd(ctx, found) })
-		if ends = append(ends, end); len(ends) <= watchedAtOnce {
+		ends = append(ends, end)
+		if len(ends) <= watchedAtOnce {
 			go func() { _, _ = end() }()
 		}
 	}

@@ -43,7 +43,8 @@ func newWorldList(c *base.Globals) *cobra.Command {
 				return err
 			}
 			list := func(cluster *client.Cluster, ctx context.Context, req *musterv1.ViewRequest) (_ *musterv1.ViewResponse, err error) {
-				if req.Owner, err = owners.Resolve(ctx, cluster); err != nil {
+				req.Owner, err = owners.Resolve(ctx, cluster)
+				if err != nil {
 					return nil, err
 				}
 				return cluster.ViewAll(ctx, req)
@@ -61,7 +62,8 @@ func newWorldList(c *base.Globals) *cobra.Command {
 
 // parseListFlags adds --status and --order to a request.
 func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) (err error) {
-	if req.Statuses, err = parse.Statuses(statuses); err != nil {
+	req.Statuses, err = parse.Statuses(statuses)
+	if err != nil {
 		return err
 	}
 	req.IncludeEnded = req.IncludeEnded || len(statuses) > 0

@@ -34,7 +34,8 @@ Ranks that are still running are stopped first. The command does not wait for th
 					return parse.Usagef("--ranks and --all exclude each other")
 				}
 				var err error
-				if selected, err = parse.Ranks("--ranks", ranks); err != nil {
+				selected, err = parse.Ranks("--ranks", ranks)
+				if err != nil {
 					return err
 				}
 			}

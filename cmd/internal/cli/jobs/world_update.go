@@ -110,7 +110,8 @@ func (f *worldUpdateFlags) update(
 			if !lookup.HasOneWorld(found.Jobs[0]) {
 				return f.updateJob(ctx, c, cmd, cluster, found.Jobs[0], req)
 			}
-			if world, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
+			world, err = lookup.OnlyWorld(found.Jobs[0])
+			if err != nil {
 				return err
 			}
 		}
@@ -208,7 +209,8 @@ func (f *worldUpdateFlags) updateInPlace(
 	ctx context.Context, flags *pflag.FlagSet, cluster *client.Cluster, name, world string,
 ) (done updated, err error) {
 	if flags.Changed("time") {
-		if done, err = f.setTime(ctx, cluster, world); err != nil {
+		done, err = f.setTime(ctx, cluster, world)
+		if err != nil {
 			return done, err
 		}
 	}
@@ -287,7 +289,8 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 		return nil, err
 	}
 	if cmd.Flags().Changed("stop-signal") {
-		if req.Exec.StopSignal, err = specflags.ParseStopSignal(f.stopSignal); err != nil {
+		req.Exec.StopSignal, err = specflags.ParseStopSignal(f.stopSignal)
+		if err != nil {
 			return nil, err
 		}
 	}

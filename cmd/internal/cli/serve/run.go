@@ -171,10 +171,12 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	}
 	spec.Timeouts = &musterv1.Timeouts{StartNs: f.start.Ns, EvictionNs: f.eviction.Ns, ProcTimeoutNs: int64(f.grace)}
 	var err error
-	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
+	spec.OnFailure, err = parse.OnFailure(f.onFailure)
+	if err != nil {
 		return nil, err
 	}
-	if spec.Exec, err = f.program.Exec(cmd, args); err != nil {
+	spec.Exec, err = f.program.Exec(cmd, args)
+	if err != nil {
 		return nil, err
 	}
 	if err := f.resources.Apply(cmd, spec); err != nil {
@@ -217,18 +219,22 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 	if err := specflags.PinImages(cmd.Context(), c, nil, spec); err != nil {
 		return err
 	}
-	if cfg.Output, err = f.output(cmd, shared); err != nil {
+	cfg.Output, err = f.output(cmd, shared)
+	if err != nil {
 		return err
 	}
-	if cfg.Access.Servers, err = c.ServerList(); err != nil {
+	cfg.Access.Servers, err = c.ServerList()
+	if err != nil {
 		return err
 	}
-	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
+	cfg.Logger, err = newLogger("", f.logLevel, log)
+	if err != nil {
 		return err
 	}
 	if f.heads != "" {
 		cfg.Heads = strings.Split(f.heads, ",")
-		if cfg.Access, err = ownAccess(c); err != nil {
+		cfg.Access, err = ownAccess(c)
+		if err != nil {
 			return err
 		}
 	} else if ownCluster && f.advertise == "" {
@@ -245,7 +251,8 @@ func (f *runFlags) output(cmd *cobra.Command, shared bool) (_ *terminal.Output, 
 	}
 	cfg.Stdin, _ = cmd.InOrStdin().(*os.File)
 	if f.quietRanks != "" {
-		if cfg.Quiet, err = parse.Ranks("--quiet-ranks", f.quietRanks); err != nil {
+		cfg.Quiet, err = parse.Ranks("--quiet-ranks", f.quietRanks)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -262,7 +269,8 @@ func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 	if !ownCluster && f.heads != "" {
 		return parse.Usagef("--head makes a cluster for this job, and --servers or MUSTER_SERVERS names another one: give one of them")
 	}
-	if f.slurm, err = slurm.Environment(); err != nil {
+	f.slurm, err = slurm.Environment()
+	if err != nil {
 		return err
 	}
 	known := uint32(len(f.slurm.Nodes))

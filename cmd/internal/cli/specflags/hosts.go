@@ -34,7 +34,8 @@ func (f *hostChoice) register(cmd *cobra.Command) {
 // apply checks the flags and adds them to a spec.
 func (f *hostChoice) apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err error) {
 	spec.WholeHosts = f.whole
-	if spec.Hosts, err = hostNames("--hosts", f.only); err != nil {
+	spec.Hosts, err = hostNames("--hosts", f.only)
+	if err != nil {
 		return err
 	}
 	if cmd.Flags().Changed("hosts") && len(spec.Hosts) == 0 { // an unset variable must not mean all hosts

@@ -29,11 +29,13 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 	if f.world.replace && !given("name") {
 		return nil, placeOf("replace").Errorf("--replace needs --name: without it, each job gets a new name")
 	}
-	if spec.Job, req.Numbered, req.AfterNumber, err = f.splitName(cmd); err != nil {
+	spec.Job, req.Numbered, req.AfterNumber, err = f.splitName(cmd)
+	if err != nil {
 		return nil, placeOf("name").Errorf("--name: %w", err)
 	}
 	if given("array") {
-		if spec.Array, err = parse.Array(f.array); err != nil {
+		spec.Array, err = parse.Array(f.array)
+		if err != nil {
 			return nil, placeOf("array").Errorf("%w", err)
 		}
 		spec.Array.MaxFailed = f.maxFailed

@@ -66,7 +66,8 @@ func (f *Resources) Apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err err
 	}
 	spec.TimeLimitNs = int64(f.time)
 	if given("warn") {
-		if spec.Warn, err = f.warning(); err != nil {
+		spec.Warn, err = f.warning()
+		if err != nil {
 			return err
 		}
 	}

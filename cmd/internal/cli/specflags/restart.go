@@ -83,7 +83,8 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 		spec.Exec.Standby = true
 		spec.Restart.FirstAtOnce = !f.flags.Changed("backoff")
 	}
-	if spec.Hang, err = f.hang(spec.Restart); err != nil {
+	spec.Hang, err = f.hang(spec.Restart)
+	if err != nil {
 		return err
 	}
 	if err := f.applyWaits(spec); err != nil {
@@ -184,7 +185,8 @@ func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 		return nil, err
 	}
 	p.PauseNs, p.MaxPauseNs = int64(pause), int64(limit)
-	if p.GiveUpOn, err = parse.ExitCodes(f.giveUpOn); err != nil {
+	p.GiveUpOn, err = parse.ExitCodes(f.giveUpOn)
+	if err != nil {
 		return nil, err
 	}
 	return p, nil

@@ -22,7 +22,8 @@ var signalReceivers = map[string]signalTo{
 
 // Set implements pflag.Value.
 func (s *signalTo) Set(text string) error {
-	if *s = signalReceivers[strings.ToLower(strings.TrimSpace(text))]; *s == 0 {
+	*s = signalReceivers[strings.ToLower(strings.TrimSpace(text))]
+	if *s == 0 {
 		return errors.New("give program or group")
 	}
 	return nil

@@ -255,7 +255,8 @@ func ExportedEnvironment(export []string, exec *musterv1.Exec, script []byte) (*
 	if script == nil {
 		return environment, nil
 	}
-	if environment, err = client.NewScriptEnvironment(variables, script); err != nil {
+	environment, err = client.NewScriptEnvironment(variables, script)
+	if err != nil {
 		return nil, parse.Usagef("--store-script: %v", err)
 	}
 	return environment, nil

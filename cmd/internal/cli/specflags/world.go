@@ -112,10 +112,12 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 		return nil, err
 	}
 	var err error
-	if spec.Shape, err = f.parsedShape(cmd.Flags()); err != nil {
+	spec.Shape, err = f.parsedShape(cmd.Flags())
+	if err != nil {
 		return nil, err
 	}
-	if spec.Exec, err = f.program.Exec(cmd, command); err != nil {
+	spec.Exec, err = f.program.Exec(cmd, command)
+	if err != nil {
 		return nil, err
 	}
 	if err := f.restart.Apply(spec); err != nil {
@@ -137,7 +139,8 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 		return nil, err
 	}
 	NoteOwnWorkers(cmd, spec)
-	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
+	spec.OnFailure, err = parse.OnFailure(f.onFailure)
+	if err != nil {
 		return nil, err
 	}
 	spec.Timeouts = f.timeouts()
@@ -150,7 +153,8 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 
 // applyPlacement adds the conditions that the hosts of a world must meet.
 func (f *World) applyPlacement(spec *musterv1.WorldSpec) (err error) {
-	if spec.On, err = parse.Labels("--on", f.on); err != nil {
+	spec.On, err = parse.Labels("--on", f.on)
+	if err != nil {
 		return err
 	}
 	spec.Same = f.same

@@ -55,7 +55,8 @@ func distinct(texts []string) (kept []string) {
 
 func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster, wait bool) (err error) {
 	spec := p.Request.Spec
-	if spec.Environment, err = sendableEnvironment(c, p.Flags, cmd, cluster, spec.Environment); err != nil {
+	spec.Environment, err = sendableEnvironment(c, p.Flags, cmd, cluster, spec.Environment)
+	if err != nil {
 		return err
 	}
 	answer, err := Request{Job: p}.Finish(cmd.Context(), c, cmd, cluster, Create)
@@ -76,7 +77,8 @@ func createJob(
 	uploads := map[string]*musterv1.Upload{}
 	for _, dir := range distinct(p.Uploads) {
 		first := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]
-		if uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir, first.World.Exec); err != nil {
+		uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir, first.World.Exec)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -87,7 +89,8 @@ func createJob(
 		specflags.WarnOfNewWorld(ctx, cmd, cluster, role.World)
 	}
 	for _, d := range p.Request.Spec.After {
-		if d.Name, err = lookup.CurrentName(ctx, cluster, d.Name); err != nil {
+		d.Name, err = lookup.CurrentName(ctx, cluster, d.Name)
+		if err != nil {
 			return nil, err
 		}
 	}

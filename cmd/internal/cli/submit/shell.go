@@ -95,11 +95,13 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 		return err
 	}
 	if !s.cmd.Flags().Changed("time") {
-		if req.Spec.TimeLimitNs, err = s.defaultTime(ctx); err != nil {
+		req.Spec.TimeLimitNs, err = s.defaultTime(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if req.Spec.Environment, err = sendableEnvironment(s.c, f, s.cmd, s.cluster, req.Spec.Environment); err != nil {
+	req.Spec.Environment, err = sendableEnvironment(s.c, f, s.cmd, s.cluster, req.Spec.Environment)
+	if err != nil {
 		return err
 	}
 	setPlaceholder(req.Spec)
@@ -128,7 +130,8 @@ func (s *shell) checkHosts(ctx context.Context) error {
 		if len(page.Hosts) > 0 {
 			refusal = errors.New("cannot open a shell: all hosts refuse exec, as with --no-exec; use 'muster submit', or ask an operator")
 		}
-		if q.PageToken = page.NextPageToken; q.PageToken == "" {
+		q.PageToken = page.NextPageToken
+		if q.PageToken == "" {
 			return refusal
 		}
 	}

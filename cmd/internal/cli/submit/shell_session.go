@@ -134,7 +134,8 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 		defer cancel()
 		start.Terminal.Size = terminal.Size(s.cmd.OutOrStdout(), s.cmd.InOrStdin())
 		s.attempt, s.order = world.Attempt, rank.Assignment.Order
-		if running, failure = s.cluster.Exec(call, start); failure == nil {
+		running, failure = s.cluster.Exec(call, start)
+		if failure == nil {
 			fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s runs on %s\n", s.name, render.OneLine(rank.Machine))
 		}
 		return failure == nil || client.RefusalOf(failure).GetReason() == musterv1.Reason_REASON_FULL

@@ -60,7 +60,8 @@ the first rank that failed, 93 if a machine was lost, or 124 at the time limit. 
 func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []string) (err error) {
 	beginsWithScript := len(args) > 0 && cmd.ArgsLenAtDash() != 0
 	if beginsWithScript {
-		if args, err = f.TakeScript(cmd, args); err != nil {
+		args, err = f.TakeScript(cmd, args)
+		if err != nil {
 			return err
 		}
 	}
@@ -91,7 +92,8 @@ func IsJob(cmd *cobra.Command) bool {
 func submitWorld(
 	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (err error) {
-	if req.Spec.Environment, err = sendableEnvironment(c, f, cmd, cluster, req.Spec.Environment); err != nil {
+	req.Spec.Environment, err = sendableEnvironment(c, f, cmd, cluster, req.Spec.Environment)
+	if err != nil {
 		return err
 	}
 	answer, err := Request{World: req, Flags: f}.Finish(cmd.Context(), c, cmd, cluster, Create)
@@ -154,7 +156,8 @@ func createWorld(
 	req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
 	if f.Upload != "" {
-		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload, req.Spec.Exec); err != nil {
+		req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload, req.Spec.Exec)
+		if err != nil {
 			return nil, err
 		}
 	}

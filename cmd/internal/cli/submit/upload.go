@@ -54,7 +54,8 @@ func uploadDirectory(
 	for _, note := range listing.Notes {
 		fmt.Fprintf(errs, "muster: --upload %s: %s\n", dir, note)
 	}
-	if found, err = find(a.GetHash()); err != nil {
+	found, err = find(a.GetHash())
+	if err != nil {
 		return nil, err
 	}
 	content := render.Plural(uint32(listing.Files), "file") + ", " + archive.SizeText(a.GetUnpackedBytes())
@@ -64,7 +65,8 @@ func uploadDirectory(
 	}
 	bar := newUploadBar(errs, "Uploading", a.GetBytes())
 	err = cluster.UploadArchive(ctx, a, packed, bar.show)
-	if bar.erase(); err != nil {
+	bar.erase()
+	if err != nil {
 		return nil, err
 	}
 	fmt.Fprintf(errs, "Uploaded %s (%s).\n", dir, content)
