@@ -91,7 +91,8 @@ func (k *call) parse(s syntax, words []string) (err error) {
 	return nil
 }
 
-// check refuses the settings that Muster does not have, and notes those of a site.
+// check refuses the settings that Muster does not have, and prints a note on those that only a
+// site's Slurm needs.
 func (k *call) check(settings slurm.Settings) error {
 	note, err := settings.Check()
 	if note != "" {

@@ -40,8 +40,8 @@ func taskName(array *musterv1.JobSummary, index uint32) string {
 	return fmt.Sprintf("%s-%d", array.Job, index)
 }
 
-// resolveID returns the whole job of an id. It also returns the id, in which the own number of an
-// element has become the number of its array and its index.
+// resolveID returns the whole job of an id. It also returns the id, in the form ARRAY_INDEX if it
+// was an element's own number. So 12 becomes 7_4 if that element's world has generation 12.
 func resolveID(ctx context.Context, cluster *client.Cluster, id jobID) (*musterv1.FindJobResponse, jobID, error) {
 	unknown := fmt.Errorf("%w: %q", slurm.ErrNoJob, id)
 	found, err := findByGeneration(ctx, cluster, id.number)
@@ -51,7 +51,8 @@ func resolveID(ctx context.Context, cluster *client.Cluster, id jobID) (*musterv
 			return nil, id, viewErr
 		}
 		if task.GetIsTask() {
-			id = jobID{task.Generation, []indexRange{{task.Number, task.Number, 1}}}
+			element := indexRange{first: task.Number, last: task.Number, step: 1}
+			id = jobID{number: task.Generation, ranges: []indexRange{element}}
 			found, err = findByGeneration(ctx, cluster, id.number)
 		}
 	}

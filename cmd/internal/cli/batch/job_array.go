@@ -2,6 +2,7 @@ package batch
 
 import (
 	"context"
+	"math"
 	"slices"
 
 	musterv1 "muster/proto/muster/v1"
@@ -35,7 +36,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	}
 	a := newArrayRows(whole, views.Jobs[0].Spec, worlds.Worlds)
 	if ids == nil {
-		ids = []jobID{{}}
+		ids = []jobID{{}} // an id without ranges includes all elements
 	}
 	add := func(task *musterv1.TasksResponse_Task) {
 		if slices.ContainsFunc(ids, func(id jobID) bool { return id.includes(task.Index) }) {
@@ -89,10 +90,10 @@ func readTasks(
 
 // boundsOf returns the least and the greatest index that some ids can include.
 func boundsOf(ids []jobID) (first, last uint32) {
-	first = ^uint32(0)
+	first = math.MaxUint32
 	for _, id := range ids {
 		if id.ranges == nil {
-			return 0, ^uint32(0)
+			return 0, math.MaxUint32
 		}
 		for _, r := range id.ranges {
 			first, last = min(first, r.first), max(last, r.last)
@@ -103,7 +104,9 @@ func boundsOf(ids []jobID) (first, last uint32) {
 
 func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.WorldView) *arrayRows {
 	a := &arrayRows{whole: whole, worlds: map[uint32]*musterv1.WorldView{}, shared: map[taskOutcome]*jobRow{}}
-	whole.jobSpec, whole.spec, whole.atOnce = spec, spec.Roles[0].World, spec.Array.GetAtOnce()
+	whole.jobSpec = spec
+	whole.spec = spec.Roles[0].World
+	whole.atOnce = spec.Array.GetAtOnce()
 	for _, w := range worlds {
 		index := w.Replica.GetNumber()
 		isLatest := w.Generation > a.worlds[index].GetGeneration()
@@ -120,7 +123,8 @@ func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.Worl
 func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 	if w := a.worlds[task.Index]; w != nil {
 		r := a.newRow()
-		r.rawID, r.indexes = w.Generation, []uint32{task.Index}
+		r.rawID = w.Generation
+		r.indexes = []uint32{task.Index}
 		r.setWorld(w)
 		hasRun := r.hasStarted() || r.restarts > 0
 		isCurrent := !r.state.hasEnded() || w.Condition.Status == task.Status
@@ -136,7 +140,8 @@ func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 	shared := a.shared[outcome]
 	if shared == nil {
 		shared = a.newSharedRow(outcome)
-		a.shared[outcome], a.rows = shared, append(a.rows, shared)
+		a.shared[outcome] = shared
+		a.rows = append(a.rows, shared)
 	}
 	shared.indexes = append(shared.indexes, task.Index)
 }
@@ -153,7 +158,8 @@ func (a *arrayRows) newRow() *jobRow {
 }
 
 func (a *arrayRows) newSharedRow(outcome taskOutcome) *jobRow {
-	job, r := a.whole.job, a.newRow()
+	job := a.whole.job
+	r := a.newRow()
 	r.setStatus(outcome.status, job.Reason, guessCause(outcome.code, ""))
 	switch {
 	case r.state.hasEnded():

@@ -136,7 +136,8 @@ func describeDependency(d *musterv1.Dependency, found *musterv1.FindJobResponse)
 	if job := found.GetJob(); job != nil {
 		id = fmt.Sprint(job.Generation)
 		if job.Kind == musterv1.JobSummary_KIND_ARRAY {
-			id += "_" + cmp.Or(strings.TrimPrefix(strings.TrimPrefix(d.Name, job.Job), "-"), "*")
+			index := strings.TrimPrefix(strings.TrimPrefix(d.Name, job.Job), "-") // "4" for sweep-4
+			id += "_" + cmp.Or(index, "*")
 		}
 	}
 	return kind + ":" + id + "(unfulfilled)"

@@ -113,7 +113,8 @@ func (q *jobQuery) find(ctx context.Context, cluster *client.Cluster) (*musterv1
 	for _, job := range listing.Jobs {
 		listed[job.Generation] = &musterv1.FindJobResponse{Job: job, NowUnixMs: listing.NowUnixMs}
 	}
-	found, resolved := make([]*musterv1.FindJobResponse, len(q.ids)), slices.Clone(q.ids)
+	found := make([]*musterv1.FindJobResponse, len(q.ids))
+	resolved := slices.Clone(q.ids)
 	err := concurrently(len(q.ids), func(i int) (err error) {
 		found[i] = listed[q.ids[i].number]
 		if found[i] == nil {
@@ -146,8 +147,9 @@ func (q *jobQuery) wholeJobs(listing *musterv1.ListJobsResponse, users *userName
 		r := rowOfSummary(job, timeOfMs(listing.NowUnixMs))
 		owner := users.ownerOf(r)
 		r.user, r.uid = users.of(owner)
-		isOfUser := len(q.users) == 0 || slices.ContainsFunc(q.users, func(name string) bool { return users.means(name, owner) })
-		switch {
+		meansOwner := func(name string) bool { return users.means(name, owner) }
+		isOfUser := len(q.users) == 0 || slices.ContainsFunc(q.users, meansOwner)
+		switch { // each case rejects the job
 		case !isOfUser, q.mine && !users.owns(owner), q.isTooOld(r):
 		case !accepts(q.names, r.name()), !accepts(q.accounts, r.account()):
 		case !accepts(q.partitions, strings.Split(r.partition(), ",")...):
@@ -168,7 +170,7 @@ func accepts[T comparable](filter []T, values ...T) bool {
 	return len(filter) == 0 || slices.ContainsFunc(values, func(v T) bool { return slices.Contains(filter, v) })
 }
 
-// complete takes the last two steps. ids is the result of find, or nil.
+// complete takes steps 3 and 4 at the top of this file. ids is the result of find, or nil.
 func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs []*jobRow, ids map[uint64][]jobID) ([]*jobRow, error) {
 	rowsOfJob := make([][]*jobRow, len(jobs))
 	var arrays []int
@@ -176,7 +178,7 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 	for i, r := range jobs {
 		rowsOfJob[i] = jobs[i : i+1]
 		switch {
-		case r.job.OnlyHistory:
+		case r.job.OnlyHistory: // the history has neither elements nor details
 		case r.job.Kind == musterv1.JobSummary_KIND_ARRAY:
 			namesElements := slices.ContainsFunc(ids[r.rawID], func(id jobID) bool { return id.ranges != nil })
 			if namesElements || !q.wholeArrays {
@@ -233,7 +235,8 @@ func unixName() string {
 	return strconv.Itoa(os.Getuid())
 }
 
-// ofUnixUser begins the name of an owner who is known only by slurm.LabelUser. No identity can.
+// ofUnixUser begins the name of an owner who is known only by slurm.LabelUser. No identity's name
+// begins with it, so the two cannot be confused.
 const ofUnixUser = "\x00"
 
 // ownerOf returns the owner of a job. All who use the cluster's secret are root to the cluster, yet
@@ -258,6 +261,7 @@ func (u *userNames) means(name, owner string) bool {
 	return name != "" && name == strings.TrimPrefix(owner, ofUnixUser)
 }
 
+// of returns the Unix name and the uid to show for an owner.
 func (u *userNames) of(owner string) (name, uid string) {
 	if u.owns(owner) {
 		return u.name, u.uid

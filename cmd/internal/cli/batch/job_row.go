@@ -15,7 +15,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// This file describes jobs in Slurm's terms. It calls no cluster.
+// This file translates the status of a job to Slurm's state, reason and exit code.
 //
 //	Muster                                  Slurm
 //	Pending, Restarting                     PENDING
@@ -52,7 +52,8 @@ func parseStates(names []string) (states []jobState, _ error) {
 	all := slices.Concat(livingStates, endedStates)
 	for _, given := range names {
 		name := strings.ToUpper(given)
-		switch i := slices.IndexFunc(all, func(s jobState) bool { return s.name == name || s.short == name }); {
+		i := slices.IndexFunc(all, func(s jobState) bool { return s.name == name || s.short == name })
+		switch {
 		case name == "ALL":
 			states = append(states, all...)
 		case i >= 0:
@@ -69,6 +70,8 @@ func parseStates(names []string) (states []jobState, _ error) {
 func (s jobState) hasEnded() bool { return !slices.Contains(livingStates, s) }
 
 // A jobRow is a job, an element of an array, or several elements that are alike and have no world.
+// It describes them in Slurm's terms, and calls no cluster. A row begins with the job's summary
+// (rowOfSummary), and gets details only if a query needs them (setWorld, setDetails).
 type jobRow struct {
 	job     *musterv1.JobSummary // of the whole job
 	rawID   uint64
@@ -83,7 +86,7 @@ type jobRow struct {
 	restarts     uint32
 	peakMemory   uint64 // in bytes
 	isStep       bool   // the row stands for the step "batch" of its job
-	share        int    // of a step: it has one of so many equal parts of the job's room
+	share        int    // divides the job's resources, since that step has only one node; 0 for a job
 
 	now, start, end time.Time // start and end are zero until they have happened
 	elapsed, limit  time.Duration
@@ -148,7 +151,7 @@ func (r *jobRow) cpus() int {
 	if n, err := strconv.Atoi(r.label(slurm.LabelCPUs)); err == nil {
 		return n / max(r.share, 1)
 	}
-	perRank := (int(r.spec.GetResources().GetMilliCpus()) + 999) / 1000
+	perRank := (int(r.spec.GetResources().GetMilliCpus()) + milliPerCPU - 1) / milliPerCPU
 	return r.ranks() * max(perRank, 1)
 }
 
@@ -232,11 +235,14 @@ func (r *jobRow) nodesWanted() int {
 	return r.ranks()
 }
 
+// hasCutHosts reports whether the summary has only the beginning of the list of hosts.
 func (r *jobRow) hasCutHosts() bool { return strings.HasSuffix(r.nodeList, "...") }
 
 func (r *jobRow) setHosts(hosts []string) {
 	if len(hosts) > 0 {
-		r.hosts, r.nodeList, r.nodes = hosts, slurm.FoldHosts(hosts), len(hosts)
+		r.hosts = hosts
+		r.nodeList = slurm.FoldHosts(hosts)
+		r.nodes = len(hosts)
 	}
 }
 
@@ -269,7 +275,10 @@ func (r *jobRow) setStatus(status musterv1.Status, text string, cause *musterv1.
 		r.setFailure(text, cause)
 	default:
 		r.state, r.reason = statePending, whyPending(status, text)
-		r.start, r.elapsed, r.nodeList, r.hosts = time.Time{}, 0, "", nil
+		r.start = time.Time{}
+		r.elapsed = 0
+		r.nodeList = ""
+		r.hosts = nil
 	}
 }
 
@@ -353,9 +362,11 @@ func guessCause(code uint32, text string) *musterv1.Cause {
 // setWorld describes a row by its only world, which has its members. Like Slurm's, the times are
 // those since the last requeue.
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
-	r.spec, r.worlds = w.Spec, []*musterv1.WorldView{w}
+	r.spec = w.Spec
+	r.worlds = []*musterv1.WorldView{w}
 	r.restarts = max(w.Attempt, 1) - 1
-	r.elapsed, r.limit = time.Duration(w.TimeUsedNs), time.Duration(w.Spec.GetTimeLimitNs())
+	r.elapsed = time.Duration(w.TimeUsedNs)
+	r.limit = time.Duration(w.Spec.GetTimeLimitNs())
 	r.setHosts(hostsOf(r.worlds))
 	r.setStatus(w.Condition.GetStatus(), w.Condition.GetReason(), w.FirstCause)
 	until := r.now

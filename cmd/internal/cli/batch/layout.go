@@ -48,6 +48,9 @@ const (
 	isSum
 )
 
+// plain is the absence of all traits.
+const plain fieldTraits = 0
+
 func (f *outputField[R]) has(t fieldTraits) bool { return f.traits&t != 0 }
 
 // fixed returns the value of a field that is the same in all rows.
@@ -107,11 +110,12 @@ var widthAndRest = regexp.MustCompile(`(?s)^(\.?)(\d*)(.*)$`)
 // parseWidth reads the alignment and the width at the beginning of a text. The rest is the suffix.
 func parseWidth[R any](text string) (c column[R], _ error) {
 	m := widthAndRest.FindStringSubmatch(text)
-	width, err := strconv.Atoi(cmp.Or(m[2], "0"))
+	dot, digits, rest := m[1], m[2], m[3]
+	width, err := strconv.Atoi(cmp.Or(digits, "0"))
 	if err != nil || width > maxWidth {
-		return c, fmt.Errorf("the width %.20s is too great: give at most %d", m[2], maxWidth)
+		return c, fmt.Errorf("the width %.20s is too great: give at most %d", digits, maxWidth)
 	}
-	return column[R]{width: width, alignsRight: m[1] != "", suffix: m[3]}, nil
+	return column[R]{width: width, alignsRight: dot != "", suffix: rest}, nil
 }
 
 // parseLetters reads the value of --format.
@@ -305,6 +309,12 @@ func (f *outputField[R]) orderedBy(number func(R) int64) *outputField[R] {
 	return f
 }
 
+// Slurm counts whole processors and megabytes, where Muster counts thousandths and bytes.
+const (
+	milliPerCPU = 1000
+	megabyte    = 1 << 20
+)
+
 // stampLayout is the form of Slurm's dates, which are in local time.
 const stampLayout = "2006-01-02T15:04:05"
 
@@ -331,14 +341,15 @@ const sizeUnits = "KMGTP"
 
 // formatSize writes bytes in a unit. Without one, it takes the greatest that leaves a whole number.
 func formatSize(bytes uint64, unit string) string {
-	power := strings.Index(sizeUnits, unit) + 1
+	bytesOf := func(power int) uint64 { return 1 << (10 * power) }
+	power := strings.Index(sizeUnits, unit) + 1 // 1 for K, and for no unit
 	if unit == "" {
 		bytes -= bytes % 1024
-		for bytes > 0 && power < len(sizeUnits) && bytes%(1<<(10*(power+1))) == 0 {
+		for bytes > 0 && power < len(sizeUnits) && bytes%bytesOf(power+1) == 0 {
 			power++
 		}
 	}
-	one, letter := uint64(1)<<(10*power), sizeUnits[power-1]
+	one, letter := bytesOf(power), sizeUnits[power-1]
 	switch {
 	case bytes == 0:
 		return "0"

@@ -58,7 +58,7 @@ func runSacct(k *call) error {
 		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
 	}
 	idLists := valuesOf(k.given, "jobs")
-	namesScript := false
+	namesScript := false // an id such as 7.batch asks for the step without its job
 	for i, list := range idLists {
 		idLists[i] = strings.ReplaceAll(list, batchStep, "")
 		namesScript = namesScript || idLists[i] != list
@@ -145,7 +145,8 @@ func parseAccountFormat(all []column[*jobRow], format string) (columns []column[
 			if err != nil || n == 0 || n < -maxWidth || n > maxWidth {
 				return nil, fmt.Errorf("field %.80q: give a width from 1 to %d, as in JobName%%30", item, maxWidth)
 			}
-			c.width, c.alignsRight = max(n, -n), n > 0
+			c.width = max(n, -n)
+			c.alignsRight = n > 0
 		}
 		columns = append(columns, c)
 	}

@@ -102,12 +102,26 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 	if t, ok := words[text]; ok {
 		return t, nil
 	}
-	if m := regexp.MustCompile(`^NOW([+-]\d{1,9})([A-Z]*?)S?$`).FindStringSubmatch(text); m != nil {
-		seconds := map[string]int64{"": 1, "SECOND": 1, "MINUTE": 60, "HOUR": 3600, "DAY": 86400, "WEEK": 7 * 86400}[m[2]]
-		if n, _ := strconv.ParseInt(m[1], 10, 64); seconds > 0 {
-			return time.Unix(now.Unix()+n*seconds, 0).In(now.Location()), nil
-		}
+	if t, ok := parseOffset(text, now); ok {
+		return t, nil
 	}
+	return parseDate(text, now)
+}
+
+// parseOffset reads a time such as NOW-2DAYS. A number without a unit counts seconds.
+func parseOffset(text string, now time.Time) (_ time.Time, ok bool) {
+	m := regexp.MustCompile(`^NOW([+-]\d{1,9})([A-Z]*?)S?$`).FindStringSubmatch(text)
+	if m == nil {
+		return time.Time{}, false
+	}
+	count, _ := strconv.ParseInt(m[1], 10, 64) // nine digits always fit
+	secondsOfUnit := map[string]int64{"": 1, "SECOND": 1, "MINUTE": 60, "HOUR": 3600, "DAY": 86400, "WEEK": 7 * 86400}
+	seconds, ok := secondsOfUnit[m[2]]
+	return time.Unix(now.Unix()+count*seconds, 0).In(now.Location()), ok
+}
+
+// parseDate reads a date, a time of day, or both.
+func parseDate(text string, now time.Time) (time.Time, error) {
 	// The forms without a year or a date get those of today as a prefix.
 	for _, date := range []string{"2006-1-2T", "1/2/06-", "1.2.06-", "010206-", "1/2-", "1.2-", "0102-", ""} {
 		prefix := ""

@@ -59,7 +59,7 @@ func runSbatch(k *call) error {
 		if err != nil {
 			return err
 		}
-		for _, note := range s.notes { // only now, so that an error is the one line
+		for _, note := range s.notes { // they come after the request, so that a failure prints only its error
 			k.notef("%s", note)
 		}
 		switch {
@@ -88,14 +88,18 @@ func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 		}
 		return "wrap", slurm.Script{Text: "#!/bin/sh\n" + wrap.Value + "\n"}, nil
 	}
-	name, origin, from := "sbatch", "(standard input)", k.cmd.InOrStdin()
+	name = "sbatch"
+	origin := "(standard input)"
+	from := k.cmd.InOrStdin()
 	if len(k.args) > 0 {
 		file, err := os.Open(k.args[0])
 		if err != nil {
 			return "", slurm.Script{}, fmt.Errorf("%w %s: %w", slurm.ErrOpen, k.args[0], errors.Unwrap(err))
 		}
 		defer file.Close()
-		origin, from, k.args = k.args[0], file, k.args[1:]
+		origin = k.args[0]
+		from = file
+		k.args = k.args[1:]
 		name, err = filepath.Abs(origin)
 		if err != nil {
 			name = origin
@@ -117,7 +121,8 @@ func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 // an array, and 1 unless the script has exited by itself.
 func awaitJob(ctx context.Context, cluster *client.Cluster, name string, generation uint64) (code int, _ error) {
 	const firstPause, maxPause = 5 * time.Millisecond, time.Second
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation})
 		if err != nil {
 			return 0, fmt.Errorf("wait for job %d: %w", generation, err)
@@ -126,7 +131,7 @@ func awaitJob(ctx context.Context, cluster *client.Cluster, name string, generat
 			return exitCodeOfJob(ctx, cluster, job), nil
 		}
 		select {
-		case <-ctx.Done():
+		case <-ctx.Done(): // the next call returns the error
 		case <-time.After(min(firstPause+time.Since(began)/16, maxPause)): // so a short job is noticed soon
 		}
 	}

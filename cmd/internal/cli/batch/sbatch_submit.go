@@ -37,8 +37,6 @@ const notInMusterLines = `procs shape open procs-per-host distinct-hosts gpus de
 	name replace file wait dry-run store-script log-file error-file hosts avoid-hosts whole-hosts requeue
 	signal-to no-torchrun standby mpi mpirun jax ready master-port address`
 
-const megabyte = 1 << 20
-
 // featureSteps is declared by the agents that can run a batch script.
 const featureSteps = "steps"
 
@@ -133,17 +131,21 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster) (slurm.
 }
 
 func hostOfPool(view *musterv1.HostView) slurm.Host {
-	const milli = 1000
 	spec := view.GetSpec()
 	h := slurm.Host{Name: view.Name, Labels: map[string]string{}}
 	for _, label := range view.Labels {
 		h.Labels[label.Key] = label.Value
 	}
-	h.Room = slurm.Share{CPUs: int(spec.GetMilliCpus() / milli), GPUs: len(spec.GetDevices()), Memory: int(spec.GetMemoryBytes() / megabyte)}
+	h.Room = slurm.Share{
+		CPUs:   int(spec.GetMilliCpus() / milliPerCPU),
+		GPUs:   len(spec.GetDevices()),
+		Memory: int(spec.GetMemoryBytes() / megabyte),
+	}
 	isOpen := view.GetScheduling().GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && view.Unwell == ""
 	if isOpen && view.Health == musterv1.Health_HEALTH_ALIVE {
 		h.Free = slurm.Share{
-			CPUs: h.Room.CPUs - int((view.UsedMilliCpus+milli-1)/milli), GPUs: h.Room.GPUs - len(view.UsedDevices),
+			CPUs:   h.Room.CPUs - int((view.UsedMilliCpus+milliPerCPU-1)/milliPerCPU),
+			GPUs:   h.Room.GPUs - len(view.UsedDevices),
 			Memory: h.Room.Memory - int(view.UsedMemoryBytes/megabyte),
 		}
 	}
@@ -177,11 +179,12 @@ type request struct {
 	spec *musterv1.WorldSpec // of that world or role
 }
 
-// request returns the request for the job. words are further flags of submit.
-func (s *submission) request(k *call, words []string, placement slurm.Placement) (r *request, err error) {
+// ownFlags returns the flags of submit that stand for options of sbatch. words has the other flags.
+func (s *submission) ownFlags(words []string) []string {
 	const maxStem = 24 // it leaves room for the names of an array's tasks
 	own := []string{"--export=NONE"}
-	if asked, _, _ := parseAsSubmit(words, io.Discard); s.given.Has("job-name") || !asked.IsPrivate() {
+	asked, _, _ := parseAsSubmit(words, io.Discard) // request reports the error
+	if s.given.Has("job-name") || !asked.IsPrivate() {
 		stem := strings.TrimSuffix(s.batch.Name, path.Ext(s.batch.Name))
 		own = append(own, "--name", parse.NameOfCommand([]string{strings.ReplaceAll(stem, "/", "-")}, maxStem)+"-%j")
 	}
@@ -189,12 +192,17 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 		own = append(own, "--time", s.limit.String())
 	}
 	if s.array != nil {
-		own = append(own, "--array=0") // it is replaced below
+		own = append(own, "--array=0") // request sets the real indexes
 	}
 	if s.requeues(words) {
 		own = append(own, "--requeue")
 	}
-	words = slices.Concat(own, words)
+	return own
+}
+
+// request returns the request for the job. words are further flags of submit.
+func (s *submission) request(k *call, words []string, placement slurm.Placement) (r *request, err error) {
+	words = slices.Concat(s.ownFlags(words), words)
 	r = &request{}
 	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
 	r.Flags = flags
@@ -206,7 +214,8 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 		if err != nil {
 			return nil, s.ofFlags(err)
 		}
-		r.spec, r.World.Spec.Environment = r.World.Spec, s.environment
+		r.spec = r.World.Spec
+		r.World.Spec.Environment = s.environment
 		r.World.Labels = s.complete(r, r.World.Labels, placement)
 		return r, s.ofFlags(flags.Check(r.World))
 	}
@@ -218,7 +227,8 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 	if s.array != nil {
 		job.Array.Ranges, job.Array.AtOnce = s.array.Ranges, s.array.AtOnce
 	}
-	r.spec, job.Environment = job.Roles[0].World, s.environment
+	r.spec = job.Roles[0].World
+	job.Environment = s.environment
 	job.Roles[0].Labels = s.complete(r, job.Roles[0].Labels, placement)
 	return r, nil
 }
@@ -247,41 +257,70 @@ func (s *submission) requeues(words []string) bool {
 
 // complete makes the spec of a request that of a batch job, and returns its labels.
 func (s *submission) complete(r *request, labels []*musterv1.Label, placement slurm.Placement) []*musterv1.Label {
-	const milli = 1000
-	spec, nodes := r.spec, placement.Nodes
-	share := s.size.ShareOn(nodes)
-	spec.Shape, spec.ProcsPerHost, spec.DistinctHosts = &musterv1.Shape{Dims: []uint32{uint32(nodes)}}, 1, true
+	share := s.size.ShareOn(placement.Nodes)
+	s.completeSpec(r.spec, placement, share)
+	s.completeBatch(placement, share)
+	s.completeExec(r)
+	return withLabels(labels, s.labels(r, share.CPUs*placement.Nodes))
+}
+
+// completeSpec gives a spec its hosts and limits. Each node is one rank, which holds its share.
+func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Placement, share slurm.Share) {
+	spec.Shape = &musterv1.Shape{Dims: []uint32{uint32(placement.Nodes)}}
+	spec.ProcsPerHost = 1
+	spec.DistinctHosts = true
+	// An excessive amount is cut to just above its limit, so that it is refused and cannot overflow.
 	spec.Resources = &musterv1.Resources{
-		Gpus: new(uint32(share.GPUs)), MilliCpus: uint32(min(share.CPUs*milli, fsm.MaxMilliCPUs+1)),
-		MemoryBytes: uint64(min(share.Memory, fsm.MaxMemory/megabyte+1)) * megabyte, MaxProcesses: spec.Resources.GetMaxProcesses(),
+		Gpus:         new(uint32(share.GPUs)),
+		MilliCpus:    uint32(min(share.CPUs*milliPerCPU, fsm.MaxMilliCPUs+1)),
+		MemoryBytes:  uint64(min(share.Memory, fsm.MaxMemory/megabyte+1)) * megabyte,
+		MaxProcesses: spec.Resources.GetMaxProcesses(),
 	}
 	spec.WholeHosts = s.given.Has("exclusive") && s.given.Value("exclusive") == ""
 	spec.Hosts, spec.AvoidHosts = s.size.Hosts, s.size.Excluded
 	spec.On = withLabels(spec.On, placement.Labels)
-	spec.Warn, spec.Ulimits = s.warn, client.OwnUlimits()
+	spec.Warn = s.warn
+	spec.Ulimits = client.OwnUlimits()
+}
 
+// completeBatch adds the facts that depend on the placement to the description for the nodes.
+func (s *submission) completeBatch(placement slurm.Placement, share slurm.Share) {
 	b := &s.batch
-	b.Tasks, b.GPUs = s.size.TasksOn(nodes), share.GPUs
+	b.Tasks = s.size.TasksOn(placement.Nodes)
+	b.GPUs = share.GPUs
 	b.Partition = cmp.Or(placement.Labels[slurm.PartitionLabel], b.Partition)
 	b.NamesHosts = b.Tasks > 1 || strings.Contains(s.script.Text, "NODELIST") || strings.Contains(s.script.Text, "show hostname")
 	if s.size.CountsTasks() {
-		b.Variables["SLURM_NTASKS"], b.Variables["SLURM_NPROCS"] = strconv.Itoa(b.Tasks), strconv.Itoa(b.Tasks)
+		b.Variables["SLURM_NTASKS"] = strconv.Itoa(b.Tasks)
+		b.Variables["SLURM_NPROCS"] = strconv.Itoa(b.Tasks)
 	}
-	exec := spec.Exec
+}
+
+// completeExec replaces the placeholder by the script, and stores s.batch in a variable.
+func (s *submission) completeExec(r *request) {
+	exec := r.spec.Exec
 	s.noteMounts(exec.Image)
-	exec.Steps, exec.Script, exec.Program, exec.Args = true, s.command[0], s.command[0], s.command[1:]
-	exec.Variables = withLabels(exec.Variables, map[string]string{slurm.BatchVariable: b.Encode()})
+	exec.Steps = true
+	exec.Script = s.command[0]
+	exec.Program = s.command[0]
+	exec.Args = s.command[1:]
+	exec.Variables = withLabels(exec.Variables, map[string]string{slurm.BatchVariable: s.batch.Encode()})
 	if r.Flags.Upload == "" || s.given.Has("chdir") {
 		exec.WorkingDirectory = s.dir
 	}
+}
+
+// labels returns the labels that squeue and sacct read. cpus is the total of all nodes.
+func (s *submission) labels(r *request, cpus int) map[string]string {
+	b := &s.batch
 	title := b.Name
 	if r.Flags.IsPrivate() {
 		title = cmp.Or(s.given.Value("job-name"), specflags.PrivateName) // the name of a script is private
 	}
-	return withLabels(labels, map[string]string{
-		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(share.CPUs * nodes), slurm.LabelPartition: b.Partition,
+	return map[string]string{
+		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(cpus), slurm.LabelPartition: b.Partition,
 		slurm.LabelUser: unixName(), slurm.LabelAccount: b.Account, slurm.LabelComment: s.given.Value("comment"),
-	})
+	}
 }
 
 // withLabels returns sorted labels with further ones, except those without a value.

@@ -57,7 +57,9 @@ func translate(name string, script slurm.Script, given slurm.Settings, args []st
 	if err != nil {
 		return nil, err
 	}
-	for _, read := range []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readOthers, s.readEnvironment} {
+	// readFiles follows readArray, since an array has another default for its output.
+	readers := []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readOthers, s.readEnvironment}
+	for _, read := range readers {
 		if err := read(); err != nil {
 			return nil, err
 		}
@@ -96,7 +98,8 @@ func (s *submission) readArray() (err error) {
 		_, why, _ := strings.Cut(err.Error(), `": `)
 		return setting.Errorf("Invalid job array specification: %s", why)
 	}
-	ranges, count := s.array.Ranges, uint32(0)
+	ranges := s.array.Ranges
+	count := uint32(0)
 	for _, r := range ranges {
 		count += (r.Last-r.First)/max(r.Step, 1) + 1
 	}
@@ -176,9 +179,9 @@ func (s *submission) readOthers() (err error) {
 		}
 	}
 	_, badDistribution := s.given.IsCyclic()
-	_, ofBinding, badBinding := s.given.GPUBinding()
-	ofSite, _ := s.given.Check()
-	s.notes = slices.DeleteFunc(append(s.notes, ofSite, ofBinding), func(note string) bool { return note == "" })
+	_, bindingNote, badBinding := s.given.GPUBinding()
+	siteNote, _ := s.given.Check() // runSbatch reports the error
+	s.notes = slices.DeleteFunc(append(s.notes, siteNote, bindingNote), func(note string) bool { return note == "" })
 	if strings.EqualFold(s.given.Value("kill-on-invalid-dep"), "no") {
 		s.notef("--kill-on-invalid-dep=no has no effect: a job always ends if its dependency fails")
 	}
@@ -251,7 +254,8 @@ func (s *submission) readEnvironment() error {
 // exportAll returns the variables of --export=ALL, and notes the submitter's directories.
 func (s *submission) exportAll() map[string]string {
 	variables := client.Exportable(os.Environ())
-	inJob, inBatchJob := os.Getenv("MUSTER_RUN") != "", os.Getenv(slurm.NodeVariable) != ""
+	inJob := os.Getenv("MUSTER_RUN") != ""
+	inBatchJob := os.Getenv(slurm.NodeVariable) != ""
 	for _, pair := range os.Environ() {
 		name, value, _ := strings.Cut(pair, "=")
 		describesRank := inJob && !inBatchJob

@@ -77,7 +77,10 @@ func runScancel(k *call) error {
 func (c *cancellation) cancelFromInside(refusal error) error {
 	own := []string{os.Getenv("SLURM_JOB_ID"), os.Getenv("SLURM_ARRAY_JOB_ID") + "_" + os.Getenv("SLURM_ARRAY_TASK_ID")}
 	namesOnlyItself := len(c.args) == 1 && slices.Contains(own, c.args[0])
-	if c.signal != 0 || !namesOnlyItself || batchnode.Cancel() != nil {
+	if c.signal != 0 || !namesOnlyItself {
+		return refusal
+	}
+	if err := batchnode.Cancel(); err != nil {
 		return refusal
 	}
 	return nil
@@ -88,7 +91,8 @@ func newCancellation(k *call) (*cancellation, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc([]string{"user", "me", "name", "states", "partition", "account", "nodelist"}, k.given.Has) && q.ids == nil {
+	filters := []string{"user", "me", "name", "states", "partition", "account", "nodelist"}
+	if !slices.ContainsFunc(filters, k.given.Has) && q.ids == nil {
 		return nil, fmt.Errorf("%w: give an id, or an option such as --me or --name", slurm.ErrNoSelection)
 	}
 	c := &cancellation{call: k, query: q}
@@ -200,7 +204,8 @@ const signalPause = 200 * time.Millisecond
 func (c *cancellation) signalID(id jobID) error {
 	q := *c.query
 	q.ids = []jobID{id}
-	for deadline := time.Now().Add(c.Timeout); ; time.Sleep(signalPause) {
+	deadline := time.Now().Add(c.Timeout)
+	for {
 		rows, reached, err := c.signalRunning(&q)
 		switch {
 		case err != nil || reached > 0:
@@ -212,10 +217,11 @@ func (c *cancellation) signalID(id jobID) error {
 		case time.Now().After(deadline):
 			return fmt.Errorf("%w %v: %w; --timeout sets how long to wait for it", slurm.ErrKill, id, slurm.ErrPending)
 		}
+		time.Sleep(signalPause)
 	}
 }
 
-// errMissed must not keep a signal from other jobs.
+// errMissed means that a signal has not reached all ranks. forEach still goes on to the next job.
 var errMissed = errors.New("a host did not answer, or a program has just ended")
 
 // signalRunning returns the number of selected rows, and of the ranks that were signalled.
@@ -226,7 +232,8 @@ func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ erro
 	}
 	err = c.forEach(rows, func(r *jobRow) error {
 		for _, w := range r.startedWorlds() {
-			answer, err := withTimeout(c.call, c.cluster.Signal, &musterv1.SignalRequest{World: w.World, Signal: c.signal, Scope: c.scope})
+			req := &musterv1.SignalRequest{World: w.World, Signal: c.signal, Scope: c.scope}
+			answer, err := withTimeout(c.call, c.cluster.Signal, req)
 			if err != nil {
 				return err
 			}

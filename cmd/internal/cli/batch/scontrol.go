@@ -170,7 +170,7 @@ func (k *call) updateJob(words []string) error {
 		case "timelimit", "time":
 			limit = value
 		case "timelimit+", "timelimit-":
-			limit = key[len(key)-1:] + value
+			limit = key[len(key)-1:] + value // TimeLimit+=30 means TimeLimit=+30
 		default:
 			return fmt.Errorf("cannot update %.80s, only the TimeLimit of a JobId; "+
 				"see 'muster world update', 'muster job scale' and 'muster drain'", key)

@@ -44,7 +44,8 @@ func (k *call) show(args []string) error {
 	case "partition", "partitions", "partitionname", "part":
 		return k.showPartitions(names)
 	case "config", "conf":
-		_, err := fmt.Fprintf(k.cmd.OutOrStdout(), configRecord, time.Now().Format(stampLayout), clusterName, int(minJobAge.Seconds()), slurm.Version)
+		_, err := fmt.Fprintf(k.cmd.OutOrStdout(), configRecord,
+			time.Now().Format(stampLayout), clusterName, int(minJobAge.Seconds()), slurm.Version)
 		return err
 	}
 	return fmt.Errorf("invalid entity:%.80s for keyword:show; Muster has hostnames, hostlist, job, node, partition and config", entity)
@@ -248,7 +249,7 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		values["array"] += fmt.Sprintf("ArrayTaskThrottle=%d ", limit)
 	}
 	if withShares && r.hasStarted() {
-		values["shares"] = fmt.Sprintf("%s Mem=%d GRES=gpu:%d", r.nodeList, r.memory()>>20/uint64(r.nodes), r.gpus()/r.nodes)
+		values["shares"] = fmt.Sprintf("%s Mem=%d GRES=gpu:%d", r.nodeList, r.memory()/megabyte/uint64(r.nodes), r.gpus()/r.nodes)
 	}
 	if r.spec.GetRequeue() {
 		values["requeue"] = "1"
@@ -286,7 +287,8 @@ func (k *call) showHostGroups(kind, record string, names []string, nameOf func(h
 	if len(names) == 0 {
 		names = all
 	}
-	out, fields := k.cmd.OutOrStdout(), hostFields()
+	out := k.cmd.OutOrStdout()
+	fields := hostFields()
 	for _, name := range names {
 		g := groups[name]
 		if g == nil {

@@ -110,9 +110,11 @@ func printHosts(k *call, out io.Writer, hosts hostGroup) error {
 // standardHostFormat returns Slurm's format and order for some options. The columns of nodes and
 // partitions grow with their longest name.
 func standardHostFormat(given slurm.Settings, hosts hostGroup) (format, order string) {
-	node, partition := 9, 9
+	const minWidth = 9
+	node, partition := minWidth, minWidth
 	for i, h := range hosts {
-		node, partition = max(node, len(h.Name)+1), max(partition, len(hosts[i:].partition())+1)
+		node = max(node, len(h.Name)+1)
+		partition = max(partition, len(hosts[i:].partition())+1)
 	}
 	widths := strings.NewReplacer("#N", fmt.Sprint(min(node, maxWidth), "N"), "#P", fmt.Sprint(min(partition, maxWidth), "P"))
 	order = "P,t"
@@ -158,7 +160,7 @@ func selectHosts(given slurm.Settings, hosts hostGroup) (selected hostGroup, err
 	partitions := itemsOf(given, "partition")
 	for i, h := range hosts {
 		state := hosts[i:].state()
-		switch {
+		switch { // each case rejects the host
 		case !accepts(names, h.Name), !accepts(partitions, hosts[i:].partition()):
 		case given.Has("states") && !slices.Contains(states, state):
 		case given.Has("dead") && state != hostDown, given.Has("responding") && state == hostDown:

@@ -10,6 +10,7 @@ import (
 )
 
 // A hostGroup is a line of sinfo. Its first host stands for all in the fields that are no sums.
+// So g[i:].state() is the state of host i.
 type hostGroup []*musterv1.HostView
 
 // A hostState is one of Slurm's states of a node. They are declared in the order of sinfo.
@@ -79,15 +80,17 @@ func (g hostGroup) markedPartition() string {
 }
 
 func (g hostGroup) cpus() int {
-	return int(cmp.Or(g[0].Spec.GetMilliCpus()/1000, g[0].Spec.GetSlots()))
+	return int(cmp.Or(g[0].Spec.GetMilliCpus()/milliPerCPU, g[0].Spec.GetSlots()))
 }
-func (g hostGroup) memoryMB() int { return int(g[0].Spec.GetMemoryBytes() >> 20) }
-func (g hostGroup) usedMB() int   { return int(g[0].UsedMemoryBytes >> 20) }
+func (g hostGroup) memoryMB() int { return int(g[0].Spec.GetMemoryBytes() / megabyte) }
+func (g hostGroup) usedMB() int   { return int(g[0].UsedMemoryBytes / megabyte) }
 
 // usedCPUs counts at least one processor for each rank.
 func (g hostGroup) usedCPUs() int {
 	h := g[0]
-	return min(max(int(h.UsedMilliCpus+999)/1000, int(h.UsedSlots+h.UsedAllowance)), g.cpus())
+	requested := int(h.UsedMilliCpus+milliPerCPU-1) / milliPerCPU
+	ranks := int(h.UsedSlots + h.UsedAllowance)
+	return min(max(requested, ranks), g.cpus())
 }
 
 func (g hostGroup) nodeList() string {
@@ -188,12 +191,12 @@ func hostFields() fieldTable[hostGroup] {
 	return fieldTable[hostGroup]{
 		textual("P", "partition", "PARTITION", isFreeText, hostGroup.markedPartition),
 		textual("R", "partitionname", "PARTITION", isFreeText, hostGroup.partition),
-		textual("a", "available", "AVAIL", 0, fixed[hostGroup]("up")),
-		textual("l", "time", "TIMELIMIT", 0, fixed[hostGroup]("infinite")),
-		textual("L", "defaulttime", "DEFAULTTIME", 0, fixed[hostGroup]("n/a")),
-		textual("s", "size", "JOB_SIZE", 0, fixed[hostGroup]("1-infinite")),
-		textual("r", "root", "ROOT", 0, fixed[hostGroup]("no")),
-		textual("h", "oversubscribe", "OVERSUBSCRIBE", 0, fixed[hostGroup]("NO")),
+		textual("a", "available", "AVAIL", plain, fixed[hostGroup]("up")),
+		textual("l", "time", "TIMELIMIT", plain, fixed[hostGroup]("infinite")),
+		textual("L", "defaulttime", "DEFAULTTIME", plain, fixed[hostGroup]("n/a")),
+		textual("s", "size", "JOB_SIZE", plain, fixed[hostGroup]("1-infinite")),
+		textual("r", "root", "ROOT", plain, fixed[hostGroup]("no")),
+		textual("h", "oversubscribe", "OVERSUBSCRIBE", plain, fixed[hostGroup]("NO")),
 		textual("g", "groups", "GROUPS", isFreeText, func(g hostGroup) string { return cmp.Or(g[0].Team, "all") }),
 
 		nodeList,
@@ -204,30 +207,30 @@ func hostFields() fieldTable[hostGroup] {
 		}),
 		textual("C", "cpusstate", "CPUS(A/I/O/T)", isSum, func(g hostGroup) string { return g.countCPUs().String() }),
 
-		textual("n", "nodehost", "HOSTNAMES", 0, func(g hostGroup) string { return g[0].Name }),
-		textual("o", "nodeaddr", "NODE_ADDR", 0, hostGroup.address),
-		textual("t", "statecompact", "STATE", 0, func(g hostGroup) string { return hostStateNames[g.state()].short }).orderedBy(byState),
-		textual("T", "statelong", "STATE", 0, func(g hostGroup) string { return hostStateNames[g.state()].long }).orderedBy(byState),
+		textual("n", "nodehost", "HOSTNAMES", plain, func(g hostGroup) string { return g[0].Name }),
+		textual("o", "nodeaddr", "NODE_ADDR", plain, hostGroup.address),
+		textual("t", "statecompact", "STATE", plain, func(g hostGroup) string { return hostStateNames[g.state()].short }).orderedBy(byState),
+		textual("T", "statelong", "STATE", plain, func(g hostGroup) string { return hostStateNames[g.state()].long }).orderedBy(byState),
 		textual("E", "reason", "REASON", isFreeText, hostGroup.reason),
 		textual("u", "user", "USER", isFreeText, hostGroup.closedBy),
 		textual("U", "userlong", "USER", isFreeText, hostGroup.closedBy),
-		textual("H", "timestamp", "TIMESTAMP", 0, hostGroup.closedAt),
+		textual("H", "timestamp", "TIMESTAMP", plain, hostGroup.closedAt),
 
-		counted("c", "cpus", "CPUS", 0, hostGroup.cpus),
-		counted("X", "sockets", "SOCKETS", 0, hostGroup.cpus),
-		textual("Y", "cores", "CORES", 0, fixed[hostGroup]("1")),
-		textual("Z", "threads", "THREADS", 0, fixed[hostGroup]("1")),
-		textual("z", "socketcorethread", "S:C:T", 0, func(g hostGroup) string { return fmt.Sprintf("%d:1:1", g.cpus()) }),
-		textual("O", "cpusload", "CPU_LOAD", 0, fixed[hostGroup]("N/A")),
-		counted("m", "memory", "MEMORY", 0, hostGroup.memoryMB),
-		counted("", "allocmem", "ALLOCMEM", 0, hostGroup.usedMB),
-		counted("e", "freemem", "FREE_MEM", 0, func(g hostGroup) int { return g.memoryMB() - g.usedMB() }),
-		textual("d", "disk", "TMP_DISK", 0, fixed[hostGroup]("0")),
-		textual("w", "weight", "WEIGHT", 0, fixed[hostGroup]("1")),
-		textual("G", "gres", "GRES", 0, func(g hostGroup) string { return g.gres(g[0].Spec.GetDevices()) }),
-		textual("", "gresused", "GRES_USED", 0, func(g hostGroup) string { return g.gres(g[0].UsedDevices) }),
+		counted("c", "cpus", "CPUS", plain, hostGroup.cpus),
+		counted("X", "sockets", "SOCKETS", plain, hostGroup.cpus),
+		textual("Y", "cores", "CORES", plain, fixed[hostGroup]("1")),
+		textual("Z", "threads", "THREADS", plain, fixed[hostGroup]("1")),
+		textual("z", "socketcorethread", "S:C:T", plain, func(g hostGroup) string { return fmt.Sprintf("%d:1:1", g.cpus()) }),
+		textual("O", "cpusload", "CPU_LOAD", plain, fixed[hostGroup]("N/A")),
+		counted("m", "memory", "MEMORY", plain, hostGroup.memoryMB),
+		counted("", "allocmem", "ALLOCMEM", plain, hostGroup.usedMB),
+		counted("e", "freemem", "FREE_MEM", plain, func(g hostGroup) int { return g.memoryMB() - g.usedMB() }),
+		textual("d", "disk", "TMP_DISK", plain, fixed[hostGroup]("0")),
+		textual("w", "weight", "WEIGHT", plain, fixed[hostGroup]("1")),
+		textual("G", "gres", "GRES", plain, func(g hostGroup) string { return g.gres(g[0].Spec.GetDevices()) }),
+		textual("", "gresused", "GRES_USED", plain, func(g hostGroup) string { return g.gres(g[0].UsedDevices) }),
 		textual("f", "features", "AVAIL_FEATURES", isFreeText, features),
 		textual("b", "features_act", "ACTIVE_FEATURES", isFreeText, features),
-		textual("v", "version", "VERSION", 0, fixed[hostGroup](slurm.Version)),
+		textual("v", "version", "VERSION", plain, fixed[hostGroup](slurm.Version)),
 	}
 }

@@ -76,6 +76,7 @@ func Alias(cmd *cobra.Command, name, of string) {
 	}
 }
 
+// kind returns a Kind that declares its flag with a method of pflag, and wraps it in a parser.
 func kind[T any](define func(*pflag.FlagSet, *T, string, string, T, string), with parser) Kind[T] {
 	return func(cmd *cobra.Command, p *T, name string, initial T, usage string, marks ...Mark) {
 		name, shorthand, _ := strings.Cut(name, ",")

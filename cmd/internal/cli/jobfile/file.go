@@ -125,7 +125,8 @@ func (keys jobKeys) read(items []parse.Value) (jobValues, error) {
 		case isRepeated: // in another spelling
 			return nil, item.GivenTwice(earlier.Line)
 		}
-		value := jobValue{Place: item.Place, isRemoved: item.Kind == parse.Null && strings.EqualFold(item.Text, "null")}
+		isNull := item.Kind == parse.Null && strings.EqualFold(item.Text, "null") // and not merely empty
+		value := jobValue{Place: item.Place, isRemoved: isNull}
 		item.Key = name
 		if !value.isRemoved {
 			var err error
@@ -142,8 +143,12 @@ func (keys jobKeys) read(items []parse.Value) (jobValues, error) {
 // texts returns a value as a command line has it: one text for each use of its flag.
 func (form keyForm) texts(v parse.Value) ([]string, error) {
 	takesMapping := form == formPairs || form == formConditions
+	isBlank := v.Kind == parse.Null && v.Text == ""
+	mayBeBlank := takesMapping || form == formRepeated
 	switch {
-	case form == formRoles, v.Kind == parse.Null && v.Text == "" && (takesMapping || form == formRepeated):
+	case form == formRoles: // readRoles reads them
+		return nil, nil
+	case isBlank && mayBeBlank:
 		return nil, nil
 	case v.Kind == parse.Mapping && takesMapping:
 		return pairTexts(v)

@@ -64,43 +64,20 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan, spec := &Plan{Request: request, Flags: flags}, request.Spec
+	plan := &Plan{Request: request, Flags: flags}
+	spec := request.Spec
 	spec.Primary = singleItems("primary", top["primary"].texts)
-	defaults := maps.Clone(top)
-	maps.DeleteFunc(defaults, func(name string, _ jobValue) bool { return topKeys()[name].isWholeJob })
-	roles := slices.Clone(file.roles)
-	if len(roles) == 0 {
-		roles = []jobRole{{Place: file.Place, name: onlyRole}}
-	}
-	ulimits := flags.Ulimits()
-	var script []byte
-	for i := range roles {
-		roles[i].values = roles[i].values.over(defaults)
-		role, ofRole, err := roles[i].spec(file.dir, singleItems("mount", commandLine["mount"].texts), log)
-		if err != nil {
-			return nil, err
-		}
-		script, err = roles[i].sharedScript(script, ofRole.Script)
-		if err != nil {
-			return nil, err
-		}
-		role.World.Ulimits, role.World.Private = ulimits, flags.IsPrivate()
-		request.KeepJobRestart = request.KeepJobRestart || role.JobRestart != nil && roles[i].values.asksForPolicy()
-		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, ofRole.Upload)
+	roles := file.rolesWithDefaults(top)
+	typedMounts := singleItems("mount", commandLine["mount"].texts)
+	script, err := plan.addRoles(roles, file.dir, typedMounts, log)
+	if err != nil {
+		return nil, err
 	}
 	if flags.IsPrivate() {
 		spec.Job = cmp.Or(spec.Job, specflags.PrivateName)
 	}
 	spec.Job = cmp.Or(spec.Job, file.defaultName(roles, spec.Roles[0].World.Exec.Image))
-	named := proto.CloneOf(spec)
-	if plan.Request.Numbered {
-		named.Job = fsm.NumberedName(spec.Job, "1", request.AfterNumber) // the least that the cluster adds
-	}
-	refusal := fsm.ValidateJob(named)
-	if refusal == nil {
-		refusal = client.RefusalOf(form.LogFilesOfJob(spec))
-	}
-	if refusal != nil {
+	if refusal := validate(request); refusal != nil {
 		return nil, placeOfField(refusal.GetField(), top, roles, file.Place).Errorf("%s", specflags.RefusalText(refusal))
 	}
 	var overriding *musterv1.Exec // a variable that one role overrides is still there for the others
@@ -112,6 +89,55 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 		return nil, top["export"].Errorf("%w", err)
 	}
 	return plan, nil
+}
+
+// rolesWithDefaults returns at least one role, each with the values that it inherits from top.
+func (file *jobFile) rolesWithDefaults(top jobValues) []jobRole {
+	defaults := maps.Clone(top)
+	maps.DeleteFunc(defaults, func(name string, _ jobValue) bool { return topKeys()[name].isWholeJob })
+	roles := slices.Clone(file.roles)
+	if len(roles) == 0 {
+		roles = []jobRole{{Place: file.Place, name: onlyRole}}
+	}
+	for i := range roles {
+		roles[i].values = roles[i].values.over(defaults)
+	}
+	return roles
+}
+
+// addRoles checks the roles and adds them to the plan. It returns the script to store, or nil.
+func (p *Plan) addRoles(roles []jobRole, dir string, typedMounts []string, log io.Writer) (script []byte, _ error) {
+	ulimits := p.Flags.Ulimits()
+	for _, written := range roles {
+		role, flags, err := written.spec(dir, typedMounts, log)
+		if err != nil {
+			return nil, err
+		}
+		script, err = written.sharedScript(script, flags.Script)
+		if err != nil {
+			return nil, err
+		}
+		role.World.Ulimits = ulimits
+		role.World.Private = p.Flags.IsPrivate()
+		if role.JobRestart != nil && written.values.asksForPolicy() {
+			p.Request.KeepJobRestart = true
+		}
+		p.Request.Spec.Roles = append(p.Request.Spec.Roles, role)
+		p.Uploads = append(p.Uploads, flags.Upload)
+	}
+	return script, nil
+}
+
+// validate applies the servers' checks of a whole job, so that an error can name its line.
+func validate(request *musterv1.SubmitJobRequest) *musterv1.Refusal {
+	named := proto.CloneOf(request.Spec)
+	if request.Numbered {
+		named.Job = fsm.NumberedName(named.Job, "1", request.AfterNumber) // the shortest number that it can get
+	}
+	if refusal := fsm.ValidateJob(named); refusal != nil {
+		return refusal
+	}
+	return client.RefusalOf(form.LogFilesOfJob(request.Spec))
 }
 
 // sharedScript returns the stored script of a job after a further role has added its own. Both may
@@ -149,7 +175,7 @@ func (r jobRole) spec(
 		return nil, nil, err
 	}
 	values := maps.Clone(r.values)
-	delete(values, "after")
+	delete(values, "after")                              // in a role it names other roles, unlike the flag
 	values["export"] = jobValue{texts: []string{"NONE"}} // the job has the environment
 	f, cmd, err := values.asFlags(log)
 	if err != nil {
@@ -169,7 +195,8 @@ func (r jobRole) spec(
 		return nil, nil, r.explain(values.placeOf(err, r.Place), err)
 	}
 	role.World, role.Labels = req.Spec, req.Labels
-	role.World.World, role.World.Environment = "", nil
+	role.World.World = ""
+	role.World.Environment = nil
 	role.JobRestarts, role.JobRestart = f.JobRestarts()
 	return role, f, nil
 }
@@ -215,6 +242,11 @@ func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
 	if err != nil {
 		return err
 	}
+	return r.applyAfter(role)
+}
+
+// applyAfter adds the roles that a role waits for. Each is written as NAME or NAME=STATE.
+func (r jobRole) applyAfter(role *musterv1.RoleSpec) error {
 	after := r.values["after"]
 	for _, text := range after.texts {
 		name, state, hasState := strings.Cut(text, "=")
@@ -245,10 +277,12 @@ func placeOfField(field string, values jobValues, roles []jobRole, at parse.Plac
 	if match == nil {
 		return at
 	}
-	if i, err := strconv.Atoi(match[1]); err == nil && i < len(roles) {
+	roleIndex, name := match[1], match[2]
+	if i, err := strconv.Atoi(roleIndex); err == nil && i < len(roles) {
 		values, at = roles[i].values, roles[i].Place
 	}
-	if value, ok := values[cmp.Or(keyOfField[match[2]], parse.OptionName(match[2]))]; ok {
+	key := cmp.Or(keyOfField[name], parse.OptionName(name))
+	if value, ok := values[key]; ok {
 		return value.Place
 	}
 	return at

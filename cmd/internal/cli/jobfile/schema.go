@@ -19,7 +19,9 @@ func Schema() schema {
 		"role":  keysSchema(roleKeys(), "object", "null"),
 	}
 	top := keysSchema(topKeys(), "object")
-	top["$schema"], top["title"], top["definitions"] = "http://json-schema.org/draft-07/schema#", "Muster job file", definitions
+	top["$schema"] = "http://json-schema.org/draft-07/schema#"
+	top["title"] = "Muster job file"
+	top["definitions"] = definitions
 	top["patternProperties"] = schema{`^(x-|\$schema$)`: true}
 	return top
 }

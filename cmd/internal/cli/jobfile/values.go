@@ -16,13 +16,23 @@ import (
 	"muster/cmd/internal/parse"
 )
 
+// Values have three levels: a role overrides the command line, which overrides the top of the file.
+// A key replaces the value that it inherits, and null removes that. There are four exceptions:
+//
+//   - A repeated key that roles can have, such as env, keeps the inherited items with other names.
+//     So {B: 3} over {A: 1, B: 2} gives A=1 and B=3.
+//   - procs and shape replace each other, and so do gpus and devices.
+//   - "image: null" also removes the inherited mounts.
+//   - A level that switches restarts off loses the inherited keys that need them.
+
 // A jobValue is the value of a key or a flag, and its origin.
 type jobValue struct {
 	parse.Place
 	texts []string
 	// isRemoved is true for null, which removes a default.
 	isRemoved bool
-	// isUnasked is true for a default for restarts of ranks that restart-job has taken over.
+	// isUnasked is true for an inherited key, such as backoff, that stays only because it can also
+	// tune the restarts of restart-job.
 	isUnasked bool
 }
 
@@ -130,8 +140,8 @@ func (values jobValues) dropUnusedRestartKeys(own jobValues) {
 	}
 }
 
-// asksForPolicy reports whether a role with restart-job has keys that were written for it. Older
-// rules must refuse those, and may only ignore the others.
+// asksForPolicy reports whether a role with restart-job has keys that were written to tune it. A
+// cluster with older rules must then refuse the job, whereas it may ignore unasked keys.
 func (values jobValues) asksForPolicy() bool {
 	return slices.ContainsFunc([]string{"backoff", "give-up-on", "restart-window"}, func(name string) bool {
 		value, ok := values[name]
@@ -184,7 +194,8 @@ func (values jobValues) asFlags(log io.Writer) (*specflags.Submit, *cobra.Comman
 	f.Register(cmd)
 	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		value, flag := values[name], cmd.Flags().Lookup(name)
+		value := values[name]
+		flag := cmd.Flags().Lookup(name)
 		if flag == nil {
 			continue
 		}

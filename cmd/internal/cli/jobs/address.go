@@ -82,7 +82,8 @@ func printAddress(p render.Printer, answer *musterv1.RoleAddressResponse, withPo
 func parseReplica(arg string) (*musterv1.RoleAddressRequest, error) {
 	role, number, numbered := strings.Cut(arg, "/")
 	replica, err := strconv.ParseUint(number, 10, 32)
-	if role == "" || numbered && err != nil {
+	hasBadNumber := numbered && err != nil
+	if role == "" || hasBadNumber {
 		return nil, parse.Usagef("%q is not a replica: give a role, or a role and a number, such as rollout/3", arg)
 	}
 	return &musterv1.RoleAddressRequest{Role: role, Replica: uint32(replica)}, nil

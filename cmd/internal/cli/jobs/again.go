@@ -53,7 +53,8 @@ func runAgain(ctx context.Context, p render.Printer, cluster *client.Cluster, ar
 		switch {
 		case found.Job.GetKind() != musterv1.JobSummary_KIND_ARRAY:
 			t.Line("Job %s runs again.", result.Job)
-			if slices.ContainsFunc(found.Job.GetLabels(), func(l *musterv1.Label) bool { return l.Key == slurm.LabelName }) {
+			isFromSbatch := func(l *musterv1.Label) bool { return l.Key == slurm.LabelName }
+			if slices.ContainsFunc(found.Job.GetLabels(), isFromSbatch) {
 				t.Line("For squeue and scancel, its number is now %d.", result.Generation)
 			}
 		case result.Tasks == 0:

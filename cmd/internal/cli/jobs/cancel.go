@@ -57,7 +57,8 @@ If a name is unknown or a pattern matches nothing, no job is stopped.`,
 			return c.Connect(func(cluster *client.Cluster) error {
 				f.cluster = cluster
 				jobs, err := f.find(args)
-				if err == nil && len(jobs) > 1 && !f.yes && (f.hasFilter() || slices.ContainsFunc(args, lookup.IsPattern)) {
+				isSelection := f.hasFilter() || slices.ContainsFunc(args, lookup.IsPattern)
+				if err == nil && isSelection && len(jobs) > 1 && !f.yes {
 					err = f.confirm(jobs)
 				}
 				if err != nil {
@@ -96,7 +97,7 @@ func (f *canceler) parse(args []string) error {
 	if f.pending {
 		f.filter.Statuses = []musterv1.Status{musterv1.Status_STATUS_PENDING}
 	}
-	_, err = f.request(nil)
+	_, err = f.request(nil) // only to check --grace
 	return err
 }
 
@@ -116,7 +117,8 @@ func (f *canceler) find(args []string) (jobs []*musterv1.FindJobResponse, _ erro
 		for _, found := range matches {
 			run := fmt.Sprint(client.FoundName(found), "/", found.GetJob().GetGeneration())
 			if !seen[run] {
-				seen[run], jobs = true, append(jobs, found)
+				seen[run] = true
+				jobs = append(jobs, found)
 			}
 		}
 	}

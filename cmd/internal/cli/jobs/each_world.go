@@ -34,6 +34,9 @@ const worldsHelp = `
 WORLD may also be a job, or the number at the end of its name. For an array or a job of roles, the command
 acts on each of its worlds.`
 
+// anyGeneration does not restrict the look-up of a name to one run.
+const anyGeneration = 0
+
 // maxReportedWorlds limits the failures that an error lists.
 const maxReportedWorlds = 10
 
@@ -52,7 +55,8 @@ type worldCommand[A proto.Message] struct {
 	check func(A) error
 	// needsOneWorld is set if the command line names ranks or a revision, which differ by world.
 	needsOneWorld bool
-	stale         bool
+	// stale is --stale, with which the command needs no leader.
+	stale bool
 	// onlyReads lets the number of an earlier run stand for the name of its job.
 	onlyReads bool
 	// earlier gets the generation if the argument is the number of an earlier run, for call to use.
@@ -78,7 +82,7 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 		case w.stale: // OrAbsent would wait for a leader
 			return err
 		}
-		return lookup.OrAbsent(ctx, cluster, err, name, 0, call)
+		return lookup.OrAbsent(ctx, cluster, err, name, anyGeneration, call)
 	})
 }
 

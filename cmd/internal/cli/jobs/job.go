@@ -20,7 +20,8 @@ import (
 
 func NewJob(c *base.Globals) *cobra.Command {
 	return base.Group("job", "Manage jobs of several worlds, and arrays",
-		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c), newJobScale(c), newJobRetry(c), newJobDelete(c), newJobSchema())
+		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c),
+		newJobScale(c), newJobRetry(c), newJobDelete(c), newJobSchema())
 }
 
 // oneJob accepts a single name or number of a job.
@@ -100,7 +101,7 @@ func getJob(ctx context.Context, p render.Printer, cluster *client.Cluster, arg 
 		return cmp.Or(refuseSingleWorld(ctx, cluster, name, "list the tasks of", "omit --tasks"), noJob(name))
 	}
 	show := func() error { return printWorld(ctx, p, cluster, name) }
-	err = lookup.OrAbsent(ctx, cluster, show(), name, 0, show)
+	err = lookup.OrAbsent(ctx, cluster, show(), name, anyGeneration, show)
 	if lookup.IsNotFound(err) {
 		return noJob(name)
 	}
@@ -151,7 +152,8 @@ func printTasks(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 // readTasks returns all pages of an array's tasks as one.
 func readTasks(ctx context.Context, cluster *client.Cluster, job *musterv1.JobView, onlyFailed bool) (*musterv1.TasksResponse, error) {
 	all := &musterv1.TasksResponse{}
-	for req := (&musterv1.TasksRequest{Job: job.GetJob(), Generation: job.GetGeneration(), OnlyFailed: onlyFailed}); ; {
+	req := &musterv1.TasksRequest{Job: job.GetJob(), Generation: job.GetGeneration(), OnlyFailed: onlyFailed}
+	for {
 		page, err := cluster.Tasks(ctx, req)
 		if err != nil {
 			return nil, err

@@ -41,9 +41,12 @@ role needs no ROLE. For an array, change how many tasks may run at once; 0 remov
 	}
 }
 
+// A jobChanger has the form of (*client.Cluster).ChangeJob, which base.Request takes.
+type jobChanger = func(*client.Cluster, context.Context, *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error)
+
 // changeJob returns a call that changes an array or a job of roles. It replaces a number in its
 // request by the name. action and advice are those of refuseSingleWorld.
-func changeJob(action, advice string) func(*client.Cluster, context.Context, *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error) {
+func changeJob(action, advice string) jobChanger {
 	return func(cluster *client.Cluster, ctx context.Context, req *musterv1.ChangeJobRequest) (_ *musterv1.ChangeJobResponse, err error) {
 		req.Job, err = lookup.CurrentName(ctx, cluster, req.Job)
 		if err != nil {
@@ -83,7 +86,8 @@ func newJobRetry(c *base.Globals) *cobra.Command {
 		Example: "  muster job retry trials",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}}
+			retry := &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
+			req := &musterv1.ChangeJobRequest{Job: args[0], Change: retry}
 			change := changeJob("retry", "repeat it with 'muster again'")
 			return base.Request(c, cmd, change, req, func(t *render.Buffer, a *musterv1.ChangeJobResponse) {
 				t.Line("Job %s runs %s again.", req.Job, render.Plural(a.GetAffected(), "task"))

@@ -41,14 +41,15 @@ type stoppedJob struct {
 	answer *musterv1.ChangeJobResponse
 }
 
-// stopWorldsOrJobs expects the names to be those of worlds.
+// stopWorldsOrJobs stops the names as worlds first, and then the unknown ones as jobs.
 func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
 	s.worlds, err = s.cluster.Stop(ctx, s.request)
 	if err != nil {
 		return err
 	}
 	s.worlds.Worlds = slices.DeleteFunc(s.worlds.Worlds, func(w *musterv1.WorldStop) bool {
-		isJob := w.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN && lookup.Job(ctx, s.cluster, &musterv1.JobsRequest{Job: w.GetWorld()}) != nil
+		isUnknown := w.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN
+		isJob := isUnknown && lookup.Job(ctx, s.cluster, &musterv1.JobsRequest{Job: w.GetWorld()}) != nil
 		if isJob {
 			err = errors.Join(err, s.stopJob(ctx, w.GetWorld()))
 		}
@@ -58,7 +59,7 @@ func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
 	return errors.Join(s.print(), err, render.UnknownWorlds(s.worlds))
 }
 
-// stopJobsOrWorlds expects the names to be those of jobs.
+// stopJobsOrWorlds stops the names as jobs first, and then the unknown ones as worlds.
 func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
 	var errs []error
 	others := &musterv1.StopRequest{Reason: s.request.GetReason(), ProcTimeoutNs: s.request.GetProcTimeoutNs()}
@@ -94,7 +95,7 @@ func (s *stopper) markForgotten(ctx context.Context) {
 		if w.GetResult() != musterv1.WorldStop_RESULT_UNKNOWN {
 			continue
 		}
-		if absent := lookup.FindAbsent(ctx, s.cluster, w.GetWorld(), 0); absent != nil && !absent.Waits() {
+		if absent := lookup.FindAbsent(ctx, s.cluster, w.GetWorld(), anyGeneration); absent != nil && !absent.Waits() {
 			w.Result = musterv1.WorldStop_RESULT_ALREADY_ENDED
 		}
 	}

@@ -48,7 +48,7 @@ func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 		name, err := lookup.CurrentName(ctx, cluster, arg)
 		if err == nil {
 			call := func() error { return requeue(ctx, p, cluster, name) }
-			err = lookup.OrAbsent(ctx, cluster, call(), name, 0, call)
+			err = lookup.OrAbsent(ctx, cluster, call(), name, anyGeneration, call)
 		}
 		failures = append(failures, err)
 		if err != nil && ctx.Err() != nil {

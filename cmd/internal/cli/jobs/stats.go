@@ -77,7 +77,8 @@ func (s *statsCommand) run(target string) error {
 		return parse.Usagef("--last %v is negative: give a length of time, such as 10m", s.last)
 	}
 	q := &s.request
-	q.Rank, q.WithinNs = rank, int64(s.last)
+	q.Rank = rank
+	q.WithinNs = int64(s.last)
 	if q.Points == 0 && s.globals.Output == "table" {
 		columns := cmp.Or(terminal.Size(s.cmd.OutOrStdout()).GetColumns(), defaultColumns)
 		q.Points = max(columns, 2*render.StatsMargin) - render.StatsMargin

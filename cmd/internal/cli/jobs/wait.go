@@ -19,6 +19,16 @@ import (
 	"muster/transport/client"
 )
 
+// `world wait` and `job wait` accept the same names. The way to wait depends on what a name means:
+//
+//	an array or a job of roles                       waitJob
+//	a task or a replica that has a world             waitFound
+//	one that has no world, or a job in the history   waitAbsent
+//	any other world                                  waitWorld
+//
+// With a generation, only the first and the last apply. `--for live` ignores the history.
+// `muster wait` is in wait_end.go.
+
 func newWorldWait(c *base.Globals) *cobra.Command {
 	f := &waitFlags{}
 	cmd := &cobra.Command{
@@ -35,8 +45,13 @@ can no longer become true, and with 4 after --timeout.`,
 		Args: oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return f.wait(c, cmd, args[0], func(ctx context.Context, cluster *client.Cluster, name string) (bool, error) {
-				view, err := cluster.View(ctx, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true, PageSize: 1})
-				return err == nil && len(view.GetWorlds()) == 0 && lookup.Job(ctx, cluster, &musterv1.JobsRequest{Job: name}) != nil, err
+				req := &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true, PageSize: 1}
+				view, err := cluster.View(ctx, req)
+				if err != nil || len(view.GetWorlds()) > 0 {
+					return false, err
+				}
+				isJob := lookup.Job(ctx, cluster, &musterv1.JobsRequest{Job: name}) != nil
+				return isJob, nil
 			})
 		},
 	}
@@ -155,7 +170,7 @@ func waitAbsent(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	req := &musterv1.FindJobRequest{Name: client.FoundName(absent.Found), Generation: absent.Found.Job.GetGeneration()}
 	for absent.Waits() {
 		select {
-		case <-ctx.Done():
+		case <-ctx.Done(): // the next call returns the error
 		case <-time.After(turnPause):
 		}
 		found, err := cluster.FindJob(ctx, req)
@@ -179,7 +194,8 @@ func waitAbsent(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 // waitJob waits for a condition and prints the result, or returns why the wait has failed.
 func waitJob(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, generation uint64, until client.Until) error {
 	job, err := cluster.WaitJob(ctx, name, generation, until)
-	status, why := render.ConditionText(job.GetCondition()), ""
+	status := render.ConditionText(job.GetCondition())
+	why := ""
 	if reason := job.GetCondition().GetReason(); reason != "" {
 		why = ": " + render.OneLine(reason)
 	}
@@ -233,7 +249,8 @@ func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, n
 // missedText returns how a world ended instead.
 func missedText(missed *client.Missed) string {
 	world := missed.World
-	text := fmt.Sprintf("job %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, render.StatusText(world))
+	text := fmt.Sprintf("job %s (generation %d) will not be %s: it is %s",
+		world.GetWorld(), world.GetGeneration(), missed.Until, render.StatusText(world))
 	if reason := world.GetCondition().GetReason(); reason != "" {
 		text += ": " + render.OneLine(reason)
 	}

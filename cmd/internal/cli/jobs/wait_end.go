@@ -75,6 +75,8 @@ func aboutJob(err error, found *musterv1.FindJobResponse) error {
 func waitAll(ctx context.Context, p render.Printer, cluster *client.Cluster, jobs []*musterv1.FindJobResponse) (failure, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Each function waits once, and keeps its result. The first ones begin in the background, and
+	// the second loop collects all results in order.
 	var ends []func() (*musterv1.FindJobResponse, error)
 	for _, found := range jobs {
 		end := sync.OnceValues(func() (*musterv1.FindJobResponse, error) { return cluster.WaitEnd(ctx, found) })

@@ -20,7 +20,9 @@ import (
 
 func NewWorld(c *base.Globals) *cobra.Command {
 	return base.Group("world", "Create and manage worlds",
-		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c), newWorldRestart(c), newWorldRunAgain(c), newWorldUpdate(c), newWorldSignal(c), newWorldDump(c), newWorldStop(c), newWorldDelete(c))
+		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c),
+		newWorldRestart(c), newWorldRunAgain(c), newWorldUpdate(c), newWorldSignal(c), newWorldDump(c),
+		newWorldStop(c), newWorldDelete(c))
 }
 
 // oneWorld accepts a single name of a world or a job, or the number of a job.
@@ -103,7 +105,8 @@ func newWorldLabel(c *base.Globals) *cobra.Command {
 				// Labels alone need newer rules. So the request repeats the spec where that is possible.
 				viewOmitsParts := fsm.HasCiphertexts(req.Spec) || req.Spec.Private
 				if viewOmitsParts || world.GetReplica() != nil {
-					req.Spec, req.LabelsOnly = &musterv1.WorldSpec{World: name}, true
+					req.Spec = &musterv1.WorldSpec{World: name}
+					req.LabelsOnly = true
 				}
 				return cluster.UpsertWorld(ctx, req)
 			}
@@ -154,7 +157,8 @@ func deleteByName(c *base.Globals, cmd *cobra.Command, arg string, expected, oth
 			return notFound // also from older servers, which would refuse the other kind in other words
 		}
 		err = other(ctx, c.Printer(cmd), cluster, name)
-		return lookup.OrAbsent(ctx, cluster, err, name, 0, func() error { return deleteWorld(ctx, c.Printer(cmd), cluster, name) })
+		again := func() error { return deleteWorld(ctx, c.Printer(cmd), cluster, name) }
+		return lookup.OrAbsent(ctx, cluster, err, name, anyGeneration, again)
 	})
 }
 

@@ -30,7 +30,7 @@ func newWorldGet(c *base.Globals) *cobra.Command {
 				if job := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name}); job != nil {
 					return printJob(ctx, c.Printer(cmd), cluster, job)
 				}
-				return lookup.OrAbsent(ctx, cluster, err, name, 0, show)
+				return lookup.OrAbsent(ctx, cluster, err, name, anyGeneration, show)
 			})
 		},
 	}

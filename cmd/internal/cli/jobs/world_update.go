@@ -21,6 +21,10 @@ import (
 	"muster/transport/client"
 )
 
+// An update has up to three steps. Those for the time limit and the priority restart nothing, and
+// come first. All other changes are one request that restarts the ranks. The steps are not atomic,
+// so the earlier changes stay if a later one fails.
+
 // fieldOfFlag names the fields of Exec whose flags can ask for the default again, as --cwd "" does.
 var fieldOfFlag = map[string]string{
 	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port", "mpi": "mpi",
@@ -127,7 +131,7 @@ func (f *worldUpdateFlags) update(
 		}
 		return c.Printer(cmd).Message(done.answer, func(t *render.Buffer) { t.WriteString(done.text) })
 	}
-	return lookup.OrAbsent(ctx, cluster, apply(), name, 0, apply)
+	return lookup.OrAbsent(ctx, cluster, apply(), name, anyGeneration, apply)
 }
 
 // updateJob is update for a job of several worlds, unless only its priority changes.
@@ -192,8 +196,9 @@ func restartUpdated(
 
 // updated is the changes that a command has made so far.
 type updated struct {
-	subject, text string
-	answer        proto.Message // of the restart, or else of the first change
+	subject string        // begins the sentence of explain, such as "the priority is"
+	text    string        // the lines to print
+	answer  proto.Message // of the restart, or else of the first change
 }
 
 // explain adds to an error what has changed nevertheless.
@@ -323,7 +328,8 @@ func updateWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.Res
 		return nil, fmt.Errorf("cannot update world %s: it does not exist, has ended, or has no program", req.World)
 	}
 	world := view.Worlds[0]
-	exec, dropped, err := fsm.MergeExec(world.Spec.Exec, req, func(*musterv1.SecretVariable) bool { return false })
+	keepsSecret := func(*musterv1.SecretVariable) bool { return false }
+	exec, dropped, err := fsm.MergeExec(world.Spec.Exec, req, keepsSecret)
 	if err != nil {
 		return nil, fmt.Errorf("world %s %w", req.World, err)
 	}

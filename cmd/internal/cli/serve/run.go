@@ -146,11 +146,12 @@ func (f *runFlags) leavesOuterCluster(c *base.Globals) bool {
 
 // spec returns the world to create.
 func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*musterv1.WorldSpec, error) {
+	const maxRanks = 1 << 24
 	switch {
 	case f.perNode == 0 || f.nodes.Min == 0:
 		return nil, parse.Usagef("-n and --nnodes must be at least 1")
-	case uint64(f.perNode)*uint64(f.nodes.Max) > 1<<24:
-		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes.Max, 1<<24)
+	case uint64(f.perNode)*uint64(f.nodes.Max) > maxRanks:
+		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes.Max, maxRanks)
 	case f.nodes.Max > 1 && f.world == "" && !ownCluster:
 		return nil, parse.Usagef("--nnodes %v needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", &f.nodes)
 	case f.nodes.Max > 1 && ownCluster && f.heads == "":
@@ -264,7 +265,7 @@ func (f *runFlags) output(cmd *cobra.Command, shared bool) (_ *terminal.Output, 
 	return terminal.NewOutput(cfg), nil
 }
 
-// findNodes takes from Slurm what no flag gives.
+// findNodes takes the defaults of --nnodes, --world and --head from the Slurm job, if there is one.
 func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 	if !ownCluster && f.heads != "" {
 		return parse.Usagef("--head makes a cluster for this job, and --servers or MUSTER_SERVERS names another one: give one of them")
@@ -280,7 +281,8 @@ func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 	if ownCluster || f.nodes.Max > 1 {
 		f.world = cmp.Or(f.world, f.slurm.World)
 	}
-	if f.nodes.Max == 1 || known < f.nodes.Min || known > f.nodes.Max {
+	matchesSlurm := f.nodes.Min <= known && known <= f.nodes.Max
+	if f.nodes.Max == 1 || !matchesSlurm {
 		return nil
 	}
 	if f.slurm.Later {
@@ -316,5 +318,6 @@ func (f *runFlags) warnOfFlags(cmd *cobra.Command, spec *musterv1.WorldSpec, own
 	base.WarnUnused(cmd, "tag", f.tag && f.noTag, "--no-tag overrides it")
 	base.WarnUnused(cmd, "tag", f.tag && !f.noTag && f.tty, "--tty prints the output of rank 0 as it is")
 	base.WarnUnused(cmd, "quiet-ranks", f.tty && slices.Contains(quiet, 0), "--tty prints the output of rank 0")
-	base.WarnUnused(cmd, "quiet-ranks", len(quiet) > 0 && slices.Min(quiet) >= ranks, fmt.Sprintf("the last rank of the job is %d", ranks-1))
+	namesNoRank := len(quiet) > 0 && slices.Min(quiet) >= ranks
+	base.WarnUnused(cmd, "quiet-ranks", namesNoRank, fmt.Sprintf("the last rank of the job is %d", ranks-1))
 }

@@ -69,7 +69,7 @@ func (f *imageFlags) resolvePaths(dir string, isNameTyped bool, typedMounts []st
 // parsedMounts keeps the last mount for each target, so that a role can override a default.
 func (f *imageFlags) parsedMounts() (mounts []*musterv1.Mount, _ error) {
 	for _, text := range f.mounts {
-		isOption := slices.Contains([]string{"ro", "rw", "z", "Z"}, text) // after a comma
+		isOption := slices.Contains([]string{"ro", "rw", "z", "Z"}, text) // the flag splits "a:b,ro" at the comma
 		if isOption || strings.HasPrefix(text, "type=") {
 			return nil, parse.Usagef("--mount %.80q is Docker's form: give SOURCE[:TARGET][:ro]", text)
 		}

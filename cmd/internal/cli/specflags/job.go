@@ -47,7 +47,9 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 			return placeOf(flag).Errorf("--%s: %w", flag, err)
 		}
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-			spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: flag == "after-any", OnlyFailure: flag == "after-failure"})
+			spec.After = append(spec.After, &musterv1.Dependency{
+				Name: name, AnyEnd: flag == "after-any", OnlyFailure: flag == "after-failure",
+			})
 		}
 		return nil
 	}
@@ -57,10 +59,12 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 // IsPrivate returns --private, which applies to all roles of a job.
 func (f *Submit) IsPrivate() bool { return f.world.private }
 
-// TakeJobRestarts notes whether a role restarts its job, and leaves the flags of one world.
+// TakeJobRestarts records and clears "on-failure: restart-job", which Request would refuse for a
+// world. Call it before Request.
 func (f *Submit) TakeJobRestarts() error {
 	if f.world.onFailure == RestartJob {
-		f.world.onFailure, f.world.restart.ofJob = "", true
+		f.world.onFailure = ""
+		f.world.restart.ofJob = true
 	}
 	if _, err := parse.OnFailure(f.world.onFailure); err != nil {
 		return fmt.Errorf("--on-failure %.80q: give stop, keep or %s", f.world.onFailure, RestartJob)

@@ -53,7 +53,7 @@ func (f *Program) Exec(cmd *cobra.Command, command []string) (*musterv1.Exec, er
 	case err != nil:
 		return nil, err
 	case image != nil && len(command) == 0:
-		command = []string{""}
+		command = []string{""} // an empty program stands for the entry point
 	case cmd.ArgsLenAtDash() < 0:
 		if flag := needsProgram.FirstGiven(cmd.Flags()); flag != nil {
 			return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag.Name)
@@ -82,26 +82,34 @@ func (f *Program) Describe(cmd *cobra.Command, command []string) (*musterv1.Exec
 	if err != nil {
 		return nil, err
 	}
-	var secrets []*musterv1.SecretVariable
+	secrets, err := f.readSecrets()
+	if err != nil {
+		return nil, err
+	}
+	exec := &musterv1.Exec{
+		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
+		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort),
+		SignalTo: musterv1.Exec_SignalTo(f.signalTo), Mpirun: f.mpirun, Jax: f.jax, NoTorchrun: f.noTorchrun,
+	}
+	f.applyMPI(cmd, exec)
+	warnOverridden(cmd, exec)
+	return exec, nil
+}
+
+// readSecrets returns the variables of this process that --secret-env names.
+func (f *Program) readSecrets() (secrets []*musterv1.SecretVariable, _ error) {
 	for _, name := range f.secrets {
 		if name == "MUSTER_TOKEN" {
 			return nil, parse.Usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
 		}
 		value, ok := os.LookupEnv(name)
 		if !ok {
-			name, _, _ = strings.Cut(name, "=")
+			name, _, _ = strings.Cut(name, "=") // the error must not show a value
 			return nil, parse.Usagef("--secret-env %s: export the variable, and give only its name", name)
 		}
 		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
 	}
-	exec := &musterv1.Exec{
-		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
-		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort), SignalTo: musterv1.Exec_SignalTo(f.signalTo),
-		Mpirun: f.mpirun, Jax: f.jax, NoTorchrun: f.noTorchrun,
-	}
-	f.applyMPI(cmd, exec)
-	warnOverridden(cmd, exec)
-	return exec, nil
+	return secrets, nil
 }
 
 // RegisterStartup adds the flags that `world update` lacks, since a world keeps them.

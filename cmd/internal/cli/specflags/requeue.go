@@ -8,8 +8,8 @@ package specflags
 //	all           all                 all
 //	rank, never   as given            a contradiction
 //
-// Restart.Apply refuses a contradiction. Two callers avoid it where --requeue is only a default:
-// sbatch omits the flag, and a job file drops the inherited key for a role with "restart: never".
+// Restart.Apply refuses a contradiction. Two callers avoid it by letting --restart win:
+// sbatch omits --requeue, and a job file drops an inherited one for a role with "restart: never".
 type RestartChoice struct {
 	Restart      string // the value of --restart, which is "never" by default
 	RestartGiven bool

@@ -24,7 +24,7 @@ type Resources struct {
 	processes uint32
 }
 
-// Register takes the defaults of --gpus and --time in words.
+// Register declares the flags. defaultGPUs and defaultTime describe two defaults in the help.
 func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultTime string) {
 	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank also sees those of the job's other ranks on its host, "+
 		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")",

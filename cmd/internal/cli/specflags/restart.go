@@ -23,7 +23,7 @@ type Restart struct {
 	standby, watchCollectives  bool
 
 	requeue   bool                    // World declares it, since only a pool has a queue
-	ofJob     bool                    // a failure for good restarts the job
+	ofJob     bool                    // the role has "on-failure: restart-job"
 	jobPolicy *musterv1.RestartPolicy // nil if the cluster can derive it
 
 	flags *pflag.FlagSet

@@ -21,6 +21,11 @@ import (
 	"muster/transport/input"
 )
 
+// This file checks the script of a command before the job waits in the queue. A script that cannot
+// run, such as one in UTF-16, is refused. One that only lacks its run bit gets its interpreter, so
+// ./train.py becomes "python3 ./train.py". A file that cannot be read here is no error, since it
+// may exist only on the hosts. The exception is --store-script, which needs its content.
+
 const (
 	// scriptReadTimeout is how long submit waits for the file of a program.
 	scriptReadTimeout = 3 * time.Second
@@ -41,7 +46,8 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 		info, err := os.Stat(path)
 		return err == nil && info.Mode().IsRegular()
 	}
-	name, startsInCopy := args[0], f.Upload != "" && f.world.program.cwd == ""
+	name := args[0]
+	startsInCopy := f.Upload != "" && f.world.program.cwd == ""
 	if startsInCopy && !isFile(name) {
 		name = input.Join(f.Upload, name)
 	}
@@ -82,7 +88,8 @@ func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandSc
 	if script.word == "" || isLauncher(script.word) {
 		script = f.scriptAmongArguments(log, typed)
 	} else if f.storeScript {
-		if other := f.scriptAmongArguments(log, typed[max(slices.Index(typed, script.word), 0):]); other.word != "" {
+		fromScript := typed[max(slices.Index(typed, script.word), 0):]
+		if other := f.scriptAmongArguments(log, fromScript); other.word != "" {
 			parse.Warn(log, fmt.Sprintf("--store-script stores %.200q, and not %.200q; --upload freezes both", script.word, other.word))
 		}
 	}
@@ -194,8 +201,9 @@ func (f *Submit) readFile(log io.Writer, path string) (head string, mayRun, foun
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), scriptReadTimeout)
 	defer cancel()
-	child := exec.CommandContext(ctx, "/bin/sh", "-c", `test -f "$1" || exit; test -x "$1"; echo $?; exec head -c "$2" <"$1"`,
-		"sh", path, strconv.Itoa(limit))
+	// The first line of the output is 0 for an executable file. The start of the file follows.
+	const probe = `test -f "$1" || exit; test -x "$1"; echo $?; exec head -c "$2" <"$1"`
+	child := exec.CommandContext(ctx, "/bin/sh", "-c", probe, "sh", path, strconv.Itoa(limit))
 	child.Env = []string{"PATH=/usr/bin:/bin:" + os.Getenv("PATH")}
 	read := make(chan []byte, 1)
 	go func() {

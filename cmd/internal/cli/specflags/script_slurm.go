@@ -31,7 +31,7 @@ func (f *Submit) warnOfSlurm(log io.Writer, command []string, s commandScript) {
 	if regexp.MustCompile(`(?m)^\s*#SBATCH`).MatchString(s.text) {
 		parse.Warn(log, fmt.Sprintf("the #SBATCH lines of %.200q have no effect; to run it as Slurm does: muster sbatch %.200[1]q", s.word))
 		script, _ := slurm.ReadScript(s.word, s.text) // sbatch reports the faults
-		printEquals(log, script.Settings)
+		printEquivalentFlags(log, script.Settings)
 		if script.Settings.Has("array") { // a program that the script starts may read it
 			variables = append(variables, "SLURM_ARRAY_TASK_ID")
 		}
@@ -51,7 +51,7 @@ func (f *Submit) warnOfSlurm(log io.Writer, command []string, s commandScript) {
 	}
 }
 
-func printEquals(log io.Writer, settings slurm.Settings) {
+func printEquivalentFlags(log io.Writer, settings slurm.Settings) {
 	flags, others := slurm.Translate(settings)
 	if len(flags) > 0 {
 		fmt.Fprintf(log, "  These flags mean the same: %s\n", strings.Join(flags, " "))

@@ -9,7 +9,7 @@ import (
 // A commandScript is the script that a command runs. It is the program, or else an argument of it,
 // as in "python3 -u train.py". Its zero value means that the command has none on this machine.
 type commandScript struct {
-	word string // of the command
+	word string // the word of the command that names the script
 	text string // only its start, unless the script is to be stored
 }
 
@@ -19,7 +19,9 @@ func (f *Submit) scriptAmongArguments(log io.Writer, command []string) commandSc
 		if word == "-c" || word == "-m" { // the later words belong to code or to a module
 			break
 		}
-		if ending := filepath.Ext(word); interpreters[ending] == "" && ending != ".sbatch" && ending != ".slurm" {
+		ending := filepath.Ext(word)
+		isNamedLikeScript := interpreters[ending] != "" || ending == ".sbatch" || ending == ".slurm"
+		if !isNamedLikeScript {
 			continue
 		}
 		if text, _, found := f.readFile(log, word); found {

@@ -64,5 +64,6 @@ func ParseSignal(text string) Signal {
 	if n, err := parse.Count(text, math.MaxUint8); err == nil {
 		text = Signal(n).Name()
 	}
-	return Signal(1 + slices.Index(signalNames, strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "SIG")))
+	name := strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "SIG")
+	return Signal(1 + slices.Index(signalNames, name))
 }

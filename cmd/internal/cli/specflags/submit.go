@@ -97,7 +97,7 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
 	cmd.Flags().Lookup("procs").Usage = "total number of ranks; unlike in 'muster run', not per machine"
 	base.DescribeDefault(cmd, "procs", "1")
-	_ = cmd.Flags().MarkHidden("open") // it excludes a program, and says so
+	_ = cmd.Flags().MarkHidden("open") // submit only refuses it, since it excludes a program
 }
 
 // Request checks the flags and arguments. The result lacks the upload.
@@ -144,7 +144,8 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	}
 	req.Spec.Ulimits = f.Ulimits()
 	if f.storeScript {
-		exec.Script, f.Script = script.word, []byte(script.text)
+		exec.Script = script.word
+		f.Script = []byte(script.text)
 	}
 	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec, f.Script)
 	return req, err
@@ -184,8 +185,14 @@ func workingDirectory() (string, error) {
 	return here, nil
 }
 
-// splitName returns --name as a request has it. A final "-%j" needs no afterNumber, which older
-// clusters would refuse.
+// splitName splits --name at the %j that stands for the job's number. A final "-%j" needs no
+// afterNumber, which older clusters would refuse.
+//
+//	--name      name    numbered   afterNumber
+//	not given   ""      true       nil
+//	train       train   false      nil
+//	train-%j    train   true       nil
+//	run%j-a     run     true       "-a"
 func (f *Submit) splitName(cmd *cobra.Command) (name string, numbered bool, afterNumber *string, err error) {
 	name, after, numbered := strings.Cut(f.Name, "%j")
 	if stem, ok := strings.CutSuffix(name, "-"); numbered && ok && after == "" {
@@ -269,7 +276,7 @@ func (f *Submit) Check(req *musterv1.UpsertWorldRequest) error {
 		return parse.Usagef("--upload %.200q: there is no such directory; give one that exists", f.Upload)
 	}
 	req = proto.CloneOf(req)
-	req.Meta = &musterv1.RequestMeta{Id: make([]byte, 16)}
+	req.Meta = &musterv1.RequestMeta{Id: make([]byte, 16)} // a stand-in for the id that the client adds
 	err := form.Check(req)
 	if refusal := client.RefusalOf(err); refusal != nil {
 		return parse.Usagef("%s: %s", cmp.Or(flagOfField[refusal.GetField()], refusal.GetField()), RefusalText(refusal))

@@ -19,8 +19,9 @@ import (
 
 // noteDevices points to --gpus if ranks with --devices may share a host.
 func noteDevices(cmd *cobra.Command, spec *musterv1.WorldSpec) {
-	several := slices.ContainsFunc(spec.GetShape().GetDims(), func(dim uint32) bool { return dim > 1 }) || spec.GetElastic() != nil
-	if spec.GetExec().GetDevicesPerProc() > 0 && several && spec.GetProcsPerHost() != 1 {
+	hasSeveralRanks := slices.ContainsFunc(spec.GetShape().GetDims(), func(dim uint32) bool { return dim > 1 })
+	mayShareHost := (hasSeveralRanks || spec.GetElastic() != nil) && spec.GetProcsPerHost() != 1
+	if spec.GetExec().GetDevicesPerProc() > 0 && mayShareHost {
 		fmt.Fprintln(cmd.ErrOrStderr(), "muster: note: with --devices, each rank sees only its own GPUs; "+
 			"programs for torchrun select theirs by LOCAL_RANK, and need --gpus")
 	}
@@ -67,8 +68,9 @@ func WarnOfRun(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 	}
 }
 
-// WarnOfNewWorld is warnOfGPUVariables for a world of the pool. Without --gpus, the result depends
-// on a setting. It ignores errors, since the request for the world reports them.
+// WarnOfNewWorld warns of a grace that the cluster may cut, and of variables that select GPUs in
+// vain. Without --gpus, that depends on a setting of the cluster. It ignores errors, since the
+// request for the world reports them.
 func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) {
 	warnOfLongGrace(ctx, cmd, cluster, spec)
 	switch {

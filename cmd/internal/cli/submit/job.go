@@ -27,11 +27,13 @@ func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []
 		return parse.Usagef("give the program after --, such as: muster submit --array 0-9 -- python3 trial.py; --name names the job")
 	}
 	var log strings.Builder
-	plan, err := jobfile.Load(cmd, c.Args[:len(c.Args)-len(command)], command, &log)
+	beforeCommand := c.Args[:len(c.Args)-len(command)]
+	plan, err := jobfile.Load(cmd, beforeCommand, command, &log)
 	if err != nil {
 		return err
 	}
-	fmt.Fprint(cmd.ErrOrStderr(), strings.Join(distinct(slices.Collect(strings.Lines(log.String()))), "")) // roles repeat warnings
+	warnings := distinct(slices.Collect(strings.Lines(log.String()))) // roles repeat them
+	fmt.Fprint(cmd.ErrOrStderr(), strings.Join(warnings, ""))
 	for _, role := range fsm.RolesAfterEnd(plan.Request.Spec) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "muster: warning: role %s can never start: it waits until all primary roles have completed, "+
 			"which ends the job; add it to primary\n", role)
@@ -47,7 +49,8 @@ func distinct(texts []string) (kept []string) {
 	seen := map[string]bool{"": true}
 	for _, text := range texts {
 		if !seen[text] {
-			seen[text], kept = true, append(kept, text)
+			seen[text] = true
+			kept = append(kept, text)
 		}
 	}
 	return kept

@@ -122,7 +122,8 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 func (s *shell) checkHosts(ctx context.Context) error {
 	accepts := func(h *musterv1.HostView) bool { return slices.Contains(h.GetSpec().GetFeatures(), featureExec) }
 	var refusal error
-	for q := (&musterv1.HostsRequest{PageSize: 50}); ; {
+	q := &musterv1.HostsRequest{PageSize: 50}
+	for {
 		page, err := s.cluster.Hosts(ctx, q)
 		if err != nil || slices.ContainsFunc(page.Hosts, accepts) {
 			return err
@@ -145,7 +146,8 @@ func (s *shell) defaultTime(ctx context.Context) (int64, error) {
 	}
 	teams, err := s.cluster.Teams(ctx, &musterv1.TeamsRequest{})
 	for _, team := range teams.GetTeams() {
-		if team.Team == me.GetGrant().GetTeam() && cmp.Or(team.Limits.GetDefaultTimeNs(), team.Limits.GetMaxTimeNs()) != 0 {
+		hasLimit := team.Limits.GetDefaultTimeNs() != 0 || team.Limits.GetMaxTimeNs() != 0
+		if team.Team == me.GetGrant().GetTeam() && hasLimit {
 			return 0, nil
 		}
 	}

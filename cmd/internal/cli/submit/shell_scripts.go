@@ -18,8 +18,9 @@ set -- "${MUSTER_PREEMPTED%/*}/shell" "$@"
 command -p mkfifo -m 600 "$1" 2>/dev/null
 `
 
-// placeholderScript is the program of the ranks. A brief writer ends the wait for a shell that
-// never comes. The last pauses let a shell save its history, before the end of the rank kills it.
+// placeholderScript is the program of the ranks. If no shell comes, a background process opens and
+// closes the FIFO after 60 s, which ends the wait. The pauses of 1 s let a shell save its history,
+// before the end of the rank kills it.
 const placeholderScript = `PATH=/usr/bin:/bin:$PATH
 [ "${MUSTER_RANK:-$RANK}" = 0 ] || exec sleep 2147483647
 ` + makeFIFO + `{ sleep 60; : >"$1"; } &
@@ -58,14 +59,15 @@ func lacksTools(world *musterv1.WorldView) bool {
 	return world.GetSpec().GetExec().GetImage() != nil && exit.GetCode() == 127 && exit.GetFailure() == ""
 }
 
-// setPlaceholder makes placeholderScript the program of a world. Its first words are for lists of
-// jobs.
+// setPlaceholder makes placeholderScript the program of a world. It begins with the no-op
+// ": muster shell", by which people recognize it in a list of jobs.
 func setPlaceholder(spec *musterv1.WorldSpec) {
 	script := placeholderScript
 	if spec.Exec.Image != nil {
 		script = checkTools + script
 	}
-	spec.Exec.Program, spec.Exec.Args = "/bin/sh", []string{"-c", ": muster shell\n" + script}
+	spec.Exec.Program = "/bin/sh"
+	spec.Exec.Args = []string{"-c", ": muster shell\n" + script}
 	if fsm.MaxSize(spec) > 1 { // the other ranks never end by themselves
 		spec.FinishWithinNs = int64(5 * time.Second)
 	}

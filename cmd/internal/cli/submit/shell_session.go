@@ -36,7 +36,9 @@ const (
 
 var errGone = errors.New("is gone: it was deleted, or a state without it was restored; open a new shell")
 
-// A shell is one run of `muster shell`.
+// A shell is one run of `muster shell`. It creates a job, waits until rank 0 runs, attaches the
+// terminal to an exec beside that rank, and finally stops the job. shell_scripts.go describes how
+// the job ends if this process cannot stop it.
 type shell struct {
 	c          *base.Globals
 	cmd        *cobra.Command
@@ -92,7 +94,9 @@ func (s *shell) attend(ctx context.Context) error {
 // is quick at first, since an idle pool starts a job within milliseconds.
 func (s *shell) poll(ctx context.Context, done func(*musterv1.WorldView, *musterv1.ProcView) bool) error {
 	q := &musterv1.ViewRequest{Worlds: []string{s.name}, Generation: s.generation, IncludeEnded: true, Ranks: []uint32{0}}
-	for began := time.Now(); ; {
+	const firstPause, maxPause = 10 * time.Millisecond, 2 * time.Second
+	began := time.Now()
+	for {
 		view, err := s.cluster.View(ctx, q)
 		if err != nil {
 			return err
@@ -100,13 +104,15 @@ func (s *shell) poll(ctx context.Context, done func(*musterv1.WorldView, *muster
 		if len(view.Worlds) == 0 {
 			return base.WithCode(base.ExitHostFault, fmt.Errorf("job %s %w", s.name, errGone))
 		}
-		if world := view.Worlds[0]; done(world, cmp.Or(world.Procs...)) {
+		world := view.Worlds[0]
+		rank0 := cmp.Or(world.Procs...) // nil if the view has none
+		if done(world, rank0) {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(min(10*time.Millisecond+time.Since(began)/10, 2*time.Second)):
+		case <-time.After(min(firstPause+time.Since(began)/10, maxPause)):
 		}
 	}
 }
@@ -183,7 +189,7 @@ func (s *shell) awaitEnd(ctx context.Context, exit error) (cause error) {
 			return true
 		case isEnding(world), world.FirstCause != nil, world.Attempt != s.attempt:
 			cause = s.ended(world)
-		case rank.GetAssignment().GetOrder() != s.order: // these two leave no cause
+		case rank.GetAssignment().GetOrder() != s.order: // neither a restart of the rank nor a restore leaves a cause
 			cause = base.WithCode(base.ExitHostFault,
 				fmt.Errorf("%s has ended: its rank 0 was restarted, or an earlier state was restored; open a new shell", s.name))
 		}
@@ -199,8 +205,11 @@ func (s *shell) awaitEnd(ctx context.Context, exit error) (cause error) {
 }
 
 func isEnding(world *musterv1.WorldView) bool {
-	status := world.GetCondition().GetStatus()
-	return status == musterv1.Status_STATUS_STOPPING || status == musterv1.Status_STATUS_STOPPED || status == musterv1.Status_STATUS_FAILED
+	switch world.GetCondition().GetStatus() {
+	case musterv1.Status_STATUS_STOPPING, musterv1.Status_STATUS_STOPPED, musterv1.Status_STATUS_FAILED:
+		return true
+	}
+	return false
 }
 
 // ended returns the error for a job that has ended before its shell.

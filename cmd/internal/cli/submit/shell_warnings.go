@@ -69,7 +69,8 @@ func (w *shellWarnings) ofDrain(world *musterv1.WorldView, hosts []*musterv1.Hos
 		return ""
 	}
 	host := nextDrained(world, hosts)
-	plan, left := host.GetScheduling(), time.Duration(host.GetDrainInNs())
+	plan := host.GetScheduling()
+	left := time.Duration(host.GetDrainInNs())
 	before := w.drain
 	w.drain = drainWarning{}
 	if host != nil {

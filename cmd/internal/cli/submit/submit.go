@@ -72,7 +72,7 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 	if err != nil {
 		return err
 	}
-	// For these flags, a server would name the field instead.
+	// A server's refusal would name a field of the spec. For these flags, Check names the flag.
 	if slices.ContainsFunc([]string{"log-file", "error-file", "hosts", "avoid-hosts", "mount"}, cmd.Flags().Changed) {
 		if err := f.Check(req); err != nil {
 			return err
@@ -86,7 +86,8 @@ func runSubmit(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, args []
 
 // IsJob reports whether the flags of submit ask for more than a single world.
 func IsJob(cmd *cobra.Command) bool {
-	return slices.ContainsFunc([]string{"file", "array", "after", "after-any", "after-failure", "after-namesakes"}, cmd.Flags().Changed)
+	jobFlags := []string{"file", "array", "after", "after-any", "after-failure", "after-namesakes"}
+	return slices.ContainsFunc(jobFlags, cmd.Flags().Changed)
 }
 
 func submitWorld(
@@ -110,7 +111,7 @@ func submitWorld(
 	}.report(c, cmd, f.Wait)
 }
 
-// newerSettings has the words of users for the fields that older clusters refuse.
+// newerSettings maps the fields that older clusters refuse to the flags or keys that set them.
 var newerSettings = map[string]string{
 	"log_file": "--log-file", "requeue_at_limit": "--requeue-at-limit", "max_failed": "--max-failed", "private": "--private",
 	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",

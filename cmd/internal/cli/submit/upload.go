@@ -21,7 +21,7 @@ import (
 )
 
 // uploadDirectory stores a frozen copy of a directory in the cluster, unless that has it already.
-// ctx should have no deadline: --timeout limits each question, and a transfer goes on while it
+// ctx should have no deadline: --timeout limits each query, and a transfer goes on while it
 // makes progress.
 func uploadDirectory(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, dir string, program *musterv1.Exec,
@@ -32,7 +32,7 @@ func uploadDirectory(
 		defer cancel()
 		return cluster.FindArchive(ctx, &musterv1.FindArchiveRequest{Hash: hash})
 	}
-	found, err := find(nil)
+	found, err := find(nil) // only to learn the cluster's limit on the size
 	if err != nil {
 		return nil, err
 	}
@@ -41,11 +41,7 @@ func uploadDirectory(
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
 	}
 	errs := cmd.ErrOrStderr()
-	for _, word := range append([]string{program.GetProgram()}, program.GetArgs()...) {
-		if program.GetWorkingDirectory() == "" && word != program.GetScript() && listing.Omits(word) {
-			parse.Warn(errs, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
-		}
-	}
+	warnOfOmittedFiles(errs, listing, program)
 	packed, a, err := packListing(ctx, listing, errs)
 	if err != nil {
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
@@ -71,6 +67,16 @@ func uploadDirectory(
 	}
 	fmt.Fprintf(errs, "Uploaded %s (%s).\n", dir, content)
 	return &musterv1.Upload{Hash: a.GetHash()}, nil
+}
+
+// warnOfOmittedFiles warns if a program starts in the upload, and names a file that is not in it.
+func warnOfOmittedFiles(errs io.Writer, listing *archive.Listing, program *musterv1.Exec) {
+	startsInCopy := program.GetWorkingDirectory() == ""
+	for _, word := range append([]string{program.GetProgram()}, program.GetArgs()...) {
+		if startsInCopy && word != program.GetScript() && listing.Omits(word) {
+			parse.Warn(errs, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
+		}
+	}
 }
 
 // packListing writes an archive into a file without a name, which even a kill does not leave
@@ -113,10 +119,13 @@ func newUploadBar(out io.Writer, step string, total uint64) *uploadBar {
 }
 
 func (b *uploadBar) show(done int64) {
-	if since := time.Since(b.last); since < base.BarInterval || !b.isTerminal && since < lineInterval {
+	since := time.Since(b.last)
+	isTooSoonForLine := !b.isTerminal && since < lineInterval
+	if since < base.BarInterval || isTooSoonForLine {
 		return
 	}
-	b.last, b.drawn = time.Now(), b.isTerminal
+	b.last = time.Now()
+	b.drawn = b.isTerminal
 	amount := archive.SizeText(uint64(done)) + " of " + archive.SizeText(b.total)
 	if !b.isTerminal {
 		fmt.Fprintf(b.out, "%s: %s\n", b.step, amount)

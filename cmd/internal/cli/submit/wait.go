@@ -88,12 +88,14 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 // jobOutcome returns nil for a completed job, else an error with the exit code of its first cause.
 func jobOutcome(job *musterv1.JobView) error {
 	c := job.GetCondition()
-	like := &musterv1.WorldView{Condition: &musterv1.Condition{Status: c.GetStatus(), Reason: render.OneLine(c.GetReason())}}
-	like.Spec = &musterv1.WorldSpec{Private: job.GetPrivate()}
-	if c.GetStatus() == musterv1.Status_STATUS_FAILED { // otherwise the job has survived that cause
-		like.FirstCause = job.GetFirstCause()
+	asWorld := &musterv1.WorldView{
+		Condition: &musterv1.Condition{Status: c.GetStatus(), Reason: render.OneLine(c.GetReason())},
+		Spec:      &musterv1.WorldSpec{Private: job.GetPrivate()},
 	}
-	if err := outcome(like); err != nil {
+	if c.GetStatus() == musterv1.Status_STATUS_FAILED { // otherwise the job has survived that cause
+		asWorld.FirstCause = job.GetFirstCause()
+	}
+	if err := outcome(asWorld); err != nil {
 		return base.WithJobCode(fmt.Errorf("job %s: %w", job.GetJob(), err))
 	}
 	return nil
@@ -109,9 +111,11 @@ func worldOutcome(world *musterv1.WorldView) error {
 
 // outcome adds to launch.Outcome the failure of a private world, which only its last line has.
 func outcome(world *musterv1.WorldView) error {
-	err, exit := launch.Outcome(world), world.GetFirstCause().GetExit()
+	err := launch.Outcome(world)
+	exit := world.GetFirstCause().GetExit()
 	lines := exit.GetLastLines()
-	why, isFailure := strings.CutPrefix(lines[strings.LastIndexByte(lines, '\n')+1:], "muster: ")
+	lastLine := lines[strings.LastIndexByte(lines, '\n')+1:]
+	why, isFailure := strings.CutPrefix(lastLine, "muster: ")
 	if err != nil && world.GetSpec().GetPrivate() && isFailure {
 		return fmt.Errorf("%w: %s", err, render.OneLine(why))
 	}
