@@ -13,4 +13,5 @@
 //	ids.go      ids such as 7_[0-9%2]
 //	job_*.go    jobs as rows in Slurm's terms, and the calls that read them
 //	layout.go   the formats of squeue and sinfo
+//	units.go    dates, durations and sizes as Slurm writes them
 package batch

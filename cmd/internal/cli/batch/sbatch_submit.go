@@ -6,30 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"muster/cmd/internal/cli/jobfile"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/cli/submit"
-	"muster/cmd/internal/parse"
 	"muster/cmd/internal/slurm"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
-
-// A submission becomes a request in two steps. First `muster submit` reads a command line with the
-// #MUSTER lines, the name, the time limit and the dependencies. Then complete adds what no flag of
-// submit can say, or would say with warnings about ranks.
-
-// placeholder is the program in that command line. submit would read a real script.
-const placeholder = "batch"
 
 // notInMusterLines has the flags of submit that an option of sbatch replaces, or that make no sense
 // for a batch script.
@@ -171,174 +160,4 @@ func (s *submission) findDependencies(ctx context.Context, cluster *client.Clust
 		words = append(words, flags[d.Kind], cmp.Or(found.GetPart().GetWorld(), found.Job.Job))
 	}
 	return words, nil
-}
-
-// A request is for a single world, or for a job of one role if it has dependencies or is an array.
-type request struct {
-	submit.Request
-	spec *musterv1.WorldSpec // of that world or role
-}
-
-// ownFlags returns the flags of submit that stand for options of sbatch. words has the other flags.
-func (s *submission) ownFlags(words []string) []string {
-	const maxStem = 24 // it leaves room for the names of an array's tasks
-	own := []string{"--export=NONE"}
-	asked, _, _ := parseAsSubmit(words, io.Discard) // request reports the error
-	if s.given.Has("job-name") || !asked.IsPrivate() {
-		stem := strings.TrimSuffix(s.batch.Name, path.Ext(s.batch.Name))
-		own = append(own, "--name", parse.NameOfCommand([]string{strings.ReplaceAll(stem, "/", "-")}, maxStem)+"-%j")
-	}
-	if s.limit != 0 {
-		own = append(own, "--time", s.limit.String())
-	}
-	if s.array != nil {
-		own = append(own, "--array=0") // request sets the real indexes
-	}
-	if s.requeues(words) {
-		own = append(own, "--requeue")
-	}
-	return own
-}
-
-// request returns the request for the job. words are further flags of submit.
-func (s *submission) request(k *call, words []string, placement slurm.Placement) (r *request, err error) {
-	words = slices.Concat(s.ownFlags(words), words)
-	r = &request{}
-	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
-	r.Flags = flags
-	if err != nil {
-		return nil, s.ofFlags(err)
-	}
-	if !submit.IsJob(cmd) {
-		r.World, err = flags.Request(cmd, []string{placeholder})
-		if err != nil {
-			return nil, s.ofFlags(err)
-		}
-		r.spec = r.World.Spec
-		r.World.Spec.Environment = s.environment
-		r.World.Labels = s.complete(r, r.World.Labels, placement)
-		return r, s.ofFlags(flags.Check(r.World))
-	}
-	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
-	if err != nil {
-		return nil, s.ofFlags(err)
-	}
-	job := r.Job.Request.Spec
-	if s.array != nil {
-		job.Array.Ranges, job.Array.AtOnce = s.array.Ranges, s.array.AtOnce
-	}
-	r.spec = job.Roles[0].World
-	job.Environment = s.environment
-	job.Roles[0].Labels = s.complete(r, job.Roles[0].Labels, placement)
-	return r, nil
-}
-
-// ofFlags adds to an error of submit where its flags were written.
-func (s *submission) ofFlags(err error) error {
-	if err == nil || len(s.script.Muster) == 0 {
-		return err
-	}
-	return fmt.Errorf("%s: %w", s.script.Muster[0].Origin, err)
-}
-
-// requeues reports whether the job runs again after a lost host. words are the flags of submit.
-func (s *submission) requeues(words []string) bool {
-	flags, _, _ := parseAsSubmit(words, io.Discard) // request reports the error
-	if !flags.AllowsRequeue() {
-		return false
-	}
-	for _, setting := range slices.Backward(s.given) {
-		if setting.Name == "requeue" || setting.Name == "no-requeue" {
-			return setting.Name == "requeue"
-		}
-	}
-	return true
-}
-
-// complete makes the spec of a request that of a batch job, and returns its labels.
-func (s *submission) complete(r *request, labels []*musterv1.Label, placement slurm.Placement) []*musterv1.Label {
-	share := s.size.ShareOn(placement.Nodes)
-	s.completeSpec(r.spec, placement, share)
-	s.completeBatch(placement, share)
-	s.completeExec(r)
-	return withLabels(labels, s.labels(r, share.CPUs*placement.Nodes))
-}
-
-// completeSpec gives a spec its hosts and limits. Each node is one rank, which holds its share.
-func (s *submission) completeSpec(spec *musterv1.WorldSpec, placement slurm.Placement, share slurm.Share) {
-	spec.Shape = &musterv1.Shape{Dims: []uint32{uint32(placement.Nodes)}}
-	spec.ProcsPerHost = 1
-	spec.DistinctHosts = true
-	// An excessive amount is cut to just above its limit, so that it is refused and cannot overflow.
-	spec.Resources = &musterv1.Resources{
-		Gpus:         new(uint32(share.GPUs)),
-		MilliCpus:    uint32(min(share.CPUs*milliPerCPU, fsm.MaxMilliCPUs+1)),
-		MemoryBytes:  uint64(min(share.Memory, fsm.MaxMemory/megabyte+1)) * megabyte,
-		MaxProcesses: spec.Resources.GetMaxProcesses(),
-	}
-	spec.WholeHosts = s.given.Has("exclusive") && s.given.Value("exclusive") == ""
-	spec.Hosts, spec.AvoidHosts = s.size.Hosts, s.size.Excluded
-	spec.On = withLabels(spec.On, placement.Labels)
-	spec.Warn = s.warn
-	spec.Ulimits = client.OwnUlimits()
-}
-
-// completeBatch adds the facts that depend on the placement to the description for the nodes.
-func (s *submission) completeBatch(placement slurm.Placement, share slurm.Share) {
-	b := &s.batch
-	b.Tasks = s.size.TasksOn(placement.Nodes)
-	b.GPUs = share.GPUs
-	b.Partition = cmp.Or(placement.Labels[slurm.PartitionLabel], b.Partition)
-	b.NamesHosts = b.Tasks > 1 || strings.Contains(s.script.Text, "NODELIST") || strings.Contains(s.script.Text, "show hostname")
-	if s.size.CountsTasks() {
-		b.Variables["SLURM_NTASKS"] = strconv.Itoa(b.Tasks)
-		b.Variables["SLURM_NPROCS"] = strconv.Itoa(b.Tasks)
-	}
-}
-
-// completeExec replaces the placeholder by the script, and stores s.batch in a variable.
-func (s *submission) completeExec(r *request) {
-	exec := r.spec.Exec
-	s.noteMounts(exec.Image)
-	exec.Steps = true
-	exec.Script = s.command[0]
-	exec.Program = s.command[0]
-	exec.Args = s.command[1:]
-	exec.Variables = withLabels(exec.Variables, map[string]string{slurm.BatchVariable: s.batch.Encode()})
-	if r.Flags.Upload == "" || s.given.Has("chdir") {
-		exec.WorkingDirectory = s.dir
-	}
-}
-
-// labels returns the labels that squeue and sacct read. cpus is the total of all nodes.
-func (s *submission) labels(r *request, cpus int) map[string]string {
-	b := &s.batch
-	title := b.Name
-	if r.Flags.IsPrivate() {
-		title = cmp.Or(s.given.Value("job-name"), specflags.PrivateName) // the name of a script is private
-	}
-	return map[string]string{
-		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(cpus), slurm.LabelPartition: b.Partition,
-		slurm.LabelUser: unixName(), slurm.LabelAccount: b.Account, slurm.LabelComment: s.given.Value("comment"),
-	}
-}
-
-// withLabels returns sorted labels with further ones, except those without a value.
-func withLabels(labels []*musterv1.Label, more map[string]string) []*musterv1.Label {
-	labels = slices.DeleteFunc(labels, func(l *musterv1.Label) bool { return more[l.Key] != "" })
-	for key, value := range more {
-		if value != "" {
-			labels = append(labels, &musterv1.Label{Key: key, Value: value})
-		}
-	}
-	slices.SortFunc(labels, func(a, b *musterv1.Label) int { return cmp.Compare(a.Key, b.Key) })
-	return labels
-}
-
-func (r *request) send(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
-	created, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.Create)
-	if r.Job != nil {
-		return created.Job.GetJob(), created.Job.GetGeneration(), err
-	}
-	return created.World.GetWorld(), created.World.GetGeneration(), err
 }
