@@ -25,7 +25,7 @@ type agentFlags struct {
 	advertise, portRange, logDir, logLevel string
 	logBytes                               int64
 	grace                                  time.Duration
-	oneGPUList                             bool // only of host
+	oneGPUList                             bool // Only `muster host` has this flag.
 	gpus                                   gpu.Options
 	images                                 imageFlags
 }
@@ -45,9 +45,9 @@ const (
 	defaultLogBytes = 64 << 20
 )
 
-// config returns the part of an agent's configuration that these flags determine. An empty host
-// name means the host name.
-func (f *agentFlags) config(name, host string, servers []string, log io.Writer) (cfg agent.Config, err error) {
+// config returns the part of an agent's configuration that these flags determine. If host is
+// empty, the host takes the name of the machine.
+func (f *agentFlags) config(loggerName, host string, servers []string, log io.Writer) (cfg agent.Config, err error) {
 	cfg = agent.Config{Name: host, Grace: f.grace, FollowName: host == "", FollowAddress: f.advertise == ""}
 	cfg.Surplus = hardware.FindSurplusVariables(f.oneGPUList)
 	if f.grace < 0 {
@@ -56,23 +56,28 @@ func (f *agentFlags) config(name, host string, servers []string, log io.Writer) 
 	if f.logBytes < 0 {
 		return cfg, parse.Usagef("--log-bytes %d: give 0 or more", f.logBytes)
 	}
-	if cfg.GPUs, err = f.gpuOptions(); err != nil {
+	cfg.GPUs, err = f.gpuOptions()
+	if err != nil {
 		return cfg, err
 	}
-	if cfg.Ports, err = machine.ParsePorts(f.portRange); err != nil {
+	cfg.Ports, err = machine.ParsePorts(f.portRange)
+	if err != nil {
 		return cfg, parse.Usagef("--port-range: %w", err)
 	}
-	if cfg.Logger, err = newLogger(name, f.logLevel, log); err != nil {
+	cfg.Logger, err = newLogger(loggerName, f.logLevel, log)
+	if err != nil {
 		return cfg, err
 	}
 	if cfg.Name == "" {
-		if cfg.Name, err = os.Hostname(); err != nil {
+		cfg.Name, err = os.Hostname()
+		if err != nil {
 			return cfg, fmt.Errorf("read the host name of this machine: %w", err)
 		}
 	}
 	cfg.Advertise, err = advertisedAddress(f.advertise, servers)
 	if address, _ := netip.ParseAddr(cfg.Advertise); address.IsLoopback() {
-		cfg.Logger.Warn("ranks on other machines cannot reach rank 0 on this one, which has a loopback address only: give --advertise", "address", cfg.Advertise)
+		cfg.Logger.Warn("ranks on other machines cannot reach rank 0 on this one, which has a loopback address only: give --advertise",
+			"address", cfg.Advertise)
 	}
 	return cfg, err
 }
@@ -88,7 +93,9 @@ func advertisedAddress(advertise string, servers []string) (string, error) {
 	if _, err := netip.ParseAddr(advertise); err == nil || hostName.MatchString(advertise) {
 		return advertise, nil
 	}
-	if host, port, _ := input.HostPort(advertise); port == "" && (hostName.MatchString(host) || strings.Contains(host, ":")) {
+	host, port, _ := input.HostPort(advertise)
+	isNameOrIPv6 := hostName.MatchString(host) || strings.Contains(host, ":")
+	if port == "" && isNameOrIPv6 {
 		return host, nil
 	}
 	return "", parse.Usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port; "+

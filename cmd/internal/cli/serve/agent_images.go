@@ -23,7 +23,7 @@ const runImageDir = "/var/tmp"
 type imageFlags struct {
 	dir, cdiDir string
 	bound       int64
-	mounts      []string // only of host
+	mounts      []string // Only `muster host` has this flag.
 }
 
 func (f *imageFlags) register(cmd *cobra.Command, defaultDir string) {
@@ -46,7 +46,8 @@ func (f *imageFlags) engine(stateDir string) (_ images.Engine, err error) {
 	}
 	local := &images.Local{Bound: uint64(f.bound), NVIDIA: gpu.HasNVIDIA(), Transient: stateDir == ""}
 	if f.cdiDir != "" {
-		local.CDIDirs, local.NVIDIA = []string{f.cdiDir}, true
+		local.CDIDirs = []string{f.cdiDir}
+		local.NVIDIA = true
 	}
 	for _, text := range f.mounts {
 		mount, err := image.ParseMount(text)

@@ -83,7 +83,8 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 		Version: version, Settings: settings, UnsetSettings: f.settings.unset(),
 		Keys: access.Keys, OpenMetrics: f.openMetrics, Timeout: f.electionTimeout,
 	}
-	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
+	cfg.Logger, err = newLogger("", f.logLevel, log)
+	if err != nil {
 		return err
 	}
 	local, err := node.StartLocal(devNodes, f.port, f.dataDir, cfg)
@@ -115,7 +116,8 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 		console = "http://" + local.Addresses[0] + "/"
 	}
 	fmt.Fprintf(out, "A cluster of %d nodes is ready after %v; node %s leads. Ctrl-C ends it. In another terminal:\n\n"+
-		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\nThe console is at %s\n",
+		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\n"+
+		"The console is at %s\n",
 		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.Addresses, ","), console)
 	if len(hardware.Devices()) > 0 {
 		fmt.Fprintln(out, "Give --gpus to each world that needs GPUs.")
@@ -130,14 +132,19 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 	if err != nil {
 		return nil, err
 	}
-	cfg.Client, cfg.State, cfg.AnyName = c, statedir.None(), true
+	cfg.Client = c
+	cfg.State = statedir.None()
+	cfg.AnyName = true
 	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: hardware.Devices()}
-	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
+	cfg.Output, err = f.logBound.logs(f.logDir)
+	if err != nil {
 		return nil, err
 	}
-	cfg.LogBytes, cfg.Confinement = defaultLogBytes, agent.Confinement{Enabled: true}
+	cfg.LogBytes = defaultLogBytes
+	cfg.Confinement = agent.Confinement{Enabled: true}
 	cfg.AllowExec = true
-	if cfg.Images, err = flags.images.engine(""); err != nil {
+	cfg.Images, err = flags.images.engine("")
+	if err != nil {
 		return nil, err
 	}
 	return agent.New(cfg)

@@ -140,9 +140,10 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if os.Getenv(replacedVariable) != "" {
 		keeper.ReapInherited()
 	}
-	hangups := catchHangups(len(f.worlds) == 0)
+	hangups := catchHangups(!f.isReserved())
 	service := daemon.TakeSystemd()
-	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
+	// The flags are checked first, so that a wrong one does not use up an invitation.
+	if _, err := f.config(nil, io.Discard); err != nil {
 		return err
 	}
 	state, err := statedir.Open(f.stateDir)
@@ -161,7 +162,10 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if err != nil {
 		return err
 	}
-	cfg.State, cfg.Client, cfg.Insecure, cfg.Inherited = state, muster, c.Access.Insecure, inherited
+	cfg.State = state
+	cfg.Client = muster
+	cfg.Insecure = c.Access.Insecure
+	cfg.Inherited = inherited
 	if err := f.separate(c, &cfg); err != nil {
 		return err
 	}
@@ -170,7 +174,8 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if err != nil {
 		return err
 	}
-	defer service.Supervise(ctx, cfg.Logger, running.Status)()
+	stopSupervising := service.Supervise(ctx, cfg.Logger, running.Status)
+	defer stopSupervising()
 	go daemon.TuneGarbage(ctx, daemon.AgentGarbage)
 	go func() {
 		runtime.LockOSThread() // the next agent and its programs inherit the timer slack of this thread
@@ -186,7 +191,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 const replacedVariable = "MUSTER_AGENT_REPLACED"
 
 // catchHangups overrides nohup on a host of the pool, which needs the signal for its upgrades. The
-// signal never ends an agent, so that still outlives its terminal.
+// signal never ends an agent, so the agent still outlives its terminal.
 func catchHangups(ofPool bool) chan os.Signal {
 	hangups := make(chan os.Signal, 1)
 	if ofPool || os.Getenv(replacedVariable) != "" {
@@ -201,7 +206,7 @@ func catchHangups(ofPool bool) chan os.Signal {
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
 // the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
 func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
-	binary, err := os.Executable() // now, since the path of a file that was replaced is gone
+	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
 	}
@@ -220,7 +225,8 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 		signal.Ignore(syscall.SIGHUP)
 		running.Release()
 		commands, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
-		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.Variables, commands, []string{replacedVariable + "=yes"}))
+		env := slices.Concat(os.Environ(), service.Variables, commands, []string{replacedVariable + "=yes"})
+		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
 		takeBack()
 		signal.Notify(hangups, syscall.SIGHUP)
 		log.Error("replacing this agent failed; it goes on", "error", err)
@@ -231,6 +237,7 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 // the files of commands open for ever, and leak them to the programs of other users.
 const inheritsFlag = "inherits-commands"
 
+// inheritsCommands reports whether a binary accepts inheritsFlag.
 func inheritsCommands(ctx context.Context, binary string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -255,19 +262,24 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	if err := f.makeDirsAbsolute(); err != nil {
 		return cfg, err
 	}
-	if cfg, err = f.agentFlags.config("host", f.machine, servers, log); err != nil {
+	cfg, err = f.agentFlags.config("host", f.machine, servers, log)
+	if err != nil {
 		return cfg, err
 	}
-	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
+	cfg.Output, err = f.logBound.logs(f.logDir)
+	if err != nil {
 		return cfg, err
 	}
-	if cfg.UploadDir, err = f.resolveUploadDir(cfg.Logger); err != nil {
+	cfg.UploadDir, err = f.resolveUploadDir(cfg.Logger)
+	if err != nil {
 		return cfg, err
 	}
-	if cfg.Images, err = f.images.engine(f.stateDir); err != nil {
+	cfg.Images, err = f.images.engine(f.stateDir)
+	if err != nil {
 		return cfg, err
 	}
-	if cfg.Confinement, err = f.limits.confinement(); err != nil {
+	cfg.Confinement, err = f.limits.confinement()
+	if err != nil {
 		return cfg, err
 	}
 	cfg.LogBytes = f.logBytes
@@ -293,6 +305,9 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	return cfg, err
 }
 
+// isReserved reports whether the host serves only the worlds of --world, and not the pool.
+func (f *hostFlags) isReserved() bool { return len(f.worlds) > 0 }
+
 // checkWorlds checks --world and --stay.
 func (f *hostFlags) checkWorlds() error {
 	if err := base.CheckWorlds(nil, f.worlds); err != nil {
@@ -303,7 +318,7 @@ func (f *hostFlags) checkWorlds() error {
 			return parse.Usagef("--world %s is given twice", w)
 		}
 	}
-	if f.stay && len(f.worlds) == 0 {
+	if f.stay && !f.isReserved() {
 		return parse.Usagef("--stay is for a host with --world; without it a host always stays")
 	}
 	return nil
@@ -311,13 +326,15 @@ func (f *hostFlags) checkWorlds() error {
 
 // makeDirsAbsolute completes --state-dir and --log-dir. By default, the logs are in the former.
 func (f *hostFlags) makeDirsAbsolute() (err error) {
-	if f.stateDir, err = filepath.Abs(f.stateDir); err != nil {
+	f.stateDir, err = filepath.Abs(f.stateDir)
+	if err != nil {
 		return fmt.Errorf("--state-dir: %w", err)
 	}
 	if f.logDir == "" {
 		f.logDir = filepath.Join(f.stateDir, "logs")
 	}
-	if f.logDir, err = filepath.Abs(f.logDir); err != nil {
+	f.logDir, err = filepath.Abs(f.logDir)
+	if err != nil {
 		return fmt.Errorf("--log-dir: %w", err)
 	}
 	return nil
@@ -340,7 +357,7 @@ func (f *hostFlags) checkDevices(devices []string, log hclog.Logger) error {
 // warnOfExcess warns if an offer exceeds the processors or the memory of this machine.
 func (f *hostFlags) warnOfExcess(offer *musterv1.HostSpec, log hclog.Logger) {
 	// With --world, the agent checks the processors for each place instead.
-	if err := hardware.CheckProcessors(offer.Slots); err != nil && len(f.worlds) == 0 {
+	if err := hardware.CheckProcessors(offer.Slots); err != nil && !f.isReserved() {
 		log.Warn("the slots outnumber the allowed processors", "reason", err)
 	}
 	if _, memory := hardware.Capacity(); offer.MemoryBytes > memory {
@@ -370,7 +387,8 @@ func resolveDir(flag, given string) (string, error) {
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)
 	}
-	if info, missing := os.Stat(dir); err != nil || missing != nil || !info.IsDir() {
+	info, statErr := os.Stat(dir)
+	if err != nil || statErr != nil || !info.IsDir() {
 		return "", parse.Usagef("%s %s: give a directory that exists", flag, given)
 	}
 	return dir, nil
@@ -393,11 +411,12 @@ func (f *hostFlags) offer() *musterv1.HostSpec {
 		offer.Worlds = append(offer.Worlds, &musterv1.ReservedWorld{World: world})
 	}
 	switch {
-	case offer.Slots != 0:
-	case len(f.worlds) > 0:
+	case offer.Slots != 0: // --slots is given.
+	case f.isReserved():
 		offer.Slots = maxSlots
 	case len(offer.Devices) > 0:
-		offer.Slots, offer.Features = uint32(len(offer.Devices)), []string{fsm.FeatureDefaultSlots}
+		offer.Slots = uint32(len(offer.Devices))
+		offer.Features = []string{fsm.FeatureDefaultSlots}
 	default:
 		offer.Slots = uint32(runtime.NumCPU())
 	}
@@ -410,7 +429,7 @@ func (f *hostFlags) parseOrphan() (time.Duration, error) {
 	case "cluster":
 		return 0, nil
 	case "continue":
-		return -1, nil
+		return -1, nil // never
 	case "stop":
 		if f.orphanTimeout <= 0 {
 			return 0, parse.Usagef("--orphan-timeout %v: give a duration above 0", f.orphanTimeout)

@@ -36,10 +36,12 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 	c.Access.ServersFile = own.ServersFile
 	machine, _ := os.Hostname()
 	machine = cmp.Or(f.machine, machine)
-	switch _, missing := os.Stat(own.TokenFile); {
-	case missing != nil && f.login == "":
+	_, err := os.Stat(own.TokenFile)
+	hasToken := err == nil
+	switch {
+	case !hasToken && f.login == "":
 		return f.usersClient(c, hasRanks)
-	case missing != nil:
+	case !hasToken:
 		waiting := time.AfterFunc(c.Timeout, func() { fmt.Fprintln(log, "muster: not logged in yet, since no leader answers; retrying") })
 		defer waiting.Stop()
 		if _, err := admin.LogIn(ctx, c, f.login, in, machine, own.TokenFile); err != nil {
@@ -48,7 +50,8 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 	case f.login != "" && isRefused(ctx, c, own):
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
-		if _, err := admin.LogIn(ctx, c, f.login, in, machine, own.TokenFile); err != nil { // it may have programs to take over
+		if _, err := admin.LogIn(ctx, c, f.login, in, machine, own.TokenFile); err != nil {
+			// The agent starts anyway, since it may have programs to take over.
 			fmt.Fprintf(log, "muster: %v; trying the earlier token\n", err)
 		}
 	}
@@ -59,13 +62,14 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 // identity that has started them, so an agent with ranks keeps the secret although its user has
 // logged in since.
 func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client, error) {
-	cfg, note := c.Access, filepath.Join(f.stateDir, "secret-path")
+	cfg := c.Access
+	note := filepath.Join(f.stateDir, "secret-path") // It names the secret with which the ranks were started.
 	if path, _ := smallfile.Read(note); hasRanks {
 		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
 	}
 	muster, err := c.NewClient(cfg)
 	if err == nil && !hasRanks {
-		_ = atomicfile.Write(note, []byte(muster.SecretFile())) // with a full disk it starts no ranks
+		_ = atomicfile.Write(note, []byte(muster.SecretFile())) // An agent with a full disk starts no ranks.
 	}
 	return muster, err
 }
@@ -87,12 +91,14 @@ func isRefused(ctx context.Context, c *base.Globals, cfg client.Config) bool {
 // spans machines.
 func (f *hostFlags) separate(c *base.Globals, cfg *agent.Config) (err error) {
 	if f.user != "" {
-		if cfg.User, err = lookUpUser(f.user); err != nil {
+		cfg.User, err = lookUpUser(f.user)
+		if err != nil {
 			return err
 		}
 	}
 	if where := exposedSecret(c, cfg); where != "" && slices.ContainsFunc(cfg.Client.Servers(), isRemote) {
-		err := fmt.Errorf("programs could read the cluster's secret in %s; as root, give a --user who cannot, or else run the agent with --login as such a user", where)
+		err := fmt.Errorf("programs could read the cluster's secret in %s; "+
+			"as root, give a --user who cannot, or else run the agent with --login as such a user", where)
 		if !cfg.State.HasRanks() {
 			return err
 		}
@@ -116,13 +122,17 @@ func exposedSecret(c *base.Globals, cfg *agent.Config) string {
 		all = append(all, tlsconf.FileKeyring(path))
 	}
 	for _, keys := range all {
-		var file unix.Stat_t
-		if keys.Reload() == nil && keys.Find(cfg.Client.Fingerprint()) != nil &&
-			(cfg.User == nil || unix.Stat(keys.Path(), &file) == nil && file.Uid == cfg.User.Uid) {
+		hasSecret := keys.Reload() == nil && keys.Find(cfg.Client.Fingerprint()) != nil
+		if hasSecret && (cfg.User == nil || isOwnedBy(keys.Path(), cfg.User.Uid)) {
 			return cmp.Or(keys.Path(), "MUSTER_SECRET")
 		}
 	}
 	return ""
+}
+
+func isOwnedBy(path string, uid uint32) bool {
+	var file unix.Stat_t
+	return unix.Stat(path, &file) == nil && file.Uid == uid
 }
 
 func isRemote(server string) bool {
@@ -137,10 +147,11 @@ func lookUpUser(name string) (*machine.User, error) {
 	uid, groups, _ := strings.Cut(name, ":")
 	numbers := append([]string{uid}, strings.Split(groups, ",")...)
 	if u, err := user.Lookup(name); err == nil {
-		more, _ := u.GroupIds() // without them it has fewer rights
-		found.Home, numbers = u.HomeDir, append([]string{u.Uid, u.Gid}, more...)
+		more, _ := u.GroupIds() // After an error, the programs only have fewer rights.
+		found.Home = u.HomeDir
+		numbers = append([]string{u.Uid, u.Gid}, more...)
 	}
-	var ids []uint32
+	var ids []uint32 // the user, its primary group, and its other groups
 	for _, text := range numbers {
 		n, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {

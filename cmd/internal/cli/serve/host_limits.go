@@ -32,8 +32,9 @@ func (f *confinementFlags) register(cmd *cobra.Command) {
 func (f *confinementFlags) confinement() (agent.Confinement, error) {
 	switch f.cgroups {
 	case "auto", "delegated":
-		return agent.Confinement{Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes, FenceGPUs: f.fenceGPUs},
-			specflags.CheckMaxProcesses(f.processes)
+		return agent.Confinement{
+			Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes, FenceGPUs: f.fenceGPUs,
+		}, specflags.CheckMaxProcesses(f.processes)
 	case "off":
 		if f.fenceGPUs {
 			return agent.Confinement{}, parse.Usagef("--fence-gpus needs control groups: omit it, or --cgroups off")

@@ -33,8 +33,14 @@ func NewMpirun(c *base.Globals) *cobra.Command {
 	}
 }
 
+// runMpirun runs one of these verbs, and returns the exit code of this process:
+//
+//	launch HOST WORD…            runs a shell line on a host, as ssh would
+//	deliver DIR LAUNCH COMMAND…  passes a command to the hold of DIR, and prints its exit code
+//	hold DIR [patient]           starts the delivered commands, until SIGTERM
+//	rename NAME COMMAND…         runs a command with its own host name
 func runMpirun(c *base.Globals, cmd *cobra.Command, args []string) (code int, err error) {
-	is := func(verb string, least int) bool { return len(args) > least && args[0] == verb }
+	is := func(verb string, minArgs int) bool { return len(args) > minArgs && args[0] == verb }
 	switch {
 	case is("launch", 2):
 		c.Access.Token = os.Getenv("MUSTER_TOKEN") // the pass, also if the program has a token of its own
@@ -47,12 +53,14 @@ func runMpirun(c *base.Globals, cmd *cobra.Command, args []string) (code int, er
 		}
 		return code, err
 	case is("deliver", 3):
-		if code, err = mpirun.Deliver(cmd.Context(), args[1], args[2], args[3:]); err == nil {
+		code, err = mpirun.Deliver(cmd.Context(), args[1], args[2], args[3:])
+		if err == nil {
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), code)
 		}
 		return base.ExitDone, err
 	case is("hold", 1):
-		return mpirun.Hold(daemon.Terminated(cmd.Context()), args[1], len(args) > 2)
+		isPatient := len(args) > 2
+		return mpirun.Hold(daemon.Terminated(cmd.Context()), args[1], isPatient)
 	case is("rename", 2):
 		return base.ExitDone, mpirun.Rename(args[1], args[2:])
 	}

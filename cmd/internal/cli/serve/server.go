@@ -112,6 +112,8 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	return cmd
 }
 
+// run serves as a node until ctx ends. If its data is damaged or its disk hangs, it abandons the
+// node without an orderly shutdown.
 func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) error {
 	daemon.SurviveBrokenPipes()
 	cfg, err := f.config(c.Version, log, log)
@@ -130,14 +132,17 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 	}
 	hangs := make(chan string, 1)
 	cfg.DiskHangs = func(problem string) { hangs <- problem }
-	if cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore); err != nil {
+	cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore)
+	if err != nil {
 		return node.LocateDamage(err)
 	}
 	damaged := node.WatchDamage(cfg.Storage)
-	if cfg.Keys, err = nodeKeys(c, cfg.Storage.Identity(), f.dataDir, cfg.Logger); err != nil {
+	cfg.Keys, err = nodeKeys(c, cfg.Storage.Identity(), f.dataDir, cfg.Logger)
+	if err != nil {
 		return errors.Join(err, cfg.Storage.Close())
 	}
-	if cfg.Listener, err = net.Listen("tcp", f.listen); err != nil {
+	cfg.Listener, err = net.Listen("tcp", f.listen)
+	if err != nil {
 		_ = cfg.Storage.Close()
 		return fmt.Errorf("listen: %w; is another server running there?", err)
 	}
@@ -147,7 +152,8 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 		return err
 	}
 	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", c.Version)
-	defer daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)()
+	stopSupervising := daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)
+	defer stopSupervising()
 	tuning, stopTuning := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
 	tuner.Go(func() { daemon.TuneGarbage(tuning, daemon.ServerGarbage) })
@@ -169,7 +175,8 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 		return node.LocateDamage(err)
 	case problem := <-hangs: // possibly during the shutdown
 		n.Abandon()
-		return base.WithCode(base.ExitDiskHangs, fmt.Errorf("the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem))
+		return base.WithCode(base.ExitDiskHangs, fmt.Errorf(
+			"the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem))
 	}
 }
 
@@ -188,7 +195,8 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 	if f.logStore != storage.Bolt && f.logStore != storage.WAL {
 		return cfg, parse.Usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
 	}
-	if f.dataDir, err = filepath.Abs(cmp.Or(f.dataDir, f.node+".muster")); err != nil {
+	f.dataDir, err = filepath.Abs(cmp.Or(f.dataDir, f.node+".muster"))
+	if err != nil {
 		return cfg, fmt.Errorf("--data-dir: %w", err)
 	}
 	logger, err := newLogger(f.node, f.logLevel, log)

@@ -109,13 +109,17 @@ func plannedAccess(c *base.Globals, cfg node.Config, id storage.Identity, dataDi
 	if err != nil {
 		return "", err
 	}
-	if errors.Is(keys.Reload(), fs.ErrNotExist) && !explicit && id.ClusterID == "" {
+	isMissing := errors.Is(keys.Reload(), fs.ErrNotExist)
+	mayCreate := !explicit && id.ClusterID == ""
+	if isMissing && mayCreate {
 		if len(cfg.Join) > 0 {
 			return "", checkJoinSecret(c, dataDir)
 		}
-		return "creates a new secret in " + keys.Path() + "; all nodes need the same", checkWritable("the secret", filepath.Dir(keys.Path()))
+		plan := "creates a new secret in " + keys.Path() + "; all nodes need the same"
+		return plan, checkWritable("the secret", filepath.Dir(keys.Path()))
 	}
-	if cfg.Keys, err = nodeKeys(c, id, dataDir, cfg.Logger); err != nil {
+	cfg.Keys, err = nodeKeys(c, id, dataDir, cfg.Logger)
+	if err != nil {
 		return "", err
 	}
 	err = cfg.CheckSecret(id)

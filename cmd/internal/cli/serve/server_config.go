@@ -104,13 +104,16 @@ func readOptions(path string, flags *pflag.FlagSet) ([]option, error) {
 	var errs []error
 	seen := map[string]bool{}
 	for i := 0; i+1 < len(entries); i += 2 {
-		name, source := parse.OptionName(entries[i].Value), fmt.Sprintf("%s:%d", path, entries[i].Line)
-		switch value, ok := parse.FlagText(entries[i+1]); {
+		keyNode, valueNode := entries[i], entries[i+1]
+		name := parse.OptionName(keyNode.Value)
+		source := fmt.Sprintf("%s:%d", path, keyNode.Line)
+		value, ok := parse.FlagText(valueNode)
+		switch {
 		case flags.Lookup(name) == nil || name == "config":
 			errs = append(errs, fmt.Errorf("%s: unknown option %.80q; use the name of a flag, such as data-dir", source, name))
 		case seen[name]:
 			errs = append(errs, fmt.Errorf("%s: %s is given twice", source, name))
-		case !ok && entries[i+1].Value == "~":
+		case !ok && valueNode.Value == "~":
 			errs = append(errs, fmt.Errorf(`%s: %s: in YAML, ~ means no value; write "~" for the home directory`, source, name))
 		case !ok:
 			errs = append(errs, fmt.Errorf("%s: %s: give a value, or a list of values", source, name))

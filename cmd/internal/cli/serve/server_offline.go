@@ -101,8 +101,10 @@ func recoverState(c *base.Globals, cmd *cobra.Command, dir, file string, uncommi
 		if uncommitted {
 			effect = "included"
 		}
-		fmt.Fprintf(hints, "Log entries after %d (%d in all) are not known to be committed. They are %s.\n", r.Committed, r.Last-r.Committed, effect)
+		fmt.Fprintf(hints, "Log entries after %d (%d in all) are not known to be committed. They are %s.\n",
+			r.Committed, r.Last-r.Committed, effect)
 	}
-	fmt.Fprintf(hints, "Next: keep %s, start a new cluster with empty data directories and --await-restore, then run 'muster state restore %s'.\n", dir, file)
+	fmt.Fprintf(hints, "Next: keep %s, start a new cluster with empty data directories and --await-restore, "+
+		"then run 'muster state restore %s'.\n", dir, file)
 	return nil
 }

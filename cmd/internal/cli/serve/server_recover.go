@@ -26,7 +26,8 @@ import (
 // keeps the lost servers out if they return. The new epoch makes hosts report what they run, since
 // they may have got orders that the survivor never saw.
 func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
-	state, recovered, err := node.Recover(dir, true)
+	const includeUncommitted = true
+	state, recovered, err := node.Recover(dir, includeUncommitted)
 	if err != nil {
 		return fmt.Errorf("recover the state: %w", err)
 	}
@@ -40,7 +41,8 @@ func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
 		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
 	}
 	cfg := node.Config{
-		Name: id.Name, Dial: node.DialTCP, Version: c.Version, Settings: state.Status().GetSettings(), MinFree: -1,
+		Name: id.Name, Dial: node.DialTCP, Version: c.Version, Settings: state.Status().GetSettings(),
+		MinFree: -1, // no limit
 	}
 	if security := state.Security(); security.GetSecured() {
 		if err := setRecoveryKeys(c, &cfg, id, dir, security); err != nil {
@@ -77,7 +79,8 @@ Next: start this server, then two others with empty data directories and --join.
 func setRecoveryKeys(
 	c *base.Globals, cfg *node.Config, id storage.Identity, dir string, security *musterv1.Security,
 ) (err error) {
-	if cfg.Keys, err = nodeKeys(c, id, dir, hclog.NewNullLogger()); err != nil {
+	cfg.Keys, err = nodeKeys(c, id, dir, hclog.NewNullLogger())
+	if err != nil {
 		return err
 	}
 	if err := cfg.CheckSecret(id); err != nil {

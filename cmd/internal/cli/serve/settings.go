@@ -105,7 +105,8 @@ func (f settingFlags) unset() (names []string) {
 func (f settingFlags) settings() (*musterv1.Settings, error) {
 	all := fsm.DefaultSettings()
 	for _, one := range f {
-		if err := fsm.ApplyChange(all, &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text, List: one.List}); err != nil {
+		change := &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text, List: one.List}
+		if err := fsm.ApplyChange(all, change); err != nil {
 			return nil, &parse.UsageError{Err: err}
 		}
 	}
