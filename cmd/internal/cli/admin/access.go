@@ -23,7 +23,8 @@ import (
 )
 
 func NewAccess(c *base.Globals) *cobra.Command {
-	return base.Group("access", "Manage the identities of people, hosts and programs", newAccessAdd(c), newAccessList(c), newAccessRevoke(c), newAccessCA(c))
+	return base.Group("access", "Manage the identities of people, hosts and programs",
+		newAccessAdd(c), newAccessList(c), newAccessRevoke(c), newAccessCA(c))
 }
 
 func newAccessAdd(c *base.Globals) *cobra.Command {
@@ -124,10 +125,13 @@ func invite(
 	if err != nil {
 		return err
 	}
-	if rules := status.GetState().GetMachineVersion(); req.TtlNs != 0 && rules != 0 && rules < fsm.CredentialsExpireByDate {
-		fmt.Fprintln(cmd.ErrOrStderr(), "The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
+	rules := status.GetState().GetMachineVersion()
+	hasOldRules := rules != 0 && rules < fsm.CredentialsExpireByDate
+	if req.TtlNs != 0 && hasOldRules {
+		fmt.Fprintln(cmd.ErrOrStderr(),
+			"The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
 	}
-	if token.Kind == "" {
+	if token.Kind == "" { // The identity has a certificate instead.
 		return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("Certificates for %s are %s now.", req.Certificate, req.Name) })
 	}
 	token.Fingerprint = answer.GetFingerprint()
@@ -135,7 +139,8 @@ func invite(
 	for _, n := range status.GetNodes() {
 		login.Servers = append(login.Servers, n.GetAddress())
 	}
-	text, use := login.Text(), "muster login"
+	text := login.Text()
+	use := "muster login"
 	if req.Grant.Role == musterv1.Grant_ROLE_HOST {
 		use = "muster host --login"
 	}
@@ -152,8 +157,8 @@ func invite(
 	return c.Printer(cmd).Value(map[string]string{"name": req.Name, "credential": text}, func(t *render.Buffer) { t.Line("%s", text) })
 }
 
-// keepPrivate takes the access of others from an empty file that a shell has just created for a
-// credential.
+// keepPrivate restricts out to its owner if it is an empty file, which a shell has just created for
+// a credential.
 func keepPrivate(out io.Writer) {
 	if file, ok := out.(*os.File); ok {
 		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {

@@ -17,7 +17,8 @@ func NewAlarm(c *base.Globals) *cobra.Command {
 		Example: "  muster alarm list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return base.Request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, func(t *render.Buffer, a *musterv1.StatusResponse) {
+			req := &musterv1.StatusRequest{}
+			return base.Request(c, cmd, (*client.Cluster).Status, req, func(t *render.Buffer, a *musterv1.StatusResponse) {
 				for _, alarm := range a.GetAlarms() {
 					t.Line("%s", render.OneLine(alarm.GetText()))
 				}
@@ -39,7 +40,8 @@ An agent is a host with all its ranks, or a process that has joined by itself th
 		Example: "  muster alarm release",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return base.Request(c, cmd, (*client.Cluster).ReleaseAlarm, &musterv1.ReleaseAlarmRequest{}, func(t *render.Buffer, a *musterv1.ReleaseAlarmResponse) {
+			req := &musterv1.ReleaseAlarmRequest{}
+			return base.Request(c, cmd, (*client.Cluster).ReleaseAlarm, req, func(t *render.Buffer, a *musterv1.ReleaseAlarmResponse) {
 				t.Line("Expiries resumed. %d of %d agents were silent.", a.GetBrake().GetSilent(), a.GetBrake().GetAgents())
 			})
 		},

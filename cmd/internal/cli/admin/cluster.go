@@ -11,8 +11,9 @@ import (
 )
 
 func NewCluster(c *base.Globals) *cobra.Command {
-	return base.Group("cluster", "Manage the cluster's nodes and settings", newClusterMembers(c), newClusterRemove(c), newClusterReplace(c),
-		newClusterRejoin(c), newClusterTransfer(c), newClusterSettings(c), newClusterSet(c), newClusterSecure(c), newClusterUpgradeCheck(c))
+	return base.Group("cluster", "Manage the cluster's nodes and settings",
+		newClusterMembers(c), newClusterRemove(c), newClusterReplace(c), newClusterRejoin(c), newClusterTransfer(c),
+		newClusterSettings(c), newClusterSet(c), newClusterSecure(c), newClusterUpgradeCheck(c))
 }
 
 func newClusterRejoin(c *base.Globals) *cobra.Command {
@@ -30,7 +31,8 @@ part of the cluster; to use it again, start the node with it and repeat this com
 			if args[0] == "" {
 				return parse.Usagef("give the node's name, such as n2")
 			}
-			return base.Request(c, cmd, (*client.Cluster).RejoinNode, &musterv1.RejoinNodeRequest{Node: args[0]}, func(t *render.Buffer, a *musterv1.RejoinNodeResponse) {
+			req := &musterv1.RejoinNodeRequest{Node: args[0]}
+			return base.Request(c, cmd, (*client.Cluster).RejoinNode, req, func(t *render.Buffer, a *musterv1.RejoinNodeResponse) {
 				text := "Node " + args[0] + " is a voter with server id " + a.GetServerId()
 				if a.GetRemovedServerId() != "" {
 					text += ", which replaces " + a.GetRemovedServerId()
@@ -55,7 +57,8 @@ over, the old leader continues.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &musterv1.TransferLeaderRequest{}
 			if len(args) == 1 {
-				if req.Node = args[0]; req.Node == "" {
+				req.Node = args[0]
+				if req.Node == "" {
 					return parse.Usagef("give the node's name, such as n2, or none")
 				}
 			}

@@ -67,6 +67,7 @@ It waits for at most 5 minutes, unless you give --timeout. If it is interrupted,
 	return cmd
 }
 
+// removeNode removes a server from the cluster. successor names the one that replaces it, if any.
 func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) error {
 	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
 		if _, err := cluster.FindLeader(first); err != nil {
@@ -83,14 +84,16 @@ func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) err
 			return fmt.Errorf("node %q is no member: see 'muster cluster members'", name)
 		}
 		if successor != "" && find(successor) < 0 {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Waiting for node %s: start it with 'muster server --node %s --join %s'.\n", successor, successor, status.GetLeader().GetAddress())
+			fmt.Fprintf(cmd.ErrOrStderr(), "Waiting for node %s: start it with 'muster server --node %s --join %s'.\n",
+				successor, successor, status.GetLeader().GetAddress())
 		}
 		if _, limited := ctx.Deadline(); !limited {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, 5*time.Minute)
 			defer cancel()
 		}
-		answer, err := cluster.RemoveNode(ctx, &musterv1.RemoveNodeRequest{ServerId: status.Members[find(name)].GetServerId(), Successor: successor})
+		req := &musterv1.RemoveNodeRequest{ServerId: status.Members[find(name)].GetServerId(), Successor: successor}
+		answer, err := cluster.RemoveNode(ctx, req)
 		if err != nil {
 			return err
 		}

@@ -64,7 +64,9 @@ type upgradeCheck struct {
 
 // awaitUpgrade returns the first check without obstacles, or the last one before ctx ends.
 func awaitUpgrade(ctx context.Context, cluster *client.Cluster, version string) (check *upgradeCheck, _ error) {
-	var committed uint64 // of the first leader that answers; under load, followers never have the latest
+	// The nodes must reach the commit index of the first leader that answers. Under load, followers
+	// never have the latest one.
+	var committed uint64
 	for {
 		status, err := cluster.Status(ctx, &musterv1.StatusRequest{})
 		if err != nil && check == nil {
@@ -73,7 +75,8 @@ func awaitUpgrade(ctx context.Context, cluster *client.Cluster, version string) 
 			return check, nil
 		}
 		committed = cmp.Or(committed, servingLeader(status).GetCommitIndex())
-		if check = checkUpgrade(status, committed, version); check.Ready {
+		check = checkUpgrade(status, committed, version)
+		if check.Ready {
 			return check, nil
 		}
 		select {
@@ -94,7 +97,8 @@ func servingLeader(status *musterv1.StatusResponse) *musterv1.NodeStatus {
 
 // checkUpgrade checks an upgrade to the version target. All nodes must have applied committed.
 func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target string) *upgradeCheck {
-	state, leader := status.GetState(), servingLeader(status)
+	state := status.GetState()
+	leader := servingLeader(status)
 	c := &upgradeCheck{
 		Obstacles: []string{}, Rules: state.GetMachineVersion(), CommonRules: leader.GetMachineVersion(),
 		target: target, nodes: status.GetNodes(),
@@ -136,8 +140,9 @@ func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target stri
 func (c *upgradeCheck) checkCaughtUp(n, leader *musterv1.NodeStatus, committed uint64, heldBackBy []string) {
 	hasNewRules := func(n *musterv1.NodeStatus) bool { return n.MachineVersion > c.Rules }
 	isRegisteredAsNew := !slices.Contains(heldBackBy, n.Name)
+	hasRecentContact := n.LastContactMs >= 0 && n.LastContactMs <= recentContact.Milliseconds()
 	switch {
-	case n.RaftTerm != leader.RaftTerm || n.LastContactMs < 0 || n.LastContactMs > recentContact.Milliseconds():
+	case n.RaftTerm != leader.RaftTerm || !hasRecentContact:
 		c.addObstacle("node %s has no contact with the leader", n.Name)
 	case n.AppliedIndex < committed:
 		c.addObstacle("node %s has applied %d of %d log entries", n.Name, n.AppliedIndex, committed)

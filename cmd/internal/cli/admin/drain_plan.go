@@ -37,17 +37,20 @@ stays if its time limit ends before the drain.`
 		}
 		return oneHost(cmd, args)
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if req.ByNs = int64(by); by < 0 || by > 365*24*time.Hour {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		req.ByNs = int64(by)
+		if by < 0 || by > 365*24*time.Hour {
 			return parse.Usagef("--by %v: give 0 to a year", by)
 		}
 		if stateDir != "" {
 			c.Access = AgentAccess(stateDir, c.Access.Insecure)
 		}
 		if len(args) == 0 {
-			if args, err = ownHost(c, cmd); err != nil {
+			host, err := ownHost(c, cmd)
+			if err != nil {
 				return fmt.Errorf("cannot find the host of %s, whose agent must have joined with --login: %w", stateDir, err)
 			}
+			args = []string{host}
 		}
 		return drain(cmd, args)
 	}
@@ -59,7 +62,7 @@ func AgentAccess(stateDir string, insecure bool) client.Config {
 }
 
 // ownHost returns the name of the only host that the credential of an agent can list.
-func ownHost(c *base.Globals, cmd *cobra.Command) (args []string, err error) {
+func ownHost(c *base.Globals, cmd *cobra.Command) (name string, err error) {
 	err = c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{})
 		if err != nil {
@@ -68,10 +71,10 @@ func ownHost(c *base.Globals, cmd *cobra.Command) (args []string, err error) {
 		if len(answer.GetHosts()) != 1 {
 			return fmt.Errorf("its credential lists %d hosts; name the host", len(answer.GetHosts()))
 		}
-		args = []string{answer.Hosts[0].GetName()}
+		name = answer.Hosts[0].GetName()
 		return nil
 	})
-	return args, err
+	return name, err
 }
 
 // printPlan prints the answer to drain --by.

@@ -28,7 +28,8 @@ no credential. A supervisor may restart a server that fails the check, but not o
 		Example: "  muster health\n  muster health --ready 127.0.0.1:7381",
 		Args:    flagdef.Arguments(parse.ReadServer, cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			address, path := cmp.Or(cmp.Or(args...), base.DefaultServer), "/healthz"
+			address := cmp.Or(cmp.Or(args...), base.DefaultServer)
+			path := "/healthz"
 			if _, _, err := net.SplitHostPort(address); err != nil || cmd.Flags().Changed("servers") {
 				return parse.Usagef("give the host:port of one server as the argument")
 			}

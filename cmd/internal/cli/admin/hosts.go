@@ -226,7 +226,7 @@ func checkDrained(ctx context.Context, cluster *client.Cluster, now *musterv1.Ho
 	}
 	stop, err := cluster.ViewStop(ctx, operation)
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
-		return nil // its worlds have moved, for which they wait until the host answers or is lost
+		return nil // The worlds have moved, which they do only after the host has answered or is lost.
 	}
 	return errors.Join(err, base.CheckConfirmed(stop, warnings))
 }

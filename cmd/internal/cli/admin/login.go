@@ -53,7 +53,9 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 			if err != nil {
 				return err
 			}
-			return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("You are %s, %s.", answer.GetName(), fsm.GrantText(answer.GetGrant())) })
+			return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
+				t.Line("You are %s, %s.", answer.GetName(), fsm.GrantText(answer.GetGrant()))
+			})
 		},
 	}
 }
@@ -92,7 +94,8 @@ func take(ctx context.Context, c *base.Globals, invitation client.Login, machine
 	answer, err := muster.Cluster().Take(ctx, &musterv1.TakeRequest{TokenHash: own.Token.Hash(), Machine: machine})
 	if err == nil {
 		own.Token.Fingerprint = answer.GetFingerprint()
-		err = client.WriteLogins(path, append(slices.DeleteFunc(logins, func(l client.Login) bool { return l.Serves(own.Servers) }), own)...)
+		others := slices.DeleteFunc(logins, func(l client.Login) bool { return l.Serves(own.Servers) })
+		err = client.WriteLogins(path, append(others, own)...)
 	}
 	if err == nil || client.Denied(err) {
 		_ = os.Remove(pending)

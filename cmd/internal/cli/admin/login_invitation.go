@@ -18,10 +18,12 @@ import (
 func readInvitation(ctx context.Context, arg string, in io.Reader) (client.Login, error) {
 	invitation, err := client.ParseLogin(arg)
 	if invitation.Token.Kind == tlsconf.KindGroupInvitation {
-		return invitation, parse.Usagef("other users can read the arguments of a process: give an invitation for many uses as a file, or with - on the standard input")
+		return invitation, parse.Usagef("other users can read the arguments of a process: " +
+			"give an invitation for many uses as a file, or with - on the standard input")
 	}
-	if err != nil {
-		if invitation, err = awaitInvitation(ctx, arg, in); err != nil {
+	if err != nil { // The argument is no invitation, so it names a file or is "-".
+		invitation, err = awaitInvitation(ctx, arg, in)
+		if err != nil {
 			return invitation, err
 		}
 	}
@@ -68,7 +70,7 @@ func invitationIn(name string, in io.Reader) (client.Login, error) {
 func awaitInvitation(ctx context.Context, name string, in io.Reader) (client.Login, error) {
 	var invitation client.Login
 	read := make(chan error, 1)
-	go func() { // after ctx, it ends with the process
+	go func() { // If ctx ends first, this read may last until the process exits.
 		var err error
 		invitation, err = invitationIn(name, in)
 		read <- err

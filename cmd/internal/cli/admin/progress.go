@@ -17,8 +17,8 @@ import (
 // of the timeout. Safe for concurrent use.
 type progressFunc func(extra time.Duration)
 
-// transfer is cluster for state files, whose size is unknown. If the user set --timeout, it limits
-// the whole transfer. Otherwise the transfer fails after that time without progress.
+// transfer is Globals.Cluster for state files, whose size is unknown. If the user set --timeout, it
+// limits the whole transfer. Otherwise the transfer fails after that time without progress.
 func transfer(
 	c *base.Globals, cmd *cobra.Command, do func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error,
 ) error {
@@ -31,7 +31,9 @@ func transfer(
 		ctx, progress, cancel := withIdleTimeout(cmd.Context(), c.Timeout)
 		defer cancel()
 		err := do(ctx, progress, cluster)
-		if idle := (idleError{}); err != nil && errors.As(context.Cause(ctx), &idle) && !errors.As(err, &idle) {
+		idle, wasIdle := errors.AsType[idleError](context.Cause(ctx))
+		_, mentionsIdle := errors.AsType[idleError](err)
+		if err != nil && wasIdle && !mentionsIdle {
 			return fmt.Errorf("%w: %w", idle, err)
 		}
 		return err
@@ -43,13 +45,15 @@ func transfer(
 func withIdleTimeout(parent context.Context, timeout time.Duration) (ctx context.Context, progress progressFunc, cancel context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
 	idle := time.AfterFunc(timeout, func() { end(idleError{timeout}) })
-	return ctx, func(extra time.Duration) { idle.Reset(timeout + extra) }, func() {
+	progress = func(extra time.Duration) { idle.Reset(timeout + extra) }
+	cancel = func() {
 		idle.Stop()
 		end(nil)
 	}
+	return ctx, progress, cancel
 }
 
-// idleError is a timeout.
+// idleError is the context.DeadlineExceeded of a transfer that has made no progress.
 type idleError struct{ timeout time.Duration }
 
 func (e idleError) Error() string { return fmt.Sprintf("no progress for %v", e.timeout) }

@@ -45,7 +45,8 @@ start first if it does not delay that. Name an array or a job of roles to list i
 				return queue, err
 			}
 			write := func(t *render.Buffer, a *musterv1.QueueResponse) {
-				render.Queue(t, a, len(args) > 0 || owners != base.OwnerFlags{})
+				isFiltered := len(args) > 0 || owners != base.OwnerFlags{}
+				render.Queue(t, a, isFiltered)
 			}
 			return explainOldServers(cmd, base.Request(c, cmd, list, args, write))
 		},
@@ -56,7 +57,8 @@ start first if it does not delay that. Name an array or a job of roles to list i
 
 // readQueue returns the waiting worlds that some names or numbers mean, or all for none.
 func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*musterv1.QueueResponse, error) {
-	names, err := lookup.FullNames(ctx, cluster, args, false)
+	const stale = false
+	names, err := lookup.FullNames(ctx, cluster, args, stale)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +66,7 @@ func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*mu
 	if err != nil {
 		return nil, err
 	}
-	jobs := lookup.JobsAmong(ctx, cluster, names, queue.GetWorlds(), false)
+	jobs := lookup.JobsAmong(ctx, cluster, names, queue.GetWorlds(), stale)
 	if len(jobs) == 0 {
 		return queue, nil
 	}
@@ -72,7 +74,8 @@ func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*mu
 		names = append(names, lookup.LivingWorlds(job)...)
 	}
 	// Jobs can have more worlds than a request may name.
-	if queue, err = cluster.Queue(ctx, &musterv1.QueueRequest{}); err != nil {
+	queue, err = cluster.Queue(ctx, &musterv1.QueueRequest{})
+	if err != nil {
 		return nil, err
 	}
 	slices.Sort(names)

@@ -64,20 +64,23 @@ func addSecret(path string, secret *tlsconf.Secret) error {
 	if err != nil {
 		return err
 	}
-	_, err = file.WriteAt([]byte("\n"+secret.Text()+"\n"), int64(len(strings.TrimSuffix(text, "\n"))))
+	endOfLastLine := len(strings.TrimSuffix(text, "\n")) // The file may lack its last newline.
+	_, err = file.WriteAt([]byte("\n"+secret.Text()+"\n"), int64(endOfLastLine))
 	return errors.Join(err, file.Sync(), file.Close())
 }
 
 func newSecretRotate(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use:     "rotate",
-		Short:   "Begin to use the secret that was added last",
-		Long:    "Begin to use the secret that was added last. All nodes must have it. Hosts and logins learn it when\nthey next connect; 'muster status' lists those that have not.",
+		Use:   "rotate",
+		Short: "Begin to use the secret that was added last",
+		Long: "Begin to use the secret that was added last. All nodes must have it. Hosts and logins learn it when\n" +
+			"they next connect; 'muster status' lists those that have not.",
 		Example: "  muster secret rotate",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return base.Request(c, cmd, (*client.Cluster).Rotate, &musterv1.RotateRequest{}, func(t *render.Buffer, a *musterv1.RotateResponse) {
-				t.Line("The cluster uses the secret %s. The old one is valid until 'muster secret retire'.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
+				t.Line("The cluster uses the secret %s. The old one is valid until 'muster secret retire'.",
+					tlsconf.Short(a.GetSecurity().GetFingerprint()))
 			})
 		},
 	}
@@ -89,7 +92,8 @@ func newSecretRetire(c *base.Globals) *cobra.Command {
 		Use: "retire", Short: "End the secret from before a rotation", Example: "  muster secret retire", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return base.Request(c, cmd, (*client.Cluster).Retire, req, func(t *render.Buffer, a *musterv1.RetireResponse) {
-				t.Line("Only the secret %s is valid. Delete the lines above it from the file on each node, and save the state again.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
+				t.Line("Only the secret %s is valid. Delete the lines above it from the file on each node, and save the state again.",
+					tlsconf.Short(a.GetSecurity().GetFingerprint()))
 			})
 		},
 	}

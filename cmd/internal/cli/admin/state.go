@@ -17,7 +17,8 @@ import (
 )
 
 func NewState(c *base.Globals) *cobra.Command {
-	return base.Group("state", "Save, examine and restore the cluster state", newStateSave(c), newStateInspect(c), newStateVerify(c), newStateDiff(c), newStateRestore(c))
+	return base.Group("state", "Save, examine and restore the cluster state",
+		newStateSave(c), newStateInspect(c), newStateVerify(c), newStateDiff(c), newStateRestore(c))
 }
 
 func newStateSave(c *base.Globals) *cobra.Command {
@@ -104,7 +105,8 @@ func restoreState(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool)
 		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 			t.Line("Restored %s with %s.", render.Plural(answer.GetWorlds(), "world"), render.Plural(answer.GetProcs(), "proc"))
 			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
-				t.Line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), render.OneLine(names))
+				t.Line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.",
+					answer.GetIdentities(), render.OneLine(names))
 			}
 			if names := strings.Join(answer.GetMissingUploadWorlds(), ", "); names != "" {
 				t.Line("Worlds that lack their uploads: %d (%s). New hosts cannot run them until the same directories are submitted again.",

@@ -11,7 +11,8 @@ import (
 	"muster/transport/client"
 )
 
-// typicalRecord estimates the size of a state file, which a server knows only at its end.
+// typicalRecord is the usual size of a record, in bytes. The bar estimates the size of the file
+// with it, since a server has the true size only at the end.
 const typicalRecord = 170
 
 // saveBar shows on a terminal how many bytes were written to it.
@@ -26,7 +27,8 @@ func newSaveBar(ctx context.Context, terminal io.Writer, cluster *client.Cluster
 	defer cancel()
 	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true}) // the save reports errors
 	s := status.GetState()
-	return &saveBar{terminal: terminal, expected: typicalRecord * (1 + int64(s.GetProcs()) + int64(s.GetWorlds()) + int64(s.GetEndedWorlds()))}
+	records := 1 + int64(s.GetProcs()) + int64(s.GetWorlds()) + int64(s.GetEndedWorlds())
+	return &saveBar{terminal: terminal, expected: typicalRecord * records}
 }
 
 func (b *saveBar) Write(p []byte) (int, error) {

@@ -70,7 +70,7 @@ func writeInto(ctx context.Context, name string, save func(io.Writer) (int64, er
 	}
 	stop := context.AfterFunc(ctx, func() { _ = file.Close() })
 	size, err = save(file)
-	if stop() {
+	if stop() { // Otherwise the end of ctx closes the file.
 		err = errors.Join(err, file.Close())
 	}
 	return size, err
@@ -86,7 +86,8 @@ func replaceFile(name string, save func(io.Writer) (int64, error)) (size int64, 
 		return 0, err
 	}
 	defer file.Discard()
-	if size, err = save(file); err != nil {
+	size, err = save(file)
+	if err != nil {
 		return 0, err
 	}
 	return size, file.Commit(target)
@@ -95,9 +96,11 @@ func replaceFile(name string, save func(io.Writer) (int64, error)) (size int64, 
 // createBeside creates a temporary file in the directory of target, the path that name refers to
 // after all symbolic links. The last link may dangle.
 func createBeside(name string) (file atomicfile.File, target string, err error) {
-	for target = name; ; {
+	target = name
+	for {
 		dir, base := filepath.Split(target)
-		if dir, err = filepath.EvalSymlinks(dir); err != nil {
+		dir, err = filepath.EvalSymlinks(dir)
+		if err != nil {
 			return file, "", err
 		}
 		target = filepath.Join(dir, base)
@@ -106,7 +109,8 @@ func createBeside(name string) (file atomicfile.File, target string, err error) 
 			file, err := atomicfile.Beside(target)
 			return file, target, err
 		}
-		if target = link; !filepath.IsAbs(link) {
+		target = link
+		if !filepath.IsAbs(link) {
 			target = dir + string(filepath.Separator) + link // not cleaned: ".." may follow another link
 		}
 	}

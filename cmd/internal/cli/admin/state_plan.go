@@ -25,17 +25,8 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 	if err != nil {
 		return err
 	}
-	isNew := live.Core.Generation == 0 && live.Core.RestoreEpoch == 0
-	takesIdentities := isNew && live.Core.Security.GetSecured() && live.Core.Security.Fingerprint == file.Core.Security.GetFingerprint()
-	changes := slices.DeleteFunc(statefile.Diff(live, file), func(c statefile.Change) bool {
-		return c.Kind == statefile.KindIdentity && (!takesIdentities || c.Action != "added")
-	})
-	var gone uint32
-	for name, w := range live.Worlds {
-		if saved := file.Worlds[name]; saved == nil || saved.Generation != w.Generation {
-			gone += w.Procs()
-		}
-	}
+	changes := restoredChanges(live, file)
+	gone := procsNotInFile(live, file)
 	forecast := statefile.Predict(live, file)
 	plan := map[string]any{
 		"changes": changes, "endedProcs": gone,
@@ -50,10 +41,34 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 			t.Line("\nThis ends %s of worlds that are not in the file.", render.Plural(gone, "proc"))
 		}
 	})
-	if err == nil && !adopt && file.Header.ClusterId != live.Header.ClusterId && live.Core.Generation > 0 {
-		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them", render.OneLine(file.Header.ClusterId))
+	needsAdopt := file.Header.GetClusterId() != live.Header.GetClusterId() && live.Core.Generation > 0
+	if err == nil && needsAdopt && !adopt {
+		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them",
+			render.OneLine(file.Header.ClusterId))
 	}
 	return err
+}
+
+// restoredChanges returns the differences that a restore applies. Identities stay as they are,
+// except that a new cluster with the file's secret adds those of the file.
+func restoredChanges(live, file *statefile.Summary) []statefile.Change {
+	isNew := live.Core.Generation == 0 && live.Core.RestoreEpoch == 0
+	security := live.Core.Security
+	takesIdentities := isNew && security.GetSecured() && security.Fingerprint == file.Core.Security.GetFingerprint()
+	return slices.DeleteFunc(statefile.Diff(live, file), func(c statefile.Change) bool {
+		isTaken := takesIdentities && c.Action == "added"
+		return c.Kind == statefile.KindIdentity && !isTaken
+	})
+}
+
+// procsNotInFile counts the procs of the cluster's worlds that the file lacks.
+func procsNotInFile(live, file *statefile.Summary) (count uint32) {
+	for name, w := range live.Worlds {
+		if saved := file.Worlds[name]; saved == nil || saved.Generation != w.Generation {
+			count += w.Procs()
+		}
+	}
+	return count
 }
 
 // confirmRestore shows the plan and asks the user. After a yes, the file is at its start again.

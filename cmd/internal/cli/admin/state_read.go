@@ -48,7 +48,9 @@ func newStateInspect(c *base.Globals) *cobra.Command {
 // incomplete if the file is damaged.
 func printRecords(c *base.Globals, cmd *cobra.Command, name string) error {
 	out := bufio.NewWriter(cmd.OutOrStdout())
-	prefixes, printed := []string{`{"header":`, ",\"records\":[\n", ",\n"}, 0
+	// These precede the header, the first record, and each later record.
+	prefixes := []string{`{"header":`, ",\"records\":[\n", ",\n"}
+	printed := 0
 	_, err := readStateFile(c, cmd, name, func(m proto.Message) error {
 		encoded, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(m)
 		if err != nil {
@@ -171,7 +173,8 @@ func readLiveState(c *base.Globals, cmd *cobra.Command) (s *statefile.Summary, e
 		read <- err
 	}()
 	err = transfer(c, cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
-		_, err := cluster.SaveState(ctx, progressWriter{w, progress}, false)
+		const stale = false
+		_, err := cluster.SaveState(ctx, progressWriter{w, progress}, stale)
 		return err
 	})
 	w.CloseWithError(err)

@@ -70,7 +70,8 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 				}
 				team := answer.GetTeam()
 				parse.Warn(cmd.ErrOrStderr(),
-					excess(team, team.GetGpus(), "GPU", f.gpus, f.maxGPUs), excess(team, team.GetSlots(), "slot", f.slots, f.maxSlots))
+					excess(team, team.GetGpus(), "GPU", f.gpus, f.maxGPUs),
+					excess(team, team.GetSlots(), "slot", f.slots, f.maxSlots))
 				return c.Printer(cmd).Message(answer, func(t *render.Buffer) { render.TeamTable(t, team) })
 			})
 		},
@@ -92,13 +93,15 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 // request clears each limit that has a flag, and then sets those that are not none.
 func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamRequest, error) {
 	req := &musterv1.SetTeamRequest{Team: team, Limits: &musterv1.TeamLimits{
-		Gpus: f.gpus.Value, MaxGpus: f.maxGPUs.Value, Slots: f.slots.Value, MaxSlots: f.maxSlots.Value,
-		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime), MaxGpusPerUser: f.userGPUs.Value, MaxSlotsPerUser: f.userSlots.Value,
+		Gpus: f.gpus.Value, MaxGpus: f.maxGPUs.Value, MaxGpusPerUser: f.userGPUs.Value,
+		Slots: f.slots.Value, MaxSlots: f.maxSlots.Value, MaxSlotsPerUser: f.userSlots.Value,
+		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime),
 		StopIdleAfterNs: int64(f.stopIdleAfter),
 	}}
 	if f.weight.Value != nil {
 		req.Limits.Weight = *f.weight.Value
 	}
+	// For example, the flag max-time sets the field max_time_ns.
 	fieldOf := strings.NewReplacer("-time", "_time_ns", "-after", "_after_ns", "-", "_").Replace
 	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		if flag.Changed && flag.Name != "help" {

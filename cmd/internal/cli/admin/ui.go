@@ -65,7 +65,8 @@ func consoleLink(ctx context.Context, muster *client.Client) (string, error) {
 	ticket := tlsconf.NewToken(tlsconf.KindBrowser, "")
 	answer, err := muster.Cluster().OpenBrowser(ctx, &musterv1.OpenBrowserRequest{Hash: ticket.Hash(), Ticket: true})
 	ticket.Fingerprint = answer.GetFingerprint()
-	link.Scheme, link.Fragment = "https", "/login/"+ticket.Text()
+	link.Scheme = "https"
+	link.Fragment = "/login/" + ticket.Text()
 	return link.String(), err
 }
 
@@ -74,12 +75,18 @@ func consoleLink(ctx context.Context, muster *client.Client) (string, error) {
 func openBrowser(link string) bool {
 	program := "open"
 	if runtime.GOOS != "darwin" {
-		if program = "xdg-open"; os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") == "" {
+		program = "xdg-open"
+		if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
 			return false
 		}
 	}
 	page := input.ConfigPath("console.html")
-	return page != "" &&
-		tlsconf.WritePrivate(page, `<meta http-equiv="refresh" content="0;url=`+html.EscapeString(link)+`">`) == nil &&
-		exec.Command(program, page).Start() == nil // the browser outlives this process
+	if page == "" {
+		return false
+	}
+	redirect := `<meta http-equiv="refresh" content="0;url=` + html.EscapeString(link) + `">`
+	if err := tlsconf.WritePrivate(page, redirect); err != nil {
+		return false
+	}
+	return exec.Command(program, page).Start() == nil // the browser outlives this process
 }

@@ -32,7 +32,8 @@ day counts whole. With -o csv, the table is for spreadsheets; -o json also has e
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{base.PrintsCSV: "yes"},
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if req.SinceUnixMs, err = parse.Since(since, time.Now()); err != nil {
+			req.SinceUnixMs, err = parse.Since(since, time.Now())
+			if err != nil {
 				return parse.Usagef("--since %q: %w", since, err)
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
