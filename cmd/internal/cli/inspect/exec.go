@@ -74,16 +74,19 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 // parse completes the request.
 func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 	q := f.start
-	if dash := cmd.ArgsLenAtDash(); dash != 1 && (dash >= 0 || len(args) > 1) {
+	dash := cmd.ArgsLenAtDash()
+	hasOnlyTarget := dash < 0 && len(args) <= 1
+	if dash != 1 && !hasOnlyTarget {
 		return parse.Usagef("give one job or JOB/RANK, and the program after --, such as: muster exec train/3 -- nvidia-smi")
 	}
+	asksForStdin := f.stdin && cmd.Flags().Changed("stdin")
 	world, rank, err := lookup.ParseTarget(args[0])
 	switch {
 	case err != nil:
 		return err
 	case q.All && rank != nil:
 		return parse.Usagef("--all is for all ranks: give only the job %s", world)
-	case q.All && (f.tty || f.stdin && cmd.Flags().Changed("stdin")):
+	case q.All && (f.tty || asksForStdin):
 		return parse.Usagef("--all gives the commands no input: omit --tty and --stdin, or name one rank")
 	case len(args) == 1 && !f.tty:
 		return parse.Usagef("give a program after --, or -t for a shell")
@@ -93,7 +96,8 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 		return parse.Usagef("--parallel %d: give 1 to %d", q.Parallel, client.MaxExecParallel)
 	}
 	base.WarnUnused(cmd, "parallel", !q.All, "without --all there is one command")
-	if q.World = world; rank != nil {
+	q.World = world
+	if rank != nil {
 		q.Rank = *rank
 	}
 	for _, arg := range args[1:] {
@@ -110,7 +114,8 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 // begin starts the command in the world that the request names, or in the only one of that job.
 func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *client.Exec, err error) {
 	q := f.start
-	if q.World, err = lookup.CurrentName(ctx, cluster, q.World); err != nil {
+	q.World, err = lookup.CurrentName(ctx, cluster, q.World)
+	if err != nil {
 		return nil, err
 	}
 	running, err := cluster.Exec(ctx, q)
@@ -122,7 +127,8 @@ func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *clie
 		})
 		return running, err
 	}
-	if q.World, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
+	q.World, err = lookup.OnlyWorld(found.Jobs[0])
+	if err != nil {
 		return nil, err
 	}
 	return cluster.Exec(ctx, q)
@@ -145,9 +151,11 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 		daemon.SurviveBrokenPipes() // a write to a dead leader raises SIGPIPE, too
 		defer signal.Stop(fatal)
 		if f.stdin {
-			defer terminal.MakeRaw(in)()
+			restoreTerminal := terminal.MakeRaw(in)
+			defer restoreTerminal()
 		}
-		defer terminal.FollowSize(f.start.Terminal.Size, running.Resize, out, in)()
+		stopResizing := terminal.FollowSize(f.start.Terminal.Size, running.Resize, out, in)
+		defer stopResizing()
 	}
 	if !f.start.All {
 		go f.sendInput(running, in) // a read cannot be canceled, so it ends with the process
@@ -215,7 +223,8 @@ func printOneRank(ctx context.Context, running *client.Exec, world string, out, 
 	}
 }
 
-// cutOff gives the error of an exec that has started its own exit code, which few programs use.
+// cutOff returns the error for an exec that was lost after its start. Unless ctx has ended, it has
+// an exit code that few programs use.
 func cutOff(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("exec: %w", ctx.Err())

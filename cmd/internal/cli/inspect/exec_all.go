@@ -24,11 +24,12 @@ const maxExecFailures = 10
 // printAllRanks prints the output of the commands beside all ranks, and returns their failures.
 func printAllRanks(ctx context.Context, running *client.Exec, out, errs io.Writer) error {
 	type streams struct {
-		stdout, stderr *terminal.Stream
-		guarded        [2]io.Writer
+		stdout, stderr         *terminal.Stream
+		guardedOut, guardedErr io.Writer
 	}
 	console := terminal.NewConsole(out, errs, math.MaxUint32, terminal.RankTag)
-	open, outcomes := map[uint32]streams{}, execOutcomes{failed: map[uint32]*musterv1.ExecExit{}}
+	open := map[uint32]streams{}
+	outcomes := execOutcomes{failed: map[uint32]*musterv1.ExecExit{}}
 	end := func(rank uint32) {
 		open[rank].stdout.Close()
 		open[rank].stderr.Close()
@@ -48,7 +49,8 @@ func printAllRanks(ctx context.Context, running *client.Exec, out, errs io.Write
 		s, known := open[rank]
 		if !known {
 			s = streams{stdout: console.Stdout(rank), stderr: console.Stderr(rank)}
-			s.guarded = [2]io.Writer{terminal.Guarded(s.stdout, out), terminal.Guarded(s.stderr, errs)}
+			s.guardedOut = terminal.Guarded(s.stdout, out)
+			s.guardedErr = terminal.Guarded(s.stderr, errs)
 			open[rank] = s
 		}
 		switch { // the console keeps the errors of writes
@@ -56,9 +58,9 @@ func printAllRanks(ctx context.Context, running *client.Exec, out, errs io.Write
 			end(rank)
 			outcomes.add(rank, frame.GetExit())
 		case frame.GetStderr() != nil:
-			_, _ = s.guarded[1].Write(frame.GetStderr())
+			_, _ = s.guardedErr.Write(frame.GetStderr())
 		default:
-			_, _ = s.guarded[0].Write(frame.GetStdout())
+			_, _ = s.guardedOut.Write(frame.GetStdout())
 		}
 	}
 }
@@ -70,7 +72,8 @@ type execOutcomes struct {
 }
 
 func (o *execOutcomes) add(rank uint32, exit *musterv1.ExecExit) {
-	if o.ranks++; execCode(exit) != base.ExitDone {
+	o.ranks++
+	if execCode(exit) != base.ExitDone {
 		o.failed[rank] = exit
 	}
 }
@@ -84,7 +87,8 @@ func (o *execOutcomes) err() error {
 	if len(o.failed) == 0 {
 		return nil
 	}
-	failed, alike := slices.Sorted(maps.Keys(o.failed)), map[string][]uint32{}
+	failed := slices.Sorted(maps.Keys(o.failed))
+	alike := map[string][]uint32{} // the ranks, by the reason of their failure
 	var reasons []string
 	for _, rank := range failed {
 		reason := render.OneLine(o.failed[rank].GetFailure())

@@ -37,29 +37,36 @@ in the history.
 				req.Rank = *rank
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				if req.World, err = lookup.NameToRead(ctx, cluster, req.World, stale); err != nil {
-					return err
-				}
-				explain := func() error { return explainWorld(ctx, c.Printer(cmd), cluster, req) }
-				err := explain()
-				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Stale: stale})
-				switch {
-				case found == nil && stale: // OrAbsent would wait for a leader
-					return err
-				case found == nil:
-					return explainAbsent(c.Printer(cmd), lookup.OrAbsent(ctx, cluster, err, req.World, 0, explain))
-				case rank == nil:
-					return explainJob(ctx, c.Printer(cmd), cluster, found, stale)
-				}
-				if req.World, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
-					return err
-				}
-				return explain()
+				return explainWorldOrJob(ctx, c.Printer(cmd), cluster, req)
 			})
 		},
 	}
 	flagdef.Bool(cmd, &stale, "stale", false, base.StaleUsage)
 	return cmd
+}
+
+// explainWorldOrJob explains the world that a request names, or else the job with that name.
+func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cluster, req *musterv1.ExplainRequest) (err error) {
+	req.World, err = lookup.NameToRead(ctx, cluster, req.World, req.Stale)
+	if err != nil {
+		return err
+	}
+	explain := func() error { return explainWorld(ctx, p, cluster, req) }
+	err = explain()
+	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Stale: req.Stale})
+	switch {
+	case found == nil && req.Stale: // OrAbsent would wait for a leader
+		return err
+	case found == nil:
+		return explainAbsent(p, lookup.OrAbsent(ctx, cluster, err, req.World, 0, explain))
+	case !req.OneRank:
+		return explainJob(ctx, p, cluster, found, req.Stale)
+	}
+	req.World, err = lookup.OnlyWorld(found.Jobs[0])
+	if err != nil {
+		return err
+	}
+	return explain()
 }
 
 // explainAbsent prints a record of the history whose name another team has taken.
@@ -75,7 +82,9 @@ func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster
 	if err != nil {
 		return err
 	}
-	if w := answer.GetWorld(); w.GetSpec() == nil && render.HasEnded(w) && !req.Stale { // the history has more than this answer
+	w := answer.GetWorld()
+	mayBeOnlyHistory := w.GetSpec() == nil && render.HasEnded(w)
+	if mayBeOnlyHistory && !req.Stale { // the history has more than this answer
 		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World, Generation: w.Generation})
 		if found.GetJob().GetOnlyHistory() {
 			return p.Message(answer, func(t *render.Buffer) { render.HistoryRecord(t, found.Job) })
@@ -96,7 +105,8 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 		if replica == nil {
 			continue
 		}
-		world, err := cluster.Explain(ctx, &musterv1.ExplainRequest{World: replica.GetWorld(), Stale: stale, OmitEvents: !lookup.HasOneWorld(job)})
+		req := &musterv1.ExplainRequest{World: replica.GetWorld(), Stale: stale, OmitEvents: !lookup.HasOneWorld(job)}
+		world, err := cluster.Explain(ctx, req)
 		if err == nil {
 			worlds = append(worlds, world)
 		} else if !lookup.IsNotFound(err) { // an ended world may have been dropped
@@ -113,7 +123,8 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	return p.Value(both, func(t *render.Buffer) { render.JobExplanation(t, answer, worlds) })
 }
 
-// mostTroubled returns nil if all worlds run well, or have ended as they should.
+// mostTroubled returns the world that most needs an explanation, by the order of the statuses
+// below. It returns nil if all worlds run well, or have ended as they should.
 func mostTroubled(worlds []*musterv1.ReplicaView) *musterv1.ReplicaView {
 	for _, status := range []musterv1.Status{
 		musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_RESTARTING, musterv1.Status_STATUS_STOPPING,

@@ -95,11 +95,11 @@ type forward struct {
 	port     uint16
 	listener net.Listener
 	accepted chan net.Conn // while the rank is away, connections wait in the kernel
-	reached  bool          // the rank, at least once
+	reached  bool          // The rank has been reached at least once.
 
 	mu   sync.Mutex
 	log  io.Writer
-	last string
+	last string // the line that note has printed last
 }
 
 // note prints a line unless it repeats the last one.
@@ -112,6 +112,7 @@ func (f *forward) note(format string, args ...any) {
 	}
 }
 
+// find sets f.job. It refuses a job that has ended, or that has several worlds.
 func (f *forward) find(ctx context.Context, name string) error {
 	found, err := lookup.Find(ctx, f.cluster, name)
 	if status.Code(err) == codes.Unimplemented {
@@ -223,7 +224,10 @@ func (f *forward) serve(ctx context.Context) error {
 	}
 	// The client refuses all that the server asks for. If it fails, the server must end, too.
 	server := ssh.NewClient(conn, channels, requests)
-	go func() { _, _ = server.Wait(), running.CloseInput() }()
+	go func() {
+		_ = server.Wait()
+		_ = running.CloseInput()
+	}()
 	f.reached = true
 	f.announce(first, start.World)
 	for {
@@ -231,16 +235,20 @@ func (f *forward) serve(ctx context.Context) error {
 		case err := <-ended:
 			return err
 		case local := <-f.accepted:
-			go func() {
-				defer local.Close()
-				watched := watchedConn{local, watchWrites(local, func() {
-					f.note("the client at %s has not read for a minute, which holds its connection up: resume or close it", local.RemoteAddr())
-				})}
-				if refusal, ok := errors.AsType[*ssh.OpenChannelError](sshd.Forward(server, watched, f.port)); ok {
-					f.note("%.500s", refusal.Message)
-				}
-			}()
+			go f.carry(server, local)
 		}
+	}
+}
+
+// carry forwards one local connection until it ends.
+func (f *forward) carry(server *ssh.Client, local net.Conn) {
+	defer local.Close()
+	reportStall := func() {
+		f.note("the client at %s has not read for a minute, which holds its connection up: resume or close it", local.RemoteAddr())
+	}
+	err := sshd.Forward(server, watchedConn{local, watchWrites(local, reportStall)}, f.port)
+	if refusal, ok := errors.AsType[*ssh.OpenChannelError](err); ok {
+		f.note("%.500s", refusal.Message)
 	}
 }
 

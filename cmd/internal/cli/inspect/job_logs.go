@@ -52,7 +52,8 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 		return err
 	}
 	job := found.Jobs[0]
-	switch selectsRun := q.Rank != nil || q.Attempt != 0 || q.AtUnixMs != 0; {
+	selectsRun := q.Rank != nil || q.Attempt != 0 || q.AtUnixMs != 0
+	switch {
 	case selectsRun && !lookup.HasOneWorld(job):
 		return lookup.SeveralWorlds(job)
 	case q.AroundFailure && job.GetFailedWorld() == "":
@@ -70,13 +71,16 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 // its latest world still has the old failure.
 func (f *logsFlags) waitingPart(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) *lookup.Absent {
 	q := f.request
-	if !f.follow || q.Generation != 0 || !lookup.IsNumber(q.World[strings.LastIndex(q.World, "-")+1:]) {
+	mayBePart := lookup.IsNumber(q.World[strings.LastIndex(q.World, "-")+1:])
+	if !f.follow || q.Generation != 0 || !mayBePart {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 	defer cancel()
 	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: q.World}) // older servers lack it
-	if part := (&lookup.Absent{Found: found}); found.GetPart() != nil && found.Part.Generation == 0 && part.Waits() {
+	part := &lookup.Absent{Found: found}
+	isPartWithoutWorld := found.GetPart() != nil && found.Part.Generation == 0
+	if isPartWithoutWorld && part.Waits() {
 		return part
 	}
 	return nil
@@ -89,7 +93,8 @@ func (f *logsFlags) printAtItsTurn(c *base.Globals, cmd *cobra.Command, cluster 
 		return c.Printer(cmd).Message(&musterv1.LogsResponse{}, func(*render.Buffer) {})
 	}
 	req := &musterv1.FindJobRequest{Name: f.request.World, Generation: part.Found.Job.GetGeneration()}
-	for ctx := cmd.Context(); part.Found.Part.GetGeneration() == 0; {
+	ctx := cmd.Context()
+	for part.Found.Part.GetGeneration() == 0 {
 		if !part.Waits() {
 			return part
 		}
@@ -97,17 +102,27 @@ func (f *logsFlags) printAtItsTurn(c *base.Globals, cmd *cobra.Command, cluster 
 		case <-ctx.Done():
 		case <-time.After(logsPause):
 		}
-		if part.Found, err = cluster.FindJob(ctx, req); ctx.Err() != nil {
+		part.Found, err = cluster.FindJob(ctx, req)
+		if ctx.Err() != nil {
 			return nil
 		} else if err != nil {
 			return err
 		}
 	}
-	f.answered, f.request.Generation, f.request.LastLines = true, part.Found.Part.Generation, nil
+	f.answered = true
+	f.request.Generation = part.Found.Part.Generation
+	f.request.LastLines = nil // all its output is new
 	return f.printRemote(c, cmd, cluster)
 }
 
 // jobLogs prints the output of the worlds of a job.
+//
+// Without follow, it lists the worlds once and prints one after the other. With follow, it works in
+// rounds, each of which lists the new worlds and prints one page of every unfinished world. The
+// rounds end when the job has ended and all its output is printed.
+//
+// A task or replica that was run again has several worlds. The first listing takes only the latest
+// of them, unless attends is set.
 type jobLogs struct {
 	c          *base.Globals
 	cmd        *cobra.Command
@@ -116,7 +131,7 @@ type jobLogs struct {
 	generation uint64
 	template   *musterv1.LogsRequest // of the request for each world
 	follow     bool
-	attends    bool // the output of a job's only rank has no tags, as with `submit --wait` of a world
+	attends    bool // The reader follows a new job from its start. A job's only rank then gets no tags.
 
 	job    *musterv1.JobView
 	listed bool         // the worlds have been listed before
@@ -146,8 +161,10 @@ func (l *jobLogs) print() error {
 		switch {
 		case l.cmd.Context().Err() != nil:
 			return nil
-		case err != nil || render.JobHasEnded(l.job) && len(l.worlds) == 0:
+		case err != nil:
 			return err
+		case render.JobHasEnded(l.job) && len(l.worlds) == 0:
+			return nil
 		case more:
 			continue
 		}
@@ -158,7 +175,7 @@ func (l *jobLogs) print() error {
 	}
 }
 
-// noteForgotten says so if worlds have run whose records were dropped before they were listed.
+// noteForgotten warns if worlds have run whose records were dropped before they were listed.
 func (l *jobLogs) noteForgotten() {
 	missed := -l.seen
 	for _, role := range l.job.GetRoles() {
@@ -228,17 +245,19 @@ func (l *jobLogs) findWorlds() error {
 	role := func(w *musterv1.WorldView) int {
 		return slices.IndexFunc(l.job.GetRoles(), func(r *musterv1.RoleView) bool { return r.GetName() == w.GetReplica().GetRole() })
 	}
-	slices.Reverse(found)
+	slices.Reverse(found) // The stable sort then puts the latest world of each replica last.
 	slices.SortStableFunc(found, func(a, b *musterv1.WorldView) int {
 		return cmp.Or(role(a)-role(b), cmp.Compare(a.GetReplica().GetNumber(), b.GetReplica().GetNumber()))
 	})
 	for i, w := range found {
 		l.newest = max(l.newest, w.GetGeneration())
-		if superseded := i+1 < len(found) && found[i+1].GetWorld() == w.GetWorld(); l.listed || l.attends || !superseded {
+		superseded := i+1 < len(found) && found[i+1].GetWorld() == w.GetWorld()
+		if l.listed || l.attends || !superseded {
 			l.add(w)
 		}
 	}
-	l.listed, l.seen = true, l.seen+len(found)
+	l.listed = true
+	l.seen += len(found)
 	return nil
 }
 
@@ -260,7 +279,9 @@ func (l *jobLogs) newWorlds(ctx context.Context) (found []*musterv1.WorldView, e
 				found = append(found, w)
 			}
 		}
-		if req.PageToken, req.PageSize = page.GetNextPageToken(), laterWorldsPage; req.PageToken == "" {
+		req.PageToken = page.GetNextPageToken()
+		req.PageSize = laterWorldsPage
+		if req.PageToken == "" {
 			return found, nil
 		}
 	}
@@ -286,7 +307,8 @@ func (l *jobLogs) add(world *musterv1.WorldView) {
 func (l *jobLogs) printBatch(batch []*worldLogs) (more bool, err error) {
 	ctx, cancel := l.callContext()
 	defer cancel()
-	pages, errs := make([]*musterv1.LogsResponse, len(batch)), make([]error, len(batch))
+	pages := make([]*musterv1.LogsResponse, len(batch))
+	errs := make([]error, len(batch))
 	var reads sync.WaitGroup
 	for i, w := range batch {
 		reads.Go(func() { pages[i], errs[i] = l.cluster.Logs(ctx, w.request) })
@@ -298,7 +320,9 @@ func (l *jobLogs) printBatch(batch []*worldLogs) (more bool, err error) {
 		} else if errs[i] != nil {
 			return false, errs[i]
 		}
-		w.request.Cursor, w.done = pages[i].GetCursor(), pages[i].GetEnded() || !l.follow && !pages[i].GetMore()
+		w.request.Cursor = pages[i].GetCursor()
+		isLastPage := !l.follow && !pages[i].GetMore()
+		w.done = pages[i].GetEnded() || isLastPage
 		more = more || pages[i].GetMore()
 		if err := l.printPage(w, pages[i]); err != nil {
 			return false, err
@@ -318,9 +342,11 @@ func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 	if len(page.GetChunks()) == 0 {
 		return nil
 	}
-	l.text.request, l.text.part = w.request, ""
+	l.text.request = w.request
+	l.text.part = ""
 	if !lookup.HasOneWorld(l.job) {
-		l.text.request, l.text.part = l.template, strings.TrimPrefix(world, l.name+"-")
+		l.text.request = l.template
+		l.text.part = strings.TrimPrefix(world, l.name+"-")
 	}
 	named := struct {
 		World string     `json:"world"`

@@ -49,17 +49,11 @@ takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list. A
 				return err
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				for _, arg := range args {
-					pattern, err := lookup.FullName(ctx, cluster, arg)
-					if err != nil {
-						return err
-					}
-					f.request.Patterns = append(f.request.Patterns, pattern)
-					if job := jobOfPart(ctx, cluster, pattern); job != "" {
-						f.request.Patterns = append(f.request.Patterns, job)
-					}
+				if err := f.addPatterns(ctx, cluster, args); err != nil {
+					return err
 				}
-				switch answer, err := cluster.ListJobs(ctx, f.request); {
+				answer, err := cluster.ListJobs(ctx, f.request)
+				switch {
 				case err != nil:
 					return lookup.IfTooOld(err, "'muster world list' and 'muster job list'")
 				case f.watch:
@@ -80,6 +74,21 @@ takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list. A
 	flagdef.Text(cmd, &f.since, "since", "1h", "period whose ended jobs are listed, such as 30d, or its first day, or all")
 	flagdef.Bool(cmd, &f.watch, "watch,w", false, "keep the list current, until Ctrl-C or the end of a --timeout that you give")
 	return cmd
+}
+
+// addPatterns narrows the request to the arguments. A task or a replica also selects its job.
+func (f *jobsFlags) addPatterns(ctx context.Context, cluster *client.Cluster, args []string) error {
+	for _, arg := range args {
+		pattern, err := lookup.FullName(ctx, cluster, arg)
+		if err != nil {
+			return err
+		}
+		f.request.Patterns = append(f.request.Patterns, pattern)
+		if job := jobOfPart(ctx, cluster, pattern); job != "" {
+			f.request.Patterns = append(f.request.Patterns, job)
+		}
+	}
+	return nil
 }
 
 // jobOfPart returns the job of a task or a replica, and "" for any other argument.
@@ -105,8 +114,10 @@ func (f *jobsFlags) parse(c *base.Globals) error {
 	if f.watch && c.Output == "csv" {
 		return parse.Usagef("--watch prints many lists, and CSV holds one: omit --watch, or give -o json")
 	}
-	q.Mine, q.EndedWithinNs = !f.all && q.Owner == "" && q.Team == "", int64(period)
-	if q.Statuses, err = parse.Statuses(f.statuses); err != nil {
+	q.Mine = !f.all && q.Owner == "" && q.Team == ""
+	q.EndedWithinNs = int64(period)
+	q.Statuses, err = parse.Statuses(f.statuses)
+	if err != nil {
 		return err
 	}
 	q.Labels, err = parse.Labels("--label", f.labels)
@@ -128,8 +139,11 @@ func (f *jobsFlags) table(answer *musterv1.ListJobsResponse) string {
 
 // follow prints the list whenever its table changes. It waits through outages, with a warning.
 func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, answer *musterv1.ListJobsResponse) error {
-	defer startFollowing(c, cmd)()
-	for ctx, shown := cmd.Context(), ""; ; {
+	stopFollowing := startFollowing(c, cmd)
+	defer stopFollowing()
+	ctx := cmd.Context()
+	shown := ""
+	for {
 		if text := asScreen(f.table(answer), terminal.Size(cmd.OutOrStdout())); text != shown {
 			shown = text
 			if err := c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.WriteString(text) }); err != nil {
@@ -142,8 +156,10 @@ func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.
 		}
 		late := time.AfterFunc(c.Timeout, func() { parse.Warn(cmd.ErrOrStderr(), "the list is outdated: the cluster does not answer") })
 		next, err := cluster.ListJobs(ctx, f.request)
-		if answer = next; !late.Stop() {
-			shown = ""
+		answer = next
+		hasWarned := !late.Stop()
+		if hasWarned {
+			shown = "" // Even an unchanged list is printed again after the warning.
 		}
 		if ctx.Err() != nil {
 			return nil
@@ -157,7 +173,8 @@ func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.
 // an empty line separates it from the next text.
 func asScreen(text string, size *musterv1.WindowSize) string {
 	const erase, cutLines, wrapLines = "\x1b[H\x1b[J", "\x1b[?7l", "\x1b[?7h"
-	lines, room := slices.Collect(strings.Lines(text)), int(size.GetRows())-1
+	lines := slices.Collect(strings.Lines(text))
+	room := int(size.GetRows()) - 1
 	if room < 1 {
 		return text + "\n"
 	}

@@ -76,7 +76,8 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 // run checks the flags, and prints the output of target from this machine or from the cluster.
 func (f *logsFlags) run(c *base.Globals, cmd *cobra.Command, target string) (err error) {
 	q := f.request
-	if q.World, q.Rank, err = lookup.ParseTarget(target); err != nil {
+	q.World, q.Rank, err = lookup.ParseTarget(target)
+	if err != nil {
 		return err
 	}
 	if f.at != "" {
@@ -111,7 +112,8 @@ func (f *logsFlags) run(c *base.Globals, cmd *cobra.Command, target string) (err
 		if err != nil {
 			return err
 		}
-		q.World, q.Generation = name, cmp.Or(q.Generation, earlier)
+		q.World = name
+		q.Generation = cmp.Or(q.Generation, earlier)
 		return f.printWorldOrJob(c, cmd, cluster)
 	})
 }
@@ -200,9 +202,11 @@ func (l *logsText) write(t *render.Buffer, page *musterv1.LogsResponse) {
 				l.endLine(t)
 				t.WriteString(tag)
 			}
+			// A progress bar returns to the start of its line with \r, and would overwrite the tag.
 			body := strings.TrimRight(line, "\r\n")
 			t.WriteString(strings.ReplaceAll(body, "\r", "\r"+tag) + line[len(body):])
-			if l.open = tag; strings.HasSuffix(line, "\n") {
+			l.open = tag
+			if strings.HasSuffix(line, "\n") {
 				l.open = ""
 			}
 		}
@@ -218,7 +222,8 @@ func (l *logsText) endLine(t *render.Buffer) {
 
 // printLocal prints the files of this machine.
 func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
-	l, world := logs.Store{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}, f.request.World
+	l := logs.Store{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}
+	world := f.request.World
 	directory, err := l.Latest(world, f.request.Generation)
 	if err != nil {
 		return err

@@ -61,7 +61,8 @@ The configuration has the path of this binary, and any servers and credential fi
 	}
 }
 
-// proxyCommand needs neither PATH nor MUSTER_SERVERS, which an editor often lacks.
+// proxyCommand returns this binary and its global flags, quoted for sshStanza. The command needs
+// neither PATH nor MUSTER_SERVERS, which an editor often lacks.
 func proxyCommand(c *base.Globals) (string, error) {
 	if _, err := c.ServerList(); err != nil {
 		return "", err
@@ -71,13 +72,14 @@ func proxyCommand(c *base.Globals) (string, error) {
 		self, err = os.Executable()
 	}
 	var words []string
-	for _, file := range [][2]string{
+	for _, file := range []struct{ flag, path string }{
 		{"", self}, {"--secret-file=", c.Access.SecretFile},
 		{"--cert=", c.Access.CertFile}, {"--key=", c.Access.KeyFile}, {"--ca=", c.Access.CAFile},
 	} {
-		if file[1] != "" {
-			path, failed := filepath.Abs(file[1])
-			words, err = append(words, file[0]+path), cmp.Or(err, failed)
+		if file.path != "" {
+			path, absErr := filepath.Abs(file.path)
+			words = append(words, file.flag+path)
+			err = cmp.Or(err, absErr)
 		}
 	}
 	if c.Servers != "" {
@@ -116,7 +118,8 @@ func NewSSHProxy(c *base.Globals) *cobra.Command {
 // proxySSH connects the standard files to the SSH server beside the rank that a host names. began
 // reports whether that server may have sent anything.
 func proxySSH(c *base.Globals, cmd *cobra.Command, host string) (began bool, err error) {
-	start, err := sshStart(strings.Replace(strings.TrimSuffix(host, ".muster"), ".", "/", 1))
+	target := strings.Replace(strings.TrimSuffix(host, ".muster"), ".", "/", 1) // train.3.muster is train/3.
+	start, err := sshStart(target)
 	if err != nil {
 		return false, fmt.Errorf("the host %.80q names no job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", host)
 	}
@@ -161,7 +164,7 @@ var errNoSSH = errors.New("the servers are too old for SSH and forwarded ports: 
 
 func beginSSH(ctx context.Context, cluster *client.Cluster, start *musterv1.ExecStart) (*client.Exec, error) {
 	running, err := (&execFlags{start: start}).begin(ctx, cluster)
-	if client.RefusalOf(err).GetField() == "start.command" { // they have dropped the field, and miss a program
+	if client.RefusalOf(err).GetField() == "start.command" { // Old servers ignore Ssh, and demand a program.
 		err = errNoSSH
 	}
 	return running, err

@@ -21,7 +21,8 @@ func watchWrites(to io.Writer, report func()) io.Writer {
 }
 
 func (w watchedWriter) Write(p []byte) (int, error) {
-	defer time.AfterFunc(stallPatience, w.report).Stop()
+	timer := time.AfterFunc(stallPatience, w.report)
+	defer timer.Stop()
 	return w.to.Write(p)
 }
 

@@ -32,10 +32,12 @@ rest is read in pages that may be newer.`,
 			if err := lookup.NamesOrNumbers(cmd, req.GetWorlds()); err != nil {
 				return err
 			}
-			if req.WorldLabels, err = parse.Labels("--label", worldLabels); err != nil {
+			req.WorldLabels, err = parse.Labels("--label", worldLabels)
+			if err != nil {
 				return err
 			}
-			if req.ProcLabels, err = parse.Labels("--proc-label", procLabels); err != nil {
+			req.ProcLabels, err = parse.Labels("--proc-label", procLabels)
+			if err != nil {
 				return err
 			}
 			req.OmitEmpty = len(procLabels) > 0
@@ -52,16 +54,19 @@ rest is read in pages that may be newer.`,
 
 // viewWorldsAndJobs is ViewAll for a request that may also name jobs.
 func viewWorldsAndJobs(cluster *client.Cluster, ctx context.Context, req *musterv1.ViewRequest) (view *musterv1.ViewResponse, err error) {
-	if req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds, req.Stale); err != nil {
+	req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds, req.Stale)
+	if err != nil {
 		return nil, err
 	}
-	if view, err = cluster.ViewAll(ctx, req); err != nil {
+	view, err = cluster.ViewAll(ctx, req)
+	if err != nil {
 		return nil, err
 	}
 	isNamed := func(world *musterv1.WorldView) bool { return slices.Contains(req.Worlds, world.GetWorld()) }
 	for _, job := range lookup.JobsAmong(ctx, cluster, req.Worlds, view.GetWorlds(), req.Stale) {
 		ofJob := proto.CloneOf(req)
-		ofJob.Worlds, ofJob.Job = nil, job.GetJob()
+		ofJob.Worlds = nil
+		ofJob.Job = job.GetJob()
 		more, err := cluster.ViewAll(ctx, ofJob)
 		if err != nil {
 			return nil, err

@@ -69,7 +69,8 @@ func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (
 			return parse.Usagef("--from %q: give now, or the number of an event", f.from)
 		}
 	}
-	if req.Kinds, err = parseKinds(f.kinds); err != nil {
+	req.Kinds, err = parseKinds(f.kinds)
+	if err != nil {
 		return err
 	}
 	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
@@ -93,7 +94,8 @@ func (f *watchFlags) watch(
 		}
 		return printEvents(cmd.OutOrStdout(), a.GetEvents(), c.Output == "json")
 	}
-	if req.Worlds, err = namesToWatch(ctx, c, cluster, req.Worlds); err == nil {
+	req.Worlds, err = namesToWatch(ctx, c, cluster, req.Worlds)
+	if err == nil {
 		err = cluster.Watch(ctx, req, handle)
 	}
 	wasCanceled := errors.Is(ctx.Err(), context.Canceled)
@@ -150,9 +152,10 @@ const leaderPatience = 3 * time.Second
 func namesToWatch(ctx context.Context, c *base.Globals, cluster *client.Cluster, args []string) ([]string, error) {
 	brief, cancel := context.WithTimeout(ctx, min(c.Timeout/2, leaderPatience))
 	defer cancel()
-	names, err := lookup.FullNames(brief, cluster, args, false)
+	const fromLeader, stale = false, true
+	names, err := lookup.FullNames(brief, cluster, args, fromLeader)
 	if err != nil && brief.Err() != nil {
-		return lookup.FullNames(ctx, cluster, args, true)
+		return lookup.FullNames(ctx, cluster, args, stale)
 	}
 	return names, err
 }

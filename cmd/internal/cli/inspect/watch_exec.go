@@ -33,7 +33,8 @@ func execEach(ctx context.Context, command string, events []*musterv1.Event, out
 		cmd := exec.CommandContext(ctx, "sh", "-c", command)
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 		cmd.WaitDelay = execGrace
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(append(text, '\n')), out, log
+		cmd.Stdin = bytes.NewReader(append(text, '\n'))
+		cmd.Stdout, cmd.Stderr = out, log
 		cmd.Env = append(os.Environ(), eventVariables(e)...)
 		if err := cmd.Run(); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(log, "muster: the command failed for event %d: %v\n", e.GetNumber(), err)
