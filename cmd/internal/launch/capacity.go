@@ -19,9 +19,12 @@ func checkCapacity(spec *musterv1.WorldSpec, offer *musterv1.HostSpec, inSlurm b
 	count := func(n uint64) string { return fmt.Sprint(n) }
 	findGPUs, findCPUs, findMemory := ", or name the GPUs in CUDA_VISIBLE_DEVICES", "", ""
 	if inSlurm {
-		findGPUs, findCPUs, findMemory = ", or ask Slurm with --gpus-per-node", ", or ask Slurm with --cpus-per-task", ", or ask Slurm with --mem"
+		findGPUs = ", or ask Slurm with --gpus-per-node"
+		findCPUs = ", or ask Slurm with --cpus-per-task"
+		findMemory = ", or ask Slurm with --mem"
 	}
-	resources, ranks := spec.GetResources(), uint64(spec.GetProcsPerHost())
+	resources := spec.GetResources()
+	ranks := uint64(spec.GetProcsPerHost())
 	for _, r := range []struct {
 		flag, lack, remedy string
 		each, offered      uint64
@@ -45,7 +48,8 @@ func checkCapacity(spec *musterv1.WorldSpec, offer *musterv1.HostSpec, inSlurm b
 func (j *job) withdraw(ctx context.Context, cfg Config, lack error) {
 	ctx, cancel := context.WithTimeout(ctx, withdrawPatience)
 	defer cancel()
-	j.lack, cfg.Log = lack, io.Discard
+	j.lack = lack
+	cfg.Log = io.Discard
 	_ = j.start(ctx, cfg)
 }
 

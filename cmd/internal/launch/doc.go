@@ -13,6 +13,7 @@
 //	job.go        creates the world, runs the agent, and reads the outcome
 //	image.go      keeps the nodes to one image, and their logins out of the world
 //	waiting.go    tells the user what the job waits for
+//	pulls.go      tells the user how far the pull of the image has come
 //	events.go     tells the user which ranks fail or stall, and when the time limit is near
 //	stop.go       turns signals and lost heads into a stop
 //	notify.go     waits until the last events are posted

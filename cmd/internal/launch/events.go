@@ -141,7 +141,8 @@ func (n *narrator) readStatus(e *musterv1.Event) error {
 // cause.
 func restartsFor(e, stall *musterv1.Event) bool {
 	_, how, found := strings.Cut(stall.GetText(), ": ")
-	isRepeated := e.GetText() == stall.GetText() || found && strings.HasSuffix(e.GetText(), how)
+	endsAlike := found && strings.HasSuffix(e.GetText(), how)
+	isRepeated := e.GetText() == stall.GetText() || endsAlike
 	return isRepeated && e.GetStatus() == musterv1.Status_STATUS_RESTARTING
 }
 

@@ -45,13 +45,13 @@ const (
 // jobCluster is the cluster that the nodes of one job share. Its servers run inside `muster run` on
 // some of the nodes, the heads, in memory. It ends with the job.
 type jobCluster struct {
-	heads  []peers.Peer // the name differs in each job
-	hosts  []string     // of the heads, as the user names them
-	nodes  int
-	access client.Config  // the credential and the dialer of this process
-	own    *node.Node     // nil if this process is no head
-	taken  [maxHeads]bool // the head is on this node, and its port was in use
-	ready  bool
+	heads  []peers.Peer       // the name differs in each job
+	hosts  []string           // of the heads, as the user names them
+	nodes  int                // the number of the job's nodes; confirm subtracts the absent ones
+	access client.Config      // the credential and the dialer of this process
+	own    *node.Node         // nil if this process is no head
+	taken  [maxHeads]bool     // the head is on this node, and its port was in use
+	ready  bool               // a head has reported a leader
 	links  []*grpc.ClientConn // to the heads, from before they may end
 }
 
@@ -84,7 +84,8 @@ func shortHash(text string) string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// headPort returns the port of a head that was given without one.
+// headPort returns the port of a head that was given without one. It hashes the name of the world,
+// so that all nodes compute the same port.
 func headPort(world string, index int) int {
 	slot := 0
 	for _, b := range []byte(world) {
@@ -121,8 +122,9 @@ func (c *jobCluster) serve(cfg Config) error {
 			host = "" // the name may stand for loopback here, and for another address elsewhere
 		}
 		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
-		if c.taken[i] = errors.Is(err, syscall.EADDRINUSE); c.taken[i] {
-			continue // await finds out by whom
+		c.taken[i] = errors.Is(err, syscall.EADDRINUSE)
+		if c.taken[i] {
+			continue // await checks whether a head of this job has the port.
 		}
 		if err != nil {
 			return fmt.Errorf("serve the job's cluster as head %s: %w", c.hosts[i], err)

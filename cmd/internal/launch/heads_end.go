@@ -29,10 +29,12 @@ func (c *jobCluster) link(ctx context.Context) {
 		c.links = append(c.links, link)
 	}
 	for _, link := range c.links {
-		for s := link.GetState(); s == connectivity.Idle || s == connectivity.Connecting; s = link.GetState() {
-			if !link.WaitForStateChange(ctx, s) {
+		state := link.GetState()
+		for state == connectivity.Idle || state == connectivity.Connecting {
+			if !link.WaitForStateChange(ctx, state) {
 				break
 			}
+			state = link.GetState()
 		}
 	}
 }
@@ -65,15 +67,19 @@ func (c *jobCluster) close() {
 	}
 }
 
+// closeOwn ends the server of this process, if it is a head. If the cluster has had a leader, it
+// first waits up to headsLinger for all nodes to confirm the end.
 func (c *jobCluster) closeOwn() {
 	if c.own == nil {
 		return
 	}
-	for began := time.Now(); c.ready && time.Since(began) < headsLinger; time.Sleep(50 * time.Millisecond) {
+	began := time.Now()
+	for c.ready && time.Since(began) < headsLinger {
 		if c.confirmed() >= c.nodes {
 			time.Sleep(headsSettle)
 			break
 		}
+		time.Sleep(50 * time.Millisecond)
 	}
 	(&node.Local{Nodes: []*node.Node{c.own}}).Close()
 }

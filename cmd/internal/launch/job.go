@@ -27,12 +27,12 @@ type job struct {
 	timeout time.Duration // of a request
 	output  *terminal.Output
 	log     io.Writer
-	machine string   // this one's name
-	nodes   []string // of the job, if they are known
+	machine string   // the name of this node
+	nodes   []string // the names of all nodes, if they are known
 	lack    error    // why this node cannot run its ranks; nil if it can
 
-	silence time.Duration // after which servers that do not answer are given up; not positive = never
-	silent  chan struct{} // closed then
+	silence time.Duration // how long the job waits for servers that do not answer; not positive = for ever
+	silent  chan struct{} // closed when that time has passed
 	leave   func()        // called before the connection to the cluster is closed
 
 	generation uint64 // of the world, once it exists
@@ -50,7 +50,8 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 		return j.endUnstarted(ctx)
 	}
 	cfg.Offer.Worlds = []*musterv1.ReservedWorld{{World: j.spec.GetWorld(), Generation: j.generation}}
-	cfg.Hosts, cfg.OwnUser = j.hosts(), true
+	cfg.Hosts = j.hosts()
+	cfg.OwnUser = true
 	cfg.Confinement = agent.Confinement{Why: "'muster run' leaves limits to Slurm, or whatever has started it"}
 	local, err := agent.New(cfg)
 	if err != nil {
@@ -72,15 +73,16 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	defer abandon()
 	ended := make(chan error, 1)
 	go func() { ended <- local.Run(serving, daemon.SecondInterrupt()) }()
-	var reason error
-	var stopErr error
+	var reason error  // why this node stops the job
+	var stopErr error // why its request to stop has failed
 	for running := true; running; {
 		select {
 		case err = <-ended:
 			running = false
 		case reason = <-stopped:
 			late := time.AfterFunc(stopPatience, local.Stop)
-			if stopErr = j.stop(reason.Error()); stopErr != nil {
+			stopErr = j.stop(reason.Error())
+			if stopErr != nil {
 				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", stopErr)
 				abandon()
 			}
@@ -169,7 +171,8 @@ func (j *job) stoppedEarly(ctx context.Context) string {
 		return ""
 	}
 	last := slices.MaxFunc(view.GetWorlds(), func(a, b *musterv1.WorldView) int { return cmp.Compare(a.GetGeneration(), b.GetGeneration()) })
-	if last.GetCondition().GetStatus() != musterv1.Status_STATUS_STOPPED || last.GetCondition().GetWasLive() || last.GetAttempt() > 1 {
+	mayHaveRun := last.GetCondition().GetWasLive() || last.GetAttempt() > 1
+	if last.GetCondition().GetStatus() != musterv1.Status_STATUS_STOPPED || mayHaveRun {
 		return ""
 	}
 	j.ended = true

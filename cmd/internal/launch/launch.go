@@ -84,7 +84,9 @@ func (j *job) start(ctx context.Context, cfg Config) error {
 // runAlone runs a job of one node with a server on loopback.
 func (j *job) runAlone(ctx context.Context, cfg Config) error {
 	keys := tlsconf.NewKeyring(tlsconf.NewSecret()) // no other process needs it
-	local, err := node.StartLocal(1, 0, "", node.Config{Keys: keys, PostKeys: postKeys(cfg), Version: cfg.Version, Logger: cfg.Logger})
+	const nodes, anyPort, inMemory = 1, 0, ""
+	server := node.Config{Keys: keys, PostKeys: postKeys(cfg), Version: cfg.Version, Logger: cfg.Logger}
+	local, err := node.StartLocal(nodes, anyPort, inMemory, server)
 	if err != nil {
 		return err
 	}
@@ -101,12 +103,16 @@ func (j *job) runWithHeads(ctx context.Context, cfg Config) error {
 		return err
 	}
 	shared.access = cfg.Access
-	defer func() { awaitPosted(shared.own, cfg.Log); shared.close() }()
+	defer func() {
+		awaitPosted(shared.own, cfg.Log)
+		shared.close()
+	}()
 	if err := shared.start(ctx, cfg); err != nil {
 		return err
 	}
 	cfg.Access.Servers = shared.addresses()
-	j.silence, j.silent = time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs()), make(chan struct{})
+	j.silence = time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs())
+	j.silent = make(chan struct{})
 	j.leave = func() { shared.confirm(j) }
 	return j.host(ctx, cfg)
 }
@@ -116,7 +122,8 @@ func newJob(cfg Config) *job {
 		spec: proto.CloneOf(cfg.Spec), replace: cfg.Replace, timeout: cfg.Timeout,
 		output: cfg.Output, log: cfg.Log, nodes: cfg.Slurm.Nodes, leave: func() {},
 	}
-	j.spec.Exec, j.single = abridged(withoutLogin(j.spec.Exec)), j.hosts() == 1
+	j.spec.Exec = abridged(withoutLogin(j.spec.Exec))
+	j.single = j.hosts() == 1
 	return j
 }
 
@@ -126,19 +133,24 @@ func (j *job) host(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	own.State, own.Output, own.AnyName = statedir.None(), cfg.Output, true
+	own.State = statedir.None()
+	own.Output = cfg.Output
+	own.AnyName = true
 	own.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: hardware.Devices()}
-	own.Exec, own.Insecure = cfg.Spec.GetExec(), cfg.Access.Insecure
+	own.Exec = cfg.Spec.GetExec()
+	own.Insecure = cfg.Access.Insecure
 	if index := slices.Index(cfg.Slurm.Nodes, cfg.Slurm.Node); index >= 0 && !j.single {
 		// Programs that know Slurm look for rank 0 on its first node.
 		own.Labels = map[string]string{fsm.OrderLabel: strconv.Itoa(index)}
 	}
-	if own.Client, err = client.New(cfg.Access); err != nil {
+	own.Client, err = client.New(cfg.Access)
+	if err != nil {
 		return err
 	}
 	defer own.Client.Close()
 	defer j.leave()
-	j.cluster, j.machine = own.Client.Cluster(), own.Name
+	j.cluster = own.Client.Cluster()
+	j.machine = own.Name
 	return j.run(ctx, own)
 }
 
@@ -151,8 +163,8 @@ func DefaultWorld(heads string) string {
 	return "run-" + randomHex()
 }
 
-// abridged returns what the world needs to know of a program that every machine has on its command
-// line. Arguments and variables that are more than a world takes, or no text, are only counted.
+// abridged returns the program as the world stores it. If its arguments and variables are too long
+// or not UTF-8, a count and a hash replace them. Each node has them on its own command line.
 func abridged(exec *musterv1.Exec) *musterv1.Exec {
 	const most = 16 << 10
 	text := strings.Join(exec.GetArgs(), "\x00")
@@ -163,7 +175,8 @@ func abridged(exec *musterv1.Exec) *musterv1.Exec {
 		return exec
 	}
 	short := proto.CloneOf(exec)
-	short.Variables, short.Args = nil, []string{fmt.Sprintf("(%d arguments, %s)", len(exec.GetArgs()), shortHash(text))}
+	short.Variables = nil
+	short.Args = []string{fmt.Sprintf("(%d arguments, %s)", len(exec.GetArgs()), shortHash(text))}
 	return short
 }
 

@@ -43,7 +43,8 @@ func awaitPosted(n *node.Node, log io.Writer) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	var loss *musterv1.NotifyLoss
-	if n.Read(func(at node.StateAt) { loss = at.State.NotifyLoss() }); loss != nil {
+	n.Read(func(at node.StateAt) { loss = at.State.NotifyLoss() })
+	if loss != nil {
 		fmt.Fprintf(log, "muster: the receiver of --notify has missed %d of the job's events: %s\n", loss.Events, loss.Cause)
 	}
 	if count := unposted(n); count > 0 {
@@ -55,8 +56,8 @@ func awaitPosted(n *node.Node, log io.Writer) {
 	}
 }
 
-// retriesAfter reports whether the next post would come after a deadline. Only a single head may
-// then end early: after one of several, a new leader would post at once, despite Retry-After.
+// retriesAfter reports whether the next post would come after a deadline. It is false with several
+// heads: if one of them ended early, a new leader would post at once, despite Retry-After.
 func retriesAfter(n *node.Node, deadline time.Time) bool {
 	failures := n.System().Failures()
 	return len(failures) > 0 && failures[0].Retry.After(deadline) && len(n.Members()) == 1
@@ -65,12 +66,16 @@ func retriesAfter(n *node.Node, deadline time.Time) bool {
 // unposted counts the events that wait for their receiver.
 func unposted(n *node.Node) (count int) {
 	n.Read(func(at node.StateAt) {
-		for from, more := "", true; more; more = from != "" {
+		from := "" // the start of the next page
+		for {
 			var due []uint64
 			due, from = at.State.Unnotified(from)
 			for _, generation := range due {
 				next := at.State.NextNotice(generation)
 				count += int(next.Dropped) + len(next.Events) + next.Later
+			}
+			if from == "" {
+				return
 			}
 		}
 	})

@@ -15,7 +15,10 @@ const pullReportInterval = 15 * time.Second
 // reportPull prints how far this machine has come with the job's image, until ctx ends.
 func (j *job) reportPull(ctx context.Context, local *agent.Agent) {
 	image := j.spec.GetExec().GetImage()
-	for pause := waitingSoon; image != nil; pause = pullReportInterval {
+	if image == nil {
+		return
+	}
+	for pause := waitingSoon; ; pause = pullReportInterval {
 		select {
 		case <-ctx.Done():
 			return

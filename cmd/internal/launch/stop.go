@@ -122,7 +122,8 @@ func (j *job) allEnded(ctx context.Context) (bool, error) {
 	if err != nil || world.GetFirstCause() == nil {
 		return false, err
 	}
-	if world, err = j.world(ctx, &musterv1.ViewRequest{}); err != nil {
+	world, err = j.world(ctx, &musterv1.ViewRequest{})
+	if err != nil {
 		return false, err
 	}
 	ended := uint32(0)

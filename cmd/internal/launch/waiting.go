@@ -74,6 +74,7 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 		}
 		return "waiting for ranks to end before the restart (--grace)", nil
 	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_LIVE:
+		// The job may be waiting for nodes.
 	default:
 		return "", nil
 	}
