@@ -28,19 +28,22 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 	if word := unknownCommand(cmd); word != "" { // the flag may be right for the command that was meant
 		return cmd.ValidateArgs([]string{word})
 	}
-	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
-	if _, ofStrconv := errors.AsType[*strconv.NumError](err); ok && ofStrconv && invalid.GetFlag().Value.Type() == "bool" {
+	invalid, isInvalid := errors.AsType[*pflag.InvalidValueError](err)
+	_, isFromStrconv := errors.AsType[*strconv.NumError](err)
+	if isInvalid && isFromStrconv && isBoolean(invalid.GetFlag()) {
 		return fmt.Errorf("--%s takes no value", invalid.GetFlag().Name)
 	}
 	return err
 }
+
+func isBoolean(flag *pflag.Flag) bool { return flag != nil && flag.Value.Type() == "bool" }
 
 // booleanHint returns advice if a boolean flag has its value as the next argument, where pflag does
 // not look for it.
 func booleanHint(cmd *cobra.Command, args []string) string {
 	for i := 0; i+1 < len(args) && args[i] != "--"; i++ {
 		name, isFlag := strings.CutPrefix(args[i], "--")
-		if _, err := input.Bool(args[i+1]); isFlag && err == nil && cmd.Flag(name) != nil && cmd.Flag(name).Value.Type() == "bool" {
+		if _, err := input.Bool(args[i+1]); isFlag && err == nil && isBoolean(cmd.Flag(name)) {
 			return fmt.Sprintf("A boolean flag takes its value after an equals sign: --%s=%s.\n", name, args[i+1])
 		}
 	}

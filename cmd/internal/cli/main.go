@@ -65,7 +65,8 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	}
 	switch code {
 	case base.ExitUsage:
-		fmt.Fprintf(errs, "%s%s%sSee '%s --help'.\n", commandHint(cmd), booleanHint(cmd, args), slurmFlagHint(cmd, err), cmd.CommandPath())
+		hints := commandHint(cmd) + booleanHint(cmd, args) + slurmFlagHint(cmd, err)
+		fmt.Fprintf(errs, "%sSee '%s --help'.\n", hints, cmd.CommandPath())
 	case base.ExitNoAnswer:
 		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
 	}

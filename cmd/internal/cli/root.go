@@ -54,14 +54,16 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	}
 	c.Register(root)
 	addSection(root, "Jobs",
-		submit.New(c), submit.NewShell(c), inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
+		submit.New(c), submit.NewShell(c),
+		inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
 		inspect.NewForward(c), inspect.NewSSHConfig(c), inspect.NewSSHProxy(c), inspect.NewSSHServer(), jobs.NewStats(c),
 		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), jobs.NewRequeue(c), serve.NewRun(c), admin.NewUI(c))
 	addSection(root, "Slurm's commands", batch.Commands(c)...)
 	addSection(root, "Sharing", admin.NewQueue(c), admin.NewUsage(c), admin.NewTeam(c))
 	addSection(root, "Worlds and roles", jobs.NewWorld(c), jobs.NewJob(c), inspect.NewView(c), inspect.NewWatch(c), jobs.NewAddress(c))
 	addSection(root, "Hosts",
-		serve.NewHost(c), admin.NewHosts(c), admin.NewSchedule(c, "cordon"), admin.NewSchedule(c, "uncordon"), admin.NewSchedule(c, "drain"))
+		serve.NewHost(c), admin.NewHosts(c),
+		admin.NewSchedule(c, "cordon"), admin.NewSchedule(c, "uncordon"), admin.NewSchedule(c, "drain"))
 	addSection(root, "Servers", serve.NewServer(c), serve.NewDev(c), admin.NewHealth(c))
 	addSection(root, "Cluster",
 		admin.NewStatus(c), admin.NewAlarm(c), admin.NewCluster(c), admin.NewState(c), jobs.NewStop(c), jobs.NewStart(c))
@@ -85,8 +87,9 @@ func addSection(root *cobra.Command, title string, commands ...*cobra.Command) {
 
 // checkOutput accepts the formats that a command can print.
 func checkOutput(cmd *cobra.Command, format string) error {
-	switch hasCSV := cmd.Annotations[base.PrintsCSV] != ""; {
-	case format == "table" || format == "json" || format == "csv" && hasCSV:
+	hasCSV := cmd.Annotations[base.PrintsCSV] != ""
+	switch {
+	case format == "table", format == "json", format == "csv" && hasCSV:
 		return nil
 	case hasCSV:
 		return parse.Usagef("--output %q: give table, json or csv", format)

@@ -49,7 +49,7 @@ func slurmFlagHint(cmd *cobra.Command, err error) string {
 	}
 	switch option := settings[0]; {
 	case cmd.Name() == "shell" && slices.Contains([]string{"output", "error", "dependency"}, option.Name):
-		return "" // a shell has no equal
+		return "" // `muster shell` has no equivalent flag.
 	case flagsForSlurm[option.Name] != "":
 		return fmt.Sprintf("For Slurm's %s, give %s. 'muster sbatch' takes Slurm's flags and scripts as they are.\n",
 			typed, flagsForSlurm[option.Name])

@@ -22,7 +22,8 @@ import (
 
 // warnOfInput prints the warnings about input that is read in several places, or by other packages.
 func warnOfInput(c *base.Globals, cmd *cobra.Command, args []string) {
-	flags, log := cmd.Flags(), cmd.ErrOrStderr()
+	flags := cmd.Flags()
+	log := cmd.ErrOrStderr()
 	flagdef.WarnOfLabels(cmd)
 	if cmd.CommandPath() == "muster world label" {
 		parse.Warn(log, parse.LabelWarnings("label", args[1:])...)
@@ -31,7 +32,9 @@ func warnOfInput(c *base.Globals, cmd *cobra.Command, args []string) {
 		_, skipped, _ := parse.Servers("--servers", c.Servers) // ServerList returns the error
 		parse.Warn(log, skipped)
 	}
-	if path := cmd.CommandPath(); path == "muster host" && !flags.Changed("state-dir") || path == "muster dev" && !flags.Changed("log-dir") {
+	hostUsesStateHome := cmd.CommandPath() == "muster host" && !flags.Changed("state-dir")
+	devUsesStateHome := cmd.CommandPath() == "muster dev" && !flags.Changed("log-dir")
+	if hostUsesStateHome || devUsesStateHome {
 		input.StateHome.WarnIfRelative(serve.DefaultStateDir(os.Getuid()))
 	}
 	if offersVisibleDevices(cmd) {
@@ -88,10 +91,13 @@ func warnOfGlobalFlags(c *base.Globals, cmd *cobra.Command) {
 	command := strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
 	is := func(commands ...string) bool { return slices.Contains(commands, command) }
 	given := cmd.Flags().Changed
-	serves := is("dev") || is("server") && !given("check")
-	onlyText := serves || is("host", "run", "exec", "forward", "ssh-config", "secret new", "server migrate-log", "server recover") ||
-		is("logs") && (given("state-dir") || given("log-dir")) || is("watch") && given("exec")
-	base.WarnUnused(cmd, "timeout", serves || is("host") && !given("login"), "the command runs until it is stopped")
+	serves := is("dev") || (is("server") && !given("check"))
+	hostsWithoutLogin := is("host") && !given("login")
+	readsLocalLogs := is("logs") && (given("state-dir") || given("log-dir"))
+	runsCommands := is("watch") && given("exec")
+	onlyText := serves || readsLocalLogs || runsCommands ||
+		is("host", "run", "exec", "forward", "ssh-config", "secret new", "server migrate-log", "server recover")
+	base.WarnUnused(cmd, "timeout", serves || hostsWithoutLogin, "the command runs until it is stopped")
 	base.WarnUnused(cmd, "timeout", is("bench joins", "bench reports", "bench failover"), "the benchmark's own flags set its length")
 	base.WarnUnused(cmd, "output", onlyText && c.Output == "json", "the command prints only text")
 	base.WarnUnused(cmd, "servers", is("server"), "a server finds the others with --peers or --join")

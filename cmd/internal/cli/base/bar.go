@@ -9,7 +9,8 @@ import (
 // Bar returns a progress bar. total is above 0.
 func Bar(done, total uint64) string {
 	const width = 30
-	return fmt.Sprintf("[%-*s]", width, strings.Repeat("=", int(min(width*done/total, width-1)))+">")
+	filled := int(min(width*done/total, width-1))
+	return fmt.Sprintf("[%-*s]", width, strings.Repeat("=", filled)+">")
 }
 
 // BarInterval is the least time between two drawings of a progress bar.

@@ -39,7 +39,8 @@ func (c *Globals) Register(cmd *cobra.Command) {
 	c.root = cmd
 	// --servers is no List: one server is enough, and a second flag often overrides that of an alias.
 	flagdef.Text(cmd, &c.Servers, "servers", os.Getenv("MUSTER_SERVERS"),
-		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+DefaultServer+")")
+		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS "+
+			"(default: those of your login, or "+DefaultServer+")")
 	flagdef.Bool(cmd, &c.Access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
 	flagdef.Path(cmd, &c.Access.SecretFile, "secret-file", "",
 		"file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
@@ -91,7 +92,7 @@ func (c *Globals) Cluster(cmd *cobra.Command, do func(context.Context, *client.C
 	})
 }
 
-// Wait is cluster for commands that wait for events: ctx has a deadline only if the user set
+// Wait is Cluster for commands that wait for events: ctx has a deadline only if the user set
 // --timeout. The first call uses first, which always has one, so that a cluster that does not
 // answer ends the command.
 func (c *Globals) Wait(cmd *cobra.Command, do func(ctx, first context.Context, cluster *client.Cluster) error) error {
@@ -106,11 +107,14 @@ func (c *Globals) Wait(cmd *cobra.Command, do func(ctx, first context.Context, c
 // NewClient returns a client with a credential, for the servers of the flags, else those of the
 // credential, else the default.
 func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error) {
-	if cfg.Servers, err = c.ServerList(); err != nil {
+	cfg.Servers, err = c.ServerList()
+	if err != nil {
 		return nil, err
 	}
-	if muster, err = client.New(cfg); errors.Is(err, client.ErrNoServers) {
-		cfg.Servers, cfg.RememberServers = []string{DefaultServer}, false
+	muster, err = client.New(cfg)
+	if errors.Is(err, client.ErrNoServers) {
+		cfg.Servers = []string{DefaultServer}
+		cfg.RememberServers = false
 		return client.New(cfg)
 	}
 	return muster, err

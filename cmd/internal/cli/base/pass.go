@@ -59,7 +59,7 @@ const (
 
 // namesCredential reports whether the user has chosen a credential, which then outranks a pass.
 func (c *Globals) namesCredential() bool {
-	return c.Access.CertFile+c.Access.Token+c.Access.TokenFile+c.Access.SecretFile+os.Getenv("MUSTER_TOKEN_FILE") != ""
+	return cmp.Or(c.Access.CertFile, c.Access.Token, c.Access.TokenFile, c.Access.SecretFile, os.Getenv("MUSTER_TOKEN_FILE")) != ""
 }
 
 // worldOfPass returns the world of the rank, if a client would use that rank's pass by default.
@@ -165,7 +165,8 @@ func (r rank) areOwnJob(ctx context.Context, names []string) bool {
 	needsEnded := r.isOneOf(readsEnded) && !r.isStale()
 	for _, name := range names {
 		name, _, _ = strings.Cut(name, "/")
-		if name == r.world || name == os.Getenv("MUSTER_JOB") && !needsEnded {
+		passSeesJob := name == os.Getenv("MUSTER_JOB") && !needsEnded
+		if name == r.world || passSeesJob {
 			continue
 		}
 		if needsEnded || r.isStale() {

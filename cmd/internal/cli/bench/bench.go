@@ -57,7 +57,8 @@ func benchCluster(c *base.Globals, cmd *cobra.Command, callers load.Callers, ope
 		return err
 	}
 	return c.Printer(cmd).Value(result, func(t *render.Buffer) {
-		t.Line("%.0f %s per second: %d in %.1f s\nlatency: p50 %.1f ms, p99 %.1f ms, max %.1f ms\n%s", result.PerSecond, operations,
-			result.Operations, result.Seconds, result.P50, result.P99, result.Max, strings.TrimRight(load.Histogram(result.Samples), "\n"))
+		histogram := strings.TrimRight(load.Histogram(result.Samples), "\n")
+		t.Line("%.0f %s per second: %d in %.1f s\nlatency: p50 %.1f ms, p99 %.1f ms, max %.1f ms\n%s",
+			result.PerSecond, operations, result.Operations, result.Seconds, result.P50, result.P99, result.Max, histogram)
 	})
 }

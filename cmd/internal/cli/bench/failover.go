@@ -38,15 +38,18 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 			if !slices.Contains(failover.Modes, cfg.Mode) || cfg.Trials < 1 {
 				return parse.Usagef("--mode %q, --trials %d: give one of %s, and at least 1 trial", cfg.Mode, cfg.Trials, modes)
 			}
-			if cfg.Muster, err = os.Executable(); err != nil {
+			cfg.Muster, err = os.Executable()
+			if err != nil {
 				return fmt.Errorf("find the muster binary: %w", err)
 			}
 			if cfg.Mode == "partition" && !failover.InNetwork() {
-				again := exec.Command(cfg.Muster, "bench", "failover", "--mode", cfg.Mode, "--trials", strconv.Itoa(cfg.Trials), "--output", c.Output, fmt.Sprint("--insecure=", c.Access.Insecure))
+				again := exec.Command(cfg.Muster, "bench", "failover", "--mode", cfg.Mode, "--trials", strconv.Itoa(cfg.Trials),
+					"--output", c.Output, fmt.Sprint("--insecure=", c.Access.Insecure))
 				again.Stdout, again.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 				return failover.Enter(cmd.Context(), failover.Servers, again)
 			}
-			cfg.Progress, cfg.Insecure = cmd.ErrOrStderr(), c.Access.Insecure
+			cfg.Progress = cmd.ErrOrStderr()
+			cfg.Insecure = c.Access.Insecure
 			r, err := failover.Run(cmd.Context(), cfg)
 			if err != nil {
 				return err
@@ -72,5 +75,6 @@ func writeFailover(t *render.Buffer, r failover.Result) {
 	}
 	t.Table("PAUSE P50 P99 MAX", rows)
 	t.Line("%d writes: %d failed. Writes and orders: %d lost, %d executed twice. Healthy members: %d expired.\n"+
-		"A dead member expired at most %.0f ms later than its lease and the leader change.", r.Writes, r.Failed, r.Lost, r.Doubled, r.FalseExpiries, r.LateExpiry)
+		"A dead member expired at most %.0f ms later than its lease and the leader change.",
+		r.Writes, r.Failed, r.Lost, r.Doubled, r.FalseExpiries, r.LateExpiry)
 }

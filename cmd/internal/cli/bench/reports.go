@@ -32,7 +32,8 @@ members join a new world, which is removed afterwards.`,
 				return parse.Usagef("--procs %d: give at least 1", procs)
 			}
 			perMessage, _ := cmd.Flags().GetInt("per-message") // formerNames defines it
-			if perMessage = cmp.Or(perMessage, procs); perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
+			perMessage = cmp.Or(perMessage, procs)
+			if perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
 				return parse.Usagef("--per-message %d: give 0 for all, or enough for %d procs in %d messages", perMessage, procs, maxReportMessages)
 			}
 			return benchCluster(c, cmd, callers, "reports", members.Reports(procs, perMessage))

@@ -41,7 +41,8 @@ func CheckJobs(args []string, takesPatterns bool) error {
 // NamesOrNumbers accepts any number of names of worlds or jobs, and numbers of jobs.
 func NamesOrNumbers(cmd *cobra.Command, args []string) error {
 	if cmd.HasParent() && cmd.Parent().Name() == "job" {
-		return CheckJobs(args, false)
+		const takesPatterns = false
+		return CheckJobs(args, takesPatterns)
 	}
 	for _, arg := range args {
 		if _, err := id.ParseWorldID(arg); err != nil && !IsNumber(arg) {
@@ -57,7 +58,9 @@ const TargetHelp = "JOB is a job, the number at the end of its name, or a task o
 // ParseTarget parses JOB or JOB/RANK. The job may be a number: see FullName.
 func ParseTarget(arg string) (name string, rank *uint32, err error) {
 	if number, _, _ := strings.Cut(arg, "/"); IsNumber(number) {
-		if _, rank, err = parse.WorldOrProc("job" + arg[len(number):]); err != nil {
+		// A number is no valid name, so a placeholder stands for it while the rank is parsed.
+		_, rank, err = parse.WorldOrProc("job" + arg[len(number):])
+		if err != nil {
 			err = parse.Usagef("%.80q names no rank: give one such as %.20s/0", arg, number)
 		}
 		return number, rank, err
@@ -66,7 +69,7 @@ func ParseTarget(arg string) (name string, rank *uint32, err error) {
 }
 
 // FullName returns the name that a number or a short name stands for. It returns a pattern or an
-// unknown name as it is, and so any name if the servers cannot find jobs.
+// unknown name unchanged. If the servers cannot find jobs, every name counts as unknown.
 func FullName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
 	if IsPattern(arg) {
 		return arg, nil
@@ -173,7 +176,7 @@ func (a *Absent) Error() string {
 // then repeats the call with again. It does so once for each world, since the call may have missed
 // something else, such as a rank.
 func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64, again func() error) error {
-	var tried uint64
+	var tried uint64 // the generation of the last world for which the call was repeated
 	for IsNotFound(err) {
 		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // older servers lack it
 		if IsAbsent(found) {
