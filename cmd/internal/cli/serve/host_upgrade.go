@@ -1,0 +1,74 @@
+package serve
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
+)
+
+// replacedVariable says that this agent has replaced an earlier one in its process. That one
+// ignored SIGHUP in the end, so that a second one does not end the process before catchHangups.
+const replacedVariable = "MUSTER_AGENT_REPLACED"
+
+// catchHangups overrides nohup on a host of the pool, which needs the signal for its upgrades. The
+// signal never ends an agent, so the agent still outlives its terminal.
+func catchHangups(ofPool bool) chan os.Signal {
+	hangups := make(chan os.Signal, 1)
+	if ofPool || os.Getenv(replacedVariable) != "" {
+		_ = os.Unsetenv(replacedVariable) // programs inherit the rest
+		signal.Notify(hangups, syscall.SIGHUP)
+	} else {
+		daemon.Notify(hangups, syscall.SIGHUP)
+	}
+	return hangups
+}
+
+// replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
+// the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
+	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
+	if err != nil {
+		log.Error("SIGHUP will have no effect", "error", err)
+	}
+	if signal.Ignored(syscall.SIGHUP) {
+		log.Warn("SIGHUP will not upgrade this agent: it was started with that signal ignored; start it with setsid instead of nohup")
+	}
+	for range hangups {
+		if daemon.ComesWithStop(ctx) {
+			return
+		}
+		if err := running.CheckHandover(); err != nil {
+			log.Error("not replacing this agent; it goes on", "error", err)
+			continue
+		}
+		log.Info("replacing this agent by the binary on disk", "path", binary)
+		signal.Ignore(syscall.SIGHUP)
+		running.Release()
+		commands, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
+		env := slices.Concat(os.Environ(), service.Variables, commands, []string{replacedVariable + "=yes"})
+		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
+		takeBack()
+		signal.Notify(hangups, syscall.SIGHUP)
+		log.Error("replacing this agent failed; it goes on", "error", err)
+	}
+}
+
+// inheritsFlag has no effect. A binary that accepts it calls agent.Inherit. An older one would keep
+// the files of commands open for ever, and leak them to the programs of other users.
+const inheritsFlag = "inherits-commands"
+
+// inheritsCommands reports whether a binary accepts inheritsFlag.
+func inheritsCommands(ctx context.Context, binary string) bool {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return exec.CommandContext(ctx, binary, "host", "--"+inheritsFlag, "--help").Run() == nil
+}
