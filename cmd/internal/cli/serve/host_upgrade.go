@@ -15,8 +15,14 @@ import (
 	"muster/cmd/internal/host/agent"
 )
 
-// replacedVariable says that this agent has replaced an earlier one in its process. That one
-// ignored SIGHUP in the end, so that a second one does not end the process before catchHangups.
+// The upgrade of an agent.
+//
+// At SIGHUP, the agent executes the binary on disk in its own process, with the same arguments.
+// The ranks keep running, and the new agent takes them over. If CheckHandover or the exec fails,
+// the old agent goes on.
+
+// replacedVariable is set if this agent has replaced an earlier one in its process. The earlier
+// agent left SIGHUP ignored, so that a second signal cannot end the process before catchHangups.
 const replacedVariable = "MUSTER_AGENT_REPLACED"
 
 // catchHangups overrides nohup on a host of the pool, which needs the signal for its upgrades. The
