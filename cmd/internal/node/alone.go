@@ -40,17 +40,25 @@ func RestoreAlone(ctx context.Context, cfg Config, state *fsm.State) (err error)
 		return err
 	}
 	defer muster.Close()
-	if inUse := state.Security().GetFingerprint(); cfg.Keys != nil && cfg.Keys.Find(inUse) == nil { // repeat the unfinished rotation
-		if _, err := muster.Cluster().FindLeader(ctx); err != nil {
-			return err
-		}
-		out, err := n.System().Propose(ctx, &musterv1.Command{
-			Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT}, Body: &musterv1.Command_Rotate{Rotate: &musterv1.RotateRequest{Fingerprint: inUse}},
-		})
-		if err := cmp.Or(err, rpcstatus.Error(out.GetRefusal())); err != nil {
+	inUse := state.Security().GetFingerprint()
+	if cfg.Keys != nil && cfg.Keys.Find(inUse) == nil {
+		if err := n.repeatRotation(ctx, muster.Cluster(), inUse); err != nil {
 			return err
 		}
 	}
-	_, err = muster.Cluster().RestoreState(ctx, bytes.NewReader(file.Bytes()), true)
+	const adopt = true // The state is that of another cluster.
+	_, err = muster.Cluster().RestoreState(ctx, bytes.NewReader(file.Bytes()), adopt)
 	return err
+}
+
+// repeatRotation waits until the node leads, and repeats an unfinished rotation to a secret.
+func (n *Node) repeatRotation(ctx context.Context, cluster *client.Cluster, fingerprint string) error {
+	if _, err := cluster.FindLeader(ctx); err != nil {
+		return err
+	}
+	out, err := n.System().Propose(ctx, &musterv1.Command{
+		Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT},
+		Body:   &musterv1.Command_Rotate{Rotate: &musterv1.RotateRequest{Fingerprint: fingerprint}},
+	})
+	return cmp.Or(err, rpcstatus.Error(out.GetRefusal()))
 }

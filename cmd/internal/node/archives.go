@@ -21,11 +21,8 @@ func (n *Node) newArchives() *archives.Service {
 		store = archives.NewMemory()
 	}
 	return archives.New(archives.Config{
-		Name: n.cfg.Name, Store: store, Read: reader{n}.Read, Propose: n.system.Propose, Members: n.Members, Logger: n.log.Named("archives"),
-		Leads: func() bool {
-			_, _, leads := n.system.Leading()
-			return leads
-		},
+		Name: n.cfg.Name, Store: store, Logger: n.log.Named("archives"),
+		Read: reader{n}.Read, Propose: n.system.Propose, Members: n.Members, Leads: n.isLeading,
 		IsCurrent: func() bool {
 			r := n.raft.Status()
 			return n.ready.Load() && r.LastContact >= 0 && r.LastContact < maxArchiveLag

@@ -10,7 +10,8 @@ import (
 // Validate returns the error with which Start would refuse the names, addresses or limits.
 func (cfg Config) Validate() error {
 	return raftnode.Config{
-		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Join: cfg.Join, Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes,
+		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Join: cfg.Join,
+		Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes,
 	}.ValidateOptions()
 }
 

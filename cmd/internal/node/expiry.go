@@ -20,7 +20,7 @@ const (
 // expiryAlarms warns of hosts that will be lost with their identities. Only the leader does, since
 // the texts of several nodes would differ in their times.
 func (n *Node) expiryAlarms() (texts []string) {
-	if _, _, leads := n.system.Leading(); !leads {
+	if !n.isLeading() {
 		return nil
 	}
 	var expiring []*fsm.ExpiringHosts

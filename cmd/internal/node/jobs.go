@@ -14,34 +14,50 @@ const endedSeries = 10 * time.Minute
 // sampleWorlds returns the latest generation of each world, by name. It locks the state per page.
 func (n *Node) sampleWorlds() map[string]*musterv1.WorldView {
 	worlds := map[string]*musterv1.WorldView{}
-	for q := (&musterv1.ViewRequest{OmitProcs: true, IncludeEnded: true}); ; {
+	q := &musterv1.ViewRequest{OmitProcs: true, IncludeEnded: true}
+	for {
 		var page *musterv1.ViewResponse
 		n.raft.Read(func() { page, _ = n.machine.state.View(q) }) // only a foreign token is an error
 		for _, w := range page.GetWorlds() {
-			status := w.GetCondition().GetStatus()
-			ended := status == musterv1.Status_STATUS_COMPLETED || status == musterv1.Status_STATUS_FAILED || status == musterv1.Status_STATUS_STOPPED
-			age := max(time.Duration(page.ClockNs-w.GetCondition().GetSinceNs()), time.Since(time.UnixMilli(w.GetCondition().GetSinceUnixMs())))
-			if (!ended || age < endedSeries) && w.Generation > worlds[w.World].GetGeneration() && len(worlds) < metrics.MaxListed {
+			isLatest := w.Generation > worlds[w.World].GetGeneration()
+			if keepsSeries(w.GetCondition(), page.ClockNs) && isLatest && len(worlds) < metrics.MaxListed {
 				worlds[w.World] = w
 			}
 		}
-		if q.PageToken = page.GetNextPageToken(); q.PageToken == "" || len(worlds) == metrics.MaxListed {
+		q.PageToken = page.GetNextPageToken()
+		if q.PageToken == "" || len(worlds) == metrics.MaxListed {
 			return worlds
 		}
 	}
 }
 
-// sampleHosts returns all hosts or those in trouble, by name.
-func (n *Node) sampleHosts(inTrouble bool) map[string]metrics.Host {
+// keepsSeries reports whether a world has not ended, or did so within endedSeries by both clocks.
+func keepsSeries(c *musterv1.Condition, clockNs int64) bool {
+	switch c.GetStatus() {
+	case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
+		clusterAge := time.Duration(clockNs - c.GetSinceNs())
+		wallAge := time.Since(time.UnixMilli(c.GetSinceUnixMs()))
+		return max(clusterAge, wallAge) < endedSeries
+	}
+	return true
+}
+
+// sampleHosts returns the hosts that q selects, by name. It sets the fields of q for paging.
+func (n *Node) sampleHosts(q *musterv1.HostsRequest) map[string]metrics.Host {
 	hosts := map[string]metrics.Host{}
-	for q := (&musterv1.HostsRequest{InTrouble: inTrouble}); len(hosts) < metrics.MaxListed; {
+	for len(hosts) < metrics.MaxListed {
 		var page *musterv1.HostsResponse
 		q.PageSize = uint32(metrics.MaxListed - len(hosts))
 		n.raft.Read(func() { page, _ = n.machine.state.Hosts(fsm.AllRights(), q) })
 		for _, h := range page.GetHosts() {
-			hosts[h.Name] = metrics.Host{HostView: h, Keepers: n.hub.Keepers(h.Proc), Usage: metrics.Usage{}.Plus(n.hub.Usage(h.Proc).GetWorlds()...)}
+			hosts[h.Name] = metrics.Host{
+				HostView: h,
+				Keepers:  n.hub.Keepers(h.Proc),
+				Usage:    metrics.Usage{}.Plus(n.hub.Usage(h.Proc).GetWorlds()...),
+			}
 		}
-		if q.PageToken = page.GetNextPageToken(); q.PageToken == "" {
+		q.PageToken = page.GetNextPageToken()
+		if q.PageToken == "" {
 			break
 		}
 	}

@@ -51,7 +51,11 @@ func StartPeer(p peers.Peer, all []peers.Peer, listener net.Listener, dataDir st
 	if err != nil {
 		return nil, err
 	}
-	cfg.Name, cfg.Advertise, cfg.Peers, cfg.Storage, cfg.Listener = p.Name, p.Address, all, store, listener
+	cfg.Name = p.Name
+	cfg.Advertise = p.Address
+	cfg.Peers = all
+	cfg.Storage = store
+	cfg.Listener = listener
 	if dataDir == "" {
 		cfg.Archives = archives.NewTemporary()
 	}
@@ -103,6 +107,7 @@ func (c *Local) Close() {
 // hanging disk is reported as such.
 const CloseTimeout = storage.HangLimit + time.Second
 
+// DialTCP is the Config.Dial of a node on a real network.
 func DialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 }

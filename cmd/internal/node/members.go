@@ -40,7 +40,7 @@ func (n *Node) Peers() (all []*musterv1.NodeStatus) {
 	return all
 }
 
-// addresses returns those of all members, for clients. A single node needs none.
+// addresses returns the addresses of all members, for clients. It is empty in a cluster of one.
 func (n *Node) addresses() []string { return addressesOf(n.raft.Status()) }
 
 func addressesOf(r raftnode.Status) (all []string) {
@@ -67,14 +67,16 @@ func (n *Node) announceServers(r raftnode.Status) {
 		}
 	}
 	list := strings.Join(addresses, ",")
-	if before := n.serverList.Swap(list); before != nil && before != list {
+	before := n.serverList.Swap(list)
+	if before != nil && before != list {
 		n.hub.SendServers(addresses)
 	}
 }
 
 // Rejoin replaces the server id of a node whose data directory was lost.
 func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
-	switch removed, added, err = n.raft.Rejoin(ctx, name); {
+	removed, added, err = n.raft.Rejoin(ctx, name)
+	switch {
 	case errors.Is(err, raftnode.ErrUnknownNode):
 		err = server.ErrUnknownNode
 	case added == "": // it has changed nothing yet, so the next leader can start over

@@ -169,6 +169,19 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, startedMs: time.Now().UnixMilli()}
 	n.guard.now.Store(&security)
+	n.assemble()
+	n.raft, err = raftnode.Start(n.raftConfig())
+	if err != nil {
+		_ = n.mux.Close()
+		return nil, err
+	}
+	n.startLoops()
+	return n, nil
+}
+
+// assemble creates and connects all parts of the node except Raft.
+func (n *Node) assemble() {
+	cfg := n.cfg
 	n.metrics = metrics.New(cfg.Version, n.sample, slices.Concat(mux.Limits, server.Limits)...)
 	n.saver = saves.New(cfg.Saves, saveSource{n}, cfg.Logger.Named("saves"))
 	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
@@ -187,8 +200,9 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.mux = mux.New(cfg.Listener, tlsconf.Server{Keys: cfg.Keys, Node: cfg.Name, Own: cfg.Own}, n.metrics.Limited)
 	n.server = server.New(server.Config{
-		System: n.system, Sessions: n.hub, Node: n, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
-		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied, Output: n.output, Archives: n.archives,
+		System: n.system, Sessions: n.hub, Node: n, Output: n.output, Archives: n.archives,
+		Keys: cfg.Keys, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"),
+		Handled: n.metrics.Handled, Limited: n.metrics.Limited, Refused: n.metrics.Denied,
 	})
 	n.archives.Bind(n.server.ArchivePeers())
 	n.web = n.newWeb()
@@ -203,17 +217,21 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Build != nil {
 		n.system.OnBuild(cfg.Build)
 	}
-	n.raft, err = raftnode.Start(raftnode.Config{
+}
+
+func (n *Node) raftConfig() raftnode.Config {
+	cfg := n.cfg
+	return raftnode.Config{
 		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Storage: cfg.Storage, Listener: n.mux.Peers(),
 		Dial: n.dialer(tlsconf.ProtocolPeer), Verify: n.verifyPeer, Join: cfg.Join, CleanupDeadAfter: cfg.CleanupDeadAfter,
 		Machine: n.machine, TermStart: n.termStart, Logger: cfg.Logger, GuardRemoval: n.archives.GuardRemoval,
 		Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes, TrailingLogs: cfg.TrailingLogs,
 		Observer: n.metrics, DiskFence: fsm.DiskFence, DiskHangs: cfg.DiskHangs, MinFree: cfg.MinFree, FreeBytes: cfg.FreeBytes,
-	})
-	if err != nil {
-		_ = n.mux.Close()
-		return nil, err
 	}
+}
+
+// startLoops starts the goroutines that Close and Kill wait for.
+func (n *Node) startLoops() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	n.wait.Go(func() { n.lead(ctx) })
@@ -232,7 +250,6 @@ func Start(cfg Config) (*Node, error) {
 		}
 	})
 	n.wait.Go(func() { _ = n.web.Serve(n.mux.HTTP()) }) // until stopWeb or the end of the listener
-	return n, nil
 }
 
 // termStart returns the first command of a term of this node.
@@ -260,6 +277,12 @@ func (n *Node) lead(ctx context.Context) {
 			n.system.Lead(term{t, n.metrics.Refused, n.declines})
 		}
 	}
+}
+
+// isLeading reports whether this node leads and accepts changes.
+func (n *Node) isLeading() bool {
+	_, _, leads := n.system.Leading()
+	return leads
 }
 
 // restored renews the current term after a restore, since its view of the state is outdated. The

@@ -25,7 +25,7 @@ func (n *Node) notifyAlarms() (texts []string) {
 	var loss *musterv1.NotifyLoss
 	n.Read(func(at StateAt) { loss = at.State.NotifyLoss() })
 	// Only the leader reports it, so that nodes whose states lag add no alarm with another count.
-	if _, _, leads := n.system.Leading(); leads && loss != nil && time.Since(time.UnixMilli(loss.WallMs)) < lossAlarm {
+	if n.isLeading() && loss != nil && time.Since(time.UnixMilli(loss.WallMs)) < lossAlarm {
 		texts = append(texts, fmt.Sprintf("the receiver of %s has missed events: %s; receivers have missed %d so far; "+
 			"this alarm ends an hour after the last one", sourceOfEvents(loss.World), loss.Cause, loss.Events))
 	}

@@ -14,7 +14,10 @@ import (
 // Recover returns the state that the data directory of a stopped node contains, read as
 // raftnode.Recover describes. A restore that was in progress at its end has no effect.
 func Recover(dir string, uncommitted bool) (*fsm.State, storage.Recovery, error) {
-	m := &machine{state: fsm.New(), applied: func(fsm.Effects) {}, restored: func() {}, broken: func(int) {}, log: hclog.NewNullLogger()}
+	m := &machine{
+		state: fsm.New(), applied: func(fsm.Effects) {}, restored: func() {}, broken: func(int) {},
+		log: hclog.NewNullLogger(),
+	}
 	r, err := raftnode.Recover(dir, m, uncommitted)
 	if err != nil {
 		return nil, r, err

@@ -14,7 +14,8 @@ func (n *Node) sampleTeams() map[string]*metrics.Team {
 	var usage func() *musterv1.UsageResponse
 	period := &musterv1.UsageRequest{SinceUnixMs: time.Now().Add(-metrics.UsagePeriod).UnixMilli()}
 	n.raft.Read(func() {
-		views, usage = n.machine.state.Teams(fsm.AllRights()), n.machine.state.Usage(fsm.AllRights(), period).Answer
+		views = n.machine.state.Teams(fsm.AllRights())
+		usage = n.machine.state.Usage(fsm.AllRights(), period).Answer
 	})
 	return metrics.Teams(views, n.system.Waiting(), usage().GetDays())
 }

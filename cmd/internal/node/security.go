@@ -18,12 +18,19 @@ import (
 	"muster/transport/tlsconf"
 )
 
+// The rules for connections are a storage.Security: whether TLS is required, and which secrets are
+// in use. The replicated state decides them, but a node needs connections to receive the state. So
+// it starts with a copy from its data directory (initialSecurity), and then polls the state
+// (followState).
+//
+// When the rules change, the node closes the connections that they refuse. After a rotation it
+// also closes those of clients with the previous secret, but gradually: 3,000 take about 2 s.
+
 // maxRenewed is the number of connections that a node closes in each watchInterval after a
 // rotation. Their clients learn the new secret in the next handshake.
 const maxRenewed = 150
 
-// guard is how a node protects its connections. It follows the state, but is also stored apart,
-// since connections come before the state.
+// guard has the rules for connections that a node applies.
 type guard struct {
 	now atomic.Pointer[storage.Security]
 	// rejected has the error of the last handshake with other nodes, by address, while this node does
@@ -34,14 +41,15 @@ type guard struct {
 	audit    uint64 // fsm.State.AuditNumber at the last check of streams
 	checked  time.Time
 	expiring bool      // identities could still expire at that check
-	changed  time.Time // when the rules did
+	changed  time.Time // when the rules last changed
 	renewing bool      // connections with the previous secret may be left
 	unstored bool      // the last write of the rules has failed
 }
 
 // initialSecurity checks the secrets of a node against its data directory.
 func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) {
-	stored, own := id.Security, cfg.Keys.Current()
+	stored := id.Security
+	own := cfg.Keys.Current()
 	switch {
 	case own == nil && id.IsSecured():
 		return stored, fmt.Errorf("the cluster is secured: give this node the secret %s", tlsconf.Short(stored.Fingerprint))
@@ -68,7 +76,9 @@ func (n *Node) Accepts(p tlsconf.Peer) bool {
 	if p.Plain() {
 		return !n.guard.now.Load().Secured
 	}
-	return (p.Fingerprint == "" || n.cfg.Keys.Find(p.Fingerprint) != nil) && (p.URI == "" || time.Now().Before(p.NotAfter))
+	hasTrustedSecret := p.Fingerprint == "" || n.cfg.Keys.Find(p.Fingerprint) != nil
+	hasExpired := p.URI != "" && !time.Now().Before(p.NotAfter)
+	return hasTrustedSecret && !hasExpired
 }
 
 // verifyPeer refuses a connection that does not prove the name of a node.
@@ -99,10 +109,12 @@ func (n *Node) dialer(protocol string) func(context.Context, string) (net.Conn, 
 		case errors.Is(err, tlsconf.ErrNoTLS) && n.Accepts(peer):
 			c, err = n.cfg.Dial(ctx, address)
 		}
-		if n.noteRejection(address, err); err != nil {
+		n.noteRejection(address, err)
+		if err != nil {
 			return nil, err
 		}
-		if c = n.mux.Track(c, peer); !n.Accepts(peer) { // the rules have changed during the dial
+		c = n.mux.Track(c, peer)
+		if !n.Accepts(peer) { // the rules have changed during the dial
 			return nil, errors.Join(net.ErrClosed, c.Close())
 		}
 		return c, nil
@@ -119,7 +131,8 @@ func (n *Node) noteRejection(address string, err error) {
 	if errors.Is(err, tlsconf.ErrNoTLS) {
 		why = "it speaks no TLS; start it with the cluster's secret, and without --insecure"
 	}
-	if before, _ := n.guard.rejected.Swap(address, why); before != why {
+	before, _ := n.guard.rejected.Swap(address, why)
+	if before != why {
 		n.log.Warn("not connecting to another node", "address", address, "reason", why)
 	}
 }
@@ -132,32 +145,66 @@ func (n *Node) followState() {
 	self := n.cfg.Storage.Identity().ServerID
 	n.raft.Read(func() {
 		s := n.machine.state
-		wanted, audit, expires, registered = s.Security(), s.AuditNumber(), s.AccessExpires(), s.HasNode(self)
+		wanted = s.Security()
+		audit = s.AuditNumber()
+		expires = s.AccessExpires()
+		registered = s.HasNode(self)
 	})
-	g := &n.guard
-	now := g.now.Load()
-	// A node that replays the log passes through earlier rules. It must not return to them. With a new
-	// disk it has no number to compare, so until it finds its own registration it takes only stricter
-	// ones.
-	isNew := wanted.GetNumber() > now.Number && (registered || wanted.Secured && wanted.Fingerprint == now.Fingerprint)
-	if isNew && (n.cfg.Keys.Use(wanted.Fingerprint, wanted.Previous) || wanted.Secured && !now.Secured) {
-		now = &storage.Security{
-			Secured: wanted.Secured || now.Secured && !wanted.Reopened, Fingerprint: wanted.Fingerprint, Previous: wanted.Previous, Number: wanted.Number,
-		}
-		g.now.Store(now)
-		g.renewing, g.changed = now.Previous != "", time.Now()
-		n.dropUnaccepted()
-	}
+	n.adoptSecurity(wanted, registered)
 	n.storeSecurity()
-	if g.renewing {
-		g.renewing = n.mux.Drop(maxRenewed, func(p tlsconf.Peer) bool {
-			return p.Fingerprint == now.Previous && p.Name.Node() == "" && p.Since.Before(g.changed)
-		}) > 0
-	}
-	if audit != g.audit || (expires || g.expiring) && time.Since(g.checked) >= time.Second {
-		g.audit, g.checked, g.expiring = audit, time.Now(), expires
+	n.renewConnections()
+
+	g := &n.guard
+	isExpiryCheckDue := (expires || g.expiring) && time.Since(g.checked) >= time.Second
+	if audit != g.audit || isExpiryCheckDue {
+		g.audit = audit
+		g.checked = time.Now()
+		g.expiring = expires
 		n.server.Reauthorize()
 	}
+}
+
+// adoptSecurity applies the rules of the state if they are newer than those of the node. If the
+// node lacks their secret, it applies them only if they secure an open cluster.
+func (n *Node) adoptSecurity(wanted *musterv1.Security, registered bool) {
+	g := &n.guard
+	now := g.now.Load()
+	// A node that replays the log passes through earlier rules. It must not return to them.
+	if wanted.GetNumber() <= now.Number {
+		return
+	}
+	// With a new disk it has no number to compare. So until it finds its own registration, it takes
+	// only rules that are at least as strict.
+	isAsStrict := wanted.Secured && wanted.Fingerprint == now.Fingerprint
+	if !registered && !isAsStrict {
+		return
+	}
+	hasSecret := n.cfg.Keys.Use(wanted.Fingerprint, wanted.Previous)
+	becomesSecured := wanted.Secured && !now.Secured
+	if !hasSecret && !becomesSecured {
+		return
+	}
+	staysSecured := now.Secured && !wanted.Reopened
+	g.now.Store(&storage.Security{
+		Secured:     wanted.Secured || staysSecured,
+		Fingerprint: wanted.Fingerprint, Previous: wanted.Previous, Number: wanted.Number,
+	})
+	g.renewing = wanted.Previous != ""
+	g.changed = time.Now()
+	n.dropUnaccepted()
+}
+
+// renewConnections closes some of the connections that clients opened before a rotation.
+func (n *Node) renewConnections() {
+	g := &n.guard
+	if !g.renewing {
+		return
+	}
+	previous := g.now.Load().Previous
+	dropped := n.mux.Drop(maxRenewed, func(p tlsconf.Peer) bool {
+		return p.Fingerprint == previous && p.Name.Node() == "" && p.Since.Before(g.changed)
+	})
+	g.renewing = dropped > 0
 }
 
 func (n *Node) dropUnaccepted() {
@@ -175,7 +222,8 @@ func (n *Node) storeSecurity() {
 
 // followFiles loads changed secrets and certificates. The status reports errors.
 func (n *Node) followFiles() {
-	_, _ = n.cfg.Keys.Reload(), n.cfg.Own.Reload()
+	_ = n.cfg.Keys.Reload()
+	_ = n.cfg.Own.Reload()
 	if n.cfg.Own != nil {
 		n.dropUnaccepted() // a client's certificate may have expired
 	}
@@ -226,7 +274,7 @@ func (n *Node) securityAlarms() []*musterv1.Alarm {
 func (n *Node) openClusterAlarms() []*musterv1.Alarm {
 	alarms := server.NewAlarms("open", "",
 		"the cluster is open: any caller that reaches it can run programs on its hosts; see 'muster cluster secure --help'")
-	if _, _, leads := n.system.Leading(); !leads || n.cfg.Keys == nil {
+	if !n.isLeading() || n.cfg.Keys == nil {
 		return alarms
 	}
 	if names := n.server.Anonymous(); len(names) > 0 {

@@ -14,11 +14,13 @@ func (n *Node) refuseGrowth(c *musterv1.Command) *musterv1.Refusal {
 	if !space.Short {
 		return nil
 	}
-	needs, number := false, uint64(0)
+	var grows bool
+	var number uint64
 	n.raft.Read(func() {
-		needs, number = system.GrowsState(n.machine.state, c), n.machine.state.Number()
+		grows = system.GrowsState(n.machine.state, c)
+		number = n.machine.state.Number()
 	})
-	if !needs {
+	if !grows {
 		return nil
 	}
 	return &musterv1.Refusal{
@@ -28,8 +30,8 @@ func (n *Node) refuseGrowth(c *musterv1.Command) *musterv1.Refusal {
 	}
 }
 
-// short returns an alarm if the disk is nearly full.
-func (n *Node) short() []string {
+// spaceAlarms returns an alarm if the disk is nearly full.
+func (n *Node) spaceAlarms() []string {
 	space := n.raft.Space()
 	if !space.Short {
 		return nil
@@ -40,7 +42,7 @@ func (n *Node) short() []string {
 
 // Disk returns the problems of this node's disk.
 func (n *Node) Disk() []string {
-	notes := n.short()
+	notes := n.spaceAlarms()
 	if problem := n.raft.DiskProblem(); problem != "" {
 		notes = append(notes, fmt.Sprintf("node %s: %s", n.cfg.Name, problem))
 	}

@@ -64,7 +64,7 @@ func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv
 // checkAlarms is Status without the pool. It records when each alarm began.
 func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm) {
 	r := n.raft.Status()
-	_, _, leading := n.system.Leading()
+	leading := n.isLeading()
 	s := &musterv1.NodeStatus{
 		Name: n.cfg.Name, ServerId: r.ServerID, Address: n.cfg.Advertise, Role: role(r), RaftTerm: r.Term,
 		LastIndex: r.LastIndex, CommitIndex: r.CommitIndex, SnapshotIndex: r.SnapshotIndex,
@@ -75,12 +75,15 @@ func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*mu
 	var state *musterv1.StateStatus
 	n.Read(func(at StateAt) { // under one lock, since digests are compared at equal indexes
 		digest := at.State.Digest()
-		s.AppliedIndex, s.Number, s.Digest = at.Index, at.State.Number(), hex.EncodeToString(digest[:8])
+		s.AppliedIndex = at.Index
+		s.Number = at.State.Number()
+		s.Digest = hex.EncodeToString(digest[:8])
 		state = at.State.Status()
 	})
-	_, led := n.raft.Leader()
-	s.Ready = r.Serving && led
-	state.HeldBackBy = slices.DeleteFunc(state.HeldBackBy, func(name string) bool { // the state keeps the records of removed nodes
+	_, hasLeader := n.raft.Leader()
+	s.Ready = r.Serving && hasLeader
+	// The state keeps the records of removed nodes.
+	state.HeldBackBy = slices.DeleteFunc(state.HeldBackBy, func(name string) bool {
 		return !slices.ContainsFunc(r.Servers, func(s raftnode.Server) bool { return s.Name == name })
 	})
 	if state.Settings != nil {
@@ -111,13 +114,14 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 		add("node", s.Name, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
 	}
 	add("copy", "", n.raft.Copies()...)
-	add("disk", s.Name, n.short()...)
+	add("disk", s.Name, n.spaceAlarms()...)
 	add("expiry", "", n.expiryAlarms()...)
 	add("host", "", n.unwellAlarms()...)
 	add("uploads", "", n.uploadAlarms()...)
 	add("saves", s.Name, n.saveAlarms()...)
 	if len(s.FlagsDiffer) > 0 {
-		add("flags", s.Name, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))
+		add("flags", s.Name, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s",
+			s.Name, strings.Join(s.FlagsDiffer, "; ")))
 	}
 	if n.system.StandsStill() {
 		add("clock", s.Name, fmt.Sprintf("node %s leads but cannot write to its log: cluster time stands still and no member expires until it can", s.Name))
@@ -129,8 +133,9 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 		add("restore", "", "a restore is in progress: no member expires and nothing changes until it ends")
 	}
 	if b := state.GetBrake(); b.GetState() == musterv1.Brake_STATE_ON {
+		age := time.Duration(state.ClockNs - b.GetSinceNs()).Round(100 * time.Millisecond)
 		add("brake", "", fmt.Sprintf("expiries have been suspended for %v, since %d of %d agents went silent at once; they resume after "+
-			"one lease, or with 'muster alarm release'", time.Duration(state.ClockNs-b.GetSinceNs()).Round(100*time.Millisecond), b.GetSilent(), b.GetAgents()))
+			"one lease, or with 'muster alarm release'", age, b.GetSilent(), b.GetAgents()))
 	}
 	add("notify", "", n.notifyAlarms()...)
 	if old := state.HeldBackBy; len(old) > 0 {
@@ -183,7 +188,8 @@ func differences(flags, state *musterv1.Settings, rules uint32, unset ...string)
 		if slices.Contains(unset, own.Name) {
 			continue
 		}
-		if own.Value != inForce[i].Value || own.List != "" && own.List != inForce[i].List {
+		listDiffers := own.List != "" && own.List != inForce[i].List
+		if own.Value != inForce[i].Value || listDiffers {
 			out = append(out, fmt.Sprintf("%s=%s, not %s", own.Name, own, inForce[i]))
 		}
 	}
@@ -221,7 +227,9 @@ func (n *Node) setReady(yes bool) {
 
 // register reports name, address and version of this node to the leader.
 func (n *Node) register(ctx context.Context, leader *musterv1.LeaderHint, serverID string) error {
-	rec := &musterv1.NodeRecord{ServerId: serverID, Name: n.cfg.Name, Address: n.cfg.Advertise, Version: n.cfg.Version, MachineVersion: n.cfg.Rules}
+	rec := &musterv1.NodeRecord{
+		ServerId: serverID, Name: n.cfg.Name, Address: n.cfg.Advertise, Version: n.cfg.Version, MachineVersion: n.cfg.Rules,
+	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if leader.Node == n.cfg.Name {

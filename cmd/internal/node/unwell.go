@@ -12,7 +12,7 @@ const maxUnwellAlarms = 5
 
 // unwellAlarms names the hosts that have set themselves aside.
 func (n *Node) unwellAlarms() (texts []string) {
-	if _, _, leads := n.system.Leading(); !leads {
+	if !n.isLeading() {
 		return nil // its state may be old
 	}
 	var hosts []fsm.UnwellHost

@@ -39,10 +39,14 @@ func (n *Node) newWeb() *http.Server {
 		_, _ = w.Write([]byte("ok\n"))
 	})
 	return &http.Server{
-		ConnContext: server.ConnContext,
-		Handler:     sameOrigin(routes), ReadHeaderTimeout: webHeaderTimeout, ReadTimeout: webTimeout, WriteTimeout: webTimeout, IdleTimeout: webIdleTimeout,
-		MaxHeaderBytes: maxWebHeader,
-		ErrorLog:       n.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
+		ConnContext:       server.ConnContext,
+		Handler:           sameOrigin(routes),
+		ReadHeaderTimeout: webHeaderTimeout,
+		ReadTimeout:       webTimeout,
+		WriteTimeout:      webTimeout,
+		IdleTimeout:       webIdleTimeout,
+		MaxHeaderBytes:    maxWebHeader,
+		ErrorLog:          n.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 }
 
@@ -54,7 +58,8 @@ const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; 
 func (n *Node) guardPlain(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		address := url.URL{Scheme: "https", Host: r.Host, Path: r.URL.Path}
-		from, host := server.RemoteOf(r), address.Hostname()
+		from := server.RemoteOf(r)
+		host := address.Hostname()
 		switch {
 		case from.Plain() && !n.Accepts(from.Peer) && r.Method == http.MethodGet && r.URL.Path == "/":
 			http.Redirect(w, r, address.String(), http.StatusTemporaryRedirect)
@@ -84,7 +89,8 @@ func (n *Node) forReaders(next http.Handler) http.Handler {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch refusal := n.server.AuthorizeMetrics(r.Context(), server.RemoteOf(r), r.Header.Get("Authorization")); {
+		refusal := n.server.AuthorizeMetrics(r.Context(), server.RemoteOf(r), r.Header.Get("Authorization"))
+		switch {
 		case refusal == nil:
 			next.ServeHTTP(w, r)
 		case refusal.Reason == musterv1.Reason_REASON_NOT_ALLOWED:
@@ -95,7 +101,8 @@ func (n *Node) forReaders(next http.Handler) http.Handler {
 		default:
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			w.Header().Set("Connection", "close")
-			http.Error(w, "metrics need HTTPS and a valid token from 'muster access add NAME --role reader --lasting', or a server with --open-metrics", http.StatusUnauthorized)
+			http.Error(w, "metrics need HTTPS and a valid token from 'muster access add NAME --role reader --lasting', or a server with --open-metrics",
+				http.StatusUnauthorized)
 		}
 	})
 }
@@ -115,8 +122,12 @@ func (n *Node) sample() *metrics.Sample {
 	s.Alarms = len(alarms)
 	s.Uploads = n.archives.Stats()
 	if s.Node.GetTermPublished() {
-		s.Worlds, s.Hosts, s.Teams = n.sampleWorlds(), n.sampleHosts(false), n.sampleTeams()
-		s.Usage, s.Troubled, s.Idle = n.sampleUsage(s.Worlds), n.sampleHosts(true), n.system.IdleJobs()
+		s.Worlds = n.sampleWorlds()
+		s.Hosts = n.sampleHosts(&musterv1.HostsRequest{})
+		s.Teams = n.sampleTeams()
+		s.Usage = n.sampleUsage(s.Worlds)
+		s.Troubled = n.sampleHosts(&musterv1.HostsRequest{InTrouble: true})
+		s.Idle = n.system.IdleJobs()
 	}
 	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
 		s.CertificateEnd = notAfter.Unix()
@@ -124,12 +135,21 @@ func (n *Node) sample() *metrics.Sample {
 	n.Read(func(at StateAt) { s.OrdersDue, s.Jobs = at.State.PendingOrders(), at.State.JobsByStatus() })
 	n.Read(func(at StateAt) { s.GPUsOut = at.State.GPUsOut() })
 	s.Watched = fsm.WatchedWorlds(reader{n}.Read)
-	for from, more := "", true; more; more = from != "" { // so that the lock is held briefly
+	s.Stragglers = n.sampleStragglers()
+	return s
+}
+
+// sampleStragglers locks the state once for each page, so that it holds the lock only briefly.
+func (n *Node) sampleStragglers() (all []fsm.Straggler) {
+	from := ""
+	for {
 		n.Read(func(at StateAt) {
 			var found []fsm.Straggler
 			found, from = at.State.Stragglers(from)
-			s.Stragglers = append(s.Stragglers, found...)
+			all = append(all, found...)
 		})
+		if from == "" {
+			return all
+		}
 	}
-	return s
 }

@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,7 +20,7 @@ type Host struct {
 
 var ofJobs = []metric{
 	perWorld("muster_world_state", gauge, "Always 1. The status of a world, and its team.", func(w *musterv1.WorldView, out emit) {
-		out(1, strings.ToLower(strings.TrimPrefix(w.GetCondition().GetStatus().String(), "STATUS_")), w.Team)
+		out(1, enumLabel(w.GetCondition().GetStatus(), "STATUS_"), w.Team)
 	}, "state", "team"),
 	perWorld("muster_world_ranks", gauge, "Ranks of a world that are wanted, have joined, and are healthy.", func(w *musterv1.WorldView, out emit) {
 		out(float64(w.Wanted), "wanted")
@@ -35,12 +34,18 @@ var ofJobs = []metric{
 	perWorld("muster_world_step", gauge, "The furthest step that a rank has reported in this attempt.",
 		func(w *musterv1.WorldView, out emit) { out(float64(w.Step)) }),
 
-	perHost("muster_host_up", "1 while a host is alive.", func(h Host) int { return int(oneIf(h.Health == musterv1.Health_HEALTH_ALIVE)) }),
-	perHost("muster_host_slots", "Ranks that a host can run at once.", func(h Host) int { return int(h.Spec.GetSlots()) }),
-	perHost("muster_host_ranks", "Ranks that are placed on a host.", func(h Host) int { return int(h.UsedSlots + h.UsedAllowance) }),
-	perHost("muster_host_devices", "Devices of a host.", func(h Host) int { return len(h.Spec.GetDevices()) }),
-	perHost("muster_host_used_devices", "Devices of a host that ranks have.", func(h Host) int { return len(h.UsedDevices) }),
-	perHost("muster_host_keepers", "Keepers of a host, with those that wait for a rank.", func(h Host) int { return int(h.Keepers) }),
+	perHost("muster_host_up", "1 while a host is alive.",
+		func(h Host) int { return int(oneIf(h.Health == musterv1.Health_HEALTH_ALIVE)) }),
+	perHost("muster_host_slots", "Ranks that a host can run at once.",
+		func(h Host) int { return int(h.Spec.GetSlots()) }),
+	perHost("muster_host_ranks", "Ranks that are placed on a host.",
+		func(h Host) int { return int(h.UsedSlots + h.UsedAllowance) }),
+	perHost("muster_host_devices", "Devices of a host.",
+		func(h Host) int { return len(h.Spec.GetDevices()) }),
+	perHost("muster_host_used_devices", "Devices of a host that ranks have.",
+		func(h Host) int { return len(h.UsedDevices) }),
+	perHost("muster_host_keepers", "Keepers of a host, with those that wait for a rank.",
+		func(h Host) int { return int(h.Keepers) }),
 }
 
 var jobStatuses = []musterv1.Status{
@@ -50,7 +55,7 @@ var jobStatuses = []musterv1.Status{
 
 func jobsByStatus(s *Sample, out emit) {
 	for _, status := range jobStatuses {
-		out(float64(s.Jobs[status]), strings.ToLower(strings.TrimPrefix(status.String(), "STATUS_")))
+		out(float64(s.Jobs[status]), enumLabel(status, "STATUS_"))
 	}
 }
 

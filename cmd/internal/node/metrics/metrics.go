@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"fmt"
 	"net/http"
 	"regexp"
 	"slices"
@@ -81,6 +82,7 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 		ConstLabels: prometheus.Labels{"version": version, "machine_version": strconv.Itoa(fsm.MachineVersion)},
 	})
 	info.Set(1)
+	// These series start at 0, so that a query sees their first increase.
 	for number := range musterv1.Reason_name {
 		if reason := musterv1.Reason(number); reason != musterv1.Reason_REASON_UNSPECIFIED {
 			m.refused.WithLabelValues(reasonName(reason))
@@ -90,7 +92,8 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 	for _, limit := range limits {
 		m.limited.WithLabelValues(limit)
 	}
-	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored, m.refused, m.denied, m.requests, m.durations, m.broken, m.limited, newCollector(take))
+	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored,
+		m.refused, m.denied, m.requests, m.durations, m.broken, m.limited, newCollector(take))
 	return m
 }
 
@@ -107,9 +110,11 @@ func histogram(name, help string, buckets []float64) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
 }
 
-// reasonName returns the label value of a reason.
-func reasonName(reason musterv1.Reason) string {
-	return strings.ToLower(strings.TrimPrefix(reason.String(), "REASON_"))
+func reasonName(reason musterv1.Reason) string { return enumLabel(reason, "REASON_") }
+
+// enumLabel returns an enum value as the value of a label: in lower case, and without its prefix.
+func enumLabel(value fmt.Stringer, prefix string) string {
+	return strings.ToLower(strings.TrimPrefix(value.String(), prefix))
 }
 
 // Sealed implements raftnode.Observer.
@@ -133,7 +138,8 @@ func (m *Metrics) Stored(d time.Duration) {
 // StoredP99 returns the 99th percentile of the last 1,000 writes to the log; 0 before the first.
 func (m *Metrics) StoredP99() time.Duration {
 	m.mu.Lock()
-	writes, n := m.writes, min(m.written, len(m.writes))
+	writes := m.writes // This copies the array, so that sorting needs no lock.
+	n := min(m.written, len(m.writes))
 	m.mu.Unlock()
 	slices.Sort(writes[:n])
 	return writes[n*99/100]

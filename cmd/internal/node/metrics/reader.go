@@ -32,13 +32,13 @@ type Sample struct {
 	Worlds map[string]*musterv1.WorldView
 	Hosts  map[string]Host
 	Teams  map[string]*Team
-	// Usage is that of those Worlds whose ranks run.
+	// Usage has an entry for each of Worlds whose ranks run.
 	Usage map[string]Usage
 	// Troubled has the hosts in trouble, also those that Hosts has no room for.
 	Troubled map[string]Host
 	// Idle is nil except on the leader.
 	Idle fsm.IdleJobs
-	// GPUsOut counts those of all hosts.
+	// GPUsOut counts the GPUs that no rank gets, on all hosts.
 	GPUsOut int
 	// Alarms is the number of alarms that `muster status` shows for this node.
 	Alarms int

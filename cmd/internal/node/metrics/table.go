@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -77,7 +76,8 @@ var ofRaft = []metric{
 	{"muster_raft_log_since_snapshot_bytes", gauge, nil,
 		"Size of the log entries applied since the newest snapshot.", value(func(s *Sample) int64 { return s.Log.FreshLogBytes })},
 	{"muster_entries_applied_total", counter, nil,
-		"Log entries applied since the process started, including replayed ones.", value(func(s *Sample) uint64 { return s.Log.Entries })},
+		"Log entries applied since the process started, including replayed ones.",
+		value(func(s *Sample) uint64 { return s.Log.Entries })},
 	{"muster_proposals_waiting", gauge, nil,
 		"Commands that wait to be proposed.", value(func(s *Sample) int { return s.Log.Waiting })},
 }
@@ -121,9 +121,11 @@ var ofLeader = []metric{
 	{"muster_expiries_total", counter, nil,
 		"Members that expired while this node led.", value(func(s *Sample) uint64 { return s.Leader.Expired })},
 	{"muster_expiries_held_total", counter, nil,
-		"Expiries that the mass-expiry brake suspended while this node led.", value(func(s *Sample) uint64 { return s.Leader.Held })},
+		"Expiries that the mass-expiry brake suspended while this node led.",
+		value(func(s *Sample) uint64 { return s.Leader.Held })},
 	{"muster_clock_uncharged_seconds_total", counter, nil,
-		"Time while this node led that counted toward no lease or timeout.", value(func(s *Sample) float64 { return s.Leader.Uncharged.Seconds() })},
+		"Time while this node led that counted toward no lease or timeout.",
+		value(func(s *Sample) float64 { return s.Leader.Uncharged.Seconds() })},
 	{"muster_notified_events_total", counter, nil,
 		"Events that receivers accepted while this node led.", value(func(s *Sample) uint64 { return s.Leader.Notified })},
 	{"muster_notify_failures_total", counter, nil,
@@ -177,11 +179,11 @@ var (
 
 // role returns the role as muster status shows it.
 func role(s *Sample) string {
-	return strings.ToLower(strings.TrimPrefix(s.Node.GetRole().String(), "NODE_ROLE_"))
+	return enumLabel(s.Node.GetRole(), "NODE_ROLE_")
 }
 
 func phase(s *Sample) string {
-	return strings.ToLower(strings.TrimPrefix(s.State.GetPhase().String(), "PHASE_"))
+	return enumLabel(s.State.GetPhase(), "PHASE_")
 }
 
 // brake returns the brake's state; empty before the first term.

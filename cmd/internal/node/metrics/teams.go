@@ -88,7 +88,7 @@ func perTeam(name, help string, read func(*Team, emit), labels ...string) metric
 	}}
 }
 
-// limits emits those that are set. A limit of 0 is one.
+// limits emits the limits that are set, including those that are set to 0.
 func limits(gpus, slots *uint32, out emit) {
 	if gpus != nil {
 		out(float64(*gpus), "gpus")

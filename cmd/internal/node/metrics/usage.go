@@ -9,7 +9,8 @@ import (
 // Usage is the sum over some running ranks.
 type Usage struct {
 	MemoryBytes, CPUSeconds, LargestPeakBytes float64
-	sampledRanks, busyPercents                float64 // of their GPUs
+	// sampledRanks counts the ranks whose use of GPUs is known, and busyPercents sums up that use.
+	sampledRanks, busyPercents float64
 }
 
 // Plus returns the sum with the runs of some worlds on one host.

@@ -23,7 +23,11 @@ func Remove(ctx context.Context, path string) error {
 	}
 	for size := unsharedSize(f) - PieceBytes; size > 0; size -= PieceBytes {
 		began := time.Now()
-		if f.Truncate(size) != nil || f.Sync() != nil || !clock.Sleep(ctx, time.Since(began)+time.Millisecond) {
+		if f.Truncate(size) != nil || f.Sync() != nil {
+			break
+		}
+		// The pause leaves the disk to the log for at least half of the time.
+		if !clock.Sleep(ctx, time.Since(began)+time.Millisecond) {
 			break
 		}
 	}

@@ -25,10 +25,16 @@ func (w *Writer) Write(b []byte) (n int, _ error) {
 	for n < len(b) && w.err == nil {
 		more := min(len(b)-n, PieceBytes-len(w.filling))
 		w.filling = append(w.filling, b[n:n+more]...)
-		if n += more; len(w.filling) == PieceBytes && w.Wait() == nil {
-			w.filling, w.spare, w.stored = w.spare[:0], w.filling, make(chan error, 1)
-			go w.storeSpare()
+		n += more
+		if len(w.filling) < PieceBytes {
+			break // All of b has fitted.
 		}
+		if err := w.Wait(); err != nil {
+			return n, err
+		}
+		w.filling, w.spare = w.spare[:0], w.filling
+		w.stored = make(chan error, 1)
+		go w.storeSpare()
 	}
 	return n, w.err
 }

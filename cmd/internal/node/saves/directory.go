@@ -68,7 +68,8 @@ func (d directory) write(ctx context.Context, state *fsm.Frozen, at time.Time) (
 		return "", 0, err
 	}
 	defer f.Discard()
-	if size, err = state.WriteTo(&pacedFile{ctx: ctx, file: f, began: time.Now()}); err != nil {
+	size, err = state.WriteTo(&pacedFile{ctx: ctx, file: f, began: time.Now()})
+	if err != nil {
 		return "", 0, err
 	}
 	path = filepath.Join(d.path, fmt.Sprintf("muster-%s-%s-%d.state", at.UTC().Format(timeLayout), d.cluster, state.Number()))
@@ -114,12 +115,15 @@ type pacedFile struct {
 
 func (p *pacedFile) Write(b []byte) (int, error) {
 	n, err := p.file.Write(b)
-	if p.unsynced += n; err != nil || p.unsynced < paced.PieceBytes {
+	p.unsynced += n
+	if err != nil || p.unsynced < paced.PieceBytes {
 		return n, err
 	}
-	if err = p.file.Sync(); err == nil {
+	err = p.file.Sync()
+	if err == nil {
 		err = sleep(p.ctx, time.Since(p.began))
 	}
-	p.unsynced, p.began = 0, time.Now()
+	p.unsynced = 0
+	p.began = time.Now()
 	return n, err
 }

@@ -58,9 +58,9 @@ type Saver struct {
 	source   Source
 	log      hclog.Logger
 
-	mu    sync.Mutex
-	stats Stats
-	busy  time.Time // since when the directory is in use; else zero
+	mu        sync.Mutex
+	stats     Stats
+	busySince time.Time // zero unless the directory is in use
 }
 
 // New returns a Saver that does not run yet.
@@ -73,8 +73,8 @@ func (s *Saver) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stats := s.stats
-	if !s.busy.IsZero() && time.Since(s.busy) > slowSave {
-		stats.Problem = fmt.Errorf("a save has not ended after %v", time.Since(s.busy).Round(time.Second))
+	if !s.busySince.IsZero() && time.Since(s.busySince) > slowSave {
+		stats.Problem = fmt.Errorf("a save has not ended after %v", time.Since(s.busySince).Round(time.Second))
 	}
 	return stats
 }
@@ -110,8 +110,9 @@ func (s *Saver) Run(ctx context.Context) {
 // leader changes neither delay saves nor displace old ones.
 func (s *Saver) lead(ctx context.Context) {
 	defer s.update(func() { s.stats.Newest, s.stats.Problem = time.Time{}, nil })
-	dir, now := directory{s.schedule.Dir, s.source.ClusterID()}, time.Now()
-	s.update(func() { s.busy = now })
+	dir := directory{s.schedule.Dir, s.source.ClusterID()}
+	now := time.Now()
+	s.update(func() { s.busySince = now })
 	newest, due := now, now
 	if files, _ := dir.list(); len(files) > 0 { // the save reports errors
 		if age := now.Sub(files[0].time); age >= 0 { // else a clock is wrong
@@ -119,11 +120,12 @@ func (s *Saver) lead(ctx context.Context) {
 			due = newest.Add(s.schedule.Every)
 		}
 	}
-	s.update(func() { s.busy, s.stats.Newest = time.Time{}, newest })
-	for ; ctx.Err() == nil && s.source.ShouldSave(); _ = sleep(ctx, checkInterval) {
+	s.update(func() { s.busySince, s.stats.Newest = time.Time{}, newest })
+	for ctx.Err() == nil && s.source.ShouldSave() {
 		if !time.Now().Before(due) {
 			due = s.save(ctx, dir)
 		}
+		_ = sleep(ctx, checkInterval)
 	}
 }
 
@@ -134,20 +136,22 @@ func (s *Saver) save(ctx context.Context, dir directory) time.Time {
 	if err != nil {
 		return began // a restore is in progress
 	}
-	s.update(func() { s.busy = began })
+	s.update(func() { s.busySince = began })
 	next := began.Add(s.schedule.Every)
 	path, size, err := dir.write(ctx, state, began)
 	if err == nil {
 		s.log.Info("saved the state", "file", path, "bytes", size)
 		s.update(func() {
 			s.stats.Saves++
-			s.stats.Newest, s.stats.Duration, s.stats.Bytes = began, time.Since(began), size
+			s.stats.Newest = began
+			s.stats.Duration = time.Since(began)
+			s.stats.Bytes = size
 		})
 		err = dir.prune(ctx, s.schedule.Keep, path)
 	} else {
 		next = time.Now().Add(min(s.schedule.Every, retryInterval))
 	}
-	s.update(func() { s.busy, s.stats.Problem = time.Time{}, err })
+	s.update(func() { s.busySince, s.stats.Problem = time.Time{}, err })
 	if err != nil && ctx.Err() == nil {
 		s.log.Error("the scheduled save failed", "error", err)
 		s.update(func() { s.stats.Failures++ })
