@@ -14,7 +14,8 @@ import (
 // Servers parses a list of addresses of servers. One that works is enough, so it skips wrong
 // entries with a warning if there are others.
 func Servers(flag, list string) (addresses []string, warning string, err error) {
-	switch addresses, err = input.Servers(list); {
+	addresses, err = input.Servers(list)
+	switch {
 	case err == nil:
 		return addresses, "", nil
 	case len(addresses) == 0:
@@ -114,7 +115,9 @@ const maxPeers = 1024
 func unnamedPeer(address string, position int) (peers.Peer, error) {
 	address, err := input.Address(address, input.DefaultPort)
 	name, _, _ := net.SplitHostPort(address)
-	if _, notIP := netip.ParseAddr(name); notIP == nil || name == "" {
+	_, ipErr := netip.ParseAddr(name)
+	isIP := ipErr == nil
+	if isIP || name == "" {
 		name = fmt.Sprintf("n%d", position)
 	}
 	return peers.Peer{Name: name, Address: address}, err

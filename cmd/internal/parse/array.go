@@ -35,9 +35,11 @@ func Array(text string) (*musterv1.Array, error) {
 		if hasStep {
 			step, _ = Count(stepText, math.MaxUint32)
 		}
+		isStepWithoutRange := hasStep && !strings.Contains(bounds, "-")
 		switch {
-		case !ok || step == 0 || hasStep && !strings.Contains(bounds, "-"):
-			return nil, Usagef("--array %.80q: give indexes up to %d and ascending ranges, such as 0-99 or 1,3,5-9:2", text, uint32(math.MaxUint32))
+		case !ok || step == 0 || isStepWithoutRange:
+			return nil, Usagef("--array %.80q: give indexes up to %d and ascending ranges, such as 0-99 or 1,3,5-9:2",
+				text, uint32(math.MaxUint32))
 		case uint64(len(indexes))+(last-first)/step >= fsm.MaxTasks:
 			return nil, Usagef("--array %.80q: more than %d tasks; let each task do more, or submit several arrays", text, fsm.MaxTasks)
 		}
@@ -49,7 +51,7 @@ func Array(text string) (*musterv1.Array, error) {
 	return &musterv1.Array{Ranges: rangesOf(slices.Compact(indexes)), AtOnce: uint32(atOnce)}, nil
 }
 
-// rangesOf joins ascending indexes with equal distances.
+// rangesOf joins ascending indexes with equal distances: 1, 3, 5, 8, 9 become 1-5:2 and 8-9.
 func rangesOf(indexes []uint32) (ranges []*musterv1.Array_Range) {
 	for len(indexes) > 0 {
 		n, step := 1, uint32(1)

@@ -18,6 +18,7 @@ func OnFailure(text string) (musterv1.FailurePolicy, error) {
 	return 0, Usagef("--on-failure %q: give stop or keep", text)
 }
 
+// Until parses --for.
 func Until(text string) (client.Until, error) {
 	for _, until := range []client.Until{client.UntilLive, client.UntilCompleted, client.UntilEnded} {
 		if text == until.String() {

@@ -17,7 +17,8 @@ var deviceRange = lazily(`^(?i:cuda:)?(\d{1,9})(?:-(\d{1,9}))?$`)
 // names with commas between them. A name may be any word, since not all devices are NVIDIA's.
 func ReadDevices(text string) (clean, warning string, err error) {
 	written := Items(text)
-	if len(slices.Compact(slices.Sorted(slices.Values(written)))) < len(written) {
+	distinct := slices.Compact(slices.Sorted(slices.Values(written)))
+	if len(distinct) < len(written) {
 		return text, "", nil // a repeated device may stand for a missing one, so the cluster refuses it
 	}
 	var devices []string
@@ -27,11 +28,13 @@ func ReadDevices(text string) (clean, warning string, err error) {
 	case "none", "no", "off", "false":
 		devices = []string{"none"}
 	default:
-		if devices, err = expandDevices(text); err != nil {
+		devices, err = expandDevices(text)
+		if err != nil {
 			return text, fmt.Sprintf("is read as it is written, without ranges: %v", err), nil // as earlier releases did
 		}
 	}
-	if clean = strings.Join(devices, ","); !slices.Equal(devices, written) {
+	clean = strings.Join(devices, ",")
+	if !slices.Equal(devices, written) {
 		warning = fmt.Sprintf("is read as %q", clean)
 	}
 	return clean, warning, nil

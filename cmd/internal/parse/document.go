@@ -83,7 +83,8 @@ func (e *expansion) value(node *yaml.Node, depth int) (Value, error) {
 	v := Value{Place: Place{e.file, node.Line}, Text: node.Value}
 	e.values++
 	e.bytes += len(node.Value)
-	switch isTooLarge := e.values > maxValues || e.bytes > maxExpandedBytes || depth > maxDepth; {
+	isTooLarge := e.values > maxValues || e.bytes > maxExpandedBytes || depth > maxDepth
+	switch {
 	case isTooLarge && e.alias != nil:
 		return v, Place{e.file, e.alias.Line}.Errorf("the alias *%.40s expands too far: the file may have %d values, %d MiB and %d levels; "+
 			"use fewer aliases, and none within its own anchor", e.alias.Value, maxValues, maxExpandedBytes>>20, maxDepth)
@@ -184,6 +185,7 @@ func Nearest(word string, known []string) string {
 
 // editDistance counts the bytes to insert, delete, replace or swap with a neighbour.
 func editDistance(a, b string) int {
+	// d[i][j] is the distance between a[:i] and b[:j].
 	d := make([][]int, len(a)+1)
 	for i := range d {
 		d[i] = make([]int, len(b)+1)
@@ -195,7 +197,8 @@ func editDistance(a, b string) int {
 				d[i][j] = d[i-1][j-1]
 			default:
 				d[i][j] = 1 + min(d[i-1][j], d[i][j-1], d[i-1][j-1])
-				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				isSwap := i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]
+				if isSwap {
 					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
 				}
 			}

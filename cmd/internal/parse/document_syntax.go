@@ -59,16 +59,19 @@ func jsonAsYAML(text string) string {
 // which the enclosing value begins, or none, so this finds the shortest text with the same error.
 func syntaxError(file string, lines []string, err error) error {
 	prefix := errorPrefix().FindStringSubmatch(err.Error())
-	from, problem := 0, err.Error()
+	from := 0
+	problem := err.Error()
 	if prefix != nil {
 		reported, _ := strconv.Atoi(prefix[1])
-		from, problem = min(max(reported-1, 0), len(lines)-1), problem[len(prefix[0]):]
+		from = min(max(reported-1, 0), len(lines)-1)
+		problem = problem[len(prefix[0]):]
 	}
 	i := from + sort.Search(len(lines)-1-from, func(n int) bool {
 		_, _, other := decodeYAML(strings.Join(lines[:from+n+1], ""))
 		return other != nil && other.Error() == err.Error()
 	})
-	at, line := Place{file, i + 1}, strings.TrimSpace(lines[i])
+	at := Place{file, i + 1}
+	line := strings.TrimSpace(lines[i])
 	switch {
 	case strings.HasPrefix(strings.TrimSpace(lines[max(i-1, 0)]), "//") || strings.HasPrefix(line, "//"):
 		return at.Errorf("%.200s; begin a comment with #, not with //", problem)

@@ -60,6 +60,7 @@ func Duration(text string) (time.Duration, error) {
 	}
 	for _, form := range []*regexp.Regexp{slurmHours(), slurmDays()} {
 		if m := form.FindStringSubmatch(text); m != nil {
+			// The leading zeros turn an absent field into 0.
 			return sumTerms(fmt.Sprintf("0%sd0%sh0%sm0%ss", m[1], m[2], m[3], m[4]))
 		}
 	}
@@ -79,11 +80,12 @@ func sumTerms(text string) (time.Duration, error) {
 			return 0, errNoDuration
 		}
 		text = text[len(m[0]):]
-		n, ok := decimal(m[1])
-		switch unit := unitOf(m[2]); {
-		case m[2] == "" && text == "":
-			return 0, fmt.Errorf("%s has no unit; write %[1]ss for seconds, or %[1]sm for minutes", m[1])
-		case m[2] == "mo" || strings.HasPrefix(m[2], "mon"):
+		number, unitName := m[1], m[2]
+		n, ok := decimal(number)
+		switch unit := unitOf(unitName); {
+		case unitName == "" && text == "":
+			return 0, fmt.Errorf("%s has no unit; write %[1]ss for seconds, or %[1]sm for minutes", number)
+		case unitName == "mo" || strings.HasPrefix(unitName, "mon"):
 			return 0, errors.New("months differ in length; give days, such as 30d")
 		case !ok || unit == 0:
 			return 0, errNoDuration
@@ -141,12 +143,14 @@ func explained(err error, advice string) error {
 // Backoff parses FIRST-LONGEST, or one duration for both.
 func Backoff(text string) (first, longest time.Duration, err error) {
 	from, to, isRange := strings.Cut(text, "-")
-	if isSlurm := slurmDays().MatchString(tidy(text)) && strings.Contains(to, ":"); !isRange || isSlurm {
+	isSlurm := slurmDays().MatchString(tidy(text)) && strings.Contains(to, ":")
+	if !isRange || isSlurm {
 		from, to = text, text
 	}
 	first, err1 := Duration(from)
 	longest, err2 := Duration(to)
-	if err = cmp.Or(err1, err2); err != nil || first < 0 || first > longest {
+	err = cmp.Or(err1, err2)
+	if err != nil || first < 0 || first > longest {
 		err = explained(err, "give the first and the longest pause, such as 1s-5m, or 0s for none")
 		return 0, 0, Usagef("--backoff %q: %w", text, err)
 	}

@@ -10,19 +10,22 @@ import (
 // HangAfter parses a duration or auto, and PHASE=DURATION for phases, with commas between them.
 func HangAfter(text string) (*musterv1.HangPolicy, error) {
 	const advice = "give a duration or auto, and for phases NAME=duration, such as 5m,start=20m"
-	h, parts := &musterv1.HangPolicy{}, Items(text)
+	h := &musterv1.HangPolicy{}
+	parts := Items(text)
 	if len(parts) == 0 {
 		return nil, Usagef("--hang-after %q: %s", text, advice)
 	}
 	for _, part := range parts {
 		phase, limit, named := strings.Cut(part, "=")
-		if phase = strings.TrimSpace(phase); !named {
+		phase = strings.TrimSpace(phase)
+		if !named {
 			phase, limit = "", part
 		}
+		hasEmptyName := named && phase == ""
 		switch after, err := Duration(limit); {
 		case phase == "" && Word(limit) == "auto":
-			h.AfterNs = -1
-		case err != nil || after <= 0 || named && phase == "":
+			h.AfterNs = -1 // auto
+		case err != nil || after <= 0 || hasEmptyName:
 			return nil, Usagef("--hang-after %q: %w", text, explained(err, advice))
 		case named:
 			h.Phases = append(h.Phases, &musterv1.PhaseLimit{Phase: phase, AfterNs: int64(after)})
@@ -40,7 +43,7 @@ var spacedPhase = lazily(`(^|,)\s[^,]*=|\s=`)
 func ReadHangAfter(text string) (clean, warning string, err error) {
 	unnamed := slices.DeleteFunc(Items(text), func(part string) bool { return strings.Contains(part, "=") })
 	switch _, err := HangAfter(text); {
-	case err != nil:
+	case err != nil: // The caller of HangAfter reports it.
 	case len(unnamed) > 1:
 		warning = "has several times without a phase, and only the last one counts"
 	case spacedPhase().MatchString(text):

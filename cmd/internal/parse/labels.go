@@ -63,10 +63,14 @@ func splitLabels(text string) (pairs []string) {
 	}
 	start := 0
 	for _, m := range nextLabel().FindAllStringSubmatchIndex(text, -1) {
-		pair, isEscaped, isLast := text[start:m[0]], m[3] > m[2], m[4] == len(text)
-		if _, value, ok := strings.Cut(pair, "="); ok && !isEscaped && (!isLast || value != "") { // separator=, keeps its comma
+		matchStart, nextKey := m[0], m[4]
+		isEscaped := m[3] > m[2] // The group of the backslash is not empty.
+		pair := text[start:matchStart]
+		_, value, isPair := strings.Cut(pair, "=")
+		isWholeValue := nextKey == len(text) && value == "" // as in "separator=,"
+		if isPair && !isEscaped && !isWholeValue {
 			add(pair)
-			start = m[4]
+			start = nextKey
 		}
 	}
 	if start < len(text) || len(pairs) == 0 {

@@ -40,7 +40,7 @@ func decimal(text string) (_ *big.Rat, ok bool) {
 func whole(text string) (*big.Int, error) {
 	text = strings.ToLower(tidy(text))
 	switch n, ok := decimal(text); {
-	case len(text) > maxNumber:
+	case len(text) > maxNumber: // It is refused below.
 	case pointedForm().MatchString(text):
 		return nil, errors.New("the point can mark a fraction or thousands; give a whole number without it")
 	case ok && n.IsInt():
@@ -99,7 +99,8 @@ var sizeForm = lazily(`^(.*[\d.]) ?(?:([kmgtp])(i|ib|b)?|b|bytes?)$`)
 // Size parses a number of bytes. As for GNU's tools, 1K and 1KiB are 1024, and 1KB is 1000.
 func Size(text string) (int64, error) {
 	n, err := whole(text)
-	if m := sizeForm().FindStringSubmatch(strings.ToLower(tidy(text))); err != nil && m != nil {
+	m := sizeForm().FindStringSubmatch(strings.ToLower(tidy(text)))
+	if err != nil && m != nil {
 		n, err = scaled(m[1], m[2], m[3])
 	}
 	switch {
@@ -113,8 +114,8 @@ func Size(text string) (int64, error) {
 	return n.Int64(), nil
 }
 
-// scaled returns a number with the prefix and the rest of its unit in bytes. It rounds away from 0,
-// which has a meaning of its own for most flags.
+// scaled returns the bytes of a size. For "1.5kib", number is "1.5", prefix is "k" and rest is
+// "ib". It rounds away from 0, which has a meaning of its own for most flags.
 func scaled(number, prefix, rest string) (*big.Int, error) {
 	n, ok := decimal(number)
 	switch {
@@ -127,7 +128,8 @@ func scaled(number, prefix, rest string) (*big.Int, error) {
 	if rest == "b" {
 		base = big.NewRat(1000, 1)
 	}
-	for range strings.Index(" kmgtp", prefix) {
+	power := strings.Index(" kmgtp", prefix) // 0 without a prefix
+	for range power {
 		n.Mul(n, base)
 	}
 	bytes, remainder := new(big.Int).QuoRem(n.Num(), n.Denom(), new(big.Int))

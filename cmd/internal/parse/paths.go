@@ -34,7 +34,8 @@ func movedWarning(text, clean string) string {
 
 // ReadDirectory is ReadPath for directories, which earlier releases have created as written.
 func ReadDirectory(text string) (clean, warning string, err error) {
-	if clean, warning, err = ReadPath(text); clean != text {
+	clean, warning, err = ReadPath(text)
+	if clean != text {
 		warning = movedWarning(text, clean)
 	}
 	return clean, warning, err

@@ -19,7 +19,8 @@ func rangeItems(list string) []string {
 	if n := len(list); n > 1 && slices.Contains([]string{"[]", "()", "{}"}, list[:1]+list[n-1:]) {
 		list = list[1 : n-1]
 	}
-	return strings.FieldsFunc(rangeDash().ReplaceAllString(list, "$1-$2"), func(r rune) bool { return r == ',' || r == ';' || r == ' ' })
+	list = rangeDash().ReplaceAllString(list, "$1-$2")
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ';' || r == ' ' })
 }
 
 // span parses FIRST-LAST, or one number for both.

@@ -41,7 +41,8 @@ func ReadWord(text string) (clean, warning string, err error) { return Word(text
 // Items returns the items of a list with commas or line breaks, without empty ones.
 func Items(list string) (items []string) {
 	for item := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == '\n' || r == '\r' }) {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}
@@ -52,7 +53,8 @@ func Items(list string) (items []string) {
 func ReadList(text string) (clean, warning string, err error) {
 	items := Items(text)
 	for i, item := range items {
-		if items[i] = strings.Trim(item, `"`); strings.Contains(items[i], `"`) {
+		items[i] = strings.Trim(item, `"`)
+		if strings.Contains(items[i], `"`) {
 			return "", "", errors.New("give words with commas between them, without quotation marks")
 		}
 	}

@@ -52,13 +52,14 @@ type Memory uint64
 // for sbatch.
 func (m *Memory) Set(text string) error {
 	bytes, err := Size(text)
-	_, notPlain := whole(text)
+	_, wholeErr := whole(text)
+	lacksUnit := wholeErr == nil
 	switch {
 	case err != nil:
 		return err
 	case bytes < 0 || bytes > fsm.MaxMemory:
 		return fmt.Errorf("give a size from 0 to %s", render.MemoryText(fsm.MaxMemory))
-	case notPlain == nil && bytes > 0 && bytes < 1<<20:
+	case lacksUnit && bytes > 0 && bytes < 1<<20:
 		return fmt.Errorf("%d has no unit; write %[1]dM for megabytes, or %[1]dG for gigabytes", bytes)
 	}
 	*m = Memory(bytes)

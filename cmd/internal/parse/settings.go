@@ -18,7 +18,7 @@ func Change(arg string) (*musterv1.SettingChange, error) {
 	}
 	name = OptionName(name)
 	kind, known := fsm.KindOfSetting(name)
-	if !known {
+	if !known { // ApplyChange has the error for an unknown name.
 		return nil, Usagef("%w", fsm.ApplyChange(fsm.DefaultSettings(), &musterv1.SettingChange{Name: name}))
 	}
 	change, err := Setting(name, kind, text)
@@ -31,6 +31,7 @@ func Change(arg string) (*musterv1.SettingChange, error) {
 	return change, nil
 }
 
+// Setting parses the value of one setting of the cluster.
 func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingChange, error) {
 	switch kind {
 	case fsm.SettingKeys:
@@ -39,7 +40,8 @@ func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingC
 		}
 		return &musterv1.SettingChange{Name: name, List: strings.Join(Items(text), ",")}, nil
 	case fsm.SettingChoice:
-		if text = Word(text); text != fsm.DevicesBySlot && text != fsm.DevicesAll {
+		text = Word(text)
+		if text != fsm.DevicesBySlot && text != fsm.DevicesAll {
 			return nil, fmt.Errorf("give %s or %s", fsm.DevicesBySlot, fsm.DevicesAll)
 		}
 		return &musterv1.SettingChange{Name: name, List: text}, nil
@@ -49,7 +51,8 @@ func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingC
 		}
 		return &musterv1.SettingChange{Name: name, List: text}, nil
 	}
-	if text = strings.TrimSpace(text); strings.HasSuffix(name, "-percent") {
+	text = strings.TrimSpace(text)
+	if strings.HasSuffix(name, "-percent") {
 		text = strings.TrimSuffix(text, "%")
 	}
 	if kind != fsm.SettingURL {

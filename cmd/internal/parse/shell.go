@@ -20,8 +20,13 @@ var (
 // ShellCommand returns the command that runs a script. Plain words need no shell, so the host can
 // see whether their program uses MPI. Any other script that only starts one program gets an exec,
 // because some shells would remain as its parent and take its stop signal.
+//
+//	./solver in.dat  runs without a shell
+//	./solver *.dat   sh -c "exec ./solver *.dat"
+//	make; ./solver   sh -c "make; ./solver"
 func ShellCommand(script string) []string {
-	at := oneProgram().FindStringSubmatchIndex(inert().ReplaceAllStringFunc(script, mask))
+	masked := inert().ReplaceAllStringFunc(script, mask)
+	at := oneProgram().FindStringSubmatchIndex(masked) // at[2] and at[3] enclose the program.
 	if at == nil || slices.Contains(shellWords, script[at[2]:at[3]]) {
 		return []string{"sh", "-c", script}
 	}

@@ -20,7 +20,8 @@ func Export(lists, environ []string) (map[string]string, error) {
 	items := strings.Split(strings.Join(lists, ","), ",")
 	for _, item := range items {
 		name, value, hasValue := strings.Cut(item, "=")
-		switch name = strings.TrimSpace(name); {
+		name = strings.TrimSpace(name)
+		switch {
 		case name == "" && (hasValue || len(items) == 1):
 			return nil, Usagef("--export: a name is empty; give ALL, NONE, or a list of NAME and NAME=value")
 		case name == "":

@@ -27,7 +27,7 @@ var (
 // Time parses a time in the past. Without a zone it is in UTC, like all times that Muster prints,
 // and zoned is false. A time of day is the latest such time until now.
 func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
-	text, _, _ = strings.Cut(strings.ToLower(tidy(text)), " (") // explain adds the age
+	text, _, _ = strings.Cut(strings.ToLower(tidy(text)), " (") // `muster explain` prints an age after a time.
 	text = strings.TrimPrefix(strings.Trim(text, "()"), "since ")
 	if age, ok := strings.CutSuffix(text, " ago"); ok {
 		d, err := Duration(age)
@@ -48,7 +48,8 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	if err != nil {
 		return t, false, err
 	}
-	if zoned = zone != nil; !zoned {
+	zoned = zone != nil
+	if !zoned {
 		zone = time.UTC
 	}
 	for _, layout := range dateLayouts {
@@ -59,7 +60,8 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	for _, layout := range clockLayouts {
 		if clock, err := time.Parse(layout, text); err == nil {
 			year, month, day := now.In(zone).Date()
-			if t = time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), zone); t.After(now) {
+			t = time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), zone)
+			if t.After(now) {
 				t = t.AddDate(0, 0, -1)
 			}
 			return t, zoned, nil
@@ -69,18 +71,21 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 }
 
 // cutZone removes the zone from a time in upper case; nil if it has none. Names of zones are not
-// unique, so it accepts only UTC and the name that now has.
+// unique, so it accepts only UTC and the name of the zone of now.
 func cutZone(text string, now time.Time) (rest string, zone *time.Location, err error) {
 	m := timeZone().FindStringSubmatch(text)
 	if m == nil {
 		return text, nil, nil
 	}
-	rest = strings.TrimSuffix(text, m[0]) + m[1] + m[5]
-	switch local, offset := now.Zone(); m[4] {
+	clock, signedHours, minutesText, name, year := m[1], m[2], m[3], m[4], m[5]
+	rest = strings.TrimSuffix(text, m[0]) + clock + year
+	local, localOffset := now.Zone()
+	switch name {
 	case "":
-		hours, _ := strconv.Atoi(m[2][1:])
-		minutes, _ := strconv.Atoi("0" + m[3])
-		if offset = 3600*hours + 60*minutes; m[2][0] == '-' {
+		hours, _ := strconv.Atoi(signedHours[1:])
+		minutes, _ := strconv.Atoi("0" + minutesText)
+		offset := 3600*hours + 60*minutes
+		if signedHours[0] == '-' {
 			offset = -offset
 		}
 		if hours > 24 || minutes > 60 {
@@ -90,11 +95,11 @@ func cutZone(text string, now time.Time) (rest string, zone *time.Location, err 
 	case "Z", "UTC", "GMT":
 		return rest, time.UTC, nil
 	case local:
-		return rest, time.FixedZone(local, offset), nil
+		return rest, time.FixedZone(local, localOffset), nil
 	case "AM", "PM":
 		return "", nil, errors.New("give the time with 24 hours, such as 16:12:30")
 	}
-	return "", nil, fmt.Errorf("the zone %s is unknown or ambiguous; write UTC, or an offset such as +01:00", m[4])
+	return "", nil, fmt.Errorf("the zone %s is unknown or ambiguous; write UTC, or an offset such as +01:00", name)
 }
 
 // ReadTime is the Reader of times. Their clean form is that of RFC 3339.
@@ -122,16 +127,20 @@ func Since(text string, now time.Time) (int64, error) {
 		return 0, nil
 	}
 	length, err := Duration(text)
-	if _, noNumber := whole(text); err != nil && noNumber == nil && len(text) < 4 { // longer ones may be times
+	_, numberErr := whole(text)
+	isShortNumber := numberErr == nil && len(text) < 4 // A longer one may be a time.
+	if err != nil && isShortNumber {
 		return 0, fmt.Errorf("%s has no unit; write %[1]sd for days", tidy(text))
 	}
 	since := now.Add(-length)
 	if err != nil {
-		var noTime error
-		if since, _, noTime = Time(text, now); errors.Is(noTime, errNoTime) {
+		var timeErr error
+		since, _, timeErr = Time(text, now)
+		if errors.Is(timeErr, errNoTime) {
 			return 0, explained(err, "give a duration such as 30d, a date such as 2026-03-01, or all")
-		} else if noTime != nil {
-			return 0, noTime
+		}
+		if timeErr != nil {
+			return 0, timeErr
 		}
 	}
 	if since.After(now) {

@@ -54,7 +54,8 @@ func withLine(err error, text string) error {
 		}
 	}
 	// One line further down, the same error has its number.
-	if below := yaml.Unmarshal([]byte("\n"+text), new(yaml.Node)); below != nil && hasLine(below) && !hasLine(err) {
+	below := yaml.Unmarshal([]byte("\n"+text), new(yaml.Node))
+	if below != nil && hasLine(below) && !hasLine(err) {
 		return errors.New("yaml: line 1: " + strings.TrimPrefix(err.Error(), "yaml: "))
 	}
 	return err

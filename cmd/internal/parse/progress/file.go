@@ -101,5 +101,6 @@ func isHalfWritten(last, before string) bool {
 		return false
 	}
 	r, ok := parseLine(last)
-	return !ok || strings.HasPrefix(before, last) || r.HasStep && r.Step < previous.Step
+	goesBack := r.HasStep && r.Step < previous.Step
+	return !ok || strings.HasPrefix(before, last) || goesBack
 }

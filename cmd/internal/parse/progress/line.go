@@ -9,6 +9,14 @@ import (
 	"sync"
 )
 
+// A line is split into words, a named phase is taken out, and fromStep finds the step in the rest:
+//
+//	1200 eval                 step 1200, phase eval
+//	loss=0.3 step=1,200/5000  step 1200, by its name
+//	epoch 3                   step 3, since the line has no other number
+//	epoch 3 loss 0.3          unreadable, since epoch is one of vagueNames
+//	3 1200                    unreadable, since either number could be the step
+
 // number matches 1200, 1,200, 1_200, 1200.0 and 1.2e3. Its bounds keep the arithmetic small.
 const number = `\+?(?:\d{1,3}(?:[,_]\d{3}){1,6}|\d{1,128})(?:\.\d{0,40})?(?:[eE][+-]?\d{1,2})?`
 
@@ -58,13 +66,14 @@ func parseLine(line string) (r Report, ok bool) {
 	words := wordsOf(line)
 	if at := findName(words, "phase"); at >= 0 {
 		switch phase := words[at+1]; {
-		case phase == "null" || phase == "None" || countForm().MatchString(phase):
+		case phase == "null" || phase == "None" || countForm().MatchString(phase): // It names no phase.
 		case phaseForm().MatchString(phase):
 			r.Phase = phase
 		default:
 			return Report{}, false
 		}
-		if words = slices.Delete(words, at, at+2); len(words) == 0 {
+		words = slices.Delete(words, at, at+2)
+		if len(words) == 0 {
 			return r, r.Phase != ""
 		}
 	}
@@ -72,25 +81,33 @@ func parseLine(line string) (r Report, ok bool) {
 	if len(counted) == 0 {
 		return Report{}, false
 	}
-	if r.Step, r.HasStep = parseCount(counted[0]); !r.HasStep {
+	r.Step, r.HasStep = parseCount(counted[0])
+	if !r.HasStep {
 		return Report{}, false
 	}
 	if len(counted) != 2 || strings.HasPrefix(line, "{") {
 		return r, true
 	}
+	// Exactly one word follows the step.
 	if phaseForm().MatchString(counted[1]) {
 		r.Phase = cmp.Or(r.Phase, counted[1])
 		return r, true
 	}
 	_, isCount := parseCount(counted[1]) // "step 1 200" may mean 1200
-	return r, len(counted) < len(words) && !isCount
+	isStepNamed := len(counted) < len(words)
+	return r, isStepNamed && !isCount
 }
 
 // wordsOf splits a line into names and numbers.
 func wordsOf(line string) []string {
-	line = strings.ReplaceAll(strings.ReplaceAll(line, `""`, "null"), `''`, "null") // else the next name would be the value
-	line = ofTotal().ReplaceAllString(scalar().ReplaceAllString(line, "$1"), "$1/$2")
-	return strings.Fields(punctuation().ReplaceAllString(comma().ReplaceAllString(line, " $1"), " "))
+	// An empty value needs a word, or the next name would be taken for the value.
+	line = strings.ReplaceAll(line, `""`, "null")
+	line = strings.ReplaceAll(line, `''`, "null")
+	line = scalar().ReplaceAllString(line, "$1")
+	line = ofTotal().ReplaceAllString(line, "$1/$2")
+	line = comma().ReplaceAllString(line, " $1")
+	line = punctuation().ReplaceAllString(line, " ")
+	return strings.Fields(line)
 }
 
 // fromStep returns the words of a line from its step on; none if it is unclear which word that is.
@@ -128,7 +145,8 @@ func afterName(words []string, at int) []string {
 // findName returns the index of the first of the names that a word follows; -1 if there is none.
 func findName(words []string, names ...string) int {
 	for _, name := range names {
-		if at := slices.IndexFunc(words, func(word string) bool { return strings.EqualFold(word, name) }); at >= 0 && at < len(words)-1 {
+		at := slices.IndexFunc(words, func(word string) bool { return strings.EqualFold(word, name) })
+		if at >= 0 && at < len(words)-1 {
 			return at
 		}
 	}
