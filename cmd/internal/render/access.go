@@ -9,6 +9,7 @@ import (
 	"muster/transport/tlsconf"
 )
 
+// Identities lists the identities of a cluster, with what is left of their invitations.
 func Identities(t *Buffer, list *musterv1.ListResponse) {
 	ago := func(unixMs int64) string {
 		if unixMs == 0 {
@@ -18,8 +19,10 @@ func Identities(t *Buffer, list *musterv1.ListResponse) {
 	}
 	var rows [][]string
 	for _, i := range list.GetIdentities() {
-		rec, invitation, expires, inviter := i.GetRecord(), "", "", ""
-		if left := rec.GetInvitation().GetUses() - rec.GetInvitation().GetUsed(); left > 0 && list.GetClockNs() <= rec.Invitation.UntilNs {
+		rec := i.GetRecord()
+		var invitation, expires, inviter string
+		left := rec.GetInvitation().GetUses() - rec.GetInvitation().GetUsed()
+		if left > 0 && list.GetClockNs() <= rec.Invitation.UntilNs {
 			invitation = fmt.Sprintf("%d left", left)
 		}
 		if rec.GetUntilNs() != 0 {

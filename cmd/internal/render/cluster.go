@@ -11,15 +11,20 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Members lists the servers of a cluster. HEALTHY is empty if no server is known to be healthy.
 func Members(t *Buffer, status *musterv1.StatusResponse) {
 	var rows [][]string
-	checked := slices.ContainsFunc(status.GetMembers(), func(m *musterv1.ClusterMember) bool { return m.GetHealthySinceUnixMs() != 0 })
+	isHealthKnown := slices.ContainsFunc(status.GetMembers(), func(m *musterv1.ClusterMember) bool { return m.GetHealthySinceUnixMs() != 0 })
 	for _, m := range status.GetMembers() {
-		role, voter, lag, healthy := "unknown", "no", "", "no"
+		role := "unknown"
+		voter := "no"
+		lag := ""
+		healthy := "no"
 		if m.GetRole() != musterv1.NodeStatus_NODE_ROLE_UNSPECIFIED {
-			role, lag = strings.ToLower(EnumText(m.GetRole(), "NODE_ROLE_")), strconv.FormatUint(m.GetLag(), 10)
+			role = strings.ToLower(EnumText(m.GetRole(), "NODE_ROLE_"))
+			lag = strconv.FormatUint(m.GetLag(), 10)
 		}
-		if !checked {
+		if !isHealthKnown {
 			healthy = ""
 		}
 		if m.GetVoter() {

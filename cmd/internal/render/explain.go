@@ -12,6 +12,12 @@ import (
 	"muster/system/webhook"
 )
 
+// explanation writes the sections of an Explanation.
+type explanation struct {
+	*Buffer
+	r *musterv1.ExplainResponse
+}
+
 // Explanation writes the answer to an explain request. Empty sections are left out.
 func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainResponse) {
 	e := explanation{t, r}
@@ -29,7 +35,8 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 		}
 		e.missing()
 		e.unhealthy()
-		accountLine(t, r.GetWorld().GetAccount(), max(r.GetWorld().GetAttempt(), 1)-1, "")
+		restarts := max(r.GetWorld().GetAttempt(), 1) - 1
+		accountLine(t, r.GetWorld().GetAccount(), restarts, "")
 	}
 	e.orders()
 	for _, next := range r.GetNext() {
@@ -46,7 +53,11 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 		e.Line("note: %s", OneLine(note))
 	}
 	e.earlier()
-	events := MergeEvents(r.GetEvents())
+	e.recentEvents()
+}
+
+func (e explanation) recentEvents() {
+	events := MergeEvents(e.r.GetEvents())
 	if len(events) > 0 {
 		e.Line("recent events:")
 	}
@@ -54,11 +65,6 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 		text := strings.TrimPrefix(EventText(event), "world ") // the first line has named the subject
 		e.Line("  %s ago: %s", e.ago(event.GetWallMs(), event.GetClockNs()), text)
 	}
-}
-
-type explanation struct {
-	*Buffer
-	r *musterv1.ExplainResponse
 }
 
 // ago returns the age of a moment that is given on both clocks.
@@ -117,8 +123,10 @@ func MergeEvents(events []*musterv1.Event) (merged []*musterv1.Event) {
 }
 
 func sameButRanks(a, b *musterv1.Event) bool {
-	return a.GetKind() == b.GetKind() && a.GetText() == b.GetText() && a.GetRole() == b.GetRole() && a.GetWorld() == b.GetWorld() &&
-		a.GetCaller() == b.GetCaller() && len(a.GetRanks()) > 0 && len(b.GetRanks()) > 0 && a.GetMoreRanks()+b.GetMoreRanks() == 0
+	isSameNews := a.GetKind() == b.GetKind() && a.GetText() == b.GetText() && a.GetCaller() == b.GetCaller()
+	isSameSubject := a.GetRole() == b.GetRole() && a.GetWorld() == b.GetWorld()
+	listAllRanks := len(a.GetRanks()) > 0 && len(b.GetRanks()) > 0 && a.GetMoreRanks()+b.GetMoreRanks() == 0
+	return isSameNews && isSameSubject && listAllRanks
 }
 
 // maxEarlier is the number of earlier troubles that are listed.
@@ -132,11 +140,13 @@ func (e explanation) earlier() {
 	}
 	for _, cause := range causes[max(0, len(causes)-maxEarlier):] {
 		when := fmt.Sprintf("  %s ago: ", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()))
+		// The place where a rank was stuck gets a line of its own.
 		const ofStuckRank = "it was "
 		sentence, where, isVerdict := strings.Cut(earlierSentence(cause), "); "+ofStuckRank)
 		if isVerdict {
 			e.Line("%s%s)", when, sentence)
-			when, sentence = strings.Repeat(" ", len(when)), ofStuckRank+where
+			when = strings.Repeat(" ", len(when))
+			sentence = ofStuckRank + where
 		}
 		e.Line("%s%s", when, sentence)
 	}
@@ -201,7 +211,8 @@ func (e explanation) member(ref *musterv1.ProcRef) {
 		return
 	}
 	exit := assignment.GetExit()
-	if cause := e.r.GetWorld().GetFirstCause(); HasEnded(e.r.GetWorld()) && cause.GetExit() != nil && mayBeOfRank(cause, ref) {
+	cause := e.r.GetWorld().GetFirstCause()
+	if HasEnded(e.r.GetWorld()) && cause.GetExit() != nil && mayBeOfRank(cause, ref) {
 		exit = cause.GetExit() // it has more lines
 	}
 	e.WriteString(LastLines(exit))

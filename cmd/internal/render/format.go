@@ -29,30 +29,36 @@ func EnumText(value fmt.Stringer, prefix string) string {
 
 // StatusText returns the status of a world.
 func StatusText(world *musterv1.WorldView) string {
-	condition := world.GetCondition()
 	attempt := ""
 	if world.GetAttempt() > 1 {
 		attempt = fmt.Sprintf("attempt %d, ", world.GetAttempt())
 	}
-	preempted := world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_PREEMPTION
-	switch {
-	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && preempted:
-		return "Restarting (" + attempt + "making room for another job)"
-	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_GROWTH:
-		return "Restarting (" + attempt + "growing)"
-	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
-		return "Restarting (" + attempt + "requeued at its time limit)"
-	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING:
-		return fmt.Sprintf("Restarting (%s%d of %d restarts used)", attempt, world.GetRestarts(), world.GetSpec().GetRestart().GetMaxRestarts())
-	case condition.GetStatus() == musterv1.Status_STATUS_STARTING:
+	status := world.GetCondition().GetStatus()
+	switch status {
+	case musterv1.Status_STATUS_RESTARTING:
+		return "Restarting (" + attempt + restartingText(world) + ")"
+	case musterv1.Status_STATUS_STARTING:
 		return "Starting (" + attempt + outOf(world.GetJoined(), world.GetWanted()) + " joined)"
-	case condition.GetStatus() == musterv1.Status_STATUS_AWAITING_CREATION:
+	case musterv1.Status_STATUS_AWAITING_CREATION:
 		return "AwaitingCreation " + joinedText(world)
 	}
-	return EnumText(condition.GetStatus(), "STATUS_")
+	return EnumText(status, "STATUS_")
 }
 
-// noun returns what its users call a world. Only those who join it by themselves say "world".
+// restartingText returns the reason of a planned restart, or else how many restarts are used.
+func restartingText(world *musterv1.WorldView) string {
+	switch world.GetFirstCause().GetFault() {
+	case musterv1.Cause_FAULT_PREEMPTION:
+		return "making room for another job"
+	case musterv1.Cause_FAULT_GROWTH:
+		return "growing"
+	case musterv1.Cause_FAULT_TIME_LIMIT:
+		return "requeued at its time limit"
+	}
+	return fmt.Sprintf("%d of %d restarts used", world.GetRestarts(), world.GetSpec().GetRestart().GetMaxRestarts())
+}
+
+// noun returns what users call a world. It is "world" only if its members join by themselves.
 func noun(world *musterv1.WorldView) string {
 	switch replica := world.GetReplica(); {
 	case replica.GetIsTask():
@@ -220,7 +226,7 @@ func causeText(proc *musterv1.ProcView) string {
 }
 
 // CauseSentence returns the first cause of a world's failure, without the program's last lines,
-// which lastLines returns.
+// which LastLines returns.
 func CauseSentence(cause *musterv1.Cause) string {
 	rank := fmt.Sprintf("rank %d", cause.GetRank())
 	if cause.GetMachine() != "" {
@@ -263,7 +269,8 @@ func lastOutput(t *Buffer, prefix string, cause *musterv1.Cause) {
 func LastLines(exit *musterv1.Exit) string {
 	var text strings.Builder
 	for line := range strings.Lines(exit.GetLastLines()) {
-		if line = strings.TrimRight(line, "\r\n"); line == "" {
+		line = strings.TrimRight(line, "\r\n")
+		if line == "" {
 			text.WriteString("  |\n")
 			continue
 		}
@@ -307,6 +314,7 @@ func ranksWithout(world *musterv1.WorldView, present func(*musterv1.ProcView) bo
 	slices.Sort(ranks)
 	var runs []string
 	next := uint32(0)
+	// Each gap before a present rank is a run. The appended size ends the last gap.
 	for _, rank := range append(ranks, world.GetWanted()) {
 		if rank > world.GetWanted() {
 			break

@@ -52,11 +52,14 @@ func hostState(h *musterv1.HostView) string {
 		states = append(states, "lost")
 	}
 	planned := h.GetScheduling().GetDrainByNs() != 0
-	if state := h.GetScheduling().GetState(); (planned || state == musterv1.Scheduling_STATE_DRAINING) && len(h.GetPlaces()) == 0 {
+	state := h.GetScheduling().GetState()
+	drains := planned || state == musterv1.Scheduling_STATE_DRAINING
+	switch {
+	case drains && len(h.GetPlaces()) == 0:
 		states = append(states, "drained")
-	} else if planned {
+	case planned:
 		states = append(states, "cordoned, drain in "+ageText(h.GetDrainInNs()))
-	} else if state != musterv1.Scheduling_STATE_UNSPECIFIED {
+	case state != musterv1.Scheduling_STATE_UNSPECIFIED:
 		states = append(states, fsm.SchedulingName(state))
 	}
 	if h.GetUnwell() != "" && h.GetHealth() == musterv1.Health_HEALTH_ALIVE {

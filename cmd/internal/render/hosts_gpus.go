@@ -26,7 +26,9 @@ func withGPUs(reason string, h *musterv1.HostView, now *musterv1.HostsResponse) 
 		}
 	}
 	for i, text := range texts {
-		if texts[i] = "GPU " + devices[text][0] + " is " + text; len(devices[text]) > 1 {
+		if len(devices[text]) == 1 {
+			texts[i] = "GPU " + devices[text][0] + " is " + text
+		} else {
 			texts[i] = "GPUs " + strings.Join(devices[text], ",") + " are " + text
 		}
 	}
@@ -51,7 +53,8 @@ func gpuTrouble(g *musterv1.GPUState, h *musterv1.HostView, now *musterv1.HostsR
 		return "in use until its job ends, and then out: " + g.WhyOut
 	case g.GetOut() != nil:
 		what, remedy, _ := strings.Cut(g.WhyOut, "; ")
-		return fmt.Sprintf("out: %s, %s ago; %s", what, agoText(now.GetNowUnixMs(), g.Out.AtUnixMs, now.GetClockNs()-g.Out.AtNs), remedy)
+		age := agoText(now.GetNowUnixMs(), g.Out.AtUnixMs, now.GetClockNs()-g.Out.AtNs)
+		return fmt.Sprintf("out: %s, %s ago; %s", what, age, remedy)
 	case g.GetCordon() != nil:
 		return strings.TrimSuffix("out: "+g.WhyOut+" (by "+g.Cordon.Caller+")", " (by )")
 	case isClosed:
@@ -78,7 +81,8 @@ func gpuCauseSentence(c *musterv1.Cause) string {
 	if i < 0 {
 		return OneLine(c.Text)
 	}
-	return CauseSentence(&musterv1.Cause{Rank: c.Rank, Machine: c.Machine, Exit: c.Exit, Text: c.Text[:i]}) + OneLine(c.Text[i:])
+	withoutGPU := &musterv1.Cause{Rank: c.Rank, Machine: c.Machine, Exit: c.Exit, Text: c.Text[:i]}
+	return CauseSentence(withoutGPU) + OneLine(c.Text[i:])
 }
 
 // earlierSentence is CauseSentence for trouble that a world has outlived.

@@ -100,7 +100,8 @@ func roleRestartText(role *musterv1.RoleSpec, used, ofJob uint32) string {
 		policies = append(policies, fmt.Sprintf("%s ranks, up to %s, %s",
 			strings.ToLower(EnumText(p.Ranks, "RANKS_")), Plural(p.MaxRestarts, "time"), pausesText(p)))
 	}
-	switch budget := fmt.Sprintf("the whole job, %d of %d used", used, role.JobRestarts); {
+	budget := fmt.Sprintf("the whole job, %d of %d used", used, role.JobRestarts)
+	switch {
 	case role.JobRestart != nil:
 		policies = append(policies, budget+", "+pausesText(role.JobRestart))
 	case role.JobRestarts == 0:
@@ -222,14 +223,15 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 // JobProcTable lists the procs of the worlds of a view.
 func JobProcTable(t *Buffer, view *musterv1.ViewResponse) {
 	var rows [][]string
-	header, standby := "NAME RANK "+rankHeader+" "+usageHeader, slices.ContainsFunc(view.GetWorlds(), hasStandby)
+	header := "NAME RANK " + rankHeader + " " + usageHeader
+	standby := slices.ContainsFunc(view.GetWorlds(), hasStandby)
 	if standby {
 		header += standbyHeader
 	}
 	gpus := slices.ContainsFunc(view.GetWorlds(), hasGPUUsage)
 	header += textIf(gpus, gpuUsageHeader)
 	for _, world := range view.GetWorlds() {
-		own := procRows(view, world, true)
+		own := append(procRows(view, world), absentRows(world)...)
 		if standby {
 			own = withStandby(own, world)
 		}

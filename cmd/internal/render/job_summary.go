@@ -44,12 +44,14 @@ func joinGiven(separator string, texts ...string) string {
 // partsText counts the tasks or replicas of a job, or its ranks if those are all one group.
 func partsText(job *musterv1.JobSummary) string {
 	p := job.GetParts()
-	if p == nil || job.Kind != musterv1.JobSummary_KIND_ARRAY && p.Running+p.Waiting+p.Completed+p.Failed+p.Stopped == 1 {
+	parts := p.GetRunning() + p.GetWaiting() + p.GetCompleted() + p.GetFailed() + p.GetStopped()
+	isOneGroup := job.GetKind() != musterv1.JobSummary_KIND_ARRAY && parts == 1
+	if p == nil || isOneGroup {
 		return textIf(job.Ranks > 0, Plural(job.Ranks, "rank"))
 	}
 	count := func(n uint32, state string) string { return textIf(n > 0, fmt.Sprint(n, " ", state)) }
-	return joinGiven(", ",
-		count(p.Running, "run"), count(p.Waiting, "wait"), count(p.Completed, "done"), count(p.Failed, "failed"), count(p.Stopped, "stopped"))
+	return joinGiven(", ", count(p.Running, "run"), count(p.Waiting, "wait"),
+		count(p.Completed, "done"), count(p.Failed, "failed"), count(p.Stopped, "stopped"))
 }
 
 func ranText(job *musterv1.JobSummary) string {
@@ -90,12 +92,16 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 	at := func(unixMs int64) string { return textIf(unixMs != 0, UTCText(unixMs, time.RFC3339)) }
 	for _, j := range answer.GetJobs() {
 		var row []string
-		for _, cell := range []any{
-			j.Job, j.Generation, j.Owner, j.Team, EnumText(j.Status, "STATUS_"), textIf(j.EndedUnixMs != 0, fmt.Sprint(j.ExitCode)),
-			j.Ranks, j.Gpus, j.Parts.GetWaiting(), j.Parts.GetRunning(), j.Parts.GetCompleted(), j.Parts.GetFailed(), j.Parts.GetStopped(),
-			at(j.SubmittedUnixMs), at(j.StartedUnixMs), at(j.EndedUnixMs), j.RanNs / int64(time.Second), j.TimeLimitNs / int64(time.Second),
-			j.Restarts, inHours(1000*j.GpuSeconds, 6), j.PeakMemoryBytes, j.Hosts, summaryLabels(j), j.Command, j.Reason, j.IdleGpus,
-		} {
+		cells := []any{
+			j.Job, j.Generation, j.Owner, j.Team, EnumText(j.Status, "STATUS_"),
+			textIf(j.EndedUnixMs != 0, fmt.Sprint(j.ExitCode)), j.Ranks, j.Gpus,
+			j.Parts.GetWaiting(), j.Parts.GetRunning(), j.Parts.GetCompleted(), j.Parts.GetFailed(), j.Parts.GetStopped(),
+			at(j.SubmittedUnixMs), at(j.StartedUnixMs), at(j.EndedUnixMs),
+			j.RanNs / int64(time.Second), j.TimeLimitNs / int64(time.Second),
+			j.Restarts, inHours(1000*j.GpuSeconds, csvHourDigits), j.PeakMemoryBytes,
+			j.Hosts, summaryLabels(j), j.Command, j.Reason, j.IdleGpus,
+		}
+		for _, cell := range cells {
 			text := fmt.Sprint(cell)
 			row = append(row, textIf(text != "", withoutFormula(OneLine(text))))
 		}
@@ -112,7 +118,7 @@ func HistoryRecord(t *Buffer, job *musterv1.JobSummary) {
 	t.Line("why: %s", OneLine(job.Reason))
 	accountLine(t, job.Account, job.Restarts, textIf(job.Parts != nil, allParts(job.Kind == musterv1.JobSummary_KIND_ARRAY)))
 	t.Line("note: only its record in the history is left\n")
-	plannedPairs(t, [][2]string{
+	givenPairs(t, [][2]string{
 		{"Owner", job.Owner}, {"Team", job.Team}, {"Labels", summaryLabels(job)}, {"Program", job.Command},
 		{"Size", partsText(job)}, {"GPUs", unlessZero(job.Gpus)}, {"Hosts", job.Hosts},
 		{"Submitted", at(job.SubmittedUnixMs)}, {"Started", at(job.StartedUnixMs)}, {"Ran", ranText(job)},
@@ -137,7 +143,8 @@ func FoundSubject(found *musterv1.FindJobResponse) string {
 func FoundSentence(found *musterv1.FindJobResponse) string {
 	status, why := found.Job.GetStatus(), found.Job.GetReason()
 	if p := found.Part; p != nil {
-		status, why = p.Status, textIf(p.Status == musterv1.Status_STATUS_FAILED, fmt.Sprint("exit code ", p.ExitCode))
+		status = p.Status
+		why = textIf(p.Status == musterv1.Status_STATUS_FAILED, fmt.Sprint("exit code ", p.ExitCode))
 	}
 	why = textIf(status != musterv1.Status_STATUS_COMPLETED, why)
 	return OneLine(joinGiven(": ", FoundSubject(found)+" is "+EnumText(status, "STATUS_"), why))

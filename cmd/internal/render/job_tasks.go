@@ -22,7 +22,7 @@ func TaskTable(t *Buffer, answer *musterv1.TasksResponse) {
 // PartDetails is WorldDetails for a task or replica that has no world now.
 func PartDetails(t *Buffer, part *musterv1.ExplainResponse) {
 	w := part.GetWorld()
-	plannedPairs(t, [][2]string{
+	givenPairs(t, [][2]string{
 		{"World", w.GetWorld()}, {"Status", StatusText(w)}, {"Reason", w.GetCondition().GetReason()},
 		{"Owner", w.GetOwner()}, {"Team", w.GetTeam()}, {"Note", strings.Join(part.GetNotes(), "; ")},
 	})

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+	"unicode"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -24,8 +25,11 @@ func (t *Buffer) Table(header string, rows [][]string) {
 	t.columns(append([][]string{strings.Split(header, " ")}, rows...))
 }
 
+// aligned returns a writer that turns tabs into columns, two spaces apart.
+func (t *Buffer) aligned() *tabwriter.Writer { return tabwriter.NewWriter(t, 0, 0, 2, ' ', 0) }
+
 func (t *Buffer) columns(rows [][]string) {
-	w := tabwriter.NewWriter(t, 0, 0, 2, ' ', 0)
+	w := t.aligned()
 	for _, row := range rows {
 		cells := make([]string, len(row))
 		for i, cell := range row {
@@ -38,7 +42,7 @@ func (t *Buffer) columns(rows [][]string) {
 
 // Pairs writes one "name: value" per line, with the values aligned.
 func (t *Buffer) Pairs(pairs ...[2]string) {
-	w := tabwriter.NewWriter(t, 0, 0, 2, ' ', 0)
+	w := t.aligned()
 	for _, pair := range pairs {
 		fmt.Fprintf(w, "%s:\t%s\n", pair[0], OneLine(pair[1]))
 	}
@@ -71,7 +75,7 @@ func (a API) MarshalJSON() ([]byte, error) {
 	return protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(a.Message)
 }
 
-// Value is message for results that are not API messages.
+// Value is Message for results that are not API messages.
 func (p Printer) Value(value any, write func(*Buffer)) error {
 	if !p.JSON {
 		return p.Text(write)
@@ -109,10 +113,10 @@ func (p Printer) Line(format string, args ...any) error {
 }
 
 // OneLine replaces control characters, so that text from elsewhere cannot break a table or a
-// terminal.
+// terminal. An empty text becomes "-".
 func OneLine(text string) string {
 	text = strings.Map(func(r rune) rune {
-		if r < ' ' || 0x7f <= r && r <= 0x9f {
+		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r

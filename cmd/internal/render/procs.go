@@ -11,7 +11,10 @@ import (
 
 // ProcTable lists the members of a world. If all is true, it also lists the missing ranks.
 func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) {
-	rows := procRows(view, world, all)
+	rows := procRows(view, world)
+	if all {
+		rows = append(rows, absentRows(world)...)
+	}
 	header := "RANK " + rankHeader + " " + usageHeader
 	if !hasProgram(world) {
 		header = "RANK " + procHeader + " " + usageHeader
@@ -20,7 +23,8 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 		header = strings.NewReplacer("LAST-REPORT", "ENDED", "REPORT", "ENDED").Replace(header)
 	}
 	if hasStandby(world) {
-		header, rows = header+standbyHeader, withStandby(rows, world)
+		header += standbyHeader
+		rows = withStandby(rows, world)
 	}
 	if owner := world.GetOwner(); owner != "" {
 		header += " OWNER"
@@ -29,12 +33,13 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 		}
 	}
 	if hasGPUUsage(world) {
-		header, rows = header+gpuUsageHeader, withGPUUsage(rows, world)
+		header += gpuUsageHeader
+		rows = withGPUUsage(rows, world)
 	}
 	t.Table(header, rows)
 }
 
-func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) [][]string {
+func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView) [][]string {
 	var rows [][]string
 	for _, proc := range world.GetProcs() {
 		rank := strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)
@@ -44,14 +49,17 @@ func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) 
 		}
 		rows = append(rows, slices.Concat([]string{rank}, procColumns(view, world, proc, run), usageColumns(proc)))
 	}
-	if all {
-		health := "Missing"
-		if HasEnded(world) {
-			health = ""
-		}
-		for _, ranks := range unlistedRanks(world) {
-			rows = append(rows, []string{ranks, health, "", "", "", "", AbsenceText(world), "", "", ""})
-		}
+	return rows
+}
+
+// absentRows continues procRows with a row for each range of ranks that are not among the procs.
+func absentRows(world *musterv1.WorldView) (rows [][]string) {
+	health := "Missing"
+	if HasEnded(world) {
+		health = ""
+	}
+	for _, ranks := range unlistedRanks(world) {
+		rows = append(rows, []string{ranks, health, "", "", "", "", AbsenceText(world), "", "", ""})
 	}
 	return rows
 }
@@ -81,6 +89,7 @@ func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *m
 	return []string{HealthText(proc), strconv.FormatUint(run, 10), proc.GetAddress(), proc.GetMachine(), report, causeText(proc)}
 }
 
+// View describes the system, and lists its worlds and their procs.
 func View(t *Buffer, view *musterv1.ViewResponse) {
 	phase := strings.ToLower(EnumText(view.GetPhase(), "PHASE_"))
 	head := fmt.Sprintf("System %s, execution %s, as of number %d", phase, OneLine(view.GetExecutionId()), view.GetNumber())

@@ -41,7 +41,8 @@ func startsText(unixMs int64, now time.Time) string {
 	if unixMs == 0 {
 		return ""
 	}
-	at, layout := time.UnixMilli(unixMs).Add(time.Minute-time.Millisecond).UTC(), "by 15:04"
+	at := time.UnixMilli(unixMs).Add(time.Minute - time.Millisecond).UTC()
+	layout := "by 15:04"
 	if !at.Truncate(day).Equal(now.Truncate(day)) {
 		layout = "by 2006-01-02 15:04"
 	}

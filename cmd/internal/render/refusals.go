@@ -2,9 +2,10 @@ package render
 
 import "regexp"
 
-// The checks of specs run in clients, in servers and in the rules of every version, so they have
-// only their released words. rewordings has those that a flag of submit can bring about. Each
-// pattern spans several words, so it cannot match inside a name.
+// rewordings turn the errors about a spec into the words of `muster submit`. The checks themselves
+// must keep their released words, since they run in clients, in servers and in the rules of every
+// version. Only errors that a flag of submit can cause are listed. Each pattern spans several
+// words, so it cannot match inside a name.
 var rewordings = []struct{ pattern, plain string }{
 	{`too long for its worlds: (.+), and a world at most`, "too long for its tasks or replicas: $1, and a name at most"},
 	{`a host of world (\S+) would run (\d+) procs`, "a host of job $1 would run $2 ranks"},

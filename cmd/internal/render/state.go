@@ -11,7 +11,7 @@ import (
 	"muster/cmd/internal/statefile"
 )
 
-// Forecast writes nothing if a restore affects no job.
+// Forecast describes what a restore would do to jobs. It writes nothing if none is affected.
 func Forecast(t *Buffer, f statefile.Forecast) {
 	var rows [][]string
 	for _, w := range f.Worlds {
@@ -29,8 +29,10 @@ func Forecast(t *Buffer, f statefile.Forecast) {
 	}
 }
 
+// Summary describes a state file, and lists its worlds.
 func Summary(t *Buffer, s *statefile.Summary) {
-	access, last := "open", ""
+	access := "open"
+	last := ""
 	if s.Core.Security != nil {
 		access = SecurityText(s.Core.Security)
 	}
@@ -64,7 +66,9 @@ func Summary(t *Buffer, s *statefile.Summary) {
 	for _, worlds := range []map[string]*statefile.World{s.Worlds, s.Ended} {
 		for _, name := range slices.Sorted(maps.Keys(worlds)) {
 			w := worlds[name]
-			rows = append(rows, []string{w.World, fmt.Sprint(w.Generation), w.Status(), fmt.Sprint(w.Procs()), w.GetSpec().GetExec().GetProgram()})
+			rows = append(rows, []string{
+				w.World, fmt.Sprint(w.Generation), w.Status(), fmt.Sprint(w.Procs()), w.GetSpec().GetExec().GetProgram(),
+			})
 		}
 	}
 	if len(rows) > 0 {

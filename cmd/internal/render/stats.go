@@ -109,7 +109,7 @@ func axisText(stats *musterv1.StatsResponse) string {
 			axis[point] = 's'
 		}
 	}
-	next := len(axis) + 1
+	next := len(axis) + 1 // the point of the label to the right
 	for point, attempt := range slices.Backward(attemptsByPoint(stats, stats.Attempts)) {
 		if attempt == 0 {
 			continue

@@ -11,6 +11,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Status describes a cluster with its nodes and alarms.
 func Status(t *Buffer, status *musterv1.StatusResponse) {
 	leader := "none known"
 	if hint := status.GetLeader(); hint.GetAddress() != "" {

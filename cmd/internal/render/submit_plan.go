@@ -14,7 +14,7 @@ import (
 // WorldPlan describes a world that would be submitted.
 func WorldPlan(t *Buffer, req *musterv1.UpsertWorldRequest, upload string) {
 	name := plannedName(req.Spec.World, req.Numbered, req.AfterNumber)
-	plannedPairs(t, append([][2]string{{"Job", name}}, settingPairs(req.Spec, req.Labels, upload)...))
+	givenPairs(t, append([][2]string{{"Job", name}}, settingPairs(req.Spec, req.Labels, upload)...))
 }
 
 // JobPlan describes a job that would be submitted. uploads has a directory for each role, which may
@@ -29,15 +29,15 @@ func JobPlan(t *Buffer, req *musterv1.SubmitJobRequest, uploads []string) {
 		{"After", dependenciesText(spec)},
 		{"Primary", strings.Join(spec.Primary, ", ")},
 	}
-	plannedPairs(t, append(pairs, optionalPairs(&musterv1.WorldSpec{Environment: spec.Environment})...))
+	givenPairs(t, append(pairs, optionalPairs(&musterv1.WorldSpec{Environment: spec.Environment})...))
 	for i, role := range spec.Roles {
 		t.Line("")
-		plannedPairs(t, append(plannedRole(role), settingPairs(role.World, role.Labels, uploads[i])...))
+		givenPairs(t, append(plannedRole(role), settingPairs(role.World, role.Labels, uploads[i])...))
 	}
 }
 
-// plannedPairs omits the settings that are empty.
-func plannedPairs(t *Buffer, pairs [][2]string) {
+// givenPairs is Buffer.Pairs without the pairs whose value is empty.
+func givenPairs(t *Buffer, pairs [][2]string) {
 	t.Pairs(slices.DeleteFunc(pairs, func(pair [2]string) bool { return pair[1] == "" })...)
 }
 
@@ -58,7 +58,8 @@ func plannedRole(role *musterv1.RoleSpec) [][2]string {
 		replicas = fmt.Sprintf("%s, at least %d", cmp.Or(replicas, "1"), *role.MinReplicas)
 	}
 	return [][2]string{
-		{"Role", role.Name}, {"Replicas", replicas}, {"After", strings.Join(conditions, ", ")}, {"Job restarts", unlessZero(role.JobRestarts)},
+		{"Role", role.Name}, {"Replicas", replicas}, {"After", strings.Join(conditions, ", ")},
+		{"Job restarts", unlessZero(role.JobRestarts)},
 		{"Job policy", pausesText(role.JobRestart)},
 	}
 }
@@ -76,7 +77,8 @@ var namesForJobs = strings.NewReplacer("Devices per proc", "Own GPUs per rank", 
 // settingPairs describes a spec as WorldDetails does, without most defaults.
 func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload string) [][2]string {
 	pairs := [][2]string{
-		{"Shape", shapeText(spec)}, {"Ranks per host", unlessZero(spec.ProcsPerHost)}, {"Address", spec.Address}, {"On failure", onFailureText(spec)},
+		{"Shape", shapeText(spec)}, {"Ranks per host", unlessZero(spec.ProcsPerHost)},
+		{"Address", spec.Address}, {"On failure", onFailureText(spec)},
 	}
 	isZero := func(pair [2]string) bool { return pair[1] == "0" }
 	pairs = append(pairs, slices.DeleteFunc(programPairs(&musterv1.WorldView{Spec: spec}), isZero)...)

@@ -37,18 +37,22 @@ func Usage(t *Buffer, req *musterv1.UsageRequest, answer *musterv1.UsageResponse
 			row = append(row, busyText(u, "%.0f%%"))
 		}
 		rows = append(rows, row)
-		gpuMs, slotMs = gpuMs+u.GetGpuMs(), slotMs+u.GetSlotMs()
+		gpuMs += u.GetGpuMs()
+		slotMs += u.GetSlotMs()
 	}
 	t.Table("TEAM OWNER GPU-HOURS SLOT-HOURS LOST-GPU-HOURS LOST-SLOT-HOURS"+textIf(sampled, " GPU-BUSY"), rows)
 	t.Line("\nTotal%s: %s GPU hours and %s slot hours.", since, hoursText(gpuMs), hoursText(slotMs))
 	gpuAccounts(t, answer.GetTotals())
 }
 
+// csvHourDigits is the number of decimal places that hours have in CSV.
+const csvHourDigits = 6
+
 // UsageCSV writes the table of Usage for spreadsheets.
 func UsageCSV(out io.Writer, answer *musterv1.UsageResponse) error {
 	rows := [][]string{{"team", "owner", "gpu_hours", "slot_hours", "lost_gpu_hours", "lost_slot_hours", "gpu_busy_percent"}}
 	rows[0] = append(rows[0], accountColumns("gpu_hours")...)
-	hours := func(ms uint64) string { return inHours(ms, 6) }
+	hours := func(ms uint64) string { return inHours(ms, csvHourDigits) }
 	for _, u := range answer.GetTotals() {
 		row := append(usageRow(u, withoutFormula, hours), busyText(u, "%.1f"))
 		rows = append(rows, append(row, accountCells(u.GetGpuAccount(), hours)...))
@@ -58,7 +62,8 @@ func UsageCSV(out io.Writer, answer *musterv1.UsageResponse) error {
 
 func usageRow(u *musterv1.Usage, name func(string) string, hours func(ms uint64) string) []string {
 	return []string{
-		name(u.GetTeam()), name(u.GetOwner()), hours(u.GetGpuMs()), hours(u.GetSlotMs()), hours(u.GetLostGpuMs()), hours(u.GetLostSlotMs()),
+		name(u.GetTeam()), name(u.GetOwner()),
+		hours(u.GetGpuMs()), hours(u.GetSlotMs()), hours(u.GetLostGpuMs()), hours(u.GetLostSlotMs()),
 	}
 }
 

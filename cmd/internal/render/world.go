@@ -53,19 +53,12 @@ func WorldTable(t *Buffer, view *musterv1.ViewResponse) {
 	t.Table("WORLD STATUS SHAPE JOINED HEALTHY SINCE GENERATION REASON OWNER TEAM", rows)
 }
 
-func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView) {
-	spec, condition, timeouts := world.GetSpec(), world.GetCondition(), world.GetTimeouts()
+// statusPairs describes the status of a world, and to whom it belongs.
+func statusPairs(view *musterv1.ViewResponse, world *musterv1.WorldView) [][2]string {
+	condition := world.GetCondition()
 	since := fmt.Sprintf("%s ago", sinceText(view, condition))
 	if condition.GetSinceUnixMs() > 0 {
 		since += UTCText(condition.GetSinceUnixMs(), " (2006-01-02 15:04:05 UTC)")
-	}
-	perHost, onFailure := "", ""
-	if spec != nil {
-		perHost = strconv.FormatUint(uint64(spec.GetProcsPerHost()), 10)
-		onFailure = onFailureText(spec)
-	}
-	if world.GetProcsPerHostChosen() && len(world.GetPlaces()) == 0 && condition.GetStatus() == musterv1.Status_STATUS_PENDING {
-		perHost = "not chosen yet"
 	}
 	pairs := [][2]string{
 		{"World", world.GetWorld()},
@@ -95,6 +88,22 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 	if world.GetFirstCause() != nil {
 		pairs = append(pairs, [2]string{"First cause", CauseSentence(world.GetFirstCause())})
 	}
+	return pairs
+}
+
+// WorldDetails describes one world with its status, settings and timeouts.
+func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView) {
+	spec, timeouts := world.GetSpec(), world.GetTimeouts()
+	perHost, onFailure := "", ""
+	if spec != nil {
+		perHost = strconv.FormatUint(uint64(spec.GetProcsPerHost()), 10)
+		onFailure = onFailureText(spec)
+	}
+	isPending := world.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING
+	if world.GetProcsPerHostChosen() && len(world.GetPlaces()) == 0 && isPending {
+		perHost = "not chosen yet"
+	}
+	pairs := statusPairs(view, world)
 	pairs = append(pairs,
 		[2]string{"Shape", presentShapeText(spec)},
 		[2]string{"Address", spec.GetAddress()},
@@ -167,6 +176,7 @@ func commandText(exec *musterv1.Exec) string {
 	return strings.Join(words, " ")
 }
 
+// History lists the generations of a world, each with its resolved problems and its events.
 func History(t *Buffer, answer *musterv1.HistoryResponse) {
 	if age := StalenessText(answer.GetStaleness()); age != "" {
 		t.Line("(%s)", age)

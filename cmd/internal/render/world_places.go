@@ -39,7 +39,8 @@ func placesText(world *musterv1.WorldView) string {
 		if p.GetRanks() == 1 {
 			subject = "rank"
 		}
-		places = append(places, fmt.Sprintf("%s %s on %s", subject, id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks()), p.GetHost()))
+		ranks := id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks())
+		places = append(places, fmt.Sprintf("%s %s on %s", subject, ranks, p.GetHost()))
 	}
 	return strings.Join(places, ", ")
 }
