@@ -21,6 +21,16 @@ import (
 	"muster/cmd/internal/host/logs"
 )
 
+// A Console has a screen for each of its files, and a rank has a Stream on each screen. Complete
+// lines are written at once. A partial line, which has no newline yet, depends on the screen:
+//
+//   - With only one rank, it is written at once, too.
+//   - On a terminal, it is drawn below the complete lines after partialDelay. See redraw.
+//   - In a file or a pipe, it is written after partialDelay. If another rank writes before the line
+//     ends, the console adds a newline, and the rest gets a new tag.
+//
+// A partial line that exceeds longestLine does not wait.
+
 // RankTag is what output of a rank begins with.
 func RankTag(rank uint32) string { return fmt.Sprintf("[%d] ", rank) }
 
@@ -46,10 +56,10 @@ type Console struct {
 	tag       func(rank uint32) string
 
 	mu      sync.Mutex
-	writing atomic.Bool // waits for a reader, perhaps
+	writing atomic.Bool // a write is in progress, and may wait for a reader that has paused
 
 	failing  sync.Mutex
-	err      error         // the first of a write that has lost output
+	err      error         // the first error that has lost output
 	noReader chan struct{} // closed when a reader has gone, as after `| head`
 }
 
@@ -59,7 +69,7 @@ type screen struct {
 	file     io.Writer
 	terminal bool
 	alone    bool // one rank writes here, so everything can go through as it comes
-	gone     bool // nobody reads it
+	gone     bool // its reader has gone
 	buffer   []byte
 
 	open    *Stream            // whose line has no end yet
@@ -71,11 +81,11 @@ type screen struct {
 // Stream is what one rank writes on a screen.
 type Stream struct {
 	*screen
-	tag   string
-	at    position
-	held  []byte // a part of a line that is not shown yet
-	timer *time.Timer
-	timed bool
+	tag      string
+	at       position
+	held     []byte // a part of a line that is not shown yet
+	timer    *time.Timer
+	timerSet bool
 }
 
 // position is where the next byte of a stream comes to stand.
@@ -94,7 +104,8 @@ func NewConsole(out, errs io.Writer, ranks uint32, tag func(rank uint32) string)
 		return &screen{console: c, file: file, terminal: IsTerminal(file), alone: ranks == 1, partial: map[*Stream]string{}}
 	}
 	c.out = newScreen(out)
-	if c.errs = c.out; !isSameFile(out, errs) {
+	c.errs = c.out
+	if !isSameFile(out, errs) {
 		c.errs = newScreen(errs)
 	}
 	return c
@@ -134,7 +145,7 @@ func (s *screen) stream(rank uint32) *Stream {
 }
 
 // Write shows complete lines, and the rest soon. Its error is always nil, so that a reader that has
-// gone or a disk that is full does not block the rank: see console.fail.
+// gone or a disk that is full does not block the rank: see Console.fail.
 func (s *Stream) Write(p []byte) (int, error) {
 	s.console.mu.Lock()
 	defer s.console.mu.Unlock()
@@ -147,12 +158,13 @@ func (s *Stream) Write(p []byte) (int, error) {
 		s.show(s.held, p[:end])
 		s.held = s.held[:0]
 	}
-	if s.held = append(s.held, p[end:]...); len(s.held) > longestLine {
+	s.held = append(s.held, p[end:]...)
+	if len(s.held) > longestLine {
 		s.show(s.held)
 		s.held = s.held[:0]
 	}
-	if len(s.held) > 0 && !s.timed { // a bar that changes all the time must not put this off
-		s.timed = true
+	if len(s.held) > 0 && !s.timerSet { // a bar that changes all the time must not put this off
+		s.timerSet = true
 		s.timer.Reset(partialDelay)
 	}
 	return len(p), nil
@@ -161,7 +173,7 @@ func (s *Stream) Write(p []byte) (int, error) {
 func (s *Stream) showPartial() {
 	s.console.mu.Lock()
 	defer s.console.mu.Unlock()
-	s.timed = false
+	s.timerSet = false
 	switch {
 	case len(s.held) == 0:
 	case s.terminal:
@@ -184,7 +196,7 @@ func (s *Stream) Close() {
 	}
 }
 
-// show writes text of a stream, after the line of another one.
+// show writes text of a stream. It first ends the open line of another stream.
 func (s *Stream) show(text ...[]byte) {
 	b := s.buffer[:0]
 	for _, t := range text {
@@ -194,19 +206,21 @@ func (s *Stream) show(text ...[]byte) {
 	if len(b) == 0 {
 		return
 	}
-	ends := b[len(b)-1] == '\n'
+	endsLine := b[len(b)-1] == '\n'
 	if s.alone || !s.terminal {
 		if s.open != s {
 			s.endOpen()
 		}
-		if s.open = nil; !ends {
+		s.open = nil
+		if !endsLine {
 			s.open = s
 		}
 		s.write(b)
 		return
 	}
-	if !ends {
-		b, s.at = append(b, '\n'), atStart
+	if !endsLine {
+		b = append(b, '\n')
+		s.at = atStart
 	}
 	delete(s.partial, s)
 	s.order = slices.DeleteFunc(s.order, func(other *Stream) bool { return other == s })
@@ -288,24 +302,34 @@ func (s *Stream) draw(text string) {
 	if _, there := s.partial[s]; !there {
 		s.order = append(s.order, s)
 	}
-	s.partial[s] = text[strings.LastIndexByte(strings.TrimRight(text, "\r"), '\r')+1:]
+	// A carriage return overwrites the text before it, unless no text follows.
+	start := strings.LastIndexByte(strings.TrimRight(text, "\r"), '\r') + 1
+	s.partial[s] = text[start:]
 	s.redraw(nil)
 }
+
+// These are control sequences of terminals.
+const (
+	cursorUp     = "\x1b[%dA" // by a number of rows
+	eraseFromRow = "\r\x1b[J" // to the end of the screen
+	resetColour  = "\x1b[0m"
+)
 
 // redraw writes complete lines above the partial ones, which it writes anew.
 func (s *screen) redraw(lines []byte) {
 	columns, rows := 80, 24
 	if file, ok := s.file.(*os.File); ok {
-		if size, err := unix.IoctlGetWinsize(int(file.Fd()), unix.TIOCGWINSZ); err == nil && size.Col > 0 && size.Row > 0 {
+		size, err := unix.IoctlGetWinsize(int(file.Fd()), unix.TIOCGWINSZ)
+		if err == nil && size.Col > 0 && size.Row > 0 {
 			columns, rows = int(size.Col), int(size.Row)
 		}
 	}
 	var b bytes.Buffer
 	if s.drawn > 1 {
-		fmt.Fprintf(&b, "\x1b[%dA", s.drawn-1)
+		fmt.Fprintf(&b, cursorUp, s.drawn-1)
 	}
 	if s.drawn > 0 {
-		b.WriteString("\r\x1b[J")
+		b.WriteString(eraseFromRow)
 	}
 	b.Write(lines)
 	var shown []string
@@ -327,9 +351,10 @@ func wrap(line string, columns int) (rows []string) {
 	used, colour := 0, ""
 	endRow := func() {
 		if colour != "" {
-			row.WriteString("\x1b[0m")
+			row.WriteString(resetColour)
 		}
-		rows, used = append(rows, row.String()), 0
+		rows = append(rows, row.String())
+		used = 0
 		row.Reset()
 		row.WriteString(colour)
 	}
@@ -365,7 +390,9 @@ func (s *screen) write(text []byte) {
 	s.console.writing.Store(false)
 	hungUp := errors.Is(err, unix.EIO) // the terminal was closed
 	s.gone = hungUp || errors.Is(err, unix.EPIPE)
-	if err == nil || hungUp && s != s.console.out { // output to a file outlives the terminal
+	// Standard output may go to a file, which outlives the terminal of standard error.
+	onlyStderrHungUp := hungUp && s != s.console.out
+	if err == nil || onlyStderrHungUp {
 		return
 	}
 	s.console.fail(err)
@@ -418,7 +445,7 @@ func (s rawScreen) Write(p []byte) (int, error) {
 type lastBytes struct {
 	mu    sync.Mutex
 	bytes []byte
-	cut   bool
+	cut   bool      // earlier bytes were dropped
 	at    time.Time // of the last write
 }
 
@@ -431,10 +458,15 @@ func (l *lastBytes) Write(p []byte) (int, error) {
 	l.at = time.Now()
 	n := len(p)
 	if n > lastBytesKept {
-		p, l.bytes, l.cut = p[n-lastBytesKept:], l.bytes[:0], true
+		p = p[n-lastBytesKept:]
+		l.bytes = l.bytes[:0]
+		l.cut = true
 	}
-	if l.bytes = append(l.bytes, p...); len(l.bytes) > 2*lastBytesKept {
-		l.bytes, l.cut = l.bytes[:copy(l.bytes, l.bytes[len(l.bytes)-lastBytesKept:])], true
+	l.bytes = append(l.bytes, p...)
+	if len(l.bytes) > 2*lastBytesKept {
+		kept := copy(l.bytes, l.bytes[len(l.bytes)-lastBytesKept:])
+		l.bytes = l.bytes[:kept]
+		l.cut = true
 	}
 	return n, nil
 }

@@ -38,11 +38,13 @@ func (g *terminalGuard) Write(p []byte) (int, error) {
 	text := slices.Concat(g.held, p)
 	end := len(text)
 	for i := end - 1; i >= max(len(text)-maxSequence, 0); i-- {
-		if !utf8.FullRune(text[i:]) || text[i] == '\x1b' && len(bytes.TrimLeft(text[i+1:], "[0123456789;:?")) == 0 {
+		isOpenSequence := text[i] == '\x1b' && len(bytes.TrimLeft(text[i+1:], "[0123456789;:?")) == 0
+		if !utf8.FullRune(text[i:]) || isOpenSequence {
 			end = i
 		}
 	}
 	g.held = text[end:]
-	_, err := g.to.Write(controls().ReplaceAll(bytes.ToValidUTF8(text[:end], []byte("\uFFFD")), []byte("$1")))
+	valid := bytes.ToValidUTF8(text[:end], []byte("\uFFFD"))
+	_, err := g.to.Write(controls().ReplaceAll(valid, []byte("$1")))
 	return len(p), err
 }

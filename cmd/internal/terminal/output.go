@@ -93,7 +93,7 @@ const (
 	// Patience is how long the output of a rank that has ended may keep its end from being
 	// reported. Its reader may have paused, or a process that cannot be killed may hold the pipe.
 	Patience = time.Second
-	// sameTime is within what two pipes say nothing about the order of what was written.
+	// sameTime is the interval within which the order of writes to two pipes is unknown.
 	sameTime = 50 * time.Millisecond
 	// pipeBytes is more than the default of 64 KiB, so that writers wait less often.
 	pipeBytes = 256 << 10
@@ -114,7 +114,8 @@ func (o *Output) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error)
 		if err != nil {
 			return "", nil, err
 		}
-		kept, closeLog = append(kept, log), func() { o.console.fail(log.Close()) }
+		kept = append(kept, log)
+		closeLog = func() { o.console.fail(log.Close()) }
 	}
 	open := o.openPipes
 	if o.tty && rank == 0 {
@@ -156,18 +157,20 @@ func (o *Output) openPipes(rank uint32, r *rankOutput, kept []io.Writer) (*keepe
 		return nil, err
 	}
 	files := &keeper.Files{Stdin: stdin}
-	if files.StdoutReader, files.Stdout, err = keeper.Pipe(); err != nil {
+	files.StdoutReader, files.Stdout, err = keeper.Pipe()
+	if err != nil {
 		return nil, errors.Join(err, stdin.Close())
 	}
 	files.StderrReader, files.Stderr = files.StdoutReader, files.Stdout
 	c := o.console
 	if c.out != c.errs { // else one pipe keeps the order
-		if files.StderrReader, files.Stderr, err = keeper.Pipe(); err != nil {
+		files.StderrReader, files.Stderr, err = keeper.Pipe()
+		if err != nil {
 			return nil, errors.Join(err, stdin.Close(), files.Stdout.Close(), files.StdoutReader.Close())
 		}
-		o.copy(rank, r, files.StderrReader, c.errs, append(kept[:len(kept):len(kept)], &r.errs))
+		o.copy(rank, r, files.StderrReader, c.errs, append(slices.Clip(kept), &r.errs))
 	}
-	o.copy(rank, r, files.StdoutReader, c.out, append(kept[:len(kept):len(kept)], &r.out))
+	o.copy(rank, r, files.StdoutReader, c.out, append(slices.Clip(kept), &r.out))
 	return files, nil
 }
 

@@ -19,7 +19,8 @@ func readInput(in *os.File) chan []byte {
 	typed := make(chan []byte)
 	go func() {
 		defer close(typed)
-		for buffer := make([]byte, 4<<10); ; {
+		buffer := make([]byte, 4<<10)
+		for {
 			n, err := in.Read(buffer)
 			if err != nil {
 				return
@@ -87,6 +88,7 @@ func forwardInput(ours, in *os.File, typed <-chan []byte, resized <-chan os.Sign
 	}
 }
 
+// IsTerminal reports whether a reader or a writer is a terminal.
 func IsTerminal(stream any) bool {
 	file, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))

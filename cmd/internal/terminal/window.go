@@ -39,12 +39,15 @@ func FollowSize(last *musterv1.WindowSize, resize func(*musterv1.WindowSize) err
 	changed := make(chan os.Signal, 1)
 	signal.Notify(changed, syscall.SIGWINCH)
 	go func() {
-		for more := true; more; _, more = <-changed { // it may have changed before Notify
+		// The first round needs no signal, since the size may have changed before Notify.
+		for more := true; more; _, more = <-changed {
 			size := Size(streams...)
-			if size == nil || size.GetRows() == last.GetRows() && size.GetColumns() == last.GetColumns() {
+			isSame := size.GetRows() == last.GetRows() && size.GetColumns() == last.GetColumns()
+			if size == nil || isSame {
 				continue
 			}
-			if last = size; resize(size) != nil {
+			last = size
+			if err := resize(size); err != nil {
 				return
 			}
 		}
