@@ -9,9 +9,9 @@ import (
 )
 
 // `muster submit` runs a script once for each rank, and Slurm runs it once in all. So a batch
-// script always equals one rank, and its resources have equals only if it has one task. An option
-// that differs in any detail has none: an array sets other variables, an output file is truncated,
-// and a signal reaches other processes.
+// script corresponds to one rank, and its resources have equivalent flags only if it has one task.
+// An option that differs in any detail has no equivalent: an array sets other variables, an output
+// file is truncated, and a signal reaches other processes.
 
 // Translate returns the flags of `muster submit` that mean exactly the same as some settings, and
 // the names of the other settings. No word needs quotes in a shell.
@@ -22,7 +22,7 @@ func Translate(settings Settings) (flags, others []string) {
 			continue
 		}
 		seen[s.Name] = true
-		if flag := equalOf(s.Name, settings); flag != "" {
+		if flag := equivalentOf(s.Name, settings); flag != "" {
 			flags = append(flags, flag)
 		} else {
 			others = append(others, "--"+s.Name)
@@ -31,8 +31,8 @@ func Translate(settings Settings) (flags, others []string) {
 	return flags, others
 }
 
-// equalOf returns the flag for an option with its value; empty if there is none.
-func equalOf(name string, settings Settings) string {
+// equivalentOf returns the flag for an option with its value; empty if there is none.
+func equivalentOf(name string, settings Settings) string {
 	// rewrite returns the flag only if the whole value matches the pattern.
 	rewrite := func(pattern, flag string) string {
 		if whole := regexp.MustCompile("^" + pattern + "$"); whole.MatchString(settings.Value(name)) {
@@ -51,13 +51,15 @@ func equalOf(name string, settings Settings) string {
 	case name == "exclude":
 		return rewrite(`(\w[\w.,-]*)`, "--avoid-hosts $1")
 	case name == "container-image" || name == "container-mounts":
-		return equalOfPyxis(name, settings)
+		return equivalentOfPyxis(name, settings)
 	case !hasOneTask(settings) || settings.Has("exclusive"):
 		return ""
 	case name == "cpus-per-task":
 		return rewrite(count, "--cpus $1")
 	case name == "mem":
-		return rewrite(`([1-9]\d{0,6})(?i:MB?)?`, "--memory ${1}M") + rewrite(`([1-9]\d{0,3})(?i:GB?)`, "--memory ${1}G")
+		megabytes := rewrite(`([1-9]\d{0,6})(?i:MB?)?`, "--memory ${1}M")
+		gigabytes := rewrite(`([1-9]\d{0,3})(?i:GB?)`, "--memory ${1}G")
+		return megabytes + gigabytes // At most one of them matches.
 	case name == "gres" && isOnlyGPUOption(name, settings):
 		return rewrite("gpu:"+count, "--gpus $1")
 	case isOnlyGPUOption(name, settings):
@@ -66,8 +68,8 @@ func equalOf(name string, settings Settings) string {
 	return ""
 }
 
-// equalOfPyxis is equalOf for the image and its mounts.
-func equalOfPyxis(name string, settings Settings) string {
+// equivalentOfPyxis is equivalentOf for the image and its mounts.
+func equivalentOfPyxis(name string, settings Settings) string {
 	dir, _ := os.Getwd() // without it, paths stay relative
 	c, _, err := ReadContainer(settings, dir)
 	isPlain := regexp.MustCompile(`^[\w./][\w./:@#+-]*$`).MatchString

@@ -266,7 +266,8 @@ func (p *parser) readLetters(word string) error {
 		if o.value != noValue {
 			return p.add(o, rest, rest != "")
 		}
-		p.settings, word = append(p.settings, Setting{Option: o, Origin: p.origin}), rest
+		p.settings = append(p.settings, Setting{Option: o, Origin: p.origin})
+		word = rest
 	}
 	return nil
 }

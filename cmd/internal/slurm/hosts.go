@@ -42,10 +42,12 @@ func FoldHosts(hosts []string) string {
 			numbers = append(numbers, number)
 		}
 		if len(numbers) < 2 {
-			groups, hosts = append(groups, hosts[0]), hosts[1:]
+			groups = append(groups, hosts[0])
+			hosts = hosts[1:]
 			continue
 		}
-		groups, hosts = append(groups, prefix+"["+foldNumbers(numbers)+"]"), hosts[len(numbers):]
+		groups = append(groups, prefix+"["+foldNumbers(numbers)+"]")
+		hosts = hosts[len(numbers):]
 	}
 	return strings.Join(groups, ",")
 }

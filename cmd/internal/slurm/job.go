@@ -73,7 +73,9 @@ func nodesAndStep(node string) (nodes []string, step string, err error) {
 	}
 	exceedsJob := len(ofJob) > 0 && slices.ContainsFunc(ofStep, func(name string) bool { return !inJob[name] })
 	heterogeneous := os.Getenv("SLURM_HET_SIZE") != "" // its step may span several jobs
-	if exceedsJob && !heterogeneous || inJob[node] && !slices.Contains(ofStep, node) {
+	hasForeignNode := exceedsJob && !heterogeneous
+	lacksThisNode := inJob[node] && !slices.Contains(ofStep, node)
+	if hasForeignNode || lacksThisNode {
 		return ofJob, "", nil
 	}
 	return ofStep, step, nil

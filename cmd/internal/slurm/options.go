@@ -97,7 +97,9 @@ func fromVariables(options Options, prefix, list string, lookUp func(string) (st
 		s := Setting{Option: options.Named(name), Value: value, Origin: prefix + variable}
 		if s.value == noValue {
 			n, _ := strconv.Atoi(value)
-			isSet, s.Value = isSet && (value == "" || n != 0 || strings.EqualFold(value, "yes")), ""
+			isOn := value == "" || n != 0 || strings.EqualFold(value, "yes")
+			isSet = isSet && isOn
+			s.Value = ""
 		}
 		if isSet && (value != "" || s.value != requiredValue) {
 			settings = append(settings, s)

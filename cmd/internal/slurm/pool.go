@@ -18,6 +18,9 @@ import (
 //
 // As under Slurm, a job is refused if no host could hold one of its nodes. If the pool only has too
 // few hosts, the job waits for more.
+//
+// For example, --gpus=12 on hosts with 8 GPUs gets 2 nodes with 6 each. With only one such host
+// it is refused: a job that gives --gpus without --nodes does not wait for the pool to grow.
 
 // Labels of hosts that options select by.
 const (
@@ -45,9 +48,17 @@ type Placement struct {
 	// Notes are for the user.
 	Notes []string
 
-	// quality is 2 if enough hosts are free, 1 if the pool has enough, and else 0.
-	quality int
+	supply supply
 }
+
+// supply is how well a pool provides the hosts of a placement. A greater value is better.
+type supply int
+
+const (
+	tooFewHosts supply = iota
+	enoughHosts
+	enoughFreeHosts
+)
 
 // Place returns the placement of a job on a pool. An empty pool takes any job.
 func (s Size) Place(pool []Host) (Placement, error) {
@@ -77,8 +88,9 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	for _, labels := range sets {
 		p, err := s.placeOn(s.candidates(pool, labels, least), least, most)
 		refusal = cmp.Or(refusal, err)
-		if err == nil && (best.Nodes == 0 || p.quality > best.quality) {
-			best, best.Labels = p, labels
+		if err == nil && (best.Nodes == 0 || p.supply > best.supply) {
+			best = p
+			best.Labels = labels
 		}
 	}
 	if best.Nodes == 0 {
@@ -100,7 +112,8 @@ func (s Size) nodeRange() (least, most int, _ error) {
 	most = cmp.Or(s.MaxNodes, max(least, s.Tasks, s.GPUs))
 	if s.Tasks > 0 {
 		least, most = min(least, s.Tasks), min(most, s.Tasks)
-		least = max(least, ceilDiv(s.Tasks, min(cmp.Or(s.TasksPerNode, MaxTasksPerNode), MaxTasksPerNode)))
+		perNode := min(cmp.Or(s.TasksPerNode, MaxTasksPerNode), MaxTasksPerNode)
+		least = max(least, ceilDiv(s.Tasks, perNode))
 	}
 	if s.GPUsPerNode > 0 {
 		least = max(least, ceilDiv(s.GPUs, s.GPUsPerNode))
@@ -138,10 +151,11 @@ func (s Size) checkNames(pool []Host) (note string, _ error) {
 
 // candidates returns the hosts that a job with at least so many nodes may have.
 func (s Size) candidates(pool []Host, labels map[string]string, nodes int) []Host {
+	namedSuffice := len(s.Hosts) >= nodes
 	return slices.DeleteFunc(slices.Clone(pool), func(h Host) bool {
 		_, isNamed := slices.BinarySearch(s.Hosts, h.Name)
 		_, isAvoided := slices.BinarySearch(s.Excluded, h.Name)
-		return isAvoided || !isNamed && len(s.Hosts) >= nodes || !hasLabels(h.Labels, labels)
+		return isAvoided || (namedSuffice && !isNamed) || !hasLabels(h.Labels, labels)
 	})
 }
 
@@ -155,6 +169,7 @@ func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 		rooms[h.Room]++
 		free[h.Free]++
 	}
+	// holding counts the hosts that could hold one node, if the job had so many nodes.
 	holding := func(kinds map[Share]int, nodes int) (n int) {
 		share := s.ShareOn(nodes)
 		for room, count := range kinds {
@@ -164,29 +179,32 @@ func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 		}
 		return n
 	}
+	// A node's share does not grow as the job gets more nodes, which allows a binary search.
 	fewest := least + sort.Search(most-least+1, func(i int) bool { return holding(rooms, least+i) > 0 })
 	if fewest > most {
 		return Placement{}, s.Shortage(s.ShareOn(most), nearest(hosts, s.ShareOn(most)), "the largest host has")
 	}
 	most = min(most, len(hosts))
-	for nodes := most; s.MinNodes < s.MaxNodes && nodes >= fewest; nodes-- {
+	isRange := s.MinNodes < s.MaxNodes
+	for nodes := most; isRange && nodes >= fewest; nodes-- {
 		if holding(free, nodes) >= nodes {
-			return Placement{Nodes: nodes, quality: 2}, nil
+			return Placement{Nodes: nodes, supply: enoughFreeHosts}, nil
 		}
 	}
 	for nodes := fewest; nodes <= most; nodes++ {
 		if holding(free, nodes) >= nodes {
-			return Placement{Nodes: nodes, quality: 2}, nil
+			return Placement{Nodes: nodes, supply: enoughFreeHosts}, nil
 		}
 		if holding(rooms, nodes) >= nodes {
-			return Placement{Nodes: nodes, quality: 1}, nil
+			return Placement{Nodes: nodes, supply: enoughHosts}, nil
 		}
 	}
 	shortage := s.Blame("nodes ntasks gpus", "that needs %d hosts, and the pool has %d that fit", fewest, holding(rooms, fewest))
 	if s.GPUs > 0 && s.MinNodes == 0 {
 		return Placement{}, shortage
 	}
-	return Placement{Nodes: fewest, Notes: []string{shortage.Error() + ", so the job waits for more"}}, nil
+	note := shortage.Error() + ", so the job waits for more"
+	return Placement{Nodes: fewest, supply: tooFewHosts, Notes: []string{note}}, nil
 }
 
 // nearest returns the room of the host that comes closest to a share, GPUs first.
@@ -219,7 +237,8 @@ func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error
 	}
 	if s.GPUType != "" {
 		models := labelsWhere(pool, func(key, value string) bool { return key == gpuLabel && isModel(value, s.GPUType) })
-		if sets = combine(sets, models); len(sets) == 0 {
+		sets = combine(sets, models)
+		if len(sets) == 0 {
 			return nil, nil, s.typedBy.Errorf("no host has that type in its label gpu: omit the type, or see 'muster hosts'")
 		}
 	}
@@ -227,7 +246,8 @@ func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error
 		if strings.ContainsAny(setting.Value, "*()") {
 			return nil, nil, setting.Errorf("Muster has no counts and parentheses here: join features with & or |")
 		}
-		if sets = combine(sets, constraintSets(pool, setting.Value)); len(sets) == 0 {
+		sets = combine(sets, constraintSets(pool, setting.Value))
+		if len(sets) == 0 {
 			return nil, nil, setting.Errorf("no host has that as the key or the value of a label; see 'muster hosts'")
 		}
 	}
@@ -240,7 +260,8 @@ func constraintSets(pool []Host, constraint string) (sets []labelSet) {
 		together := []labelSet{{}}
 		for _, feature := range strings.SplitN(strings.ReplaceAll(alternative, ",", "&"), "&", maxLabelSets) {
 			together = combine(together, labelsWhere(pool, func(key, value string) bool {
-				return feature == key || feature == value || feature == key+"="+value || key == gpuLabel && isModel(value, feature)
+				namesModel := key == gpuLabel && isModel(value, feature)
+				return feature == key || feature == value || feature == key+"="+value || namesModel
 			}))
 		}
 		sets = append(sets, together...)

@@ -59,7 +59,9 @@ func (c Container) HasDetails() bool { return c.Mounts != nil || c.Workdir != ""
 func ReadContainer(given Settings, dir string) (c Container, notes []string, _ error) {
 	for _, s := range given {
 		// A list grows with each use of its option, unless that comes from a stronger source.
-		if last, _ := given.Last(s.Name); !strings.Contains(s.Name, "container-") || s.source() != last.source() {
+		last, _ := given.Last(s.Name)
+		isOverridden := s.source() != last.source()
+		if !strings.Contains(s.Name, "container-") || isOverridden {
 			continue
 		}
 		if err := c.apply(s, dir); err != nil {

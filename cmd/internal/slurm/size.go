@@ -48,15 +48,17 @@ func ReadSize(given Settings) (Size, error) {
 	}
 	gpus := map[string]*int{"gpus": &s.GPUs, "gpus-per-node": &s.GPUsPerNode, "gpus-per-task": &s.GPUsPerTask}
 	memories := map[string]*int{"mem": &s.Memory, "mem-per-cpu": &s.MemoryPerCPU, "mem-per-gpu": &s.MemoryPerGPU}
-	var memory Setting
+	var memory Setting // the latest setting of one of memories
 	for _, setting := range given {
 		var err error
-		switch name, value := setting.Name, setting.Value; {
+		name, value := setting.Name, setting.Value
+		sourceHasOtherMemory := memory.Option != nil && memory.Name != name && memory.source() == setting.source()
+		switch {
 		case counts[name] != nil:
 			*counts[name], err = ParseCount(value, 1)
 		case gpus[name] != nil:
 			*gpus[name], err = s.readGPUs(setting, value)
-		case memories[name] != nil && memory.Option != nil && memory.Name != name && memory.source() == setting.source():
+		case memories[name] != nil && sourceHasOtherMemory:
 			err = fmt.Errorf("it excludes --%s: give only one of them", memory.Name)
 		case memories[name] != nil: // the command line replaces another kind in the script
 			memory = setting
@@ -168,7 +170,9 @@ func (room Share) Holds(share Share) bool {
 
 // CountsTasks reports whether an option gives or implies the number of tasks.
 func (s Size) CountsTasks() bool {
-	return s.Tasks+s.TasksPerNode+s.TasksPerGPU > 0 || s.GPUs+s.MinNodes > 0 && s.GPUsPerTask > 0
+	isGiven := s.Tasks+s.TasksPerNode+s.TasksPerGPU > 0
+	isImplied := s.GPUs+s.MinNodes > 0 && s.GPUsPerTask > 0
+	return isGiven || isImplied
 }
 
 // TasksOn returns the number of all tasks, if there are so many nodes.
@@ -202,7 +206,8 @@ func (s Size) ShareOf(tasks, nodes int) Share {
 	return Share{CPUs: cpus, GPUs: gpus, Memory: max(s.Memory, cpus*s.MemoryPerCPU, gpus*s.MemoryPerGPU)}
 }
 
-// ShareOn returns the room that each of so many nodes gets: that which the first one needs.
+// ShareOn returns the room that each of so many nodes gets. All get as much as the first one
+// needs, which has the most tasks.
 func (s Size) ShareOn(nodes int) Share {
 	share := s.ShareOf(ceilDiv(s.TasksOn(nodes), nodes), nodes)
 	if s.MinNodes > 0 { // --ntasks-per-node then gets its processors, even beside fewer --ntasks
@@ -211,7 +216,8 @@ func (s Size) ShareOn(nodes int) Share {
 	return share
 }
 
-// Shortage returns an error about the option by which a share exceeds a room, which whose has.
+// Shortage returns an error about the option by which a share exceeds a room. whose introduces
+// the size of the room, as in "the largest host has".
 func (s Size) Shortage(share, room Share, whose string) error {
 	const tasks = " ntasks-per-node ntasks ntasks-per-gpu"
 	switch {
@@ -255,7 +261,8 @@ func FoldCounts[N cmp.Ordered](counts []N) string {
 		if equal > 1 {
 			part += fmt.Sprintf("(x%d)", equal)
 		}
-		parts, counts = append(parts, part), counts[equal:]
+		parts = append(parts, part)
+		counts = counts[equal:]
 	}
 	return strings.Join(parts, ",")
 }

@@ -44,7 +44,8 @@ func ParseDependencies(list string) (all []Dependency, _ error) {
 			return nil, errors.New("the kinds of dependency here are afterok, afterany, afternotok and singleton")
 		}
 		for job := range strings.SplitSeq(jobs, ":") {
-			if job = strings.TrimSuffix(job, "_*"); !isID(job) {
+			job = strings.TrimSuffix(job, "_*")
+			if !isID(job) {
 				return nil, errors.New("give the numbers of jobs, such as afterok:7:8; 'sbatch --parsable' prints only that")
 			}
 			all = append(all, Dependency{kind, job})
