@@ -12,6 +12,9 @@ import (
 // A garbage collection competes with Raft and with starts, and can delay heartbeats. Servers
 // and agents therefore collect less often: a small heap may grow to four times its live size, a
 // large one by a fixed allowance or to double its size.
+//
+// For example, a server with 100 MiB of live heap collects at about 400 MiB. With 256 MiB it
+// collects at 768 MiB, and with 1 GiB at 2 GiB.
 const (
 	// ServerGarbage and AgentGarbage are that allowance, in bytes. A host's memory is for its ranks.
 	ServerGarbage, AgentGarbage = 512 << 20, 32 << 20
@@ -38,7 +41,8 @@ func TuneGarbage(ctx context.Context, maxGarbage uint64) {
 		return
 	}
 	for ctx.Err() == nil {
-		if percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes"), maxGarbage); percent != int(runtimeMetric("/gc/gogc:percent")) {
+		percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes"), maxGarbage)
+		if percent != int(runtimeMetric("/gc/gogc:percent")) {
 			debug.SetGCPercent(percent) // stops all goroutines
 		}
 		if !awaitCollection(ctx, quietAfter) {
@@ -63,6 +67,7 @@ func postponeCollection(ctx context.Context, most time.Duration) {
 // awaitCollection reports whether a garbage collection ends within a time.
 func awaitCollection(ctx context.Context, most time.Duration) bool {
 	collected := make(chan struct{})
+	// The new object is garbage at once, so its cleanup runs after the next collection.
 	runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
 	select {
 	case <-collected:

@@ -26,7 +26,10 @@ func UntilSignal() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	go func() { cancel(&Signaled{(<-signals).(syscall.Signal)}) }()
+	go func() {
+		first := <-signals
+		cancel(&Signaled{first.(syscall.Signal)})
+	}()
 	return ctx, func() { cancel(nil) }
 }
 
@@ -62,8 +65,9 @@ func SecondInterrupt() <-chan struct{} {
 	signal.Notify(interrupts, os.Interrupt)
 	go func() {
 		<-interrupts
-		for first := time.Now(); ; {
-			if <-interrupts; time.Since(first) > sameRequest {
+		first := time.Now()
+		for range interrupts {
+			if time.Since(first) > sameRequest {
 				close(second)
 				return
 			}
@@ -87,8 +91,7 @@ func ComesWithStop(ctx context.Context) bool {
 // does not ignore the signal, since programs would inherit that.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
-// Notify is signal.Notify, but leaves a signal ignored that this process was started with ignored,
-// as by nohup.
+// Notify is signal.Notify, but skips the signals that this process ignores, as under nohup.
 func Notify(signals chan<- os.Signal, which ...os.Signal) {
 	for _, s := range which {
 		if !signal.Ignored(s) {

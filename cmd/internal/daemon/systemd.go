@@ -91,13 +91,15 @@ func (s *Systemd) Await(status string) (done func()) {
 	over := make(chan struct{})
 	var sender sync.WaitGroup
 	sender.Go(func() {
-		for pause := min(startPatience, cmp.Or(s.watchdog/4, startPatience)); ; pause = s.interval() {
+		pause := min(startPatience, cmp.Or(s.watchdog/4, startPatience))
+		for {
 			select {
 			case <-over:
 				return
 			case <-time.After(pause):
 				_ = s.send("READY=1\nWATCHDOG=1\nSTATUS=" + status) // Supervise logs a failure
 			}
+			pause = s.interval()
 		}
 	})
 	return func() {
