@@ -34,11 +34,12 @@ func Diff(a, b *Summary) []Change {
 			changes = append(changes, Change{"changed", kind, name, detail})
 		}
 	}
-	changed("system", "phase", step("", fsm.PhaseName(a.Core.Phase), fsm.PhaseName(b.Core.Phase)))
+	changed("system", "phase", transition("", fsm.PhaseName(a.Core.Phase), fsm.PhaseName(b.Core.Phase)))
 	changed("system", "detached procs", a.detached.diff(b.detached))
 	after := b.settings()
 	for i, before := range a.settings() {
-		if before.Value != after[i].Value || before.List != after[i].List && before.String() != after[i].String() {
+		listDiffers := before.List != after[i].List && before.String() != after[i].String()
+		if before.Value != after[i].Value || listDiffers {
 			changed("setting", before.Name, fmt.Sprintf("%s -> %s", before, after[i]))
 		}
 	}
@@ -87,10 +88,15 @@ func (w *World) describe() string { return fmt.Sprintf("%s; procs: %d", w.Status
 
 func (w *World) diff(to *World) string {
 	return join(
-		step("generation ", w.Generation, to.Generation), step("", w.Status(), to.Status()), step("attempt ", w.Attempt, to.Attempt),
-		step("team ", w.Team, to.Team), differs("spec differs", w.Spec, to.Spec), differs("timeouts differ", w.Timeouts, to.Timeouts),
+		transition("generation ", w.Generation, to.Generation),
+		transition("", w.Status(), to.Status()),
+		transition("attempt ", w.Attempt, to.Attempt),
+		transition("team ", w.Team, to.Team),
+		differs("spec differs", w.Spec, to.Spec),
+		differs("timeouts differ", w.Timeouts, to.Timeouts),
 		differs("labels differ", &musterv1.WorldRecord{Labels: w.Labels}, &musterv1.WorldRecord{Labels: to.Labels}),
-		step("owner ", w.Owner, to.Owner), w.members.diff(to.members),
+		transition("owner ", w.Owner, to.Owner),
+		w.members.diff(to.members),
 	)
 }
 
@@ -117,7 +123,10 @@ func diffHost(a, b *musterv1.HostRecord) string {
 		s.SinceNs = 0 // a restore moves it
 		return s
 	}
-	return join(differs("spec differs", a.Spec, b.Spec), differs("cordon differs", cordon(a), cordon(b)), step("owner ", a.Owner, b.Owner))
+	return join(
+		differs("spec differs", a.Spec, b.Spec),
+		differs("cordon differs", cordon(a), cordon(b)),
+		transition("owner ", a.Owner, b.Owner))
 }
 
 func diffTeam(a, b *musterv1.TeamRecord) string { return differs("limits differ", a.Limits, b.Limits) }
@@ -125,12 +134,12 @@ func diffTeam(a, b *musterv1.TeamRecord) string { return differs("limits differ"
 func diffIdentity(a, b *musterv1.AccessRecord) string {
 	return join(
 		differs("rights differ", a.Grant, b.Grant), differs("credential differs", a.Credential, b.Credential),
-		step("certificate ", a.Certificate, b.Certificate), step("revoked ", a.Revoked != 0, b.Revoked != 0),
+		transition("certificate ", a.Certificate, b.Certificate), transition("revoked ", a.Revoked != 0, b.Revoked != 0),
 	)
 }
 
-// step shows two values; it is empty if they are equal.
-func step[T comparable](prefix string, a, b T) string {
+// transition shows an old and a new value. It is empty if they are equal.
+func transition[T comparable](prefix string, a, b T) string {
 	if a == b {
 		return ""
 	}

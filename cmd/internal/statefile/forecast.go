@@ -12,6 +12,10 @@ import (
 
 // After a restore, each host reports which runs it has. A run of the file that its host lacks
 // counts as lost, and the policy of its world applies. A run that the file lacks is ended.
+//
+// For example, a file has 4 running ranks, and rank 3 has restarted since. Then 3 runs are kept,
+// the old run of rank 3 is lost, and its new run is stray. If the policy restarts all ranks, the
+// restore ends 4 programs. If it restarts only failed ranks, the restore ends 1.
 
 // Outcomes of a world after a restore.
 const (
@@ -56,6 +60,7 @@ func (r run) isRunning() bool {
 	return r.state == musterv1.Assignment_STATE_ACCEPTED || r.state == musterv1.Assignment_STATE_STARTED
 }
 
+// isOpen reports whether a run has been ordered, and has not ended.
 func (r run) isOpen() bool { return r.order != 0 && r.state != musterv1.Assignment_STATE_ENDED }
 
 func (w *World) addProc(p *musterv1.ProcRecord) {
@@ -107,8 +112,11 @@ func Predict(live, file *Summary) Forecast {
 		if e.Outcome == "" {
 			return
 		}
-		e.World, e.Generation, e.Now, e.Saved = w.World, w.Generation, statusOf(present[w.life()]), statusOf(past[w.life()])
-		f.Worlds, f.EndedPrograms = append(f.Worlds, e), f.EndedPrograms+e.EndedPrograms
+		e.World, e.Generation = w.World, w.Generation
+		e.Now = statusOf(present[w.life()])
+		e.Saved = statusOf(past[w.life()])
+		f.Worlds = append(f.Worlds, e)
+		f.EndedPrograms += e.EndedPrograms
 	}
 	sameCluster := live.Header.ClusterId == file.Header.ClusterId
 	for _, saved := range file.Worlds {
@@ -160,7 +168,8 @@ type difference struct {
 
 func compareRuns(saved, now *World) (d difference) {
 	// The programs of a world that has begun to stop since the save were asked to end.
-	ending := now.GetStop() != saved.Stop && (now.GetEnd() != nil || now.GetRestarting() == musterv1.RestartPolicy_RANKS_ALL)
+	stopsAllRanks := now.GetEnd() != nil || now.GetRestarting() == musterv1.RestartPolicy_RANKS_ALL
+	ending := now.GetStop() != saved.Stop && stopsAllRanks
 	open := map[uint64]run{}
 	for _, r := range now.runs {
 		if r.isOpen() && !ending {
@@ -172,7 +181,7 @@ func compareRuns(saved, now *World) (d difference) {
 		case !r.isOpen():
 		case present.isRunning():
 			d.kept++
-		case found:
+		case found: // Its order is still open, but it does not run yet.
 		case r.isRunning():
 			d.lost++
 		default:
@@ -206,12 +215,15 @@ func effectOn(saved, now *World) Effect {
 	case saved.Stop != 0:
 		return Effect{Outcome: OutcomeRunsAgain, EndedPrograms: d.stray, Detail: since + "; it restarts in the file, and will run again"}
 	case d.lost+d.ordered > 0:
-		e, all := afterLoss(saved)
-		if e.EndedPrograms = d.stray; all {
+		e, endsAll := afterLoss(saved)
+		e.EndedPrograms = d.stray
+		if endsAll {
 			e.EndedPrograms += d.kept
 		}
-		if e.Detail = since + "; " + e.Detail; d.lost == 0 && e.Outcome != OutcomeRunsAgain {
-			e.Outcome, e.Detail = OutcomeUnknown, e.Detail+", or run again if its host has no record of the start"
+		e.Detail = since + "; " + e.Detail
+		if d.lost == 0 && e.Outcome != OutcomeRunsAgain {
+			e.Outcome = OutcomeUnknown
+			e.Detail += ", or run again if its host has no record of the start"
 		}
 		return e
 	case saved.waits():
@@ -227,8 +239,8 @@ func endsAs(saved *World) string {
 // afterLoss returns what the policy of a world makes of lost runs, and whether it ends the others.
 func afterLoss(saved *World) (e Effect, endsAll bool) {
 	spec := saved.GetSpec()
-	stops := spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_STOP ||
-		spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_UNSPECIFIED && spec.GetExec() != nil
+	stopsByDefault := spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_UNSPECIFIED && spec.GetExec() != nil
+	stops := spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_STOP || stopsByDefault
 	switch {
 	case !stops:
 		return Effect{Outcome: OutcomeUnhealthy, Detail: lacksRanks(saved)}, false

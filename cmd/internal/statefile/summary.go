@@ -70,7 +70,8 @@ func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
 	}
 	s := &Summary{
 		Header: file.Header(), Worlds: map[string]*World{}, Ended: map[string]*World{},
-		Hosts: map[string]*musterv1.HostRecord{}, Identities: map[string]*musterv1.AccessRecord{}, detached: members{}, hostNames: map[uint32]string{},
+		Hosts: map[string]*musterv1.HostRecord{}, Identities: map[string]*musterv1.AccessRecord{},
+		detached: members{}, hostNames: map[uint32]string{},
 		Teams: map[string]*musterv1.TeamRecord{}, Jobs: map[string]*Job{},
 	}
 	if err := visit(s.Header); err != nil {
@@ -107,7 +108,7 @@ func (s *Summary) add(record *musterv1.Record) {
 			s.Procs++
 			w.addProc(r.Proc)
 			s.addMember(w.members, r.Proc)
-		} else {
+		} else { // It is the proc of a host, and its rank is the host's number.
 			s.hostNames[r.Proc.GetProc().GetRank()] = r.Proc.Machine
 		}
 	case *musterv1.Record_Detached:
@@ -128,7 +129,8 @@ func (s *Summary) add(record *musterv1.Record) {
 		s.Uploads++
 	case *musterv1.Record_Usage:
 		if s.UsageDays == 0 || r.Usage.Day != s.usageDay {
-			s.UsageDays, s.usageDay = s.UsageDays+1, r.Usage.Day
+			s.UsageDays++
+			s.usageDay = r.Usage.Day
 		}
 	case *musterv1.Record_Event:
 		s.LastEventMs = r.Event.WallMs
@@ -137,7 +139,10 @@ func (s *Summary) add(record *musterv1.Record) {
 
 // addMember omits what changes while a member merely runs.
 func (s *Summary) addMember(to members, p *musterv1.ProcRecord) {
-	p.LastReportNs, p.Progress, p.Greeted, p.HighestOrder = 0, nil, false, 0
+	p.LastReportNs = 0
+	p.Progress = nil
+	p.Greeted = false
+	p.HighestOrder = 0
 	s.buffer, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buffer[:0], p) // it was just decoded
 	to[id.SeatOf(p.Proc)] = maphash.Bytes(seed, s.buffer)
 }
