@@ -46,7 +46,7 @@ type Cluster struct {
 	Network *netns.Network
 
 	secret *tlsconf.Secret
-	added  int // servers
+	added  int // the number of servers that Replace has started
 }
 
 // Server is one node, whether it runs or not.
@@ -78,12 +78,14 @@ func (c *Cluster) Start(ctx context.Context) error {
 	c.Servers, c.Addresses = nil, nil
 	for _, node := range nodes {
 		s := &Server{Node: node}
-		c.Servers, c.Addresses = append(c.Servers, s), append(c.Addresses, s.Address)
+		c.Servers = append(c.Servers, s)
+		c.Addresses = append(c.Addresses, s.Address)
 		if err := errors.Join(os.RemoveAll(s.Dir), c.StartServer(s)); err != nil {
 			return err
 		}
 	}
-	if c.Client, err = client.New(c.Root()); err != nil {
+	c.Client, err = client.New(c.Root())
+	if err != nil {
 		return err
 	}
 	return c.AwaitHealthy(ctx)
@@ -127,8 +129,11 @@ func (c *Cluster) Replace(ctx context.Context, old *Server) error {
 		return err
 	}
 	c.added++
-	s, i := &Server{Node: newNode(c.Dir, Size+c.added)}, slices.Index(c.Servers, old)
-	s.Address, c.Addresses[i], c.Servers[i] = free[0], free[0], s
+	s := &Server{Node: newNode(c.Dir, Size+c.added)}
+	i := slices.Index(c.Servers, old)
+	s.Address = free[0]
+	c.Addresses[i] = free[0]
+	c.Servers[i] = s
 	var peers []Node
 	for _, peer := range c.Servers {
 		peers = append(peers, peer.Node)
@@ -193,7 +198,8 @@ func (c *Cluster) AwaitHealthy(ctx context.Context) error {
 			node := nodes[s.Name]
 			leads := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_LEADER && node.GetTermPublished()
 			follows := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_FOLLOWER && node.GetLastContactMs() >= 0
-			if !leads && !follows || node.GetProblem() != "" || node.GetAppliedIndex() < committed {
+			hasRole := leads || follows
+			if !hasRole || node.GetProblem() != "" || node.GetAppliedIndex() < committed {
 				return false, nil
 			}
 			if leads {

@@ -37,7 +37,8 @@ type Plan struct {
 // Nodes returns the servers n1, n2 and so on. The first flag of each is --peers.
 func (p Plan) Nodes() (nodes []Node, err error) {
 	if p.Addresses == nil && p.Network == nil {
-		if p.Addresses, err = scratch.FreeAddresses(p.Size); err != nil {
+		p.Addresses, err = scratch.FreeAddresses(p.Size)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -57,8 +57,9 @@ type Result struct {
 	FalseExpiries int `json:"false_expiries"`
 	Undeliverable int `json:"undeliverable"` // orders and messages
 
-	// LateExpiry is how much later than its lease and the leader change a dead member expired at most,
-	// without the time that the leader charged to nobody, Uncharged. Both in milliseconds.
+	// LateExpiry is the longest delay of a dead member's expiry. It excludes the lease, and the longer
+	// of the pause and the uncharged time. Uncharged is the longest time that counted toward no lease.
+	// Both are in milliseconds.
 	LateExpiry float64 `json:"late_expiry_ms"`
 	Uncharged  float64 `json:"uncharged_ms"`
 }
@@ -100,14 +101,16 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		c.Insecure = cfg.Insecure
 		t.Cluster = c
 		if cfg.Mode == "partition" {
-			if c.Network = netns.Current(); c.Network == nil {
+			c.Network = netns.Current()
+			if c.Network == nil {
 				return errors.New("the mode partition must run in a network of its own: see Enter")
 			}
 		}
 		if err := c.Start(ctx); err != nil {
 			return err
 		}
-		if t.workload, err = startWorkload(ctx, c.Root(), c.Dir, cfg.Progress); err != nil {
+		t.workload, err = startWorkload(ctx, c.Root(), c.Dir, cfg.Progress)
+		if err != nil {
 			return err
 		}
 		for i := range cfg.Trials {
@@ -134,7 +137,8 @@ func (t *trials) trial(ctx context.Context, number int) error {
 	for i, s := range servers {
 		var v *victim
 		if t.cfg.Mode != "replace" && number%victimInterval == 0 && i == 0 {
-			if v, err = t.joinVictim(ctx, uint32(number)); err != nil {
+			v, err = t.joinVictim(ctx, uint32(number))
+			if err != nil {
 				return err
 			}
 		}
@@ -143,7 +147,8 @@ func (t *trials) trial(ctx context.Context, number int) error {
 			return err
 		}
 		t.pauses = append(t.pauses, pause)
-		fmt.Fprintf(t.cfg.Progress, "%s %d/%d: %s, %.1f ms\n", t.cfg.Mode, number+1, t.cfg.Trials, s.Name, load.Milliseconds(pause.Duration()))
+		fmt.Fprintf(t.cfg.Progress, "%s %d/%d: %s, %.1f ms\n",
+			t.cfg.Mode, number+1, t.cfg.Trials, s.Name, load.Milliseconds(pause.Duration()))
 		if v != nil {
 			late, uncharged, err := v.await(ctx, pause.Duration())
 			if err != nil {
@@ -211,15 +216,17 @@ func (t *trials) summarize() {
 	var all, clean []time.Duration
 	for _, pause := range t.pauses {
 		all = append(all, pause.Duration())
-		slow := false
-		for _, sync := range t.syncs.Spans() {
-			slow = slow || sync.Duration() > slowSync && sync.End.After(pause.Start) && sync.Start.Before(pause.End)
+		explainsPause := func(sync load.Span) bool {
+			overlaps := sync.End.After(pause.Start) && sync.Start.Before(pause.End)
+			return overlaps && sync.Duration() > slowSync
 		}
-		if slow {
+		if slices.ContainsFunc(t.syncs.Spans(), explainsPause) {
 			t.result.SlowDisk++
 		} else {
 			clean = append(clean, pause.Duration())
 		}
 	}
-	t.result.Changes, t.result.Summary, t.result.WithoutSlowDisk = len(all), load.Summarize(all), load.Summarize(clean)
+	t.result.Changes = len(all)
+	t.result.Summary = load.Summarize(all)
+	t.result.WithoutSlowDisk = load.Summarize(clean)
 }

@@ -18,8 +18,8 @@ type observer struct {
 	falseExpiries, undeliverable int
 	err                          error
 
-	// lag is how far the cluster's clock is behind ours. It grows by the time that is charged to
-	// nobody.
+	// lag is how far the cluster's clock is behind ours, in nanoseconds. It grows by the time that
+	// counts toward no lease.
 	lag     atomic.Int64
 	victim  atomic.Pointer[victim]
 	started time.Time
@@ -36,7 +36,9 @@ func (o *observer) watch(ctx context.Context, c *client.Cluster) {
 				continue
 			}
 			for rank := range id.Ranks(e.GetRanks()) {
-				if v := o.victim.Load(); v != nil && e.GetWorld() == victimsWorld && rank == v.rank && o.victim.CompareAndSwap(v, nil) {
+				v := o.victim.Load()
+				isVictim := v != nil && e.GetWorld() == victimsWorld && rank == v.rank
+				if isVictim && o.victim.CompareAndSwap(v, nil) { // Only its first expiry is expected.
 					v.expired <- time.Now()
 				} else {
 					o.falseExpiries++
@@ -77,12 +79,13 @@ func (v *victim) die() error {
 	if v == nil {
 		return nil
 	}
-	v.died, v.lagAtDeath = time.Now(), v.lag.Load()
+	v.died = time.Now()
+	v.lagAtDeath = v.lag.Load()
 	return v.client.Close()
 }
 
 // await waits until the dead member has expired. It returns how much later that was than the lease
-// and the leader change allow, and how much time was charged to nobody.
+// and the leader change allow, and how much time counted toward no lease.
 func (v *victim) await(ctx context.Context, pause time.Duration) (late, uncharged time.Duration, err error) {
 	select {
 	case at := <-v.expired:

@@ -53,18 +53,8 @@ func startWorkload(ctx context.Context, access client.Config, dir string, progre
 		return w, err
 	}
 	w.cluster = c.Cluster()
-	for world, shape := range map[string]*musterv1.Shape{
-		membersWorld: {Open: true}, victimsWorld: {Open: true}, hostedWorld: {Dims: []uint32{hosts * ranksPerHost}},
-	} {
-		spec := &musterv1.WorldSpec{
-			World: world, Shape: shape, OnFailure: musterv1.FailurePolicy_FAILURE_POLICY_KEEP, Timeouts: &musterv1.Timeouts{EvictionNs: -1},
-		}
-		if world == hostedWorld {
-			spec.Exec, spec.ProcsPerHost = &musterv1.Exec{Program: "nothing"}, ranksPerHost
-		}
-		if _, err := w.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: spec}); err != nil {
-			return w, err
-		}
+	if err := w.createWorlds(ctx); err != nil {
+		return w, err
 	}
 	if err := w.join(ctx); err != nil {
 		return w, err
@@ -91,6 +81,28 @@ func startWorkload(ctx context.Context, access client.Config, dir string, progre
 	return w, nil
 }
 
+func (w *workload) createWorlds(ctx context.Context) error {
+	shapes := map[string]*musterv1.Shape{
+		membersWorld: {Open: true},
+		victimsWorld: {Open: true},
+		hostedWorld:  {Dims: []uint32{hosts * ranksPerHost}},
+	}
+	for world, shape := range shapes {
+		spec := &musterv1.WorldSpec{
+			World: world, Shape: shape, OnFailure: musterv1.FailurePolicy_FAILURE_POLICY_KEEP,
+			Timeouts: &musterv1.Timeouts{EvictionNs: -1}, // never
+		}
+		if world == hostedWorld {
+			spec.Exec = &musterv1.Exec{Program: "nothing"}
+			spec.ProcsPerHost = ranksPerHost
+		}
+		if _, err := w.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: spec}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // connect returns a client that stop closes.
 func (w *workload) connect() (*client.Client, error) {
 	c, err := client.New(w.access)
@@ -110,7 +122,9 @@ func (w *workload) join(ctx context.Context) error {
 		})
 	}
 	for i := range members {
-		configs = append(configs, client.MemberConfig{World: membersWorld, Rank: uint32(i), Key: fmt.Sprintf("member-%d", i), Machine: "bench"})
+		configs = append(configs, client.MemberConfig{
+			World: membersWorld, Rank: uint32(i), Key: fmt.Sprintf("member-%d", i), Machine: "bench",
+		})
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for i, cfg := range configs {
@@ -137,15 +151,20 @@ func (w *workload) restartRanks(ctx context.Context) error {
 // stop waits until all ordered ranks run, ends everything, and adds what happened to the result.
 func (w *workload) stop(ctx context.Context, r *Result) error {
 	missing, err := w.missingRanks(ctx)
-	for start := time.Now(); missing > 0 && err == nil && time.Since(start) < local.Patience; missing, err = w.missingRanks(ctx) {
+	start := time.Now()
+	for missing > 0 && err == nil && time.Since(start) < local.Patience {
 		time.Sleep(50 * time.Millisecond)
+		missing, err = w.missingRanks(ctx)
 	}
 	w.cancel()
 	w.running.Wait()
 	for _, c := range w.clients {
 		err = errors.Join(err, c.Close())
 	}
-	r.Writes, r.Failed, r.Lost, r.Doubled = len(w.writes.Spans()), w.counts.Failed, w.counts.Lost+missing, w.counts.Doubled
+	r.Writes = len(w.writes.Spans())
+	r.Failed = w.counts.Failed
+	r.Lost = w.counts.Lost + missing
+	r.Doubled = w.counts.Doubled
 	for _, times := range w.spawned {
 		r.Doubled += times - 1
 	}
@@ -164,7 +183,8 @@ func (w *workload) missingRanks(ctx context.Context) (int, error) {
 	missing := hosts * ranksPerHost
 	for _, p := range view.Worlds[0].GetProcs() {
 		a := p.GetAssignment()
-		if p.GetProc().GetRole() == musterv1.Role_ROLE_WORKER && a.GetState() == musterv1.Assignment_STATE_STARTED && w.spawned[a.GetOrder()] > 0 {
+		runsAsOrdered := a.GetState() == musterv1.Assignment_STATE_STARTED && w.spawned[a.GetOrder()] > 0
+		if p.GetProc().GetRole() == musterv1.Role_ROLE_WORKER && runsAsOrdered {
 			missing--
 		}
 	}
@@ -211,14 +231,19 @@ func (l *labelWriter) write(ctx context.Context, _ int) bool {
 	defer cancel()
 	spec := &musterv1.WorldSpec{World: l.name(), Shape: &musterv1.Shape{Dims: []uint32{1}}, ProcsPerHost: 1}
 	label := &musterv1.Label{Key: fmt.Sprint("w", len(l.written)), Value: "written"}
-	resp, err := l.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: spec, Labels: []*musterv1.Label{label}, LabelRevision: l.revision})
+	resp, err := l.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{
+		Spec: spec, Labels: []*musterv1.Label{label}, LabelRevision: l.revision,
+	})
 	if err == nil {
-		l.written, l.revision = append(l.written, label.Key), resp.GetLabelRevision()
+		l.written = append(l.written, label.Key)
+		l.revision = resp.GetLabelRevision()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	wasRefused := err != nil && client.RefusalOf(err) != nil && !client.OutcomeUnknown(err)
+	changedNothing := err == nil && !resp.GetChanged()
 	switch {
-	case err != nil && client.RefusalOf(err) != nil && !client.OutcomeUnknown(err), err == nil && !resp.GetChanged():
+	case wasRefused || changedNothing:
 		l.counts.Doubled++ // there is no other writer, so an earlier copy was applied
 	case err != nil:
 		l.counts.Failed++
@@ -229,7 +254,8 @@ func (l *labelWriter) write(ctx context.Context, _ int) bool {
 	if err != nil || len(l.written) == labelsPerWorld {
 		written := l.written
 		l.running.Go(func() { l.check(spec.World, written) })
-		l.world, l.written, l.revision = l.world+1, nil, 0
+		l.world++
+		l.written, l.revision = nil, 0
 	}
 	return err == nil
 }

@@ -52,13 +52,15 @@ func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller,
 	}
 	samples := make([][]time.Duration, c.Number)
 	var calls, done atomic.Int64
-	defer Progress(c.Progress, "operations", &done)()
+	stopProgress := Progress(c.Progress, "operations", &done)
+	defer stopProgress()
 	group, calling := errgroup.WithContext(ctx)
 	start := time.Now()
 	for i := range c.Number {
 		group.Go(func() error {
 			for calling.Err() == nil && time.Since(start) < c.Duration {
-				sent, n := time.Now(), int(calls.Add(1)-1)
+				sent := time.Now()
+				n := int(calls.Add(1) - 1)
 				if c.Calls > 0 && n >= c.Calls {
 					break
 				}
@@ -71,17 +73,21 @@ func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller,
 			return nil
 		})
 	}
-	if err := group.Wait(); ctx.Err() != nil {
+	err = group.Wait()
+	if ctx.Err() != nil {
 		return Result{}, context.Cause(ctx)
-	} else if err != nil {
+	}
+	if err != nil {
 		return Result{}, err
 	}
 	elapsed := time.Since(start).Seconds()
 	usedNow, err := c.CPU(ctx)
 	operations := float64(done.Load())
 	result = Result{
-		Operations: int(operations), Seconds: math.Round(1000*elapsed) / 1000, PerSecond: math.Round(operations / elapsed),
-		CPU: math.Round(1e7*(usedNow-used)/max(operations, 1)) / 10,
+		Operations: int(operations),
+		Seconds:    math.Round(1000*elapsed) / 1000,
+		PerSecond:  math.Round(operations / elapsed),
+		CPU:        math.Round(1e7*(usedNow-used)/max(operations, 1)) / 10, // microseconds, to one decimal
 	}
 	for _, s := range samples {
 		result.Samples = append(result.Samples, s...)

@@ -27,7 +27,8 @@ func Permille(sorted []time.Duration, p int) float64 {
 	if len(sorted) == 0 {
 		return 0
 	}
-	return Milliseconds(sorted[(len(sorted)*p+999)/1000-1])
+	count := (len(sorted)*p + 999) / 1000 // rounded up
+	return Milliseconds(sorted[count-1])
 }
 
 // Milliseconds converts a duration, rounded to hundredths.

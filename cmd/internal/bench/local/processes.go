@@ -33,7 +33,7 @@ type Group struct {
 // Run calls do with an empty group. Afterwards it kills what still runs and removes the directory.
 // If do fails, Run prints the end of every log.
 func Run(ctx context.Context, limit time.Duration, do func(ctx context.Context, g *Group) error) (err error) {
-	// Linux kills the children when the thread that started them ends: see Start.
+	// Linux kills the children when the thread that started them ends: see Attributes.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not done within %v", limit))
@@ -51,7 +51,8 @@ func Run(ctx context.Context, limit time.Duration, do func(ctx context.Context, 
 		}
 		err = errors.Join(err, os.RemoveAll(dir))
 	}()
-	if err = do(ctx, g); err != nil && !errors.Is(err, context.Canceled) {
+	err = do(ctx, g)
+	if err != nil && !errors.Is(err, context.Canceled) {
 		g.printLogs()
 	}
 	return err
@@ -101,7 +102,8 @@ func Start(file string, cmd *exec.Cmd) (*Process, error) {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	defer log.Close()
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, Attributes()
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.SysProcAttr = Attributes()
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}

@@ -81,7 +81,8 @@ func (c *Client) findLeader(ctx context.Context) error {
 	for _, conn := range c.conns {
 		_ = conn.Close() // calls in flight fail and are repeated
 	}
-	c.conns, c.leader = nil, leader.GetAddress()
+	c.conns = nil
+	c.leader = leader.GetAddress()
 	for range c.connections {
 		conn, err := c.cfg.NewConn(c.leader,
 			// With windows that grow, gRPC sends a ping after nearly every message.
@@ -114,18 +115,23 @@ func (c *Client) NewWorld(ctx context.Context, interval, lease time.Duration) (s
 	_, err := c.Cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{
 		World: name, Shape: &musterv1.Shape{Open: true}, OnFailure: musterv1.FailurePolicy_FAILURE_POLICY_KEEP,
 		Timeouts: &musterv1.Timeouts{
-			ReportIntervalNs: int64(interval), LeaseNs: int64(lease), DeliveryNs: int64(2 * longLease), EvictionNs: -1, ProcTimeoutNs: int64(time.Second),
+			ReportIntervalNs: int64(interval), LeaseNs: int64(lease), DeliveryNs: int64(2 * longLease),
+			EvictionNs: -1, ProcTimeoutNs: int64(time.Second),
 		},
 	}})
 	return name, err
 }
+
+// newSilentWorld creates an open world whose members need not report.
+func (c *Client) newSilentWorld(ctx context.Context) (string, error) { return c.NewWorld(ctx, 0, 0) }
 
 // Join adds a member to a world. It retries while the cluster has no leader.
 func (c *Client) Join(ctx context.Context, world string, rank int) (*musterv1.JoinResponse, error) {
 	// Like the calls to etcd in the comparison, this one carries no deadline. The server has its own.
 	deadline := time.Now().Add(joinLimit)
 	req := &musterv1.JoinRequest{
-		World: world, Rank: uint32(rank), Key: "bench", Machine: "bench", Address: "tcp:bench:1", Nonce: nonce(world, uint32(rank)), Issued: c.sdk.Number(),
+		World: world, Rank: uint32(rank), Key: "bench", Machine: "bench", Address: "tcp:bench:1",
+		Nonce: nonce(world, uint32(rank)), Issued: c.sdk.Number(),
 	}
 	for {
 		resp, err := c.service(rank).Join(ctx, req)
@@ -142,9 +148,9 @@ func (c *Client) Join(ctx context.Context, world string, rank int) (*musterv1.Jo
 		}
 		time.Sleep(retryPause)
 		finding, cancel := context.WithDeadline(ctx, deadline)
-		lost := c.findLeader(finding)
+		findErr := c.findLeader(finding)
 		cancel()
-		if lost != nil {
+		if findErr != nil {
 			return nil, fmt.Errorf("join of rank %d: %w", rank, err)
 		}
 	}
@@ -175,7 +181,7 @@ func (c *Client) JoinAll(ctx context.Context, world string, n int, joined *atomi
 	return procs, epoch.Load(), err
 }
 
-// nonce authenticates a member. It follows from the seat, so that nobody has to store a million.
+// nonce authenticates a member. It is derived from the world and the rank, so it needs no memory.
 func nonce(world string, rank uint32) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d", world, rank))
 	return sum[:16]
@@ -197,7 +203,7 @@ func (c *Client) Close() error {
 	group.SetLimit(parallel)
 	for i, p := range c.joined {
 		group.Go(func() error {
-			// An error does not matter: stopping the world removes who is left.
+			// An error does not matter: stopping the world removes the remaining members.
 			_, _ = c.service(i).Leave(ctx, &musterv1.LeaveRequest{Proc: p, Issued: c.sdk.Number(), Nonce: nonce(p.GetWorld(), p.GetRank())})
 			return nil
 		})

@@ -16,7 +16,7 @@ import (
 // Joins measures joins. Each is a request of its own and durable on a majority of the nodes when it
 // is answered.
 func (c *Client) Joins(ctx context.Context, callers load.Callers) (load.Result, error) {
-	world, err := c.NewWorld(ctx, 0, 0)
+	world, err := c.newSilentWorld(ctx)
 	if err != nil {
 		return load.Result{}, err
 	}
@@ -43,13 +43,14 @@ func (c *Client) reports(ctx context.Context, callers load.Callers, procs, perMe
 	members := make([][]*musterv1.ProcRef, callers.Number)
 	var epoch uint64
 	for left := procs; left > 0; left -= perMessage {
-		world, err := c.NewWorld(ctx, 0, 0)
+		world, err := c.newSilentWorld(ctx)
 		if err != nil {
 			return load.Result{}, err
 		}
 		n := min(perMessage, left)
 		var all []*musterv1.ProcRef
-		if all, epoch, err = c.JoinAll(ctx, world, n*callers.Number, nil); err != nil {
+		all, epoch, err = c.JoinAll(ctx, world, n*callers.Number, nil)
+		if err != nil {
 			return load.Result{}, err
 		}
 		for i := range members {
@@ -82,11 +83,12 @@ func (c *Client) WatchLeader(ctx context.Context, callers load.Callers) (load.Re
 
 // WatchFollowers is WatchLeader with a watcher at each follower. They take turns.
 func (c *Client) WatchFollowers(ctx context.Context, callers load.Callers) (load.Result, error) {
-	return c.watch(ctx, callers, slices.DeleteFunc(slices.Clone(c.cfg.Servers), func(server string) bool { return server == c.leader }))
+	isLeader := func(server string) bool { return server == c.leader }
+	return c.watch(ctx, callers, slices.DeleteFunc(slices.Clone(c.cfg.Servers), isLeader))
 }
 
 func (c *Client) watch(ctx context.Context, callers load.Callers, servers []string) (load.Result, error) {
-	world, err := c.NewWorld(ctx, 0, 0)
+	world, err := c.newSilentWorld(ctx)
 	if err != nil {
 		return load.Result{}, err
 	}
@@ -95,7 +97,7 @@ func (c *Client) watch(ctx context.Context, callers load.Callers, servers []stri
 	defer cancel(nil)
 	events := make([]chan uint32, len(servers))
 	for i, server := range servers {
-		events[i] = make(chan uint32, 1<<16) // the other watchers' turns stay in it
+		events[i] = make(chan uint32, 1<<16) // Events pile up during the turns of other watchers.
 		cfg := c.cfg
 		cfg.Servers = []string{server}
 		watcher, err := client.New(cfg)
@@ -103,7 +105,9 @@ func (c *Client) watch(ctx context.Context, callers load.Callers, servers []stri
 			return load.Result{}, err
 		}
 		defer watcher.Close()
-		req := &musterv1.WatchRequest{From: c.sdk.Number(), Worlds: []string{world}, Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_PROC_JOINED}}
+		req := &musterv1.WatchRequest{
+			From: c.sdk.Number(), Worlds: []string{world}, Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_PROC_JOINED},
+		}
 		go func() {
 			cancel(watcher.Cluster().Watch(ctx, req, func(m *musterv1.WatchResponse) error {
 				for _, e := range m.GetEvents() {

@@ -40,7 +40,7 @@ func Enter(ctx context.Context, machines int, cmd *exec.Cmd) (err error) {
 			namespaces = append(namespaces, n.Namespace(i+1))
 		}
 		for _, namespace := range namespaces {
-			if _, missing := os.Stat("/run/netns/" + namespace); missing == nil {
+			if _, statErr := os.Stat("/run/netns/" + namespace); statErr == nil {
 				err = errors.Join(err, ip("netns delete "+namespace))
 			}
 		}
@@ -66,15 +66,22 @@ func Here(machines int) (*Network, error) {
 func (n *Network) create(first string, machines int) error {
 	in := "-n " + n.name + " "
 	lines := []string{
-		first, in + "link set lo up", in + "link add bridge type bridge forward_delay 0",
-		in + "address add " + IP(254) + "/24 dev bridge", in + "link set bridge up",
+		first,
+		in + "link set lo up",
+		in + "link add bridge type bridge forward_delay 0",
+		in + "address add " + IP(254) + "/24 dev bridge",
+		in + "link set bridge up",
 	}
 	for i := range machines {
 		machine, wire := n.Namespace(i+1), fmt.Sprint("wire-n", i+1)
 		at := "-n " + machine + " "
 		lines = append(lines,
-			"netns add "+machine, at+"link set lo up", in+"link add "+wire+" type veth peer name wire netns "+machine,
-			in+"link set "+wire+" master bridge up", at+"address add "+IP(i+1)+"/24 dev wire", at+"link set wire up")
+			"netns add "+machine,
+			at+"link set lo up",
+			in+"link add "+wire+" type veth peer name wire netns "+machine,
+			in+"link set "+wire+" master bridge up",
+			at+"address add "+IP(i+1)+"/24 dev wire",
+			at+"link set wire up")
 	}
 	for _, line := range lines {
 		if err := ip(line); err != nil {
@@ -98,7 +105,11 @@ func (n *Network) Machine(machine int) (address string, prefix []string) {
 
 // Connect connects a machine or disconnects it. While it is disconnected, its packets are lost.
 func (n *Network) Connect(machine int, up bool) error {
-	return ip(fmt.Sprintf("link set wire-n%d %s", machine, map[bool]string{true: "up", false: "down"}[up]))
+	state := "down"
+	if up {
+		state = "up"
+	}
+	return ip(fmt.Sprintf("link set wire-n%d %s", machine, state))
 }
 
 func ip(line string) error {

@@ -19,7 +19,8 @@ func FreeAddresses(n int) (addresses []string, err error) {
 		addresses = nil
 		for port := first + rand.IntN(last-first-n); len(addresses) < n; port++ {
 			address := fmt.Sprintf("127.0.0.1:%d", port)
-			if err = reserve(address); err != nil {
+			err = reserve(address)
+			if err != nil {
 				break
 			}
 			addresses = append(addresses, address)
