@@ -62,7 +62,12 @@ var files = sync.OnceValue(func() map[string]file {
 		zipper.Reset(&gzipped)
 		_, _ = zipper.Write(plain)
 		_ = zipper.Close()
-		all["/"+entry.Name()] = file{mediaTypes[path.Ext(entry.Name())], fmt.Sprintf(`W/"%.8x"`, sha256.Sum256(plain)), plain, gzipped.Bytes()}
+		all["/"+entry.Name()] = file{
+			mediaType: mediaTypes[path.Ext(entry.Name())],
+			etag:      fmt.Sprintf(`W/"%.8x"`, sha256.Sum256(plain)),
+			plain:     plain,
+			gzipped:   gzipped.Bytes(),
+		}
 	}
 	all["/"] = all["/index.html"]
 	return all
@@ -77,7 +82,8 @@ func serve(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	header, body := w.Header(), f.plain
+	header := w.Header()
+	body := f.plain
 	header.Set("Content-Type", f.mediaType+"; charset=utf-8")
 	header.Set("Cache-Control", "no-cache") // an upgrade replaces all files at once
 	header.Set("ETag", f.etag)
