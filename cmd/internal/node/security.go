@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/storage"
 	"muster/transport/mux"
-	"muster/transport/server"
 	"muster/transport/tlsconf"
 )
 
@@ -234,71 +232,4 @@ func (n *Node) followFiles() {
 func (n *Node) security() *musterv1.Security {
 	now := n.cfg.Storage.Identity().Security
 	return &musterv1.Security{Secured: now.Secured, Fingerprint: now.Fingerprint, Previous: now.Previous, Number: now.Number}
-}
-
-// securityAlarms describes what weakens the protection of this node, or will soon.
-func (n *Node) securityAlarms() []*musterv1.Alarm {
-	var alarms []*musterv1.Alarm
-	if !n.awaitsRestore() { // Until the restore, all hosts are unknown.
-		alarms = server.NewAlarms("refusals", n.cfg.Name, n.server.Alarms()...)
-	}
-	add := func(format string, args ...any) {
-		text := "node " + n.cfg.Name + " " + fmt.Sprintf(format, args...)
-		alarms = append(alarms, server.NewAlarms("security", n.cfg.Name, text)...)
-	}
-	var wanted string
-	n.raft.Read(func() { wanted = n.machine.state.Security().GetFingerprint() })
-	if !n.guard.now.Load().Secured {
-		alarms = append(alarms, n.openClusterAlarms()...)
-	}
-	if wanted != "" && n.cfg.Keys.Find(wanted) == nil {
-		add("does not have the cluster's secret %s; copy it from another node", tlsconf.Short(wanted))
-	}
-	n.guard.rejected.Range(func(address, why any) bool {
-		add("does not connect to %s: %s", address, why)
-		return true
-	})
-	notAfter, problem := n.cfg.Own.Status()
-	problem = cmp.Or(problem, n.cfg.Keys.Problem())
-	if problem != nil {
-		add("ignores a changed file: %v", problem)
-	}
-	if expiry := expiryText(notAfter); expiry != "" {
-		add("has a --tls-cert that %s; replace the file", expiry)
-	}
-	return alarms
-}
-
-// openClusterAlarms warns that the cluster is open. A leader that has a secret also names the
-// callers that lack an identity.
-func (n *Node) openClusterAlarms() []*musterv1.Alarm {
-	alarms := server.NewAlarms("open", "",
-		"the cluster is open: any caller that reaches it can run programs on its hosts; see 'muster cluster secure --help'")
-	if !n.isLeading() || n.cfg.Keys == nil {
-		return alarms
-	}
-	if names := n.server.Anonymous(); len(names) > 0 {
-		alarms = append(alarms, server.NewAlarms("open", "", "still without an identity: "+server.Names(names))...)
-	}
-	return alarms
-}
-
-// expiryText describes how soon a certificate expires. It is empty if more than 30 days are left,
-// or if notAfter is zero.
-func expiryText(notAfter time.Time) string {
-	if notAfter.IsZero() {
-		return ""
-	}
-	left := time.Until(notAfter)
-	switch {
-	case left <= 0:
-		return "has expired"
-	case left <= day:
-		return "expires within a day"
-	case left <= 7*day:
-		return "expires within 7 days"
-	case left <= 30*day:
-		return "expires within 30 days"
-	}
-	return ""
 }

@@ -2,14 +2,10 @@ package render
 
 import (
 	"fmt"
-	"slices"
 	"strings"
-
-	"google.golang.org/protobuf/proto"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
-	"muster/system/webhook"
 )
 
 // explanation writes the sections of an Explanation.
@@ -105,29 +101,6 @@ func (e explanation) why() {
 
 // maxRecent is the number of recent events that are listed.
 const maxRecent = 12
-
-// MergeEvents joins events in a row that only differ in their ranks.
-func MergeEvents(events []*musterv1.Event) (merged []*musterv1.Event) {
-	for _, event := range events {
-		if n := len(merged); n > 0 && sameButRanks(merged[n-1], event) {
-			last := proto.CloneOf(merged[n-1])
-			ranks := append(slices.Collect(id.Ranks(last.GetRanks())), slices.Collect(id.Ranks(event.GetRanks()))...)
-			slices.Sort(ranks)
-			last.Ranks = id.AppendRuns(nil, slices.Compact(ranks))
-			merged[n-1] = last
-			continue
-		}
-		merged = append(merged, event)
-	}
-	return merged
-}
-
-func sameButRanks(a, b *musterv1.Event) bool {
-	isSameNews := a.GetKind() == b.GetKind() && a.GetText() == b.GetText() && a.GetCaller() == b.GetCaller()
-	isSameSubject := a.GetRole() == b.GetRole() && a.GetWorld() == b.GetWorld()
-	listAllRanks := len(a.GetRanks()) > 0 && len(b.GetRanks()) > 0 && a.GetMoreRanks()+b.GetMoreRanks() == 0
-	return isSameNews && isSameSubject && listAllRanks
-}
 
 // maxEarlier is the number of earlier troubles that are listed.
 const maxEarlier = 5
@@ -253,40 +226,4 @@ func (e explanation) orders() {
 	if more := int(e.r.GetOrderCount()) - len(e.r.GetOrders()); more > 0 {
 		e.Line("pending: %d more orders", more)
 	}
-}
-
-// EventText returns, for example: ranks 0-7 started: on node-b.
-func EventText(event *musterv1.Event) string {
-	if event.GetRole() == musterv1.Role_ROLE_HOST {
-		return OneLine(event.GetText()) + byCaller(event)
-	}
-	what := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(event.GetKind().String(), "KIND_"), "_", " "))
-	switch text := event.GetText(); {
-	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS && event.GetStatus() == musterv1.Status_STATUS_STARTING:
-		return OneLine(text)
-	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS:
-		what = EnumText(event.GetStatus(), "STATUS_")
-	case event.GetKind() == musterv1.Event_KIND_JOB:
-		what = strings.TrimSpace("job " + EnumText(event.GetStatus(), "STATUS_"))
-	}
-	if len(event.GetRanks()) > 0 {
-		subject := "rank"
-		ranks := webhook.Ranks(event)
-		if strings.ContainsAny(ranks, "-,") {
-			subject += "s"
-		}
-		what = subject + " " + ranks + " " + strings.TrimPrefix(what, "proc ")
-	}
-	if event.GetText() == "" {
-		return what + byCaller(event)
-	}
-	return what + ": " + OneLine(event.GetText()) + byCaller(event)
-}
-
-// byCaller names who caused an event, if that is known.
-func byCaller(event *musterv1.Event) string {
-	if event.GetCaller() == "" {
-		return ""
-	}
-	return " (by " + OneLine(event.GetCaller()) + ")"
 }

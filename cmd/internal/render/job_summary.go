@@ -28,19 +28,6 @@ func Summaries(t *Buffer, answer *musterv1.ListJobsResponse, withOwners bool) {
 	t.columns(rows)
 }
 
-// textIf returns a text, or an empty one for a fact that does not apply.
-func textIf(applies bool, text string) string {
-	if applies {
-		return text
-	}
-	return ""
-}
-
-// joinGiven joins the texts that are not empty.
-func joinGiven(separator string, texts ...string) string {
-	return strings.Join(slices.DeleteFunc(texts, func(text string) bool { return text == "" }), separator)
-}
-
 // partsText counts the tasks or replicas of a job, or its ranks if those are all one group.
 func partsText(job *musterv1.JobSummary) string {
 	p := job.GetParts()

@@ -1,11 +1,13 @@
 // Package slurm has the forms of Slurm: what its commands read and write, and what its options
-// mean. It calls no cluster. The commands are in cli/batch, and the inside of a job in steps.
+// mean. It calls no cluster. The commands are in cli/batch, and the inside of a job is in
+// child/batchnode.
 //
 //	getopt.go      options and their settings, as getopt_long reads them
 //	options.go     all options of sbatch and srun, and the variables that set them
 //	script.go      the directives of a batch script
 //	size.go        nodes, tasks, processors, GPUs and memory
 //	pool.go        the number of nodes and the labels that a job gets in a pool
+//	labels.go      the labels that --partition, --constraint and a type of GPU select
 //	pyxis.go       the options --container-*
 //	values.go      the values of other options
 //	times.go       time limits

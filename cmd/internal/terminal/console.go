@@ -7,18 +7,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
-	"golang.org/x/text/width"
-
-	"muster/cmd/internal/host/logs"
 )
 
 // A Console has a screen for each of its files, and a rank has a Stream on each screen. Complete
@@ -41,9 +35,6 @@ const partialDelay = 40 * time.Millisecond
 
 // longestLine is the length at which a line is shown without its end.
 const longestLine = 64 << 10
-
-// longestPartial is how many bytes of a line a terminal shows before its end.
-const longestPartial = 2 << 10
 
 // shortLine is the average length of lines below which BenchmarkConsole is faster with appendShort.
 const shortLine = 10
@@ -297,90 +288,6 @@ func (s *screen) endOpen() {
 	}
 }
 
-// draw shows a line that has no end yet below the complete ones, where each rank has one.
-func (s *Stream) draw(text string) {
-	if _, there := s.partial[s]; !there {
-		s.order = append(s.order, s)
-	}
-	// A carriage return overwrites the text before it, unless no text follows.
-	start := strings.LastIndexByte(strings.TrimRight(text, "\r"), '\r') + 1
-	s.partial[s] = text[start:]
-	s.redraw(nil)
-}
-
-// These are control sequences of terminals.
-const (
-	cursorUp     = "\x1b[%dA" // by a number of rows
-	eraseFromRow = "\r\x1b[J" // to the end of the screen
-	resetColour  = "\x1b[0m"
-)
-
-// redraw writes complete lines above the partial ones, which it writes anew.
-func (s *screen) redraw(lines []byte) {
-	columns, rows := 80, 24
-	if file, ok := s.file.(*os.File); ok {
-		size, err := unix.IoctlGetWinsize(int(file.Fd()), unix.TIOCGWINSZ)
-		if err == nil && size.Col > 0 && size.Row > 0 {
-			columns, rows = int(size.Col), int(size.Row)
-		}
-	}
-	var b bytes.Buffer
-	if s.drawn > 1 {
-		fmt.Fprintf(&b, cursorUp, s.drawn-1)
-	}
-	if s.drawn > 0 {
-		b.WriteString(eraseFromRow)
-	}
-	b.Write(lines)
-	var shown []string
-	for _, one := range s.order {
-		shown = append(shown, wrap(one.tag+strings.TrimRight(s.partial[one], "\r"), columns-1)...)
-	}
-	s.drawn = min(len(shown), max(1, rows-1)) // rows that have left the top cannot be changed
-	b.WriteString(strings.Join(shown[:s.drawn], "\n"))
-	s.write(b.Bytes())
-}
-
-// glyph matches an escape sequence, or else one character.
-var glyph = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|.`)
-
-// wrap splits a partial line into rows. It keeps colours, and drops other escape sequences, since
-// redraw must know where the cursor is.
-func wrap(line string, columns int) (rows []string) {
-	var row strings.Builder
-	used, colour := 0, ""
-	endRow := func() {
-		if colour != "" {
-			row.WriteString(resetColour)
-		}
-		rows = append(rows, row.String())
-		used = 0
-		row.Reset()
-		row.WriteString(colour)
-	}
-	for _, g := range glyph.FindAllString(line[:min(len(line), longestPartial)], -1) {
-		r, _ := utf8.DecodeRuneInString(g)
-		cells := 1
-		switch kind := width.LookupRune(r).Kind(); {
-		case r == '\x1b' && strings.HasSuffix(g, "m"):
-			cells, colour = 0, g
-		case r == '\t':
-			g = " "
-		case r < ' ':
-			continue
-		case kind == width.EastAsianWide || kind == width.EastAsianFullwidth:
-			cells = 2
-		}
-		if used+cells > columns {
-			endRow()
-		}
-		row.WriteString(g)
-		used += cells
-	}
-	endRow()
-	return rows
-}
-
 func (s *screen) write(text []byte) {
 	if len(text) == 0 || s.gone {
 		return
@@ -439,41 +346,4 @@ func (s rawScreen) Write(p []byte) (int, error) {
 	defer s.console.mu.Unlock()
 	s.write(p)
 	return len(p), nil
-}
-
-// lastBytes keeps the end of what is written.
-type lastBytes struct {
-	mu    sync.Mutex
-	bytes []byte
-	cut   bool      // earlier bytes were dropped
-	at    time.Time // of the last write
-}
-
-// lastBytesKept is more than the state machine keeps of a rank's last lines.
-const lastBytesKept = 8 << 10
-
-func (l *lastBytes) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.at = time.Now()
-	n := len(p)
-	if n > lastBytesKept {
-		p = p[n-lastBytesKept:]
-		l.bytes = l.bytes[:0]
-		l.cut = true
-	}
-	l.bytes = append(l.bytes, p...)
-	if len(l.bytes) > 2*lastBytesKept {
-		kept := copy(l.bytes, l.bytes[len(l.bytes)-lastBytesKept:])
-		l.bytes = l.bytes[:kept]
-		l.cut = true
-	}
-	return n, nil
-}
-
-// lines returns the last lines, and when the last one was written.
-func (l *lastBytes) lines() (string, time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return logs.LastLines(l.bytes, l.cut), l.at
 }
