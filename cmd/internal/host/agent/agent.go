@@ -13,9 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/gpu"
-	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
@@ -29,78 +27,6 @@ import (
 	"muster/transport/client"
 )
 
-// leaveTimeout bounds reporting how programs have ended, and leaving the pool.
-const leaveTimeout = 3 * time.Second
-
-// Config is what an agent is told.
-type Config struct {
-	Client *client.Client
-	// Insecure lets programs connect without TLS.
-	Insecure bool
-	// User is that of programs without a Unix user; nil = the agent's. Both need a State with a
-	// directory.
-	User *machine.User
-	// OwnUser ignores the Unix user of a world. It is for a person who runs a program of their own.
-	OwnUser bool
-	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
-	// memory that it leaves at 0 are those of the machine, less a reserve on a host of the pool.
-	Offer *musterv1.HostSpec
-	// Allowance is the number of ranks without GPUs that it may get beside its slots.
-	Allowance uint32
-	// Hosts is the number of hosts of the only world that this one is reserved for; another one is
-	// surplus. 0 = it may be a spare.
-	Hosts int
-	// Exec replaces the program of the world; nil = the world's. It may be larger than a world takes.
-	Exec *musterv1.Exec
-	// AllowExec lets callers run commands beside the ranks, as their user.
-	AllowExec bool
-	// Inherited are the commands of the agent that this one has replaced. It may be nil.
-	Inherited *Inheritance
-	// Stay keeps the host in the pool when the worlds that it is reserved for have ended.
-	Stay bool
-	// Check is a shell command that must succeed before ranks are started; empty = none.
-	Check string
-	// CheckEvery is the time between two checks of an idle host; 0 = never.
-	CheckEvery time.Duration
-	// GPUs says how the devices are observed.
-	GPUs gpu.Options
-	// OnJoin gets the membership, through which a simulation reports its GPUs. It may be nil.
-	OnJoin func(*client.Member)
-	// Advertise is the host name or address at which other machines reach this one.
-	Advertise string
-	// FollowAddress replaces Advertise when the address of the machine changes.
-	FollowAddress bool
-	// FollowName means that Name is only the machine's, and yields to one that the credential has.
-	FollowName bool
-	// Surplus are the variables that ranks with GPUs do not get.
-	Surplus hardware.SurplusVariables
-	// Name of the host. With AnyName, a number is added to it if another host has the same.
-	Name     string
-	AnyName  bool
-	Labels   map[string]string
-	TakeOver bool
-	State    *statedir.Dir
-	Ports    *machine.Ports
-	// UploadDir is the uploads.Config.Dir.
-	UploadDir string
-	// Images runs the jobs that have one; nil = the host gets none of them.
-	Images images.Engine
-	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
-	Output   logs.Output
-	LogBytes int64
-	// Confinement of the ranks.
-	Confinement Confinement
-	// Keep is how long programs run on without an agent.
-	Keep time.Duration
-	// OrphanTimeout ends what runs when no leader was reached for so long after the lease has ended; 0
-	// = as the cluster has it set, negative = never.
-	OrphanTimeout time.Duration
-	// Grace is how long programs have to end when the agent leaves; 0 = as long as their world gives
-	// them.
-	Grace  time.Duration
-	Logger hclog.Logger
-}
-
 // Agent is a host of the pool. It implements client.HostHandler.
 type Agent struct {
 	cfg       Config
@@ -110,7 +36,7 @@ type Agent struct {
 	done      chan struct{} // closed when all worlds that the host is reserved for have ended
 	monitor   monitor
 	fitness   fitness
-	keepers   *keeper.Starter // those that are ready ahead of time
+	machine   machine.Machine // that of Config.State
 	cleaner   *logs.Cleaner   // nil if the output goes to no logs.Store
 	contact   contactLog
 	earlier   leftovers
@@ -156,11 +82,11 @@ func New(cfg Config) (*Agent, error) {
 		users:   users{state: cfg.State, fallback: cfg.User, ownOnly: cfg.OwnUser, latest: machine.Accounts{LookUp: machine.LocalAccount}},
 		contact: contactLog{log: cfg.Logger},
 		ended:   map[string]*musterv1.WorldEnded{},
-		monitor: monitor{worlds: map[machine.Generation]*hang{}, probes: cfg.State.IsLocal()},
+		monitor: monitor{worlds: map[machine.Generation]*hang{}},
 		checks:  checks{byWorld: map[machine.Generation]*checked{}},
 	}
-	a.keepers = cmp.Or(cfg.State.Machine().Keepers(), &keeper.Starter{})
-	cfg.Ports.UseMachine(cfg.State.Machine())
+	a.machine = cfg.State.Machine()
+	cfg.Ports.UseMachine(a.machine)
 	orders, err := cfg.State.Orders()
 	if err != nil {
 		return nil, err
@@ -169,7 +95,7 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	for _, order := range orders {
-		program, err := cfg.State.Machine().Adopt(cfg.State.RankDir(order.GetId()), rankenv.Mark(order.GetId(), cfg.State.Key()))
+		program, err := a.machine.Adopt(cfg.State.RankDir(order.GetId()), rankenv.Mark(order.GetId(), cfg.State.Key()))
 		if err == nil {
 			a.adopted[order.GetId()] = program
 		}
@@ -187,7 +113,7 @@ func New(cfg Config) (*Agent, error) {
 		State: cfg.State, Dir: cfg.UploadDir, Output: cfg.Output, Client: cfg.Client, Logger: cfg.Logger,
 		CutOff: func() bool { return a.contact.waitsFor() != "" },
 	})
-	if len(cfg.Offer.GetWorlds()) == 0 {
+	if cfg.isInPool() && !cfg.NoScratch {
 		a.scratch = scratch.New(cfg.State, cfg.Logger)
 	}
 	a.openGroups()
@@ -201,7 +127,7 @@ func New(cfg Config) (*Agent, error) {
 // Signal passes a signal on to all programs.
 func (a *Agent) Signal(s syscall.Signal) {
 	for _, one := range a.all() {
-		one.program.Signal(s)
+		one.kind().signal(one, s)
 	}
 }
 
@@ -361,29 +287,6 @@ func (a *Agent) orphanTimeout(m *client.Member) time.Duration {
 	return -1
 }
 
-// leave asks the programs to end, reports how they did, and leaves the pool.
-func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
-	a.refuse()
-	a.stepAside(m)
-	a.log.Info("leaving")
-	a.stopAll(hurry)
-	reporting, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	unreported := m.FlushExits(reporting)
-	if unreported != nil {
-		a.log.Warn("reporting how programs ended failed", "error", unreported)
-	}
-	if err := a.output.SendTails(reporting, m); err != nil {
-		a.log.Warn("sending the last output to the servers failed", "error", err)
-	}
-	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	if err := m.Leave(leaving); err != nil {
-		a.log.Warn("leaving failed: this host is lost at the end of its lease", "error", err)
-		a.owes = unreported != nil
-	}
-}
-
 // WorldEnded cleans up after a world. Its programs have ended, or were asked to.
 func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 	a.log.Info("the world has ended", "world", e.GetWorld(), "generation", e.GetGeneration(), "status", e.GetStatus())
@@ -398,11 +301,12 @@ func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 		a.checks.forget(of)
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if len(a.ended) == len(a.cfg.Offer.GetWorlds()) {
-			return // in the pool, or done already
+		haveAllEnded := func() bool { return len(a.ended) == len(a.cfg.Offer.GetWorlds()) }
+		if a.cfg.isInPool() || haveAllEnded() {
+			return
 		}
 		a.ended[e.GetWorld()] = e
-		if len(a.ended) == len(a.cfg.Offer.GetWorlds()) && !a.cfg.Stay {
+		if haveAllEnded() && !a.cfg.Stay {
 			close(a.done)
 		}
 	})
@@ -434,3 +338,6 @@ func (a *Agent) outcome() error {
 	}
 	return errors.Join(failed...)
 }
+
+// Summary describes the agent in a few words. It blocks while the agent hangs.
+func (a *Agent) Summary() string { return fmt.Sprintf("ranks: %d", len(a.all())) }

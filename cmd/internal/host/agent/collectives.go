@@ -4,16 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
@@ -57,18 +54,20 @@ func collectivesSocket(progress string) string {
 // may be over by then, and the limit of the start must not end what follows.
 func signsMark(progress string) string { return collectivesSocket(progress) + ".began" }
 
-func hasHadCollectives(progress string) bool {
-	_, err := os.Lstat(signsMark(progress))
+func (r *run) hasMarkedSigns() bool {
+	_, err := r.machine().Stat(signsMark(r.progress.path))
 	return err == nil
 }
 
-func markCollectives(progress string) {
-	_ = os.WriteFile(signsMark(progress), nil, 0o600) // the next collective also shows it
+func (r *run) markSigns() {
+	_ = r.machine().WriteStart(signsMark(r.progress.path), nil) // the next collective also shows it
 }
 
-// forCollectives gives a program the hook, if its world wants that. After an error it runs without.
-func (a *Agent) forCollectives(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
-	if !order.GetExec().GetWatchCollectives() || !a.cfg.State.IsLocal() || progress == "" {
+// hookCollectives gives a program the hook, if its world wants that. If the hook cannot be written,
+// the program runs without it.
+func (s *rankStart) hookCollectives() error {
+	spec, order, progress := &s.spec, s.order, s.progress
+	if !order.GetExec().GetWatchCollectives() || progress == "" {
 		return nil
 	}
 	dir := filepath.Join(agentsDir(progress), "hook")
@@ -79,8 +78,9 @@ func (a *Agent) forCollectives(spec *keeper.Spec, order *musterv1.SpawnOrder, pr
 		}
 	}
 	hook := filepath.Join(dir, collectives.ArchiveName)
-	if err := writeScript(hook, collectives.Archive(), spec.User); err != nil {
-		return err
+	if err := s.agent.machine.WritePrivate(hook, collectives.Archive(), spec.User); err != nil {
+		s.agent.logOf(s.rank).Warn("the collectives of a rank are not watched, since its hook cannot be written", "error", err)
+		return nil
 	}
 	search := ""
 	for _, pair := range spec.Env {
@@ -95,20 +95,14 @@ func (a *Agent) forCollectives(spec *keeper.Spec, order *musterv1.SpawnOrder, pr
 
 // watchCollectives serves the hooks of a run until it has ended, if its world wants that.
 func (r *run) watchCollectives(isAdopted bool) {
-	_, isLocal := r.program.(*keeper.Program)
-	if !isLocal || !r.rank.Order.GetExec().GetWatchCollectives() || r.progress.path == "" {
+	if !r.rank.Order.GetExec().GetWatchCollectives() || r.progress.path == "" {
 		return
 	}
-	var user *syscall.Credential
-	if r.user != nil {
-		user = &r.user.Credential
-	}
-	if isAdopted && hasHadCollectives(r.progress.path) {
+	if isAdopted && r.hasMarkedSigns() {
 		r.progress.signs.last = time.Now()
 	}
-	r.collectives = &collectives.Watch{}
 	ctx, cancel := context.WithCancel(context.Background())
-	go r.collectives.Serve(ctx, collectivesSocket(r.progress.path), user)
+	r.collectives = r.machine().WatchCollectives(ctx, collectivesSocket(r.progress.path), r.credential())
 	go func() {
 		<-r.done
 		cancel()
@@ -127,7 +121,7 @@ func (r *run) followCollectives(now time.Time) (isAlive bool) {
 	hadTrouble, hadSigns := p.stall != nil || p.overdue, p.signs.haveCome()
 	isAlive = p.noteLife(r.collectives.Life(), r.rank.Order.GetHang(), now)
 	if !hadSigns && p.signs.haveCome() {
-		go markCollectives(p.path) // a disk must not hold up the monitor
+		go r.markSigns() // a disk must not hold up the monitor
 	}
 	if isAlive && hadTrouble {
 		r.reportProgress()
@@ -225,6 +219,9 @@ func (a *Agent) participants(ctx context.Context, of *musterv1.OutputRun) (*must
 	one := a.run(of.GetOrder())
 	if one == nil {
 		return nil, errors.New("the program does not run")
+	}
+	if one.collectives == nil {
+		return &musterv1.HostOutput{}, nil
 	}
 	all := one.collectives.Participants(ctx, one.redact, func(pid int, p *musterv1.Participant) {
 		p.Silence = "did not answer"

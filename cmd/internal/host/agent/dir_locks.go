@@ -19,11 +19,8 @@ type dirLocks struct {
 }
 
 func newDirLocks(d *statedir.Dir) *dirLocks {
-	own := keeper.Spec{}
-	if d.IsLocal() {
-		own.Dir = d.Path()
-	}
-	return &dirLocks{state: d, own: keeper.NewHold(own), runs: map[*run]*keeper.Hold{}, touched: time.Now()}
+	own := d.Machine().Hold(keeper.Spec{Dir: d.Path()})
+	return &dirLocks{state: d, own: own, runs: map[*run]*keeper.Hold{}, touched: time.Now()}
 }
 
 // renew locks the directories of runs, and releases all others. monitor.mu must be held, so that no
@@ -41,7 +38,7 @@ func (l *dirLocks) renew(runs []*run, now time.Time) {
 		case one.progress.ended:
 			continue
 		case lock == nil:
-			lock = keeper.NewHold(l.temporary(one))
+			lock = l.state.Machine().Hold(l.temporary(one))
 		case due:
 			lock.Touch()
 		case one.progress.file.missing:

@@ -122,13 +122,9 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	if one == nil {
 		return nil, errors.New("it has ended")
 	}
-	rank, local := one.program.(*keeper.Program)
-	if !local {
-		return nil, errors.New("its host cannot run commands")
-	}
-	spec, err := rank.Beside()
+	spec, err := one.program.Beside()
 	if err == nil {
-		err = a.enterBesideNode(&spec, one)
+		err = a.enterAsGuest(&spec, one)
 	}
 	if err != nil {
 		return nil, err

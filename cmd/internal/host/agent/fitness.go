@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/transport/client"
@@ -112,7 +111,7 @@ func (a *Agent) probeFitness(ctx context.Context, m *client.Member, was error) {
 		}
 	}
 	if err == nil && was != nil { // a host must pass further probes to return
-		err = errors.Join(a.cfg.Ports.Probe(), a.probeKeeper(), a.uploads.Probe())
+		err = errors.Join(a.cfg.Ports.Probe(), a.machine.ProbeKeeper(), a.uploads.Probe())
 	}
 	a.setUnwell(m, was, err)
 }
@@ -142,7 +141,7 @@ func (a *Agent) setUnwell(m *client.Member, was, now error) {
 // stepAside keeps new ranks away from a host that waits for its programs to end before it leaves.
 // Those programs then start again on another host at once.
 func (a *Agent) stepAside(m *client.Member) {
-	if len(a.all()) > 0 && len(a.cfg.Offer.GetWorlds()) == 0 {
+	if len(a.all()) > 0 && a.cfg.isInPool() {
 		m.SetUnwell(errors.New("its agent is stopping"))
 	}
 }
@@ -150,7 +149,7 @@ func (a *Agent) stepAside(m *client.Member) {
 // probe returns why this host cannot write the files of a new rank.
 func (a *Agent) probe() error {
 	if dir := a.cfg.State.Path(); dir != "" {
-		if err := a.fitness.probe(dir, a.cfg.State.Machine().Probe); err != nil {
+		if err := a.fitness.probe(dir, a.machine.Probe); err != nil {
 			return fmt.Errorf("its --state-dir: %w", err)
 		}
 	}
@@ -165,14 +164,6 @@ func (a *Agent) probe() error {
 		}
 	}
 	return nil
-}
-
-// probeKeeper returns why this host cannot start a process.
-func (a *Agent) probeKeeper() error {
-	if !a.cfg.State.IsLocal() {
-		return nil
-	}
-	return keeper.Probe()
 }
 
 // probeTempDir accepts a full directory as long as a start can make its own there, since any

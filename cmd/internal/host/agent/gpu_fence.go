@@ -94,7 +94,7 @@ func (a *Agent) openFence() error {
 		return nil
 	}
 	for _, order := range a.orders {
-		program, ok := a.adopted[order.GetId()].(*keeper.Program)
+		program, ok := a.adopted[order.GetId()]
 		wasFenced := len(order.GetSpawn().GetPlaceDevices()) > 0
 		if ok && wasFenced && program.Group() != nil {
 			a.fence.add(program.Group(), order.GetId(), order.GetSpawn())

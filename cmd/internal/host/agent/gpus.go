@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/gpu"
+	"muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -23,17 +23,17 @@ const featureGPUMemory = "gpu-memory"
 // openGPUs takes the inventory of the GPUs, and adds their model to the labels.
 func (a *Agent) openGPUs(hasRanks bool) (err error) {
 	state := a.cfg.State
-	if !state.IsLocal() || len(a.cfg.Offer.GetDevices()) == 0 {
+	if a.cfg.NoGPUMonitor || len(a.cfg.Offer.GetDevices()) == 0 {
 		return nil
 	}
 	cfg := gpu.Config{
 		Options: a.cfg.GPUs, Devices: a.cfg.Offer.GetDevices(), Boot: state.Machine().Boot(),
 		Check: a.checkHost, Held: a.heldDevices, Processes: a.rankProcesses, Logger: a.log, Wait: inventoryWait,
 	}
-	if hasRanks || state.Path() == "" {
+	if hasRanks || !a.cfg.isResumable() {
 		cfg.Wait = shortInventoryWait
 	}
-	if state.Path() != "" {
+	if a.cfg.isResumable() {
 		cfg.Stored, cfg.Store = state.GPUs(), state.KeepGPUs
 		cfg.Verdicts = a.gpuVerdicts
 	}
@@ -70,11 +70,9 @@ func (a *Agent) heldDevices() (devices []string) {
 }
 
 func (a *Agent) rankProcesses() []int {
-	var programs []*keeper.Program
+	var programs []machine.Program
 	for _, one := range a.all() {
-		if program, isLocal := one.program.(*keeper.Program); isLocal {
-			programs = append(programs, program)
-		}
+		programs = append(programs, one.program)
 	}
-	return slices.Concat(keeper.Processes(programs)...)
+	return slices.Concat(machine.Processes(programs...)...)
 }

@@ -26,7 +26,7 @@ import (
 
 // fetchImage provides the container of a run, if that has an image. u is nil for the agent's user.
 func (a *Agent) fetchImage(ctx context.Context, rank *client.Rank, u *machine.User) error {
-	order := a.withOwnExec(rank.Order)
+	order := a.cfg.withOwnExec(rank.Order)
 	image := order.GetExec().GetImage()
 	if image == nil {
 		return nil
@@ -81,7 +81,7 @@ func (a *Agent) containerRequest(
 	}
 	// The directories of later runs do not exist yet, so the container gets their parents.
 	r.Needed = []string{keeper.TempFor(r.User)}
-	if u == nil && a.cfg.State.Path() != "" {
+	if u == nil && a.cfg.isResumable() {
 		r.Needed = append(r.Needed, filepath.Dir(a.cfg.State.RankDir(0)))
 	}
 	r.Usual = []string{r.Home, rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u)), a.uploads.FilesOf(order, u)}
@@ -120,28 +120,46 @@ func (a *Agent) containerOf(order *musterv1.SpawnOrder, u *machine.User) (*conta
 	return &info, nil
 }
 
-// enter lets a program start in a container, which may be nil.
-func enter(spec *keeper.Spec, c *container.Info) {
-	if c == nil {
-		return
-	}
-	spec.Container = &c.Container
-	spec.WorkingDirectory = rankenv.WorkingDirectory(spec.WorkingDirectory)
-	if spec.Program == "" {
-		spec.Program, spec.Args = c.Command[0], slices.Concat(c.Command[1:], spec.Args)
-	}
+func (s *rankStart) findContainer() (err error) {
+	s.container, err = s.agent.containerOf(s.order, s.user)
+	return err
 }
 
-// enterBesideNode lets a command beside the node of a batch job see what the script sees.
-func (a *Agent) enterBesideNode(spec *keeper.Spec, one *run) error {
-	if one.rank.Order.GetExec().GetImage() == nil || !one.hasSteps() {
+// programsContainer returns the container in which the keeper starts the program, or nil.
+func (s *rankStart) programsContainer() *container.Info {
+	if !kindOf(s.order).startsInContainer() {
+		return nil
+	}
+	return s.container
+}
+
+// enterContainer also gives a world without a command the entry point of its image.
+func (s *rankStart) enterContainer() error {
+	c := s.programsContainer()
+	if c == nil {
+		return nil
+	}
+	s.spec.Container = &c.Container
+	s.spec.WorkingDirectory = rankenv.WorkingDirectory(s.spec.WorkingDirectory)
+	if s.spec.Program == "" {
+		s.spec.Program = c.Command[0]
+		s.spec.Args = slices.Concat(c.Command[1:], s.spec.Args)
+	}
+	return nil
+}
+
+// enterAsGuest puts a command into the container of a run whose own program stays outside. It then
+// sees what the user's processes see. Other commands inherit the container from the program.
+func (a *Agent) enterAsGuest(spec *keeper.Spec, one *run) error {
+	if one.rank.Order.GetExec().GetImage() == nil || one.kind().startsInContainer() {
 		return nil
 	}
 	info, err := a.containerOf(one.rank.Order, one.user)
 	if err != nil {
 		return err
 	}
-	spec.Container, spec.Env = &info.Container, container.Variables(spec.Env, info.Env)
+	spec.Container = &info.Container
+	spec.Env = container.Variables(spec.Env, info.Env)
 	spec.WorkingDirectory = rankenv.WorkingDirectory(spec.WorkingDirectory)
 	return nil
 }

@@ -77,7 +77,7 @@ func (a *Agent) followImages(ctx context.Context, m *client.Member) {
 			m.AddHostFeature(featureImage)
 		}
 	}
-	if len(a.cfg.Offer.GetWorlds()) == 0 { // a reserved host learns of each end, and keeps its places
+	if a.cfg.isInPool() { // a reserved host learns of each end, and keeps its places
 		a.endIdleContainers(ctx)
 	}
 }

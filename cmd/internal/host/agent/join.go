@@ -125,7 +125,7 @@ func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Me
 func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 	return client.MemberConfig{
 		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
-		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
+		Keepers: func() int { return len(a.all()) + a.machine.Keepers().Ready() },
 		Host:    cautious{a}, Offer: a.offer(),
 		Resumed:  append([]*musterv1.Order{}, a.orders...),
 		OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
@@ -199,7 +199,7 @@ func (a *Agent) joined(p *musterv1.ProcRef) {
 // isSurplus reports whether all hosts of the world that this one is reserved for are there without
 // it.
 func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
-	if a.cfg.Hosts == 0 {
+	if !a.cfg.mayBeSurplus() {
 		return false, nil
 	}
 	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{World: a.cfg.Offer.GetWorlds()[0].GetWorld()})
@@ -215,7 +215,7 @@ func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
 // awaitSurplus closes surplus if the world gets all its hosts without this one. The cluster places
 // a world after the joins, so the check at the join misses hosts that arrive together.
 func (a *Agent) awaitSurplus(ctx context.Context, m *client.Member, surplus chan<- struct{}) {
-	for pause := firstPause; a.cfg.Hosts > 0; pause = min(2*pause, time.Minute) {
+	for pause := firstPause; a.cfg.mayBeSurplus(); pause = min(2*pause, time.Minute) {
 		select {
 		case <-ctx.Done():
 			return

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -41,7 +40,7 @@ func ownDirsOfBatch(exec *musterv1.Exec) []string {
 	return nil
 }
 
-func (a *Agent) servesNodes() bool { return a.cfg.Images != nil && a.cfg.State.IsLocal() }
+func (a *Agent) servesNodes() bool { return a.cfg.Images != nil }
 
 func agentFileOf(progress string) string { return filepath.Join(agentsDir(progress), "agent") }
 
@@ -54,13 +53,13 @@ func (a *Agent) nodeSocket() string {
 func (a *Agent) publishAddress(progress string) error {
 	address := batchnode.AgentAddress{Socket: a.nodeSocket(), PID: os.Getpid(), User: uint32(os.Geteuid())}
 	text, _ := json.Marshal(address) // cannot fail
-	return writePublic(agentFileOf(progress), bytes.NewReader(text), 0o644)
+	return a.machine.WritePublic(agentFileOf(progress), text)
 }
 
 // publishToAdopted gives the address of this agent to the nodes that an earlier one has started.
 func (a *Agent) publishToAdopted() {
 	for _, order := range a.orders {
-		if !order.GetSpawn().GetExec().GetSteps() || a.adopted[order.GetId()] == nil {
+		if !isBatchNode(order.GetSpawn()) || a.adopted[order.GetId()] == nil {
 			continue
 		}
 		progress, err := a.cfg.State.ProgressPath(order.GetId())

@@ -18,13 +18,12 @@ import (
 
 	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/child/container"
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/images"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/sys/peer"
 )
 
-// A node calls its agent for the containers of its steps: see agent_calls.go in package batchnode. The
+// A node calls its agent for the containers of its steps: see batchnode/agent_calls.go. The
 // job's user controls the node, so its requests are untrusted. The user, the owner and the world
 // are those of the run whose keeper has started the caller.
 
@@ -83,7 +82,7 @@ func (a *Agent) serveNodes(ctx context.Context) {
 
 // accept closes the connections of all other processes at once, since any user can connect.
 func (s *nodeServer) accept(ctx context.Context) error {
-	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: s.agent.nodeSocket()})
+	listener, err := s.agent.machine.ListenUnix(s.agent.nodeSocket())
 	if err != nil {
 		return err
 	}
@@ -114,7 +113,7 @@ func (s *nodeServer) runOf(conn *net.UnixConn) *run {
 		if one.user != nil {
 			user = one.user.Uid
 		}
-		if user == caller && one.hasSteps() && one.program.(*keeper.Program).IsParentOf(pid) {
+		if user == caller && isBatchNode(one.rank.Order) && one.program.IsParentOf(pid) {
 			return one
 		}
 	}

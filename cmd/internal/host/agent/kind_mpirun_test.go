@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -30,7 +31,9 @@ func TestMpirun_KeepsTheChoicesOfTheUser(t *testing.T) {
 		words := strings.Fields(given)
 		spec := keeper.Spec{Program: words[0], Args: words[1:], Env: []string{"OMPI_MCA_hwloc_base_binding_policy=core", "SLURM_PROCID=0"}}
 		order := &musterv1.SpawnOrder{Exec: &musterv1.Exec{Mpirun: true}, MpirunSlots: []uint32{1}}
-		require.NoError(t, forMpirun(&spec, order, filepath.Join(t.TempDir(), "progress")))
+		s := &rankStart{agent: &Agent{machine: machine.Local()}, spec: spec, order: order, progress: filepath.Join(t.TempDir(), "progress")}
+		require.NoError(t, s.applyKind())
+		spec = s.spec
 		require.Equal(t, want, strings.Join(spec.Args, " "))
 		require.Contains(t, spec.Env, "OMPI_MCA_hwloc_base_binding_policy=core")
 		require.NotContains(t, spec.Env, "OMPI_MCA_hwloc_base_binding_policy=none")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -102,13 +101,11 @@ type leftovers struct {
 // others returns the leftovers. The first call follows the join, and precedes the first start.
 func (a *Agent) others() []leftover {
 	a.earlier.search.Do(func() {
-		if a.cfg.State.Path() == "" {
+		if !a.cfg.isResumable() {
 			return
 		}
-		m, own := a.cfg.State.Machine(), a.cfg.State.Path()
-		if a.cfg.State.IsLocal() {
-			own, _ = filepath.EvalSymlinks(own) // as the kernel names it
-		}
+		m := a.machine
+		own := m.RealPath(a.cfg.State.Path())
 		for _, found := range m.Find(slices.Collect(maps.Values(a.adopted))) {
 			a.earlier.found = append(a.earlier.found, newLeftover(m, found, own))
 		}

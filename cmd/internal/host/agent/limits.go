@@ -6,9 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/hardware"
-	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/sys/cgroup"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -34,14 +32,11 @@ type Confinement struct {
 // first keeper, since the agent may move to another group.
 func (a *Agent) openGroups() {
 	c := a.cfg.Confinement
-	if !a.cfg.State.IsLocal() {
-		return
-	}
 	a.noLimits = cmp.Or(c.Why, "its agent uses no control groups")
 	if c.Enabled {
 		id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
 		cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs}
-		if len(a.cfg.Offer.GetWorlds()) == 0 {
+		if a.cfg.isInPool() {
 			slots := a.cfg.Offer.GetSlots() // all of a large allowance would make each reserve too small
 			cfg.Slots, cfg.Runs = slots+min(a.cfg.Allowance, slots), func() int { return len(a.all()) }
 		}
@@ -57,7 +52,7 @@ func (a *Agent) openGroups() {
 		runs := map[uint64]cgroup.Limits{}
 		for _, order := range a.orders {
 			runs[order.GetId()] = limitsOf(order.GetSpawn())
-			if program, ok := a.adopted[order.GetId()].(*keeper.Program); ok {
+			if program, ok := a.adopted[order.GetId()]; ok {
 				err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()]))
 			}
 		}
@@ -75,39 +70,35 @@ func (a *Agent) closeGroups() {
 }
 
 func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
-	r := roomOf(order)
+	r := kindOf(order).room(order)
 	return cgroup.Limits{MilliCPUs: r.GetMilliCpus(), MemoryBytes: r.GetMemoryBytes(), Processes: r.GetMaxProcesses()}
 }
 
-// startInGroup is Machine.Start for the program of a rank. It gives the run its control group,
-// which the keeper removes in the end, or leaves for the next run.
-func (a *Agent) startInGroup(
-	number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files,
-) (machine.Program, error) {
-	var err error
+// createGroup gives a run that starts cold its control group and its fence. The keeper removes the
+// group in the end, or leaves it for the next run.
+func (s *rankStart) createGroup() (err error) {
+	if s.parked != nil {
+		return nil
+	}
+	a := s.agent
 	if a.groups != nil {
-		spec.Group, err = a.groups.Create(number, limitsOf(order))
+		s.spec.Group, err = a.groups.Create(s.rank.Number, limitsOf(s.order))
+		if err != nil {
+			return unwellError{err}
+		}
 	}
-	if err == nil {
-		err = a.fence.enclose(spec.Group, number, order)
+	if err := a.fence.enclose(s.spec.Group, s.rank.Number, s.order); err != nil {
+		return unwellError{err}
 	}
-	if err != nil {
-		spec.Group.Remove()
-		files.Close()
-		return nil, err
-	}
-	spec.Env = a.fence.presentNumbers(spec, order)
-	program, err := a.cfg.State.Machine().Start(spec, mark, files)
-	if err != nil {
-		spec.Group.Remove()
-	}
-	return program, err
+	s.spec.Env = a.fence.presentNumbers(s.spec, s.order)
+	return nil
 }
 
 // warnOfTooFewProcessors checks a place of a reserved host, whose size was unknown when the agent
 // started.
 func (a *Agent) warnOfTooFewProcessors(rank *client.Rank) {
-	if len(a.cfg.Offer.GetWorlds()) == 0 || a.cfg.Hosts != 0 || rank.Order.GetLocalRank() != 0 { // `muster run` has checked
+	launcherHasChecked := a.cfg.Hosts != 0
+	if a.cfg.isInPool() || launcherHasChecked || rank.Order.GetLocalRank() != 0 {
 		return
 	}
 	if err := hardware.CheckProcessors(rank.Order.GetLocalWorldSize()); err != nil {

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	"muster/transport/client"
@@ -32,7 +31,7 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 		a.logOf(rank).Info("rank has a notice", "preempted", notice.Preempted)
 		a.monitor.setPreempted(one, notice.Preempted, a.logOf)
 	}
-	if err := showPreemption(a.cfg.State.Machine(), rankenv.PreemptedPath(one.progress.path), notice); err != nil {
+	if err := showPreemption(a.machine, rankenv.PreemptedPath(one.progress.path), notice); err != nil {
 		a.logOf(rank).Warn("rank cannot be told whether it is preempted", "error", err)
 	}
 }
@@ -43,19 +42,15 @@ func (a *Agent) warn(one *run, notice client.Notice) {
 	one.warned = notice.Warning
 	if dir := a.cfg.State.RankDir(one.rank.Number); dir != "" {
 		path, number := filepath.Join(dir, warnedFile), strconv.FormatUint(notice.Warning, 10)
-		if stored, _ := a.cfg.State.Machine().ReadFile(path); string(stored) == number {
+		if stored, _ := a.machine.ReadFile(path); string(stored) == number {
 			return
 		}
-		if err := a.cfg.State.Machine().WriteFile(path, []byte(number), machine.Unsynced); err != nil {
+		if err := a.machine.WriteFile(path, []byte(number), machine.Unsynced); err != nil {
 			a.logOf(one.rank).Warn("the next agent may repeat the warning of a rank", "error", err)
 		}
 	}
 	a.logOf(one.rank).Info("rank is warned of its time limit", "signal", notice.Signal)
-	if one.hasSteps() {
-		a.tellNode(one, batchnode.Notice{Signal: notice.Signal, Warns: true})
-	} else {
-		one.program.Warn(notice.Signal)
-	}
+	one.kind().warn(one, notice.Signal)
 }
 
 // showPreemption writes the deadline of a preemption to a file, or removes that file.

@@ -44,12 +44,18 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 	ctx, cancel := context.WithTimeout(ctx, stacks.Timeout)
 	defer cancel()
 	dump := &musterv1.RankDump{LastOutputUnixMs: a.output.LastWrite(run)}
-	one.stackReader().Dump(ctx, one.nodeLast(machine.Processes(one.program)[0]), dump)
+	pids := one.kind().orderSuspects(machine.Processes(one.program)[0])
+	one.stackReader().Dump(ctx, pids, dump)
 	return dump, nil
 }
 
 func (r *run) stackReader() stacks.Reader {
-	ask := func(ctx context.Context, pid int) string { return r.collectives.Stack(ctx, pid, r.redact) }
+	ask := func(ctx context.Context, pid int) string {
+		if r.collectives == nil {
+			return ""
+		}
+		return r.collectives.Stack(ctx, pid, r.redact)
+	}
 	return stacks.Reader{User: r.user, Exec: r.rank.Order.GetExec(), Ask: ask}
 }
 
@@ -85,7 +91,7 @@ func (a *Agent) laterRuns(rank *client.Rank) (n uint32) {
 // outputFilesOf returns the log file and the error file of an order, each of which may be nil. An
 // agent that runs only its own program lets no order write to its files.
 func (a *Agent) outputFilesOf(order *musterv1.SpawnOrder) (log, stderr *keeper.LogFile) {
-	if a.cfg.Exec != nil {
+	if a.cfg.runsOwnProgram() {
 		return nil, nil
 	}
 	log = outputFile(order, order.LogFile, order.SharesLogFile)
@@ -103,8 +109,7 @@ func outputFile(order *musterv1.SpawnOrder, path string, isShared bool) *keeper.
 		return nil
 	}
 	file := &keeper.LogFile{Path: path}
-	onlyRankZeroHasProgram := order.Exec.GetMpirun() || order.Exec.GetSteps()
-	file.NoEnding = onlyRankZeroHasProgram && order.Proc.GetRank() > 0
+	file.NoEnding = kindOf(order).isPlaceholder(order)
 	if isShared {
 		file.Tag = fmt.Sprintf("[%d] ", order.Proc.GetRank())
 	}
@@ -117,7 +122,7 @@ func outputFile(order *musterv1.SpawnOrder, path string, isShared bool) *keeper.
 // sharingOf returns where the keepers of a world agree on the last line of their common log file.
 // It is nil without a state directory.
 func (a *Agent) sharingOf(order *musterv1.SpawnOrder, path string) *keeper.LogFileSharing {
-	if a.cfg.State.Path() == "" {
+	if !a.cfg.isResumable() {
 		return nil
 	}
 	key := fnv.New64a()

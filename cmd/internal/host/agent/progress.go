@@ -194,8 +194,6 @@ func (p *progress) limitOfPhase(hang *musterv1.HangPolicy) time.Duration {
 // monitor follows the progress of all programs of an agent, and finds out which one holds up the
 // others of its world.
 type monitor struct {
-	probes bool // the programs are on the local machine; see progress_probe.go
-
 	mu     sync.Mutex
 	last   time.Time // poll
 	worlds map[machine.Generation]*hang
@@ -256,9 +254,6 @@ func (m *monitor) poll(runs []*run, now time.Time, logOf rankLogger, search func
 		}
 		w := m.worlds[one.of]
 		w.runs = append(w.runs, one)
-		if m.probes && one.progress.storage.probe == nil {
-			one.enableProbes()
-		}
 		progressed := one.follow(now, paused, logOf)
 		if progressed && w.origin == one {
 			w.resume(now)
@@ -384,4 +379,12 @@ func (r *run) reportProgress() {
 		report.NoStepSince = p.began
 	}
 	r.rank.ReportProgress(report)
+}
+
+// hangPolicy returns the policy that applies to a run now, or nil. monitor.mu must be held.
+func (r *run) hangPolicy() *musterv1.HangPolicy {
+	if !r.kind().owesProgress(r) {
+		return nil
+	}
+	return r.rank.Order.GetHang()
 }

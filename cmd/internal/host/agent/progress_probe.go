@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"muster/cmd/internal/sys/userpath"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -62,7 +61,7 @@ func (r *run) enableProbes() {
 		if p.path == "" {
 			return probeResult{err: errNoDirectory}
 		}
-		result.changed, result.err = userpath.Probe(r.credential(), filepath.Dir(p.path))
+		result.changed, result.err = p.machine.ProbeAs(r.credential(), filepath.Dir(p.path))
 		return result
 	}
 }

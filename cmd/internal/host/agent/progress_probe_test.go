@@ -98,7 +98,7 @@ func TestSilence_CountsOnlyOnASoundHost(t *testing.T) {
 func TestStall_IsNotReportedWithoutADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "rank")
 	require.NoError(t, os.Mkdir(dir, 0o700))
-	one := &run{progress: progress{path: filepath.Join(dir, "progress")}}
+	one := &run{progress: progress{machine: machine.Local(), path: filepath.Join(dir, "progress")}}
 	one.enableProbes()
 	one.progress.storage.problem = "reported before"
 	m, suspects := &monitor{}, []*suspect{{run: one, silent: true, probe: one.progress.storage.probe}}

@@ -7,19 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/scratch"
-	"muster/cmd/internal/sys/userpath"
-	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
@@ -30,10 +24,10 @@ import (
 // Exec.Standby it lies beside the TMPDIR of the world instead, and ends with that: a parked process
 // has the path in its arguments, and becomes the next run.
 
-// forScript provides the stored script of an order, if it has one, and puts the path of the copy
-// into the command. progress is the progress file of the run. The error is an unwellError unless
-// the world is the reason.
-func forScript(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
+// copyScript provides the stored script of an order, if it has one, and puts the path of the copy
+// into the command.
+func (s *rankStart) copyScript() error {
+	spec, order := &s.spec, s.order
 	word := order.GetExec().GetScript()
 	if word == "" {
 		return nil
@@ -47,15 +41,15 @@ func forScript(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) e
 	if err != nil {
 		return err
 	}
-	if progress == "" {
+	if s.progress == "" {
 		return unwellError{errors.New("copy the stored script: the rank has no directory")}
 	}
-	dir := filepath.Join(agentsDir(progress), "script")
+	dir := filepath.Join(agentsDir(s.progress), "script")
 	if order.Exec.Standby {
 		dir = cmp.Or(scratch.ScriptDir(spec.Scratch), dir)
 	}
 	path := filepath.Join(dir, nameOfCopy(word))
-	if err := writeScript(path, script, spec.User); err != nil {
+	if err := s.agent.machine.WritePrivate(path, script, spec.User); err != nil {
 		return unwellError{fmt.Errorf("copy the stored script: %w", err)}
 	}
 	command[position] = path
@@ -100,25 +94,6 @@ func nameOfCopy(word string) string {
 		return "script"
 	}
 	return name
-}
-
-// writeScript creates a file that only a user can read, and its directory. user is nil for that of
-// the agent. An equal file stays, since a parked process does not wake if its script was replaced.
-func writeScript(path string, script []byte, user *syscall.Credential) error {
-	if present, err := userpath.Peek(user, path, int64(len(script))+1); err == nil && bytes.Equal(present.End, script) {
-		return nil
-	}
-	dir := filepath.Dir(path)
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	syscall.ForkLock.RLock() // a child that inherited the open copy would keep it from being run
-	err := writePublic(path, bytes.NewReader(script), 0o700)
-	syscall.ForkLock.RUnlock()
-	if err != nil || user == nil {
-		return err
-	}
-	return errors.Join(os.Lchown(path, int(user.Uid), int(user.Gid)), os.Chmod(dir, 0o711))
 }
 
 // isOnNoexecMount reports whether the kernel refuses to run a file whose mode allows it.

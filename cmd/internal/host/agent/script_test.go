@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -25,11 +26,19 @@ func orderWithScript(t *testing.T, word, script string) *musterv1.SpawnOrder {
 	return &musterv1.SpawnOrder{Exec: &musterv1.Exec{Script: word}, Environment: environment}
 }
 
+// copyScript runs that stage alone.
+func copyScript(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) error {
+	s := &rankStart{agent: &Agent{machine: machine.Local()}, spec: *spec, order: order, progress: progress}
+	err := s.copyScript()
+	*spec = s.spec
+	return err
+}
+
 func TestScript_ReplacesItsFirstWord(t *testing.T) {
 	dir := t.TempDir()
 	long := "#!/bin/sh\necho $1\n" + strings.Repeat("# padding\n", 50_000)
 	spec := keeper.Spec{Program: "jobs/a.sh", Args: []string{"jobs/a.sh"}}
-	require.NoError(t, forScript(&spec, orderWithScript(t, "jobs/a.sh", long), dir+"/progress"))
+	require.NoError(t, copyScript(&spec, orderWithScript(t, "jobs/a.sh", long), dir+"/progress"))
 	output, err := exec.Command(spec.Program, spec.Args...).Output()
 	require.NoError(t, err)
 	require.Equal(t, "jobs/a.sh\n", string(output))
@@ -39,7 +48,7 @@ func TestScript_ReplacesItsFirstWord(t *testing.T) {
 
 	args := []string{"-u", ".."}
 	spec = keeper.Spec{Program: "python", Args: args}
-	require.NoError(t, forScript(&spec, orderWithScript(t, "..", "pass"), dir+"/progress"))
+	require.NoError(t, copyScript(&spec, orderWithScript(t, "..", "pass"), dir+"/progress"))
 	require.Equal(t, keeper.Spec{Program: "python", Args: []string{"-u", dir + "/script/script"}}, spec)
 	require.Equal(t, "..", args[1], "the order has this list")
 }
@@ -82,7 +91,7 @@ func TestScript_StaysForAParkedProcess(t *testing.T) {
 	order.Exec.Standby = true
 	attempt := func() (keeper.Spec, os.FileInfo) {
 		spec, dir := keeper.Spec{Program: "python", Args: []string{"a.py"}, Scratch: files}, t.TempDir()
-		require.NoError(t, forScript(&spec, order, dir+"/progress"))
+		require.NoError(t, copyScript(&spec, order, dir+"/progress"))
 		require.NoError(t, os.RemoveAll(dir))
 		info, err := os.Stat(spec.Args[0])
 		require.NoError(t, err)
@@ -106,7 +115,7 @@ func TestScript_BelongsToItsUser(t *testing.T) {
 	t.Cleanup(func() { _ = os.RemoveAll(keeper.SharedRoot(shared)) })
 	require.NoError(t, keeper.ShareDir(shared, user))
 	spec := keeper.Spec{Program: "sh", Args: []string{"a.sh"}, User: user}
-	require.NoError(t, forScript(&spec, orderWithScript(t, "a.sh", "true"), shared+"/progress"))
+	require.NoError(t, copyScript(&spec, orderWithScript(t, "a.sh", "true"), shared+"/progress"))
 	runAs := func(uid uint32, command ...string) error {
 		cmd := exec.Command(command[0], command[1:]...)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: user.Gid}}

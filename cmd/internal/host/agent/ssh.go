@@ -17,7 +17,7 @@ const featureSSH = "ssh"
 
 // asSSHServer returns the order of the command that serves SSH beside a run: see package sshd.
 func asSSHServer(one *run, spec keeper.Spec, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
-	muster, err := binaryIn(spec, one.progress.path)
+	muster, err := musterFor(one.machine(), spec, one.progress.path)
 	if err != nil {
 		return nil, fmt.Errorf("prepare the SSH server: %w", err)
 	}

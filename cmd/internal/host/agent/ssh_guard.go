@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/child/sshd"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/sys/peer"
 )
 
@@ -38,11 +39,11 @@ func (a *Agent) guardAddress() string {
 
 // serveGuard answers the SSH servers of this agent until ctx ends.
 func (a *Agent) serveGuard(ctx context.Context) {
-	if !a.cfg.AllowExec || !a.cfg.State.IsLocal() {
+	if !a.cfg.AllowExec {
 		return
 	}
 	for reported := false; ctx.Err() == nil; reported = true {
-		err := acceptQuestions(ctx, a.guardAddress())
+		err := acceptQuestions(ctx, a.machine, a.guardAddress())
 		if ctx.Err() == nil && !reported {
 			a.log.Warn("forwards are refused until the agent can listen for its SSH servers", "error", err)
 		}
@@ -55,8 +56,8 @@ func (a *Agent) serveGuard(ctx context.Context) {
 
 // acceptQuestions serves one connection at a time for each keeper of this agent. Any user of the
 // machine can connect, so it closes all others at once.
-func acceptQuestions(ctx context.Context, address string) error {
-	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: address})
+func acceptQuestions(ctx context.Context, m machine.Machine, address string) error {
+	listener, err := m.ListenUnix(address)
 	if err != nil {
 		return err
 	}

@@ -67,7 +67,7 @@ func mostSuspect(suspects []*suspect) *suspect {
 	}
 	processes := machine.Processes(programs...)
 	for i, pids := range processes {
-		processes[i] = suspects[i].run.nodeLast(pids)
+		processes[i] = suspects[i].run.kind().orderSuspects(pids)
 	}
 	for i, snapshot := range stacks.Inspect(processes) {
 		suspects[i].Snapshot = snapshot

@@ -50,7 +50,6 @@ var withheldVariables = []string{"MUSTER_TOKEN", "MUSTER_PROGRESS", "MUSTER_PREE
 // standby is the parked process of one run, or the reason why it has none.
 type standby struct {
 	run     *run
-	program *keeper.Program
 	since   time.Time
 	started chan struct{} // closed when the program of the run has started
 	// ctx ends when the next run has taken the process, or none will.
@@ -58,7 +57,7 @@ type standby struct {
 	cancel context.CancelFunc
 
 	mu     sync.Mutex
-	parked *keeper.Parked // nil if there is none
+	parked machine.Parked // nil if there is none
 	spec   keeper.Spec    // of the run, once a process was parked, but with the group of that process
 	note   string         // why there is none
 }
@@ -97,11 +96,10 @@ func (all *standbys) dismiss(matches func(*standby) bool) {
 
 // addStandby parks a process beside a run, if its world wants that.
 func (a *Agent) addStandby(one *run) {
-	program, isLocal := one.program.(*keeper.Program)
-	if !isLocal || !one.rank.Order.GetExec().GetStandby() {
+	if !one.rank.Order.GetExec().GetStandby() {
 		return
 	}
-	s := &standby{run: one, program: program, since: time.Now(), started: make(chan struct{}), note: tooSoon}
+	s := &standby{run: one, since: time.Now(), started: make(chan struct{}), note: tooSoon}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	one.standby = s
 	a.standbys.mu.Lock()
@@ -127,7 +125,7 @@ func (s *standby) noteStart(log hclog.Logger) {
 		return
 	}
 	close(s.started)
-	if how := s.program.Standby(); how != nil && how.Cold != "" {
+	if how := s.run.program.Standby(); how != nil && how.Cold != "" {
 		log.Info("rank starts cold", "reason", how.Cold)
 	}
 }
@@ -147,7 +145,7 @@ func (s *standby) pause(until <-chan struct{}) bool {
 // tendDuringRun parks a process, and another one if that has ended by chance.
 func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree, fence *gpuFence) {
 	for parks := 0; s.pause(s.run.done) && !isClosed(); {
-		switch present, mayReplace := s.check(s.program); {
+		switch present, mayReplace := s.check(s.run.program); {
 		case !mayReplace:
 			parks = maxParks
 		case !present && parks < maxParks && time.Since(s.since) >= parkAfter:
@@ -177,7 +175,7 @@ func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bo
 
 // hasPlace reports whether the rank of a standby is still one of this host.
 func (a *Agent) hasPlace(s *standby) (bool, error) {
-	if len(a.cfg.Offer.GetWorlds()) > 0 {
+	if a.cfg.isReserved() {
 		return true, nil // the memory is of no use to other worlds
 	}
 	places, err := a.places(s.ctx)
@@ -190,7 +188,7 @@ func (a *Agent) hasPlace(s *standby) (bool, error) {
 // check discards a process that has ended, or whose memory is needed. running is nil after the run.
 //
 // The process has a group of its own, so the kernel never kills the rank on its account.
-func (s *standby) check(running *keeper.Program) (present, mayReplace bool) {
+func (s *standby) check(running machine.Program) (present, mayReplace bool) {
 	s.mu.Lock()
 	parked := s.parked
 	s.mu.Unlock()
@@ -204,7 +202,7 @@ func (s *standby) check(running *keeper.Program) (present, mayReplace bool) {
 		return false, !status.Refused
 	case limit > 0 && running != nil && running.Usage().Memory+parked.Memory() > limit:
 		s.discard(fmt.Sprintf("the rank and its parked process needed more than %d MiB together; raise --memory", limit>>20))
-	case keeper.MemoryIsShort():
+	case s.run.machine().MemoryIsShort():
 		s.discard("the parked process was ended, since its host was short of memory")
 	default:
 		return true, true
@@ -214,11 +212,11 @@ func (s *standby) check(running *keeper.Program) (present, mayReplace bool) {
 
 // park starts a process, if the program has stated that it can be parked.
 func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
-	how := s.program.Standby()
+	how := s.run.program.Standby()
 	if how == nil {
 		return false
 	}
-	journal, err := s.program.Journal()
+	journal, err := s.run.program.Journal()
 	if err != nil {
 		s.discard("cannot park a process: " + err.Error())
 		return false
@@ -229,9 +227,9 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 	}
 	defer journal.Close()
 	name := fmt.Sprintf("%016x", rand.Uint64())
-	var parked *keeper.Parked
+	var parked machine.Parked
 	var group *keeper.Group
-	spec, err := s.program.Spec()
+	spec, err := s.run.program.Spec()
 	if err == nil && groups != nil {
 		group, err = groups.CreateStandby(name, limitsOf(s.run.rank.Order))
 	}
@@ -239,7 +237,7 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 		err = fence.enclose(group, s.run.rank.Number, s.run.rank.Order)
 	}
 	if err == nil {
-		parked, err = s.program.Park(journal, hook.ParkedArchive(), rankenv.RunVariable+"="+name, group, withheldVariables)
+		parked, err = journal.Park(hook.ParkedArchive(), rankenv.RunVariable+"="+name, group, withheldVariables)
 	}
 	if err != nil {
 		group.Remove()
@@ -254,7 +252,7 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 }
 
 // take removes the process from s. It returns nil and the reason if there is none.
-func (s *standby) take(note string) (parked *keeper.Parked, of keeper.Spec, why string) {
+func (s *standby) take(note string) (parked machine.Parked, of keeper.Spec, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	parked, why = s.parked, s.note
@@ -290,7 +288,7 @@ func (s *standby) report() *musterv1.Standby {
 	clip := func(text string) string {
 		return strings.ToValidUTF8(text[:min(len(text), maxStandbyText)], "")
 	}
-	if how := s.program.Standby(); how != nil {
+	if how := s.run.program.Standby(); how != nil {
 		r.StartedWarm, r.ColdReason = how.Warm, clip(how.Cold)
 	}
 	r.Note = clip(note)

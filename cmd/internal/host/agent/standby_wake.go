@@ -22,28 +22,24 @@ const (
 	firstRankTimeout = time.Second
 )
 
-// startOrWake is startInGroup, unless a parked process can become the program.
-func (a *Agent) startOrWake(
-	number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files,
-) (machine.Program, error) {
-	if !order.GetExec().GetStandby() || !a.cfg.State.IsLocal() {
-		return a.startInGroup(number, order, spec, mark, files)
+// takeStandby chooses a warm start if a parked process can become the program.
+func (s *rankStart) takeStandby() error {
+	if !s.order.GetExec().GetStandby() {
+		return nil
 	}
-	at := seat{machine.GenerationOf(order), order.GetProc().GetRank()}
-	parked, cold := a.takeParked(at, order, spec)
-	spec.Standby = &keeper.Standby{Hook: hook.RankArchive(), Cold: cold}
-	if parked == nil {
-		return a.startInGroup(number, order, spec, mark, files)
+	at := seat{machine.GenerationOf(s.order), s.order.GetProc().GetRank()}
+	parked, whyCold := s.agent.takeParked(at, s.order, s.spec)
+	s.parked = parked
+	s.spec.Standby = &keeper.Standby{Hook: hook.RankArchive(), Cold: whyCold}
+	if parked != nil && at.rank != 0 {
+		s.agent.standbys.at(seat{at.of, 0}).awaitStart()
+		s.spec.Standby.Delay = headStart
 	}
-	if at.rank != 0 {
-		a.standbys.at(seat{at.of, 0}).awaitStart()
-		spec.Standby.Delay = headStart
-	}
-	return machine.AsProgram(a.keepers.Wake(parked, spec, mark, files))
+	return nil
 }
 
 // takeParked returns the process that was parked for a rank, or nil and the reason.
-func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec) (_ *keeper.Parked, cold string) {
+func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec) (_ machine.Parked, cold string) {
 	s := a.standbys.at(at)
 	if s == nil && order.GetAttempt() <= 1 {
 		return nil, ""

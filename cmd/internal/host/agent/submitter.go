@@ -13,7 +13,7 @@ import (
 // inherited returns the agent's variables for a rank. The arguments are those of rankenv.Inherited.
 func (a *Agent) inherited(order *musterv1.SpawnOrder, u *machine.User, dir string) []string {
 	env := rankenv.Inherited(order, u, dir, a.cfg.Insecure)
-	if u == nil || len(a.cfg.Offer.GetWorlds()) > 0 {
+	if u == nil || a.cfg.isReserved() {
 		return env
 	}
 	return rankenv.WithoutLogin(env)
@@ -22,7 +22,7 @@ func (a *Agent) inherited(order *musterv1.SpawnOrder, u *machine.User, dir strin
 // ulimitsOf returns the umask and the limits for a rank; nil means the agent's.
 func (a *Agent) ulimitsOf(order *musterv1.SpawnOrder) *keeper.Ulimits {
 	u := order.GetUlimits()
-	if u == nil || len(a.cfg.Offer.GetWorlds()) > 0 {
+	if u == nil || a.cfg.isReserved() {
 		return nil
 	}
 	return &keeper.Ulimits{Umask: u.Umask, StackBytes: u.StackBytes, OpenFiles: u.OpenFiles, CoreBytes: u.CoreBytes, LockedBytes: u.LockedBytes}

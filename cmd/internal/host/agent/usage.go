@@ -28,9 +28,6 @@ const (
 
 // followUsage samples what the runs use until ctx ends. The next heartbeat takes each sample along.
 func (a *Agent) followUsage(ctx context.Context) {
-	if !a.cfg.State.IsLocal() {
-		return
-	}
 	var last time.Time
 	for pause := quickUsageInterval; ; {
 		select {
@@ -82,17 +79,13 @@ func countRuns(u *musterv1.HostUsage) (n int) {
 func (a *Agent) sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 	byName := map[string]*musterv1.HostUsage_World{}
 	for _, one := range runs[:min(len(runs), maxSampled)] {
-		program, isLocal := one.program.(*keeper.Program)
-		if !isLocal {
-			continue
-		}
 		w := byName[one.of.World]
 		if w == nil {
 			w = &musterv1.HostUsage_World{World: one.of.World}
 			byName[w.World] = w
 			worlds = append(worlds, w)
 		}
-		a.sampleRun(w, one, program)
+		a.sampleRun(w, one)
 	}
 	return worlds
 }
@@ -100,8 +93,8 @@ func (a *Agent) sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 // sampleRun appends what a run uses to the lists of its world, and updates its peak and series.
 //
 // Standbys and Gpus stay empty until a run has an entry. From then on they are parallel to Orders.
-func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper.Program) {
-	used := program.Usage()
+func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run) {
+	used := one.program.Usage()
 	if one.standby != nil || len(w.Standbys) > 0 { // a new world of that name may differ
 		report := one.standby.report()
 		used.Memory += report.MemoryBytes
@@ -116,7 +109,7 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run, program *keeper
 		}
 		w.Gpus = append(w.Gpus, cmp.Or(one.gpus.usage, &musterv1.GPUUsage{}))
 	}
-	if path := program.Hangs(); path != "" {
+	if path := one.program.Hangs(); path != "" {
 		path = path[:min(len(path), maxHungPath)]
 		w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path)})
 	}

@@ -45,13 +45,13 @@ func (noUserError) Is(target error) bool { return target == client.ErrNoUser }
 
 // runsAsRoot reports whether a program without a Unix user would.
 func (all *users) runsAsRoot() bool {
-	return all.fallback == nil && all.state.IsLocal() && os.Geteuid() == 0
+	return all.fallback == nil && all.state.Machine().IsRoot()
 }
 
 // features returns the features that depend on how the agent was started.
 func (all *users) features() (features []string) {
-	canChangeUser := all.state.Path() != "" || os.Geteuid() != 0 // see Config.User
-	if all.ownOnly || all.state.IsLocal() && canChangeUser {
+	canChangeUser := all.state.Path() != "" || !all.state.Machine().IsRoot() // see Config.User
+	if all.ownOnly || canChangeUser {
 		features = append(features, "unix-users") // it knows SpawnOrder.UnixUser
 	}
 	if !all.runsAsRoot() {

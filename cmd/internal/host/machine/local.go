@@ -2,9 +2,11 @@ package machine
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -12,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/host/collectives"
 	"muster/cmd/internal/sys/atomicfile"
-	"muster/cmd/internal/sys/userpath"
 	"muster/transport/smallfile"
 )
 
@@ -25,53 +27,6 @@ type localMachine struct {
 	writeback writeback
 }
 
-func (m *localMachine) Keepers() *keeper.Starter { return &m.keepers }
-
-func (m *localMachine) Start(spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
-	return AsProgram(m.keepers.Start(spec, mark, files))
-}
-
-func (*localMachine) Adopt(dir, mark string) (Program, error) {
-	return AsProgram(keeper.Adopt(dir, mark))
-}
-
-// AsProgram keeps a nil pointer out of the interface.
-func AsProgram(p *keeper.Program, err error) (Program, error) {
-	if err != nil {
-		return nil, err
-	}
-	return p, nil
-}
-
-func (*localMachine) Find(except []Program) (all []Stray) {
-	for _, found := range keeper.Find(localPrograms(except)) {
-		all = append(all, localStray{found})
-	}
-	return all
-}
-
-type localStray struct{ keeper.Found }
-
-func (s localStray) Describe() keeper.Found { return s.Found }
-
-// localPrograms returns nil for the programs of another Machine.
-func localPrograms(programs []Program) (local []*keeper.Program) {
-	for _, p := range programs {
-		if one, ok := p.(*keeper.Program); ok {
-			local = append(local, one)
-		}
-	}
-	return local
-}
-
-// Processes is keeper.Processes. The programs of another Machine have none.
-func Processes(programs ...Program) [][]int {
-	if local := localPrograms(programs); local != nil {
-		return keeper.Processes(local)
-	}
-	return make([][]int, len(programs))
-}
-
 func (*localMachine) Uptime() time.Duration { return keeper.Uptime() }
 
 func (*localMachine) Boot() string {
@@ -79,6 +34,9 @@ func (*localMachine) Boot() string {
 	return strings.TrimSpace(string(boot))
 }
 
+func (*localMachine) IsRoot() bool { return os.Geteuid() == 0 }
+
+func (*localMachine) Mkdir(dir string) error    { return os.Mkdir(dir, 0o700) }
 func (*localMachine) MkdirAll(dir string) error { return os.MkdirAll(dir, 0o700) }
 
 func (*localMachine) ReadDir(dir string) (names []string, err error) {
@@ -110,15 +68,33 @@ func (*localMachine) WriteFile(path string, data []byte, mode WriteMode) error {
 	return atomicfile.WriteUnsynced(path, data)
 }
 
-func (*localMachine) Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
-	return userpath.Peek(user, path, most)
+func (*localMachine) Rewrite(path string, data []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY, 0) // after O_TRUNC, ext4 would flush it
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(data)
+	return errors.Join(err, file.Truncate(int64(len(data))), file.Close())
 }
 
-func (*localMachine) Put(path string, data []byte) error { return userpath.Put(path, data) }
-func (*localMachine) Remove(path string) error           { return userpath.Remove(path) }
-func (*localMachine) NewReader() Reader                  { return &keeper.Reader{} }
+func (*localMachine) Readlink(path string) (string, error) { return os.Readlink(path) }
 
-func (*localMachine) RemoveAll(path string) error { return RemoveTree(path) }
+func (*localMachine) RealPath(path string) string {
+	resolved, _ := filepath.EvalSymlinks(path)
+	return resolved
+}
+
+func (*localMachine) IsOwnDir(dir string) bool {
+	info, err := os.Lstat(dir)
+	return err == nil && info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+}
+
+func (*localMachine) Space(dir string) (free, total Space) { return SpaceOf(dir) }
+func (*localMachine) Hold(spec keeper.Spec) *keeper.Hold   { return keeper.NewHold(spec) }
+
+func (*localMachine) Rename(from, to string) error { return os.Rename(from, to) }
+func (*localMachine) Unlink(path string) error     { return unix.Unlink(path) }
+func (*localMachine) RemoveAll(path string) error  { return RemoveTree(path) }
 
 func (*localMachine) Stat(path string) (FileStamp, error) {
 	var stat unix.Stat_t
@@ -137,4 +113,14 @@ func (*localMachine) Listen(network, address string) (io.Closer, error) {
 	var plain net.ListenConfig
 	plain.SetMultipathTCP(false) // Go's default creates two sockets
 	return plain.Listen(context.Background(), network, address)
+}
+
+func (*localMachine) ListenUnix(address string) (UnixListener, error) {
+	return net.ListenUnix("unix", &net.UnixAddr{Name: address})
+}
+
+func (*localMachine) WatchCollectives(ctx context.Context, socket string, user *syscall.Credential) Collectives {
+	watch := &collectives.Watch{}
+	go watch.Serve(ctx, socket, user)
+	return watch
 }

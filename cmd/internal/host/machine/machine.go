@@ -1,7 +1,9 @@
 package machine
 
 import (
+	"context"
 	"io"
+	"net"
 	"syscall"
 	"time"
 
@@ -10,37 +12,72 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Machine is what an agent needs to run ranks and to find them again: keepers, the files of its
-// state directory, and ports. The simulation replaces it. Logs, stacks, other users and whatever
-// only makes starts quicker exist on the local machine alone.
+// Machine is what an agent needs to run ranks and to find them again. It only touches the machine,
+// and its callers make the decisions. So the simulation, which replaces it, runs those.
 type Machine interface {
-	// Start, Adopt, Find and Uptime are those of package keeper.
+	Launcher
+	OwnFiles
+	RunFiles
+
+	// Uptime is that of package keeper.
+	Uptime() time.Duration
+	// Boot is a text that changes when the machine starts again; empty if it is unknown.
+	Boot() string
+	// IsRoot reports whether the agent runs as root.
+	IsRoot() bool
+
+	// Listen takes a port or an abstract socket until its result is closed, or the agent ends.
+	Listen(network, address string) (io.Closer, error)
+	// ListenUnix opens an abstract socket, at which the processes of runs call the agent.
+	ListenUnix(address string) (UnixListener, error)
+	// WatchCollectives serves the hooks of one run at a socket, until ctx ends.
+	WatchCollectives(ctx context.Context, socket string, user *syscall.Credential) Collectives
+}
+
+// Launcher starts and finds keepers, as package keeper does.
+type Launcher interface {
 	Start(spec keeper.Spec, mark string, files *keeper.Files) (Program, error)
 	Adopt(dir, mark string) (Program, error)
 	Find(except []Program) []Stray
-	Uptime() time.Duration
-	// Keepers returns nil in the simulation.
-	Keepers() *keeper.Starter
-	// Boot is a text that changes when the machine starts again; empty if it is unknown.
-	Boot() string
+	Keepers() ReadyKeepers
+	// ProbeKeeper returns why no keeper can be started.
+	ProbeKeeper() error
+	MemoryIsShort() bool
+	// MakeKeeperDir prepares a keeper.Spec.Dir with one empty file of the caller. ResetKeeperDir
+	// prepares a used one again, and reports whether it could.
+	MakeKeeperDir(dir, callersFile string) error
+	ResetKeeperDir(dir, callersFile string) bool
+}
 
+// OwnFiles are those in the directories of the agent.
+type OwnFiles interface {
+	Mkdir(dir string) error
 	MkdirAll(dir string) error
 	// ReadDir returns the names in a directory.
 	ReadDir(dir string) ([]string, error)
 	ReadFile(path string) ([]byte, error)
+	Readlink(path string) (string, error)
+	// RealPath returns a path as the kernel names it; empty if it does not exist.
+	RealPath(path string) string
 	// WriteFile replaces a file in one step.
 	WriteFile(path string, data []byte, mode WriteMode) error
+	// Rewrite replaces the content of a file that exists. It is neither atomic nor synced.
+	Rewrite(path string, data []byte) error
+	// Rename refuses to replace a directory.
+	Rename(from, to string) error
+	Unlink(path string) error
 	RemoveAll(path string) error
 	Stat(path string) (FileStamp, error)
 	Open(path string) (File, error)
+	// IsOwnDir reports whether a directory exists, and no other user has put it there. Its parent may
+	// be open to all, as /tmp is.
+	IsOwnDir(dir string) bool
 	// Probe returns why a directory does not take the files of a new rank.
 	Probe(dir string) error
-
-	// Peek, Put and Remove are those of package userpath, for the files in a program's directory.
-	Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error)
-	Put(path string, data []byte) error
-	Remove(path string) error
-	NewReader() Reader
+	// Space is SpaceOf.
+	Space(dir string) (free, total Space)
+	// Hold keeps cleaners of /tmp from the directories of a Spec.
+	Hold(keeper.Spec) *keeper.Hold
 
 	// Create replaces a file that is too large for WriteFile. It is not synced.
 	Create(path string) (io.WriteCloser, error)
@@ -49,36 +86,39 @@ type Machine interface {
 	Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error
 	// Sync makes all earlier writes to the file system of a directory durable.
 	Sync(dir string) error
-
-	// Listen takes a port or an abstract socket until its result is closed, or the agent ends.
-	Listen(network, address string) (io.Closer, error)
 }
 
-// Program is a keeper.Program.
-type Program interface {
-	Running() bool
-	Kept() bool
-	Wait(started func()) (keeper.Status, error)
-	Stop(grace time.Duration, reason string)
-	StopNow(grace time.Duration)
-	Kill()
-	Signal(syscall.Signal)
-	Warn(syscall.Signal)
-	Close()
+// RunFiles are those in the directories of a run, where its program may have put links and FIFOs.
+// None is synced, since a run ends with its machine. A nil user means that of the agent.
+type RunFiles interface {
+	// Peek, Put and Remove are those of package userpath, and ProbeAs is its Probe.
+	Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error)
+	Put(path string, data []byte) error
+	Remove(path string) error
+	ProbeAs(user *syscall.Credential, dir string) (changed int64, err error)
+	NewReader() Reader
+
+	// WriteStart overwrites the first bytes of a file of the agent, which it creates if need be.
+	// ReadStart returns them, or none after an error.
+	WriteStart(path string, data []byte) error
+	ReadStart(path string, most int) []byte
+	// WritePublic replaces a file that all users can read, and AppendPublic adds to one.
+	WritePublic(path string, data []byte) error
+	AppendPublic(path string, data []byte) error
+	// WritePrivate creates a file that only a user can read and run, and its directory. An equal file
+	// stays, since a parked process does not wake if its script was replaced.
+	WritePrivate(path string, data []byte, user *syscall.Credential) error
+
+	// Binary returns the path of the agent's binary, and whether a user can run it there.
+	Binary(user *syscall.Credential) (path string, mayRun bool)
+	// CopyBinary makes a copy that all users can run, unless the path exists.
+	CopyBinary(path string) error
 }
 
-// Reader is a keeper.Reader.
-type Reader interface {
-	Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error)
-	Close()
-}
-
-// Stray is a keeper.Found.
-type Stray interface {
-	Describe() keeper.Found
-	Running() bool
-	HasAgent() bool
-	Dismiss()
+// UnixListener is a net.UnixListener.
+type UnixListener interface {
+	AcceptUnix() (*net.UnixConn, error)
+	io.Closer
 }
 
 // WriteMode is how a file is written.

@@ -25,14 +25,13 @@ func Offer(order *musterv1.SpawnOrder) *keeper.MPI {
 
 // Relay connects the keeper of a run to the exchange of its attempt, until ended is called.
 func (h *Host) Relay(rank *client.Rank, program machine.Program) (ended func()) {
-	local, ok := program.(*keeper.Program)
-	if !ok || !rank.Order.GetRelaysPmi() {
+	if !rank.Order.GetRelaysPmi() {
 		return func() {}
 	}
 	run := &pmiRun{
 		of: machine.GenerationOf(rank.Order), attempt: rank.Order.GetAttempt(), rank: rank.Order.GetProc().GetRank(), number: rank.Number,
-		order: local.OrderPMI, wake: rank.WakePMI,
+		order: program.OrderPMI, wake: rank.WakePMI,
 	}
-	local.OnPMI(func(news keeper.PMINews) { h.update(run, news) })
+	program.OnPMI(func(news keeper.PMINews) { h.update(run, news) })
 	return func() { h.ended(run) }
 }

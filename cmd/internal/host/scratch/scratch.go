@@ -30,9 +30,9 @@ type Store struct {
 	parents map[string]*os.File // those that are locked, by path
 }
 
-// New returns nil unless the state directory is on a disk of this machine.
+// New returns nil for an agent without a state directory.
 func New(state *statedir.Dir, log hclog.Logger) *Store {
-	if state.Path() == "" || !state.IsLocal() {
+	if state.Path() == "" {
 		return nil
 	}
 	return &Store{state: state, dir: filepath.Join(state.Path(), "scratch"), log: log, parents: map[string]*os.File{}}

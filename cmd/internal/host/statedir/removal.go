@@ -1,12 +1,9 @@
 package statedir
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/machine"
@@ -55,22 +52,18 @@ func (d *Dir) AwaitRemovals() {
 
 // removeRank frees the name of a rank's directory, and deletes it with the one that it shares.
 func (d *Dir) removeRank(dir string) {
-	if !d.IsLocal() {
-		_ = d.machine.RemoveAll(dir)
-		return
-	}
 	timeout := time.Duration(0)
 	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) {
-		if gone := filepath.Join(filepath.Dir(dir), gonePrefix+randomHex(8)); unix.Rename(dir, gone) == nil {
+		if gone := filepath.Join(filepath.Dir(dir), gonePrefix+randomHex(8)); d.machine.Rename(dir, gone) == nil {
 			dir = gone
 		} else { // the disk may be full
-			_ = os.Remove(filepath.Join(dir, orderFile))
+			_ = d.machine.Unlink(filepath.Join(dir, orderFile))
 			timeout = RemovalTimeout
 		}
 	}
 	d.Aside(dir, timeout, func() {
-		if shared, _ := os.Readlink(filepath.Join(dir, sharedLink)); shared == "" || removeShared(shared) == nil {
-			_ = machine.RemoveTree(dir)
+		if shared, _ := d.machine.Readlink(filepath.Join(dir, sharedLink)); shared == "" || removeShared(shared) == nil {
+			_ = d.machine.RemoveAll(dir)
 		}
 	})
 }

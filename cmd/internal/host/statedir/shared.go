@@ -33,10 +33,10 @@ func (d *Dir) Share(order uint64, u *machine.User) (string, error) {
 
 // Shared returns the directory that Share has made; empty if there is none.
 func (d *Dir) Shared(order uint64) string {
-	if d.path == "" || !d.IsLocal() {
+	if d.path == "" {
 		return ""
 	}
-	dir, _ := os.Readlink(filepath.Join(d.RankDir(order), sharedLink))
+	dir, _ := d.machine.Readlink(filepath.Join(d.RankDir(order), sharedLink))
 	return dir
 }
 

@@ -4,10 +4,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-
-	"golang.org/x/sys/unix"
-
-	"muster/cmd/internal/child/keeper"
 )
 
 // maxUsed bounds the directories of ended runs that wait for another run.
@@ -26,13 +22,13 @@ func (d *Dir) PrepareSpares(n int) error {
 	for _, dir := range used {
 		d.removeRank(dir)
 	}
-	if err := os.Mkdir(filepath.Join(d.path, spareDir), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+	if err := d.machine.Mkdir(filepath.Join(d.path, spareDir)); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
 	for range missing {
 		dir := filepath.Join(d.path, spareDir, randomHex(8))
-		if err := errors.Join(keeper.MakeDir(dir), os.WriteFile(filepath.Join(dir, orderFile), nil, 0o600)); err != nil {
-			return errors.Join(err, os.RemoveAll(dir))
+		if err := d.machine.MakeKeeperDir(dir, orderFile); err != nil {
+			return errors.Join(err, d.machine.RemoveAll(dir))
 		}
 		d.mu.Lock()
 		d.spares = append(d.spares, dir)
@@ -41,19 +37,26 @@ func (d *Dir) PrepareSpares(n int) error {
 	return nil
 }
 
+// removeOldSpares deletes those of the agent before this one.
+func (d *Dir) removeOldSpares() {
+	names, _ := d.machine.ReadDir(filepath.Join(d.path, spareDir)) // there may be none
+	for _, name := range names {
+		d.removeRank(filepath.Join(d.path, spareDir, name))
+	}
+}
+
 // useSpare stores an order in a spare directory, and renames that to dir. It reports success.
 func (d *Dir) useSpare(dir string, order []byte) bool {
 	spare := d.takeSpare()
 	if spare == "" {
 		return false
 	}
-	f, err := os.OpenFile(filepath.Join(spare, orderFile), os.O_WRONLY, 0) // after O_TRUNC, ext4 would flush it
+	err := d.machine.Rewrite(filepath.Join(spare, orderFile), order)
 	if err == nil {
-		_, err = f.Write(order)
-		err = errors.Join(err, f.Truncate(int64(len(order))), f.Close())
+		err = d.machine.Rename(spare, dir)
 	}
-	if err != nil || os.Rename(spare, dir) != nil {
-		_ = os.RemoveAll(spare)
+	if err != nil {
+		_ = d.machine.RemoveAll(spare)
 		return false
 	}
 	return true
@@ -65,7 +68,7 @@ func (d *Dir) keepForReuse(dir string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	aside := filepath.Join(d.path, spareDir, gonePrefix+randomHex(8))
-	if !d.IsLocal() || len(d.used) >= maxUsed || unix.Rename(dir, aside) != nil {
+	if len(d.used) >= maxUsed || d.machine.Rename(dir, aside) != nil {
 		return false
 	}
 	d.used = append(d.used, aside)
@@ -80,9 +83,9 @@ func (d *Dir) takeSpare() string {
 	}
 	dir := d.takeFirst(&d.used)
 	if dir != "" {
-		_ = unix.Unlink(filepath.Join(dir, peakFile))
+		_ = d.machine.Unlink(filepath.Join(dir, peakFile))
 	}
-	if dir == "" || keeper.ResetDir(dir, orderFile) {
+	if dir == "" || d.machine.ResetKeeperDir(dir, orderFile) {
 		return dir
 	}
 	d.removeRank(dir)

@@ -60,10 +60,7 @@ func Open(path string) (*Dir, error) {
 		_ = lock.Close()
 		return nil, err
 	}
-	spares, _ := d.machine.ReadDir(filepath.Join(path, spareDir)) // there may be none
-	for _, name := range spares {
-		d.removeRank(filepath.Join(path, spareDir, name))
-	}
+	d.removeOldSpares()
 	return d, nil
 }
 
@@ -77,6 +74,7 @@ func On(m machine.Machine, path string) (*Dir, error) {
 	if d.key, err = d.readKey(); err != nil {
 		return nil, err
 	}
+	d.removeOldSpares()
 	return d, nil
 }
 
@@ -85,9 +83,6 @@ func (d *Dir) Path() string { return d.path }
 
 // Machine returns the machine that has the directory.
 func (d *Dir) Machine() machine.Machine { return d.machine }
-
-// IsLocal reports whether that machine is the one of this process.
-func (d *Dir) IsLocal() bool { return d.machine.Keepers() != nil }
 
 // Close lets another agent have the directory.
 func (d *Dir) Close() error {

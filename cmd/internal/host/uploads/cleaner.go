@@ -185,10 +185,8 @@ func (s *Store) archivesIn(dir string) (all []cachedArchive) {
 
 // freeBytes returns the free space of a directory, and how much of it should stay free.
 func (s *Store) freeBytes(dir string) (free, reserve uint64) {
-	if s.cfg.State.IsLocal() {
-		if free, total := machine.SpaceOf(dir); total.Bytes > 0 {
-			return uint64(free.Bytes), uint64(min(total.Bytes/20, mostReserve))
-		}
+	if free, total := s.machine.Space(dir); total.Bytes > 0 {
+		return uint64(free.Bytes), uint64(min(total.Bytes/20, mostReserve))
 	}
 	return math.MaxUint64, 0
 }

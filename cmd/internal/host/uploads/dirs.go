@@ -32,10 +32,8 @@ func (s *Store) uploadDir(u *machine.User) (string, error) {
 	}
 	// The agents of a machine must not delete each other's copies.
 	own := fmt.Sprintf("muster-uploads-%08x", crc32.ChecksumIEEE([]byte(state.Path())))
-	if state.IsLocal() {
-		suffix, _ := s.machine.ReadFile(filepath.Join(state.Path(), suffixFile)) // mostly there is none
-		own += string(suffix)
-	}
+	suffix, _ := s.machine.ReadFile(filepath.Join(state.Path(), suffixFile)) // mostly there is none
+	own += string(suffix)
 	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), own), nil
 }
 
@@ -45,12 +43,12 @@ const suffixFile = "uploads-suffix"
 // chooseDirName creates the directory below Config.Dir, or chooses a name that no user can foresee
 // if one has taken the present name. createUploadDir reports all other trouble.
 func (s *Store) chooseDirName() error {
-	if s.cfg.Dir == "" || s.cfg.State.Path() == "" || !s.cfg.State.IsLocal() {
+	if s.cfg.Dir == "" || s.cfg.State.Path() == "" {
 		return nil
 	}
 	s.naming.Lock()
 	defer s.naming.Unlock()
-	if dir, _ := s.uploadDir(nil); !errors.Is(os.Mkdir(dir, 0o700), fs.ErrExist) || s.isOwnDir(dir) {
+	if dir, _ := s.uploadDir(nil); !errors.Is(s.machine.Mkdir(dir), fs.ErrExist) || s.machine.IsOwnDir(dir) {
 		return nil
 	}
 	return s.machine.WriteFile(filepath.Join(s.cfg.State.Path(), suffixFile), []byte("-"+rand.Text()[:8]), machine.Durable)
@@ -62,21 +60,11 @@ func (s *Store) uploadDirs() (dirs []string) {
 		return nil // the last keeper of `muster run` removes only an empty temporary directory
 	}
 	for _, u := range []*machine.User{nil, {Credential: syscall.Credential{Uid: uint32(os.Geteuid() + 1)}}} {
-		if dir, err := s.uploadDir(u); err == nil && !slices.Contains(dirs, dir) && s.isOwnDir(dir) {
+		if dir, err := s.uploadDir(u); err == nil && !slices.Contains(dirs, dir) && s.machine.IsOwnDir(dir) {
 			dirs = append(dirs, dir)
 		}
 	}
 	return dirs
-}
-
-// isOwnDir reports whether a directory exists, and no other user has put it there. Its parent may
-// be open to all, as /tmp is.
-func (s *Store) isOwnDir(dir string) bool {
-	if !s.cfg.State.IsLocal() {
-		return true
-	}
-	info, err := os.Lstat(dir)
-	return err == nil && info.IsDir() && ownerOf(info) == os.Geteuid()
 }
 
 func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
@@ -91,7 +79,7 @@ func (s *Store) createUploadDir(dir string, u *machine.User) error {
 	if err := s.machine.MkdirAll(dir); err != nil {
 		return err
 	}
-	if !s.isOwnDir(dir) {
+	if !s.machine.IsOwnDir(dir) {
 		return fmt.Errorf("%s is a link or belongs to another user; delete it", dir)
 	}
 	if u.IsOther() {

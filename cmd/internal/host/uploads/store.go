@@ -250,13 +250,10 @@ func (s *Store) deleteCopy(dir string) error {
 	if err := s.machine.RemoveAll(filepath.Join(dir, copyNoteFile)); err != nil {
 		return err
 	}
-	if !s.cfg.State.IsLocal() {
-		return s.machine.RemoveAll(dir)
-	}
 	const gonePrefix = "gone.0." // no world has that generation
 	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) || strings.Count(filepath.Base(dir), ".") > 2 {
 		gone := filepath.Join(filepath.Dir(dir), fmt.Sprintf("%s%016x", gonePrefix, rand.Uint64()))
-		if syscall.Rename(dir, gone) != nil { // it is missing, or the disk is full
+		if s.machine.Rename(dir, gone) != nil { // it is missing, or the disk is full
 			return s.machine.RemoveAll(dir)
 		}
 		dir = gone

@@ -95,6 +95,9 @@ func (h *host) leftovers() (left []string) {
 	if h.down.isHeld() {
 		return left
 	}
+	for p := range h.parked.Range {
+		left = append(left, "the parked process of "+p.(*parkedProcess).beside.spec.Claim)
+	}
 	for c := range h.containers.Range {
 		left = append(left, "the container of "+c.(*imageContainer).record.World.World)
 	}

@@ -71,7 +71,7 @@ func execute(p plan, finish func(*workload.Record)) {
 	}
 	run(c, p, workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
-		ConnectAs: c.connectAs(), Uploads: true, Images: true,
+		ConnectAs: c.connectAs(), Uploads: true, Images: true, Starts: true,
 	})
 	finish(c.record)
 }

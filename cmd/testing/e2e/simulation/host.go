@@ -1,9 +1,11 @@
 package simulation
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,6 +33,8 @@ type host struct {
 	deadWorlds, keeperOf sync.Map
 	// The keys are each images.Source.CacheKey, and each *imageContainer that lives.
 	cachedImages, containers sync.Map
+	// The keys are each *parkedProcess that lives.
+	parked sync.Map
 
 	mu      sync.Mutex
 	keepers []*rankKeeper // that run
@@ -60,7 +64,7 @@ func (h *host) run(p *process) error {
 		Client: cl, Insecure: !c.setup.secured, Name: h.name, Advertise: h.name, Labels: h.offer.Labels, State: state, Ports: ports,
 		Offer:  &musterv1.HostSpec{Slots: h.offer.Slots, Devices: h.offer.Devices, MilliCpus: 8000, MemoryBytes: 64 << 30},
 		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read), OnJoin: h.joined, AllowExec: true,
-		Images: &imageEngine{host: h, process: p},
+		Images: &imageEngine{host: h, process: p}, NoGPUMonitor: true, NoScratch: true,
 	})
 	if err != nil {
 		return err
@@ -116,7 +120,7 @@ func (h *host) running() []*rankKeeper {
 	return slices.Clone(h.keepers)
 }
 
-// agentMachine is the hostmachine.Machine of one process. host_files.go has its files.
+// agentMachine is the hostmachine.Machine of one process. Its files are in host_*.go.
 type agentMachine struct {
 	*host
 	process *process
@@ -176,7 +180,18 @@ func (m *agentMachine) Find(except []hostmachine.Program) (all []hostmachine.Str
 	return all
 }
 
-func (*agentMachine) Keepers() *keeper.Starter { return nil }
+func (*agentMachine) Keepers() hostmachine.ReadyKeepers { return noReadyKeepers{} }
+func (*agentMachine) ProbeKeeper() error                { return nil }
+func (*agentMachine) MemoryIsShort() bool               { return false }
+func (*agentMachine) IsRoot() bool                      { return false }
+
+// noReadyKeepers starts none ahead of time, since a rankKeeper starts at once.
+type noReadyKeepers struct{}
+
+func (noReadyKeepers) Prepare(int) error { return nil }
+func (noReadyKeepers) Ready() int        { return 0 }
+func (noReadyKeepers) Quiet() bool       { return true }
+func (noReadyKeepers) Release()          {}
 
 func (m *agentMachine) Uptime() time.Duration { return m.host.uptime() }
 
@@ -206,6 +221,22 @@ func (m *agentMachine) Listen(network, address string) (io.Closer, error) {
 	})
 	m.process.atEnd(release)
 	return closer(release), nil
+}
+
+func (m *agentMachine) ListenUnix(string) (hostmachine.UnixListener, error) {
+	open, cancel := context.WithCancel(m.process.alive)
+	return idleListener{open, closer(cancel)}, nil
+}
+
+// idleListener gets no calls, since no program has steps or an SSH server.
+type idleListener struct {
+	open context.Context
+	closer
+}
+
+func (l idleListener) AcceptUnix() (*net.UnixConn, error) {
+	<-l.open.Done()
+	return nil, net.ErrClosed
 }
 
 type closer func()

@@ -1,8 +1,6 @@
 package simulation
 
 import (
-	"bytes"
-	"cmp"
 	"io/fs"
 	"maps"
 	"path"
@@ -10,8 +8,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	hostmachine "muster/cmd/internal/host/machine"
 )
 
 // As in ext4, changes of names reach the disk in their order within commitInterval, and the content
@@ -114,6 +110,25 @@ func (f *files) removeAll(name string) {
 	}
 }
 
+// rename moves a tree. Its changes have one time, so a crash undoes all or none.
+func (f *files) rename(from, to string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.entries[from] == nil || f.entries[path.Dir(to)] == nil {
+		return fs.ErrNotExist
+	}
+	if f.entries[to] != nil {
+		return fs.ErrExist
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.entries)) {
+		if name == from || strings.HasPrefix(name, from+"/") {
+			f.set(to+name[len(from):], f.entries[name])
+			f.set(name, nil)
+		}
+	}
+	return nil
+}
+
 func (f *files) list(dir string) (names []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -148,70 +163,3 @@ func (f *files) crash(chance *chance) (lost bool) {
 	}
 	return lost
 }
-
-func (m *agentMachine) MkdirAll(dir string) error {
-	if _, err := m.files.get(dir); err == nil {
-		return nil
-	}
-	if err := m.write(); err != nil {
-		return err
-	}
-	return m.process.whileAlive(func() { m.files.mkdirAll(dir) })
-}
-
-func (m *agentMachine) ReadDir(dir string) ([]string, error) {
-	_, err := m.files.get(dir)
-	return m.files.list(dir), err
-}
-
-func (m *agentMachine) ReadFile(name string) ([]byte, error) {
-	entry, err := m.files.get(name)
-	if err != nil {
-		return nil, err
-	}
-	return entry.data, nil
-}
-
-func (m *agentMachine) WriteFile(name string, data []byte, mode hostmachine.WriteMode) error {
-	if path.Base(name) == "order" {
-		m.cluster.moments.pass(orderAccepted, m.name)
-	}
-	if err := m.write(); err != nil {
-		return err
-	}
-	var err error
-	killed := m.process.whileAlive(func() {
-		if isDone := mode == hostmachine.InPlace && m.files.overwrite(name, data); !isDone {
-			err = m.files.write(name, data, mode == hostmachine.Durable || mode == hostmachine.InPlace)
-		}
-	})
-	return cmp.Or(killed, err)
-}
-
-func (m *agentMachine) RemoveAll(name string) error {
-	return m.process.whileAlive(func() {
-		if name != "" {
-			m.files.removeAll(name)
-		}
-	})
-}
-
-func (m *agentMachine) Stat(name string) (hostmachine.FileStamp, error) {
-	entry, err := m.files.get(name)
-	if err != nil {
-		return hostmachine.FileStamp{}, err
-	}
-	at := entry.written.UnixNano()
-	return hostmachine.FileStamp{Inode: entry.inode, Size: int64(len(entry.data)), Changed: at, Modified: at}, nil
-}
-
-func (m *agentMachine) Open(name string) (hostmachine.File, error) {
-	data, err := m.ReadFile(name)
-	return openFile{bytes.NewReader(data)}, err
-}
-
-type openFile struct{ *bytes.Reader }
-
-func (openFile) Close() error { return nil }
-
-func (m *agentMachine) Probe(string) error { return m.write() }

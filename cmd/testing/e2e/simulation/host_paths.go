@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"path"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -65,6 +66,33 @@ func (m *agentMachine) Put(name string, data []byte) error {
 }
 
 func (m *agentMachine) Remove(name string) error { return m.RemoveAll(name) }
+
+func (m *agentMachine) WriteStart(name string, data []byte) error  { return m.Put(name, data) }
+func (m *agentMachine) WritePublic(name string, data []byte) error { return m.Put(name, data) }
+
+func (m *agentMachine) ReadStart(name string, most int) []byte {
+	data, _ := m.ReadFile(name)
+	return data[:min(len(data), most)]
+}
+
+func (m *agentMachine) AppendPublic(name string, data []byte) error {
+	before, _ := m.ReadFile(name)
+	return m.Put(name, slices.Concat(before, data))
+}
+
+func (m *agentMachine) WritePrivate(name string, data []byte, _ *syscall.Credential) error {
+	if err := m.MkdirAll(path.Dir(name)); err != nil {
+		return err
+	}
+	return m.Put(name, data)
+}
+
+func (m *agentMachine) ProbeAs(*syscall.Credential, string) (changed int64, _ error) {
+	return 0, m.write()
+}
+
+func (*agentMachine) Binary(*syscall.Credential) (string, bool) { return "/bin/muster", true }
+func (m *agentMachine) CopyBinary(name string) error            { return m.Put(name, nil) }
 
 // deadReader is the only kind of reader, since only a dead mount lies elsewhere.
 type deadReader struct {

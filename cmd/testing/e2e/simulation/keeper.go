@@ -21,6 +21,8 @@ const (
 	askDelay = 100 * time.Millisecond
 	// maxDying is how long a process may hold its devices after SIGKILL.
 	maxDying = time.Second
+	// processMemory is what each process uses. A rank and its parked process exceed the least limit.
+	processMemory = 200 << 20
 )
 
 // rankKeeper does what the process of package keeper does, for a program that acts a
@@ -31,6 +33,7 @@ type rankKeeper struct {
 	pid        int
 	orders     chan keeperOrder
 	dirRemoved atomic.Bool
+	writes     atomic.Uint64 // of its program
 	alive      context.Context
 	end        context.CancelFunc
 	done       chan struct{} // closed when nothing of it is left
@@ -207,6 +210,7 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 				send(o.signal)
 			}
 			if o.stop {
+				k.checkInbox(o)
 				stop(o)
 			}
 		case <-alone:
@@ -237,7 +241,10 @@ func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) 
 	var update func(workload.Run)
 	code, err := workload.Act(living, k.spec.Args[len(k.spec.Args)-1], workload.Process{
 		Host: h.name, Signals: signals, Getenv: k.getenv, ConnectAs: h.cluster.connectAs(),
-		WriteFile: func(name, text string) { _ = h.files.write(name, []byte(text), false) },
+		WriteFile: func(name, text string) {
+			k.writes.Add(1)
+			_ = h.files.write(name, []byte(text), false)
+		},
 		Exists: func(name string) bool {
 			_, err := h.files.get(name)
 			return err == nil

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"os"
 	"sync"
 	"syscall"
@@ -13,6 +14,7 @@ import (
 // keeperHold is the machine.Program of a rankKeeper.
 type keeperHold struct {
 	keeper  *rankKeeper
+	machine *agentMachine
 	adopted keeper.Status
 	open    context.Context // ends with Close, and with the agent
 	close   func()
@@ -28,7 +30,7 @@ func (m *agentMachine) hold(k *rankKeeper) *keeperHold {
 		k.order(keeperOrder{})
 	}
 	count(1)
-	hold := &keeperHold{keeper: k, adopted: k.current(), open: open, close: sync.OnceFunc(func() {
+	hold := &keeperHold{keeper: k, machine: m, adopted: k.current(), open: open, close: sync.OnceFunc(func() {
 		cancel()
 		count(-1)
 	})}
@@ -86,6 +88,20 @@ func (p *keeperHold) StopNow(grace time.Duration) {
 func (p *keeperHold) Kill()                   { p.Stop(0, "") }
 func (p *keeperHold) Signal(s syscall.Signal) { p.order(keeperOrder{signal: s}) }
 func (p *keeperHold) Warn(s syscall.Signal)   { p.Signal(s) }
+
+func (p *keeperHold) Spec() (keeper.Spec, error) { return p.keeper.spec, nil }
+func (p *keeperHold) Hangs() string              { return p.keeper.current().Hangs }
+func (*keeperHold) Usage() keeper.Usage          { return keeper.Usage{Memory: processMemory} }
+
+// A program has no control group, no log file, no children and no PMI. Exec acts its guests.
+
+func (*keeperHold) Group() *keeper.Group         { return nil }
+func (*keeperHold) Explain(string)               {}
+func (*keeperHold) OnLogFileError(func(string))  {}
+func (*keeperHold) IsParentOf(int) bool          { return false }
+func (*keeperHold) OnPMI(func(keeper.PMINews))   {}
+func (*keeperHold) OrderPMI(keeper.PMIOrder)     {}
+func (*keeperHold) Beside() (keeper.Spec, error) { return keeper.Spec{}, errors.ErrUnsupported }
 
 // stray is the machine.Stray of a rankKeeper.
 type stray struct {

@@ -106,10 +106,10 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	{"hosts of an elastic world get different sizes", "size", "fsm/view_orders.go", []string{
 		"worldSize, _ := wantedSize(spec)", "worldSize, _ := wantedSize(spec)\nworldSize = max(worldSize, min(place, 1)*MaxSize(spec))",
 	}},
-	{"a program is killed before its grace period has ended", "outcome", "cmd/internal/host/agent/runs.go", []string{
+	{"a program is killed before its grace period has ended", "outcome", "cmd/internal/host/agent/orders.go", []string{
 		"one.program.StopNow(timeout)", "one.program.StopNow(timeout / 2)",
 	}},
-	{"an agent starts an adopted order again", "once", "cmd/internal/host/agent/runs.go", []string{
+	{"an agent starts an adopted order again", "once", "cmd/internal/host/agent/orders.go", []string{
 		"if program == nil {", "if program == nil || program.Running() {",
 	}},
 	{"an order is not synced before its start", "once", "cmd/internal/host/statedir/watermark.go", []string{
@@ -140,8 +140,14 @@ var mutants = slices.Concat(planMutants, greedyMutants, gpuMutants, pullMutants,
 	{"the worlds of a host share one copy of their uploads", "frozen", "cmd/internal/host/uploads/store.go", []string{
 		"short, order.GetGeneration(), id[:8]", "short[:1], 1, id[:0]",
 	}},
-	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/host/agent/runs.go", []string{
+	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/host/agent/orders.go", []string{
 		"a.cfg.State.Forget(rank.Number)", "",
+	}},
+	{"a parked process wakes as another command", "warm-start", "cmd/internal/host/agent/standby_wake.go", []string{
+		" || !slices.Equal(earlier.Args, next.Args)", "",
+	}},
+	{"a batch node misses the reason for its stop", "stop-announced", "cmd/internal/host/agent/orders.go", []string{
+		"one.kind().announceStop(one, reason)", "",
 	}},
 	{"an exit waits for a progress file that hangs", "progress,leftovers", "cmd/internal/host/agent/progress.go", []string{
 		"case <-time.After(lastReadTimeout):", "",

@@ -27,6 +27,9 @@ const (
 	progressHung      workload.Situation = "an agent read a progress file on a dead mount"
 	hungStartStopped  workload.Situation = "a start on a dead mount obeyed a stop"
 	setAside          workload.Situation = "a host set itself aside"
+	directoryReused   workload.Situation = "a run got the directory of an earlier one"
+	startedWarm       workload.Situation = "a parked process became a run"
+	nodeStopped       workload.Situation = "the cluster stopped a batch node"
 	pullHung          workload.Situation = "a pull hung"
 	pullCanceled      workload.Situation = "a pull ended because no run needed it"
 	pullOrphaned      workload.Situation = "an agent ended in the middle of a pull"
@@ -37,7 +40,7 @@ const (
 var required = append([]workload.Situation{
 	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, rulesMoved, fileLost, programAdopted, exitAdopted,
 	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
-	pullHung, pullCanceled, pullOrphaned, requestOvertaken, suffixDeleted,
+	pullHung, pullCanceled, pullOrphaned, requestOvertaken, suffixDeleted, directoryReused, startedWarm, nodeStopped,
 }, workload.Situations...)
 
 // Common situations, which only faults look for.

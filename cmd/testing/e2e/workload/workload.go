@@ -36,6 +36,8 @@ type Config struct {
 	Uploads bool
 	// Images gives some worlds an Image, which the hosts must act.
 	Images bool
+	// Starts gives some worlds standby, and makes some batch jobs. The hosts must act both.
+	Starts bool
 }
 
 // Host is what a host offers.

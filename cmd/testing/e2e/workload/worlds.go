@@ -176,6 +176,9 @@ func (u *owner) prepare(small bool) (create func()) {
 	if u.cfg.Images && u.rules >= imageRules {
 		j.Exec.Image = u.imageDice.image()
 	}
+	if u.cfg.Starts && u.rules >= batchRules {
+		u.start(j)
+	}
 	u.jobs[j.World] = j
 	u.mu.Unlock()
 	if j.upload != nil && !u.store(creator.Cluster(), j) {
@@ -243,6 +246,7 @@ func (u *owner) change(w *musterv1.WorldView) {
 		script.Quiet = u.jobNamed(w.World).script.Quiet // its hang policy depends on that
 		restart.All, restart.Exec = true, execOf(u.cfg, script)
 		restart.Exec.DevicesPerProc = w.Spec.Exec.DevicesPerProc
+		restart.Exec.Standby = w.Spec.Exec.Standby
 		_ = submit(u, as(toUpdate), cluster.Restart, restart)
 	case n < 10:
 		request := &musterv1.SetTimeLimitRequest{World: w.World, Generation: w.Generation, TimeLimitNs: int64(u.seconds(5, 40))}

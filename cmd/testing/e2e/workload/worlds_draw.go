@@ -169,6 +169,22 @@ func (d dice) hostChoice(j job, hosts []Host) {
 	}
 }
 
+// batchRules is the first version of the rules that has batch jobs.
+const batchRules = 4
+
+// start may make a world a batch job, or give it standby. A batch job has one rank, since the checks
+// do not know placeholders.
+func (d dice) start(j job) {
+	endsAsOne := !j.restartsRanksAlone() && j.OnFailure != musterv1.FailurePolicy_FAILURE_POLICY_KEEP
+	mayBeBatch := j.Elastic == nil && j.size() == 1 && endsAsOne && j.Exec.DevicesPerProc == 0
+	if mayBeBatch && d.percent(60) {
+		j.Exec.Steps = true
+		j.ProcsPerHost = 1
+		return
+	}
+	j.Exec.Standby = j.Restart != nil && d.percent(40)
+}
+
 // requeues may let a world queue again on request, or at its time limit.
 func (d dice) requeues(j job) {
 	if j.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL {

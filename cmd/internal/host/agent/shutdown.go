@@ -1,0 +1,115 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"muster/transport/client"
+)
+
+// An agent that ends refuses new ranks, and stops its programs. While it is still a member, it then
+// reports their exits and leaves. Last it deletes their orders, unless the next agent needs them.
+
+// stoppedByAgent is why programs end that their agent has ended by itself.
+const stoppedByAgent = "the agent of its host was stopped"
+
+// leaveTimeout bounds reporting how programs have ended, and leaving the pool.
+const leaveTimeout = 3 * time.Second
+
+// leave asks the programs to end, reports how they did, and leaves the pool.
+func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
+	a.refuse()
+	a.stepAside(m)
+	a.log.Info("leaving")
+	a.stopAll(hurry)
+	reporting, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	unreported := m.FlushExits(reporting)
+	if unreported != nil {
+		a.log.Warn("reporting how programs ended failed", "error", unreported)
+	}
+	if err := a.output.SendTails(reporting, m); err != nil {
+		a.log.Warn("sending the last output to the servers failed", "error", err)
+	}
+	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	if err := m.Leave(leaving); err != nil {
+		a.log.Warn("leaving failed: this host is lost at the end of its lease", "error", err)
+		a.owes = unreported != nil
+	}
+}
+
+// Stop asks all programs to end, without an order of the cluster.
+func (a *Agent) Stop() {
+	for _, one := range a.all() {
+		one.program.Stop(cmp.Or(a.cfg.Grace, one.grace), stoppedByAgent)
+	}
+}
+
+// stopAll calls Stop and waits until the programs have ended. It kills those that still run when
+// hurry is closed.
+func (a *Agent) stopAll(hurry <-chan struct{}) {
+	a.Stop()
+	for _, one := range a.all() {
+		select {
+		case <-one.done:
+		case <-hurry:
+			one.program.Kill()
+			<-one.done
+		}
+	}
+}
+
+// refuse starts nothing from now on.
+func (a *Agent) refuse() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.closed = true
+}
+
+func (a *Agent) isClosed() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.closed
+}
+
+// close ends every program of a membership that is over, and forgets them unless the next agent
+// must report how they ended.
+func (a *Agent) close(hurry <-chan struct{}) {
+	a.refuse()
+	a.standbys.dismiss(func(*standby) bool { return true })
+	a.stopAll(hurry)
+	a.running.Go(a.images.Close)
+	a.awaitChores()
+	a.cfg.Ports.ReleaseAll()
+	a.cfg.State.RemoveTemp()
+	if a.owes {
+		return
+	}
+	orders, _ := a.cfg.State.Orders()
+	for _, order := range orders { // the cluster does not want to know how these ended
+		a.cfg.State.Forget(order.GetId())
+		a.cfg.Output.Close(order.GetSpawn().GetProc().GetWorld())
+	}
+}
+
+// awaitChores waits for the goroutines of an agent whose programs have ended. Those of a service
+// may hang on a dead mount, and must not hold up the shutdown of its machine. Those of `muster run`
+// may have output to pass on.
+func (a *Agent) awaitChores() {
+	if !a.cfg.isResumable() {
+		a.running.Wait()
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		a.running.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(probeTimeout):
+		a.log.Warn("leaving without waiting for a file system that does not answer")
+	}
+}

@@ -1,0 +1,91 @@
+package machine
+
+import (
+	"context"
+	"io"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/child/keeper"
+	"muster/cmd/internal/host/collectives"
+	"muster/cmd/internal/sys/userpath"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// These are the handles that a Machine returns. Each stands for a type of another package, which
+// explains its methods.
+
+// Program is a keeper.Program.
+type Program interface {
+	Wait(started func()) (keeper.Status, error)
+	OnLogFileError(func(why string))
+	Close()
+
+	Stop(grace time.Duration, reason string)
+	StopNow(grace time.Duration)
+	Explain(why string)
+	Kill()
+	Signal(syscall.Signal)
+	Warn(syscall.Signal)
+
+	Running() bool
+	Kept() bool
+	Hangs() string
+	Usage() keeper.Usage
+	Group() *keeper.Group
+	IsParentOf(pid int) bool
+	Spec() (keeper.Spec, error)
+	Beside() (keeper.Spec, error)
+
+	OnPMI(func(keeper.PMINews))
+	OrderPMI(keeper.PMIOrder)
+
+	Standby() *keeper.StandbyStatus
+	// Journal returns nil while the program has not stated that it can be parked.
+	Journal() (Journal, error)
+}
+
+// Journal is the open file that keeper.Program.Park needs.
+type Journal interface {
+	Park(hook []byte, mark string, group *keeper.Group, withheld []string) (Parked, error)
+	io.Closer
+}
+
+// Parked is a keeper.Parked. It ends with Wake or Discard.
+type Parked interface {
+	Status() keeper.ParkedStatus
+	Memory() uint64
+	Wake(spec keeper.Spec, mark string, files *keeper.Files) (Program, error)
+	Discard()
+}
+
+// ReadyKeepers is the part of a keeper.Starter that starts keepers ahead of time.
+type ReadyKeepers interface {
+	Prepare(n int) error
+	Ready() int
+	Quiet() bool
+	Release()
+}
+
+// Collectives is a collectives.Watch.
+type Collectives interface {
+	Life() collectives.Life
+	Unwatched(collectives.Redactor) string
+	Waits() []*musterv1.Waits
+	Participants(context.Context, collectives.Redactor, func(pid int, silent *musterv1.Participant)) []*musterv1.Participant
+	Stack(ctx context.Context, pid int, redact collectives.Redactor) string
+}
+
+// Reader is a keeper.Reader.
+type Reader interface {
+	Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error)
+	Close()
+}
+
+// Stray is a keeper.Found.
+type Stray interface {
+	Describe() keeper.Found
+	Running() bool
+	HasAgent() bool
+	Dismiss()
+}
