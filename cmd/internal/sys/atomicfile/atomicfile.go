@@ -67,7 +67,8 @@ func syncDir(path string) error {
 	if err != nil {
 		return err
 	}
-	if err = dir.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+	err = dir.Sync()
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		err = nil
 	}
 	return cmp.Or(err, dir.Close())
@@ -97,7 +98,8 @@ func write(path string, data []byte, commit func(File, string) error) error {
 	if err != nil {
 		return err
 	}
-	if _, err = file.Write(data); err == nil {
+	_, err = file.Write(data)
+	if err == nil {
 		err = commit(file, path)
 	}
 	if err != nil {

@@ -29,8 +29,10 @@ func denyFilter(denied []uint64) []instruction {
 		skipUnless = unix.BPF_JMP | unix.BPF_JNE | unix.BPF_K
 		exit       = unix.BPF_JMP | unix.BPF_EXIT
 
-		// The registers. The first argument points to a struct bpf_cgroup_dev_ctx.
-		allowed, fromArgument, kind, major, minor = 0, 1 << 4, 2, 3, 4
+		// The registers.
+		allowed            = 0      // the result
+		fromArgument       = 1 << 4 // register 1 as the source; it points to a struct bpf_cgroup_dev_ctx
+		kind, major, minor = 2, 3, 4
 	)
 	program := []instruction{
 		{code: load, registers: fromArgument | kind},

@@ -24,8 +24,9 @@ type Fence struct {
 // NewFence returns a fence around some nodes, if it works for the groups of t. That needs
 // Config.Devices.
 func (t *Tree) NewFence(nodes []string) (*Fence, error) {
-	// There the library would do nothing, and report no error.
-	if ids, err := os.ReadFile("/proc/self/uid_map"); err == nil && !strings.HasSuffix(string(ids), " 4294967295\n") {
+	// In a user namespace the library would do nothing, and report no error.
+	const mapsAllIDs = " 4294967295\n"
+	if ids, err := os.ReadFile("/proc/self/uid_map"); err == nil && !strings.HasSuffix(string(ids), mapsAllIDs) {
 		return nil, errors.New("the agent runs in a user namespace; run it as root of the machine")
 	}
 	if !t.parent.Unified && t.parent.Devices == "" {
@@ -39,7 +40,7 @@ func (t *Tree) NewFence(nodes []string) (*Fence, error) {
 		}
 		f.numbers[node] = uint64(stat.Rdev)
 	}
-	probe, err := t.Create(0, Limits{})
+	probe, err := t.Create(probeOrder, Limits{})
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +51,8 @@ func (t *Tree) NewFence(nodes []string) (*Fence, error) {
 // Apply closes all nodes of the fence to a group that has no process, except its own. In a group
 // that is used again, it replaces the earlier rules. Other devices stay open.
 func (f *Fence) Apply(g *cgroupfs.Group, own []string) error {
-	// The library remains for a group that an older agent has fenced, and for the error.
+	// If this fails, the library tries. It handles a group that an older agent has fenced, and
+	// otherwise provides the error.
 	if g.Unified && attachFilter(g.Pids, denyFilter(f.denied(own))) == nil {
 		return nil
 	}
@@ -62,9 +64,11 @@ func (f *Fence) Apply(g *cgroupfs.Group, own []string) error {
 			Type: devices.CharDevice, Major: int64(unix.Major(n)), Minor: int64(unix.Minor(n)), Permissions: "rwm",
 		})
 	}
-	set, dir, needs := cgroups.DevicesSetV1, g.Devices, "CAP_SYS_ADMIN, and a group that allows devices by default"
+	set, dir := cgroups.DevicesSetV1, g.Devices
+	needs := "CAP_SYS_ADMIN, and a group that allows devices by default"
 	if g.Unified {
-		set, dir, needs = cgroups.DevicesSetV2, g.Pids, "CAP_BPF and CAP_NET_ADMIN, or CAP_SYS_ADMIN"
+		set, dir = cgroups.DevicesSetV2, g.Pids
+		needs = "CAP_BPF and CAP_NET_ADMIN, or CAP_SYS_ADMIN"
 	}
 	if err := set(dir, &cgroups.Resources{Devices: rules}); err != nil {
 		return fmt.Errorf("restrict the devices of a control group: %w; the agent needs %s", err, needs)
@@ -89,7 +93,7 @@ func (f *Fence) Change(g *cgroupfs.Group, own []string) error {
 	return errors.Join(errs...)
 }
 
-// denied returns the numbers of all nodes but some.
+// denied returns the device numbers of the nodes that are not in own.
 func (f *Fence) denied(own []string) (numbers []uint64) {
 	for node, n := range f.numbers {
 		if !slices.Contains(own, node) {

@@ -22,23 +22,29 @@ const (
 	maxProcesses = 1 << 22
 	// The kernel accepts a quota of 1 ms or more in a period of at most 1 s.
 	usualPeriodUs, longPeriodUs, leastQuotaUs = 100_000, 1_000_000, 1000
+	// The default and the range of cpu.shares in cgroup 1, and of cpu.weight in cgroup 2.
+	defaultShares, leastShares, maxShares = 1024, 2, 1 << 18
+	defaultWeight, leastWeight, maxWeight = 100, 1, 10_000
 )
 
 // limit sets the limits of a group.
 func (t *Tree) limit(g *cgroupfs.Group, l Limits) error {
+	processes := cmp.Or(l.Processes, t.each)
 	r := &cgroups.Resources{
 		SkipDevices: true,
-		PidsLimit:   new(int64(min(max(cmp.Or(l.Processes, t.each), leastProcesses), maxProcesses))),
-		// The second is the limit of memory and swap together.
-		Memory: int64(g.MemoryBytes), MemorySwap: int64(g.MemoryBytes),
+		PidsLimit:   new(int64(min(max(processes, leastProcesses), maxProcesses))),
+		Memory:      int64(g.MemoryBytes),
+		MemorySwap:  int64(g.MemoryBytes), // the limit of memory and swap together
 	}
 	if milli := uint64(l.MilliCPUs); milli > 0 {
-		if r.CpuPeriod = usualPeriodUs; milli*usualPeriodUs/1000 < leastQuotaUs {
+		r.CpuPeriod = usualPeriodUs
+		if milli*usualPeriodUs/1000 < leastQuotaUs {
 			r.CpuPeriod = longPeriodUs
 		}
 		r.CpuQuota = int64(milli * r.CpuPeriod / 1000)
-		// On a busy host a run weighs as much as one without a limit for each of its processors.
-		r.CpuShares, r.CpuWeight = min(max(milli*1024/1000, 2), 1<<18), min(max(milli/10, 1), 10_000)
+		// On a busy host, each processor of the run weighs as much as a group with the default.
+		r.CpuShares = min(max(milli*defaultShares/1000, leastShares), maxShares)
+		r.CpuWeight = min(max(milli*defaultWeight/1000, leastWeight), maxWeight)
 	}
 	if !g.Unified {
 		return limit1(g, r)
@@ -50,7 +56,7 @@ func (t *Tree) limit(g *cgroupfs.Group, l Limits) error {
 	return manager.Set(r)
 }
 
-// limit1 does not use the library's manager, which would visit all controllers of the machine.
+// limit1 sets the limits in cgroup 1. The library's manager would visit all controllers.
 func limit1(g *cgroupfs.Group, r *cgroups.Resources) error {
 	if r.Memory > 0 {
 		if !cgroups.PathExists(filepath.Join(g.Memory, "memory.memsw.limit_in_bytes")) { // swap is not counted

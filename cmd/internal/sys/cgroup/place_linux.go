@@ -39,25 +39,29 @@ func findBase(delegated bool) (cgroupfs.Group, error) {
 	return findBase2(filepath.Join(mountPoint, own[""]), delegated)
 }
 
+// findBase1 is findBase for cgroup 1. The controller devices is optional.
 func findBase1() (base cgroupfs.Group, err error) {
-	for _, c := range []struct {
+	required := []struct {
 		name string
 		dir  *string
-	}{{"memory", &base.Memory}, {"pids", &base.Pids}, {"cpu", &base.CPU}, {"cpuacct", &base.CPUAcct}} {
-		if *c.dir, err = cgroups.GetOwnCgroupPath(c.name); err != nil || !hasThisProcess(*c.dir) {
+	}{{"memory", &base.Memory}, {"pids", &base.Pids}, {"cpu", &base.CPU}, {"cpuacct", &base.CPUAcct}}
+	for _, c := range required {
+		*c.dir, err = cgroups.GetOwnCgroupPath(c.name)
+		if err != nil || !hasThisProcess(*c.dir) {
 			return base, fmt.Errorf("the controller %s is not mounted", c.name)
 		}
 		if err := checkWritable(*c.dir, "tasks"); err != nil {
 			return base, err
 		}
 	}
-	if dir, err := cgroups.GetOwnCgroupPath("devices"); err == nil && hasThisProcess(dir) && checkWritable(dir, "tasks") == nil {
+	dir, err := cgroups.GetOwnCgroupPath("devices")
+	if err == nil && hasThisProcess(dir) && checkWritable(dir, "tasks") == nil {
 		base.Devices = dir
 	}
 	return base, nil
 }
 
-// findBase2 takes the directory of this process.
+// findBase2 is findBase for cgroup 2. own is the directory of this process's group.
 func findBase2(own string, delegated bool) (cgroupfs.Group, error) {
 	dir, leaf := own, filepath.Join(own, ownLeaf)
 	if name := filepath.Base(own); name == ownLeaf || name == systemdLeaf {
@@ -116,7 +120,8 @@ func vacate(base cgroupfs.Group) (err error) {
 	if err := os.Mkdir(base.Home, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	for range 10 {
+	const tries = 10
+	for range tries {
 		pids, _ := cgroups.GetPids(base.Pids)
 		if !cgroups.PathExists(filepath.Join(base.Pids, "cgroup.type")) {
 			pids = []int{os.Getpid()} // the root of the machine may have processes, and they are not ours
@@ -124,7 +129,8 @@ func vacate(base cgroupfs.Group) (err error) {
 		for _, pid := range pids {
 			_ = cgroups.WriteCgroupProc(base.Home, pid) // it may have ended
 		}
-		if err = enableControllers(base.Pids); !errors.Is(err, unix.EBUSY) {
+		err = enableControllers(base.Pids)
+		if !errors.Is(err, unix.EBUSY) {
 			break
 		}
 	}

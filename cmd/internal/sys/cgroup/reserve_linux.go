@@ -6,8 +6,12 @@ import (
 	"github.com/opencontainers/cgroups"
 )
 
-// A few runs within their own limits can use all processes that runs share. So each slot has a
-// reserve beyond those, which joins the bound of all runs only while a run has the slot.
+// All runs share a bound on processes, and a few runs can exhaust it within their own limits. So
+// that another run can still start, each occupied slot raises the bound by a reserve.
+//
+// For example, a machine allows 32,768 processes and has 8 slots. The runs share 24,576, and a
+// reserve is 256. With three runs the bound is 25,344. It can be higher, see boundFor, but never
+// exceeds 26,624.
 
 // maxReserve is enough for a script, or for a program with a thread for each processor.
 const maxReserve = 256
@@ -36,7 +40,9 @@ func (t *Tree) boundFor(runs int, starts bool) uint32 {
 	if !starts {
 		least = min(least, t.bound)
 	}
-	return min(max(t.all+uint32(runs)*t.reserve, least), t.all+t.slots*t.reserve)
+	usual := t.all + uint32(runs)*t.reserve
+	most := t.all + t.slots*t.reserve
+	return min(max(usual, least), most)
 }
 
 func (t *Tree) setBound(bound uint32) error {

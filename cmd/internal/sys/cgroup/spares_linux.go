@@ -36,7 +36,8 @@ func (t *Tree) trim(age time.Duration) {
 	t.mu.Lock()
 	var old []spare
 	for len(t.spares) > 0 && time.Since(t.spares[0].since) >= age {
-		old, t.spares = append(old, t.spares[0]), t.spares[1:]
+		old = append(old, t.spares[0])
+		t.spares = t.spares[1:]
 	}
 	t.mu.Unlock()
 	for _, s := range old {

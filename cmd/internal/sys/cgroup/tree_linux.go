@@ -18,6 +18,9 @@ import (
 
 const treePrefix, standbyPrefix = "muster-host-", "standby-"
 
+// probeOrder names a group that only tests what the kernel supports.
+const probeOrder = 0
+
 // Tree has the groups of one agent's runs. Safe for concurrent use.
 type Tree struct {
 	parent cgroupfs.Group
@@ -45,8 +48,10 @@ func Open(cfg Config) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	probe, err := t.Create(0, Limits{MilliCPUs: 1000, MemoryBytes: 1 << 30}) // a kernel may lack some of it
-	if probe.Remove(); err != nil {
+	// A kernel may lack some of the limits.
+	probe, err := t.Create(probeOrder, Limits{MilliCPUs: 1000, MemoryBytes: 1 << 30})
+	probe.Remove()
+	if err != nil {
 		t.Close()
 		return nil, err
 	}
@@ -64,8 +69,14 @@ func openBelow(base cgroupfs.Group, cfg Config) (*Tree, error) {
 		base.Devices = ""
 	}
 	most := mostProcesses(base.Pids)
-	t := &Tree{parent: below(base, treePrefix+cfg.ID), each: cmp.Or(cfg.Processes, most/4), all: most - most/4}
-	t.slots, t.reserve, t.runs = cfg.Slots, reserveOf(most, cfg.Slots), cfg.Runs
+	t := &Tree{
+		parent:  below(base, treePrefix+cfg.ID),
+		each:    cmp.Or(cfg.Processes, most/4),
+		all:     most - most/4, // a quarter is left for the agent and its keepers
+		slots:   cfg.Slots,
+		reserve: reserveOf(most, cfg.Slots),
+		runs:    cfg.Runs,
+	}
 	if err := t.lockParent(); err != nil {
 		t.Close()
 		return nil, err
@@ -75,7 +86,8 @@ func openBelow(base cgroupfs.Group, cfg Config) (*Tree, error) {
 
 // Sweep removes the trees that agents have left below the group of this process.
 func Sweep() {
-	if base, err := findBase(false); err == nil {
+	const delegated = false
+	if base, err := findBase(delegated); err == nil {
 		sweep(base)
 	}
 }
@@ -127,7 +139,8 @@ func (t *Tree) lockParent() error {
 	} else if err := enableControllers(t.parent.Pids); err != nil {
 		return err
 	}
-	return t.setBound(t.boundFor(0, true))
+	const runs, starts = 0, true
+	return t.setBound(t.boundFor(runs, starts))
 }
 
 // lockNew creates a directory unless it exists, and takes a shared lock. Another agent may remove
@@ -195,7 +208,8 @@ func (t *Tree) CreateStandby(name string, l Limits) (*cgroupfs.Group, error) {
 
 // ResumeStandby is Resume for a run in a group of CreateStandby. It ignores other groups.
 func (t *Tree) ResumeStandby(g *cgroupfs.Group, l Limits) error {
-	if g == nil || !g.Unified || !strings.HasPrefix(filepath.Base(g.Pids), standbyPrefix) || !cgroups.PathExists(g.Pids) {
+	isStandby := g != nil && strings.HasPrefix(filepath.Base(g.Pids), standbyPrefix)
+	if !isStandby || !g.Unified || !cgroups.PathExists(g.Pids) {
 		return nil
 	}
 	return t.limit(g, l)
@@ -206,7 +220,8 @@ func (t *Tree) create(g *cgroupfs.Group, l Limits) (*cgroupfs.Group, error) {
 	if errors.Is(err, os.ErrExist) || errors.Is(err, os.ErrNotExist) {
 		// An earlier agent has died before it started the program, or somebody has removed the parent.
 		g.Remove()
-		if err = t.lockParent(); err == nil {
+		err = t.lockParent()
+		if err == nil {
 			err = makeDirs(g)
 		}
 	}
@@ -237,9 +252,13 @@ func (t *Tree) Resume(runs map[uint64]Limits) (err error) {
 	for _, dir := range t.parent.Dirs() {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
-			order, notOfRun := strconv.ParseUint(e.Name(), 10, 64)
-			switch l, adopted := runs[order]; {
-			case notOfRun != nil && !strings.HasPrefix(e.Name(), standbyPrefix):
+			order, parseErr := strconv.ParseUint(e.Name(), 10, 64)
+			isGroup := parseErr == nil || strings.HasPrefix(e.Name(), standbyPrefix)
+			if !isGroup {
+				continue
+			}
+			l, adopted := runs[order]
+			switch {
 			case !adopted:
 				_ = unix.Rmdir(filepath.Join(dir, e.Name()))
 			case t.parent.Unified:

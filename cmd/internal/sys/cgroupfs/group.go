@@ -70,7 +70,8 @@ func (g *Group) CPUTime() time.Duration {
 	return time.Duration(ReadNumber(g.CPUAcct, "cpuacct.usage"))
 }
 
-// KernelPeak includes the page cache. It is 0 in cgroup 2 before Linux 5.19.
+// KernelPeak returns the most memory that the group has used, with the page cache. It is 0 in
+// cgroup 2 before Linux 5.19.
 func (g *Group) KernelPeak() uint64 {
 	if g.Unified {
 		return ReadNumber(g.Memory, "memory.peak")

@@ -38,10 +38,12 @@ func RemoveStale(parent string) {
 func RemoveAll(dirs []string, timeout time.Duration) (left string) {
 	began := time.Now()
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
-		if dirs = slices.DeleteFunc(dirs, removeEmpty); len(dirs) == 0 {
+		dirs = slices.DeleteFunc(dirs, removeEmpty)
+		if len(dirs) == 0 {
 			return ""
 		}
-		if left = Kill(dirs[0]); time.Since(began) >= timeout {
+		left = Kill(dirs[0])
+		if time.Since(began) >= timeout {
 			return left
 		}
 		time.Sleep(pause)
@@ -64,13 +66,15 @@ func Kill(dir string) string {
 	_ = Write(dir, "pids.max", "0")    // or a fork bomb would replace each victim
 	_ = Write(dir, "cgroup.kill", "1") // cgroup 2 since Linux 5.14
 	var found []proc.Entry
-	for dirs := []string{dir}; len(dirs) > 0; dirs = append(dirs[1:], Subgroups(dirs[0])...) {
-		members, _ := os.ReadFile(filepath.Join(dirs[0], "cgroup.procs"))
+	for queue := []string{dir}; len(queue) > 0; {
+		group := queue[0]
+		members, _ := os.ReadFile(filepath.Join(group, "cgroup.procs"))
 		for member := range strings.FieldsSeq(string(members)) {
 			if pid, _ := strconv.Atoi(member); pid > 0 && pid != os.Getpid() { // 0 is one of another namespace
 				found = append(found, proc.Entry{PID: pid})
 			}
 		}
+		queue = append(queue[1:], Subgroups(group)...)
 	}
 	return proc.KillEach(found, func(e proc.Entry) error { return unix.Kill(e.PID, unix.SIGKILL) })
 }

@@ -47,7 +47,7 @@ func readProgram(files userpath.FS, c Command) (path, line string) {
 	return path, FirstLine(files, path)
 }
 
-// FirstLine is empty for a program that may be run but not read.
+// FirstLine returns the start of a file's first line; empty if the file cannot be read.
 func FirstLine(files userpath.FS, path string) (line string) {
 	_ = files.Read(path, func(file *os.File) {
 		var start [256]byte

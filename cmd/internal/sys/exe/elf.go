@@ -67,11 +67,15 @@ type segment struct{ offset, address, size uint64 }
 // readSegments returns the segments that are loaded into memory, and that for the dynamic linker.
 func readSegments(file io.ReaderAt, header []byte) (loaded []segment, dynamic segment) {
 	le := binary.LittleEndian
-	offset := le.Uint64(header[32:])
-	count := min(uint64(le.Uint16(header[56:])), maxSegments)
+	offset := le.Uint64(header[32:])                          // e_phoff
+	count := min(uint64(le.Uint16(header[56:])), maxSegments) // e_phnum
 	table := readAtMost(file, offset, count*elfSegment)
 	for ; len(table) >= elfSegment; table = table[elfSegment:] {
-		s := segment{offset: le.Uint64(table[8:]), address: le.Uint64(table[16:]), size: le.Uint64(table[32:])}
+		s := segment{
+			offset:  le.Uint64(table[8:]),  // p_offset
+			address: le.Uint64(table[16:]), // p_vaddr
+			size:    le.Uint64(table[32:]), // p_filesz
+		}
 		switch le.Uint32(table) {
 		case segmentLoad:
 			loaded = append(loaded, s)
@@ -85,7 +89,8 @@ func readSegments(file io.ReaderAt, header []byte) (loaded []segment, dynamic se
 // readDynamic returns the values of the dynamic section by their tags. That of entryStrings is the
 // address of the string table, and those of names are offsets in that table.
 func readDynamic(file io.ReaderAt, dynamic segment) map[uint64][]uint64 {
-	le, values := binary.LittleEndian, map[uint64][]uint64{}
+	le := binary.LittleEndian
+	values := map[uint64][]uint64{}
 	entries := readAtMost(file, dynamic.offset, min(dynamic.size, elfEntry*maxEntries))
 	for ; len(entries) >= elfEntry && le.Uint64(entries) != entryEnd; entries = entries[elfEntry:] {
 		tag := le.Uint64(entries)

@@ -7,8 +7,8 @@ import (
 )
 
 // BehindEnv returns the command that env(1) runs, with its variables and directory, and the names
-// of the variables that env changes. It returns any other command as it is. So it does for env with
-// an option such as -i, after which the program may lack the variables of its rank.
+// of the variables that env changes. It returns c itself if that is not env, or has options other
+// than -u and -C. After -i, for example, the program may lack the variables of its rank.
 func BehindEnv(c Command) (command Command, changed []string) {
 	if filepath.Base(c.Program) != "env" {
 		return c, nil
@@ -16,7 +16,8 @@ func BehindEnv(c Command) (command Command, changed []string) {
 	command = c
 	unset := func(name string) {
 		changed = append(changed, name)
-		command.Env = slices.DeleteFunc(slices.Clone(command.Env), func(v string) bool { return strings.HasPrefix(v, name+"=") })
+		hasName := func(v string) bool { return strings.HasPrefix(v, name+"=") }
+		command.Env = slices.DeleteFunc(slices.Clone(command.Env), hasName)
 	}
 	for i := 0; i < len(c.Args); i++ {
 		word := c.Args[i]
@@ -32,9 +33,9 @@ func BehindEnv(c Command) (command Command, changed []string) {
 			command.Program, command.Args = word, c.Args[i+1:]
 			inner, more := BehindEnv(command)
 			return inner, append(changed, more...)
-		case len(word) > 2 && word[1] != '-':
+		case len(word) > 2 && word[1] != '-': // -uNAME
 			name, value = word[:2], word[2:]
-		case !hasValue && i+1 < len(c.Args):
+		case !hasValue && i+1 < len(c.Args): // -u NAME, or --unset NAME
 			i++
 			value = c.Args[i]
 		}

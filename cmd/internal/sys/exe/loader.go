@@ -58,19 +58,19 @@ func loadedMPI(files userpath.FS, c Command, path string) MPIFamily {
 	}
 	sought := map[string]bool{}
 	for queue := []object{program}; len(queue) > 0; queue = queue[1:] {
-		user := queue[0]
-		for _, name := range user.needed {
+		parent := queue[0]
+		for _, name := range parent.needed {
 			if family := familyOf(name); family != NoMPI {
 				return family
 			}
 		}
-		for _, name := range user.needed {
+		for _, name := range parent.needed {
 			stem, _, _ := strings.Cut(name, ".so")
 			if sought[name] || len(sought) >= maxLibraries || slices.Contains(runtimeLibraries, stem) {
 				continue
 			}
 			sought[name] = true
-			if library, ok := l.find(name, user); ok {
+			if library, ok := l.find(name, parent); ok {
 				library.needed = slices.Clone(library.needed[:min(len(library.needed), maxNeeded)])
 				queue = append(queue, library)
 			}
@@ -79,22 +79,27 @@ func loadedMPI(files userpath.FS, c Command, path string) MPIFamily {
 	return NoMPI
 }
 
-// find returns the library that an object names.
-func (l *loader) find(name string, user object) (object, bool) {
-	rpath := user.inherited
-	if user.runpath == "" {
-		rpath = slices.Concat(l.dirsOf(user.rpath, user), rpath)
+// find returns a library that parent needs. It searches DT_RPATH unless parent has a DT_RUNPATH,
+// then LD_LIBRARY_PATH, DT_RUNPATH, the cache of ldconfig, and the default directories.
+func (l *loader) find(name string, parent object) (object, bool) {
+	rpath := parent.inherited
+	if parent.runpath == "" {
+		rpath = slices.Concat(l.dirsOf(parent.rpath, parent), rpath)
 		rpath = rpath[:min(len(rpath), maxLibraryDirs)]
 	}
-	dirs := slices.Concat(l.dirsOf(ValueOf(l.command.Env, "LD_LIBRARY_PATH"), user), l.dirsOf(user.runpath, user))
-	if user.runpath == "" {
+	dirs := slices.Concat(l.dirsOf(ValueOf(l.command.Env, "LD_LIBRARY_PATH"), parent), l.dirsOf(parent.runpath, parent))
+	if parent.runpath == "" {
 		dirs = slices.Concat(rpath, dirs)
 	}
-	library, ok := object{}, false
+	var library object
+	var ok bool
 	if strings.Contains(name, "/") {
-		library, ok = l.read(l.expand(name, user))
-	} else if library, ok = l.readFirst(dirs, name); !ok {
-		library, ok = l.readFirst(append(l.cachedDirs(name), defaultLibraryDirs...), name)
+		library, ok = l.read(l.expand(name, parent))
+	} else {
+		library, ok = l.readFirst(dirs, name)
+		if !ok {
+			library, ok = l.readFirst(append(l.cachedDirs(name), defaultLibraryDirs...), name)
+		}
 	}
 	library.inherited = rpath
 	return library, ok
@@ -117,13 +122,13 @@ func (l *loader) read(path string) (o object, ok bool) {
 }
 
 // dirsOf returns the first directories in a list that applies to an object.
-func (l *loader) dirsOf(list string, user object) (dirs []string) {
+func (l *loader) dirsOf(list string, parent object) (dirs []string) {
 	if list == "" {
 		return nil
 	}
 	size := 0
 	for dir := range strings.SplitSeq(list, ":") {
-		dir = l.expand(dir, user)
+		dir = l.expand(dir, parent)
 		size += len(dir)
 		if len(dirs) == maxLibraryDirs || size > 2*maxSearchPath {
 			break
@@ -134,10 +139,10 @@ func (l *loader) dirsOf(list string, user object) (dirs []string) {
 }
 
 // expand returns what a path means for an object. $ORIGIN is only of use at its start.
-func (l *loader) expand(path string, user object) string {
+func (l *loader) expand(path string, parent object) string {
 	for _, variable := range []string{"$ORIGIN", "${ORIGIN}"} {
 		if rest, ok := strings.CutPrefix(path, variable); ok {
-			origin, _ := filepath.Split(user.path)
+			origin, _ := filepath.Split(parent.path)
 			return origin + "." + rest
 		}
 	}
@@ -163,6 +168,8 @@ func (l *loader) cachedDirs(name string) (dirs []string) {
 		if !found {
 			return dirs
 		}
-		dirs, rest = append(dirs, string(before[bytes.LastIndexByte(before, 0)+1:])), after
+		start := bytes.LastIndexByte(before, 0) + 1
+		dirs = append(dirs, string(before[start:]))
+		rest = after
 	}
 }

@@ -26,9 +26,11 @@ func familyOf(library string) MPIFamily {
 	name, version, _ := strings.Cut(library[strings.LastIndexByte(library, '/')+1:], ".so")
 	major, _, _ := strings.Cut(strings.TrimPrefix(version, "."), ".")
 	switch {
-	case strings.HasPrefix(name, "libmpich"), major == "12" && (name == "libmpi" || name == "libmpifort" || name == "libmpicxx"):
+	case strings.HasPrefix(name, "libmpich"),
+		major == "12" && (name == "libmpi" || name == "libmpifort" || name == "libmpicxx"):
 		return MPICH
-	case name == "libmpi" && (major == "20" || major == "40"), name == "libmpi_mpifh", strings.HasPrefix(name, "libmpi_usempi"):
+	case name == "libmpi" && (major == "20" || major == "40"),
+		name == "libmpi_mpifh", strings.HasPrefix(name, "libmpi_usempi"):
 		return OpenMPI
 	case name == "libmpi_abi":
 		return EitherMPI
@@ -70,7 +72,8 @@ func (f Found) LinkedMPI(files userpath.FS) MPIFamily {
 		}
 		var line string
 		c = inner
-		if path, line = readProgram(files, c); !strings.HasPrefix(line, elfMagic) {
+		path, line = readProgram(files, c)
+		if !strings.HasPrefix(line, elfMagic) {
 			break
 		}
 	}
@@ -93,21 +96,28 @@ func behindWrapper(files userpath.FS, c Command) Command {
 	return c
 }
 
+// shellWords splits a command roughly as a shell would. It expands variables, drops quotes, and
+// turns each separator of commands into the word ";".
+func shellWords(c Command) []string {
+	line := os.Expand(strings.Join(c.Args, " "), func(name string) string { return ValueOf(c.Env, name) })
+	line = strings.NewReplacer(`"`, "", "'", "", ";", " ; ", "&", " ; ", "|", " ; ", "\n", " ; ").Replace(line)
+	endsWord := func(r rune) bool { return strings.ContainsRune(" \t()<>", r) }
+	return append([]string{c.Program}, strings.FieldsFunc(line, endsWord)...)
+}
+
 // WrappedMPI returns the first word of a command, or of a shell's line in it, that names an MPI
 // program. The words after Python or a launcher belong to those.
 func WrappedMPI(files userpath.FS, c Command) (string, MPIFamily) {
 	c, _ = BehindEnv(c)
-	line := os.Expand(strings.Join(c.Args, " "), func(name string) string { return ValueOf(c.Env, name) })
-	line = strings.NewReplacer(`"`, "", "'", "", ";", " ; ", "&", " ; ", "|", " ; ", "\n", " ; ").Replace(line)
-	words := append([]string{c.Program}, strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t()<>", r) })...)
-	var owner string // of the words until the end of a shell's command
+	words := shellWords(c)
+	var owner string // Python or a launcher, whose arguments reach to the next ";"
 	for i, word := range words[:min(len(words), maxWrappedWords)] {
 		switch stem, _, _ := strings.Cut(filepath.Base(word), "."); {
 		case word == ";":
 			owner = ""
 		case hasPythonsName(owner) && words[i-1] == "-m" && stem == "mpi4py":
 			return stem, EitherMPI
-		case owner != "" || strings.HasPrefix(word, "-"):
+		case owner != "" || strings.HasPrefix(word, "-"): // it names no program to check
 		case i > 0 && words[i-1] == "cd":
 			c.WorkingDirectory = PathFrom(c.WorkingDirectory, word)
 		case hasPythonsName(word) || slices.Contains(mpiLaunchers, stem):

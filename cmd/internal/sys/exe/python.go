@@ -17,7 +17,8 @@ func (f Found) IsPython(files userpath.FS) bool {
 		return true
 	}
 	line, isScript := strings.CutPrefix(f.Line, "#!")
-	words := slices.DeleteFunc(strings.Fields(line), func(word string) bool { return word == "-S" }) // with it, env splits the rest
+	// The option -S only makes env split the rest of the line.
+	words := slices.DeleteFunc(strings.Fields(line), func(word string) bool { return word == "-S" })
 	if !isScript || len(words) == 0 {
 		return false
 	}
@@ -28,8 +29,9 @@ func (f Found) IsPython(files userpath.FS) bool {
 	return isInterpreter(files, path, line)
 }
 
-// isInterpreter refuses a wrapper with Python's name. That would do its work, such as choosing a
-// checkpoint, long before the restart. The shims of pyenv and asdf only choose a version.
+// isInterpreter reports whether a file is Python itself. A wrapper with Python's name does not
+// count: if it were parked, it would choose a checkpoint, for example, long before the restart. The
+// shims of pyenv and asdf do count, since they only choose a version.
 func isInterpreter(files userpath.FS, path, line string) bool {
 	var shim []byte
 	if filepath.Base(filepath.Dir(path)) == "shims" {

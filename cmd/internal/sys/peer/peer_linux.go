@@ -14,7 +14,9 @@ func Of(conn *net.UnixConn) (pid int, user uint32, err error) {
 		return 0, 0, err
 	}
 	var cred *unix.Ucred
-	closed := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	closed := raw.Control(func(fd uintptr) {
+		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	})
 	if err := cmp.Or(closed, err); err != nil {
 		return 0, 0, err
 	}

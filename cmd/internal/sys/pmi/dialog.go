@@ -43,7 +43,7 @@ func (f *Failure) Error() string { return f.Text }
 
 // Violation returns the Failure of a program that has broken the protocol.
 func Violation(format string, args ...any) error {
-	return &Failure{1, "its PMI client " + fmt.Sprintf(format, args...)}
+	return &Failure{Code: 1, Text: "its PMI client " + fmt.Sprintf(format, args...)}
 }
 
 // Dialog is the server's side of the lines of one rank.
@@ -65,7 +65,8 @@ func (d *Dialog) IsOpen() bool { return d.open }
 
 // Serve responds to lines until an error, which is a Failure if the program is at fault.
 func (d *Dialog) Serve(in io.Reader, respond func(line string) error) error {
-	lines, most := bufio.NewReaderSize(in, maxLine), baseLines+linesPerRank*uint64(d.Size)
+	lines := bufio.NewReaderSize(in, maxLine)
+	most := baseLines + linesPerRank*uint64(d.Size)
 	for range most {
 		line, err := lines.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {
@@ -149,7 +150,8 @@ func (d *Dialog) access(command, line string) (string, error) {
 	case key == "" || len(key) > maxKey || len(value) > maxValue:
 		return "cmd=" + command + "_result rc=-1 msg=invalid_length", nil
 	case command == "put":
-		if d.bytes += len(key) + len(value) + KeyOverhead; d.bytes > maxBytes {
+		d.bytes += len(key) + len(value) + KeyOverhead
+		if d.bytes > maxBytes {
 			return "", Violation("put more than %d MiB of keys", maxBytes>>20)
 		}
 		d.Store.Put(strings.Clone(key), strings.Clone(value)) // without the rest of the line

@@ -18,7 +18,8 @@ func DescendantsOfChildren(selects func(child int) bool) []Entry {
 	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
 		omitted := map[int]bool{}
 		return slices.DeleteFunc(Descendants(os.Getpid())[0], func(e Entry) bool {
-			omitted[e.PID] = omitted[e.Parent] || e.Parent == os.Getpid() && !selects(e.PID)
+			isChild := e.Parent == os.Getpid()
+			omitted[e.PID] = omitted[e.Parent] || (isChild && !selects(e.PID))
 			return omitted[e.PID]
 		})
 	}
@@ -50,7 +51,7 @@ func Descendants(of ...int) [][]Entry {
 	for _, e := range processTable.get(Table) {
 		children[e.Parent] = append(children[e.Parent], e)
 	}
-	delete(children, 0) // of the kernel; a keeper that has not reported yet has none
+	delete(children, 0) // callers pass 0 for a keeper whose id is unknown, and must not get init
 	all := make([][]Entry, len(of))
 	for i, pid := range of {
 		all[i] = slices.Clone(children[pid])

@@ -34,9 +34,11 @@ func KillEach(all []Entry, kill func(Entry) error) string {
 	const named = 16 // a fork bomb has thousands
 	var left []string
 	for i, e := range all {
-		if err := kill(e); i >= named {
+		err := kill(e)
+		if i >= named {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			left = append(left, fmt.Sprintf("process %d: %v", e.PID, err))
 		} else {
 			left = append(left, fmt.Sprintf("process %d: was killed and has not ended", e.PID))
@@ -71,11 +73,17 @@ func Survivors(pids []int) []int {
 	})
 }
 
-// isDying also knows a process that an earlier signal or an exit has doomed, so that the kernel has
-// dropped the SIGKILL. A main thread may end before the others in a healthy process.
+// isDying reports whether a process has SIGKILL pending, or is exiting. The kernel drops a SIGKILL
+// for a process that an earlier signal or an exit has doomed.
 func isDying(e Entry) bool {
 	status := StatusOf(e.PID)
 	shared, _ := strconv.ParseUint(status.Field("ShdPnd"), 16, 64)
 	own, _ := strconv.ParseUint(status.Field("SigPnd"), 16, 64)
-	return (shared|own)&(1<<(unix.SIGKILL-1)) != 0 || e.Exiting && (shared != 0 || !strings.HasPrefix(status.Field("State"), "Z"))
+	const killBit = 1 << (unix.SIGKILL - 1)
+	if (shared|own)&killBit != 0 {
+		return true
+	}
+	// The main thread of a healthy process may end before the others.
+	onlyMainThreadEnded := shared == 0 && strings.HasPrefix(status.Field("State"), "Z")
+	return e.Exiting && !onlyMainThreadEnded
 }

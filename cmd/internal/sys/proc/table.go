@@ -19,7 +19,7 @@ type Entry struct {
 	Zombie               bool   // all its threads have ended
 }
 
-// Table reads /proc. It is expensive, so that only the end of a program needs it.
+// Table returns all processes in /proc. It is expensive.
 func Table() []Entry {
 	dir, err := os.Open("/proc")
 	if err != nil {

@@ -48,12 +48,18 @@ func (u *Ulimits) set() (restore func()) {
 		own := unix.Umask(int(*u.Umask))
 		undo = append(undo, func() { unix.Umask(own) })
 	}
-	for resource, soft := range map[int]*uint64{
-		unix.RLIMIT_STACK: u.StackBytes, unix.RLIMIT_NOFILE: u.OpenFiles, unix.RLIMIT_CORE: u.CoreBytes, unix.RLIMIT_MEMLOCK: u.LockedBytes,
-	} {
+	wanted := map[int]*uint64{
+		unix.RLIMIT_STACK: u.StackBytes, unix.RLIMIT_NOFILE: u.OpenFiles,
+		unix.RLIMIT_CORE: u.CoreBytes, unix.RLIMIT_MEMLOCK: u.LockedBytes,
+	}
+	for resource, soft := range wanted {
 		var own unix.Rlimit
+		if soft == nil || unix.Getrlimit(resource, &own) != nil {
+			continue
+		}
 		// The small limits of a laptop or a login node must not replace those that RDMA and NCCL need.
-		if soft != nil && unix.Getrlimit(resource, &own) == nil && (*soft > own.Cur || resource == unix.RLIMIT_CORE) {
+		mayLower := resource == unix.RLIMIT_CORE
+		if *soft > own.Cur || mayLower {
 			_ = unix.Setrlimit(resource, &unix.Rlimit{Cur: min(*soft, own.Max), Max: own.Max}) // it needs no privilege
 			undo = append(undo, func() { _ = unix.Setrlimit(resource, &own) })
 		}

@@ -30,9 +30,15 @@ func ProcessorTime(pid int, withChildren bool) (used time.Duration) {
 		return text
 	})
 	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
-	const utime, stime, cstime, tick = 11, 12, 14, 10 * time.Millisecond
-	for i, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:]) {
-		if i >= utime && (i <= stime || withChildren && i <= cstime) {
+	const utime, stime, cstime = 11, 12, 14
+	const tick = 10 * time.Millisecond
+	last := stime
+	if withChildren {
+		last = cstime
+	}
+	afterName := stat[bytes.LastIndexByte(stat, ')')+1:]
+	for i, field := range bytes.Fields(afterName) {
+		if utime <= i && i <= last {
 			ticks, _ := strconv.ParseInt(string(field), 10, 64)
 			used += time.Duration(ticks) * tick
 		}

@@ -118,7 +118,8 @@ func (u FS) Append(path string) (*os.File, error) {
 			return nil, errors.Unwrap(err)
 		}
 	}
-	fd, err := retry(func() (int, error) { return unix.Open(path, readFlags|unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT, 0o666) })
+	const flags = readFlags | unix.O_WRONLY | unix.O_APPEND | unix.O_CREAT
+	fd, err := retry(func() (int, error) { return unix.Open(path, flags, 0o666) })
 	if err != nil {
 		return nil, err
 	}

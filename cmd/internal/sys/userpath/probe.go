@@ -23,13 +23,15 @@ const maxProbed = 64
 func Probe(user *syscall.Credential, path string) (changed int64, err error) {
 	refused := asUser(user, func() {
 		var dir int
-		if dir, err = openDir(path); err != nil {
+		dir, err = openDir(path)
+		if err != nil {
 			return
 		}
 		defer unix.Close(dir)
 		err = writeAndRemove(dir)
 		var stat unix.Stat_t
-		if err == unix.EACCES && unix.Fstat(dir, &stat) == nil && int(stat.Uid) == os.Geteuid() {
+		closedByUser := err == unix.EACCES && unix.Fstat(dir, &stat) == nil && int(stat.Uid) == os.Geteuid()
+		if closedByUser {
 			err = nil
 		}
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// asUser changes only this thread, and only its effective ids. So the user cannot signal or trace
-// it.
+// asUser calls f with the ids of a user. It changes only this thread, and only its effective ids,
+// so the user cannot signal or trace it.
 func asUser(user *syscall.Credential, f func()) error {
 	if user == nil {
 		f()
@@ -102,10 +102,13 @@ func (u FS) seemsExecutable(path string) bool {
 		return unix.Stat(path+"/.", &stat) == nil
 	case stat.Uid == u.user.Uid:
 		return stat.Mode&unix.S_IXUSR != 0
-	case stat.Mode&unix.S_IXOTH != 0 || stat.Mode&unix.S_IXGRP == 0:
-		return stat.Mode&unix.S_IXOTH != 0
+	case stat.Mode&unix.S_IXOTH != 0:
+		return true
+	case stat.Mode&unix.S_IXGRP == 0:
+		return false
 	}
-	return stat.Gid == u.user.Gid || slices.Contains(u.user.Groups, stat.Gid) || u.Read(path, func(*os.File) {}) == nil
+	isInGroup := stat.Gid == u.user.Gid || slices.Contains(u.user.Groups, stat.Gid)
+	return isInGroup || u.Read(path, func(*os.File) {}) == nil // an ACL may name a user who can read it
 }
 
 // isMissingCall recognizes an old kernel, and a seccomp filter that is as old.
@@ -125,10 +128,12 @@ func OpenBelow(dir int, name string, flags int) (int, error) {
 }
 
 func openBelow(dir int, name string, flags int) (int, error) {
-	fd, err := unix.Openat2(dir, name, &unix.OpenHow{Flags: uint64(flags), Resolve: unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_SYMLINKS})
-	if !isMissingCall(err) { // since Linux 5.6
+	const resolve = unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_SYMLINKS
+	fd, err := unix.Openat2(dir, name, &unix.OpenHow{Flags: uint64(flags), Resolve: resolve})
+	if !isMissingCall(err) {
 		return fd, err
 	}
+	// Linux before 5.6 lacks openat2. There a different device reveals a mount.
 	const cached = unix.AT_STATX_DONT_SYNC | unix.AT_SYMLINK_NOFOLLOW | unix.AT_EMPTY_PATH
 	var outer, inner unix.Statx_t
 	err = cmp.Or(unix.Statx(dir, "", cached, 0, &outer), unix.Statx(dir, name, cached, 0, &inner))

@@ -35,7 +35,7 @@ type Written struct {
 	End []byte
 }
 
-// Peek reads at most the last most bytes of a file in a program's directory. For 0 it only gets the
+// Peek reads the end of a file in a program's directory, up to most bytes. For 0 it only gets the
 // stamp, which is cheaper.
 func Peek(user *syscall.Credential, path string, most int64) (w Written, err error) {
 	dir, err := openDir(filepath.Dir(path))
@@ -45,13 +45,15 @@ func Peek(user *syscall.Credential, path string, most int64) (w Written, err err
 	defer unix.Close(dir)
 	read := func(flags int, most int64) {
 		var fd int
-		if fd, err = OpenBelow(dir, filepath.Base(path), flags); err == nil {
+		fd, err = OpenBelow(dir, filepath.Base(path), flags)
+		if err == nil {
 			file := newFile(fd, path)
 			defer file.Close()
 			w, err = readEnd(file, user, false, most)
 		}
 	}
-	if read(OnlyPath, 0); err != nil || most == 0 {
+	read(OnlyPath, 0) // checks the kind of file first, since opening a device can have effects
+	if err != nil || most == 0 {
 		return w, err
 	}
 	refused := asUser(user, func() { read(readFlags, most) })
@@ -67,6 +69,8 @@ func Follow(user *syscall.Credential, path string, most int64) (w Written, err e
 	return w, cmp.Or(refused, unopened, err)
 }
 
+// readEnd returns the stamp and the last bytes of a regular file. followed means that a symbolic
+// link may have led to it. Such a file must belong to the user, as must one with hard links.
 func readEnd(file *os.File, user *syscall.Credential, followed bool, most int64) (w Written, err error) {
 	var stat unix.Stat_t
 	switch err := unix.Fstat(int(file.Fd()), &stat); {
@@ -82,7 +86,8 @@ func readEnd(file *os.File, user *syscall.Credential, followed bool, most int64)
 	w.Stamp = Stamp{Inode: stat.Ino, Size: stat.Size, Changed: stat.Ctim.Nano(), Modified: stat.Mtim.Nano()}
 	end := make([]byte, max(min(w.Size, most), 0))
 	n, err := file.ReadAt(end, w.Size-int64(len(end)))
-	if w.End = end[:n]; err == io.EOF { // the program has truncated it since
+	w.End = end[:n]
+	if err == io.EOF { // the program has truncated it since
 		return w, nil
 	}
 	return w, err

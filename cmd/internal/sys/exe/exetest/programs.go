@@ -43,16 +43,28 @@ func Programs(t *testing.T) func(line string) exe.Command {
 	dir := t.TempDir()
 	require.NoError(t, syscall.Mkfifo(dir+"/fifo", 0o700))
 	for name, content := range map[string]string{
-		"bin/python3": linkedAgainst("libc.so.6"), "bin/python3.13t": linkedAgainst("libc.so.6"), "bin/python-x": linkedAgainst("libc.so.6"),
-		"shims/python3": "#!/bin/sh", "train": "#!/usr/bin/env -S python3 -u", "uv": "#!/usr/bin/env -S nice python3", "bare": "python3 x",
+		"bin/python3":         linkedAgainst("libc.so.6"),
+		"bin/python3.13t":     linkedAgainst("libc.so.6"),
+		"bin/python-x":        linkedAgainst("libc.so.6"),
+		"shims/python3":       "#!/bin/sh",
+		"train":               "#!/usr/bin/env -S python3 -u",
+		"uv":                  "#!/usr/bin/env -S nice python3",
+		"bare":                "python3 x",
 		"pyenv/shims/python3": "#!/usr/bin/env bash\n" + `exec "/opt/pyenv" exec "$program" "$@"`,
-		"bin/solver":          linkedAgainst("libmpich.so.12"), "open": linkedAgainst("libmpi.so.40"), "abi": linkedAgainst("libmpi_abi.so.1"),
 
-		"bin/numactl": linkedAgainst("libc.so.6"), "bin/taskset": linkedAgainst("libc.so.6"),
-		"lib/libsolve.so": linkedAgainst("libpetsc.so"), "lib/libpetsc.so": linkedAgainst("libmpi.so.12"),
-		"lib/libloop.so": linkedAgainst("libloop.so"), "loop": linkedWithPath("libloop.so", entryRPath, "lib"),
-		"bin/rpath":   linkedWithPath("libsolve.so", entryRPath, "/absent:$ORIGIN/../lib"),
-		"bin/runpath": linkedWithPath("libpetsc.so", entryRunPath, "${ORIGIN}/../lib"), "indirect": linkedAgainst("libsolve.so"),
+		"bin/solver":  linkedAgainst("libmpich.so.12"),
+		"open":        linkedAgainst("libmpi.so.40"),
+		"abi":         linkedAgainst("libmpi_abi.so.1"),
+		"bin/numactl": linkedAgainst("libc.so.6"),
+		"bin/taskset": linkedAgainst("libc.so.6"),
+
+		"lib/libsolve.so": linkedAgainst("libpetsc.so"),
+		"lib/libpetsc.so": linkedAgainst("libmpi.so.12"),
+		"lib/libloop.so":  linkedAgainst("libloop.so"),
+		"loop":            linkedWithPath("libloop.so", entryRPath, "lib"),
+		"bin/rpath":       linkedWithPath("libsolve.so", entryRPath, "/absent:$ORIGIN/../lib"),
+		"bin/runpath":     linkedWithPath("libpetsc.so", entryRunPath, "${ORIGIN}/../lib"),
+		"indirect":        linkedAgainst("libsolve.so"),
 	} {
 		require.NoError(t, os.MkdirAll(filepath.Dir(dir+"/"+name), 0o700))
 		require.NoError(t, os.WriteFile(dir+"/"+name, []byte(content), 0o700))
