@@ -41,7 +41,7 @@ type Unwritten struct {
 	Data []byte
 }
 
-// MissingGapNote returns the end of GapNote that a log of some size does not end with.
+// MissingGapNote returns the text that must be appended to a log so that it ends with GapNote.
 func MissingGapNote(log io.ReaderAt, size int64) string {
 	last := make([]byte, min(size, int64(len(GapNote))))
 	if _, err := log.ReadAt(last, size-int64(len(last))); err != nil && len(last) > 0 {
@@ -66,7 +66,9 @@ func (g *gap) overflows(more int) bool { return g != nil && len(g.tail)+more > t
 
 func (g *gap) add(p []byte) {
 	if surplus := len(p) - 2*tailBytes; surplus > 0 { // keeps the buffer small
-		g.lost, g.tail, p = g.lost+int64(len(g.tail)+surplus), g.tail[:0], p[surplus:]
+		g.lost += int64(len(g.tail) + surplus)
+		g.tail = g.tail[:0]
+		p = p[surplus:]
 	}
 	g.tail = append(g.tail, p...)
 	g.shorten(tailBytes)
@@ -78,9 +80,11 @@ func (g *gap) shorten(n int) {
 	if surplus <= 0 {
 		return
 	}
-	surplus += max(bytes.IndexByte(g.tail[surplus-1:len(g.tail)-1], '\n'), 0)
+	restOfLine := bytes.IndexByte(g.tail[surplus-1:len(g.tail)-1], '\n')
+	surplus += max(restOfLine, 0)
 	g.lost += int64(surplus)
-	g.tail = g.tail[:copy(g.tail, g.tail[surplus:])]
+	kept := copy(g.tail, g.tail[surplus:])
+	g.tail = g.tail[:kept]
 }
 
 // note returns the line that follows GapNote.
@@ -94,11 +98,11 @@ func (g *gap) note() string {
 
 func (f *rotatingFile) beginGap(err error) {
 	f.gap = &gap{err: err}
-	f.flag(true)
+	f.setGapMode(true)
 }
 
-// flag sets or clears GapMode. No agent reads a log without marks, so that needs none.
-func (f *rotatingFile) flag(on bool) {
+// setGapMode sets or clears GapMode. It skips a log without marks, which no agent reads.
+func (f *rotatingFile) setGapMode(on bool) {
 	if f.file == nil || f.flagged == on || f.times.path == "" || !f.info.Mode().IsRegular() {
 		return
 	}
@@ -115,17 +119,18 @@ func (f *rotatingFile) flag(on bool) {
 // only while the file ends with GapNote, so readers always find the note once.
 func (f *rotatingFile) endGap() {
 	if _, err := f.write([]byte(MissingGapNote(f.file, f.size))); err != nil {
-		f.flag(true) // the file may be new
+		f.setGapMode(true) // the file may be new
 		return
 	}
-	f.flag(false)
+	f.setGapMode(false)
 	f.times.mark()
 	note, tail := f.gap.note(), f.gap.tail
-	switch n, err := f.write(append([]byte(note), tail...)); {
+	n, err := f.write(append([]byte(note), tail...))
+	switch {
 	case err == nil:
 		f.gap = nil
 	case n < len(note):
-		f.flag(true)
+		f.setGapMode(true)
 	default:
 		f.beginGap(err)
 		f.gap.add(tail[n-len(note):])

@@ -69,14 +69,16 @@ func (f *rotatingFile) reopen() error {
 	f.file, f.size, f.flagged = nil, 0, false
 	file, err := openForAppend(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = os.MkdirAll(filepath.Dir(f.path), 0o750); err == nil {
+		err = os.MkdirAll(filepath.Dir(f.path), 0o750)
+		if err == nil {
 			file, err = openForAppend(f.path)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if f.info, err = file.Stat(); err != nil {
+	f.info, err = file.Stat()
+	if err != nil {
 		_ = file.Close()
 		return err
 	}
@@ -108,14 +110,16 @@ func (f *rotatingFile) Write(p []byte) (int, error) {
 	if f.closed {
 		return len(p), nil
 	}
-	due := f.timer == nil && time.Since(f.checked) >= checkInterval || f.isFull(len(p)) || f.gap.overflows(len(p))
+	isStale := f.timer == nil && time.Since(f.checked) >= checkInterval
+	due := isStale || f.isFull(len(p)) || f.gap.overflows(len(p))
 	if due {
 		f.check()
 	}
 	if f.isFull(len(p)) {
 		f.rotate()
 	}
-	if f.append(p); !due {
+	f.append(p)
+	if !due {
 		f.unchecked += int64(len(p))
 	}
 	f.checkLater()
@@ -137,8 +141,9 @@ func (f *rotatingFile) append(p []byte) {
 		f.beginGap(err)
 		p = p[n:]
 	}
-	if f.gap.add(p); f.gap.lost > 0 {
-		f.note(f.gap.err)
+	f.gap.add(p)
+	if f.gap.lost > 0 {
+		f.keepFirstError(f.gap.err)
 	}
 }
 
@@ -152,7 +157,7 @@ func (f *rotatingFile) write(p []byte) (int, error) {
 	return n, err
 }
 
-func (f *rotatingFile) note(err error) {
+func (f *rotatingFile) keepFirstError(err error) {
 	if f.err == nil {
 		f.err = err
 	}
@@ -160,7 +165,7 @@ func (f *rotatingFile) note(err error) {
 
 func (f *rotatingFile) rotate() {
 	if err := os.Rename(f.path, RotatedLog(f.path)); err != nil {
-		f.note(err)
+		f.keepFirstError(err)
 		return
 	}
 	defer f.file.Close()
@@ -170,16 +175,18 @@ func (f *rotatingFile) rotate() {
 	}
 }
 
-// checkLater schedules a check if some output may not have reached the log. The program may write
-// no more.
+// checkLater schedules a check if some output may not have reached the log. The check cannot wait
+// for the next Write, since there may be none.
 func (f *rotatingFile) checkLater() {
-	if f.timer != nil || f.unchecked == 0 && f.gap == nil {
+	needsCheck := f.unchecked != 0 || f.gap != nil
+	if f.timer != nil || !needsCheck {
 		return
 	}
 	f.timer = time.AfterFunc(checkInterval, func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.timer = nil; !f.closed {
+		f.timer = nil
+		if !f.closed {
 			f.check()
 			f.checkLater()
 		}
@@ -204,10 +211,13 @@ func (f *rotatingFile) repair() {
 	if !f.info.Mode().IsRegular() {
 		return
 	}
-	switch now, err := os.Lstat(f.path); {
-	case errors.Is(err, fs.ErrNotExist), err == nil && !os.SameFile(now, f.info) && f.mayTake(now):
+	now, err := os.Lstat(f.path)
+	isSame := err == nil && os.SameFile(now, f.info)
+	isOther := err == nil && !isSame
+	switch {
+	case errors.Is(err, fs.ErrNotExist), isOther && f.mayTake(now):
 		f.replace("deleted or moved", max(f.size-f.unchecked, 0), f.size)
-	case err == nil && os.SameFile(now, f.info) && now.Size() < f.size:
+	case isSame && now.Size() < f.size:
 		_ = os.Remove(f.path) // the note must precede the output that it has got since
 		f.replace("truncated", 0, now.Size())
 	}
@@ -217,7 +227,11 @@ func (f *rotatingFile) repair() {
 // one that logrotate creates. It never continues in the log of a later run.
 func (f *rotatingFile) mayTake(other fs.FileInfo) bool {
 	var own unix.Stat_t
-	if !other.Mode().IsRegular() || unix.Fstat(int(f.file.Fd()), &own) != nil || own.Nlink > 0 && other.Size() > 0 {
+	if !other.Mode().IsRegular() || unix.Fstat(int(f.file.Fd()), &own) != nil {
+		return false
+	}
+	wasRenamed := own.Nlink > 0
+	if wasRenamed && other.Size() > 0 {
 		return false
 	}
 	file, err := os.OpenFile(f.path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
@@ -229,9 +243,11 @@ func (f *rotatingFile) mayTake(other fs.FileInfo) bool {
 }
 
 // replace begins a new file with a note on what happened to the old one. The bytes [from, to) of
-// the old one follow, since no reader may have seen them. Offsets go on, so followers do, too.
+// the old one follow, since readers may have missed them. Offsets keep counting, so a reader that
+// follows the log can continue.
 func (f *rotatingFile) replace(happened string, from, to int64) {
-	old, inGap := f.file, f.gap != nil
+	old := f.file
+	inGap := f.gap != nil
 	defer old.Close()
 	note := fmt.Appendf(nil, "%sthe log is incomplete: it was %s, and earlier output is lost]\n", NotePrefix, happened)
 	if inGap {
@@ -268,7 +284,8 @@ func (f *rotatingFile) Close() error {
 	if f.closed {
 		return f.err
 	}
-	if f.closed = true; f.timer != nil {
+	f.closed = true
+	if f.timer != nil {
 		f.timer.Stop()
 	}
 	if f.size > 0 || f.gap != nil {
@@ -276,7 +293,7 @@ func (f *rotatingFile) Close() error {
 	}
 	var rest []byte
 	if f.gap != nil {
-		f.note(f.gap.err)
+		f.keepFirstError(f.gap.err)
 		if f.times.path == "" {
 			f.overwriteEnd()
 		} else {

@@ -88,6 +88,7 @@ func (c *logCopy) start(report func(why string)) {
 	}
 }
 
+// update calls change with c.mu held, and then wakes all goroutines that wait for a change.
 func (c *logCopy) update(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -109,7 +110,9 @@ func (c *logCopy) Write(p []byte) (int, error) {
 			if len(c.partial) == 0 {
 				c.partial = append(c.partial, c.Tag...)
 			}
-			if c.partial = append(c.partial, line...); line[len(line)-1] == '\n' || len(c.partial) > maxTaggedLine {
+			c.partial = append(c.partial, line...)
+			isComplete := line[len(line)-1] == '\n'
+			if isComplete || len(c.partial) > maxTaggedLine {
 				c.endLine()
 			}
 		}
@@ -152,21 +155,30 @@ func (c *logCopy) drain() {
 	}
 	var output []byte
 	missing := c.write(nil, 0) // a silent program has a file, too
-	for dropped, isLast := 0, false; !isLast; missing += dropped {
+	for isLast := false; !isLast; {
+		var dropped int
 		output, dropped, isLast = c.take(output)
 		for rest := output; len(rest) > 0; {
-			n := len(rest)
-			if n > maxBatch {
-				n = cmp.Or(bytes.LastIndexByte(rest[:maxBatch], '\n')+1, maxBatch)
-			}
-			missing, rest = c.write(rest[:n], missing), rest[n:]
+			n := batchLength(rest)
+			missing = c.write(rest[:n], missing)
+			rest = rest[n:]
 		}
+		missing += dropped
 		if len(output) < maxTaggedLine && !isLast {
 			time.Sleep(time.Millisecond) // else each line of a busy program would cost a call
 		}
 	}
 	c.write(nil, missing)
 	c.finish()
+}
+
+// batchLength returns how much of some output one call writes. It prefers to cut after a line.
+func batchLength(output []byte) int {
+	if len(output) <= maxBatch {
+		return len(output)
+	}
+	wholeLines := bytes.LastIndexByte(output[:maxBatch], '\n') + 1
+	return cmp.Or(wholeLines, maxBatch)
 }
 
 // finish writes the notes that follow the output, and closes the file.
@@ -207,7 +219,8 @@ func (c *logCopy) open(files userpath.FS) (err error) {
 	if _, err := files.Stat(cmp.Or(c.config.WorkingDirectory, "/")); err != nil {
 		return err // creating it would let the next attempt start in an empty directory
 	}
-	if c.file, err = files.Append(c.Path); err != nil {
+	c.file, err = files.Append(c.Path)
+	if err != nil {
 		return err
 	}
 	info, err := files.Stat(c.Path)
@@ -256,13 +269,15 @@ func borrowUmask(mask int) (restore func()) {
 func (c *logCopy) note(text string) error { return c.noteWithTag(c.Tag, text) }
 
 // noteWithTag is note with another tag. An ending has none, since it may stand for many ranks.
-func (c *logCopy) noteWithTag(tag, text string) (err error) {
-	if line := tag + NotePrefix + text + "]\n"; text != "" {
-		if c.midLine {
-			line = "\n" + line
-		}
-		_, err = c.put([]byte(line))
+func (c *logCopy) noteWithTag(tag, text string) error {
+	if text == "" {
+		return nil
 	}
+	line := tag + NotePrefix + text + "]\n"
+	if c.midLine {
+		line = "\n" + line
+	}
+	_, err := c.put([]byte(line))
 	return err
 }
 
@@ -278,14 +293,15 @@ func (c *logCopy) put(p []byte) (unwritten int, _ error) {
 func (c *logCopy) call(f func(userpath.FS) error) {
 	var err error
 	returned := false
-	defer time.AfterFunc(logFileTimeout, func() {
+	watchdog := time.AfterFunc(logFileTimeout, func() {
 		c.update(func() {
 			if !returned {
 				c.hangs = true
 				c.fail(errHangs)
 			}
 		})
-	}).Stop()
+	})
+	defer watchdog.Stop()
 	refused := userpath.As(c.config.User, nil, func(files userpath.FS) { err = f(files) })
 	c.update(func() {
 		returned, c.hangs = true, false
@@ -313,17 +329,20 @@ func (c *logCopy) close(failure, ending string) (hangs bool) {
 		return false
 	}
 	late := false
-	defer time.AfterFunc(logFileDrain, func() { c.update(func() { late = true }) }).Stop()
+	deadline := time.AfterFunc(logFileDrain, func() { c.update(func() { late = true }) })
+	defer deadline.Stop()
 	c.update(func() {
 		c.endLine()
 		c.closing, c.failure = true, failure
 		if !c.NoEnding {
 			c.ending = ending
 		}
-		for c.changed.Broadcast(); !c.done && !c.hangs && !late; {
+		c.changed.Broadcast()
+		for !c.done && !c.hangs && !late {
 			c.changed.Wait()
 		}
-		if hangs = !c.done; hangs {
+		hangs = !c.done
+		if hangs {
 			c.fail(errHangs)
 		}
 	})

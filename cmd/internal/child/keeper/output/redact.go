@@ -10,17 +10,19 @@ const Redacted = "***"
 
 // redactor replaces secrets in a stream. It holds back an end that may be the start of one.
 type redactor struct {
-	to           io.Writer
-	secrets      []string // the longest first
-	starts       [256]bool
-	pending, out []byte
+	to      io.Writer
+	secrets []string  // the longest first
+	starts  [256]bool // the bytes with which a secret begins
+	pending []byte    // input that is held back
+	out     []byte    // a buffer that pass reuses
 }
 
 func newRedactor(to io.Writer, secrets []string) *redactor {
 	r := &redactor{to: to}
 	for _, s := range secrets {
 		if s != "" {
-			r.secrets, r.starts[s[0]] = append(r.secrets, s), true
+			r.secrets = append(r.secrets, s)
+			r.starts[s[0]] = true
 		}
 	}
 	return r
@@ -41,6 +43,8 @@ func (r *redactor) Write(p []byte) (int, error) {
 // flush writes the rest at the end of the stream.
 func (r *redactor) flush() { r.pass(true) }
 
+// pass redacts and writes the pending input. Unless that is final, it stops where the rest may
+// still become a secret.
 func (r *redactor) pass(final bool) {
 	rest, out := r.pending, r.out[:0]
 scan:
@@ -48,18 +52,22 @@ scan:
 		if r.starts[rest[0]] {
 			for _, s := range r.secrets {
 				switch n := min(len(s), len(rest)); {
-				case string(rest[:n]) != s[:n]:
+				case string(rest[:n]) != s[:n]: // no match
 				case n == len(s):
-					rest, out = rest[n:], append(out, Redacted...)
+					out = append(out, Redacted...)
+					rest = rest[n:]
 					continue scan
-				case !final:
+				case !final: // the input ends within the secret
 					break scan
 				}
 			}
 		}
-		rest, out = rest[1:], append(out, rest[0])
+		out = append(out, rest[0])
+		rest = rest[1:]
 	}
-	if r.pending, r.out = append(r.pending[:0], rest...), out; len(out) > 0 {
+	r.pending = append(r.pending[:0], rest...)
+	r.out = out
+	if len(out) > 0 {
 		_, _ = r.to.Write(out) // a log takes everything
 	}
 }

@@ -37,11 +37,14 @@ type times struct {
 
 // mark notes the time of a write that is about to happen.
 func (t *times) mark() {
-	now, first := time.Now(), t.last.IsZero()
-	if t.path == "" || now.Sub(t.last) < markInterval || t.limit > 0 && t.size >= max(t.limit, minTimesBytes) {
+	now := time.Now()
+	isFull := t.limit > 0 && t.size >= max(t.limit, minTimesBytes)
+	if t.path == "" || isFull || now.Sub(t.last) < markInterval {
 		return
 	}
-	if t.add(now); !first {
+	isFirst := t.last.IsZero()
+	t.add(now)
+	if !isFirst { // The first mark waits in memory, so that a start creates no file.
 		t.flush()
 	}
 }
@@ -60,10 +63,12 @@ func (t *times) flush() {
 		t.file, _ = os.OpenFile(t.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o640)
 	}
 	if _, err := t.file.WriteAt(t.pending, t.size); err != nil {
-		t.pending = t.pending[:min(len(t.pending), MarkBytes)] // it may be the first
+		// Only the oldest mark is kept for a retry, since it may be that of the log's first byte.
+		t.pending = t.pending[:min(len(t.pending), MarkBytes)]
 		return
 	}
-	t.size, t.pending = t.size+int64(len(t.pending)), t.pending[:0]
+	t.size += int64(len(t.pending))
+	t.pending = t.pending[:0]
 }
 
 // rotate renames the file, and begins a new one.
@@ -80,6 +85,7 @@ func (t *times) rotate(older string) {
 // restart begins the marks of a new log. The next flush replaces the file.
 func (t *times) restart() {
 	_ = t.file.Close()
-	t.file, t.size, t.pending = nil, 0, t.pending[:0]
+	t.file, t.size = nil, 0
+	t.pending = t.pending[:0]
 	t.add(time.Now())
 }

@@ -40,7 +40,10 @@ func Open(c Config) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{secrets: c.Secrets, log: log, logCopy: newLogCopy(c.LogFile, c), stderrCopy: newLogCopy(c.StderrFile, c)}, nil
+	return &Writer{
+		secrets: c.Secrets, log: log,
+		logCopy: newLogCopy(c.LogFile, c), stderrCopy: newLogCopy(c.StderrFile, c),
+	}, nil
 }
 
 // Copy writes all that it reads from the program, and returns at the end of that.

@@ -27,11 +27,17 @@ type budget struct {
 
 func newBudget() budget { return budget{began: time.Now(), cpu: ownCPUTime()} }
 
-// allows reports whether the search may go on: until limit, and beyond it until the keeper has run
-// for a part of that time.
+// allows reports whether the search may go on. With a limit of 2 s it may take 2 s, or up to 8 s
+// while it has had less than 0.5 s of processor time.
 func (b *budget) allows(limit time.Duration) bool {
 	passed := time.Since(b.began)
-	return !b.spent && (passed < limit || passed < limit*maxStretch && ownCPUTime()-b.cpu < limit/maxStretch)
+	switch {
+	case b.spent:
+		return false
+	case passed < limit:
+		return true
+	}
+	return passed < limit*maxStretch && ownCPUTime()-b.cpu < limit/maxStretch
 }
 
 // lock takes the lock of a file. A wait for other keepers is never stretched, and ends the search

@@ -44,44 +44,63 @@ type candidate struct {
 
 // chooseSample returns false if the file has no pages. It avoids holes, which mapping would fill.
 func (f *candidate) chooseSample() bool {
-	page, end := int64(os.Getpagesize()), f.Size
-	if f.Blocks*512 < f.Size { // else there are none, although the pages of fallocate look like holes
+	const blockBytes = 512
+	page := int64(os.Getpagesize())
+	end := f.Size
+	hasHoles := f.Blocks*blockBytes < f.Size // SEEK_HOLE alone would also report the pages of fallocate
+	if hasHoles {
 		f.offset, _ = unix.Seek(f.fd, 0, unix.SEEK_DATA)
 		end, _ = unix.Seek(f.fd, f.offset, unix.SEEK_HOLE)
 	}
-	f.length = min((end-f.offset+page-1)/page, statBatch) * page
+	pages := (end - f.offset + page - 1) / page
+	f.length = min(pages, statBatch) * page
 	return f.offset >= 0 && f.length > 0
 }
 
 // charged returns the files whose samples the group pays for.
 func (s *search) charged(files []*candidate) []*candidate {
-	if len(files) == 0 || runtime.NumCPU() > fewCPUs && s.counters()["shmem"] == 0 {
+	if len(files) == 0 {
 		return nil
 	}
-	slices.SortFunc(files, func(a, b *candidate) int { return cmp.Compare(b.Blocks, a.Blocks) }) // time may run out
+	if runtime.NumCPU() > fewCPUs && s.counters()["shmem"] == 0 {
+		return nil
+	}
+	// The largest files come first, since time may run out.
+	slices.SortFunc(files, func(a, b *candidate) int { return cmp.Compare(b.Blocks, a.Blocks) })
 	if !s.budget.lock(int(s.turn.Fd())) {
 		return nil
 	}
 	defer func() { _ = unix.Flock(int(s.turn.Fd()), unix.LOCK_UN) }()
-	return s.bisect(s.bisect(files, 1, searchTimeout), chargeProofs, proofTimeout)
+	likely := s.bisect(files, 1, searchTimeout)
+	return s.bisect(likely, chargeProofs, proofTimeout)
 }
 
-// bisect measures many files at once, since mostly all or none are the run's.
+// bisect returns the files that a counter follows in the needed number of measurements in a row.
+// Mostly all or none are the run's, so it measures them together, and halves them only in doubt.
 func (s *search) bisect(files []*candidate, needed int, limit time.Duration) []*candidate {
-	for proofs, misses, doubts := 0, 0, 0; len(files) > 0 && doubts < chargeDoubts && s.budget.allows(limit); {
-		switch all, none := s.measure(files); {
-		case none: // also if another reader of the counters has just used up the changes that force an update
-			if proofs, misses = 0, misses+1; misses == chargeProofs {
+	var proofs, misses, doubts int
+	for len(files) > 0 && doubts < chargeDoubts && s.budget.allows(limit) {
+		all, none := s.measure(files)
+		switch {
+		case none:
+			// One miss proves nothing: another reader may have used up the changes that force an update.
+			proofs = 0
+			misses++
+			if misses == chargeProofs {
 				return nil
 			}
 		case all:
-			if proofs, misses = proofs+1, 0; proofs == needed {
+			misses = 0
+			proofs++
+			if proofs == needed {
 				return files
 			}
 		case len(files) > 1:
-			return slices.Concat(s.bisect(files[:len(files)/2], needed, limit), s.bisect(files[len(files)/2:], needed, limit))
+			half := len(files) / 2
+			return slices.Concat(s.bisect(files[:half], needed, limit), s.bisect(files[half:], needed, limit))
 		default: // other processes map and unmap the libraries that the run has read
-			proofs, doubts = 0, doubts+1
+			proofs = 0
+			doubts++
 		}
 	}
 	return nil
@@ -93,11 +112,15 @@ func (s *search) measure(files []*candidate) (all, none bool) {
 	for _, f := range files {
 		total += f.length
 	}
+	maxLag := int64((runtime.NumCPU() + 1) * statBatch * os.Getpagesize())
 	read := func(mapped []*candidate) map[string]int64 {
-		for lag := int64((runtime.NumCPU() + 1) * statBatch * os.Getpagesize()); lag > 0; lag -= 2 * total {
-			mapSamples(files)() // enough changes make the kernel update its counters
+		// Enough changes make the kernel update its counters. Mapping and unmapping both count.
+		for lag := maxLag; lag > 0; lag -= 2 * total {
+			unmap := mapSamples(files)
+			unmap()
 		}
-		defer mapSamples(mapped)()
+		unmap := mapSamples(mapped)
+		defer unmap()
 		return s.counters()
 	}
 	before, during, after := read(nil), read(files), read(nil)
@@ -109,7 +132,8 @@ func (s *search) measure(files []*candidate) (all, none bool) {
 func mapSamples(files []*candidate) (unmap func()) {
 	var samples [][]byte
 	for _, f := range files {
-		if b, err := unix.Mmap(f.fd, f.offset, int(f.length), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE); err == nil {
+		b, err := unix.Mmap(f.fd, f.offset, int(f.length), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE)
+		if err == nil {
 			_ = unix.Mlock(b) // RLIMIT_MEMLOCK may forbid it
 			samples = append(samples, b)
 		}

@@ -20,12 +20,14 @@ func Remove(list string) {
 	if err != nil {
 		return
 	}
-	top, _ := os.Open(mountPoint) // else no file can be opened
+	top, _ := os.Open(mountPoint) // after an error, each removal below fails
 	defer top.Close()
 	text, _ := os.ReadFile(list)
-	var dirs []func() // a later run may have added files to them
+	var retries []func() // for directories, since the files of a later run follow them in the list
 	for line := range strings.Lines(string(text)) {
-		owner, inode, path := &syscall.Credential{}, uint64(0), ""
+		owner := &syscall.Credential{}
+		var inode uint64
+		var path string
 		if _, err := fmt.Sscanf(line, listLine, &owner.Uid, &owner.Gid, &inode, &path); err != nil {
 			continue
 		}
@@ -35,11 +37,12 @@ func Remove(list string) {
 		remove := func() {
 			_ = userpath.As(owner, nil, func(userpath.FS) { err = removeUnused(top, path, inode, listed.Mtim) })
 		}
-		if remove(); err == unix.ENOTEMPTY {
-			dirs = append(dirs, remove)
+		remove()
+		if err == unix.ENOTEMPTY {
+			retries = append(retries, remove)
 		}
 	}
-	for _, remove := range dirs {
+	for _, remove := range retries {
 		remove()
 	}
 }

@@ -64,8 +64,8 @@ func Watch(list, group string, user *syscall.Credential) (note func()) {
 	}
 }
 
-// markStart relies on tmpfs to number its inodes in order. It has no time of birth before Linux
-// 5.18.
+// markStart creates a file, so that later files can be recognized by their greater inode numbers.
+// tmpfs assigns those in order, and has no time of birth before Linux 5.18.
 func (s *search) markStart() error {
 	fd, err := unix.Open(mountPoint, unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -82,7 +82,8 @@ func (s *search) isNew(f *unix.Stat_t) bool {
 }
 
 func (s *search) note(list string, user *syscall.Credential) {
-	s.turn, _ = os.OpenFile(filepath.Join(filepath.Dir(list), fmt.Sprint("turn-", s.uid)), os.O_RDONLY|os.O_CREATE, 0o600)
+	turnPath := filepath.Join(filepath.Dir(list), fmt.Sprint("turn-", s.uid))
+	s.turn, _ = os.OpenFile(turnPath, os.O_RDONLY|os.O_CREATE, 0o600)
 	defer s.turn.Close()
 	s.stat, _ = os.Open(filepath.Join(s.group, "memory.stat")) // without either, no file is found
 	defer s.stat.Close()
@@ -165,7 +166,8 @@ func (s *search) appendIfNew(files []*candidate, dir *os.File, path string) []*c
 	if err != nil {
 		return files
 	}
-	if f := (&candidate{fd: fd, path: path}); unix.Fstat(fd, &f.Stat_t) == nil && s.isNew(&f.Stat_t) && f.chooseSample() {
+	f := &candidate{fd: fd, path: path}
+	if unix.Fstat(fd, &f.Stat_t) == nil && s.isNew(&f.Stat_t) && f.chooseSample() {
 		return append(files, f)
 	}
 	_ = unix.Close(fd)
