@@ -14,9 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A command that runs beside a program needs its Spec. That has secrets, so no file has it: an
-// agent that has adopted a keeper gets it from there, through a FIFO of its own. A long message on
-// the FIFO of the news could be cut off, and the next agent would take that for the keeper's death.
+// A guest is a command that runs beside a program, so it needs the program's Spec. No file stores
+// the Spec, since it contains secrets. An agent that has adopted a keeper requests it from that
+// keeper, through a separate FIFO. A long message on the FIFO of the news could be cut off, and the
+// next agent would take that for the keeper's death.
 
 // specTimeout is how long a keeper has to send its Spec.
 const specTimeout = 5 * time.Second
@@ -52,7 +53,7 @@ func Inherit(news, control *os.File, mark string) *Program {
 	return p
 }
 
-// WaitOn is Wait with a reader of all news of a guest, also those that earlier agents have read.
+// WaitOn is Wait for a guest. news must have all its lines, also those that earlier agents read.
 func (p *Program) WaitOn(news io.Reader) (Status, error) { return p.wait(news, nil) }
 
 // Spec returns what the keeper runs. The caller must not change its lists.
@@ -77,14 +78,15 @@ func (p *Program) requestSpec() (*Spec, error) {
 		return nil, fmt.Errorf("make a FIFO for its keeper: %w", err)
 	}
 	defer os.Remove(path)
-	fifo, err := os.OpenFile(path, os.O_RDWR, 0) // so that it waits for nobody
+	fifo, err := os.OpenFile(path, os.O_RDWR, 0) // O_RDONLY would block until the keeper opens it
 	if err != nil {
 		return nil, err
 	}
 	defer fifo.Close()
 	p.order(order{SendSpec: true})
 	spec := &Spec{}
-	if err = fifo.SetReadDeadline(time.Now().Add(specTimeout)); err == nil {
+	err = fifo.SetReadDeadline(time.Now().Add(specTimeout))
+	if err == nil {
 		err = json.NewDecoder(fifo).Decode(spec)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {

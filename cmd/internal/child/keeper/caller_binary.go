@@ -39,8 +39,9 @@ var smallKeeper = sync.OnceValue(func() string {
 		return ""
 	}
 	defer file.Close()
-	// The number must not be among those that a keeper gets. Nothing closes it.
-	high, err := unix.FcntlInt(file.Fd(), unix.F_DUPFD_CLOEXEC, 100)
+	// The descriptor stays open for good. It must not collide with those that a keeper inherits.
+	const lowestFD = 100
+	high, err := unix.FcntlInt(file.Fd(), unix.F_DUPFD_CLOEXEC, lowestFD)
 	if err != nil {
 		return ""
 	}

@@ -101,7 +101,8 @@ func (f Family) Sockets() (inodes map[uint64]bool, hidden []uint32) {
 	return inodes, hidden
 }
 
-// addSockets follows no link, since a file of the process may be on a dead mount.
+// addSockets adds the sockets of a process to inodes, and reports whether it may list them. It
+// follows no link, since a file of the process may be on a dead mount.
 func addSockets(inodes map[uint64]bool, pid int) (allowed bool) {
 	dir := fmt.Sprintf("/proc/%d/fd/", pid)
 	links, err := os.ReadDir(dir)

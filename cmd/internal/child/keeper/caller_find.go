@@ -31,8 +31,8 @@ type Found struct {
 	// Dir is its Spec.Dir if this process can reach that. RemovedDir is the path if it was removed.
 	Dir, RemovedDir string
 
-	link string // in /proc, to news
-	news fs.FileInfo
+	news fs.FileInfo // the FIFO to which the keeper writes its statuses
+	link string      // the keeper's descriptor of that FIFO, as a path in /proc
 }
 
 // Find returns the keepers of this user that have a program and a Spec.Dir, except those of some
@@ -46,7 +46,8 @@ func Find(except []*Program) (all []Found) {
 	}
 	for _, pid := range ownKeepers() {
 		found, ok := inspect(pid)
-		if ok && !slices.ContainsFunc(known, func(news fs.FileInfo) bool { return os.SameFile(news, found.news) }) {
+		isSame := func(news fs.FileInfo) bool { return os.SameFile(news, found.news) }
+		if ok && !slices.ContainsFunc(known, isSame) {
 			all = append(all, found)
 		}
 	}
@@ -85,8 +86,8 @@ func ownKeepers() (pids []int) {
 	return pids
 }
 
-// isOwnKeeper also compares the real user, since anyone can start a set-user-ID program under any
-// name.
+// isOwnKeeper reports whether a process is a keeper of this user. It also compares the real user,
+// since anyone can start a set-user-ID program under any name.
 func isOwnKeeper(pid int) bool {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	return bytes.HasPrefix(status, []byte("Name:\trank-keeper\n")) &&
@@ -99,8 +100,11 @@ func inspect(pid int) (f Found, ok bool) {
 	for link, target := range openFiles(pid) {
 		path, removed := strings.CutSuffix(target, removedSuffix)
 		info, err := statWritten(link)
+		isOwnFile := err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+		if !isOwnFile {
+			continue
+		}
 		switch {
-		case err != nil || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid():
 		case path == "/memfd:"+ownerFileName && info.Mode().IsRegular():
 			f.Claim = readOwner(link)
 		case filepath.Base(path) == newsFile && info.Mode().Type() == fs.ModeNamedPipe:
@@ -117,7 +121,8 @@ func inspect(pid int) (f Found, ok bool) {
 
 // openFiles returns the paths of the files that a process has open, by their links in /proc.
 func openFiles(pid int) map[string]string {
-	dir, files := fmt.Sprintf("/proc/%d/fd/", pid), map[string]string{}
+	dir := fmt.Sprintf("/proc/%d/fd/", pid)
+	files := map[string]string{}
 	links, _ := os.ReadDir(dir)
 	for _, link := range links {
 		if target, err := os.Readlink(dir + link.Name()); err == nil {
@@ -127,6 +132,7 @@ func openFiles(pid int) map[string]string {
 	return files
 }
 
+// readOwner returns the Spec.Claim behind a link in /proc/PID/fd; empty after an error.
 func readOwner(link string) string {
 	file, err := os.OpenFile(link, os.O_RDONLY|unix.O_NONBLOCK, 0) // the number may be a FIFO's by now
 	if err != nil {

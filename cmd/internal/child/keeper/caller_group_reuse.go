@@ -18,18 +18,24 @@ const (
 )
 
 // returnGroup returns a group that the keeper has left, if another run may have it. Otherwise it
-// removes the group. An earlier agent may have sent a guest.
+// removes the group. That of an adopted keeper is never reused: an earlier agent may have started a
+// guest in it.
 func (p *Program) returnGroup(left *Group) *Group {
-	if left == nil || p.starter != nil && p.groupState.CompareAndSwap(groupOpen, groupReturned) {
+	if left == nil {
+		return nil
+	}
+	isAdopted := p.starter == nil
+	if !isAdopted && p.groupState.CompareAndSwap(groupOpen, groupReturned) {
 		return left
 	}
 	left.Remove()
 	return nil
 }
 
-// admitGuest fails if the group may belong to another run.
+// admitGuest excludes the group from reuse. It fails if another run may have the group already.
 func (p *Program) admitGuest() error {
-	if p.groupState.CompareAndSwap(groupOpen, groupHasGuest); p.groupState.Load() == groupReturned {
+	p.groupState.CompareAndSwap(groupOpen, groupHasGuest)
+	if p.groupState.Load() == groupReturned {
 		return errors.New("it has ended")
 	}
 	return nil

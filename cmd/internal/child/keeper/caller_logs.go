@@ -30,5 +30,5 @@ func TimesOf(log string) string { return output.TimesOf(log) }
 // IsWritten reports whether a keeper has a log open.
 func IsWritten(log *os.File) bool { return output.IsWritten(log) }
 
-// MissingGapNote returns the end of GapNote that a log of some size does not end with.
+// MissingGapNote returns the text that must be appended to a log so that it ends with GapNote.
 func MissingGapNote(log io.ReaderAt, size int64) string { return output.MissingGapNote(log, size) }

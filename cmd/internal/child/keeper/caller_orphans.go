@@ -54,7 +54,9 @@ func hasVariable(e proc.Entry, variable string) bool {
 // sessionOf returns the session of a killed keeper, or none. Another process gets that id sooner or
 // later, so only a witness of the keeper's death can rely on it.
 func sessionOf(keeper int, witness bool) []int {
-	if e, exists := proc.ReadEntry(strconv.Itoa(keeper)); !witness || keeper == 0 || exists && !e.Exiting {
+	e, exists := proc.ReadEntry(strconv.Itoa(keeper))
+	idIsInUse := exists && !e.Exiting
+	if !witness || keeper == 0 || idIsInUse {
 		return nil
 	}
 	return []int{keeper}
@@ -64,36 +66,48 @@ func sessionOf(keeper int, witness bool) []int {
 type orphans struct {
 	mark     string
 	sessions []int
-	born     map[int]uint64 // of those found so far: a process that is ending shows no environment
+	// born has the Entry.Born of each process found so far. One that is ending shows no environment.
+	born map[int]uint64
 }
 
-// find returns those that have not ended.
+// isMarked reports whether a process belongs to the program, whatever its parent is.
+func (o *orphans) isMarked(e proc.Entry, tag uint64) bool {
+	born, known := o.born[e.PID]
+	wasFound := known && born == e.Born
+	return wasFound || slices.Contains(o.sessions, e.Session) || hasTag(e.PID, tag) || hasVariable(e, o.mark)
+}
+
+// find returns the processes of the program that have not ended. It takes the marked ones first,
+// and then their children and the members of their sessions, until it finds no more.
 func (o *orphans) find() (found []proc.Entry) {
 	rest := slices.DeleteFunc(proc.Table(), func(e proc.Entry) bool { return e.Zombie || e.PID == os.Getpid() })
-	tag, pids := tagOf(o.mark), map[int]bool{}
+	tag := tagOf(o.mark)
+	pids := map[int]bool{}
+	// take moves processes from rest to found, and reports whether there were any.
 	take := func(belongs func(proc.Entry) bool) (more bool) {
 		before := len(found)
 		rest = slices.DeleteFunc(rest, func(e proc.Entry) bool {
 			if !belongs(e) {
 				return false
 			}
-			found, pids[e.PID], o.born[e.PID] = append(found, e), true, e.Born
+			found = append(found, e)
+			pids[e.PID] = true
+			o.born[e.PID] = e.Born
 			return true
 		})
 		return len(found) > before
 	}
-	more := take(func(e proc.Entry) bool {
-		born, known := o.born[e.PID]
-		return known && born == e.Born || slices.Contains(o.sessions, e.Session) || hasTag(e.PID, tag) || hasVariable(e, o.mark)
-	})
+	more := take(func(e proc.Entry) bool { return o.isMarked(e, tag) })
 	// A session counts only through its leader: a person may have copied the variable into a shell.
 	for more {
 		more = take(func(e proc.Entry) bool { return pids[e.Parent] || pids[e.Session] })
 	}
-	// A session may get new processes while its leader is killed. The id of an empty one is free.
+	// The next call searches these sessions too, since they may gain processes while their leaders
+	// are killed. An empty session is dropped, since another process may get its id.
 	var sessions []int
 	for _, e := range found {
-		if (pids[e.Session] || slices.Contains(o.sessions, e.Session)) && !slices.Contains(sessions, e.Session) {
+		isProgramsSession := pids[e.Session] || slices.Contains(o.sessions, e.Session)
+		if isProgramsSession && !slices.Contains(sessions, e.Session) {
 			sessions = append(sessions, e.Session)
 		}
 	}
@@ -107,7 +121,8 @@ func killMarked(mark string, sessions ...int) (left string) {
 	o := orphans{mark: mark, sessions: sessions, born: map[int]uint64{}}
 	began := time.Now()
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
-		if left = proc.KillEach(o.find(), proc.Entry.Kill); left == "" || time.Since(began) >= proc.KillTimeout {
+		left = proc.KillEach(o.find(), proc.Entry.Kill)
+		if left == "" || time.Since(began) >= proc.KillTimeout {
 			return left
 		}
 		time.Sleep(pause)

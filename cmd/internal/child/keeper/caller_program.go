@@ -51,12 +51,12 @@ func (f *Files) Close() {
 
 // Program is an agent's handle on a keeper and its program. Safe for concurrent use.
 type Program struct {
-	mark    string
-	keeper  atomic.Int64 // its process id; 0 before Wait knows it
-	last    Status       // as of the adoption
-	group   *Group       // nil if the program has none of its own
-	news    *os.File
-	control *os.File
+	mark    string        // see Starter.Start
+	keeper  atomic.Int64  // its process id; 0 before Wait knows it
+	last    Status        // as of the adoption
+	group   *Group        // nil if the program has none of its own
+	news    *os.File      // statuses from the keeper
+	control *os.File      // orders to the keeper
 	onPMI   func(PMINews) // may be nil
 	standby atomic.Pointer[StandbyStatus]
 	hangs   atomic.Value // Status.Hangs
@@ -66,12 +66,12 @@ type Program struct {
 
 	groupState atomic.Int32 // see groupOpen
 
-	starter *Starter
+	starter *Starter             // nil if the keeper was adopted
 	lent    atomic.Pointer[idle] // the keeper, while it may return to starter
 
-	dir    string // of an adopted keeper
-	asking sync.Mutex
-	spec   *Spec // nil until an adopted keeper has sent it
+	dir    string     // of an adopted keeper
+	asking sync.Mutex // guards spec
+	spec   *Spec      // nil until an adopted keeper has sent it
 }
 
 // MakeDir creates the files of a Spec.Dir. Start does that, too, and is quicker if they exist.
@@ -96,7 +96,8 @@ func MakeDir(dir string) error {
 // connect makes the pipes, and returns the keeper's ends.
 func (p *Program) connect(dir string) (news, control *os.File, err error) {
 	if dir == "" {
-		if p.news, news, err = os.Pipe(); err != nil {
+		p.news, news, err = os.Pipe()
+		if err != nil {
 			return nil, nil, err
 		}
 		control, p.control, err = os.Pipe()
@@ -105,14 +106,15 @@ func (p *Program) connect(dir string) (news, control *os.File, err error) {
 	if err := MakeDir(dir); err != nil {
 		return nil, nil, err
 	}
-	// Opened for reading and writing, a FIFO waits for nobody.
-	if news, err = openRaw(filepath.Join(dir, newsFile), os.O_RDWR, 0); err != nil {
+	// Opening a FIFO for both reading and writing does not block.
+	news, err = openRaw(filepath.Join(dir, newsFile), os.O_RDWR, 0)
+	if err != nil {
 		return nil, nil, err
 	}
-	if err = unix.Flock(int(news.Fd()), unix.LOCK_EX); err != nil { // the keeper inherits the lock
+	if err := unix.Flock(int(news.Fd()), unix.LOCK_EX); err != nil { // the keeper inherits the lock
 		return nil, nil, err
 	}
-	if err = p.open(dir); err != nil {
+	if err := p.open(dir); err != nil {
 		return nil, nil, err
 	}
 	control, err = openRaw(filepath.Join(dir, controlFile), os.O_RDONLY, 0)
@@ -129,7 +131,8 @@ func Adopt(dir, mark string) (*Program, error) {
 	p.reportOOMKills()
 	alive := isLocked(p.news) // first, since it may write its status and end
 	var err error
-	if p.last, err = readStatus(dir); err == nil && p.last.Keeper == 0 && !alive {
+	p.last, err = readStatus(dir)
+	if err == nil && p.last.Keeper == 0 && !alive {
 		err = errors.New("it was never started")
 	}
 	p.mute.Store(p.last.Keeper == 0)
@@ -146,7 +149,8 @@ func isLocked(fifo *os.File) (locked bool) {
 	if conn, err := fifo.SyscallConn(); err == nil {
 		_ = conn.Control(func(fd uintptr) {
 			locked = unix.Flock(int(fd), unix.LOCK_EX|unix.LOCK_NB) != nil
-			_ = unix.Flock(int(fd), unix.LOCK_UN) // else this lock would pass for a keeper's, also in a child before its exec
+			// Otherwise this lock would look like a keeper's, also while a child has a copy before its exec.
+			_ = unix.Flock(int(fd), unix.LOCK_UN)
 		})
 	}
 	return locked
@@ -157,10 +161,12 @@ func (p *Program) Running() bool { return p.last.Started && !p.last.Ended }
 
 // open opens the agent's ends of the FIFOs in dir.
 func (p *Program) open(dir string) (err error) {
-	if p.news, err = os.OpenFile(filepath.Join(dir, newsFile), os.O_RDONLY|syscall.O_NONBLOCK, 0); err != nil {
+	p.news, err = os.OpenFile(filepath.Join(dir, newsFile), os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
 		return err
 	}
-	if p.control, err = os.OpenFile(filepath.Join(dir, controlFile), os.O_RDWR|syscall.O_NONBLOCK, 0); err != nil {
+	p.control, err = os.OpenFile(filepath.Join(dir, controlFile), os.O_RDWR|syscall.O_NONBLOCK, 0)
+	if err != nil {
 		_ = p.news.Close()
 	}
 	return err
@@ -185,7 +191,8 @@ func (p *Program) Wait(started func()) (Status, error) { return p.wait(p.news, s
 
 // wait follows the statuses of the keeper, until the program or the keeper has ended.
 func (p *Program) wait(from io.Reader, started func()) (Status, error) {
-	witness := p.starter != nil || isLocked(p.news) // the keeper has not died unnoticed
+	// This process witnesses the keeper's death if it has started the keeper, or finds it alive now.
+	witness := p.starter != nil || isLocked(p.news)
 	news := bufio.NewReader(from)
 	s := p.last
 	for {
@@ -263,13 +270,15 @@ func (p *Program) readNews(news *bufio.Reader, s *Status) error {
 		}
 		line := newsLine{Status: *s}
 		line.Hangs = ""
-		line.Standby, line.Group = nil, nil // others read the earlier ones
-		switch {
-		case json.Unmarshal(text, &line) != nil:
-		case line.PMI == nil:
+		line.Standby, line.Group = nil, nil // Unmarshal would overwrite values that others still read
+		if json.Unmarshal(text, &line) != nil {
+			continue
+		}
+		if line.PMI == nil {
 			*s = line.Status
 			return nil
-		case p.onPMI != nil:
+		}
+		if p.onPMI != nil {
 			p.onPMI(*line.PMI)
 		}
 	}
@@ -279,8 +288,8 @@ func (p *Program) readNews(news *bufio.Reader, s *Status) error {
 // count. A reason means that the host wants the end and the cluster does not. It sets
 // Status.HostFault, and becomes the Status.Failure if the program obeys.
 //
-// The program is asked after a moment. If a signal to all processes of the machine reaches it in
-// that time, it does not get another one.
+// The keeper sends the stop signal after broadcastDelay. If a signal to all processes of the
+// machine reaches the program in that time, it does not get another one.
 func (p *Program) Stop(grace time.Duration, reason string) {
 	p.order(order{Stop: true, Grace: max(grace, 0), Delay: broadcastDelay, Reason: reason})
 }
@@ -289,7 +298,7 @@ func (p *Program) Stop(grace time.Duration, reason string) {
 // reason of Stop, it changes no Status.
 func (p *Program) Explain(why string) { p.order(order{Explanation: why}) }
 
-// StopNow is Stop without that moment.
+// StopNow is Stop without a reason, and without the delay before the stop signal.
 func (p *Program) StopNow(grace time.Duration) {
 	p.order(order{Stop: true, Grace: max(grace, 0)})
 }
@@ -307,7 +316,8 @@ func (p *Program) Warn(s syscall.Signal) { p.order(order{Signal: s, Warning: tru
 // reportOOMKills tells the keeper of each kill for want of memory, until Close.
 func (p *Program) reportOOMKills() { oomWatch.add(p, func(news oomNews) { p.order(order{OOM: news}) }) }
 
-// order does not wait: the FIFO has space for more orders than an agent has.
+// order sends an order to the keeper. It does not block, since an agent sends too few orders to
+// fill the FIFO.
 func (p *Program) order(o order) {
 	line, err := json.Marshal(o)
 	if err != nil {
@@ -321,7 +331,8 @@ func (p *Program) order(o order) {
 
 // OnPMI registers f, which Wait calls with each PMINews. An adopted keeper repeats its state.
 func (p *Program) OnPMI(f func(PMINews)) {
-	if p.onPMI = f; p.Running() {
+	p.onPMI = f
+	if p.Running() {
 		p.OrderPMI(PMIOrder{Read: true})
 	}
 }

@@ -22,10 +22,11 @@ type Reader struct {
 	closed bool
 }
 
-// Follow returns at the latest when Close is called. Only one call may be in progress.
+// Follow is userpath.Follow, but returns at the latest when Close is called. Only one call may be
+// in progress.
 func (r *Reader) Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
 	var a readAnswer
-	answer, err := r.ask(Spec{User: user, Read: &ReadRequest{path, most}})
+	answer, err := r.ask(Spec{User: user, Read: &ReadRequest{Path: path, Most: most}})
 	if err == nil {
 		defer answer.Close()
 		err = json.NewDecoder(answer).Decode(&a)
@@ -41,6 +42,7 @@ func (r *Reader) Follow(user *syscall.Credential, path string, most int64) (user
 	return a.Written, err
 }
 
+// ask sends a request to the keeper, which it starts if necessary. It returns the answer's pipe.
 func (r *Reader) ask(spec Spec) (answer *os.File, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,12 +57,15 @@ func (r *Reader) ask(spec Spec) (answer *os.File, err error) {
 		return nil, err
 	}
 	var theirs *os.File
-	if r.answer, theirs, err = os.Pipe(); err != nil {
+	r.answer, theirs, err = os.Pipe()
+	if err != nil {
 		return nil, err
 	}
 	defer theirs.Close()
-	if err = r.keeper.run(text, []*os.File{theirs}); err != nil {
-		_, _ = r.keeper.socket.Close(), r.answer.Close()
+	err = r.keeper.run(text, []*os.File{theirs})
+	if err != nil {
+		_ = r.keeper.socket.Close()
+		_ = r.answer.Close()
 		r.keeper = nil
 	}
 	return r.answer, err
@@ -70,7 +75,8 @@ func (r *Reader) ask(spec Spec) (answer *os.File, err error) {
 func (r *Reader) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed = true; r.keeper != nil {
+	r.closed = true
+	if r.keeper != nil {
 		_ = r.keeper.socket.Close()
 	}
 	_ = r.answer.Close()

@@ -13,20 +13,26 @@ import (
 // That is cheaper than new files. The directory may have one regular file of the caller, which must
 // give it a new name before the next Start.
 func ResetDir(dir, callersFile string) bool {
-	const files = 4
+	const files = 4 // newsFile, controlFile, statusFile and callersFile
 	opened, err := openRaw(dir, unix.O_DIRECTORY, 0)
 	if err != nil {
 		return false
 	}
 	defer opened.Close()
 	entries, err := opened.ReadDir(files + 1) // the program may have left millions
-	isPlain := func(e os.DirEntry) bool {
-		if name := e.Name(); name == newsFile || name == controlFile {
-			return isUnusedFIFO(filepath.Join(dir, name))
-		}
-		return e.Type().IsRegular() && (e.Name() == statusFile || e.Name() == callersFile)
+	if err != nil || len(entries) != files {
+		return false
 	}
-	if err != nil || len(entries) != files || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !isPlain(e) }) {
+	preventsReuse := func(e os.DirEntry) bool {
+		switch e.Name() {
+		case newsFile, controlFile:
+			return !isUnusedFIFO(filepath.Join(dir, e.Name()))
+		case statusFile, callersFile:
+			return !e.Type().IsRegular()
+		}
+		return true
+	}
+	if slices.ContainsFunc(entries, preventsReuse) {
 		return false
 	}
 	status, err := openRaw(filepath.Join(dir, statusFile), os.O_WRONLY, 0)

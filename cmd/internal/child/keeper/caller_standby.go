@@ -48,14 +48,16 @@ func (p *Program) Journal() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info, err := file.Stat(); err != nil || info.Size() == 0 || !isJournal(fmt.Sprint("/proc/self/fd/", file.Fd())) {
+	// The name is checked again, since the keeper may have reused the descriptor before the open.
+	info, err := file.Stat()
+	if err != nil || info.Size() == 0 || !isJournal(fmt.Sprint("/proc/self/fd/", file.Fd())) {
 		return nil, errors.Join(err, file.Close())
 	}
 	return file, nil
 }
 
 // Park starts a second process of the program, with its Journal. That gets a mark and a group of
-// its own, and lacks the variables with some names. The hook may be newer than the program's.
+// its own, and lacks the variables that withheld names. The hook may be newer than the program's.
 func (p *Program) Park(journal *os.File, hook []byte, mark string, group *Group, withheld []string) (*Parked, error) {
 	rank, err := p.Spec()
 	if err != nil {
@@ -66,9 +68,13 @@ func (p *Program) Park(journal *os.File, hook []byte, mark string, group *Group,
 		return v == p.mark || name == errorFileVariable || slices.Contains(withheld, name)
 	})
 	text, err := encodeSpec(Spec{
-		Program: rank.Program, Args: rank.Args, Env: append(env, mark), WorkingDirectory: rank.WorkingDirectory, User: rank.User,
-		Group: group, TimerSlack: rank.TimerSlack, Tag: tagOf(mark), Standby: &Standby{Hook: hook, Beside: &p.Standby().Stamp},
-		Ulimits: rank.Ulimits, Container: rank.Container,
+		Program: rank.Program, Args: rank.Args, WorkingDirectory: rank.WorkingDirectory,
+		User: rank.User, Ulimits: rank.Ulimits, TimerSlack: rank.TimerSlack, Container: rank.Container,
+
+		Env:     append(env, mark), // the keeper expects the mark last
+		Tag:     tagOf(mark),
+		Group:   group,
+		Standby: &Standby{Hook: hook, Beside: &p.Standby().Stamp},
 	})
 	if err != nil {
 		return nil, err
@@ -100,7 +106,7 @@ func (p *Parked) follow(news *os.File) {
 	}
 }
 
-// Status returns the latest one.
+// Status returns the latest status of the process.
 func (p *Parked) Status() ParkedStatus { return *p.status.Load() }
 
 // Memory returns the Usage.Memory of the process and its descendants.
@@ -123,7 +129,7 @@ func (p *Parked) Discard() {
 // program anew if the process cannot become it. spec must have a Standby.
 func (s *Starter) Wake(p *Parked, spec Spec, mark string, files *Files) (*Program, error) {
 	standby := *spec.Standby
-	standby.Cold = Gone // the keeper knows better, unless it was killed
+	standby.Cold = Gone // only applies if the parked keeper was killed, and another one gets the Spec
 	spec.Standby, spec.Group = &standby, p.group
 	program, err := s.start(p.keeper, spec, mark, files)
 	if err != nil {

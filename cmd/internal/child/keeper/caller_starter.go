@@ -84,7 +84,9 @@ func (s *Starter) Quiet() bool {
 func (s *Starter) Release() {
 	s.mu.Lock()
 	ready := s.ready
-	s.ready, s.used, s.reuse = nil, time.Now(), false
+	s.ready = nil
+	s.used = time.Now()
+	s.reuse = false
 	s.mu.Unlock()
 	for _, k := range ready {
 		_ = k.socket.Close()
@@ -123,7 +125,8 @@ func (s *Starter) takeBack(k *idle) {
 		_ = k.socket.Close()
 		return
 	}
-	s.ready, s.used = append(s.ready, k), time.Now()
+	s.ready = append(s.ready, k)
+	s.used = time.Now()
 }
 
 // Start starts the program of spec below a keeper. mark is a variable of spec.Env that no other
@@ -132,8 +135,9 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (*Program, error) 
 	return s.start(nil, spec, mark, files)
 }
 
-// start tries the keeper first before any other, unless that is nil.
-func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *Program, err error) {
+// start sends a Spec to the first keeper that accepts it. It tries the keeper of a parked process,
+// then those that are ready, and last a new one. parkedKeeper may be nil.
+func (s *Starter) start(parkedKeeper *idle, spec Spec, mark string, files *Files) (_ *Program, err error) {
 	if files != nil {
 		defer files.Close()
 		spec.Terminal = files.StdoutReader == nil
@@ -162,8 +166,8 @@ func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *P
 		return nil, err
 	}
 	passed := append([]*os.File{news, control}, files.all()...)
-	if first != nil {
-		if err := p.sendTo(first, text, passed); err == nil {
+	if parkedKeeper != nil {
+		if err := p.sendTo(parkedKeeper, text, passed); err == nil {
 			return p, nil
 		}
 	}
@@ -201,22 +205,27 @@ func newIdle() (*idle, error) {
 	}
 	ours, theirs := os.NewFile(uintptr(pair[0]), "keeper"), os.NewFile(uintptr(pair[1]), "agent")
 	defer theirs.Close()
-	smallPages(1)
+	disableHugePages()
 	runtime.LockOSThread() // the keeper inherits the slack of this thread
 	defer runtime.UnlockOSThread()
 	defer setTimerSlack(timerSlack())
 	setTimerSlack(keeperSlack)
 	for _, path := range executables() {
 		keeper := &exec.Cmd{
+			Path: path,
 			// Its name is not muster, so that `pkill muster` reaches agents alone.
-			Path: path, Args: []string{"rank-keeper", "keep"}, Env: keeperEnvironment(), ExtraFiles: []*os.File{theirs},
-			SysProcAttr: &syscall.SysProcAttr{Setsid: true}, Stderr: os.Stderr,
+			Args:        []string{"rank-keeper", "keep"},
+			Env:         keeperEnvironment(),
+			Stderr:      os.Stderr,
+			ExtraFiles:  []*os.File{theirs}, // becomes specFD
+			SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 		}
-		if err = keeper.Start(); err == nil {
+		err = keeper.Start()
+		if err == nil {
 			k := &idle{socket: ours, ended: make(chan struct{})}
 			go func() {
 				defer close(k.ended)
-				_ = keeper.Wait() // the news say how it went
+				_ = keeper.Wait() // Program.Wait reports the result
 			}()
 			return k, nil
 		}
@@ -249,8 +258,8 @@ func (k *idle) run(spec []byte, files []*os.File) error {
 	return err
 }
 
-// keeperEnvironment is little, since each keeper holds it in memory for as long as its program
-// runs.
+// keeperEnvironment returns the variables of a keeper. They are few, since each keeper holds them
+// in memory for as long as its program runs.
 func keeperEnvironment() []string {
 	env := []string{"GOMAXPROCS=2"}
 	for _, name := range []string{"GORACE", "GOCOVERDIR"} { // of tests

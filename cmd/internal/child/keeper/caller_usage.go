@@ -17,11 +17,16 @@ func usageOf(g *Group, keeper int) Usage {
 		used, _ := g.MemoryUsage()
 		return Usage{Memory: used, CPU: g.CPUTime()}
 	}
+	if keeper == 0 {
+		return Usage{}
+	}
+	const withChildren = true
 	var sum Usage
-	if keeper != 0 {
-		for all := proc.ChildrenOf(keeper); len(all) > 0; all = append(all[1:], proc.ChildrenOf(all[0].PID)...) {
-			sum.Memory, sum.CPU = sum.Memory+proc.MemoryOf(all[0].PID), sum.CPU+proc.ProcessorTime(all[0].PID, true)
-		}
+	for queue := proc.ChildrenOf(keeper); len(queue) > 0; {
+		pid := queue[0].PID
+		sum.Memory += proc.MemoryOf(pid)
+		sum.CPU += proc.ProcessorTime(pid, withChildren)
+		queue = append(queue[1:], proc.ChildrenOf(pid)...)
 	}
 	return sum
 }
@@ -32,16 +37,21 @@ func MemoryLimit() (bytes uint64, limited bool) { return leastLimit(memoryGroup(
 // MemoryIsShort reports whether less than a twentieth of the memory is left, on the machine or in a
 // control group of this process.
 func MemoryIsShort() bool {
-	total, _ := readCounter("/proc/meminfo", "MemTotal:")
-	if available, known := readCounter("/proc/meminfo", "MemAvailable:"); known && available < total/20 {
+	totalKiB, _ := readCounter("/proc/meminfo", "MemTotal:")
+	availableKiB, known := readCounter("/proc/meminfo", "MemAvailable:")
+	if known && availableKiB < totalKiB/20 {
 		return true
 	}
 	for dir := memoryGroup(); strings.HasPrefix(dir, cgroups); dir = filepath.Dir(dir) {
-		unified := cgroupfs.ReadNumber(dir, "memory.max")
-		if limit := max(unified, cgroupfs.ReadNumber(dir, "memory.limit_in_bytes")); limit > 0 && limit>>10 < total {
-			if used, _ := (&Group{Unified: unified > 0, Memory: dir}).MemoryUsage(); used > limit-limit/20 {
-				return true
-			}
+		unifiedLimit := cgroupfs.ReadNumber(dir, "memory.max")
+		limit := max(unifiedLimit, cgroupfs.ReadNumber(dir, "memory.limit_in_bytes"))
+		isLimited := limit > 0 && limit>>10 < totalKiB
+		if !isLimited {
+			continue
+		}
+		group := Group{Unified: unifiedLimit > 0, Memory: dir}
+		if used, _ := group.MemoryUsage(); used > limit-limit/20 {
+			return true
 		}
 	}
 	return false

@@ -27,6 +27,17 @@
 // Each rank pays for the memory of its keeper. So this package and those below it import only the
 // standard library, x/sys and the small packages of sys. cmd/keeper is its main.
 //
+// # Words
+//
+//	news     the pipe with the keeper's statuses
+//	control  the pipe with the agent's orders
+//	guest    a command that runs in the control group of another program, below a keeper of its own
+//	mark     a variable that only one program has, by which the agent finds its orphans
+//	tag      a hash of the mark, which processes inherit even if they clear their variables
+//	claim    a text that shows other agents whose program a keeper runs
+//	breach   a run has reached its limit on memory or processes
+//	parked   a second process of a program, which waits to become its next run
+//
 // # Sides
 //
 // The package is two programs. The name of a file begins with the side on which its code runs:

@@ -33,7 +33,8 @@ func newErrorFile(s Spec) (errorFile, error) {
 	if err != nil {
 		return errorFile{}, err
 	}
-	return errorFile{path: fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), file: os.NewFile(uintptr(fd), "error")}, nil
+	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)
+	return errorFile{path: path, file: os.NewFile(uintptr(fd), "error")}, nil
 }
 
 func (e errorFile) variable() string {
@@ -59,12 +60,13 @@ func (e errorFile) message(secrets []string, failed bool) (text string, hangs bo
 	case err == nil:
 		text = parseException(file.End)
 	case failed && e.path != "" && !errors.Is(err, fs.ErrNotExist):
-		text = fmt.Sprintf(UnreadError+"%s: %v", userpath.Describe(e.path, func(target string) string {
+		redact := func(target string) string {
 			for _, secret := range secrets {
 				target = strings.ReplaceAll(target, secret, "***")
 			}
 			return target
-		}), err)
+		}
+		text = fmt.Sprintf(UnreadError+"%s: %v", userpath.Describe(e.path, redact), err)
 	}
 	return text, err == errHangs
 }
@@ -87,7 +89,8 @@ func (e errorFile) read() (userpath.Written, error) {
 	}
 }
 
-// parseException reads the form of torch.distributed.elastic.
+// parseException reads the format of torch.distributed.elastic, which is either
+// {"message": {"message": TEXT}} or {"message": TEXT}.
 func parseException(text []byte) string {
 	var record struct{ Message json.RawMessage }
 	if json.Unmarshal(text, &record) != nil {

@@ -22,12 +22,13 @@ func isMachineError(err error) bool {
 
 // isShortage reports whether an error says that processes, memory or open files have run out.
 func isShortage(err error) bool {
+	shortages := []syscall.Errno{syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}
 	var errno syscall.Errno
-	return errors.As(err, &errno) && slices.Contains([]syscall.Errno{syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}, errno)
+	return errors.As(err, &errno) && slices.Contains(shortages, errno)
 }
 
-// blameShortage finds whose limit a start in a group has met, by forks without the user and the
-// program. g may be nil.
+// blameShortage finds out which limit has failed a start: that of the machine, the group or the
+// user. For that it forks without a change of user, first outside g and then inside. g may be nil.
 func blameShortage(err error, g *Group) error {
 	switch {
 	case !isShortage(err):
@@ -46,7 +47,8 @@ func blameShortage(err error, g *Group) error {
 // since a directory is no program.
 func canFork(g *Group) bool {
 	attributes := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}}
-	_, err := enterGroup(g, attributes.Sys, func() (int, error) { return syscall.ForkExec("/", []string{"/"}, attributes) })
+	fork := func() (int, error) { return syscall.ForkExec("/", []string{"/"}, attributes) }
+	_, err := enterGroup(g, attributes.Sys, fork)
 	return !isShortage(err)
 }
 
@@ -69,35 +71,44 @@ func (k *process) watchShutdown() (notice func(code int)) {
 	}
 }
 
-// noticeShutdown makes a SIGTERM that the keeper has got itself the reason for the end of the
-// program, which may not have waited for the agent's order. code is as a shell has it.
+// noticeShutdown records a shutdown as the reason for the program's end, if the keeper itself has
+// received SIGTERM. The program may have ended before the agent's order. code is its shellCode.
 func (k *process) noticeShutdown(code int) {
 	if k.spec.Dir == "" {
 		return // `muster run` gets the signal as well, and stops the whole job
 	}
-	unexplained := func() bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		terminated := time.Since(k.heard[syscall.SIGTERM]) < broadcastWindow
-		if terminated && !k.asked {
-			k.asked, k.reason = true, shutDown
-		}
-		if terminated {
-			k.stoppedFor = cmp.Or(k.stoppedFor, shutDown)
-		}
-		k.sent = k.sent || terminated && k.reason != ""
-		return !k.asked
-	}
-	if unexplained() && code == 128+int(syscall.SIGTERM) {
+	isExplained := k.noteOwnSIGTERM()
+	if !isExplained && code == signalCodeBase+int(syscall.SIGTERM) {
 		time.Sleep(broadcastDelay) // the keeper may be among the last that the sender reaches
-		unexplained()
+		k.noteOwnSIGTERM()
 	}
 }
+
+// noteOwnSIGTERM treats a recent SIGTERM to the keeper as a stop by the host. It reports whether
+// the program was asked to end, in this way or another.
+func (k *process) noteOwnSIGTERM() (asked bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if time.Since(k.heard[syscall.SIGTERM]) >= broadcastWindow {
+		return k.asked
+	}
+	if !k.asked {
+		k.asked, k.reason = true, shutDown
+	}
+	k.stoppedFor = cmp.Or(k.stoppedFor, shutDown)
+	if k.reason != "" {
+		k.sent = true
+	}
+	return true
+}
+
+// signalCodeBase plus the number of a signal is a shell's exit code for a death by that signal.
+const signalCodeBase = 128
 
 // shellCode returns how a process has ended, as a shell reports it.
 func shellCode(ended syscall.WaitStatus) int {
 	if ended.Signaled() {
-		return 128 + int(ended.Signal())
+		return signalCodeBase + int(ended.Signal())
 	}
 	return ended.ExitStatus()
 }

@@ -8,7 +8,7 @@ import (
 	"muster/cmd/internal/child/keeper/output"
 )
 
-// files are the program's standard files, and the way of its output.
+// files are the program's standard files, and the keeper's state for copying its output.
 type files struct {
 	stdin, stdout, stderr *os.File
 	terminal              bool
@@ -18,33 +18,39 @@ type files struct {
 	output *output.Writer // nil without Spec.Log
 }
 
-// logBuffer is for the output of one program after the other.
+// logBuffer is the buffer for copying output. All programs of a keeper use it in turn.
 var logBuffer [64 << 10]byte
 
 // open opens the log, or takes the files that the agent has passed.
 func (f *files) open(s Spec, passed []*os.File) error {
 	if s.Log == "" {
-		f.stdin, f.stdout, f.stderr, f.unread, f.terminal = passed[0], passed[1], passed[2], passed[3:], s.Terminal
+		f.stdin, f.stdout, f.stderr = passed[0], passed[1], passed[2] // see Files.all
+		f.unread = passed[3:]
+		f.terminal = s.Terminal
 		return nil
 	}
 	out, err := output.Open(outputOf(s))
 	if err != nil {
 		return err
 	}
-	if f.stdin, err = openRaw(os.DevNull, os.O_RDONLY, 0); err != nil {
+	f.stdin, err = openRaw(os.DevNull, os.O_RDONLY, 0)
+	if err != nil {
 		return err
 	}
 	var stdout, stderr *os.File // the ends that the keeper reads
-	if stdout, f.stdout, err = outputPipe(s); err != nil {
+	stdout, f.stdout, err = outputPipe(s)
+	if err != nil {
 		return err
 	}
 	f.stderr = f.stdout
 	if s.StderrFile != nil {
-		if stderr, f.stderr, err = outputPipe(s); err != nil {
+		stderr, f.stderr, err = outputPipe(s)
+		if err != nil {
 			return err
 		}
 	}
-	f.output, f.copied = out, make(chan struct{})
+	f.output = out
+	f.copied = make(chan struct{})
 	go func() {
 		defer close(f.copied)
 		defer stdout.Close()
@@ -87,7 +93,7 @@ func (f *files) started() {
 	}
 }
 
-// agentGone reads on in place of the agent.
+// agentGone discards the output that the agent would have read, so that the program does not block.
 func (f *files) agentGone() {
 	for _, file := range f.unread {
 		go func() { _, _ = io.Copy(io.Discard, file) }()

@@ -61,11 +61,16 @@ func enterGroup(g *Group, attributes *syscall.SysProcAttr, fork func() (int, err
 
 // visitGroup calls fork while the caller is in the group. members is the file that moves it.
 func visitGroup(g *Group, members string, homeOf func(dir string) string, fork func() (int, error)) (int, error) {
+	const self = "0"
 	for _, dir := range g.Dirs() {
-		if err := cgroupfs.Write(dir, members, "0"); err != nil {
+		if err := cgroupfs.Write(dir, members, self); err != nil {
 			return 0, fmt.Errorf("%w: %s: %s", errGroup, dir, err.Error())
 		}
-		defer func() { stranded = cgroupfs.Write(homeOf(dir), members, "0") != nil || stranded }()
+		defer func() {
+			if err := cgroupfs.Write(homeOf(dir), members, self); err != nil {
+				stranded = true
+			}
+		}()
 	}
 	return fork()
 }
@@ -90,6 +95,7 @@ func checkUnchanged(g *Group) error {
 	return fmt.Errorf("its control group was edited while it waited for a run, so %w", errLate)
 }
 
+// hasSubgroups is also true after an error. A directory has two links, plus one per subdirectory.
 func hasSubgroups(dir string) bool {
 	var stat unix.Stat_t
 	return unix.Stat(dir, &stat) != nil || stat.Nlink != 2

@@ -56,7 +56,8 @@ func newGuard(group *Group) *guard {
 		}
 	}
 	if !group.Unified && group.MemoryBytes > 0 {
-		if g.parentOOMs = g.countOOMs(filepath.Dir(group.Memory)); g.parentOOMs.fd != 0 {
+		g.parentOOMs = g.countOOMs(filepath.Dir(group.Memory))
+		if g.parentOOMs.fd != 0 {
 			g.ownOOMs = g.countOOMs(group.Memory)
 		}
 	}
@@ -98,11 +99,13 @@ func (c *oomCounter) read() uint64 {
 
 // memoryBreach returns a Status.Failure if the group has run out of memory at its own limit.
 func (g *guard) memoryBreach() string {
-	dir, ranOut := g.group.Memory, false
+	dir := g.group.Memory
+	ranOut := false
 	switch {
 	case g.group.MemoryBytes == 0:
 	case g.group.Unified:
-		ranOut = cgroupfs.SumOf(cmp.Or(cgroupfs.Read(dir, "memory.events.local"), cgroupfs.Read(dir, "memory.events")), "oom") > 0
+		events := cmp.Or(cgroupfs.Read(dir, "memory.events.local"), cgroupfs.Read(dir, "memory.events"))
+		ranOut = cgroupfs.SumOf(events, "oom") > 0
 	default:
 		own := g.ownOOMs.read() // before that of the parent
 		ranOut = own > g.parentOOMs.read()
@@ -116,15 +119,17 @@ func (g *guard) memoryBreach() string {
 
 func mebibytes(bytes uint64) string { return fmt.Sprintf("%.0f MiB", float64(bytes)/(1<<20)) }
 
-// isNearly allows for processes that have ended since a limit was reached.
+// isNearly reports whether count is within a tenth of limit. Some processes may have ended since
+// the limit was reached.
 func isNearly(count, limit uint64) bool { return limit > 0 && count >= limit-limit/10 }
 
 // processBreach returns a Status.Failure if the kernel has refused a fork, and this run is the
 // reason. Kernels differ in which group counts a refusal, so the numbers of processes decide.
 func (g *guard) processBreach() string {
 	dir, parent := g.group.Pids, filepath.Dir(g.group.Pids)
-	g.refused = cgroupfs.SumOf(cgroupfs.Read(dir, "pids.events"), "max") > 0
-	if !g.refused && (!g.group.Unified || cgroupfs.SumOf(cgroupfs.Read(parent, "pids.events"), "max") == 0) {
+	g.refused = hasRefusedFork(dir)
+	anyRefusal := g.refused || (g.group.Unified && hasRefusedFork(parent))
+	if !anyRefusal {
 		return ""
 	}
 	own, limit := cgroupfs.ReadNumber(dir, "pids.current"), cgroupfs.ReadNumber(dir, "pids.max")
@@ -134,12 +139,17 @@ func (g *guard) processBreach() string {
 	// Several runs that fork without end reach the bound of the host before their own.
 	all, shared := cgroupfs.ReadNumber(parent, "pids.current"), cgroupfs.ReadNumber(parent, "pids.max")
 	if isNearly(all, shared) && own*runsBelow(parent) >= all {
-		return fmt.Sprintf("%sall ranks of its host may have %d, with threads, and it had more than its share", tooManyProcesses, shared)
+		return fmt.Sprintf("%sall ranks of its host may have %d, with threads, and it had more than its share",
+			tooManyProcesses, shared)
 	}
 	return ""
 }
 
-// runsBelow does not count the empty groups that wait for another run.
+func hasRefusedFork(dir string) bool {
+	return cgroupfs.SumOf(cgroupfs.Read(dir, "pids.events"), "max") > 0
+}
+
+// runsBelow counts the groups that have processes. The empty ones only wait for another run.
 func runsBelow(parent string) (runs uint64) {
 	for _, dir := range cgroupfs.Subgroups(parent) {
 		runs += min(cgroupfs.ReadNumber(dir, "pids.current"), 1)
@@ -150,7 +160,8 @@ func runsBelow(parent string) (runs uint64) {
 // check returns the first breach. The caller holds g.mu.
 func (g *guard) check() string {
 	if !g.settled {
-		if g.breach = g.memoryBreach(); g.breach == "" {
+		g.breach = g.memoryBreach()
+		if g.breach == "" {
 			g.breach = g.processBreach()
 		}
 		g.settled = g.breach != ""
@@ -180,7 +191,8 @@ func (g *guard) kill() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.check()
-	if g.settled = true; !g.closed {
+	g.settled = true
+	if !g.closed {
 		cgroupfs.Kill(g.group.Pids)
 	}
 }
@@ -220,13 +232,16 @@ func (g *guard) watch() {
 func (g *guard) awaitEvent(wake int) bool {
 	files := []string{filepath.Join(g.group.Pids, "pids.events")}
 	if g.group.Unified {
-		files = append(files, filepath.Join(g.group.Memory, "memory.events"), filepath.Join(filepath.Dir(g.group.Pids), "pids.events"))
+		parent := filepath.Dir(g.group.Pids)
+		files = append(files, filepath.Join(g.group.Memory, "memory.events"), filepath.Join(parent, "pids.events"))
 	}
-	sources, timeoutMs := []unix.PollFd{{Fd: int32(wake), Events: unix.POLLIN}}, -1
+	const noTimeout, reopenAfterMs = -1, 1000
+	timeoutMs := noTimeout
+	sources := []unix.PollFd{{Fd: int32(wake), Events: unix.POLLIN}}
 	for _, file := range files {
 		fd, err := unix.Open(file, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
-			timeoutMs = 1000
+			timeoutMs = reopenAfterMs
 			continue
 		}
 		defer unix.Close(fd)
@@ -242,7 +257,7 @@ func (g *guard) awaitEvent(wake int) bool {
 	g.mu.Unlock()
 	switch {
 	case settled:
-	case g.group.Unified && timeoutMs < 0:
+	case g.group.Unified && timeoutMs == noTimeout:
 		awaitChangeOrRemoval(sources)
 	default:
 		_, _ = unix.Poll(sources, timeoutMs)
@@ -281,7 +296,8 @@ func (g *guard) isUntouched() bool {
 func (g *guard) end(remove func() (left string)) (left string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.settled, g.closed = true, true; g.wake != 0 {
+	g.settled, g.closed = true, true
+	if g.wake != 0 {
 		_, _ = unix.Write(g.wake, binary.NativeEndian.AppendUint64(nil, 1))
 	}
 	if g.delay != nil {

@@ -20,7 +20,8 @@ type guess struct {
 	stamp  Stamp
 }
 
-// guessProgram reads only files that the command will run. path is its first, with its first line.
+// guessProgram reads only files that the command will run. path is the file of Spec.Program, and
+// line is the first line of that file.
 func guessProgram(files userpath.FS, s Spec, path, line string) (g guess) {
 	if s.MPI == nil && s.Standby == nil {
 		return g
@@ -38,21 +39,23 @@ func guessProgram(files userpath.FS, s Spec, path, line string) (g guess) {
 
 // warnOfLoneRanks warns in the output of rank 0 if the ranks of an MPI program will form no job.
 func (k *process) warnOfLoneRanks(linked exe.MPIFamily) {
-	s, name := k.spec, "this program"
+	s := k.spec
 	if s.MPI == nil || s.MPI.Rank != 0 || s.Standby.parks() || linked == exe.MPICH {
 		return
 	}
+	name := "this program"
 	if linked == exe.NoMPI {
 		name, linked = k.awaitWrappedMPI(s)
 	}
 	const text = "%s %s, so each rank runs alone as a job of size 1: use %s, or --mpi=false to hide this warning"
+	warn := func(problem, remedy string) { warnProgram(k.files.stderr, fmt.Sprintf(text, name, problem, remedy)) }
 	switch {
 	case linked == exe.OpenMPI:
-		warnProgram(k.files.stderr, fmt.Sprintf(text, name, "is linked against Open MPI", "--mpirun"))
+		warn("is linked against Open MPI", "--mpirun")
 	case linked == exe.MPICH && s.MPI.IfLinked:
-		warnProgram(k.files.stderr, fmt.Sprintf(text, name, "is an MPI program behind a wrapper", "--mpi"))
+		warn("is an MPI program behind a wrapper", "--mpi")
 	case linked == exe.EitherMPI && s.MPI.IfLinked:
-		warnProgram(k.files.stderr, fmt.Sprintf(text, name, "does not show which MPI it uses", "--mpi for MPICH, --mpirun for Open MPI"))
+		warn("does not show which MPI it uses", "--mpi for MPICH, --mpirun for Open MPI")
 	}
 }
 
@@ -63,7 +66,9 @@ func (k *process) awaitWrappedMPI(s Spec) (string, exe.MPIFamily) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = userpath.As(s.User, nil, func(files userpath.FS) { name, family = exe.WrappedMPI(filesOf(s, files), s.command()) })
+		_ = userpath.As(s.User, nil, func(files userpath.FS) {
+			name, family = exe.WrappedMPI(filesOf(s, files), s.command())
+		})
 	}()
 	select {
 	case <-done:

@@ -31,7 +31,8 @@ func bequeath(tag uint64) (restore func()) {
 	}
 }
 
-// bequeathTo gives the same to a process that was parked. Call it before the restore of bequeath.
+// bequeathTo gives the tag and the keeper's present oom_score_adj to a process that was parked.
+// Call it before the restore of bequeath.
 func bequeathTo(pid int, tag uint64) {
 	var locks unix.Rlimit
 	if unix.Prlimit(pid, unix.RLIMIT_LOCKS, nil, &locks) == nil {
@@ -46,7 +47,8 @@ func bequeathTo(pid int, tag uint64) {
 // a privilege, so it tries a smaller one for a moment.
 func ownNice() (nice int, reversible bool) {
 	inverted, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
-	if nice = 20 - inverted; err != nil || unix.Setpriority(unix.PRIO_PROCESS, 0, nice-1) != nil {
+	nice = 20 - inverted // the system call avoids negative results, see getpriority(2)
+	if err != nil || unix.Setpriority(unix.PRIO_PROCESS, 0, nice-1) != nil {
 		return nice, false
 	}
 	return nice, unix.Setpriority(unix.PRIO_PROCESS, 0, nice) == nil

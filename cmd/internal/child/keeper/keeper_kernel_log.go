@@ -33,7 +33,7 @@ type victim struct {
 	machine bool // the whole machine was short of memory, and not a control group
 }
 
-// victims reads those since skip. The kernel logs a victim before that can end.
+// victims returns the latest victims since skip. The kernel logs a victim before that can end.
 func (l kernelLog) victims() (all []victim) {
 	const most = 1 << 10
 	record := make([]byte, 8<<10) // each read returns one, and fails if it does not fit

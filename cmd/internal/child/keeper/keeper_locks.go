@@ -9,8 +9,8 @@ import (
 	"muster/cmd/internal/child/keeper/shm"
 )
 
-// lockPortAndTemp keeps other agents from the port of a program, and them and cleaners from its
-// directories. It ignores errors, since the agent holds locks of its own.
+// lockPortAndTemp protects the port of a program from other agents, and its directories from agents
+// and cleaners of /tmp. It ignores errors, since the agent holds locks of its own.
 func lockPortAndTemp(s Spec) (unlock func()) {
 	release := NewHold(s).keep()
 	if s.Port == 0 {
@@ -35,7 +35,9 @@ func (h *Hold) keep() (release func()) {
 	timer = time.AfterFunc(TouchInterval, func() {
 		mu.Lock()
 		defer mu.Unlock()
-		if h.Touch(); h.dirs != nil {
+		h.Touch()
+		isReleased := h.dirs == nil
+		if !isReleased {
 			timer.Reset(TouchInterval)
 		}
 	})

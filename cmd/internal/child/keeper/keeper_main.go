@@ -59,7 +59,8 @@ func becomeKeeper() (<-chan os.Signal, error) {
 func serveSpecs(signals <-chan os.Signal) error {
 	socket := os.NewFile(specFD, "spec")
 	defer socket.Close()
-	groups, memory := controlGroups(), memoryGroup() // a keeper whose groups change takes no other program
+	// These are read only once, since a keeper whose groups change takes no other program.
+	groups, memory := controlGroups(), memoryGroup()
 	kernel := openKernelLog()
 	kept := newSlot()
 	var waiting *parked
@@ -77,18 +78,20 @@ func serveSpecs(signals <-chan os.Signal) error {
 			continue
 		}
 		if spec.Standby.parks() {
-			waiting = park(spec, passed[0], passed[1])
+			news, journal := passed[0], passed[1]
+			waiting = park(spec, news, journal)
 			continue
 		}
 		for len(signals) > 0 {
 			<-signals // there was no program yet
 		}
 		kept.prepare(spec)
-		k := newProcess(spec, passed[0], passed[1])
+		news, control, programFiles := passed[0], passed[1], passed[2:]
+		k := newProcess(spec, news, control)
 		k.groups = groups
 		k.oom = newOOMJudgeOf(spec, memory, kernel)
 		k.parked, waiting = waiting, nil
-		reusable := k.run(signals, passed[2:])
+		reusable := k.run(signals, programFiles)
 		if !reusable {
 			return nil
 		}
@@ -100,7 +103,7 @@ func serveSpecs(signals <-chan os.Signal) error {
 func closeOnExec() {
 	open, _ := os.ReadDir("/proc/self/fd")
 	for _, f := range open {
-		if fd, err := strconv.Atoi(f.Name()); err == nil && fd > 2 {
+		if fd, err := strconv.Atoi(f.Name()); err == nil && fd > unix.Stderr {
 			unix.CloseOnExec(fd)
 		}
 	}
@@ -108,10 +111,12 @@ func closeOnExec() {
 
 // receive waits for the agent's Spec. It returns io.EOF if the agent has gone or needs no keeper.
 func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
-	sizes, rights := make([]byte, sizesBytes), make([]byte, unix.CmsgSpace(4*maxSpecFiles))
-	var n, control int
+	const bytesPerFD = 4
+	sizes := make([]byte, sizesBytes)
+	rights := make([]byte, unix.CmsgSpace(bytesPerFD*maxSpecFiles))
+	var n, rightsBytes int
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		n, control, _, _, err = unix.Recvmsg(specFD, sizes, rights, receiveCloseOnExec)
+		n, rightsBytes, _, _, err = unix.Recvmsg(specFD, sizes, rights, receiveCloseOnExec)
 	}
 	if err != nil {
 		return spec, nil, err
@@ -119,10 +124,11 @@ func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
 	if n == 0 {
 		return spec, nil, io.EOF
 	}
-	if spec, err = decodeSpec(io.MultiReader(bytes.NewReader(sizes[:n]), socket)); err != nil {
+	spec, err = decodeSpec(io.MultiReader(bytes.NewReader(sizes[:n]), socket))
+	if err != nil {
 		return spec, nil, err
 	}
-	messages, err := unix.ParseSocketControlMessage(rights[:control])
+	messages, err := unix.ParseSocketControlMessage(rights[:rightsBytes])
 	if err != nil || len(messages) != 1 {
 		return spec, nil, fmt.Errorf("%d messages with files: %w", len(messages), err)
 	}

@@ -23,22 +23,25 @@ func forgetStartup() {
 		return
 	}
 	defer maps.Close()
-	var from, to uintptr
-	var unchanged [][2]uintptr
+	// Each mapping has a line "FROM-TO PERMISSIONS … PATH", and then lines with its counters.
+	type mapping struct{ start, length uintptr }
+	var unchanged []mapping
+	var from, to uintptr // 0 unless the present mapping is a read-only file
 	for lines := bufio.NewScanner(maps); lines.Scan(); {
 		line := lines.Text()
 		if area, rest, _ := strings.Cut(line, " "); strings.Contains(area, "-") {
 			from, to = 0, 0
-			if strings.HasPrefix(rest, "r-") && strings.Contains(rest, "/") {
+			isReadOnlyFile := strings.HasPrefix(rest, "r-") && strings.Contains(rest, "/")
+			if isReadOnlyFile {
 				_, _ = fmt.Sscanf(area, "%x-%x", &from, &to)
 			}
 		}
 		// Pages that were changed, as by a dynamic linker, cannot be read again.
 		if from != 0 && strings.HasPrefix(line, "Anonymous:") && strings.Fields(line)[1] == "0" {
-			unchanged = append(unchanged, [2]uintptr{from, to - from})
+			unchanged = append(unchanged, mapping{start: from, length: to - from})
 		}
 	}
 	for _, m := range unchanged {
-		_, _, _ = unix.Syscall(unix.SYS_MADVISE, m[0], m[1], unix.MADV_DONTNEED)
+		_, _, _ = unix.Syscall(unix.SYS_MADVISE, m.start, m.length, unix.MADV_DONTNEED)
 	}
 }

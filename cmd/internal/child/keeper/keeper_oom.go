@@ -16,6 +16,16 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
+// The OOM killer sends a plain SIGKILL, so the keeper must infer the cause. A program that died of
+// SIGKILL, or exited with 137, has run out of memory in two cases:
+//
+//   - The kernel's log names it as a victim. Most containers cannot use that log.
+//   - The counter of OOM kills rose within oomWindow before its death. The window stays open while
+//     one of its processes is dying. If the log has victims, one must have at least a rank's score.
+//
+// Unless a process is dying, the window closes early when another program turns out to be the
+// victim, or when the keeper kills the program itself. keeper_guard.go covers a run's own limit.
+
 const (
 	// oomWindow is the time that a script has to exit after the kernel has killed its child.
 	oomWindow = time.Second
@@ -62,7 +72,8 @@ func newOOMJudgeOf(s Spec, shared string, log kernelLog) *oomJudge {
 		return newOOMJudge(shared, log)
 	}
 	j := newOOMJudge(s.Group.Memory, log)
-	if j.counted = func() string { return s.Group.Memory }; s.Guest {
+	j.counted = func() string { return s.Group.Memory }
+	if s.Guest {
 		j.limited = j.counted
 	}
 	return j
@@ -75,11 +86,13 @@ func (j *oomJudge) recount(news oomNews) {
 	j.update(news)
 }
 
+// update reads the counter, and opens or closes the window. The caller holds j.mu.
 func (j *oomJudge) update(news oomNews) {
 	if j.closed {
 		return
 	}
-	now, wasDying := countOOMKills(j.counted()), j.dying
+	now := countOOMKills(j.counted())
+	wasDying := j.dying
 	if now.since(j.seen) || wasDying {
 		j.until = time.Now().Add(oomWindow)
 	}
@@ -135,14 +148,19 @@ func (j *oomJudge) beforeKill() {
 func (j *oomJudge) verdict(ended unix.WaitStatus) string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	closed := j.closed
-	if j.closed = true; !diedOf(ended, unix.SIGKILL) {
+	wasClosed := j.closed
+	j.closed = true
+	if !diedOf(ended, unix.SIGKILL) {
 		return ""
 	}
 	group := j.limited()
-	inTime := j.dying || time.Now().Before(j.until) || !closed && countOOMKills(j.counted()).since(j.seen)
+	inTime := j.dying || time.Now().Before(j.until)
+	if !inTime && !wasClosed { // the kill may be newer than the last poll
+		inTime = countOOMKills(j.counted()).since(j.seen)
+	}
 	victims := j.log.victims()
-	if i := slices.IndexFunc(victims, func(v victim) bool { return v.pid == j.program }); i >= 0 && hasMachinePids() {
+	i := slices.IndexFunc(victims, func(v victim) bool { return v.pid == j.program })
+	if i >= 0 && hasMachinePids() {
 		if !inTime && !victims[i].machine { // it has left the group of the keeper
 			return outOfMemory + groupIsFull
 		}
@@ -164,10 +182,13 @@ func (j *oomJudge) verdict(ended unix.WaitStatus) string {
 	return ""
 }
 
-// since reports whether there were more since an earlier moment. A group that this process has
-// entered meanwhile had none.
+// since reports whether the kernel has killed a process since an earlier reading. If this process
+// has moved to another group meanwhile, all kills in that group count as new.
 func (k oomKills) since(earlier oomKills) bool {
-	return k.group != earlier.group && k.count > 0 || k.count > earlier.count
+	if k.group != earlier.group {
+		return k.count > 0
+	}
+	return k.count > earlier.count
 }
 
 // Causes of a kill for which no limit is known.
@@ -178,7 +199,8 @@ func memoryLimit(group string) string {
 	if least, limited := leastLimit(group); limited {
 		return fmt.Sprintf("the limit is %.0f MiB", float64(least)/(1<<20))
 	}
-	if _, err := os.Stat(filepath.Join(cgroups, "memory.max")); err == nil { // the machine's own root group lacks that file
+	// The root group of a machine lacks this file, and that of a container has it.
+	if _, err := os.Stat(filepath.Join(cgroups, "memory.max")); err == nil {
 		return machineIsFull + ", or a limit outside this container was reached"
 	}
 	return machineIsFull

@@ -50,7 +50,8 @@ type pmiServer struct {
 
 // offerPMI returns the server for a program; nil if that gets no PMI.
 func offerPMI(mpi *MPI, linked exe.MPIFamily, stderr *os.File) (*pmiServer, error) {
-	if mpi == nil || mpi.IfLinked && linked != exe.MPICH {
+	getsPMI := mpi != nil && (!mpi.IfLinked || linked == exe.MPICH)
+	if !getsPMI {
 		return nil, nil
 	}
 	socket, theirs, err := pmi.Socket()
@@ -77,7 +78,8 @@ func (p *pmiServer) environment(env []string) []string {
 		name, _, _ := strings.Cut(v, "=")
 		return name == "PMI_FD" || name == "PMI_RANK" || name == "PMI_SIZE"
 	})
-	return append(env, fmt.Sprint("PMI_FD=", pmiFD), fmt.Sprint("PMI_RANK=", p.rank), fmt.Sprint("PMI_SIZE=", p.dialog.Size))
+	return append(env,
+		fmt.Sprint("PMI_FD=", pmiFD), fmt.Sprint("PMI_RANK=", p.rank), fmt.Sprint("PMI_SIZE=", p.dialog.Size))
 }
 
 // servePMI serves the program that has just started, if it has PMI.
@@ -93,7 +95,8 @@ func (k *process) servePMI() {
 	go func() {
 		defer close(p.served)
 		if err := p.dialog.Serve(p.socket, p.respond); errors.As(err, &p.failure) {
-			k.stop(0, 0, "")
+			const noGrace, noDelay = 0, 0
+			k.stop(noGrace, noDelay, "")
 		}
 	}()
 }
@@ -101,13 +104,14 @@ func (k *process) servePMI() {
 func (p *pmiServer) respond(line string) error {
 	_ = p.socket.SetWriteDeadline(time.Now().Add(pmiTimeout))
 	_, err := p.socket.WriteString(line)
-	if errors.Is(err, os.ErrDeadlineExceeded) && p.isFull() {
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return err
+	}
+	if p.isFull() {
 		return pmi.Violation("does not read its responses")
 	}
-	if errors.Is(err, os.ErrDeadlineExceeded) { // the keeper was frozen; a short line is written whole or not at all
-		return p.respond(line)
-	}
-	return err
+	// The keeper was frozen. A retry is safe, since a short line is written whole or not at all.
+	return p.respond(line)
 }
 
 func (p *pmiServer) isFull() (full bool) {
@@ -123,7 +127,9 @@ func (p *pmiServer) isFull() (full bool) {
 // close closes the files. p may be nil.
 func (p *pmiServer) close() {
 	if p != nil {
-		_, _, _ = p.socket.Close(), p.theirs.Close(), p.stderr.Close()
+		_ = p.socket.Close()
+		_ = p.theirs.Close()
+		_ = p.stderr.Close()
 	}
 }
 
@@ -140,11 +146,14 @@ func (p *pmiServer) finish() {
 
 // judge changes the status of a program that has failed by the rules of MPI. p may be nil.
 func (p *pmiServer) judge(s *Status, askedToEnd bool) {
+	if p == nil || s.Failure != "" {
+		return
+	}
+	succeeded := s.Code == 0 && s.Signal == 0
 	switch {
-	case p == nil || s.Failure != "":
 	case p.failure != nil:
 		s.Code, s.Signal, s.Failure = p.failure.Code, 0, p.failure.Text
-	case p.dialog.IsOpen() && s.Code == 0 && s.Signal == 0 && !askedToEnd: // the other ranks would wait for it
+	case p.dialog.IsOpen() && succeeded && !askedToEnd: // the other ranks would wait for it
 		s.Code, s.Failure = 1, "it exited without calling MPI_Finalize"
 	}
 }
@@ -170,10 +179,12 @@ func (p *pmiServer) obey(o PMIOrder) {
 
 // publish sends the state with a page of keys. p.mu must be held.
 func (p *pmiServer) publish(from int) {
-	news, size := p.state, 0
+	news := p.state
 	news.First = min(max(from, 0), news.Total)
+	size := 0
 	for _, key := range p.keys[news.First:news.Total] {
-		if size += len(key.Key) + len(key.Value) + pmi.KeyOverhead; size > pmiPage {
+		size += len(key.Key) + len(key.Value) + pmi.KeyOverhead
+		if size > pmiPage {
 			break
 		}
 		news.Keys = append(news.Keys, key)
@@ -195,7 +206,7 @@ func (p *pmiServer) Init() {
 func (p *pmiServer) Put(key, value string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.keys = append(p.keys, PMIKey{[]byte(key), []byte(value), p.state.Round + 1})
+	p.keys = append(p.keys, PMIKey{Key: []byte(key), Value: []byte(value), Round: p.state.Round + 1})
 }
 
 // Get implements pmi.Store.
@@ -214,7 +225,10 @@ func (p *pmiServer) Get(key string) (value string, found bool, err error) {
 
 // Barrier implements pmi.Store.
 func (p *pmiServer) Barrier() error {
-	_, err := p.await(func(s *PMINews) { s.Round, s.Total = s.Round+1, len(p.keys) })
+	_, err := p.await(func(s *PMINews) {
+		s.Round++
+		s.Total = len(p.keys)
+	})
 	return err
 }
 

@@ -30,7 +30,7 @@ const (
 	startupGCPercent = 50
 )
 
-// process is the state of a keeper.
+// process is the state of a keeper during one run.
 type process struct {
 	spec    Spec
 	news    *os.File
@@ -52,15 +52,15 @@ type process struct {
 	asked    bool                         // the program is asked to end
 	sent     bool                         // the stop signal was sent, by the keeper or to all processes
 	reached  reach                        // the processes that must not get it again
-	reason   string                       // why it is asked; empty if nobody needs to know
-	got      map[syscall.Signal]time.Time // by the keeper itself, and not yet matched with an order
-	heard    map[syscall.Signal]time.Time // by the keeper itself
+	reason   string                       // why the host stops it; empty for any other stop
+	got      map[syscall.Signal]time.Time // as heard, but only until takeGot matches it with an order
+	heard    map[syscall.Signal]time.Time // when the keeper itself last received each signal
 	passed   *passedSignal                // the last one; nil if there was none
-	deadline *time.Timer
-	until    time.Time
-	used     Usage // by the processes that were reaped
-	exited   bool  // the program was reaped, so another process may have its id
-	over     bool  // nothing may be signalled, since the keeper may have another program
+	deadline *time.Timer                  // kills all processes; nil before the first stop
+	until    time.Time                    // when deadline fires
+	used     Usage                        // by the processes that were reaped
+	exited   bool                         // the program was reaped, so another process may have its id
+	over     bool                         // nothing may be signalled, since the keeper may have another program
 
 	// These are for the last line of Spec.LogFile, see whyEnded.
 	explanation string         // the latest one from the agent
@@ -116,12 +116,12 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	if k.spec.Guest {
 		_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
 	}
-	smallPages(0)
+	allowHugePages()
 	setTimerSlack(k.spec.TimerSlack)
 	k.watchStart(unlock)
 	pid, code, err := k.start()
 	resume := k.settleStart()
-	smallPages(1)
+	disableHugePages()
 	restore()
 	k.files.started()
 	if err != nil {
@@ -178,7 +178,10 @@ func (k *process) failStart(code uint32, err error) {
 
 // noteStart reports that the program runs, and starts the parts of the keeper that serve it.
 func (k *process) noteStart(pid int) {
-	k.publish(func(s *Status) { s.Started, s.Program, s.Group = true, pid, k.spec.ownGroup() })
+	k.publish(func(s *Status) {
+		s.Started, s.Program = true, pid
+		s.Group = k.spec.ownGroup()
+	})
 	k.files.output.StartLogFile(func(why string) {
 		k.publish(func(s *Status) { s.LogFileError = cmp.Or(s.LogFileError, why) })
 	})
@@ -257,7 +260,7 @@ func (k *process) setCause(s *Status, end ending) {
 		s.Code = uint32(end.status.ExitStatus())
 	}
 	s.Failure = end.oomFailure
-	if end.breach != "" { // whether the program has ended before the guard could kill it is chance
+	if end.breach != "" { // always SIGKILL, even if the program happened to exit before the guard's kill
 		s.Code, s.Signal, s.Failure = 0, uint32(syscall.SIGKILL), end.breach
 	}
 	if k.sent && s.Failure == "" && obeys(*s, k.spec.StopSignal) {
@@ -286,11 +289,12 @@ func (k *process) publish(change func(*Status)) {
 // send stores a status for the next agent, and tells the present one.
 func (k *process) send(s Status) {
 	line := statusLine(k.spec.Dir, s)
-	switch { // a disk that is full must not keep the program from ending
+	// Errors are ignored, since a full disk must not keep the program from ending.
+	switch {
 	case k.spec.Dir == "":
 	case !s.Late:
 		_ = writeStatusLine(k.spec.Dir, s, line)
-	case k.starting.named:
+	case k.starting.named: // after a late start the directory must look unused
 		_ = writeStatus(k.spec.Dir, Status{})
 	}
 	if _, err := k.news.Write(line); err != nil && s.Ended { // the agent has gone

@@ -20,7 +20,7 @@ import (
 // itself and waits: it is parked. Its keeper gets the Spec of the next run, and wakes it in place
 // of a start. Until then both end with the agent.
 //
-// A program learns its part from standbyVariable, which has the id of its keeper and the words
+// A program learns its role from standbyVariable, which has the id of its keeper and the words
 // "parked" and "python". It inherits these files:
 //
 //	journalFD  a file in memory. A rank that can be parked appends to it, and the parked one reads
@@ -40,7 +40,7 @@ const (
 	journalFD, channelFD, hookFD = 60, 61, 62
 )
 
-// stampOf takes the script of a shell for a part of the program.
+// stampOf returns the Stamp of a command. If the program is a shell, its script counts too.
 func stampOf(user userpath.FS, program string, args []string, directory string) (s Stamp) {
 	files := []string{program}
 	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
@@ -85,7 +85,8 @@ func newMemoryFile(name string, content []byte) (*os.File, error) {
 		return nil, err
 	}
 	file := os.NewFile(uintptr(fd), name)
-	if _, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, unix.O_APPEND); err == nil {
+	_, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, unix.O_APPEND)
+	if err == nil {
 		_, err = file.Write(content)
 	}
 	if err != nil {
@@ -94,7 +95,8 @@ func newMemoryFile(name string, content []byte) (*os.File, error) {
 	return file, nil
 }
 
-// overriddenByEnv returns why a parked process cannot be woken, if that would undo the work of env.
+// overriddenByEnv returns a reason for a cold start if env(1) in the command sets or unsets a
+// variable that differs between the runs. Waking the process would overwrite that variable.
 func overriddenByEnv(parked, next Spec) string {
 	_, names := exe.BehindEnv(next.command())
 	for _, name := range names {
@@ -112,7 +114,7 @@ func (k *process) prepareStandby(attributes *syscall.ProcAttr, guessed guess) (w
 	status := &StandbyStatus{Stamp: guessed.stamp, Cold: s.Cold}
 	k.status.Standby = status
 	switch {
-	case s.parks() && guessed.stamp != *s.Beside: // it may not wait, and would run as a second rank
+	case s.parks() && guessed.stamp != *s.Beside: // a changed program might not park, and run as a second rank
 		return 0, errors.New(guessed.stamp.since(*s.Beside))
 	case k.pmi != nil:
 		status.Unfit = "the program uses PMI"
@@ -175,21 +177,25 @@ func (f *standbyFiles) create(hook []byte, tag uint64) (err error) {
 // pass adds the files, and the variables that announce them.
 func (f *standbyFiles) pass(attributes *syscall.ProcAttr, python bool) {
 	const closed = ^uintptr(0)
-	attributes.Files = append(attributes.Files, slices.Repeat([]uintptr{closed}, hookFD+1-len(attributes.Files))...)
-	attributes.Files[journalFD], attributes.Files[hookFD] = f.journal.Fd(), f.hook.Fd()
-	part, search := fmt.Sprint(standbyVariable, "=", os.Getpid()), fmt.Sprint("PYTHONPATH=/proc/self/fd/", hookFD)
+	padding := slices.Repeat([]uintptr{closed}, hookFD+1-len(attributes.Files))
+	attributes.Files = append(attributes.Files, padding...)
+	attributes.Files[journalFD] = f.journal.Fd()
+	attributes.Files[hookFD] = f.hook.Fd()
+	role := fmt.Sprint(standbyVariable, "=", os.Getpid())
 	if f.channel != nil {
-		attributes.Files[channelFD], part = f.channel.Fd(), part+",parked"
+		attributes.Files[channelFD] = f.channel.Fd()
+		role += ",parked"
 	}
 	if python {
-		part += ",python"
+		role += ",python"
 	}
+	pythonPath := fmt.Sprint("PYTHONPATH=/proc/self/fd/", hookFD)
 	attributes.Env = slices.DeleteFunc(slices.Clone(attributes.Env), func(v string) bool {
 		name, value, _ := strings.Cut(v, "=")
 		if name == "PYTHONPATH" && value != "" {
-			search += ":" + value
+			pythonPath += ":" + value
 		}
 		return name == "PYTHONPATH" || name == standbyVariable
 	})
-	attributes.Env = append(attributes.Env, part, search)
+	attributes.Env = append(attributes.Env, role, pythonPath)
 }

@@ -21,6 +21,8 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
+// This is the keeper's side of the dialogue with a parked process: see keeper_standby.go.
+
 const (
 	// A parked process has readyTimeout to answer, or busyTimeout if it is in a late import.
 	readyTimeout, busyTimeout = 5 * time.Second, time.Second
@@ -67,7 +69,9 @@ func (p *parked) start(news, journal *os.File) (err error) {
 		return err
 	}
 	_ = unix.SetNonblock(pair[0], true)
-	p.channelFD, p.channel, k.standby.channel = pair[0], os.NewFile(uintptr(pair[0]), "parked"), os.NewFile(uintptr(pair[1]), "keeper")
+	p.channelFD = pair[0]
+	p.channel = os.NewFile(uintptr(pair[0]), "parked")
+	k.standby.channel = os.NewFile(uintptr(pair[1]), "keeper")
 	var errs [3]error
 	k.files.stdin, errs[0] = os.Open(os.DevNull)
 	k.files.stdout, errs[1] = p.stdout.open(p.spec)
@@ -75,10 +79,11 @@ func (p *parked) start(news, journal *os.File) (err error) {
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
-	defer bequeath(p.spec.Tag)()
+	restore := bequeath(p.spec.Tag)
+	defer restore()
 	_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
-	smallPages(0)
-	defer smallPages(1)
+	allowHugePages()
+	defer disableHugePages()
 	setTimerSlack(p.spec.TimerSlack)
 	hung := time.AfterFunc(readyTimeout, func() { // see keeper_start_hung.go
 		k.starting.mu.Lock()
@@ -87,7 +92,8 @@ func (p *parked) start(news, journal *os.File) (err error) {
 		os.Exit(0)
 	})
 	defer hung.Stop()
-	if p.pid, _, err = k.start(); err != nil {
+	p.pid, _, err = k.start()
+	if err != nil {
 		return err
 	}
 	p.stamp = k.status.Standby.Stamp
@@ -115,14 +121,16 @@ func (p *parked) listen(news *os.File) {
 			p.answerTimeout.CompareAndSwap(int64(readyTimeout), int64(busyTimeout))
 			status.Ready = false
 		case "yes":
-			if rest == "whole" && (p.stdout.isCut.Load() || p.stderr.isCut.Load()) {
+			lacksOutput := rest == "whole" && (p.stdout.isCut.Load() || p.stderr.isCut.Load())
+			if lacksOutput {
 				p.answer <- fmt.Sprintf("the program prints more than %d KiB during its imports", maxBufferedOutput>>10)
 			} else {
 				p.answer <- ""
 			}
 			return
-		default:
-			status.Ended, status.Refused, status.Note = true, word != "again", rest
+		default: // "no" or "again"
+			status.Ended, status.Note = true, rest
+			status.Refused = word != "again"
 		}
 	}
 	if status.Note == "" {
@@ -158,7 +166,7 @@ func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err erro
 	if cold != "" {
 		return cold, nil
 	}
-	p.restorePriority() // of a thread that it was just starting
+	p.restorePriority() // again, for a thread that the process was just starting
 	for _, e := range proc.OwnDescendants() {
 		bequeathTo(e.PID, s.Tag)
 	}
@@ -179,7 +187,8 @@ func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err erro
 	return "", nil
 }
 
-// isGone also notices a process that is being killed, and still has its files.
+// isGone reports whether the process has ended. One that is being killed counts, although its
+// socket is still open.
 func (p *parked) isGone() bool {
 	e, exists := proc.ReadEntry(strconv.Itoa(p.pid))
 	return !exists || e.Exiting || proc.IsKilled(p.pid)
@@ -209,7 +218,8 @@ func changedVariables(from, to []string) string {
 	return message.String() + "\x00"
 }
 
-// kill does not wait, since the process may hang in a file system. The run that follows reaps it.
+// kill kills the process with its descendants. It does not wait, since they may hang in a file
+// system. The run that follows reaps them.
 func (p *parked) kill() {
 	if p.pid != 0 {
 		_ = unix.Kill(-p.pid, unix.SIGKILL)
@@ -225,7 +235,8 @@ func (p *parked) discard() {
 	}
 	p.kill()
 	k := &process{reaped: make(chan struct{}), guard: newGuard(p.spec.Group)}
-	go k.reap(0)
+	const noProgram = 0
+	go k.reap(noProgram)
 	k.killAll(k.killEverything)
 	k.guard.close()
 }
@@ -247,7 +258,7 @@ func (h *bufferedOutput) open(s Spec) (*os.File, error) {
 		return nil, err
 	}
 	if s.User != nil {
-		_ = write.Chown(int(s.User.Uid), -1) // as in files.open
+		_ = write.Chown(int(s.User.Uid), -1) // as in outputPipe
 	}
 	go func() {
 		defer read.Close()
@@ -265,10 +276,13 @@ func (h *bufferedOutput) Write(text []byte) (int, error) {
 	defer h.mu.Unlock()
 	if h.to != nil {
 		_, _ = h.to.Write(text)
-	} else {
-		h.isCut.CompareAndSwap(false, len(h.buffer)+len(text) > maxBufferedOutput)
-		h.buffer = append(h.buffer, text[:min(len(text), maxBufferedOutput-len(h.buffer))]...)
+		return len(text), nil
 	}
+	room := maxBufferedOutput - len(h.buffer)
+	if len(text) > room {
+		h.isCut.Store(true)
+	}
+	h.buffer = append(h.buffer, text[:min(len(text), room)]...)
 	return len(text), nil
 }
 
@@ -277,7 +291,8 @@ func (h *bufferedOutput) release(to *os.File) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	_, _ = to.Write(h.buffer)
-	if h.buffer = nil; h.ended {
+	h.buffer = nil
+	if h.ended {
 		return
 	}
 	if fd, err := unix.FcntlInt(to.Fd(), unix.F_DUPFD_CLOEXEC, 0); err == nil {

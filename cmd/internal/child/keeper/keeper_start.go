@@ -51,7 +51,8 @@ func (k *process) start() (pid int, code uint32, err error) {
 		attributes.Files = append(attributes.Files, k.pmi.theirs.Fd())
 	}
 	if failsWithCRLF(file.line) {
-		return 0, CodeCannotRun, fmt.Errorf("program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)
+		return 0, CodeCannotRun, fmt.Errorf(
+			"program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)
 	}
 	if s.Standby != nil {
 		woken, err := k.prepareStandby(attributes, file.guessed)
@@ -65,7 +66,8 @@ func (k *process) start() (pid int, code uint32, err error) {
 	path, args := file.path, append([]string{s.Program}, s.Args...)
 	if s.Container != nil {
 		path, args = s.Container.Nsenter, file.wrapper.args
-		attributes.Dir, attributes.Env = "/", file.wrapper.environment(attributes.Env)
+		attributes.Dir = "/" // nsenter enters the working directory
+		attributes.Env = file.wrapper.environment(attributes.Env)
 	}
 	pid, err = k.forkExec(path, args, attributes)
 	isBareScript := errors.Is(err, syscall.ENOEXEC) && !strings.Contains(file.line, "\x00")
@@ -81,7 +83,7 @@ func (k *process) start() (pid int, code uint32, err error) {
 // programFile is what a start has read about its program.
 type programFile struct {
 	path    string
-	line    string // the first
+	line    string // the first line of the file
 	guessed guess
 	wrapper wrapper // only in a container
 }
@@ -139,7 +141,7 @@ func (k *process) forkExec(path string, args []string, attributes *syscall.ProcA
 	})
 }
 
-// findProgram checks the working directory, and then is exe.LookPath.
+// findProgram checks the working directory, and then looks up the program with exe.LookPath.
 func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error) {
 	if s.WorkingDirectory == "" {
 		return exe.LookPath(files, s.command())
@@ -148,15 +150,19 @@ func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error
 	if s.Container != nil {
 		remedy = ", or its image hides it; mount it, or choose another one"
 	}
-	switch info, err := files.Stat(s.WorkingDirectory); {
-	case errors.Is(err, os.ErrPermission) || err == nil && info.IsDir() && !files.MayExecute(s.WorkingDirectory):
-		return "", CodeCannotRun, fmt.Errorf("working directory %q is closed to the program's user on this machine%s", s.WorkingDirectory, remedy)
+	dir := s.WorkingDirectory
+	info, err := files.Stat(dir)
+	cannotEnter := err == nil && info.IsDir() && !files.MayExecute(dir)
+	switch {
+	case errors.Is(err, os.ErrPermission) || cannotEnter:
+		return "", CodeCannotRun, fmt.Errorf(
+			"working directory %q is closed to the program's user on this machine%s", dir, remedy)
 	case errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR):
-		return "", CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine%s", s.WorkingDirectory, remedy)
+		return "", CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine%s", dir, remedy)
 	case err != nil:
-		return "", CodeCannotRun, fmt.Errorf("working directory %q: %w", s.WorkingDirectory, err)
+		return "", CodeCannotRun, fmt.Errorf("working directory %q: %w", dir, err)
 	case !info.IsDir():
-		return "", CodeCannotRun, fmt.Errorf("working directory %q is no directory", s.WorkingDirectory)
+		return "", CodeCannotRun, fmt.Errorf("working directory %q is no directory", dir)
 	}
 	return exe.LookPath(files, s.command())
 }
@@ -169,8 +175,9 @@ func failsWithCRLF(line string) bool {
 
 // explain adds what the kernel's error leaves out. line is the first of the program's file.
 func explain(name, line string, err error) error {
-	if errors.Is(err, os.ErrNotExist) && len(line) > 2 && line[:2] == "#!" {
-		return fmt.Errorf("program %q cannot be run: its interpreter %q does not exist on this machine", name, line[2:])
+	interpreter, isScript := strings.CutPrefix(line, "#!")
+	if errors.Is(err, os.ErrNotExist) && isScript && interpreter != "" {
+		return fmt.Errorf("program %q cannot be run: its interpreter %q does not exist on this machine", name, interpreter)
 	}
 	if errors.Is(err, syscall.ENOEXEC) {
 		return fmt.Errorf("program %q cannot be run: it is for another kind of machine, or damaged", name)

@@ -24,19 +24,22 @@ type starting struct {
 
 	// mu is never unlocked once the start has failed or was abandoned.
 	mu        sync.Mutex
-	pending   bool
-	slow      *time.Timer
-	named     bool   // the status file has a path that hangs
-	unlock    func() // see lockPortAndTemp
-	hideOwner func() // nil until the keeper takes orders
+	pending   bool        // between watchStart and settleStart
+	slow      *time.Timer // fires after each slowStart
+	named     bool        // the status file has a path that hangs
+	unlock    func()      // see lockPortAndTemp
+	hideOwner func()      // nil until the keeper takes orders
 }
 
-// watchStart is called before the start, and settleStart after it.
+// watchStart precedes the start. If that is slow, it reports the path for which the start waits,
+// and begins to take orders.
 func (k *process) watchStart(unlock func()) {
-	s, reported := &k.starting, ""
+	s := &k.starting
+	reported := ""
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pending, s.unlock = true, unlock
+	s.pending = true
+	s.unlock = unlock
 	s.slow = time.AfterFunc(slowStart, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -44,7 +47,8 @@ func (k *process) watchStart(unlock func()) {
 			return
 		}
 		if path := s.trace.Path(); path != reported {
-			reported, s.named = path, true
+			reported = path
+			s.named = true
 			k.send(Status{Keeper: os.Getpid(), Group: k.spec.ownGroup(), Hangs: path})
 		}
 		k.takeOrders()
@@ -52,7 +56,8 @@ func (k *process) watchStart(unlock func()) {
 	})
 }
 
-// settleStart holds orders back until resume is called, which needs a program that can get them.
+// settleStart follows the start, and ends watchStart. It blocks orders until resume, which must
+// only be called if the program runs.
 func (k *process) settleStart() (resume func()) {
 	s := &k.starting
 	s.mu.Lock()
@@ -64,7 +69,7 @@ func (k *process) settleStart() (resume func()) {
 	}
 }
 
-// takeOrders needs starting.mu.
+// takeOrders begins to obey the agent and Found.Dismiss, once. The caller holds starting.mu.
 func (k *process) takeOrders() {
 	if k.starting.hideOwner == nil {
 		k.starting.hideOwner = k.showOwner()
@@ -72,7 +77,7 @@ func (k *process) takeOrders() {
 	}
 }
 
-// beginFork never returns once the start was abandoned.
+// beginFork notes a fork until end is called. It never returns once the start was abandoned.
 func (s *starting) beginFork() (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +101,14 @@ func (k *process) abandonStart(reason string) {
 	}
 	status := Abandoned(s.trace.Path(), reason)
 	status.Keeper = os.Getpid()
-	// A child may wait in chdir or execve, or be about to appear.
-	for began := time.Now(); s.forking.Load() && k.killEverything() == "" && time.Since(began) < proc.KillTimeout; {
+	// A child may wait in chdir or execve, or be about to appear. So during a fork, retry until a
+	// kill has found a process.
+	began := time.Now()
+	for s.forking.Load() {
+		foundChild := k.killEverything() != ""
+		if foundChild || time.Since(began) >= proc.KillTimeout {
+			break
+		}
 		time.Sleep(time.Millisecond)
 	}
 	k.killEverything()

@@ -18,6 +18,16 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
+// A stop sends the stop signal once, and kills all processes when the grace period has passed. A
+// later stop can only make that deadline earlier. keeper_pass.go lists when the signal is omitted.
+//
+// When the program has ended, with or without a stop, endRest sends the signal to the processes
+// that have not had it. After a stop they have until its deadline. Otherwise they have
+// leftoverGrace, or a longer Spec.Grace if an earlier signal may have made them save their work.
+//
+// For example, a script is stopped with a grace of 30 s, and exits after 1 s. Without
+// Spec.SignalGroup its child gets the signal only then, and is killed 29 s later.
+
 // reach is how far the stop signal has come. Each value includes those before it.
 type reach int
 
@@ -64,26 +74,27 @@ func (k *process) noteExit(ended unix.WaitStatus) (reached reach, saving bool) {
 	k.exited = true
 	reached = k.reached
 	k.mu.Unlock()
-	same := k.stopSignals()
-	ending := append([]syscall.Signal{syscall.SIGTERM}, same...)
-	if reached == reachedNone && slices.ContainsFunc(ending, func(s syscall.Signal) bool { return diedOf(ended, s) }) {
+	stopSignals := k.stopSignals()
+	wasFatal := func(s syscall.Signal) bool { return diedOf(ended, s) }
+	diedOfStopSignal := wasFatal(syscall.SIGTERM) || slices.ContainsFunc(stopSignals, wasFatal)
+	if reached == reachedNone && diedOfStopSignal {
 		k.awaitReaped(broadcastDelay) // the keeper may be among the last that a signal to all processes reaches
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	lately := func(s syscall.Signal) bool { return time.Since(k.heard[s]) < echoWindow }
+	heardLately := func(s syscall.Signal) bool { return time.Since(k.heard[s]) < echoWindow }
 	switch {
-	case slices.ContainsFunc(same, lately):
+	case slices.ContainsFunc(stopSignals, heardLately):
 		return reachedAll, true
 	case k.reachedByPassed() == reachedGroup:
 		return max(k.reached, reachedGroup), true
 	}
-	return k.reached, lately(syscall.SIGTERM)
+	return k.reached, heardLately(syscall.SIGTERM)
 }
 
 // diedOf reports whether a signal has ended a program, or the child of a script.
 func diedOf(ended unix.WaitStatus, s syscall.Signal) bool {
-	return ended.Signal() == s || ended.ExitStatus() == 128+int(s)
+	return ended.Signal() == s || ended.ExitStatus() == signalCodeBase+int(s)
 }
 
 // askOtherGroups sends the stop signal to the process groups that descendants of the program have
@@ -245,7 +256,9 @@ func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
 			return
 		case s := <-signals:
 			k.mu.Lock()
-			k.got[s.(syscall.Signal)], k.heard[s.(syscall.Signal)] = time.Now(), time.Now()
+			number := s.(syscall.Signal)
+			k.got[number] = time.Now()
+			k.heard[number] = time.Now()
 			k.mu.Unlock()
 		}
 	}
@@ -267,7 +280,8 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	k.abandonStart(reason)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	defer k.abandonLater(reason != "")
+	byHost := reason != ""
+	defer k.abandonLater(byHost)
 	if !k.exited {
 		k.stoppedFor = cmp.Or(k.stoppedFor, reason, k.explanation)
 	}
@@ -329,11 +343,11 @@ func (k *process) signal(s syscall.Signal) reach {
 	return reachedProgram
 }
 
-// obeys reports whether a program that was asked to end has ended as such programs do. One that
-// fails has a reason of its own.
+// obeys reports whether a stop explains the end of a program: it has succeeded, or died of the stop
+// signal or of SIGKILL. Any other failure has a reason of its own.
 func obeys(s Status, asked syscall.Signal) bool {
 	if s.Signal != 0 {
 		return s.Signal == uint32(asked) || s.Signal == uint32(syscall.SIGKILL)
 	}
-	return s.Code == 0 || s.Code == 128+uint32(asked)
+	return s.Code == 0 || s.Code == signalCodeBase+uint32(asked)
 }

@@ -33,7 +33,10 @@ func (k *process) finalUsage(breach string) (used Usage, peak uint64) {
 	used.CPU = max(used.CPU, g.CPUTime())
 	if strings.HasPrefix(breach, outOfMemory) {
 		used.Memory = g.MemoryBytes
-	} else if peak = g.KernelPeak(); peak > 0 {
+		return used, 0
+	}
+	peak = g.KernelPeak()
+	if peak > 0 {
 		var cache uint64
 		if peak > smallPeak {
 			_, cache = g.MemoryUsage()

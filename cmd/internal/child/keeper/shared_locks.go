@@ -35,7 +35,7 @@ type Hold struct {
 type lockedDir struct {
 	path string
 	user *syscall.Credential // may write to it; nil = only its owner
-	// temporary is false in the state directory. A copy without its files would be of no use.
+	// temporary means that Renew creates it again. A Spec.Dir would be useless without its files.
 	temporary bool
 	// inner is true for the directory that ShareDir creates in the one before.
 	inner bool
@@ -49,12 +49,16 @@ func NewHold(s Spec) *Hold {
 		h.dirs = append(h.dirs, lockedDir{path: s.Dir})
 	}
 	if root := SharedRoot(s.SharedDir); root != s.SharedDir && s.User != nil {
-		h.dirs = append(h.dirs, lockedDir{path: root, temporary: true}, lockedDir{path: s.SharedDir, user: s.User, inner: true})
+		h.dirs = append(h.dirs,
+			lockedDir{path: root, temporary: true},
+			lockedDir{path: s.SharedDir, user: s.User, inner: true})
 	} else if s.SharedDir != "" {
 		h.dirs = append(h.dirs, lockedDir{path: s.SharedDir, user: s.User, temporary: true})
 	}
 	if s.TempDir != "" {
-		h.dirs = append(h.dirs, lockedDir{path: filepath.Dir(s.TempDir), temporary: true}, lockedDir{path: s.TempDir, temporary: true})
+		h.dirs = append(h.dirs,
+			lockedDir{path: filepath.Dir(s.TempDir), temporary: true},
+			lockedDir{path: s.TempDir, temporary: true})
 	}
 	h.Renew()
 	return h
@@ -64,15 +68,17 @@ func NewHold(s Spec) *Hold {
 func (h *Hold) Renew() {
 	for i := range h.dirs {
 		d := &h.dirs[i]
-		var err error
-		if d.inner {
+		switch {
+		case d.inner:
 			_ = d.file.Close()
 			d.file, _ = OpenUsersDir(h.dirs[i-1].file, sharedName, d.user)
-		} else if d.temporary {
-			if d.file, err = HoldDir(d.file, d.path, d.user); err != nil {
+		case d.temporary:
+			var err error
+			d.file, err = HoldDir(d.file, d.path, d.user)
+			if err != nil {
 				return // create nothing below the directory of another user
 			}
-		} else if d.file == nil {
+		case d.file == nil:
 			d.file, _ = lockDir(d.path, ".")
 		}
 	}
@@ -85,7 +91,7 @@ func (h *Hold) Touch() {
 		if d.file == nil {
 			continue
 		}
-		_, _ = d.file.Seek(0, 0)
+		_, _ = d.file.Seek(0, io.SeekStart)
 		names, _ := d.file.Readdirnames(maxTouched)
 		for _, name := range append(names, ".") {
 			touch(d.file, name)
@@ -93,7 +99,8 @@ func (h *Hold) Touch() {
 	}
 }
 
-// touch spares a file with a second name, which may be that of another user.
+// touch sets the times of a file to the present. It skips a hard link, which may lead to the file
+// of another user.
 func touch(dir *os.File, name string) {
 	fd, err := userpath.OpenBelow(int(dir.Fd()), name, userpath.OnlyPath)
 	if err != nil {
@@ -133,7 +140,8 @@ func HoldDir(earlier *os.File, path string, user *syscall.Credential) (*os.File,
 		return nil, fmt.Errorf("the directory %s belongs to another user", path)
 	}
 	if missing && user != nil {
-		_, _ = dir.Chown(-1, int(user.Gid)), dir.Chmod(0o770)
+		_ = dir.Chown(-1, int(user.Gid))
+		_ = dir.Chmod(0o770)
 	}
 	return dir, nil
 }

@@ -21,7 +21,10 @@ func leastLimit(group string) (bytes uint64, limited bool) {
 	for dir := group; strings.HasPrefix(dir, cgroups); dir = filepath.Dir(dir) {
 		for _, file := range []string{"memory.max", "memory.limit_in_bytes"} {
 			text, err := os.ReadFile(filepath.Join(dir, file))
-			if n, e := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64); err == nil && e == nil {
+			if err != nil {
+				continue
+			}
+			if n, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64); err == nil {
 				least = min(least, n)
 			}
 		}
@@ -46,6 +49,7 @@ func controlGroups() string {
 // memoryGroup is the directory of the control group that limits the memory of this process.
 func memoryGroup() string { return memoryGroupOf(controlGroups()) }
 
+// memoryGroupOf parses lines of the form ID:CONTROLLERS:PATH. That of cgroup 2 has no controllers.
 func memoryGroupOf(groups string) string {
 	group := cgroups
 	for line := range strings.Lines(groups) {
@@ -53,15 +57,16 @@ func memoryGroupOf(groups string) string {
 		if len(parts) < 3 {
 			continue
 		}
+		controllers, path := parts[1], filepath.Clean(parts[2])
 		mount := cgroups
-		if slices.Contains(strings.Split(parts[1], ","), "memory") {
+		if slices.Contains(strings.Split(controllers, ","), "memory") {
 			mount = cgroups + "/memory"
-		} else if parts[1] != "" {
+		} else if controllers != "" {
 			continue
 		}
 		// A group of cgroup 2 may leave memory to one above it. In a container the path may be that of
 		// the machine, and the mount that of the group itself.
-		for dir := filepath.Join(mount, filepath.Clean(parts[2])); strings.HasPrefix(dir, mount); dir = filepath.Dir(dir) {
+		for dir := filepath.Join(mount, path); strings.HasPrefix(dir, mount); dir = filepath.Dir(dir) {
 			if _, err := os.Stat(filepath.Join(dir, "memory.stat")); err == nil {
 				group = dir
 				break

@@ -54,8 +54,9 @@ func (w *oomWatcher) remove(owner any) {
 	delete(w.listeners, owner)
 }
 
-// poll also reads the counter of the machine, since an adopted keeper may be in another group. It
-// begins at zero, so that it misses no kill while it starts.
+// poll reads the counter of this process's group until no listener is left. It also reads that of
+// the machine, since an adopted keeper may be in another group. It compares the first reading with
+// zero, so that it misses no kill while it starts.
 func (w *oomWatcher) poll() {
 	group := memoryGroup()
 	var last [2]uint64

@@ -33,7 +33,7 @@ type StandbyStatus struct {
 	Unfit string `json:",omitempty"`
 }
 
-// ParkedStatus is how a parked process is.
+// ParkedStatus is a keeper's report on its parked process.
 type ParkedStatus struct {
 	// Keeper and Pid are process ids; 0 before they are known.
 	Keeper, Pid int

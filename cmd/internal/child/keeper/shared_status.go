@@ -17,7 +17,7 @@ import (
 	"muster/cmd/internal/sys/exe"
 )
 
-// Status is how a program is.
+// Status is a keeper's report on its program.
 type Status struct {
 	// Keeper and Program are process ids; 0 before they run.
 	Keeper, Program int
@@ -88,7 +88,10 @@ func Abandoned(path, reason string) Status {
 		return Status{Ended: true, Code: CodeCannotRun, Ordered: true, Failure: describeHang(path)}
 	}
 	// With a code in place of the signal, the agent would set its host aside.
-	return Status{Ended: true, Signal: uint32(syscall.SIGTERM), HostFault: true, Failure: reason + "; " + describeHang(path)}
+	return Status{
+		Ended: true, Signal: uint32(syscall.SIGTERM), HostFault: true,
+		Failure: reason + "; " + describeHang(path),
+	}
 }
 
 func describeHang(path string) string {
@@ -154,7 +157,9 @@ func writeStatusLine(dir string, s Status, line []byte) error {
 	if _, err := f.WriteAt(line, end); err == nil {
 		return nil
 	}
-	s.Hangs, s.Error, s.LogError, s.Left, s.Unwritten, s.Standby = "", "", "", "", nil, nil // they are of any length
+	// Retry without the fields that can have any length.
+	s.Hangs, s.Error, s.LogError, s.Left = "", "", "", ""
+	s.Unwritten, s.Standby = nil, nil
 	_, err = f.WriteAt(statusLine(dir, s), end)
 	return err
 }

@@ -24,9 +24,12 @@ func pipe(fds []int) error { return unix.Pipe2(fds, unix.O_CLOEXEC) }
 
 func memoryFile(name string) (fd int, err error) { return unix.MemfdCreate(name, unix.MFD_CLOEXEC) }
 
-// smallPages keeps the kernel from giving this process, and those that it starts, memory in pages
-// of 2 MiB: a keeper needs less than one. The program gets the kernel's default, see start.
-func smallPages(yes uintptr) { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, yes, 0, 0, 0) }
+// disableHugePages keeps the kernel from giving this process and its children memory in pages of
+// 2 MiB. A keeper needs less than one.
+func disableHugePages() { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0) }
+
+// allowHugePages restores the kernel's default, so that a program inherits that.
+func allowHugePages() { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, 0, 0, 0, 0) }
 
 // keeperSlack is how late the kernel may wake the threads of a keeper. Go's monitor thread polls
 // every 20 µs during system calls, which took 9 % of the restart of 1,000 ranks in "make heal".

@@ -13,6 +13,7 @@ const socketCloseOnExec, receiveCloseOnExec, keeperSlack = 0, 0, 0
 
 func pipe([]int) error               { return Supported() }
 func memoryFile(string) (int, error) { return 0, Supported() }
-func smallPages(uintptr)             {}
+func disableHugePages()              {}
+func allowHugePages()                {}
 func timerSlack() time.Duration      { return 0 }
 func setTimerSlack(time.Duration)    {}

@@ -45,16 +45,17 @@ func decodeSpec(r io.Reader) (spec Spec, err error) {
 	if _, err := io.ReadFull(r, sizes[:]); err != nil {
 		return spec, err
 	}
-	text, env := binary.LittleEndian.Uint32(sizes[:]), binary.LittleEndian.Uint32(sizes[4:])
-	if max(text, env) > maxPartBytes {
+	textBytes := binary.LittleEndian.Uint32(sizes[:])
+	envBytes := binary.LittleEndian.Uint32(sizes[4:])
+	if max(textBytes, envBytes) > maxPartBytes {
 		return spec, errors.New("the message is too long")
 	}
-	parts := make([]byte, text+env)
+	parts := make([]byte, textBytes+envBytes)
 	if _, err := io.ReadFull(r, parts); err != nil {
 		return spec, err
 	}
-	err = json.Unmarshal(parts[:text], &spec)
-	spec.Env = splitStrings(parts[text:])
+	err = json.Unmarshal(parts[:textBytes], &spec)
+	spec.Env = splitStrings(parts[textBytes:])
 	return spec, err
 }
 
