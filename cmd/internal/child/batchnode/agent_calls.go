@@ -82,7 +82,7 @@ func (n *node) callAgentOnce(ctx context.Context, request AgentRequest) (reply A
 	return reply, err
 }
 
-// reportWaiting restarts the time after which the agent takes this node to hang.
+// reportWaiting tells the agent that a step waits for an image, which resets its hang timer.
 func (n *node) reportWaiting() {
 	ctx, cancel := context.WithTimeout(n.ending, noteWaitAfter)
 	defer cancel()

@@ -108,13 +108,14 @@ func (c *children) awaitNone(most time.Duration) {
 	}
 }
 
-// noteRelay notes that a process is an srun, until the result is called. Such a process gets no
-// signal: it would pass that on to tasks which have had it.
-func (c *children) noteRelay(pid int) (over func()) {
+// noteRelay marks a process as an srun, until release is called. Such a process gets no signal but
+// SIGKILL: it would pass the signal on to tasks that have received it already.
+func (c *children) noteRelay(pid int) (release func()) {
 	count := func(change int) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.relays[pid] += change; c.relays[pid] == 0 {
+		c.relays[pid] += change
+		if c.relays[pid] == 0 {
 			delete(c.relays, pid)
 		}
 	}
@@ -175,6 +176,7 @@ func (c *children) originOf(pid int) int {
 		return noStep
 	}
 	variables, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+	// A NUL ends each variable. With one more in front, the search also finds the first variable.
 	_, value, _ := bytes.Cut(append([]byte{0}, variables...), []byte("\x00"+stepVariable+"="))
 	if _, err := fmt.Sscanf(string(value), "%d", &step); err != nil {
 		return noStep

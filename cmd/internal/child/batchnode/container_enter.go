@@ -44,7 +44,8 @@ func (c *nodeContainer) enter(p process) (process, error) {
 	if err != nil {
 		return p, startError{error: err, errno: cmp.Or(c.checkProgram(pathIn(p.dir, p.path)), syscall.ENOENT)}
 	}
-	p.path, p.args, p.env, p.dir = path, args, env, "/"
+	p.path, p.args, p.env = path, args, env
+	p.dir = "/" // nsenter changes to the directory inside
 	return p, nil
 }
 
@@ -71,8 +72,11 @@ func (c *nodeContainer) checkProgram(path string) (errno syscall.Errno) {
 
 // lookPath leaves the search in PATH to nsenter, but also finds a program in the working directory.
 func (c *nodeContainer) lookPath(name, search, workingDirectory string) string {
-	hasIt := func(dir string) bool { return c.checkProgram(pathIn(workingDirectory, filepath.Join(dir, name))) == 0 }
-	if !strings.Contains(name, "/") && hasIt(".") && !slices.ContainsFunc(filepath.SplitList(search), hasIt) {
+	hasProgram := func(dir string) bool {
+		return c.checkProgram(pathIn(workingDirectory, filepath.Join(dir, name))) == 0
+	}
+	isBareName := !strings.Contains(name, "/")
+	if isBareName && hasProgram(".") && !slices.ContainsFunc(filepath.SplitList(search), hasProgram) {
 		return "./" + name
 	}
 	return name
@@ -108,7 +112,8 @@ func (c *nodeContainer) linkedMPI(p process) (linked exe.MPIFamily) {
 	return linked
 }
 
-// directoryOfTasks returns their working directory. Under Pyxis, the default is that of the image.
+// directoryOfTasks returns the working directory of the tasks. In a step's own container the
+// default is that of the image, as under Pyxis.
 func (p *part) directoryOfTasks() string {
 	switch {
 	case p.inside == nil:

@@ -7,12 +7,12 @@ import (
 
 	"muster/cmd/internal/child/container"
 	"muster/cmd/internal/slurm"
-	"muster/transport/environ"
 )
 
-// Under Pyxis each variable of an image overrides that of the job, unless --container-env names it.
-// The image of a #MUSTER line overrides only what it does under `muster submit`. No image overrides
-// the variables of Slurm, of Muster, or of --env.
+// Pyxis is the plugin of Slurm that has the options --container-*. Under its rules each variable of
+// an image overrides that of the job, unless --container-env names it. The image of a #MUSTER line
+// overrides only what it does under `muster submit`. No image overrides the variables of Slurm, of
+// Muster, or of --env.
 
 // describeContainer adds the image of the job to n.job.
 func (n *node) describeContainer() {
@@ -84,11 +84,4 @@ func (p *part) describeToPyTorch(env variables) {
 			env[name] = value
 		}
 	}
-}
-
-// only returns the variables that a list names.
-func (env variables) only(names environ.List) variables {
-	env = maps.Clone(env)
-	maps.DeleteFunc(env, func(name, _ string) bool { return !names.Has(name) })
-	return env
 }

@@ -51,7 +51,8 @@ func (p *part) awaitContainer() bool {
 		m, _ := p.stream.receive()
 		mayStart.Store(m.Start)
 	}()
-	switch err := p.provideContainer(ctx); {
+	err := p.provideContainer(ctx)
+	switch {
 	case ctx.Err() != nil:
 		return false
 	case err != nil:
@@ -59,7 +60,7 @@ func (p *part) awaitContainer() bool {
 		return false
 	}
 	p.stream.send(message{Ready: true})
-	<-ctx.Done()
+	<-ctx.Done() // until srun responds or exits, or the node ends
 	return mayStart.Load()
 }
 
@@ -76,6 +77,7 @@ func (p *part) slot() *containerSlot {
 	return slot.(*containerSlot)
 }
 
+// provideContainer sets p.inside, and counts the step as a user of that container.
 func (p *part) provideContainer(ctx context.Context) error {
 	slot := p.slot()
 	select {
@@ -106,7 +108,8 @@ func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
 		return fmt.Errorf("this node has no container %q: create it with --container-image", asked.Name)
 	}
 	if pinned == nil {
-		if pinned, err = p.node.pin(ctx, pinRequest{Name: asked.Image, Env: asked.PinEnv}); err != nil {
+		pinned, err = p.node.pin(ctx, pinRequest{Name: asked.Image, Env: asked.PinEnv})
+		if err != nil {
 			return err
 		}
 	}

@@ -27,27 +27,43 @@
 //
 // # Files
 //
-//	agent.go      what an agent tells a node: Config, and the inbox for signals
-//	node.go       Run; what all nodes do
-//	head.go       the script, and the end of the job
-//	worker.go     the other nodes
-//	links.go      how the nodes find and trust each other
-//	wire.go       the messages
-//	children.go   the processes below a node
-//	room.go       which nodes and GPUs a step gets, and when
-//	part.go       the tasks of a step on one node
-//	task.go       one of them, with its files
-//	output.go     lines, labels, files and last lines
-//	variables.go  the variables of the script and of tasks
-//	pmi.go        the keys and barriers of MPICH
-//	plan.go       what the options of srun ask for
-//	srun*.go      srun: how it starts a step, follows it, and passes on input and output
+// These files run in a node; start at node.go:
 //
-// These files are about images:
-//
+//	node.go                 Run; what all nodes do
+//	worker.go               the nodes other than the head
+//	links.go                how the nodes find and trust each other
+//	children.go             the processes below a node
+//	part.go                 the tasks of a step on one node
+//	task.go                 one of them, with its files
+//	tail.go                 the last lines of a task
 //	containers.go           the containers of a node, and how long each lasts
 //	container_enter.go      how a process starts inside
 //	container_variables.go  the variables inside
-//	pins.go                 the digest that the name of an image has in a job
+//	pins.go                 the digest of an image's name; runPin runs in a child of the head
+//
+// These run only in the head:
+//
+//	head.go                 the script, and the end of the job
+//	head_blame.go           which failed task is the cause of a failed job
+//	room.go                 which nodes and GPUs a step gets, and when
+//
+// These run in srun; start at srun.go:
+//
+//	srun.go                 Step.Run, which starts a step; Cancel runs in scancel
+//	plan.go                 what the options of srun ask for
+//	srun_container.go       the options about images, and the wait for containers
+//	srun_supervise.go       exits, signals and time limits
+//	srun_io.go              input and output; a node also uses its type route
+//
+// These have code for both a node and srun:
+//
+//	wire.go                 the messages
+//	variables.go            the variables of the script and of tasks
+//	output.go               lines, labels and files
+//	pmi.go                  the keys and barriers of MPICH
+//
+// The agent uses the exported names of these files, and the rest runs in a node:
+//
+//	agent.go                what an agent tells a node: Config, and the inbox for signals
 //	agent_calls.go          how a node gets a container from its agent
 package batchnode

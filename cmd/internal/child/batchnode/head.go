@@ -22,8 +22,10 @@ const (
 	// patience is how long the head waits for the cluster to stop an attempt that cannot go on. If it
 	// exits first, the cluster can still find that a lost host was the cause.
 	patience = 2 * time.Minute
-	// lookupTimeout bounds the check of the nodes' names, of which maxLookups run at once.
-	lookupTimeout, maxLookups = 2 * time.Second, 32
+	// lookupTimeout bounds the check of all the nodes' names.
+	lookupTimeout = 2 * time.Second
+	// maxLookups is how many names are resolved at once.
+	maxLookups = 32
 )
 
 // head is the part of rank 0 that workers lack.
@@ -39,15 +41,6 @@ type head struct {
 	failures []failure
 
 	reportedWaiting time.Time
-}
-
-// failure is a step in which a task has failed.
-type failure struct {
-	culprit
-	at   time.Time
-	code int // that of srun
-	// outlived means that a later step has succeeded, so the script may have expected this failure.
-	outlived bool
 }
 
 // runHead runs the script, and ends the job after it.
@@ -82,7 +75,8 @@ func (h *head) runScript(command []string) (Status, error) {
 	if err != nil {
 		return Status{}, fmt.Errorf("%v", err) // its errno is no exit code
 	}
-	h.links, h.room = links, newRoom(nodes)
+	h.links = links
+	h.room = newRoom(nodes)
 	if err := h.open(nodes); err != nil {
 		return Status{}, fmt.Errorf("%v", err)
 	}
@@ -221,7 +215,9 @@ func (h *head) noteLoss(node string) {
 	defer h.mu.Unlock()
 	if h.lost == "" && h.ending.Err() == nil {
 		h.lost = node
-		time.AfterFunc(patience, func() { h.giveUp("it has lost its connection to " + node + "; check the network between the hosts") })
+		time.AfterFunc(patience, func() {
+			h.giveUp("it has lost its connection to " + node + "; check the network between the hosts")
+		})
 	}
 }
 
@@ -294,61 +290,4 @@ func (h *head) reportWaitingEverywhere() {
 		h.tellWorkers(message{AwaitsImage: true})
 		go h.reportWaiting()
 	}
-}
-
-func (h *head) noteOutcome(began time.Time, o outcome) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	switch {
-	case h.ending.Err() != nil:
-	case o.Culprit != nil:
-		// Of failures with one code, an outlived one can no longer be the cause.
-		h.failures = slices.DeleteFunc(h.failures, func(f failure) bool { return f.outlived && f.code == o.Code })
-		h.failures = append(h.failures, failure{culprit: *o.Culprit, at: time.Now().Add(-o.Culprit.Ago), code: o.Code})
-		slices.SortStableFunc(h.failures, func(a, b failure) int { return a.at.Compare(b.at) })
-		h.failures = h.failures[:min(len(h.failures), maxFailures)]
-	case o.Code == 0:
-		for i, f := range h.failures {
-			h.failures[i].outlived = f.outlived || f.at.Before(began)
-		}
-	}
-}
-
-// maxFailures bounds the failed steps that the head remembers.
-const maxFailures = 256
-
-// endingAfter returns how the head exits. If a task of a worker has failed the script, it first
-// lets that worker exit.
-func (h *head) endingAfter(script Status) Ending {
-	h.mu.Lock()
-	gaveUp := h.gaveUp
-	// An outlived failure still counts if the script exits with its code, as after a cleanup.
-	first := slices.IndexFunc(h.failures, func(f failure) bool { return !f.outlived || f.code == script.Code })
-	h.mu.Unlock()
-	switch {
-	case h.stopped.Err() != nil:
-		return Ending{Status: script}
-	case gaveUp != "":
-		return failedEnding(errors.New(gaveUp))
-	case script.Code == 0 || first < 0:
-		return Ending{Status: script}
-	}
-	f := h.failures[first] // no step adds any, since the node is ending
-	end := Ending{Status: script, Failure: f.Text, Lines: f.Lines}
-	if f.Node <= 0 || f.Node >= len(h.links) || h.links[f.Node].IsClosed() {
-		return end
-	}
-	go h.links[f.Node].control.send(message{Blame: &end})
-	select {
-	case <-h.stopped.Done():
-		return stoppedEnding
-	case <-time.After(patience):
-		return end
-	}
-}
-
-// errnoOf returns the number of a system error, which Slurm has as the exit code; else 0.
-func errnoOf(err error) int {
-	errno, _ := errors.AsType[syscall.Errno](err)
-	return int(errno)
 }

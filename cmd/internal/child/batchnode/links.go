@@ -32,7 +32,7 @@ const (
 	firstPause, maxPause = 2 * time.Millisecond, 250 * time.Millisecond
 	// streamWindow is how much of a stream may be in flight, in bytes.
 	streamWindow = 1 << 20
-	// forever replaces the timeouts of yamux. Whether a silent host is lost, the cluster decides.
+	// forever replaces the timeouts of yamux. The cluster decides whether a silent host is lost.
 	forever = 100 * 365 * 24 * time.Hour
 )
 
@@ -81,8 +81,11 @@ func tlsConfig(attemptKey []byte) (*tls.Config, error) {
 
 func muxConfig() *yamux.Config {
 	cfg := yamux.DefaultConfig()
-	cfg.EnableKeepAlive, cfg.StreamOpenTimeout, cfg.StreamCloseTimeout = false, 0, 0
-	cfg.ConnectionWriteTimeout, cfg.MaxStreamWindowSize, cfg.LogOutput = forever, streamWindow, io.Discard
+	cfg.EnableKeepAlive = false
+	cfg.StreamOpenTimeout, cfg.StreamCloseTimeout = 0, 0 // no timeouts
+	cfg.ConnectionWriteTimeout = forever
+	cfg.MaxStreamWindowSize = streamWindow
+	cfg.LogOutput = io.Discard
 	return cfg
 }
 
@@ -92,8 +95,8 @@ type arrival struct {
 	link *link
 }
 
-// gather returns all nodes, and the links of the workers by their ranks. waiting is called now and
-// then with the ranks that are missing.
+// gather returns all nodes, and the links of the workers by their ranks. If that takes longer than
+// handshakeTimeout, it calls waiting once with the ranks that are missing.
 func gather(ctx context.Context, cfg Config, waiting func(ranks []int)) ([]Node, []*link, error) {
 	nodes, links := make([]Node, cfg.Nodes), make([]*link, cfg.Nodes)
 	nodes[0] = cfg.Own
@@ -125,7 +128,8 @@ func gather(ctx context.Context, cfg Config, waiting func(ranks []int)) ([]Node,
 		case <-slow:
 			waiting(missing())
 		case <-ctx.Done():
-			return nil, nil, fmt.Errorf("the ranks %v have not connected to %s: check that the hosts reach each other there", missing(), cfg.Head)
+			return nil, nil, fmt.Errorf("the ranks %v have not connected to %s: check that the hosts reach each other there",
+				missing(), cfg.Head)
 		}
 	}
 	return nodes, links, nil
@@ -213,7 +217,8 @@ func join(ctx context.Context, cfg Config) ([]Node, *link, error) {
 			return nodes, l, nil
 		}
 		if ctx.Err() != nil || time.Now().After(deadline) {
-			return nil, nil, fmt.Errorf("cannot reach the first node of the job at %s: %w; check that the hosts reach each other there", cfg.Head, err)
+			return nil, nil, fmt.Errorf(
+				"cannot reach the first node of the job at %s: %w; check that the hosts reach each other there", cfg.Head, err)
 		}
 		time.Sleep(pause)
 	}

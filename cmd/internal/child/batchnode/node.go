@@ -27,7 +27,7 @@ type node struct {
 	batch    slurm.Batch
 	job      job
 	children *children
-	// links has those of the workers by their ranks. A worker has only that of the head.
+	// On the head, links has the link to each worker at its rank. A worker has one, to the head.
 	links []*link
 	head  *head // nil on a worker
 
@@ -39,10 +39,11 @@ type node struct {
 	// stopped ends when the cluster asks this node to end. ending ends then, or with the script.
 	stopped, ending context.Context
 	stopReason      atomic.Value // a string
-	terminate       func()
-	script          atomic.Int64 // its process id while it runs
-	parts           sync.WaitGroup
-	partsMu         sync.Mutex // orders parts.Add before the end of ending
+	// terminate cancels ending, and sends the stop signal to the node's processes. It acts once.
+	terminate func()
+	script    atomic.Int64 // its process id while it runs
+	parts     sync.WaitGroup
+	partsMu   sync.Mutex // keeps a part or the script from starting once ending is cancelled
 }
 
 // An Ending is how a node exits.
@@ -57,6 +58,12 @@ type Ending struct {
 var stoppedEnding = Ending{Status: Status{Code: signalExit + int(syscall.SIGTERM)}}
 
 func failedEnding(err error) Ending { return Ending{Status: Status{Code: 1}, Failure: err.Error()} }
+
+// errnoOf returns the number of a system error, which Slurm has as the exit code; else 0.
+func errnoOf(err error) int {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return int(errno)
+}
 
 // Run is a node, and returns its exit code. command is the script with its arguments.
 // terminated is closed for a SIGTERM that may have preceded the call.
@@ -90,13 +97,16 @@ func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 
 func newNode(terminated <-chan struct{}) (n *node, err error) {
 	n = &node{}
-	if n.cfg, err = takeConfig(); err != nil {
+	n.cfg, err = takeConfig()
+	if err != nil {
 		return nil, err
 	}
-	if n.batch, err = slurm.DecodeBatch(os.Getenv(slurm.BatchVariable)); err != nil {
+	n.batch, err = slurm.DecodeBatch(os.Getenv(slurm.BatchVariable))
+	if err != nil {
 		return nil, err
 	}
-	if n.children, err = adoptOrphans(); err != nil {
+	n.children, err = adoptOrphans()
+	if err != nil {
 		return nil, err
 	}
 	n.handleSignals(terminated)
@@ -107,7 +117,7 @@ func newNode(terminated <-chan struct{}) (n *node, err error) {
 // trapped signals that arrive together.
 const afterContinue = 50 * time.Millisecond
 
-// handleSignals obeys the agent from now on.
+// handleSignals starts to follow the agent: Doorbell announces notices, and SIGTERM is a stop.
 func (n *node) handleSignals(terminated <-chan struct{}) {
 	var stop, end context.CancelFunc
 	n.stopped, stop = context.WithCancel(context.Background())
@@ -132,7 +142,7 @@ func (n *node) handleSignals(terminated <-chan struct{}) {
 	}()
 	go func() {
 		in := inbox{path: n.cfg.Inbox}
-		n.obey(in.next()) // their doorbell was ignored
+		n.obey(in.next()) // notices may have arrived before Doorbell had a handler
 		for {
 			select {
 			case <-doorbell:
@@ -146,6 +156,7 @@ func (n *node) handleSignals(terminated <-chan struct{}) {
 	}()
 }
 
+// obey records the reason of a stop, and sends signals to all processes, the steps or the script.
 func (n *node) obey(notices []Notice) {
 	for _, notice := range notices {
 		if notice.Warns && n.batch.WarnsScript {
@@ -233,7 +244,7 @@ func (n *node) serve(s *stream) {
 	defer s.Close()
 	request, err := s.receive()
 	_, isLocal := s.Conn.(*net.UnixConn)
-	to := 0
+	to := 0 // the head, unless a launch names another node
 	if request.Launch != nil {
 		to = request.Launch.To
 	}
@@ -261,7 +272,7 @@ func (n *node) serve(s *stream) {
 // forward passes a stream on. If the link is broken, the stream ends, and srun notices that.
 func (n *node) forward(s *stream, request message, to int) {
 	if n.head == nil {
-		to = 0
+		to = 0 // a worker reaches all other nodes through the head
 	}
 	next, err := n.links[to].Open()
 	if err != nil {

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"muster/cmd/internal/slurm"
 )
@@ -18,14 +16,11 @@ import (
 const (
 	// readSize is how much of a pipe is read at once. It is also where a line without an end is cut.
 	readSize = 64 << 10
-	// maxTail is how much of a task's output is kept for the cause of a job, in bytes.
-	// It has room for the report of torchrun, which lists each failed worker.
-	maxTail = 16 << 10
-	// maxLastLines is how much of that becomes the last lines of the job, in bytes.
-	maxLastLines = 3 << 10
 	// drainTimeout is how long a pipe is read after its processes were killed. One that no signal can
 	// end may still hold it.
 	drainTimeout = 5 * time.Second
+	// noUmask leaves the mode of a new file to the umask of this process.
+	noUmask = 0
 )
 
 // outputFile is a file of the user. An error in writing it ends no program, and is reported once.
@@ -69,12 +64,14 @@ type scriptOutput struct {
 
 func openScriptOutput(b slurm.Batch, names slurm.Names) (o *scriptOutput, err error) {
 	o = &scriptOutput{}
-	output, errs := names.Expand(b.Output), names.Expand(b.Error)
-	if o.stdout, err = o.pipeTo(output, b.Append); err != nil {
+	outputPath, errorPath := names.Expand(b.Output), names.Expand(b.Error)
+	o.stdout, err = o.pipeTo(outputPath, b.Append)
+	if err != nil {
 		return nil, err
 	}
-	if o.stderr = o.stdout; errs != "" && errs != output {
-		o.stderr, err = o.pipeTo(errs, b.Append)
+	o.stderr = o.stdout
+	if errorPath != "" && errorPath != outputPath {
+		o.stderr, err = o.pipeTo(errorPath, b.Append)
 	}
 	return o, err
 }
@@ -83,7 +80,8 @@ func (o *scriptOutput) pipeTo(path string, appends bool) (*os.File, error) {
 	if path == "none" || path == "/dev/stdout" || path == "/dev/stderr" { // the log gets it anyway
 		path = os.DevNull
 	}
-	file, err := openOutput(path, appends, 0, func(err error) { fmt.Printf("muster: warning: output is missing in a file: %v\n", err) })
+	warn := func(err error) { fmt.Printf("muster: warning: output is missing in a file: %v\n", err) }
+	file, err := openOutput(path, appends, noUmask, warn)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +104,8 @@ func (o *scriptOutput) notef(format string, args ...any) {
 
 // close returns when the files have all output.
 func (o *scriptOutput) close() {
-	_, _ = o.stdout.Close(), o.stderr.Close()
+	_ = o.stdout.Close()
+	_ = o.stderr.Close()
 	drain(o.readers, &o.copies)
 }
 
@@ -123,7 +122,8 @@ func drain(readers []*os.File, copies *sync.WaitGroup) {
 func copyAll(to io.Writer, pipe *os.File) {
 	defer pipe.Close()
 	buffer := make([]byte, readSize)
-	for extended := false; ; {
+	extended := false
+	for {
 		n, err := pipe.Read(buffer)
 		if n > 0 {
 			_, _ = to.Write(buffer[:n])
@@ -158,13 +158,14 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pass writes the first bytes of what waits.
+// pass writes the first end bytes of w.partial, with their labels, and keeps the rest.
 func (w *lineWriter) pass(end int) {
 	text := w.partial[:end]
 	if w.label != "" {
 		text = nil
 		for line := range bytes.Lines(w.partial[:end]) {
-			text = append(append(text, w.label...), bytes.TrimSuffix(line, []byte("\n"))...)
+			text = append(text, w.label...)
+			text = append(text, bytes.TrimSuffix(line, []byte("\n"))...)
 			text = append(text, '\n')
 		}
 	}
@@ -172,54 +173,4 @@ func (w *lineWriter) pass(end int) {
 		_, _ = w.to.Write(text)
 	}
 	w.partial = w.partial[:copy(w.partial, w.partial[end:])]
-}
-
-// tail keeps the end of a task's output.
-type tail struct {
-	mu   sync.Mutex
-	text []byte
-	cut  bool
-}
-
-func (t *tail) Write(p []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.cut = t.cut || len(t.text)+len(p) > maxTail
-	t.text = append(t.text, p[max(len(p)-maxTail, 0):]...)
-	t.text = t.text[:copy(t.text, t.text[max(len(t.text)-maxTail, 0):])]
-	return len(p), nil
-}
-
-// torchrunReport matches what torchrun prints after a worker has exited with an error: that it ends
-// the others, which one has failed, and then its own traceback. A worker that a signal has ended
-// leaves no exception, so that report does not match.
-const torchrunReport = `(?m)(^.*elastic/multiprocessing/api\.py:\d+\] Sending process.*\n)*` +
-	`^.*elastic/multiprocessing/api\.py:\d+\] failed \(exitcode: \d`
-
-// withoutTorchrunReport returns the output up to the exception of torchrun's worker.
-func withoutTorchrunReport(text []byte) []byte {
-	reports := regexp.MustCompile(torchrunReport).FindAllIndex(text, -1)
-	if len(reports) == 0 || !bytes.HasSuffix(text, []byte("=====\n")) {
-		return text
-	}
-	return text[:reports[len(reports)-1][0]]
-}
-
-// lines returns the last lines. It omits final ones without a word, such as a row of dashes.
-func (t *tail) lines() []byte {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	text := withoutTorchrunReport(t.text)
-	lastWord := bytes.LastIndexFunc(text, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) })
-	if lastWord < 0 {
-		return nil
-	}
-	if end := bytes.IndexByte(text[lastWord:], '\n'); end >= 0 {
-		text = text[:lastWord+end]
-	}
-	if t.cut || len(text) > maxLastLines {
-		text = text[max(len(text)-maxLastLines, 0):]
-		text = text[bytes.IndexByte(text, '\n')+1:]
-	}
-	return append(bytes.Clone(text), '\n')
 }

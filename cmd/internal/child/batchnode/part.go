@@ -26,10 +26,10 @@ type part struct {
 	*launch
 	node   *node
 	stream *stream
-	paths  *strings.Replacer
-	dir    string         // on the host
-	inside *nodeContainer // nil if the tasks run on the host
-	pmi    *pmiSpace      // nil if the tasks get no PMI
+	paths  *strings.Replacer // see localPaths
+	dir    string            // on the host
+	inside *nodeContainer    // nil if the tasks run on the host
+	pmi    *pmiSpace         // nil if the tasks get no PMI
 
 	files   map[string]*outputFile
 	pids    []int
@@ -37,10 +37,10 @@ type part struct {
 	readers []*os.File
 	exits   sync.WaitGroup
 	copies  sync.WaitGroup
-	// failed has the last lines of the first task that has failed. reporting makes that the first
-	// for srun too.
+	// failed has the last lines of the first task that has failed.
+	failed atomic.Pointer[tail]
+	// reporting orders the exits, so that srun sees the same task fail first.
 	reporting sync.Mutex
-	failed    atomic.Pointer[tail]
 }
 
 // runPart runs tasks until they have ended, or srun has.
@@ -170,16 +170,17 @@ func (p *part) finish() {
 	for _, pipe := range p.inputs {
 		_ = pipe.Close()
 	}
-	isOwn, children := p.isOwn, p.node.children
+	children := p.node.children
 	switch {
 	case p.node.ending.Err() != nil: // a wrapper may have ended while its child saves
-		for children.signal(isOwn, 0) > 0 {
+		const onlyCount syscall.Signal = 0
+		for children.signal(p.isOwn, onlyCount) > 0 {
 			time.Sleep(savingPoll)
 		}
 	case p.failed.Load() == nil:
 		awaitAtMost(&p.copies, linger)
 	}
-	children.kill(isOwn)
+	children.kill(p.isOwn)
 	children.forget(p.pids)
 	drain(p.readers, &p.copies)
 	for _, f := range p.files {

@@ -104,7 +104,7 @@ func (h *head) pinInChild(request pinRequest) (m message, _ error) {
 	return m, err
 }
 
-// runPin is that child.
+// runPin is the main of the child that pinInChild starts. It prints one message.
 func runPin(name string) error {
 	pinned, err := image.Pin(context.Background(), name)
 	m := message{Pinned: &pinned}

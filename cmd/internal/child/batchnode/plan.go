@@ -18,6 +18,9 @@ import (
 //   - A task sees all GPUs that the step has on its node. Those are the job's, unless the step asks
 //     for some.
 //   - --cpus-per-task implies --exact. Without it, a task of an exact step holds one processor.
+//
+// For example, --ntasks=5 in a job of two nodes runs the tasks 0 to 2 on the first node, and 3 and
+// 4 on the second. With a cyclic distribution, the first node runs 0, 2 and 4 instead.
 
 // plan is what the options of srun ask for.
 type plan struct {
@@ -35,23 +38,30 @@ type plan struct {
 
 func planStep(given slurm.Settings, j *job) (p plan, err error) {
 	asksGPUs := func(s slurm.Setting) bool { return slices.Contains(gpuOptions, s.Name) }
-	typesGPUs := slices.ContainsFunc(given, func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin == "" })
-	if typesGPUs { // they replace whatever the step has inherited
+	// A setting without an origin was typed on the command line.
+	hasTypedGPUs := slices.ContainsFunc(given, func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin == "" })
+	if hasTypedGPUs { // they replace whatever the step has inherited
 		given = slices.DeleteFunc(slices.Clone(given), func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin != "" })
 	}
-	if p.size, err = slurm.ReadSize(given); err != nil {
+	p.size, err = slurm.ReadSize(given)
+	if err != nil {
 		return p, err
 	}
-	if p.isCyclic, err = given.IsCyclic(); err != nil {
+	p.isCyclic, err = given.IsCyclic()
+	if err != nil {
 		return p, err
 	}
 	if err := p.readGPUs(given, j); err != nil {
 		return p, err
 	}
 	p.isExact = !given.Has("whole") && (given.Has("exact") || given.Has("exclusive") || given.Has("cpus-per-task"))
-	wantsOwnGPUs := typesGPUs && !p.size.NoGPUs || p.size.GPUsPerTask > 0
-	p.want.Overlaps = given.Has("overlap") || !p.isExact && !wantsOwnGPUs
-	if err := p.chooseNodes(given, j.Nodes); err != nil {
+	wantsOwnGPUs := (hasTypedGPUs && !p.size.NoGPUs) || p.size.GPUsPerTask > 0
+	wantsOwnRoom := p.isExact || wantsOwnGPUs
+	p.want.Overlaps = given.Has("overlap") || !wantsOwnRoom
+	if err := p.findCandidates(given, j.Nodes); err != nil {
+		return p, err
+	}
+	if err := p.spreadTasks(given); err != nil {
 		return p, err
 	}
 	return p, p.checkRoom(j.Nodes)
@@ -67,7 +77,8 @@ func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	}
 	p.seesAllGPUs = !s.NoGPUs && s.GPUs+s.GPUsPerNode+s.GPUsPerTask == 0
 	var note string
-	if p.binding, note, err = given.GPUBinding(); note != "" && given.IsTyped("gpu-bind") {
+	p.binding, note, err = given.GPUBinding()
+	if note != "" && given.IsTyped("gpu-bind") {
 		p.notes = append(p.notes, note)
 	}
 	if (p.binding == slurm.GPUBinding{}) {
@@ -77,13 +88,14 @@ func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	return err
 }
 
-// chooseNodes decides the number of nodes and tasks, and from which nodes the head may choose.
-func (p *plan) chooseNodes(given slurm.Settings, nodes []Node) error {
+// findCandidates decides which nodes the step must have, and from which others the head may choose.
+func (p *plan) findCandidates(given slurm.Settings, nodes []Node) error {
 	s := &p.size
 	relative := 0
 	if setting, isGiven := given.Last("relative"); isGiven {
 		var err error
-		if relative, err = slurm.ParseCount(setting.Value, 0); err != nil {
+		relative, err = slurm.ParseCount(setting.Value, 0)
+		if err != nil {
 			return setting.Errorf("%w", err)
 		}
 	}
@@ -99,16 +111,23 @@ func (p *plan) chooseNodes(given slurm.Settings, nodes []Node) error {
 	if len(p.want.Required) < len(s.Hosts) {
 		return s.Blame("nodelist nodefile", "Requested node configuration is not available: the job has only %s", namesOf(nodes))
 	}
+	return nil
+}
 
+// spreadTasks decides the number of nodes, and the number of tasks on each.
+func (p *plan) spreadTasks(given slurm.Settings) error {
+	s := &p.size
 	available := len(p.want.Required) + len(p.want.Candidates)
 	count := min(cmp.Or(s.MaxNodes, available), available)
-	if available == 0 || given.IsTyped("nodes") && s.MinNodes > available {
+	asksTooMany := given.IsTyped("nodes") && s.MinNodes > available
+	if available == 0 || asksTooMany {
 		return s.Blame("relative exclude nodes", "Only allocated %d nodes asked for %d", available, max(s.MinNodes, 1))
 	}
 	if s.Tasks > 0 && s.Tasks < count {
 		count = s.Tasks
 		if given.IsTyped("nodes") && s.MinNodes > count {
-			p.notes = append(p.notes, fmt.Sprintf("Warning: can't run %d processes on %d nodes, setting nnodes to %[1]d", count, s.MinNodes))
+			p.notes = append(p.notes,
+				fmt.Sprintf("Warning: can't run %d processes on %d nodes, setting nnodes to %[1]d", count, s.MinNodes))
 		}
 	}
 	if len(p.want.Required) > count {
@@ -138,10 +157,12 @@ func (p *plan) checkRoom(nodes []Node) error {
 		}
 		return share
 	}
+	// Any node may become the first of the step, which has the most tasks.
 	isTooSmall := func(node int) bool { return !nodes[node].Room.Holds(needs(p.tasks[0])) }
 	all := slices.Concat(p.want.Required, p.want.Candidates)
 	p.want.Candidates = slices.DeleteFunc(p.want.Candidates, isTooSmall)
-	if slices.ContainsFunc(p.want.Required, isTooSmall) || len(p.want.Required)+len(p.want.Candidates) < len(p.tasks) {
+	hasTooFew := len(p.want.Required)+len(p.want.Candidates) < len(p.tasks)
+	if slices.ContainsFunc(p.want.Required, isTooSmall) || hasTooFew {
 		small := nodes[all[slices.IndexFunc(all, isTooSmall)]]
 		return p.size.Shortage(needs(p.tasks[0]), small.Room, "the job has")
 	}

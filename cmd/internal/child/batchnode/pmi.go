@@ -34,6 +34,7 @@ type barrier struct{ Keys map[string]string }
 const openMPIRemedy = "for Open MPI, write mpirun in place of srun; it finds the nodes of the job by itself"
 
 // processMapping returns the value of PMI_process_mapping for the numbers of tasks on each node.
+// A block is (first node, nodes, tasks on each), so 3, 2 and 2 tasks give (vector,(0,1,3),(1,2,2)).
 func processMapping(tasks []int, isCyclic bool) string {
 	if isCyclic { // the mapping repeats
 		return fmt.Sprintf("(vector,(0,%d,1))", len(tasks))
@@ -73,7 +74,8 @@ func (p *part) offerPMI() {
 	if isOpenMPI && p.Size > 1 && p.NodeID == 0 {
 		p.complain("warning: this program is linked against Open MPI, so its tasks will not find each other: %s", openMPIRemedy)
 	}
-	if isMPICH || p.MPI.Always && !isOpenMPI {
+	isRequested := p.MPI.Always && !isOpenMPI
+	if isMPICH || isRequested {
 		p.pmi = &pmiSpace{
 			part: p, keys: map[string]string{"PMI_process_mapping": p.MPI.Mapping}, fresh: map[string]string{},
 			left: make(chan struct{}), abandoned: make(chan struct{}),
@@ -123,7 +125,7 @@ type pmiEnd struct {
 	Unfinished bool
 }
 
-// answerPMI responds to the lines of the task until its socket ends, or the task must.
+// answerPMI responds to the task until its socket ends, it aborts, or it breaks the protocol.
 func (t *runningTask) answerPMI(socket io.ReadWriter) pmiEnd {
 	dialog := pmi.Dialog{Size: uint32(t.Size), Name: t.MPI.Name, Store: t.pmi}
 	err := dialog.Serve(socket, func(line string) error {
@@ -161,7 +163,8 @@ func (s *pmiSpace) Barrier() error {
 	s.entered++
 	isLast := s.entered == len(s.part.Tasks)
 	if isLast {
-		s.entered, s.fresh = 0, map[string]string{}
+		s.entered = 0
+		s.fresh = map[string]string{}
 	}
 	s.mu.Unlock()
 	if isLast {
@@ -191,7 +194,7 @@ func (s *pmiSpace) abandon() {
 	}
 }
 
-// meeting is the side of srun.
+// meeting is srun's side of a barrier. It collects the keys of the nodes that have entered.
 type meeting struct {
 	keys    map[string]string
 	entered int
@@ -203,7 +206,8 @@ func (m *meeting) enter(b *barrier, nodes int) *barrier {
 		m.keys = map[string]string{}
 	}
 	maps.Copy(m.keys, b.Keys)
-	if m.entered++; m.entered < nodes {
+	m.entered++
+	if m.entered < nodes {
 		return nil
 	}
 	all := &barrier{m.keys}

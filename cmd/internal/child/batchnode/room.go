@@ -11,7 +11,8 @@ import (
 )
 
 // A step that asks for GPUs, --exact or --exclusive holds its share of each of its nodes, and waits
-// until that is free. Any other step overlaps: it starts at once, and holds nothing.
+// until that is free. --cpus-per-task implies --exact. Any other step overlaps: it starts at once,
+// and holds nothing. With --overlap, every step does.
 //
 // Where a step has a choice, it gets the nodes with the fewest steps. So steps that a script starts
 // in the background spread over the job, as they do under Slurm.
@@ -43,10 +44,12 @@ func newRoom(nodes []Node) *room {
 // reserve waits for the room of a step until ctx ends. It calls waits once if it has to.
 func (r *room) reserve(ctx context.Context, w want, waits func()) (_ grant, release func(), _ error) {
 	isForeign := func(node int) bool { return node < 0 || node >= len(r.nodes) }
-	if len(w.Shares) == 0 || len(w.Required) > len(w.Shares) || slices.ContainsFunc(slices.Concat(w.Required, w.Candidates), isForeign) {
+	namesForeignNode := slices.ContainsFunc(slices.Concat(w.Required, w.Candidates), isForeign)
+	if len(w.Shares) == 0 || len(w.Required) > len(w.Shares) || namesForeignNode {
 		return grant{}, nil, errors.New("the job has no such nodes")
 	}
-	for waits = sync.OnceFunc(waits); ctx.Err() == nil; {
+	waits = sync.OnceFunc(waits)
+	for ctx.Err() == nil {
 		r.mu.Lock()
 		g, isGranted := r.take(w)
 		changed := r.changed
@@ -79,7 +82,7 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 	}
 	g.Step = r.steps
 	r.steps++
-	r.account(w, g, 1)
+	r.account(w, g, addStep)
 	return g, true
 }
 
@@ -96,18 +99,22 @@ func (n *nodeRoom) chooseGPUs(count int) (chosen []int) {
 	return chosen
 }
 
-// account adds a step if sign is 1, and removes it if sign is -1.
+// These are the signs for account.
+const addStep, removeStep = 1, -1
+
+// account adds a step to its nodes, or removes it.
 func (r *room) account(w want, g grant, sign int) {
 	for i, node := range g.Nodes {
 		n, share := &r.nodes[node], w.Shares[i]
-		if n.steps += sign; w.Overlaps {
+		n.steps += sign
+		if w.Overlaps {
 			continue
 		}
 		n.free.CPUs -= sign * share.CPUs
 		n.free.GPUs -= sign * share.GPUs
 		n.free.Memory -= sign * share.Memory
 		for _, gpu := range g.GPUs[i] {
-			n.heldGPU[gpu] = sign > 0
+			n.heldGPU[gpu] = sign == addStep
 		}
 	}
 }
@@ -115,7 +122,7 @@ func (r *room) account(w want, g grant, sign int) {
 func (r *room) release(w want, g grant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.account(w, g, -1)
+	r.account(w, g, removeStep)
 	close(r.changed)
 	r.changed = make(chan struct{})
 }

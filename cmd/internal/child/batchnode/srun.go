@@ -40,7 +40,7 @@ type Step struct {
 	Stdout, Stderr io.Writer
 }
 
-// srun is a step in the making.
+// srun is the state of one call of Step.Run.
 type srun struct {
 	Step
 	socket  string
@@ -77,7 +77,8 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	if err := s.prepare(); err != nil {
 		return 0, err
 	}
-	if s.head, err = dial(s.socket, message{Reserve: &s.plan.want}); err != nil {
+	s.head, err = dial(s.socket, message{Reserve: &s.plan.want})
+	if err != nil {
 		return 0, err
 	}
 	defer s.head.Close()
@@ -85,12 +86,14 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 		return 0, err
 	}
 	names := s.job.Names
-	names.JobName, names.Step = cmp.Or(s.Given.Value("job-name"), names.JobName), strconv.Itoa(s.grant.Step)
+	names.JobName = cmp.Or(s.Given.Value("job-name"), names.JobName)
+	names.Step = strconv.Itoa(s.grant.Step)
 	if err := s.openStreams(names); err != nil {
 		return 0, err
 	}
 	signals := make(chan os.Signal, 8)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
+	signal.Notify(signals,
+		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	defer signal.Stop(signals)
 	if err := ctx.Err(); err != nil { // a signal has come just before
 		return 0, err
@@ -104,7 +107,7 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 		result = new(s.supervise(signals))
 	}
 	s.head.send(message{Ended: result})
-	_, _ = s.head.receive() // it ends the stream when the script may go on
+	_, _ = s.head.receive() // the head ends the stream when the script may go on
 	return result.Code, nil
 }
 
@@ -152,19 +155,24 @@ func (s *srun) prepare() error {
 	}
 	m, err := node.receive()
 	_ = node.Close()
-	if s.job = m.Job; s.job == nil {
+	s.job = m.Job
+	if s.job == nil {
 		return err
 	}
 	if setting, isGiven := s.Given.Last("jobid"); isGiven && setting.Value != s.job.Names.JobID {
-		return setting.Errorf("srun starts steps only in its own job, which is %s; for another one, use 'muster exec'", s.job.Names.JobID)
+		return setting.Errorf("srun starts steps only in its own job, which is %s; for another one, use 'muster exec'",
+			s.job.Names.JobID)
 	}
-	if s.dir = s.Dir; s.Given.Has("chdir") {
+	s.dir = s.Dir
+	if s.Given.Has("chdir") {
 		s.dir = pathIn(s.Dir, s.Given.Value("chdir"))
 	}
-	if s.plan, err = planStep(s.Given, s.job); err != nil {
+	s.plan, err = planStep(s.Given, s.job)
+	if err != nil {
 		return err
 	}
-	if s.policy, err = readPolicy(s.Given); err != nil {
+	s.policy, err = readPolicy(s.Given)
+	if err != nil {
 		return err
 	}
 	for _, note := range s.plan.notes {
@@ -199,7 +207,8 @@ func (s *srun) awaitGrant(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if s.grant = m.Grant; m.Waits && !s.Given.Has("quiet") {
+		s.grant = m.Grant
+		if m.Waits && !s.Given.Has("quiet") {
 			s.notef("Job %s step creation temporarily disabled, retrying (Requested nodes are busy)", s.job.Names.JobID)
 		}
 	}
@@ -215,23 +224,20 @@ func (s *srun) launch(jobName string) error {
 	if err := s.checkImageSupport(nodes); err != nil {
 		return err
 	}
-	own := variablesOf(s.Env)
-	export := slurm.ParseExport(s.Given.Value("export"), own.lookUp)
-	if export.All { // the job's --export=ALL,X=1 must not undo what the script has changed since
-		maps.DeleteFunc(export.Named, func(name, _ string) bool { _, isSet := own[name]; return isSet })
-	}
-	maps.Copy(export.Named, s.plan.variables(s.Given, s.grant.Step, nodes, s.job.Nodes[s.job.Names.NodeID]))
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
-		Env: changesFor(own, variablesOf(s.job.Env), export), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
+		Env: s.variableChanges(nodes), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
 		Container: s.container, Workdir: s.workdir,
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)
 	for i, node := range nodes {
 		gpus := s.plan.gpusOn(node, s.grant.GPUs[i])
-		l.To, l.NodeID, l.Tasks = s.grant.Nodes[i], i, s.plan.tasksOf(i, gpus)
-		l.CPUs, l.GPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs), len(gpus)
+		l.To = s.grant.Nodes[i]
+		l.NodeID = i
+		l.Tasks = s.plan.tasksOf(i, gpus)
+		l.CPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs)
+		l.GPUs = len(gpus)
 		stream, err := dial(s.socket, message{Launch: &l})
 		if err != nil {
 			return err // the end of this process ends the other parts
@@ -239,4 +245,19 @@ func (s *srun) launch(jobName string) error {
 		s.parts = append(s.parts, &remotePart{node: l.To, tasks: l.Tasks, stream: stream, taken: make(chan struct{}, 1)})
 	}
 	return nil
+}
+
+// variableChanges returns how the variables of the tasks differ from those of their nodes.
+func (s *srun) variableChanges(nodes []Node) changes {
+	own := variablesOf(s.Env)
+	export := slurm.ParseExport(s.Given.Value("export"), own.lookUp)
+	if export.All { // the job's --export=ALL,X=1 must not undo what the script has changed since
+		maps.DeleteFunc(export.Named, func(name, _ string) bool {
+			_, isSet := own[name]
+			return isSet
+		})
+	}
+	ownNode := s.job.Nodes[s.job.Names.NodeID]
+	maps.Copy(export.Named, s.plan.variables(s.Given, s.grant.Step, nodes, ownNode))
+	return changesFor(own, variablesOf(s.job.Env), export)
 }

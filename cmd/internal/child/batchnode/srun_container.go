@@ -18,7 +18,7 @@ const (
 	noteWaitAfter   = 3 * time.Second
 )
 
-// readContainer reads the options of Pyxis. Those of the job are their defaults.
+// readContainer reads the options --container-*. Those of the job are their defaults.
 func (s *srun) readContainer() error {
 	asked, notes, err := slurm.ReadContainer(s.Given, s.Dir)
 	if err != nil {
@@ -67,8 +67,8 @@ func (s *srun) checkImageSupport(nodes []Node) error {
 	return nil
 }
 
-// awaitContainers starts the tasks when all nodes have their container. Otherwise it returns how
-// the step has failed.
+// awaitContainers starts the tasks when all nodes have their container, and returns nil. Otherwise
+// it returns how the step has failed.
 func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 	if s.container == nil {
 		return nil
@@ -77,7 +77,8 @@ func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 	for _, p := range s.parts {
 		go func() { arriving <- s.firstNews(p) }()
 	}
-	slow, reports := time.After(noteWaitAfter), time.Tick(waitingInterval)
+	slow := time.After(noteWaitAfter)
+	reports := time.Tick(waitingInterval)
 	for left := len(s.parts); left > 0; {
 		select {
 		case n := <-arriving:
@@ -115,6 +116,7 @@ func (s *srun) firstNews(p *remotePart) news {
 	}
 }
 
+// withoutContainer reports a node that is lost or got no container, and returns the step's failure.
 func (s *srun) withoutContainer(n news) *outcome {
 	name := s.job.Nodes[n.part.node].Name
 	if n.isLost {

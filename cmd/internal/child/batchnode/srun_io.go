@@ -44,7 +44,8 @@ type streams struct {
 func (s *srun) openStreams(names slurm.Names) (err error) {
 	given := s.Given
 	st := streams{Label: given.Has("label"), Unbuffered: given.Has("unbuffered")}
-	if st.Append, err = given.Appends(); err != nil {
+	st.Append, err = given.Appends()
+	if err != nil {
 		return err
 	}
 	var input, output, errs string
@@ -53,7 +54,8 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	st.Error, errs = s.readRoute(cmp.Or(given.Value("error"), given.Value("output")), names)
 	s.stdin, s.stdout, s.stderr = s.Stdin, s.Stdout, s.Stderr
 	if input != "" {
-		if s.stdin, err = os.Open(input); err != nil {
+		s.stdin, err = os.Open(input)
+		if err != nil {
 			return fmt.Errorf("cannot read the file of --input: %w", err)
 		}
 	}
@@ -63,15 +65,21 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 		}
 		_ = null.Close()
 	}
-	if s.stdout, err = s.openOr(output, s.stdout, st.Append); err != nil {
+	s.stdout, err = s.openOr(output, s.stdout, st.Append)
+	if err != nil {
 		return err
 	}
 	if errs != "" && errs == output {
 		s.stderr = s.stdout
-	} else if s.stderr, err = s.openOr(errs, s.stderr, st.Append); err != nil {
-		return err
+	} else {
+		s.stderr, err = s.openOr(errs, s.stderr, st.Append)
+		if err != nil {
+			return err
+		}
 	}
-	st.Together = st.Output == st.Error && (st.Output.isFileOfNode() || s.stdout == s.stderr || isSameFile(s.stdout, s.stderr))
+	if st.Output == st.Error {
+		st.Together = st.Output.isFileOfNode() || s.stdout == s.stderr || isSameFile(s.stdout, s.stderr)
+	}
 	s.streams = st
 	return nil
 }
@@ -84,10 +92,15 @@ func (s *srun) readRoute(text string, names slurm.Names) (_ route, path string) 
 		return "", ""
 	case strings.EqualFold(text, string(noRoute)):
 		return noRoute, ""
-	case !r.isFileOfNode() || regexp.MustCompile(`%\d*[tnN]`).MatchString(strings.ReplaceAll(text, "%%", "")):
+	case !r.isFileOfNode() || namesTaskOrNode(text):
 		return r, ""
 	}
 	return "", pathIn(s.Dir, names.Expand(text)) // --chdir is only for the tasks
+}
+
+// namesTaskOrNode reports whether the pattern of a file has %t, %n or %N, perhaps with a width.
+func namesTaskOrNode(pattern string) bool {
+	return regexp.MustCompile(`%\d*[tnN]`).MatchString(strings.ReplaceAll(pattern, "%%", ""))
 }
 
 // openOr opens an output file, or returns a stream if path is empty.
@@ -95,7 +108,7 @@ func (s *srun) openOr(path string, stream io.Writer, appends bool) (io.Writer, e
 	if path == "" {
 		return stream, nil
 	}
-	return openOutput(path, appends, 0, func(err error) { s.notef("error: %v", err) })
+	return openOutput(path, appends, noUmask, func(err error) { s.notef("error: %v", err) })
 }
 
 func isSameFile(a, b any) bool {
@@ -122,7 +135,8 @@ func (s *srun) feed() {
 			}
 		}
 	}
-	for buffer := make([]byte, inputSize); len(readers) > 0; {
+	buffer := make([]byte, inputSize)
+	for len(readers) > 0 {
 		n, err := s.stdin.Read(buffer)
 		for _, p := range readers {
 			if n > 0 {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -53,7 +52,7 @@ type supervision struct {
 	meeting     meeting
 }
 
-// news is a message of a part. Without one, its stream has ended too early.
+// news is a message of a part. With isLost it has none, since the stream has ended too early.
 type news struct {
 	part *remotePart
 	message
@@ -74,7 +73,8 @@ func (s *srun) supervise(signals <-chan os.Signal) outcome {
 	for left := len(s.parts); left > 0; {
 		select {
 		case n := <-arriving:
-			if v.handle(n); n.Done != nil || n.isLost {
+			v.handle(n)
+			if n.Done != nil || n.isLost {
 				left--
 			}
 		case received := <-signals:
@@ -109,7 +109,8 @@ func (s *srun) listen(p *remotePart, arriving chan<- news) {
 		case m.InputTaken:
 			p.taken <- struct{}{}
 		default:
-			if arriving <- (news{part: p, message: m}); m.Done != nil {
+			arriving <- news{part: p, message: m}
+			if m.Done != nil {
 				return
 			}
 		}
@@ -121,7 +122,7 @@ func (v *supervision) handle(n news) {
 	switch {
 	case n.isLost:
 		v.notef("error: Node failure on %s", name)
-		v.status = Status{Code: max(v.status.Code, 1), Signal: v.status.Signal}
+		v.status.Code = max(v.status.Code, 1)
 		v.head.send(message{Lost: name})
 	case n.Exit != nil:
 		if n.Exit.Stopped {
@@ -142,14 +143,12 @@ func (v *supervision) noteExit(node int, e exit) {
 	if v.kill == nil && v.policy.wait > 0 {
 		v.kill = time.After(v.policy.wait)
 	}
-	if (e.Status == Status{}) {
+	if e.Status.isSuccess() {
 		return
 	}
-	what, slurmsWords := fmt.Sprint("exited with code ", e.Status.Code), fmt.Sprint("Exited with exit code ", e.Status.Code)
-	if s := e.Status.Signal; s != 0 {
-		what, slurmsWords = "was ended by "+cmp.Or(unix.SignalName(s), s.String()), strings.ToUpper(s.String()[:1])+s.String()[1:]
-	}
-	if v.failures++; v.failures <= maxReported {
+	what, slurmsWords := describeFailure(e.Status)
+	v.failures++
+	if v.failures <= maxReported {
 		v.notef("error: %s: task %d: %s", v.job.Nodes[node].Name, e.Task, slurmsWords)
 	}
 	v.status = Status{Code: max(v.status.Code, e.Status.Code), Signal: cmp.Or(v.status.Signal, e.Status.Signal)}
@@ -157,7 +156,8 @@ func (v *supervision) noteExit(node int, e exit) {
 		return
 	}
 	if v.culprit == nil {
-		v.culprit, v.failedAt = &culprit{Node: node, Text: fmt.Sprintf("task %d of step %d %s", e.Task, v.grant.Step, what)}, time.Now()
+		v.culprit = &culprit{Node: node, Text: fmt.Sprintf("task %d of step %d %s", e.Task, v.grant.Step, what)}
+		v.failedAt = time.Now()
 	}
 	if e.Aborts {
 		v.killAll("Job step aborted, since the other tasks of this MPI program would wait for ever")
@@ -166,12 +166,23 @@ func (v *supervision) noteExit(node int, e exit) {
 	}
 }
 
+// describeFailure returns the words for the cause of a job, and those that Slurm's srun prints.
+func describeFailure(status Status) (forCause, slurmsWords string) {
+	if status.Signal == 0 {
+		return fmt.Sprint("exited with code ", status.Code), fmt.Sprint("Exited with exit code ", status.Code)
+	}
+	meaning := status.Signal.String()
+	capitalized := strings.ToUpper(meaning[:1]) + meaning[1:]
+	return "was ended by " + cmp.Or(unix.SignalName(status.Signal), meaning), capitalized
+}
+
 // obey treats a signal as Slurm's srun does.
 func (v *supervision) obey(s syscall.Signal) {
 	isRepeated := time.Since(v.interrupted) < time.Second
+	passesInterrupt := s == syscall.SIGINT && v.Given.Has("disable-status")
 	switch {
 	case s == syscall.SIGPIPE:
-	case slices.Contains([]syscall.Signal{syscall.SIGUSR1, syscall.SIGUSR2}, s), s == syscall.SIGINT && v.Given.Has("disable-status"):
+	case s == syscall.SIGUSR1, s == syscall.SIGUSR2, passesInterrupt:
 		v.tellAll(message{Signal: s})
 	case s == syscall.SIGINT && !isRepeated && !v.Given.Has("quit-on-interrupt"):
 		v.interrupted = time.Now()
@@ -184,7 +195,8 @@ func (v *supervision) obey(s syscall.Signal) {
 // terminate asks all tasks to end, and kills them after the grace period of the job.
 func (v *supervision) terminate(why string) {
 	v.notef("*** STEP %s.%d CANCELLED %s ***", v.job.Names.JobID, v.grant.Step, why)
-	v.isEnding, v.kill = true, time.After(v.job.Grace)
+	v.isEnding = true
+	v.kill = time.After(v.job.Grace)
 	v.tellAll(message{Signal: syscall.SIGCONT})
 	v.tellAll(message{Signal: syscall.SIGTERM})
 }

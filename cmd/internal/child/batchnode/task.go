@@ -15,8 +15,9 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// lastWords is how long the exit of a failed task waits for its output, which should precede it.
-const lastWords = 20 * time.Millisecond
+// exitDelay is how long the exit of a task waits for the end of its PMI dialogue. A failed task
+// waits as long again for its output, which should precede the exit.
+const exitDelay = 20 * time.Millisecond
 
 // runningTask is a task of a part.
 type runningTask struct {
@@ -54,7 +55,8 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 }
 
 func (p *part) processOfTask(env variables) process {
-	dir, find := p.directoryOfTasks(), lookPath
+	dir := p.directoryOfTasks()
+	find := lookPath
 	if p.inside != nil {
 		find = p.inside.lookPath
 	}
@@ -93,7 +95,8 @@ func (t *runningTask) openFiles() error {
 	t.theirs = append(t.theirs, stdout)
 	stderr := stdout
 	if !t.Streams.Together {
-		if stderr, err = t.pipeTo(t.Streams.Error, frameStderr); err != nil {
+		stderr, err = t.pipeTo(t.Streams.Error, frameStderr)
+		if err != nil {
 			return err
 		}
 	}
@@ -131,7 +134,8 @@ func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 	}
 	lines := &lineWriter{to: to}
 	if t.Streams.Label {
-		lines.label = fmt.Sprintf("%*d: ", len(strconv.Itoa(t.Size-1)), t.ID)
+		width := len(strconv.Itoa(t.Size - 1))
+		lines.label = fmt.Sprintf("%*d: ", width, t.ID)
 	}
 	mayMix := t.Size > 1 && !t.Streams.Unbuffered
 	if t.Streams.Label || mayMix {
@@ -168,7 +172,10 @@ func (t *runningTask) sinkOf(route route, kind frameKind) (io.Writer, error) {
 // pathOf returns the file that a route means for this task.
 func (t *runningTask) pathOf(r route) string {
 	names := t.node.job.Names
-	names.JobName, names.Step, names.NodeID, names.Task = t.JobName, strconv.Itoa(t.Step), t.NodeID, t.ID
+	names.JobName = t.JobName
+	names.Step = strconv.Itoa(t.Step)
+	names.NodeID = t.NodeID
+	names.Task = t.ID
 	return pathIn(t.dir, names.Expand(t.paths.Replace(string(r))))
 }
 
@@ -187,23 +194,25 @@ func umaskOf(u *proc.Ulimits) uint32 {
 	return *u.Umask
 }
 
-// awaitExit returns the exit of the task, as the rules of MPI see it.
+// awaitExit returns the exit of the task. An MPI program also fails if it aborts, or if it exits
+// between MPI_Init and MPI_Finalize.
 func (t *runningTask) awaitExit(ended <-chan Status) exit {
 	e := exit{Status: <-ended}
 	var end pmiEnd
 	select {
 	case end = <-t.pmiEnded:
-	case <-time.After(lastWords): // it waits in a barrier, or a child has its socket
-		end.Unfinished = t.pmi != nil && e.Status != Status{}
+	case <-time.After(exitDelay): // the dialogue waits in a barrier, or a child has the task's socket
+		end.Unfinished = t.pmi != nil && !e.Status.isSuccess()
 	}
 	if end.Code != 0 {
 		e.Status = Status{Code: end.Code}
 	}
-	if end.Unfinished && (e.Status == Status{}) {
-		e.Status, end.Failure = Status{Code: 1}, "it exited without calling MPI_Finalize"
+	if end.Unfinished && e.Status.isSuccess() {
+		e.Status = Status{Code: 1}
+		end.Failure = "it exited without calling MPI_Finalize"
 	}
-	if (e.Status != Status{}) {
-		awaitAtMost(&t.output, lastWords)
+	if !e.Status.isSuccess() {
+		awaitAtMost(&t.output, exitDelay)
 	}
 	if end.Failure != "" {
 		t.complain("error: task %d: %s", t.ID, end.Failure)
@@ -213,10 +222,11 @@ func (t *runningTask) awaitExit(ended <-chan Status) exit {
 }
 
 func (t *runningTask) report(e exit) {
-	e.Task, e.Stopped = t.ID, t.node.ending.Err() != nil
+	e.Task = t.ID
+	e.Stopped = t.node.ending.Err() != nil
 	t.reporting.Lock()
 	defer t.reporting.Unlock()
-	if (e.Status != Status{}) {
+	if !e.Status.isSuccess() {
 		t.failed.CompareAndSwap(nil, t.tail)
 	}
 	t.stream.send(message{Exit: &e})

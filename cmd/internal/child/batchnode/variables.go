@@ -68,6 +68,13 @@ func (env variables) lookUp(name string) (string, bool) {
 	return value, isSet
 }
 
+// only returns the variables that a list names.
+func (env variables) only(names environ.List) variables {
+	env = maps.Clone(env)
+	maps.DeleteFunc(env, func(name, _ string) bool { return !names.Has(name) })
+	return env
+}
+
 // set gives variables a value, which may be a number.
 func (env variables) set(value any, names ...string) {
 	for _, name := range names {
@@ -104,14 +111,22 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 			env[name] = dir
 		}
 	}
+	n.addSlurmVariables(env, nodes, j.Names.User)
+	j.Env = env.list()
+	return j
+}
 
+// addSlurmVariables sets the variables with which Slurm describes a job to its script.
+func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 	var names []string
 	var cpus []int
 	tasks := slurm.Spread(n.batch.Tasks, len(nodes))
 	for i, node := range nodes {
-		names, cpus = append(names, node.Name), append(cpus, node.Room.CPUs)
+		names = append(names, node.Name)
+		cpus = append(cpus, node.Room.CPUs)
 		if n.batch.Count("SLURM_NTASKS") == 0 { // mpirun then fills the processors
-			tasks[i] = max(node.Room.CPUs/max(n.batch.Count("SLURM_CPUS_PER_TASK"), 1), 1)
+			cpusPerTask := max(n.batch.Count("SLURM_CPUS_PER_TASK"), 1)
+			tasks[i] = max(node.Room.CPUs/cpusPerTask, 1)
 		}
 	}
 	maps.Copy(env, n.batch.Variables)
@@ -119,7 +134,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	env.set(n.batch.Name, "SLURM_JOB_NAME")
 	env.set("muster", "SLURM_CLUSTER_NAME")
 	env.set(cmp.Or(n.batch.Partition, slurm.DefaultPartition), "SLURM_JOB_PARTITION")
-	env.set(j.Names.User, "SLURM_JOB_USER")
+	env.set(userName, "SLURM_JOB_USER")
 	env.set(os.Getuid(), "SLURM_JOB_UID")
 	env.set(os.Getgid(), "SLURM_JOB_GID")
 	env.set(n.batch.SubmitDir, "SLURM_SUBMIT_DIR")
@@ -132,10 +147,12 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	env.set(n.cfg.Own.Room.CPUs, "SLURM_CPUS_ON_NODE")
 	env.set(0, "SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS")
 	env.set("BATCH", "ENVIRONMENT")
-	for name, value := range map[string]string{
+	optional := map[string]string{
 		"SLURM_JOB_ACCOUNT": n.batch.Account, "SLURM_JOB_QOS": n.batch.QOS,
-		"SLURM_ARRAY_JOB_ID": n.cfg.ArrayJobID, "SLURM_ARRAY_TASK_ID": n.cfg.ArrayTaskID, "SLURM_JOB_GPUS": env[gpuLists[0]],
-	} {
+		"SLURM_ARRAY_JOB_ID": n.cfg.ArrayJobID, "SLURM_ARRAY_TASK_ID": n.cfg.ArrayTaskID,
+		"SLURM_JOB_GPUS": env[gpuLists[0]],
+	}
+	for name, value := range optional {
 		if value != "" {
 			env[name] = value
 		}
@@ -146,14 +163,13 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	if n.cfg.Attempt > 1 {
 		env.set(n.cfg.Attempt-1, "SLURM_RESTART_COUNT")
 	}
-	j.Env = env.list()
-	return j
 }
 
 // WithoutCommands removes from a PATH the directories in which the nodes of jobs have srun.
 func WithoutCommands(path string) string {
 	dirs := slices.DeleteFunc(strings.Split(path, ":"), func(dir string) bool { return filepath.Base(dir) == commandsDir })
-	if path = strings.Join(dirs, ":"); path == "" {
+	path = strings.Join(dirs, ":")
+	if path == "" {
 		return "/usr/local/bin:/usr/bin:/bin"
 	}
 	return path
@@ -176,7 +192,8 @@ if [ -z "$BASH_ENV" ]; then unset BASH_ENV; elif [ -r "$BASH_ENV" ]; then . "$BA
 	commands, _, _ := strings.Cut(env["PATH"], ":")
 	path := filepath.Join(commands, ".bash-env")
 	if os.WriteFile(path, []byte(restore), 0o600) == nil {
-		env["MUSTER_BASH_ENV"], env["BASH_ENV"] = env["BASH_ENV"], path
+		env["MUSTER_BASH_ENV"] = env["BASH_ENV"]
+		env["BASH_ENV"] = path
 	}
 	return env
 }
@@ -188,13 +205,15 @@ type changes struct {
 	Set, Unset keeper.Strings
 }
 
-// changesFor returns what makes the variables of srun out of those of its node.
+// changesFor returns how srun's own variables differ from those of its node, with --export applied.
 func changesFor(own, ofNode variables, export slurm.Export) changes {
 	c := changes{Clean: !export.All}
 	set := maps.Clone(own)
 	maps.DeleteFunc(set, func(name, value string) bool {
 		base, isOfNode := ofNode[name]
-		return isOfNode && base == value || c.Clean && !ofSlurm.Has(name)
+		isUnchanged := isOfNode && base == value
+		isWithheld := c.Clean && !ofSlurm.Has(name)
+		return isUnchanged || isWithheld
 	})
 	maps.Copy(set, export.Named)
 	for name := range ofNode {

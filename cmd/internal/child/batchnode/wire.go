@@ -181,6 +181,8 @@ type Status struct {
 	Signal syscall.Signal `json:",omitempty"`
 }
 
+func (s Status) isSuccess() bool { return s == Status{} }
+
 // signalExit plus the number of a signal is the exit code that shells report for it.
 const signalExit = 128
 
@@ -219,7 +221,8 @@ func (s *stream) receiveFrame() (kind frameKind, m message, content []byte, err 
 	if _, err := io.ReadFull(s, header[:]); err != nil {
 		return 0, m, nil, err
 	}
-	kind, size := frameKind(header[0]), int(binary.BigEndian.Uint32(header[1:]))
+	kind = frameKind(header[0])
+	size := int(binary.BigEndian.Uint32(header[1:]))
 	if size > maxFrame {
 		return 0, m, nil, fmt.Errorf("a frame has %d bytes", size)
 	}
@@ -227,10 +230,12 @@ func (s *stream) receiveFrame() (kind frameKind, m message, content []byte, err 
 		s.buffer = make([]byte, size)
 	}
 	content = s.buffer[:size]
-	if _, err = io.ReadFull(s, content); err == nil && kind == frameMessage {
-		content, err = nil, json.Unmarshal(content, &m)
+	_, err = io.ReadFull(s, content)
+	if err != nil || kind != frameMessage {
+		return kind, m, content, err
 	}
-	return kind, m, content, err
+	err = json.Unmarshal(content, &m)
+	return kind, m, nil, err
 }
 
 // receive returns the next message, or the error that it has.

@@ -2,7 +2,8 @@ package batchnode
 
 // runWorker holds a node for steps until the cluster stops it, or the head blames it.
 //
-// It never ends because the head has. The cluster would take that for the first failure.
+// A worker does not exit just because the head has. The cluster would take that exit for the first
+// failure.
 func (n *node) runWorker() Ending {
 	nodes, toHead, err := join(n.stopped, n.cfg)
 	if err == nil {

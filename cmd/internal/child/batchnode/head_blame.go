@@ -1,0 +1,76 @@
+package batchnode
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// If the script exits with a code other than 0, the cause is the earliest failed task that still
+// counts. A failure stops counting when a step that began after it succeeds, unless the script
+// exits with the code of the failed step. No task is blamed after a stop, or if the head gave up.
+//
+// For example, step 0 fails with 7, and step 1 then succeeds. If the script exits with 7, the task
+// of step 0 is the cause. If it exits with 1, the script itself is.
+
+// failure is a step in which a task has failed.
+type failure struct {
+	culprit
+	at   time.Time
+	code int // that of srun
+	// outlived means that a later step has succeeded, so the script may have expected this failure.
+	outlived bool
+}
+
+// noteOutcome records a failed step. A successful one outlives the failures from before it began.
+func (h *head) noteOutcome(began time.Time, o outcome) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.ending.Err() != nil:
+	case o.Culprit != nil:
+		// Of failures with one code, an outlived one can no longer be the cause.
+		h.failures = slices.DeleteFunc(h.failures, func(f failure) bool { return f.outlived && f.code == o.Code })
+		h.failures = append(h.failures, failure{culprit: *o.Culprit, at: time.Now().Add(-o.Culprit.Ago), code: o.Code})
+		slices.SortStableFunc(h.failures, func(a, b failure) int { return a.at.Compare(b.at) })
+		h.failures = h.failures[:min(len(h.failures), maxFailures)]
+	case o.Code == 0:
+		for i, f := range h.failures {
+			h.failures[i].outlived = f.outlived || f.at.Before(began)
+		}
+	}
+}
+
+// maxFailures bounds the failed steps that the head remembers.
+const maxFailures = 256
+
+// endingAfter returns how the head exits. If a task of a worker has failed the script, it first
+// lets that worker exit.
+func (h *head) endingAfter(script Status) Ending {
+	h.mu.Lock()
+	gaveUp := h.gaveUp
+	// An outlived failure still counts if the script exits with its code, as after a cleanup.
+	first := slices.IndexFunc(h.failures, func(f failure) bool { return !f.outlived || f.code == script.Code })
+	h.mu.Unlock()
+	switch {
+	case h.stopped.Err() != nil:
+		return Ending{Status: script}
+	case gaveUp != "":
+		return failedEnding(errors.New(gaveUp))
+	case script.Code == 0 || first < 0:
+		return Ending{Status: script}
+	}
+	f := h.failures[first] // no step adds any, since the node is ending
+	end := Ending{Status: script, Failure: f.Text, Lines: f.Lines}
+	isOnConnectedWorker := f.Node > 0 && f.Node < len(h.links) && !h.links[f.Node].IsClosed()
+	if !isOnConnectedWorker {
+		return end
+	}
+	go h.links[f.Node].control.send(message{Blame: &end})
+	select {
+	case <-h.stopped.Done():
+		return stoppedEnding
+	case <-time.After(patience):
+		return end
+	}
+}
