@@ -28,11 +28,12 @@ type stream struct {
 	io.Closer
 	out io.Writer
 
-	mu             sync.Mutex
-	hasRoom        sync.Cond
-	pending, batch []byte // flush writes the second
-	flushing       bool
-	err            error
+	mu       sync.Mutex
+	hasRoom  sync.Cond
+	pending  []byte // Write appends to it
+	batch    []byte // flush is writing it
+	flushing bool
+	err      error
 }
 
 func (s *stream) Write(p []byte) (int, error) {
@@ -44,7 +45,8 @@ func (s *stream) Write(p []byte) (int, error) {
 	if s.err != nil {
 		return 0, s.err
 	}
-	if s.pending = append(s.pending, p...); !s.flushing {
+	s.pending = append(s.pending, p...)
+	if !s.flushing {
 		s.flushing = true
 		go s.flush()
 	}

@@ -29,7 +29,8 @@ type portRequest struct {
 
 // Forward joins a connection of the client's machine to a port at any address of the server's.
 func Forward(server ssh.Conn, local net.Conn, port uint16) error {
-	channel, requests, err := server.OpenChannel("direct-tcpip", ssh.Marshal(portRequest{Host: "0.0.0.0", Port: uint32(port)}))
+	anyAddress := portRequest{Host: "0.0.0.0", Port: uint32(port)}
+	channel, requests, err := server.OpenChannel("direct-tcpip", ssh.Marshal(anyAddress))
 	if err == nil {
 		join(channel, requests, local)
 	}
@@ -47,7 +48,8 @@ func (s *server) serveConnection(request ssh.NewChannel) (err error) {
 	switch kind, data := request.ChannelType(), request.ExtraData(); {
 	case kind == "direct-tcpip" && ssh.Unmarshal(data, &port) == nil && port.Port <= math.MaxUint16:
 		name, _ := os.Hostname()
-		conn, err = machine{name, ownAddresses, s.guard.dialPort}.connect(port.Host, uint16(port.Port))
+		own := machine{name: name, addresses: ownAddresses, dial: s.guard.dialPort}
+		conn, err = own.connect(port.Host, uint16(port.Port))
 	case kind == "direct-streamlocal@openssh.com" && ssh.Unmarshal(data, &socket) == nil:
 		conn, err = s.guard.dialSocket(socket.Path)
 	default:
@@ -63,7 +65,7 @@ func (s *server) serveConnection(request ssh.NewChannel) (err error) {
 	return nil
 }
 
-// machine is the only one that connections may reach.
+// machine is the rank's machine. Forwarded connections may reach no other.
 type machine struct {
 	name      string
 	addresses func() []netip.Addr // other than loopback
@@ -75,7 +77,8 @@ type machine struct {
 func (m machine) connect(host string, port uint16) (net.Conn, error) {
 	candidates := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 	ip, _ := netip.ParseAddr(host)
-	switch ip = ip.Unmap().WithZone(""); {
+	ip = ip.Unmap().WithZone("")
+	switch {
 	case strings.EqualFold(host, "localhost"):
 	case ip.IsUnspecified() || strings.EqualFold(host, m.name):
 		candidates = append(candidates, m.addresses()...)

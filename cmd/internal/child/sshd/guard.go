@@ -24,7 +24,8 @@ import (
 
 const (
 	// askTimeout includes the time that an agent needs to replace itself.
-	askTimeout, askPause = 20 * time.Second, 50 * time.Millisecond
+	askTimeout = 20 * time.Second
+	askPause   = 50 * time.Millisecond
 	// approvalTime spares the agent a search for each of the many connections of a browser. An
 	// approval is for one socket, so it never covers the next program on that port.
 	approvalTime = 10 * time.Second
@@ -39,7 +40,8 @@ type Question struct {
 	User    uint32
 }
 
-// WithRealUser is for the agent. A server in a container sees all other accounts as one.
+// WithRealUser returns the question with the account that the host sees. The agent calls it, since
+// a server in a container sees all other accounts as one.
 func (q Question) WithRealUser() Question {
 	const unmapped = 65534
 	if q.User != unmapped {
@@ -173,6 +175,7 @@ func (g *guard) checkPeer(conn net.Conn) error {
 	return err
 }
 
+// judge queries the agent, unless it has approved the same question within approvalTime.
 func (g *guard) judge(q Question) (Answer, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -185,7 +188,8 @@ func (g *guard) judge(q Question) (Answer, error) {
 	}
 	answer, err := g.ask(q)
 	if err != nil {
-		return Answer{}, fmt.Errorf("cannot check whose program is at the other end: the host's agent does not respond (%w); connect again", err)
+		return Answer{}, fmt.Errorf(
+			"cannot check whose program is at the other end: the host's agent does not respond (%w); connect again", err)
 	}
 	g.approved[q] = !answer.Foreign
 	return answer, nil

@@ -26,7 +26,7 @@ import (
 const (
 	// maxListeners bounds the forwards of one SSH connection.
 	maxListeners = 64
-	// maxSocketDir leaves room for the agent's socket in the 108 bytes of an address.
+	// maxSocketDir leaves room for the ssh-agent's socket in the 108 bytes of an address.
 	maxSocketDir = 70
 	// acceptPause follows a failure to accept, which is usually a lack of descriptors.
 	acceptPause = 100 * time.Millisecond
@@ -47,7 +47,7 @@ type socketRequest struct{ Path string }
 type listeners struct {
 	mu       sync.Mutex
 	forwards map[endpoint][]net.Listener
-	agent    net.Listener // nil until a session requests it
+	agent    net.Listener // for the client's ssh-agent; nil until a session requests it
 	closed   bool
 }
 
@@ -105,8 +105,8 @@ func (s *server) forwardPort(request *ssh.Request, at endpoint) error {
 	return nil
 }
 
-// listenOnLoopback takes any host but an address of loopback for localhost, as sshd does without
-// GatewayPorts. Port 0 chooses a free one.
+// listenOnLoopback listens at host if that is a loopback address. Any other host means localhost,
+// as for sshd without GatewayPorts. Port 0 chooses a free one.
 func listenOnLoopback(host string, port uint16) ([]net.Listener, error) {
 	listen := func(ip netip.Addr) (net.Listener, error) {
 		return net.Listen("tcp", netip.AddrPortFrom(ip, port).String())
@@ -119,14 +119,15 @@ func listenOnLoopback(host string, port uint16) ([]net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	isChosen := port == 0
+	wantsAnyPort := port == 0
 	port = uint16(v4.Addr().(*net.TCPAddr).Port)
-	switch v6, err := listen(netip.IPv6Loopback()); {
+	v6, err := listen(netip.IPv6Loopback())
+	switch {
 	case err == nil:
 		return []net.Listener{v4, v6}, nil
 	case errors.Is(err, syscall.EADDRINUSE): // some clients of localhost would reach that program
 		defer v4.Close() // only afterwards, so that the next choice differs
-		if isChosen {
+		if wantsAnyPort {
 			return listenOnLoopback(host, 0)
 		}
 		return nil, err
@@ -222,7 +223,10 @@ func (s *server) accept(listener net.Listener, kind string, content func(net.Con
 			}
 			if err != nil {
 				printNote(s.log, fmt.Sprintf("refused a connection to %s: %v", listener.Addr(), err))
-			} else if channel, requests, err := s.client.OpenChannel(kind, content(conn)); err == nil {
+				return
+			}
+			channel, requests, err := s.client.OpenChannel(kind, content(conn))
+			if err == nil {
 				join(channel, requests, conn)
 			}
 		})

@@ -44,7 +44,7 @@ func Main() error {
 	// towards the rank's limit on processes. Each packet is garbage, and little else is on the heap.
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(400)
-	if err := cmp.Or(syscall.SetNonblock(0, true), syscall.SetNonblock(1, true)); err != nil {
+	if err := cmp.Or(syscall.SetNonblock(syscall.Stdin, true), syscall.SetNonblock(syscall.Stdout, true)); err != nil {
 		return err
 	}
 	var settings Settings

@@ -17,7 +17,8 @@ import (
 const (
 	maxVariables = 128 // that a client adds to a session
 	// The exit codes are those of a shell.
-	codeCannotRun, codeSignal = 126, 128
+	codeCannotRun = 126
+	codeSignal    = 128 // plus the number of the signal
 )
 
 // session is a channel that runs one command, shell or SFTP server.
@@ -42,9 +43,10 @@ func (srv *server) serveSession(request ssh.NewChannel) {
 	s.reading, s.stopReading = context.WithCancel(context.Background())
 	defer s.stopReading()
 	for request := range requests {
-		idle := s.run == nil
-		_ = request.Reply(s.handle(request.Type, request.Payload), nil)
-		if idle && s.run != nil {
+		wasIdle := s.run == nil
+		isAccepted := s.handle(request.Type, request.Payload)
+		_ = request.Reply(isAccepted, nil)
+		if wasIdle && s.run != nil {
 			go func() { s.exit(s.run()) }()
 		}
 	}
@@ -63,9 +65,9 @@ func (s *session) handle(kind string, payload []byte) bool {
 	switch {
 	case is("window-change", &size) && s.terminal != nil:
 		s.terminal.resize(size.Rows, size.Columns)
-	case kind == "eow@openssh.com":
+	case kind == "eow@openssh.com": // "end of write": the client's output is closed
 		s.stopReading()
-	case s.run != nil:
+	case s.run != nil: // the remaining requests must precede the command
 		return false
 	case is("pty-req", &pty) && s.terminal == nil:
 		s.terminal, _ = openTerminal(pty) // the protocol has no place for the reason
@@ -104,13 +106,15 @@ func (s *session) exit(code int, err error) {
 	if err != nil {
 		fmt.Fprintf(s.channel.Stderr(), "muster: %v\n", err)
 	}
-	_, _ = s.channel.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{uint32(code)}))
+	const wantsReply = false
+	_, _ = s.channel.SendRequest("exit-status", wantsReply, ssh.Marshal(struct{ Code uint32 }{uint32(code)}))
 	_ = s.channel.Close()
 }
 
 func (s *session) runShell(args ...string) (code int, err error) {
 	cmd := exec.Command(s.server.shell, args...)
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), s.env...), &syscall.SysProcAttr{Setsid: true}
+	cmd.Env = append(os.Environ(), s.env...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if s.terminal != nil {
 		err = s.terminal.run(s.reading, cmd, s.channel)
 	} else {

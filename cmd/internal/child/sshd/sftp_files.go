@@ -37,9 +37,10 @@ func (s *sftpServer) open(r sftpRequest) error {
 	case fxfRead | fxfWrite:
 		flags = unix.O_RDWR
 	}
-	for bit, flag := range map[uint32]int{
+	systemFlags := map[uint32]int{
 		fxfAppend: unix.O_APPEND, fxfCreate: unix.O_CREAT, fxfTruncate: unix.O_TRUNC, fxfExclusive: unix.O_EXCL,
-	} {
+	}
+	for bit, flag := range systemFlags {
 		if r.number&bit != 0 {
 			flags |= flag
 		}
@@ -76,11 +77,13 @@ func (s *sftpServer) close(r sftpRequest) error {
 // read reports an error rather than a part of the data, which sshfs would take for the file's end.
 func (s *sftpServer) read(r sftpRequest) error {
 	s.answer.begin(fxpData)
+	lengthAt := len(s.answer.buffer)
 	s.answer.uint32(0) // the length, which is not known yet
-	start, wanted := len(s.answer.buffer), int(min(r.number, sftpMaxData))
+	start := len(s.answer.buffer)
+	wanted := int(min(r.number, sftpMaxData))
 	buffer := slices.Grow(s.answer.buffer, wanted)
 	n, err := r.file.ReadAt(buffer[start:start+wanted], r.offset)
-	binary.BigEndian.PutUint32(buffer[start-4:], uint32(n))
+	binary.BigEndian.PutUint32(buffer[lengthAt:], uint32(n))
 	s.answer.buffer = buffer[:start+n]
 	if err == io.EOF && n > 0 {
 		return nil

@@ -55,17 +55,20 @@ func (f *sftpFile) nextNames() ([]string, error) {
 // longName returns a line of `ls -l`. Clients print it, and some parse it.
 func longName(name string, stat *unix.Stat_t, owner string) string {
 	const halfYear = 365 * 24 * time.Hour / 2
-	changed, layout := time.Unix(stat.Mtim.Sec, 0), "Jan _2 15:04"
+	changed := time.Unix(stat.Mtim.Sec, 0)
+	layout := "Jan _2 15:04"
 	if age := time.Since(changed); age < 0 || age > halfYear {
 		layout = "Jan _2  2006"
 	}
-	return fmt.Sprintf("%s %4d %s %8d %s %s", modeColumn(uint32(stat.Mode)), stat.Nlink, owner, stat.Size, changed.Format(layout), name)
+	return fmt.Sprintf("%s %4d %s %8d %s %s",
+		modeColumn(uint32(stat.Mode)), stat.Nlink, owner, stat.Size, changed.Format(layout), name)
 }
 
+// modeColumn returns a mode as ls prints it, such as drwxrwxrwt.
 func modeColumn(mode uint32) []byte {
 	const types = "?pc?d?b?-?l?s???" // by the four bits of S_IFMT
 	column := []byte(fs.FileMode(mode).Perm().String())
-	column[0] = types[mode&unix.S_IFMT>>12]
+	column[0] = types[(mode&unix.S_IFMT)>>12]
 	mark := func(bit uint32, at int, ifExecutable, otherwise byte) {
 		if mode&bit != 0 && column[at] == 'x' {
 			column[at] = ifExecutable

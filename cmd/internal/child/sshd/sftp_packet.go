@@ -65,8 +65,12 @@ type sftpAnswer struct {
 	buffer []byte
 }
 
-func (a *sftpAnswer) reset(id uint32) { a.id, a.buffer = id, a.buffer[:0] }
-func (a *sftpAnswer) isEmpty() bool   { return len(a.buffer) == 0 }
+func (a *sftpAnswer) reset(id uint32) {
+	a.id = id
+	a.buffer = a.buffer[:0]
+}
+
+func (a *sftpAnswer) isEmpty() bool { return len(a.buffer) == 0 }
 
 // begin discards all fields, and leaves room for the length.
 func (a *sftpAnswer) begin(kind byte) {
@@ -93,6 +97,7 @@ func (a *sftpAnswer) text(values ...string) {
 	}
 }
 
+// packet fills in the length, which does not count its own four bytes, and returns the answer.
 func (a *sftpAnswer) packet() []byte {
 	binary.BigEndian.PutUint32(a.buffer, uint32(len(a.buffer)-4))
 	return a.buffer

@@ -92,12 +92,16 @@ func scanTable(path string, visit func(Socket) bool) error {
 
 // parseSocket returns false for the heading of a table.
 func parseSocket(line string) (s Socket, ok bool) {
+	// These are the indexes of the columns.
 	const local, remote, state, user, inode = 1, 2, 3, 7, 9
 	columns := strings.Fields(line)
 	if len(columns) <= inode {
 		return s, false
 	}
-	s = Socket{Local: parseAddress(columns[local]), Remote: parseAddress(columns[remote]), listens: columns[state] == stateListen}
+	s = Socket{
+		Local: parseAddress(columns[local]), Remote: parseAddress(columns[remote]),
+		listens: columns[state] == stateListen,
+	}
 	_, err := fmt.Sscan(columns[user]+" "+columns[inode], &s.User, &s.Inode)
 	return s, err == nil
 }

@@ -22,15 +22,24 @@ func setModes(fd int, modes []byte) {
 		word *uint32
 		bit  uint32
 	}{
-		ssh.IUTF8: {&t.Iflag, unix.IUTF8}, ssh.IXON: {&t.Iflag, unix.IXON}, ssh.ECHO: {&t.Lflag, unix.ECHO}, ssh.ONLCR: {&t.Oflag, unix.ONLCR},
+		ssh.IUTF8: {&t.Iflag, unix.IUTF8}, ssh.IXON: {&t.Iflag, unix.IXON},
+		ssh.ECHO: {&t.Lflag, unix.ECHO}, ssh.ONLCR: {&t.Oflag, unix.ONLCR},
 	}
-	const noKey = 255 // Linux has 0 for that
-	for ; len(modes) >= 5 && modes[0] != 0; modes = modes[5:] {
+	const (
+		modeBytes  = 5
+		endOfModes = 0
+		noKey      = 255 // Linux has 0 for that
+	)
+	for ; len(modes) >= modeBytes && modes[0] != endOfModes; modes = modes[modeBytes:] {
+		code := modes[0]
 		value := binary.BigEndian.Uint32(modes[1:])
-		if key, ok := keys[modes[0]]; ok {
+		if key, ok := keys[code]; ok {
 			t.Cc[key] = byte(value % noKey)
-		} else if flag, ok := flags[modes[0]]; ok {
-			*flag.word = *flag.word&^flag.bit | flag.bit*min(value, 1)
+		} else if flag, ok := flags[code]; ok {
+			*flag.word &^= flag.bit
+			if value != 0 {
+				*flag.word |= flag.bit
+			}
 		}
 	}
 	_ = unix.IoctlSetTermios(fd, unix.TCSETS, t)

@@ -25,6 +25,7 @@ type terminalRequest struct {
 	Modes                        []byte
 }
 
+// terminal is a pseudo-terminal. The server has its master, ours, and the command gets theirs.
 type terminal struct {
 	ours, theirs *os.File // ours does not block, so Close and deadlines end its reads
 	term         string
@@ -48,7 +49,10 @@ func openTerminal(q terminalRequest) (*terminal, error) {
 	return t, nil
 }
 
-func (t *terminal) close() { _, _ = t.ours.Close(), t.theirs.Close() }
+func (t *terminal) close() {
+	_ = t.ours.Close()
+	_ = t.theirs.Close()
+}
 
 // control calls do unless the terminal is closed.
 func (t *terminal) control(do func(fd int)) {
@@ -68,7 +72,8 @@ func (t *terminal) run(ctx context.Context, cmd *exec.Cmd, client io.ReadWriter)
 	defer t.close()
 	isSize := func(v string) bool { return strings.HasPrefix(v, "LINES=") || strings.HasPrefix(v, "COLUMNS=") }
 	cmd.Env = append(slices.DeleteFunc(cmd.Env, isSize), "TERM="+t.term, "SSH_TTY="+t.theirs.Name())
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr.Setctty = t.theirs, t.theirs, t.theirs, true
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = t.theirs, t.theirs, t.theirs
+	cmd.SysProcAttr.Setctty = true
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -88,8 +93,12 @@ func (t *terminal) run(ctx context.Context, cmd *exec.Cmd, client io.ReadWriter)
 func (t *terminal) buffered() []byte {
 	rest := make([]byte, 0, maxBuffered)
 	t.control(func(fd int) {
-		for n := 1; n > 0; rest = rest[:len(rest)+max(n, 0)] {
-			n, _ = unix.Read(fd, rest[len(rest):cap(rest)])
+		for {
+			n, _ := unix.Read(fd, rest[len(rest):cap(rest)])
+			if n <= 0 {
+				return
+			}
+			rest = rest[:len(rest)+n]
 		}
 	})
 	return rest
