@@ -26,7 +26,8 @@ type request struct {
 	Command keeper.Strings
 }
 
-// socketIn returns the address of Hold. The path of its directory may be too long for one.
+// socketIn returns the address of Hold. It leads through a descriptor, since the path of the
+// directory may be too long for the address of a socket.
 func socketIn(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/mpirun", dir.Fd()) }
 
 // Deliver passes a command to the Hold of a directory, and returns its exit code.
@@ -37,7 +38,8 @@ func Deliver(ctx context.Context, path, launch string, command []string) (code i
 	}
 	defer dir.Close()
 	conn, err := net.Dial("unix", socketIn(dir))
-	for began := time.Now(); err != nil && ctx.Err() == nil && time.Since(began) < listenTimeout; {
+	began := time.Now()
+	for err != nil && ctx.Err() == nil && time.Since(began) < listenTimeout {
 		time.Sleep(listenPoll)
 		conn, err = net.Dial("unix", socketIn(dir))
 	}
@@ -46,8 +48,9 @@ func Deliver(ctx context.Context, path, launch string, command []string) (code i
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if err = json.NewEncoder(conn).Encode(request{Launch: launch, Command: command}); err == nil {
-		err = json.NewDecoder(conn).Decode(&code)
+	if err := json.NewEncoder(conn).Encode(request{Launch: launch, Command: command}); err != nil {
+		return 0, err
 	}
+	err = json.NewDecoder(conn).Decode(&code)
 	return code, err
 }

@@ -29,29 +29,37 @@ var switches = strings.Fields(`allow-run-as-root bind-to-core bind-to-socket byc
 func InOwnDirectories(program string, args []string) []string {
 	command, _ := exe.BehindEnv(exe.Command{Program: program, Args: args})
 	name := strings.TrimSuffix(filepath.Base(command.Program), ".openmpi")
-	if name != "mpirun" && name != "mpiexec" || command.WorkingDirectory != "" || namesDirectory(command.Args) {
+	isMpirun := name == "mpirun" || name == "mpiexec"
+	if !isMpirun || command.WorkingDirectory != "" || namesDirectory(command.Args) {
 		return args
 	}
 	inOwn := []string{"--wdir", ownDirectory}
-	all := slices.Concat(args[:len(args)-len(command.Args)], inOwn)
+	argsOfEnv := args[:len(args)-len(command.Args)] // empty unless env starts mpirun
+	all := slices.Concat(argsOfEnv, inOwn)
 	for _, arg := range command.Args {
-		if all = append(all, arg); arg == ":" { // another program follows
+		all = append(all, arg)
+		if arg == ":" { // another program follows
 			all = append(all, inOwn...)
 		}
 	}
 	return all
 }
 
-// namesDirectory reports whether one of mpirun's own options does. They precede each program.
+// namesDirectory reports whether mpirun's own options include --wdir. They precede each program,
+// so `-np 2 --wdir /a prog` has it, and `-np 2 prog --wdir /a` does not.
 func namesDirectory(args []string) bool {
-	inProgram, values := false, 0
+	inProgram := false // the arguments belong to a program, up to the next colon
+	values := 0        // how many the latest option still takes
 	for _, arg := range args {
-		switch option, _, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "="); {
+		option, _, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		switch {
 		case arg == ":":
-			inProgram, values = false, 0
+			inProgram = false
+			values = 0
 		case inProgram:
 		case !strings.HasPrefix(arg, "-"):
-			inProgram, values = values == 0, values-1
+			inProgram = values == 0
+			values--
 		case option == "wdir" || option == "wd":
 			return true
 		case hasValue || option == "" || slices.Contains(switches, option):
@@ -76,7 +84,13 @@ func warnOfDirectory(log io.Writer, rank uint32) {
 	upload, _ = filepath.EvalSymlinks(upload)
 	here, _ := os.Readlink(ownDirectory)
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", os.Getppid()))
-	if err == nil && strings.HasPrefix(here+"/", upload+"/") && !namesDirectory(strings.Split(string(line), "\x00")[1:]) {
-		fmt.Fprintln(log, "muster: warning: processes on other hosts start outside their copy of the upload: give mpirun --wdir", ownDirectory)
+	if err != nil {
+		return
+	}
+	isInUpload := strings.HasPrefix(here+"/", upload+"/")
+	argsOfMpirun := strings.Split(string(line), "\x00")[1:]
+	if isInUpload && !namesDirectory(argsOfMpirun) {
+		fmt.Fprintln(log,
+			"muster: warning: processes on other hosts start outside their copy of the upload: give mpirun --wdir", ownDirectory)
 	}
 }

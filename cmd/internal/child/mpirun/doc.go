@@ -10,4 +10,13 @@
 //
 // So the daemon and its MPI processes belong to the held rank, and need neither the leader nor the
 // agent. An exec ends with either of these. Launch then repeats it until it has the exit code.
+//
+// The files run in these processes:
+//
+//	settings.go      the agent, for the host file and the variables of mpirun; rankOf in launch
+//	directory.go     the agent, for the arguments of mpirun; warnOfDirectory in launch
+//	launch.go        launch
+//	deliver.go       deliver; hold shares its request and its address
+//	hold_linux.go    hold
+//	rename_linux.go  hold, which chooses the name; Rename in rename
 package mpirun

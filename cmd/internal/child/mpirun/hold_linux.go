@@ -68,17 +68,21 @@ func Hold(terminated <-chan struct{}, path string, patient bool) (code int, err 
 	s := &supervisor{launches: map[string]*launch{}, running: map[int]*launch{}}
 	failed := make(chan error, 1)
 	go func() { failed <- s.accept(listener) }()
-	for stopping := false; ; {
+	stopping := false
+	for {
 		select {
 		case err := <-failed:
 			return 0, err
 		case <-stop:
 			stopping = true
 		case <-terminated:
-			stopping, terminated = true, nil
+			stopping = true
+			terminated = nil // a closed channel would be selected again
 		case <-children:
 		}
-		if left := s.reap(); stopping && (!patient || !left) {
+		hasChildren := s.reap()
+		mustWait := patient && hasChildren
+		if stopping && !mustWait {
 			return signalExit + int(syscall.SIGTERM), nil
 		}
 	}
@@ -97,7 +101,8 @@ func (s *supervisor) accept(listener net.Listener) error {
 func (s *supervisor) serve(conn net.Conn) {
 	defer conn.Close()
 	var q request
-	if json.NewDecoder(io.LimitReader(conn, maxRequest)).Decode(&q) != nil || len(q.Command) == 0 {
+	err := json.NewDecoder(io.LimitReader(conn, maxRequest)).Decode(&q)
+	if err != nil || len(q.Command) == 0 {
 		return
 	}
 	gone := make(chan struct{})
@@ -136,8 +141,9 @@ func (s *supervisor) start(q request) (pid int, err error) {
 		return 0, errors.New("that mpirun belongs to another attempt")
 	}
 	_, machine, _ := strings.Cut(q.Launch, "@")
-	if name := s.name.other(machine); name != "" {
-		if pid, err = startRenamed(name, q.Command); err == nil {
+	if name := s.name.substitute(machine); name != "" {
+		pid, err = startRenamed(name, q.Command)
+		if err == nil {
 			return pid, nil
 		}
 		warnOfName(err)
@@ -147,7 +153,8 @@ func (s *supervisor) start(q request) (pid int, err error) {
 
 func spawn(command []string, attributes syscall.SysProcAttr) (pid int, err error) {
 	attributes.Setpgid = true // with --signal-to group, the signals of this rank are not for the daemon
-	return syscall.ForkExec(command[0], command, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: &attributes})
+	standardFiles := []uintptr{0, 1, 2}
+	return syscall.ForkExec(command[0], command, &syscall.ProcAttr{Env: os.Environ(), Files: standardFiles, Sys: &attributes})
 }
 
 // reap collects the children that have ended, and reports whether others are left.

@@ -54,15 +54,20 @@ func Launch(ctx context.Context, cluster *client.Cluster, host, line string, log
 		World: os.Getenv("MUSTER_WORLD"), Rank: rank, Command: [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(line)},
 		Launch: attemptOfRank() + rand.Text() + "@" + strings.ToValidUTF8(machine, "?"),
 	}
-	began, reported, failures := time.Now(), false, 0
+	began := time.Now()
+	reported := false
+	failures := 0
 	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		if code, err = launchOnce(ctx, cluster, start); err == nil {
+		code, err = launchOnce(ctx, cluster, start)
+		if err == nil {
 			return code, nil
 		}
 		if errors.Is(err, errDeliver) {
 			failures++
 		}
-		if refusal := client.RefusalOf(err); refusal.GetFinal() || slices.Contains(finalReasons, refusal.GetReason()) || failures == maxFailures {
+		refusal := client.RefusalOf(err)
+		isFinal := refusal.GetFinal() || slices.Contains(finalReasons, refusal.GetReason())
+		if isFinal || failures == maxFailures {
 			return 0, fmt.Errorf("cannot start a daemon of mpirun in rank %d: %w", rank, err)
 		}
 		if !reported && time.Since(began) > quietTime {
@@ -77,7 +82,8 @@ func Launch(ctx context.Context, cluster *client.Cluster, host, line string, log
 	}
 }
 
-// launchOnce returns the code that Deliver prints. Its own exit could be mistaken for that.
+// launchOnce returns the exit code of the daemon. The deliver process prints that code, so that its
+// own failure cannot be mistaken for one of the daemon.
 func launchOnce(ctx context.Context, cluster *client.Cluster, start *musterv1.ExecStart) (int, error) {
 	first, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -100,7 +106,8 @@ func launchOnce(ctx context.Context, cluster *client.Cluster, start *musterv1.Ex
 			}
 			return 0, fmt.Errorf("%w: %s", errDeliver, strings.TrimSpace(string(errs)+" "+exit.GetFailure()))
 		case len(out)+len(errs) < maxRequest:
-			out, errs = append(out, frame.GetStdout()...), append(errs, frame.GetStderr()...)
+			out = append(out, frame.GetStdout()...)
+			errs = append(errs, frame.GetStderr()...)
 		}
 	}
 }

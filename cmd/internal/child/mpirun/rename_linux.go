@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Open MPI takes daemons with one host name for one node in some places, and for several in others.
-// Their processes then overwrite each other's shared memory, or crash in MPI_Comm_split_type. No
+// Parts of Open MPI take daemons with the same host name for one node, and other parts do not.
+// The MPI processes then overwrite each other's shared memory, or crash in MPI_Comm_split_type. No
 // parameter sets the name, so all but one place of a machine get a UTS namespace.
 
 // maxHostName is the limit of Linux, in bytes.
@@ -23,8 +23,10 @@ type hostName struct {
 	lock net.Listener // an abstract socket, which only one place of an attempt can have
 }
 
-// other returns the name that they need instead; empty if none. ofMpirun is that of rank 0.
-func (n *hostName) other(ofMpirun string) string {
+// substitute returns the host name for the daemons of this place, or "" if they keep the machine's.
+// ofMpirun is the host name of rank 0. On that machine rank 0 keeps the name, and on any other the
+// place that gets the lock.
+func (n *hostName) substitute(ofMpirun string) string {
 	own, _ := os.Hostname()
 	if own != ofMpirun && n.lock == nil {
 		master := os.Getenv("MASTER_ADDR") + ":" + os.Getenv("MASTER_PORT") // another cluster may have the same world
@@ -66,6 +68,6 @@ func Rename(name string, command []string) error {
 }
 
 func warnOfName(err error) {
-	fmt.Fprintf(os.Stderr, "muster: warning: Open MPI may crash, since two places of this world have one host name, and this one cannot get "+
-		"another (%v): allow user namespaces, or give each machine one place\n", err)
+	fmt.Fprintf(os.Stderr, "muster: warning: Open MPI may crash, since two places of this world have one host name, "+
+		"and this one cannot get another (%v): allow user namespaces, or give each machine one place\n", err)
 }

@@ -11,9 +11,11 @@ import (
 const hostPrefix = "rank-"
 
 // HostFile returns the host file of a world whose places have these numbers of ranks.
+// For two places of four ranks, its lines are "localhost slots=4" and "rank-4 slots=4".
 func HostFile(slots []uint32) []byte {
 	var text []byte
-	name, first := "localhost", uint32(0)
+	name := "localhost"
+	var first uint32 // the first rank of the place
 	for _, n := range slots {
 		text = fmt.Appendf(text, "%s slots=%d\n", name, n)
 		first += n
@@ -25,9 +27,11 @@ func HostFile(slots []uint32) []byte {
 // rankOf returns the rank that holds a host of HostFile.
 func rankOf(host string) (uint32, error) {
 	number, ok := strings.CutPrefix(host, hostPrefix)
-	rank, err := strconv.ParseUint(number, 10, 24)
+	const rankBits = 24
+	rank, err := strconv.ParseUint(number, 10, rankBits)
 	if !ok || err != nil || rank == 0 {
-		return 0, fmt.Errorf("host %.80q is no place of this world: omit --host and --hostfile, since Muster gives mpirun its hosts", host)
+		return 0, fmt.Errorf(
+			"host %.80q is no place of this world: omit --host and --hostfile, since Muster gives mpirun its hosts", host)
 	}
 	return uint32(rank), nil
 }
