@@ -16,7 +16,8 @@ import (
 	"muster/cmd/internal/child/keeper"
 )
 
-// The holder writes these files to the overlay.
+// The holder adds the user's account and links to muster. They go to the overlay, so the cached
+// image does not change.
 
 // maxAccountsBytes bounds the /etc/passwd and /etc/group of an image.
 const maxAccountsBytes = 16 << 20

@@ -14,4 +14,12 @@
 // image, so no job can write to that, even if jobs of several people share the account.
 //
 // Package keeper starts programs in a container, and host/images decides how long one lasts.
+//
+// The files run in these processes:
+//
+//	start_linux.go      the agent; its init is the entry of the mounter and of the holder
+//	config.go, plan.go  the agent, which sends the Plan to the holder
+//	variables.go        the agent and batch nodes, for the programs that they start inside
+//	mounter_linux.go    the mounter, except for startMounter, which the agent calls
+//	holder_linux.go     the holder, with additions_linux.go and hooks_linux.go
 package container

@@ -27,7 +27,7 @@ const (
 
 var errNotByHand = errors.New("an agent starts this for a job with --image; it is not called by hand")
 
-// runHolder returns only after an error.
+// runHolder builds the container, and sleeps until it is killed. It returns only after an error.
 func runHolder() error {
 	_ = os.WriteFile("/proc/self/comm", []byte(holderCommand), 0) // else ps shows a number
 	plan, overlay, err := receivePlan()
@@ -63,14 +63,18 @@ func runHolder() error {
 
 // receivePlan is the holder's side of the dialogue in start_linux.go.
 func receivePlan() (plan Plan, overlay int, err error) {
+	if _, err := unix.Getsockname(unix.Stdout); err != nil {
+		return plan, 0, errNotByHand
+	}
 	var length uint32
-	if _, err := unix.Getsockname(unix.Stdout); err != nil || binary.Read(os.Stdout, binary.BigEndian, &length) != nil {
+	if err := binary.Read(os.Stdout, binary.BigEndian, &length); err != nil {
 		return plan, 0, errNotByHand
 	}
 	if err := json.NewDecoder(io.LimitReader(os.Stdout, int64(length))).Decode(&plan); err != nil {
 		return plan, 0, fmt.Errorf("read the plan: %w", err)
 	}
-	rights := make([]byte, unix.CmsgSpace(4))
+	const descriptorBytes = 4
+	rights := make([]byte, unix.CmsgSpace(descriptorBytes))
 	_, size, _, _, err := unix.Recvmsg(unix.Stdout, make([]byte, 1), rights, unix.MSG_CMSG_CLOEXEC)
 	messages, _ := unix.ParseSocketControlMessage(rights[:size])
 	if len(messages) != 1 {
@@ -128,6 +132,7 @@ func openSources(binds []Bind) (sources []source, _ error) {
 	return sources, nil
 }
 
+// mount attaches the source at its target, which it creates if the image lacks it.
 func (s source) mount() error {
 	target, err := securejoin.SecureJoin(rootDir, s.Target)
 	if err != nil {
@@ -138,7 +143,8 @@ func (s source) mount() error {
 		return err
 	}
 	present, err := os.Stat(target)
-	switch isDir := stat.Mode&unix.S_IFMT == unix.S_IFDIR; {
+	isDir := stat.Mode&unix.S_IFMT == unix.S_IFDIR
+	switch {
 	case err == nil && present.IsDir() != isDir:
 		return errors.New("only one of them is a directory")
 	case isDir:

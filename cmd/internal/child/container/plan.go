@@ -48,8 +48,9 @@ var systemDirs = []string{
 	"/usr/local", "/usr/local/bin", "/usr/local/lib", "/usr/sbin", "/usr/share", "/var", "/var/lib",
 }
 
-// Binds returns the binds of a container, each after those above it. A named bind of another path
-// replaces the usual ones at and below its target. It must not hide a needed one.
+// Binds returns the binds of a container, parents first. The needed and the usual paths of the host
+// appear at the same path inside. A named bind that puts other files at its target replaces the
+// usual paths at and below that. It is an error if it hides a needed one.
 func Binds(needed, usual []string, named []Bind) ([]Bind, error) {
 	needed = append([]string{"/proc", "/sys", "/dev"}, needed...)
 	usual = append([]string{"/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/tmp"}, usual...)

@@ -57,7 +57,8 @@ func init() {
 // Start builds a container, which lasts until its holder and all its programs have ended. If the
 // holder is not nil, the caller must kill it and wait for it, also after an error.
 func Start(ctx context.Context, cfg Config) (holder *keeper.Program, c keeper.Container, err error) {
-	if c.Nsenter, err = findTool("nsenter"); err != nil {
+	c.Nsenter, err = findTool("nsenter")
+	if err != nil {
 		return nil, c, err
 	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -67,7 +68,8 @@ func Start(ctx context.Context, cfg Config) (holder *keeper.Program, c keeper.Co
 	_ = unix.SetNonblock(pair[0], true) // so that Close ends a read
 	socket, theirs := os.NewFile(uintptr(pair[0]), "holder"), os.NewFile(uintptr(pair[1]), "agent")
 	defer socket.Close()
-	if holder, err = startHolder(cfg, theirs); err != nil {
+	holder, err = startHolder(cfg, theirs)
+	if err != nil {
 		return nil, c, err
 	}
 	ctx, fail := context.WithCancelCause(ctx)
@@ -151,8 +153,10 @@ const selfPath = "/proc/self/exe"
 
 // openSelf opens this binary, or a copy if its mode would keep other users from it.
 func openSelf() (*os.File, error) {
-	const forOthers = 0o005
-	if info, err := os.Stat(selfPath); err != nil || info.Mode()&forOthers == forOthers || os.Geteuid() != 0 {
+	const othersReadAndRun = 0o005
+	info, err := os.Stat(selfPath)
+	isClosedToOthers := err == nil && info.Mode()&othersReadAndRun != othersReadAndRun
+	if !isClosedToOthers || os.Geteuid() != 0 { // only root starts holders for other users
 		return os.Open(selfPath)
 	}
 	copied, err := copyOfSelf()
