@@ -48,6 +48,7 @@ func childMain() {
 	if hideProcess() != nil || orders.Decode(&c.order) != nil {
 		os.Exit(1)
 	}
+	// Each further value on the standard input grants one reservation.
 	go func() {
 		for orders.Decode(&struct{}{}) == nil {
 			c.granted <- struct{}{}
@@ -79,7 +80,8 @@ func (c *child) pull() (Result, error) {
 	if len(settings) > maxSettingsBytes || strings.Contains(settings, "\x00") {
 		return Result{}, errBadSettings
 	}
-	result.Env = slices.DeleteFunc(result.Env, func(variable string) bool { return strings.Index(variable, "=") < 1 })
+	lacksName := func(variable string) bool { return strings.Index(variable, "=") < 1 }
+	result.Env = slices.DeleteFunc(result.Env, lacksName)
 	size, err := c.measure()
 	result.Bytes, result.Files = size.Bytes, size.Files
 	return result, err
@@ -94,7 +96,9 @@ func newFailure(err error) *failure {
 	case !strings.Contains(err.Error(), "; "): // errors of system calls have no remedy yet
 		err = fmt.Errorf("%w; check the image, and build or save it again", err)
 	}
-	return &failure{printable(err.Error()), errors.Is(err, ErrUnavailable), errors.Is(err, ErrDenied)}
+	return &failure{
+		Text: printable(err.Error()), IsUnavailable: errors.Is(err, ErrUnavailable), IsDenied: errors.Is(err, ErrDenied),
+	}
 }
 
 func isRoot(user *syscall.Credential) bool {
@@ -112,7 +116,8 @@ func (c *child) becomeUser() error {
 	return c.become(*c.User)
 }
 
-// leaveRoot precedes all parsing. It changes only a child that works for root.
+// leaveRoot makes a child that is still root the user nobody. It precedes the parsing of
+// manifests and archives. The copy of a root file system from a directory does not call it.
 func (c *child) leaveRoot() error {
 	if os.Geteuid() != 0 {
 		return nil

@@ -16,6 +16,8 @@ import (
 // maxLinkBytes bounds the memory for the hard links of a directory. Further ones become copies.
 const maxLinkBytes = 64 << 20
 
+// fromDirectory unpacks an OCI layout, or copies a root file system. It checks the fingerprint
+// again after the walk, since the directory may have changed meanwhile.
 func (c *child) fromDirectory(dir *os.File) (Result, error) {
 	read := c.copyRoot
 	parts := map[string]*io.SectionReader{}
@@ -115,7 +117,8 @@ func (c *copier) copy(name string, info fs.FileInfo) error {
 		return c.add(&tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: first}, nil)
 	}
 	if stat.Nlink > 1 && c.linkBytes < maxLinkBytes {
-		c.linkBytes += len(c.source) + len(name) + 64 // with the entry of the map
+		const mapEntryBytes = 64
+		c.linkBytes += len(c.source) + len(name) + mapEntryBytes
 		c.firstNames[id] = name
 	}
 	file, err := os.OpenFile(filepath.Join(c.source, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)

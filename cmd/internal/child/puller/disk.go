@@ -71,7 +71,8 @@ func (m *meter) measure() (size amount, _ error) {
 		if info.IsDir() {
 			size.Bytes += blockBytes
 		} else if info.Mode().IsRegular() {
-			size.Bytes += wholeBlocks(info.Size()) / max(uint64(info.Sys().(*syscall.Stat_t).Nlink), 1)
+			links := max(uint64(info.Sys().(*syscall.Stat_t).Nlink), 1)
+			size.Bytes += wholeBlocks(info.Size()) / links
 		}
 		return nil
 	})

@@ -8,7 +8,9 @@
 // The result suits the lower directory of an overlay. All files belong to the user, who can read
 // them. It has no set-id bits, extended attributes or devices. Pull does not sync it.
 //
-//	pull.go       the agent's side, and the messages between both sides
+// pull.go runs in the agent, and has the messages between both sides. The other files run in the
+// child; the agent only shares helpers such as walk.
+//
 //	child.go      the child's main, and its identity
 //	meter.go      progress, limits and reservations
 //	source.go     registries and archives

@@ -45,6 +45,7 @@ func (m *meter) send(r report) {
 	_ = m.out.Encode(r) // without an agent, the end of the input ends the process
 }
 
+// advance notes that work has been done, so that the next tick sends a report.
 func (m *meter) advance() { m.hasAdvanced.Store(true) }
 
 // Write counts bytes of the source as done.
@@ -81,7 +82,8 @@ func (a *amount) add(bytes int64, files uint64) error {
 
 func wholeBlocks(bytes int64) uint64 { return uint64(bytes+blockBytes-1) / blockBytes * blockBytes }
 
-// spend precedes each write. If the agent refuses the reservation, it kills the child.
+// spend precedes each write. Beyond the reservation, it requests up to a quarter more than it needs
+// in total, and waits. If the agent refuses, it kills the child.
 func (m *meter) spend(bytes int64, files uint64) error {
 	m.advance()
 	if err := m.used.add(bytes, files); err != nil {

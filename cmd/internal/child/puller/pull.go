@@ -163,7 +163,9 @@ func (p *pull) serve(orders io.Writer, reports io.Reader) (*Result, error) {
 	bounded := &io.LimitedReader{R: reports}
 	in, out := json.NewDecoder(bounded), json.NewEncoder(orders)
 	// If a write fails, the next read fails too.
-	_ = out.Encode(order{p.Image.GetName(), p.Image.GetDigest(), p.Credentials, p.User, p.Dir})
+	_ = out.Encode(order{
+		Name: p.Image.GetName(), Digest: p.Image.GetDigest(), Credentials: p.Credentials, User: p.User, Dir: p.Dir,
+	})
 	for {
 		bounded.N = maxReportBytes
 		var r report

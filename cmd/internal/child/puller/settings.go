@@ -70,6 +70,7 @@ func (v variables) readList(text string) {
 	}
 }
 
+// readScript applies the assignments at the start of each line, except within blocks such as if.
 func (v variables) readScript(text string) error {
 	assignment := regexp.MustCompile(`^\s*(?:export\s+)?(\w+)=`)
 	opensBlock := regexp.MustCompile(`^\s*(if|case|for|while|until)\s|\{\s*$`)
@@ -82,12 +83,16 @@ func (v variables) readScript(text string) error {
 		}
 		for depth == 0 && assignment.MatchString(line) {
 			parts := assignment.FindStringSubmatch(line)
-			shell.assigned, shell.rest, shell.hasFailed = parts[1], line[len(parts[0]):]+"\n", false
+			name := parts[1]
+			shell.assigned = name
+			shell.rest = line[len(parts[0]):] + "\n"
+			shell.hasFailed = false
 			value := shell.readUntil(" \t\n;", 0)
 			if shell.hasFailed {
 				break
 			}
-			v[parts[1]], line = value, shell.rest
+			v[name] = value
+			line = shell.rest
 		}
 		if depth > 0 && closesBlock.MatchString(line) {
 			depth--
@@ -138,6 +143,7 @@ func (e *expander) readUntil(ends string, nesting int) string {
 	return ""
 }
 
+// readReference consumes the text after a dollar sign, and returns its value.
 func (e *expander) readReference(nesting int) string {
 	parts := e.reference.FindStringSubmatch(e.rest)
 	if parts == nil {
@@ -145,19 +151,23 @@ func (e *expander) readReference(nesting int) string {
 		return ""
 	}
 	e.rest = e.rest[len(parts[0]):]
-	name, operator := parts[1]+parts[2], parts[3]
+	name := parts[1] + parts[2] // without braces or with them; the other part is empty
+	operator := parts[3]
 	value, isKnown := e.variables[name]
 	e.expandedBytes += len(value)
 	switch operator {
 	case ":-":
 		return cmp.Or(value, e.readUntil("}", nesting))
 	case ":+":
-		if alternative := e.readUntil("}", nesting); value != "" {
+		alternative := e.readUntil("}", nesting)
+		if value != "" {
 			return alternative
 		}
 	default:
-		// A list that grows may begin empty. Only the job has variables such as HOME.
-		e.hasFailed = !isKnown && name != e.assigned && !strings.HasSuffix(name, "PATH")
+		// A list that grows, as in A=$A:/b, may begin empty. Any other unknown variable, such as HOME,
+		// has its value only in the job, so the assignment is skipped.
+		mayBeEmpty := name == e.assigned || strings.HasSuffix(name, "PATH")
+		e.hasFailed = !isKnown && !mayBeEmpty
 	}
 	return value
 }

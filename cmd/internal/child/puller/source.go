@@ -57,7 +57,7 @@ func (c *child) fromRegistry() (Result, error) {
 func (c *child) fromLayers(contents *image.Contents) (Result, error) {
 	var total uint64
 	for _, layer := range contents.Layers {
-		total += min(uint64(layer.Size), maxBytes+1)
+		total += min(uint64(layer.Size), maxBytes+1) // so that the sum cannot overflow
 	}
 	if total > maxBytes {
 		return Result{}, errTooLarge
@@ -139,6 +139,14 @@ func (c *child) checkFingerprint(file *os.File) error {
 	return err
 }
 
+// The first bytes of a file show its format.
+const (
+	squashfsMagic  = "hsqs"
+	gzipMagic      = "\x1f\x8b"
+	sifMagic       = "SIF_MAGIC"
+	sifMagicOffset = 32
+)
+
 func (c *child) fromFile(file *os.File) (Result, error) {
 	if err := c.leaveRoot(); err != nil {
 		return Result{}, err
@@ -148,11 +156,11 @@ func (c *child) fromFile(file *os.File) (Result, error) {
 		return Result{}, unknownFormat(err)
 	}
 	switch magic := string(head); {
-	case strings.HasPrefix(magic, "hsqs"):
+	case strings.HasPrefix(magic, squashfsMagic):
 		return c.fromSquashfs(file, 0)
-	case strings.HasPrefix(magic[32:], "SIF_MAGIC"):
+	case strings.HasPrefix(magic[sifMagicOffset:], sifMagic):
 		return c.fromSIF(file)
-	case strings.HasPrefix(magic, "\x1f\x8b"):
+	case strings.HasPrefix(magic, gzipMagic):
 		// The manifest comes last and the layers have no order, so the archive must be seekable.
 		plain, err := gzip.NewReader(io.TeeReader(file, c.meter))
 		if err != nil {
@@ -171,8 +179,10 @@ func unknownFormat(cause error) error {
 		"give a .sqsh, a .sif, or an archive of `docker save` or OCI, plain or with gzip", cause)
 }
 
+// fromArchive indexes the files of a tar archive, and then unpacks the image that they form.
 func (c *child) fromArchive(file *os.File) (Result, error) {
-	parts, links := map[string]*io.SectionReader{}, map[string]string{}
+	parts := map[string]*io.SectionReader{}
+	links := map[string]string{}
 	in := io.NewSectionReader(file, 0, math.MaxInt64)
 	archive := tar.NewReader(in)
 	for range maxParts {
@@ -195,7 +205,7 @@ func (c *child) fromArchive(file *os.File) (Result, error) {
 		case tar.TypeReg:
 			offset, _ := in.Seek(0, io.SeekCurrent)
 			parts[name] = io.NewSectionReader(file, offset, header.Size)
-		case tar.TypeSymlink: // Docker saves a repeated layer so
+		case tar.TypeSymlink: // Docker saves a repeated layer as a link
 			links[name] = path.Join(path.Dir(name), header.Linkname)
 		}
 	}

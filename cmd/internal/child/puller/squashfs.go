@@ -116,7 +116,8 @@ func (c *child) reopen(file *os.File) (*os.File, error) {
 	return again, err
 }
 
-// reserveListing counts each hard link as a copy, since the listing does not mark them.
+// reserveListing reserves room for the files that cmd lists. It counts each hard link as a copy,
+// since the listing does not mark them.
 func (c *child) reserveListing(cmd *exec.Cmd) error {
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -203,6 +204,7 @@ func waitForUnsquashfs(cmd *exec.Cmd) error {
 	return nil
 }
 
+// normalize gives the extracted files the user's group and a safeMode.
 func (c *child) normalize() error {
 	if err := os.Chmod("/proc/self/cwd", 0o755); err != nil { // "." needs the right to search it
 		return err

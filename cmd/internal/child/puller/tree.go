@@ -50,7 +50,8 @@ func (t *tree) applyLayer(in io.Reader) error {
 	for {
 		header, err := archive.Next()
 		if err == io.EOF {
-			t.inLayer, t.seed = map[uint64]struct{}{}, maphash.MakeSeed()
+			t.inLayer = map[uint64]struct{}{} // for the next layer
+			t.seed = maphash.MakeSeed()
 			return t.leaveParent()
 		}
 		if err != nil {
@@ -82,6 +83,7 @@ func isInDev(name string) bool { return strings.HasPrefix(name, "dev/") }
 
 var errDevice = errors.New("it is a device node outside /dev; build the image without it")
 
+// add applies one entry of a layer.
 func (t *tree) add(header *tar.Header, content io.Reader) error {
 	size := header.Size
 	if header.Typeflag == tar.TypeDir || header.Typeflag == tar.TypeSymlink {
@@ -107,7 +109,8 @@ func (t *tree) add(header *tar.Header, content io.Reader) error {
 	if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if err := t.remove(name, func(string) bool { return false }); err != nil {
+	keepNothing := func(string) bool { return false }
+	if err := t.remove(name, keepNothing); err != nil {
 		return err
 	}
 	return t.create(name, header, content)
@@ -129,7 +132,9 @@ func (t *tree) enterParent(name string) error {
 	if err != nil {
 		return err
 	}
-	t.parent.name, t.parent.resolved, t.parent.modified = name, resolved, info.ModTime()
+	t.parent.name = name
+	t.parent.resolved = resolved
+	t.parent.modified = info.ModTime()
 	for dir := resolved; dir != "."; dir = path.Dir(dir) {
 		t.markInLayer(dir)
 	}
