@@ -44,14 +44,16 @@ type Reading struct {
 	GPUPercent, GPUMemoryBytes float64
 }
 
-// span is a time with the means of all quantities. Its fields are also the format of the file.
+// span is an interval with the mean of each quantity. Its fields are also the format of the file.
 type span struct {
 	FromMs, UntilMs int64
 	SavedMs         int64 // the end of its last save; 0 if none
 	Means           values
 }
 
-// Series is that of one run. Safe for concurrent use.
+func (s span) middleMs() int64 { return (s.FromMs + s.UntilMs) / 2 }
+
+// Series is the time series of one run. Safe for concurrent use.
 type Series struct {
 	order   uint64 // the spawn order of the run
 	damaged bool   // its file had records that could not be read
@@ -103,7 +105,8 @@ func spanBetween(before, now Reading) span {
 	if before.CPUSeconds != None && now.CPUSeconds >= before.CPUSeconds {
 		one.Means[cpu] = float32((now.CPUSeconds - before.CPUSeconds) / took.Seconds())
 	}
-	if !now.Saved.Equal(before.Saved) && before.At.Sub(now.Saved) < saveDelay {
+	hasNewSave := !now.Saved.Equal(before.Saved) && before.At.Sub(now.Saved) < saveDelay
+	if hasNewSave {
 		one.SavedMs = min(max(now.Saved.UnixMilli(), one.FromMs), one.UntilMs-1)
 	}
 	return one
@@ -129,10 +132,10 @@ func (s *Series) endBy(unixMs int64) {
 	s.stored = 0
 }
 
-// setStepRate sets the rate of the spans that lie mostly within some latest time.
+// setStepRate sets the rate of the latest spans: those whose middle is no older than within.
 func (s *Series) setStepRate(rate float64, within time.Duration) {
 	fromMs := s.last.At.Add(-within).UnixMilli()
-	for i := len(s.spans) - 1; i >= 0 && (s.spans[i].FromMs+s.spans[i].UntilMs)/2 >= fromMs; i-- {
+	for i := len(s.spans) - 1; i >= 0 && s.spans[i].middleMs() >= fromMs; i-- {
 		s.spans[i].Means[steps] = float32(rate)
 		s.stored = min(s.stored, i)
 	}
@@ -155,7 +158,7 @@ func (s *Series) thin() {
 	s.stored = 0
 }
 
-// merge returns the span for a time. It weighs each of some spans by its part of that time.
+// merge returns one span for an interval. It weighs each of spans by its overlap with the interval.
 func merge(spans []span, fromMs, untilMs int64) span {
 	merged := span{FromMs: fromMs, UntilMs: untilMs}
 	var sums, weights [bounds.Kinds]float64

@@ -27,10 +27,11 @@ type pace struct {
 
 // restart measures the next advance from a reading.
 func (p *pace) restart(now Reading) {
-	p.reported, p.read, p.took = now.StepAt, now.At, 0
+	p.reported, p.read = now.StepAt, now.At
+	p.took = 0
 }
 
-// update returns the steps a second, and the latest time to which they apply.
+// update returns the steps per second, and how far back from this reading that rate applies.
 func (p *pace) update(before, now Reading) (rate float64, within time.Duration) {
 	lastSpan := now.At.Sub(before.At)
 	switch {
@@ -42,7 +43,8 @@ func (p *pace) update(before, now Reading) (rate float64, within time.Duration) 
 	case now.Step == before.Step:
 		return 0, lastSpan
 	}
-	took, within := now.StepAt.Sub(p.reported), now.At.Sub(p.read)
+	took := now.StepAt.Sub(p.reported)
+	within = now.At.Sub(p.read)
 	if took <= 0 {
 		took = within
 	}
