@@ -26,7 +26,7 @@ const (
 )
 
 const (
-	// A report has at most that many bytes and objects, which grow when they are decoded.
+	// These bound the bytes and the JSON objects of a report. Decoded objects take more memory.
 	maxReport, maxObjects = 512 << 10, 4096
 	// After each report, the agent pauses for readPause, and for pausePerByte of its length.
 	readPause, pausePerByte = 20 * time.Millisecond, 2 * time.Microsecond
@@ -46,8 +46,8 @@ type process struct {
 	answers chan *report
 
 	mu       sync.Mutex
-	heard    time.Time
-	advanced time.Time
+	heard    time.Time // when its last report arrived
+	advanced time.Time // when it last reported a completed collective
 	state    state
 	marks    []mark
 	pace     pace
@@ -84,10 +84,12 @@ func (p *process) read(note func(*report)) error {
 	return nil
 }
 
+// store records a report, and reports whether a request for the pace is due.
 func (p *process) store(r *report, now time.Time) (wantsPace bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.heard, p.state = now, r.state
+	p.heard = now
+	p.state = r.state
 	p.marks = lastMarks(append(p.marks, r.Marks...))
 	if r.Pace != nil {
 		p.pace = *r.Pace
@@ -97,7 +99,8 @@ func (p *process) store(r *report, now time.Time) (wantsPace bool) {
 		return false
 	}
 	p.advanced = now
-	hasWaits := r.Timed || len(r.Marks) > 0 && len(p.marks) >= quantiles
+	hasEnoughMarks := len(r.Marks) > 0 && len(p.marks) >= quantiles
+	hasWaits := r.Timed || hasEnoughMarks
 	if !hasWaits || now.Sub(p.paced) < p.paceInterval {
 		return false
 	}

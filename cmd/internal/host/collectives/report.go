@@ -11,7 +11,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The bounds of what a leader gets. Those of texts are in bytes.
+// These limit the data that goes to the leader. The limits of texts are in bytes.
 const maxProblem, maxName, maxStack, maxGroups = 400, 100, 4 << 10, 64
 
 // report is a message of the hook.
@@ -52,7 +52,7 @@ type pace struct {
 	Timed   []mark
 }
 
-// group is as musterv1.Participant_Group.
+// group is a process group. musterv1.Participant_Group describes its fields.
 type group struct {
 	Name              string
 	Entered           uint64
@@ -61,7 +61,7 @@ type group struct {
 	Members           []uint32
 }
 
-// frame is a part of a stack, which begins with the innermost one.
+// frame is a stack frame. A stack begins with the innermost one.
 type frame struct {
 	File, Function string
 	Line           int
@@ -94,8 +94,8 @@ func (r *report) describe(p *musterv1.Participant, redact Redactor) {
 	if p.Stack == "" {
 		return
 	}
-	own := slices.IndexFunc(r.Stack, func(f frame) bool { return !f.Library })
-	f := r.Stack[max(own, 0)]
+	innermostOwn := slices.IndexFunc(r.Stack, func(f frame) bool { return !f.Library })
+	f := r.Stack[max(innermostOwn, 0)]
 	p.Line = fmt.Sprintf("%s:%d", printable(filepath.Base(redact(f.File)), maxName), f.Line)
 	p.Function = redact.text(f.Function, maxName)
 }

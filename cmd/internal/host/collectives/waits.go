@@ -12,13 +12,17 @@ import (
 // The time of a process is cut into rounds with equally many collectives. A round is a step, or
 // several if steps are too short to sample. Each round counts once, however long it takes. So a
 // rank that evaluates or saves now and then changes only a few of them.
+//
+// For example, a step has 3 collectives and takes 20 ms. Rounds of one or two steps are shorter
+// than leastRound, so a round has 12 collectives and takes 80 ms. The last 250 rounds fill the
+// window. The result has 20 quantiles of the share of a round in which the process has waited.
 
 const (
 	// quantiles is the length of Waits.Percents, and the least number of rounds.
 	quantiles = 20
 	// leastRound is five samples of the hook.
 	leastRound = 50 * time.Millisecond
-	// window is how far rounds reach back, if that many typical ones are enough.
+	// window is how far back rounds count. It grows if it has fewer rounds than quantiles.
 	window = 20 * time.Second
 	// maxWaitsAge is how long waits count without a further collective.
 	maxWaitsAge = 2 * time.Minute
@@ -29,6 +33,16 @@ const (
 // which the process has waited in them.
 type mark [3]int64
 
+// since returns the round between an earlier mark and m.
+func (m mark) since(begin mark) round {
+	return round{
+		took:        time.Duration(m[0] - begin[0]),
+		collectives: m[1] - begin[1],
+		waited:      time.Duration(m[2] - begin[2]),
+	}
+}
+
+// lastMarks keeps the last maxMarks, once there are more than twice as many.
 func lastMarks(marks []mark) []mark {
 	if len(marks) > 2*maxMarks {
 		return slices.Clone(marks[len(marks)-maxMarks:])
@@ -52,7 +66,8 @@ func waitsOf(marks []mark, perStep uint16) *musterv1.Waits {
 		if typical.took < leastRound {
 			continue
 		}
-		rounds = rounds[:min(len(rounds), max(quantiles, int(window/typical.took)))]
+		inWindow := max(quantiles, int(window/typical.took))
+		rounds = rounds[:min(len(rounds), inWindow)]
 		step := typical.took
 		if size > int64(perStep) {
 			step = step / time.Duration(typical.collectives) * time.Duration(perStep)
@@ -66,8 +81,7 @@ func waitsOf(marks []mark, perStep uint16) *musterv1.Waits {
 func roundsOf(marks []mark, size int64) (rounds []round) {
 	last := len(marks) - 1
 	for i, begin := range slices.Backward(marks) {
-		end := marks[last]
-		r := round{took: time.Duration(end[0] - begin[0]), collectives: end[1] - begin[1], waited: time.Duration(end[2] - begin[2])}
+		r := marks[last].since(begin)
 		if r.collectives >= size && r.took > 0 {
 			rounds = append(rounds, r)
 			last = i
@@ -81,6 +95,8 @@ func medianRound(rounds []round) round {
 	return sorted[len(sorted)/2]
 }
 
+// percentsOf sorts the rounds by their share of waiting, and cuts them into equal parts. It returns
+// the share in the middle of each part.
 func percentsOf(rounds []round) []byte {
 	var all []byte
 	for _, r := range rounds {

@@ -33,8 +33,8 @@ type Watch struct {
 	problem   string // the last one, which outlasts its process
 }
 
-// Serve listens at a path until ctx ends. Only user can connect; nil is that of this process. No
-// other user may be able to write to the directory.
+// Serve listens at a path until ctx ends. Only user can connect; nil means the user of this
+// process. The directory must not be writable for any other user.
 func (w *Watch) Serve(ctx context.Context, path string, user *syscall.Credential) {
 	listener, err := listen(path, user)
 	if err != nil {
@@ -55,14 +55,16 @@ func listen(path string, user *syscall.Credential) (*net.UnixListener, error) {
 		return nil, err
 	}
 	defer dir.Close()
-	address := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path)) // path may be too long
-	_ = os.Remove(address)                                                       // that of an earlier agent
+	// The path may be too long for the address of a socket.
+	address := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path))
+	_ = os.Remove(address) // the socket of an earlier agent
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: address})
 	if err != nil {
 		return nil, err
 	}
 	listener.SetUnlinkOnClose(false) // the descriptor will be another file by then
-	if err = os.Chmod(address, 0o600); err == nil && user != nil {
+	err = os.Chmod(address, 0o600)
+	if err == nil && user != nil {
 		err = os.Lchown(address, int(user.Uid), int(user.Gid))
 	}
 	if err != nil {
@@ -119,14 +121,16 @@ func (w *Watch) all() []*process {
 	return slices.Clone(w.processes)
 }
 
-// Life is how the collectives of a run go.
+// Life is the progress of a run's collectives.
 type Life struct {
-	// Signs grows while they complete.
+	// Signs counts the reports of completed collectives.
 	Signs uint64
-	// IsActive means that more are expected, and IsWaiting that one is pending before IsSteady.
-	IsActive, IsWaiting bool
-	// IsSteady means that they have flowed for some seconds. Programs meet a few times before they
-	// load their data or compile.
+	// IsActive means that more collectives are expected.
+	IsActive bool
+	// IsWaiting means that a collective is pending before the run is steady.
+	IsWaiting bool
+	// IsSteady means that collectives have kept completing for some seconds. The first few prove
+	// little, since programs run them before they load their data or compile.
 	IsSteady bool
 }
 
@@ -167,7 +171,7 @@ func (w *Watch) Unwatched(redact Redactor) string {
 		"if one has, keep the head of PYTHONPATH, and run Python without -E, -I and -S"
 }
 
-// Waits returns those of the processes that have made enough steps, without their Order.
+// Waits returns the waits of each process that has made enough steps. It leaves Order unset.
 func (w *Watch) Waits() (all []*musterv1.Waits) {
 	for _, p := range w.all() {
 		if waits := p.waits(); waits != nil {
