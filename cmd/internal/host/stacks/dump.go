@@ -19,7 +19,9 @@ import (
 // Limits of the description of one process.
 const maxDumpFiles, maxDumpPath, maxDumpStack = 48, 256, 12 << 10
 
-var dumpStates = map[byte]string{'R': "running", 'S': "sleeping", 'D': "waiting for a device", 'T': "stopped by a signal", 't': "held by a debugger"}
+var dumpStates = map[byte]string{
+	'R': "running", 'S': "sleeping", 'D': "waiting for a device", 'T': "stopped by a signal", 't': "held by a debugger",
+}
 
 // Dump adds as many processes to a dump as fit into an answer.
 func (s Reader) Dump(ctx context.Context, pids []int, dump *musterv1.RankDump) {
@@ -40,21 +42,24 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 		text = rankenv.Redact(text, s.Exec)
 		return strings.ToValidUTF8(text[:min(len(text), most)], "?")
 	}
+	const withChildren = false
 	p := &musterv1.RankDump_Process{
-		Pid: uint32(t.pid), Command: strings.ToValidUTF8(t.command(), "?"), State: cmp.Or(dumpStates[t.state], "ended"),
-		CpuNs: int64(proc.ProcessorTime(t.pid, false)),
+		Pid:     uint32(t.pid),
+		Command: strings.ToValidUTF8(t.command(), "?"),
+		State:   cmp.Or(dumpStates[t.state], "ended"),
+		CpuNs:   int64(proc.ProcessorTime(t.pid, withChildren)),
 	}
-	kernel, noKernel := t.kernelStack()
+	kernel, kernelErr := t.kernelStack()
 	if _, known := rankenv.SecretLines(s.Exec); !known {
 		p.Stack = kernel + "\n(files and Python stacks are withheld: the agent was restarted, so it cannot remove secret values)"
 		return p
 	}
-	if python, noPython := t.pythonStack(ctx, s); noPython == nil {
+	if python, pythonErr := t.pythonStack(ctx, s); pythonErr == nil {
 		p.Stack = clean(python, maxDumpStack)
 	} else {
-		p.Stack = fmt.Sprintf("%s\n(no Python stack: %v)", kernel, noPython)
-		if noKernel != nil {
-			p.Stack += fmt.Sprintf("\n(no kernel stack: %v)", noKernel)
+		p.Stack = fmt.Sprintf("%s\n(no Python stack: %v)", kernel, pythonErr)
+		if kernelErr != nil {
+			p.Stack += fmt.Sprintf("\n(no kernel stack: %v)", kernelErr)
 		}
 		p.Stack = strings.TrimPrefix(p.Stack, "\n")
 	}

@@ -23,13 +23,13 @@ import (
 type Reader struct {
 	User *machine.User  // nil for that of the agent
 	Exec *musterv1.Exec // has the secret values
-	// Ask returns the stack that a process tells itself, or none. It stands in for py-spy, and may be
-	// nil.
+	// Ask requests a stack from the process itself, if py-spy has given none. It returns an empty
+	// text if there is no answer. It may be nil.
 	Ask func(ctx context.Context, pid int) string
 }
 
-// spyReader leaves a py-spy behind that cannot be killed. It opens the files of the program, which
-// may be on a dead mount.
+// spyReader stops waiting for a py-spy that cannot be killed. py-spy opens the files of the
+// program, which may be on a dead mount.
 var spyReader = proc.Reader{Patience: Timeout + 250*time.Millisecond}
 
 // stack returns the stacks of a process without secret values. The error tells a person why there
@@ -42,13 +42,16 @@ func (s Reader) stack(ctx context.Context, pid int) (string, error) {
 	defer cancel()
 	var out, complaint machine.ToolOutput
 	cmd := exec.CommandContext(ctx, "py-spy", "dump", "--nonblocking", "--pid", fmt.Sprint(pid))
-	cmd.Env, cmd.Dir, cmd.WaitDelay = []string{"PATH=" + os.Getenv("PATH")}, "/", 100*time.Millisecond
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+	cmd.Dir = "/"
+	cmd.WaitDelay = 100 * time.Millisecond
 	cmd.Stdout, cmd.Stderr = &out, &complaint
 	if s.User != nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &s.User.Credential}
 		allowTracing(cmd.SysProcAttr)
 	}
-	switch err, ended := proc.Read(&spyReader, pid, cmd.Run); {
+	err, ended := proc.Read(&spyReader, pid, cmd.Run)
+	switch {
 	case !ended, err != nil && ctx.Err() != nil:
 		return "", fmt.Errorf("py-spy did not answer within %v", Timeout)
 	case err != nil:
@@ -70,7 +73,8 @@ func ptraceScope() int {
 func pySpyFailure(err error, complaint string, scope int) error {
 	const most = 200
 	lower := strings.ToLower(complaint)
-	denied := errors.Is(err, syscall.EPERM) || strings.Contains(lower, "permission denied") || strings.Contains(lower, "not permitted")
+	denied := errors.Is(err, syscall.EPERM) ||
+		strings.Contains(lower, "permission denied") || strings.Contains(lower, "not permitted")
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		return errors.New("py-spy is not in the PATH of the agent; install it on this host")

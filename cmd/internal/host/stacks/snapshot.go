@@ -15,7 +15,7 @@ const (
 	deviceWait = 300 * time.Millisecond
 	// Timeout bounds reading the stack of a Python program.
 	Timeout = 2 * time.Second
-	// maxStack is what the cluster takes, in bytes.
+	// maxStack is the longest description that the cluster accepts, in bytes.
 	maxStack = 4 << 10
 )
 
@@ -30,19 +30,21 @@ type Snapshot struct {
 // Inspect returns a snapshot of each program of a world, given the ids of their processes.
 func Inspect(programs [][]int) []Snapshot {
 	all := make([]Snapshot, len(programs))
-	stopped, waits := false, false
+	var anyStopped, anyWaiting bool
 	for i, pids := range programs {
 		all[i].threads = threadsOf(pids)
-		stopped = stopped || slices.ContainsFunc(all[i].threads, thread.isStopped)
-		waits = waits || slices.ContainsFunc(all[i].threads, thread.waitsForDevice)
+		anyStopped = anyStopped || slices.ContainsFunc(all[i].threads, thread.isStopped)
+		anyWaiting = anyWaiting || slices.ContainsFunc(all[i].threads, thread.waitsForDevice)
 	}
-	if waits && !stopped {
+	if anyWaiting && !anyStopped {
 		time.Sleep(deviceWait)
 	}
+	isBlocked := thread.stillWaitsForDevice
+	if anyStopped {
+		isBlocked = thread.isStopped
+	}
 	for i, s := range all {
-		all[i].Blocked = slices.ContainsFunc(s.threads, func(t thread) bool {
-			return t.isStopped() || !stopped && t.waitsForDevice() && readThread(t.pid, t.tid).waitsForDevice()
-		})
+		all[i].Blocked = slices.ContainsFunc(s.threads, isBlocked)
 	}
 	return all
 }
@@ -67,7 +69,8 @@ func (s Snapshot) Silence() string {
 func (s Reader) Describe(ctx context.Context, program Snapshot) string {
 	threads := slices.Clone(program.threads)
 	slices.SortStableFunc(threads, func(a, b thread) int {
-		return cmp.Compare(max(b.interest(), 1), max(a.interest(), 1)) // ended ones keep their position
+		// An ended thread counts as an ordinary one, so it keeps its position.
+		return cmp.Compare(max(b.interest(), interestOrdinary), max(a.interest(), interestOrdinary))
 	})
 	var states, stacks strings.Builder
 	var python string

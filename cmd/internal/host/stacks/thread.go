@@ -28,7 +28,13 @@ func (t thread) isStopped() bool      { return t.state == 'T' || t.state == 't' 
 func (t thread) waitsForDevice() bool { return t.state == 'D' }
 func (t thread) hasEnded() bool       { return t.state == 'Z' || t.state == 'X' || t.state == 0 }
 
-// path returns that of a file of the thread in /proc. The files of the process itself are empty
+// stillWaitsForDevice reports whether the thread has waited for a device, and does so on a new read
+// of its state.
+func (t thread) stillWaitsForDevice() bool {
+	return t.waitsForDevice() && readThread(t.pid, t.tid).waitsForDevice()
+}
+
+// path returns the path of a file of the thread in /proc. The files of the process itself are empty
 // once its main thread has exited.
 func (t thread) path(name string) string {
 	return fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name)
@@ -66,7 +72,8 @@ func (t thread) isPython() bool { return t.checkPython() == nil }
 
 // checkPython returns why the thread is not known to run Python.
 func (t thread) checkPython() error {
-	switch program, err := readAside(t, "exe", os.Readlink); {
+	program, err := readAside(t, "exe", os.Readlink)
+	switch {
 	case errors.Is(err, errHangs):
 		return err
 	case errors.Is(err, fs.ErrPermission):
@@ -147,15 +154,22 @@ func threadsOf(pids []int) []thread {
 	return all
 }
 
-// interest is greater for a thread that says more about why its process hangs.
+// The interest of a thread is greater if it reveals more about why its process hangs.
+const (
+	interestEnded = iota
+	interestOrdinary
+	interestWaiting
+	interestStopped
+)
+
 func (t thread) interest() int {
 	switch {
 	case t.isStopped():
-		return 3
+		return interestStopped
 	case t.waitsForDevice():
-		return 2
+		return interestWaiting
 	case t.hasEnded():
-		return 0
+		return interestEnded
 	}
-	return 1
+	return interestOrdinary
 }
