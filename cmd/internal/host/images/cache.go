@@ -15,6 +15,11 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
+// The cache has one directory, an entry, for each Source.CacheKey. A pull waits for its turn,
+// empties the entry, and then writes begunFile, rootfsDir and noteFile in that order. The image is
+// whole from then on. After a reboot it is whole only with syncedFile, which follows in the
+// background. An entry that is neither whole nor locked is deleted by the next sweep.
+
 const (
 	cacheDir, rootfsDir, noteFile = "cache", "rootfs", "image.json"
 	// begunFile is older than all files of its image, and is never read. So a cleaner of /var/tmp
@@ -22,8 +27,9 @@ const (
 	begunFile = "begun"
 	// syncedFile means that the image is on the disk. A start does not wait for that.
 	syncedFile = "synced"
-	// pullDir is locked by the process that pulls. Others look every pullPoll whether it has ended.
-	pullDir, pullPoll = "pull", 100 * time.Millisecond
+	// pullDir is locked by the process that pulls. Other processes try the lock every pullPoll.
+	pullDir  = "pull"
+	pullPoll = 100 * time.Millisecond
 	// maxPullers bounds the processes of one owner, since their memory counts toward no job.
 	maxPullers = 4
 )
@@ -76,7 +82,7 @@ func (l *Local) lockEntry(source Source) (*os.File, error) {
 	return entry, l.diskError(err)
 }
 
-// diskError adds the remedy to an error of Dir, which may be nil.
+// diskError adds the remedy to an error from a file in Dir. It returns nil for nil.
 func (l *Local) diskError(err error) error {
 	if err == nil {
 		return nil
@@ -111,7 +117,8 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 		Image: source.Image, Credentials: source.Credentials, User: source.User, Dir: filepath.Join(dir, rootfsDir),
 		Progress: m.advance,
 		Reserve: func(bytes, files uint64) (err error) {
-			m.excuse(func() { err = l.reserve(dir, machine.Space{Bytes: int64(bytes), Files: int64(files)}, m) })
+			size := machine.Space{Bytes: int64(bytes), Files: int64(files)}
+			m.excuse(func() { err = l.reserve(dir, size, m) })
 			return err
 		},
 	})

@@ -58,7 +58,7 @@ func (l *Local) readDriver() (driver, error) {
 func driverOf(all ...cdispecs.ContainerEdits) (d driver, _ error) {
 	spec := specs.Spec{Process: &specs.Process{}, Hooks: &specs.Hooks{}}
 	for _, edits := range all {
-		edits.DeviceNodes = nil // the library would fail on that of a lost GPU
+		edits.DeviceNodes = nil // the library would fail on the node of a lost GPU
 		if err := (&cdi.ContainerEdits{ContainerEdits: &edits}).Apply(&spec); err != nil {
 			return d, fmt.Errorf("cannot use the CDI file of the driver: %w; %s", err, generateRemedy)
 		}
@@ -72,6 +72,7 @@ func driverOf(all ...cdispecs.ContainerEdits) (d driver, _ error) {
 			Remedy: "let all users read the files of the driver",
 		})
 	}
-	d.hooks, d.env = spec.Hooks.CreateContainer, spec.Process.Env
+	d.hooks = spec.Hooks.CreateContainer
+	d.env = spec.Process.Env
 	return d, nil
 }

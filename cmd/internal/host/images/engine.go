@@ -32,11 +32,11 @@ var ErrNotCached = errors.New("the image is not in the cache")
 
 // Host is what a Store and its Engine need of their agent.
 type Host struct {
-	// User is that of most programs; nil = the agent's.
+	// User is the account that runs most programs; nil = the agent's.
 	User *syscall.Credential
 	// Keep is how long a container lasts without an agent.
 	Keep time.Duration
-	// NewGroup creates the control group of a holder. That is nil if the host has none.
+	// NewGroup creates the control group of a holder. It returns nil on a host without such groups.
 	NewGroup func(name string) (*keeper.Group, error)
 	// ResumeGroup takes over such a group from an earlier agent.
 	ResumeGroup func(*keeper.Group)
@@ -44,7 +44,7 @@ type Host struct {
 	AwaitRuns func(machine.Generation)
 }
 
-// Container is one that has started.
+// Container is a container that has started. A process, its holder, keeps it open for programs.
 type Container interface {
 	Record() Record
 	// Kill ends it. The programs in it go on.
@@ -63,7 +63,7 @@ type Record struct {
 	Info                container.Info
 }
 
-// Source is an image of one person.
+// Source is an image, together with the person for whom it is pulled.
 type Source struct {
 	Image       *musterv1.Image
 	Credentials []byte

@@ -46,7 +46,8 @@ func lock(path string, how int) (*os.File, error) {
 	return dir, nil
 }
 
-// unlock does not leave that to Close, since a child shares the lock between its fork and its exec.
+// unlock unlocks and closes a directory. Close alone may not release the lock, since a child shares
+// it between its fork and its exec.
 func unlock(dir *os.File) {
 	_ = unix.Flock(int(dir.Fd()), unix.LOCK_UN)
 	_ = dir.Close()
@@ -63,7 +64,8 @@ func evict(path string) {
 	if os.Remove(filepath.Join(path, noteFile)) == nil {
 		_ = dir.Sync() // also after a crash of the machine
 	}
-	if gone := filepath.Join(filepath.Dir(path), "gone-"+rand.Text()); os.Rename(path, gone) == nil {
+	gone := filepath.Join(filepath.Dir(path), "gone-"+rand.Text())
+	if os.Rename(path, gone) == nil {
 		path = gone
 	}
 	_ = machine.RemoveTree(path) // the next sweep tries again

@@ -35,6 +35,8 @@ func (all *flights) do(ctx context.Context, key string, work func(context.Contex
 	}
 }
 
+// join adds a caller to the flight with a key. It starts one if there is none, or if all callers of
+// the last one have left.
 func (all *flights) join(key string, work func(context.Context) error) *flight {
 	all.mu.Lock()
 	defer all.mu.Unlock()

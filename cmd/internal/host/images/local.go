@@ -108,7 +108,7 @@ func (l *Local) probe() error {
 	if err := makeUsersDir(empty, l.host.User); err != nil {
 		return err
 	}
-	// Of all that a container needs, a read-only bind came last to Linux.
+	// A read-only bind is the newest feature of Linux that a container needs.
 	plan := container.Plan{Binds: []container.Bind{{Source: "/proc", Target: "/proc", ReadOnly: true}}}
 	return c.build(context.Background(), empty, plan, keeper.Spec{User: l.host.User})
 }
@@ -128,7 +128,8 @@ func (l *Local) adopt() (adopted []Container) {
 			c.holder.Close()
 			c.holder = nil
 		}
-		if c.holder == nil || !c.holder.Running() || !readJSON(filepath.Join(dir.Name(), recordFile), &c.record) {
+		isRunning := c.holder != nil && c.holder.Running()
+		if !isRunning || !readJSON(filepath.Join(dir.Name(), recordFile), &c.record) {
 			go discard(c)
 			continue
 		}
@@ -162,7 +163,9 @@ func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
 		WorkingDir: note.WorkingDir,
 	}
 	earlier, inherits := r.Predecessor.(*localContainer)
-	inherits = inherits && earlier.moveFiles(c) == nil // else it has just ended
+	if inherits {
+		inherits = earlier.moveFiles(c) == nil // It fails if the predecessor has just ended.
+	}
 	if err := l.launch(ctx, c, r, plan); err != nil {
 		if inherits {
 			_ = c.moveFiles(earlier)
@@ -177,9 +180,11 @@ func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
 func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan container.Plan) (err error) {
 	holder := keeper.Spec{User: r.User}
 	if !l.Transient {
-		holder.Dir, holder.Keep = filepath.Join(c.dir.Name(), keeperDir), l.host.Keep
+		holder.Dir = filepath.Join(c.dir.Name(), keeperDir)
+		holder.Keep = l.host.Keep
 	}
-	if holder.Group, err = l.host.NewGroup(c.id()); err != nil {
+	holder.Group, err = l.host.NewGroup(c.id())
+	if err != nil {
 		return err
 	}
 	if err := c.build(ctx, filepath.Join(c.image.Name(), rootfsDir), plan, holder); err != nil {
@@ -193,7 +198,8 @@ func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan c
 func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err error) {
 	var gpus driver
 	if r.GPUs {
-		if gpus, err = l.readDriver(); err != nil {
+		gpus, err = l.readDriver()
+		if err != nil {
 			return container.Plan{}, nil, err
 		}
 	}
@@ -201,7 +207,8 @@ func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err err
 	const remedy = "mount only paths that you can reach on each host"
 	named := slices.Concat(bindsOf(l.Mounts, ""), bindsOf(r.Image.GetMounts(), remedy))
 	binds, err := container.Binds(r.Needed, r.Usual, named)
-	return container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}, gpus.env, err
+	plan := container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}
+	return plan, gpus.env, err
 }
 
 func bindsOf(mounts []*musterv1.Mount, remedy string) (binds []container.Bind) {
@@ -274,7 +281,7 @@ func (c *localContainer) moveFiles(to *localContainer) error {
 	return os.Rename(filepath.Join(c.dir.Name(), container.UpperDir), filepath.Join(to.dir.Name(), container.UpperDir))
 }
 
-// makeUsersDir creates a directory that belongs to a user, who is nil for that of the agent.
+// makeUsersDir creates a directory that belongs to a user; nil means the agent's user.
 func makeUsersDir(path string, user *syscall.Credential) error {
 	if user == nil { // the parent may pass on another group
 		user = &syscall.Credential{Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())}

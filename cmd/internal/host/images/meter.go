@@ -26,7 +26,8 @@ func (m *meter) remaining() float64 {
 	return float64(total-done) / float64(total)
 }
 
-// excuse repeats the last report during a wait that is no stall, such as that for an eviction.
+// excuse calls wait, and repeats the last report until it returns. So a wait that is no fault of
+// the source, such as for an eviction, does not count as a stall.
 func (m *meter) excuse(wait func()) {
 	over := make(chan struct{})
 	go func() {

@@ -17,10 +17,10 @@ import (
 	"muster/transport/client"
 )
 
-// A try ends when it has made no progress for stallTimeout. If its failure may pass, the next try
-// follows after a growing pause. The pull fails when no try has come further than the earlier ones
-// for giveUpAfter. A large image may take an hour, but its world holds hosts meanwhile. So even a
-// pull that advances ends after maxPullTime.
+// A try ends when it has made no progress for stallTimeout. If its failure is transient, the next
+// try follows after a growing pause. The pull fails when no try has come further than the earlier
+// ones for giveUpAfter. A large image may take an hour, but its world holds hosts meanwhile. So
+// even a pull that advances ends after maxPullTime.
 const (
 	stallTimeout          = time.Minute
 	firstPause, lastPause = time.Second, time.Minute
@@ -75,7 +75,8 @@ func (p *pulls) locked(f func()) {
 }
 
 func (p *pulls) pull(ctx context.Context, source Source) error {
-	key, log := source.pullKey(), p.log.With("image", source.Image.GetName())
+	key := source.pullKey()
+	log := p.log.With("image", source.Image.GetName())
 	defer p.locked(func() { delete(p.progress, key) })
 	ctx, cancel := context.WithTimeoutCause(ctx, maxPullTime, errTooSlow)
 	defer cancel()
@@ -84,18 +85,20 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 	advanced := time.Now()
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
 		err := p.try(ctx, source)
-		mayPass := errors.Is(err, puller.ErrUnavailable) || errors.Is(err, errStalled)
-		if !mayPass {
+		isTransient := errors.Is(err, puller.ErrUnavailable) || errors.Is(err, errStalled)
+		if !isTransient {
 			return err
 		}
 		// The first try may have waited long for its turn, which is no fault of the registry.
-		if pause == firstPause && time.Since(advanced) > stallTimeout {
+		isFirstTry := pause == firstPause
+		if isFirstTry && time.Since(advanced) > stallTimeout {
 			advanced = time.Now().Add(-stallTimeout)
 		}
 		p.locked(func() {
 			reached := p.progress[key]
 			if reached.done > furthest {
-				furthest, advanced = reached.done, time.Now()
+				furthest = reached.done
+				advanced = time.Now()
 			}
 			p.progress[key] = progress{total: reached.total, trouble: err.Error()}
 		})

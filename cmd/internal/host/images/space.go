@@ -31,7 +31,7 @@ type space struct {
 type grant struct {
 	total, step machine.Space
 	meter       *meter
-	remaining   float64 // that of meter at the last step
+	remaining   float64 // meter.remaining when the last step was granted
 }
 
 // unwrittenBytes estimates the rest of the last step. For a squashfs, one step is the whole image.
@@ -130,7 +130,8 @@ func (l *Local) listCache() (images []cached) {
 		dir := l.path(cacheDir, entry.Name())
 		note, isWhole := readNote(dir)
 		info, err := os.Stat(filepath.Join(dir, noteFile))
-		if _, isGranted := l.space.granted[dir]; !isWhole || err != nil || isGranted {
+		_, isGranted := l.space.granted[dir]
+		if !isWhole || err != nil || isGranted {
 			continue
 		}
 		unused, err := lockUnused(dir)

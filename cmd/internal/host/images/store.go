@@ -67,12 +67,14 @@ func (s *Store) Lack() error {
 	return s.lack
 }
 
-// Provide returns the container of a request. If need be, it pulls the image and builds that.
+// Provide returns the container of a request. If there is none, it builds one, after a pull of the
+// image if that is not cached.
 func (s *Store) Provide(ctx context.Context, r Request) (container.Info, error) {
 	if lack := s.Lack(); lack != nil {
 		return container.Info{}, fmt.Errorf("this host cannot run images: %w", lack)
 	}
-	if err := s.starts.do(ctx, r.Key(), func(ctx context.Context) error { return s.start(ctx, r) }); err != nil {
+	start := func(ctx context.Context) error { return s.start(ctx, r) }
+	if err := s.starts.do(ctx, r.Key(), start); err != nil {
 		return container.Info{}, err
 	}
 	return s.Find(r)
