@@ -13,9 +13,18 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
+
+// A round of the cleaner (tidy) updates the index, and then trims the logs if they exceed their
+// bound (trim.go). The index is updated in two ways:
+//
+//	measureActive  reads the directories in which runs have started, run or ended
+//	scan           reads all directories
+//
+// Both pause in proportion to their cost. If a scan takes 0.2 s, the next one is due after 200 s,
+// or after 20 s while the logs exceed the bound. An urgent round (CleanNow) always measures the
+// active directories, and scans if the shorter pause is over.
 
 const (
 	// maxRuns is the number of runs of a rank whose logs a host keeps.
@@ -58,8 +67,9 @@ type pacing struct {
 
 func pacingSince(began time.Time) pacing { return pacing{time.Now(), time.Since(began)} }
 
-func (r pacing) isDue(least, multiple time.Duration) bool {
-	return time.Since(r.ended) >= max(least, multiple*r.took)
+// isDue reports whether the pause is over. It is a multiple of p.took, and no shorter than least.
+func (p pacing) isDue(least, multiple time.Duration) bool {
+	return time.Since(p.ended) >= max(least, multiple*p.took)
 }
 
 // NewCleaner returns nil unless the output goes to a Store. So `muster run` deletes nothing.
@@ -85,6 +95,15 @@ func (k *Tracker) isTouched() bool {
 	return len(k.touched) > 0
 }
 
+// takeTouched returns the directories that were touched since its last call.
+func (k *Tracker) takeTouched() map[string]bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	names := k.touched
+	k.touched = map[string]bool{}
+	return names
+}
+
 // Run deletes logs until ctx ends. c may be nil.
 func (c *Cleaner) Run(ctx context.Context, m *client.Member) {
 	if c == nil {
@@ -92,10 +111,11 @@ func (c *Cleaner) Run(ctx context.Context, m *client.Member) {
 	}
 	var fates sync.WaitGroup
 	defer fates.Wait()
-	fates.Go(func() { c.followFates(ctx, m) }) // apart, since the bound holds without a leader
-	for last := (time.Time{}); ; {
+	fates.Go(func() { c.followFates(ctx, m) }) // concurrently, since the bound must hold without a leader
+	var last time.Time
+	for {
 		if c.tracker.isTouched() || time.Since(last) >= boundInterval {
-			c.tidy(ctx, false)
+			c.tidy(ctx, routineRound)
 			last = time.Now()
 		}
 		select {
@@ -113,12 +133,21 @@ func (c *Cleaner) CleanNow(ctx context.Context) (deleted bool) {
 	if c == nil {
 		return false
 	}
-	unsent := func(t *tracked) bool { return t.ended.Load() }
-	for began := time.Now(); ctx.Err() == nil && time.Since(began) < tailsTimeout && slices.ContainsFunc(c.tracker.allTracked(), unsent); {
+	c.awaitTails(ctx)
+	return c.tidy(ctx, urgentRound)
+}
+
+// awaitTails waits until the servers have the end of each ended run, at most for tailsTimeout.
+func (c *Cleaner) awaitTails(ctx context.Context) {
+	isUnsent := func(t *tracked) bool { return t.ended.Load() }
+	began := time.Now()
+	for ctx.Err() == nil && time.Since(began) < tailsTimeout && c.tracker.tracksAny(isUnsent) {
 		time.Sleep(followInterval)
 	}
-	return c.tidy(ctx, true)
 }
+
+// These are the values of the argument urgent.
+const routineRound, urgentRound = false, true
 
 // tidy updates the index, and deletes the logs beyond maxRuns and the bound.
 func (c *Cleaner) tidy(ctx context.Context, urgent bool) (deleted bool) {
@@ -127,20 +156,30 @@ func (c *Cleaner) tidy(ctx context.Context, urgent bool) (deleted bool) {
 	if c.scanned.isDue(scanInterval, routinePause) {
 		c.scan(ctx)
 	}
-	if urgent || c.tracker.isTouched() && c.measured.isDue(0, reasonPause) || c.measured.isDue(boundInterval, routinePause) {
+	if urgent || c.isMeasureDue() {
 		c.measureActive()
 	}
 	// The index may lack the logs of other agents, or have some that were deleted by hand.
-	if (urgent || !c.used.within(c.logs.bound(c.used, false))) && c.scanned.isDue(0, reasonPause) {
+	needsSpace := urgent || !c.used.within(c.logs.bound(c.used, routineRound))
+	if needsSpace && c.scanned.isDue(0, reasonPause) {
 		c.scan(ctx)
 	}
 	bound := c.logs.bound(c.used, urgent)
-	return !c.used.within(bound) && c.trim(ctx, bound, urgent)
+	if c.used.within(bound) {
+		return false
+	}
+	return c.trim(ctx, bound, urgent)
+}
+
+func (c *Cleaner) isMeasureDue() bool {
+	isDueEarly := c.tracker.isTouched() && c.measured.isDue(0, reasonPause)
+	return isDueEarly || c.measured.isDue(boundInterval, routinePause)
 }
 
 // scan measures all directories.
 func (c *Cleaner) scan(ctx context.Context) {
-	began, unseen := time.Now(), maps.Clone(c.dirs)
+	began := time.Now()
+	unseen := maps.Clone(c.dirs)
 	for name := range c.logs.generations {
 		if ctx.Err() != nil {
 			return
@@ -160,10 +199,7 @@ func (c *Cleaner) measureActive() {
 	for _, t := range c.tracker.allTracked() {
 		c.tracker.touch(t.path)
 	}
-	c.tracker.mu.Lock()
-	names := c.tracker.touched
-	c.tracker.touched = map[string]bool{}
-	c.tracker.mu.Unlock()
+	names := c.tracker.takeTouched()
 	began := time.Now()
 	for name := range names {
 		c.measure(name)
@@ -176,7 +212,8 @@ func (c *Cleaner) measureActive() {
 
 // measure updates the index for one directory, and returns its entry; nil if it has gone.
 func (c *Cleaner) measure(name string) *storedDir {
-	old, d := c.dirs[name], c.logs.measure(name)
+	old := c.dirs[name]
+	d := c.logs.measure(name)
 	c.used = c.used.minus(old.used()).plus(d.used())
 	if d == nil {
 		delete(c.dirs, name)
@@ -195,13 +232,19 @@ func (c *Cleaner) limitRuns(name string) {
 	if d == nil || len(d.runs) < maxRuns {
 		return
 	}
-	earlier, changed := map[uint32]int{}, false
-	for _, r := range slices.SortedFunc(slices.Values(d.runs), func(a, b storedRun) int { return cmp.Compare(b.serial, a.serial) }) {
-		if r.serial == 0 {
+	newestFirst := func(a, b storedRun) int { return cmp.Compare(b.serial, a.serial) }
+	earlier := map[uint32]int{} // by rank
+	changed := false
+	for _, r := range slices.SortedFunc(slices.Values(d.runs), newestFirst) {
+		if r.isLatest() {
 			continue
 		}
-		if earlier[r.rank]++; earlier[r.rank] >= maxRuns { // the latest run is one of them
-			changed = c.deleteRun(name, r, nil) == nil || changed
+		earlier[r.rank]++
+		if earlier[r.rank] < maxRuns { // the latest run also counts toward maxRuns
+			continue
+		}
+		if err := c.deleteRun(name, r, nil); err == nil {
+			changed = true
 		}
 	}
 	if changed {
@@ -209,7 +252,7 @@ func (c *Cleaner) limitRuns(name string) {
 	}
 }
 
-// candidate is a run that the bound may take.
+// candidate is a run that trim may delete.
 type candidate struct {
 	dir string
 	storedRun
@@ -222,7 +265,8 @@ func (c *Cleaner) withoutNewest(all []candidate) []candidate {
 	for _, t := range c.tracker.allTracked() {
 		running[t.path] = running[t.path] || !t.ended.Load()
 	}
-	newest, spared := "", map[uint32]bool{}
+	var newest string           // the directory with the newest ended run
+	spared := map[uint32]bool{} // by rank
 	for i, r := range slices.Backward(all) {
 		if running[filepath.Join(c.logs.Dir, r.dir, r.name())] {
 			continue
@@ -230,8 +274,10 @@ func (c *Cleaner) withoutNewest(all []candidate) []candidate {
 		if newest == "" && time.Since(r.modified).Abs() >= NewestGrace {
 			break
 		}
-		if newest = cmp.Or(newest, r.dir); r.dir == newest && !spared[r.rank] {
-			spared[r.rank], all = true, slices.Delete(all, i, i+1)
+		newest = cmp.Or(newest, r.dir)
+		if r.dir == newest && !spared[r.rank] {
+			spared[r.rank] = true
+			all = slices.Delete(all, i, i+1)
 		}
 	}
 	return all
@@ -252,22 +298,27 @@ func (c *Cleaner) trim(ctx context.Context, bound usage, urgent bool) (deleted b
 		all = c.withoutNewest(all)
 	}
 	open := filesOfKeepers()
-	goal, before, runs := bound.minus(usage{bound.bytes / 10, bound.files / 10}), c.used, 0
+	goal := bound.minus(usage{bound.bytes / 10, bound.files / 10})
+	before := c.used
+	runs := 0
 	for _, r := range all {
 		if c.used.within(goal) || ctx.Err() != nil {
 			break
 		}
 		d := c.dirs[r.dir]
 		err := c.deleteRun(r.dir, r.storedRun, open)
-		if d == nil || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		isGone := err == nil || errors.Is(err, fs.ErrNotExist)
+		if d == nil || !isGone {
 			continue
 		}
 		d.runs = slices.DeleteFunc(d.runs, func(other storedRun) bool { return other == r.storedRun })
-		c.used, runs = c.used.minus(r.used), runs+1
+		c.used = c.used.minus(r.used)
+		runs++
 		c.deleteIfEmpty(r.dir)
 	}
 	if runs > 0 {
-		c.log.Info("deleted the oldest logs, since all exceeded their bound (--log-dir-bytes)", "runs", runs, "bytes", before.bytes-c.used.bytes)
+		c.log.Info("deleted the oldest logs, since all exceeded their bound (--log-dir-bytes)",
+			"runs", runs, "bytes", before.bytes-c.used.bytes)
 	}
 	return runs > 0
 }
@@ -276,10 +327,10 @@ func (c *Cleaner) trim(ctx context.Context, bound usage, urgent bool) (deleted b
 // unlinkRun. The caller updates the index.
 func (c *Cleaner) deleteRun(name string, r storedRun, open map[fileID]bool) error {
 	log := filepath.Join(c.logs.Dir, name, logName(r.rank))
-	isRun := func(t *tracked) bool { return t.path == log && (r.serial == 0 || r.serial == t.run.Serial) }
+	isRun := func(t *tracked) bool { return t.path == log && (r.isLatest() || r.serial == t.run.Serial) }
 	c.tracker.renaming.Lock()
 	release, err := func() {}, errLogInUse
-	if !slices.ContainsFunc(c.tracker.allTracked(), isRun) {
+	if !c.tracker.tracksAny(isRun) {
 		release, err = c.logs.unlinkRun(name, r, open)
 	}
 	c.tracker.renaming.Unlock()
@@ -294,11 +345,11 @@ func (c *Cleaner) deleteRun(name string, r storedRun, open map[fileID]bool) erro
 // since it has the serials of the runs.
 func (c *Cleaner) deleteIfEmpty(name string) {
 	d := c.dirs[name]
-	if d == nil || len(d.runs) > 0 || d.created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT) {
+	if d == nil || len(d.runs) > 0 || d.mayRunAgain() {
 		return
 	}
 	c.tracker.renaming.Lock()
-	if !slices.ContainsFunc(c.tracker.allTracked(), func(t *tracked) bool { return c.logs.nameOf(t.path) == name }) {
+	if !c.tracker.tracksAny(func(t *tracked) bool { return c.logs.nameOf(t.path) == name }) {
 		c.logs.removeDir(name)
 	}
 	c.tracker.renaming.Unlock()

@@ -18,7 +18,9 @@ import (
 func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool) error {
 	t := &tail{path: path, out: out}
 	defer t.close()
-	if err := t.open(last); err != nil && (!follow || !errors.Is(err, fs.ErrNotExist)) {
+	err := t.open(last)
+	mayAppear := follow && errors.Is(err, fs.ErrNotExist)
+	if err != nil && !mayAppear {
 		return fmt.Errorf("log: %w", err)
 	}
 	for {
@@ -45,15 +47,17 @@ type tail struct {
 	noted int64
 }
 
+// open opens the log at the start of its last lines. If it has too few, or if last is negative,
+// open writes the lines before them from the rotated file.
 func (t *tail) open(last int) error {
 	f, err := os.Open(t.path)
 	if err != nil {
 		return err
 	}
 	t.file = f
-	found := 0
 	if last >= 0 {
-		if found, err = seekLines(f, last); err != nil || found == last {
+		found, err := seekLines(f, last)
+		if err != nil || found == last {
 			return err
 		}
 		last -= found
@@ -173,11 +177,13 @@ func (t *tail) close() {
 	}
 }
 
-// seekLines sets the offset of f to the start of its last lines, and returns how many there are.
-func seekLines(f interface {
+type seekReaderAt interface {
 	io.Seeker
 	io.ReaderAt
-}, last int) (found int, err error) {
+}
+
+// seekLines sets the offset of f to the start of its last lines, and returns how many there are.
+func seekLines(f seekReaderAt, last int) (found int, err error) {
 	const block = 64 << 10
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil || last == 0 || size == 0 {

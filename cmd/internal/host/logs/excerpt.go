@@ -19,6 +19,14 @@ import (
 	"muster/system/output/bounds"
 )
 
+// A keeper writes a file of marks beside each file of a log. A mark has an offset in the run's
+// output, and the time at which the output from there on was written. The first mark gives the
+// offset of the file itself. For example, a file of 300 bytes with marks at 1000 and 1200 has the
+// bytes from 1000 to 1300. The rotated file belongs before it only if that ends at 1000.
+//
+// A gap is output that the disk has refused. While it lasts, the file has keeper.GapMode, and
+// readers add the note that the keeper could not write.
+
 // runLog is the output of a run at one moment: the rotated file, if there is one, the present one,
 // and the end that the disk has refused. Its offsets count from the start of the run.
 type runLog []*logPart
@@ -28,10 +36,11 @@ type logFile interface {
 	io.Closer
 }
 
+// logPart is a contiguous piece of a runLog.
 type logPart struct {
-	file, times logFile
-	from, to    int64
-	marks       int
+	file, times logFile // the output, and its marks
+	from, to    int64   // offsets in the run's output
+	marks       int     // the number of marks, at least 1
 	modifiedMs  int64
 	gapNote     string // follows the file
 	// undated is true if the time of the part is unknown. Writes that fail change a file's time, too.
@@ -40,7 +49,10 @@ type logPart struct {
 
 // memoryPart returns output that was written at once.
 func memoryPart(from int64, data []byte, unixMs int64) *logPart {
-	return &logPart{file: inMemory(data), times: inMemory(nil), from: from, to: from + int64(len(data)), marks: 1, modifiedMs: unixMs}
+	return &logPart{
+		file: inMemory(data), times: inMemory(nil),
+		from: from, to: from + int64(len(data)), marks: 1, modifiedMs: unixMs,
+	}
 }
 
 // gapNoteOf returns the text that readers add to a log whose disk refuses writes.
@@ -76,7 +88,8 @@ var errRotating = errors.New("the log is being rotated")
 func openRunLog(path string) (runLog, error) {
 	present, err := openPart(path)
 	if err != nil {
-		if _, missing := os.Stat(keeper.RotatedLog(path)); missing == nil && errors.Is(err, fs.ErrNotExist) {
+		_, rotatedErr := os.Stat(keeper.RotatedLog(path))
+		if rotatedErr == nil && errors.Is(err, fs.ErrNotExist) {
 			return nil, errRotating
 		}
 		return nil, err
@@ -121,24 +134,34 @@ func openPart(path string) (*logPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &logPart{file: file, times: inMemory(nil), marks: 1, modifiedMs: info.ModTime().UnixMilli(), gapNote: gapNoteOf(file, info)}
+	p := &logPart{file: file, times: inMemory(nil), marks: 1, modifiedMs: info.ModTime().UnixMilli()}
+	p.gapNote = gapNoteOf(file, info)
 	p.undated = info.Mode()&keeper.GapMode != 0
-	if times, info, err := openRegular(keeper.TimesOf(path)); err == nil {
-		p.times, p.marks = times, max(int(info.Size()/keeper.MarkBytes), 1)
-		p.undated = p.undated && info.Size() < keeper.MarkBytes
+	if times, timesInfo, err := openRegular(keeper.TimesOf(path)); err == nil {
+		stored := int(timesInfo.Size() / keeper.MarkBytes)
+		p.times = times
+		p.marks = max(stored, 1)
+		p.undated = p.undated && stored == 0
 	}
 	p.from, _ = p.mark(0)
 	p.to = p.from + info.Size()
 	return p, nil
 }
 
-// mark returns a mark. A log without marks was written at once.
+// mark returns the mark with an index. A log without marks counts as written at once.
 func (p *logPart) mark(i int) (offset, unixMs int64) {
 	var b [keeper.MarkBytes]byte
 	if _, err := p.times.ReadAt(b[:], int64(i)*keeper.MarkBytes); err != nil {
 		return p.from, p.modifiedMs
 	}
-	return int64(min(binary.LittleEndian.Uint64(b[:]), bounds.MaxOffset)), int64(binary.LittleEndian.Uint64(b[8:]))
+	offset = int64(min(binary.LittleEndian.Uint64(b[:]), bounds.MaxOffset))
+	unixMs = int64(binary.LittleEndian.Uint64(b[8:]))
+	return offset, unixMs
+}
+
+// searchMarks returns the index of the first mark that matches, or p.marks, like sort.Search.
+func (p *logPart) searchMarks(matches func(offset, unixMs int64) bool) int {
+	return sort.Search(p.marks, func(i int) bool { return matches(p.mark(i)) })
 }
 
 func (l runLog) close() {
@@ -153,11 +176,15 @@ func (l runLog) size() int64 { return l[len(l)-1].to }
 // ReadAt implements io.ReaderAt.
 func (l runLog) ReadAt(b []byte, offset int64) (n int, err error) {
 	for _, p := range l {
-		if at := offset + int64(n); p.from <= at && at < p.to {
-			got, err := p.file.ReadAt(b[n:n+int(min(int64(len(b)-n), p.to-at))], at-p.from)
-			if n += got; err != nil {
-				return n, err
-			}
+		at := offset + int64(n)
+		if at < p.from || at >= p.to {
+			continue
+		}
+		wanted := int(min(int64(len(b)-n), p.to-at))
+		got, err := p.file.ReadAt(b[n:n+wanted], at-p.from)
+		n += got
+		if err != nil {
+			return n, err
 		}
 	}
 	if n < len(b) {
@@ -169,7 +196,8 @@ func (l runLog) ReadAt(b []byte, offset int64) (n int, err error) {
 // read returns the part of [from, to) that is kept, or its first MaxExcerpt bytes.
 func (l runLog) read(from, to int64) (*musterv1.Excerpt, error) {
 	from = min(max(from, l[0].from), l.size())
-	e := &musterv1.Excerpt{Offset: from, Size: l.size(), Data: make([]byte, max(min(to-from, l.size()-from, bounds.MaxExcerpt), 0))}
+	length := min(to-from, l.size()-from, bounds.MaxExcerpt)
+	e := &musterv1.Excerpt{Offset: from, Size: l.size(), Data: make([]byte, max(length, 0))}
 	_, err := l.ReadAt(e.Data, from)
 	return e, err
 }
@@ -179,10 +207,12 @@ func (l runLog) readMarked(from, to int64) (*musterv1.Excerpt, error) {
 	var marks, times []int64
 	start := to
 	for _, p := range slices.Backward(l) {
-		i := sort.Search(p.marks, func(i int) bool { offset, _ := p.mark(i); return offset >= to })
+		i := p.searchMarks(func(offset, _ int64) bool { return offset >= to })
 		for ; i > 0 && start > from && len(marks) < bounds.MaxMarks; i-- {
 			if offset, at := p.mark(i - 1); offset < start {
-				start, marks, times = offset, append(marks, offset), append(times, at)
+				start = offset
+				marks = append(marks, offset)
+				times = append(times, at)
 			}
 		}
 	}
@@ -196,7 +226,8 @@ func (l runLog) readMarked(from, to int64) (*musterv1.Excerpt, error) {
 // offsetAfter returns the offset of the first write after a time.
 func (l runLog) offsetAfter(unixMs int64) int64 {
 	for _, p := range l {
-		if i := sort.Search(p.marks, func(i int) bool { _, at := p.mark(i); return at > unixMs }); i < p.marks && !p.undated {
+		i := p.searchMarks(func(_, at int64) bool { return at > unixMs })
+		if i < p.marks && !p.undated {
 			offset, _ := p.mark(i)
 			return min(offset, p.to)
 		}
@@ -207,8 +238,8 @@ func (l runLog) offsetAfter(unixMs int64) int64 {
 // gapLeadMs is less than the time before a failure whose output the leader shows.
 const gapLeadMs = 5000
 
-// redateGap moves the note of a gap that lasts at some time close to that time. Else the output
-// around a failure would omit the note of a long gap, and the rank would seem silent.
+// redateGap dates the note of a gap at the end of an excerpt to at most gapLeadMs before a time.
+// Else the output around a failure would omit a long gap's note, and the rank would seem silent.
 func redateGap(e *musterv1.Excerpt, unixMs int64) {
 	note := keeper.GapNote[1:]
 	if len(e.Marks) == 0 || !bytes.HasSuffix(e.Data, []byte(note)) {
@@ -218,7 +249,8 @@ func redateGap(e *musterv1.Excerpt, unixMs int64) {
 	at := min(max(e.UnixMs[len(e.UnixMs)-1], unixMs-gapLeadMs), unixMs)
 	before, _ := slices.BinarySearch(e.Marks, start)
 	first := max(before+1-bounds.MaxMarks, 0)
-	e.Marks, e.UnixMs = append(e.Marks[first:before], start), append(e.UnixMs[first:before], at)
+	e.Marks = append(e.Marks[first:before], start)
+	e.UnixMs = append(e.UnixMs[first:before], at)
 }
 
 // excerpt returns the output that a query selects.

@@ -14,6 +14,16 @@ import (
 	"muster/transport/client"
 )
 
+// The fate of a world is the leader's answer on what has become of it:
+//
+//	KEPT     its logs stay; the host asks again when LogFates.last_dropped has changed
+//	DROPPED  its logs go once their retention has passed
+//	GONE     its logs go at once
+//
+// A round begins with a query without worlds, which returns the cluster's epoch and the limit of
+// the retention. A new epoch voids all fates. Logs do not expire if the cluster has no evidence of
+// their world, or if their createdFile has no number. The bound still applies to them.
+
 const (
 	// The pause between two rounds of questions to the leader grows with their worlds, which bounds
 	// its load.
@@ -44,11 +54,13 @@ func FatesPause(worlds int) time.Duration {
 // followFates deletes the logs of worlds that were deleted, or whose retention has passed, until
 // ctx ends. The host asks and stores no answer, so it misses nothing while it is away.
 func (c *Cleaner) followFates(ctx context.Context, m *client.Member) {
-	for asked := 0; ; asked = c.expire(ctx, c.tracker.Fates(m)) {
+	asked := 0
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(FatesPause(asked)):
+			asked = c.expire(ctx, c.tracker.Fates(m))
 		}
 	}
 }
@@ -103,7 +115,8 @@ func (c *Cleaner) undecided(now *musterv1.LogFates) map[string]*musterv1.LogFate
 		if c.epoch != now.GetEpoch() { // a restore can bring a world back
 			d.fate = nil
 		}
-		if d.created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != now.GetLastDropped()) {
+		isOutdated := d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != now.GetLastDropped()
+		if d.created != 0 && (d.fate == nil || isOutdated) {
 			parts := generationName.FindStringSubmatch(filepath.Base(name))
 			generation, _ := strconv.ParseUint(parts[1], 10, 64)
 			open[name] = &musterv1.LogFatesQuery_World{Generation: generation, Created: d.created, ClusterId: parts[2]}
@@ -113,6 +126,7 @@ func (c *Cleaner) undecided(now *musterv1.LogFates) map[string]*musterv1.LogFate
 	return open
 }
 
+// decide stores the fates of an answer. names, worlds and the fates have the same order.
 func (c *Cleaner) decide(names []string, worlds []*musterv1.LogFatesQuery_World, answer *musterv1.LogFates) {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
@@ -130,7 +144,8 @@ func (c *Cleaner) expired(now *musterv1.LogFates) map[string]uint64 {
 	expired := map[string]uint64{}
 	for name, d := range c.dirs {
 		kind := d.fate.GetKind()
-		if kind == musterv1.LogFates_KIND_GONE || kind == musterv1.LogFates_KIND_DROPPED && d.fate.GetEndedByNs() < now.GetExpiredBeforeNs() {
+		isPastRetention := kind == musterv1.LogFates_KIND_DROPPED && d.fate.GetEndedByNs() < now.GetExpiredBeforeNs()
+		if kind == musterv1.LogFates_KIND_GONE || isPastRetention {
 			expired[name] = d.created
 		}
 	}
@@ -147,12 +162,16 @@ func (c *Cleaner) deleteWorld(name string, created uint64) {
 	}
 	inUse := false
 	for _, r := range d.runs {
-		inUse = errors.Is(c.deleteRun(name, r, nil), errLogInUse) || inUse
+		err := c.deleteRun(name, r, nil)
+		inUse = inUse || errors.Is(err, errLogInUse)
 	}
 	c.measure(name)
 	c.deleteIfEmpty(name)
-	if d := c.dirs[name]; d != nil && d.created == created && len(d.runs) > 0 && !inUse {
-		c.log.Warn("the logs of a world that is gone cannot be deleted: delete them by hand", "directory", filepath.Join(c.logs.Dir, name))
-		d.fate = &musterv1.LogFates_Fate{}
+	d = c.dirs[name]
+	hasRunsLeft := d != nil && d.created == created && len(d.runs) > 0
+	if hasRunsLeft && !inUse {
+		c.log.Warn("the logs of a world that is gone cannot be deleted: delete them by hand",
+			"directory", filepath.Join(c.logs.Dir, name))
+		d.fate = &musterv1.LogFates_Fate{} // so that the next round does not try again
 	}
 }

@@ -26,7 +26,8 @@ func (k *Tracker) LastLines(rank *client.Rank, status keeper.Status) string {
 	cause := status.LogError[strings.LastIndexByte(status.LogError, ':')+1:] // without the path
 	note := fmt.Sprintf("%sthe log is incomplete: %.80s]\n", keeper.NotePrefix, strings.TrimSpace(cause))
 	if status.Unwritten == nil { // after an older keeper, these lines may be from the middle
-		return LastLines([]byte(strings.TrimSuffix(lines, "\n")+"\n"+note), false)
+		const cut = false
+		return LastLines([]byte(strings.TrimSuffix(lines, "\n")+"\n"+note), cut)
 	}
 	if t := k.trackedRun(rank.Number); t != nil && len(status.Unwritten.Data) > 0 {
 		t.unwritten.Store(newUnwritten(status.Unwritten))
@@ -37,7 +38,9 @@ func (k *Tracker) LastLines(rank *client.Rank, status keeper.Status) string {
 	if strings.Contains(lines, keeper.NotePrefix) {
 		return lines
 	}
-	return note + lastOf(strings.SplitAfter(strings.TrimSuffix(lines, "\n"), "\n"), lastLines-1, lastLineBytes-len(note)-1) + "\n"
+	// The note and the final newline count toward the limits.
+	split := strings.SplitAfter(strings.TrimSuffix(lines, "\n"), "\n")
+	return note + lastOf(split, lastLines-1, lastLineBytes-len(note)-1) + "\n"
 }
 
 // endOf returns the bytes of a run from which its last lines come; nil if they cannot be read.
@@ -96,9 +99,10 @@ func LastLines(output []byte, cut bool) string {
 	text = escapes.ReplaceAllString(text, "")
 	lines := strings.SplitAfter(text, "\n")
 	for i, line := range lines {
-		line, end := strings.CutSuffix(line, "\n")
+		line, hasNewline := strings.CutSuffix(line, "\n")
 		line = strings.TrimRight(line, "\r")
-		if lines[i] = line[strings.LastIndexByte(line, '\r')+1:]; end {
+		lines[i] = line[strings.LastIndexByte(line, '\r')+1:] // such as the last state of a progress bar
+		if hasNewline {
 			lines[i] += "\n"
 		}
 	}

@@ -28,7 +28,8 @@ const followInterval = 100 * time.Millisecond
 
 // Store has the output of ranks that ran on this machine: one file for each attempt of a rank,
 // named DIR/WORLD/GENERATION.CLUSTER/RANK.log. The files of earlier attempts are RANK.1.log,
-// RANK.2.log and so on. Store implements Output.
+// RANK.2.log and so on. That number is the serial of the run: beside 0.1.log and 0.2.log, the run
+// in 0.log has the serial 3. Store implements Output.
 type Store struct {
 	Dir string
 	// MaxBytes bounds all logs in Dir; 0 = see defaultBound.
@@ -51,6 +52,9 @@ const (
 	runsSuffix = ".runs"
 )
 
+// These bound the reads of createdFile and latestFile.
+const maxCreatedBytes, maxLatestBytes = 32, 64
+
 // createOnce opens a new file. O_NONBLOCK spares package os four system calls.
 const createOnce = os.O_WRONLY | os.O_CREATE | os.O_EXCL | syscall.O_NONBLOCK
 
@@ -59,20 +63,23 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	world := filepath.Join(l.Dir, order.GetProc().GetWorld())
 	generation := fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId())
 	path := l.Path(order.GetProc().GetWorld(), generation, order.GetProc().GetRank())
-	if os.Mkdir(world, 0o750) == nil && os.Mkdir(filepath.Dir(path), 0o750) == nil { // there are no earlier logs
-		writeCreated(filepath.Dir(path), order.GetCreated())
+	dir := filepath.Dir(path)
+	isFirstRun := os.Mkdir(world, 0o750) == nil && os.Mkdir(dir, 0o750) == nil
+	if isFirstRun { // there are no earlier logs
+		writeCreated(dir, order.GetCreated())
 		return path, nil, nil
 	}
 	if err := l.checkName(order.GetProc().GetWorld()); err != nil {
 		return "", nil, err
 	}
-	err := os.MkdirAll(filepath.Dir(path), 0o750)
-	if latest, _ := os.ReadFile(filepath.Join(world, latestFile)); err == nil && string(latest) != generation {
+	err := os.MkdirAll(dir, 0o750)
+	latest, _ := os.ReadFile(filepath.Join(world, latestFile))
+	if err == nil && string(latest) != generation {
 		err = atomicfile.WriteUnsynced(filepath.Join(world, latestFile), []byte(generation))
 	}
 	if err == nil {
-		_ = os.Remove(filepath.Join(filepath.Dir(path), endedFile))
-		noteCreated(filepath.Dir(path), order.GetCreated())
+		_ = os.Remove(filepath.Join(dir, endedFile))
+		noteCreated(dir, order.GetCreated())
 		err = setAside(path)
 	}
 	if err != nil {
@@ -81,19 +88,23 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	return path, nil, nil
 }
 
-// ErrNameTaken is the trouble of one world, and not of its host.
+// ErrNameTaken means that another user owns the directory for a world's logs. It is the trouble of
+// that world, and not of its host.
 var ErrNameTaken = errors.New("belongs to another user; give the job another name, or the host a --log-dir that only root can change")
 
-// checkName keeps root from the entry of a world if a user has made it, in a Dir such as /tmp.
+// checkName returns ErrNameTaken if the agent is root, and a user has created the entry of a world.
+// That can happen in a Dir such as /tmp.
 func (l Store) checkName(world string) error {
+	const writableByOthers = 0o022
 	var top, entry unix.Stat_t
-	if os.Geteuid() != 0 || unix.Stat(l.Dir, &top) != nil || top.Mode&0o022 == 0 {
+	if os.Geteuid() != 0 || unix.Stat(l.Dir, &top) != nil || top.Mode&writableByOthers == 0 {
 		return nil
 	}
 	path := filepath.Join(l.Dir, world)
 	err := unix.Lstat(path, &entry)
 	squashed := entry.Uid == machine.NobodyID && entry.Mode&unix.S_IFMT == unix.S_IFDIR // by NFS
-	if err == unix.EACCES || err == nil && entry.Uid != 0 && entry.Uid != top.Uid && !squashed {
+	isForeign := err == nil && entry.Uid != 0 && entry.Uid != top.Uid && !squashed
+	if err == unix.EACCES || isForeign {
 		return fmt.Errorf("its log: %s %w", path, ErrNameTaken)
 	}
 	return nil
@@ -103,9 +114,10 @@ func (l Store) checkName(world string) error {
 // generation use the directory, the file is empty, and neither takes the logs of the other with it.
 // An error only leaves the logs to the bound.
 func noteCreated(dir string, created uint64) {
-	path, text := filepath.Join(dir, createdFile), fmt.Sprintln(created)
-	switch known, _ := lastBytesOf(path, 32); {
-	case created == 0 || string(known) == text:
+	path := filepath.Join(dir, createdFile)
+	known, _ := lastBytesOf(path, maxCreatedBytes)
+	switch {
+	case created == 0 || string(known) == fmt.Sprintln(created):
 	case len(known) > 0:
 		_ = os.Truncate(path, 0)
 	default:
@@ -123,7 +135,8 @@ func writeCreated(dir string, created uint64) {
 	if err != nil {
 		return
 	}
-	if _, err := fmt.Fprintln(f, created); errors.Join(err, f.Close()) != nil {
+	_, err = fmt.Fprintln(f, created)
+	if err := errors.Join(err, f.Close()); err != nil {
 		_ = os.Remove(path) // the next call tries again
 	}
 }
@@ -147,16 +160,22 @@ func setAside(path string) error {
 	}
 	earlier := earlierLog(path, serialOf(path))
 	_ = os.Rename(seriesOf(path), seriesOf(earlier)) // a short run has none
-	for _, names := range [][2]string{{keeper.RotatedLog(path), keeper.RotatedLog(earlier)}, {path, earlier}} {
-		err := os.Rename(names[0], names[1])
-		if err == nil {
-			err = os.Rename(keeper.TimesOf(names[0]), keeper.TimesOf(names[1]))
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+	if err := renameWithTimes(keeper.RotatedLog(path), keeper.RotatedLog(earlier)); err != nil {
+		return err
 	}
-	return nil
+	return renameWithTimes(path, earlier)
+}
+
+// renameWithTimes renames a file of a log, and the file with its marks. Either may be missing.
+func renameWithTimes(from, to string) error {
+	err := os.Rename(from, to)
+	if err == nil {
+		err = os.Rename(keeper.TimesOf(from), keeper.TimesOf(to))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // earlierLog returns the name that the log of a run gets when the next run starts.
@@ -199,8 +218,8 @@ func deletedRuns(path string) uint32 {
 	return uint32(min(info.Size(), math.MaxInt32))
 }
 
-// noteDeleted keeps later runs from the serial of a deleted one. Else a reader that asks for the
-// deleted run would get their output.
+// noteDeleted keeps later runs from reusing the serial of a deleted one. Else a reader that asks
+// for the deleted run would get their output.
 func noteDeleted(path string, serial uint32) error {
 	if serial <= deletedRuns(path) {
 		return nil
@@ -246,7 +265,8 @@ func (l Store) UntilClosed(ctx context.Context, world, generation string) contex
 	return ctx
 }
 
-// Latest is the generation of a world that ran here last, or the newest with a number.
+// Latest returns the directory name of the world's generation that ran here last. If number is not
+// 0, only generations with that number count.
 func (l Store) Latest(world string, number uint64) (generation string, err error) {
 	latest, err := os.ReadFile(filepath.Join(l.Dir, world, latestFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -259,7 +279,10 @@ func (l Store) Latest(world string, number uint64) (generation string, err error
 	highest := uint64(0)
 	for _, e := range entries {
 		digits, _, dotted := strings.Cut(e.Name(), ".")
-		if n, err := strconv.ParseUint(digits, 10, 64); err == nil && dotted && e.IsDir() && (n == number || number == 0 && n >= highest) {
+		n, err := strconv.ParseUint(digits, 10, 64)
+		isGeneration := err == nil && dotted && e.IsDir()
+		isNewest := number == 0 && n >= highest
+		if isGeneration && (n == number || isNewest) {
 			generation, highest = e.Name(), n
 		}
 	}
@@ -269,7 +292,7 @@ func (l Store) Latest(world string, number uint64) (generation string, err error
 	return generation, nil
 }
 
-// Ranks are those of a world's generation that have logs here, ascending.
+// Ranks returns the ranks of a world's generation that have logs here, ascending.
 func (l Store) Ranks(world, generation string) ([]uint32, error) {
 	entries, err := os.ReadDir(filepath.Join(l.Dir, world, generation))
 	if err != nil {

@@ -32,7 +32,8 @@ func dropZeros(path string, recordBytes int64) {
 		return
 	}
 	defer f.Close()
-	end, block := info.Size(), make([]byte, 64<<10)
+	end := info.Size()
+	block := make([]byte, 64<<10)
 	for data := 0; end > 0 && data == 0; {
 		start := max(0, end-int64(len(block)))
 		if _, err := f.ReadAt(block[:end-start], start); err != nil {
@@ -41,9 +42,12 @@ func dropZeros(path string, recordBytes int64) {
 		data = len(bytes.TrimRight(block[:end-start], "\x00"))
 		end = start + int64(data)
 	}
-	end = (end + recordBytes - 1) / recordBytes * recordBytes
+	end = (end + recordBytes - 1) / recordBytes * recordBytes // The last record may end in zeros.
 	var was unix.Stat_t
-	if end < info.Size() && unix.Fstat(int(f.Fd()), &was) == nil && !keeper.IsWritten(f) && os.Truncate(path, end) == nil {
+	if end >= info.Size() || unix.Fstat(int(f.Fd()), &was) != nil || keeper.IsWritten(f) {
+		return
+	}
+	if err := os.Truncate(path, end); err == nil {
 		_ = unix.UtimesNano(path, []unix.Timespec{was.Atim, was.Mtim})
 	}
 }

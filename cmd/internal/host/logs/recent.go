@@ -32,13 +32,16 @@ func (r *Recent) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now().UnixMilli(); now > r.lastMs {
-		r.marks = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(r.marks, uint64(r.size)), uint64(now))
-		r.marks, r.lastMs = shorten(r.marks, bounds.MaxMarks*keeper.MarkBytes), now
+		r.marks = binary.LittleEndian.AppendUint64(r.marks, uint64(r.size))
+		r.marks = binary.LittleEndian.AppendUint64(r.marks, uint64(now))
+		r.marks = shorten(r.marks, bounds.MaxMarks*keeper.MarkBytes)
+		r.lastMs = now
 	}
 	if len(p) >= bounds.MaxTail {
 		r.data = r.data[:0]
 	}
-	r.data = shorten(append(r.data, p[max(0, len(p)-bounds.MaxTail):]...), bounds.MaxTail)
+	end := p[max(0, len(p)-bounds.MaxTail):]
+	r.data = shorten(append(r.data, end...), bounds.MaxTail)
 	r.size += int64(len(p))
 	return len(p), nil
 }

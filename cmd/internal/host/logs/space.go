@@ -14,25 +14,31 @@ import (
 var leastBound = usage{bytes: 64 << 20, files: 10_000}
 
 // defaultBound returns the space that logs may take: a quarter of their file system, and no more
-// than they leave free. A total of 0 means that the file system has no limit.
+// than they leave free. They may always take leastBound, or a hundredth of the file system if that
+// is less. A total of 0 means that the file system has no limit.
 func defaultBound(used, free, total usage) usage {
 	bound := func(used, free, total, least int64) int64 {
 		if total == 0 {
 			return math.MaxInt64
 		}
-		return max(min(total/4, used/2+free/2), min(total/100, least))
+		share := min(total/4, used/2+free/2)
+		floor := min(total/100, least)
+		return max(share, floor)
 	}
-	return usage{bound(used.bytes, free.bytes, total.bytes, leastBound.bytes), bound(used.files, free.files, total.files, leastBound.files)}
+	return usage{
+		bytes: bound(used.bytes, free.bytes, total.bytes, leastBound.bytes),
+		files: bound(used.files, free.files, total.files, leastBound.files),
+	}
 }
 
-// bound returns the space that the logs may take. With probe it tries a write, since the free space
-// of a file system does not show a quota.
-func (l Store) bound(used usage, probe bool) usage {
+// bound returns the space that the logs may take. If urgent, it also tries a write, since the free
+// space of a file system does not show a quota.
+func (l Store) bound(used usage, urgent bool) usage {
 	if l.MaxBytes > 0 {
 		return usage{l.MaxBytes, math.MaxInt64}
 	}
 	free, total := machine.SpaceOf(l.Dir)
-	if probe && machine.IsFull(machine.ProbeDir(l.Dir)) {
+	if urgent && machine.IsFull(machine.ProbeDir(l.Dir)) {
 		free.Bytes = 0
 	}
 	return defaultBound(used, usage{free.Bytes, free.Files}, usage{total.Bytes, total.Files})

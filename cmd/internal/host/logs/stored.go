@@ -19,9 +19,11 @@ import (
 // The directory of logs may be shared with other files. So only regular files count that have one
 // of our names, in a directory with the id of a cluster in its name. No link is followed.
 var (
+	// generationName captures the generation and the id of the cluster.
 	generationName = regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`)
-	runFileName    = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times|\.series)?$`)
-	noteFileName   = regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
+	// runFileName captures the rank and the serial, as in 3.log, 3.2.log or 3.2.log.1.times.
+	runFileName  = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times|\.series)?$`)
+	noteFileName = regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
 )
 
 var errLogInUse = errors.New("the log is in use")
@@ -42,8 +44,10 @@ type storedRun struct {
 	modified     time.Time
 }
 
+func (r storedRun) isLatest() bool { return r.serial == 0 }
+
 func (r storedRun) name() string {
-	if r.serial == 0 {
+	if r.isLatest() {
 		return logName(r.rank)
 	}
 	return earlierLog(logName(r.rank), r.serial)
@@ -57,6 +61,11 @@ type storedDir struct {
 
 	fate    *musterv1.LogFates_Fate // nil until the leader was asked
 	askedAt uint64                  // LogFates.last_dropped of that answer
+}
+
+// mayRunAgain reports whether the cluster keeps the world, or has yet to be asked about it.
+func (d *storedDir) mayRunAgain() bool {
+	return d.created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT)
 }
 
 func (d *storedDir) used() (sum usage) {
@@ -121,7 +130,8 @@ func regularFiles(dir *os.Root) (self fs.FileInfo, files []fs.FileInfo, err erro
 		return nil, nil, err
 	}
 	defer f.Close()
-	if self, err = f.Stat(); err != nil {
+	self, err = f.Stat()
+	if err != nil {
 		return nil, nil, err
 	}
 	names, err := f.Readdirnames(0)
@@ -187,7 +197,7 @@ func runsOf(files []fs.FileInfo) (runs []storedRun) {
 
 // readCreated returns the number in a createdFile; 0 if it has no complete one.
 func readCreated(path string) uint64 {
-	text, _ := lastBytesOf(path, 32)
+	text, _ := lastBytesOf(path, maxCreatedBytes)
 	digits, complete := strings.CutSuffix(string(text), "\n")
 	if created, err := strconv.ParseUint(digits, 10, 64); err == nil && complete {
 		return created
@@ -217,7 +227,7 @@ func (l Store) unlinkRun(name string, r storedRun, open map[fileID]bool) (releas
 	}
 	log := filepath.Join(l.Dir, name, logName(r.rank))
 	serial := r.serial
-	if serial == 0 {
+	if r.isLatest() {
 		serial = serialOf(log)
 	}
 	release = closeFiles
@@ -273,16 +283,18 @@ func (l Store) removeDir(name string) {
 			_ = dir.Remove(info.Name())
 		}
 	}
-	world, err := l.openDir(filepath.Dir(name))
+	worldName, generation := filepath.Dir(name), filepath.Base(name)
+	world, err := l.openDir(worldName)
 	if err != nil {
 		return
 	}
 	defer world.Close()
-	_ = world.Remove(filepath.Base(name))
-	if latest, _ := lastBytesOf(filepath.Join(l.Dir, filepath.Dir(name), latestFile), 64); string(latest) == filepath.Base(name) {
+	_ = world.Remove(generation)
+	latest, _ := lastBytesOf(filepath.Join(l.Dir, worldName, latestFile), maxLatestBytes)
+	if string(latest) == generation {
 		_ = world.Remove(latestFile)
 	}
-	_ = syscall.Rmdir(filepath.Join(l.Dir, filepath.Dir(name)))
+	_ = syscall.Rmdir(filepath.Join(l.Dir, worldName))
 }
 
 // Changed returns when the directory of a generation last changed; zero only if it has gone.

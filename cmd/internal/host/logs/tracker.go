@@ -111,7 +111,8 @@ func (k *Tracker) Track(rank *client.Rank, later uint32) {
 	}
 	if t.recent == nil {
 		var err error
-		if t.path, err = k.pathOf(run); err != nil {
+		t.path, err = k.pathOf(run)
+		if err != nil {
 			return
 		}
 		k.renaming.Lock()
@@ -140,6 +141,10 @@ func (k *Tracker) allTracked() []*tracked {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Collect(maps.Values(k.tracked))
+}
+
+func (k *Tracker) tracksAny(matches func(*tracked) bool) bool {
+	return slices.ContainsFunc(k.allTracked(), matches)
 }
 
 // IsIdle reports whether no run can have output to send.
@@ -173,7 +178,7 @@ func (k *Tracker) End(rank *client.Rank) {
 			rank.AnnounceOutput(tail.Run, 0)
 		}
 		k.Untrack(t.run.Order)
-	} else if tail := k.tailOf(t, 0); tail != nil {
+	} else if tail := k.tailOf(t, 0); tail != nil { // the announcement needs no bytes
 		rank.AnnounceOutput(tail.Run, tail.Size)
 	}
 }
@@ -191,20 +196,30 @@ func (t *tracked) isSilent() bool {
 	if t.recent != nil {
 		return t.recent.written() == 0
 	}
+	if t.unwritten.Load() != nil {
+		return false
+	}
 	var log unix.Stat_t
-	return t.unwritten.Load() == nil && (unix.Stat(t.path, &log) != nil || !hasOutput(&log)) &&
-		unix.Stat(earlierLog(t.path, t.run.Serial), &log) != nil
+	if unix.Stat(t.path, &log) == nil && hasOutput(&log) {
+		return false
+	}
+	wasSetAside := unix.Stat(earlierLog(t.path, t.run.Serial), &log) == nil
+	return !wasSetAside
 }
 
 // hasOutput reports whether a log has bytes, or keeper.GapMode.
 func hasOutput(log *unix.Stat_t) bool { return log.Size > 0 || log.Mode&unix.S_ISVTX != 0 }
 
-// hasChanged reports whether a running rank may have new output. It opens no file.
+// hasChanged reports whether a running rank may have new output. It opens no file, and stores the
+// state of the log in now.
 func (t *tracked) hasChanged(now *unix.Stat_t) bool {
 	if t.recent != nil {
 		return t.recent.written() > t.sent.Load()
 	}
-	return unix.Stat(t.path, now) == nil && hasOutput(now) && (now.Size != t.seen.Size || now.Mtim != t.seen.Mtim || now.Mode != t.seen.Mode)
+	if unix.Stat(t.path, now) != nil || !hasOutput(now) {
+		return false
+	}
+	return now.Size != t.seen.Size || now.Mtim != t.seen.Mtim || now.Mode != t.seen.Mode
 }
 
 // openLog opens the log of a run.
