@@ -16,8 +16,8 @@ import (
 	"muster/transport/environ"
 )
 
-// RunVariable names one run of one rank. Every process that comes of the program inherits it, and
-// is known by it.
+// RunVariable names one run of one rank. Every descendant of the program inherits it, and can be
+// found by it.
 const RunVariable = "MUSTER_RUN"
 
 // Mark is the RunVariable of a spawn order. No other run has it, of any agent or cluster, and the
@@ -39,22 +39,10 @@ func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, 
 // BuildIn is Build for a program in a container, which may be nil. The variables of its image yield
 // to those of the world and of the rank.
 func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
-	chosen := map[string]string{
-		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
-		"TORCH_NCCL_ASYNC_ERROR_HANDLING": "1", // as torchrun does
-		"ROLE_NAME":                       "default",
-	}
-	if order.GetLocalWorldSize() > 1 {
-		chosen["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
-	}
-	if milliCPUs := order.GetResources().GetMilliCpus(); milliCPUs > 0 {
-		chosen["OMP_NUM_THREADS"] = decimal(max(milliCPUs/1000, 1))
-	}
-	if order.GetExec().GetSteps() { // a batch script must find what it would find under Slurm
-		maps.DeleteFunc(chosen, func(name, _ string) bool { return name != "PYTHONUNBUFFERED" })
-	}
+	chosen := defaults(order)
 	inherited := inherit(agents, order)
-	ofSubmitter, ofRank := submitted(order), rankVariables(servers, order, mark, progress)
+	ofSubmitter := submitted(order)
+	ofRank := rankVariables(servers, order, mark, progress)
 	env := make(map[string]string, len(inherited)+len(ofSubmitter)+len(ofRank)+len(chosen)) // so that it need not grow
 	maps.Copy(env, inherited)
 	maps.Copy(env, ofSubmitter)
@@ -72,7 +60,7 @@ func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.S
 	}
 	hardware.ShowDevices(env, inherited, order)
 	maps.Copy(env, ofRank)
-	maps.DeleteFunc(chosen, func(name, _ string) bool { _, isSet := env[name]; return isSet })
+	maps.DeleteFunc(chosen, func(name, _ string) bool { return isSet(env, name) })
 	describeToJAX(chosen, order)
 	addChosen(env, chosen, inherited[environ.ChosenVariable])
 	delete(env, errorFileVariable) // of two values, most programs would read this one
@@ -84,12 +72,36 @@ func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.S
 	return out
 }
 
-// addChosen adds variables that must stay behind when the rank submits a job. Those of an outer
-// rank remain marked.
+// defaults returns the variables that Muster chooses for a rank unless another source sets them.
+func defaults(order *musterv1.SpawnOrder) map[string]string {
+	env := map[string]string{"PYTHONUNBUFFERED": "1"} // else prints appear when the program ends
+	if order.GetExec().GetSteps() {
+		return env // a batch script must find what it would find under Slurm
+	}
+	env["TORCH_NCCL_ASYNC_ERROR_HANDLING"] = "1" // as torchrun does
+	env["ROLE_NAME"] = "default"
+	if order.GetLocalWorldSize() > 1 {
+		env["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
+	}
+	if milliCPUs := order.GetResources().GetMilliCpus(); milliCPUs > 0 {
+		env["OMP_NUM_THREADS"] = decimal(max(milliCPUs/1000, 1))
+	}
+	return env
+}
+
+func isSet(env map[string]string, name string) bool {
+	_, ok := env[name]
+	return ok
+}
+
+// addChosen adds the variables that Muster has chosen, and lists their checksums in
+// environ.ChosenVariable. So a job that the rank submits does not inherit them. outer is the list
+// of an outer rank, whose entries stay.
 func addChosen(env, chosen map[string]string, outer string) {
 	sums := strings.FieldsFunc(outer, func(r rune) bool { return r == ',' })
 	for name, value := range chosen {
-		env[name], sums = value, append(sums, environ.Checksum(name, value))
+		env[name] = value
+		sums = append(sums, environ.Checksum(name, value))
 	}
 	slices.Sort(sums)
 	env[environ.ChosenVariable] = strings.Join(slices.Compact(sums), ",")
@@ -98,8 +110,8 @@ func addChosen(env, chosen map[string]string, outer string) {
 // Overrides reports whether the ranks of a program get their own value of a variable, whatever the
 // world gives them.
 func Overrides(exec *musterv1.Exec, name string) bool {
-	return isOfRank(exec, name) || name == errorFileVariable || name == environ.ChosenVariable ||
-		hardware.ListsDevices(name) && exec.GetDevicesPerProc() > 0
+	listsOwnDevices := hardware.ListsDevices(name) && exec.GetDevicesPerProc() > 0
+	return isOfRank(exec, name) || name == errorFileVariable || name == environ.ChosenVariable || listsOwnDevices
 }
 
 // isOfRank reports whether a variable is among the rankVariables of a program.

@@ -85,7 +85,7 @@ func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
 			env[name] = value
 		}
 	}
-	if _, launched := env["ROLE_RANK"]; launched {
+	if isSet(env, "ROLE_RANK") {
 		delete(env, "ROLE_NAME") // an outer launcher has set it, and not the user
 	}
 	if isUnderSlurm(env) && !standsForBatchScript(env, order) {
@@ -109,7 +109,9 @@ func isUnderSlurm(env map[string]string) bool {
 // standsForBatchScript reports whether the only rank of a world runs in a batch script, outside of
 // any step. Slurm's counts then describe the allocation, and the rank may need them for an srun.
 func standsForBatchScript(env map[string]string, order *musterv1.SpawnOrder) bool {
-	return order.GetWorldSize() == 1 && env["SLURM_STEP_ID"] == "" && (env["SLURM_PROCID"] == "" || env["SLURM_PROCID"] == "0")
+	isInStep := env["SLURM_STEP_ID"] != ""
+	isFirstTask := env["SLURM_PROCID"] == "" || env["SLURM_PROCID"] == "0"
+	return order.GetWorldSize() == 1 && !isInStep && isFirstTask
 }
 
 // becomeSlurmTask changes Slurm's variables as if srun had started each rank as a task. It does not
@@ -120,11 +122,11 @@ func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 			delete(env, name)
 		}
 	}
-	if _, ok := env["SLURM_NTASKS"]; ok {
+	if isSet(env, "SLURM_NTASKS") {
 		env["SLURM_NTASKS_PER_NODE"] = "" // Lightning refuses several tasks without it
 	}
 	rank, size, local := order.GetProc().GetRank(), order.GetWorldSize(), order.GetLocalWorldSize()
-	first, sizes := rank-order.GetLocalRank(), placeSizes(order)
+	sizes := placeSizes(order)
 	for name, value := range map[string]uint32{
 		"SLURM_PROCID": rank, "SLURM_LOCALID": order.GetLocalRank(), "SLURM_NODEID": order.GetPlace(),
 		"SLURM_NTASKS": size, "SLURM_NPROCS": size, "SLURM_STEP_NUM_TASKS": size,
@@ -134,7 +136,8 @@ func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 	}
 	replace(env, "SLURM_TASKS_PER_NODE", slurm.FoldCounts(sizes))
 	replace(env, "SLURM_STEP_TASKS_PER_NODE", slurm.FoldCounts(sizes))
-	if _, ok := env["SLURM_GTIDS"]; ok {
+	if isSet(env, "SLURM_GTIDS") {
+		first := rank - order.GetLocalRank()
 		var ranks []string
 		for i := range local {
 			ranks = append(ranks, decimal(first+i))
@@ -148,7 +151,7 @@ func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 
 // replace changes a variable if it is set.
 func replace(env map[string]string, name, value string) {
-	if _, ok := env[name]; ok {
+	if isSet(env, name) {
 		env[name] = value
 	}
 }
@@ -157,18 +160,23 @@ func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 
 // placeSizes returns the number of ranks in each place. An order only has the size of its own, so
 // the others are taken to be equal but for the last. If they cannot be, the result is an estimate
-// with the right sums before and after this place.
+// with the right sums before and after this place. For example, if the first of 3 places has 4 of
+// 10 ranks, the result is 4, 4, 2. If it has 2 of them, the result is 2, 4, 4.
 func placeSizes(order *musterv1.SpawnOrder) []uint32 {
-	local, first := order.GetLocalWorldSize(), order.GetProc().GetRank()-order.GetLocalRank()
-	sizes := append(spread(first, order.GetPlace()), local)
-	if order.GetPlaces() <= order.GetPlace()+1 || order.GetWorldSize() <= first+local {
+	local := order.GetLocalWorldSize()
+	ranksBefore := order.GetProc().GetRank() - order.GetLocalRank()
+	sizes := append(spread(ranksBefore, order.GetPlace()), local)
+	isLast := order.GetPlaces() <= order.GetPlace()+1 || order.GetWorldSize() <= ranksBefore+local
+	if isLast {
 		return sizes
 	}
-	ranks, places := order.GetWorldSize()-first-local, order.GetPlaces()-order.GetPlace()-1
-	if full := (places - 1) * local; full < ranks && ranks <= full+local {
-		return slices.Concat(sizes, spread(full, places-1), []uint32{ranks - full})
+	ranksAfter := order.GetWorldSize() - ranksBefore - local
+	placesAfter := order.GetPlaces() - order.GetPlace() - 1
+	inFullPlaces := (placesAfter - 1) * local
+	if inFullPlaces < ranksAfter && ranksAfter <= inFullPlaces+local {
+		return slices.Concat(sizes, spread(inFullPlaces, placesAfter-1), []uint32{ranksAfter - inFullPlaces})
 	}
-	return append(sizes, spread(ranks, places)...)
+	return append(sizes, spread(ranksAfter, placesAfter)...)
 }
 
 // spread divides ranks among places as evenly as possible, the greater places first.

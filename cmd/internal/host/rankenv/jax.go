@@ -26,7 +26,8 @@ func describeToJAX(env map[string]string, order *musterv1.SpawnOrder) {
 	env["OMPI_COMM_WORLD_LOCAL_RANK"] = decimal(order.GetLocalRank())
 
 	// By default JAX takes the one GPU at the position of the local rank.
-	each, first := exec.GetDevicesPerProc(), uint32(0)
+	each := exec.GetDevicesPerProc()
+	var first uint32
 	if each == 0 { // the rank sees the GPUs of its place
 		each = uint32(len(order.GetDevices())) / max(order.GetLocalWorldSize(), 1)
 		first = each * order.GetLocalRank()

@@ -36,7 +36,8 @@ func ImageCredentials(exec *musterv1.Exec) (credentials []byte, known bool) {
 func CheckSecrets(exec *musterv1.Exec) error {
 	for _, v := range programSecrets(exec) {
 		if v.Value == nil {
-			return fmt.Errorf("the secret variable %s has no value: the cluster cannot decrypt it, or the agent was restarted just before the start; "+
+			return fmt.Errorf("the secret variable %s has no value: "+
+				"the cluster cannot decrypt it, or the agent was restarted just before the start; "+
 				"give --secret-env again with 'muster world update' or a new job", v.GetName())
 		}
 	}
@@ -55,7 +56,8 @@ func SecretLines(exec *musterv1.Exec) (lines []string, known bool) {
 			return nil, false
 		}
 		for line := range strings.Lines(string(v.Value)) {
-			if line = strings.TrimSpace(line); len(line) >= min(minSecretLine, len(v.Value)) {
+			line = strings.TrimSpace(line)
+			if len(line) >= min(minSecretLine, len(v.Value)) {
 				lines = append(lines, line)
 			}
 		}
