@@ -12,18 +12,19 @@ func readAMD(nodes []string) (a answer) {
 		}
 		r := reading{errors: Unknown, signs: signs{listing: sound}}
 		r.identity = identity{
-			Index: index, Address: parseAddress(filepath.Base(dir)), Model: name(readText(dir, "product_name")),
+			Index: index, Address: parseAddress(filepath.Base(dir)), Model: cleanName(readText(dir, "product_name")),
 			Node: filepath.Join(root, "dev/dri", node), AMD: true,
 		}
-		if unique := name(readText(dir, "unique_id")); unique != "" {
+		if unique := cleanName(readText(dir, "unique_id")); unique != "" {
 			r.UUID = "GPU-" + unique
 		}
 		r.Busy = percent(readText(dir, "gpu_busy_percent"))
-		r.MemoryUsed, r.MemoryTotal = number(readText(dir, "mem_info_vram_used")), number(readText(dir, "mem_info_vram_total"))
+		r.MemoryUsed = number(readText(dir, "mem_info_vram_used"))
+		r.MemoryTotal = number(readText(dir, "mem_info_vram_total"))
 		blocks, _ := filepath.Glob(filepath.Join(dir, "ras/*_err_count"))
 		for _, block := range blocks {
-			if n := number(readPairs(block)["ue"]); n != Unknown {
-				r.errors = max(r.errors, 0) + n
+			if uncorrected := number(readPairs(block)["ue"]); uncorrected != Unknown {
+				r.errors = max(r.errors, 0) + uncorrected
 			}
 		}
 		a.readings = append(a.readings, r)

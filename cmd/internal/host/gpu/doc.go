@@ -4,10 +4,14 @@
 //	monitor.go     the Monitor, and what it stores for the next agent
 //	inventory.go   which GPU a device is
 //	kernel_log.go  follows the kernel's log, whose records record.go parses
-//	poll.go        turns the readings of smi.go and amd.go into faults and returns
+//	poll.go        takes readings through smi.go and amd.go, and matches them to GPUs
+//	faults.go      turns readings into faults and returns
 //	driver.go      trouble of the driver as a whole, and GPUs that MIG has split
 //	memory.go      keeps the cluster's verdicts on the disk, for a cluster that has lost them
 //	outsiders.go   finds processes that Muster has not started
+//
+// A device is a name that the host offers, such as "0" or a UUID. A card is the physical GPU that
+// it means. An Xid is the number of an error that NVIDIA's driver writes to the kernel's log.
 //
 // A driver with a failed GPU may block its callers for ever. So one goroutine makes all such calls,
 // and holds no lock meanwhile.

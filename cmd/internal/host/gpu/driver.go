@@ -50,7 +50,7 @@ func (m *Monitor) updateDriver(a answer) (isNew bool) {
 		m.driverSeen = time.Now()
 	}
 	isClear := works || a.driver != driverWorks
-	if !isClear || a.driver == m.state.Driver || m.cfg.Store == nil {
+	if !isClear || a.driver == m.state.Driver || m.cfg.isTransient() {
 		return false
 	}
 	isNew = m.state.Driver == driverWorks

@@ -37,14 +37,14 @@ type identity struct {
 // card is a GPU. The next agent gets its exported fields.
 type card struct {
 	identity
-	Signs    signs // of faults that have not ended
-	Errors   int64 // uncorrected ones, at the last reading
-	Due      kind  // good news that awaits the check
-	Outsider string
-	Shifted  bool // CUDA may have another number for it
-	Draining bool // the driver has asked to drain its traffic with peers
-	Gone     bool // it has left the bus, or the driver has asked for a reboot
-	Split    bool // by MIG
+	Signs    signs  // of faults that have not ended
+	Errors   int64  // uncorrected ones, at the last reading
+	Due      kind   // present or wasReset, to report once Config.Check passes; sound if none
+	Outsider string // a process from outside Muster that holds its memory
+	Shifted  bool   // CUDA may have another number for it
+	Draining bool   // the driver has asked to drain its traffic with peers
+	Gone     bool   // it has left the bus, or the driver has asked for a reboot
+	Split    bool   // by MIG
 
 	sample Sample
 	listed bool      // the driver has shown it to this agent
@@ -78,7 +78,10 @@ func nvidiaCards() (all []identity) {
 		node := filepath.Join(root, "dev/nvidia"+facts["Device Minor"])
 		if unix.Access(node, unix.R_OK) == nil && facts["GPU Excluded"] != "Yes" {
 			address := parseAddress(filepath.Base(filepath.Dir(file)))
-			all = append(all, identity{Index: len(all), Address: address, UUID: name(facts["GPU UUID"]), Model: name(facts["Model"]), Node: node})
+			all = append(all, identity{
+				Index: len(all), Address: address, Node: node,
+				UUID: cleanName(facts["GPU UUID"]), Model: cleanName(facts["Model"]),
+			})
 		}
 	}
 	return all
@@ -99,8 +102,8 @@ func readPairs(path string) map[string]string {
 	return pairs
 }
 
-// name returns a model or UUID; empty if the driver has printed a placeholder or no text.
-func name(text string) string {
+// cleanName returns a model or UUID; empty if the driver has printed a placeholder or no text.
+func cleanName(text string) string {
 	odd := func(r rune) bool { return printable(r) == '?' || r == '[' }
 	if text == "N/A" || text == "Unknown" || len(text) > maxText || strings.ContainsFunc(text, odd) {
 		return ""
@@ -112,9 +115,11 @@ func name(text string) string {
 func (m *Monitor) learn(found identity) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	isValid := found.Address != "" && found.Index >= 0 && found.Index < maxCards
 	if c := m.cardAt(found.Address); c != nil {
-		c.UUID, c.Model = cmp.Or(c.UUID, found.UUID), cmp.Or(c.Model, found.Model)
-	} else if found.Address != "" && found.Index >= 0 && found.Index < maxCards && m.cardNumbered(found.Index) == nil {
+		c.UUID = cmp.Or(c.UUID, found.UUID)
+		c.Model = cmp.Or(c.Model, found.Model)
+	} else if isValid && m.cardNumbered(found.Index) == nil {
 		m.state.Cards = append(m.state.Cards, &card{identity: found, Errors: Unknown, Due: present})
 		m.changed.send()
 	}
@@ -126,7 +131,8 @@ func (m *Monitor) learn(found identity) {
 
 // find returns the only card that matches, or nil. It and the next five need m.mu.
 func (m *Monitor) find(matches func(*card) bool) *card {
-	if i := slices.IndexFunc(m.state.Cards, matches); i >= 0 && !slices.ContainsFunc(m.state.Cards[i+1:], matches) {
+	i := slices.IndexFunc(m.state.Cards, matches)
+	if i >= 0 && !slices.ContainsFunc(m.state.Cards[i+1:], matches) {
 		return m.state.Cards[i]
 	}
 	return nil
@@ -162,7 +168,9 @@ func (m *Monitor) offered(yield func(string, *card) bool) {
 func (m *Monitor) knowsOrder() bool {
 	model := ""
 	for _, c := range m.state.Cards {
-		if model = cmp.Or(model, c.Model); c.Model != model && c.Model != "" && !c.AMD {
+		model = cmp.Or(model, c.Model)
+		isOtherModel := c.Model != "" && c.Model != model
+		if isOtherModel && !c.AMD {
 			return os.Getenv(orderVariable) == busOrder
 		}
 	}
@@ -184,14 +192,18 @@ func (m *Monitor) Node(device string) (path string, ok bool) {
 	if c := m.cardOf(device); c != nil && c.Node != "" {
 		return c.Node, true
 	}
-	_, noList := os.Stat(filepath.Join(root, "proc/driver/nvidia/gpus"))
-	if nodes := nvidiaNodes(); noList != nil && m.knowsOrder() && isNumber(device) && number(device) < int64(len(nodes)) {
+	// Without the driver's list of GPUs, a number is a position among the nodes.
+	_, err := os.Stat(filepath.Join(root, "proc/driver/nvidia/gpus"))
+	nodes := nvidiaNodes()
+	isPosition := isNumber(device) && number(device) < int64(len(nodes))
+	if err != nil && m.knowsOrder() && isPosition {
 		return nodes[number(device)], true
 	}
 	return "", false
 }
 
-// WithLabel returns the labels of an operator with the model of the devices, if they have only one.
+// WithLabel adds the model of the devices to an operator's labels, which take precedence. It adds
+// nothing if the models differ, or if the labels would exceed their limits.
 func (m *Monitor) WithLabel(labels map[string]string) map[string]string {
 	if m == nil {
 		return labels
@@ -207,11 +219,14 @@ func (m *Monitor) WithLabel(labels map[string]string) map[string]string {
 			models = append(models, shortModel(c.Model))
 		}
 	}
-	if models = slices.Compact(slices.DeleteFunc(models, func(s string) bool { return s == "" })); len(models) != 1 {
+	models = slices.DeleteFunc(models, func(s string) bool { return s == "" })
+	models = slices.Compact(models)
+	if len(models) != 1 {
 		return labels
 	}
-	all, size := map[string]string{modelLabel: models[0]}, 0
+	all := map[string]string{modelLabel: models[0]}
 	maps.Copy(all, labels)
+	size := 0
 	for key, value := range all {
 		size += len(key) + len(value)
 	}
@@ -249,13 +264,17 @@ func (m *Monitor) Give(env, devices []string) []string {
 			return env
 		}
 		c.given = time.Now()
-		uuids, numbered, shifted = append(uuids, c.UUID), numbered || isNumber(device), shifted || c.Shifted
+		uuids = append(uuids, c.UUID)
+		numbered = numbered || isNumber(device)
+		shifted = shifted || c.Shifted
 	}
 	const list = "CUDA_VISIBLE_DEVICES="
-	if i := slices.Index(env, list+strings.Join(devices, ",")); i >= 0 && shifted && !slices.Contains(uuids, "") {
+	usesUUIDs := shifted && !slices.Contains(uuids, "")
+	if i := slices.Index(env, list+strings.Join(devices, ",")); i >= 0 && usesUUIDs {
 		env[i] = list + strings.Join(uuids, ",")
 	}
-	if numbered && !slices.ContainsFunc(env, func(v string) bool { return strings.HasPrefix(v, orderVariable+"=") }) {
+	setsOrder := func(v string) bool { return strings.HasPrefix(v, orderVariable+"=") }
+	if numbered && !slices.ContainsFunc(env, setsOrder) {
 		env = append(env, orderVariable+"="+busOrder)
 	}
 	return env

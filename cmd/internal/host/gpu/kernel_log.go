@@ -17,6 +17,11 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// The monitor reads the log in passes, and stores its position for the next agent. That agent reads
+// /dev/kmsg from the start, and skips the handled records by their sequence numbers. In a regular
+// file it continues at the stored offset, unless the bytes before that have changed. A host that
+// lives for one job stores nothing, and begins at the end of the log.
+
 const (
 	// logPause is the time between two passes over the log. Each has at most maxReads reads.
 	logPause, maxReads = 20 * time.Millisecond, 1 << 14
@@ -27,7 +32,9 @@ const (
 	// lookBack is the age up to which a record counts for a new agent. After an older one the GPU may
 	// have been reset, and a poll finds a fault that lasts.
 	lookBack = time.Hour
-	// catchUpWait bounds the delay of an exit.
+	// idleWaitMs bounds a wait for new records, so that followLog notices the end of its context.
+	idleWaitMs = 1000
+	// catchUpWait bounds how long CatchUp delays the report of a rank's exit.
 	catchUpWait = time.Second
 	// briefWait bounds its wait for a poll if the log is readable, which shows most faults.
 	briefWait = 200 * time.Millisecond
@@ -39,6 +46,12 @@ type position struct {
 	Sum    uint32 // of that record
 	Offset int64  // in a regular file
 	Tail   []byte // the bytes before Offset
+}
+
+// covers reports whether a record is the one at the position, or precedes it.
+func (p position) covers(r record) bool {
+	isLast := r.seq == p.Seq && r.sum == p.Sum
+	return r.seq < p.Seq || isLast
 }
 
 // kernelLog reads lines from /dev/kmsg, a FIFO or a regular file.
@@ -61,7 +74,9 @@ func CheckLog(path string) error {
 	if err := cmp.Or(unix.Stat(path, &s), unix.Access(path, unix.R_OK)); err != nil {
 		return err
 	}
-	if form := s.Mode & unix.S_IFMT; form != unix.S_IFREG && form != unix.S_IFIFO && !isKmsg(&s) && path != os.DevNull {
+	form := s.Mode & unix.S_IFMT
+	isSupported := form == unix.S_IFREG || form == unix.S_IFIFO || isKmsg(&s) || path == os.DevNull
+	if !isSupported {
 		return errors.New("it is no regular file")
 	}
 	return nil
@@ -72,7 +87,8 @@ func openNonblocking(path string) (int, error) {
 }
 
 func isKmsg(s *unix.Stat_t) bool {
-	return s.Mode&unix.S_IFMT == unix.S_IFCHR && uint64(s.Rdev) == unix.Mkdev(1, 11)
+	const major, minor = 1, 11 // of /dev/kmsg
+	return s.Mode&unix.S_IFMT == unix.S_IFCHR && uint64(s.Rdev) == unix.Mkdev(major, minor)
 }
 
 // openSource prefers the standard input, if that is the kernel's log. systemd opens it there, so
@@ -83,7 +99,8 @@ func (m *Monitor) openSource(path string) (int, error) {
 		return openNonblocking(path)
 	}
 	_, err := unix.Seek(unix.Stdin, 0, unix.SEEK_SET) // the agent before a reload has read from it
-	if err = cmp.Or(err, unix.SetNonblock(unix.Stdin, true)); err != nil {
+	err = cmp.Or(err, unix.SetNonblock(unix.Stdin, true))
+	if err != nil {
 		return -1, err
 	}
 	return unix.FcntlInt(uintptr(unix.Stdin), unix.F_DUPFD_CLOEXEC, 0)
@@ -91,29 +108,35 @@ func (m *Monitor) openSource(path string) (int, error) {
 
 // openLog sets m.log. It fails only for a log that the operator has named.
 func (m *Monitor) openLog() (err error) {
-	l := &kernelLog{path: cmp.Or(m.cfg.KernelLog, filepath.Join(root, "dev/kmsg")), opened: uptime(), at: m.state.Log, earlier: m.state.Log}
+	path := cmp.Or(m.cfg.KernelLog, filepath.Join(root, "dev/kmsg"))
+	l := &kernelLog{path: path, opened: uptime(), at: m.state.Log, earlier: m.state.Log}
 	if l.path == os.DevNull {
 		return nil
 	}
-	if l.fd, err = m.openSource(l.path); err != nil && m.cfg.KernelLog != "" {
+	l.fd, err = m.openSource(l.path)
+	if err != nil && m.cfg.KernelLog != "" {
 		return fmt.Errorf("--kernel-log %s: %w", l.path, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		m.warn("cannot read the kernel's log, so only polls show faults of GPUs; "+
 			"run install.sh again and restart the service, grant CAP_SYSLOG, or give --kernel-log", "error", err)
 		return nil
 	}
-	if m.cfg.Store == nil {
+	if m.cfg.isTransient() {
 		l.at.Offset, _ = unix.Seek(l.fd, 0, unix.SEEK_END)
 	}
 	var s unix.Stat_t
-	if _ = unix.Fstat(l.fd, &s); s.Mode&unix.S_IFMT == unix.S_IFREG {
-		if m.cfg.Store == nil {
+	_ = unix.Fstat(l.fd, &s)
+	form := s.Mode & unix.S_IFMT
+	if form == unix.S_IFREG {
+		if m.cfg.isTransient() {
 			l.at.Tail = tailOf(l.fd, l.at.Offset)
 		}
 		_ = unix.Close(l.fd)
 		l.fd = -1
 	}
-	l.isKernel, m.log = s.Mode&unix.S_IFMT == unix.S_IFCHR, l
+	l.isKernel = form == unix.S_IFCHR
+	m.log = l
 	return nil
 }
 
@@ -136,11 +159,13 @@ func (m *Monitor) followLog(ctx context.Context) {
 	if l == nil {
 		return
 	}
-	for goesOn := await(ctx, m.attached); goesOn; goesOn = await(ctx, time.After(logPause)) {
+	goesOn := await(ctx, m.attached)
+	for goesOn {
 		if l.fd >= 0 {
-			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(l.fd), Events: unix.POLLIN}}, 1000)
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(l.fd), Events: unix.POLLIN}}, idleWaitMs)
 		}
 		m.readLog()
+		goesOn = await(ctx, time.After(logPause))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -161,7 +186,8 @@ func (m *Monitor) CatchUp() {
 	m.mu.Lock()
 	m.repeatSigns(m.cfg.Devices)
 	polled := m.polled
-	if m.cfg.Poll == 0 || !m.busySince.IsZero() && time.Since(m.busySince) > wait {
+	pollHangs := !m.busySince.IsZero() && time.Since(m.busySince) > wait
+	if m.cfg.Poll == 0 || pollHangs {
 		wait = 0
 	}
 	m.mu.Unlock()
@@ -209,13 +235,15 @@ func (m *Monitor) readFile(fd int) {
 	if l.at.Offset > 0 && bytes.Equal(tailOf(fd, l.at.Offset), l.at.Tail) {
 		l.earlier = position{} // the rest is new, whatever its numbers
 	} else {
-		l.at.Offset, l.at.Tail, l.line = 0, nil, nil
+		l.at.Offset, l.at.Tail = 0, nil
+		l.line = nil
 	}
 	m.readLines(func(p []byte) (int, error) {
 		n, err := unix.Pread(fd, p, l.at.Offset)
 		if n > 0 {
 			tail := slices.Concat(l.at.Tail, p[:n])
-			l.at.Offset, l.at.Tail = l.at.Offset+int64(n), tail[max(0, len(tail)-tailBytes):]
+			l.at.Tail = tail[max(0, len(tail)-tailBytes):]
+			l.at.Offset += int64(n)
 		}
 		return n, err
 	})
@@ -247,7 +275,7 @@ func (m *Monitor) readLines(read func([]byte) (int, error)) {
 func (m *Monitor) handleLine(line string) {
 	l := m.log
 	r, ok := parseRecord(line)
-	if !ok || r.seq < l.earlier.Seq || r.seq == l.earlier.Seq && r.sum == l.earlier.Sum {
+	if !ok || l.earlier.covers(r) {
 		return
 	}
 	l.at.Seq, l.at.Sum = r.seq, r.sum
@@ -275,7 +303,7 @@ func (m *Monitor) handleRecord(r record, age time.Duration) {
 		m.unknown = append(m.unknown[max(0, len(m.unknown)-maxCards):], r)
 	case r.kind == drainedP2P:
 		c.Draining = false
-		m.report(c, drainedP2P, 0, 0)
+		m.reportGood(c, drainedP2P)
 	case r.kind == sound:
 		c.Due = wasReset
 		m.hurry.send()

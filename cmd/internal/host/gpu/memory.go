@@ -87,7 +87,8 @@ func (m *Monitor) awaitChange(ctx context.Context) bool {
 	var due <-chan time.Time
 	m.mu.Lock()
 	if m.needsVerdicts() {
-		due = time.After(min(max(cmp.Or(m.cfg.Poll, DefaultPoll), time.Second), DefaultPoll))
+		interval := cmp.Or(m.cfg.Poll, DefaultPoll)
+		due = time.After(min(max(interval, time.Second), DefaultPoll))
 	}
 	m.mu.Unlock()
 	select {

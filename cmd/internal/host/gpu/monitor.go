@@ -55,6 +55,9 @@ type Config struct {
 	Logger    hclog.Logger
 }
 
+// isTransient reports whether the host lives for one job.
+func (c *Config) isTransient() bool { return c.Store == nil }
+
 // Cluster receives the observations. It is a *client.Member.
 type Cluster interface {
 	SetGPUs(boot string, gpus []*musterv1.GPU)
@@ -77,23 +80,24 @@ type state struct {
 // Monitor observes the GPUs of a host. It is safe for concurrent use. A host without GPUs has a nil
 // Monitor, which all exported methods accept.
 type Monitor struct {
-	cfg            Config
-	smi            smi
-	log            *kernelLog // nil if it cannot be read
-	cancel         context.CancelFunc
-	cluster        Cluster
-	attached       chan struct{} // closed when cluster is set
-	changed, hurry wakeup        // of Run and of followDriver
-	warned         sync.Map      // the keys are messages
+	cfg      Config
+	smi      smi
+	log      *kernelLog // nil if it cannot be read
+	cancel   context.CancelFunc
+	cluster  Cluster
+	attached chan struct{} // closed when cluster is set
+	changed  wakeup        // wakes Run to store the state
+	hurry    wakeup        // wakes followDriver for an early poll
+	warned   sync.Map      // the keys are messages
 
 	mu          sync.Mutex
 	state       state
-	hasNews     bool      // that the memories may lack
+	hasNews     bool      // the memories may lack the verdicts on some news
 	driverSeen  time.Time // when the driver last worked, or else when the Monitor began
-	unknown     []record  // the latest whose addresses no card has yet
+	unknown     []record  // the latest records whose addresses no card has yet
 	logged      []string  // faults since loggedSince
 	loggedSince time.Time
-	busySince   time.Time     // of followDriver; zero in its pause
+	busySince   time.Time     // when the current poll began; zero between polls
 	polled      chan struct{} // closed when the next poll to begin is applied
 }
 
@@ -102,12 +106,12 @@ func Open(cfg Config) (*Monitor, error) {
 	if len(cfg.Devices) == 0 {
 		return nil, nil
 	}
-	_, missing := exec.LookPath(smiProgram)
+	_, smiErr := exec.LookPath(smiProgram)
 	m := newMonitor(cfg)
 	var amd []string
 	if len(nvidiaNodes()) == 0 {
 		amd = hardware.AMDRenderNodes()
-		hasNoSource := len(amd) == 0 && missing != nil && cfg.KernelLog == ""
+		hasNoSource := len(amd) == 0 && smiErr != nil && cfg.KernelLog == ""
 		if hasNoSource && !m.state.HadDriverTrouble { // otherwise the cluster must learn that it is over
 			return nil, nil
 		}
@@ -134,9 +138,11 @@ func Open(cfg Config) (*Monitor, error) {
 func newMonitor(cfg Config) *Monitor {
 	m := &Monitor{cfg: cfg, attached: make(chan struct{}), changed: make(wakeup, 1), hurry: make(wakeup, 1)}
 	m.polled = make(chan struct{})
-	m.hasNews, m.driverSeen = true, time.Now()
+	m.hasNews = true
+	m.driverSeen = time.Now()
 	m.smi.timeout = 10 * min(max(cfg.Poll, time.Second), 6*time.Second)
-	if json.Unmarshal(cfg.Stored, &m.state) != nil || slices.Contains(m.state.Cards, nil) {
+	err := json.Unmarshal(cfg.Stored, &m.state)
+	if err != nil || slices.Contains(m.state.Cards, nil) {
 		m.state = state{}
 	}
 	if m.state.Boot != cfg.Boot { // only a file keeps its records through a reboot
@@ -160,7 +166,10 @@ func (m *Monitor) Run(ctx context.Context, cluster Cluster) {
 		m.describe()
 	}
 	close(m.attached)
-	for m.cfg.Store != nil {
+	if m.cfg.isTransient() {
+		return
+	}
+	for {
 		text, _ := json.Marshal(next) // cannot fail
 		if err := m.cfg.Store(text); err != nil {
 			m.warn("storing the state of the GPUs failed, so the next agent may report their faults again", "error", err)
@@ -245,6 +254,9 @@ func (m *Monitor) report(of *card, k kind, xid uint32, within time.Duration) {
 	}
 	m.changed.send()
 }
+
+// reportGood is report for good news, which has no Xid and no age. m.mu must be held.
+func (m *Monitor) reportGood(of *card, k kind) { m.report(of, k, noXid, 0) }
 
 // send reports news. It also logs a fault, since a job that hangs shows no cause, and older rules
 // get no reports. m.mu must be held.

@@ -11,7 +11,14 @@ import (
 	"time"
 )
 
-// process is one that holds memory of a GPU.
+const (
+	// maxAncestors bounds the search for the agent among the ancestors of a process.
+	maxAncestors = 32
+	// maxProcessName bounds the name of an outsider, in bytes.
+	maxProcessName = 40
+)
+
+// process is a process that holds memory of a GPU.
 type process struct {
 	uuid string
 	pid  int
@@ -21,20 +28,24 @@ type process struct {
 // findOutsiders names a process from outside Muster for each free GPU that has one. If the query
 // fails, the names stay.
 func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
-	began, held := time.Now(), m.cfg.Held()
+	began := time.Now()
+	held := m.cfg.Held()
+	isFree := func(device string) bool { return !slices.Contains(held, device) }
 	var found []process
-	if hasSMI && slices.ContainsFunc(m.cfg.Devices, func(device string) bool { return !slices.Contains(held, device) }) {
+	if hasSMI && slices.ContainsFunc(m.cfg.Devices, isFree) {
 		var err error
-		if found, err = m.queryOutsiders(ctx); err != nil {
+		found, err = m.queryOutsiders(ctx)
+		if err != nil {
 			return
 		}
 	}
-	held = append(held, m.cfg.Held()...)
+	held = append(held, m.cfg.Held()...) // A rank may have started during the query.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for device, c := range m.offered {
-		outsider, i := "", slices.IndexFunc(found, func(p process) bool { return p.uuid == c.UUID })
-		if i >= 0 && !slices.Contains(held, device) && c.given.Before(began) {
+		outsider := ""
+		i := slices.IndexFunc(found, func(p process) bool { return p.uuid == c.UUID })
+		if i >= 0 && isFree(device) && c.given.Before(began) {
 			outsider = fmt.Sprintf("%s (pid %d)", cmp.Or(found[i].name, "a process"), found[i].pid)
 		}
 		if outsider != c.Outsider {
@@ -54,7 +65,8 @@ func (m *Monitor) queryOutsiders(ctx context.Context) ([]process, error) {
 		return nil, err
 	}
 	own := m.cfg.Processes()
-	if found = slices.DeleteFunc(found, func(p process) bool { return slices.Contains(own, p.pid) || isDescendant(p.pid) }); len(found) == 0 {
+	found = slices.DeleteFunc(found, func(p process) bool { return slices.Contains(own, p.pid) || isDescendant(p.pid) })
+	if len(found) == 0 {
 		return nil, err
 	}
 	out, _ = m.smi.run(ctx, query+",process_name,used_gpu_memory")
@@ -68,10 +80,12 @@ func (m *Monitor) queryOutsiders(ctx context.Context) ([]process, error) {
 	return found, nil
 }
 
-// isDescendant reports whether a process comes of this one, as the check of the host does.
+// isDescendant reports whether a process descends from the agent, such as the check of the host.
 func isDescendant(pid int) bool {
-	for depth := 0; pid > 1 && depth < 32; depth++ {
-		if pid = int(number(readPairs(fmt.Sprintf("/proc/%d/status", pid))["PPid"])); pid == os.Getpid() {
+	for depth := 0; pid > 1 && depth < maxAncestors; depth++ {
+		status := readPairs(fmt.Sprintf("/proc/%d/status", pid))
+		pid = int(number(status["PPid"]))
+		if pid == os.Getpid() {
 			return true
 		}
 	}
@@ -83,14 +97,16 @@ func parseProcesses(out string) (all []process) {
 	for line := range strings.Lines(out) {
 		uuid, rest, _ := strings.Cut(line, ",")
 		pid, rest, _ := strings.Cut(rest, ",")
-		if pid = strings.TrimSpace(pid); name(uuid) == "" || !isNumber(pid) {
+		pid = strings.TrimSpace(pid)
+		if cleanName(uuid) == "" || !isNumber(pid) {
 			continue
 		}
 		if size := strings.LastIndexByte(rest, ','); size >= 0 {
 			rest = rest[:size]
 		}
 		_, program := filepath.Split(strings.TrimSpace(strings.TrimSuffix(rest, "[N/A]")))
-		all = append(all, process{uuid, int(number(pid)), strings.Map(printable, program[:min(len(program), 40)])})
+		program = strings.Map(printable, program[:min(len(program), maxProcessName)])
+		all = append(all, process{uuid: uuid, pid: int(number(pid)), name: program})
 	}
 	slices.SortStableFunc(all, func(a, b process) int { return a.pid - b.pid })
 	return all

@@ -44,7 +44,8 @@ type reading struct {
 }
 
 func lostReading(of identity) reading {
-	return reading{of, Sample{Busy: Unknown, MemoryUsed: Unknown, MemoryTotal: Unknown}, signs{listing: lost}, Unknown, false}
+	unknown := Sample{Busy: Unknown, MemoryUsed: Unknown, MemoryTotal: Unknown}
+	return reading{identity: of, Sample: unknown, signs: signs{listing: lost}, errors: Unknown}
 }
 
 // answer is the result of a poll.
@@ -69,9 +70,10 @@ func (m *Monitor) Sample(device string) (s Sample, ok bool) {
 	return s, false
 }
 
-// followDriver polls until ctx ends. It signals known once it has an inventory, or has found none.
-func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) {
-	installed := answer{unasked: true} // replaces the answer of a poll that is off or impossible
+// learnInstalled adds the GPUs that the kernel's files show to the inventory. It returns the answer
+// that replaces a poll which is off or impossible.
+func (m *Monitor) learnInstalled(amd []string) answer {
+	installed := answer{unasked: true}
 	found := nvidiaCards()
 	for _, r := range readAMD(amd).readings {
 		found = append(found, r.identity)
@@ -82,19 +84,27 @@ func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) 
 		r.signs = nil
 		installed.readings = append(installed.readings, r)
 	}
-	if len(found) > 0 && found[0].Model != "" {
+	return installed
+}
+
+// followDriver polls until ctx ends. It signals known once it has an inventory, or has found none.
+func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) {
+	installed := m.learnInstalled(amd)
+	if len(installed.readings) > 0 && installed.readings[0].Model != "" {
 		known.send()
 	}
 	for {
 		m.mu.Lock()
 		polled := m.polled
-		m.polled, m.busySince = make(chan struct{}), time.Now()
+		m.polled = make(chan struct{})
+		m.busySince = time.Now()
 		m.mu.Unlock()
 		a, usedSMI := m.poll(ctx, amd, installed)
 		for _, r := range a.readings {
 			m.learn(r.identity)
 		}
-		if known.send(); !await(ctx, m.attached) {
+		known.send()
+		if !await(ctx, m.attached) {
 			return
 		}
 		m.apply(a)
@@ -127,7 +137,7 @@ func (m *Monitor) poll(ctx context.Context, amd []string, installed answer) (_ a
 // conclude does the part of a poll that follows its faults, since it may hang.
 func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
 	m.describe()
-	if m.cfg.Store != nil {
+	if !m.cfg.isTransient() {
 		m.findOutsiders(ctx, usedSMI)
 		m.describe()
 		m.returnSound(ctx)
@@ -159,11 +169,17 @@ func (m *Monitor) apply(a answer) {
 	if driverFails {
 		m.reportNoDriver()
 	}
-	early := m.unknown
+	early := m.unknown // The poll may have added the cards of these records.
 	m.unknown = nil
 	for _, r := range early {
 		m.handleRecord(r, 0)
 	}
+	m.updateCards(a)
+}
+
+// updateCards applies each reading to its card. A card without a reading counts as lost only if the
+// answer proves that. m.mu must be held.
+func (m *Monitor) updateCards(a answer) {
 	missing := slices.Clone(m.state.Cards)
 	var listed []*card
 	var readings []reading
@@ -174,10 +190,12 @@ func (m *Monitor) apply(a answer) {
 		}
 		if i := slices.Index(missing, c); i >= 0 {
 			missing = slices.Delete(missing, i, i+1)
-			listed, readings = append(listed, c), append(readings, r)
+			listed = append(listed, c)
+			readings = append(readings, r)
 		}
 	}
-	if a.complete || a.lacksOne && len(missing) == 1 {
+	identifiesLost := a.lacksOne && len(missing) == 1
+	if a.complete || identifiesLost {
 		for _, c := range missing {
 			m.update(c, lostReading(c.identity))
 		}
@@ -206,7 +224,7 @@ func (m *Monitor) update(c *card, r reading) {
 	var within time.Duration
 	if c.listed {
 		within = time.Since(c.sample.At)
-	} else if m.cfg.Store == nil { // a GPU can work for months with these, so they explain no failure
+	} else if m.cfg.isTransient() { // a GPU can work for months with these, so they explain no failure
 		c.Signs = signs{pendingField: r.signs[pendingField], failureField: r.signs[failureField]}
 	}
 	r.At = time.Now()
@@ -254,13 +272,13 @@ func (m *Monitor) updateSigns(c *card, read signs, within time.Duration) {
 		c.Signs[field] = k
 		isNew := k != before[field] || field == errorsField // that field appears only when the count changes
 		if isNew || c.inUse {
-			m.fault(c, k, 0, within)
+			m.fault(c, k, noXid, within)
 		}
 	}
 	c.inUse = false
 	if verdict, hasVerdict := read[verdictField]; hasVerdict && verdict == sound && c.Draining {
 		c.Draining = false
-		m.report(c, drainedP2P, 0, 0)
+		m.reportGood(c, drainedP2P)
 	}
 	onlyDrained := len(before) == 1 && before[verdictField] == drainsP2P // That ends without a reset.
 	if len(before) > 0 && len(c.Signs) == 0 && !onlyDrained {
@@ -272,7 +290,7 @@ func (m *Monitor) updateSigns(c *card, read signs, within time.Duration) {
 // operator may have returned them. m.mu must be held.
 func (m *Monitor) repeatSigns(devices []string) {
 	for _, device := range devices {
-		if c := m.cardOf(device); c != nil && len(c.Signs) > 0 && m.cfg.Store != nil {
+		if c := m.cardOf(device); c != nil && len(c.Signs) > 0 && !m.cfg.isTransient() {
 			c.inUse = true
 			m.hurry.send()
 		}
@@ -283,7 +301,8 @@ func (m *Monitor) repeatSigns(devices []string) {
 func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
 	c.faults++
 	if c.Due == wasReset {
-		c.Due, c.Gone = present, false
+		c.Due = present
+		c.Gone = false
 	}
 	isOffTheBus := k == lost || (k == loggedXid && xid == xidOffTheBus)
 	if (isOffTheBus || k == needsReboot) && !c.Gone {
@@ -292,7 +311,7 @@ func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
 	}
 	c.Draining = c.Draining || k == drainsP2P
 	isUnusable := isOffTheBus || k == needsReset || k == needsReboot || k == needsRepair
-	if c.Node != "" && !c.AMD && isUnusable {
+	if c.Node != "" && !c.AMD && isUnusable { // CUDA skips this GPU when it numbers the later ones.
 		for _, other := range m.state.Cards {
 			other.Shifted = other.Shifted || other.Index > c.Index
 		}
@@ -322,9 +341,12 @@ func (m *Monitor) returnSound(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range m.offered {
-		if before, checked := faults[c]; checked && c.faults == before && c.Due != sound {
-			m.report(c, c.Due, 0, 0)
-			c.Due, c.Gone = sound, false
+		before, wasChecked := faults[c]
+		hasPassed := wasChecked && c.faults == before // no fault has come during the check
+		if hasPassed && c.Due != sound {
+			m.reportGood(c, c.Due)
+			c.Due = sound
+			c.Gone = false
 		}
 	}
 }

@@ -33,6 +33,7 @@ const (
 )
 
 const (
+	noXid                    = 0
 	xidOffTheBus, xidVerdict = 79, 154
 	// The Xids of NVLink 5 say in their text whether they are fatal.
 	firstLinkXid, lastLinkXid = 144, 150
@@ -117,7 +118,8 @@ func parseRecord(line string) (r record, ok bool) {
 		r.kind, ok = kindOfAMDMessage(found[2])
 	}
 	r.seq, _ = strconv.ParseUint(header[1], 10, 64)
-	r.sum, r.uptime = crc32.ChecksumIEEE([]byte(line)), time.Duration(number(header[2]))*time.Microsecond
+	r.sum = crc32.ChecksumIEEE([]byte(line))
+	r.uptime = time.Duration(number(header[2])) * time.Microsecond
 	return r, ok || r.xid != 0
 }
 
@@ -157,7 +159,8 @@ func kindOfAMDMessage(message string) (k kind, known bool) {
 
 // parseVerdict reads a recovery action, whose spelling differs between drivers.
 func parseVerdict(action string) (k kind, known bool) {
-	switch action = strings.ToLower(action); {
+	action = strings.ToLower(action)
+	switch {
 	case strings.Contains(action, "reboot"):
 		return needsReboot, true
 	case strings.Contains(action, "drain") && strings.Contains(action, "reset"):

@@ -40,7 +40,7 @@ var (
 // smi runs nvidia-smi. Only kill is safe for concurrent use.
 type smi struct {
 	timeout time.Duration
-	refused []string     // fields
+	refused []string     // the fields that this driver does not have
 	pid     atomic.Int64 // 0 unless it runs
 }
 
@@ -51,8 +51,10 @@ func (s *smi) run(ctx context.Context, query string) (string, error) {
 	defer cancel()
 	var out machine.ToolOutput
 	cmd := exec.CommandContext(ctx, smiProgram, query, "--format=csv,noheader,nounits")
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, time.Second
-	cmd.SysProcAttr, cmd.Cancel = &syscall.SysProcAttr{Setpgid: true}, s.kill
+	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.WaitDelay = time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = s.kill
 	if err := cmd.Start(); err != nil {
 		return "", err
 	}
@@ -72,7 +74,8 @@ func (s *smi) kill() error {
 	return nil
 }
 
-// read queries all GPUs. The answer may have readings despite an error.
+// read queries all GPUs. It retries without a field that the driver refuses, and with basicFields
+// if the answer is empty for no known reason. The answer may have readings despite an error.
 func (s *smi) read(ctx context.Context, fields []string) (answer, error) {
 	fields = slices.DeleteFunc(slices.Clone(fields), func(f string) bool { return slices.Contains(s.refused, f) })
 	out, err := s.run(ctx, "--query-gpu="+strings.Join(fields, ","))
@@ -82,15 +85,18 @@ func (s *smi) read(ctx context.Context, fields []string) (answer, error) {
 	}
 	a := parseAnswer(out, fields)
 	exit, exited := errors.AsType[*exec.ExitError](err)
-	a.lacksOne = a.complete && exited && exit.ExitCode() == smiLostCode
+	reportsLost := exited && exit.ExitCode() == smiLostCode
+	a.lacksOne = a.complete && reportsLost
 	a.complete = a.complete && err == nil
 	if exited && len(a.readings) == 0 {
 		a.driver = driverTroubleOf(exit.ExitCode(), out)
 	}
+	hasAnswered := err == nil || exited
+	isUnexplained := hasAnswered && len(a.readings) == 0 && !reportsLost
 	switch {
 	case a.driver != driverWorks:
 		err = fmt.Errorf("%w: %.200q", err, out) // Fewer fields would not help.
-	case len(a.readings) == 0 && len(fields) > len(basicFields) && (err == nil || exited && exit.ExitCode() != smiLostCode):
+	case isUnexplained && len(fields) > len(basicFields):
 		return s.read(ctx, basicFields)
 	case exited:
 		err = fmt.Errorf("%w: %.200q", err, out)
@@ -118,21 +124,26 @@ func parseReading(line string, fields []string) (r reading, ok bool) {
 	if found := matchLost(line); found != nil {
 		return lostReading(identity{Index: int(number(found[1])), Address: parseAddress(found[2])}), true
 	}
-	values, v := strings.SplitN(line, ",", len(fields)+1), map[string]string{}
+	values := strings.SplitN(line, ",", len(fields)+1)
 	if len(values) != len(fields) {
 		return r, false
 	}
+	v := map[string]string{} // by field
 	for i, field := range fields {
 		v[field] = strings.TrimSpace(values[i])
 	}
 	r.identity = identity{
-		Index: int(number(v["index"])), Address: parseAddress(v["pci.bus_id"]), UUID: name(v["uuid"]), Model: name(v["name"]),
+		Index: int(number(v["index"])), Address: parseAddress(v["pci.bus_id"]),
+		UUID: cleanName(v["uuid"]), Model: cleanName(v["name"]),
 	}
 	if strings.Contains(line, "GPU is lost") {
 		return lostReading(r.identity), true
 	}
-	r.Sample = Sample{Busy: percent(v["utilization.gpu"]), MemoryUsed: mebibytes(v["memory.used"]), MemoryTotal: mebibytes(v["memory.total"])}
-	r.errors, r.signs = number(v[errorsField]), signs{listing: sound}
+	r.Busy = percent(v["utilization.gpu"])
+	r.MemoryUsed = mebibytes(v["memory.used"])
+	r.MemoryTotal = mebibytes(v["memory.total"])
+	r.errors = number(v[errorsField])
+	r.signs = signs{listing: sound}
 	r.split = v[migField] == "Enabled"
 	if strings.Contains(line, "GPU requires reset") {
 		r.signs[listing] = needsReset
