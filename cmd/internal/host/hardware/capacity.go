@@ -29,14 +29,16 @@ func Capacity() (milliCPUs uint32, memoryBytes uint64) {
 	if limit, limited := keeper.MemoryLimit(); limited {
 		memoryBytes = min(memoryBytes, limit)
 	}
-	return uint32(min(uint64(runtime.NumCPU())*1000, processorQuota(os.DirFS("/")))), memoryBytes
+	byAffinity := uint64(runtime.NumCPU()) * 1000
+	return uint32(min(byAffinity, processorQuota(os.DirFS("/")))), memoryBytes
 }
 
 // WithCapacity returns a copy of an offer that has processors and memory. A host that is reserved
 // for worlds keeps nothing back, since its user has sized the machine or allocation for them.
 func WithCapacity(offer *musterv1.HostSpec) *musterv1.HostSpec {
 	milliCPUs, memoryBytes := Capacity()
-	if len(offer.GetWorlds()) == 0 {
+	isReserved := len(offer.GetWorlds()) > 0
+	if !isReserved {
 		milliCPUs, memoryBytes = lessReserve(milliCPUs, memoryBytes)
 	}
 	filled := &musterv1.HostSpec{MilliCpus: milliCPUs, MemoryBytes: memoryBytes}
@@ -50,36 +52,50 @@ func lessReserve(milliCPUs uint32, memoryBytes uint64) (uint32, uint64) {
 	if milliCPUs > 16*1000 {
 		milliCPUs -= 1000
 	}
-	reserve := min(max(memoryBytes/20, 256<<20), memoryBytes/4)
-	return milliCPUs, (memoryBytes - reserve) >> 20 << 20
+	const mib = 1 << 20
+	reserve := min(max(memoryBytes/20, 256*mib), memoryBytes/4)
+	return milliCPUs, (memoryBytes - reserve) / mib * mib
 }
 
 // processorQuota returns the least quota of the control groups of this process and of those above
 // them, in thousandths of a processor. It returns MaxMilliCPUs if none has one.
 func processorQuota(root fs.FS) uint64 {
-	read := func(elements ...string) string {
-		text, _ := fs.ReadFile(root, path.Join(elements...))
-		return strings.TrimSpace(string(text))
-	}
 	least := uint64(MaxMilliCPUs)
-	for line := range strings.Lines(read("proc/self/cgroup")) {
+	for line := range strings.Lines(readText(root, "proc/self/cgroup")) {
 		parts := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(parts) < 3 || parts[1] != "" && !slices.Contains(strings.Split(parts[1], ","), "cpu") {
+		if len(parts) < 3 {
 			continue
 		}
+		controllers, group := parts[1], path.Clean("/"+parts[2])
 		mount := "sys/fs/cgroup"
-		if parts[1] != "" {
+		if controllers != "" { // cgroup 2 lists none
+			if !slices.Contains(strings.Split(controllers, ","), "cpu") {
+				continue
+			}
 			mount += "/cpu" // cgroup 1 has a link of that name where controllers share a mount
 		}
 		// In a container the path may be that of the machine, and the mount that of the group itself.
-		for dir := path.Join(mount, path.Clean("/"+parts[2])); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
-			limit := cmp.Or(read(dir, "cpu.max"), read(dir, "cpu.cfs_quota_us")+" "+read(dir, "cpu.cfs_period_us"))
-			quotaText, periodText, _ := strings.Cut(limit, " ")
-			quota, err := strconv.ParseUint(quotaText, 10, 48) // "max" and -1 mean none
-			if period, _ := strconv.ParseUint(periodText, 10, 48); err == nil && period > 0 {
-				least = min(least, quota*1000/period)
-			}
+		for dir := path.Join(mount, group); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
+			least = min(least, groupQuota(root, dir))
 		}
 	}
 	return least
+}
+
+// groupQuota returns the quota of one control group, or MaxMilliCPUs if it has none.
+func groupQuota(root fs.FS, dir string) uint64 {
+	version2 := readText(root, dir, "cpu.max")
+	version1 := readText(root, dir, "cpu.cfs_quota_us") + " " + readText(root, dir, "cpu.cfs_period_us")
+	quotaText, periodText, _ := strings.Cut(cmp.Or(version2, version1), " ")
+	quota, err := strconv.ParseUint(quotaText, 10, 48) // "max" and -1 mean none
+	period, _ := strconv.ParseUint(periodText, 10, 48)
+	if err != nil || period == 0 {
+		return MaxMilliCPUs
+	}
+	return quota * 1000 / period
+}
+
+func readText(root fs.FS, elements ...string) string {
+	text, _ := fs.ReadFile(root, path.Join(elements...))
+	return strings.TrimSpace(string(text))
 }

@@ -34,13 +34,15 @@ func Devices() []string {
 func listingVariable() string {
 	hip, hasHIP := os.LookupEnv(hipVariable)
 	_, hasCUDA := os.LookupEnv(devicesVariable)
-	if hasHIP && (hip != "" || !hasCUDA) && len(installedDevices()) == 0 {
+	prefersHIP := hasHIP && (hip != "" || !hasCUDA)
+	if prefersHIP && len(installedDevices()) == 0 {
 		return hipVariable
 	}
 	return devicesVariable
 }
 
-// DevicesWarning returns a sentence if that variable has other devices than it seems to.
+// DevicesWarning returns a warning if CUDA finds other devices in the listingVariable than a person
+// would, as in "0-3". Otherwise it returns an empty text.
 func DevicesWarning() string {
 	name := listingVariable()
 	listed := os.Getenv(name)
@@ -48,8 +50,8 @@ func DevicesWarning() string {
 	if slices.Equal(visible, ParseDevices(listed)) {
 		return ""
 	}
-	return fmt.Sprintf("%s %.200q is read as %q, as CUDA does: it knows no ranges, stops at an invalid entry, and sees no device if one is "+
-		"repeated", name, listed, strings.Join(visible, ","))
+	return fmt.Sprintf("%s %.200q is read as %q, as CUDA does: it knows no ranges, stops at an invalid entry, "+
+		"and sees no device if one is repeated", name, listed, strings.Join(visible, ","))
 }
 
 // visibleDevice matches an entry that CUDA accepts: a UUID, or any text that begins with a number.
@@ -60,14 +62,15 @@ const visibleDevice = `^(?:((?:GPU|MIG)-[\w/-]{1,100})$|\+?0*(\d{1,9})(?:\D|$))`
 func visibleDevices(listed string) (devices []string) {
 	valid := regexp.MustCompile(visibleDevice)
 	for entry := range strings.SplitSeq(listed, ",") {
-		m := valid.FindStringSubmatch(strings.TrimSpace(entry))
-		switch {
-		case m == nil || len(devices) == maxDevices:
+		match := valid.FindStringSubmatch(strings.TrimSpace(entry))
+		if match == nil || len(devices) == maxDevices {
 			return devices
-		case slices.Contains(devices, m[1]+m[2]):
+		}
+		device := match[1] + match[2] // a UUID or a number; the other is empty
+		if slices.Contains(devices, device) {
 			return nil
 		}
-		devices = append(devices, m[1]+m[2])
+		devices = append(devices, device)
 	}
 	return devices
 }
@@ -89,12 +92,14 @@ func numbered(count int) (devices []string) {
 // CheckDevices returns an error for a device number that NVIDIA's driver does not have. checked is
 // false if a device is not a number, or if no driver has it: it may be of another maker.
 func CheckDevices(devices []string) (checked bool, err error) {
-	installed, amd, checked := len(installedDevices()), len(amdGPUs()), true
+	installed, amd := len(installedDevices()), len(amdGPUs())
 	if listed, ok := os.LookupEnv(rocrVariable); ok {
 		amd = min(amd, len(visibleDevices(listed)))
 	}
+	checked = true
 	for _, device := range devices {
-		switch n, err := strconv.ParseUint(device, 10, 32); {
+		n, err := strconv.ParseUint(device, 10, 32)
+		switch {
 		case err != nil:
 			checked = false
 		case installed == 0:

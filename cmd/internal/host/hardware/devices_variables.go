@@ -58,7 +58,8 @@ func ShowDevices(env, agents map[string]string, order *musterv1.SpawnOrder) {
 // CUDA's list for each worker, and a second list then contradicts or overrides it.
 type SurplusVariables []string
 
-// FindSurplusVariables returns those of this machine. oneList is the flag --one-gpu-list.
+// FindSurplusVariables returns the variables to withhold on this machine. oneList is the flag
+// --one-gpu-list.
 func FindSurplusVariables(oneList bool) SurplusVariables {
 	switch {
 	case len(installedDevices()) > 0:
@@ -69,7 +70,8 @@ func FindSurplusVariables(oneList bool) SurplusVariables {
 	return nil
 }
 
-// Of returns those of an order. A rank without GPUs needs its empty lists, or it would see all.
+// Of returns the variables to withhold from the rank of an order. A rank without GPUs keeps its
+// empty lists, or it would see all GPUs.
 func (s SurplusVariables) Of(order *musterv1.SpawnOrder) []string {
 	if len(order.GetDevices()) == 0 {
 		return nil

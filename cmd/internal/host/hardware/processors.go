@@ -13,7 +13,8 @@ import (
 // reports nothing, since its user has chosen the number of ranks for that machine.
 func CheckProcessors(ranks uint32) error {
 	online, _ := os.ReadFile("/sys/devices/system/cpu/online") // without it, no binding is known
-	return checkProcessors(int(ranks), runtime.NumCPU(), countProcessors(string(online)), os.Getenv("SLURM_JOB_ID") != "")
+	inSlurm := os.Getenv("SLURM_JOB_ID") != ""
+	return checkProcessors(int(ranks), runtime.NumCPU(), countProcessors(string(online)), inSlurm)
 }
 
 func checkProcessors(ranks, allowed, online int, inSlurm bool) error {
