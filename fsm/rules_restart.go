@@ -405,12 +405,36 @@ func (s *State) startsAgainInPartialRestart(w *world, rec *record) bool {
 
 // isBeingStarted reports whether a rank has an order to start on a host that w keeps. The program
 // may run already, so the failure of another rank is no reason to start it again.
+//
+// That also holds for a host that is closed or no longer fits, as long as it lives. The episode has
+// not stopped the rank, so that host could start it after its successor has started elsewhere.
 func (s *State) isBeingStarted(w *world, rec *record) bool {
 	if !s.follows(restartSparesStartingRanks) || hasBegun(rec) || rec.order == 0 {
 		return false
 	}
 	p, placed := w.places.Get(placeOf(w.rec, rec.rank))
-	return placed && s.hostAt(p.Host).size.Slots > 0 && s.stillFits(w, p)
+	return placed && (s.isUsable(w, p) || s.holdsStartingRanks(p))
+}
+
+// isUsable reports whether the host of a place is open, and has what the place needs.
+func (s *State) isUsable(w *world, p *musterv1.PlaceRecord) bool {
+	return s.hostAt(p.Host).size.Slots > 0 && s.stillFits(w, p)
+}
+
+// holdsStartingRanks reports whether a place keeps such ranks even if it is not usable.
+func (s *State) holdsStartingRanks(p *musterv1.PlaceRecord) bool {
+	return s.follows(closedHostsKeepStartingRanks) && s.hostRecord(s.hostAt(p.Host)).isAlive()
+}
+
+// isAnyBeingStarted reports whether a rank of a place isBeingStarted.
+func (s *State) isAnyBeingStarted(w *world, p *musterv1.PlaceRecord) bool {
+	from, to := RanksOf(w.rec, p.Place)
+	for rank := from; rank < to; rank++ {
+		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.isHosted() && s.isBeingStarted(w, rec) {
+			return true
+		}
+	}
+	return false
 }
 
 // advanceAttempt changes the record of w from its episode to the next attempt, which begins after a
@@ -479,11 +503,10 @@ func (s *State) giveUpHostsAfterEpisode(w *world, cause *musterv1.Cause, all boo
 }
 
 // vacateClosedHosts gives up the places of w whose hosts are lost, closed or no longer fit. A place
-// stays while a program is alive there.
+// stays while a program is alive there, or is being started.
 func (s *State) vacateClosedHosts(w *world) {
 	for _, p := range w.places.Values() {
-		isUnusable := s.hostAt(p.Host).size.Slots == 0 || !s.stillFits(w, p)
-		if isUnusable && !s.isAnyAlive(w, p) {
+		if !s.isUsable(w, p) && !s.isAnyAlive(w, p) && !s.isAnyBeingStarted(w, p) {
 			s.vacatePlace(w, p)
 		}
 	}

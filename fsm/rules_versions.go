@@ -47,7 +47,10 @@ func refuseVersion2() *musterv1.Outcome {
 }
 
 // The gates of version 5, which is open.
-const ()
+const (
+	// Before, a partial restart moved a starting rank off a closed host, which could still start it.
+	closedHostsKeepStartingRanks = version5
+)
 
 // The gates of version 4, which is released and closed.
 const (
