@@ -41,6 +41,8 @@ type fakeNode struct {
 
 	// hangs: the node never answers a FindLeader.
 	hangs atomic.Bool
+	// delayNs is the time that it takes for one.
+	delayNs atomic.Int64
 	// asked counts the received FindLeaders.
 	asked atomic.Int64
 
@@ -155,6 +157,9 @@ func (n *fakeNode) FindLeader(ctx context.Context, _ *musterv1.FindLeaderRequest
 	n.asked.Add(1)
 	if n.hangs.Load() {
 		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	if delay := time.Duration(n.delayNs.Load()); delay > 0 && sleep(ctx, delay) != nil {
 		return nil, ctx.Err()
 	}
 	return &musterv1.FindLeaderResponse{Leader: n.known()}, nil

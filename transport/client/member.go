@@ -32,6 +32,9 @@ type Member struct {
 	inbox          *inbox
 	interests      *interests
 	progress       *progressFile // nil unless a host has started this program
+	// unconfirmed counts the searches in a row that have found a leader, but got no answer from it.
+	// Only the goroutine of run uses it.
+	unconfirmed int
 
 	mu       sync.Mutex
 	joined   membership
@@ -307,7 +310,7 @@ func (m *Member) nextAddress(attempt int) string {
 	if address := m.client.leader.address(); address != "" {
 		return address
 	}
-	leader, confirmed := m.client.findLeaderShared(m.ctx, m.client.memberSearch())
+	leader, confirmed := m.searchLeader()
 	if confirmed {
 		return leader.GetAddress()
 	}
@@ -320,6 +323,26 @@ func (m *Member) nextAddress(attempt int) string {
 		return m.client.servers.next("")
 	}
 	return ""
+}
+
+// hastySearches is how often a member gives up early on a leader that the other servers name. One
+// that hangs has a successor by then, so this one may only be far away.
+const hastySearches = 3
+
+// searchLeader is findLeaderShared for the next session.
+func (m *Member) searchLeader() (leader *musterv1.LeaderHint, confirmed bool) {
+	s := m.client.memberSearch()
+	if m.unconfirmed >= hastySearches {
+		s.name = "patient"
+		s.rest = s.timeout
+	}
+	leader, confirmed = m.client.findLeaderShared(m.ctx, s)
+	if leader != nil && !confirmed {
+		m.unconfirmed++
+	} else {
+		m.unconfirmed = 0
+	}
+	return leader, confirmed
 }
 
 // rejoin joins again as a new incarnation. expired means that the cluster took the member for dead.

@@ -43,6 +43,33 @@ func TestMember_SilentLeaderIsReplaced(t *testing.T) {
 	})
 }
 
+// A member returns to a leader that answers far later than its followers. It knows that leader only
+// from them.
+func TestMember_ReturnsToADistantLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakes(t, "n1", "n2")
+		f.lead("n1", 100, 2, "n1", "n2")
+		leader := f.nodes["n1"]
+		leader.admit(501)
+		returned := make(chan bool, 10)
+		leader.session = func(s *fakeSession) error {
+			isFirst := leader.delayNs.Swap(int64(400*time.Millisecond)) == 0
+			if isFirst {
+				return s.welcome(100, 2, 500)
+			}
+			returned <- true
+			return s.serve(100, 2, nil)
+		}
+		f.nodes["n2"].session = func(*fakeSession) error { return nil }
+		c := f.client(t, "n2")
+		c.servers.next("") // as for a first call, which has named the leader
+		c.follow(leader.known())
+		joinW(t, c, MemberConfig{})
+		time.Sleep(3 * time.Second)
+		require.Len(t, returned, 1)
+	})
+}
+
 // A slow leader keeps its sessions while it confirms that it leads, because new sessions would
 // make it slower. A session that receives nothing for much longer is replaced.
 func TestMember_SlowLeaderKeepsItsSessions(t *testing.T) {
