@@ -124,7 +124,7 @@ var rules = []rule{
 	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
 	hostPart("images", child+"puller", host+"rankenv", child+"container", "transport/client", "transport/image", ociSpec, "tags.cncf.io/**"),
-	hostPart("machine", sys+"atomicfile", "transport/archive", "transport/smallfile"),
+	hostPart("machine", host+"collectives", sys+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host", in + "child", in + "sys"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{sys + "cgroup"}, may: []string{sys + "cgroupfs", sys + "proc", "github.com/opencontainers/cgroups/**", unix, "std"}},

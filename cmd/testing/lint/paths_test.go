@@ -24,17 +24,17 @@ var countedPackages = []string{
 	sys + "cgroupfs", sys + "exe", sys + "peer", sys + "pmi", sys + "proc", sys + "pythonpath",
 }
 
-// pathCalls counts the matches of pathCall in each of their files. Raise a count only if the comment
-// above it holds for the new call. A path that a user has named needs package userpath.
+// pathCalls counts the matches of pathCall in each of their files. Raise a count only if the
+// comment above it holds for the new call. A path that a user has named needs package userpath.
 var pathCalls = map[string]int{
 	// The agent's own directories, configuration and tools. No user can change a name on the way.
-	"agent/check": 1, "agent/fitness": 3, "agent/leftovers": 1, "agent/mpirun": 6, "agent/script": 4, "agent/shell": 1, "agent/steps": 1,
+	"agent/check": 1, "agent/fitness": 3, "agent/script": 1, "agent/shell": 1,
 	"logs/copy": 5, "logs/excerpt": 3, "logs/logs": 22, "logs/series": 2,
 	"logs/powercut": 1, "logs/stored": 5, "logs/tracker": 3, "machine/accounts": 2, "machine/disk": 10, "machine/disk_linux": 3,
-	"machine/local": 6, "scratch/cleaner": 6, "scratch/scratch": 5, "statedir/peak": 1, "statedir/removal": 3, "statedir/shared": 4,
-	"statedir/spares": 8, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 6, "uploads/store": 1,
+	"machine/local": 13, "machine/local_keepers": 1, "machine/local_run_files": 12, "scratch/cleaner": 6, "scratch/scratch": 5,
+	"statedir/shared": 3, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 4,
 	"images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 2,
-	"agent/collectives": 2, "collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
+	"collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
 	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
 	"keeper/output/ending": 5, "keeper/output/log": 6, "keeper/output/times": 2,

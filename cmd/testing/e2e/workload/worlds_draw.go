@@ -172,8 +172,8 @@ func (d dice) hostChoice(j job, hosts []Host) {
 // batchRules is the first version of the rules that has batch jobs.
 const batchRules = 4
 
-// start may make a world a batch job, or give it standby. A batch job has one rank, since the checks
-// do not know placeholders.
+// start may make a world a batch job, or give it standby. A batch job has one rank, since the
+// checks do not know placeholders.
 func (d dice) start(j job) {
 	endsAsOne := !j.restartsRanksAlone() && j.OnFailure != musterv1.FailurePolicy_FAILURE_POLICY_KEEP
 	mayBeBatch := j.Elastic == nil && j.size() == 1 && endsAsOne && j.Exec.DevicesPerProc == 0
