@@ -19,6 +19,7 @@ import (
 // corrects the cause. Each row of the table names some evidence, the stored cause that it
 // overrides, and the fault that results. The table uses these words in a narrow sense:
 //
+//	episode      the stop of ranks that follows a failure, before the world restarts or ends
 //	failure      a cause that is the program's fault
 //	killed       ended by SIGKILL, SIGSEGV, SIGBUS, SIGILL or SIGFPE (wasKilled)
 //	exit         a failure with an exit code other than 0 that stands for no kill (isErrorExit)
@@ -78,7 +79,8 @@ import (
 //   - A corrected cause keeps its time and number, which order the troubles of a job. Only rows 1,
 //     3, 12 and 14 store a cause with its own time.
 //   - A correction during an episode decides anew whether the world restarts, unless a caller has
-//     asked for its end. No correction revives a world or a job that has ended.
+//     asked for its end. A failing world then still ends as Failed.
+//   - No correction revives a world or a job that has ended.
 //   - If a GPU's fault (rows 2 and 10) is not fatal, or was provoked, the program stays at fault.
 //     The cause then only mentions the GPU. A GPU of a reserved host spares no restart.
 //   - Blame passes between worlds only in a job that restarts like a world (roleInWorldLikeJob).
@@ -89,6 +91,8 @@ import (
 //
 //   - Row 1: a host that reports an end as its own fault is believed, except after 10 such ends of
 //     a running program within 10 minutes. The program may be killing its keeper.
+//   - Rows 1 and 8: a missing program is at first the host's fault if another host may be tried,
+//     even without a restart policy. But without one, nothing may run twice.
 //   - Row 4 needs a restart policy. The other trouble must be in a needed role, or be a recent loss
 //     of hosts. It must have begun in this attempt, so it excuses one failure. A host is silent
 //     after two missed reports.

@@ -48,7 +48,8 @@ import (
 // late fault of a GPU refunds a restart. The policy's give_up_on fails the job with restarts left.
 //
 // Either way an episode of the job begins, in which its worlds end. Meanwhile a late report can
-// still correct the cause, unless a caller has stopped the job:
+// still correct the cause, unless a caller has stopped the job. A failing job that is stopped still
+// ends as Failed. These are the corrections:
 //
 //   - The fault of a host or GPU makes the restart free. It turns a failure into a restart if a
 //     policy has applied, if the host's role or that of the loss has job_restarts, or if the job

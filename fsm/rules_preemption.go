@@ -30,7 +30,7 @@ import (
 //
 // A world is known to save if a rank is saving or has saved, even in an earlier attempt. Only a
 // save that ends after step 1 counts. Each running rank that saves must have ended one, and the
-// others are not awaited. For an older agent, a save ends with the phase "save".
+// others are not awaited. For an older agent, a save ends when a rank leaves the phase "save".
 //
 // For example, preempt-wait is 5 min, and a victim with 8 ranks is marked at 10:00. Only ranks 0
 // and 4 save. If they finish at 10:01 and 10:03, its stop begins at 10:03. If rank 4 has finished

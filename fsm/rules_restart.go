@@ -17,7 +17,8 @@ import (
 // that need not end its world, so it has the orders and deadlines of any stop (rules_stop.go).
 //
 //  1. A rank fails, or stays lost until lostDeadline: beginEpisodeIfDue. A stall, a failed GPU and
-//     ranks that outlast --finish-within begin an episode, too.
+//     ranks that outlast --finish-within begin an episode, too. That time counts from the first
+//     completion, or from the start of the attempt if a completed rank was spared.
 //  2. beginEpisode completes the first cause (rules_blame.go). afterFailure decides whether the
 //     world restarts or fails, and ranksToRenew whether all ranks end or only some.
 //  3. The ranks end. Meanwhile later evidence may correct the cause, and so the decision.
@@ -25,7 +26,7 @@ import (
 //     cannot keep. Drains, preemptions and requests end an attempt through the same step.
 //  5. After the pause, beginAttempt lets the ranks start.
 //
-// Lost ranks may return for --replace-after: by default 0 s if the world is restarted, and else
+// Lost ranks may return for --replace-after: by default 0 s with a restart policy, and otherwise
 // 30 s. Steps of the program extend that time, unless the ranks are independent (--restart rank).
 // lostDeadline also has the rules for a program that is silent while its host reports.
 //

@@ -30,7 +30,7 @@ import (
 //	has a timeout, and names all worlds still awaited    the whole operation
 //	is for the only world that is still awaited          the whole operation
 //	is for a world with an open target that got its      the whole operation, with its other
-//	order itself, since it has joined                    worlds: only a deadline binds that target
+//	order itself, as it has joined                       worlds: only a deadline binds that target
 //	otherwise                                            that world's targets with a longer timeout
 //
 // The whole operation changes only if the new timeout plus the margin makes its deadline earlier.
@@ -64,7 +64,7 @@ import (
 // If ranks may run again, that margin begins no earlier than the end of the leases (setLeaveBy).
 //
 // The grace of a drain counts from the drain. It may exceed max-grace, unless a team or a host has
-// asked for it (allowedDrainGrace). It bounds the whole world. So if a world is stopped during a
+// asked for the drain (allowedDrainGrace). It bounds the whole world. So if a world is stopped in a
 // partial restart, the spared ranks on other hosts get only the rest of that grace.
 //
 // Scripts in testdata: stop_timeouts.txt, stop_shared.txt, stop_shared_everything.txt,
