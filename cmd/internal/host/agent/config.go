@@ -52,7 +52,7 @@ type Config struct {
 	AllowExec bool
 	// Inherited are the commands of the agent that this one has replaced. It may be nil.
 	Inherited *Inheritance
-	// Stay keeps the host in the pool when the worlds that it is reserved for have ended.
+	// Stay keeps a reserved host running after its worlds have ended. It remains reserved for them.
 	Stay bool
 	// Check is a shell command that must succeed before ranks are started; empty = none.
 	Check string
@@ -91,8 +91,8 @@ type Config struct {
 	Confinement Confinement
 	// Keep is how long programs run on without an agent.
 	Keep time.Duration
-	// OrphanTimeout ends what runs when no leader was reached for so long after the lease has ended; 0
-	// = as the cluster has it set, negative = never.
+	// OrphanTimeout is how long programs run on after the lease has ended, if no leader is reached.
+	// 0 = the setting of the cluster; negative = for ever.
 	OrphanTimeout time.Duration
 	// Grace is how long programs have to end when the agent leaves; 0 = as long as their world gives
 	// them.

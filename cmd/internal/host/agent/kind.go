@@ -14,9 +14,9 @@ import (
 //	mpirunKind  that command on rank 0, and placeholders for the processes of mpirun on the others
 //	batchKind   a batch node, which starts the script and the tasks as its own children
 //
-// A kind has only what differs between them. What must hold for all ranks, such as a protection, is
-// one of the startStages (start.go). Images, users, scripts and standby are stages too, since they
-// combine with kinds. Package rankenv chooses the variables from the order alone.
+// A kind has only the differences. A rule for all ranks, such as a protection, is one of the
+// startStages (start.go). Images, users, scripts and standby are stages too, since they combine
+// with kinds. Packages rankenv and pmi know no kinds, and read the fields of the order instead.
 //
 // No kind embeds another one, so the compiler asks each kind for each method.
 type kind interface {
@@ -36,7 +36,7 @@ type kind interface {
 	signalScope(*run, syscall.Signal, musterv1.SignalScope)
 	// warn passes on the signal that precedes the time limit.
 	warn(*run, syscall.Signal)
-	// announceStop gives the reason for a stop that the cluster has ordered. The keeper carries it out.
+	// announceStop passes on why the cluster has ordered a stop. The keeper performs the stop itself.
 	announceStop(r *run, reason string)
 
 	// owesProgress reports whether the hang policy applies to a run now. monitor.mu must be held.

@@ -11,10 +11,10 @@ import (
 // An agent that ends refuses new ranks, and stops its programs. While it is still a member, it then
 // reports their exits and leaves. Last it deletes their orders, unless the next agent needs them.
 
-// stoppedByAgent is why programs end that their agent has ended by itself.
+// stoppedByAgent is the failure of a program that the agent has stopped without an order.
 const stoppedByAgent = "the agent of its host was stopped"
 
-// leaveTimeout bounds reporting how programs have ended, and leaving the pool.
+// leaveTimeout bounds the report of the last exits, the leave, and several short queries.
 const leaveTimeout = 3 * time.Second
 
 // leave asks the programs to end, reports how they did, and leaves the pool.

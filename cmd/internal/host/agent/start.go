@@ -21,13 +21,13 @@ import (
 // A start turns an order into a keeper.Spec, and hands that to a keeper. Each rank passes all
 // startStages in their order, whatever its kind. A stage that does not concern it does nothing.
 //
-// So whatever must hold for all ranks is a stage. A protection belongs to the last group, where no
-// kind can undo it. A stage runs in the agent, before the rank has a process. What only the parent
-// of that process can do, the stage requests in a field of the Spec, as setUlimits does.
+// So a rule for all ranks is a stage. A protection belongs to the group after applyKind, where no
+// kind can undo it. A stage runs in the agent, before the rank has a process. If only the parent of
+// that process can do the work, the stage requests it in a field of the Spec, as setUlimits does.
 //
 // The first error ends a start. It is an unwellError if the host is to blame: see fault.go.
 var startStages = []func(*rankStart) error{
-	// What the rank needs before anything is written.
+	// The preconditions of the rank.
 	(*rankStart).checkProgram,
 	(*rankStart).chooseUser,
 	(*rankStart).findContainer,
@@ -71,7 +71,7 @@ type rankStart struct {
 	spec      keeper.Spec
 	user      *machine.User   // nil for that of the agent
 	container *container.Info // of the world; nil without an image
-	files     *keeper.Files   // nil if the keeper writes the log
+	files     *keeper.Files   // nil unless the output passes through the agent
 	progress  string          // the path of the progress file; empty if the rank has no directory
 	parked    machine.Parked  // nil for a cold start
 }

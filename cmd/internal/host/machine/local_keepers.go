@@ -8,7 +8,7 @@ import (
 	"muster/cmd/internal/child/keeper"
 )
 
-// This file is the Launcher of the local machine. Its types only fit those of package keeper to the
+// This file is the Launcher of the local machine. Its types adapt those of package keeper to the
 // interfaces.
 
 func (m *localMachine) Start(spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {

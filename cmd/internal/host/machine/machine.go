@@ -59,14 +59,16 @@ type OwnFiles interface {
 	Readlink(path string) (string, error)
 	// RealPath returns a path as the kernel names it; empty if it does not exist.
 	RealPath(path string) string
-	// WriteFile replaces a file in one step.
+	// WriteFile replaces the content of a file in one step.
 	WriteFile(path string, data []byte, mode WriteMode) error
 	// Rewrite replaces the content of a file that exists. It is neither atomic nor synced.
 	Rewrite(path string, data []byte) error
 	// Rename refuses to replace a directory.
 	Rename(from, to string) error
 	Unlink(path string) error
+	// RemoveAll is RemoveTree.
 	RemoveAll(path string) error
+	// Stat describes a link itself, and not its target.
 	Stat(path string) (FileStamp, error)
 	Open(path string) (File, error)
 	// IsOwnDir reports whether a directory exists, and no other user has put it there. Its parent may
