@@ -6,7 +6,6 @@
 //	scratch      gives each world a TMPDIR, and deletes its temporary files
 //	logs         stores, reads and deletes the output of ranks
 //	series       records the speed and the usage of a run over time
-//	collectives  reads the collectives of PyTorch programs
 //	stacks       reads the states and stacks of processes
 //	pmi          exchanges the keys of MPI programs
 //	standby      contains the hook that parks a Python program for a warm start
@@ -15,7 +14,12 @@
 //	gpu          observes the use and the faults of GPUs
 //	hardware     finds processors, memory and GPUs
 //	machine      is the operating system, which the simulation replaces
+//	collectives  reads the collectives of PyTorch programs
 //
 // A package imports only those below it in this list. A host reaches the cluster through
 // transport/client alone, and imports neither fsm nor raftnode.
+//
+// These packages run in the agent. Package child (cmd/internal/child) has the processes that the
+// agent starts, such as keepers and batch nodes. Package sys (cmd/internal/sys) has the code that
+// both sides share. Neither imports a package of this list.
 package host

@@ -3,21 +3,26 @@
 // An Agent is one host, whatever the number of its worlds. Agent.Run (agent.go) joins the cluster
 // and starts the background loops. Package host maps the packages that it uses.
 //
+// A run is one start of a rank's program. Three files explain how runs and agents differ:
+//
+//	kind.go    the kind of a run: plain, mpirun or batch node, and all that depends on it
+//	start.go   the stages of every start, in their order; a protection for all ranks goes there
+//	config.go  the modes of an agent: in the pool or reserved, and resumable or not
+//
 // # From an order to processes
 //
 // The leader sends one spawn order for each run of a rank. Package transport/client receives it,
-// and calls the agent for each step. Those that name no file are in runs.go.
+// and calls the agent for each step. Those that name no file are in orders.go.
 //
 //	Accept     chooses the port of rank 0, and stores the order before the client confirms it
 //	checkRank  looks up the Unix user, and runs the host's --check (check.go)
 //	fetch      provides the copy of an upload (fetch.go), and the container of an image (images.go)
-//	Spawn      calls start, which builds a keeper.Spec and starts a keeper, and then watch
+//	Spawn      builds a keeper.Spec in the startStages, and hands it to a keeper
 //	Forget     drops the order once the cluster has the exit
 //
-// The keeper (package keeper) is a small process that starts the program and writes its log. On the
-// way there, startOrWake may wake a parked process instead (standby_wake.go), and startInGroup adds
-// a control group (limits.go). watch reports the start and the exit, and fault.go decides whether
-// the host is to blame. In between, progress.go, stall.go and usage.go follow the program.
+// The keeper (package keeper) is a small process that starts the program and writes its log. After
+// Spawn, watch (runs.go) reports the start and the exit, and fault.go decides whether the host is
+// to blame.
 //
 // # After a crash of the agent
 //
@@ -26,9 +31,40 @@
 //
 //	New     reads the stored orders, and adopts their keepers (agent.go)
 //	join    presents the stored key and orders, so that it is the same host (join.go)
-//	Resume  watches each adopted program, and so reports an exit that no agent has seen (runs.go)
+//	Resume  watches each adopted program, and so reports an exit that no agent has seen (orders.go)
 //
 // An order without a keeper was never started, and goes to Spawn. After a reboot that is uncertain,
 // so the agent reports such a run as lost, and never starts it twice (statedir.Watermark). If the
 // state directory is gone, the agent ends the old programs before it starts any (leftovers.go).
+//
+// # The other files
+//
+// The host:
+//
+//	features.go, address.go    its offer to the cluster, and its address
+//	contact.go                 the log entries about a cluster that is silent or refuses it
+//	fitness.go                 sets it aside while it cannot start ranks
+//	prepare.go                 keeps keepers and directories ready
+//	gpus.go, images_host.go    its GPUs, and its containers apart from any run
+//	shutdown.go                stops the programs, and leaves the cluster
+//
+// The start of a run:
+//
+//	kind_*.go                  the three kinds, and the containers of batch steps
+//	users.go, submitter.go     its account, inherited variables and ulimits
+//	script.go, run_files.go    the copies of its script and of this binary
+//	limits.go, gpu_fence.go    its control group, and the GPUs that it may open
+//	standby*.go                parks a process, and wakes it as the next run
+//
+// A program that runs:
+//
+//	progress*.go, stall.go     follow its steps, and find the origin of a hang
+//	collectives.go             counts its collectives as signs of life
+//	notices.go, saves.go       warn it of its end, and follow its checkpoints
+//	usage.go, gpu_usage.go     sample its processors, memory and GPUs
+//	output.go                  its log files, and the queries for its output and stacks
+//	dir_locks.go               keeps cleaners of /tmp from its directories
+//	exec*.go, shell.go         the commands of `muster exec` beside it
+//	ssh*.go                    the SSH servers beside it
+//	survivors.go               its processes that SIGKILL has not ended
 package agent
