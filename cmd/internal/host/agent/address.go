@@ -33,7 +33,8 @@ func findAddress(servers []string, present string) (address string, routed bool)
 		}
 		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
 		_ = conn.Close()
-		switch routed = true; {
+		routed = true
+		switch {
 		case local.IsLoopback():
 			loopback = local.String()
 		case present == "" || present == local.String():
@@ -49,7 +50,8 @@ func findAddress(servers []string, present string) (address string, routed bool)
 func firstGlobalAddress() string {
 	interfaces, _ := net.InterfaceAddrs()
 	for _, a := range interfaces {
-		if prefix, err := netip.ParsePrefix(a.String()); err == nil && prefix.Addr().IsGlobalUnicast() && prefix.Addr().Is4() {
+		prefix, err := netip.ParsePrefix(a.String())
+		if err == nil && prefix.Addr().IsGlobalUnicast() && prefix.Addr().Is4() {
 			return prefix.Addr().String()
 		}
 	}
@@ -85,7 +87,8 @@ func (a *Agent) followAddress(ctx context.Context, m *client.Member) {
 		case <-time.After(addressInterval):
 		}
 		installed, err := net.InterfaceAddrs()
-		if earlier := watch.present; err == nil && watch.update(fmt.Sprint(installed)) {
+		earlier := watch.present
+		if err == nil && watch.update(fmt.Sprint(installed)) {
 			a.log.Warn("this machine has a new address, which ranks get from now on", "address", watch.present, "earlier", earlier)
 			if err := m.SetHostAddress("tcp:" + watch.present); err != nil {
 				a.log.Error("reporting the address failed", "error", err)
@@ -108,15 +111,18 @@ type addressWatch struct {
 // changed, so a host at rest queries no name server, and its address cannot flap with the answers.
 func (w *addressWatch) update(installed string) (changed bool) {
 	candidate := w.next
-	if w.next = ""; installed == w.settled {
+	w.next = ""
+	if installed == w.settled {
 		return false
 	}
 	found := w.find(w.present)
-	if found == "" || found != w.present && found != candidate {
+	isUnconfirmed := found != w.present && found != candidate
+	if found == "" || isUnconfirmed {
 		w.next = found
 		return false
 	}
 	changed = found != w.present
-	w.present, w.settled = found, installed
+	w.present = found
+	w.settled = installed
 	return changed
 }

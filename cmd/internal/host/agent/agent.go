@@ -39,7 +39,7 @@ type Agent struct {
 	machine   machine.Machine // that of Config.State
 	cleaner   *logs.Cleaner   // nil if the output goes to no logs.Store
 	contact   contactLog
-	earlier   leftovers
+	leftovers leftovers
 	survivors survivors
 	uploads   *uploads.Store
 	images    *images.Store
@@ -56,7 +56,7 @@ type Agent struct {
 	member   atomic.Pointer[client.Member] // nil before the join
 
 	groups   *cgroup.Tree // nil if runs get no control groups
-	noLimits string       // why
+	noLimits string       // why groups is nil
 	usage    atomic.Pointer[musterv1.HostUsage]
 
 	lastOfEarlierBoot uint64 // of orders
@@ -65,21 +65,30 @@ type Agent struct {
 	output  *logs.Tracker
 	tailing atomic.Bool // the goroutine of startTails runs
 
-	mu      sync.Mutex
-	runs    map[uint64]*run                 // by spawn order
-	closed  bool                            // starts nothing more
-	ended   map[string]*musterv1.WorldEnded // worlds that the host was reserved for
-	again   bool                            // it has joined more than once
-	unsaved error                           // why a log is incomplete
-	owes    bool                            // the next agent must report how programs ended
-	running sync.WaitGroup
+	mu          sync.Mutex
+	runs        map[uint64]*run                 // by spawn order
+	closed      bool                            // starts nothing more
+	ended       map[string]*musterv1.WorldEnded // worlds that the host was reserved for
+	hasRejoined bool                            // it has joined more than once
+	logError    error                           // why the log of some rank is incomplete
+	owesExits   bool                            // the next agent must report how programs ended
+	running     sync.WaitGroup
 }
 
 // New returns an agent that has taken over the programs of the agent before it. Run runs it.
 func New(cfg Config) (*Agent, error) {
 	a := &Agent{
-		cfg: cfg, log: cfg.Logger, adopted: map[uint64]machine.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
-		users:   users{state: cfg.State, fallback: cfg.User, ownOnly: cfg.OwnUser, latest: machine.Accounts{LookUp: machine.LocalAccount}},
+		cfg:     cfg,
+		log:     cfg.Logger,
+		adopted: map[uint64]machine.Program{},
+		done:    make(chan struct{}),
+		runs:    map[uint64]*run{},
+		users: users{
+			state:    cfg.State,
+			fallback: cfg.User,
+			ownOnly:  cfg.OwnUser,
+			latest:   machine.Accounts{LookUp: machine.LocalAccount},
+		},
 		contact: contactLog{log: cfg.Logger},
 		ended:   map[string]*musterv1.WorldEnded{},
 		monitor: monitor{worlds: map[machine.Generation]*hang{}},
@@ -100,7 +109,8 @@ func New(cfg Config) (*Agent, error) {
 			a.adopted[order.GetId()] = program
 		}
 	}
-	a.orders, a.lastOfEarlierBoot = orders, cfg.State.LastOfEarlierBoot(orders)
+	a.orders = orders
+	a.lastOfEarlierBoot = cfg.State.LastOfEarlierBoot(orders)
 	for _, order := range orders {
 		if store, ok := cfg.Output.(logs.Store); ok && order.GetId() <= a.lastOfEarlierBoot {
 			store.DropUnwritten(order.GetSpawn())
@@ -110,7 +120,11 @@ func New(cfg Config) (*Agent, error) {
 	a.output = logs.NewTracker(cfg.Output, func(order uint64) bool { return a.run(order) != nil })
 	a.cleaner = logs.NewCleaner(a.output, cfg.State.Path(), cfg.Logger)
 	a.uploads = uploads.New(uploads.Config{
-		State: cfg.State, Dir: cfg.UploadDir, Output: cfg.Output, Client: cfg.Client, Logger: cfg.Logger,
+		State:  cfg.State,
+		Dir:    cfg.UploadDir,
+		Output: cfg.Output,
+		Client: cfg.Client,
+		Logger: cfg.Logger,
 		CutOff: func() bool { return a.contact.waitsFor() != "" },
 	})
 	if cfg.isInPool() && !cfg.NoScratch {
@@ -141,7 +155,7 @@ func (a *Agent) CheckHandover() error {
 
 // Status is Summary with what the agent waits for.
 func (a *Agent) Status() string {
-	if waits := cmp.Or(a.contact.waitsFor(), a.earlier.waitsFor()); waits != "" {
+	if waits := cmp.Or(a.contact.waitsFor(), a.leftovers.waitsFor()); waits != "" {
 		return a.Summary() + "; waiting for " + waits
 	}
 	return a.Summary()
@@ -153,10 +167,11 @@ var ErrFailed = errors.New("a world has failed")
 // ErrSurplus is what Run returns when the world has its hosts already.
 var ErrSurplus = errors.New("the world has all its hosts")
 
-// Run is a host until the worlds that it is reserved for have ended, unless it is in the pool or is
-// to stay. When ctx ends, it asks the programs to end and leaves; when hurry is closed, it ends
-// them at once. The error is nil if all worlds completed or were stopped, and wraps ErrFailed if
-// one has failed.
+// Run joins the cluster and serves its orders. When ctx ends, it asks the programs to end and
+// leaves. When hurry is closed, it kills them.
+//
+// A reserved host without Config.Stay also leaves when its worlds have ended. The error then wraps
+// ErrFailed if one of them has failed.
 func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer a.closeGroups()
 	defer a.gpus.Close()
@@ -254,7 +269,7 @@ func (a *Agent) runsWorld(generation uint64) bool {
 	return slices.ContainsFunc(a.all(), func(one *run) bool { return one.of.Number == generation })
 }
 
-// lost returns why a membership has ended that the agent did not end.
+// lost explains the error with which the cluster has ended the membership of this host.
 func (a *Agent) lost(err error) error {
 	var ended *client.Ended
 	switch {
@@ -325,10 +340,10 @@ func (a *Agent) awaitRuns(of machine.Generation) {
 func (a *Agent) outcome() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	failed := []error{a.unsaved}
+	failed := []error{a.logError}
 	for _, w := range a.cfg.Offer.GetWorlds() {
 		switch e := a.ended[w.GetWorld()]; {
-		case e.GetBeforeJoin() && !a.again:
+		case e.GetBeforeJoin() && !a.hasRejoined:
 			failed = append(failed, fmt.Errorf("world %s has ended: create it again, or wait for that with --stay", w.GetWorld()))
 		case e.GetStatus() == musterv1.Status_STATUS_UNSPECIFIED:
 			failed = append(failed, fmt.Errorf("world %s is gone: a restored state or a new cluster does not have it", w.GetWorld()))

@@ -17,6 +17,9 @@ import (
 	"muster/transport/client"
 )
 
+// The --check of a host is a shell command of its operator. A failure before the start of a rank
+// cordons the host. A failure of a periodic check only sets it aside, until a later one succeeds.
+
 const (
 	checkTimeout = 30 * time.Second
 	// checkValid is how long the result of a check holds for other ranks of the same world, so that
@@ -66,7 +69,8 @@ func (all *checks) check(ctx context.Context, command string, rank *client.Rank,
 	number := rank.Order.GetProc().GetRank()
 	all.mu.Lock()
 	c := all.byWorld[machine.GenerationOf(rank.Order)]
-	shared := c != nil && (c.at.IsZero() || time.Since(c.at) < checkValid) && !c.ranks[number]
+	isCurrent := c != nil && (c.at.IsZero() || time.Since(c.at) < checkValid)
+	shared := isCurrent && !c.ranks[number]
 	if !shared {
 		c = &checked{done: make(chan struct{}), ranks: map[uint32]bool{}}
 		all.byWorld[machine.GenerationOf(rank.Order)] = c
@@ -75,7 +79,8 @@ func (all *checks) check(ctx context.Context, command string, rank *client.Rank,
 	all.begun++
 	all.mu.Unlock()
 	if !shared {
-		if c.err = runCheck(ctx, command); c.err != nil && ctx.Err() == nil {
+		c.err = runCheck(ctx, command)
+		if c.err != nil && ctx.Err() == nil {
 			logOf(rank).Error("this host cannot start ranks", "error", c.err)
 		}
 		all.mu.Lock()
@@ -132,7 +137,8 @@ func runCheck(ctx context.Context, command string) error {
 		err = fmt.Errorf("it did not end within %v", checkTimeout)
 	}
 	if text := strings.TrimSpace(logs.LastLines(output, false)); text != "" {
-		err = fmt.Errorf("%s (%w)", text[strings.LastIndexByte(text, '\n')+1:], err)
+		lastLine := text[strings.LastIndexByte(text, '\n')+1:]
+		err = fmt.Errorf("%s (%w)", lastLine, err)
 	}
 	return unfitError{fmt.Errorf("check failed: %w", err)}
 }

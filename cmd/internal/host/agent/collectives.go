@@ -32,7 +32,8 @@ import (
 const (
 	phaseCollectives = "collectives"
 	// maxParticipantBytes bounds the answer for one run, and maxWaits the Waits of a world.
-	maxParticipantBytes, maxWaits = 44 << 10, 256
+	maxParticipantBytes = 44 << 10
+	maxWaits            = 256
 	// The leader accepts so many reasons why runs of a world are not watched.
 	maxUnwatchedReasons = 8
 )
@@ -111,14 +112,15 @@ func (r *run) watchCollectives(isAdopted bool) {
 
 func (r *run) redact(text string) string { return rankenv.Redact(text, r.rank.Order.GetExec()) }
 
-// followCollectives returns whether the time of a program begins anew. Such signs stay out of the
-// log, unless they end a stall or a warning. monitor.mu must be held.
+// followCollectives reports whether a collective has ended the silence of a program. The cluster
+// gets a report only if that also ends a stall or a warning. monitor.mu must be held.
 func (r *run) followCollectives(now time.Time) (isAlive bool) {
 	if r.collectives == nil {
 		return false
 	}
 	p := &r.progress
-	hadTrouble, hadSigns := p.stall != nil || p.overdue, p.signs.haveCome()
+	hadTrouble := p.stall != nil || p.overdue
+	hadSigns := p.signs.haveCome()
 	isAlive = p.noteLife(r.collectives.Life(), r.rank.Order.GetHang(), now)
 	if !hadSigns && p.signs.haveCome() {
 		go r.markSigns() // a disk must not hold up the monitor
@@ -142,7 +144,8 @@ func (p *progress) noteLife(life collectives.Life, hang *musterv1.HangPolicy, no
 		return false
 	}
 	if !p.wrote {
-		p.phase, p.since = phaseCollectives, now
+		p.phase = phaseCollectives
+		p.since = now
 	} else if ownLimit(hang, p.phase) != 0 {
 		return false
 	}
@@ -150,7 +153,8 @@ func (p *progress) noteLife(life collectives.Life, hang *musterv1.HangPolicy, no
 		p.signs.longest = max(before.longest, now.Sub(before.last))
 	}
 	p.signs.last, p.storage.lastSign = now, now
-	p.stall, p.overdue = nil, false
+	p.stall = nil
+	p.overdue = false
 	return true
 }
 
@@ -163,7 +167,7 @@ func (p *progress) limitOfCollectives(hang *musterv1.HangPolicy) time.Duration {
 	case !p.signs.IsSteady:
 		return max(after, ownLimit(hang, phaseStart))
 	case after < 0:
-		return max(5*p.signs.longest, leastAuto)
+		return autoLimit(p.signs.longest)
 	}
 	return after
 }
@@ -227,7 +231,8 @@ func (a *Agent) participants(ctx context.Context, of *musterv1.OutputRun) (*must
 		p.Silence = "did not answer"
 		if slices.Contains(machine.Processes(one.program)[0], pid) { // others of its user can connect too
 			snapshot := stacks.Inspect([][]int{{pid}})[0]
-			p.Silence, p.Stack = snapshot.Silence(), one.stackReader().Describe(ctx, snapshot)
+			p.Silence = snapshot.Silence()
+			p.Stack = one.stackReader().Describe(ctx, snapshot)
 		}
 	})
 	answer := &musterv1.HostOutput{Participants: all}

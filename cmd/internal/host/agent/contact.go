@@ -58,9 +58,11 @@ func (c *contactLog) update(lapsed bool, refused error) {
 	} else {
 		c.waitFor("the cluster to accept this host: " + reason)
 	}
-	switch isNew := !slices.Contains(c.reasons, reason) && len(c.reasons) < maxReasons; {
+	isNew := !slices.Contains(c.reasons, reason) && len(c.reasons) < maxReasons
+	switch {
 	case isNew:
-		c.pause, c.reasons = firstReminder, append(c.reasons, reason)
+		c.pause = firstReminder
+		c.reasons = append(c.reasons, reason)
 	case time.Since(c.logged) >= c.pause:
 		c.pause = min(2*c.pause, longestReminder)
 	default:

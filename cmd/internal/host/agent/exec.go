@@ -31,7 +31,8 @@ const (
 	commandGrace = 2 * time.Second
 	// A command that was killed, or could not start, waits for news that its rank has ended. The
 	// keeper of a rank kills its whole control group and cleans up before it reports that.
-	newsAfterKill, newsAfterFailure = 5 * time.Second, 500 * time.Millisecond
+	newsAfterKill    = 5 * time.Second
+	newsAfterFailure = 500 * time.Millisecond
 )
 
 // rankOnlyVariables would let a command report the progress of the rank, or join in its place.
@@ -45,7 +46,7 @@ const shellScript = `for shell in "$( (getent passwd "$(id -u)" | cut -d: -f7) 2
 	[ -x "$shell" ] && SHELL=$shell exec "${@:-$shell}"
 done`
 
-// command is one that has started. It changes only within a client.Command.Step.
+// command is a running command of `muster exec`. It changes only within a client.Command.Step.
 type command struct {
 	program *keeper.Program
 	streams *commandStreams
@@ -55,14 +56,16 @@ type command struct {
 
 // Exec implements client.ExecHandler.
 func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit {
-	one, log := a.run(c.Order.GetOrder()), a.log
+	one := a.run(c.Order.GetOrder())
+	log := a.log
 	rankEnded := make(chan struct{})
 	if one == nil {
 		close(rankEnded)
 	} else if simulated, ok := one.program.(client.ExecHandler); ok {
 		return simulated.Exec(ctx, c)
 	} else {
-		rankEnded, log = one.done, a.logOf(one.rank)
+		rankEnded = one.done
+		log = a.logOf(one.rank)
 	}
 	log = log.With("caller", c.Order.GetCaller())
 	running, err := a.openCommand(one, c, log)
@@ -83,7 +86,8 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 		case <-ended:
 		}
 	}()
-	status, _ := program.WaitOn(io.MultiReader(bytes.NewReader(running.news), newsReader{running, c})) // it fails only after Close
+	news := io.MultiReader(bytes.NewReader(running.news), newsReader{running, c})
+	status, _ := program.WaitOn(news) // it fails only after Close
 	close(ended)
 	exit := commandExit(status, rankEnded)
 	log.Info("exec ended", "code", status.Code, "signal", status.Signal, "failure", exit.GetFailure())
@@ -140,7 +144,8 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	if spec.Container != nil {
 		spec.Env = append(rankenv.Delete(spec.Env, "SHELL"), "SHELL="+spec.Container.Shell)
 	}
-	mark := rankenv.Mark(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
+	// The command has its own mark, so that the death of its keeper kills no process of the rank.
+	mark := rankenv.Mark(c.Rank.Number, rand.Text())
 	spec.Env = a.fence.presentNumbers(spec, one.rank.Order)
 	spec = keepingVariables(commandSpec(spec, order, mark))
 	if order.GetSsh() {
@@ -160,7 +165,7 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	return &command{program: program, streams: streams, mark: mark}, nil
 }
 
-// commandSpec completes the Spec of a guest.
+// commandSpec completes the Spec that a command has inherited from its rank.
 func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keeper.Spec {
 	spec.Program, spec.Args = "/bin/sh", []string{"-c", shellScript, scriptName}
 	if command := order.GetCommand(); len(command) > 0 {
@@ -173,7 +178,9 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 		spec.Env = rankenv.Delete(spec.Env, collectives.SocketVariable)
 	}
 	spec.Env = append(rankenv.Delete(spec.Env, rankOnlyVariables...), mark)
-	spec.StopSignal, spec.SignalGroup, spec.Grace = syscall.SIGTERM, true, commandGrace
+	spec.StopSignal = syscall.SIGTERM
+	spec.SignalGroup = true
+	spec.Grace = commandGrace
 	if terminal := order.GetTerminal(); terminal != nil {
 		spec.Env = append(rankenv.Delete(spec.Env, "TERM", "LINES", "COLUMNS"), "TERM="+cmp.Or(terminal.GetTerm(), "dumb"))
 		spec.StopSignal = syscall.SIGHUP // interactive shells ignore SIGTERM

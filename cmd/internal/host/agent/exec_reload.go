@@ -55,8 +55,8 @@ func (r newsReader) Read(p []byte) (int, error) {
 }
 
 // Bequeath freezes the commands, and returns the variables by which the next agent in this process
-// finds them. inherits reports whether that one will; otherwise they end when it starts. If it does
-// not start, they go on after takeBack.
+// finds them. inherits reports whether that agent can take them over. If not, they end when it
+// starts. If the replacement fails, the caller must call takeBack, which thaws the commands.
 func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack func()) {
 	m := a.member.Load()
 	if m == nil {
@@ -112,11 +112,14 @@ func (c *command) save() (state []byte, descriptors []int, ok bool) {
 	news, control := c.program.Pipes()
 	files := []*os.File{news, control, c.streams.stdin, c.streams.stdout, c.streams.stderr}
 	if c.streams.isTerminal() {
-		files = files[:3]
+		files = files[:3] // stdout is the same file as stdin, and there is no stderr
 	}
 	for i, file := range files {
 		if conn, err := file.SyscallConn(); err == nil { // Fd would make it blocking
-			_ = conn.Control(func(fd uintptr) { saved.Files[i], descriptors = int(fd), append(descriptors, int(fd)) })
+			_ = conn.Control(func(fd uintptr) {
+				saved.Files[i] = int(fd)
+				descriptors = append(descriptors, int(fd))
+			})
 		}
 	}
 	state, err := json.Marshal(saved)
@@ -131,7 +134,8 @@ type Inheritance struct {
 
 // Inherit must be called before the process starts another one.
 func Inherit() *Inheritance {
-	in, list := &Inheritance{}, os.Getenv(commandsVariable)
+	in := &Inheritance{}
+	list := os.Getenv(commandsVariable)
 	_ = os.Unsetenv(commandsVariable)
 	for i, word := range strings.Fields(list) {
 		fd, err := strconv.Atoi(word)
@@ -176,7 +180,8 @@ func (in *Inheritance) command(c *client.Command) (*command, error) {
 	err := json.Unmarshal(c.Inherited, &saved)
 	var files [len(saved.Files)]*os.File
 	for i, fd := range saved.Files {
-		if files[i] = in.file(fd); files[i] == nil && fd != 0 {
+		files[i] = in.file(fd)
+		if files[i] == nil && fd != 0 {
 			err = errors.New("the new agent of its host has found no leader in time")
 		}
 	}
@@ -184,9 +189,11 @@ func (in *Inheritance) command(c *client.Command) (*command, error) {
 		closeFiles(files[:]...)
 		return nil, err
 	}
-	streams := &commandStreams{stdin: files[2], stdout: files[3], stderr: files[4], input: saved.Input}
+	news, control, stdin, stdout, stderr := files[0], files[1], files[2], files[3], files[4]
+	streams := &commandStreams{stdin: stdin, stdout: stdout, stderr: stderr, input: saved.Input}
 	if streams.isTerminal() {
 		streams.stdout = streams.stdin
 	}
-	return &command{keeper.Inherit(files[0], files[1], saved.Mark), streams, saved.Mark, saved.News}, nil
+	program := keeper.Inherit(news, control, saved.Mark)
+	return &command{program: program, streams: streams, mark: saved.Mark, news: saved.News}, nil
 }

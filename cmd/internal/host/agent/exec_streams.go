@@ -22,6 +22,9 @@ import (
 // outputFrameSize is the most that client.Command.Put accepts.
 const outputFrameSize = 16 << 10
 
+// These select the stream in client.Command.Put.
+const toStdout, toStderr = false, true
+
 // drainTimeout is how long the output of a command that has ended may pause. Only a process that is
 // not the command's, or that cannot be killed, keeps it open.
 const drainTimeout = 2 * time.Second
@@ -108,7 +111,8 @@ func (s *commandStreams) isTerminal() bool { return s.stderr == nil }
 func (s *commandStreams) resize(size *musterv1.WindowSize) {
 	if conn, err := s.stdin.SyscallConn(); err == nil && s.isTerminal() {
 		_ = conn.Control(func(fd uintptr) {
-			_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: uint16(size.GetRows()), Col: uint16(size.GetColumns())})
+			window := &unix.Winsize{Row: uint16(size.GetRows()), Col: uint16(size.GetColumns())}
+			_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, window)
 		})
 	}
 }
@@ -125,7 +129,7 @@ func (s *commandStreams) relay(c *client.Command) {
 // copyInput takes no further input once the command has closed its own, so the caller stops
 // reading.
 func (s *commandStreams) copyInput(c *client.Command) {
-	const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends that
+	const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends the line
 	for {
 		frame, err := c.Peek()
 		data := frame.GetStdin()
@@ -151,7 +155,8 @@ func (s *commandStreams) copyInput(c *client.Command) {
 			return
 		}
 		c.Step(func() {
-			if s.input.Written = 0; frame.GetStdin() != nil {
+			s.input.Written = 0
+			if frame.GetStdin() != nil {
 				s.input.WithinLine = !bytes.HasSuffix(data, []byte("\n"))
 			}
 			c.Consume()
@@ -181,7 +186,7 @@ func (s *commandStreams) sendOutput(c *client.Command, fd int) error {
 	if c.Order.GetSsh() {
 		s.sendWaitingErrors(c)
 	}
-	_ = c.Put(data, false)
+	_ = c.Put(data, toStdout)
 	return nil
 }
 
@@ -191,7 +196,7 @@ func (s *commandStreams) sendErrors(c *client.Command, fd int) error {
 	defer s.errorsMu.Unlock()
 	data, err := readOnce(fd, s.errorsBuffer[:])
 	if err == nil {
-		_ = c.Put(data, true)
+		_ = c.Put(data, toStderr)
 	}
 	return err
 }

@@ -65,8 +65,13 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 	}
 	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
 	rank.Exited(&musterv1.Exit{
-		Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lastLines, Lost: hostFault && !succeeded,
-		Ordered: status.Ordered, Usage: exitUsage(status.Usage),
+		Code:      status.Code,
+		Signal:    status.Signal,
+		Failure:   status.Failure,
+		LastLines: lastLines,
+		Lost:      hostFault && !succeeded,
+		Ordered:   status.Ordered,
+		Usage:     exitUsage(status.Usage),
 	})
 }
 
@@ -76,10 +81,14 @@ func (a *Agent) withoutEnvironment(rank *client.Rank) *musterv1.Exit {
 	if e := rank.Order.GetEnvironment(); e == nil || len(e.GetVariables()) > 0 || len(e.GetScript()) > 0 {
 		return nil
 	}
-	exit := &musterv1.Exit{Code: keeper.CodeCannotRun, Failure: "the cluster cannot decrypt the environment of the job: submit it again"}
+	exit := &musterv1.Exit{
+		Code:    keeper.CodeCannotRun,
+		Failure: "the cluster cannot decrypt the environment of the job: submit it again",
+	}
 	// An order from the disk never has them. The cluster answers this exit with a new order.
 	if slices.ContainsFunc(a.orders, func(o *musterv1.Order) bool { return o.GetId() == rank.Number }) {
-		exit.Failure, exit.Unwell = "its agent was restarted just before the start", true
+		exit.Failure = "its agent was restarted just before the start"
+		exit.Unwell = true
 	}
 	return exit
 }

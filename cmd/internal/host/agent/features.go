@@ -7,8 +7,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// features are what this agent does and that of some release does not, sorted. A feature is never
-// removed. The page on compatibility lists them.
+// features lists the abilities of this agent that the agents of some earlier release lack, sorted.
+// A feature is never removed. The page on compatibility lists them.
 var features = []string{
 	"collectives",  // it knows Exec.WatchCollectives
 	"environment",  // it knows SpawnOrder.Environment
@@ -36,8 +36,11 @@ var features = []string{
 // offer returns Config.Offer with the capacity of the machine and the features of this agent.
 func (a *Agent) offer() *musterv1.HostSpec {
 	offer := hardware.WithCapacity(a.cfg.Offer)
-	offer.Features = slices.DeleteFunc(slices.Concat(features, offer.Features, a.users.features()),
-		func(f string) bool { return (f == featureExec || f == featureSSH) && !a.cfg.AllowExec })
+	offer.Features = slices.Concat(features, offer.Features, a.users.features())
+	if !a.cfg.AllowExec {
+		needsExec := func(f string) bool { return f == featureExec || f == featureSSH }
+		offer.Features = slices.DeleteFunc(offer.Features, needsExec)
+	}
 	if a.groups != nil {
 		offer.Features = append(offer.Features, featureLimits)
 	}

@@ -14,6 +14,13 @@ import (
 	"muster/transport/client"
 )
 
+// A host is unwell, or set aside, while it cannot start ranks. Its programs go on, but it gets no
+// new ones. Three events set it aside: a start that fails through its fault (fault.go), a failed
+// probe of its directories, and a failed periodic check (check.go).
+//
+// It returns by itself once no start has failed for leastAside, and the check and the probes pass.
+// To return it also needs a free port, a keeper, and room for an upload that has just failed.
+
 const (
 	// probeInterval is how often a host that is well tests its directories, so that it is mostly set
 	// aside before a job meets the fault. One that is set aside does so after each recoveryInterval.
@@ -38,7 +45,8 @@ type fitness struct {
 func (f *fitness) failed(of machine.Generation) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.last = time.Now(); !slices.Contains(f.refused, of) {
+	f.last = time.Now()
+	if !slices.Contains(f.refused, of) {
 		f.refused = append(f.refused, of)
 	}
 }
@@ -158,7 +166,8 @@ func (a *Agent) probe() error {
 			return fmt.Errorf("its --log-dir: %w", err)
 		}
 	}
-	if a.cfg.User != nil || a.users.accounts.IsUsed() && os.Geteuid() == 0 {
+	hasOtherUsers := a.cfg.User != nil || (a.users.accounts.IsUsed() && os.Geteuid() == 0)
+	if hasOtherUsers { // the directories of their runs are temporary ones
 		if err := a.fitness.probe(os.TempDir(), probeTempDir); err != nil {
 			return fmt.Errorf("its temporary directory: %w", err)
 		}

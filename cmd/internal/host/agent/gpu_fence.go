@@ -34,6 +34,9 @@ import (
 //	the cluster reports a GPU as free      they lose it; see followFence
 //	the agent starts again                 it derives their lists from the stored orders
 //
+// For example, world A has GPUs 0 to 3 in two places, and loses the place with 2 and 3. Its
+// remaining ranks can open those until world B starts on them, or followFence finds them free.
+//
 // Commands beside a rank share its group, and a parked process has one that is treated alike. An
 // older leader lists only the GPUs of one place, so each place then keeps a fence of its own.
 //
@@ -85,7 +88,8 @@ func (a *Agent) openFence() error {
 	}
 	a.fence = &gpuFence{nodes: map[string]string{}, uuid: a.gpus.UUID, log: a.log}
 	if err := a.buildFence(); err != nil {
-		if a.fence.broken = fmt.Errorf("cannot fence the GPUs (--fence-gpus): %w", err); len(a.adopted) == 0 {
+		a.fence.broken = fmt.Errorf("cannot fence the GPUs (--fence-gpus): %w", err)
+		if len(a.adopted) == 0 {
 			a.closeGroups()
 			a.gpus.Close()
 			return a.fence.broken
@@ -107,7 +111,8 @@ func (a *Agent) buildFence() (err error) {
 	if a.groups == nil {
 		return errors.New(a.noLimits)
 	}
-	all, devices := gpu.Nodes(), a.cfg.Offer.GetDevices()
+	all := gpu.Nodes()
+	devices := a.cfg.Offer.GetDevices()
 	for _, device := range devices {
 		node, ok := a.gpus.Node(device)
 		switch {
@@ -168,16 +173,20 @@ func (f *gpuFence) enclose(g *keeper.Group, number uint64, order *musterv1.Spawn
 func (f *gpuFence) add(g *keeper.Group, number uint64, order *musterv1.SpawnOrder) *enclosure {
 	f.enclosures = slices.DeleteFunc(f.enclosures, func(e *enclosure) bool { return e.group.Pids == g.Pids })
 	added := &enclosure{group: g, order: order, open: listedDevices(order), asOf: number}
-	for _, other := range f.enclosures { // a postponed start and a parked process have old orders
+	// A postponed start and a parked process have old orders, so their world may have a later list.
+	for _, other := range f.enclosures {
 		if other.asOf >= added.asOf && added.belongsTo(other) {
 			added.open, added.asOf = other.open, other.asOf
 		}
 	}
+	// The new group loses the GPUs that other worlds have got since then, except those of its rank.
 	for _, other := range f.enclosures {
 		if other.asOf > added.asOf && !isSameWorld(other.order, order) {
-			added.open = without(added.open, without(other.open, order.GetDevices()))
+			taken := without(other.open, order.GetDevices())
+			added.open = without(added.open, taken)
 		}
 	}
+	// Groups with earlier lists follow the new one.
 	for _, other := range f.enclosures {
 		switch {
 		case other.asOf >= added.asOf:
@@ -251,14 +260,16 @@ func (a *Agent) followFence(ctx context.Context) {
 		}
 		doubtful, newest := f.doubtful(a.all())
 		if !slices.Equal(doubtful, before) {
-			before, wait = doubtful, firstFenceCheck
+			before = doubtful
+			wait = firstFenceCheck
 		}
 		if len(doubtful) == 0 || time.Since(checked) < wait {
 			continue
 		}
 		if used, err := a.usedDevices(ctx); err == nil {
 			f.closeUnused(used, newest)
-			wait, checked = min(2*wait, lastFenceCheck), time.Now()
+			wait = min(2*wait, lastFenceCheck)
+			checked = time.Now()
 		}
 	}
 }
@@ -271,13 +282,16 @@ func (f *gpuFence) doubtful(runs []*run) (doubtful []*enclosure, newest uint64) 
 	f.enclosures = slices.DeleteFunc(f.enclosures, func(e *enclosure) bool { return !cgroup.Exists(e.group) })
 	for _, e := range f.enclosures {
 		newest = max(newest, e.asOf)
-		idle, worldRuns := e.open, false
+		idle := e.open
+		worldRuns := false
 		for _, one := range runs {
 			if isSameWorld(one.rank.Order, e.order) {
-				idle, worldRuns = without(idle, one.rank.Order.GetDevices()), true
+				idle = without(idle, one.rank.Order.GetDevices())
+				worldRuns = true
 			}
 		}
-		if !e.applied || worldRuns && len(idle) > 0 {
+		mayHaveLostGPUs := worldRuns && len(idle) > 0
+		if !e.applied || mayHaveLostGPUs {
 			doubtful = append(doubtful, e)
 		}
 	}
@@ -340,7 +354,8 @@ func (f *gpuFence) renumber(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
 	inside.OnlyDevices = true
 	inside.Devices = numbersWithin(listedDevices(order), order.GetDevices())
 	ofPlace := max(len(order.GetDevices()), int(order.GetExec().GetDevicesPerProc()*order.GetLocalWorldSize()))
-	if isShared := len(listedDevices(order)) > ofPlace; !isShared {
+	isShared := len(listedDevices(order)) > ofPlace
+	if !isShared {
 		return inside
 	}
 	var uuids []string

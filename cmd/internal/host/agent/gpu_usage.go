@@ -9,7 +9,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// maxUnwatched is the longest pause of the agent through which GPUs stay idle.
+// maxUnwatched is the longest gap between two updates. After a longer one the idle time begins
+// anew, since the GPUs may have worked meanwhile.
 const maxUnwatched = 30 * time.Second
 
 // gpuWatch follows the GPUs of one run.
@@ -34,7 +35,9 @@ func (a *Agent) watchGPUs(runs []*run) (changed bool) {
 // ownDevices returns the GPUs that are meant for a rank. The ranks of a place see all its GPUs, and
 // select theirs by LOCAL_RANK. If the GPUs cannot be divided evenly, all of them count.
 func ownDevices(order *musterv1.SpawnOrder) []string {
-	devices, rank, ranks := order.GetDevices(), int(order.GetLocalRank()), int(order.GetLocalWorldSize())
+	devices := order.GetDevices()
+	rank := int(order.GetLocalRank())
+	ranks := int(order.GetLocalWorldSize())
 	seesOnlyOwn := order.GetExec().GetDevicesPerProc() > 0
 	if seesOnlyOwn || rank >= ranks || len(devices)%ranks != 0 {
 		return devices
@@ -47,9 +50,11 @@ func ownDevices(order *musterv1.SpawnOrder) []string {
 // ones.
 func (w *gpuWatch) update(now time.Time, devices []string, sampleOf func(device string) (gpu.Sample, bool)) {
 	if now.Sub(w.updated) > maxUnwatched {
-		w.from, w.idleSince = now, time.Time{}
+		w.from = now
+		w.idleSince = time.Time{}
 	}
-	w.updated, w.usage = now, nil
+	w.updated = now
+	w.usage = nil
 	if len(devices) == 0 {
 		return
 	}
@@ -60,12 +65,15 @@ func (w *gpuWatch) update(now time.Time, devices []string, sampleOf func(device 
 			w.idleSince = time.Time{}
 			return
 		}
-		sum.At, sum.Busy = s.At, sumKnown(sum.Busy, min(s.Busy, 100))
-		sum.MemoryUsed, sum.MemoryTotal = sumKnown(sum.MemoryUsed, s.MemoryUsed), sumKnown(sum.MemoryTotal, s.MemoryTotal)
+		sum.At = s.At
+		sum.Busy = sumKnown(sum.Busy, min(s.Busy, 100))
+		sum.MemoryUsed = sumKnown(sum.MemoryUsed, s.MemoryUsed)
+		sum.MemoryTotal = sumKnown(sum.MemoryTotal, s.MemoryTotal)
 	}
 	w.usage = &musterv1.GPUUsage{}
 	if min(sum.MemoryUsed, sum.MemoryTotal) >= 0 {
-		w.usage.MemoryBytes, w.usage.TotalMemoryBytes = uint64(sum.MemoryUsed), uint64(sum.MemoryTotal)
+		w.usage.MemoryBytes = uint64(sum.MemoryUsed)
+		w.usage.TotalMemoryBytes = uint64(sum.MemoryTotal)
 	}
 	if n := int64(len(devices)); sum.Busy >= 0 {
 		w.usage.BusyPercent = new(uint32((sum.Busy + n - 1) / n)) // rounded up, so that only idle GPUs show 0

@@ -27,14 +27,21 @@ func (a *Agent) openGPUs(hasRanks bool) (err error) {
 		return nil
 	}
 	cfg := gpu.Config{
-		Options: a.cfg.GPUs, Devices: a.cfg.Offer.GetDevices(), Boot: state.Machine().Boot(),
-		Check: a.checkHost, Held: a.heldDevices, Processes: a.rankProcesses, Logger: a.log, Wait: inventoryWait,
+		Options:   a.cfg.GPUs,
+		Devices:   a.cfg.Offer.GetDevices(),
+		Boot:      state.Machine().Boot(),
+		Check:     a.checkHost,
+		Held:      a.heldDevices,
+		Processes: a.rankProcesses,
+		Logger:    a.log,
+		Wait:      inventoryWait,
 	}
 	if hasRanks || !a.cfg.isResumable() {
 		cfg.Wait = shortInventoryWait
 	}
 	if a.cfg.isResumable() {
-		cfg.Stored, cfg.Store = state.GPUs(), state.KeepGPUs
+		cfg.Stored = state.GPUs()
+		cfg.Store = state.KeepGPUs
 		cfg.Verdicts = a.gpuVerdicts
 	}
 	a.gpus, err = gpu.Open(cfg)

@@ -84,7 +84,8 @@ func (a *Agent) containerRequest(
 	if u == nil && a.cfg.isResumable() {
 		r.Needed = append(r.Needed, filepath.Dir(a.cfg.State.RankDir(0)))
 	}
-	r.Usual = []string{r.Home, rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u)), a.uploads.FilesOf(order, u)}
+	workingDir := rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u))
+	r.Usual = []string{r.Home, workingDir, a.uploads.FilesOf(order, u)}
 	r.Usual = append(r.Usual, ownDirsOfBatch(order.GetExec())...)
 	for _, v := range order.GetExec().GetVariables() {
 		if v.GetKey() == "HOME" || v.GetKey() == "TMPDIR" {

@@ -29,9 +29,14 @@ const (
 // holderLimits suffice for the hooks of a driver.
 var holderLimits = cgroup.Limits{MemoryBytes: 256 << 20, Processes: 256}
 
-// openImages follows openFence.
+// openImages opens the store of images. It must follow openFence, since holders get a fence.
 func (a *Agent) openImages() {
-	host := images.Host{Keep: a.cfg.Keep, NewGroup: a.newHolderGroup, ResumeGroup: a.resumeHolderGroup, AwaitRuns: a.awaitRuns}
+	host := images.Host{
+		Keep:        a.cfg.Keep,
+		NewGroup:    a.newHolderGroup,
+		ResumeGroup: a.resumeHolderGroup,
+		AwaitRuns:   a.awaitRuns,
+	}
 	if a.cfg.User != nil {
 		host.User = &a.cfg.User.Credential
 	}
@@ -130,7 +135,8 @@ func (a *Agent) endIdleContainers(ctx context.Context) {
 			isPlaced := slices.ContainsFunc(places, func(p *musterv1.HostedPlace) bool { return p.GetWorld() == w.World })
 			isOfSuccessor := func(one *run) bool { return one.of.World == w.World && one.of.Number > w.Number }
 			hasSuccessor := slices.ContainsFunc(a.all(), isOfSuccessor)
-			if (err == nil && !isPlaced) || hasSuccessor {
+			hasLeft := err == nil && !isPlaced
+			if hasLeft || hasSuccessor {
 				a.images.EndUnasked(w, asked)
 			}
 		}

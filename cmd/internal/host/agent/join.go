@@ -18,6 +18,8 @@ const (
 	// Pauses between attempts to join.
 	firstPause   = time.Second
 	longestPause = 5 * time.Second
+	// joinTimeout bounds one attempt.
+	joinTimeout = 10 * time.Second
 	// nameTimeout is how long an agent waits for the name of a host that another agent still holds.
 	// The cluster frees it two seconds after the session of that agent has ended.
 	nameTimeout = 5 * time.Second
@@ -31,7 +33,7 @@ const (
 // agent that is stopped while its own servers are away ends them, as it would after its join.
 func (a *Agent) join(ctx context.Context, hurry <-chan struct{}) (*client.Member, error) {
 	last := a.cfg.State.LastJoin()
-	m, refused, err := a.enter(ctx, last)
+	m, refused, err := a.retryJoin(ctx, last)
 	if err == nil {
 		return m, nil
 	}
@@ -69,9 +71,9 @@ func (a *Agent) hasKeepers() bool {
 	return false
 }
 
-// enter sends joins, without end while no server answers. refused reports whether servers have
-// refused one of them.
-func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Member, refused bool, err error) {
+// retryJoin sends joins until one succeeds or fails for good. It has no deadline while no server
+// answers. refused reports whether servers have refused one of them.
+func (a *Agent) retryJoin(ctx context.Context, last statedir.LastJoin) (m *client.Member, refused bool, err error) {
 	cfg := a.memberConfig(last)
 	began := time.Now()
 	lastLogged := ""
@@ -80,7 +82,7 @@ func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Me
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		a.refreshAddress()
 		cfg.Address = "tcp:" + a.cfg.Advertise
-		joining, cancel := context.WithTimeout(ctx, 10*time.Second)
+		joining, cancel := context.WithTimeout(ctx, joinTimeout)
 		m, err = a.cfg.Client.Join(joining, cfg)
 		cancel()
 		nameInUse := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_ALREADY_EXISTS
@@ -124,12 +126,19 @@ func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Me
 // memberConfig describes this host for a join, except for its address.
 func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 	return client.MemberConfig{
-		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
-		Keepers: func() int { return len(a.all()) + a.machine.Keepers().Ready() },
-		Host:    cautious{a}, Offer: a.offer(),
-		Resumed:  append([]*musterv1.Order{}, a.orders...),
-		OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
-		Fetch: a.fetch, Usage: a.currentUsage,
+		Key:        a.cfg.State.Key(),
+		Machine:    a.cfg.Name,
+		Labels:     a.cfg.Labels,
+		TakeOver:   a.cfg.TakeOver,
+		Keepers:    func() int { return len(a.all()) + a.machine.Keepers().Ready() },
+		Host:       cautious{a},
+		Offer:      a.offer(),
+		Resumed:    append([]*musterv1.Order{}, a.orders...),
+		OnRejoin:   a.noteRejoin,
+		Check:      a.checkRank,
+		NeedsCheck: a.needsCheck,
+		Fetch:      a.fetch,
+		Usage:      a.currentUsage,
 		// Only a copy of the state directory must not take its host along to a new name.
 		Rename: a.cfg.State.IsOriginal(last) || a.hasKeepers(),
 	}
@@ -177,7 +186,8 @@ func isTaken(err error) bool {
 // cluster has rules of version 1, or the credential is bound to that name.
 func cannotRename(err error) bool {
 	reason := client.RefusalOf(err).GetReason()
-	return reason == musterv1.Reason_REASON_UNSUPPORTED || reason == musterv1.Reason_REASON_NOT_ALLOWED && !isTaken(err)
+	isBoundToName := reason == musterv1.Reason_REASON_NOT_ALLOWED && !isTaken(err)
+	return reason == musterv1.Reason_REASON_UNSUPPORTED || isBoundToName
 }
 
 // isRefusal reports whether servers have refused a join for another reason than an election.
@@ -186,12 +196,15 @@ func isRefusal(err error) bool {
 		musterv1.Reason_REASON_UNSPECIFIED, musterv1.Reason_REASON_NO_LEADER, musterv1.Reason_REASON_NOT_LEADER,
 		musterv1.Reason_REASON_NOT_SERVING, musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_STALE,
 	}
-	return client.Unrecognized(err) || !client.OutcomeUnknown(err) && !slices.Contains(passing, client.RefusalOf(err).GetReason())
+	if client.Unrecognized(err) {
+		return true
+	}
+	return !client.OutcomeUnknown(err) && !slices.Contains(passing, client.RefusalOf(err).GetReason())
 }
 
-func (a *Agent) joined(p *musterv1.ProcRef) {
+func (a *Agent) noteRejoin(p *musterv1.ProcRef) {
 	a.mu.Lock()
-	a.again = true
+	a.hasRejoined = true
 	a.mu.Unlock()
 	a.log.Info("joined again", "incarnation", p.GetIncarnation())
 }
@@ -224,7 +237,7 @@ func (a *Agent) awaitSurplus(ctx context.Context, m *client.Member, surplus chan
 		if a.ordered.Load() {
 			return
 		}
-		if is, _ := a.isSurplus(ctx, m); is { // the next read may succeed
+		if isSurplus, _ := a.isSurplus(ctx, m); isSurplus { // after an error, the next query may succeed
 			close(surplus)
 			return
 		}

@@ -105,16 +105,23 @@ func nodeConfig(s *rankStart) batchnode.Config {
 	a, spec, order, progress := s.agent, &s.spec, s.order, s.progress
 	const milli, megabyte = 1000, 1 << 20
 	room := slurm.Share{
-		CPUs: max(int(order.GetResources().GetMilliCpus()/milli), 1), GPUs: len(order.GetDevices()),
+		CPUs:   max(int(order.GetResources().GetMilliCpus()/milli), 1),
+		GPUs:   len(order.GetDevices()),
 		Memory: int(order.GetResources().GetMemoryBytes() / megabyte),
 	}
 	cfg := batchnode.Config{
-		JobID: strconv.FormatUint(order.GetGeneration(), 10), Attempt: int(max(order.GetAttempt(), 1)),
-		Rank: int(order.GetProc().GetRank()), Nodes: int(order.GetWorldSize()),
-		Own:  batchnode.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
-		Head: net.JoinHostPort(order.GetMasterAddress(), fmt.Sprint(order.GetMasterPort())), Key: order.GetAttemptKey(),
-		Dir: filepath.Dir(progress), Inbox: inboxOf(progress), StopSignal: spec.StopSignal, Grace: spec.Grace,
-		Container: s.container,
+		JobID:      strconv.FormatUint(order.GetGeneration(), 10),
+		Attempt:    int(max(order.GetAttempt(), 1)),
+		Rank:       int(order.GetProc().GetRank()),
+		Nodes:      int(order.GetWorldSize()),
+		Own:        batchnode.Node{Name: a.cfg.Name, Address: a.cfg.Advertise, Room: room},
+		Head:       net.JoinHostPort(order.GetMasterAddress(), fmt.Sprint(order.GetMasterPort())),
+		Key:        order.GetAttemptKey(),
+		Dir:        filepath.Dir(progress),
+		Inbox:      inboxOf(progress),
+		StopSignal: spec.StopSignal,
+		Grace:      spec.Grace,
+		Container:  s.container,
 	}
 	if replica := order.GetReplica(); replica.GetIsTask() {
 		cfg.ArrayJobID, cfg.ArrayTaskID = fmt.Sprint(replica.Generation), fmt.Sprint(replica.Number)

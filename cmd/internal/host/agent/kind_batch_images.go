@@ -13,13 +13,19 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A step of a batch job may have its own image. Its node then calls the agent for a container (see
+// kind_batch_server.go). The node reads the agent's address from a file, which each new agent
+// replaces.
+
 // describeImages adds to the Config of a node what it needs for containers.
 func (a *Agent) describeImages(cfg *batchnode.Config, order *musterv1.SpawnOrder, progress string) error {
 	exec := order.GetExec()
 	if !a.servesNodes() || a.images.Lack() != nil {
 		return nil
 	}
-	cfg.Own.RunsImages, cfg.AgentFile, cfg.Image = true, agentFileOf(progress), exec.Image
+	cfg.Own.RunsImages = true
+	cfg.AgentFile = agentFileOf(progress)
+	cfg.Image = exec.Image
 	for _, v := range exec.Variables {
 		cfg.Explicit = append(cfg.Explicit, v.GetKey())
 	}

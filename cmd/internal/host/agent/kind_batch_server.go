@@ -33,14 +33,16 @@ const (
 	// maxNodeCalls leaves room for the other requests. A node repeats a call that gets no reply.
 	maxNodeCalls = maxStepContainers + 16
 	// These bound one request.
-	maxNodeRequestBytes, maxStepMounts, maxStepText = 128 << 10, 64, 4096
+	maxNodeRequestBytes = 128 << 10
+	maxStepMounts       = 64
+	maxStepText         = 4096
 )
 
 // nodeServer answers the nodes of an agent.
 type nodeServer struct {
-	agent *Agent
-	// calls counts the connections of each run, and starts those that wait for a container.
-	calls, starts runCounter
+	agent  *Agent
+	calls  runCounter // the open connections of each run
+	starts runCounter // those that wait for a container
 }
 
 type runCounter struct {
@@ -153,7 +155,8 @@ func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
 	}
 }
 
-// handle gives each run its own names, so a request never reaches the container of the job.
+// handle performs a request. It prefixes the name of the container with the number of the run, so
+// a request never reaches the container of the job.
 func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.AgentRequest) (none container.Info, _ error) {
 	a := s.agent
 	prefix := fmt.Sprintf("%d-", one.rank.Number)

@@ -40,7 +40,9 @@ var singleRankVariables = []string{
 var sleepScript = func() string {
 	script := "trap ''"
 	for s := syscall.Signal(1); s <= 64; s++ {
-		if s != syscall.SIGTERM && s != syscall.SIGKILL && s != syscall.SIGSTOP && (s < 32 || s > 34) { // the C library has these
+		isOfLibc := s >= 32 && s <= 34
+		canBeIgnored := s != syscall.SIGKILL && s != syscall.SIGSTOP && !isOfLibc
+		if canBeIgnored && s != syscall.SIGTERM {
 			script += fmt.Sprint(" ", int(s))
 		}
 	}
@@ -60,7 +62,8 @@ func (mpirunKind) room(order *musterv1.SpawnOrder) *musterv1.Resources {
 	ranks := uint64(order.GetLocalWorldSize())
 	const maxProcesses = 1 << 22 // of Linux
 	return &musterv1.Resources{
-		MilliCpus: uint32(min(ranks*uint64(r.GetMilliCpus()), math.MaxUint32)), MemoryBytes: ranks * r.GetMemoryBytes(),
+		MilliCpus:    uint32(min(ranks*uint64(r.GetMilliCpus()), math.MaxUint32)),
+		MemoryBytes:  ranks * r.GetMemoryBytes(),
 		MaxProcesses: uint32(min(ranks*uint64(r.GetMaxProcesses()), maxProcesses)),
 	}
 }
@@ -161,7 +164,9 @@ func (a *Agent) asDelivery(one *run, spec keeper.Spec, order *musterv1.ExecSpawn
 		return nil, err
 	}
 	delivery := proto.CloneOf(order)
-	delivery.Command, delivery.Terminal, delivery.NoInput = nil, nil, true
+	delivery.Command = nil
+	delivery.Terminal = nil
+	delivery.NoInput = true
 	for _, word := range []string{muster, "mpirun", "deliver", filepath.Dir(one.progress.path), order.GetLaunch()} {
 		delivery.Command = append(delivery.Command, []byte(word))
 	}

@@ -20,8 +20,8 @@ import (
 // and gives its rank and devices away. So the agent stops the leftovers of its host, and starts
 // nothing until they have ended. It cannot do so before the join, which the cluster may refuse.
 //
-// Some programs only may be of this host, such as those below keepers of the release 72d4c91. The
-// agent never stops these. A rank that needs what they have waits until their --keep has passed.
+// The host of some programs is uncertain, as below keepers of the release 72d4c91. The agent never
+// stops these. A run that needs their rank or their devices waits until their --keep has passed.
 
 // leftoverInterval is how often a rank that waits checks the leftovers.
 const leftoverInterval = 100 * time.Millisecond
@@ -38,8 +38,12 @@ type programInfo struct {
 
 func newProgramInfo(host string, order *musterv1.SpawnOrder) programInfo {
 	return programInfo{
-		Cluster: order.GetClusterId(), Host: host, World: order.GetProc().GetWorld(), Rank: order.GetProc().GetRank(),
-		Devices: order.GetDevices(), Owner: order.GetOwner(),
+		Cluster: order.GetClusterId(),
+		Host:    host,
+		World:   order.GetProc().GetWorld(),
+		Rank:    order.GetProc().GetRank(),
+		Devices: order.GetDevices(),
+		Owner:   order.GetOwner(),
 	}
 }
 
@@ -60,7 +64,8 @@ type leftover struct {
 // agent's directory.
 func newLeftover(m machine.Machine, stray machine.Stray, own string) leftover {
 	found := stray.Describe()
-	l := leftover{Stray: stray, wasHere: found.RemovedDir != "" && statedir.PathOf(found.RemovedDir) == own}
+	wasHere := found.RemovedDir != "" && statedir.PathOf(found.RemovedDir) == own
+	l := leftover{Stray: stray, wasHere: wasHere}
 	hasInfo := json.Unmarshal([]byte(found.Claim), &l.programInfo) == nil
 	if found.Dir == "" {
 		return l
@@ -82,11 +87,14 @@ func (l leftover) isOf(cluster, host string) bool {
 // mayCollide reports whether the program may belong to the host of a rank, and may have that rank
 // or one of its devices.
 func (l leftover) mayCollide(rank programInfo) bool {
-	if !l.wasHere && (l.Host != "" || l.Cluster == "" || l.Cluster != rank.Cluster) {
+	isOfUnnamedHost := l.Host == "" && l.Cluster != "" && l.Cluster == rank.Cluster
+	if !l.wasHere && !isOfUnnamedHost {
 		return false
 	}
-	return l.World == "" || l.World == rank.World && l.Rank == rank.Rank ||
-		slices.ContainsFunc(l.Devices, func(d string) bool { return slices.Contains(rank.Devices, d) })
+	isUnknown := l.World == ""
+	isSameRank := l.World == rank.World && l.Rank == rank.Rank
+	sharesDevice := slices.ContainsFunc(l.Devices, func(d string) bool { return slices.Contains(rank.Devices, d) })
+	return isUnknown || isSameRank || sharesDevice
 }
 
 // leftovers are the programs of other agents of this user at the time of the join.
@@ -98,31 +106,31 @@ type leftovers struct {
 	waiting map[uint64]bool // ranks that wait for some, by spawn order
 }
 
-// others returns the leftovers. The first call follows the join, and precedes the first start.
-func (a *Agent) others() []leftover {
-	a.earlier.search.Do(func() {
+// findLeftovers searches only once. The first call follows the join, and precedes the first start.
+func (a *Agent) findLeftovers() []leftover {
+	a.leftovers.search.Do(func() {
 		if !a.cfg.isResumable() {
 			return
 		}
 		m := a.machine
 		own := m.RealPath(a.cfg.State.Path())
 		for _, found := range m.Find(slices.Collect(maps.Values(a.adopted))) {
-			a.earlier.found = append(a.earlier.found, newLeftover(m, found, own))
+			a.leftovers.found = append(a.leftovers.found, newLeftover(m, found, own))
 		}
 	})
-	return a.earlier.found
+	return a.leftovers.found
 }
 
 // endLeftovers stops the leftovers of this host.
 func (a *Agent) endLeftovers(ctx context.Context) {
-	if !slices.ContainsFunc(a.others(), func(l leftover) bool { return l.Host == a.cfg.Name }) {
+	if !slices.ContainsFunc(a.findLeftovers(), func(l leftover) bool { return l.Host == a.cfg.Name }) {
 		return
 	}
 	status, err := a.cfg.Client.Cluster().Status(ctx, &musterv1.StatusRequest{})
 	if err != nil {
 		return // the first order names the cluster, too
 	}
-	for _, l := range a.others() {
+	for _, l := range a.findLeftovers() {
 		if l.isOf(status.GetClusterId(), a.cfg.Name) && l.Running() {
 			a.log.Warn("an earlier agent of this host has left a program that the state directory lacks; no rank starts until it has ended",
 				"world", l.World, "rank", l.Rank, "keeper", l.Describe().Pid)
@@ -132,16 +140,19 @@ func (a *Agent) endLeftovers(ctx context.Context) {
 }
 
 // inTheWay returns the leftovers that must end before a rank starts. A doubtful one counts only if
-// it is about to end. Otherwise its agent is at work, and so is another host.
+// it is about to end. If it has an agent, it belongs to another host, except with Config.TakeOver.
 func (a *Agent) inTheWay(rank programInfo) []leftover {
-	return slices.DeleteFunc(slices.Clone(a.others()), func(l leftover) bool {
-		counts := l.isOf(rank.Cluster, rank.Host) || l.mayCollide(rank) && (a.cfg.TakeOver || !l.HasAgent())
+	return slices.DeleteFunc(slices.Clone(a.findLeftovers()), func(l leftover) bool {
+		if l.isOf(rank.Cluster, rank.Host) {
+			return !l.Running()
+		}
+		counts := l.mayCollide(rank) && (a.cfg.TakeOver || !l.HasAgent())
 		return !counts || !l.Running()
 	})
 }
 
-// cautious is the client.HostHandler of an agent. It holds ranks back that leftovers are in the way
-// of, without delaying other orders.
+// cautious is the client.HostHandler of an agent. It delays a rank while leftovers are in its way,
+// without delaying other orders.
 type cautious struct{ *Agent }
 
 // Spawn starts a rank, or returns it to the client when the leftovers have ended.
@@ -161,19 +172,19 @@ func (a cautious) Spawn(rank *client.Rank) {
 		}
 		a.logOf(rank).Warn("rank waits for a program of an earlier agent", "keeper", l.Describe().Pid, "ends", ends)
 	}
-	a.earlier.setWaiting(rank.Number, true)
+	a.leftovers.setWaiting(rank.Number, true)
 	go func() {
-		for a.earlier.isWaiting(rank.Number) && len(a.inTheWay(wanted)) > 0 {
+		for a.leftovers.isWaiting(rank.Number) && len(a.inTheWay(wanted)) > 0 {
 			time.Sleep(leftoverInterval)
 		}
-		a.earlier.setWaiting(rank.Number, false)
+		a.leftovers.setWaiting(rank.Number, false)
 		rank.Postpone() // the cluster may no longer want it
 	}()
 }
 
 // StopRank also ends the wait of a rank.
 func (a cautious) StopRank(rank *client.Rank, timeout time.Duration, reason string) {
-	a.earlier.setWaiting(rank.Number, false)
+	a.leftovers.setWaiting(rank.Number, false)
 	a.Agent.StopRank(rank, timeout, reason)
 }
 
@@ -183,7 +194,8 @@ func (l *leftovers) setWaiting(order uint64, waits bool) {
 	if l.waiting == nil {
 		l.waiting = map[uint64]bool{}
 	}
-	if delete(l.waiting, order); waits {
+	delete(l.waiting, order)
+	if waits {
 		l.waiting[order] = true
 	}
 }

@@ -34,33 +34,45 @@ func (a *Agent) openGroups() {
 	c := a.cfg.Confinement
 	a.noLimits = cmp.Or(c.Why, "its agent uses no control groups")
 	if c.Enabled {
-		id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
-		cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs}
-		if a.cfg.isInPool() {
-			slots := a.cfg.Offer.GetSlots() // all of a large allowance would make each reserve too small
-			cfg.Slots, cfg.Runs = slots+min(a.cfg.Allowance, slots), func() int { return len(a.all()) }
-		}
 		var err error
-		if a.groups, err = cgroup.Open(cfg); err != nil {
+		a.groups, err = cgroup.Open(a.groupsConfig())
+		if err != nil {
 			a.noLimits = err.Error()
 			a.log.Info("memory and processors are only counted, and ranks have no limits", "reason", err)
 		}
 	}
 	if a.groups != nil {
 		a.noLimits = ""
-		var err error
-		runs := map[uint64]cgroup.Limits{}
-		for _, order := range a.orders {
-			runs[order.GetId()] = limitsOf(order.GetSpawn())
-			if program, ok := a.adopted[order.GetId()]; ok {
-				err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()]))
-			}
-		}
-		if err := errors.Join(err, a.groups.Resume(runs)); err != nil {
+		if err := a.resumeGroups(); err != nil {
 			a.log.Warn("the ranks of the earlier agent may have lost their limits", "error", err)
 		}
 	}
 	a.usage.Store(&musterv1.HostUsage{NoLimits: a.noLimits})
+}
+
+func (a *Agent) groupsConfig() cgroup.Config {
+	c := a.cfg.Confinement
+	// The path counts too, since a copy of the state directory belongs to another agent.
+	id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key()))
+	cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs}
+	if a.cfg.isInPool() {
+		slots := a.cfg.Offer.GetSlots()
+		cfg.Slots = slots + min(a.cfg.Allowance, slots) // all of a large allowance would make each reserve too small
+		cfg.Runs = func() int { return len(a.all()) }
+	}
+	return cfg
+}
+
+// resumeGroups takes over the control groups of the earlier agent's runs.
+func (a *Agent) resumeGroups() (err error) {
+	runs := map[uint64]cgroup.Limits{}
+	for _, order := range a.orders {
+		runs[order.GetId()] = limitsOf(order.GetSpawn())
+		if program, ok := a.adopted[order.GetId()]; ok {
+			err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()]))
+		}
+	}
+	return errors.Join(err, a.groups.Resume(runs))
 }
 
 func (a *Agent) closeGroups() {
@@ -71,7 +83,11 @@ func (a *Agent) closeGroups() {
 
 func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
 	r := kindOf(order).room(order)
-	return cgroup.Limits{MilliCPUs: r.GetMilliCpus(), MemoryBytes: r.GetMemoryBytes(), Processes: r.GetMaxProcesses()}
+	return cgroup.Limits{
+		MilliCPUs:   r.GetMilliCpus(),
+		MemoryBytes: r.GetMemoryBytes(),
+		Processes:   r.GetMaxProcesses(),
+	}
 }
 
 // createGroup gives a run that starts cold its control group and its fence. The keeper removes the

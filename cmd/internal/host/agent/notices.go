@@ -41,7 +41,8 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 func (a *Agent) warn(one *run, notice client.Notice) {
 	one.warned = notice.Warning
 	if dir := a.cfg.State.RankDir(one.rank.Number); dir != "" {
-		path, number := filepath.Join(dir, warnedFile), strconv.FormatUint(notice.Warning, 10)
+		path := filepath.Join(dir, warnedFile)
+		number := strconv.FormatUint(notice.Warning, 10)
 		if stored, _ := a.machine.ReadFile(path); string(stored) == number {
 			return
 		}

@@ -93,8 +93,9 @@ func (a *Agent) Resume(rank *client.Rank) (found bool) {
 	return true
 }
 
-// StopRank asks a program to exit. Systems such as Slurm reserve the hosts of a job, and signal all
-// processes on all of them. Then the order may arrive before the signal.
+// StopRank asks a program to exit. A reserved host may run under a system such as Slurm, which
+// signals all processes of a job on all its hosts. The order may arrive before that signal, so such
+// a host calls Stop instead of StopNow: see keeper.Program.
 func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string) {
 	one := a.run(rank.Number)
 	if one == nil {

@@ -79,9 +79,10 @@ func (a *Agent) startTails(ctx context.Context, m *client.Member) {
 // laterRuns counts the runs of a rank that the earlier agent has started after this one.
 func (a *Agent) laterRuns(rank *client.Rank) (n uint32) {
 	for _, later := range a.orders {
-		s, o := later.GetSpawn(), rank.Order
-		if later.GetId() > rank.Number && a.adopted[later.GetId()] != nil &&
-			s.GetGeneration() == o.GetGeneration() && s.GetProc().GetRank() == o.GetProc().GetRank() {
+		spawn := later.GetSpawn()
+		isSameGeneration := spawn.GetGeneration() == rank.Order.GetGeneration()
+		isSameRank := isSameGeneration && spawn.GetProc().GetRank() == rank.Order.GetProc().GetRank()
+		if isSameRank && later.GetId() > rank.Number && a.adopted[later.GetId()] != nil {
 			n++
 		}
 	}

@@ -14,6 +14,23 @@ import (
 	"muster/transport/client"
 )
 
+// A program writes its step and its phase to a file, which the monitor polls. A run has stalled
+// when it has been silent for its limit. The first line that applies gives that limit:
+//
+//	the host cannot store reports        none; see progress_probe.go, also for the time afterwards
+//	the file is unreadable               none
+//	only collectives are signs of life   see collectives.go
+//	the hang policy names the phase      that of the phase
+//	the phase is phaseStart              none
+//	the policy has a fixed time          that time
+//	the policy is automatic (negative)   autoLimit of the slowest step; none until one was measured
+//
+// For example, with an automatic policy a slowest step of 2 s gives 30 s, and one of 20 s gives
+// 100 s. A run has no limit without a policy, or while its kind owes no progress.
+//
+// Ranks wait for each other, so one that hangs silences all. The agent reports only one run of each
+// world, the origin: see stall.go.
+
 const (
 	// pollInterval is how often the agent reads the progress of programs, and idlePollInterval while
 	// none reports any.
@@ -25,9 +42,9 @@ const (
 	// stepWindow is the least time over which the time of a step is measured. It is much longer than
 	// pollInterval, which is the error.
 	stepWindow = 5 * time.Second
-	// leastAuto is the least time without progress after which a rank counts as stalled if its world
-	// sets none.
-	leastAuto = 30 * time.Second
+	// An automatic limit is autoFactor times the slowest step, and at least leastAuto.
+	autoFactor = 5
+	leastAuto  = 30 * time.Second
 	// phaseStart is the phase of a program until it reports something.
 	phaseStart = "start"
 )
@@ -45,8 +62,8 @@ type progress struct {
 	began   time.Time // when the agent started or adopted the program
 	wrote   bool      // the file has had a text
 	stepped bool      // the program has reported a step
-	overdue bool      // it has not, for longer than a step may take
-	ended   bool      // the program has
+	overdue bool      // it has reported no step for longer than a step may take
+	ended   bool      // the program has ended
 
 	saves   saves
 	times   runTimes
@@ -60,9 +77,9 @@ type progress struct {
 	logged     bool   // the agent has logged such a reason
 
 	slowest  time.Duration // the longest time between two steps that it reported
-	stepTime time.Duration // measured until fromStep, which it reported at from
-	fromStep uint64
-	from     time.Time
+	stepTime time.Duration // the mean time of a step in the last complete window
+	fromStep uint64        // the step with which the present window began
+	from     time.Time     // when that step was reported
 }
 
 // update returns whether the program has reported progress since the last call.
@@ -70,11 +87,16 @@ func (r *run) update(now time.Time) bool {
 	p := &r.progress
 	wasSaving := p.phase == client.PhaseSave
 	progressed := r.readProgress(now)
-	if p.saves.update(p.machine, p.path, wasSaving && p.phase != client.PhaseSave, now) {
-		p.since, p.stall, progressed = now, nil, true
+	hasLeftSave := wasSaving && p.phase != client.PhaseSave
+	hasSaved := p.saves.update(p.machine, p.path, hasLeftSave, now)
+	if hasSaved {
+		p.since = now
+		p.stall = nil
+		progressed = true
 	}
 	if progressed {
-		p.storage.lastSign, p.storage.lost = now, p.storage.problem != ""
+		p.storage.lastSign = now
+		p.storage.lost = p.storage.problem != ""
 	}
 	return progressed
 }
@@ -101,12 +123,18 @@ func (r *run) readProgress(now time.Time) bool {
 		unreadable = cmp.Or(p.unreadable, problem)
 	}
 	writes := report.Partial != "" && report.Partial != p.partial
-	p.wrote, p.doubted, p.partial = true, problem != "", report.Partial
+	p.wrote = true
+	p.doubted = problem != ""
+	p.partial = report.Partial
 	if step == p.step && phase == p.phase && unreadable == p.unreadable && !writes {
 		return false
 	}
 	p.measure(now, step, phase)
-	p.step, p.phase, p.unreadable, p.since, p.stall = step, phase, unreadable, now, nil
+	p.step = step
+	p.phase = phase
+	p.unreadable = unreadable
+	p.since = now
+	p.stall = nil
 	p.stepped = p.stepped || step > 0 || phase == "" // the SDKs write "0 load" before the first step
 	p.overdue = p.overdue && !p.stepped && unreadable == ""
 	return true
@@ -120,7 +148,9 @@ func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool
 		after = leastAuto
 	}
 	isUnderWay := p.stepped || p.signs.haveCome()
-	if p.overdue || isUnderWay || p.doubted || p.storage.lost || after == 0 || now.Sub(p.began) < after {
+	mayHaveReported := p.doubted || p.storage.lost
+	isLate := after != 0 && now.Sub(p.began) >= after
+	if p.overdue || isUnderWay || mayHaveReported || !isLate {
 		return false
 	}
 	p.overdue = true
@@ -158,7 +188,7 @@ func (p *progress) limitIfStored(hang *musterv1.HangPolicy) time.Duration {
 	}
 	ofSteps := time.Duration(hang.GetAfterNs())
 	if ofSteps < 0 && p.slowest > 0 {
-		ofSteps = max(5*p.slowest, leastAuto)
+		ofSteps = autoLimit(p.slowest)
 	}
 	if ofSteps <= 0 {
 		return 0 // the lost report may have begun a step, which has no limit
@@ -187,15 +217,17 @@ func (p *progress) limitOfPhase(hang *musterv1.HangPolicy) time.Duration {
 	case p.slowest == 0:
 		return 0 // the first step may take any time: some programs compile in it
 	default:
-		return max(5*p.slowest, leastAuto)
+		return autoLimit(p.slowest)
 	}
 }
+
+func autoLimit(slowest time.Duration) time.Duration { return max(autoFactor*slowest, leastAuto) }
 
 // monitor follows the progress of all programs of an agent, and finds out which one holds up the
 // others of its world.
 type monitor struct {
 	mu     sync.Mutex
-	last   time.Time // poll
+	last   time.Time // of the latest poll
 	worlds map[machine.Generation]*hang
 }
 
@@ -218,6 +250,9 @@ func (a *Agent) followProgress(ctx context.Context) {
 	m := &a.monitor
 	locks := newDirLocks(a.cfg.State)
 	defer locks.release()
+	search := func(w *hang) {
+		a.running.Go(func() { m.findOrigin(ctx, w) })
+	}
 	for pause := idlePollInterval; ; {
 		select {
 		case <-ctx.Done():
@@ -226,7 +261,8 @@ func (a *Agent) followProgress(ctx context.Context) {
 		}
 		pause = idlePollInterval
 		runs := a.all()
-		if m.poll(runs, time.Now(), a.logOf, func(w *hang) { a.running.Go(func() { m.findOrigin(ctx, w) }) }) {
+		isActive := m.poll(runs, time.Now(), a.logOf, search)
+		if isActive {
 			pause = pollInterval
 		}
 		m.mu.Lock()
@@ -287,7 +323,7 @@ func (w *hang) checkStall(now time.Time, search func(*hang)) {
 	if w.origin != nil && !slices.Contains(w.runs, w.origin) { // its run has ended
 		w.resume(now)
 	}
-	stalled := slices.ContainsFunc(w.runs, func(one *run) bool { return w.hasUsed(1, one, now) })
+	stalled := slices.ContainsFunc(w.runs, func(one *run) bool { return w.hasUsed(wholeLimit, one, now) })
 	if !stalled && w.origin != nil {
 		w.origin.progress.stall = nil
 		w.origin.reportProgress()
@@ -300,10 +336,12 @@ func (w *hang) checkStall(now time.Time, search func(*hang)) {
 }
 
 // follow reads the progress of a program, reports any change, and returns whether the program has
-// made progress. It also logs its warnings, since rules of version 1 drop them.
+// made progress. It also logs its warnings, since rules of version 1 drop them. paused is how
+// long the agent was suspended, which does not count as silence.
 func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (progressed bool) {
 	p := &r.progress
-	if p.since = p.since.Add(paused); !p.began.IsZero() {
+	p.since = p.since.Add(paused)
+	if !p.began.IsZero() {
 		p.began = p.began.Add(paused)
 	}
 	p.storage.lastSign = p.storage.lastSign.Add(paused)
@@ -332,7 +370,10 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 	return progressed || isAlive
 }
 
-// hasUsed reports whether a program has made no progress for this part of the time that it may.
+// A run has stalled after its wholeLimit. After halfLimit it may be the origin of another's stall.
+const wholeLimit, halfLimit = 1.0, 0.5
+
+// hasUsed reports whether a program has been silent for some part of its limit.
 func (w *hang) hasUsed(part float64, one *run, now time.Time) bool {
 	since := one.progress.lastSign()
 	if w.resumed.After(since) {

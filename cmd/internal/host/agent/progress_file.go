@@ -15,6 +15,8 @@ import (
 )
 
 const (
+	// onlyStamp makes Peek read no bytes of a file.
+	onlyStamp = 0
 	// linkTimeout is the time after which a file behind a link counts as unreadable.
 	linkTimeout = 5 * time.Second
 	// lastReadTimeout is how long an exit waits for the read of such a file.
@@ -33,7 +35,7 @@ type fileWatch struct {
 	missing bool              // it did not exist last time
 
 	reader  machine.Reader // nil until the file was behind a link
-	pending *linkRead      // nil unless it was last time
+	pending *linkRead      // nil unless it was behind a link at the last poll
 }
 
 // linkRead is one call of a reader. Its results are set when done is closed.
@@ -54,7 +56,8 @@ func (r *run) readFile() (report parse.Report, problem string, ok bool) {
 	if err == nil {
 		report, err = parse.End(file.End, file.Size)
 	}
-	switch p.file.missing = errors.Is(err, fs.ErrNotExist); {
+	p.file.missing = errors.Is(err, fs.ErrNotExist)
+	switch {
 	case p.file.missing || err == errUnchanged:
 		return report, "", false
 	case err != nil:
@@ -65,28 +68,32 @@ func (r *run) readFile() (report parse.Report, problem string, ok bool) {
 	return report, "", report != parse.Report{}
 }
 
+// fetchFile returns the end of the progress file, or errUnchanged.
 func (r *run) fetchFile() (userpath.Written, error) {
 	p, w := &r.progress, &r.progress.file
 	if p.path == "" {
 		return userpath.Written{}, fs.ErrNotExist
 	}
-	file, err := p.machine.Peek(r.credential(), p.path, 0)
+	file, err := p.machine.Peek(r.credential(), p.path, onlyStamp)
 	if err == userpath.ErrElsewhere {
 		return r.followLink()
 	}
 	w.close()
 	isNew := file.Stamp != w.stamp
-	if err != nil || !isNew && !w.again {
+	needsRead := isNew || w.again
+	if err != nil || !needsRead {
 		return file, cmp.Or(err, errUnchanged)
 	}
-	w.stamp, w.again = file.Stamp, isNew
+	w.stamp = file.Stamp
+	w.again = isNew
 	return p.machine.Peek(r.credential(), p.path, parse.Window)
 }
 
 // followLink returns the result of the read that an earlier call has begun, and begins the next.
 func (r *run) followLink() (file userpath.Written, err error) {
 	p, w := &r.progress, &r.progress.file
-	if err = errUnchanged; w.pending != nil {
+	err = errUnchanged
+	if w.pending != nil {
 		select {
 		case <-w.pending.done:
 			file, err = w.pending.file, w.pending.err
@@ -103,7 +110,8 @@ func (r *run) followLink() (file userpath.Written, err error) {
 	if w.reader == nil {
 		w.reader = p.machine.NewReader()
 	}
-	next, reader := &linkRead{began: time.Now(), done: make(chan struct{})}, w.reader
+	next := &linkRead{began: time.Now(), done: make(chan struct{})}
+	reader := w.reader
 	w.pending = next
 	go func() {
 		defer close(next.done)

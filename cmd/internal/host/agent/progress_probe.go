@@ -77,16 +77,23 @@ func (p *progress) followStorage(hang *musterv1.HangPolicy, now time.Time) (chan
 	default:
 	}
 	if s.pending != nil {
-		return now.Sub(s.probed) >= slowProbe && p.noteProbe(probeResult{s.changed, errHangs}, now)
+		if now.Sub(s.probed) < slowProbe {
+			return false
+		}
+		return p.noteProbe(probeResult{changed: s.changed, err: errHangs}, now)
 	}
 	interval := silentProbeInterval
 	if p.limitIfStored(hang) == 0 && s.problem == "" {
 		interval = rareProbeInterval
 	}
 	isInDoubt := s.problem != "" || now.Sub(p.since) >= interval
-	if s.probe != nil && hang != nil && !p.ended && isInDoubt && now.Sub(s.probed) >= interval {
-		probe, result := s.probe, make(chan probeResult, 1)
-		s.pending, s.probed = result, now
+	isWatched := s.probe != nil && hang != nil && !p.ended
+	isDue := now.Sub(s.probed) >= interval
+	if isWatched && isInDoubt && isDue {
+		probe := s.probe
+		result := make(chan probeResult, 1)
+		s.pending = result
+		s.probed = now
 		go func() { result <- probe() }()
 	}
 	return false
@@ -100,12 +107,14 @@ func (p *progress) noteProbe(result probeResult, now time.Time) (changed bool) {
 		return false
 	}
 	if result.err == nil {
-		changed, s.problem = s.problem != "", ""
+		changed = s.problem != ""
+		s.problem = ""
 	} else {
 		if !s.lost || result.changed > s.changed {
 			s.lastSign = now
 		}
-		s.lost, s.changed = true, max(s.changed, result.changed)
+		s.lost = true
+		s.changed = max(s.changed, result.changed)
 		changed = s.problem == ""
 		s.problem = cmp.Or(s.problem, describeStorage(p.path, result.err))
 	}
@@ -132,11 +141,14 @@ func longestLimit(hang *musterv1.HangPolicy, limit time.Duration) time.Duration 
 // endIfExcuseIsOver stops a program that has given no sign of life for too long, on a host that
 // may have lost its reports. The keeper reports such an end as a fault of the host.
 func (r *run) endIfExcuseIsOver(now time.Time) {
-	p, s, hang := &r.progress, &r.progress.storage, r.rank.Order.GetHang()
+	p := &r.progress
+	s := &r.progress.storage
+	hang := r.rank.Order.GetHang()
 	if !s.lost || s.gaveUp || !hang.GetRestart() {
 		return
 	}
-	limit, silence := p.limitIfStored(hang), now.Sub(s.lastSign)
+	limit := p.limitIfStored(hang)
+	silence := now.Sub(s.lastSign)
 	if limit == 0 || silence-maxExcuse < limit {
 		return
 	}

@@ -31,5 +31,7 @@ func (t *runTimes) addTo(report *client.Progress) {
 	if t.firstStep == 0 && report.Step > 0 {
 		t.firstStep, t.firstStepAt = report.Step, report.Since
 	}
-	report.Saving, report.FirstStep, report.FirstStepAt = t.saving, t.firstStep, t.firstStepAt
+	report.Saving = t.saving
+	report.FirstStep = t.firstStep
+	report.FirstStepAt = t.firstStepAt
 }

@@ -26,8 +26,8 @@ type run struct {
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
 	peak     atomic.Uint64 // the most memory in a sample
 	samples  int           // only followUsage uses it
-	gpus     gpuWatch      // the same
-	ownGPUs  gpuWatch      // the same, for its series
+	gpus     gpuWatch      // all GPUs that it sees; only followUsage uses it
+	ownGPUs  gpuWatch      // those of ownDevices, for its series; only followUsage uses it
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
 	standby  *standby      // nil unless its world has one
@@ -41,21 +41,27 @@ func (a *Agent) logOf(rank *client.Rank) hclog.Logger {
 	return a.log.With("world", rank.Order.GetProc().GetWorld(), "rank", rank.Order.GetProc().GetRank())
 }
 
-// watch reports how a program is until it has ended.
+// watch adds the run of a program that was started or adopted, and follows it until its exit.
 func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 	path, _ := a.cfg.State.ProgressPath(rank.Number)
 	one := &run{
-		of: machine.GenerationOf(rank.Order), rank: rank, program: program, log: a.logOf(rank),
+		of:       machine.GenerationOf(rank.Order),
+		rank:     rank,
+		program:  program,
+		log:      a.logOf(rank),
 		progress: progress{machine: a.machine, path: path, phase: phaseStart, since: time.Now()},
-		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.users.ofRun(rank), done: make(chan struct{}),
+		grace:    time.Duration(rank.Order.GetProcTimeoutNs()),
+		user:     a.users.ofRun(rank),
+		done:     make(chan struct{}),
 	}
-	if a.adopted[rank.Number] != nil {
+	isAdopted := a.adopted[rank.Number] != nil
+	if isAdopted {
 		one.peak.Store(a.cfg.State.Peak(rank.Number))
 		go a.expectEnd(one, time.Second) // it may have been killed under the earlier agent
 	}
 	one.enableProbes()
 	a.addStandby(one)
-	one.watchCollectives(a.adopted[rank.Number] != nil)
+	one.watchCollectives(isAdopted)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
 	a.mu.Unlock()
@@ -96,7 +102,7 @@ func (a *Agent) awaitExit(one *run, endPMI func()) {
 	if status.LogError != "" {
 		log.Error("the log of a rank is incomplete", "error", status.LogError)
 		a.mu.Lock()
-		a.unsaved = fmt.Errorf("world %s: the log of rank %d is incomplete: %s",
+		a.logError = fmt.Errorf("world %s: the log of rank %d is incomplete: %s",
 			one.of.World, rank.Order.GetProc().GetRank(), status.LogError)
 		a.mu.Unlock()
 	}

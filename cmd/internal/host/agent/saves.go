@@ -14,7 +14,7 @@ const (
 	preemptedPollInterval = 10 * time.Millisecond
 )
 
-// saves is when a program has saved.
+// saves tracks the checkpoints of a program.
 type saves struct {
 	ended     time.Time // the last one; zero if none has
 	count     int64     // in the file with savesSuffix
@@ -23,22 +23,27 @@ type saves struct {
 	followed  bool // followSaves runs
 }
 
-// update returns whether a save has ended since the last call. left is true if the program has left
-// that phase, which counts unless it has a file of saves.
+// update reports whether a save has ended since the last call. The file of saves decides that.
+// Without one, hasLeftPhase does: the program has left the phase of saving.
 //
 // A save that has ended before a preemption must not pass for a later one, so the time errs on the
 // early side. A save that has ended after the notice must count, so its time is now.
-func (s *saves) update(m machine.Machine, progressPath string, left bool, now time.Time) bool {
+func (s *saves) update(m machine.Machine, progressPath string, hasLeftPhase bool, now time.Time) bool {
 	at := s.polled
 	s.polled = now
-	if info, err := m.Peek(nil, progressPath+savesSuffix, 0); err == nil && progressPath != "" {
-		left, s.count = info.Size != s.count && info.Size > 0, info.Size
-		at = now.Add(-max(now.Sub(time.Unix(0, info.Modified)), 0)) // on the monotonic clock
+	hasSaved := hasLeftPhase
+	info, err := m.Peek(nil, progressPath+savesSuffix, onlyStamp)
+	if err == nil && progressPath != "" {
+		hasSaved = info.Size != s.count && info.Size > 0
+		s.count = info.Size
+		age := max(now.Sub(time.Unix(0, info.Modified)), 0)
+		at = now.Add(-age) // on the monotonic clock
 	}
-	if !left {
+	if !hasSaved {
 		return false
 	}
-	if s.ended = at; s.preempted {
+	s.ended = at
+	if s.preempted {
 		s.ended = now
 	}
 	return true
@@ -49,7 +54,8 @@ func (s *saves) update(m machine.Machine, progressPath string, left bool, now ti
 func (m *monitor) setPreempted(one *run, preempted bool, logOf rankLogger) {
 	s := &one.progress.saves
 	m.pollOne(one, logOf) // for the saves before the notice
-	if s.preempted = preempted; preempted && !s.followed {
+	s.preempted = preempted
+	if preempted && !s.followed {
 		s.followed = true
 		go m.followSaves(one, logOf)
 	}
@@ -61,7 +67,8 @@ func (m *monitor) followSaves(one *run, logOf rankLogger) {
 	for follows := true; follows; {
 		time.Sleep(preemptedPollInterval)
 		m.mu.Lock()
-		if follows = p.saves.preempted && !p.ended; follows {
+		follows = p.saves.preempted && !p.ended
+		if follows {
 			m.pollOne(one, logOf)
 		}
 		p.saves.followed = follows
@@ -72,7 +79,10 @@ func (m *monitor) followSaves(one *run, logOf rankLogger) {
 // pollOne reads the progress of one program between the regular polls. monitor.mu must be held.
 func (m *monitor) pollOne(one *run, logOf rankLogger) {
 	now := time.Now()
-	if w := m.worlds[one.of]; one.follow(now, 0, logOf) && w != nil && w.origin == one {
-		w.origin, w.resumed = nil, now
+	w := m.worlds[one.of]
+	const notPaused = 0
+	progressed := one.follow(now, notPaused, logOf)
+	if progressed && w != nil && w.origin == one {
+		w.resume(now)
 	}
 }

@@ -36,7 +36,7 @@ func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 	defer cancel()
 	if err := m.Leave(leaving); err != nil {
 		a.log.Warn("leaving failed: this host is lost at the end of its lease", "error", err)
-		a.owes = unreported != nil
+		a.owesExits = unreported != nil
 	}
 }
 
@@ -84,7 +84,7 @@ func (a *Agent) close(hurry <-chan struct{}) {
 	a.awaitChores()
 	a.cfg.Ports.ReleaseAll()
 	a.cfg.State.RemoveTemp()
-	if a.owes {
+	if a.owesExits {
 		return
 	}
 	orders, _ := a.cfg.State.Orders()

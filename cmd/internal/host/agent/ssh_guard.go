@@ -25,7 +25,8 @@ import (
 
 const (
 	// questionTimeout and maxQuestionBytes bound what a connection can cost.
-	questionTimeout, maxQuestionBytes = 10 * time.Second, 1 << 10
+	questionTimeout  = 10 * time.Second
+	maxQuestionBytes = 1 << 10
 	// guardPause follows a failure to listen or to accept.
 	guardPause = time.Second
 )

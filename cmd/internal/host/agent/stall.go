@@ -11,12 +11,15 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// When one rank hangs, its peers wait for it and fall silent too. So after a stall the monitor
+// compares all runs of the world on this host, and reports only the likeliest origin.
+
 // suspect is a rank that may hold up the others of its world.
 type suspect struct {
 	run    *run
 	step   uint64
 	since  time.Time
-	silent bool // for half the time that it may be
+	silent bool // for at least half of its limit
 	judged bool // its progress has a limit
 	probe  func() probeResult
 	stacks.Snapshot
@@ -31,8 +34,12 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	for _, one := range w.runs {
 		p := &one.progress
 		suspects = append(suspects, &suspect{
-			run: one, step: p.step, since: p.lastSign(), silent: w.hasUsed(0.5, one, now), judged: p.limit(one.hangPolicy()) > 0,
-			probe: p.storage.probe,
+			run:    one,
+			step:   p.step,
+			since:  p.lastSign(),
+			silent: w.hasUsed(halfLimit, one, now),
+			judged: p.limit(one.hangPolicy()) > 0,
+			probe:  p.storage.probe,
 		})
 	}
 	w.searching = len(suspects) > 0
@@ -51,8 +58,11 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w.searching = false
-	if p := &origin.run.progress; p.lastSign().Equal(origin.since) && slices.Contains(w.runs, origin.run) {
-		w.origin, p.stall = origin.run, stall
+	p := &origin.run.progress
+	isStillSilent := p.lastSign().Equal(origin.since)
+	if isStillSilent && slices.Contains(w.runs, origin.run) {
+		w.origin = origin.run
+		p.stall = stall
 		origin.run.reportProgress()
 	}
 }
@@ -74,12 +84,18 @@ func mostSuspect(suspects []*suspect) *suspect {
 	}
 	return slices.MinFunc(suspects, func(a, b *suspect) int {
 		return cmp.Or(
-			compareBool(a.isSuspect(), b.isSuspect()), compareBool(a.Blocked, b.Blocked), cmp.Compare(a.step, b.step), a.since.Compare(b.since),
+			compareBool(a.isSuspect(), b.isSuspect()),
+			compareBool(a.Blocked, b.Blocked),
+			cmp.Compare(a.step, b.step),
+			a.since.Compare(b.since),
 		)
 	})
 }
 
-func (s *suspect) isSuspect() bool { return s.silent || !s.judged && s.Blocked }
+func (s *suspect) isSuspect() bool {
+	isBlockedWithoutLimit := !s.judged && s.Blocked
+	return s.silent || isBlockedWithoutLimit
+}
 
 // compareBool sorts true first.
 func compareBool(a, b bool) int {

@@ -36,7 +36,9 @@ const (
 	// A process whose run has ended stays while its rank has a place here. The agent checks that after
 	// firstPlaceCheck, and then ever less often. Without an answer the process stays for
 	// maxUnconfirmed.
-	firstPlaceCheck, lastPlaceCheck, maxUnconfirmed = time.Second, 15 * time.Second, 10 * time.Minute
+	firstPlaceCheck = time.Second
+	lastPlaceCheck  = 15 * time.Second
+	maxUnconfirmed  = 10 * time.Minute
 	// maxStandbyText is what the cluster takes, in bytes.
 	maxStandbyText = 256
 
@@ -130,7 +132,8 @@ func (s *standby) noteStart(log hclog.Logger) {
 	}
 }
 
-// pause returns false if the standby is no longer needed, or when until is closed.
+// pause waits for standbyInterval. It returns false as soon as the standby is no longer needed, or
+// until is closed.
 func (s *standby) pause(until <-chan struct{}) bool {
 	select {
 	case <-s.ctx.Done():
@@ -145,7 +148,8 @@ func (s *standby) pause(until <-chan struct{}) bool {
 // tendDuringRun parks a process, and another one if that has ended by chance.
 func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree, fence *gpuFence) {
 	for parks := 0; s.pause(s.run.done) && !isClosed(); {
-		switch present, mayReplace := s.check(s.run.program); {
+		present, mayReplace := s.check(s.run.program)
+		switch {
 		case !mayReplace:
 			parks = maxParks
 		case !present && parks < maxParks && time.Since(s.since) >= parkAfter:
@@ -159,17 +163,23 @@ func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree, fence
 // tendAfterRun returns when no further run will take the process. A host gets no message when it
 // loses a place, as after a drain or a preemption.
 func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bool, error)) {
-	wait, checked, confirmed := firstPlaceCheck, time.Now(), time.Now()
+	wait := firstPlaceCheck
+	checked := time.Now()
+	confirmed := time.Now()
 	for s.pause(nil) && !isClosed() && time.Since(confirmed) < maxUnconfirmed {
-		if s.check(nil); time.Since(checked) < wait {
+		s.check(nil)
+		if time.Since(checked) < wait {
 			continue
 		}
-		if placed, err := hasPlace(s); err == nil && !placed {
+		placed, err := hasPlace(s)
+		if err == nil && !placed {
 			return
-		} else if err == nil {
+		}
+		if err == nil {
 			confirmed = time.Now()
 		}
-		wait, checked = min(2*wait, lastPlaceCheck), time.Now()
+		wait = min(2*wait, lastPlaceCheck)
+		checked = time.Now()
 	}
 }
 
@@ -195,7 +205,8 @@ func (s *standby) check(running machine.Program) (present, mayReplace bool) {
 	if parked == nil {
 		return false, true
 	}
-	status, limit := parked.Status(), limitsOf(s.run.rank.Order).MemoryBytes
+	status := parked.Status()
+	limit := limitsOf(s.run.rank.Order).MemoryBytes
 	switch {
 	case status.Ended:
 		s.discard(status.Note)
@@ -251,7 +262,8 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 	return true
 }
 
-// take removes the process from s. It returns nil and the reason if there is none.
+// take removes the process from s, and returns it with its Spec. If there is none, it returns nil
+// and the reason. note becomes the reason that later callers get.
 func (s *standby) take(note string) (parked machine.Parked, of keeper.Spec, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -278,8 +290,11 @@ func (s *standby) report() *musterv1.Standby {
 	s.mu.Unlock()
 	if parked != nil {
 		status := parked.Status()
-		if note = status.Note; !status.Ended {
-			r.State, r.Pid, r.MemoryBytes = musterv1.Standby_STATE_WARMING, uint32(status.Pid), parked.Memory()
+		note = status.Note
+		if !status.Ended {
+			r.State = musterv1.Standby_STATE_WARMING
+			r.Pid = uint32(status.Pid)
+			r.MemoryBytes = parked.Memory()
 		}
 		if status.Ready && !status.Ended {
 			r.State = musterv1.Standby_STATE_PARKED
@@ -289,7 +304,8 @@ func (s *standby) report() *musterv1.Standby {
 		return strings.ToValidUTF8(text[:min(len(text), maxStandbyText)], "")
 	}
 	if how := s.run.program.Standby(); how != nil {
-		r.StartedWarm, r.ColdReason = how.Warm, clip(how.Cold)
+		r.StartedWarm = how.Warm
+		r.ColdReason = clip(how.Cold)
 	}
 	r.Note = clip(note)
 	return r

@@ -43,7 +43,8 @@ func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec
 	s := a.standbys.at(at)
 	if s == nil && order.GetAttempt() <= 1 {
 		return nil, ""
-	} else if s == nil {
+	}
+	if s == nil {
 		return nil, "no process was parked for the rank on this host"
 	}
 	parked, earlier, cold := s.take(keeper.Gone)
@@ -62,7 +63,8 @@ func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec
 	case limitsOf(s.run.rank.Order) != limitsOf(order):
 		cold = "the limits have changed"
 	default:
-		if cold = differs(earlier, spec); cold == "" {
+		cold = differs(earlier, spec)
+		if cold == "" {
 			return parked, ""
 		}
 	}

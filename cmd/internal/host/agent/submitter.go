@@ -25,5 +25,11 @@ func (a *Agent) ulimitsOf(order *musterv1.SpawnOrder) *keeper.Ulimits {
 	if u == nil || a.cfg.isReserved() {
 		return nil
 	}
-	return &keeper.Ulimits{Umask: u.Umask, StackBytes: u.StackBytes, OpenFiles: u.OpenFiles, CoreBytes: u.CoreBytes, LockedBytes: u.LockedBytes}
+	return &keeper.Ulimits{
+		Umask:       u.Umask,
+		StackBytes:  u.StackBytes,
+		OpenFiles:   u.OpenFiles,
+		CoreBytes:   u.CoreBytes,
+		LockedBytes: u.LockedBytes,
+	}
 }

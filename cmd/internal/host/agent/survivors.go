@@ -20,11 +20,34 @@ type survivors struct {
 	forgotten map[uint64]bool // has each by spawn order; true once the cluster knows its exit
 }
 
+func (s *survivors) add(order uint64) (isNew bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, isKnown := s.forgotten[order]; isKnown {
+		return false
+	}
+	if s.forgotten == nil {
+		s.forgotten = map[uint64]bool{}
+	}
+	s.forgotten[order] = false
+	return true
+}
+
+// remove reports whether a Forget of the run was postponed.
+func (s *survivors) remove(order uint64) (isForgotten bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isForgotten = s.forgotten[order]
+	delete(s.forgotten, order)
+	return isForgotten
+}
+
 // postponeForget reports whether a run survives. If so, it is forgotten when that ends.
 func (s *survivors) postponeForget(order uint64) (survives bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, survives = s.forgotten[order]; survives {
+	_, survives = s.forgotten[order]
+	if survives {
 		s.forgotten[order] = true
 	}
 	return survives
@@ -41,36 +64,26 @@ func (a *Agent) expectEnd(one *run, within time.Duration) {
 
 // followSurvivors reports those processes of a run that were killed, until they have ended.
 func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
-	if pids = proc.Survivors(pids); len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot {
+	pids = proc.Survivors(pids)
+	if len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot {
 		return
 	}
-	s := &a.survivors
-	s.mu.Lock()
-	_, isKnown := s.forgotten[rank.Number]
-	if s.forgotten == nil {
-		s.forgotten = map[uint64]bool{}
-	}
-	if !isKnown {
-		s.forgotten[rank.Number] = false
-	}
-	s.mu.Unlock()
-	if isKnown {
+	isNew := a.survivors.add(rank.Number)
+	if !isNew {
 		return
 	}
 	a.logOf(rank).Error("SIGKILL has not ended some processes, so they keep their slot and devices", "processes", pids)
 	rank.Survives(pids)
 	go func() {
 		for ; len(pids) > 0; pids = proc.Survivors(pids) {
-			if time.Sleep(time.Second); a.isClosed() {
+			time.Sleep(time.Second)
+			if a.isClosed() {
 				return
 			}
 		}
 		rank.Survives(nil)
-		s.mu.Lock()
-		forget := s.forgotten[rank.Number]
-		delete(s.forgotten, rank.Number)
-		s.mu.Unlock()
-		if forget {
+		isForgotten := a.survivors.remove(rank.Number)
+		if isForgotten {
 			a.Forget(rank)
 		}
 	}()

@@ -16,10 +16,13 @@ import (
 const (
 	// The agent samples the usage of its runs every usageInterval, and every quickUsageInterval during
 	// the first quickSamples of a run.
-	usageInterval, quickUsageInterval, quickSamples = 5 * time.Second, time.Second, 10
+	usageInterval      = 5 * time.Second
+	quickUsageInterval = time.Second
+	quickSamples       = 10
 	// usageRest is how many times longer than a sample the pause after it is, up to maxUsagePause.
 	// Without that bound, one stall of the machine would freeze the usage for minutes.
-	usageRest, maxUsagePause = 50, 10 * time.Second
+	usageRest     = 50
+	maxUsagePause = 10 * time.Second
 	// maxSampled is the number of runs that a leader accepts in a report.
 	maxSampled = 4096
 	// maxHungPath is the length of a path that it accepts there, in bytes.
@@ -36,9 +39,12 @@ func (a *Agent) followUsage(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		pause = quickUsageInterval
-		runs, sampled := a.all(), countRuns(a.usage.Load())
+		runs := a.all()
+		sampled := countRuns(a.usage.Load())
 		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.isChanging() })
-		if a.watchGPUs(runs) || hasNews || sampled > 0 && time.Since(last) >= usageInterval {
+		gpusChanged := a.watchGPUs(runs)
+		isDue := sampled > 0 && time.Since(last) >= usageInterval
+		if gpusChanged || hasNews || isDue {
 			last = time.Now()
 			a.storeUsage(a.sample(runs))
 			pause = pauseAfterSample(time.Since(last))
@@ -134,7 +140,8 @@ func (a *Agent) readingOf(one *run, used keeper.Usage, gpus *musterv1.GPUUsage) 
 		GPUPercent: series.None, GPUMemoryBytes: series.None,
 	}
 	if used.Memory > 0 {
-		r.CPUSeconds, r.MemoryBytes = used.CPU.Seconds(), float64(used.Memory)
+		r.CPUSeconds = used.CPU.Seconds()
+		r.MemoryBytes = float64(used.Memory)
 	}
 	if gpus != nil && gpus.BusyPercent != nil {
 		r.GPUPercent = float64(gpus.GetBusyPercent())
@@ -144,7 +151,9 @@ func (a *Agent) readingOf(one *run, used keeper.Usage, gpus *musterv1.GPUUsage) 
 	}
 	a.monitor.mu.Lock()
 	defer a.monitor.mu.Unlock()
-	r.Step, r.StepAt, r.Saved = one.progress.step, one.progress.since, one.progress.saves.ended
+	r.Step = one.progress.step
+	r.StepAt = one.progress.since
+	r.Saved = one.progress.saves.ended
 	return r
 }
 

@@ -43,7 +43,7 @@ type noUserError struct{ error }
 
 func (noUserError) Is(target error) bool { return target == client.ErrNoUser }
 
-// runsAsRoot reports whether a program without a Unix user would.
+// runsAsRoot reports whether a program without a Unix user would run as root.
 func (all *users) runsAsRoot() bool {
 	return all.fallback == nil && all.state.Machine().IsRoot()
 }
@@ -118,5 +118,7 @@ func (all *users) ofRun(rank *client.Rank) *machine.User {
 	case all.fallback != nil && rank.Order.GetUnixUser() == "": // an older agent has started it
 		return all.fallback
 	}
-	return &machine.User{Name: "nobody", Home: "/", Credential: syscall.Credential{Uid: machine.NobodyID, Gid: machine.NobodyID}} // never root
+	// The account is unknown. The agent must not touch the files of the run as root.
+	nobody := syscall.Credential{Uid: machine.NobodyID, Gid: machine.NobodyID}
+	return &machine.User{Name: "nobody", Home: "/", Credential: nobody}
 }
