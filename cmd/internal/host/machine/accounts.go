@@ -17,6 +17,12 @@ import (
 	"muster/transport/smallfile"
 )
 
+// A user comes from /etc/passwd, or else from a directory service such as LDAP. An outage of that
+// service must not fail the restart of a job, so a user who was found once stays known:
+//
+//	the service does not answer         for as long as that lasts
+//	it answers that there is no user    for accountGrace
+
 const (
 	// accountTimeout bounds the wait for a directory service.
 	accountTimeout = 10 * time.Second
@@ -114,14 +120,16 @@ func (c *Accounts) Refresh(ctx context.Context, name string) (*User, error) {
 
 // complete runs a lookup.
 func (c *Accounts) complete(ctx context.Context, one *account, name string) {
-	lookUp, began := c.LookUp, time.Now()
+	lookUp := c.LookUp
+	began := time.Now()
 	if lookUp == nil {
 		lookUp = lookUpAccount
 	}
 	u, err := lookUp(ctx, name)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if one.note(u, err); one.user != nil {
+	one.note(u, err)
+	if one.user != nil {
 		one.valid = max(one.valid, slowFactor*time.Since(began))
 	}
 	close(one.done)
@@ -129,7 +137,8 @@ func (c *Accounts) complete(ctx context.Context, one *account, name string) {
 
 // note stores the result of a lookup, unless that may be due to an outage.
 func (a *account) note(u *User, err error) {
-	a.at, a.valid = time.Now(), accountValid
+	a.at = time.Now()
+	a.valid = accountValid
 	if a.user == nil {
 		a.user = u // as at a login, a local user gets in during an outage
 	}
@@ -137,9 +146,12 @@ func (a *account) note(u *User, err error) {
 	if isMissed && a.missedSince.IsZero() {
 		a.missedSince = a.at
 	}
-	mayBeOutage := errors.Is(err, ErrNoAnswer) || isMissed && a.at.Sub(a.missedSince) < accountGrace
+	isWithinGrace := isMissed && a.at.Sub(a.missedSince) < accountGrace
+	mayBeOutage := errors.Is(err, ErrNoAnswer) || isWithinGrace
 	if a.user == nil || !mayBeOutage {
-		a.user, a.err, a.missedSince = u, err, time.Time{}
+		a.user = u
+		a.err = err
+		a.missedSince = time.Time{}
 	}
 }
 
@@ -195,7 +207,9 @@ func remoteAccount(ctx context.Context, name string) (*User, error) {
 	defer cancel()
 	const keyNotFound = 2 // an exit code of getent
 	entry, err := queryAccounts(ctx, "getent", "passwd", "--", name)
-	if exit := (*exec.ExitError)(nil); errors.Is(err, exec.ErrNotFound) || errors.As(err, &exit) && exit.ExitCode() == keyNotFound {
+	exit, hasExited := errors.AsType[*exec.ExitError](err)
+	isUnknown := hasExited && exit.ExitCode() == keyNotFound
+	if errors.Is(err, exec.ErrNotFound) || isUnknown {
 		return nil, fmt.Errorf("%w %s", errUnknownUser, name)
 	}
 	if err != nil {
@@ -218,7 +232,10 @@ func remoteAccount(ctx context.Context, name string) (*User, error) {
 func queryAccounts(ctx context.Context, program string, args ...string) (string, error) {
 	var out ToolOutput
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.WaitDelay = []string{"PATH=" + os.Getenv("PATH")}, "/", &out, time.Second
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+	cmd.Dir = "/"
+	cmd.Stdout = &out
+	cmd.WaitDelay = time.Second
 	err := cmd.Run()
 	return string(out), err
 }
@@ -249,5 +266,6 @@ func isSystemUser(uid uint32, loginDefs string) bool {
 		}
 	}
 	const nfsNobody = 1<<32 - 2
-	return uid == 0 || uint64(uid) < first || uid >= firstDynamic && uid < 1<<16 || uid == nfsNobody
+	isDynamic := uid >= firstDynamic && uid < 1<<16
+	return uid == 0 || uint64(uid) < first || isDynamic || uid == nfsNobody
 }

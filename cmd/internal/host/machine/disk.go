@@ -27,7 +27,7 @@ func ProbeDir(dir string) error {
 		_, err = f.Write(make([]byte, probeBytes))
 		_ = f.Close()
 	}
-	if failed := (*fs.PathError)(nil); errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("cannot write to %s: %w", dir, failed.Err)
 	}
 	return err
@@ -73,7 +73,8 @@ func (m *localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.A
 	}
 	err = filepath.WalkDir(root.Name(), func(path string, entry fs.DirEntry, err error) error {
 		if err == nil {
-			m.writeback.add(entry.Info, func() (*os.File, error) { return root.Open("." + path[len(root.Name()):]) })
+			relative := "." + path[len(root.Name()):]
+			m.writeback.add(entry.Info, func() (*os.File, error) { return root.Open(relative) })
 		}
 		if !u.IsOther() {
 			return nil

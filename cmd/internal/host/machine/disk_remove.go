@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,6 +13,10 @@ import (
 
 	"muster/cmd/internal/sys/userpath"
 )
+
+// A removal works relative to open directories, so a program cannot redirect it with a link. It
+// holds one descriptor for each level. At the depth maxOpenDirs it does not descend, but moves the
+// subdirectory up to a shallow level. That level repeats its pass for as long as entries go.
 
 // maxOpenDirs bounds the descriptors of one removal, however deep its tree is.
 const maxOpenDirs = 32
@@ -31,7 +36,8 @@ func RemoveTree(path string) error {
 		return err
 	}
 	defer parent.Close()
-	if err := (level{dir: parent, removed: new(int)}).remove(filepath.Base(path)); err != nil {
+	top := level{dir: parent, removed: new(int)}
+	if err := top.remove(filepath.Base(path)); err != nil {
 		return &fs.PathError{Op: "remove", Path: path, Err: err}
 	}
 	return nil
@@ -47,6 +53,7 @@ type level struct {
 	removed *int     // entries of the whole tree that were removed or moved up
 }
 
+// remove deletes one entry of any type. A missing one is no error.
 func (l level) remove(name string) error {
 	fd := int(l.dir.Fd())
 	err := unix.Unlinkat(fd, name, 0)
@@ -64,6 +71,7 @@ func (l level) remove(name string) error {
 	return nil
 }
 
+// removeFull deletes a subdirectory that is not empty, or moves it up if it lies too deep.
 func (l level) removeFull(name string) error {
 	if os.Geteuid() != 0 { // modes do not hinder root
 		_ = unix.Fchmodat(int(l.dir.Fd()), name, 0o700, 0)
@@ -73,25 +81,34 @@ func (l level) removeFull(name string) error {
 		return err
 	}
 	sub := l
-	sub.dir, sub.depth = os.NewFile(uintptr(fd), name), l.depth+1
+	sub.dir = os.NewFile(uintptr(fd), name)
+	sub.depth = l.depth + 1
 	defer sub.dir.Close()
 	if l.depth == 0 {
 		sub.born = birth(fd)
 	}
+	if unix.Fstat(fd, &sub.stat) != nil {
+		return unix.EACCES
+	}
+	hasOtherOwner := sub.stat.Uid != l.stat.Uid
+	isTopOfOwner := l.depth == 0 || (l.depth == 1 && hasOtherOwner)
 	switch {
-	case unix.Fstat(fd, &sub.stat) != nil || sub.stat.Uid != l.stat.Uid && birth(fd) < sub.born:
+	case hasOtherOwner && birth(fd) < sub.born: // see RemoveTree
 		return unix.EACCES
 	case l.depth == maxOpenDirs:
 		return unix.Renameat(int(l.dir.Fd()), name, int(l.shallow.Fd()), rand.Text())
-	case l.depth == 0 || l.depth == 1 && sub.stat.Uid != l.stat.Uid:
+	case isTopOfOwner:
 		sub.shallow = sub.dir
 	}
 	for {
 		before := *l.removed
 		failed := sub.empty()
-		if err := unix.Unlinkat(int(l.dir.Fd()), name, unix.AT_REMOVEDIR); err == nil {
+		err := unix.Unlinkat(int(l.dir.Fd()), name, unix.AT_REMOVEDIR)
+		if err == nil {
 			return nil
-		} else if sub.shallow != sub.dir || *l.removed == before {
+		}
+		needsAnotherPass := sub.shallow == sub.dir && *l.removed != before
+		if !needsAnotherPass {
 			return cmp.Or(failed, err)
 		}
 	}
@@ -99,7 +116,7 @@ func (l level) removeFull(name string) error {
 
 // empty makes one pass through the directory, and returns its first error.
 func (l level) empty() (failed error) {
-	_, _ = l.dir.Seek(0, 0)
+	_, _ = l.dir.Seek(0, io.SeekStart)
 	for {
 		names, err := l.dir.Readdirnames(1024)
 		for _, name := range names {

@@ -67,7 +67,8 @@ func (*localMachine) AppendPublic(path string, data []byte) error {
 }
 
 func (*localMachine) WritePrivate(path string, data []byte, user *syscall.Credential) error {
-	if present, err := userpath.Peek(user, path, int64(len(data))+1); err == nil && bytes.Equal(present.End, data) {
+	present, err := userpath.Peek(user, path, int64(len(data))+1)
+	if err == nil && bytes.Equal(present.End, data) {
 		return nil
 	}
 	dir := filepath.Dir(path)
@@ -75,7 +76,7 @@ func (*localMachine) WritePrivate(path string, data []byte, user *syscall.Creden
 		return err
 	}
 	syscall.ForkLock.RLock() // a child that inherited the open copy would keep it from being run
-	err := writeWithMode(path, bytes.NewReader(data), 0o700)
+	err = writeWithMode(path, bytes.NewReader(data), 0o700)
 	syscall.ForkLock.RUnlock()
 	if err != nil || user == nil {
 		return err
@@ -108,7 +109,8 @@ func mayRun(user *syscall.Credential, path string) bool {
 	if err != nil || user == nil {
 		return err == nil
 	}
-	return info.Mode()&0o001 != 0 && (path == "/" || mayRun(user, filepath.Dir(path)))
+	isOpenToAll := info.Mode()&0o001 != 0
+	return isOpenToAll && (path == "/" || mayRun(user, filepath.Dir(path)))
 }
 
 // writeWithMode creates a complete file whose mode does not depend on the umask.

@@ -58,7 +58,8 @@ func (p *Ports) Take(g Generation, attempt uint32) (uint32, error) {
 // TakeHighest is Take for a world whose programs choose ports of their own. They favour 29500 and
 // the following ones, with which the default range begins.
 func (p *Ports) TakeHighest(g Generation, attempt uint32) (uint32, error) {
-	return p.take(g, attempt, func(int) port { return p.lockFirst(func(i int) int { return p.to - i }) })
+	downward := func(i int) int { return p.to - i }
+	return p.take(g, attempt, func(int) port { return p.lockFirst(downward) })
 }
 
 func (p *Ports) take(g Generation, attempt uint32, lock func(after int) port) (uint32, error) {
@@ -71,17 +72,19 @@ func (p *Ports) take(g Generation, attempt uint32, lock func(after int) port) (u
 	if len(p.taken) == 0 {
 		p.last = 0
 	}
-	next := lock(int(cmp.Or(held.number, p.last))) // a busy host would else try the ports of all its worlds each time
+	// The search resumes after the last port, or a busy host would try those of all its worlds first.
+	next := lock(int(cmp.Or(held.number, p.last)))
 	switch {
 	case next.number != 0:
 		held.unlock()
-	case ok:
+	case ok: // no other port is free, so the world keeps its own
 		next = held
 	default:
 		return 0, p.noneFree()
 	}
 	next.attempt = attempt
-	p.taken[g], p.last = next, next.number
+	p.taken[g] = next
+	p.last = next.number
 	return next.number, nil
 }
 
@@ -103,7 +106,8 @@ func (p *Ports) Probe() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	free := p.lockNext(0)
-	if free.unlock(); free.number == 0 {
+	free.unlock()
+	if free.number == 0 {
 		return p.noneFree()
 	}
 	return nil
@@ -112,7 +116,8 @@ func (p *Ports) Probe() error {
 // lockNext locks the first free port after a given one, wrapping around. If all are taken, it
 // returns the zero port.
 func (p *Ports) lockNext(after int) port {
-	count, first := p.to-p.from+1, max(after+1-p.from, 0)
+	count := p.to - p.from + 1
+	first := max(after+1-p.from, 0)
 	return p.lockFirst(func(i int) int { return p.from + (first+i)%count })
 }
 

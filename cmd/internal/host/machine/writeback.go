@@ -29,7 +29,7 @@ type writeback struct {
 	last  chan struct{} // closed when all files so far are done; nil before the first
 }
 
-// add opens a file at once, if it is large.
+// add queues a file if it is large. It calls open before it returns.
 func (w *writeback) add(stat func() (os.FileInfo, error), open func() (*os.File, error)) {
 	info, err := stat()
 	if err != nil || !info.Mode().IsRegular() || info.Size() < writebackPiece {
@@ -44,8 +44,10 @@ func (w *writeback) add(stat func() (os.FileInfo, error), open func() (*os.File,
 	if err != nil {
 		return
 	}
-	before, done := w.last, make(chan struct{})
-	w.files, w.last = w.files+1, done
+	before := w.last
+	done := make(chan struct{})
+	w.files++
+	w.last = done
 	go func() {
 		defer close(done)
 		if before != nil {
@@ -63,7 +65,11 @@ func (w *writeback) drain(file *os.File, size int64) {
 	defer file.Close()
 	for offset := int64(0); offset < size; offset += writebackPiece {
 		began := time.Now()
-		if info, err := file.Stat(); err != nil || info.Sys().(*syscall.Stat_t).Nlink == 0 || w.write(file, offset, writebackPiece) != nil {
+		info, err := file.Stat()
+		if err != nil || info.Sys().(*syscall.Stat_t).Nlink == 0 {
+			return
+		}
+		if err := w.write(file, offset, writebackPiece); err != nil {
 			return
 		}
 		time.Sleep(time.Since(began) + writebackPause)
