@@ -21,7 +21,8 @@ func (d *Dir) LastOfEarlierBoot(orders []*musterv1.Order) (last uint64) {
 	if boot == "" {
 		return 0
 	}
-	path, noted := filepath.Join(d.path, bootFile), ""
+	path := filepath.Join(d.path, bootFile)
+	noted := ""
 	text, _ := d.machine.ReadFile(path)
 	_, _ = fmt.Sscan(string(text), &noted, &last) // without the file, all orders count as of this boot
 	if noted == boot {

@@ -5,7 +5,8 @@ import (
 	"path/filepath"
 )
 
-// peakFile names its order, since a crash of the machine can bring back that of an earlier run.
+// peakFile has the number of an order, and the peak of its run. Directories are reused, so a crash
+// of the machine can bring back the file of an earlier run.
 const peakFile = "peak"
 
 // KeepPeak stores the most memory that a run has used so far. The text never gets shorter, so one

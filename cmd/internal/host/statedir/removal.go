@@ -54,7 +54,8 @@ func (d *Dir) AwaitRemovals() {
 func (d *Dir) removeRank(dir string) {
 	timeout := time.Duration(0)
 	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) {
-		if gone := filepath.Join(filepath.Dir(dir), gonePrefix+randomHex(8)); d.machine.Rename(dir, gone) == nil {
+		gone := filepath.Join(filepath.Dir(dir), gonePrefix+randomHex(8))
+		if err := d.machine.Rename(dir, gone); err == nil {
 			dir = gone
 		} else { // the disk may be full
 			_ = d.machine.Unlink(filepath.Join(dir, orderFile))
@@ -62,9 +63,11 @@ func (d *Dir) removeRank(dir string) {
 		}
 	}
 	d.Aside(dir, timeout, func() {
-		if shared, _ := d.machine.Readlink(filepath.Join(dir, sharedLink)); shared == "" || removeShared(shared) == nil {
-			_ = d.machine.RemoveAll(dir)
+		shared, _ := d.machine.Readlink(filepath.Join(dir, sharedLink))
+		if shared != "" && removeShared(shared) != nil {
+			return // the link stays, so that the next agent can try again
 		}
+		_ = d.machine.RemoveAll(dir)
 	})
 }
 

@@ -6,6 +6,10 @@ import (
 	"path/filepath"
 )
 
+// A new rank gets its directory from the first of these sources: a spare that PrepareSpares has
+// made, the directory of an ended run, or else a new one. The first two lie below spareDir. The
+// order is written there before the rename, so the next agent can delete all that it finds there.
+
 // maxUsed bounds the directories of ended runs that wait for another run.
 const maxUsed = 256
 
@@ -16,7 +20,8 @@ func (d *Dir) PrepareSpares(n int) error {
 		return nil
 	}
 	d.mu.Lock()
-	missing, used := n-len(d.spares), d.used
+	missing := n - len(d.spares)
+	used := d.used
 	d.used = nil
 	d.mu.Unlock()
 	for _, dir := range used {
@@ -82,10 +87,11 @@ func (d *Dir) takeSpare() string {
 		return dir
 	}
 	dir := d.takeFirst(&d.used)
-	if dir != "" {
-		_ = d.machine.Unlink(filepath.Join(dir, peakFile))
+	if dir == "" {
+		return ""
 	}
-	if dir == "" || d.machine.ResetKeeperDir(dir, orderFile) {
+	_ = d.machine.Unlink(filepath.Join(dir, peakFile))
+	if d.machine.ResetKeeperDir(dir, orderFile) {
 		return dir
 	}
 	d.removeRank(dir)

@@ -56,7 +56,8 @@ func Open(path string) (*Dir, error) {
 	_ = lock.Truncate(0)
 	_, _ = lock.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	d := &Dir{path: path, lock: lock, machine: machine.Local()}
-	if d.key, err = d.readKey(); err != nil {
+	d.key, err = d.readKey()
+	if err != nil {
 		_ = lock.Close()
 		return nil, err
 	}
@@ -71,7 +72,8 @@ func On(m machine.Machine, path string) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	if d.key, err = d.readKey(); err != nil {
+	d.key, err = d.readKey()
+	if err != nil {
 		return nil, err
 	}
 	d.removeOldSpares()
@@ -97,7 +99,8 @@ func (d *Dir) Close() error {
 // from this one.
 func (d *Dir) WasEmptied() bool {
 	key, err := d.machine.ReadFile(filepath.Join(d.path, "key"))
-	return errors.Is(err, fs.ErrNotExist) || err == nil && string(bytes.TrimSpace(key)) != d.key
+	hasOtherKey := err == nil && string(bytes.TrimSpace(key)) != d.key
+	return errors.Is(err, fs.ErrNotExist) || hasOtherKey
 }
 
 // HasRanks reports whether an earlier agent has left ranks.
@@ -158,7 +161,8 @@ func PathOf(rankDir string) string { return filepath.Dir(filepath.Dir(rankDir)) 
 // ReadOrder returns the order in a RankDir of any agent; nil if it cannot be read.
 func ReadOrder(m machine.Machine, rankDir string) *musterv1.Order {
 	order := &musterv1.Order{}
-	if text, err := m.ReadFile(filepath.Join(rankDir, orderFile)); err != nil || proto.Unmarshal(text, order) != nil {
+	text, err := m.ReadFile(filepath.Join(rankDir, orderFile))
+	if err != nil || proto.Unmarshal(text, order) != nil {
 		return nil
 	}
 	return order
@@ -174,7 +178,8 @@ const (
 func (d *Dir) ProgressPath(order uint64) (path string, err error) {
 	dir := cmp.Or(d.Shared(order), d.RankDir(order))
 	if dir == "" {
-		if dir, err = d.TempDir(order); err != nil {
+		dir, err = d.TempDir(order)
+		if err != nil {
 			return "", err
 		}
 	}
@@ -206,7 +211,8 @@ func (d *Dir) Keep(rank *client.Rank) error {
 // Forget drops the order and the files of a rank.
 func (d *Dir) Forget(order uint64) {
 	if dir := d.RankDir(order); dir != "" {
-		if d.Shared(order) != "" || !d.keepForReuse(dir) {
+		isKept := d.Shared(order) == "" && d.keepForReuse(dir)
+		if !isKept {
 			d.removeRank(dir)
 		}
 		return
@@ -240,7 +246,8 @@ func (d *Dir) Orders() ([]*musterv1.Order, error) {
 		dir := filepath.Join(d.path, "ranks", name)
 		text, err := d.machine.ReadFile(filepath.Join(dir, orderFile))
 		order := &musterv1.Order{}
-		if errors.Is(err, fs.ErrNotExist) || err == nil && (proto.Unmarshal(text, order) != nil || !d.isOrderOf(dir, order)) {
+		isDamaged := err == nil && (proto.Unmarshal(text, order) != nil || !d.isOrderOf(dir, order))
+		if errors.Is(err, fs.ErrNotExist) || isDamaged {
 			d.removeRank(dir)
 			continue
 		}
@@ -253,7 +260,8 @@ func (d *Dir) Orders() ([]*musterv1.Order, error) {
 	return orders, nil
 }
 
-// withoutValues returns an order that may be written to a disk.
+// withoutValues returns an order that may be written to a disk. It lacks the values of secrets, the
+// environment of the submitter, and the key of the attempt.
 func withoutValues(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
 	if len(order.GetExec().GetSecrets()) == 0 && order.GetEnvironment() == nil && len(order.GetAttemptKey()) == 0 {
 		return order

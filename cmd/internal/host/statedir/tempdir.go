@@ -36,8 +36,10 @@ func (d *Dir) TempDir(order uint64) (dir string, err error) {
 		d.temp, _ = keeper.HoldDir(d.temp, d.temp.Name(), nil)
 	}
 	if d.temp == nil {
-		if d.temp, err = createTemp(os.TempDir()); err != nil {
-			if d.temp, _ = createTemp("/dev/shm"); d.temp == nil { // containers have it, even without /tmp
+		d.temp, err = createTemp(os.TempDir())
+		if err != nil {
+			d.temp, _ = createTemp("/dev/shm") // containers have it, even without /tmp
+			if d.temp == nil {
 				return "", err
 			}
 		}
@@ -72,7 +74,9 @@ func removeAbandoned(parent string) {
 		if err != nil {
 			continue
 		}
-		if info, err := dir.Stat(); err == nil && isOwnAndOld(info) && unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+		info, err := dir.Stat()
+		isAbandoned := err == nil && isOwnAndOld(info) && unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
+		if isAbandoned {
 			_ = machine.RemoveTree(dir.Name())
 		}
 		_ = dir.Close()
@@ -80,7 +84,8 @@ func removeAbandoned(parent string) {
 }
 
 func isOwnAndOld(dir fs.FileInfo) bool {
-	return int(dir.Sys().(*syscall.Stat_t).Uid) == os.Geteuid() && dir.Mode().Perm() == 0o700 && time.Since(dir.ModTime()) > lockTime
+	isOwn := int(dir.Sys().(*syscall.Stat_t).Uid) == os.Geteuid() && dir.Mode().Perm() == 0o700
+	return isOwn && time.Since(dir.ModTime()) > lockTime
 }
 
 // RemoveTemp removes the temporary directory.

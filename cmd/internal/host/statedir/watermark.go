@@ -15,6 +15,9 @@ const watermarkFile = "watermark"
 // program starts, the disk has a number that is at least that of its order. One write covers all
 // orders that have arrived, and changes no directory.
 //
+// For example, orders 7 to 9 have arrived, so the start of 7 writes 9. If the power fails then, the
+// next agent reports 8 and 9 as lost too, although they have never run.
+//
 // Only Agent.Spawn uses it, so it needs no lock.
 type Watermark struct {
 	machine machine.Machine
@@ -52,9 +55,13 @@ func (w *Watermark) MayHaveRun(rank *client.Rank) bool {
 // the later ones up to newest.
 func (w *Watermark) Cover(rank *client.Rank, newest uint64) error {
 	if cluster := rank.Order.GetClusterId(); cluster != w.cluster {
-		w.cluster, w.highest, w.earlier, w.synced = cluster, 0, 0, false
+		w.cluster = cluster
+		w.highest = 0
+		w.earlier = 0
+		w.synced = false
 	}
-	if w.path == "" || w.synced && rank.Number <= w.highest {
+	isCovered := w.synced && rank.Number <= w.highest
+	if w.path == "" || isCovered {
 		return nil
 	}
 	mode := machine.Durable
@@ -62,8 +69,11 @@ func (w *Watermark) Cover(rank *client.Rank, newest uint64) error {
 		mode = machine.InPlace
 	}
 	w.highest = max(w.highest, rank.Number, newest)
-	err := w.machine.WriteFile(w.path, fmt.Appendf(nil, "%s %20d %20d %s\n", w.boot, w.highest, w.earlier, w.cluster), mode)
-	if w.synced = err == nil; err != nil {
+	// The numbers have a fixed width, so that a write in place never changes the size of the file.
+	text := fmt.Appendf(nil, "%s %20d %20d %s\n", w.boot, w.highest, w.earlier, w.cluster)
+	err := w.machine.WriteFile(w.path, text, mode)
+	w.synced = err == nil
+	if err != nil {
 		return fmt.Errorf("sync the order of a rank: %w", err)
 	}
 	return nil
