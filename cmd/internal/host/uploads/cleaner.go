@@ -15,6 +15,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// A copy stays while a run uses it, and after that for as long as the host has the logs of its
+// world. An archive stays within cacheTime and cacheBytes. On a disk that is nearly full, archives
+// and unused copies go earlier: see makeRoom.
+
 const (
 	// sweepInterval is how often the agent syncs new copies, and deletes old copies and archives.
 	sweepInterval = 10 * time.Second
@@ -145,7 +149,8 @@ func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
 			return // a whole run has passed since the listing
 		}
 		err := s.deleteCopy(c.dir)
-		if deleted = err == nil; !deleted {
+		deleted = err == nil
+		if !deleted {
 			s.cfg.Logger.Debug("deleting the copy of an upload failed", "directory", c.dir, "error", err)
 		}
 	})
@@ -154,7 +159,10 @@ func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
 
 // syncCopies lets copies survive a crash of the machine. One sync serves all their files.
 func (s *Store) syncCopies(dir string, copies []storedCopy) {
-	if len(copies) == 0 || s.cfg.State.Path() == "" || s.machine.Sync(dir) != nil {
+	if len(copies) == 0 || s.cfg.State.Path() == "" {
+		return
+	}
+	if err := s.machine.Sync(dir); err != nil {
 		return
 	}
 	for _, c := range copies {
@@ -207,7 +215,12 @@ func (s *Store) makeRoom(dir string, bytes uint64) {
 		}
 	}
 	for _, c := range s.copiesIn(dir) {
-		if time.Since(c.lastUse()) > logs.NewestGrace && isShort() && s.deleteUnused(c) && c.complete {
+		isOld := time.Since(c.lastUse()) > logs.NewestGrace
+		if !isOld || !isShort() {
+			continue
+		}
+		deleted := s.deleteUnused(c)
+		if deleted && c.complete {
 			s.cfg.Logger.Warn("deleted the copy of an upload before its logs, since the disk is nearly full", "directory", c.dir)
 		}
 	}

@@ -48,7 +48,10 @@ func (s *Store) chooseDirName() error {
 	}
 	s.naming.Lock()
 	defer s.naming.Unlock()
-	if dir, _ := s.uploadDir(nil); !errors.Is(s.machine.Mkdir(dir), fs.ErrExist) || s.machine.IsOwnDir(dir) {
+	dir, _ := s.uploadDir(nil)
+	err := s.machine.Mkdir(dir)
+	isTaken := errors.Is(err, fs.ErrExist) && !s.machine.IsOwnDir(dir)
+	if !isTaken {
 		return nil
 	}
 	return s.machine.WriteFile(filepath.Join(s.cfg.State.Path(), suffixFile), []byte("-"+rand.Text()[:8]), machine.Durable)
@@ -59,7 +62,8 @@ func (s *Store) uploadDirs() (dirs []string) {
 	if s.cfg.State.Path() == "" && !s.wereUsed() {
 		return nil // the last keeper of `muster run` removes only an empty temporary directory
 	}
-	for _, u := range []*machine.User{nil, {Credential: syscall.Credential{Uid: uint32(os.Geteuid() + 1)}}} {
+	anyOtherUser := &machine.User{Credential: syscall.Credential{Uid: uint32(os.Geteuid() + 1)}}
+	for _, u := range []*machine.User{nil, anyOtherUser} {
 		if dir, err := s.uploadDir(u); err == nil && !slices.Contains(dirs, dir) && s.machine.IsOwnDir(dir) {
 			dirs = append(dirs, dir)
 		}

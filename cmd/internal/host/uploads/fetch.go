@@ -43,7 +43,8 @@ func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, cop
 		if copies == own { // else the download could be in vain
 			need += upload.GetUnpackedBytes()
 		}
-		if err = s.createUploadDir(own, nil); err == nil {
+		err = s.createUploadDir(own, nil)
+		if err == nil {
 			err = cmp.Or(s.needSpace(own, need), s.machine.MkdirAll(filepath.Dir(path)))
 		}
 		if err == nil {
@@ -68,7 +69,8 @@ func (s *Store) download(ctx context.Context, order *musterv1.SpawnOrder, path s
 		}
 		into := &boundedFile{w: file, left: upload.GetBytes()}
 		err = s.cfg.Client.Cluster().DownloadArchive(ctx, world, order.GetGeneration(), into)
-		switch local := cmp.Or(into.err, file.Close(), ctx.Err()); {
+		local := cmp.Or(into.err, file.Close(), ctx.Err())
+		switch {
 		case local != nil:
 			return local
 		case err == nil:

@@ -114,12 +114,14 @@ func (s *Store) isUsed(generation uint64) bool {
 // user, so that no world inherits the copy of another.
 func (s *Store) copyOf(order *musterv1.SpawnOrder, u *machine.User) (string, error) {
 	parent, err := s.uploadDir(u)
-	world, uid := order.GetProc().GetWorld(), -1
+	world := order.GetProc().GetWorld()
+	uid := -1
 	if u != nil {
 		uid = int(u.Uid)
 	}
 	id := sha256.Sum256(fmt.Appendln(nil, order.GetClusterId(), order.GetCreated(), world, order.GetUpload().GetHash(), uid))
-	short := strings.ToValidUTF8(world[:min(len(world), 128)], "")
+	const maxWorldBytes = 128 // the whole name must fit into that of a file
+	short := strings.ToValidUTF8(world[:min(len(world), maxWorldBytes)], "")
 	return filepath.Join(parent, fmt.Sprintf("%s.%d.%x", short, order.GetGeneration(), id[:8])), err
 }
 
@@ -176,7 +178,8 @@ func (s *Store) Provide(ctx context.Context, order *musterv1.SpawnOrder, u *mach
 	// The cache is not synced, and the disk of a server may have damaged its archive.
 	const tries = 3
 	for try := 1; ; try++ {
-		if err = s.deleteCopy(dir); err == nil {
+		err = s.deleteCopy(dir)
+		if err == nil {
 			err = s.makeCopy(ctx, dir, order, u)
 		}
 		if err == nil {
@@ -215,8 +218,10 @@ func (s *Store) makeCopy(ctx context.Context, dir string, order *musterv1.SpawnO
 		return err
 	}
 	defer file.Close()
-	if err = s.needSpace(filepath.Dir(dir), upload.GetUnpackedBytes()); err == nil {
-		err = s.machine.Unpack(dir, filesDir, interruptible{ctx, io.NewSectionReader(file, 0, int64(upload.GetBytes()))}, upload, u)
+	err = s.needSpace(filepath.Dir(dir), upload.GetUnpackedBytes())
+	if err == nil {
+		content := interruptible{ctx, io.NewSectionReader(file, 0, int64(upload.GetBytes()))}
+		err = s.machine.Unpack(dir, filesDir, content, upload, u)
 	}
 	if err == nil {
 		err = s.writeNote(dir, copyNote{Logs: logs.DirOf(order), Boot: s.machine.Boot()}, machine.Unsynced)
@@ -251,7 +256,10 @@ func (s *Store) deleteCopy(dir string) error {
 		return err
 	}
 	const gonePrefix = "gone.0." // no world has that generation
-	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) || strings.Count(filepath.Base(dir), ".") > 2 {
+	name := filepath.Base(dir)
+	// The copy of a world with a name such as "gone.0" has that prefix too, but more dots.
+	isRenamed := strings.HasPrefix(name, gonePrefix) && strings.Count(name, ".") <= 2
+	if !isRenamed {
 		gone := filepath.Join(filepath.Dir(dir), fmt.Sprintf("%s%016x", gonePrefix, rand.Uint64()))
 		if s.machine.Rename(dir, gone) != nil { // it is missing, or the disk is full
 			return s.machine.RemoveAll(dir)
