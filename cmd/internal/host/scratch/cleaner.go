@@ -41,11 +41,13 @@ func (s *Store) Clean(ctx context.Context, ask logs.AskFates, isUsed func(genera
 		return
 	}
 	c := cleaner{Store: s, ask: ask, isUsed: isUsed, settled: map[string]bool{}, unknown: map[string]time.Time{}}
-	for asked := 0; ; asked = c.round(ctx) {
+	asked := 0
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(logs.FatesPause(asked)):
+			asked = c.round(ctx)
 		}
 	}
 }
@@ -125,7 +127,8 @@ func (s *Store) keys() (keys []string) {
 	return slices.Compact(keys)
 }
 
-// tempOf locks the parent of a world's TMPDIR. It returns an empty text unless that is the agent's.
+// tempOf returns the TMPDIR of a world, and locks its parent. The result is empty if the world has
+// none, or if the parent no longer belongs to the agent.
 func (s *Store) tempOf(key string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +176,8 @@ func (s *Store) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for path, parent := range s.parents {
-		_, _ = syscall.Rmdir(path), parent.Close()
+		_ = syscall.Rmdir(path)
+		_ = parent.Close()
 	}
 	clear(s.parents)
 }

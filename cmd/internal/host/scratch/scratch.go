@@ -52,7 +52,8 @@ func (s *Store) Provide(env []string, order *musterv1.SpawnOrder, user *syscall.
 	if user != nil {
 		uid = int(user.Uid)
 	}
-	link := filepath.Join(s.dir, fmt.Sprintf("%d.%d.%s.%d", order.GetGeneration(), order.GetCreated(), order.GetClusterId(), uid))
+	key := fmt.Sprintf("%d.%d.%s.%d", order.GetGeneration(), order.GetCreated(), order.GetClusterId(), uid)
+	link := filepath.Join(s.dir, key)
 	dir, err := s.create(link, user)
 	if err != nil {
 		s.log.Warn("a world gets no TMPDIR of its own", "world", order.GetProc().GetWorld(), "error", err)
@@ -86,7 +87,8 @@ func (s *Store) create(link string, user *syscall.Credential) (string, error) {
 			_ = os.Remove(link)
 		}
 		dir = filepath.Join(parent, randomName(10))
-		if err = os.Symlink(dir, link); errors.Is(err, fs.ErrNotExist) {
+		err = os.Symlink(dir, link)
+		if errors.Is(err, fs.ErrNotExist) {
 			err = errors.Join(os.Mkdir(s.dir, 0o700), os.Symlink(dir, link))
 		}
 		if err != nil {
@@ -113,7 +115,8 @@ func (s *Store) parentIn(temp string) (string, error) {
 
 // lockParent locks a parent, and creates it if it is missing. s.mu must be held.
 func (s *Store) lockParent(parent string) (err error) {
-	if s.parents[parent], err = keeper.HoldDir(s.parents[parent], parent, nil); err != nil {
+	s.parents[parent], err = keeper.HoldDir(s.parents[parent], parent, nil)
+	if err != nil {
 		delete(s.parents, parent)
 	}
 	return err
