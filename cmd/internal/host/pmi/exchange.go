@@ -11,12 +11,24 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// The ranks of an attempt publish their keys in rounds. On each host, a round has these steps:
+//
+//	update   a keeper brings the keys of its rank, and the round that the rank has entered
+//	Reports  the session sends those to the leader, with a cursor if a rank waits
+//	Receive  the leader returns the keys of all ranks from that cursor on, in one or more replies
+//	respond  the waiting ranks get their answers once the host has the complete round
+//
+// An exchange has at most one report in flight. A new session sends all keys again, since it may
+// have another leader. An exchange that has failed answers each request with its failure.
+
 const (
 	// maxPMIHost bounds the keys of all worlds on a host. Each counts with pmiKeyOverhead.
-	maxPMIHost, pmiKeyOverhead = 256 << 20, 64
+	maxPMIHost     = 256 << 20
+	pmiKeyOverhead = 64
 	// pmiReportBytes is the size at which a report is full, and maxPMIInFlight bounds the reports
 	// without a reply. So other messages of the session never wait long.
-	pmiReportBytes, maxPMIInFlight = 32 << 10, 2
+	pmiReportBytes = 32 << 10
+	maxPMIInFlight = 2
 	// pmiRetry is the time after which a host repeats a report, since its reply may be dropped.
 	pmiRetry = 2 * time.Second
 	// pmiRetention is how long the keys of an attempt outlive its last run on this host. The end of
@@ -36,11 +48,11 @@ type pmiRun struct {
 	// Guarded by Host.mu.
 	exchange    *pmiExchange // nil before its first news
 	keys        []*musterv1.PMIKey
-	entered     uint32
-	request     uint64 // waits for the round `entered`; 0 = none
-	get         []byte
-	over        bool
-	sentKeys    int // in this session
+	entered     uint32 // the latest round that it has entered
+	request     uint64 // the keeper's request that waits for that round; 0 = none
+	get         []byte // the key whose value that request wants
+	over        bool   // the run has ended
+	sentKeys    int    // in this session
 	sentEntered uint32
 }
 
@@ -75,7 +87,8 @@ func (h *Host) update(r *pmiRun, news keeper.PMINews) {
 	}
 	x := r.exchange
 	for i, key := range news.Keys {
-		if news.First+i == len(r.keys) && h.charge(x, len(key.Key)+len(key.Value)+pmiKeyOverhead) {
+		isNext := news.First+i == len(r.keys)
+		if isNext && h.charge(x, len(key.Key)+len(key.Value)+pmiKeyOverhead) {
 			r.keys = append(r.keys, &musterv1.PMIKey{Key: key.Key, Value: key.Value, Round: key.Round})
 		}
 	}
@@ -83,8 +96,11 @@ func (h *Host) update(r *pmiRun, news keeper.PMINews) {
 		r.order(keeper.PMIOrder{Read: true, From: len(r.keys)})
 		return
 	}
-	r.entered, r.request, r.get = max(r.entered, news.Round), news.Request, news.Get
-	if x.respond(r); x.isDue() {
+	r.entered = max(r.entered, news.Round)
+	r.request = news.Request
+	r.get = news.Get
+	x.respond(r)
+	if x.isDue() {
 		r.wake()
 	}
 }
@@ -104,7 +120,8 @@ func (h *Host) join(r *pmiRun) {
 		}
 		h.exchanges[r.of] = x
 	}
-	r.exchange, x.runs = x, append(x.runs, r)
+	r.exchange = x
+	x.runs = append(x.runs, r)
 }
 
 const attemptOver = "MPI cannot continue: other ranks were started again without this one; use --restart all"
@@ -128,7 +145,8 @@ func (h *Host) WorldEnded(of machine.Generation) {
 func (h *Host) ended(r *pmiRun) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	r.over, r.request = true, 0
+	r.over = true
+	r.request = 0
 	if r.exchange == nil || r.exchange.isRunning() {
 		return
 	}
@@ -164,7 +182,9 @@ func (h *Host) Reports(newSession bool) (reports []*musterv1.PMIReport) {
 	inFlight := 0
 	for _, x := range h.exchanges {
 		if newSession {
-			x.offset, x.asked, x.inFlight = 0, false, false
+			x.offset = 0
+			x.asked = false
+			x.inFlight = false
 			for _, r := range x.runs {
 				r.sentKeys, r.sentEntered = 0, 0
 			}
@@ -208,8 +228,9 @@ func (h *Host) Receive(reply *musterv1.PMIReply) {
 
 func (h *Host) apply(x *pmiExchange, reply *musterv1.PMIReply) {
 	x.inFlight = x.inFlight && !reply.GetAcknowledges()
-	if i := slices.IndexFunc(x.runs, func(r *pmiRun) bool { return !r.over }); i >= 0 && reply.GetWarning() != "" {
-		x.runs[i].order(keeper.PMIOrder{Warning: reply.GetWarning()})
+	firstRunning := slices.IndexFunc(x.runs, func(r *pmiRun) bool { return !r.over })
+	if firstRunning >= 0 && reply.GetWarning() != "" {
+		x.runs[firstRunning].order(keeper.PMIOrder{Warning: reply.GetWarning()})
 	}
 	if reply.GetFailure() != "" {
 		x.fail(reply.GetFailure())
@@ -227,7 +248,8 @@ func (h *Host) apply(x *pmiExchange, reply *musterv1.PMIReply) {
 		}
 		x.values[string(key.GetKey())] = key.GetValue()
 	}
-	x.offset, x.asked = x.offset+uint32(len(reply.GetKeys())), false
+	x.offset += uint32(len(reply.GetKeys()))
+	x.asked = false
 	if reply.GetComplete() > x.complete {
 		x.complete, x.offset = reply.GetComplete(), 0
 	}
@@ -238,7 +260,8 @@ func (h *Host) apply(x *pmiExchange, reply *musterv1.PMIReply) {
 
 // respond completes the request of a run, if it can.
 func (x *pmiExchange) respond(r *pmiRun) {
-	if r.request == 0 || x.failure == "" && r.entered > x.complete {
+	mustWait := x.failure == "" && r.entered > x.complete
+	if r.request == 0 || mustWait {
 		return
 	}
 	value, found := x.values[string(r.get)]
@@ -251,7 +274,9 @@ func (x *pmiExchange) fail(why string) {
 	if x.failure == "" {
 		x.failure = why
 	}
-	x.values, x.bytes, x.inFlight = nil, 0, false
+	x.values = nil
+	x.bytes = 0
+	x.inFlight = false
 	for _, r := range x.runs {
 		r.keys = nil
 		x.respond(r)
@@ -270,7 +295,11 @@ func (r *pmiRun) hasNews() bool { return r.sentEntered < r.entered }
 
 // isDue reports whether the leader needs a report.
 func (x *pmiExchange) isDue() bool {
-	return x.failure == "" && !x.inFlight && (!x.asked && x.waits() || slices.ContainsFunc(x.runs, (*pmiRun).hasNews))
+	if x.failure != "" || x.inFlight {
+		return false
+	}
+	needsKeys := !x.asked && x.waits()
+	return needsKeys || slices.ContainsFunc(x.runs, (*pmiRun).hasNews)
 }
 
 // report returns the next report, and counts it as sent.
@@ -278,20 +307,27 @@ func (x *pmiExchange) report(generation uint64) *musterv1.PMIReport {
 	report := &musterv1.PMIReport{Id: x.id, Generation: generation}
 	size := 0
 	for i, r := range x.runs {
-		if size >= pmiReportBytes || !r.hasNews() && i > 0 { // the first one proves that the host runs the attempt
+		isNeeded := r.hasNews() || i == 0 // the first one proves that the host runs the attempt
+		if size >= pmiReportBytes || !isNeeded {
 			continue
 		}
 		rank := &musterv1.PMIRank{Rank: r.rank, Order: r.number, FirstKey: uint32(r.sentKeys)}
-		for size += pmiKeyOverhead; r.sentKeys < len(r.keys) && size < pmiReportBytes; r.sentKeys++ {
+		size += pmiKeyOverhead
+		for r.sentKeys < len(r.keys) && size < pmiReportBytes {
 			key := r.keys[r.sentKeys]
-			rank.Keys, size = append(rank.Keys, key), size+len(key.Key)+len(key.Value)+pmiKeyOverhead
+			rank.Keys = append(rank.Keys, key)
+			size += len(key.Key) + len(key.Value) + pmiKeyOverhead
+			r.sentKeys++
 		}
 		if r.sentKeys == len(r.keys) {
 			r.sentEntered = r.entered
 		}
-		rank.Entered, report.Ranks = r.sentEntered, append(report.Ranks, rank)
+		rank.Entered = r.sentEntered
+		report.Ranks = append(report.Ranks, rank)
 	}
-	if x.inFlight, x.asked = true, x.waits(); x.asked {
+	x.inFlight = true
+	x.asked = x.waits()
+	if x.asked {
 		report.Cursor = &musterv1.PMICursor{Round: x.complete, Offset: x.offset}
 	}
 	return report

@@ -15,12 +15,18 @@ import (
 func Offer(order *musterv1.SpawnOrder) *keeper.MPI {
 	exec := order.GetExec()
 	ifLinked := exec.Mpi == nil && order.GetWorldSize() > 1 && !exec.GetMpirun()
-	if !order.GetRelaysPmi() || !ifLinked && !exec.GetMpi() {
+	isWanted := ifLinked || exec.GetMpi()
+	if !order.GetRelaysPmi() || !isWanted {
 		return nil
 	}
 	attempt := sha256.Sum256(fmt.Appendln(nil,
 		order.GetClusterId(), order.GetProc().GetWorld(), order.GetGeneration(), order.GetCreated(), order.GetAttempt()))
-	return &keeper.MPI{IfLinked: ifLinked, Rank: order.GetProc().GetRank(), Size: order.GetWorldSize(), Name: fmt.Sprintf("muster_%x", attempt[:8])}
+	return &keeper.MPI{
+		IfLinked: ifLinked,
+		Rank:     order.GetProc().GetRank(),
+		Size:     order.GetWorldSize(),
+		Name:     fmt.Sprintf("muster_%x", attempt[:8]),
+	}
 }
 
 // Relay connects the keeper of a run to the exchange of its attempt, until ended is called.
@@ -29,8 +35,12 @@ func (h *Host) Relay(rank *client.Rank, program machine.Program) (ended func()) 
 		return func() {}
 	}
 	run := &pmiRun{
-		of: machine.GenerationOf(rank.Order), attempt: rank.Order.GetAttempt(), rank: rank.Order.GetProc().GetRank(), number: rank.Number,
-		order: program.OrderPMI, wake: rank.WakePMI,
+		of:      machine.GenerationOf(rank.Order),
+		attempt: rank.Order.GetAttempt(),
+		rank:    rank.Order.GetProc().GetRank(),
+		number:  rank.Number,
+		order:   program.OrderPMI,
+		wake:    rank.WakePMI,
 	}
 	program.OnPMI(func(news keeper.PMINews) { h.update(run, news) })
 	return func() { h.ended(run) }
