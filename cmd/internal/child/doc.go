@@ -1,7 +1,8 @@
 // Package child has no code. The packages below it are the processes that a host starts.
 //
-// A host has one agent, which runs each program below a keeper. This host has two plain ranks of
-// alice, without an image:
+// A world is the group of ranks of a job, and a place is the share of them that one host gets. A
+// host has one agent, which runs each rank below a keeper. This host has two plain ranks of the
+// user alice, without an image:
 //
 //	agent (root)
 //	├─ keeper (root)
@@ -10,6 +11,8 @@
 //	   └─ python train.py (alice)
 //
 // # All processes
+//
+// IN means in the container. The next section explains the other columns, and the asterisks.
 //
 //	PROCESS       PARENT      USER   IN   LIFETIME       ENTRY                  CHANNEL
 //	agent         any         agent  no   until stopped  muster host            gRPC to the leader
@@ -22,7 +25,7 @@
 //	sleeper       keeper      job    yes  the run        sleep                  none
 //	parked rank   keeper      job    yes  until woken    user's command         socket to keeper
 //
-//	Batch jobs (package batchnode):
+//	Batch jobs (package batchnode); the head node is the batch node of rank 0:
 //	script        head node   job    yes  the run        user's script          output to its node
 //	srun          script      job    yes  one step       a link to muster       socket to its node
 //	task          batch node  job    yes  one step       user's command         pipes and PMI to node
@@ -63,14 +66,14 @@
 //
 // IN: "yes" means inside the container, if the job has an image. Entering a container changes
 // neither the parent nor the user. The holder only keeps the namespaces alive, and is the parent of
-// no program. A CDI hook (*) adds the GPU driver in those namespaces, but sees the host's files.
+// no rank. A CDI hook (*) adds the GPU driver in those namespaces, but sees the host's files.
 //
 // LIFETIME: a run is one start of a rank, up to its exit. With a state directory, the keepers of
 // ranks and holders can outlive the agent, and the next agent adopts them without becoming their
 // parent. A reload keeps the agent's process. Guests end at the latest with the run of their rank.
 //
 // ENTRY: the commands of muster are hidden, except for `muster host`. `muster run` and `muster dev`
-// also contain an agent. "init" is an init function that recognizes this argument before main. A
+// also contain an agent. "init: X" means muster with the word X, which an init function serves. A
 // keeper is named rank-keeper, and runs the small embedded binary of cmd/keeper where it can.
 //
 // Wrappers replace themselves with their program, so they add no process: nsenter, unshare before a
@@ -87,8 +90,9 @@
 //
 // The tasks run in the job's container, unless their step asks for another image, name or mounts.
 // Then the agent of each of its nodes builds a further container, with its own holder. That ends
-// with the step, unless it has a name. For an image other than the job's, the head first starts pin
-// (`muster batch-node --pin`) to look up the digest, which may run a credential helper of Docker.
+// with the step, unless that has given it a --container-name. For an image other than the job's,
+// the head first starts pin (`muster batch-node --pin`) to look up the digest, which may run a
+// credential helper of Docker.
 //
 // `muster exec` starts an exec command. Each connection of ssh or `muster forward` starts an SSH
 // server, which serves SFTP and forwards by itself. Both run on the host of their rank. Beside a

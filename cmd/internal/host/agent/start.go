@@ -24,6 +24,8 @@ import (
 // So a rule for all ranks is a stage. A protection belongs to the group after applyKind, where no
 // kind can undo it. A stage runs in the agent, before the rank has a process. If only the parent of
 // that process can do the work, the stage requests it in a field of the Spec, as setUlimits does.
+// Guests and parked processes pass no stages. They get the fields of the rank's Spec that
+// keeper.Program.Beside and Park copy.
 //
 // The first error ends a start. It is an unwellError if the host is to blame: see fault.go.
 var startStages = []func(*rankStart) error{
