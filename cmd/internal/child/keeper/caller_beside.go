@@ -42,8 +42,8 @@ func (p *Program) Beside() (Spec, error) {
 	}, nil
 }
 
-// Pipes returns the agent's ends of the pipes of a guest. The guest goes on while they are open, so
-// an agent that replaces itself passes them on, for Inherit.
+// Pipes returns the agent's ends of the pipes of a guest. The guest runs while they are open, so an
+// agent that replaces itself passes them to its successor, which calls Inherit.
 func (p *Program) Pipes() (news, control *os.File) { return p.news, p.control }
 
 // Inherit connects to a guest by its Pipes.
@@ -53,10 +53,11 @@ func Inherit(news, control *os.File, mark string) *Program {
 	return p
 }
 
-// WaitOn is Wait for a guest. news must have all its lines, also those that earlier agents read.
+// WaitOn waits for the end of a guest, and reads the keeper's statuses from news. news must include
+// the lines that earlier agents have read.
 func (p *Program) WaitOn(news io.Reader) (Status, error) { return p.wait(news, nil) }
 
-// Spec returns what the keeper runs. The caller must not change its lists.
+// Spec returns the Spec that the keeper runs. The caller must not change the slices in it.
 func (p *Program) Spec() (Spec, error) {
 	p.asking.Lock()
 	defer p.asking.Unlock()

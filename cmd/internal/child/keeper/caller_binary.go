@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// executables are the programs that can be a keeper, the preferred one first.
+// executables returns the programs that can be a keeper: first the small keeper, then this binary.
 func executables() []string {
 	var all []string
 	if path := smallKeeper(); path != "" {
@@ -27,8 +27,8 @@ func executables() []string {
 	return append(all, path)
 }
 
-// smallKeeper is the path of the small keeper, in memory; empty if there is none. Some machines
-// forbid to run programs from there.
+// smallKeeper copies the embedded build of cmd/keeper to a file in memory, and returns its path.
+// The path is empty if that fails. Some machines refuse to run a program from memory.
 var smallKeeper = sync.OnceValue(func() string {
 	program, err := embedded.ReadFile("binary/rank-keeper")
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// A keeper adopts the orphans of its program, so all processes of a program stay below it. The
-// process table thus shows whose a process is, without control groups and for any agent of the
-// machine. A program may start keepers itself, or take their name, so only the topmost one counts.
+// A keeper adopts the orphans of its program, so all processes of a program stay below the keeper.
+// Any agent of the machine can thus find the owner of a process, even without control groups. A
+// program may start keepers itself, or pose as a keeper, so only the topmost keeper counts.
 
 // Family is a keeper with the processes below it.
 type Family struct {
@@ -72,7 +72,7 @@ func isKeeper(pid int) bool {
 	return strings.HasPrefix(string(proc.StatusOf(pid)), "Name:\trank-keeper\n")
 }
 
-// Claim returns the Spec.Claim of the keeper; empty if it has none, or is of another user.
+// Claim returns the keeper's Spec.Claim. It is empty if the keeper runs as another user.
 func (f Family) Claim() string {
 	if !isOwnKeeper(f.Keeper) { // anyone can take the name of a keeper
 		return ""
@@ -101,8 +101,8 @@ func (f Family) Sockets() (inodes map[uint64]bool, hidden []uint32) {
 	return inodes, hidden
 }
 
-// addSockets adds the sockets of a process to inodes, and reports whether it may list them. It
-// follows no link, since a file of the process may be on a dead mount.
+// addSockets adds the sockets of a process to inodes, and reports whether listing them was allowed.
+// It follows no link, since a file of the process may be on a dead mount.
 func addSockets(inodes map[uint64]bool, pid int) (allowed bool) {
 	dir := fmt.Sprintf("/proc/%d/fd/", pid)
 	links, err := os.ReadDir(dir)

@@ -17,10 +17,11 @@ import (
 
 const maxOwnerBytes = 1 << 20
 
-// removedSuffix follows the name of an open file that no directory has.
+// removedSuffix is the text that /proc appends to the path of an open file that was unlinked.
 const removedSuffix = " (deleted)"
 
-// Kept reports whether the keeper still runs. That is false in a copy of its directory.
+// Kept reports whether the keeper still runs, and so locks its FIFO. It returns false if p was
+// adopted from a copy of the keeper's directory.
 func (p *Program) Kept() bool { return isLocked(p.news) }
 
 // Found is a keeper for which the caller of Find has no Program.
@@ -28,15 +29,16 @@ type Found struct {
 	Pid int
 	// Claim is its Spec.Claim; empty for a keeper of an older release.
 	Claim string
-	// Dir is its Spec.Dir if this process can reach that. RemovedDir is the path if it was removed.
+	// Dir is its Spec.Dir, if this process can reach that directory. RemovedDir is set instead if the
+	// directory was removed.
 	Dir, RemovedDir string
 
 	news fs.FileInfo // the FIFO to which the keeper writes its statuses
 	link string      // the keeper's descriptor of that FIFO, as a path in /proc
 }
 
-// Find returns the keepers of this user that have a program and a Spec.Dir, except those of some
-// programs. It reads the process table of the machine, which is expensive.
+// Find returns the keepers of this user that have a program and a Spec.Dir. It omits the keepers of
+// the programs in except. It reads the process table of the machine, which is expensive.
 func Find(except []*Program) (all []Found) {
 	var known []fs.FileInfo
 	for _, p := range except {
@@ -66,9 +68,9 @@ func WrittenFiles() (all []fs.FileInfo) {
 	return all
 }
 
-// statWritten follows a link in /proc/PID/fd of a keeper, if that writes to the file. A file
-// that it only reads may be a user's, on a dead mount. The mode of the link shows how the file
-// was opened.
+// statWritten follows a link in a keeper's /proc/PID/fd, but only if the file is open for writing,
+// as the mode of the link shows. A file that the keeper only reads may belong to a user, and may be
+// on a dead mount.
 func statWritten(link string) (fs.FileInfo, error) {
 	if info, err := os.Lstat(link); err != nil || info.Mode()&0o200 == 0 {
 		return nil, fs.ErrNotExist
@@ -134,7 +136,7 @@ func openFiles(pid int) map[string]string {
 
 // readOwner returns the Spec.Claim behind a link in /proc/PID/fd; empty after an error.
 func readOwner(link string) string {
-	file, err := os.OpenFile(link, os.O_RDONLY|unix.O_NONBLOCK, 0) // the number may be a FIFO's by now
+	file, err := os.OpenFile(link, os.O_RDONLY|unix.O_NONBLOCK, 0) // the descriptor may have been reused for a FIFO
 	if err != nil {
 		return ""
 	}
@@ -146,13 +148,13 @@ func readOwner(link string) string {
 	return string(owner)
 }
 
-// Running reports whether the keeper still has its program, or processes that came of it.
+// Running reports whether the keeper's program, or any descendant of that program, still runs.
 func (f Found) Running() bool {
 	news, err := statWritten(f.link)
 	return err == nil && os.SameFile(news, f.news)
 }
 
-// HasAgent reports whether the keeper has an agent. Without one, its Spec.Keep runs out.
+// HasAgent reports whether the keeper has its FIFO for orders open, and so has an agent.
 func (f Found) HasAgent() bool {
 	for _, target := range openFiles(f.Pid) {
 		if filepath.Base(strings.TrimSuffix(target, removedSuffix)) == controlFile {
@@ -167,6 +169,6 @@ func (f Found) HasAgent() bool {
 func (f Found) Dismiss() {
 	if f.Claim != "" && f.Running() {
 		_ = unix.Kill(f.Pid, dismissSignal)
-		_ = unix.Kill(f.Pid, unix.SIGCONT) // one that is stopped would not notice
+		_ = unix.Kill(f.Pid, unix.SIGCONT) // a suspended keeper would not handle the signal
 	}
 }

@@ -18,13 +18,13 @@ const (
 	Redacted   = output.Redacted
 )
 
-// OpenLog opens a log like that of Spec.Log, without marks.
+// OpenLog opens a log that rotates at limit bytes, and records no timestamps.
 func OpenLog(path string, limit int64) (io.WriteCloser, error) { return output.OpenLog(path, limit) }
 
 // RotatedLog is where a log goes when it is full.
 func RotatedLog(path string) string { return output.RotatedLog(path) }
 
-// TimesOf returns the name of the file with the marks of a log.
+// TimesOf returns the name of the file with the timestamps of a log.
 func TimesOf(log string) string { return output.TimesOf(log) }
 
 // IsWritten reports whether a keeper has a log open.

@@ -51,8 +51,8 @@ func hasVariable(e proc.Entry, variable string) bool {
 	return found
 }
 
-// sessionOf returns the session of a killed keeper, or none. Another process gets that id sooner or
-// later, so only a witness of the keeper's death can rely on it.
+// sessionOf returns the session that a killed keeper has led, or nil. The kernel reuses ids, so the
+// result is nil unless the caller has witnessed the keeper's death, and no live process has its id.
 func sessionOf(keeper int, witness bool) []int {
 	e, exists := proc.ReadEntry(strconv.Itoa(keeper))
 	idIsInUse := exists && !e.Exiting
@@ -66,7 +66,8 @@ func sessionOf(keeper int, witness bool) []int {
 type orphans struct {
 	mark     string
 	sessions []int
-	// born has the Entry.Born of each process found so far. One that is ending shows no environment.
+	// born has the Entry.Born of each process found so far. An exiting process no longer shows its
+	// environment, so it must be remembered.
 	born map[int]uint64
 }
 
@@ -115,8 +116,8 @@ func (o *orphans) find() (found []proc.Entry) {
 	return found
 }
 
-// killMarked ends what a killed keeper has left: the processes that have inherited a mark, those in
-// some sessions, and their descendants. It names those that are left after proc.KillTimeout.
+// killMarked kills the orphans of a killed keeper: the processes with the mark or its tag, the
+// members of the given sessions, and their descendants. It names the survivors of proc.KillTimeout.
 func killMarked(mark string, sessions ...int) (left string) {
 	o := orphans{mark: mark, sessions: sessions, born: map[int]uint64{}}
 	began := time.Now()

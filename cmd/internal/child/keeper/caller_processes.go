@@ -8,7 +8,7 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// Processes returns the ids of the processes that came of each program, parents before their
+// Processes returns the ids of the processes below the keeper of each program, parents before their
 // children. It reads the process table of the machine once, which is expensive.
 func Processes(programs []*Program) [][]int {
 	keepers := make([]int, len(programs))
@@ -24,8 +24,8 @@ func Processes(programs []*Program) [][]int {
 	return all
 }
 
-// ReapInherited reaps the children that this process had before an exec, each when it ends. Call it
-// before the process starts any other.
+// ReapInherited reaps, in the background, the children that this process had before an exec. Call
+// it before this process starts a new child.
 func ReapInherited() {
 	for _, e := range proc.Table() {
 		if e.Parent != os.Getpid() {
@@ -37,7 +37,8 @@ func ReapInherited() {
 	}
 }
 
-// LeftProcesses returns the ids in Left. Keepers of all releases write it as proc.KillEach does.
+// LeftProcesses returns the ids of the processes that could not be killed. It parses s.Left, which
+// has the form "process 7: REASON, process 9: REASON" in all releases.
 func (s Status) LeftProcesses() (pids []int) {
 	for part := range strings.SplitSeq(s.Left, ", ") {
 		var pid int

@@ -52,7 +52,7 @@ func (f *Files) Close() {
 // Program is an agent's handle on a keeper and its program. Safe for concurrent use.
 type Program struct {
 	mark    string        // see Starter.Start
-	keeper  atomic.Int64  // its process id; 0 before Wait knows it
+	keeper  atomic.Int64  // the keeper's process id; 0 before Wait has read it
 	last    Status        // as of the adoption
 	group   *Group        // nil if the program has none of its own
 	news    *os.File      // statuses from the keeper
@@ -60,7 +60,7 @@ type Program struct {
 	onPMI   func(PMINews) // may be nil
 	standby atomic.Pointer[StandbyStatus]
 	hangs   atomic.Value // Status.Hangs
-	mute    atomic.Bool  // it was adopted before its first status, and has sent none since
+	mute    atomic.Bool  // the keeper was adopted before its first status, and has sent none since
 
 	onLogFileError func(why string) // may be nil
 
@@ -77,7 +77,7 @@ type Program struct {
 // MakeDir creates the files of a Spec.Dir. Start does that, too, and is quicker if they exist.
 func MakeDir(dir string) error {
 	if unix.Access(filepath.Join(dir, controlFile), unix.F_OK) == nil {
-		return nil // it is created last
+		return nil // controlFile is created last, so all files exist
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -129,7 +129,7 @@ func Adopt(dir, mark string) (*Program, error) {
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
 	}
 	p.reportOOMKills()
-	alive := isLocked(p.news) // first, since it may write its status and end
+	alive := isLocked(p.news) // before readStatus, since the keeper may write its status and end
 	var err error
 	p.last, err = readStatus(dir)
 	if err == nil && p.last.Keeper == 0 && !alive {
@@ -172,7 +172,7 @@ func (p *Program) open(dir string) (err error) {
 	return err
 }
 
-// Close lets go of the keeper, which goes on by itself for Spec.Keep.
+// Close disconnects from the keeper, which lets the program run on for Spec.Keep.
 func (p *Program) Close() {
 	oomWatch.remove(p)
 	_ = p.news.Close()
@@ -182,7 +182,7 @@ func (p *Program) Close() {
 	}
 }
 
-// OnLogFileError registers f before Wait, which calls it with each status that has a LogFileError.
+// OnLogFileError registers f, which Wait calls with each Status.LogFileError. Call it before Wait.
 func (p *Program) OnLogFileError(f func(why string)) { p.onLogFileError = f }
 
 // Wait returns when nothing of the program is left, and how it ended. It calls started once the
@@ -211,7 +211,7 @@ func (p *Program) wait(from io.Reader, started func()) (Status, error) {
 		}
 		if s.Ended {
 			if strings.HasPrefix(s.Failure, outOfMemory) && witness {
-				oomWatch.notify(oomExplained)
+				oomWatch.notify(oomExplained) // so that other keepers do not blame the same kill
 			}
 			s.Group = p.returnGroup(s.Group)
 			return s, nil
@@ -236,8 +236,8 @@ func (p *Program) returnKeeper() {
 	}
 }
 
-// endWithoutKeeper kills what is left of a program whose keeper has gone without reporting an end.
-// It returns the status for that end. last is the one that the keeper has reported before.
+// endWithoutKeeper kills the remains of a program whose keeper has gone without reporting an end,
+// and returns a final status. last is the latest status that the keeper has reported.
 func (p *Program) endWithoutKeeper(last Status, wasMute, witness bool) Status {
 	if wasMute && p.wasLate() {
 		killMarked(p.mark) // in case it was killed right after its fork
@@ -303,7 +303,7 @@ func (p *Program) StopNow(grace time.Duration) {
 	p.order(order{Stop: true, Grace: max(grace, 0)})
 }
 
-// Kill ends the program and everything that came of it at once.
+// Kill kills the program and all its descendants at once.
 func (p *Program) Kill() { p.Stop(0, "") }
 
 // Signal sends a signal to the program, or with Spec.SignalGroup to its process group.
@@ -346,8 +346,8 @@ func (p *Program) Hangs() string {
 	return path
 }
 
-// killIfMute ends an adopted keeper that has still sent no status. That of an older release takes
-// no orders while its start hangs.
+// killIfMute kills an adopted keeper that has still sent no status. The keeper of an older release
+// takes no orders while its start hangs.
 func (p *Program) killIfMute() {
 	news, err := p.news.Stat()
 	if err != nil || !p.mute.Load() {

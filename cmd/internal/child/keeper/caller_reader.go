@@ -12,18 +12,18 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// Reader calls userpath.Follow in a keeper without a program. A thread that hangs in a file system
-// can keep its process from exec and exit, so it must not be one of the agent. The zero value is
-// ready for use.
+// Reader reads a user's files through a keeper without a program. The agent must not read them
+// itself, since a thread that hangs in a file system can block exec and exit of its process. The
+// zero value is ready for use.
 type Reader struct {
 	mu     sync.Mutex
 	keeper *idle    // nil before the first call, and after a failure
-	answer *os.File // of the last call
+	answer *os.File // the pipe with the answer to the last call
 	closed bool
 }
 
-// Follow is userpath.Follow, but returns at the latest when Close is called. Only one call may be
-// in progress.
+// Follow reads the last bytes of a file, up to most, as the user and through links and mounts. It
+// returns at the latest when Close is called. Only one call may be in progress.
 func (r *Reader) Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
 	var a readAnswer
 	answer, err := r.ask(Spec{User: user, Read: &ReadRequest{Path: path, Most: most}})

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ResetDir prepares the Spec.Dir of an ended program for another one, and reports whether it could.
-// That is cheaper than new files. The directory may have one regular file of the caller, which must
-// give it a new name before the next Start.
+// ResetDir prepares the Spec.Dir of an ended program for reuse, and reports whether it could. That
+// is cheaper than creating new files. The directory must contain only the keeper's files and the
+// regular file callersFile. The caller must rename the directory before the next Start.
 func ResetDir(dir, callersFile string) bool {
 	const files = 4 // newsFile, controlFile, statusFile and callersFile
 	opened, err := openRaw(dir, unix.O_DIRECTORY, 0)
@@ -39,12 +39,12 @@ func ResetDir(dir, callersFile string) bool {
 	if err != nil {
 		return false
 	}
-	_, err = status.WriteString("\n") // the file keeps its block, see writeStatus
+	_, err = status.WriteString("\n") // one byte keeps a block allocated, in case the disk fills up
 	return errors.Join(err, status.Truncate(1), status.Close()) == nil
 }
 
-// isUnusedFIFO reports whether no process reads a FIFO. An earlier keeper that still did would take
-// the orders for the next program.
+// isUnusedFIFO reports whether a FIFO has no reader, in which case the open fails with ENXIO. An
+// earlier keeper that still read the FIFO would take the orders for the next program.
 func isUnusedFIFO(path string) bool {
 	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err == nil {

@@ -56,8 +56,9 @@ func (p *Program) Journal() (*os.File, error) {
 	return file, nil
 }
 
-// Park starts a second process of the program, with its Journal. That gets a mark and a group of
-// its own, and lacks the variables that withheld names. The hook may be newer than the program's.
+// Park starts a second process of the program, and passes it the result of Journal. The process
+// gets its own mark and group, and lacks the variables that withheld names. hook is the archive
+// with the Python code that parks it, and may be newer than the program's.
 func (p *Program) Park(journal *os.File, hook []byte, mark string, group *Group, withheld []string) (*Parked, error) {
 	rank, err := p.Spec()
 	if err != nil {
@@ -95,6 +96,7 @@ func (p *Program) Park(journal *os.File, hook []byte, mark string, group *Group,
 	return parked, nil
 }
 
+// follow stores each status that the keeper reports, until the process has ended.
 func (p *Parked) follow(news *os.File) {
 	defer news.Close()
 	for lines := json.NewDecoder(news); !p.Status().Ended; {
@@ -125,8 +127,8 @@ func (p *Parked) Discard() {
 	p.group.Remove()
 }
 
-// Wake is Start below the keeper of a parked process, and in its group. That keeper starts the
-// program anew if the process cannot become it. spec must have a Standby.
+// Wake starts a run with the keeper and the group of a parked process. The keeper wakes that
+// process if possible, and otherwise starts the program anew. spec must have a Standby.
 func (s *Starter) Wake(p *Parked, spec Spec, mark string, files *Files) (*Program, error) {
 	standby := *spec.Standby
 	standby.Cold = Gone // only applies if the parked keeper was killed, and another one gets the Spec

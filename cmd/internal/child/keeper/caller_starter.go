@@ -20,7 +20,8 @@ const quietTime = time.Second
 // surplusTime is how long keepers whose programs have ended wait for the restart of their world.
 const surplusTime = 10 * time.Second
 
-// inheritedSlack is the timer slack with which this process began. An agent relaxes its own.
+// inheritedSlack is the timer slack with which this process began. Programs get this value, and not
+// the greater slack that an agent sets for itself.
 var inheritedSlack = timerSlack()
 
 // Starter starts keepers, also ahead of time: a program starts sooner if its keeper waits for it.
@@ -39,8 +40,8 @@ type idle struct {
 	group  uint64 // the Serial of the group whose files it has open; 0 = none
 }
 
-// Prepare makes sure that n keepers are ready, unless programs are starting. From then on,
-// keepers become ready again when their programs have ended. Later calls end those beyond n.
+// Prepare makes sure that n keepers are ready, unless programs are starting. From then on, a keeper
+// becomes ready again when its program has ended. Prepare ends surplus keepers after surplusTime.
 func (s *Starter) Prepare(n int) error {
 	s.mu.Lock()
 	s.reuse = true
@@ -147,7 +148,7 @@ func (s *Starter) start(parkedKeeper *idle, spec Spec, mark string, files *Files
 	s.mu.Unlock()
 	spec.TimerSlack = inheritedSlack
 	spec.Tag = tagOf(mark)
-	group := numberGroup(spec)
+	group := numberGroup(spec) // lets take find the keeper that has the group's files open
 	p := &Program{mark: mark, starter: s, spec: &spec, group: spec.ownGroup()}
 	news, control, err := p.connect(spec.Dir)
 	if err != nil {
@@ -205,7 +206,7 @@ func newIdle() (*idle, error) {
 	}
 	ours, theirs := os.NewFile(uintptr(pair[0]), "keeper"), os.NewFile(uintptr(pair[1]), "agent")
 	defer theirs.Close()
-	disableHugePages()
+	disableHugePages()     // the keeper inherits this setting, and stays small
 	runtime.LockOSThread() // the keeper inherits the slack of this thread
 	defer runtime.UnlockOSThread()
 	defer setTimerSlack(timerSlack())
@@ -270,7 +271,7 @@ func keeperEnvironment() []string {
 	return env
 }
 
-// Probe reports why the machine cannot start a keeper now.
+// Probe starts a keeper and ends it, to check that the machine can start keepers.
 func Probe() error {
 	k, err := newIdle()
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 // Usage returns what a running program uses; the zero value if that is unknown.
 func (p *Program) Usage() Usage { return usageOf(p.group, int(p.keeper.Load())) }
 
-// usageOf reads a group or, if that is nil, the processes below a keeper.
+// usageOf returns the usage of a control group. If g is nil, it sums the processes below a keeper.
 func usageOf(g *Group, keeper int) Usage {
 	if g != nil {
 		used, _ := g.MemoryUsage()
@@ -44,7 +44,7 @@ func MemoryIsShort() bool {
 	}
 	for dir := memoryGroup(); strings.HasPrefix(dir, cgroups); dir = filepath.Dir(dir) {
 		unifiedLimit := cgroupfs.ReadNumber(dir, "memory.max")
-		limit := max(unifiedLimit, cgroupfs.ReadNumber(dir, "memory.limit_in_bytes"))
+		limit := max(unifiedLimit, cgroupfs.ReadNumber(dir, "memory.limit_in_bytes")) // cgroup 1; a missing file reads as 0
 		isLimited := limit > 0 && limit>>10 < totalKiB
 		if !isLimited {
 			continue

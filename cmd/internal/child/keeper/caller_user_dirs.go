@@ -11,13 +11,13 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// TempFor returns the temporary directory of this process, or /tmp if a user may not enter that.
+// TempFor returns the temporary directory of this process, or /tmp if the user may not enter it.
 // The path is absolute, since programs have other working directories. user may be nil.
 func TempFor(user *syscall.Credential) string {
 	const public = "/tmp"
 	dir, err := filepath.Abs(os.TempDir())
 	if err == nil && user != nil && dir != public {
-		_ = userpath.As(user, nil, func(userpath.FS) { _, err = os.Stat(dir + "/.") })
+		_ = userpath.As(user, nil, func(userpath.FS) { _, err = os.Stat(dir + "/.") }) // "/." needs the right to enter
 	}
 	if dir == "" || errors.Is(err, fs.ErrPermission) {
 		return public
@@ -25,14 +25,14 @@ func TempFor(user *syscall.Credential) string {
 	return dir
 }
 
-// NewSharedDir returns the path of a Spec.SharedDir in a new directory below parent. ShareDir
-// creates it.
+// NewSharedDir creates a directory below parent, and returns a path inside it for Spec.SharedDir.
+// That path does not exist until ShareDir is called.
 func NewSharedDir(parent string) (string, error) {
 	outer, err := os.MkdirTemp(parent, "muster-rank-")
 	return filepath.Join(outer, sharedName), err
 }
 
-// ShareDir creates the directory of NewSharedDir for a user, unless it exists.
+// ShareDir creates dir, a result of NewSharedDir, and gives it to the user. dir may exist already.
 func ShareDir(dir string, user *syscall.Credential) error {
 	outer, err := HoldDir(nil, SharedRoot(dir), nil)
 	if err != nil {
@@ -46,5 +46,5 @@ func ShareDir(dir string, user *syscall.Credential) error {
 	return inner.Close()
 }
 
-// RemoveShm deletes the files of a Scratch.ShmList, as shm.Remove describes.
+// RemoveShm deletes the unused files in /dev/shm that a Scratch.ShmList names.
 func RemoveShm(list string) { shm.Remove(list) }

@@ -2,19 +2,19 @@ package keeper
 
 import "time"
 
-// abandonLater lets a keeper go on without a program that outlives SIGKILL, as one on a dead mount
-// can. endRest still waits for it, and then names it. The caller holds k.mu.
+// abandonLater ends the wait for the program one second after k.until, the deadline of its stop. A
+// program on a dead mount can outlive SIGKILL. endRest then waits a bounded time, and reports the
+// surviving processes. The caller holds k.mu.
 //
-// That is for a stop by the host, whose agent must be able to leave, and for guests. After a
-// stop by the cluster the keeper waits, so that no other rank gets devices that the program
-// still has.
+// This applies only to guests, and to a stop by the host, whose agent must be able to leave. After
+// a stop by the cluster the keeper waits on, so that no other rank gets the program's devices.
 func (k *process) abandonLater(byHost bool) {
 	k.mayAbandon = k.mayAbandon || byHost || k.spec.Guest
 	if !k.mayAbandon {
 		return
 	}
 	time.AfterFunc(time.Until(k.until), func() {
-		time.Sleep(time.Second) // for a program that does end
+		time.Sleep(time.Second) // gives SIGKILL time to work
 		select {
 		case k.abandoned <- struct{}{}:
 		default: // the program has ended

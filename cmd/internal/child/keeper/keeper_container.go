@@ -14,8 +14,8 @@ import (
 )
 
 // A keeper stays outside of a Spec.Container, and reads the program's files through /proc. A Go
-// process cannot enter a user namespace, so it starts nsenter. That becomes the program without a
-// fork: the process keeps its parent, its control group, its signals and its descriptors.
+// process cannot enter a user namespace, so the keeper starts nsenter, which executes the program
+// without a fork. The process thus keeps its parent, control group, signals and descriptors.
 
 var errNoContainer = errors.New("its container has ended, since the process image-holder was killed; restart the job")
 
@@ -27,8 +27,9 @@ func filesOf(s Spec, host userpath.FS) userpath.FS {
 	return host.In(s.Container.procFile("root"))
 }
 
-// inspectInContainer is inspectProgram for a Spec with a Container. nsenter would report a program
-// that cannot run as one that has run and failed, so this also looks for the interpreter.
+// inspectInContainer checks that the container still exists, finds the program in it, and builds
+// the nsenter command. It also checks the interpreter of a script, since a failed exec in nsenter
+// would look like a failure of the program. With an error it returns an exit code.
 func inspectInContainer(host userpath.FS, s Spec) (_ programFile, code uint32, _ error) {
 	namespace, err := host.Stat(s.Container.procFile("ns/mnt"))
 	if err != nil || namespace.Sys().(*syscall.Stat_t).Ino != s.Container.Namespace {
@@ -36,7 +37,7 @@ func inspectInContainer(host userpath.FS, s Spec) (_ programFile, code uint32, _
 	}
 	files := filesOf(s, host)
 	file, code, err := inspectProgram(files, s)
-	if code == CodeNotFound && s.Program == "muster" { // its link leads through /proc
+	if code == CodeNotFound && s.Program == "muster" { // the container's link to muster leads through /proc
 		s.Program = s.Container.Muster()
 		file, code, err = inspectProgram(files, s)
 	}
@@ -71,7 +72,7 @@ func missingInImage(s Spec) error {
 // wrapper is the command of the host that becomes a program in a container.
 type wrapper struct {
 	args []string
-	// withheld are variables that the command sets only inside.
+	// withheld are variables that nsenter must not get. env(1) sets them inside the container.
 	withheld []string
 }
 
@@ -79,12 +80,13 @@ type wrapper struct {
 func wrapperOf(files userpath.FS, s Spec) wrapper {
 	const envProgram = "/usr/bin/env"
 	c := s.Container
-	// --wdns would need util-linux 2.38.
+	// The directory is named through /proc, since nsenter --wdns would need util-linux 2.38.
 	dir := c.procFile("root") + files.Resolve(cmp.Or(s.WorkingDirectory, "/"))
 	w := wrapper{args: []string{
 		c.Nsenter, "--target", strconv.Itoa(c.Pid), "--user", "--mount", "--preserve-credentials", "--wd=" + dir, "--",
 	}}
-	// The host's loader would look for the image's libraries, and complain in the program's output.
+	// With LD_PRELOAD, the host's loader would miss the image's libraries, and complain in the output.
+	// So env sets it inside, unless env would take the program's name for an assignment.
 	preload := exe.ValueOf(s.Env, "LD_PRELOAD")
 	if preload != "" && files.MayExecute(envProgram) && !strings.Contains(s.Program, "=") {
 		w.withheld = []string{"LD_PRELOAD=" + preload}

@@ -49,8 +49,8 @@ const (
 
 var errHangs = errors.New("its file system does not respond")
 
-// message returns the exception, or an empty text. If the program has failed, it may instead be why
-// the file cannot be read. hangs is true if a thread still waits for it.
+// message returns the exception in the file, or "". If the program has failed and the file is
+// unreadable, it returns the reason instead. hangs is true if a thread still waits for the file.
 func (e errorFile) message(secrets []string, failed bool) (text string, hangs bool) {
 	file, err := e.read()
 	if err == nil && file.Size > maxErrorFile {
@@ -71,6 +71,7 @@ func (e errorFile) message(secrets []string, failed bool) (text string, hangs bo
 	return text, err == errHangs
 }
 
+// read reads the file. If a link or a mount is in the way, the read may hang, and gets a timeout.
 func (e errorFile) read() (userpath.Written, error) {
 	file, err := userpath.Peek(e.user, e.path, maxErrorFile)
 	if err != userpath.ErrElsewhere {

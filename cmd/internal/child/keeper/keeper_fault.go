@@ -14,8 +14,8 @@ import (
 // machineError is an error of a start that any other program would get on this machine, too.
 type machineError struct{ error }
 
-// isMachineError reports whether the machine is the reason that a start has failed. The number of
-// an error never proves that: a user's path can return any, and the user has limits of their own.
+// isMachineError reports whether the machine has caused the failure of a start. An errno never
+// proves that: a user's path can return any errno, and the user has limits of their own.
 func isMachineError(err error) bool {
 	return errors.Is(err, errGroup) || errors.As(err, &machineError{})
 }
@@ -43,8 +43,8 @@ func blameShortage(err error, g *Group) error {
 	return fmt.Errorf("%w: its user may have no more processes on this machine (ulimit -u); end some", err)
 }
 
-// canFork reports whether the keeper can create a process in a group. That process ends at once,
-// since a directory is no program.
+// canFork reports whether the keeper can create a process in a group. The test process tries to
+// execute "/", so it ends at once.
 func canFork(g *Group) bool {
 	attributes := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}}
 	fork := func() (int, error) { return syscall.ForkExec("/", []string{"/"}, attributes) }
@@ -55,8 +55,9 @@ func canFork(g *Group) bool {
 // shutDown is why a program ends when SIGTERM goes to all processes of its machine or service.
 const shutDown = "its host was shut down"
 
-// watchShutdown returns a noticeShutdown that misses no signal. A program may obey its own SIGTERM
-// before the runtime has passed on the keeper's, and signal.Stop waits for that.
+// watchShutdown begins to watch for SIGTERM. Call notice after the program's end: it records a
+// SIGTERM to the keeper, and calls noticeShutdown. The program may obey its own SIGTERM before Go
+// has delivered the keeper's, so notice waits for that delivery with signal.Stop.
 func (k *process) watchShutdown() (notice func(code int)) {
 	terminated := make(chan os.Signal, 1)
 	signal.Notify(terminated, syscall.SIGTERM)
@@ -97,7 +98,7 @@ func (k *process) noteOwnSIGTERM() (asked bool) {
 	}
 	k.stoppedFor = cmp.Or(k.stoppedFor, shutDown)
 	if k.reason != "" {
-		k.sent = true
+		k.sent = true // setCause reports the reason only if the stop signal was sent
 	}
 	return true
 }

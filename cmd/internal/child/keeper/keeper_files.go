@@ -11,7 +11,7 @@ import (
 // files are the program's standard files, and the keeper's state for copying its output.
 type files struct {
 	stdin, stdout, stderr *os.File
-	terminal              bool
+	terminal              bool // the agent's ends of the output pipes, see agentGone
 
 	unread []*os.File     // what the agent reads; drained when it has gone, or the program would hang
 	copied chan struct{}  // closed when the log has all output
@@ -86,8 +86,8 @@ func outputOf(s Spec) output.Config {
 
 func (f *files) program() []*os.File { return []*os.File{f.stdin, f.stdout, f.stderr} }
 
-// started closes the program's ends here, so that readers see when the last writer has ended.
-func (f *files) started() {
+// closeProgramEnds closes the keeper's copies of the standard files, so that readers can see EOF.
+func (f *files) closeProgramEnds() {
 	for _, file := range f.program() {
 		_ = file.Close()
 	}

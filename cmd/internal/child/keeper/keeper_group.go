@@ -12,10 +12,10 @@ import (
 	"muster/cmd/internal/sys/cgroupfs"
 )
 
-// errGroup is a fault of the machine, whatever its cause.
+// errGroup marks a failure to enter the control group. It always counts as a fault of the machine.
 var errGroup = errors.New("cannot enter its control group")
 
-// stranded is true if the thread that starts programs could not leave the group or keyring of one.
+// stranded is true if the thread that starts programs is stuck in a program's group or keyring.
 var stranded bool
 
 // forkInside calls fork so that the new process is in the group, and has a keyring of its own if it
@@ -29,14 +29,14 @@ func forkInside(g *Group, attributes *syscall.SysProcAttr, fork func() (int, err
 		defer leave()
 	}
 	pid, err := enterGroup(g, attributes, fork)
-	return pid, blameShortage(err, g)
+	return pid, blameShortage(err, g) // adds which limit has refused the fork
 }
 
 // enterGroup calls fork so that the new process is in the group from its first instruction.
 //
 // Moving a whole process waits for a grace period of RCU, which takes milliseconds. So cgroup 2
-// creates the process in the group, and in cgroup 1 only the calling thread enters it for a moment.
-// That must not be the main thread, whose group pays for the keeper's memory and may kill for it.
+// creates the process in the group, and in cgroup 1 only the calling thread enters for a moment.
+// The caller must not be the main thread, whose group is charged for the keeper's memory.
 func enterGroup(g *Group, attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
 	if g == nil {
 		return fork()
@@ -51,7 +51,7 @@ func enterGroup(g *Group, attributes *syscall.SysProcAttr, fork func() (int, err
 	defer unix.Close(fd)
 	cloneInto(attributes, fd)
 	pid, err := fork()
-	cloneInto(attributes, -1)
+	cloneInto(attributes, -1) // clears the setting
 	// Linux before 5.7 lacks CLONE_INTO_CGROUP, and the filters of some containers refuse it.
 	if errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.E2BIG) || errors.Is(err, unix.EPERM) {
 		return visitGroup(g, "cgroup.procs", func(string) string { return g.Home }, fork)
@@ -59,7 +59,8 @@ func enterGroup(g *Group, attributes *syscall.SysProcAttr, fork func() (int, err
 	return pid, err
 }
 
-// visitGroup calls fork while the caller is in the group. members is the file that moves it.
+// visitGroup moves the caller into the group, calls fork, and moves the caller back to homeOf.
+// members is the control file for that: "tasks" moves a thread, and "cgroup.procs" a process.
 func visitGroup(g *Group, members string, homeOf func(dir string) string, fork func() (int, error)) (int, error) {
 	const self = "0"
 	for _, dir := range g.Dirs() {
@@ -75,8 +76,9 @@ func visitGroup(g *Group, members string, homeOf func(dir string) string, fork f
 	return fork()
 }
 
-// mayLeaveGroup reports whether the group of a program that has ended is as good as new, given the
-// result of KernelPeak.
+// mayLeaveGroup reports whether the group of an ended program may stay for another run. The group
+// must be reusable and empty, with a small peak of memory (0 = unknown) and no refused fork or
+// kill.
 func (k *process) mayLeaveGroup(peak uint64) bool {
 	g := k.spec.reusableGroup()
 	if g == nil || peak == 0 || peak > smallPeak {

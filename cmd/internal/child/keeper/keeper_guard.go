@@ -32,8 +32,8 @@ type guard struct {
 
 	mu          sync.Mutex
 	descriptors []int // to close
-	// In cgroup 1 a group is also notified when one above it runs out of memory. Then its parent is
-	// notified first, so only a surplus is due to its own limit.
+	// In cgroup 1 a group is also notified when an ancestor runs out of memory, but after its parent.
+	// So the group has reached its own limit only if ownOOMs exceeds parentOOMs.
 	ownOOMs, parentOOMs oomCounter
 	breach              string // the first one
 	refused             bool   // the kernel has refused a fork, as of the last check
@@ -50,6 +50,7 @@ func newGuard(group *Group) *guard {
 		return nil
 	}
 	g := &guard{group: group}
+	// The shared locks on the parent keep other agents from removing it as stale.
 	for _, dir := range group.Dirs() {
 		if fd, locked := cgroupfs.TryLock(filepath.Dir(dir), unix.LOCK_SH); locked {
 			g.descriptors = append(g.descriptors, fd)
@@ -71,6 +72,7 @@ type oomCounter struct {
 	count uint64
 }
 
+// countOOMs subscribes an eventfd to the OOM events of a group of cgroup 1.
 func (g *guard) countOOMs(dir string) oomCounter {
 	events, err := newEventFD()
 	if err != nil {
@@ -107,7 +109,7 @@ func (g *guard) memoryBreach() string {
 		events := cmp.Or(cgroupfs.Read(dir, "memory.events.local"), cgroupfs.Read(dir, "memory.events"))
 		ranOut = cgroupfs.SumOf(events, "oom") > 0
 	default:
-		own := g.ownOOMs.read() // before that of the parent
+		own := g.ownOOMs.read() // first, so that the parent's count is never the older one
 		ranOut = own > g.parentOOMs.read()
 	}
 	if !ranOut {
@@ -213,7 +215,7 @@ func (g *guard) watch() {
 	g.delay = time.AfterFunc(guardDelay, func() {
 		wake, err := newEventFD()
 		if err != nil {
-			return // the end of the program still gets its verdict
+			return // enforce is still called when the program ends
 		}
 		g.mu.Lock()
 		g.wake = wake
@@ -227,8 +229,8 @@ func (g *guard) watch() {
 	})
 }
 
-// awaitEvent enforces the limits, and then waits for a change. It returns false once that is
-// pointless. It opens the files each time, since they are replaced when a controller is disabled.
+// awaitEvent enforces the limits, and then waits for a change. It returns false once the guard is
+// settled. It reopens the files each time, since they are replaced when a controller is disabled.
 func (g *guard) awaitEvent(wake int) bool {
 	files := []string{filepath.Join(g.group.Pids, "pids.events")}
 	if g.group.Unified {
@@ -265,8 +267,8 @@ func (g *guard) awaitEvent(wake int) bool {
 	return !settled
 }
 
-// awaitChangeOrRemoval polls files of cgroup 2. The kernel does not wake a poll when it removes the
-// files of a controller, and only reports that to the next one.
+// awaitChangeOrRemoval polls files of cgroup 2. It repeats the poll at intervals, since the kernel
+// does not wake a waiting poll when it removes the files of a controller.
 func awaitChangeOrRemoval(sources []unix.PollFd) {
 	const intervalMs = 5000
 	for ready := 0; ready == 0; {
@@ -283,7 +285,7 @@ func (g *guard) close() (left string) {
 	return g.end(g.group.Remove)
 }
 
-// leave is close for an empty group that stays.
+// leave stops the guard, but leaves the empty group in place for another run.
 func (g *guard) leave() { g.end(func() string { return "" }) }
 
 // isUntouched reports whether the kernel has refused no fork, and the guard has killed nothing.
@@ -293,6 +295,7 @@ func (g *guard) isUntouched() bool {
 	return !g.settled && !g.refused
 }
 
+// end stops the watch, calls remove, releases the locks, and removes the parent if it is stale.
 func (g *guard) end(remove func() (left string)) (left string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -8,16 +8,16 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// The search for an MPI program among the arguments of a wrapper is only for a warning. It is
-// bounded, since an argument may lead into a dead mount that the program never uses.
+// wrappedTimeout bounds the search for an MPI program among the arguments of a wrapper. The search
+// only serves a warning, and an argument may lead into a dead mount that the program never uses.
 const wrappedTimeout = 500 * time.Millisecond
 
-// guess is what the files of a command show about its program, which may follow env. An MPI program
-// may also follow a wrapper such as nice.
+// guess describes the program of a command, as far as its files show. The guess skips a leading
+// env(1), and for MPI also wrappers such as nice.
 type guess struct {
 	linked exe.MPIFamily
-	python bool // it is the interpreter, or a script for that
-	stamp  Stamp
+	python bool  // the program is Python, or a Python script
+	stamp  Stamp // identifies the program's file and working directory, for standby
 }
 
 // guessProgram reads only files that the command will run. path is the file of Spec.Program, and
@@ -37,7 +37,8 @@ func guessProgram(files userpath.FS, s Spec, path, line string) (g guess) {
 	return g
 }
 
-// warnOfLoneRanks warns in the output of rank 0 if the ranks of an MPI program will form no job.
+// warnOfLoneRanks warns in the output of rank 0 if each rank of an MPI program will run alone. A
+// program that is linked against MPICH gets PMI, so it needs no warning.
 func (k *process) warnOfLoneRanks(linked exe.MPIFamily) {
 	s := k.spec
 	if s.MPI == nil || s.MPI.Rank != 0 || s.Standby.parks() || linked == exe.MPICH {
@@ -59,7 +60,8 @@ func (k *process) warnOfLoneRanks(linked exe.MPIFamily) {
 	}
 }
 
-// awaitWrappedMPI is exe.WrappedMPI, but gives up after wrappedTimeout.
+// awaitWrappedMPI searches the arguments of a command for an MPI program, and returns its quoted
+// name and its family. It gives up after wrappedTimeout.
 func (k *process) awaitWrappedMPI(s Spec) (string, exe.MPIFamily) {
 	var name string
 	var family exe.MPIFamily
@@ -75,7 +77,7 @@ func (k *process) awaitWrappedMPI(s Spec) (string, exe.MPIFamily) {
 		return fmt.Sprintf("%.200q", name), family
 	case <-time.After(wrappedTimeout):
 		k.stuck = true
-		_ = userpath.As(s.User, nil, func(userpath.FS) {}) // its return makes the keeper dumpable again
+		_ = userpath.As(s.User, nil, func(userpath.FS) {}) // resets the dumpable flag, which the hung call has cleared
 		return "", exe.NoMPI
 	}
 }

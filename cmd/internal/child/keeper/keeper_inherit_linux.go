@@ -10,9 +10,9 @@ import (
 	"muster/cmd/internal/sys/cgroupfs"
 )
 
-// bequeath gives the keeper the tag and the oom_score_adj of a rank until restore is called. A
-// program that it starts meanwhile inherits them, so even the first child of that program has them.
-// The program runs without them where the machine refuses.
+// bequeath gives the keeper the tag and the oom_score_adj of a rank until restore is called, so
+// that a program inherits them from its first instruction. The tag is stored as RLIMIT_LOCKS, which
+// Linux ignores. If the machine refuses either setting, the program runs without it.
 func bequeath(tag uint64) (restore func()) {
 	var locks unix.Rlimit
 	tagged := unix.Getrlimit(unix.RLIMIT_LOCKS, &locks) == nil &&
@@ -43,8 +43,8 @@ func bequeathTo(pid int, tag uint64) {
 	}
 }
 
-// ownNice returns the nice value of this thread, and whether it may undo a greater one. That needs
-// a privilege, so it tries a smaller one for a moment.
+// ownNice returns the nice value of this thread, and whether the thread may lower nice values. That
+// needs a privilege, so ownNice tests it by lowering its own value for a moment.
 func ownNice() (nice int, reversible bool) {
 	inverted, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
 	nice = 20 - inverted // the system call avoids negative results, see getpriority(2)

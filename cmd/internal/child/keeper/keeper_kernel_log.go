@@ -29,14 +29,14 @@ func (l kernelLog) skip() { _, _ = unix.Seek(int(l), 0, io.SeekEnd) }
 // victim is a process that the kernel has killed for want of memory.
 type victim struct {
 	pid     int  // see hasMachinePids
-	score   int  // its oom_score_adj; the greatest number if the kernel does not log it
+	score   int  // its oom_score_adj; math.MaxInt if the kernel does not log it
 	machine bool // the whole machine was short of memory, and not a control group
 }
 
-// victims returns the latest victims since skip. The kernel logs a victim before that can end.
+// victims returns the latest victims since skip. The kernel logs a victim before the victim exits.
 func (l kernelLog) victims() (all []victim) {
 	const most = 1 << 10
-	record := make([]byte, 8<<10) // each read returns one, and fails if it does not fit
+	record := make([]byte, 8<<10) // each read returns one record, and fails if it does not fit
 	for {
 		n, err := unix.Read(int(l), record)
 		if errors.Is(err, unix.EPIPE) || errors.Is(err, unix.EINTR) { // EPIPE: the oldest were overwritten
@@ -68,7 +68,8 @@ func parseVictim(record string) (v victim, ok bool) {
 	return v, v.pid > 0
 }
 
-// shortage describes what has run out for a victim in a control group.
+// shortage describes which memory has run out: the machine's, or a control group's. It names the
+// limit of the given group if memoryLimit finds one.
 func (v victim) shortage(group string) string {
 	if v.machine {
 		return machineIsFull

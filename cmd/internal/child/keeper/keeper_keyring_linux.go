@@ -7,16 +7,16 @@ import (
 )
 
 // A process inherits its session keyring, and may read all keys in it, whoever owns them. So a
-// program of another user gets a new one. That belongs to root, since the 200 keys which a user may
-// have by default would bound their ranks.
+// program of another user gets a new keyring. Root owns the new keyring, since a user's default
+// quota of 200 keys would limit the number of their ranks.
 
 // agentsKeyring is the session keyring with which the keeper was started; 0 until it is needed.
 var agentsKeyring int
 
 // joinKeyring gives this thread an empty session keyring until leave is called.
 func joinKeyring() (leave func(), err error) {
-	// A thread cannot return to a keyring. It keeps a link where no program inherits it, so that a
-	// later program of the agent's own user still finds the agent's keys.
+	// A thread cannot rejoin its former keyring. So the agent's keyring is linked into the thread
+	// keyring, which no program inherits. leave links it back, for later programs of the agent's user.
 	linkAgentsKeyring(unix.KEY_SPEC_THREAD_KEYRING)
 	switch err := replaceKeyring(); err {
 	case nil:
@@ -27,7 +27,7 @@ func joinKeyring() (leave func(), err error) {
 	}
 	return func() {
 		if replaceKeyring() != nil {
-			stranded = true
+			stranded = true // the keeper then takes no other program
 			return
 		}
 		linkAgentsKeyring(unix.KEY_SPEC_SESSION_KEYRING)

@@ -12,7 +12,7 @@ import (
 // lockPortAndTemp protects the port of a program from other agents, and its directories from agents
 // and cleaners of /tmp. It ignores errors, since the agent holds locks of its own.
 func lockPortAndTemp(s Spec) (unlock func()) {
-	release := NewHold(s).keep()
+	release := NewHold(s).keepFresh()
 	if s.Port == 0 {
 		return release
 	}
@@ -26,8 +26,9 @@ func lockPortAndTemp(s Spec) (unlock func()) {
 	}
 }
 
-// keep calls Touch regularly, until its result is called to release h.
-func (h *Hold) keep() (release func()) {
+// keepFresh renews the times of h's directories at each TouchInterval, so that cleaners of /tmp
+// spare them. release stops that, and unlocks the directories.
+func (h *Hold) keepFresh() (release func()) {
 	var mu sync.Mutex
 	var timer *time.Timer
 	mu.Lock()
@@ -49,24 +50,26 @@ func (h *Hold) keep() (release func()) {
 	}
 }
 
-// keep precedes the start of a program, and keeps cleaners from its TMPDIR while no agent does.
-// finish must follow the end of its processes, and precede the removal of their group.
-func (s Scratch) keep(spec Spec) (finish func()) {
-	note := func() {}
+// protect locks the parent of TMPDIR against cleaners of /tmp, even while the agent is down. Call
+// it before the program starts. finish unlocks the parent. If the run has a limit on memory, finish
+// also lists the run's files in /dev/shm, for the agent to remove. Call finish after all processes
+// have ended, and before their control group is removed.
+func (s Scratch) protect(spec Spec) (finish func()) {
+	listShmFiles := func() {}
 	if g := spec.ownGroup(); s.ShmList != "" && g != nil && g.MemoryBytes > 0 {
-		note = shm.Watch(s.ShmList, g.Memory, spec.User)
+		listShmFiles = shm.Watch(s.ShmList, g.Memory, spec.User)
 	}
 	if s.Parent == "" {
-		return note
+		return listShmFiles
 	}
-	locked, _ := HoldDir(nil, s.Parent, nil) // the program can run without it
+	locked, _ := HoldDir(nil, s.Parent, nil) // the program can run without the lock
 	return func() {
-		note()
+		listShmFiles()
 		_ = locked.Close()
 	}
 }
 
-// removeTemp removes a Spec.TempDir, and its parent if that is empty then.
+// removeTemp removes a Spec.TempDir, and then its parent if the parent is empty.
 func removeTemp(dir string) {
 	if dir != "" && os.RemoveAll(dir) == nil {
 		_ = os.Remove(filepath.Dir(dir))

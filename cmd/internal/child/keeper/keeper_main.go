@@ -17,13 +17,13 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// errNotByHand is the answer to a person who calls the verb.
+// errNotByHand is the error for a person who runs `muster keep` directly.
 var errNotByHand = errors.New("keep: an agent starts this for each rank; it is not called by hand")
 
 // Main is `muster keep`. It returns when nothing of a program is left, and no other one follows.
 func Main() error {
 	runtime.LockOSThread() // the program dies with the thread that started it, if the keeper is killed
-	if isMainThread() {    // it must never enter the group of a program, see forkInside
+	if isMainThread() {    // the main thread must never enter a program's group, see enterGroup
 		result := make(chan error)
 		go func() { result <- Main() }()
 		return <-result
@@ -39,16 +39,17 @@ func Main() error {
 func becomeKeeper() (<-chan os.Signal, error) {
 	_ = os.WriteFile("/proc/self/comm", []byte("rank-keeper"), 0) // else ps shows a number
 	closeOnExec()
-	// Signals are caught and not ignored, since the program would inherit that.
+	// Signals are caught and not ignored, since the program would inherit an ignored signal.
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP,
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
-	// This spares showOwner the first Notify and the last Stop, which wait for another thread.
+	// The first Notify and the last Stop of a signal are slow. This permanent registration saves
+	// showOwner that cost in each run.
 	signal.Notify(make(chan os.Signal, 1), dismissSignal)
 	if err := proc.BecomeReaper(); err != nil {
 		return nil, fmt.Errorf("keep: become the reaper of what the program leaves: %w", err)
 	}
-	// The first use of a type by json is slow. A keeper that is ready ahead of time has done that.
+	// Warm up package json, whose first use of a type is slow, while no program is waiting.
 	_ = json.Unmarshal([]byte("{}"), &Spec{})
 	_, _ = json.Marshal(Status{})
 	return signals, nil
@@ -83,9 +84,9 @@ func serveSpecs(signals <-chan os.Signal) error {
 			continue
 		}
 		for len(signals) > 0 {
-			<-signals // there was no program yet
+			<-signals // drops signals that arrived before this program
 		}
-		kept.prepare(spec)
+		kept.prepare(spec) // keeps the control files of a reusable group open
 		news, control, programFiles := passed[0], passed[1], passed[2:]
 		k := newProcess(spec, news, control)
 		k.groups = groups
@@ -99,7 +100,7 @@ func serveSpecs(signals <-chan os.Signal) error {
 	}
 }
 
-// closeOnExec keeps the files of the keeper from the program.
+// closeOnExec keeps programs from inheriting the open files of the keeper.
 func closeOnExec() {
 	open, _ := os.ReadDir("/proc/self/fd")
 	for _, f := range open {

@@ -36,8 +36,8 @@ const (
 // guestScore is the oom_score_adj of a guest, so that the kernel kills it before the rank.
 const guestScore = "1000"
 
-// rankScore returns the oom_score_adj of a rank. The kernel chooses it as if it used half of all
-// memory more than it does. It does not inherit the protection of an agent with a negative value.
+// rankScore returns the oom_score_adj of a rank, given the keeper's. With 500 more, the kernel
+// treats the rank as if it used another half of all memory. A rank never gets a negative value.
 func rankScore(keeper int) int { return min(max(keeper+500, 0), 1000) }
 
 // oomScore returns the oom_score_adj of this process.
@@ -66,7 +66,7 @@ func newOOMJudge(group string, log kernelLog) *oomJudge {
 	return &oomJudge{log: log, seen: countOOMKills(group), counted: memoryGroup, limited: memoryGroup}
 }
 
-// newOOMJudgeOf is newOOMJudge for the program of a Spec. shared is the group of the keeper.
+// newOOMJudgeOf returns the judge for the program of a Spec. shared is the keeper's group.
 func newOOMJudgeOf(s Spec, shared string, log kernelLog) *oomJudge {
 	if s.Group == nil {
 		return newOOMJudge(shared, log)
@@ -91,12 +91,12 @@ func (j *oomJudge) update(news oomNews) {
 	if j.closed {
 		return
 	}
-	now := countOOMKills(j.counted())
+	current := countOOMKills(j.counted())
 	wasDying := j.dying
-	if now.since(j.seen) || wasDying {
+	if current.since(j.seen) || wasDying {
 		j.until = time.Now().Add(oomWindow)
 	}
-	j.seen = now
+	j.seen = current
 	j.dying = time.Now().Before(j.until) && j.isDying()
 	if j.dying && !wasDying {
 		go j.followDeath()
@@ -113,7 +113,8 @@ func (j *oomJudge) isDying() bool {
 		slices.ContainsFunc(all, func(e proc.Entry) bool { return proc.IsKilled(e.PID) })
 }
 
-// followDeath returns when no process is dying. One with much memory or a GPU takes many seconds.
+// followDeath keeps the window open until no process is dying. A process with much memory or a GPU
+// takes many seconds to die.
 func (j *oomJudge) followDeath() {
 	for dying := true; dying; {
 		time.Sleep(oomPoll)
@@ -161,7 +162,7 @@ func (j *oomJudge) verdict(ended unix.WaitStatus) string {
 	victims := j.log.victims()
 	i := slices.IndexFunc(victims, func(v victim) bool { return v.pid == j.program })
 	if i >= 0 && hasMachinePids() {
-		if !inTime && !victims[i].machine { // it has left the group of the keeper
+		if !inTime && !victims[i].machine { // the program has moved to a group whose kills are not counted here
 			return outOfMemory + groupIsFull
 		}
 		return outOfMemory + victims[i].shortage(group)
@@ -194,7 +195,7 @@ func (k oomKills) since(earlier oomKills) bool {
 // Causes of a kill for which no limit is known.
 const machineIsFull, groupIsFull = "the machine has no more", "its control group has reached its limit"
 
-// memoryLimit describes the result of leastLimit.
+// memoryLimit describes the lowest limit of a group and its ancestors, or else blames the machine.
 func memoryLimit(group string) string {
 	if least, limited := leastLimit(group); limited {
 		return fmt.Sprintf("the limit is %.0f MiB", float64(least)/(1<<20))

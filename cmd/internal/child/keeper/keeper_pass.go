@@ -11,19 +11,19 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// The stop signal has three causes: a stop, an order to pass that signal on, and the end of the
-// program. A repeat may end a process that is saving, but a program that took the first signal for
-// a checkpoint still needs its stop. The keeper decides by the order of events, which a stall of
-// its own does not change:
+// The keeper sends the stop signal on three occasions: a stop, an order to pass that signal on, and
+// the end of the program. A second signal may end a process that is saving its work. But a program
+// that took the first signal as a request for a checkpoint must still be stopped. The keeper
+// decides by the order of events, which stays the same even if the keeper stalls:
 //
-//   - A stop sends the signal once. It also stands for orders to pass it on that arrived before.
-//   - A stop sends it after a passed one only if the program has received that one and still runs.
+//   - A stop sends the signal once, and cancels pending orders to pass that signal on.
+//   - A stop repeats a passed signal only if the program has received it and still runs.
 //   - After a stop, a warning is obsolete. A user's signal is a new request, and is passed on.
 //   - After the end of the program only endRest sends it, to the processes that have not had it.
 //   - A passed signal counts until the keeper finds the program running a whole grace period later.
 //
-// Windows of time apply only to outsiders such as systemd, whose signals to the program the keeper
-// can only infer from those to itself: see broadcastWindow.
+// Time matters only for outsiders such as systemd, which signal all processes. The keeper assumes
+// that a signal which it has just received has reached the program too: see broadcastWindow.
 
 // passedSignal is a stop signal that an order has sent while the program ran.
 type passedSignal struct {
@@ -45,8 +45,8 @@ func (k *process) acceptSignal(o order) (pass func()) {
 			if isStopSignal && k.asked && !isNewRequest {
 				return
 			}
-			if k.takeGot(arrived.Add(-echoWindow), o.Signal) {
-				return // its sender has reached the program, too
+			if k.takeUnmatched(arrived.Add(-echoWindow), o.Signal) {
+				return // an outsider has just sent it to the keeper, and so to the program
 			}
 			if isStopSignal {
 				k.passStopSignal()
@@ -69,8 +69,8 @@ func (k *process) passStopSignal() {
 	})
 }
 
-// reachedByPassed returns the processes for which a passed signal stands in for that of a stop. The
-// caller holds k.mu.
+// reachedByPassed returns which processes need no signal from a stop, because they have had a
+// passed stop signal. The caller holds k.mu.
 func (k *process) reachedByPassed() reach {
 	if k.passed == nil || k.passed.outlived {
 		return reachedNone

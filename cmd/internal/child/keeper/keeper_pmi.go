@@ -33,14 +33,14 @@ const (
 
 // pmiServer is the PMI of one program. It implements pmi.Store.
 type pmiServer struct {
-	socket, theirs *os.File
+	socket, theirs *os.File // the keeper's end, and the program's
 	stderr         *os.File
 	rank           uint32
 	dialog         pmi.Dialog
 	send           func(PMINews)
 	responses      chan PMIOrder // to the request that waits
-	ended, served  chan struct{}
-	failure        *pmi.Failure // valid once served is closed
+	ended, served  chan struct{} // closed when the program has ended, and when Serve has returned
+	failure        *pmi.Failure  // valid once served is closed
 
 	mu       sync.Mutex
 	keys     []PMIKey
@@ -48,7 +48,7 @@ type pmiServer struct {
 	requests uint64
 }
 
-// offerPMI returns the server for a program; nil if that gets no PMI.
+// offerPMI returns the PMI server for a program, or nil if the program gets no PMI.
 func offerPMI(mpi *MPI, linked exe.MPIFamily, stderr *os.File) (*pmiServer, error) {
 	getsPMI := mpi != nil && (!mpi.IfLinked || linked == exe.MPICH)
 	if !getsPMI {
@@ -206,6 +206,7 @@ func (p *pmiServer) Init() {
 func (p *pmiServer) Put(key, value string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// The next barrier publishes the key.
 	p.keys = append(p.keys, PMIKey{Key: []byte(key), Value: []byte(value), Round: p.state.Round + 1})
 }
 

@@ -13,14 +13,15 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// showOwner shows the Spec.Claim of a program that has started, and obeys Found.Dismiss.
+// showOwner publishes Spec.Claim in a file in memory, which other agents read through /proc. Until
+// release is called, it also stops the program when such an agent sends dismissSignal.
 func (k *process) showOwner() (release func()) {
 	if k.spec.Claim == "" {
 		return func() {}
 	}
 	fd, err := memoryFile(ownerFileName)
 	if err != nil {
-		return func() {} // an agent takes it for a keeper of an older release
+		return func() {} // other agents will take this keeper for an older release
 	}
 	dismissed := make(chan os.Signal, 1)
 	signal.Notify(dismissed, dismissSignal)
@@ -38,7 +39,8 @@ func (k *process) showOwner() (release func()) {
 	}
 }
 
-// sendSpec responds to requestSpec. It fails if the agent no longer reads.
+// sendSpec writes the Spec to a FIFO, for an agent that has adopted this keeper. It does nothing if
+// the agent no longer reads the FIFO.
 func (k *process) sendSpec() {
 	fifo, err := os.OpenFile(filepath.Join(k.spec.Dir, specFile), os.O_WRONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -50,10 +52,10 @@ func (k *process) sendSpec() {
 	}
 }
 
-// answerRead is the keeper's side of Reader.Follow.
+// answerRead reads the end of a user's file for the agent's Reader, and writes it to answer.
 func answerRead(spec Spec, answer *os.File) {
 	defer answer.Close()
-	debug.SetGCPercent(gcPercent)
+	debug.SetGCPercent(gcPercent) // keeps the heap small
 	written, err := userpath.Follow(spec.User, spec.Read.Path, spec.Read.Most)
 	a := readAnswer{Written: written, Missing: errors.Is(err, fs.ErrNotExist)}
 	if err != nil {

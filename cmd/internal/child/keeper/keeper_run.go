@@ -45,22 +45,22 @@ type process struct {
 	standby standbyFiles
 
 	starting starting
-	stuck    bool // a thread may still wait for the path in an argument
+	stuck    bool // a thread of awaitWrappedMPI may still hang on a dead mount
 
-	mu       sync.Mutex
-	status   Status
-	asked    bool                         // the program is asked to end
-	sent     bool                         // the stop signal was sent, by the keeper or to all processes
-	reached  reach                        // the processes that must not get it again
-	reason   string                       // why the host stops it; empty for any other stop
-	got      map[syscall.Signal]time.Time // as heard, but only until takeGot matches it with an order
-	heard    map[syscall.Signal]time.Time // when the keeper itself last received each signal
-	passed   *passedSignal                // the last one; nil if there was none
-	deadline *time.Timer                  // kills all processes; nil before the first stop
-	until    time.Time                    // when deadline fires
-	used     Usage                        // by the processes that were reaped
-	exited   bool                         // the program was reaped, so another process may have its id
-	over     bool                         // nothing may be signalled, since the keeper may have another program
+	mu        sync.Mutex
+	status    Status
+	asked     bool                         // the program is asked to end
+	sent      bool                         // the stop signal was sent, by the keeper or to all processes
+	reached   reach                        // the processes that must not get it again
+	reason    string                       // why the host stops it; empty for any other stop
+	unmatched map[syscall.Signal]time.Time // like heard, but takeUnmatched removes the signals that explain an order
+	heard     map[syscall.Signal]time.Time // when the keeper itself last received each signal
+	passed    *passedSignal                // the last one; nil if there was none
+	deadline  *time.Timer                  // kills all processes; nil before the first stop
+	until     time.Time                    // when deadline fires
+	used      Usage                        // by the processes that were reaped
+	exited    bool                         // the program was reaped, so another process may have its id
+	over      bool                         // nothing may be signalled, since the keeper may have another program
 
 	// These are for the last line of Spec.LogFile, see whyEnded.
 	explanation string         // the latest one from the agent
@@ -77,7 +77,7 @@ func newProcess(spec Spec, news, control *os.File) *process {
 		news:      news,
 		control:   control,
 		status:    Status{Keeper: os.Getpid()},
-		got:       map[syscall.Signal]time.Time{},
+		unmatched: map[syscall.Signal]time.Time{},
 		heard:     map[syscall.Signal]time.Time{},
 		reaped:    make(chan struct{}),
 		abandoned: make(chan struct{}),
@@ -109,21 +109,21 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		}
 	}
 	unlock := lockPortAndTemp(k.spec)
-	finishScratch := k.spec.Scratch.keep(k.spec)
+	finishScratch := k.spec.Scratch.protect(k.spec)
 
 	// Start the program. It inherits the settings that the keeper has at that moment.
-	restore := bequeath(k.spec.Tag)
+	restore := bequeath(k.spec.Tag) // sets the tag and the OOM score
 	if k.spec.Guest {
 		_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
 	}
 	allowHugePages()
 	setTimerSlack(k.spec.TimerSlack)
-	k.watchStart(unlock)
+	k.watchStart(unlock) // obeys a stop even if the start hangs
 	pid, code, err := k.start()
-	resume := k.settleStart()
+	resume := k.settleStart() // orders wait until resume
 	disableHugePages()
 	restore()
-	k.files.started()
+	k.files.closeProgramEnds()
 	if err != nil {
 		unlock()
 		k.failStart(code, err)
@@ -137,9 +137,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	defer k.starting.hideOwner()
 	done := make(chan struct{})
 	defer close(done)
-	go k.notice(signals, done)
+	go k.recordSignals(signals, done)
 	startup := min(time.Duration(max(k.spec.Ranks, 1))*startupPerRank, maxStartup)
-	defer time.AfterFunc(startup, forgetStartup).Stop()
+	defer time.AfterFunc(startup, forgetStartup).Stop() // frees memory
 	end := k.awaitEnd(pid, finishScratch)
 
 	// Collect its last output, and report its end.
@@ -205,7 +205,7 @@ type ending struct {
 }
 
 // awaitEnd waits for the program, and ends its other processes. Then it removes their group, or
-// leaves it for another run. It sets the first group of fields in its result.
+// leaves it for another run. The caller fills in exception, logError and unwritten.
 func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	end.status = k.reap(pid)
 	end.oomFailure = k.oom.verdict(end.status)
@@ -224,8 +224,8 @@ func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	return end
 }
 
-// isAsNew reports whether the keeper has no process or output of its program left, and is in the
-// control groups where it began.
+// isAsNew reports whether the keeper has no process or output of its program left, and is back in
+// its own control groups and keyring.
 func (k *process) isAsNew() bool {
 	nothingIsLeft := isClosed(k.reaped) && isClosed(k.files.copied)
 	return nothingIsLeft && controlGroups() == k.groups && !stranded
@@ -294,7 +294,7 @@ func (k *process) send(s Status) {
 	case k.spec.Dir == "":
 	case !s.Late:
 		_ = writeStatusLine(k.spec.Dir, s, line)
-	case k.starting.named: // after a late start the directory must look unused
+	case k.starting.reportedHang: // after a late start the directory must look unused
 		_ = writeStatus(k.spec.Dir, Status{})
 	}
 	if _, err := k.news.Write(line); err != nil && s.Ended { // the agent has gone
@@ -302,8 +302,8 @@ func (k *process) send(s Status) {
 	}
 }
 
-// reap waits for the program and for everything that it left and that has ended. It returns how the
-// program ended, and goes on in the background until no child is left.
+// reap waits for the program, and returns how it ended. An abandoned program counts as killed. In
+// the background, reap collects all other children until none is left.
 func (k *process) reap(program int) unix.WaitStatus {
 	ended := make(chan unix.WaitStatus, 1)
 	go func() {

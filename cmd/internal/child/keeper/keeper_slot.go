@@ -6,9 +6,10 @@ import (
 	"muster/cmd/internal/sys/cgroupfs"
 )
 
-// A slot of a host runs one program after the other. It keeps what would be the same each time:
+// A slot of a host runs one program after the other, and reuses four things:
 //
-//	the keeper         Starter takes it back, and gives it a run in the group that it has left
+//	PART               HOW IT IS REUSED
+//	the keeper         Starter takes it back, and prefers it for the next run in the same group
 //	the control group  renamed for the next run, see caller_group_reuse.go
 //	its control files  open in the keeper, as this file arranges
 //	the directory      renamed for the next run, see caller_reset.go
@@ -29,8 +30,8 @@ func newSlot() *slot {
 	return &slot{}
 }
 
-// prepare keeps the files of a run's group from now on, if a later run may get that group. It
-// closes those of another group.
+// prepare keeps the control files of a run's group open, if a later run may reuse the group. If the
+// last run had the same group under another name, its files stay open. Otherwise they are closed.
 func (s *slot) prepare(spec Spec) {
 	last, next := s.group, spec.reusableGroup()
 	s.group = next

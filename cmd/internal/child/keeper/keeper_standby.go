@@ -23,12 +23,14 @@ import (
 // A program learns its role from standbyVariable, which has the id of its keeper and the words
 // "parked" and "python". It inherits these files:
 //
-//	journalFD  a file in memory. A rank that can be parked appends to it, and the parked one reads
-//	channelFD  only if it is parked: a socket to its keeper
+//	FILE       CONTENT
+//	journalFD  a file in memory. A rank that can be parked appends, and the parked process reads
+//	channelFD  a socket to the keeper; only a parked process has it
 //	hookFD     a zip archive at the head of PYTHONPATH, with which Python does all this by itself
 //
-// This is the dialogue on the socket. Programs contain the SDK of any release, so it can only grow.
+// This is the dialogue on the socket. It must stay compatible with the SDKs of all releases.
 //
+//	SENDER   MESSAGE
 //	program  "ready NOTE\n" or "busy\n", at any time, or "again REASON\n" to be replaced
 //	keeper   the changed variables: "NAME=value\0" or "NAME\0" for each, and then "\0"
 //	program  "yes\n", or at any time "no REASON\n". With "yes whole\n", none of its output may be lost
@@ -41,18 +43,18 @@ const (
 )
 
 // stampOf returns the Stamp of a command. If the program is a shell, its script counts too.
-func stampOf(user userpath.FS, program string, args []string, directory string) (s Stamp) {
+func stampOf(userFS userpath.FS, program string, args []string, directory string) (s Stamp) {
 	files := []string{program}
 	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
 		files = append(files, exe.PathFrom(directory, args[0]))
 	}
 	for _, file := range files {
-		if info, err := user.Stat(file); err == nil {
+		if info, err := userFS.Stat(file); err == nil {
 			stat := info.Sys().(*syscall.Stat_t)
 			s.Program += fmt.Sprintln(stat.Dev, stat.Ino, stat.Size, info.ModTime().UnixNano())
 		}
 	}
-	if info, err := user.Stat(cmp.Or(directory, ".")); err == nil {
+	if info, err := userFS.Stat(cmp.Or(directory, ".")); err == nil {
 		stat := info.Sys().(*syscall.Stat_t)
 		s.Directory = fmt.Sprint(stat.Dev, stat.Ino)
 	}
@@ -107,8 +109,8 @@ func overriddenByEnv(parked, next Spec) string {
 	return ""
 }
 
-// prepareStandby wakes the parked process and returns its id, or else adds the files and variables
-// of a Standby to those of a new one.
+// prepareStandby wakes the parked process and returns its id. If no process can be woken, it
+// returns 0, and adds the files and variables of standby to the attributes for a cold start.
 func (k *process) prepareStandby(attributes *syscall.ProcAttr, guessed guess) (woken int, err error) {
 	s := k.spec.Standby
 	status := &StandbyStatus{Stamp: guessed.stamp, Cold: s.Cold}
@@ -161,7 +163,7 @@ func (k *process) wakeOrKillParked(status *StandbyStatus) (err error) {
 		p.kill()
 		return err
 	}
-	status.Mark = p.spec.Env[len(p.spec.Env)-1] // see Park
+	status.Mark = p.spec.Env[len(p.spec.Env)-1] // Park puts the mark last
 	return nil
 }
 

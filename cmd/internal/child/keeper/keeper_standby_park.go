@@ -28,7 +28,8 @@ const (
 	readyTimeout, busyTimeout = 5 * time.Second, time.Second
 	// lastLinesTimeout bounds the wait for the unread lines of a process that has ended.
 	lastLinesTimeout = 100 * time.Millisecond
-	// parkedNice leaves a tenth of a busy processor. With less, the imports would take many minutes.
+	// parkedNice gives a parked process a tenth of a busy processor. With less, its imports would take
+	// many minutes.
 	parkedNice = 10
 	// maxBufferedOutput bounds each stream that a parked process passes on to its run.
 	maxBufferedOutput = 32 << 10
@@ -43,8 +44,8 @@ type parked struct {
 	channelFD      int // Fd would make the channel block
 	stdout, stderr bufferedOutput
 	niced          bool
-	answerTimeout  atomic.Int64 // in nanoseconds; 0 until it is ready for the first time
-	answer         chan string  // why it refuses; empty if it agrees
+	answerTimeout  atomic.Int64 // in nanoseconds; 0 until the process is first ready
+	answer         chan string  // why the process refuses to wake; empty if it agrees
 }
 
 // park starts the process of a Spec with Standby.Beside. It reports to news until the process is
@@ -63,7 +64,7 @@ func park(spec Spec, news, journal *os.File) *parked {
 func (p *parked) start(news, journal *os.File) (err error) {
 	k := &process{spec: p.spec, standby: standbyFiles{journal: journal}}
 	defer k.standby.close()
-	defer k.files.started()
+	defer k.files.closeProgramEnds()
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)
 	if err != nil {
 		return err
@@ -79,14 +80,14 @@ func (p *parked) start(news, journal *os.File) (err error) {
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
-	restore := bequeath(p.spec.Tag)
+	restore := bequeath(p.spec.Tag) // the process inherits this and the following settings
 	defer restore()
 	_ = cgroupfs.Write(ownProcDir, oomScoreFile, guestScore)
 	allowHugePages()
 	defer disableHugePages()
 	setTimerSlack(p.spec.TimerSlack)
-	hung := time.AfterFunc(readyTimeout, func() { // see keeper_start_hung.go
-		k.starting.mu.Lock()
+	hung := time.AfterFunc(readyTimeout, func() { // a start that hangs on a dead mount ends the keeper
+		k.starting.mu.Lock() // never unlocked, so that no fork can follow
 		_ = json.NewEncoder(news).Encode(ParkedStatus{Ended: true, Note: describeHang(k.starting.trace.Path())})
 		proc.KillDescendants()
 		os.Exit(0)
@@ -103,7 +104,8 @@ func (p *parked) start(news, journal *os.File) (err error) {
 	return nil
 }
 
-// listen reads the lines of the process up to its answer.
+// listen reports the state of the process to news, until the process agrees to wake or gives up. It
+// sends that outcome to p.answer.
 func (p *parked) listen(news *os.File) {
 	defer news.Close()
 	status := ParkedStatus{Keeper: os.Getpid(), Pid: p.pid}
@@ -140,8 +142,8 @@ func (p *parked) listen(news *os.File) {
 	p.answer <- status.Note
 }
 
-// wake makes the process the program of a Spec, or returns why that must start cold. The only error
-// is errLate.
+// wake turns the parked process into the program of a Spec, or returns why the program must start
+// cold. The only error is errLate.
 func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err error) {
 	const warming = "the parked process was not ready yet"
 	if p.pid == 0 || p.isGone() {
@@ -183,7 +185,8 @@ func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err erro
 	if err := unix.Sendmsg(p.channelFD, []byte{0}, rights, nil, unix.MSG_NOSIGNAL); err != nil {
 		return Gone, nil
 	}
-	time.AfterFunc(time.Second, func() { _ = p.channel.Close() }) // see _hang_up in the hook
+	// The process leaves a file in the socket that is slow to close, so the keeper does that later.
+	time.AfterFunc(time.Second, func() { _ = p.channel.Close() }) // see _hang_up in standby_parked.py
 	return "", nil
 }
 
@@ -241,8 +244,8 @@ func (p *parked) discard() {
 	k.guard.close()
 }
 
-// bufferedOutput keeps what a parked process writes. A cold start would have written that to its
-// run.
+// bufferedOutput stores the output of a parked process until its run begins, so that the log is the
+// same as after a cold start.
 type bufferedOutput struct {
 	mu     sync.Mutex
 	buffer []byte
@@ -262,6 +265,7 @@ func (h *bufferedOutput) open(s Spec) (*os.File, error) {
 	}
 	go func() {
 		defer read.Close()
+		// The struct hides WriteTo, which ignores the buffer.
 		_, _ = io.CopyBuffer(h, struct{ io.Reader }{read}, make([]byte, 4<<10))
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -286,7 +290,8 @@ func (h *bufferedOutput) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// release passes the output on, also that of libraries and children that have kept the pipe.
+// release writes the buffer to a file, and forwards later output there. Libraries and children may
+// still write to the old pipe.
 func (h *bufferedOutput) release(to *os.File) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

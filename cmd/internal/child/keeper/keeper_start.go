@@ -26,11 +26,11 @@ func (k *process) start() (pid int, code uint32, err error) {
 	if s.Container != nil {
 		inspect = inspectInContainer
 	}
-	refused := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
+	userErr := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
 		file, code, err = inspect(files, s)
 	})
-	if refused != nil {
-		return 0, CodeCannotRun, refused
+	if userErr != nil {
+		return 0, CodeCannotRun, userErr
 	}
 	if err != nil {
 		return 0, code, err
@@ -88,7 +88,7 @@ type programFile struct {
 	wrapper wrapper // only in a container
 }
 
-// inspectProgram finds the program and reads its file. The code goes with the error.
+// inspectProgram finds the program and reads its file. With an error it returns an exit code.
 func inspectProgram(files userpath.FS, s Spec) (_ programFile, code uint32, err error) {
 	path, code, err := findProgram(files, s)
 	if err != nil {
@@ -123,20 +123,20 @@ func (k *process) systemAttributes() *syscall.SysProcAttr {
 
 // forkExec creates the process in its control group, unless Spec.StartBy has passed.
 func (k *process) forkExec(path string, args []string, attributes *syscall.ProcAttr) (pid int, err error) {
-	defer k.starting.trace.Enter(path + orInterpreter)()
-	// The runtime cannot stop this thread until the child has called execve. A collection would
-	// wait for it, with all other goroutines.
+	defer k.starting.trace.Enter(path + orInterpreter)() // names the path if the start hangs
+	// The runtime cannot stop this thread until the child has called execve. A garbage collection
+	// would block all goroutines until then, so it is disabled.
 	debug.SetGCPercent(-1)
 	defer debug.SetGCPercent(startupGCPercent)
 	if k.spec.Guest {
-		defer k.spec.Group.AnnounceVisit()()
+		defer k.spec.Group.AnnounceVisit()() // delays a removal of the group, which would kill this keeper
 	}
 	return forkInside(k.spec.Group, attributes.Sys, func() (int, error) {
 		defer k.starting.beginFork()()
 		if k.spec.StartBy != 0 && Uptime() >= k.spec.StartBy { // last, since all steps before it may hang
 			return 0, errLate
 		}
-		defer k.spec.Ulimits.Lend()()
+		defer k.spec.Ulimits.Lend()() // the child inherits the limits
 		return syscall.ForkExec(path, args, attributes)
 	})
 }
@@ -173,7 +173,7 @@ func failsWithCRLF(line string) bool {
 	return strings.HasSuffix(line, "\r") && !strings.Contains(line, "\x00") && !strings.Contains(line, "/perl ")
 }
 
-// explain adds what the kernel's error leaves out. line is the first of the program's file.
+// explain turns an error of execve into a message for the user. line is the program's first line.
 func explain(name, line string, err error) error {
 	interpreter, isScript := strings.CutPrefix(line, "#!")
 	if errors.Is(err, os.ErrNotExist) && isScript && interpreter != "" {

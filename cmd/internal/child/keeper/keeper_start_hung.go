@@ -14,7 +14,7 @@ import (
 // call can interrupt that. So another goroutine reports the path and takes the orders, and obeys a
 // stop by ending the keeper itself.
 
-// orInterpreter follows the path of a program during execve, which may also wait for a loader.
+// orInterpreter is appended to the reported path during execve, which also opens the interpreter.
 const orInterpreter = " (or its interpreter)"
 
 // starting is the state of a start that may hang.
@@ -23,16 +23,16 @@ type starting struct {
 	forking atomic.Bool
 
 	// mu is never unlocked once the start has failed or was abandoned.
-	mu        sync.Mutex
-	pending   bool        // between watchStart and settleStart
-	slow      *time.Timer // fires after each slowStart
-	named     bool        // the status file has a path that hangs
-	unlock    func()      // see lockPortAndTemp
-	hideOwner func()      // nil until the keeper takes orders
+	mu           sync.Mutex
+	pending      bool        // between watchStart and settleStart
+	slow         *time.Timer // fires after each slowStart
+	reportedHang bool        // the status file has a path that hangs
+	unlock       func()      // releases the locks on the port and the directories
+	hideOwner    func()      // withdraws the claim; nil until the keeper takes orders
 }
 
-// watchStart precedes the start. If that is slow, it reports the path for which the start waits,
-// and begins to take orders.
+// watchStart must be called before the start. If the start is slow, a timer reports the path for
+// which it waits, and begins to take orders.
 func (k *process) watchStart(unlock func()) {
 	s := &k.starting
 	reported := ""
@@ -48,7 +48,7 @@ func (k *process) watchStart(unlock func()) {
 		}
 		if path := s.trace.Path(); path != reported {
 			reported = path
-			s.named = true
+			s.reportedHang = true
 			k.send(Status{Keeper: os.Getpid(), Group: k.spec.ownGroup(), Hangs: path})
 		}
 		k.takeOrders()
@@ -56,8 +56,8 @@ func (k *process) watchStart(unlock func()) {
 	})
 }
 
-// settleStart follows the start, and ends watchStart. It blocks orders until resume, which must
-// only be called if the program runs.
+// settleStart stops the timer of watchStart once the start has returned. It blocks orders until
+// resume is called. Call resume only if the program runs.
 func (k *process) settleStart() (resume func()) {
 	s := &k.starting
 	s.mu.Lock()
@@ -91,7 +91,8 @@ func (k *process) isStarting() bool {
 	return k.starting.pending
 }
 
-// abandonStart ends this process, unless the program has started. reason is that of a stop.
+// abandonStart obeys a stop during a pending start: it kills any child, reports the end with the
+// stop's reason, and exits the keeper. It does nothing if the program has started.
 func (k *process) abandonStart(reason string) {
 	s := &k.starting
 	s.mu.Lock()

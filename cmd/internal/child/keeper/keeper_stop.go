@@ -38,13 +38,13 @@ const (
 	reachedAll
 )
 
-// endRest ends what the program has left, and names what it may not kill. After a stop, these
-// processes have the rest of the grace period: the program may be a script whose child saves.
+// endRest ends the processes that outlive the program, and names any that it cannot kill. After a
+// stop they get the rest of the grace period, since a script's child may be saving its work.
 func (k *process) endRest(program int, ended unix.WaitStatus) string {
 	reached, saving := k.noteExit(ended)
 	var until time.Time
 	if saving {
-		until = time.Now().Add(k.spec.Grace) // its agent may be away
+		until = time.Now().Add(k.spec.Grace) // no stop may follow, since the agent may be away
 	}
 	if reached < reachedGroup {
 		_ = unix.Kill(-program, k.spec.StopSignal)
@@ -139,8 +139,8 @@ func (k *process) killAll(kill func() string) string {
 	}
 }
 
-// obey carries out the orders of one agent after the other. When there has been none for Spec.Keep,
-// it asks the program to end.
+// obey carries out the orders of one agent after the other. After Spec.Keep without an agent, the
+// program is asked to end.
 func (k *process) obey() {
 	for control := k.control; control != nil; control = k.awaitAgent() {
 		for lines := bufio.NewScanner(control); lines.Scan(); {
@@ -156,7 +156,7 @@ func (k *process) obey() {
 	}
 }
 
-// carryOut carries out each part of an order. During the start it drops those that need a program.
+// carryOut carries out an order. During the start it drops the parts that need a running program.
 func (k *process) carryOut(o order) {
 	if k.isStarting() {
 		o.OOM, o.Signal, o.PMI = 0, 0, nil
@@ -190,8 +190,8 @@ func (k *process) noteExplanation(o order) {
 }
 
 const (
-	// stopFile is $MUSTER_PROGRESS.stop. A program that has joined its world gets the order to stop
-	// instead of its host, so its SDK leaves the reason there.
+	// stopFile is $MUSTER_PROGRESS.stop. If a program has joined its world, the order to stop goes to
+	// the program and not to the host. The SDK then writes the reason to this file.
 	stopFile    = "progress.stop"
 	maxStopFile = 4096
 )
@@ -211,7 +211,7 @@ func readStopFile(s Spec) string {
 	return strings.TrimSpace(string(file.End))
 }
 
-// whyEnded returns why Muster has ended the program; empty if that has ended by itself.
+// whyEnded returns why Muster has ended the program, or "" if the program has ended by itself.
 func (k *process) whyEnded(ended unix.WaitStatus) string {
 	if why := readStopFile(k.spec); why != "" {
 		return why
@@ -248,8 +248,9 @@ func (k *process) awaitAgent() (control *os.File) {
 	return control
 }
 
-// notice remembers that a signal went to the keeper's whole group, and so to the program.
-func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
+// recordSignals records when the keeper receives each signal. Such a signal is assumed to have gone
+// to all processes, and so to the program.
+func (k *process) recordSignals(signals <-chan os.Signal, done <-chan struct{}) {
 	for {
 		select {
 		case <-done:
@@ -257,19 +258,19 @@ func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
 		case s := <-signals:
 			k.mu.Lock()
 			number := s.(syscall.Signal)
-			k.got[number] = time.Now()
+			k.unmatched[number] = time.Now()
 			k.heard[number] = time.Now()
 			k.mu.Unlock()
 		}
 	}
 }
 
-// takeGot reports whether one of these signals went to the keeper itself since a time, and forgets
-// them. The caller holds k.mu.
-func (k *process) takeGot(since time.Time, signals ...syscall.Signal) (got bool) {
+// takeUnmatched reports whether the keeper has received one of these signals since a time, and
+// forgets them. The caller holds k.mu.
+func (k *process) takeUnmatched(since time.Time, signals ...syscall.Signal) (got bool) {
 	for _, s := range signals {
-		got = got || k.got[s].After(since)
-		delete(k.got, s)
+		got = got || k.unmatched[s].After(since)
+		delete(k.unmatched, s)
 	}
 	return got
 }
@@ -277,11 +278,11 @@ func (k *process) takeGot(since time.Time, signals ...syscall.Signal) (got bool)
 // stop asks the program to end after a delay, once, and ends everything after the grace period. A
 // later call can only shorten that.
 func (k *process) stop(grace, delay time.Duration, reason string) {
-	k.abandonStart(reason)
+	k.abandonStart(reason) // exits the keeper if the start is still pending
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	byHost := reason != ""
-	defer k.abandonLater(byHost)
+	defer k.abandonLater(byHost) // bounds the wait for a program that outlives SIGKILL
 	if !k.exited {
 		k.stoppedFor = cmp.Or(k.stoppedFor, reason, k.explanation)
 	}
@@ -294,7 +295,7 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	}
 	k.until = until
 	k.deadline = time.AfterFunc(grace, func() {
-		k.oom.beforeKill()
+		k.oom.beforeKill() // so that this SIGKILL is not blamed on memory
 		k.killAll(k.killEverything)
 	})
 	if !k.asked && grace > 0 {
@@ -312,11 +313,12 @@ func (k *process) stopSignals() []syscall.Signal {
 	return []syscall.Signal{k.spec.StopSignal}
 }
 
-// ask sends the signal of a stop, unless another one stands in for it: see keeper_pass.go.
+// ask sends the stop signal, unless an outsider or an earlier order has sent it: see
+// keeper_pass.go.
 func (k *process) ask() {
 	k.unlessOver(func() {
 		k.sent = true
-		broadcast := k.takeGot(time.Now().Add(-broadcastWindow), k.stopSignals()...)
+		broadcast := k.takeUnmatched(time.Now().Add(-broadcastWindow), k.stopSignals()...)
 		passed := k.reachedByPassed()
 		switch {
 		case broadcast:
@@ -326,7 +328,7 @@ func (k *process) ask() {
 		case !k.exited:
 			k.reached = k.signal(k.spec.StopSignal)
 		}
-		_ = unix.Kill(-k.status.Program, unix.SIGCONT) // one that is stopped would not notice
+		_ = unix.Kill(-k.status.Program, unix.SIGCONT) // a suspended process would not handle the signal
 	})
 }
 

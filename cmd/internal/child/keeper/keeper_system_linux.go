@@ -10,7 +10,8 @@ func isMainThread() bool { return unix.Gettid() == unix.Getpid() }
 
 func newEventFD() (int, error) { return unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK) }
 
-// cloneInto lets a process start in the group of cgroup 2 with this descriptor; -1 = in none.
+// cloneInto makes a process start in the cgroup 2 group with this descriptor. -1 clears the
+// setting.
 func cloneInto(attributes *syscall.SysProcAttr, group int) {
 	attributes.UseCgroupFD, attributes.CgroupFD = group >= 0, group
 }

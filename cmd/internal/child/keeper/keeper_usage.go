@@ -11,17 +11,18 @@ import (
 func (k *process) addUsage(r *unix.Rusage) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.used.Memory = max(k.used.Memory, uint64(r.Maxrss)<<10)
+	k.used.Memory = max(k.used.Memory, uint64(r.Maxrss)<<10) // Maxrss is in KiB
 	k.used.CPU += time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// smallPeak is a peak whose page cache is not worth reading memory.stat, the slowest file.
+// smallPeak is the peak up to which the page cache is ignored, since memory.stat is slow to read.
 const smallPeak = 2 << 20
 
 // finalUsage returns the Status.Usage of a program that has ended, and the KernelPeak of its group.
 //
-// The kernel keeps no peak without the page cache. That of the largest process includes the files
-// that it has mapped, and that of the group those that were deleted. So the lesser one counts.
+// The kernel records no peak without the page cache, so the lesser of two estimates counts. The
+// peak of the largest process includes its mapped files. The peak of the group, less the present
+// cache, includes deleted files. A run that has breached its memory limit has used that limit.
 func (k *process) finalUsage(breach string) (used Usage, peak uint64) {
 	k.mu.Lock()
 	used = k.used

@@ -6,11 +6,11 @@ import "strconv"
 type Container struct {
 	// Pid is the process that holds them.
 	Pid int
-	// Namespace is the inode of the mount namespace. It shows that no other process has got that id.
+	// Namespace is the inode of the mount namespace. It reveals if another process has reused Pid.
 	Namespace uint64
 	// Nsenter is the path of util-linux's program on the host.
 	Nsenter string
-	// Image is its name in messages, and Shell is that of the user inside.
+	// Image names the image in messages. Shell is the user's shell inside the container.
 	Image, Shell string
 }
 

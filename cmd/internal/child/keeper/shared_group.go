@@ -13,8 +13,9 @@ func (s Spec) ownGroup() *Group {
 	return s.Group
 }
 
-// reusableGroup returns nil unless a later run may get the group of the program. A limit on memory
-// must not count the remains of another run.
+// reusableGroup returns the program's own group if a later run may reuse it, and otherwise nil.
+// That needs cgroup 1, a keeper that is reused, and no standby. The group must have no limit on
+// memory, which would count the remains of the earlier run.
 func (s Spec) reusableGroup() *Group {
 	g := s.ownGroup()
 	if g == nil || g.Unified || g.MemoryBytes > 0 || !s.Reuse || s.Standby != nil {

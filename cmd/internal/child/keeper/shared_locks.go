@@ -24,8 +24,8 @@ const (
 	maxTouched = 64
 )
 
-// Hold keeps cleaners of /tmp from the directories of a program. systemd-tmpfiles skips a directory
-// that has a flock, and all below it. tmpwatch and find only compare times, so those need Touch.
+// Hold protects the directories of a program from cleaners of /tmp. systemd-tmpfiles skips a tree
+// whose root has a flock. tmpwatch and find only compare times, which Touch renews.
 //
 // It ignores errors, since the program can run without it. It is not safe for concurrent use.
 type Hold struct {
@@ -37,7 +37,7 @@ type lockedDir struct {
 	user *syscall.Credential // may write to it; nil = only its owner
 	// temporary means that Renew creates it again. A Spec.Dir would be useless without its files.
 	temporary bool
-	// inner is true for the directory that ShareDir creates in the one before.
+	// inner is true for the user's private directory, whose parent is the previous entry of dirs.
 	inner bool
 	file  *os.File // nil while it is not locked
 }
@@ -52,7 +52,7 @@ func NewHold(s Spec) *Hold {
 		h.dirs = append(h.dirs,
 			lockedDir{path: root, temporary: true},
 			lockedDir{path: s.SharedDir, user: s.User, inner: true})
-	} else if s.SharedDir != "" {
+	} else if s.SharedDir != "" { // an older agent has made no outer directory
 		h.dirs = append(h.dirs, lockedDir{path: s.SharedDir, user: s.User, temporary: true})
 	}
 	if s.TempDir != "" {
@@ -64,7 +64,7 @@ func NewHold(s Spec) *Hold {
 	return h
 }
 
-// Renew makes the temporary directories again if they were deleted.
+// Renew locks the directories, and creates the temporary ones again if they were deleted.
 func (h *Hold) Renew() {
 	for i := range h.dirs {
 		d := &h.dirs[i]
@@ -109,7 +109,8 @@ func touch(dir *os.File, name string) {
 	defer unix.Close(fd)
 	var stat unix.Stat_t
 	if unix.Fstat(fd, &stat) == nil && (stat.Nlink == 1 || stat.Mode&unix.S_IFMT == unix.S_IFDIR) {
-		_ = unix.UtimesNanoAt(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), nil, 0) // of a link itself, too
+		// For a symbolic link, this touches the link itself.
+		_ = unix.UtimesNanoAt(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), nil, 0)
 	}
 }
 
@@ -121,9 +122,9 @@ func (h *Hold) Release() {
 	h.dirs = nil
 }
 
-// HoldDir returns the temporary directory at path, with a shared flock. earlier is a former result
-// or nil, and is closed. A missing directory is created, and shared with the group of user if that
-// is not nil.
+// HoldDir returns the temporary directory at path, with a shared flock. It closes earlier, which is
+// a former result or nil. It creates a missing directory, and shares it with the user's group
+// unless user is nil. It fails if another user owns the directory.
 func HoldDir(earlier *os.File, path string, user *syscall.Credential) (*os.File, error) {
 	defer earlier.Close()
 	dir, err := lockDir(filepath.Dir(path), filepath.Base(path))

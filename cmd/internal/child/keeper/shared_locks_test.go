@@ -54,7 +54,7 @@ func TestHold_RenewsTimes(t *testing.T) {
 			time.Sleep(TouchInterval)
 			synctest.Wait()
 		}
-		release := NewHold(Spec{TempDir: dir}).keep()
+		release := NewHold(Spec{TempDir: dir}).keepFresh()
 		for range 2 {
 			paths := []string{filepath.Dir(dir), dir, file, outside}
 			for _, path := range paths {

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// leastLimit returns how many bytes a control group may use, with all groups above it.
+// leastLimit returns the lowest memory limit of a control group and its ancestors.
 func leastLimit(group string) (bytes uint64, limited bool) {
 	const none = 1 << 62 // cgroup 1 has a greater number where there is no limit
 	least := uint64(none)
@@ -49,7 +49,8 @@ func controlGroups() string {
 // memoryGroup is the directory of the control group that limits the memory of this process.
 func memoryGroup() string { return memoryGroupOf(controlGroups()) }
 
-// memoryGroupOf parses lines of the form ID:CONTROLLERS:PATH. That of cgroup 2 has no controllers.
+// memoryGroupOf finds the directory of the memory group in the text of /proc/self/cgroup. Each line
+// has the form ID:CONTROLLERS:PATH, and the line of cgroup 2 has no controllers.
 func memoryGroupOf(groups string) string {
 	group := cgroups
 	for line := range strings.Lines(groups) {
@@ -64,8 +65,8 @@ func memoryGroupOf(groups string) string {
 		} else if controllers != "" {
 			continue
 		}
-		// A group of cgroup 2 may leave memory to one above it. In a container the path may be that of
-		// the machine, and the mount that of the group itself.
+		// Walk up to the first directory that accounts for memory. In cgroup 2 that may be an ancestor. A
+		// container may see the machine's path, while its own group is the root of the mount.
 		for dir := filepath.Join(mount, path); strings.HasPrefix(dir, mount); dir = filepath.Dir(dir) {
 			if _, err := os.Stat(filepath.Join(dir, "memory.stat")); err == nil {
 				group = dir

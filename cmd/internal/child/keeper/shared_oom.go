@@ -8,9 +8,10 @@ import (
 	"muster/cmd/internal/sys/cgroupfs"
 )
 
-// Ranks without a Group share the control group of their agent, and the kernel only counts its
-// kills in that group. So the agent watches the counter, and each keeper checks whether its program
-// dies when it changes. With a Group, oomJudge judges the kills that its own limit has not caused.
+// The kernel counts OOM kills for each control group, but the counter names no victim. Ranks
+// without a Group all share the group of their agent. So the agent polls the counter, and notifies
+// all keepers of a change. Each keeper then checks whether its own program is dying. A keeper with
+// a Group needs the notice too, for kills that a limit outside that group has caused.
 
 const (
 	// outOfMemory begins the Status.Failure of a program that the kernel has killed.
@@ -19,7 +20,7 @@ const (
 	oomPoll = 250 * time.Millisecond
 )
 
-// oomNews is what a keeper learns about kills for want of memory.
+// oomNews is a notice to a keeper about an OOM kill. 0 means no notice.
 type oomNews int
 
 const (
@@ -27,8 +28,8 @@ const (
 	oomExplained                    // another program was the victim
 )
 
-// oomWatch polls for all keepers of this process, so that those need not wake up. The kernel's own
-// notifications differ between cgroup 1 and 2, and the former need a mount that can be written.
+// oomWatch polls on behalf of all keepers of this process, so that the keepers can sleep. The
+// kernel's notifications are not used: they differ by version, and cgroup 1 needs a writable mount.
 var oomWatch = oomWatcher{listeners: map[any]func(oomNews){}}
 
 type oomWatcher struct {
@@ -37,7 +38,7 @@ type oomWatcher struct {
 	polling   bool
 }
 
-// add calls listener after each change of the counter, until its owner is removed.
+// add registers a listener for all notices, until remove is called with the same owner.
 func (w *oomWatcher) add(owner any, listener func(oomNews)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,16 +55,16 @@ func (w *oomWatcher) remove(owner any) {
 	delete(w.listeners, owner)
 }
 
-// poll reads the counter of this process's group until no listener is left. It also reads that of
-// the machine, since an adopted keeper may be in another group. It compares the first reading with
-// zero, so that it misses no kill while it starts.
+// poll notifies the listeners of new kills, until no listener is left. It reads the counter of this
+// process's group, and also the machine's counter, since an adopted keeper may be in another group.
+// The first reading is compared with zero, so that no kill before that reading is missed.
 func (w *oomWatcher) poll() {
 	group := memoryGroup()
 	var last [2]uint64
 	for polling := true; polling; {
 		time.Sleep(oomPoll)
-		if now := [2]uint64{countOOMKills(group).count, machineOOMKills()}; now != last {
-			last = now
+		if current := [2]uint64{countOOMKills(group).count, machineOOMKills()}; current != last {
+			last = current
 			w.notify(oomCounted)
 		}
 		w.mu.Lock()
@@ -77,12 +78,12 @@ func (w *oomWatcher) notify(news oomNews) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, listener := range w.listeners {
-		go listener(news) // a frozen keeper holds up no other one
+		go listener(news) // so that a frozen keeper does not delay the others
 	}
 }
 
-// oomKills is how often the kernel has killed a process for want of memory: in a control group, or
-// on the whole machine where there is no such group.
+// oomKills is a reading of the number of OOM kills in a control group. If group is empty, the count
+// covers the whole machine.
 type oomKills struct {
 	group string
 	count uint64

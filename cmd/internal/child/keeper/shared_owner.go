@@ -3,12 +3,13 @@ package keeper
 import "syscall"
 
 // An agent that has lost its state directory finds the keepers of its host by their open files in
-// /proc. Each keeper with a Spec.Dir holds its FIFO open until its program has ended, and so do
-// those of older releases. Beside it, a keeper holds its Spec.Claim in a file in memory.
+// /proc. In all releases, a keeper with a Spec.Dir holds its FIFO open until its program has ended.
+// A keeper also stores its Spec.Claim in a file in memory, which is called ownerFileName.
 
 const (
 	ownerFileName = "muster-claim"
-	// dismissSignal is the last real-time signal. Schedulers and people send the usual ones to all
-	// processes of a job. Keepers of older releases ignore it, as all Go programs do.
+	// dismissSignal makes a keeper stop its program. It is the last real-time signal, since schedulers
+	// and people send the usual signals to all processes of a job. Keepers of older releases ignore
+	// it.
 	dismissSignal = syscall.Signal(64)
 )

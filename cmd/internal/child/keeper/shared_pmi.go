@@ -19,14 +19,15 @@ type PMIKey struct {
 
 // PMINews is the state of a rank that has initialized PMI. It may be repeated.
 type PMINews struct {
-	// Round is the last one that it has entered, and Total the number of its keys up to that round.
+	// Round is the rank's latest round: init begins round 1, and each barrier begins the next. Total
+	// is the number of keys that the rank has published up to that round.
 	Round uint32
 	Total int
-	// Keys are some of them, from the index First on.
+	// Keys is a page of the published keys, which begins at the index First.
 	First int
 	Keys  []PMIKey `json:",omitempty"`
-	// Request numbers a request that waits until Round is complete; 0 = none. That is a barrier,
-	// unless Get has a key.
+	// Request is the number of the request that waits until Round is complete; 0 = none. The request
+	// is a lookup if Get has a key, and otherwise a barrier.
 	Request uint64
 	Get     []byte `json:",omitempty"`
 }
@@ -36,7 +37,8 @@ type PMIOrder struct {
 	// Read requests a PMINews with the keys from the index From on.
 	Read bool `json:",omitempty"`
 	From int  `json:",omitempty"`
-	// Request is the one that the next three fields respond to; 0 = none. A Failure ends the rank.
+	// Request is the PMINews.Request that the next three fields answer; 0 = none. A Failure ends the
+	// rank.
 	Request uint64 `json:",omitempty"`
 	Found   bool   `json:",omitempty"`
 	Value   []byte `json:",omitempty"`

@@ -27,7 +27,7 @@ type Spec struct {
 	// Log.1 when it has LogBytes; 0 = never.
 	Log      string
 	LogBytes int64
-	// LogFile needs Log; nil = none.
+	// LogFile is a file of the user that gets a copy of the output. It needs Log; nil = none.
 	LogFile *LogFile `json:",omitempty"`
 	// StderrFile gets the standard error in place of LogFile, and needs Log too; nil = none.
 	StderrFile *LogFile `json:",omitempty"`
@@ -39,7 +39,7 @@ type Spec struct {
 	TimerSlack time.Duration
 	// Reuse lets the keeper wait for another Spec afterwards. Start sets it.
 	Reuse bool
-	// User is that of the program; nil = the keeper's. The program can write to SharedDir.
+	// User runs the program; nil = the keeper's user. SharedDir is where that user writes for Muster.
 	User      *syscall.Credential
 	SharedDir string
 	// Ulimits are those of the program; nil = the agent's.
@@ -73,7 +73,7 @@ type Spec struct {
 	MPI *MPI `json:",omitempty"`
 	// Standby lets a process be parked for the next run, see keeper_standby.go; nil = none.
 	Standby *Standby `json:",omitempty"`
-	// Read makes this a call of a Reader, which has no other field but User.
+	// Read makes the keeper read a file as User, and run no program. All other fields are then unset.
 	Read *ReadRequest `json:",omitempty"`
 	// Tag is inherited by all processes of the program, see tagOf. Start sets it.
 	Tag uint64
@@ -104,7 +104,8 @@ type Ulimits = proc.Ulimits
 
 const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 
-// Strings may have any bytes but 0. JSON alone would change those that are not UTF-8.
+// Strings is a list whose strings may contain any byte but 0. It is encoded as bytes, since JSON
+// would alter strings that are not UTF-8.
 type Strings []string
 
 // MarshalJSON implements json.Marshaler.

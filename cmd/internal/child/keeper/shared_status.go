@@ -35,8 +35,8 @@ type Status struct {
 	// HostFault is true if the program is not the reason: the machine could not start it, was shut
 	// down, or has lost its keeper.
 	HostFault bool `json:",omitempty"`
-	// Ordered is true if the program was asked to end without a reason, as the cluster does. The
-	// agent that has passed that on may be gone.
+	// Ordered is true if the cluster, and not the host, has asked the program to end. The keeper
+	// records this, since the agent that relayed the stop may be gone.
 	Ordered bool `json:",omitempty"`
 	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.
 	Error string
@@ -82,7 +82,8 @@ const (
 // UnreadError begins a Status.Error that is no exception of the program.
 const UnreadError = "muster: cannot read the error file "
 
-// Abandoned returns the end of a start that a stop has found waiting for a path.
+// Abandoned returns the final status of a start that was stopped while it waited for path. reason
+// is empty unless the host itself has wanted the stop.
 func Abandoned(path, reason string) Status {
 	if reason == "" {
 		return Status{Ended: true, Code: CodeCannotRun, Ordered: true, Failure: describeHang(path)}
@@ -109,9 +110,9 @@ const (
 	specFile    = "spec" // only during Program.requestSpec
 )
 
-// storedStatus is a line of the status file. Of is the name that the directory had then; older
-// releases omit it. ResetDir syncs nothing, so a crash of the machine can bring back the lines of
-// an earlier program. Its success must not count for the present one.
+// storedStatus is a line of the status file. Of is the name of the directory when the line was
+// written; older releases omit it. A directory is renamed and reused without a sync, so a crash can
+// bring back the lines of an earlier program. readStatus skips lines with another name.
 type storedStatus struct {
 	Status
 	Of string
@@ -142,8 +143,8 @@ func statusLine(dir string, s Status) []byte {
 // writeStatus adds a line to the status file.
 func writeStatus(dir string, s Status) error { return writeStatusLine(dir, s, statusLine(dir, s)) }
 
-// writeStatusLine is writeStatus for a caller that has the statusLine. On a disk that is full, a
-// short line still fits in the block that the file has.
+// writeStatusLine appends line, the encoding of s, to the status file. If that fails it tries a
+// shorter line, which may fit in the file's last block even on a full disk.
 func writeStatusLine(dir string, s Status, line []byte) error {
 	f, err := openRaw(filepath.Join(dir, statusFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {

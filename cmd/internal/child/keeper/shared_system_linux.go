@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Flags that keep new files from programs.
+// Flags that keep programs from inheriting new descriptors.
 const (
 	socketCloseOnExec  = unix.SOCK_CLOEXEC
 	receiveCloseOnExec = unix.MSG_CMSG_CLOEXEC

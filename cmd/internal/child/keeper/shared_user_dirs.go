@@ -12,9 +12,9 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// A program of another user writes its files for Muster to a directory that only its user can
-// enter. That is inside one of the agent, so that the program cannot replace it with a link. An
-// older agent has made one directory instead, and shared it with the user's group.
+// sharedName names the directory in which a program of another user writes its files for Muster.
+// Only that user can enter it. The agent owns its parent, so the program cannot replace it with a
+// link. Older agents made a single directory instead, and shared it with the user's group.
 
 const sharedName = "private"
 
@@ -26,8 +26,9 @@ func SharedRoot(dir string) string {
 	return dir
 }
 
-// OpenUsersDir opens a user's directory inside one of the agent, and creates it if it is missing.
-// user is nil for that of this process.
+// OpenUsersDir opens the directory name in outer, which the agent owns. It creates the directory if
+// necessary, gives it to the user, and lets all users pass through outer. A nil user changes no
+// rights.
 func OpenUsersDir(outer *os.File, name string, user *syscall.Credential) (*os.File, error) {
 	path := filepath.Join(outer.Name(), name)
 	if err := unix.Mkdirat(int(outer.Fd()), name, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {

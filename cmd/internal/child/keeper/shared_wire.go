@@ -11,15 +11,15 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// A message has the sizes of its two parts as little-endian uint32, the Spec without its Env as
-// JSON, and the Env. That is most of a Spec, and JSON would scan it four times.
+// The message with a Spec has two parts: the Spec without its Env as JSON, and then the Env. Their
+// sizes come first, as little-endian uint32. The Env is large, and JSON would scan it four times.
 //
-// An agent only sends it to keepers of its own build, so the format may change. Then rename the
-// file of smallKeeper, or a plain `go build` would embed one that an earlier `make` has left.
+// An agent sends a Spec only to keepers of its own build, so the format may change. After a change,
+// rename binary/rank-keeper, or `go build` would embed a stale keeper from an earlier `make`.
 
 const (
-	// specFD is the socket on which a keeper receives its Spec, with files: those for the news and the
-	// orders, and what Files has.
+	// specFD is the socket on which a keeper receives its Spec. The pipes for news and orders come
+	// with the Spec, followed by the program's Files.
 	specFD = 3
 	// maxSpecFiles is the greatest number of files that come with a Spec.
 	maxSpecFiles = 7
@@ -77,7 +77,7 @@ type order struct {
 	PMI *PMIOrder `json:",omitempty"`
 }
 
-// ReadRequest is a call of Reader.Follow.
+// ReadRequest asks a keeper for the end of the file at Path, up to Most bytes.
 type ReadRequest struct {
 	Path string
 	Most int64

@@ -81,9 +81,9 @@ func Write(path string, data []byte) error { return write(path, data, File.Commi
 // process, but may be empty after a crash of the machine.
 func WriteUnsynced(path string, data []byte) error { return write(path, data, File.rename) }
 
-// Overwrite is a quicker Write, which does not wait for the journal of the file system. If the file
-// exists, Write must have given it the length of data. That is at most 512 bytes, which a disk
-// writes in one step.
+// Overwrite durably replaces the content in place, which is quicker than Write. An existing file
+// must come from Write, and have the length of data. data must fit in 512 bytes, which a disk
+// writes in one step. If the file cannot be opened, Overwrite calls Write.
 func Overwrite(path string, data []byte) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|syscall.O_DSYNC, 0)
 	if err != nil {

@@ -3,6 +3,7 @@
 //
 // All groups are below the one that the agent was given:
 //
+//	DIRECTORY                     PROCESSES
 //	muster-host-ID/               all runs of one agent; it bounds the sum of their processes
 //	muster-host-ID/ORDER/         one run
 //	muster-host-ID/standby-NAME/  a parked process, and the run that it becomes

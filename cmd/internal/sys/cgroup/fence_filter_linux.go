@@ -8,10 +8,10 @@ import (
 
 // In cgroup 2, a BPF program decides which devices a group may open.
 //
-// The library attaches its program with BPF_F_ALLOW_MULTI. It can replace such a program only with
-// CAP_SYS_ADMIN, which the agent's unit lacks. Otherwise it silently adds a second one, so a fence
-// could never widen. A program without that flag is replaced by the next one, in one step. The
-// programs that systemd has attached to the groups above still apply.
+// opencontainers/cgroups attaches its program with BPF_F_ALLOW_MULTI. Replacing such a program
+// needs CAP_SYS_ADMIN, which the agent's unit lacks. The library then silently adds a second
+// program, so a fence could never widen. This file omits the flag, so each program replaces the
+// last in one step. The programs that systemd has attached to the groups above still apply.
 
 // instruction is struct bpf_insn.
 type instruction struct {
@@ -41,6 +41,7 @@ func denyFilter(denied []uint64) []instruction {
 		{code: load, registers: fromArgument | minor, offset: 8},
 		{code: set, registers: allowed, value: 1},
 	}
+	// Each mismatch skips offset instructions, to the test of the next device.
 	for _, device := range denied {
 		program = append(program,
 			instruction{code: skipUnless, registers: kind, value: unix.BPF_DEVCG_DEV_CHAR, offset: 4},

@@ -15,8 +15,9 @@ import (
 	"muster/cmd/internal/sys/cgroupfs"
 )
 
-// Fence keeps groups from some device nodes. The kernel stores the rules with each group, so they
-// outlast the agent. They name numbers and not paths, so they also cover a copy of a node.
+// Fence denies control groups access to some device nodes. The kernel stores the rules with each
+// group, so they outlast the agent. The rules name device numbers, so they also cover a node's
+// copy.
 type Fence struct {
 	numbers map[string]uint64 // of each node
 }
@@ -48,11 +49,11 @@ func (t *Tree) NewFence(nodes []string) (*Fence, error) {
 	return f, f.Apply(probe, nil)
 }
 
-// Apply closes all nodes of the fence to a group that has no process, except its own. In a group
-// that is used again, it replaces the earlier rules. Other devices stay open.
+// Apply denies an empty group all nodes of the fence, except the nodes in own. In a reused group it
+// replaces the earlier rules. Devices outside the fence stay accessible.
 func (f *Fence) Apply(g *cgroupfs.Group, own []string) error {
-	// If this fails, the library tries. It handles a group that an older agent has fenced, and
-	// otherwise provides the error.
+	// If attachFilter fails, fall back to opencontainers/cgroups. That library can handle a group that
+	// an older agent has fenced, and otherwise returns the error.
 	if g.Unified && attachFilter(g.Pids, denyFilter(f.denied(own))) == nil {
 		return nil
 	}
@@ -76,8 +77,8 @@ func (f *Fence) Apply(g *cgroupfs.Group, own []string) error {
 	return nil
 }
 
-// Change is Apply for a group that may have processes. No other node is open at any moment, whereas
-// Apply begins by opening all in cgroup 1. Files that are open stay so.
+// Change sets the nodes that a group with running processes may open. Unlike Apply in cgroup 1, it
+// never allows the other nodes, even for a moment. Files that are already open stay usable.
 func (f *Fence) Change(g *cgroupfs.Group, own []string) error {
 	if g.Unified {
 		return f.Apply(g, own)

@@ -16,7 +16,8 @@ import (
 
 const (
 	mountPoint = "/sys/fs/cgroup"
-	// ownLeaf is the group to which an agent moves, and systemdLeaf the DelegateSubgroup of its unit.
+	// In cgroup 2 the agent lives in a leaf group. It moves to ownLeaf, unless its unit has put it in
+	// systemdLeaf with DelegateSubgroup.
 	ownLeaf, systemdLeaf = "muster-agent", "agent"
 )
 
@@ -36,7 +37,7 @@ func findBase(delegated bool) (cgroupfs.Group, error) {
 	if err != nil {
 		return cgroupfs.Group{}, err
 	}
-	return findBase2(filepath.Join(mountPoint, own[""]), delegated)
+	return findBase2(filepath.Join(mountPoint, own[""]), delegated) // the entry of cgroup 2 names no controller
 }
 
 // findBase1 is findBase for cgroup 1. The controller devices is optional.
@@ -123,7 +124,7 @@ func vacate(base cgroupfs.Group) (err error) {
 	const tries = 10
 	for range tries {
 		pids, _ := cgroups.GetPids(base.Pids)
-		if !cgroups.PathExists(filepath.Join(base.Pids, "cgroup.type")) {
+		if !cgroups.PathExists(filepath.Join(base.Pids, "cgroup.type")) { // only the root group lacks this file
 			pids = []int{os.Getpid()} // the root of the machine may have processes, and they are not ours
 		}
 		for _, pid := range pids {
@@ -141,7 +142,7 @@ func enableControllers(dir string) error {
 	return cgroups.WriteFile(dir, "cgroup.subtree_control", "+"+strings.Join(controllers, " +"))
 }
 
-// below returns the group with a name below another one.
+// below returns the subgroup of g with the given name.
 func below(g cgroupfs.Group, name string) cgroupfs.Group {
 	for _, dir := range []*string{&g.Memory, &g.Pids, &g.CPU, &g.CPUAcct, &g.Devices} {
 		if *dir != "" {

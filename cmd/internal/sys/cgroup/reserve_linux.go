@@ -16,11 +16,11 @@ import (
 // maxReserve is enough for a script, or for a program with a thread for each processor.
 const maxReserve = 256
 
-// reserveOf returns the reserve of one slot. All reserves take at most a tenth of the most
-// processes, since they come out of the quarter that is left for the agent and its keepers.
+// reserveOf returns the reserve of one slot, on a machine that allows most processes. All reserves
+// take at most a tenth of that, since they come out of the quarter left for the agent and keepers.
 func reserveOf(most, slots uint32) uint32 { return min(most/10/max(slots, 1), maxReserve) }
 
-// adjustBound sets the bound on the processes of all runs, of which some are about to start.
+// adjustBound sets the shared bound for the existing runs, plus starting new runs.
 func (t *Tree) adjustBound(starting int) {
 	if t.slots == 0 {
 		return
@@ -33,8 +33,9 @@ func (t *Tree) adjustBound(starting int) {
 	}
 }
 
-// boundFor returns the bound for a number of runs. They may have taken the reserve of one that has
-// ended. Then they keep their room, and a start still gets a reserve. The caller holds t.mu.
+// boundFor returns the bound for a number of runs. The runs may have used up the reserve of an
+// ended run, so the bound stays one reserve above their processes. That rule raises the present
+// bound only if a run starts. The caller holds t.mu.
 func (t *Tree) boundFor(runs int, starts bool) uint32 {
 	least := t.parent.Processes() + t.reserve
 	if !starts {

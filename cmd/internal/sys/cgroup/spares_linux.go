@@ -11,22 +11,22 @@ import (
 // world takes seconds.
 const spareTime = 4 * time.Second
 
-// spare is a group that keeper.Program.Wait has returned.
+// spare is the empty group of an ended run, which waits to be reused.
 type spare struct {
 	group  *cgroupfs.Group
 	limits Limits
 	since  time.Time
 }
 
-// Recycle lets Create use the group of an ended run again, which was created with these limits.
+// Recycle offers the group of an ended run to Create. l has the limits with which g was created.
 func (t *Tree) Recycle(g *cgroupfs.Group, l Limits) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.spares = append(t.spares, spare{g, l, time.Now()})
 }
 
-// Trim removes the groups of Recycle that no run has needed for a while, and withdraws the reserves
-// of slots that have become free.
+// Trim removes the spare groups that are older than spareTime. It also lowers the bound on the
+// processes of all runs, if slots have become free.
 func (t *Tree) Trim() {
 	t.trim(spareTime)
 	t.adjustBound(0)
@@ -45,8 +45,9 @@ func (t *Tree) trim(age time.Duration) {
 	}
 }
 
-// noteFresh stores the settings of a new group, if it is the first with its limits and may become
-// a spare.
+// noteFresh records the settings of the first new group with the limits l, so that reuse can detect
+// an edited spare. It skips groups of cgroup 2 and groups with a memory limit, which are never
+// reused.
 func (t *Tree) noteFresh(g *cgroupfs.Group, l Limits) {
 	const maxKinds = 100
 	t.mu.Lock()
@@ -60,10 +61,10 @@ func (t *Tree) noteFresh(g *cgroupfs.Group, l Limits) {
 	t.fresh[l] = g.ReadSettings()
 }
 
-// reuse turns a spare group into g, and reports whether it could.
+// reuse renames a spare group with the same limits to g, and reports whether it could.
 func (t *Tree) reuse(g *cgroupfs.Group, l Limits) bool {
 	t.mu.Lock()
-	i := len(t.spares) - 1 // the newest, whose keeper the processor's caches may still have
+	i := len(t.spares) - 1 // the newest first, since its keeper may still be in the processor's caches
 	for i >= 0 && t.spares[i].limits != l {
 		i--
 	}

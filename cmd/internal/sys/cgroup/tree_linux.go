@@ -24,7 +24,7 @@ const probeOrder = 0
 // Tree has the groups of one agent's runs. Safe for concurrent use.
 type Tree struct {
 	parent cgroupfs.Group
-	// The bounds on the processes of a run by default, and on those of all runs.
+	// each is the default limit on the processes of one run, and all the limit for all runs together.
 	each, all uint32
 	// Each slot has a reserve beyond that: see reserve_linux.go.
 	slots, reserve uint32
@@ -120,7 +120,7 @@ func mostProcesses(dir string) uint32 {
 	return uint32(most)
 }
 
-// lockParent creates and locks the parent of all runs.
+// lockParent creates and locks the parent of all runs, and sets its controllers and process bound.
 func (t *Tree) lockParent() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -192,7 +192,7 @@ func (t *Tree) named(name string, l Limits) *cgroupfs.Group {
 
 // Create creates the group of the run with a spawn order.
 func (t *Tree) Create(order uint64, l Limits) (*cgroupfs.Group, error) {
-	t.adjustBound(1)
+	t.adjustBound(1) // makes room for the processes of one more run
 	g := t.groupOf(order, l)
 	if t.reuse(g, l) {
 		return g, nil
@@ -206,7 +206,8 @@ func (t *Tree) CreateStandby(name string, l Limits) (*cgroupfs.Group, error) {
 	return t.create(t.named(standbyPrefix+name, l), l)
 }
 
-// ResumeStandby is Resume for a run in a group of CreateStandby. It ignores other groups.
+// ResumeStandby sets the limits of an adopted run again, if its group is from CreateStandby and in
+// cgroup 2. Resume explains why.
 func (t *Tree) ResumeStandby(g *cgroupfs.Group, l Limits) error {
 	isStandby := g != nil && strings.HasPrefix(filepath.Base(g.Pids), standbyPrefix)
 	if !isStandby || !g.Unified || !cgroups.PathExists(g.Pids) {
@@ -232,7 +233,7 @@ func (t *Tree) create(g *cgroupfs.Group, l Limits) (*cgroupfs.Group, error) {
 		g.Remove()
 		return nil, fmt.Errorf("create a control group: %w", err)
 	}
-	t.noteFresh(g, l)
+	t.noteFresh(g, l) // for the comparison before a reuse
 	return g, nil
 }
 
@@ -260,7 +261,7 @@ func (t *Tree) Resume(runs map[uint64]Limits) (err error) {
 			l, adopted := runs[order]
 			switch {
 			case !adopted:
-				_ = unix.Rmdir(filepath.Join(dir, e.Name()))
+				_ = unix.Rmdir(filepath.Join(dir, e.Name())) // fails if the group has processes
 			case t.parent.Unified:
 				err = errors.Join(err, t.limit(t.groupOf(order, l), l))
 			}
@@ -271,7 +272,7 @@ func (t *Tree) Resume(runs map[uint64]Limits) (err error) {
 
 // Close removes the tree, unless keepers still hold it.
 func (t *Tree) Close() {
-	t.trim(0)
+	t.trim(0) // removes all spare groups
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	closeAll(t.locks)

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Control files are the small files of the kernel, of a group or of /proc. A run needs thirty,
-// and to open one costs several times as much as to read it. So a keeper keeps them open in the
-// directories that its next run will use too, with KeepDir. An agent keeps no directory.
+// Control files are the kernel's small files in a control group or in /proc. A run needs thirty,
+// and an open costs several times as much as a read. So a keeper calls KeepDir for the directories
+// that its next run will use too, and their files stay open. An agent keeps no directory.
 
 // keptDirs has the open control files of each directory that is kept.
 var keptDirs = struct {
@@ -25,7 +25,7 @@ type controlFileKey struct {
 	flags int
 }
 
-// openedFile has an error if the kernel lacks the file.
+// openedFile is the cached result of an open. err is ENOENT if the kernel lacks the file.
 type openedFile struct {
 	fd  int
 	err error
@@ -44,7 +44,7 @@ func Read(dir, file string) (text string) {
 	_ = withControl(dir, file, unix.O_RDONLY, func(fd int) error {
 		var buffer [4 << 10]byte
 		n, err := unix.Pread(fd, buffer[:], 0) // from offset 0 the kernel generates the text again
-		text = string(buffer[:max(n, 0)])
+		text = string(buffer[:max(n, 0)])      // n is -1 after an error
 		return err
 	})
 	return text
@@ -79,13 +79,13 @@ func withControl(dir, file string, flags int, use func(fd int) error) error {
 	return use(opened.fd)
 }
 
-// ReadNumber returns 0 unless a file of a group has one number.
+// ReadNumber returns the number in a control file, or 0 if the file is missing or has other text.
 func ReadNumber(dir, file string) uint64 {
 	n, _ := strconv.ParseUint(strings.TrimSpace(Read(dir, file)), 10, 64)
 	return n
 }
 
-// SumOf adds the numbers in the lines of a text that begin with one of some names.
+// SumOf parses lines of the form "NAME NUMBER", and adds up the numbers with the given names.
 func SumOf(text string, names ...string) (sum uint64) {
 	for line := range strings.Lines(text) {
 		if name, value, _ := strings.Cut(line, " "); slices.Contains(names, name) {

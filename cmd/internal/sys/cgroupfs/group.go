@@ -16,13 +16,13 @@ type Group struct {
 	Unified bool
 	// The directory of each controller. CPU is empty if the run has no such limit.
 	Memory, Pids, CPU, CPUAcct string
-	// Devices is that of the controller devices of cgroup 1; empty unless the agent fences GPUs.
+	// Devices is the directory of the devices controller in cgroup 1; empty unless GPUs are fenced.
 	Devices string `json:",omitempty"`
 	// Home is the group of the keeper in cgroup 2. In cgroup 1 that is the parent's parent.
 	Home string `json:",omitempty"`
 	// MemoryBytes is its limit; 0 = none.
 	MemoryBytes uint64 `json:",omitempty"`
-	// Serial tells a keeper that it has had this group under another name. Its Starter sets it.
+	// Serial identifies a reused group across its renames. keeper.Starter sets it.
 	Serial uint64 `json:",omitempty"`
 	// Settings is the result of ReadSettings after its last run; empty if the group is new.
 	Settings string `json:",omitempty"`
@@ -38,7 +38,7 @@ func (g *Group) ReadSettings() string {
 		text += Read(g.Memory, "memory."+name)
 	}
 	for _, name := range []string{"cfs_quota_us", "cfs_period_us", "cfs_burst_us", "shares"} {
-		text += Read(cmp.Or(g.CPU, g.CPUAcct), "cpu."+name) // most machines mount the two together
+		text += Read(cmp.Or(g.CPU, g.CPUAcct), "cpu."+name) // most machines mount cpu and cpuacct together
 	}
 	return text
 }
@@ -94,8 +94,8 @@ func (g *Group) ResetForReuse() *Group {
 	return &left
 }
 
-// Become gives a group from ResetForReuse the directories of another with the same limits. After an
-// error the caller removes both.
+// Become renames the directories of g, a result of ResetForReuse, to the paths in next. Both must
+// have the same limits. After an error the caller removes both groups.
 func (g *Group) Become(next *Group) error {
 	to := next.Dirs()
 	for i, dir := range g.Dirs() {

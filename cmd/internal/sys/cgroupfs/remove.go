@@ -14,8 +14,8 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// Remove waits for the keepers that visit the group, kills all its processes, and removes it. It
-// names those that are left after proc.KillTimeout. g may be nil.
+// Remove kills all processes of the group, and removes it. It first waits for keepers that are
+// starting a guest in the group. It names the survivors of proc.KillTimeout. g may be nil.
 func (g *Group) Remove() (left string) {
 	if g == nil {
 		return ""
@@ -33,8 +33,8 @@ func RemoveStale(parent string) {
 	}
 }
 
-// RemoveAll kills all processes in some directories, and removes those. It names the processes
-// that are left after some time.
+// RemoveAll kills all processes in the directories of a group, and removes the directories. It
+// names the processes that are left after the timeout.
 func RemoveAll(dirs []string, timeout time.Duration) (left string) {
 	began := time.Now()
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
@@ -50,7 +50,7 @@ func RemoveAll(dirs []string, timeout time.Duration) (left string) {
 	}
 }
 
-// removeEmpty removes a directory with the groups below it, and reports whether it is gone.
+// removeEmpty removes a group and its subgroups. It returns false only if the group is still busy.
 func removeEmpty(dir string) bool {
 	if err := unix.Rmdir(dir); !errors.Is(err, unix.EBUSY) {
 		return true // a repetition would not help
@@ -70,7 +70,7 @@ func Kill(dir string) string {
 		group := queue[0]
 		members, _ := os.ReadFile(filepath.Join(group, "cgroup.procs"))
 		for member := range strings.FieldsSeq(string(members)) {
-			if pid, _ := strconv.Atoi(member); pid > 0 && pid != os.Getpid() { // 0 is one of another namespace
+			if pid, _ := strconv.Atoi(member); pid > 0 && pid != os.Getpid() { // a process of another namespace is listed as 0
 				found = append(found, proc.Entry{PID: pid})
 			}
 		}

@@ -86,8 +86,8 @@ func readSegments(file io.ReaderAt, header []byte) (loaded []segment, dynamic se
 	return loaded, dynamic
 }
 
-// readDynamic returns the values of the dynamic section by their tags. That of entryStrings is the
-// address of the string table, and those of names are offsets in that table.
+// readDynamic returns the values of the dynamic section by their tags. The value of entryStrings is
+// the address of the string table. Libraries and search paths are given as offsets in that table.
 func readDynamic(file io.ReaderAt, dynamic segment) map[uint64][]uint64 {
 	le := binary.LittleEndian
 	values := map[uint64][]uint64{}

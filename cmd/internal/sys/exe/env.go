@@ -7,7 +7,7 @@ import (
 )
 
 // BehindEnv returns the command that env(1) runs, with its variables and directory, and the names
-// of the variables that env changes. It returns c itself if that is not env, or has options other
+// of the variables that env changes. It returns c unchanged if c is not env, or has options other
 // than -u and -C. After -i, for example, the program may lack the variables of its rank.
 func BehindEnv(c Command) (command Command, changed []string) {
 	if filepath.Base(c.Program) != "env" {

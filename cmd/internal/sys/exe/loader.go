@@ -15,9 +15,9 @@ import (
 // It does not run ldd, which could execute the program.
 
 const (
-	maxLibraries   = 512 // that are read for one program
-	maxNeeded      = 128 // of the libraries that one of them names
-	maxLibraryDirs = 256 // in which one of them is sought
+	maxLibraries   = 512 // libraries that are read for one program
+	maxNeeded      = 128 // dependencies that are followed for one library
+	maxLibraryDirs = 256 // directories that are searched for one library
 
 	loaderCache    = "/etc/ld.so.cache"
 	maxLoaderCache = 4 << 20
@@ -114,14 +114,14 @@ func (l *loader) readFirst(dirs []string, name string) (object, bool) {
 	return object{}, false
 }
 
-// read returns false unless a file is one of 64-bit ELF with a dynamic section.
+// read reads the linkage of a file. ok is false unless it is 64-bit ELF with a dynamic section.
 func (l *loader) read(path string) (o object, ok bool) {
 	o.path = path
 	_ = l.files.Read(path, func(file *os.File) { o.linkage, ok = readLinkage(file) })
 	return o, ok
 }
 
-// dirsOf returns the first directories in a list that applies to an object.
+// dirsOf splits and expands a search path of parent. It truncates a list that is too long.
 func (l *loader) dirsOf(list string, parent object) (dirs []string) {
 	if list == "" {
 		return nil
@@ -138,7 +138,8 @@ func (l *loader) dirsOf(list string, parent object) (dirs []string) {
 	return dirs
 }
 
-// expand returns what a path means for an object. $ORIGIN is only of use at its start.
+// expand replaces a leading $ORIGIN with the directory of parent, and resolves a relative path
+// against the working directory.
 func (l *loader) expand(path string, parent object) string {
 	for _, variable := range []string{"$ORIGIN", "${ORIGIN}"} {
 		if rest, ok := strings.CutPrefix(path, variable); ok {

@@ -16,8 +16,8 @@ const (
 	CodeNotFound  = 127
 )
 
-// LookPath finds the program as a shell would, in the PATH that the program itself gets. The code
-// goes with the error.
+// LookPath finds the program as a shell would, in the PATH that the program itself gets. With an
+// error it returns the exit code that a shell would use.
 func LookPath(files userpath.FS, c Command) (path string, code uint32, err error) {
 	if strings.Contains(c.Program, "/") {
 		path = c.Program
@@ -35,7 +35,7 @@ func LookPath(files userpath.FS, c Command) (path string, code uint32, err error
 	}
 	for _, dir := range filepath.SplitList(search) {
 		if !filepath.IsAbs(dir) {
-			continue // found by accident, or planted
+			continue // a program in a relative directory may be there by accident, or planted
 		}
 		path = filepath.Join(dir, c.Program)
 		if info, err := files.Stat(path); err == nil && info.Mode().IsRegular() && files.MayExecute(path) {

@@ -17,7 +17,7 @@ const (
 	NoMPI     MPIFamily = iota
 	MPICH               // also Intel MPI and MVAPICH, which have its names and versions
 	OpenMPI             // it needs PMIx
-	EitherMPI           // both have the library of the standard ABI, and mpi4py
+	EitherMPI           // the standard ABI or mpi4py, which work with both families
 )
 
 // familyOf classifies the name of a shared library. Both families have a libmpi, with different
@@ -67,7 +67,7 @@ func (f Found) LinkedMPI(files userpath.FS) MPIFamily {
 		default:
 			return loadedMPI(files, c, path)
 		}
-		if len(inner.Args) == len(c.Args) { // it runs no command that is known
+		if len(inner.Args) == len(c.Args) { // no inner command was found
 			return loadedMPI(files, c, path)
 		}
 		var line string
@@ -80,8 +80,9 @@ func (f Found) LinkedMPI(files userpath.FS) MPIFamily {
 	return NoMPI
 }
 
-// behindWrapper returns the command of one of the plainWrappers, or c if it finds none. That begins
-// at the first word that names a program, since no value of their options does.
+// behindWrapper returns the command that the plain wrapper c runs, or c if it finds none. The
+// command begins at the first word that names a program, since no option of these wrappers takes a
+// program.
 func behindWrapper(files userpath.FS, c Command) Command {
 	for i, word := range c.Args[:min(len(c.Args), maxWrappedWords)] {
 		if strings.HasPrefix(word, "-") {
@@ -105,8 +106,8 @@ func shellWords(c Command) []string {
 	return append([]string{c.Program}, strings.FieldsFunc(line, endsWord)...)
 }
 
-// WrappedMPI returns the first word of a command, or of a shell's line in it, that names an MPI
-// program. The words after Python or a launcher belong to those.
+// WrappedMPI returns the first argument that names an MPI program, also inside a shell's command
+// line. It skips the arguments of launchers and of Python, except for "-m mpi4py".
 func WrappedMPI(files userpath.FS, c Command) (string, MPIFamily) {
 	c, _ = BehindEnv(c)
 	words := shellWords(c)

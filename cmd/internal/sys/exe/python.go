@@ -29,8 +29,8 @@ func (f Found) IsPython(files userpath.FS) bool {
 	return isInterpreter(files, path, line)
 }
 
-// isInterpreter reports whether a file is Python itself. A wrapper with Python's name does not
-// count: if it were parked, it would choose a checkpoint, for example, long before the restart. The
+// isInterpreter reports whether a file is Python itself. A script named python does not count:
+// --standby would run it long before the restart, when it might choose a stale checkpoint. The
 // shims of pyenv and asdf do count, since they only choose a version.
 func isInterpreter(files userpath.FS, path, line string) bool {
 	var shim []byte
@@ -41,6 +41,7 @@ func isInterpreter(files userpath.FS, path, line string) bool {
 	return hasPythonsName(path) && (isShim || strings.HasPrefix(line, elfMagic))
 }
 
+// hasPythonsName matches names such as python, python3.12 and the free-threaded python3.13t.
 func hasPythonsName(program string) bool {
 	version, ok := strings.CutPrefix(filepath.Base(program), "python")
 	return ok && strings.Trim(version, "0123456789.t") == ""

@@ -18,8 +18,8 @@ const (
 	maxBytes = 1 << 20
 	// KeyOverhead is what a key counts for, beyond the bytes of its name and value.
 	KeyOverhead = 64
-	// A rank may send baseLines lines, and linesPerRank more for each rank of its world. The work
-	// for them does not count towards its limits. MPICH sends a few for each rank.
+	// A rank may send baseLines lines, and linesPerRank more for each rank of its world. The bound
+	// exists because the server's work is not charged to the rank. MPICH sends a few lines per rank.
 	baseLines, linesPerRank = 1 << 16, 64
 )
 
@@ -54,9 +54,9 @@ type Dialog struct {
 	Store Store
 
 	open     bool // between init and finalize
-	bytes    int  // of its keys
+	bytes    int  // the total size of the keys that the rank has put
 	spawning bool // within the lines of a spawn
-	// The last spawn of a series has the same value in both, and only it gets a response.
+	// Spawn requests come in a series. Only the last gets a response, and there these two are equal.
 	spawns, spawnsSoFar string
 }
 
@@ -128,7 +128,7 @@ func (d *Dialog) handle(line string) (string, error) {
 	case "get_my_kvsname":
 		return "cmd=my_kvsname rc=0 kvsname=" + d.Name, nil
 	case "publish_name", "unpublish_name", "lookup_name":
-		return "cmd=" + strings.TrimSuffix(command, "name") + "result rc=-1 msg=not_supported", nil
+		return "cmd=" + strings.TrimSuffix(command, "name") + "result rc=-1 msg=not_supported", nil // such as lookup_result
 	case "put", "get", "barrier_in":
 		if !d.open {
 			return "", Violation("sent %s without init", command)

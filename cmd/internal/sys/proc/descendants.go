@@ -13,9 +13,9 @@ import (
 // while others end.
 func OwnDescendants() []Entry { return DescendantsOfChildren(func(int) bool { return true }) }
 
-// DescendantsOfChildren is OwnDescendants for some children, and the processes below them.
+// DescendantsOfChildren returns the selected children of this process, and their descendants.
 func DescendantsOfChildren(selects func(child int) bool) []Entry {
-	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
+	if _, err := os.Stat("/proc/thread-self/children"); err != nil { // this kernel does not list children
 		omitted := map[int]bool{}
 		return slices.DeleteFunc(Descendants(os.Getpid())[0], func(e Entry) bool {
 			isChild := e.Parent == os.Getpid()
@@ -45,10 +45,10 @@ func ChildrenOf(pid int) (children []Entry) {
 	return children
 }
 
-// Descendants returns the processes below each of some others, parents before their children.
+// Descendants returns the live processes below each given process, parents before their children.
 func Descendants(of ...int) [][]Entry {
 	children := map[int][]Entry{}
-	for _, e := range processTable.get(Table) {
+	for _, e := range processTable.get(Table) { // concurrent callers share one reading
 		children[e.Parent] = append(children[e.Parent], e)
 	}
 	delete(children, 0) // callers pass 0 for a keeper whose id is unknown, and must not get init

@@ -15,14 +15,14 @@ import (
 // belong to another user.
 const KillTimeout = 10 * time.Second
 
-// Kill kills the process, and no later one with its id.
+// Kill kills the process, unless another process has reused its id.
 func (e Entry) Kill() error {
 	p, err := os.FindProcess(e.PID) // holds a pidfd where the kernel has them
 	if err != nil {
 		return err
 	}
 	defer func() { _ = p.Release() }()
-	if now, ok := ReadEntry(strconv.Itoa(e.PID)); !ok || now.Born != e.Born {
+	if current, ok := ReadEntry(strconv.Itoa(e.PID)); !ok || current.Born != e.Born {
 		return os.ErrProcessDone
 	}
 	return p.Kill()
@@ -31,11 +31,11 @@ func (e Entry) Kill() error {
 // KillEach calls kill for some processes, and describes them. The text must keep its form, since
 // keeper.Status.LeftProcesses parses it.
 func KillEach(all []Entry, kill func(Entry) error) string {
-	const named = 16 // a fork bomb has thousands
+	const maxNamed = 16 // a fork bomb has thousands
 	var left []string
 	for i, e := range all {
 		err := kill(e)
-		if i >= named {
+		if i >= maxNamed {
 			continue
 		}
 		if err != nil {
@@ -44,8 +44,8 @@ func KillEach(all []Entry, kill func(Entry) error) string {
 			left = append(left, fmt.Sprintf("process %d: was killed and has not ended", e.PID))
 		}
 	}
-	if len(all) > named {
-		left = append(left, fmt.Sprintf("and %d more", len(all)-named))
+	if len(all) > maxNamed {
+		left = append(left, fmt.Sprintf("and %d more", len(all)-maxNamed))
 	}
 	return strings.Join(left, ", ")
 }
@@ -65,7 +65,7 @@ func IsPending(pid int, s unix.Signal) bool {
 	return pending&(1<<(s-1)) != 0
 }
 
-// Survivors returns those of some processes that were sent SIGKILL and have not ended.
+// Survivors returns the processes among pids that were killed or are exiting, but have not ended.
 func Survivors(pids []int) []int {
 	return slices.DeleteFunc(slices.Clone(pids), func(pid int) bool {
 		e, ok := ReadEntry(strconv.Itoa(pid))
@@ -77,8 +77,8 @@ func Survivors(pids []int) []int {
 // for a process that an earlier signal or an exit has doomed.
 func isDying(e Entry) bool {
 	status := StatusOf(e.PID)
-	shared, _ := strconv.ParseUint(status.Field("ShdPnd"), 16, 64)
-	own, _ := strconv.ParseUint(status.Field("SigPnd"), 16, 64)
+	shared, _ := strconv.ParseUint(status.Field("ShdPnd"), 16, 64) // signals pending for the process
+	own, _ := strconv.ParseUint(status.Field("SigPnd"), 16, 64)    // signals pending for its main thread
 	const killBit = 1 << (unix.SIGKILL - 1)
 	if (shared|own)&killBit != 0 {
 		return true

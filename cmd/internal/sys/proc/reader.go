@@ -13,10 +13,11 @@ import (
 // there on some kernels. Only status, comm, limits, children and the lists of processes and
 // threads always answer.
 
-// maxOverdue bounds the threads that the processes of one user can take from a Reader.
+// maxOverdue bounds the hung calls of a Reader for the processes of one user. Each blocks a thread.
 const maxOverdue = 8
 
-// Reader makes calls that may hang together with a process. Safe for concurrent use.
+// Reader puts a timeout on reads in /proc, which may hang with their process. Safe for concurrent
+// use.
 type Reader struct {
 	// Patience is how long a caller waits.
 	Patience time.Duration
@@ -30,8 +31,8 @@ type call struct {
 	uid uint32
 }
 
-// Read returns the result of read, or false if that takes too long. While such a call lasts,
-// further ones for that process fail at once.
+// Read returns the result of read, or false after r.Patience. It fails at once while an earlier
+// call for the same process hangs, or maxOverdue calls for the same user.
 func Read[T any](r *Reader, pid int, read func() T) (result T, answered bool) {
 	var dir unix.Stat_t
 	_ = unix.Stat("/proc/"+strconv.Itoa(pid), &dir) // read notices if the process has ended

@@ -36,10 +36,10 @@ func Table() []Entry {
 	return all
 }
 
-// sharedTable serves all callers that wait with one reading. On a machine that is too busy to stop
-// its ranks in time, the agent would else read the table for each of them.
+// sharedTable lets concurrent callers share one reading of the table. Otherwise, on a machine that
+// is too busy to stop its ranks in time, the agent would read the table once for each rank.
 type sharedTable struct {
-	readings atomic.Uint64 // that have begun
+	readings atomic.Uint64 // the number of readings that have begun
 	mu       sync.Mutex
 	last     []Entry
 }
@@ -51,13 +51,13 @@ func (t *sharedTable) get(read func() []Entry) []Entry {
 	before := t.readings.Load()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.readings.CompareAndSwap(before, before+1) {
+	if t.readings.CompareAndSwap(before, before+1) { // fails if another caller has read the table meanwhile
 		t.last = read()
 	}
 	return t.last
 }
 
-// ReadEntry reads the process with a name in /proc. It avoids stat, which may hang: see Reader.
+// ReadEntry reads the process in /proc/name. It avoids /proc/PID/stat, which may hang: see Reader.
 func ReadEntry(name string) (e Entry, ok bool) {
 	pid, err := strconv.Atoi(name)
 	if err != nil {
@@ -91,7 +91,8 @@ func StatusOf(pid int) Status {
 	return Status(text)
 }
 
-// Field returns the value of any line but the first. The kernel escapes newlines in the name.
+// Field returns the value of any line but the first, which has the name of the process. That name
+// cannot forge a field, since the kernel escapes its newlines.
 func (s Status) Field(name string) string {
 	_, rest, _ := strings.Cut(string(s), "\n"+name+":")
 	value, _, _ := strings.Cut(rest, "\n")

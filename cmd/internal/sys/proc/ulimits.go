@@ -14,8 +14,8 @@ type Ulimits struct {
 	StackBytes, OpenFiles, CoreBytes, LockedBytes *uint64
 }
 
-// regainFileLimit returns the keeper to its agent's limit of open files. Go raises that at the
-// start and does not reveal the former value. Exec restores it, even if there is no program to run.
+// regainFileLimit restores the limit on open files that this process has inherited. Go raises the
+// limit at startup, and hides the former value. syscall.Exec restores it, even if the exec fails.
 var regainFileLimit = sync.OnceFunc(func() { _ = syscall.Exec("", nil, nil) })
 
 // Lend gives a keeper these values until restore is called, so that a child inherits them. The
@@ -28,8 +28,8 @@ func (u *Ulimits) Lend() (restore func()) {
 	return u.set()
 }
 
-// LendKeepingFileLimit is Lend for a batch node. That needs all the open files that Go has allowed
-// it, and passes this limit on. u may be nil.
+// LendKeepingFileLimit is like Lend, but keeps the limit on open files that Go has raised, and lets
+// children inherit it. A batch node needs that many files. u may be nil.
 func (u *Ulimits) LendKeepingFileLimit() (restore func()) {
 	if u == nil {
 		return func() {}

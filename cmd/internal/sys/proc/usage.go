@@ -9,10 +9,12 @@ import (
 	"time"
 )
 
-// MemoryOf returns the anonymous and shared memory of a process. Shared pages count for each.
+// MemoryOf returns the anonymous and shared memory of a process in bytes. Shared pages count in
+// full.
 func MemoryOf(pid int) (used uint64) {
 	status := StatusOf(pid)
 	for _, name := range []string{"RssAnon", "RssShmem"} {
+		// The limit of 48 bits keeps the shift from overflowing.
 		kib, _ := strconv.ParseUint(strings.TrimSuffix(status.Field(name), " kB"), 10, 48)
 		used += kib << 10
 	}
@@ -29,7 +31,7 @@ func ProcessorTime(pid int, withChildren bool) (used time.Duration) {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return text
 	})
-	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
+	// These are indexes of the fields after the name, which may contain any character: see proc(5).
 	const utime, stime, cstime = 11, 12, 14
 	const tick = 10 * time.Millisecond
 	last := stime

@@ -51,14 +51,14 @@ func As(user *syscall.Credential, trace *Trace, f func(FS)) error {
 	return asUser(user, func() { f(FS{user: user, trace: trace}) })
 }
 
-// In returns the files below the root of a container, inside which links are resolved. The result
-// must not be used for Append.
+// In returns a view that resolves paths and links inside the root of a container. The view must not
+// be used for Append.
 func (u FS) In(root string) FS {
 	u.root = root
 	return u
 }
 
-// Stat follows links.
+// Stat describes the file at path, and follows links.
 func (u FS) Stat(path string) (fs.FileInfo, error) {
 	defer u.trace.Enter(path)()
 	located, done, err := u.locate(path)
@@ -118,16 +118,17 @@ func (u FS) Append(path string) (*os.File, error) {
 			return nil, errors.Unwrap(err)
 		}
 	}
-	const flags = readFlags | unix.O_WRONLY | unix.O_APPEND | unix.O_CREAT
+	const flags = readFlags | unix.O_WRONLY | unix.O_APPEND | unix.O_CREAT // O_RDONLY is 0
 	fd, err := retry(func() (int, error) { return unix.Open(path, flags, 0o666) })
 	if err != nil {
 		return nil, err
 	}
-	_ = unix.SetNonblock(fd, false) // as newFile does, which would also clear O_APPEND
+	_ = unix.SetNonblock(fd, false) // avoids Go's poller; newFile would also clear O_APPEND
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// newFile keeps a file from Go's poller, through which it could hold up all other goroutines.
+// newFile wraps fd in a File. It clears O_NONBLOCK, so that Go's poller does not watch the file. A
+// hung file in the poller could hold up all other goroutines.
 func newFile(fd int, path string) *os.File {
 	_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFL, 0)
 	return os.NewFile(uintptr(fd), path)

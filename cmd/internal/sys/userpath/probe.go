@@ -14,14 +14,14 @@ import (
 // maxProbed bounds the files of a directory whose times Probe reads.
 const maxProbed = 64
 
-// Probe returns why a user cannot store a small new file in a program's directory. It writes one,
-// since free space alone would miss inodes, quotas and read-only mounts. It returns no error if the
-// user has closed or replaced the directory.
+// Probe checks that a user can store a small file in a program's directory. It writes a file, since
+// free space alone would miss inodes, quotas and read-only mounts. It returns no error if the user
+// has revoked their own access to the directory, or has replaced it.
 //
 // After an error, changed is the latest change of a file in the directory, in Unix nanoseconds.
 // Many writes change that time although they fail.
 func Probe(user *syscall.Credential, path string) (changed int64, err error) {
-	refused := asUser(user, func() {
+	userErr := asUser(user, func() {
 		var dir int
 		dir, err = openDir(path)
 		if err != nil {
@@ -38,10 +38,10 @@ func Probe(user *syscall.Credential, path string) (changed int64, err error) {
 			changed = latestChange(dir, path)
 		}
 	})
-	if err == ErrElsewhere || err == unix.ENOTDIR {
+	if err == ErrElsewhere || err == unix.ENOTDIR { // a link, a mount or a file has replaced the directory
 		err = nil
 	}
-	return changed, cmp.Or(refused, err)
+	return changed, cmp.Or(userErr, err)
 }
 
 func writeAndRemove(dir int) error {
@@ -66,7 +66,7 @@ func latestChange(dir int, path string) (changed int64) {
 	defer listing.Close()
 	names, _ := listing.Readdirnames(maxProbed)
 	for _, name := range names {
-		if file, err := Peek(nil, filepath.Join(path, name), 0); err == nil {
+		if file, err := Peek(nil, filepath.Join(path, name), 0); err == nil { // 0 bytes: only the times
 			changed = max(changed, file.Changed)
 		}
 	}

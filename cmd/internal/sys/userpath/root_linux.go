@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// locate returns a path by which this process reaches a file of u. It is valid until done.
+// locate translates a path in u's container, if any, to a path that this process can open. The
+// result is valid until done is called.
 func (u FS) locate(path string) (located string, done func(), err error) {
 	// A container shares /proc with its host, and openat2 would refuse the links in there.
 	if u.root == "" || strings.HasPrefix(path, "/proc/") {
@@ -23,7 +24,7 @@ func (u FS) locate(path string) (located string, done func(), err error) {
 	fd, err := retry(func() (int, error) {
 		fd, err := unix.Openat2(root, path, &unix.OpenHow{Flags: OnlyPath, Resolve: unix.RESOLVE_IN_ROOT})
 		if err == unix.EAGAIN { // some rename on the machine has coincided with a ".."
-			err = unix.EINTR
+			err = unix.EINTR // makes retry repeat the call
 		}
 		return fd, err
 	})
@@ -33,7 +34,8 @@ func (u FS) locate(path string) (located string, done func(), err error) {
 	return "/proc/self/fd/" + strconv.Itoa(fd), func() { _ = unix.Close(fd) }, nil
 }
 
-// resolveInRoot is Resolve for a container. The kernel names a file as its own namespace does.
+// resolveInRoot resolves the links of a path inside the container, or returns path after an error.
+// The link in /proc/self/fd shows the path as the container sees it.
 func (u FS) resolveInRoot(path string) string {
 	located, done, err := u.locate(path)
 	if err != nil {

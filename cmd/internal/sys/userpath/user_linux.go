@@ -91,8 +91,9 @@ func (u FS) MayExecute(path string) bool {
 	return u.seemsExecutable(path)
 }
 
-// seemsExecutable is for Linux before 5.8, where only the real user can ask. With an ACL, the bits
-// of the group are the most that any entry grants. In doubt, the start decides.
+// seemsExecutable guesses from the mode, since Linux before 5.8 checks access only for the real
+// user. With an ACL, the group bits are the most that any entry grants. A wrong true only fails the
+// exec.
 func (u FS) seemsExecutable(path string) bool {
 	var stat unix.Stat_t
 	switch {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errForeignLink also covers the caller's own files in /proc, which the kernel opens for any of its
-// threads.
+// errForeignLink refuses a link to a file that the user does not own. That includes this process's
+// files in /proc, which the kernel opens for any of its threads, whatever their user.
 var errForeignLink = errors.New("it is a link to a file of another user")
 
 // ErrElsewhere means that a link or a mount is in the way. Follow reads such a file.
@@ -35,8 +35,8 @@ type Written struct {
 	End []byte
 }
 
-// Peek reads the end of a file in a program's directory, up to most bytes. For 0 it only gets the
-// stamp, which is cheaper.
+// Peek reads the end of a file in a program's directory, up to most bytes. If most is 0, it only
+// gets the stamp, which is cheaper. It returns ErrElsewhere for a link or a mount.
 func Peek(user *syscall.Credential, path string, most int64) (w Written, err error) {
 	dir, err := openDir(filepath.Dir(path))
 	if err != nil {
@@ -56,17 +56,17 @@ func Peek(user *syscall.Credential, path string, most int64) (w Written, err err
 	if err != nil || most == 0 {
 		return w, err
 	}
-	refused := asUser(user, func() { read(readFlags, most) })
-	return w, cmp.Or(refused, err)
+	userErr := asUser(user, func() { read(readFlags, most) })
+	return w, cmp.Or(userErr, err)
 }
 
 // Follow is Peek through links and mounts. It may never return.
 func Follow(user *syscall.Credential, path string, most int64) (w Written, err error) {
-	var unopened error
-	refused := As(user, nil, func(files FS) {
-		unopened = files.Read(path, func(file *os.File) { w, err = readEnd(file, user, true, most) })
+	var openErr error
+	userErr := As(user, nil, func(files FS) {
+		openErr = files.Read(path, func(file *os.File) { w, err = readEnd(file, user, true, most) })
 	})
-	return w, cmp.Or(refused, unopened, err)
+	return w, cmp.Or(userErr, openErr, err)
 }
 
 // readEnd returns the stamp and the last bytes of a regular file. followed means that a symbolic
@@ -108,8 +108,8 @@ func Describe(path string, hide func(string) string) string {
 	return text
 }
 
-// Put replaces a file in a program's directory with one that all users can read. On a full disk
-// that may be empty.
+// Put replaces a file in a program's directory, and lets all users read it. On a full disk the new
+// file may be empty.
 func Put(path string, data []byte) error {
 	dir, err := openDir(filepath.Dir(path))
 	if err != nil {

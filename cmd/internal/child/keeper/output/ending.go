@@ -19,8 +19,8 @@ import (
 //  2. A keeper with an ending stores that in a second file, and only then releases its lock.
 //  3. A keeper that finds no lock left takes the stored ending, and writes it.
 //
-// A rank that restarts alone leaves the locks of the others behind. So the keeper of a later
-// attempt also takes the ending, and writes it before its Heading.
+// When a rank restarts alone, the other ranks keep their locks, so step 3 does not happen. The
+// keeper of the next attempt therefore takes the stored ending, and writes it before its Heading.
 //
 // The locks are those of fcntl(2). They end with a killed keeper, and no child inherits them.
 
@@ -31,11 +31,12 @@ const maxWhy = 1024
 type Sharing struct {
 	// Dir is a directory that only the agent's user can write. The keeper creates it.
 	Dir string
-	// Key is the same for these keepers, and for no others. It is an offset, so it is not negative.
+	// Key identifies the shared file. It is the offset of the locked byte, so it is not negative.
 	Key int64
 }
 
-// endingOf returns the text of an ending; empty if why is. why may quote a user or a program.
+// endingOf returns the text of an ending, or "" if why is empty. why may quote a user or a program,
+// so it is redacted, made printable and shortened.
 func endingOf(why string, secrets []string, now time.Time) string {
 	if why == "" {
 		return ""
@@ -118,6 +119,6 @@ func (s *sharer) take() string {
 	if err != nil || os.Remove(s.stored) != nil {
 		return ""
 	}
-	ending, _, _ := strings.Cut(string(text), "\n") // the rest of a longer ending may follow
+	ending, _, _ := strings.Cut(string(text), "\n") // two keepers may have written the file at once
 	return ending
 }

@@ -47,8 +47,8 @@ func MissingGapNote(log io.ReaderAt, size int64) string {
 	if _, err := log.ReadAt(last, size-int64(len(last))); err != nil && len(last) > 0 {
 		return GapNote
 	}
-	end := "\n" + string(last) // an empty log is at the start of a line
-	for n := len(GapNote); ; n-- {
+	end := "\n" + string(last)     // an empty log is at the start of a line
+	for n := len(GapNote); ; n-- { // ends at 0 at the latest, since "" is a suffix of any text
 		if strings.HasSuffix(end, GapNote[:n]) {
 			return GapNote[n:]
 		}
@@ -64,6 +64,7 @@ type gap struct {
 // overflows reports whether more output would displace a part of the tail. g may be nil.
 func (g *gap) overflows(more int) bool { return g != nil && len(g.tail)+more > tailBytes }
 
+// add appends output to the tail, and counts the bytes that it displaces as lost.
 func (g *gap) add(p []byte) {
 	if surplus := len(p) - 2*tailBytes; surplus > 0 { // keeps the buffer small
 		g.lost += int64(len(g.tail) + surplus)
@@ -74,14 +75,14 @@ func (g *gap) add(p []byte) {
 	g.shorten(tailBytes)
 }
 
-// shorten keeps at most n bytes. They begin with a line, unless the last one is longer.
+// shorten cuts the tail to its last n bytes or fewer. It cuts at the start of a line if it can.
 func (g *gap) shorten(n int) {
 	surplus := len(g.tail) - n
 	if surplus <= 0 {
 		return
 	}
 	restOfLine := bytes.IndexByte(g.tail[surplus-1:len(g.tail)-1], '\n')
-	surplus += max(restOfLine, 0)
+	surplus += max(restOfLine, 0) // -1 means that the cut is in the last line
 	g.lost += int64(surplus)
 	kept := copy(g.tail, g.tail[surplus:])
 	g.tail = g.tail[:kept]
@@ -137,8 +138,9 @@ func (f *rotatingFile) endGap() {
 	}
 }
 
-// overwriteEnd puts a gap into the last blocks of the file, at the cost of the output that they
-// have. That would confuse readers that count offsets, so it is only for a log without marks.
+// overwriteEnd replaces the end of the file with the notes and the tail of the gap, which needs no
+// new disk space. That would confuse readers that count offsets, so it is only for logs without
+// marks.
 func (f *rotatingFile) overwriteEnd() {
 	if f.file == nil || !f.info.Mode().IsRegular() {
 		return

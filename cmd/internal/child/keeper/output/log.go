@@ -21,8 +21,8 @@ const checkInterval = 250 * time.Millisecond
 // RotatedLog is where a log goes when it is full.
 func RotatedLog(path string) string { return path + ".1" }
 
-// OpenLog opens a log like that of a Writer, without marks. Writes never fail; Close returns their
-// first error. Safe for concurrent use.
+// OpenLog opens a log that rotates at limit bytes, and has no marks. Writes never fail; Close
+// returns their first error. Safe for concurrent use.
 func OpenLog(path string, limit int64) (io.WriteCloser, error) {
 	f := &rotatingFile{path: path, limit: limit, checked: time.Now()}
 	return f, f.reopen()
@@ -55,7 +55,7 @@ type rotatingFile struct {
 	timer     *time.Timer // of the next check; nil if none is due
 
 	closed    bool
-	err       error      // the first
+	err       error      // the first error
 	unwritten *Unwritten // set by Close if there was an error
 }
 
@@ -64,7 +64,7 @@ func openRotating(path string, limit int64) (*rotatingFile, error) {
 	return f, f.reopen()
 }
 
-// reopen opens the file at the path. The caller closes the one before it.
+// reopen opens or creates the file at f.path. The caller closes the previous file.
 func (f *rotatingFile) reopen() error {
 	f.file, f.size, f.flagged = nil, 0, false
 	file, err := openForAppend(f.path)
@@ -211,15 +211,15 @@ func (f *rotatingFile) repair() {
 	if !f.info.Mode().IsRegular() {
 		return
 	}
-	now, err := os.Lstat(f.path)
-	isSame := err == nil && os.SameFile(now, f.info)
+	current, err := os.Lstat(f.path)
+	isSame := err == nil && os.SameFile(current, f.info)
 	isOther := err == nil && !isSame
 	switch {
-	case errors.Is(err, fs.ErrNotExist), isOther && f.mayTake(now):
+	case errors.Is(err, fs.ErrNotExist), isOther && f.mayTake(current):
 		f.replace("deleted or moved", max(f.size-f.unchecked, 0), f.size)
-	case isSame && now.Size() < f.size:
-		_ = os.Remove(f.path) // the note must precede the output that it has got since
-		f.replace("truncated", 0, now.Size())
+	case isSame && current.Size() < f.size:
+		_ = os.Remove(f.path) // the note must precede the output since the truncation
+		f.replace("truncated", 0, current.Size())
 	}
 }
 
@@ -277,7 +277,8 @@ func (f *rotatingFile) replace(happened string, from, to int64) {
 	}
 }
 
-// Close returns the first error of the file.
+// Close closes the log, and returns its first error. If a gap remains, its notes and tail go to
+// f.unwritten. In a log without marks they overwrite the end of the file.
 func (f *rotatingFile) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -37,7 +37,7 @@ type LogFile struct {
 	Heading string
 	// Sharing is nil unless other programs share the file, see ending.go.
 	Sharing *Sharing `json:",omitempty"`
-	// NoEnding is for a process that only keeps a place, and whose end would explain nothing.
+	// NoEnding omits the last line with the reason for a stop, for a process that is a placeholder.
 	NoEnding bool `json:",omitempty"`
 }
 
@@ -46,7 +46,7 @@ type LogFile struct {
 type logCopy struct {
 	LogFile
 	config Config
-	report func(why string) // of the first error
+	report func(why string) // receives the first error
 
 	// Only drain uses these.
 	file          *os.File
@@ -61,14 +61,14 @@ type logCopy struct {
 	dropped int    // bytes that would follow the backlog
 	failure string // why the program has failed
 	ending  string // see ending.go
-	err     error  // the first
+	err     error  // the first error
 	hangs   bool   // the present call has taken too long
 	hurried bool   // Write no longer waits
 	closing bool
 	done    bool
 }
 
-// newLogCopy returns nil if file is nil. The methods start, hurry and close accept that.
+// newLogCopy returns nil if file is nil. The methods start, hurry and close accept a nil receiver.
 func newLogCopy(file *LogFile, config Config) *logCopy {
 	if file == nil {
 		return nil
@@ -147,14 +147,14 @@ func (c *logCopy) take(spare []byte) (output []byte, dropped int, isLast bool) {
 	return output, dropped, isLast
 }
 
-// drain is the only goroutine that touches the file.
+// drain writes the backlog to the file until close is called. No other goroutine touches the file.
 func (c *logCopy) drain() {
 	defer c.update(func() { c.done = true })
 	if c.Heading != "" {
 		c.earlierEnding = c.sharer.take()
 	}
 	var output []byte
-	missing := c.write(nil, 0) // a silent program has a file, too
+	missing := c.write(nil, 0) // creates the file even if the program is silent
 	for isLast := false; !isLast; {
 		var dropped int
 		output, dropped, isLast = c.take(output)
@@ -168,7 +168,7 @@ func (c *logCopy) drain() {
 			time.Sleep(time.Millisecond) // else each line of a busy program would cost a call
 		}
 	}
-	c.write(nil, missing)
+	c.write(nil, missing) // notes any bytes that are still missing
 	c.finish()
 }
 
@@ -194,7 +194,8 @@ func (c *logCopy) finish() {
 	})
 }
 
-// write appends output that follows some missing bytes, and returns how many are missing then.
+// write appends p to the file, which it opens if necessary. If earlier bytes are missing, a note
+// with their number comes first. It returns the number of lost bytes that no note covers yet.
 func (c *logCopy) write(p []byte, missing int) (stillMissing int) {
 	stillMissing = missing + len(p)
 	c.call(func(files userpath.FS) (err error) {
@@ -217,7 +218,7 @@ func (c *logCopy) open(files userpath.FS) (err error) {
 		defer borrowUmask(int(*c.config.Umask))()
 	}
 	if _, err := files.Stat(cmp.Or(c.config.WorkingDirectory, "/")); err != nil {
-		return err // creating it would let the next attempt start in an empty directory
+		return err // Append would create it, and the next attempt would start in an empty directory
 	}
 	c.file, err = files.Append(c.Path)
 	if err != nil {
@@ -286,7 +287,7 @@ func (c *logCopy) put(p []byte) (unwritten int, _ error) {
 	if n > 0 {
 		c.midLine = p[n-1] != '\n'
 	}
-	return len(p) - n, errors.Unwrap(err)
+	return len(p) - n, errors.Unwrap(err) // without the path
 }
 
 // call runs f as the program's user, and reports if it fails or hangs.
@@ -302,14 +303,15 @@ func (c *logCopy) call(f func(userpath.FS) error) {
 		})
 	})
 	defer watchdog.Stop()
-	refused := userpath.As(c.config.User, nil, func(files userpath.FS) { err = f(files) })
+	userErr := userpath.As(c.config.User, nil, func(files userpath.FS) { err = f(files) })
 	c.update(func() {
 		returned, c.hangs = true, false
-		c.fail(cmp.Or(refused, err))
+		c.fail(cmp.Or(userErr, err))
 	})
 }
 
-// fail reports the first error. Nothing is reported after close has returned. It needs mu.
+// fail reports the first error. Nothing is reported after close has returned. The caller holds
+// c.mu.
 func (c *logCopy) fail(err error) {
 	if c.err == nil && err != nil {
 		c.err = err

@@ -8,7 +8,7 @@ import (
 // Redacted stands for the value of a secret variable.
 const Redacted = "***"
 
-// redactor replaces secrets in a stream. It holds back an end that may be the start of one.
+// redactor replaces secrets in a stream. It holds back trailing bytes that may begin a secret.
 type redactor struct {
 	to      io.Writer
 	secrets []string  // the longest first
@@ -43,8 +43,8 @@ func (r *redactor) Write(p []byte) (int, error) {
 // flush writes the rest at the end of the stream.
 func (r *redactor) flush() { r.pass(true) }
 
-// pass redacts and writes the pending input. Unless that is final, it stops where the rest may
-// still become a secret.
+// pass redacts and writes the pending input. Unless final is true, it stops where the remaining
+// bytes may be the start of a secret.
 func (r *redactor) pass(final bool) {
 	rest, out := r.pending, r.out[:0]
 scan:
@@ -68,6 +68,6 @@ scan:
 	r.pending = append(r.pending[:0], rest...)
 	r.out = out
 	if len(out) > 0 {
-		_, _ = r.to.Write(out) // a log takes everything
+		_, _ = r.to.Write(out) // writes to a log never fail
 	}
 }

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CopyStreams is Copy for a program with a StderrFile, which has a pipe for each stream.
+// CopyStreams copies the output of a program with a StderrFile until both of its pipes have ended.
+// stdout goes to the LogFile, and stderr to the StderrFile.
 //
 // The log gets both, but two pipes do not show which was written first. If both have output, the
 // standard output goes first. So the error with which a program ends is its last line.
@@ -24,7 +25,7 @@ func (w *Writer) CopyStreams(stdout, stderr *os.File, buffer []byte) {
 			}
 			switch n, err := unix.Read(int(pipe.Fd), buffer); {
 			case n > 0:
-				_, _ = targets[i].Write(buffer[:n]) // the files take everything
+				_, _ = targets[i].Write(buffer[:n]) // these writes never fail
 			case err != unix.EINTR && err != unix.EAGAIN:
 				targets[i].flush()
 				pipes[i].Fd = ended

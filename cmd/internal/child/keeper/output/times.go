@@ -23,11 +23,11 @@ const (
 	minTimesBytes = 1 << 20
 )
 
-// times writes the marks of a log. Errors only cost marks.
+// times writes the marks of a log. It ignores errors, which only lose marks.
 type times struct {
 	path   string // empty = no marks
 	limit  int64
-	offset int64
+	offset int64 // the bytes that the run has written to its log
 
 	file    *os.File
 	size    int64

@@ -16,7 +16,7 @@ type Config struct {
 	// LogFile gets the same output; nil = none.
 	LogFile *LogFile
 	// StderrFile gets the standard error in place of LogFile, see CopyStreams; nil = none. LogFile
-	// must then have no Sharing, since the locks of a process end when it closes their file once.
+	// must then have no Sharing, since closing one descriptor drops all fcntl locks on that file.
 	StderrFile *LogFile
 	// WorkingDirectory, User and Umask are the program's, and apply to both files. A zero value means
 	// that of this process.
@@ -46,7 +46,7 @@ func Open(c Config) (*Writer, error) {
 	}, nil
 }
 
-// Copy writes all that it reads from the program, and returns at the end of that.
+// Copy copies the program's output to the log and the LogFile, until the output ends.
 func (w *Writer) Copy(program io.Reader, buffer []byte) {
 	out := w.redactorFor(w.logCopy)
 	defer out.flush()
@@ -86,9 +86,9 @@ func (w *Writer) CloseLog() (*Unwritten, error) {
 	return w.log.unwritten, err
 }
 
-// CloseLogFile writes the rest, a failure that the program could not report itself, and why Muster
-// has ended the program. Both texts may be empty, and go to the file with the standard error. It
-// returns whether a thread may still wait for a file.
+// CloseLogFile flushes and closes the user's files. It appends two notes to the file with the
+// standard error: a failure that the program could not report, and why Muster has ended the
+// program. Either may be empty. hangs is true if a thread may still wait for a file.
 func (w *Writer) CloseLogFile(failure, whyEnded string) (hangs bool) {
 	if w == nil {
 		return false

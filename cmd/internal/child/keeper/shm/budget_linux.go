@@ -21,7 +21,7 @@ const (
 // give up before it has found the first file, and the busiest hosts would lose the most memory.
 type budget struct {
 	began time.Time
-	cpu   time.Duration // that the keeper had used by then
+	cpu   time.Duration // the keeper's processor time when the search began
 	spent bool          // other keepers have held the lock for too long
 }
 
@@ -40,8 +40,9 @@ func (b *budget) allows(limit time.Duration) bool {
 	return passed < limit*maxStretch && ownCPUTime()-b.cpu < limit/maxStretch
 }
 
-// lock takes the lock of a file. A wait for other keepers is never stretched, and ends the search
-// if it is in vain, since all ranks of a host may be waiting.
+// lock takes an exclusive flock on fd, and reports whether it could. If other keepers hold the lock
+// until searchTimeout, the search ends. This wait is never stretched, since all ranks may be
+// waiting.
 func (b *budget) lock(fd int) bool {
 	for ; b.allows(searchTimeout); time.Sleep(time.Millisecond) {
 		if err := unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB); err != unix.EWOULDBLOCK {

@@ -18,8 +18,8 @@ import (
 // pages. But it counts a page that any process maps or locks in the memory.stat of that group. So
 // the keeper maps some pages of a file, and checks that a counter of its own group follows exactly.
 
-// chargeCounters are the mapped pages of cgroup 2 and 1, and the locked pages. Only the last one
-// changes while another rank still maps the file.
+// chargeCounters are the entries of memory.stat for mapped pages (cgroup 2 and 1) and locked pages.
+// If another rank still maps the file, only the count of locked pages changes.
 var chargeCounters = []string{"file_mapped", "mapped_file", "unevictable"}
 
 const (
@@ -27,9 +27,9 @@ const (
 	statBatch = 64
 	// chargeProofs is how often in a row a counter must follow, so that chance is no explanation.
 	chargeProofs = 3
-	// chargeDoubts is the number of disturbed measurements after which a file stays.
+	// chargeDoubts is the number of disturbed measurements after which a file is left alone.
 	chargeDoubts = 10
-	// With more than fewCPUs, overcoming the lag costs too much for a group that shows no files.
+	// With more than fewCPUs, measuring is too slow to try on a group that shows no shared memory.
 	fewCPUs = 16
 )
 
@@ -42,7 +42,8 @@ type candidate struct {
 	offset, length int64
 }
 
-// chooseSample returns false if the file has no pages. It avoids holes, which mapping would fill.
+// chooseSample sets the range to map, and returns false if the file has no pages. It avoids holes,
+// which mapping would fill.
 func (f *candidate) chooseSample() bool {
 	const blockBytes = 512
 	page := int64(os.Getpagesize())
@@ -75,8 +76,9 @@ func (s *search) charged(files []*candidate) []*candidate {
 	return s.bisect(likely, chargeProofs, proofTimeout)
 }
 
-// bisect returns the files that a counter follows in the needed number of measurements in a row.
-// Mostly all or none are the run's, so it measures them together, and halves them only in doubt.
+// bisect returns the files for which the needed number of measurements in a row show that the group
+// pays. Usually it pays for all files or for none, so they are measured together, and split in
+// doubt.
 func (s *search) bisect(files []*candidate, needed int, limit time.Duration) []*candidate {
 	var proofs, misses, doubts int
 	for len(files) > 0 && doubts < chargeDoubts && s.budget.allows(limit) {
@@ -106,7 +108,8 @@ func (s *search) bisect(files []*candidate, needed int, limit time.Duration) []*
 	return nil
 }
 
-// measure reports whether a counter follows all samples, and whether no counter moves.
+// measure reads the counters before, while and after the samples are mapped. all means that a
+// counter rose by exactly their size and fell back. none means that no counter moved.
 func (s *search) measure(files []*candidate) (all, none bool) {
 	total := int64(0)
 	for _, f := range files {

@@ -12,8 +12,9 @@ import (
 	"muster/cmd/internal/sys/userpath"
 )
 
-// Remove deletes the files in a list of Watch with the rights of their owner. It spares those
-// that are open or mapped, and those that have changed since the last run of the world.
+// Remove deletes the files in a list that Watch has written, with the rights of their owner. It
+// spares files that are open or mapped, or have changed since the last run ended and touched the
+// list.
 func Remove(list string) {
 	var listed unix.Stat_t
 	err := unix.Stat(list, &listed)
@@ -32,7 +33,7 @@ func Remove(list string) {
 			continue
 		}
 		if int(owner.Uid) == os.Geteuid() {
-			owner = nil
+			owner = nil // no change of user is needed
 		}
 		remove := func() {
 			_ = userpath.As(owner, nil, func(userpath.FS) { err = removeUnused(top, path, inode, listed.Mtim) })
@@ -47,6 +48,7 @@ func Remove(list string) {
 	}
 }
 
+// removeUnused removes path below top, unless it was replaced, changed after lastRun, or is in use.
 func removeUnused(top *os.File, path string, inode uint64, lastRun unix.Timespec) error {
 	dir, err := userpath.OpenBelow(int(top.Fd()), filepath.Dir(path), userpath.OnlyPath)
 	if err != nil {

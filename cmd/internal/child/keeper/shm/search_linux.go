@@ -18,8 +18,8 @@ const (
 	mountPoint = "/dev/shm"
 	// batchSize files are open at once, in each of at most maxDepth directories.
 	batchSize, maxDepth = 256, 16
-	// A group that shows no such memory may still have some pages, since its counters lag. Those are
-	// worth only glanceEntries entries, so that staged data delays no restart.
+	// glanceEntries bounds the search if the group shows no shared memory. Its counters lag, so it may
+	// still have a few pages, but those do not justify a long walk that delays a restart.
 	glanceEntries = 2048
 	// listLine is a line of a list: user, group, inode and the path below mountPoint. Agents of later
 	// releases read it. A directory follows its files.
@@ -29,20 +29,20 @@ const (
 // search finds the files of one run.
 type search struct {
 	group  string   // the directory of its control group for memory
-	stat   *os.File // the memory.stat of that
+	stat   *os.File // the memory.stat of the group
 	uid    uint32
 	start  unix.Stat_t // of a file that was made just before the run
 	budget budget
 	// turn is locked during a measurement, which other keepers of the user would disturb.
 	turn  *os.File
 	found bytes.Buffer
-	seen  int // entries
+	seen  int // the number of directory entries read so far
 }
 
-// Watch precedes the start of a program. note adds the files that it has made to a list, and sets
-// the time of that list to the present. group is the directory of the program's control group for
-// memory. user is nil for that of this process.
-func Watch(list, group string, user *syscall.Credential) (note func()) {
+// Watch must be called before a program starts, and finish after its end. finish appends the files
+// that the program has made to the file list, and updates the time of list. group is the directory
+// of the program's control group for memory. A nil user means the user of this process.
+func Watch(list, group string, user *syscall.Credential) (finish func()) {
 	s := &search{group: group, uid: uint32(os.Geteuid())}
 	if err := s.markStart(); err != nil {
 		return func() {}
@@ -55,7 +55,7 @@ func Watch(list, group string, user *syscall.Credential) (note func()) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			s.note(list, user)
+			s.listFiles(list, user)
 		}()
 		select {
 		case <-done:
@@ -81,7 +81,7 @@ func (s *search) isNew(f *unix.Stat_t) bool {
 	return f.Uid == s.uid && f.Ino > s.start.Ino && s.hasChanged(f)
 }
 
-func (s *search) note(list string, user *syscall.Credential) {
+func (s *search) listFiles(list string, user *syscall.Credential) {
 	turnPath := filepath.Join(filepath.Dir(list), fmt.Sprint("turn-", s.uid))
 	s.turn, _ = os.OpenFile(turnPath, os.O_RDONLY|os.O_CREATE, 0o600)
 	defer s.turn.Close()
@@ -101,7 +101,8 @@ func (s *search) note(list string, user *syscall.Credential) {
 	_ = os.Chtimes(list, time.Time{}, time.Now())
 }
 
-// walk searches a directory, and closes it. A new one counts as the run's if it has such files.
+// walk searches a directory, and closes it. It also lists the directory itself, if the directory is
+// new and contains files of the run.
 func (s *search) walk(dir *os.File, path string) {
 	defer dir.Close()
 	var self unix.Stat_t
@@ -111,7 +112,7 @@ func (s *search) walk(dir *os.File, path string) {
 	changed := s.hasChanged(&self)
 	if !changed {
 		// Only a subdirectory can have new files. This spares restarts a walk through staged data.
-		hasSubdirectories := self.Nlink > 2
+		hasSubdirectories := self.Nlink > 2 // each subdirectory adds a link to the usual two
 		if !hasSubdirectories || s.counters()["shmem"] == 0 {
 			return
 		}

@@ -8,4 +8,4 @@ import "syscall"
 func Remove(string) {}
 
 // Watch does nothing either.
-func Watch(string, string, *syscall.Credential) (note func()) { return func() {} }
+func Watch(string, string, *syscall.Credential) (finish func()) { return func() {} }

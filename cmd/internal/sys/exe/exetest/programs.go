@@ -28,6 +28,7 @@ func linkedAgainst(library string) string { return linkedWithPath(library, entry
 // linkedWithPath adds a search path, with the tag entryRPath or entryRunPath.
 func linkedWithPath(library string, tag uint64, path string) string {
 	const entries, names = elfHeader + 2*elfSegment, elfHeader + 2*elfSegment + 3*elfEntry
+	// The rows are the rest of the header, two program headers, and the dynamic section.
 	file, _ := binary.Append([]byte(elfMagic+"\x00\x00"), binary.LittleEndian, []uint64{
 		0, 0, 0, elfHeader, 0, 0, 2,
 		segmentLoad, 0, 0, 0, names + 1, 0, 0,
@@ -37,8 +38,8 @@ func linkedWithPath(library string, tag uint64, path string) string {
 	return string(file) + library + "\x00" + path
 }
 
-// Programs fills a directory with programs of each kind. The result parses a command to run there.
-// In its line, ~ is a space within a word.
+// Programs fills a directory with programs of each kind, and returns a parser for commands that run
+// there. In a command, ~ stands for a space within a word, and DIR for the directory.
 func Programs(t *testing.T) func(line string) exe.Command {
 	dir := t.TempDir()
 	require.NoError(t, syscall.Mkfifo(dir+"/fifo", 0o700))
