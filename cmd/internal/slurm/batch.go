@@ -9,17 +9,18 @@ import (
 // Version is the release of Slurm whose behaviour the commands follow. Some clients parse it.
 const Version = "22.05.8"
 
-// Commands are those of Slurm's that the binary answers to, if a link gives it their name.
+// Commands lists the Slurm commands that the muster binary acts as when called by their name.
 var Commands = []string{"sacct", "sbatch", "scancel", "scontrol", "sinfo", "squeue", "srun"}
 
-// BatchVariable is the variable of a job's program that has its Batch.
+// BatchVariable is the environment variable that passes the encoded Batch to a job's nodes.
 const BatchVariable = "MUSTER_SBATCH"
 
-// NodeVariable has the address of the node below which a process of such a job runs.
+// NodeVariable is the environment variable with the socket at which srun reaches its batch node.
 const NodeVariable = "MUSTER_SBATCH_SOCKET"
 
-// A listing of jobs has no variables, so a job also has labels for squeue and sacct. Each is absent
-// if it would be empty. The history keeps about 100 bytes of labels, in the order of their keys.
+// These labels carry the data for squeue and sacct, since a listing of jobs omits their variables.
+// Empty labels are left out. The history keeps only about 100 bytes of labels, in the order of
+// their keys, so the prefixes x, y and z rank them by importance.
 const (
 	// LabelName has Batch.Name. The cluster knows it as the title of a job.
 	LabelName = ".title"
@@ -32,7 +33,7 @@ const (
 	LabelComment = ".z-comment"
 )
 
-// Batch is what sbatch knows of a job, and Muster's spec does not say. It is stored as JSON, and
+// Batch holds the settings of sbatch that have no place in Muster's spec. It is stored as JSON, and
 // later releases read it, so fields are only added. A zero field means that its option is absent.
 type Batch struct {
 	Name      string
@@ -49,10 +50,10 @@ type Batch struct {
 	Error  string `json:",omitempty"`
 	Append bool   `json:",omitempty"`
 
-	// Tasks is the number of tasks on all nodes. GPUs is how many each node has asked for, which is
-	// less than a whole host may have.
+	// Tasks is the number of tasks on all nodes. GPUs is the number requested for each node. A job
+	// that takes whole hosts may hold more.
 	Tasks, GPUs int
-	// Variables are those of Slurm that follow from the options, such as SLURM_MEM_PER_NODE.
+	// Variables has the SLURM_* variables that follow from the options, such as SLURM_MEM_PER_NODE.
 	Variables map[string]string `json:",omitempty"`
 
 	// WarnsScript sends the signal before the time limit to the script, and not to the tasks.
@@ -62,8 +63,8 @@ type Batch struct {
 	// NamesHosts means that the script or its tasks may connect to the nodes by their names.
 	NamesHosts bool `json:",omitempty"`
 
-	// Container has the options of Pyxis, which are also the defaults of steps. Its Image is empty if
-	// the job has none, or has it from a #MUSTER line.
+	// Container has the options --container-*, which are also the defaults of steps. Its Image is
+	// empty if the job has no image, or takes its image from a #MUSTER line.
 	Container Container `json:",omitzero"`
 }
 

@@ -68,9 +68,10 @@ func equivalentOf(name string, settings Settings) string {
 	return ""
 }
 
-// equivalentOfPyxis is equivalentOf for the image and its mounts.
+// equivalentOfPyxis returns the flags for --container-image or --container-mounts. It returns "" if
+// the value is invalid, or would need quotes in a shell.
 func equivalentOfPyxis(name string, settings Settings) string {
-	dir, _ := os.Getwd() // without it, paths stay relative
+	dir, _ := os.Getwd() // after an error, paths stay relative
 	c, _, err := ReadContainer(settings, dir)
 	isPlain := regexp.MustCompile(`^[\w./][\w./:@#+-]*$`).MatchString
 	switch {
@@ -113,7 +114,7 @@ func VariablesRead(script string) (names []string) {
 		if strings.HasPrefix(strings.TrimSpace(line), "#") {
 			continue
 		}
-		// An assignment follows the reading of its value, as in A=${A:-0}.
+		// Go from right to left, since A=${A:-0} reads A before it assigns A.
 		for _, m := range slices.Backward(mention.FindAllStringSubmatch(line, -1)) {
 			dollar, name, equals := m[1], m[2], m[3]
 			switch {

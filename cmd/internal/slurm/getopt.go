@@ -9,12 +9,13 @@ import (
 
 // Slurm's commands read their options with getopt_long(3), and scripts rely on all of its forms:
 //
+//	EXAMPLE                            FORM
 //	--nodes=2  --nodes 2  -N2  -N 2    an option with a value
 //	--part=gpu                         the beginning of only one long name
 //	-lu                                several letters in one word
 //	-K1  --exclusive=user              an optional value, which is never the next word
 //
-// No library of flags has the second and the last form, so this file does.
+// Flag libraries lack abbreviations and optional values, so this file has its own parser.
 
 // An Option is a flag of one of Slurm's commands.
 type Option struct {
@@ -34,7 +35,7 @@ type Use int
 const (
 	// Supported options work.
 	Supported Use = iota
-	// OfSite options only mean something to the Slurm of a site. They get a note.
+	// OfSite options, such as --mail-user, need a real Slurm site. They are ignored with a note.
 	OfSite
 	// Unsupported options are refused.
 	Unsupported
@@ -51,11 +52,11 @@ const (
 // Options is the table of a command.
 type Options []*Option
 
-// Works declares options in a notation such as "W|wait N|nodes= K|kill-on-bad-exit[=]". Further
-// long names after the first one are aliases.
+// Works declares supported options, as in "W|wait N|nodes= K|kill-on-bad-exit[=]". An entry has an
+// optional letter, the long name and any aliases. "=" requires a value, and "[=]" allows one.
 func Works(list string) Options { return declare(list, Supported, "") }
 
-// Site declares options that are a matter of the site.
+// Site declares options that are ignored with a note.
 func Site(list string) Options { return declare(list, OfSite, "") }
 
 // Refused declares options that do not work, with the nearest thing that does.
@@ -108,7 +109,7 @@ func (s Setting) Errorf(format string, args ...any) error {
 	return errorAt(s.Origin, "%s: %w", written, fmt.Errorf(format, args...))
 }
 
-// source returns the origin without its line.
+// source returns the origin without its line number, so all lines of a script have one source.
 func (s Setting) source() string { return strings.TrimRight(s.Origin, "0123456789") }
 
 func errorAt(origin, format string, args ...any) error {
@@ -149,7 +150,7 @@ func (settings Settings) Value(name string) string {
 	return s.Value
 }
 
-// Check refuses the first unsupported option. note names those of the site, if there are any.
+// Check refuses the first unsupported option. note lists the OfSite options, if any are given.
 func (settings Settings) Check() (note string, err error) {
 	var ofSite []string
 	for _, s := range settings {
@@ -173,7 +174,7 @@ func (options Options) Parse(words []string, origin string) (Settings, []string,
 	return p.settings, p.words, err
 }
 
-// ParseMixed is Parse for a command whose options may follow its arguments.
+// ParseMixed reads options before, between and after the arguments, and returns both.
 func (options Options) ParseMixed(words []string, origin string) (_ Settings, args []string, _ error) {
 	p := &parser{options: options, words: words, origin: origin}
 	for {
@@ -200,7 +201,7 @@ func (p *parser) next() (word string) {
 // dashes look like "-" or "--". Word processors and web pages put them into scripts.
 const dashes = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe63\uff0d"
 
-// readOptions stops at an argument. isOver means that no option can follow.
+// readOptions reads options up to the next argument. isOver means that no option can follow.
 func (p *parser) readOptions() (isOver bool, err error) {
 	for len(p.words) > 0 && err == nil {
 		word := p.words[0]
@@ -234,7 +235,7 @@ func (p *parser) readLong(word string) error {
 	return p.add(o, value, hasValue)
 }
 
-// lookUp returns the option that has a long name, or else the only one that begins with it.
+// lookUp finds an option by its long name or alias, or else by an unambiguous prefix.
 func (p *parser) lookUp(name string) (*Option, error) {
 	var candidates []string
 	for _, o := range p.options {
@@ -272,7 +273,7 @@ func (p *parser) readLetters(word string) error {
 	return nil
 }
 
-// add notes an option. If that needs a value and has none, it takes the next word.
+// add appends a setting of o. If a required value is missing, it takes the next word.
 func (p *parser) add(o *Option, value string, hasValue bool) error {
 	if o.value == requiredValue && !hasValue {
 		if len(p.words) == 0 {

@@ -11,9 +11,10 @@ import (
 	"muster/transport/smallfile"
 )
 
+// hostItem matches a name in which brackets enclose numbers and ranges, such as v[01-03,7].
 const hostItem = `(?:[^][,]|\[[0-9]+(?:-[0-9]+)?(?:,[0-9]+(?:-[0-9]+)?)*\])+`
 
-// hostList is stricter than input.Hosts, which leaves other brackets to IPv6 addresses.
+// hostList validates a list before input.Hosts, which also accepts the brackets of IPv6 addresses.
 var hostList = regexp.MustCompile(`^` + hostItem + `(?:,` + hostItem + `)*$`)
 
 // ExpandHosts returns the hosts of a list as Slurm writes it, such as "v[01-03,7],login".
@@ -28,7 +29,7 @@ func ExpandHosts(list string) ([]string, error) {
 	return hosts, nil
 }
 
-// FoldHosts is the reverse of ExpandHosts. It keeps the order, since the first host has a role.
+// FoldHosts is the reverse of ExpandHosts. It keeps the order, as the first host runs the script.
 func FoldHosts(hosts []string) string {
 	var groups []string
 	for len(hosts) > 0 {
@@ -83,7 +84,7 @@ func foldNumbers(numbers []string) string {
 	return strings.Join(ranges, ",")
 }
 
-// readHosts reads the value of --nodelist or --exclude. One with a slash names a file.
+// readHosts reads the value of --nodelist or --exclude. A value with a slash names a file.
 func readHosts(list string) ([]string, error) {
 	if strings.Contains(list, "/") {
 		return readHostFile(list)

@@ -10,13 +10,12 @@ import (
 	"slices"
 )
 
-// Job is the part of a Slurm job that runs this process: a step, or the whole job outside of
-// one.
+// Job describes the Slurm step in which this process runs, or the whole job if there is no step.
 type Job struct {
-	Node  string   // this one; empty on a login node
+	Node  string   // the name of this node; empty on a login node
 	Nodes []string // empty outside of Slurm, and inside a rank
-	World string   // differs in each run of each step
-	Later bool     // another task of the step is the first on this node
+	World string   // a name for Muster's world, unique to each run of each step
+	Later bool     // this process is not the step's first task on its node
 }
 
 // Environment reads the variables that srun and sbatch set.
@@ -43,17 +42,17 @@ func Environment() (Job, error) {
 	return Job{Node: node, Nodes: nodes, World: world, Later: later}, nil
 }
 
-// insideRank reports whether Slurm has started the agent of an outer job, and not this process. A
-// rank does not inherit SLURM_TASK_PID, and a step or a job that it starts gets a new one.
-// Under `muster sbatch`, NodeVariable takes its place.
+// insideRank reports whether this process is part of a Muster rank, and has only inherited Slurm's
+// variables from the agent. Such a rank lacks SLURM_TASK_PID, which Slurm sets for every task that
+// it starts. `muster sbatch` sets NodeVariable instead.
 func insideRank() bool {
 	return os.Getenv("MUSTER_RUN") != "" && os.Getenv("SLURM_TASK_PID") == "" && os.Getenv(NodeVariable) == ""
 }
 
-// nodesAndStep returns the nodes and the id of the step, or outside of one the nodes of the job.
+// nodesAndStep returns the step's nodes and id, or the job's nodes if there is no step.
 //
-// A batch job keeps the variables of the step that has submitted it. They are recognized by nodes
-// that do not fit: the step lacks this one, or has one that the job lacks.
+// A batch job inherits stale step variables if a step has submitted it. They are ignored if the
+// step's nodes omit this node, or include a node outside the job.
 func nodesAndStep(node string) (nodes []string, step string, err error) {
 	ofJob, err := hostsOf("SLURM_JOB_NODELIST")
 	if err != nil {
@@ -94,7 +93,7 @@ func hostsOf(variable string) ([]string, error) {
 	return hosts, nil
 }
 
-// SrunHint tells users what they may have missed if nodes of a Slurm job do not run their command.
+// SrunHint returns advice to append to an error if this process is in a Slurm job but in no step.
 func SrunHint() string {
 	_, step, _ := nodesAndStep(os.Getenv("SLURMD_NODENAME"))
 	if os.Getenv("SLURM_JOB_ID") != "" && step == "" && !insideRank() {
@@ -105,7 +104,7 @@ func SrunHint() string {
 
 var nodeAddr = regexp.MustCompile(`\bNodeAddr=(\S+)`)
 
-// Address returns the address of a node that only Slurm knows by its name, or else the name.
+// Address returns the node's name if it resolves, or else the address from scontrol, if any.
 func Address(node string) string {
 	if _, err := net.LookupHost(node); err != nil {
 		shown, _ := exec.Command("scontrol", "show", "node", node).Output() // empty without Slurm

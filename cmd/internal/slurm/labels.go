@@ -12,16 +12,17 @@ const (
 	gpuLabel       = "gpu"
 )
 
-// DefaultPartition is that of hosts without the label, and of jobs that name none.
+// DefaultPartition is the partition of hosts without PartitionLabel, and of jobs that name none.
 const DefaultPartition = "all"
 
-// maxLabelSets bounds the alternatives that the options of a job are tried with.
+// maxLabelSets bounds the alternative sets of labels that are tried for a job.
 const maxLabelSets = 64
 
 // labelSet is labels that a host must have together.
 type labelSet = map[string]string
 
-// labelSets returns at least one set of labels that meets the options.
+// labelSets turns --partition, the GPU type and --constraint into alternative sets of labels. A
+// host must match one set. Without these options it returns one empty set, which fits any host.
 func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error) {
 	sets = []labelSet{{}}
 	setting, _ := s.given.Last("partition")
@@ -40,7 +41,7 @@ func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error
 		models := labelsWhere(pool, func(key, value string) bool { return key == gpuLabel && isModel(value, s.GPUType) })
 		sets = combine(sets, models)
 		if len(sets) == 0 {
-			return nil, nil, s.typedBy.Errorf("no host has that type in its label gpu: omit the type, or see 'muster hosts'")
+			return nil, nil, s.gpuTypeSetting.Errorf("no host has that type in its label gpu: omit the type, or see 'muster hosts'")
 		}
 	}
 	if setting, _ := s.given.Last("constraint"); setting.Value != "" {
@@ -55,7 +56,8 @@ func (s Size) labelSets(pool []Host) (sets []labelSet, notes []string, err error
 	return sets, notes, nil
 }
 
-// constraintSets reads features such as "a100&ib|h100". Each is a key, a value or KEY=VALUE.
+// constraintSets returns the label sets for a constraint such as "a100&ib|h100". Each feature is a
+// label's key, its value, KEY=VALUE or a GPU model. A comma means "&".
 func constraintSets(pool []Host, constraint string) (sets []labelSet) {
 	for _, alternative := range strings.SplitN(strings.Trim(constraint, "[]"), "|", maxLabelSets) {
 		together := []labelSet{{}}
@@ -75,6 +77,7 @@ func isModel(label, model string) bool {
 	words := func(text string) []string {
 		return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return strings.ContainsRune("-_ ", r) })
 	}
+	// The vendor's name is optional in the label.
 	isMissing := func(word string) bool { return word != "nvidia" && !slices.Contains(words(label), word) }
 	return len(words(model)) > 0 && !slices.ContainsFunc(words(model), isMissing)
 }
@@ -95,7 +98,8 @@ func labelsWhere(pool []Host, matches func(key, value string) bool) (sets []labe
 	return sets
 }
 
-// combine returns the unions of a set from each list, except those that contradict themselves.
+// combine merges each set of first with each set of second, up to maxLabelSets. It skips pairs that
+// give one key different values.
 func combine(first, second []labelSet) (sets []labelSet) {
 	for _, a := range first {
 		for _, b := range second {

@@ -7,8 +7,9 @@ import (
 	"sync"
 )
 
-// This file has every option of sbatch and srun, with what Muster does with it. The table in
-// deploy/docs/guides/slurm.md sums it up.
+// This file lists every option of sbatch and srun. Each is supported (Works), ignored with a note
+// (Site), or Refused with advice. "N|nodes=" declares -N and --nodes with a value, and "[=]" makes
+// the value optional. The table in deploy/docs/guides/slurm.md sums them up.
 
 // sharedOptions are the same for sbatch and srun.
 func sharedOptions() Options {
@@ -60,8 +61,8 @@ var SrunOptions = sync.OnceValue(func() Options {
 	)
 })
 
-// sbatchVariables and srunVariables set options, and later ones win. So a step inherits the size of
-// its job.
+// sbatchVariables and srunVariables list the environment variables that set options. Later entries
+// override earlier entries. Through srunVariables, a step inherits the size of its job.
 const (
 	sbatchVariables = `ACCOUNT ACCTG_FREQ ARRAY_INX:array BATCH CLUSTERS CONSTRAINT CONTAINER CORE_SPEC CPUS_PER_GPU
 		DELAY_BOOT DISTRIBUTION ERROR EXCLUSIVE EXPORT GET_USER_ENV GPUS GPUS_PER_NODE GPUS_PER_TASK GPU_BIND GPU_FREQ GRES
@@ -81,12 +82,13 @@ func SbatchVariables(lookUp func(string) (string, bool)) Settings {
 	return fromVariables(SbatchOptions(), "SBATCH_", sbatchVariables, lookUp)
 }
 
-// SrunVariables is SbatchVariables for srun.
+// SrunVariables returns the settings that srun takes from the variables SLURM_* and SRUN_*.
 func SrunVariables(lookUp func(string) (string, bool)) Settings {
 	return fromVariables(SrunOptions(), "", srunVariables, lookUp)
 }
 
-// fromVariables reads a list of VARIABLE:option. By default, an option is named like its variable.
+// fromVariables returns a setting for each variable of list that is set. An entry is
+// VARIABLE:option, or only VARIABLE if the names correspond, as JOB_NAME does to job-name.
 func fromVariables(options Options, prefix, list string, lookUp func(string) (string, bool)) (settings Settings) {
 	for entry := range strings.FieldsSeq(list) {
 		variable, name, hasName := strings.Cut(entry, ":")
@@ -95,7 +97,7 @@ func fromVariables(options Options, prefix, list string, lookUp func(string) (st
 		}
 		value, isSet := lookUp(prefix + variable)
 		s := Setting{Option: options.Named(name), Value: value, Origin: prefix + variable}
-		if s.value == noValue {
+		if s.value == noValue { // the option is a switch
 			n, _ := strconv.Atoi(value)
 			isOn := value == "" || n != 0 || strings.EqualFold(value, "yes")
 			isSet = isSet && isOn

@@ -14,7 +14,7 @@ const noArrayTask = "4294967294"
 // maxPadding bounds the width in a pattern such as %3a.
 const maxPadding = 10
 
-// Names are the values for the pattern of a file, as in --output. Empty ones do not apply.
+// Names holds the values for a file name pattern, such as %x-%j.out in --output.
 type Names struct {
 	JobID, ArrayJobID, ArrayTaskID string
 	JobName, User                  string
@@ -23,7 +23,8 @@ type Names struct {
 	NodeID, Task                   int
 }
 
-// Expand returns the file that a pattern means. A backslash turns all of its % into plain text.
+// Expand fills in the % fields of a pattern. As under Slurm, a backslash anywhere turns that off:
+// the pattern is then returned with its backslashes removed.
 func (n Names) Expand(pattern string) string {
 	if strings.Contains(pattern, `\`) {
 		return strings.ReplaceAll(pattern, `\`, "")
@@ -39,7 +40,7 @@ func (n Names) Expand(pattern string) string {
 		case 'a':
 			return padded(cmp.Or(n.ArrayTaskID, noArrayTask))
 		case 'J':
-			return strings.TrimSuffix(padded(n.JobID)+"."+n.Step, ".")
+			return strings.TrimSuffix(padded(n.JobID)+"."+n.Step, ".") // JOB.STEP, or JOB for the script
 		case 'j':
 			return padded(n.JobID)
 		case 's':

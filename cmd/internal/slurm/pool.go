@@ -24,7 +24,7 @@ import (
 type Host struct {
 	Name       string
 	Labels     map[string]string
-	Room, Free Share
+	Room, Free Share // the host's capacity, and the unused part of it
 }
 
 // Placement is the size of a job, and the labels of its hosts.
@@ -62,12 +62,12 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	if len(pool) == 0 {
 		return Placement{Nodes: least, Labels: sets[0], Notes: notes}, nil
 	}
-	typo, err := s.checkNames(pool)
+	excludeNote, err := s.checkNames(pool)
 	if err != nil {
 		return Placement{}, err
 	}
-	if typo != "" {
-		notes = append(notes, typo)
+	if excludeNote != "" {
+		notes = append(notes, excludeNote)
 	}
 	var best Placement
 	var refusal error
@@ -114,8 +114,8 @@ func (s Size) nodeRange() (least, most int, _ error) {
 	return least, most, nil
 }
 
-// checkNames refuses a required host that the pool lacks. An avoided one only gets a note, since
-// it may have left for a while.
+// checkNames refuses a required host that is unknown or also excluded. An unknown host in --exclude
+// only gets a note, since it may have left the pool for a while.
 func (s Size) checkNames(pool []Host) (note string, _ error) {
 	known := map[string]bool{}
 	for _, h := range pool {
@@ -135,7 +135,8 @@ func (s Size) checkNames(pool []Host) (note string, _ error) {
 	return note, nil
 }
 
-// candidates returns the hosts that a job with at least so many nodes may have.
+// candidates returns the hosts that have the labels and are not excluded. If --nodelist names
+// enough hosts for all nodes, only those hosts qualify.
 func (s Size) candidates(pool []Host, labels map[string]string, nodes int) []Host {
 	namedSuffice := len(s.Hosts) >= nodes
 	return slices.DeleteFunc(slices.Clone(pool), func(h Host) bool {
@@ -145,18 +146,18 @@ func (s Size) candidates(pool []Host, labels map[string]string, nodes int) []Hos
 	})
 }
 
-// placeOn chooses a number of nodes for some hosts.
+// placeOn chooses a number of nodes from least to most for the given hosts, by rule 2 above.
 func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 	if len(hosts) == 0 {
 		return Placement{}, s.Blame("nodelist exclude constraint partition", "no host meets all conditions of the job; see 'muster hosts'")
 	}
-	rooms, free := map[Share]int{}, map[Share]int{} // a pool has few kinds of host
+	capacities, free := map[Share]int{}, map[Share]int{} // the number of hosts of each size
 	for _, h := range hosts {
-		rooms[h.Room]++
+		capacities[h.Room]++
 		free[h.Free]++
 	}
-	// holding counts the hosts that could hold one node, if the job had so many nodes.
-	holding := func(kinds map[Share]int, nodes int) (n int) {
+	// fitting counts the hosts that could hold one node of a job with that number of nodes.
+	fitting := func(kinds map[Share]int, nodes int) (n int) {
 		share := s.ShareOn(nodes)
 		for room, count := range kinds {
 			if room.Holds(share) {
@@ -166,26 +167,26 @@ func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 		return n
 	}
 	// A node's share does not grow as the job gets more nodes, which allows a binary search.
-	fewest := least + sort.Search(most-least+1, func(i int) bool { return holding(rooms, least+i) > 0 })
+	fewest := least + sort.Search(most-least+1, func(i int) bool { return fitting(capacities, least+i) > 0 })
 	if fewest > most {
 		return Placement{}, s.Shortage(s.ShareOn(most), nearest(hosts, s.ShareOn(most)), "the largest host has")
 	}
 	most = min(most, len(hosts))
 	isRange := s.MinNodes < s.MaxNodes
 	for nodes := most; isRange && nodes >= fewest; nodes-- {
-		if holding(free, nodes) >= nodes {
+		if fitting(free, nodes) >= nodes {
 			return Placement{Nodes: nodes, supply: enoughFreeHosts}, nil
 		}
 	}
 	for nodes := fewest; nodes <= most; nodes++ {
-		if holding(free, nodes) >= nodes {
+		if fitting(free, nodes) >= nodes {
 			return Placement{Nodes: nodes, supply: enoughFreeHosts}, nil
 		}
-		if holding(rooms, nodes) >= nodes {
+		if fitting(capacities, nodes) >= nodes {
 			return Placement{Nodes: nodes, supply: enoughHosts}, nil
 		}
 	}
-	shortage := s.Blame("nodes ntasks gpus", "that needs %d hosts, and the pool has %d that fit", fewest, holding(rooms, fewest))
+	shortage := s.Blame("nodes ntasks gpus", "that needs %d hosts, and the pool has %d that fit", fewest, fitting(capacities, fewest))
 	if s.GPUs > 0 && s.MinNodes == 0 {
 		return Placement{}, shortage
 	}
@@ -193,7 +194,7 @@ func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 	return Placement{Nodes: fewest, supply: tooFewHosts, Notes: []string{note}}, nil
 }
 
-// nearest returns the room of the host that comes closest to a share, GPUs first.
+// nearest returns the capacity of the host closest to a share: by GPUs, processors, then memory.
 func nearest(hosts []Host, share Share) Share {
 	return slices.MaxFunc(hosts, func(a, b Host) int {
 		return cmp.Or(

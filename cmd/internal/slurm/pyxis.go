@@ -17,7 +17,7 @@ func pyxisOptions() Options {
 		Works("container-image= container-mounts= container-workdir= container-env= container-name="),
 		// These describe what Muster does anyway.
 		Works("container-mount-home container-writable no-container-remap-root no-container-entrypoint"),
-		// These are in pyxisWithoutEffect.
+		// These are accepted with a warning from pyxisWithoutEffect.
 		Works("no-container-mount-home container-readonly container-remap-root container-entrypoint-log"),
 		Refused("container-entrypoint", "begin the command with the entry point of the image"),
 		Refused("container-save=",
@@ -52,13 +52,13 @@ type Container struct {
 	Env []string `json:",omitempty"`
 }
 
-// HasDetails reports whether options are given that need an image, and name none.
+// HasDetails reports whether mounts, a working directory or variables are set. All need an image.
 func (c Container) HasDetails() bool { return c.Mounts != nil || c.Workdir != "" || c.Env != nil }
 
 // ReadContainer reads the options of Pyxis. Relative paths of the host begin at dir.
 func ReadContainer(given Settings, dir string) (c Container, notes []string, _ error) {
 	for _, s := range given {
-		// A list grows with each use of its option, unless that comes from a stronger source.
+		// Repeated options add up only within one source: the command line overrides the script's list.
 		last, _ := given.Last(s.Name)
 		isOverridden := s.source() != last.source()
 		if !strings.Contains(s.Name, "container-") || isOverridden {
@@ -128,7 +128,7 @@ const harmlessMountFlags = `bind rbind private rprivate slave rslave nosuid node
 // readMount reads SOURCE[:TARGET[:FLAG+FLAG…]].
 func (c *Container) readMount(entry, dir string) error {
 	if entry == "" {
-		return nil // as after "$MOUNTS,$MORE"
+		return nil // an empty entry, as in "$MOUNTS,$MORE" with one variable unset
 	}
 	source, rest, _ := strings.Cut(entry, ":")
 	target, flags, _ := strings.Cut(rest, ":")

@@ -17,16 +17,16 @@ import (
 
 // A Script is a batch script with its directives.
 type Script struct {
-	// Text lacks a byte order mark, with which the kernel would not run it.
+	// Text is the script with any byte order mark removed, since the kernel would not run it with one.
 	Text     string
 	Settings Settings
 	// Muster has the #MUSTER lines.
 	Muster []Directive
-	// Foreign is the origin of the first line for PBS or LSF, which Slurm would translate; or empty.
+	// Foreign is the position of the first #PBS or #BSUB line, which Slurm would translate; or empty.
 	Foreign string
 }
 
-// A Directive is the words of a line after its first one.
+// A Directive holds the words that follow the keyword of a line, such as #MUSTER.
 type Directive struct {
 	Origin string // such as "job.sh:3"
 	Words  []string
@@ -77,7 +77,7 @@ func (s *Script) readLine(origin, line string) error {
 	if s.Foreign == "" && (strings.HasPrefix(line, "#PBS") || strings.HasPrefix(line, "#BSUB")) {
 		s.Foreign = origin
 	}
-	keywords := []string{"#MUSTER", "#SBATCH", "#SLURM"} // Slurm still obeys the last one
+	keywords := []string{"#MUSTER", "#SBATCH", "#SLURM"} // Slurm still accepts the old #SLURM
 	i := slices.IndexFunc(keywords, func(keyword string) bool { return strings.HasPrefix(line, keyword) })
 	if i < 0 {
 		return nil
@@ -101,11 +101,12 @@ func (s *Script) readLine(origin, line string) error {
 	return errorAt(origin, "invalid directive %.80q: put a value with spaces in plain quotes, and a comment after #", others[0])
 }
 
+// splitDirective splits a line into words. As under Slurm, a final backslash is dropped.
 func splitDirective(line string) (words []string, _ error) {
 	var word strings.Builder
 	var quote rune
 	inWord, isEscaped := false, false
-	for _, r := range strings.TrimRight(line, "\\\n") + " " { // as under Slurm, a final backslash is nothing
+	for _, r := range strings.TrimRight(line, "\\\n") + " " { // the added space ends the last word
 		switch {
 		case isEscaped:
 			word.WriteRune(r)

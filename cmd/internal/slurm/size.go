@@ -27,9 +27,9 @@ type Size struct {
 	GPUs, GPUsPerNode, GPUsPerTask   int
 	// NoGPUs is an explicit 0, or --gres=none.
 	NoGPUs bool
-	// GPUType is a model such as a100. typedBy is the setting that names it.
-	GPUType string
-	typedBy Setting
+	// GPUType is a model such as a100. gpuTypeSetting is the setting that names it.
+	GPUType        string
+	gpuTypeSetting Setting
 	// These are megabytes. At most one of them is set.
 	Memory, MemoryPerCPU, MemoryPerGPU int
 	Overcommit                         bool
@@ -48,7 +48,7 @@ func ReadSize(given Settings) (Size, error) {
 	}
 	gpus := map[string]*int{"gpus": &s.GPUs, "gpus-per-node": &s.GPUsPerNode, "gpus-per-task": &s.GPUsPerTask}
 	memories := map[string]*int{"mem": &s.Memory, "mem-per-cpu": &s.MemoryPerCPU, "mem-per-gpu": &s.MemoryPerGPU}
-	var memory Setting // the latest setting of one of memories
+	var memory Setting // the latest of --mem, --mem-per-cpu and --mem-per-gpu
 	for _, setting := range given {
 		var err error
 		name, value := setting.Name, setting.Value
@@ -60,7 +60,7 @@ func ReadSize(given Settings) (Size, error) {
 			*gpus[name], err = s.readGPUs(setting, value)
 		case memories[name] != nil && sourceHasOtherMemory:
 			err = fmt.Errorf("it excludes --%s: give only one of them", memory.Name)
-		case memories[name] != nil: // the command line replaces another kind in the script
+		case memories[name] != nil: // replaces any memory option from an earlier source, such as the script
 			memory = setting
 			s.Memory, s.MemoryPerCPU, s.MemoryPerGPU = 0, 0, 0
 			*memories[name], err = parseMegabytes(value)
@@ -83,7 +83,7 @@ func ReadSize(given Settings) (Size, error) {
 	return s, nil
 }
 
-// ParseCount reads a whole number that is at least least.
+// ParseCount reads a whole number from least to maxCount.
 func ParseCount(text string, least int) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSpace(text))
 	if err != nil || n < least || n > maxCount {
@@ -138,7 +138,7 @@ func (s *Size) readGPUs(setting Setting, text string) (int, error) {
 		return 0, errors.New("give a number of GPUs, perhaps after one type, such as 4 or a100:4")
 	}
 	if model != "" {
-		s.GPUType, s.typedBy = model, setting
+		s.GPUType, s.gpuTypeSetting = model, setting
 	}
 	s.NoGPUs = s.NoGPUs || n == 0
 	return n, nil
@@ -155,12 +155,12 @@ func (s *Size) readGres(setting Setting) (int, error) {
 		return 0, errors.New("the only resource here is gpu: write gpu:4 or gpu:a100:4, and select other hosts with --constraint")
 	}
 	if _, err := strconv.Atoi(rest); err != nil && !strings.Contains(rest, ":") {
-		rest += ":1"
+		rest += ":1" // the count defaults to 1
 	}
 	return s.readGPUs(setting, rest)
 }
 
-// Share is the room of one node in a job or a step. Memory is in megabytes; 0 = it is not counted.
+// Share is an amount of resources on one node. Memory is in megabytes, and 0 if it is not counted.
 type Share struct{ CPUs, GPUs, Memory int }
 
 // Holds reports whether a room has enough for a share.
@@ -175,7 +175,7 @@ func (s Size) CountsTasks() bool {
 	return isGiven || isImplied
 }
 
-// TasksOn returns the number of all tasks, if there are so many nodes.
+// TasksOn returns the total number of tasks for a given number of nodes.
 func (s Size) TasksOn(nodes int) int {
 	switch {
 	case s.Tasks > 0:
@@ -190,7 +190,7 @@ func (s Size) TasksOn(nodes int) int {
 	return nodes
 }
 
-// ShareOf returns the room that one of some nodes needs for its tasks.
+// ShareOf returns the resources that one node needs for its tasks. nodes is the total of nodes.
 func (s Size) ShareOf(tasks, nodes int) Share {
 	gpus := max(s.GPUsPerNode, ceilDiv(s.GPUs, nodes), tasks*s.GPUsPerTask)
 	if s.TasksPerGPU > 0 {
@@ -200,17 +200,17 @@ func (s Size) ShareOf(tasks, nodes int) Share {
 	if !s.Overcommit {
 		cpus *= tasks
 	}
-	const beyondAnyHost = maxMegabytes + 1
+	const beyondAnyHost = maxMegabytes + 1 // a cap that keeps the products below from overflowing
 	gpus = min(gpus, beyondAnyHost)
 	cpus = min(max(cpus, gpus*s.CPUsPerGPU, s.MinCPUs), beyondAnyHost)
 	return Share{CPUs: cpus, GPUs: gpus, Memory: max(s.Memory, cpus*s.MemoryPerCPU, gpus*s.MemoryPerGPU)}
 }
 
-// ShareOn returns the room that each of so many nodes gets. All get as much as the first one
-// needs, which has the most tasks.
+// ShareOn returns the resources per node for a given number of nodes. Every node gets as much as
+// the first, which has the most tasks.
 func (s Size) ShareOn(nodes int) Share {
 	share := s.ShareOf(ceilDiv(s.TasksOn(nodes), nodes), nodes)
-	if s.MinNodes > 0 { // --ntasks-per-node then gets its processors, even beside fewer --ntasks
+	if s.MinNodes > 0 { // with --nodes, reserve processors for --ntasks-per-node even if --ntasks is lower
 		share.CPUs = max(share.CPUs, s.ShareOf(s.TasksPerNode, nodes).CPUs)
 	}
 	return share
@@ -231,7 +231,7 @@ func (s Size) Shortage(share, room Share, whose string) error {
 	return s.Blame("mem mem-per-cpu mem-per-gpu", "memory on each node: that needs %dM, and %s %dM", share.Memory, whose, room.Memory)
 }
 
-// Blame returns an error about the first of some options that is given.
+// Blame returns an error that names the first given option in options, a space-separated list.
 func (s Size) Blame(options, format string, args ...any) error {
 	names := strings.Fields(options)
 	if i := slices.IndexFunc(names, s.given.Has); i >= 0 {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// This file reads the values of --dependency, --signal, --export, --open-mode, --distribution and
-// --gpu-bind.
+// This file reads the values of --dependency, --signal, --export, --open-mode, --distribution,
+// --time and --gpu-bind.
 
 // The kinds of dependency that Muster has.
 const (
@@ -44,7 +44,7 @@ func ParseDependencies(list string) (all []Dependency, _ error) {
 			return nil, errors.New("the kinds of dependency here are afterok, afterany, afternotok and singleton")
 		}
 		for job := range strings.SplitSeq(jobs, ":") {
-			job = strings.TrimSuffix(job, "_*")
+			job = strings.TrimSuffix(job, "_*") // 7_* means the whole array 7
 			if !isID(job) {
 				return nil, errors.New("give the numbers of jobs, such as afterok:7:8; 'sbatch --parsable' prints only that")
 			}
@@ -61,7 +61,7 @@ type Warning struct {
 	ToScript bool
 }
 
-// ParseWarning reads [B:]SIGNAL[@SECONDS].
+// ParseWarning reads [B:]SIGNAL[@SECONDS]. B signals the script. Slurm's prefix R is ignored.
 func ParseWarning(text string) (Warning, error) {
 	m := regexp.MustCompile(`^(?:([RB]{1,2}):)?(\w+)(?:@(\d{1,5}))?$`).FindStringSubmatch(strings.ToUpper(text))
 	if m == nil {
@@ -73,7 +73,7 @@ func ParseWarning(text string) (Warning, error) {
 
 // Export is the value of --export.
 type Export struct {
-	// All means the whole environment. Named are variables besides it, or instead of it.
+	// All exports the whole environment. Named has the variables that the list names one by one.
 	All   bool
 	Named map[string]string
 }
@@ -131,13 +131,13 @@ func (settings Settings) TimeLimit() (time.Duration, error) {
 	return limit, nil
 }
 
-// A GPUBinding says which GPUs of its node a task sees. Its zero leaves that to other options.
+// A GPUBinding says which GPUs of its node a task sees. The zero value defers to other options.
 type GPUBinding struct {
 	SeesAll                  bool
 	GPUsPerTask, TasksPerGPU int
 }
 
-// GPUBinding reads --gpu-bind. note is about a binding that depends on the hardware of a site.
+// GPUBinding reads --gpu-bind. Other kinds of binding than the three below only yield a note.
 func (settings Settings) GPUBinding() (b GPUBinding, note string, err error) {
 	s, _ := settings.Last("gpu-bind")
 	switch kind, count, _ := strings.Cut(strings.TrimPrefix(s.Value, "verbose,"), ":"); kind {

@@ -20,7 +20,7 @@ import (
 const (
 	// Command is the hidden command of the binary that calls Run.
 	Command = "batch-node"
-	// ConfigVariable has the Config of a node. No other process may get it.
+	// ConfigVariable passes the Config to a node. It holds the key, so no other process may get it.
 	ConfigVariable = "MUSTER_SBATCH_CONFIG"
 	// Doorbell tells a node that its inbox has grown. A process that is still starting ignores it.
 	Doorbell = syscall.SIGWINCH
@@ -34,10 +34,10 @@ type Config struct {
 	Attempt     int
 	Rank, Nodes int
 	Own         Node
-	// Head is the address at which rank 0 awaits the others, which know each other by Key.
+	// Head is the address at which rank 0 awaits the other nodes. Key authenticates both ends.
 	Head string
 	Key  []byte
-	// Dir is a directory that only the job's user can enter. Inbox is a file of the agent.
+	// Dir is private to the job's user. Inbox is the file to which the agent appends each Notice.
 	Dir, Inbox string
 	// StopSignal asks the processes of the job to end, and they are killed after Grace.
 	StopSignal syscall.Signal
@@ -45,7 +45,7 @@ type Config struct {
 
 	// AgentFile has an AgentAddress, if the host runs images.
 	AgentFile string `json:",omitempty"`
-	// Image and Container are those of the job, if it has any. Its credentials stay with the agent.
+	// Image and Container are nil if the job has no image. The agent keeps the registry's credentials.
 	Image     *musterv1.Image `json:",omitempty"`
 	Container *container.Info `json:",omitempty"`
 	// Explicit names the variables of --env and --secret-env.
@@ -82,7 +82,7 @@ func takeConfig() (c Config, _ error) {
 type Notice struct {
 	Signal syscall.Signal       `json:",omitempty"`
 	Scope  musterv1.SignalScope `json:",omitempty"`
-	// Warns means the signal before the time limit, whose scope the job has chosen.
+	// Warns marks the warning before the time limit. The job's --signal decides its receivers.
 	Warns bool `json:",omitempty"`
 	// Stop is the reason of the stop that follows.
 	Stop string `json:",omitempty"`
@@ -102,7 +102,7 @@ type inbox struct {
 
 // next returns the complete lines since the last call.
 func (in *inbox) next() (notices []Notice) {
-	text, _ := os.ReadFile(in.path) // it exists from the first notice on
+	text, _ := os.ReadFile(in.path) // the file is missing until the first notice
 	for line := range bytes.Lines(text[min(in.read, len(text)):]) {
 		if !bytes.HasSuffix(line, []byte("\n")) {
 			break

@@ -24,14 +24,14 @@ type AgentAddress struct {
 	User   uint32
 }
 
-// An AgentRequest has End, IsWaiting or Image.
+// An AgentRequest asks for a container (Image), ends a container (End), or sets IsWaiting.
 type AgentRequest struct {
 	// Name identifies a container among those of the node.
 	Name        string          `json:",omitempty"`
 	Image       *musterv1.Image `json:",omitempty"`
 	Credentials []byte          `json:",omitempty"`
 	End         bool            `json:",omitempty"`
-	// IsWaiting means that a step waits for its image on some node, so the job does not hang.
+	// IsWaiting reports that a step waits for its image, so the agent must not take the job for hung.
 	IsWaiting bool `json:",omitempty"`
 }
 

@@ -15,33 +15,35 @@ import (
 	"muster/cmd/internal/sys/proc"
 )
 
-// A node starts each task in a process group of its own, and adopts all orphans. So each process
-// below it has one of these origins:
+// A node starts each task in a process group of its own, and adopts all orphans. To signal a single
+// step, it needs the origin of each process: the number of its step, or noStep.
 //
-//	a child that the node has started    the script, or a task
-//	an orphan                            a task, if it has that task's group or its step's variable
-//	any other process                    that of its parent
+//	PROCESS                  ORIGIN
+//	started by the node      the step of the task, or noStep for the script
+//	an orphan                the step of its process group, else its SLURM_STEP_ID, else noStep
+//	any other process        the origin of its parent
 
 // pollInterval is how often a node looks whether its processes have ended.
 const pollInterval = 5 * time.Millisecond
 
-// noStep is the origin of the script and of what that has started.
+// noStep is the origin of the script and its descendants.
 const noStep = -1
 
 // children starts processes, and collects their exits.
 type children struct {
-	mu      sync.Mutex
-	running map[int]chan<- Status // by process id
-	steps   map[int]int           // by the id of a task, until forget
-	relays  map[int]int           // how many streams each srun has open
+	mu          sync.Mutex
+	running     map[int]chan<- Status // by process id
+	steps       map[int]int           // the step of each task, by process id, until forget
+	srunStreams map[int]int           // the number of open streams of each srun, by process id
 }
 
-// adoptOrphans returns the children of this process. Nothing else in it may wait for a child.
+// adoptOrphans makes this process the parent of all orphans below it, and starts to reap every
+// child. Other code must not wait for a child, since reap would take the exit status first.
 func adoptOrphans() (*children, error) {
 	if err := proc.BecomeReaper(); err != nil {
 		return nil, fmt.Errorf("become the reaper of the tasks: %w", err)
 	}
-	c := &children{running: map[int]chan<- Status{}, steps: map[int]int{}, relays: map[int]int{}}
+	c := &children{running: map[int]chan<- Status{}, steps: map[int]int{}, srunStreams: map[int]int{}}
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, syscall.SIGCHLD)
 	go func() {
@@ -71,6 +73,7 @@ func (c *children) start(p process) (int, <-chan Status, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock() // so that reap finds the process
+	// The child inherits its umask and limits, so the node takes them on during the fork.
 	restore := p.ulimits.LendKeepingFileLimit()
 	pid, err := syscall.ForkExec(p.path, p.args, attributes)
 	restore()
@@ -91,7 +94,7 @@ func (c *children) reap() (left bool) {
 	defer c.mu.Unlock()
 	return proc.Reap(func(pid int, status unix.WaitStatus) {
 		switch ended := c.running[pid]; {
-		case ended == nil:
+		case ended == nil: // an orphan, whose status is not needed
 		case status.Signaled():
 			ended <- Status{Signal: status.Signal()}
 		default:
@@ -101,29 +104,29 @@ func (c *children) reap() (left bool) {
 	})
 }
 
-// awaitNone returns when no process is left below this one, or after a time.
-func (c *children) awaitNone(most time.Duration) {
-	for deadline := time.Now().Add(most); c.reap() && time.Now().Before(deadline); {
+// awaitNone waits until this process has no children, or the timeout has passed.
+func (c *children) awaitNone(timeout time.Duration) {
+	for deadline := time.Now().Add(timeout); c.reap() && time.Now().Before(deadline); {
 		time.Sleep(pollInterval)
 	}
 }
 
-// noteRelay marks a process as an srun, until release is called. Such a process gets no signal but
-// SIGKILL: it would pass the signal on to tasks that have received it already.
-func (c *children) noteRelay(pid int) (release func()) {
+// registerSrun marks a process as an srun until release is called. An srun gets no signal but
+// SIGKILL, since it would pass the signal on to tasks that have received it already.
+func (c *children) registerSrun(pid int) (release func()) {
 	count := func(change int) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.relays[pid] += change
-		if c.relays[pid] == 0 {
-			delete(c.relays, pid)
+		c.srunStreams[pid] += change
+		if c.srunStreams[pid] == 0 {
+			delete(c.srunStreams, pid)
 		}
 	}
 	count(1)
 	return func() { count(-1) }
 }
 
-// forget drops what is known of a step that has ended.
+// forget removes the process ids of a finished step's tasks from c.steps.
 func (c *children) forget(tasks []int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,13 +137,13 @@ func (c *children) forget(tasks []int) {
 	}
 }
 
-// signal sends a signal to the processes whose step is selected, and returns their number. The
-// signal 0 only counts them.
+// signal sends s to the processes whose origin is selected, and returns their number. It skips each
+// srun unless s is SIGKILL. The signal 0 only counts the processes.
 func (c *children) signal(selects func(step int) bool, s syscall.Signal) (reached int) {
 	selected := proc.DescendantsOfChildren(func(child int) bool { return selects(c.originOf(child)) })
 	if s != syscall.SIGKILL {
 		c.mu.Lock()
-		selected = slices.DeleteFunc(selected, func(e proc.Entry) bool { return c.relays[e.PID] > 0 })
+		selected = slices.DeleteFunc(selected, func(e proc.Entry) bool { return c.srunStreams[e.PID] > 0 })
 		c.mu.Unlock()
 	}
 	for _, e := range selected {
@@ -152,7 +155,7 @@ func (c *children) signal(selects func(step int) bool, s syscall.Signal) (reache
 // maxKillRounds bounds the hunt for processes that fork, or that no signal can end.
 const maxKillRounds = 20
 
-// kill ends the processes whose step is selected. The keeper ends whatever outlasts that.
+// kill kills the processes whose origin is selected. Survivors are left to the rank's keeper.
 func (c *children) kill(selects func(step int) bool) {
 	for round := 0; round < maxKillRounds && c.signal(selects, syscall.SIGKILL) > 0; round++ {
 		time.Sleep(pollInterval)

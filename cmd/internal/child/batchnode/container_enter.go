@@ -18,7 +18,7 @@ import (
 // nodeContainer is a container in which this node starts processes.
 type nodeContainer struct {
 	container.Info
-	// commands is a directory in which Slurm's commands work inside.
+	// commands is a directory of links, such as srun, that work inside the container.
 	commands string
 }
 
@@ -31,7 +31,7 @@ func (n *node) newContainer(info container.Info) (*nodeContainer, error) {
 	return &nodeContainer{Info: info, commands: commands}, err
 }
 
-// enter returns a process that runs p inside. If c is nil, that is p itself.
+// enter wraps p in nsenter, so that it runs in the container. A nil c returns p unchanged.
 func (c *nodeContainer) enter(p process) (process, error) {
 	if c == nil {
 		return p, nil
@@ -49,7 +49,7 @@ func (c *nodeContainer) enter(p process) (process, error) {
 	return p, nil
 }
 
-// startError adds the number that execve would return, since Slurm has that as the exit code.
+// startError carries the errno that execve would return, which Slurm uses as the exit code.
 type startError struct {
 	error
 	errno syscall.Errno
@@ -57,9 +57,9 @@ type startError struct {
 
 func (e startError) Unwrap() error { return e.errno }
 
-// checkProgram returns 0 if a path inside can be run, and ENOENT if it does not exist.
+// checkProgram returns 0 if a path in the container can be run, and else ENOENT or EACCES.
 func (c *nodeContainer) checkProgram(path string) (errno syscall.Errno) {
-	_ = userpath.As(nil, nil, func(host userpath.FS) { // without a user it cannot fail
+	_ = userpath.As(nil, nil, func(host userpath.FS) { // As can fail only if it changes the user
 		files := c.files(host)
 		if info, err := files.Stat(path); err != nil {
 			errno = syscall.ENOENT
@@ -70,19 +70,20 @@ func (c *nodeContainer) checkProgram(path string) (errno syscall.Errno) {
 	return errno
 }
 
-// lookPath leaves the search in PATH to nsenter, but also finds a program in the working directory.
-func (c *nodeContainer) lookPath(name, search, workingDirectory string) string {
+// lookPath returns "./name" for a program that is in the working directory but not in searchPath.
+// It returns any other name unchanged, and leaves the search to nsenter.
+func (c *nodeContainer) lookPath(name, searchPath, workingDirectory string) string {
 	hasProgram := func(dir string) bool {
 		return c.checkProgram(pathIn(workingDirectory, filepath.Join(dir, name))) == 0
 	}
 	isBareName := !strings.Contains(name, "/")
-	if isBareName && hasProgram(".") && !slices.ContainsFunc(filepath.SplitList(search), hasProgram) {
+	if isBareName && hasProgram(".") && !slices.ContainsFunc(filepath.SplitList(searchPath), hasProgram) {
 		return "./" + name
 	}
 	return name
 }
 
-// removeCommands is for a container that no step will enter again. c may be nil.
+// removeCommands deletes c.commands once no step will enter the container again. c may be nil.
 func (c *nodeContainer) removeCommands() {
 	if c != nil {
 		_ = os.RemoveAll(filepath.Dir(c.commands))
@@ -105,29 +106,29 @@ func (c *nodeContainer) files(host userpath.FS) userpath.FS {
 // linkedMPI returns the MPI that the program of p loads, perhaps behind a wrapper. c may be nil.
 func (c *nodeContainer) linkedMPI(p process) (linked exe.MPIFamily) {
 	command := exe.Command{Program: p.path, Args: p.args[1:], Env: p.env, WorkingDirectory: p.dir}
-	_ = userpath.As(nil, nil, func(host userpath.FS) { // without a user it cannot fail
+	_ = userpath.As(nil, nil, func(host userpath.FS) { // As can fail only if it changes the user
 		files := c.files(host)
 		linked = exe.Find(files, command).FollowEnv(files).LinkedMPI(files)
 	})
 	return linked
 }
 
-// directoryOfTasks returns the working directory of the tasks. In a step's own container the
-// default is that of the image, as under Pyxis.
+// directoryOfTasks returns the working directory of the tasks. In a step's own container it
+// defaults to the image's directory, as under Slurm's plugin Pyxis.
 func (p *part) directoryOfTasks() string {
 	switch {
-	case p.inside == nil:
+	case p.inside == nil: // on the host
 		return p.dir
-	case p.Container == nil:
+	case p.Container == nil: // in the job's container
 		return p.paths.Replace(cmp.Or(p.Workdir, string(p.Dir)))
 	}
 	return cmp.Or(p.paths.Replace(p.Workdir), p.inside.WorkingDir, "/")
 }
 
-// directoryOfScript is directoryOfTasks for the script in a container.
+// directoryOfScript returns the working directory of the script in the job's container.
 func (n *node) directoryOfScript() string {
 	asked := n.batch.Container
-	if asked.Image != "" {
+	if asked.Image != "" { // from --container-image, and not from a #MUSTER line
 		return cmp.Or(asked.Workdir, n.jobContainer.WorkingDir, "/")
 	}
 	own, _ := os.Getwd()

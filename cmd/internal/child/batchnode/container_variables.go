@@ -9,12 +9,12 @@ import (
 	"muster/cmd/internal/slurm"
 )
 
-// Pyxis is the plugin of Slurm that has the options --container-*. Under its rules each variable of
-// an image overrides that of the job, unless --container-env names it. The image of a #MUSTER line
-// overrides only what it does under `muster submit`. No image overrides the variables of Slurm, of
-// Muster, or of --env.
+// Pyxis is Slurm's plugin for the options --container-*. Under its rules the variables of an image
+// override the job's, unless --container-env names them. An image from a #MUSTER line follows
+// `muster submit` instead: it overrides only software paths such as PATH. No image overrides --env
+// or, apart from PATH, the essential variables such as SLURM_*, MUSTER_* and HOME.
 
-// describeContainer adds the image of the job to n.job.
+// describeContainer saves n.job.Env as n.hostEnv, then adds the image and its variables to n.job.
 func (n *node) describeContainer() {
 	n.hostEnv = n.job.Env
 	env := variablesOf(n.hostEnv)
@@ -24,14 +24,14 @@ func (n *node) describeContainer() {
 	n.job.Container.Image = n.imageOfJob()
 }
 
-// addImageOfJob applies the image of the job, if there is one.
+// addImageOfJob merges the variables of the job's image, if there is one, into env.
 func (n *node) addImageOfJob(env variables) {
 	if n.jobContainer != nil {
 		n.addImage(env, n.jobContainer, n.batch.Container)
 	}
 }
 
-// addImage applies the image of a container.
+// addImage merges the variables of c's image into env, by the rules above.
 func (n *node) addImage(env variables, c *nodeContainer, asked slurm.Container) {
 	kept := env.only(essential)
 	delete(kept, "PATH")
@@ -43,10 +43,11 @@ func (n *node) addImage(env variables, c *nodeContainer, asked slurm.Container) 
 		maps.Copy(env, variablesOf(c.Env))
 	}
 	maps.Copy(env, kept)
-	n.keepHook(env)
+	n.keepHook(env) // the image may have replaced PYTHONPATH, which --watch-collectives needs
 	c.addCommands(env)
 }
 
+// addCommands puts the container's directory with srun first in PATH, in place of any other.
 func (c *nodeContainer) addCommands(env variables) {
 	env["PATH"] = c.commands + ":" + WithoutCommands(env["PATH"])
 }
@@ -56,7 +57,7 @@ func (p *part) addImageOfStep(env variables) {
 	if p.inside == nil {
 		return
 	}
-	p.inside.addCommands(env) // srun may have passed on those of another node
+	p.inside.addCommands(env) // the PATH from srun may name another node's directory
 	if p.Container != nil {
 		p.node.addImage(env, p.inside, p.Container.Container)
 	}
@@ -66,8 +67,8 @@ func (p *part) addImageOfStep(env variables) {
 	}
 }
 
-// describeToPyTorch sets what Pyxis and enroot's hook for PyTorch do. Many scripts for NVIDIA's
-// images rely on that in place of torchrun.
+// describeToPyTorch sets RANK, WORLD_SIZE and related variables, as enroot's PyTorch hook does
+// under Pyxis. Many scripts for NVIDIA's images rely on them in place of torchrun.
 func (p *part) describeToPyTorch(env variables) {
 	env["RANK"], env["LOCAL_RANK"] = env["SLURM_PROCID"], env["SLURM_LOCALID"]
 	defaults := variables{}

@@ -15,25 +15,26 @@ import (
 // A node stays outside of all containers, and starts the script and the tasks inside. It has three
 // kinds of container:
 //
+//	KIND        LIFETIME AND USE
 //	the job's   It exists before the node. It has the script, and each step that asks for no other.
 //	named       It lasts for the attempt. A later step finds its files, whatever image it names. That
 //	            step gets its own mounts, unless another one still runs there.
 //	unnamed     It ends with its step.
 
-// containerSlot has the container of one name.
+// containerSlot holds the container with a given name. Steps that give that name share it.
 type containerSlot struct {
-	// lock guards the next three fields. A step that waits for it can be cancelled.
+	// lock guards the next three fields. It is a channel so that a waiting step can be cancelled.
 	lock    chan struct{}
 	current *nodeContainer // nil until the first step has created it
 	pinned  *image.Pinned
 	mounts  []string
-	steps   atomic.Int32 // that run in it
+	steps   atomic.Int32 // how many steps run in the container
 }
 
 // stepContainer is what a step asks for, with the defaults of its job.
 type stepContainer struct {
 	slurm.Container
-	// PinEnv is as pinRequest.Env.
+	// PinEnv has srun's variables for the look-up of the image's digest, such as DOCKER_CONFIG.
 	PinEnv keeper.Strings
 }
 
@@ -48,7 +49,7 @@ func (p *part) awaitContainer() bool {
 	var mayStart atomic.Bool
 	go func() {
 		defer cancel()
-		m, _ := p.stream.receive()
+		m, _ := p.stream.receive() // srun sends Start when all nodes are ready
 		mayStart.Store(m.Start)
 	}()
 	err := p.provideContainer(ctx)
@@ -64,7 +65,7 @@ func (p *part) awaitContainer() bool {
 	return mayStart.Load()
 }
 
-// slotName is also the name of the container for the agent.
+// slotName returns the key of the part's container, both in node.slots and in calls to the agent.
 func (p *part) slotName() string {
 	if p.Container.Name == "" {
 		return fmt.Sprint("step-", p.Step)
@@ -101,7 +102,8 @@ func (p *part) provideContainer(ctx context.Context) error {
 
 const mountsAreFixed = "--container-mounts has no effect, since other processes run in that container"
 
-// fill gives an idle slot a container with the mounts of this step.
+// fill asks the agent for a container with this step's mounts, and stores it in an idle slot. On
+// the slot's first use, it also pins the image: it resolves the name to a digest.
 func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
 	asked, pinned := p.Container, slot.pinned
 	if pinned == nil && asked.Image == "" {
@@ -131,7 +133,7 @@ func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
 	return err
 }
 
-// leaveContainer ends the container of a part, unless other steps may use it.
+// leaveContainer ends an unnamed container, or stops counting the step as a user of a named one.
 func (p *part) leaveContainer() {
 	switch {
 	case p.Container == nil:

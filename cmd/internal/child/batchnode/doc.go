@@ -8,6 +8,7 @@
 // A node serves srun on a Unix socket, and only for its own descendants. The head passes streams
 // on between nodes. A step takes three kinds of stream, each of which begins with one request:
 //
+//	REQUEST   PURPOSE
 //	describe  srun learns its job from its own node.
 //	reserve   The head chooses the nodes of the step, and holds their room until the stream ends.
 //	launch    One node runs its part of the step: the tasks, as its own children. The stream carries
@@ -18,6 +19,7 @@
 //
 // # How a job ends
 //
+//	EVENT                 CONSEQUENCE
 //	the script exits      All nodes end what is left. The head exits as the script has.
 //	after a failed task   The node of that task exits first, and with the code of the script. So
 //	                      the cluster takes that host and that task's last lines for the cause.

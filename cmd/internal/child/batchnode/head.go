@@ -28,19 +28,19 @@ const (
 	maxLookups = 32
 )
 
-// head is the part of rank 0 that workers lack.
+// head is the node of rank 0. It also runs the script, and assigns nodes to steps.
 type head struct {
 	*node
 	output *scriptOutput
 	room   *room
-	pins   sync.Map // see pinOnce
+	pins   sync.Map // the look-up of each image's digest, by name; see pinOnce
 
 	mu       sync.Mutex
 	lost     string // the first node that a step has lost
 	gaveUp   string // why the head has ended the script
 	failures []failure
 
-	reportedWaiting time.Time
+	lastWaitingReport time.Time
 }
 
 // runHead runs the script, and ends the job after it.
@@ -73,7 +73,7 @@ func (h *head) runScript(command []string) (Status, error) {
 		h.output.notef("the script waits for the ranks %v to connect to %s; a firewall may be in the way", ranks, h.cfg.Head)
 	})
 	if err != nil {
-		return Status{}, fmt.Errorf("%v", err) // its errno is no exit code
+		return Status{}, fmt.Errorf("%v", err) // %v hides the errno, which must not become the exit code
 	}
 	h.links = links
 	h.room = newRoom(nodes)
@@ -93,10 +93,10 @@ func (h *head) runScript(command []string) (Status, error) {
 	select {
 	case status = <-ended:
 		if h.stopped.Err() != nil {
-			h.noteStop()
+			h.announceStop()
 		}
 	case <-h.stopped.Done():
-		h.noteStop()
+		h.announceStop()
 		status = <-ended
 	}
 	return status, nil
@@ -173,10 +173,11 @@ func resolves(ctx context.Context, name string) bool {
 	return err == nil || ctx.Err() != nil
 }
 
-// noteStop writes Slurm's line about a stopped job, which people and tools look for.
-func (h *head) noteStop() {
+// announceStop writes Slurm's line about a stopped job, which tools look for, and ends all tasks.
+func (h *head) announceStop() {
 	reason, _ := h.stopReason.Load().(string)
 	due := ""
+	// A job that "asked for a fresh time limit" is requeued, and has not reached its limit.
 	if strings.Contains(reason, "time limit") && !strings.Contains(reason, "fresh") {
 		due = " DUE TO TIME LIMIT"
 	}
@@ -187,7 +188,7 @@ func (h *head) noteStop() {
 
 func (h *head) tellWorkers(m message) {
 	for _, l := range h.links[1:] {
-		go l.control.send(m) // one of them may be frozen
+		go l.control.send(m) // a frozen worker must not block the others
 	}
 }
 
@@ -200,7 +201,7 @@ func (h *head) endEverywhere() {
 	}
 }
 
-// giveUp ends the script, and lets the job fail for a reason.
+// giveUp ends the script and all tasks, and records why as the failure of the job.
 func (h *head) giveUp(why string) {
 	h.mu.Lock()
 	h.gaveUp = cmp.Or(h.gaveUp, why)
@@ -209,7 +210,7 @@ func (h *head) giveUp(why string) {
 	go h.endAll()
 }
 
-// noteLoss gives up the attempt after a while, unless the cluster stops it first.
+// noteLoss records the first lost node, and gives up after patience unless the job ends first.
 func (h *head) noteLoss(node string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -221,7 +222,7 @@ func (h *head) noteLoss(node string) {
 	}
 }
 
-// awaitStopIfLost keeps an attempt from completing if one of its steps has lost a node.
+// awaitStopIfLost blocks until the job ends if a step has lost a node, so the job cannot succeed.
 func (h *head) awaitStopIfLost() {
 	h.mu.Lock()
 	isLost := h.lost != ""
@@ -235,28 +236,28 @@ func (h *head) awaitStopIfLost() {
 // srun returned earlier, the script would run its next lines, which may delete a checkpoint.
 func (h *head) awaitSignalIfEnding() {
 	if h.ending.Err() != nil {
-		h.terminate() // a further call waits for the first
+		h.terminate() // blocks until the first call of terminate has sent the signal
 	}
 }
 
 // serveStep holds the room of a step, and learns how the step has ended.
 func (h *head) serveStep(s *stream, w want) {
-	news := make(chan message)
-	gone, leave := context.WithCancel(h.ending)
-	defer leave()
+	fromSrun := make(chan message)
+	stepCtx, cancel := context.WithCancel(h.ending)
+	defer cancel()
 	go func() {
-		defer close(news)
-		defer leave()
+		defer close(fromSrun)
+		defer cancel()
 		for m, err := s.receive(); err == nil; m, err = s.receive() {
-			news <- m
+			fromSrun <- m
 		}
 	}()
 	defer func() {
 		_ = s.Close()
-		for range news { // lets the receiver end
+		for range fromSrun { // lets the receiver end
 		}
 	}()
-	g, release, err := h.room.reserve(gone, w, func() { s.send(message{Waits: true}) })
+	g, release, err := h.room.reserve(stepCtx, w, func() { s.send(message{Waits: true}) })
 	if err != nil {
 		h.awaitSignalIfEnding()
 		s.send(message{Error: fmt.Sprintf("Unable to create step for job %s: %v", h.cfg.JobID, err)})
@@ -265,7 +266,7 @@ func (h *head) serveStep(s *stream, w want) {
 	defer release()
 	began := time.Now()
 	s.send(message{Grant: &g})
-	for m := range news {
+	for m := range fromSrun {
 		if m.Lost != "" {
 			h.noteLoss(m.Lost)
 		}
@@ -281,12 +282,13 @@ func (h *head) serveStep(s *stream, w want) {
 	}
 }
 
-// reportWaitingEverywhere merges the reports of steps that wait at the same time.
+// reportWaitingEverywhere makes all nodes tell their agents that a step waits for an image, so the
+// job does not count as hung. It limits the rate, since many steps may wait at once.
 func (h *head) reportWaitingEverywhere() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.reportedWaiting) >= waitingInterval/2 {
-		h.reportedWaiting = time.Now()
+	if time.Since(h.lastWaitingReport) >= waitingInterval/2 {
+		h.lastWaitingReport = time.Now()
 		h.tellWorkers(message{AwaitsImage: true})
 		go h.reportWaiting()
 	}

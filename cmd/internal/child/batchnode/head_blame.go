@@ -17,19 +17,19 @@ import (
 type failure struct {
 	culprit
 	at   time.Time
-	code int // that of srun
+	code int // the exit code of srun
 	// outlived means that a later step has succeeded, so the script may have expected this failure.
 	outlived bool
 }
 
-// noteOutcome records a failed step. A successful one outlives the failures from before it began.
+// noteOutcome records a failed step. After a success, it marks earlier failures as outlived.
 func (h *head) noteOutcome(began time.Time, o outcome) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case h.ending.Err() != nil:
+	case h.ending.Err() != nil: // tasks that end with the job are no cause
 	case o.Culprit != nil:
-		// Of failures with one code, an outlived one can no longer be the cause.
+		// The new failure replaces the outlived failures that have the same code.
 		h.failures = slices.DeleteFunc(h.failures, func(f failure) bool { return f.outlived && f.code == o.Code })
 		h.failures = append(h.failures, failure{culprit: *o.Culprit, at: time.Now().Add(-o.Culprit.Ago), code: o.Code})
 		slices.SortStableFunc(h.failures, func(a, b failure) int { return a.at.Compare(b.at) })
@@ -44,8 +44,8 @@ func (h *head) noteOutcome(began time.Time, o outcome) {
 // maxFailures bounds the failed steps that the head remembers.
 const maxFailures = 256
 
-// endingAfter returns how the head exits. If a task of a worker has failed the script, it first
-// lets that worker exit.
+// endingAfter returns how the head exits. If the cause is a task on a worker, that worker must exit
+// first, so that the cluster blames its host. The head then waits for the cluster's stop.
 func (h *head) endingAfter(script Status) Ending {
 	h.mu.Lock()
 	gaveUp := h.gaveUp
@@ -60,7 +60,7 @@ func (h *head) endingAfter(script Status) Ending {
 	case script.Code == 0 || first < 0:
 		return Ending{Status: script}
 	}
-	f := h.failures[first] // no step adds any, since the node is ending
+	f := h.failures[first] // needs no lock: the list is fixed once the node is ending
 	end := Ending{Status: script, Failure: f.Text, Lines: f.Lines}
 	isOnConnectedWorker := f.Node > 0 && f.Node < len(h.links) && !h.links[f.Node].IsClosed()
 	if !isOnConnectedWorker {

@@ -26,9 +26,9 @@ const (
 	handshakeTimeout = 30 * time.Second
 	// joinTimeout is how long the nodes wait for each other. A host may first fetch an upload.
 	joinTimeout = 10 * time.Minute
-	// pingTimeout is how long a node waits for a silent one while the job ends.
+	// pingTimeout is how long a node waits for the response to a ping while the job ends.
 	pingTimeout = 5 * time.Second
-	// The pause between the calls of a worker doubles from firstPause to maxPause.
+	// The pause between attempts to connect doubles from firstPause to maxPause.
 	firstPause, maxPause = 2 * time.Millisecond, 250 * time.Millisecond
 	// streamWindow is how much of a stream may be in flight, in bytes.
 	streamWindow = 1 << 20
@@ -44,8 +44,8 @@ type link struct {
 	control *stream
 }
 
-// dropIfSilent closes the link soon unless its other end responds. It is for a job that ends: a
-// host without power closes nothing, and its streams would wait until the grace period is over.
+// dropIfSilent closes the link unless the peer answers a ping in time. Call it when the job ends: a
+// host without power closes nothing, so its streams would wait out the grace period.
 func (l *link) dropIfSilent() {
 	silence := time.AfterFunc(pingTimeout, func() { _ = l.Close() })
 	go func() {
@@ -69,7 +69,7 @@ func tlsConfig(attemptKey []byte) (*tls.Config, error) {
 		Certificates:           []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: key}},
 		ClientAuth:             tls.RequireAnyClientCert,
 		SessionTicketsDisabled: true,
-		InsecureSkipVerify:     true, // VerifyConnection takes its place
+		InsecureSkipVerify:     true, // VerifyConnection checks the peer instead
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !key.Public().(ed25519.PublicKey).Equal(state.PeerCertificates[0].PublicKey) {
 				return errors.New("the peer does not have the key of this attempt")
@@ -137,7 +137,7 @@ func gather(ctx context.Context, cfg Config, waiting func(ranks []int)) ([]Node,
 
 // listen accepts workers until ctx ends.
 func listen(ctx context.Context, cfg Config) (<-chan arrival, error) {
-	secure, err := tlsConfig(cfg.Key)
+	tlsCfg, err := tlsConfig(cfg.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func listen(ctx context.Context, cfg Config) (<-chan arrival, error) {
 		return nil, err
 	}
 	if !net.ParseIP(host).IsLoopback() {
-		host = "" // an advertised address need not be one of this machine
+		host = "" // all interfaces, since the advertised address may not be local
 	}
 	listener, err := (&net.ListenConfig{KeepAliveConfig: keepAlive}).Listen(ctx, "tcp", net.JoinHostPort(host, port))
 	if err != nil {
@@ -155,7 +155,7 @@ func listen(ctx context.Context, cfg Config) (<-chan arrival, error) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	arrivals := make(chan arrival)
 	go acceptAll(listener, func(conn net.Conn) {
-		a, err := admit(ctx, tls.Server(conn, secure))
+		a, err := admit(ctx, tls.Server(conn, tlsCfg))
 		if err == nil && a.Rank > 0 && a.Rank < cfg.Nodes {
 			select {
 			case arrivals <- a:
@@ -168,7 +168,7 @@ func listen(ctx context.Context, cfg Config) (<-chan arrival, error) {
 	return arrivals, nil
 }
 
-// admit reads the hello of a worker that has the key.
+// admit authenticates a worker by the TLS handshake, and reads its hello.
 func admit(ctx context.Context, conn *tls.Conn) (arrival, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -205,11 +205,11 @@ func acceptAll(listener net.Listener, serve func(net.Conn)) {
 
 // join connects a worker to the head, and returns all nodes once they have joined.
 func join(ctx context.Context, cfg Config) ([]Node, *link, error) {
-	secure, err := tlsConfig(cfg.Key)
+	tlsCfg, err := tlsConfig(cfg.Key)
 	if err != nil {
 		return nil, nil, err
 	}
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout, KeepAliveConfig: keepAlive}, Config: secure}
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout, KeepAliveConfig: keepAlive}, Config: tlsCfg}
 	deadline := time.Now().Add(joinTimeout)
 	for pause := firstPause; ; pause = min(2*pause, maxPause) {
 		nodes, l, err := joinOnce(ctx, dialer, cfg)

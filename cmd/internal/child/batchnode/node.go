@@ -36,12 +36,13 @@ type node struct {
 	jobContainer *nodeContainer // nil if the job has no image
 	slots        sync.Map       // each *containerSlot by its name
 
-	// stopped ends when the cluster asks this node to end. ending ends then, or with the script.
+	// stopped is cancelled when the cluster stops this node. ending is cancelled then too, and also
+	// when the script has exited or the head gives up.
 	stopped, ending context.Context
 	stopReason      atomic.Value // a string
 	// terminate cancels ending, and sends the stop signal to the node's processes. It acts once.
 	terminate func()
-	script    atomic.Int64 // its process id while it runs
+	script    atomic.Int64 // the process id of the script while it runs, else 0
 	parts     sync.WaitGroup
 	partsMu   sync.Mutex // keeps a part or the script from starting once ending is cancelled
 }
@@ -49,26 +50,26 @@ type node struct {
 // An Ending is how a node exits.
 type Ending struct {
 	Status Status
-	// Failure replaces the exit code in the cause of the job, and Lines are its last lines.
+	// Failure, if set, is reported as the cause of the job's end. Lines are the culprit's last output.
 	Failure string
 	Lines   []byte
 }
 
-// stoppedEnding is that of a program which has obeyed its stop signal.
+// stoppedEnding is the exit of a node that has obeyed a stop.
 var stoppedEnding = Ending{Status: Status{Code: signalExit + int(syscall.SIGTERM)}}
 
 func failedEnding(err error) Ending { return Ending{Status: Status{Code: 1}, Failure: err.Error()} }
 
-// errnoOf returns the number of a system error, which Slurm has as the exit code; else 0.
+// errnoOf returns the errno in err, or 0. Slurm uses that number as the exit code.
 func errnoOf(err error) int {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	return int(errno)
 }
 
-// Run is a node, and returns its exit code. command is the script with its arguments.
-// terminated is closed for a SIGTERM that may have preceded the call.
+// Run runs a node, and returns its exit code. command is the script with its arguments. The caller
+// closes terminated at SIGTERM, so that a signal before the call is not lost.
 func Run(terminated <-chan struct{}, command []string) (code int, err error) {
-	if len(command) == 2 && command[0] == pinArgument {
+	if len(command) == 2 && command[0] == pinArgument { // a child of the head that looks up an image
 		return 0, runPin(command[1])
 	}
 	errorFile := os.Getenv(errorFileVariable)
@@ -89,7 +90,7 @@ func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 			fmt.Println("muster:", end.Failure)
 		}
 	}
-	if s := end.Status.Signal; s != 0 { // Go would handle most signals, so a shell dies in its place
+	if s := end.Status.Signal; s != 0 { // die of the script's signal, as a shell, since Go would catch it
 		_ = syscall.Exec("/bin/sh", []string{"sh", "-c", fmt.Sprintf("ulimit -c 0; kill -%d $$", s)}, nil)
 	}
 	return end.Status.ShellCode(), nil
@@ -175,7 +176,7 @@ func (n *node) obey(notices []Notice) {
 	}
 }
 
-// open lets srun use this node, once all nodes are known.
+// open provides Slurm's commands, fills in n.job, and starts to serve srun and the other nodes.
 func (n *node) open(nodes []Node) error {
 	// That path is this very binary, even after an upgrade has replaced its file.
 	commands, err := linkCommands(n.cfg.Dir, fmt.Sprintf("/proc/%d/exe", os.Getpid()))
@@ -225,7 +226,7 @@ func (n *node) serveLocal(conn net.Conn) {
 		_ = conn.Close()
 		return
 	}
-	defer n.children.noteRelay(pid)()
+	defer n.children.registerSrun(pid)()
 	n.serve(s)
 }
 
@@ -282,7 +283,7 @@ func (n *node) forward(s *stream, request message, to int) {
 	splice(s.Conn, next)
 }
 
-// beginPart counts a new part, unless the node is ending.
+// beginPart adds a part to n.parts. It returns false instead if the node is ending.
 func (n *node) beginPart() bool {
 	n.partsMu.Lock()
 	defer n.partsMu.Unlock()
@@ -293,7 +294,8 @@ func (n *node) beginPart() bool {
 	return true
 }
 
-// endAll ends all processes of the node. During a stop, the keeper ends the grace period.
+// endAll signals all processes of the node, and kills those that outlast the grace period. During a
+// stop by the cluster it waits without a limit, since the keeper enforces the deadline.
 func (n *node) endAll() {
 	n.terminate()
 	n.children.awaitNone(n.cfg.Grace)

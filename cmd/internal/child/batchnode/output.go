@@ -16,8 +16,8 @@ import (
 const (
 	// readSize is how much of a pipe is read at once. It is also where a line without an end is cut.
 	readSize = 64 << 10
-	// drainTimeout is how long a pipe is read after its processes were killed. One that no signal can
-	// end may still hold it.
+	// drainTimeout is how long a pipe is read after its writers were killed. An unkillable process may
+	// keep the pipe open for ever.
 	drainTimeout = 5 * time.Second
 	// noUmask leaves the mode of a new file to the umask of this process.
 	noUmask = 0
@@ -30,7 +30,8 @@ type outputFile struct {
 	once   sync.Once
 }
 
-// openOutput opens a file for appending, as Slurm does also after it has truncated one.
+// openOutput opens a file, and truncates it unless appends is set. Like Slurm, it always uses
+// O_APPEND. report receives the first write error.
 func openOutput(path string, appends bool, umask uint32, report func(error)) (*outputFile, error) {
 	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND
 	if !appends {
@@ -109,7 +110,7 @@ func (o *scriptOutput) close() {
 	drain(o.readers, &o.copies)
 }
 
-// drain waits for the copies of pipes whose writers have ended.
+// drain gives the readers a deadline, and waits for the goroutines that copy from them.
 func drain(readers []*os.File, copies *sync.WaitGroup) {
 	for _, reader := range readers {
 		_ = reader.SetReadDeadline(time.Now().Add(drainTimeout))
@@ -117,8 +118,8 @@ func drain(readers []*os.File, copies *sync.WaitGroup) {
 	copies.Wait()
 }
 
-// copyAll copies a pipe until its end, whatever happens to the output. After the deadline of drain,
-// it still takes what the pipe holds, since a slow writer may have used up that time.
+// copyAll copies a pipe until its end, and ignores write errors. It extends the deadline of drain
+// once, since a slow destination may have used up the time while the pipe still holds output.
 func copyAll(to io.Writer, pipe *os.File) {
 	defer pipe.Close()
 	buffer := make([]byte, readSize)

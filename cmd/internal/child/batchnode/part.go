@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// linger is how long the children of tasks that have all succeeded may still write, as tee does.
-// Then they are killed.
+// linger is how long leftover processes, such as tee, may still write after all tasks of a part
+// have succeeded. Then they are killed.
 const linger = 5 * time.Second
 
 // savingPoll is how often a part looks for its processes while they obey a stop.
@@ -26,8 +26,8 @@ type part struct {
 	*launch
 	node   *node
 	stream *stream
-	paths  *strings.Replacer // see localPaths
-	dir    string            // on the host
+	paths  *strings.Replacer // maps the directories of srun's node to this node's
+	dir    string            // the working directory on the host
 	inside *nodeContainer    // nil if the tasks run on the host
 	pmi    *pmiSpace         // nil if the tasks get no PMI
 
@@ -39,11 +39,11 @@ type part struct {
 	copies  sync.WaitGroup
 	// failed has the last lines of the first task that has failed.
 	failed atomic.Pointer[tail]
-	// reporting orders the exits, so that srun sees the same task fail first.
+	// reporting serializes the reports of exits, so that srun and failed agree on the first failure.
 	reporting sync.Mutex
 }
 
-// runPart runs tasks until they have ended, or srun has.
+// runPart runs a step's tasks on this node, until they have ended or srun has gone.
 func (n *node) runPart(s *stream, l *launch) {
 	if !n.beginPart() {
 		return // to srun, this node is lost
@@ -61,11 +61,11 @@ func (n *node) runPart(s *stream, l *launch) {
 		return
 	}
 	p.dir = p.workingDirectory()
-	p.offerPMI()
+	p.offerPMI() // lets the tasks of an MPI program find each other
 	for local := range p.Tasks {
 		p.startTask(local)
 	}
-	if n.ending.Err() != nil { // the stop may have missed the last of them
+	if n.ending.Err() != nil { // the stop signal may have missed the tasks that started last
 		n.children.signal(p.isOwn, n.cfg.StopSignal)
 	}
 	srunGone := make(chan struct{})
@@ -91,12 +91,12 @@ func (p *part) complain(format string, args ...any) {
 	fmt.Fprintf(frameWriter{p.stream, frameStderr}, "srun: %s: %s\n", p.node.cfg.Own.Name, fmt.Sprintf(format, args...))
 }
 
-// workingDirectory returns that of srun if this node has it. Otherwise Slurm uses /tmp.
+// workingDirectory returns srun's directory if this node can enter it, or else /tmp as Slurm does.
 func (p *part) workingDirectory() string {
 	dir := p.paths.Replace(string(p.Dir))
-	err := unix.Access(dir+"/.", unix.X_OK)
+	err := unix.Access(dir+"/.", unix.X_OK) // "/." fails unless dir is a directory
 	if err != nil && p.inside != nil {
-		return "." // only the files of --output and the like need it
+		return "." // with a container, the host's directory only serves --output and the like
 	}
 	if err != nil {
 		p.complain("error: couldn't chdir to %q: %v: going to /tmp instead", dir, err)
@@ -105,7 +105,7 @@ func (p *part) workingDirectory() string {
 	return dir
 }
 
-// startTask starts a task, and reports its exit later. One that cannot start has failed.
+// startTask starts p.Tasks[local], and reports its exit later. A failed start counts as an exit.
 func (p *part) startTask(local int) {
 	t := &runningTask{part: p, task: p.Tasks[local], tail: &tail{}, pmiEnded: make(chan pmiEnd, 1)}
 	ended, err := t.start(p.taskVariables(local))
@@ -121,7 +121,8 @@ func (p *part) startTask(local int) {
 	p.exits.Go(func() { t.report(t.awaitExit(ended)) })
 }
 
-// obey follows srun until its stream ends. Then it kills the tasks, unless they are ending anyway.
+// obey applies the input, signals and barriers that srun sends. When the stream ends, it kills the
+// tasks, unless the node is ending and they have a grace period.
 func (p *part) obey() {
 	input := make(chan []byte, 1) // srun waits for InputTaken
 	defer close(input)
@@ -165,7 +166,7 @@ func (p *part) feed(input <-chan []byte) {
 	}
 }
 
-// finish ends what the tasks have left, and returns when their output is complete.
+// finish ends the processes that the tasks have left, and waits until all output is copied.
 func (p *part) finish() {
 	for _, pipe := range p.inputs {
 		_ = pipe.Close()
@@ -188,7 +189,7 @@ func (p *part) finish() {
 	}
 }
 
-func awaitAtMost(group *sync.WaitGroup, most time.Duration) {
+func awaitAtMost(group *sync.WaitGroup, timeout time.Duration) {
 	over := make(chan struct{})
 	go func() {
 		group.Wait()
@@ -196,6 +197,6 @@ func awaitAtMost(group *sync.WaitGroup, most time.Duration) {
 	}()
 	select {
 	case <-over:
-	case <-time.After(most):
+	case <-time.After(timeout):
 	}
 }

@@ -15,17 +15,17 @@ import (
 	"muster/transport/image"
 )
 
-// The head turns the name of an image into a digest at its first use, for all nodes and all later
-// steps of the attempt. The result may have the login that Docker has there, so only nodes get it.
+// To pin an image is to resolve its name to a digest. The head does so once for all nodes and steps
+// of the attempt. The result may contain Docker's credentials, so srun never gets it.
 //
-// A child of the head does the look-up. Docker's credential helpers are programs, and no library
-// in a node may wait for one: see adoptOrphans.
+// The look-up runs in a child of the head, since it may start Docker's credential helpers and wait
+// for them. The node itself reaps all its children, and would take their exit status.
 
 // pinArgument takes the place of the script in the command of that child.
 const pinArgument = "--pin"
 
-// ofRegistries has the variables of srun that apply to the look-up.
-var ofRegistries = environ.List{"DOCKER_CONFIG", "SSL_CERT_FILE", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"}
+// registryVariables has the variables of srun that apply to the look-up.
+var registryVariables = environ.List{"DOCKER_CONFIG", "SSL_CERT_FILE", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"}
 
 type pinRequest struct {
 	Name string
@@ -38,7 +38,7 @@ func (n *node) pin(ctx context.Context, request pinRequest) (*image.Pinned, erro
 		return &image.Pinned{Image: n.cfg.Image}, nil
 	}
 	answer := make(chan message, 1)
-	go func() { answer <- n.pinOnHead(request) }() // other steps may need it, even if ctx ends
+	go func() { answer <- n.pinOnHead(request) }() // goes on after ctx ends, for other steps
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -53,7 +53,7 @@ func (n *node) pin(ctx context.Context, request pinRequest) (*image.Pinned, erro
 // imageOfJob returns the name by which steps know the image of the job; empty if it has none.
 func (n *node) imageOfJob() string { return cmp.Or(n.batch.Container.Image, n.cfg.Image.GetName()) }
 
-// pinOnHead returns the answer of the head, which is empty if that is lost.
+// pinOnHead asks the head to pin an image. It returns an empty message if the link is broken.
 func (n *node) pinOnHead(request pinRequest) message {
 	if n.head != nil {
 		return n.head.pinOnce(request)
@@ -91,7 +91,7 @@ func (h *head) pinInChild(request pinRequest) (m message, _ error) {
 	}
 	defer reader.Close()
 	env := variablesOf(h.hostEnv)
-	maps.Copy(env, variablesOf(request.Env).only(ofRegistries))
+	maps.Copy(env, variablesOf(request.Env).only(registryVariables))
 	_, _, err = h.children.start(process{
 		path: "/proc/self/exe", args: []string{"muster", Command, pinArgument, request.Name}, env: env.list(),
 		files: []*os.File{os.Stdin, writer, os.Stderr}, step: noStep,

@@ -30,7 +30,7 @@ type plan struct {
 	tasks    []int
 	isCyclic bool
 	isExact  bool
-	// seesAllGPUs is for a job that has named no GPUs, and has those of whole hosts.
+	// seesAllGPUs means that no option counts GPUs, so the step sees all that the job holds.
 	seesAllGPUs bool
 	binding     slurm.GPUBinding
 	notes       []string
@@ -39,8 +39,8 @@ type plan struct {
 func planStep(given slurm.Settings, j *job) (p plan, err error) {
 	asksGPUs := func(s slurm.Setting) bool { return slices.Contains(gpuOptions, s.Name) }
 	// A setting without an origin was typed on the command line.
-	hasTypedGPUs := slices.ContainsFunc(given, func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin == "" })
-	if hasTypedGPUs { // they replace whatever the step has inherited
+	hasGPUFlags := slices.ContainsFunc(given, func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin == "" })
+	if hasGPUFlags { // they replace whatever the step has inherited
 		given = slices.DeleteFunc(slices.Clone(given), func(s slurm.Setting) bool { return asksGPUs(s) && s.Origin != "" })
 	}
 	p.size, err = slurm.ReadSize(given)
@@ -55,7 +55,7 @@ func planStep(given slurm.Settings, j *job) (p plan, err error) {
 		return p, err
 	}
 	p.isExact = !given.Has("whole") && (given.Has("exact") || given.Has("exclusive") || given.Has("cpus-per-task"))
-	wantsOwnGPUs := (hasTypedGPUs && !p.size.NoGPUs) || p.size.GPUsPerTask > 0
+	wantsOwnGPUs := (hasGPUFlags && !p.size.NoGPUs) || p.size.GPUsPerTask > 0
 	wantsOwnRoom := p.isExact || wantsOwnGPUs
 	p.want.Overlaps = given.Has("overlap") || !wantsOwnRoom
 	if err := p.findCandidates(given, j.Nodes); err != nil {
@@ -69,7 +69,7 @@ func planStep(given slurm.Settings, j *job) (p plan, err error) {
 
 var gpuOptions = []string{"gres", "gpus", "gpus-per-node", "gpus-per-task"}
 
-// readGPUs gives the step the GPUs of its job unless it names some, and reads which a task sees.
+// readGPUs defaults the step's GPUs to the job's, and reads how GPUs are bound to tasks.
 func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	s := &p.size
 	if !slices.ContainsFunc(gpuOptions, given.Has) {
@@ -84,7 +84,7 @@ func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	if (p.binding == slurm.GPUBinding{}) {
 		p.binding = slurm.GPUBinding{GPUsPerTask: s.GPUsPerTask, TasksPerGPU: s.TasksPerGPU}
 	}
-	s.TasksPerGPU = 0 // the job's SLURM_NTASKS counts them already
+	s.TasksPerGPU = 0 // the job's SLURM_NTASKS already reflects --ntasks-per-gpu
 	return err
 }
 
@@ -148,7 +148,8 @@ func (p *plan) spreadTasks(given slurm.Settings) error {
 	return nil
 }
 
-// checkRoom refuses a step that the job could never hold, and notes the room that the step holds.
+// checkRoom drops the candidates that are too small, and refuses a step that the job could never
+// hold. It then fills in p.want.Shares. Only an exact step reserves processors.
 func (p *plan) checkRoom(nodes []Node) error {
 	needs := func(tasks int) slurm.Share {
 		share := p.size.ShareOf(tasks, len(p.tasks))
@@ -195,7 +196,7 @@ func (p *plan) gpusOn(node Node, granted []int) (gpus []int) {
 	return gpus
 }
 
-// tasksOf returns the tasks on a node of the step, which has some GPUs there.
+// tasksOf returns the tasks on one node of the step. gpus are the step's GPUs on that node.
 func (p *plan) tasksOf(nodeID int, gpus []int) []task {
 	first := 0
 	for _, earlier := range p.tasks[:nodeID] {
@@ -211,7 +212,7 @@ func (p *plan) tasksOf(nodeID int, gpus []int) []task {
 	return tasks
 }
 
-// bind returns those of a node's GPUs that one of its tasks sees.
+// bind returns the GPUs that the node's task number local sees. It wraps around if GPUs run out.
 func (p *plan) bind(gpus []int, local int) (seen []int) {
 	switch b := p.binding; {
 	case len(gpus) == 0:
@@ -226,7 +227,7 @@ func (p *plan) bind(gpus []int, local int) (seen []int) {
 	return gpus
 }
 
-// variables returns those that all tasks of the step get. nodes are the ones of the step.
+// variables returns the SLURM_* variables that all tasks of the step share. own is srun's node.
 func (p *plan) variables(given slurm.Settings, step int, nodes []Node, own Node) variables {
 	env := variables{}
 	env.set(step, stepVariable, "SLURM_STEPID")

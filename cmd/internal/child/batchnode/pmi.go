@@ -18,11 +18,11 @@ import (
 // --mpi asks for it. Each node serves the sockets of its tasks, with the dialog of package pmi.
 //
 // When all tasks of a node have entered a barrier, the node sends srun the keys that they have put.
-// When all nodes have, srun sends each of them all those keys.
+// Once every node has done so, srun sends the merged keys back to all nodes.
 
 // mpiOptions are the same for all parts of a step.
 type mpiOptions struct {
-	// Always gives the tasks PMI, and Never does not. Otherwise their program decides.
+	// Always and Never come from --mpi. Without them, the program's MPI library decides.
 	Always, Never bool
 	// Name is that of the key-value space. Mapping tells MPICH which tasks share a node.
 	Name, Mapping string
@@ -55,15 +55,15 @@ func processMapping(tasks []int, isCyclic bool) string {
 type pmiSpace struct {
 	part *part
 
-	mu        sync.Mutex
-	keys      map[string]string
-	fresh     map[string]string // those that no barrier has published
-	entered   int
-	left      chan struct{} // closed and replaced at the end of a barrier
-	abandoned chan struct{}
+	mu          sync.Mutex
+	keys        map[string]string
+	unpublished map[string]string // the keys put since the last barrier
+	entered     int
+	released    chan struct{} // closed and replaced at the end of a barrier
+	abandoned   chan struct{}
 }
 
-// offerPMI decides whether the tasks of p get PMI.
+// offerPMI sets p.pmi if the tasks get PMI. Open MPI cannot use PMI, and gets a warning instead.
 func (p *part) offerPMI() {
 	if p.MPI.Never {
 		return
@@ -77,8 +77,8 @@ func (p *part) offerPMI() {
 	isRequested := p.MPI.Always && !isOpenMPI
 	if isMPICH || isRequested {
 		p.pmi = &pmiSpace{
-			part: p, keys: map[string]string{"PMI_process_mapping": p.MPI.Mapping}, fresh: map[string]string{},
-			left: make(chan struct{}), abandoned: make(chan struct{}),
+			part: p, keys: map[string]string{"PMI_process_mapping": p.MPI.Mapping}, unpublished: map[string]string{},
+			released: make(chan struct{}), abandoned: make(chan struct{}),
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (t *runningTask) givePMI(env variables) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	env.set(len(t.theirs), "PMI_FD")
+	env.set(len(t.theirs), "PMI_FD") // the socket becomes the task's next descriptor
 	env.set(t.ID, "PMI_RANK")
 	env.set(t.Size, "PMI_SIZE")
 	t.theirs = append(t.theirs, theirs)
@@ -121,7 +121,7 @@ type pmiEnd struct {
 	// Code is not 0 if the program has aborted, or broken the protocol. Failure may say more.
 	Code    int
 	Failure string
-	// Unfinished means that it has begun and not finalized, so other ranks would wait for it.
+	// Unfinished means that the program has called MPI_Init but not MPI_Finalize.
 	Unfinished bool
 }
 
@@ -145,7 +145,7 @@ func (*pmiSpace) Init() {}
 func (s *pmiSpace) Put(key, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keys[key], s.fresh[key] = value, value
+	s.keys[key], s.unpublished[key] = value, value
 }
 
 // Get implements pmi.Store.
@@ -159,19 +159,19 @@ func (s *pmiSpace) Get(key string) (value string, found bool, err error) {
 // Barrier implements pmi.Store.
 func (s *pmiSpace) Barrier() error {
 	s.mu.Lock()
-	left, fresh := s.left, s.fresh
+	released, unpublished := s.released, s.unpublished
 	s.entered++
 	isLast := s.entered == len(s.part.Tasks)
 	if isLast {
 		s.entered = 0
-		s.fresh = map[string]string{}
+		s.unpublished = map[string]string{}
 	}
 	s.mu.Unlock()
 	if isLast {
-		s.part.stream.send(message{Barrier: &barrier{fresh}})
+		s.part.stream.send(message{Barrier: &barrier{unpublished}})
 	}
 	select {
-	case <-left:
+	case <-released:
 		return nil
 	case <-s.abandoned:
 		return errors.New("its step has ended")
@@ -183,8 +183,8 @@ func (s *pmiSpace) leave(keys map[string]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.Copy(s.keys, keys)
-	close(s.left)
-	s.left = make(chan struct{})
+	close(s.released)
+	s.released = make(chan struct{})
 }
 
 // abandon ends all barriers for good. s may be nil.
@@ -200,7 +200,7 @@ type meeting struct {
 	entered int
 }
 
-// enter notes that a node has entered the barrier. It returns the answer for all after the last.
+// enter adds a node's keys. It returns nil until the last node enters, and then the merged keys.
 func (m *meeting) enter(b *barrier, nodes int) *barrier {
 	if m.keys == nil {
 		m.keys = map[string]string{}

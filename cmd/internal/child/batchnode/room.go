@@ -19,11 +19,11 @@ import (
 
 var errEnding = errors.New("the job is ending")
 
-// room is what the steps of a job have left of its nodes.
+// room tracks the free processors, GPUs and memory on the nodes of a job.
 type room struct {
 	mu      sync.Mutex
 	nodes   []nodeRoom
-	steps   int           // that were granted
+	steps   int           // the number of the next step
 	changed chan struct{} // closed and replaced when a step has ended
 }
 
@@ -41,14 +41,14 @@ func newRoom(nodes []Node) *room {
 	return r
 }
 
-// reserve waits for the room of a step until ctx ends. It calls waits once if it has to.
-func (r *room) reserve(ctx context.Context, w want, waits func()) (_ grant, release func(), _ error) {
+// reserve waits until a step fits, or ctx ends. It calls onWait once if the step has to wait.
+func (r *room) reserve(ctx context.Context, w want, onWait func()) (_ grant, release func(), _ error) {
 	isForeign := func(node int) bool { return node < 0 || node >= len(r.nodes) }
 	namesForeignNode := slices.ContainsFunc(slices.Concat(w.Required, w.Candidates), isForeign)
 	if len(w.Shares) == 0 || len(w.Required) > len(w.Shares) || namesForeignNode {
 		return grant{}, nil, errors.New("the job has no such nodes")
 	}
-	waits = sync.OnceFunc(waits)
+	onWait = sync.OnceFunc(onWait)
 	for ctx.Err() == nil {
 		r.mu.Lock()
 		g, isGranted := r.take(w)
@@ -57,7 +57,7 @@ func (r *room) reserve(ctx context.Context, w want, waits func()) (_ grant, rele
 		if isGranted {
 			return g, func() { r.release(w, g) }, nil
 		}
-		waits()
+		onWait()
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -66,7 +66,7 @@ func (r *room) reserve(ctx context.Context, w want, waits func()) (_ grant, rele
 	return grant{}, nil, errEnding
 }
 
-// take grants a step if its room is free.
+// take grants a step if enough nodes have room for its largest share, Shares[0]. r.mu must be held.
 func (r *room) take(w want) (g grant, isGranted bool) {
 	isBusy := func(node int) bool { return !w.Overlaps && !r.nodes[node].free.Holds(w.Shares[0]) }
 	others := slices.DeleteFunc(slices.Clone(w.Candidates), isBusy)
@@ -86,7 +86,7 @@ func (r *room) take(w want) (g grant, isGranted bool) {
 	return g, true
 }
 
-// chooseGPUs prefers free GPUs. Only a step that overlaps can need others.
+// chooseGPUs picks free GPUs first, and then held GPUs, which only an overlapping step can need.
 func (n *nodeRoom) chooseGPUs(count int) (chosen []int) {
 	for _, takesHeld := range []bool{false, true} {
 		for gpu, isHeld := range n.heldGPU {

@@ -29,7 +29,7 @@ type Ulimits = proc.Ulimits
 
 // Step is a call of srun.
 type Step struct {
-	// Given has the settings of the variables, and then those of the command line.
+	// Given has the options: first from environment variables, then from the command line.
 	Given   slurm.Settings
 	Command []string
 	Env     []string
@@ -54,7 +54,7 @@ type srun struct {
 	parts   []*remotePart
 	streams streams
 
-	// container and workdir are as in launch.
+	// container is nil unless the step has its own. workdir is the value of --container-workdir.
 	container *stepContainer
 	workdir   string
 
@@ -65,7 +65,7 @@ type srun struct {
 
 // remotePart is a part as srun sees it.
 type remotePart struct {
-	node   int // in the job
+	node   int // the node's index in the job
 	tasks  []task
 	stream *stream
 	taken  chan struct{} // gets each InputTaken, and is closed with the stream
@@ -95,15 +95,15 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	signal.Notify(signals,
 		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	defer signal.Stop(signals)
-	if err := ctx.Err(); err != nil { // a signal has come just before
+	if err := ctx.Err(); err != nil { // a signal has arrived before Notify
 		return 0, err
 	}
 	if err := s.launch(names.JobName); err != nil {
 		return 0, err
 	}
 	result := s.awaitContainers(signals)
-	if result == nil {
-		go s.feed()
+	if result == nil { // no container has failed, so the tasks run
+		go s.feed() // forwards the standard input
 		result = new(s.supervise(signals))
 	}
 	s.head.send(message{Ended: result})
@@ -147,7 +147,7 @@ func dial(socket string, request message) (*stream, error) {
 	return s, nil
 }
 
-// prepare learns the job, and checks the options.
+// prepare fetches the job's description from the node, reads the options, and plans the step.
 func (s *srun) prepare() error {
 	node, err := dial(s.socket, message{Describe: true})
 	if err != nil {

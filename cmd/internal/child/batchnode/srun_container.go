@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// waitingInterval is how often srun reports to all nodes that it waits for containers. After
-	// noteWaitAfter, it also prints that.
+	// While srun waits for containers, it reports that every waitingInterval, so that no agent takes
+	// the job for hung. After noteWaitAfter it also prints a note.
 	waitingInterval = 500 * time.Millisecond
 	noteWaitAfter   = 3 * time.Second
 )
 
-// readContainer reads the options --container-*. Those of the job are their defaults.
+// readContainer reads the options --container-*, which default to the job's. It leaves s.container
+// nil if the step runs on the host or in the job's container.
 func (s *srun) readContainer() error {
 	asked, notes, err := slurm.ReadContainer(s.Given, s.Dir)
 	if err != nil {
@@ -47,7 +48,7 @@ func (s *srun) readContainer() error {
 		}
 	default:
 		s.workdir = c.Workdir
-		s.container = &stepContainer{Container: c, PinEnv: variablesOf(s.Env).only(ofRegistries).list()}
+		s.container = &stepContainer{Container: c, PinEnv: variablesOf(s.Env).only(registryVariables).list()}
 	}
 	for _, note := range notes {
 		s.notef("warning: %s", note)
@@ -75,7 +76,7 @@ func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 	}
 	arriving := make(chan news, len(s.parts))
 	for _, p := range s.parts {
-		go func() { arriving <- s.firstNews(p) }()
+		go func() { arriving <- s.firstMessage(p) }()
 	}
 	slow := time.After(noteWaitAfter)
 	reports := time.Tick(waitingInterval)
@@ -83,7 +84,7 @@ func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 		select {
 		case n := <-arriving:
 			if !n.Ready {
-				return s.withoutContainer(n)
+				return s.containerFailure(n)
 			}
 			left--
 		case <-reports:
@@ -94,6 +95,7 @@ func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 					cmp.Or(s.container.Image, s.container.Name), left, len(s.parts))
 			}
 		case received := <-signals:
+			// These three signals do not end a running step either.
 			if !slices.Contains([]os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE}, received) {
 				return &outcome{Code: Status{Signal: received.(syscall.Signal)}.ShellCode()}
 			}
@@ -105,8 +107,8 @@ func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 	return nil
 }
 
-// firstNews passes on the warnings of a part, and returns its first message.
-func (s *srun) firstNews(p *remotePart) news {
+// firstMessage passes on the warnings of a part, and returns its first message.
+func (s *srun) firstMessage(p *remotePart) news {
 	for {
 		kind, m, content, err := p.stream.receiveFrame()
 		if err != nil || kind == frameMessage {
@@ -116,8 +118,8 @@ func (s *srun) firstNews(p *remotePart) news {
 	}
 }
 
-// withoutContainer reports a node that is lost or got no container, and returns the step's failure.
-func (s *srun) withoutContainer(n news) *outcome {
+// containerFailure reports a node that is lost or got no container, and returns the step's failure.
+func (s *srun) containerFailure(n news) *outcome {
 	name := s.job.Nodes[n.part.node].Name
 	if n.isLost {
 		s.notef("error: Node failure on %s", name)

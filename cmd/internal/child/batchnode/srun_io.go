@@ -14,6 +14,7 @@ import (
 
 // A route is the value of --input, --output or --error:
 //
+//	VALUE                   MEANING
 //	empty, or all           all tasks use the stream of srun
 //	none                    no task does
 //	a number                only that task does
@@ -26,6 +27,7 @@ const noRoute route = "none"
 // includes reports whether a task uses the stream of srun.
 func (r route) includes(task int) bool { return r == "" || r == route(strconv.Itoa(task)) }
 
+// isFileOfNode reports whether r names a file. After readRoute, only files that nodes open remain.
 func (r route) isFileOfNode() bool {
 	_, err := strconv.Atoi(string(r))
 	return r != "" && r != noRoute && err != nil
@@ -48,31 +50,31 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	if err != nil {
 		return err
 	}
-	var input, output, errs string
-	st.Input, input = s.readRoute(given.Value("input"), names)
-	st.Output, output = s.readRoute(given.Value("output"), names)
-	st.Error, errs = s.readRoute(cmp.Or(given.Value("error"), given.Value("output")), names)
+	var inputPath, outputPath, errorPath string
+	st.Input, inputPath = s.readRoute(given.Value("input"), names)
+	st.Output, outputPath = s.readRoute(given.Value("output"), names)
+	st.Error, errorPath = s.readRoute(cmp.Or(given.Value("error"), given.Value("output")), names)
 	s.stdin, s.stdout, s.stderr = s.Stdin, s.Stdout, s.Stderr
-	if input != "" {
-		s.stdin, err = os.Open(input)
+	if inputPath != "" {
+		s.stdin, err = os.Open(inputPath)
 		if err != nil {
 			return fmt.Errorf("cannot read the file of --input: %w", err)
 		}
 	}
 	if null, err := os.Open(os.DevNull); err == nil {
 		if !st.Input.isFileOfNode() && isSameFile(s.stdin, null) {
-			st.Input = noRoute
+			st.Input = noRoute // the input is /dev/null, so there is nothing to forward
 		}
 		_ = null.Close()
 	}
-	s.stdout, err = s.openOr(output, s.stdout, st.Append)
+	s.stdout, err = s.openOrKeep(outputPath, s.stdout, st.Append)
 	if err != nil {
 		return err
 	}
-	if errs != "" && errs == output {
+	if errorPath != "" && errorPath == outputPath {
 		s.stderr = s.stdout
 	} else {
-		s.stderr, err = s.openOr(errs, s.stderr, st.Append)
+		s.stderr, err = s.openOrKeep(errorPath, s.stderr, st.Append)
 		if err != nil {
 			return err
 		}
@@ -103,8 +105,8 @@ func namesTaskOrNode(pattern string) bool {
 	return regexp.MustCompile(`%\d*[tnN]`).MatchString(strings.ReplaceAll(pattern, "%%", ""))
 }
 
-// openOr opens an output file, or returns a stream if path is empty.
-func (s *srun) openOr(path string, stream io.Writer, appends bool) (io.Writer, error) {
+// openOrKeep opens the output file at path, or returns stream unchanged if path is empty.
+func (s *srun) openOrKeep(path string, stream io.Writer, appends bool) (io.Writer, error) {
 	if path == "" {
 		return stream, nil
 	}

@@ -16,7 +16,7 @@ import (
 // policy says when srun ends its tasks.
 type policy struct {
 	killsOnFailure bool
-	// wait is how long they may outlive the first that has ended, and limit how long they may run.
+	// wait (--wait) is how long tasks may run after the first exit. limit is --time. 0 means no limit.
 	wait, limit time.Duration
 }
 
@@ -41,18 +41,18 @@ const maxReported = 16
 // supervision is the state of a step that runs.
 type supervision struct {
 	*srun
-	status   Status // that of srun
+	status   Status // how srun itself will exit
 	culprit  *culprit
 	failedAt time.Time
 	failures int
-	// isEnding means that srun has begun to end the tasks, so their exits are no causes.
-	isEnding    bool
-	kill        <-chan time.Time
-	interrupted time.Time
-	meeting     meeting
+	// isEnding means that srun has begun to end the tasks, so no later exit is blamed.
+	isEnding      bool
+	kill          <-chan time.Time
+	lastInterrupt time.Time
+	meeting       meeting
 }
 
-// news is a message of a part. With isLost it has none, since the stream has ended too early.
+// news is a message from a part. With isLost, the stream has broken and the message is empty.
 type news struct {
 	part *remotePart
 	message
@@ -125,7 +125,7 @@ func (v *supervision) handle(n news) {
 		v.status.Code = max(v.status.Code, 1)
 		v.head.send(message{Lost: name})
 	case n.Exit != nil:
-		if n.Exit.Stopped {
+		if n.Exit.Stopped { // the task's node is ending
 			v.head.send(message{Lost: name})
 		}
 		v.noteExit(n.part.node, *n.Exit)
@@ -138,7 +138,8 @@ func (v *supervision) handle(n news) {
 	}
 }
 
-// noteExit keeps the highest exit code, unless a task was signalled. Then the first signal counts.
+// noteExit prints a task's failure, blames the first failed task, and ends the other tasks if the
+// policy or MPI requires it. srun's status is the first signal, or else the highest exit code.
 func (v *supervision) noteExit(node int, e exit) {
 	if v.kill == nil && v.policy.wait > 0 {
 		v.kill = time.After(v.policy.wait)
@@ -166,7 +167,7 @@ func (v *supervision) noteExit(node int, e exit) {
 	}
 }
 
-// describeFailure returns the words for the cause of a job, and those that Slurm's srun prints.
+// describeFailure words a failure twice: for the cause of the job, and as Slurm's srun prints it.
 func describeFailure(status Status) (forCause, slurmsWords string) {
 	if status.Signal == 0 {
 		return fmt.Sprint("exited with code ", status.Code), fmt.Sprint("Exited with exit code ", status.Code)
@@ -178,14 +179,14 @@ func describeFailure(status Status) (forCause, slurmsWords string) {
 
 // obey treats a signal as Slurm's srun does.
 func (v *supervision) obey(s syscall.Signal) {
-	isRepeated := time.Since(v.interrupted) < time.Second
+	isRepeated := time.Since(v.lastInterrupt) < time.Second
 	passesInterrupt := s == syscall.SIGINT && v.Given.Has("disable-status")
 	switch {
 	case s == syscall.SIGPIPE:
 	case s == syscall.SIGUSR1, s == syscall.SIGUSR2, passesInterrupt:
 		v.tellAll(message{Signal: s})
 	case s == syscall.SIGINT && !isRepeated && !v.Given.Has("quit-on-interrupt"):
-		v.interrupted = time.Now()
+		v.lastInterrupt = time.Now()
 		v.notef("interrupt (one more within 1 sec to abort)")
 	default:
 		v.killAll("forcing job termination")

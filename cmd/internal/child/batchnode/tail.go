@@ -17,15 +17,15 @@ const (
 
 // tail keeps the end of a task's output.
 type tail struct {
-	mu   sync.Mutex
-	text []byte
-	cut  bool
+	mu          sync.Mutex
+	text        []byte
+	isTruncated bool
 }
 
 func (t *tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.cut = t.cut || len(t.text)+len(p) > maxTail
+	t.isTruncated = t.isTruncated || len(t.text)+len(p) > maxTail
 	t.text = append(t.text, lastBytes(p, maxTail)...)
 	kept := copy(t.text, lastBytes(t.text, maxTail))
 	t.text = t.text[:kept]
@@ -34,13 +34,13 @@ func (t *tail) Write(p []byte) (int, error) {
 
 func lastBytes(text []byte, most int) []byte { return text[max(len(text)-most, 0):] }
 
-// torchrunReport matches what torchrun prints after a worker has exited with an error: that it ends
-// the others, which one has failed, and then its own traceback. A worker that a signal has ended
-// leaves no exception, so that report does not match.
+// torchrunReport matches the start of torchrun's report on a failed worker. It does not match a
+// negative exit code: a worker that died of a signal prints no exception, so the report is useful.
 const torchrunReport = `(?m)(^.*elastic/multiprocessing/api\.py:\d+\] Sending process.*\n)*` +
 	`^.*elastic/multiprocessing/api\.py:\d+\] failed \(exitcode: \d`
 
-// withoutTorchrunReport returns the output up to the exception of torchrun's worker.
+// withoutTorchrunReport cuts off a final report of torchrun, which ends with a row of "=". The
+// output then ends with the worker's own exception.
 func withoutTorchrunReport(text []byte) []byte {
 	reports := regexp.MustCompile(torchrunReport).FindAllIndex(text, -1)
 	if len(reports) == 0 || !bytes.HasSuffix(text, []byte("=====\n")) {
@@ -49,7 +49,7 @@ func withoutTorchrunReport(text []byte) []byte {
 	return text[:reports[len(reports)-1][0]]
 }
 
-// lines returns the last lines. It omits final ones without a word, such as a row of dashes.
+// lines returns the last lines, without trailing lines that have no letter or digit.
 func (t *tail) lines() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -61,7 +61,7 @@ func (t *tail) lines() []byte {
 	if end := bytes.IndexByte(text[lastWord:], '\n'); end >= 0 {
 		text = text[:lastWord+end]
 	}
-	if t.cut || len(text) > maxLastLines {
+	if t.isTruncated || len(text) > maxLastLines {
 		text = lastBytes(text, maxLastLines)
 		text = text[bytes.IndexByte(text, '\n')+1:] // the first line may be incomplete
 	}

@@ -24,7 +24,7 @@ type runningTask struct {
 	*part
 	task
 	tail     *tail
-	theirs   []*os.File // its descriptors, from 0 on
+	theirs   []*os.File // the files that the task inherits, indexed by descriptor
 	output   sync.WaitGroup
 	pmiEnded chan pmiEnd
 }
@@ -34,11 +34,11 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 		return nil, err
 	}
 	env["PWD"] = t.directoryOfTasks()
-	socket, err := t.givePMI(env)
+	socket, err := t.givePMI(env) // nil without PMI
 	if err != nil {
 		return nil, err
 	}
-	child, err := t.inside.enter(t.processOfTask(env))
+	child, err := t.inside.enter(t.processOfTask(env)) // changes nothing without a container
 	if err != nil {
 		_ = socket.Close()
 		return nil, err
@@ -64,12 +64,13 @@ func (p *part) processOfTask(env variables) process {
 	return process{path: path, args: p.Command, dir: dir, env: env.list(), ulimits: p.Ulimits, step: p.Step}
 }
 
-// lookPath finds a program in PATH, and else in the working directory, as Slurm does.
-func lookPath(name, search, workingDirectory string) string {
+// lookPath finds a program in searchPath. Otherwise it returns name, which execve then seeks in the
+// working directory, as under Slurm.
+func lookPath(name, searchPath, workingDirectory string) string {
 	if strings.Contains(name, "/") {
 		return name
 	}
-	for _, dir := range filepath.SplitList(search) {
+	for _, dir := range filepath.SplitList(searchPath) {
 		path := filepath.Join(dir, name)
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(workingDirectory, path)
@@ -122,7 +123,7 @@ func (t *runningTask) openInput() (*os.File, error) {
 	return reader, err
 }
 
-// pipeTo returns a pipe whose content takes a route.
+// pipeTo returns the write end of a pipe, and copies its content to t.tail and the route's sink.
 func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 	to, err := t.sinkOf(route, kind)
 	if err != nil {
@@ -146,11 +147,12 @@ func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 	t.copies.Go(func() {
 		defer t.output.Done()
 		copyAll(io.MultiWriter(t.tail, to), reader)
-		lines.pass(len(lines.partial))
+		lines.pass(len(lines.partial)) // flushes an unfinished last line
 	})
 	return writer, nil
 }
 
+// sinkOf returns where a route sends this task's output: to srun, nowhere, or to a file.
 func (t *runningTask) sinkOf(route route, kind frameKind) (io.Writer, error) {
 	switch {
 	case route.includes(t.ID):

@@ -19,11 +19,11 @@ import (
 	"muster/transport/environ"
 )
 
-// Each node has the variables of its rank, and adds those of the job. The script gets the head's.
+// A node inherits the variables of its rank, and adds Slurm's. The script gets the head's set.
 //
-// A task gets those of its own node, with the changes that srun has found in its environment. So
-// whatever a script exports reaches all tasks, and whatever a host gives its ranks, such as its
-// GPUs, its progress file or the name of its network card, stays that of each host.
+// A task gets the variables of its own node, plus the differences between srun's environment and
+// srun's node. So the script's exports reach all tasks, while each host keeps its own values for
+// GPUs, the progress file or the network card.
 
 const (
 	stepVariable = "SLURM_STEP_ID"
@@ -36,7 +36,7 @@ var (
 	gpuLists = []string{"CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES"}
 	// ofSlurm has the variables that srun passes on, whatever --export says.
 	ofSlurm = environ.List{"SLURM_*", "SRUN_*"}
-	// essential has those of its node that a task keeps, whatever --export says.
+	// essential lists the node's variables that a task keeps, whatever --export says.
 	essential = environ.List{
 		"SLURM_*", "SLURMD_NODENAME", "MUSTER_*", "PATH", "HOME", "USER", "LOGNAME", "HOSTNAME", "TMPDIR",
 		"CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER",
@@ -82,7 +82,7 @@ func (env variables) set(value any, names ...string) {
 	}
 }
 
-// names returns the values for the patterns of files on this node.
+// names returns this node's values for file name patterns such as %x-%j.out.
 func (n *node) names() slurm.Names {
 	name := os.Getenv("USER")
 	if account, err := user.Current(); err == nil {
@@ -106,7 +106,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	if _, isSet := env["SLURM_TMPDIR"]; !isSet {
 		env["SLURM_TMPDIR"] = os.TempDir()
 	}
-	for name, dir := range n.batch.OwnDirs {
+	for name, dir := range n.batch.OwnDirs { // the submitter's HOME and TMPDIR
 		if unix.Access(dir, unix.W_OK) == nil {
 			env[name] = dir
 		}
@@ -175,10 +175,10 @@ func WithoutCommands(path string) string {
 	return path
 }
 
-// scriptVariables returns those of the script.
+// scriptVariables returns the environment of the script.
 //
-// The profile of a login shell may replace PATH, as Debian's does. Bash reads $BASH_ENV after it,
-// and that file then restores both variables.
+// The profile of a login shell may replace PATH, as Debian's does. Bash reads $BASH_ENV after the
+// profile, so a file there puts srun back into PATH, and restores the user's own BASH_ENV.
 func (h *head) scriptVariables() variables {
 	env := variablesOf(h.job.Env)
 	if !h.batch.LoginShell {
@@ -200,7 +200,7 @@ if [ -z "$BASH_ENV" ]; then unset BASH_ENV; elif [ -r "$BASH_ENV" ]; then . "$BA
 
 // changes turn the variables of a node into those of a task.
 type changes struct {
-	// Clean first drops all that are not essential.
+	// Clean first drops all variables that are not essential.
 	Clean      bool
 	Set, Unset keeper.Strings
 }
@@ -225,14 +225,14 @@ func changesFor(own, ofNode variables, export slurm.Export) changes {
 	return c
 }
 
-// taskVariables returns those of one task of a part.
+// taskVariables returns the environment of p.Tasks[local].
 func (p *part) taskVariables(local int) variables {
 	ofNode := variablesOf(p.node.hostEnv)
 	env := maps.Clone(ofNode)
 	if p.Env.Clean {
 		env = env.only(essential)
 	}
-	if p.Container == nil { // the script has begun with these too, so its changes override them
+	if p.Container == nil { // the job's image comes first, so that the script's changes override it
 		p.node.addImageOfJob(env)
 	}
 	for _, name := range p.Env.Unset {
@@ -270,7 +270,7 @@ func (n *node) keepHook(env variables) {
 	}
 }
 
-// showGPUs narrows the lists of a node to the GPUs at some indexes.
+// showGPUs sets each of gpuLists to the entries at the given indexes of the node's own list.
 func showGPUs(env, ofNode variables, indexes []int) {
 	for _, name := range gpuLists {
 		list, isSet := ofNode[name]

@@ -34,13 +34,13 @@ const (
 	maxFrame = 64 << 20
 )
 
-// A message has one of its fields. The comments name its sender.
+// A message has exactly one field set. The comment beside a field names its sender.
 type message struct {
 	// Between a worker and the head, on their first stream.
 	Hello     *hello  `json:",omitempty"` // worker
 	Welcome   []Node  `json:",omitempty"` // head
 	Terminate bool    `json:",omitempty"` // head: the script has ended
-	Blame     *Ending `json:",omitempty"` // head: end in this way
+	Blame     *Ending `json:",omitempty"` // head: exit with this Ending, since a task there failed the job
 
 	// On a stream of their own, see pins.go.
 	Pin    *pinRequest   `json:",omitempty"` // worker
@@ -66,7 +66,7 @@ type message struct {
 
 	// After a Launch with a Container, before all others.
 	Ready bool `json:",omitempty"` // node: it has the container
-	Start bool `json:",omitempty"` // srun: all nodes have
+	Start bool `json:",omitempty"` // srun: all nodes are ready
 
 	// After Launch.
 	Signal     syscall.Signal `json:",omitempty"` // srun
@@ -84,17 +84,17 @@ type hello struct {
 
 // job is what a node knows of its job.
 type job struct {
-	// Names has no step, and this node.
+	// Names has this node's values for file name patterns. Its Step is empty.
 	Names   slurm.Names
 	Attempt int
 	Nodes   []Node
-	// GPUs is as in slurm.Batch.
+	// GPUs is how many GPUs the job has requested on each node.
 	GPUs  int
 	Grace time.Duration
-	// Env has the variables with which this node was started, and Dirs its own directories.
+	// Env is the job's environment on this node. Dirs are its directory with srun, TMPDIR and upload.
 	Env  keeper.Strings
 	Dirs []string
-	// Container is as in slurm.Batch, but also has the image of a #MUSTER line.
+	// Container has the job's options --container-*. Its Image may also come from a #MUSTER line.
 	Container slurm.Container `json:",omitzero"`
 }
 
@@ -102,7 +102,7 @@ type job struct {
 type want struct {
 	// Shares has an element for each node of the step, the greatest first.
 	Shares []slurm.Share
-	// Required are among the nodes, and Candidates may be.
+	// The step gets all Required nodes, and the head chooses the rest from Candidates.
 	Required, Candidates []int
 	// Overlaps means that the step holds no room, and waits for none.
 	Overlaps bool
@@ -117,7 +117,7 @@ type grant struct {
 
 // launch is the part of a step on one node.
 type launch struct {
-	// To is the index of that node in the job, and NodeID that in the step.
+	// To is the node's index in the job, and NodeID its index in the step.
 	To, NodeID int
 	Step       int
 	JobName    string
@@ -130,16 +130,16 @@ type launch struct {
 	// Dirs is job.Dirs of the node on which srun runs.
 	Dirs    []string
 	Ulimits *proc.Ulimits
-	// CPUs and GPUs count those of the step on that node.
+	// CPUs and GPUs are the step's share of the node.
 	CPUs, GPUs int
 	Streams    streams
 	MPI        mpiOptions
-	// Container is nil for that of the job, or none. Workdir replaces Dir inside of either.
+	// Container is nil unless the step has its own. Workdir replaces Dir inside any container.
 	Container *stepContainer `json:",omitempty"`
 	Workdir   string         `json:",omitempty"`
 }
 
-// task is a process of a step. GPUs has indexes into those of the job on its node.
+// task is a process of a step. GPUs has indexes into the job's list of GPUs on the task's node.
 type task struct {
 	ID   int
 	GPUs []int
@@ -209,7 +209,7 @@ func (s *stream) sendFrame(kind frameKind, content []byte) error {
 	return err
 }
 
-// send drops its error, since the receiver of a stream notices when that breaks.
+// send sends a message. It ignores errors, since the next receive fails on a broken stream.
 func (s *stream) send(m message) {
 	text, _ := json.Marshal(m) // cannot fail
 	_ = s.sendFrame(frameMessage, text)
@@ -238,7 +238,7 @@ func (s *stream) receiveFrame() (kind frameKind, m message, content []byte, err 
 	return kind, m, nil, err
 }
 
-// receive returns the next message, or the error that it has.
+// receive returns the next message. If its field Error is set, that is also returned as an error.
 func (s *stream) receive() (message, error) {
 	_, m, _, err := s.receiveFrame()
 	if err == nil && m.Error != "" {

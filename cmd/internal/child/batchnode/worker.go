@@ -1,6 +1,7 @@
 package batchnode
 
-// runWorker holds a node for steps until the cluster stops it, or the head blames it.
+// runWorker serves steps until the cluster stops the node, or the head orders it to exit because
+// one of its tasks has failed the job.
 //
 // A worker does not exit just because the head has. The cluster would take that exit for the first
 // failure.
@@ -23,9 +24,9 @@ func (n *node) runWorker() Ending {
 	case end = <-blamed:
 	case <-n.stopped.Done():
 	}
-	toHead.dropIfSilent()
+	toHead.dropIfSilent() // a dead head must not block the tasks' output
 	n.endAll()
-	n.parts.Wait() // their last output is still on its way
+	n.parts.Wait() // the tasks' last output may still be on its way
 	return end
 }
 
@@ -38,7 +39,7 @@ func (n *node) followHead(toHead *link, blamed chan<- Ending) {
 		case m.Terminate:
 			go n.endAll()
 		case m.AwaitsImage:
-			go n.reportWaiting()
+			go n.reportWaiting() // keeps the agent from taking the job for hung
 		case m.Blame != nil:
 			blamed <- *m.Blame
 			return

@@ -22,7 +22,7 @@ import (
 // maxAccountsBytes bounds the /etc/passwd and /etc/group of an image.
 const maxAccountsBytes = 16 << 20
 
-// addUser gives the user and its group their names. Python's getuser and ssh fail without them.
+// addUser adds the user to /etc/passwd and /etc/group. Python's getuser and ssh need the entries.
 func addUser(plan Plan) error {
 	uid, gid := strconv.Itoa(os.Getuid()), strconv.Itoa(os.Getgid())
 	name := cmp.Or(plan.Name, "user"+uid)
@@ -36,7 +36,7 @@ func addUser(plan Plan) error {
 	)
 }
 
-// shellIn returns the user's shell below a root. An image seldom has the one of the host.
+// shellIn returns /bin/bash if it exists below root, else /bin/sh. The host's shell may be missing.
 func shellIn(root string) string {
 	bash, _ := securejoin.SecureJoin(root, "/bin/bash") // after an error, Stat fails too
 	if _, err := os.Stat(bash); err == nil {
@@ -45,7 +45,7 @@ func shellIn(root string) string {
 	return "/bin/sh"
 }
 
-// putAccount puts a line before those of a file. So it wins against one with the same name or id.
+// putAccount prepends an entry to a file of the image, so it overrides any with its name or id.
 func putAccount(file string, fields ...string) error {
 	path, err := securejoin.SecureJoin(rootDir, file)
 	if err != nil {
@@ -66,10 +66,10 @@ func putAccount(file string, fields ...string) error {
 	return writeFile(path, append([]byte(strings.Join(fields, ":")+"\n"), others...))
 }
 
-// linkMuster lets programs call muster, as they can on the host. An image may have its own.
+// linkMuster links /usr/local/bin/muster to this binary, unless the image has its own muster there.
 func linkMuster() {
-	binary := keeper.Container{Pid: os.Getpid()}.Muster()
-	_ = os.Remove(rootDir + MusterPath) // that of an earlier holder
+	binary := keeper.Container{Pid: os.Getpid()}.Muster() // /proc/PID/exe of the holder
+	_ = os.Remove(rootDir + MusterPath)                   // an earlier holder may have left its link
 	_ = os.Symlink(binary, rootDir+MusterPath)
 	dir, err := securejoin.SecureJoin(rootDir, "/usr/local/bin")
 	if err == nil && os.MkdirAll(dir, 0o755) == nil {

@@ -17,6 +17,7 @@
 //
 // The files run in these processes:
 //
+//	FILE                PROCESS
 //	start_linux.go      the agent; its init is the entry of the mounter and of the holder
 //	config.go, plan.go  the agent, which sends the Plan to the holder
 //	variables.go        the agent and batch nodes, for the programs that they start inside

@@ -47,12 +47,13 @@ func runHolder() error {
 	if err := pivot(); err != nil {
 		return fmt.Errorf("make the image the root directory: %w; the host's own root must not be an initramfs", err)
 	}
-	// Programs reach the binary through this process only if it has no more capabilities than they.
+	// Drop all capabilities. Programs run muster through this process's /proc/PID/exe, which Linux
+	// refuses if the holder has capabilities that they lack.
 	var none [2]unix.CapUserData
 	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0]); err != nil {
 		return fmt.Errorf("drop the capabilities: %w", err)
 	}
-	// Slurm and systemd signal all processes of a job, whose programs may go on.
+	// Slurm and systemd signal all processes of a job. The holder must stay for programs that survive.
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
 	fmt.Printf(readyLine, os.Getpid(), namespace.Ino, shellIn("/"))
 	_ = unix.Shutdown(unix.Stdout, unix.SHUT_RDWR)
@@ -61,7 +62,8 @@ func runHolder() error {
 	}
 }
 
-// receivePlan is the holder's side of the dialogue in start_linux.go.
+// receivePlan reads the agent's Plan, and then the overlay's descriptor from the mounter. Both
+// arrive on the standard output, which is a socket.
 func receivePlan() (plan Plan, overlay int, err error) {
 	if _, err := unix.Getsockname(unix.Stdout); err != nil {
 		return plan, 0, errNotByHand
@@ -87,7 +89,7 @@ func receivePlan() (plan Plan, overlay int, err error) {
 	return plan, descriptors[0], nil
 }
 
-// A source is a copy of the mounts of a Bind, which is attached nowhere yet.
+// A source is a Bind with tree, the descriptor of a detached copy of its mounts.
 type source struct {
 	Bind
 	tree int
@@ -105,7 +107,7 @@ func assemble(plan Plan, overlay int) error {
 	if err := cmp.Or(os.Mkdir(rootDir, 0o755), attach(overlay, rootDir)); err != nil {
 		return fmt.Errorf("attach the overlay: %w", err)
 	}
-	// Before the binds, no link of the image can lead to a file of the host.
+	// Edit the image before the binds, while none of its links can lead to a file of the host.
 	if err := addUser(plan); err != nil {
 		return fmt.Errorf("add the user to its /etc: %w; mend the image, or free space on the host", withoutPath(err))
 	}
@@ -119,7 +121,7 @@ func assemble(plan Plan, overlay int) error {
 	return nil
 }
 
-// openSources follows each path with the rights of the user.
+// openSources clones each bind's mounts, as the user. A bind without a Remedy is optional.
 func openSources(binds []Bind) (sources []source, _ error) {
 	for _, b := range binds {
 		tree, err := unix.OpenTree(unix.AT_FDCWD, b.Source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
@@ -168,7 +170,7 @@ func attach(tree int, target string) error {
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-// pivot makes rootDir the root, and detaches the former one, which then lies on top of it.
+// pivot makes rootDir the root. PivotRoot(".", ".") stacks the old root on top; Unmount removes it.
 func pivot() error {
 	if err := unix.Chdir(rootDir); err != nil {
 		return err

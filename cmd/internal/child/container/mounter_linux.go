@@ -22,7 +22,7 @@ var mounterCapabilities = []uintptr{
 	unix.CAP_CHOWN, unix.CAP_DAC_OVERRIDE, unix.CAP_DAC_READ_SEARCH, unix.CAP_FOWNER, unix.CAP_FSETID,
 }
 
-// startMounter starts the process that sends the overlay to a socket. fail gets its error.
+// startMounter starts the mounter, which sends the overlay to socket. A later error goes to fail.
 func startMounter(cfg Config, socket *os.File, fail func(error)) error {
 	uid, gid := os.Geteuid(), os.Getegid()
 	if user := cfg.Holder.User; user != nil {
@@ -57,8 +57,8 @@ func startMounter(cfg Config, socket *os.File, fail func(error)) error {
 	return nil
 }
 
-// runMounter begins with the ids of the agent, which reach the directories. It mounts with those of
-// the user.
+// runMounter is the mounter's main. args are "UID GID" and the overlay's three directories. It
+// opens them as the agent, since the user may not reach them, and then mounts as the user.
 func runMounter(args []string) error {
 	layers := []string{"lowerdir", "upperdir", "workdir"}
 	if len(args) != 1+len(layers) {
@@ -88,7 +88,7 @@ func runMounter(args []string) error {
 		return fmt.Errorf("cannot mount an overlay: %w; use Linux 5.12 or later with the module overlay, "+
 			"and an --image-dir with free space on a local file system such as ext4 or XFS", err)
 	}
-	// If the holder has gone, its own answer has the reason.
+	// Sending fails only if the holder has gone, and the agent then reports the holder's error.
 	_ = unix.Sendmsg(unix.Stdout, []byte{0}, unix.UnixRights(overlay), nil, unix.MSG_NOSIGNAL)
 	return nil
 }

@@ -17,7 +17,7 @@ const MusterPath = "/.muster"
 // Info describes a container that runs. Agents of later releases read it.
 type Info struct {
 	keeper.Container
-	// Env has the variables of the image, and those of CDI.
+	// Env has the variables of the image and of the host's Container Device Interface (CDI) files.
 	Env []string
 	// Command is the entry point with its arguments, and WorkingDir the directory that it expects.
 	Command    []string
@@ -33,24 +33,24 @@ type Plan struct {
 	Hooks []specs.Hook
 }
 
-// A Bind shows a path of the host, with all mounts below it.
+// A Bind makes a path of the host, with all mounts below it, visible in the container.
 type Bind struct {
 	Source, Target string
 	ReadOnly       bool
-	// Remedy follows the error about a source that cannot be opened. Without one, such a bind is
-	// left out.
+	// Remedy is the advice in the error if Source cannot be opened. If Remedy is empty, the bind is
+	// optional, and is skipped instead.
 	Remedy string
 }
 
-// systemDirs are those of the image, even if they are the home or the working directory.
+// systemDirs always come from the image, even if one is the home or the working directory.
 var systemDirs = []string{
 	"/", "/bin", "/etc", "/lib", "/lib64", "/opt", "/sbin", "/usr", "/usr/bin", "/usr/lib", "/usr/lib64",
 	"/usr/local", "/usr/local/bin", "/usr/local/lib", "/usr/sbin", "/usr/share", "/var", "/var/lib",
 }
 
-// Binds returns the binds of a container, parents first. The needed and the usual paths of the host
-// appear at the same path inside. A named bind that puts other files at its target replaces the
-// usual paths at and below that. It is an error if it hides a needed one.
+// Binds returns the binds of a container, parents first. needed and usual are paths of the host
+// that appear at the same path inside. named are explicit binds, and must not hide a needed path. A
+// usual path is omitted if a named bind hides it, or if it is relative or one of systemDirs.
 func Binds(needed, usual []string, named []Bind) ([]Bind, error) {
 	needed = append([]string{"/proc", "/sys", "/dev"}, needed...)
 	usual = append([]string{"/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/tmp"}, usual...)

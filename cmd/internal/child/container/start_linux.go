@@ -20,6 +20,7 @@ import (
 
 // The standard output and error of the holder are one socket, with this dialogue:
 //
+//	SENDER   MESSAGE
 //	agent    the length of the Plan in four bytes, and the Plan as JSON
 //	mounter  one byte, with the overlay
 //	holder   readyLine or an error, after which it closes the socket
@@ -32,8 +33,8 @@ const (
 		"and on Ubuntu install Muster's AppArmor profile"
 )
 
-// The two processes begin here and not in main. So they skip most of the binary's initialization,
-// and stay on the main thread, whose capabilities are those that /proc checks.
+// The holder and the mounter begin here and not in main. So they skip most of the binary's
+// initialization, and stay on the main thread, whose capabilities decide access through /proc.
 func init() {
 	if len(os.Args) < 2 {
 		return
@@ -107,7 +108,7 @@ func holderError(answer string) error {
 	return errors.New(text)
 }
 
-// findTool prefers the system's directory, since other users may not reach all of the agent's PATH.
+// findTool finds a program. It prefers /usr/bin, since users may not reach all of the agent's PATH.
 func findTool(name string) (string, error) {
 	for _, candidate := range []string{"/usr/bin/" + name, name} {
 		if path, err := exec.LookPath(candidate); err == nil {
@@ -137,8 +138,8 @@ func startHolder(cfg Config, socket *os.File) (*keeper.Program, error) {
 	defer null.Close()
 	spec := cfg.Holder
 	spec.Program = unshare
-	// As a slave, the container gets the host's later mounts, such as those of an automounter. The
-	// binary is the standard input, since the user may not reach its path, or an upgrade has taken it.
+	// With slave propagation, the container gets the host's later mounts, as from an automounter. The
+	// binary is passed as standard input: its path may be closed to the user, or gone in an upgrade.
 	spec.Args = []string{
 		"--user", "--map-current-user", "--keep-caps", "--mount", "--propagation", "slave", "/proc/self/fd/0", holderCommand,
 	}
@@ -146,7 +147,7 @@ func startHolder(cfg Config, socket *os.File) (*keeper.Program, error) {
 	spec.WorkingDirectory = "/"
 	spec.StopSignal = syscall.SIGKILL
 	files := &keeper.Files{Stdin: self, Stdout: socket, Stderr: socket, StdoutReader: null, StderrReader: null}
-	return new(keeper.Starter).Start(spec, cfg.Mark, files) // the keepers that are ready are for ranks
+	return new(keeper.Starter).Start(spec, cfg.Mark, files) // a new Starter, to leave the prestarted keepers to ranks
 }
 
 const selfPath = "/proc/self/exe"

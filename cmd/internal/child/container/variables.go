@@ -11,16 +11,16 @@ import (
 // defaultPath is Docker's, for an image without one.
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// softwareVariables say where software is installed. Their outer values describe the files of a
-// host, such as an active conda environment, so they never apply in an image.
+// softwareVariables say where software is installed. Inherited values describe the files of a host,
+// such as an active conda environment, so they never apply in an image.
 var softwareVariables environ.List = strings.Fields(`
 	PATH LD_LIBRARY_PATH LD_PRELOAD LD_AUDIT
 	LIBRARY_PATH CPATH C_INCLUDE_PATH CPLUS_INCLUDE_PATH PKG_CONFIG_PATH CMAKE_PREFIX_PATH CC CXX
 	PYTHONHOME VIRTUAL_ENV CONDA_* MAMBA_* JAVA_HOME
 	CUDA_HOME CUDA_PATH CUDA_ROOT ROCM_HOME ROCM_PATH OPAL_PREFIX BASH_ENV`)
 
-// Variables returns the sorted variables of a program in an image. outer are those that it would
-// inherit without one.
+// Variables returns the sorted environment of a program in an image. outer is the environment that
+// the program would have on the host.
 func Variables(outer, image []string) (all []string) {
 	env := byName(outer)
 	AddVariables(env, image)
@@ -31,11 +31,11 @@ func Variables(outer, image []string) (all []string) {
 	return all
 }
 
-// AddVariables is Variables for a map, which it changes.
+// AddVariables removes softwareVariables from env, and adds the image's variables that env lacks.
 func AddVariables(env map[string]string, image []string) {
 	maps.DeleteFunc(env, func(name, _ string) bool { return softwareVariables.Has(name) })
 	for name, value := range byName(image) {
-		// An outer PYTHONPATH mostly names the user's own code, so it yields only to another one.
+		// An inherited PYTHONPATH mostly names the user's code, so only the image's own replaces it.
 		if _, isOuter := env[name]; !isOuter || name == "PYTHONPATH" {
 			env[name] = value
 		}
@@ -45,7 +45,7 @@ func AddVariables(env map[string]string, image []string) {
 	}
 }
 
-// byName leaves out what no process could get as a variable.
+// byName turns NAME=value entries into a map, and skips malformed entries.
 func byName(variables []string) map[string]string {
 	env := map[string]string{}
 	for _, v := range variables {

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxRequest bounds a request in bytes. That of an exec has 64 KiB.
+	// maxRequest bounds a request in bytes. It leaves room for the 64 KiB that an exec may carry.
 	maxRequest = 256 << 10
 	// listenTimeout is how long a rank that has started may take to open its socket.
 	listenTimeout = 30 * time.Second
@@ -22,7 +22,7 @@ const (
 // request is what Deliver sends to Hold, which responds with the exit code. After an upgrade of the
 // agent, the two are of different releases.
 type request struct {
-	Launch  string
+	Launch  string // identifies the launch, so that a repeated request starts nothing
 	Command keeper.Strings
 }
 
@@ -30,7 +30,8 @@ type request struct {
 // directory may be too long for the address of a socket.
 func socketIn(dir *os.File) string { return fmt.Sprintf("/proc/self/fd/%d/mpirun", dir.Fd()) }
 
-// Deliver passes a command to the Hold of a directory, and returns its exit code.
+// Deliver sends a command to the Hold that listens in the directory path, and returns the command's
+// exit code.
 func Deliver(ctx context.Context, path, launch string, command []string) (code int, err error) {
 	dir, err := os.Open(path)
 	if err != nil {

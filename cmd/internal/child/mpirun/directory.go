@@ -12,22 +12,22 @@ import (
 	"muster/cmd/internal/sys/exe"
 )
 
-// ownDirectory is, for each daemon, the directory of its place.
+// ownDirectory is a path that each daemon resolves to its own working directory.
 const ownDirectory = "/proc/self/cwd"
 
-// switches are the options of mpirun without a value. An unknown option may have one, so a --wdir
-// after it is still found.
+// switches are mpirun's options that take no value. Any other option is assumed to take a value,
+// which is then not mistaken for the program.
 var switches = strings.Fields(`allow-run-as-root bind-to-core bind-to-socket bycore bynode byslot continuous d debug debug-daemons
 	debug-daemons-file debug-devel disable-recovery display-allocation display-devel-allocation display-devel-map display-diffable-map
 	display-map display-topo do-not-resolve enable-recovery fwd-mpirun-port get-stack-traces index-argv-by-rank leave-session-attached
 	merge-stderr-to-stdout nolocal nooversubscribe noprefix novm oversubscribe pernode preload-binary q quiet report-bindings
 	report-child-jobs-separately report-state-on-timeout s show-progress tag-output timestamp-output use-hwthread-cpus v verbose xml`)
 
-// InOwnDirectories returns the arguments with which mpirun starts each process in the directory of
-// its place. By default it uses the path of its own, and the home directory where that is missing.
-// No MCA parameter changes that. The arguments of any other program stay as they are.
+// InOwnDirectories adds --wdir to mpirun's arguments, so that each process starts in the directory
+// of its place. The default is mpirun's own directory or else the home, and no MCA parameter
+// changes that. args stay unchanged for other programs, and if the user has chosen a directory.
 func InOwnDirectories(program string, args []string) []string {
-	command, _ := exe.BehindEnv(exe.Command{Program: program, Args: args})
+	command, _ := exe.BehindEnv(exe.Command{Program: program, Args: args}) // skips a leading `env A=B`
 	name := strings.TrimSuffix(filepath.Base(command.Program), ".openmpi")
 	isMpirun := name == "mpirun" || name == "mpiexec"
 	if !isMpirun || command.WorkingDirectory != "" || namesDirectory(command.Args) {
@@ -49,7 +49,7 @@ func InOwnDirectories(program string, args []string) []string {
 // so `-np 2 --wdir /a prog` has it, and `-np 2 prog --wdir /a` does not.
 func namesDirectory(args []string) bool {
 	inProgram := false // the arguments belong to a program, up to the next colon
-	values := 0        // how many the latest option still takes
+	values := 0        // how many values the latest option still takes
 	for _, arg := range args {
 		option, _, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
 		switch {
@@ -65,7 +65,7 @@ func namesDirectory(args []string) bool {
 		case hasValue || option == "" || slices.Contains(switches, option):
 			values = 0
 		case strings.HasSuffix(option, "mca"):
-			values = 2
+			values = 2 // as in --mca NAME VALUE
 		default:
 			values = 1
 		}
@@ -73,12 +73,13 @@ func namesDirectory(args []string) bool {
 	return false
 }
 
-// warnOfDirectory warns if mpirun, the parent of this process, sends its processes to the first
-// host's copy of an upload. A script or a wrapper has then hidden it from InOwnDirectories.
+// warnOfDirectory warns if mpirun, the parent of this process, runs inside an upload without
+// --wdir. Other hosts keep their copy of the upload at another path. The option is missing if a
+// script starts mpirun, since InOwnDirectories cannot add it there.
 func warnOfDirectory(log io.Writer, rank uint32) {
 	upload := os.Getenv("MUSTER_UPLOAD_DIR")
 	localRanks := cmp.Or(os.Getenv("MUSTER_LOCAL_WORLD_SIZE"), os.Getenv("LOCAL_WORLD_SIZE"))
-	if upload == "" || fmt.Sprint(rank) != localRanks { // once, for the second place
+	if upload == "" || fmt.Sprint(rank) != localRanks { // warn only once, at the first rank of the second place
 		return
 	}
 	upload, _ = filepath.EvalSymlinks(upload)

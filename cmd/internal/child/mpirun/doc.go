@@ -9,10 +9,11 @@
 //   - rename: if places share a machine, Rename first gives the command a host name of its own.
 //
 // So the daemon and its MPI processes belong to the held rank, and need neither the leader nor the
-// agent. An exec ends with either of these. Launch then repeats it until it has the exit code.
+// agent. The exec breaks if either of them ends, so Launch repeats it until it has the exit code.
 //
 // The files run in these processes:
 //
+//	FILE             PROCESS
 //	settings.go      the agent, for the host file and the variables of mpirun; rankOf in launch
 //	directory.go     the agent, for the arguments of mpirun; warnOfDirectory in launch
 //	launch.go        launch

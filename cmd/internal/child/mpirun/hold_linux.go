@@ -30,7 +30,7 @@ type supervisor struct {
 	running  map[int]*launch // by process id
 }
 
-// launch is a command that was started, or has failed to.
+// launch is the state of one requested command. A failed start ends it at once.
 type launch struct {
 	ended chan struct{}
 	code  int // set before ended is closed
@@ -41,13 +41,14 @@ func (l *launch) end(code int) {
 	close(l.ended)
 }
 
-// Hold starts the commands that Deliver passes to a directory, and returns an exit code after
+// Hold listens in the directory path, and starts the commands that Deliver sends. It returns after
 // SIGTERM. If patient, it first waits for all their processes, which may be saving their work.
 //
-// The end of a daemon does not end it. mpirun reports that, and a script may run another mpirun.
-// terminated is closed for a SIGTERM that may have preceded the call.
+// Hold outlives its daemons, since a script may run another mpirun. The caller closes terminated at
+// SIGTERM, so that a signal before the call is not lost.
 func Hold(terminated <-chan struct{}, path string, patient bool) (code int, err error) {
-	// All other signals are dropped: mpirun passes its own on. Ignored ones would be inherited.
+	// Catch and drop all other signals, since mpirun forwards signals to its daemons itself. With
+	// signal.Ignore, the daemons would ignore them too.
 	signal.Notify(make(chan os.Signal, 1))
 	stop, children := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM)
@@ -136,6 +137,8 @@ func (s *supervisor) startOnce(q request) *launch {
 	return l
 }
 
+// start starts a daemon, under another host name if another place uses the machine's name. q.Launch
+// consists of the attempt, a random text, "@" and the host name of mpirun.
 func (s *supervisor) start(q request) (pid int, err error) {
 	if !strings.HasPrefix(q.Launch, attemptOfRank()) {
 		return 0, errors.New("that mpirun belongs to another attempt")
@@ -163,7 +166,7 @@ func (s *supervisor) reap() (left bool) {
 	defer s.mu.Unlock()
 	return proc.Reap(func(pid int, status unix.WaitStatus) {
 		switch l := s.running[pid]; {
-		case l == nil:
+		case l == nil: // an adopted orphan
 		case status.Signaled():
 			l.end(signalExit + int(status.Signal()))
 		default:

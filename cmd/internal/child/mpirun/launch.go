@@ -35,8 +35,8 @@ var finalReasons = []musterv1.Reason{
 
 var errDeliver = errors.New("its host cannot reach the rank")
 
-// attemptOfRank returns the text with which the launches of this process's attempt begin. An open
-// cluster checks no pass, so only this keeps out an mpirun of an earlier attempt.
+// attemptOfRank returns the prefix of all launch ids in this attempt of the job. Hold checks it,
+// since in a cluster without authentication nothing else keeps out an earlier attempt's mpirun.
 func attemptOfRank() string {
 	return os.Getenv("MUSTER_GENERATION") + "." + os.Getenv("MUSTER_ATTEMPT") + "."
 }
@@ -52,6 +52,7 @@ func Launch(ctx context.Context, cluster *client.Cluster, host, line string, log
 	machine, _ := os.Hostname()
 	start := &musterv1.ExecStart{
 		World: os.Getenv("MUSTER_WORLD"), Rank: rank, Command: [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(line)},
+		// Hold recognizes a retry by this id, and compares the host name with its own.
 		Launch: attemptOfRank() + rand.Text() + "@" + strings.ToValidUTF8(machine, "?"),
 	}
 	began := time.Now()
@@ -82,17 +83,17 @@ func Launch(ctx context.Context, cluster *client.Cluster, host, line string, log
 	}
 }
 
-// launchOnce returns the exit code of the daemon. The deliver process prints that code, so that its
-// own failure cannot be mistaken for one of the daemon.
+// launchOnce sends one exec, and returns the exit code of the daemon. The deliver process prints
+// that code, so that its own failure cannot be mistaken for the daemon's.
 func launchOnce(ctx context.Context, cluster *client.Cluster, start *musterv1.ExecStart) (int, error) {
-	first, cancel := context.WithTimeout(ctx, startTimeout)
+	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	running, err := cluster.Exec(first, start)
+	running, err := cluster.Exec(startCtx, start)
 	if err != nil {
 		return 0, err
 	}
 	defer running.Close()
-	var out, errs []byte
+	var stdout, stderr []byte
 	for {
 		_, frame, err := running.Next(ctx)
 		switch exit := frame.GetExit(); {
@@ -101,13 +102,13 @@ func launchOnce(ctx context.Context, cluster *client.Cluster, start *musterv1.Ex
 		case exit.GetAborted():
 			return 0, errors.New(exit.GetFailure())
 		case exit != nil:
-			if code, err := strconv.Atoi(strings.TrimSpace(string(out))); err == nil {
+			if code, err := strconv.Atoi(strings.TrimSpace(string(stdout))); err == nil {
 				return code, nil
 			}
-			return 0, fmt.Errorf("%w: %s", errDeliver, strings.TrimSpace(string(errs)+" "+exit.GetFailure()))
-		case len(out)+len(errs) < maxRequest:
-			out = append(out, frame.GetStdout()...)
-			errs = append(errs, frame.GetStderr()...)
+			return 0, fmt.Errorf("%w: %s", errDeliver, strings.TrimSpace(string(stderr)+" "+exit.GetFailure()))
+		case len(stdout)+len(stderr) < maxRequest:
+			stdout = append(stdout, frame.GetStdout()...)
+			stderr = append(stderr, frame.GetStderr()...)
 		}
 	}
 }

@@ -24,11 +24,11 @@ type hostName struct {
 }
 
 // substitute returns the host name for the daemons of this place, or "" if they keep the machine's.
-// ofMpirun is the host name of rank 0. On that machine rank 0 keeps the name, and on any other the
-// place that gets the lock.
-func (n *hostName) substitute(ofMpirun string) string {
+// On mpirun's machine, rank 0 keeps the real name. On any other machine, the first place to get the
+// lock keeps it.
+func (n *hostName) substitute(mpirunHost string) string {
 	own, _ := os.Hostname()
-	if own != ofMpirun && n.lock == nil {
+	if own != mpirunHost && n.lock == nil {
 		master := os.Getenv("MASTER_ADDR") + ":" + os.Getenv("MASTER_PORT") // another cluster may have the same world
 		id := sha256.Sum256(fmt.Appendln(nil, own, os.Getenv("MUSTER_WORLD"), attemptOfRank(), master))
 		n.lock, _ = net.Listen("unix", fmt.Sprintf("@muster-mpirun-%x", id[:16]))
@@ -40,8 +40,8 @@ func (n *hostName) substitute(ofMpirun string) string {
 	return name[:min(len(name), maxHostName)]
 }
 
-// startRenamed starts a command through Rename. A user other than root needs a user namespace for
-// that, in which it keeps its ids.
+// startRenamed starts a command through Rename. For a user other than root it adds a user namespace
+// with the same ids, which grants the right to set a host name.
 func startRenamed(name string, command []string) (pid int, err error) {
 	command = append([]string{"/proc/self/exe", "mpirun", "rename", name}, command...)
 	uid, gid := os.Geteuid(), os.Getegid()
@@ -63,6 +63,7 @@ func Rename(name string, command []string) error {
 	} else if err := unix.Sethostname([]byte(name)); err != nil {
 		warnOfName(err)
 	}
+	// The command must not inherit the CAP_SYS_ADMIN that startRenamed has granted.
 	_ = unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 	return syscall.Exec(command[0], command, os.Environ())
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// hostPrefix begins the name of a held place, and its first rank follows. Names of machines would
-// not do, since a machine may have several places.
+// hostPrefix and the first rank of a place form its name in the host file, such as rank-4. Names of
+// machines would not do, since a machine may have several places.
 const hostPrefix = "rank-"
 
 // HostFile returns the host file of a world whose places have these numbers of ranks.
@@ -24,7 +24,7 @@ func HostFile(slots []uint32) []byte {
 	return text
 }
 
-// rankOf returns the rank that holds a host of HostFile.
+// rankOf returns the rank in a name from HostFile, such as 4 for rank-4.
 func rankOf(host string) (uint32, error) {
 	number, ok := strings.CutPrefix(host, hostPrefix)
 	const rankBits = 24
@@ -36,13 +36,13 @@ func rankOf(host string) (uint32, error) {
 	return uint32(rank), nil
 }
 
-// Separators are the characters at which Open MPI splits the paths that Variables gets.
+// Separators must not occur in the paths passed to Variables, since Open MPI splits values there.
 const Separators = " :,"
 
-// Variables returns the MCA parameters for mpirun. Open MPI 4 reads those that begin with OMPI, and
-// Open MPI 5 the others. A user's value replaces one of the defaults.
+// Variables returns mpirun's settings (MCA parameters) as environment variables. Open MPI 4 reads
+// OMPI_*, and Open MPI 5 reads PRTE_*. A user may override the defaults, but not the required ones.
 func Variables(muster, hostFile string) (required, defaults map[string]string) {
-	const batchSystems = "^slurm,gridengine,tm,pbs,lsf,alps" // their allocation is not that of the world
+	const batchSystems = "^slurm,gridengine,tm,pbs,lsf,alps" // "^" disables them, since their hosts are not the world's
 	launch := muster + " mpirun launch"
 	required = map[string]string{
 		"OMPI_MCA_orte_default_hostfile": hostFile, "PRTE_MCA_prte_default_hostfile": hostFile,

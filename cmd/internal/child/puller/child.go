@@ -32,7 +32,7 @@ func init() {
 type child struct {
 	order
 	*meter
-	// spareGid is the saved group id, which no other process of the user has; 0 if there is none.
+	// spareGid is a group id that no other process of the user has, or 0. See withSpareGid.
 	spareGid int
 }
 
@@ -40,7 +40,7 @@ func childMain() {
 	debug.SetMemoryLimit(softMemoryLimit)
 	syscall.Umask(0)
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // the kernel kills it before any rank
-	// Only the form for a group reaches all threads. The priority for disks follows from it.
+	// PRIO_PGRP reaches all threads, unlike PRIO_PROCESS. The niceness also lowers the I/O priority.
 	_ = syscall.Setpriority(syscall.PRIO_PGRP, os.Getpid(), niceness)
 
 	c := &child{meter: &meter{out: json.NewEncoder(os.Stdout), granted: make(chan struct{})}}
@@ -93,7 +93,7 @@ func newFailure(err error) *failure {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		err = fmt.Errorf("the host's disk for images is full: %w; free space there, or use a smaller image", err)
-	case !strings.Contains(err.Error(), "; "): // errors of system calls have no remedy yet
+	case !strings.Contains(err.Error(), "; "): // a remedy follows "; ", and errors of system calls lack one
 		err = fmt.Errorf("%w; check the image, and build or save it again", err)
 	}
 	return &failure{
@@ -105,7 +105,7 @@ func isRoot(user *syscall.Credential) bool {
 	return os.Geteuid() == 0 && (user == nil || user.Uid == 0)
 }
 
-// becomeUser enters the directory and drops the agent's rights. It precedes all use of the source.
+// becomeUser enters the target directory, and becomes the job's user. Call it before any reading.
 func (c *child) becomeUser() error {
 	if err := os.Chdir(c.Dir); err != nil {
 		return err
@@ -116,8 +116,8 @@ func (c *child) becomeUser() error {
 	return c.become(*c.User)
 }
 
-// leaveRoot makes a child that is still root the user nobody. It precedes the parsing of
-// manifests and archives. The copy of a root file system from a directory does not call it.
+// leaveRoot switches to the user nobody if the child is still root. Call it before parsing
+// manifests and archives, which are untrusted. A plain copy of a directory does not call it.
 func (c *child) leaveRoot() error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -145,7 +145,7 @@ func (c *child) become(user syscall.Credential) error {
 		syscall.Setgroups(groups),
 		setGids(int(user.Gid), c.spareGid),
 		syscall.Setuid(int(user.Uid)),
-		hideProcess(),
+		hideProcess(), // again, since a change of user resets the dumpable flag
 	)
 	if err != nil {
 		return fmt.Errorf("cannot become user %d: %w; run the agent as root", user.Uid, err)
@@ -153,8 +153,8 @@ func (c *child) become(user syscall.Credential) error {
 	return nil
 }
 
-// withSpareGid hides the programs that f starts. A new program is dumpable again, but /proc opens
-// it only to processes with the same user and group ids.
+// withSpareGid runs f with spareGid as the group, so that the user's other processes cannot inspect
+// the programs that f starts. An exec undoes hideProcess, but /proc also requires equal group ids.
 func (c *child) withSpareGid(f func() error) error {
 	if c.spareGid == 0 {
 		return f()

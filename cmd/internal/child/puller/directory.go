@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-// maxLinkBytes bounds the memory for the hard links of a directory. Further ones become copies.
+// maxLinkBytes bounds the memory that tracks hard links. Beyond it, linked files are copied.
 const maxLinkBytes = 64 << 20
 
 // fromDirectory unpacks an OCI layout, or copies a root file system. It checks the fingerprint
@@ -34,7 +34,7 @@ func (c *child) fromDirectory(dir *os.File) (Result, error) {
 		return Result{}, err
 	}
 	if !isLayout {
-		return readSettings()
+		return readSettings() // the variables and the entry point, from scripts in the tree
 	}
 	if err := c.leaveRoot(); err != nil {
 		return Result{}, err
@@ -44,14 +44,14 @@ func (c *child) fromDirectory(dir *os.File) (Result, error) {
 
 // walkSource visits the files of the source by their relative names.
 func (c *child) walkSource(visit func(name string, info fs.FileInfo) error) error {
-	root := filepath.Clean(c.Name) + "/" // the source itself may be a link
+	root := filepath.Clean(c.Name) + "/" // the slash makes walk follow a source that is a link
 	return walk(root, func(name string, info fs.FileInfo) error {
 		c.advance()
 		return visit(strings.TrimPrefix(name, root), info)
 	})
 }
 
-// openParts opens all files of an OCI layout, since the user nobody may be unable to.
+// openParts opens all files of an OCI layout in advance, before leaveRoot drops the right to do so.
 func (c *child) openParts(parts map[string]*io.SectionReader) error {
 	return c.walkSource(func(name string, info fs.FileInfo) error {
 		if !info.Mode().IsRegular() {
@@ -81,7 +81,7 @@ func (c *child) copyRoot() error {
 		}
 		return nil
 	})
-	return cmp.Or(err, copier.leaveParent())
+	return cmp.Or(err, copier.leaveParent()) // restores the time of the last directory
 }
 
 type inode struct{ device, number uint64 }
@@ -89,7 +89,7 @@ type inode struct{ device, number uint64 }
 type copier struct {
 	tree
 	source     string
-	firstNames map[inode]string // of files with hard links
+	firstNames map[inode]string // the first copied name of each file with hard links
 	linkBytes  int
 }
 

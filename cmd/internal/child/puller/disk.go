@@ -12,7 +12,7 @@ import (
 const (
 	// pieceBytes is how much of a file is written between two flushes.
 	pieceBytes = 4 << 20
-	// Smaller files are left to the kernel, which writes many of them at once.
+	// Pieces below minFlushedBytes are left to the kernel, which writes many of them at once.
 	minFlushedBytes = 256 << 10
 	maxFlushes      = 8
 )
@@ -31,7 +31,7 @@ func (m *meter) writePiece(file *os.File, in io.Reader) (isLast bool, _ error) {
 	if err != nil || n < minFlushedBytes {
 		return true, err
 	}
-	fd, err := syscall.Dup(int(file.Fd()))
+	fd, err := syscall.Dup(int(file.Fd())) // the caller may close file before the flush ends
 	if err != nil {
 		return true, err
 	}
@@ -54,7 +54,7 @@ func (m *meter) spool(in io.Reader) (*os.File, error) {
 		return nil, err
 	}
 	for {
-		if err := m.spend(pieceBytes, 0); err != nil {
+		if err := m.spend(pieceBytes, 0); err != nil { // reserves the disk space with the agent
 			return nil, err
 		}
 		if isLast, err := m.writePiece(file, in); isLast {

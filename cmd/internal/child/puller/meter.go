@@ -31,7 +31,7 @@ type meter struct {
 	done, total atomic.Uint64
 	hasAdvanced atomic.Bool
 
-	// Only the goroutine that writes files uses these.
+	// Only the goroutine that writes files uses the next three fields.
 	used, reserved amount
 	granted        chan struct{}
 
@@ -42,7 +42,7 @@ type meter struct {
 func (m *meter) send(r report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_ = m.out.Encode(r) // without an agent, the end of the input ends the process
+	_ = m.out.Encode(r) // fails only if the agent has gone, and childMain then exits
 }
 
 // advance notes that work has been done, so that the next tick sends a report.
@@ -64,7 +64,7 @@ func (m *meter) reportProgress() {
 	}
 }
 
-// add counts whole blocks, and checks the limits.
+// add adds files and bytes, rounded up to whole blocks. It fails beyond maxBytes or maxFiles.
 func (a *amount) add(bytes int64, files uint64) error {
 	if bytes < 0 || bytes > maxBytes {
 		return errTooLarge
@@ -82,8 +82,8 @@ func (a *amount) add(bytes int64, files uint64) error {
 
 func wholeBlocks(bytes int64) uint64 { return uint64(bytes+blockBytes-1) / blockBytes * blockBytes }
 
-// spend precedes each write. Beyond the reservation, it requests up to a quarter more than it needs
-// in total, and waits. If the agent refuses, it kills the child.
+// spend accounts for a write, and must precede it. If the reservation is used up, spend asks the
+// agent for the new total plus up to a quarter, and waits. An agent that refuses kills the child.
 func (m *meter) spend(bytes int64, files uint64) error {
 	m.advance()
 	if err := m.used.add(bytes, files); err != nil {

@@ -30,7 +30,7 @@ const (
 var (
 	// ErrUnavailable marks the errors that are worth another try.
 	ErrUnavailable = image.ErrUnavailable
-	// ErrDenied marks the statuses 401 and 403.
+	// ErrDenied marks a registry's HTTP statuses 401 and 403.
 	ErrDenied = image.ErrDenied
 )
 
@@ -45,7 +45,7 @@ type Request struct {
 	Dir string
 	// Progress is called at least once a second while any work advances, and never otherwise.
 	Progress func(done, total uint64)
-	// Reserve receives running totals before that much is written. Pull returns its error unchanged.
+	// Reserve is asked for disk space, as running totals, before it is used. Pull returns its error.
 	Reserve func(bytes, files uint64) error
 }
 
@@ -65,7 +65,7 @@ type order struct {
 	Dir          string
 }
 
-// report is a JSON value on the child's standard output. It has one field.
+// report is a JSON value on the child's standard output. Exactly one field is set.
 type report struct {
 	Progress *progress
 	Reserve  *amount
@@ -180,7 +180,7 @@ func (p *pull) serve(orders io.Writer, reports io.Reader) (*Result, error) {
 			if err := p.Reserve(r.Reserve.Bytes, r.Reserve.Files); err != nil {
 				return nil, err
 			}
-			_ = out.Encode(struct{}{})
+			_ = out.Encode(struct{}{}) // grants the reservation
 		case r.Failure != nil:
 			return nil, r.Failure
 		default:
@@ -189,7 +189,7 @@ func (p *pull) serve(orders io.Writer, reports io.Reader) (*Result, error) {
 	}
 }
 
-// takeOver gives root the tree that the child has written as nobody.
+// takeOver makes root the owner of the tree, which the child has written as the user nobody.
 func (p *pull) takeOver(ctx context.Context) error {
 	gid := os.Getegid()
 	if p.User != nil {
@@ -222,7 +222,7 @@ func (w *lastWords) Write(p []byte) (int, error) {
 
 func (w *lastWords) String() string { return printable(string(w.text)) }
 
-// printable makes one short line of a text that quotes an image. It keeps the remedy at the end.
+// printable turns untrusted text into one short line. It cuts the middle, to keep the final remedy.
 func printable(text string) string {
 	if len(text) > maxErrorBytes {
 		text = text[:maxErrorBytes/2] + "…" + text[len(text)-maxErrorBytes/2:]

@@ -11,8 +11,9 @@ import (
 	"muster/transport/smallfile"
 )
 
-// A root file system has no configuration. Enroot and Apptainer keep theirs in scripts inside it.
-// The puller runs no script, so it takes only the assignments that need no command or condition.
+// Unlike an OCI image, a root file system has no manifest with variables and an entry point. Enroot
+// and Apptainer store these in scripts inside the tree. The puller runs no script, so it takes only
+// the assignments that need no command or condition.
 
 const (
 	apptainerRun = "/.singularity.d/runscript"
@@ -20,13 +21,14 @@ const (
 	defaultPath  = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 )
 
+// readSettings reads the settings of the unpacked tree, in Apptainer's format or else in enroot's.
 func readSettings() (Result, error) {
 	var result Result
 	env := variables{}
 	if readText(apptainerRun) != "" {
 		result.Entrypoint = []string{apptainerRun}
 		env["PATH"] = defaultPath
-		// The other scripts there are Apptainer's own.
+		// These scripts have the image's variables. The others in that directory set up Apptainer itself.
 		for _, name := range []string{"10-docker", "10-docker2singularity", "90-environment", "91-environment"} {
 			if err := env.readScript(readText("/.singularity.d/env/" + name + ".sh")); err != nil {
 				return Result{}, err
@@ -47,7 +49,7 @@ func readSettings() (Result, error) {
 	return result, nil
 }
 
-// readText returns a small regular file of the image, or else nothing.
+// readText returns the content of a small regular file of the image, or "" after any error.
 func readText(name string) string {
 	resolved, err := resolve(name)
 	if err != nil {
@@ -66,7 +68,7 @@ type variables map[string]string
 func (v variables) readList(text string) {
 	assignment := regexp.MustCompile(`(?m)^(\w+)=(?:"(.*)"|'(.*)'|(.*))$`)
 	for _, parts := range assignment.FindAllStringSubmatch(text, -1) {
-		v[parts[1]] = cmp.Or(parts[2:]...)
+		v[parts[1]] = cmp.Or(parts[2:]...) // the double-quoted, single-quoted or bare value
 	}
 }
 
@@ -84,8 +86,8 @@ func (v variables) readScript(text string) error {
 		for depth == 0 && assignment.MatchString(line) {
 			parts := assignment.FindStringSubmatch(line)
 			name := parts[1]
-			shell.assigned = name
-			shell.rest = line[len(parts[0]):] + "\n"
+			shell.target = name
+			shell.rest = line[len(parts[0]):] + "\n" // the newline ends the last word
 			shell.hasFailed = false
 			value := shell.readUntil(" \t\n;", 0)
 			if shell.hasFailed {
@@ -108,36 +110,37 @@ func (v variables) readScript(text string) error {
 type expander struct {
 	variables
 	reference     *regexp.Regexp
-	assigned      string // the variable that gets the word
+	target        string // the name of the variable being assigned
 	rest          string
-	hasFailed     bool
+	hasFailed     bool // the word cannot be evaluated, so its assignment is skipped
 	expandedBytes int
 }
 
 const maxNesting = 16
 
-// readUntil consumes the text up to and including one of the end characters.
+// readUntil consumes e.rest through the first of the characters in ends, and returns the expanded
+// text before it. It sets hasFailed at a backquote, at a limit, or if no end is found.
 func (e *expander) readUntil(ends string, nesting int) string {
 	var word strings.Builder
 	for e.rest != "" && !e.hasFailed && nesting < maxNesting && e.expandedBytes <= maxSettingsBytes {
-		next := e.rest[:1]
+		piece := e.rest[:1]
 		e.rest = e.rest[1:]
-		isQuoted := ends == `"`
-		isEscape := next == `\` && e.rest != "" && (!isQuoted || strings.Contains("\\\"$`", e.rest[:1]))
+		inDoubleQuotes := ends == `"`
+		isEscape := piece == `\` && e.rest != "" && (!inDoubleQuotes || strings.Contains("\\\"$`", e.rest[:1]))
 		switch {
-		case strings.Contains(ends, next):
+		case strings.Contains(ends, piece):
 			return word.String()
-		case ends == "'": // all is literal
+		case ends == "'": // within single quotes, every character is literal
 		case isEscape:
-			next, e.rest = e.rest[:1], e.rest[1:]
-		case next == `"`, next == "'" && !isQuoted:
-			next = e.readUntil(next, nesting+1)
-		case next == "$":
-			next = e.readReference(nesting + 1)
-		case next == "`":
+			piece, e.rest = e.rest[:1], e.rest[1:]
+		case piece == `"`, piece == "'" && !inDoubleQuotes:
+			piece = e.readUntil(piece, nesting+1)
+		case piece == "$":
+			piece = e.readReference(nesting + 1)
+		case piece == "`":
 			e.hasFailed = true
 		}
-		word.WriteString(next)
+		word.WriteString(piece)
 	}
 	e.hasFailed = true
 	return ""
@@ -164,9 +167,9 @@ func (e *expander) readReference(nesting int) string {
 			return alternative
 		}
 	default:
-		// A list that grows, as in A=$A:/b, may begin empty. Any other unknown variable, such as HOME,
-		// has its value only in the job, so the assignment is skipped.
-		mayBeEmpty := name == e.assigned || strings.HasSuffix(name, "PATH")
+		// A list that grows, as in A=$A:/b, and any *PATH may begin empty. Any other unknown variable,
+		// such as HOME, has its value only in the job, so the assignment is skipped.
+		mayBeEmpty := name == e.target || strings.HasSuffix(name, "PATH")
 		e.hasFailed = !isKnown && !mayBeEmpty
 	}
 	return value

@@ -77,7 +77,7 @@ func (c *child) fromLayers(contents *image.Contents) (Result, error) {
 	}, nil
 }
 
-// unpack decompresses on one goroutine and writes on another. Each has a buffer to work on.
+// unpack applies a layer to the tree. One goroutine decompresses while another writes the files.
 func (t *tree) unpack(layer image.Layer) error {
 	reader, writer := io.Pipe()
 	defer reader.Close()
@@ -93,7 +93,7 @@ func (t *tree) unpack(layer image.Layer) error {
 	if err := t.applyLayer(in); err != nil {
 		return err
 	}
-	// Only the end of the stream shows that the digest is right.
+	// Read on to the end of the stream, since layer.Copy verifies the digest only there.
 	if _, err := in.Discard(maxPadding); err != io.EOF {
 		return cmp.Or(err, errors.New("it continues after its last entry"))
 	}
@@ -127,11 +127,12 @@ func (c *child) fromPath() (Result, error) {
 	return result, err
 }
 
+// checkFingerprint returns errChanged if the file or directory has changed since the submission.
 func (c *child) checkFingerprint(file *os.File) error {
 	var seen amount
 	digest, err := image.Fingerprint(file, func() error {
 		c.advance()
-		return seen.add(0, 1)
+		return seen.add(0, 1) // counts one file, and fails beyond maxFiles
 	})
 	if err == nil && digest != c.Digest {
 		return errChanged
@@ -161,7 +162,7 @@ func (c *child) fromFile(file *os.File) (Result, error) {
 	case strings.HasPrefix(magic[sifMagicOffset:], sifMagic):
 		return c.fromSIF(file)
 	case strings.HasPrefix(magic, gzipMagic):
-		// The manifest comes last and the layers have no order, so the archive must be seekable.
+		// The manifest comes last and the layers have no order, so decompress into a seekable file.
 		plain, err := gzip.NewReader(io.TeeReader(file, c.meter))
 		if err != nil {
 			return Result{}, unknownFormat(err)

@@ -19,14 +19,14 @@ import (
 	"time"
 )
 
-// unsquashfs writes by itself, so it runs twice. Its listing is checked against the limits before
-// it extracts. Afterwards the files get the modes and the group that a layer's would have.
+// unsquashfs writes files past the meter, so it runs twice: first to list them for a check against
+// the limits, then to extract them. Afterwards normalize corrects their modes and their group.
 
-// allButDev matches each name except "dev", whose devices only root could create. Versions before
-// 4.5 have no option to exclude a path.
+// allButDev matches each name except "dev", whose devices only root could create. Before version
+// 4.5, unsquashfs has no option to exclude a path.
 const allButDev = `^(.{1,2}|.{4,}|[^d]..|d[^e].|de[^v])$`
 
-// A SIF file has a header and a table of objects, one of which is the root file system.
+// A SIF file (Apptainer) has a header and a table of objects. One object is the root file system.
 type sifHeader struct {
 	_                    [45]byte
 	Architecture         [2]byte
@@ -101,7 +101,7 @@ func (c *child) fromSquashfs(file *os.File, offset int64) (Result, error) {
 		}
 		return c.extract(command("-info"))
 	})
-	// The agent can remove a failed tree only if its directories are open.
+	// Normalize even after an error: the agent can remove a tree only if its directories are writable.
 	if err := cmp.Or(err, c.normalize()); err != nil {
 		return Result{}, err
 	}
@@ -137,7 +137,7 @@ func (c *child) reserveListing(cmd *exec.Cmd) error {
 			continue // a heading, or the rest of a name with a line break
 		}
 		kind, name := fields[1], fields[3]
-		if kind == "b" || kind == "c" {
+		if kind == "b" || kind == "c" { // a block or character device
 			return fmt.Errorf("%.200q: %w", name, errDevice)
 		}
 		bytes, _ := strconv.ParseInt(fields[2], 10, 64) // an overflow yields the largest number
@@ -158,7 +158,7 @@ func (c *child) reserveListing(cmd *exec.Cmd) error {
 	return c.spend(int64(size.Bytes), size.Files)
 }
 
-// extract takes the progress from the kernel's counters, since unsquashfs prints little to a pipe.
+// extract runs cmd. It reads the progress from /proc, since unsquashfs prints little to a pipe.
 func (c *child) extract(cmd *exec.Cmd) error {
 	cmd.Stdout = activity{c.meter}
 	if err := cmd.Start(); err != nil {
@@ -204,9 +204,9 @@ func waitForUnsquashfs(cmd *exec.Cmd) error {
 	return nil
 }
 
-// normalize gives the extracted files the user's group and a safeMode.
+// normalize gives all files the user's group, drops set-id bits, and lets the owner read them.
 func (c *child) normalize() error {
-	if err := os.Chmod("/proc/self/cwd", 0o755); err != nil { // "." needs the right to search it
+	if err := os.Chmod("/proc/self/cwd", 0o755); err != nil { // "." would fail if the image's root is not searchable
 		return err
 	}
 	gid := os.Getgid()

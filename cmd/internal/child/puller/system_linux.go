@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hideProcess closes the memory and the descriptors of this process to others of its user.
+// hideProcess keeps the user's other processes from reading this process's memory and descriptors.
 func hideProcess() error { return unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) }
 
 func setGids(gid, saved int) error { return syscall.Setresgid(gid, gid, saved) }

@@ -15,8 +15,8 @@ const batchSize = 64 << 10
 
 // Conn makes a connection for package ssh from its two directions. It has no deadlines.
 //
-// That package writes each packet in pieces, and each piece would be a frame through the leader.
-// So the connection writes in the background, and combines all that has accumulated.
+// Package ssh writes each packet in pieces, and the cluster's leader would relay each piece as a
+// frame. So the connection writes in the background, and combines the pieces that have accumulated.
 func Conn(in io.ReadCloser, out io.Writer) net.Conn {
 	s := &stream{Reader: bufio.NewReaderSize(in, batchSize), Closer: in, out: out}
 	s.hasRoom.L = &s.mu

@@ -27,7 +27,7 @@ type portRequest struct {
 	OriginPort uint32
 }
 
-// Forward joins a connection of the client's machine to a port at any address of the server's.
+// Forward runs in the client. It joins local to a port on the server's machine, at any address.
 func Forward(server ssh.Conn, local net.Conn, port uint16) error {
 	anyAddress := portRequest{Host: "0.0.0.0", Port: uint32(port)}
 	channel, requests, err := server.OpenChannel("direct-tcpip", ssh.Marshal(anyAddress))
@@ -72,8 +72,9 @@ type machine struct {
 	dial      func(network, address string) (net.Conn, error)
 }
 
-// connect resolves no name, so no name server can lead it elsewhere. It goes on after an address
-// that another person's job has, since the user's own program may listen at the next one.
+// connect dials a port of this machine. It resolves no name, so DNS cannot lead it elsewhere. It
+// skips an address where another person's job listens (errForeign), since the user's program may
+// listen at the next. If all fail, it prefers errForeign to the first error.
 func (m machine) connect(host string, port uint16) (net.Conn, error) {
 	candidates := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 	ip, _ := netip.ParseAddr(host)
@@ -87,24 +88,24 @@ func (m machine) connect(host string, port uint16) (net.Conn, error) {
 	default:
 		return nil, fmt.Errorf("cannot connect to %.80q: a forward reaches only the rank's machine; use localhost", host)
 	}
-	var first error
+	var dialErr error
 	for _, ip := range candidates {
 		conn, err := m.dial("tcp", netip.AddrPortFrom(ip, port).String())
 		if err == nil {
 			return conn, nil
 		}
-		if first == nil || errors.Is(err, errForeign) {
-			first = err
+		if dialErr == nil || errors.Is(err, errForeign) {
+			dialErr = err
 		}
 	}
-	if errors.Is(first, syscall.ECONNREFUSED) {
+	if errors.Is(dialErr, syscall.ECONNREFUSED) {
 		return nil, fmt.Errorf("no program listens on port %d beside the rank: start it, or check the port", port)
 	}
-	return nil, first
+	return nil, dialErr
 }
 
-// ownAddresses omits interfaces that are down. Kubernetes gives one of those the addresses of its
-// services, which lead to other machines.
+// ownAddresses returns the global unicast addresses of the interfaces that are up. Kubernetes puts
+// its service addresses, which lead to other machines, on an interface that is down.
 func ownAddresses() (own []netip.Addr) {
 	interfaces, _ := net.Interfaces()
 	for _, each := range interfaces {
@@ -121,7 +122,7 @@ func ownAddresses() (own []netip.Addr) {
 	return own
 }
 
-// join copies in both directions, each of which ends by itself. The caller closes conn.
+// join copies between channel and conn, and passes on each half-close. The caller closes conn.
 func join(channel ssh.Channel, requests <-chan *ssh.Request, conn net.Conn) {
 	defer channel.Close()
 	done := make(chan struct{}, 2)

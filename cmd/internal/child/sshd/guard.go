@@ -26,7 +26,7 @@ const (
 	// askTimeout includes the time that an agent needs to replace itself.
 	askTimeout = 20 * time.Second
 	askPause   = 50 * time.Millisecond
-	// approvalTime spares the agent a search for each of the many connections of a browser. An
+	// approvalTime is how long approvals are cached, since a browser opens many connections. An
 	// approval is for one socket, so it never covers the next program on that port.
 	approvalTime = 10 * time.Second
 	// maxNamedPorts bounds the ports in a refusal.
@@ -43,7 +43,7 @@ type Question struct {
 // WithRealUser returns the question with the account that the host sees. The agent calls it, since
 // a server in a container sees all other accounts as one.
 func (q Question) WithRealUser() Question {
-	const unmapped = 65534
+	const unmapped = 65534 // the uid that Linux shows for accounts outside a user namespace
 	if q.User != unmapped {
 		return q
 	}
@@ -53,7 +53,7 @@ func (q Question) WithRealUser() Question {
 		}
 		return q
 	}
-	_ = scanSockets(func(s Socket) bool { // after an error, it remains another account
+	_ = scanSockets(func(s Socket) bool { // after an error, q.User stays unmapped
 		if s.Inode == q.Socket {
 			q.User = s.User
 		}
@@ -66,8 +66,8 @@ func (q Question) WithRealUser() Question {
 type Answer struct {
 	// Foreign means that a job of another person has the socket or the process.
 	Foreign bool
-	// OwnPorts are those on which the job of the server listens, sorted. It is set only for a foreign
-	// socket.
+	// OwnPorts are the sorted ports on which the server's own job listens. It is set only for a
+	// foreign socket.
 	OwnPorts []uint16
 }
 
@@ -75,11 +75,11 @@ var errForeign = errors.New("belongs to another person's job")
 
 // guard checks the other end of connections. Safe for concurrent use.
 type guard struct {
-	ask func(Question) (Answer, error) // nil if no agent has offered that; then all is allowed
+	ask func(Question) (Answer, error) // nil if the agent offers no checks; then every connection is allowed
 
 	mu       sync.Mutex // the agent takes one question at a time
 	approved map[Question]bool
-	since    time.Time // of approved
+	since    time.Time // when approved was last emptied
 }
 
 // dialPort connects to a TCP address. The first check keeps a foreign program from even seeing a
@@ -103,7 +103,7 @@ func (g *guard) dialPort(network, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-// checkPort checks the sockets that listen at an address. conn is nil, or a connection to it.
+// checkPort fails if another person's job listens at to. conn is nil, or a connection to there.
 func (g *guard) checkPort(to netip.AddrPort, conn net.Conn) error {
 	if g.ask == nil {
 		return nil
@@ -117,7 +117,7 @@ func (g *guard) checkPort(to netip.AddrPort, conn net.Conn) error {
 		return fmt.Errorf("cannot check who listens on port %d: %w", to.Port(), err)
 	}
 	for _, s := range sockets {
-		answer, err := g.judge(Question{Socket: s.Inode, User: s.User})
+		answer, err := g.askCached(Question{Socket: s.Inode, User: s.User})
 		if err != nil {
 			return err
 		}
@@ -168,15 +168,15 @@ func (g *guard) checkPeer(conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	answer, err := g.judge(Question{Process: pid, User: user})
+	answer, err := g.askCached(Question{Process: pid, User: user})
 	if answer.Foreign {
 		return fmt.Errorf("the other program %w", errForeign)
 	}
 	return err
 }
 
-// judge queries the agent, unless it has approved the same question within approvalTime.
-func (g *guard) judge(q Question) (Answer, error) {
+// askCached queries the agent, unless it has approved the same question within approvalTime.
+func (g *guard) askCached(q Question) (Answer, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if time.Since(g.since) > approvalTime {

@@ -43,7 +43,7 @@ type endpoint struct {
 // socketRequest is the content of the requests about Unix sockets (OpenSSH's PROTOCOL, 2.4).
 type socketRequest struct{ Path string }
 
-// listeners are those of one SSH connection. Safe for concurrent use.
+// listeners holds the listening sockets of one SSH connection. Safe for concurrent use.
 type listeners struct {
 	mu       sync.Mutex
 	forwards map[endpoint][]net.Listener
@@ -79,7 +79,7 @@ func (s *server) serveRequests(requests <-chan *ssh.Request) {
 	}
 }
 
-// forwardPort replies to the request unless it returns an error.
+// forwardPort starts a remote forward (-R) of a TCP port. After an error, the caller must reply.
 func (s *server) forwardPort(request *ssh.Request, at endpoint) error {
 	all, err := listenOnLoopback(at.Address, uint16(at.Port))
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -125,8 +125,8 @@ func listenOnLoopback(host string, port uint16) ([]net.Listener, error) {
 	switch {
 	case err == nil:
 		return []net.Listener{v4, v6}, nil
-	case errors.Is(err, syscall.EADDRINUSE): // some clients of localhost would reach that program
-		defer v4.Close() // only afterwards, so that the next choice differs
+	case errors.Is(err, syscall.EADDRINUSE): // another program has the port on ::1, and would get some clients
+		defer v4.Close() // stays open during the retry, so that the kernel picks another port
 		if wantsAnyPort {
 			return listenOnLoopback(host, 0)
 		}
@@ -136,7 +136,7 @@ func listenOnLoopback(host string, port uint16) ([]net.Listener, error) {
 	}
 }
 
-// forwardSocket replies to the request unless it returns an error.
+// forwardSocket starts a remote forward of a Unix socket. After an error, the caller must reply.
 func (s *server) forwardSocket(request *ssh.Request, path string) error {
 	listener, err := listenPrivately(path)
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -187,8 +187,8 @@ func (s *server) forwardAgent() (path string, err error) {
 	return l.agent.Addr().String(), nil
 }
 
-// listenInNewDir prefers the TMPDIR of the job, which its host removes even if this process is
-// killed.
+// listenInNewDir creates the ssh-agent's socket in a new directory. It prefers the job's TMPDIR,
+// which the host removes even if this process is killed.
 func listenInNewDir() (net.Listener, error) {
 	parent := os.TempDir()
 	if len(parent) > maxSocketDir || !filepath.IsAbs(parent) {
@@ -247,7 +247,7 @@ func checkPeerLives(conn net.Conn) error {
 	return nil
 }
 
-// add closes the listeners if it returns an error.
+// add registers the listeners of a forward. If it fails, it closes them.
 func (l *listeners) add(at endpoint, all ...net.Listener) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -266,7 +266,7 @@ func (l *listeners) add(at endpoint, all ...net.Listener) (err error) {
 	return err
 }
 
-// cancel reports whether the forward existed. Its open connections go on.
+// cancel closes the listeners of a forward, and reports whether it existed. Connections stay open.
 func (l *listeners) cancel(at endpoint) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -33,14 +33,15 @@ func Refuse(in io.Reader, out io.Writer, reason string) {
 	if _, err := out.Write(text); err != nil {
 		return
 	}
-	// The client writes before it reads, and would report only a broken pipe.
-	left := make(chan struct{})
+	// Wait for the client to hang up. It writes before it reads, so after an early exit it would
+	// report a broken pipe and not the reason.
+	clientGone := make(chan struct{})
 	go func() {
 		_, _ = io.Copy(io.Discard, in)
-		close(left)
+		close(clientGone)
 	}()
 	select {
-	case <-left:
+	case <-clientGone:
 	case <-time.After(refusalTimeout):
 	}
 }

@@ -30,18 +30,18 @@ const SettingsVariable = "MUSTER_SSH_SERVER"
 
 // Settings are what a server learns from its agent.
 type Settings struct {
-	// Guard is the address at which the agent answers a Question; empty = none.
+	// Guard is the socket at which the host's agent checks forwards (guard.go); empty for no checks.
 	Guard string
-	// GuardPid is the process of that agent. In a container, root looks like any other user.
+	// GuardPid identifies that agent, since its uid 0 cannot be recognized from inside a container.
 	GuardPid int
-	// NoAgent is why -A is refused; empty = it is not.
+	// NoAgent is the reason for refusing to forward the ssh-agent (-A); empty if that is allowed.
 	NoAgent string
 }
 
 // Main serves the standard input and output of this process, with the shell in SHELL.
 func Main() error {
 	// A packet passes through several goroutines, which is cheaper on one thread. Threads also count
-	// towards the rank's limit on processes. Each packet is garbage, and little else is on the heap.
+	// towards the rank's limit on processes. The live heap is tiny, so the GC can run less often.
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(400)
 	if err := cmp.Or(syscall.SetNonblock(syscall.Stdin, true), syscall.SetNonblock(syscall.Stdout, true)); err != nil {
@@ -59,9 +59,9 @@ func Main() error {
 
 // server serves one client.
 type server struct {
-	shell string // runs its commands
-	// log gets a line for each refused channel or -R, since ssh hides those together with its warning
-	// about the unknown key.
+	shell string // runs the client's commands
+	// log gets a line for each refused channel or -R. The log level that hides ssh's warning about the
+	// unknown host key also hides ssh's own reports of refusals.
 	log       io.Writer
 	noAgent   string // as Settings.NoAgent
 	guard     guard
@@ -134,8 +134,8 @@ func (s *server) goWithSlot(serve func()) error {
 	return nil
 }
 
-// newServerConfig returns a configuration with a new host key. It admits a client by whichever
-// method that tries first, since many libraries never try the method "none".
+// newServerConfig returns a configuration with a new host key. It accepts every method of
+// authentication, since many libraries never try the method "none".
 func newServerConfig() (*ssh.ServerConfig, error) {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -148,7 +148,7 @@ func newServerConfig() (*ssh.ServerConfig, error) {
 	cfg := &ssh.ServerConfig{
 		ServerVersion: version,
 		NoClientAuth:  true,
-		MaxAuthTries:  -1, // a client may begin with many keys of kinds that package ssh lacks
+		MaxAuthTries:  -1, // no limit: a client may first offer many keys that package ssh cannot read
 		PublicKeyCallback: func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) {
 			return nil, nil
 		},

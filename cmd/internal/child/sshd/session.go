@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	maxVariables = 128 // that a client adds to a session
+	maxVariables = 128 // bounds the environment variables that a client adds
 	// The exit codes are those of a shell.
 	codeCannotRun = 126
 	codeSignal    = 128 // plus the number of the signal
@@ -30,7 +30,7 @@ type session struct {
 	// reading ends when the client takes no more output.
 	reading     context.Context
 	stopReading context.CancelFunc
-	// run is set once. It returns the exit code after it has sent all output.
+	// run is nil until the client requests a command. It returns after it has sent all output.
 	run func() (code int, err error)
 }
 
@@ -55,7 +55,7 @@ func (srv *server) serveSession(request ssh.NewChannel) {
 	}
 }
 
-// handle reports whether it has accepted a request.
+// handle applies a request of the session, and reports whether it was accepted.
 func (s *session) handle(kind string, payload []byte) bool {
 	is := func(name string, content any) bool { return kind == name && ssh.Unmarshal(payload, content) == nil }
 	var size windowSize
@@ -100,8 +100,8 @@ func (s *session) forwardAgent() bool {
 	return true
 }
 
-// exit sends the code before the end of the output. A client whose input has ended responds to that
-// end by closing the channel, and package ssh then sends nothing more.
+// exit sends the exit code, and closes the channel. No EOF may precede the code: a client may
+// respond to EOF by closing the channel, and package ssh then sends nothing more.
 func (s *session) exit(code int, err error) {
 	if err != nil {
 		fmt.Fprintf(s.channel.Stderr(), "muster: %v\n", err)
@@ -129,7 +129,7 @@ func (s *session) runShell(args ...string) (code int, err error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// runWithPipes also waits for the output of the processes that the command leaves, as sshd does.
+// runWithPipes runs cmd without a terminal. Like sshd, it waits for background processes' output.
 func (s *session) runWithPipes(cmd *exec.Cmd) error {
 	stdin, inErr := cmd.StdinPipe()
 	stdout, outErr := cmd.StdoutPipe()

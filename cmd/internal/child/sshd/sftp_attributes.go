@@ -32,7 +32,7 @@ func (a sftpAttributes) modeOr(fallback uint32) uint32 {
 	return fallback
 }
 
-// attributes ignores the extended ones, which end a packet.
+// attributes reads file attributes. Extended attributes come last in a packet, and are left unread.
 func (f *sftpFields) attributes() sftpAttributes {
 	a := sftpAttributes{flags: f.uint32()}
 	if a.has(fxAttrSize) {
@@ -60,6 +60,7 @@ func (s *sftpServer) stat(r sftpRequest) error  { return answerStat(&s.answer, u
 func (s *sftpServer) lstat(r sftpRequest) error { return answerStat(&s.answer, unix.Lstat, r.path) }
 func (s *sftpServer) fstat(r sftpRequest) error { return answerStat(&s.answer, unix.Fstat, r.file.fd) }
 
+// answerStat answers with a file's attributes. After an error, respond replaces that answer.
 func answerStat[File any](a *sftpAnswer, get func(File, *unix.Stat_t) error, file File) error {
 	var stat unix.Stat_t
 	err := get(file, &stat)
@@ -76,7 +77,7 @@ func (s *sftpServer) fsetstat(r sftpRequest) error {
 	return setAttributes(r.file.fd, r.attributes, unix.Ftruncate, unix.Fchmod, unix.Futimes, unix.Fchown)
 }
 
-// lsetstat follows no link.
+// lsetstat sets attributes without following a symbolic link. It refuses to change the size.
 func (s *sftpServer) lsetstat(r sftpRequest) error {
 	if r.attributes.has(fxAttrSize) {
 		return unix.EINVAL

@@ -26,12 +26,12 @@ type sftpFile struct {
 	*os.File
 	fd         int
 	appends    bool
-	listedDots bool
+	listedDots bool // readdir has returned "." and ".."
 }
 
 func (s *sftpServer) open(r sftpRequest) error {
 	flags := unix.O_RDONLY
-	switch r.number & (fxfRead | fxfWrite) {
+	switch r.number & (fxfRead | fxfWrite) { // number holds the fxf flags
 	case fxfWrite:
 		flags = unix.O_WRONLY
 	case fxfRead | fxfWrite:
@@ -52,7 +52,8 @@ func (s *sftpServer) opendir(r sftpRequest) error {
 	return s.openHandle(r.path, unix.O_RDONLY|unix.O_DIRECTORY, 0)
 }
 
-// openHandle never reuses a handle, so a late write cannot reach another file.
+// openHandle opens a file, and answers with its handle. Handles are never reused, so a late write
+// cannot reach another file.
 func (s *sftpServer) openHandle(path string, flags int, mode uint32) error {
 	if len(s.files) >= sftpMaxFiles {
 		return fmt.Errorf("%d files are open: close some", sftpMaxFiles)
@@ -74,13 +75,14 @@ func (s *sftpServer) close(r sftpRequest) error {
 	return r.file.Close()
 }
 
-// read reports an error rather than a part of the data, which sshfs would take for the file's end.
+// read reads file data straight into the answer's buffer. After an error it sends no partial data,
+// which sshfs would take for the end of the file.
 func (s *sftpServer) read(r sftpRequest) error {
 	s.answer.begin(fxpData)
 	lengthAt := len(s.answer.buffer)
 	s.answer.uint32(0) // the length, which is not known yet
 	start := len(s.answer.buffer)
-	wanted := int(min(r.number, sftpMaxData))
+	wanted := int(min(r.number, sftpMaxData)) // number holds the requested length
 	buffer := slices.Grow(s.answer.buffer, wanted)
 	n, err := r.file.ReadAt(buffer[start:start+wanted], r.offset)
 	binary.BigEndian.PutUint32(buffer[lengthAt:], uint32(n))

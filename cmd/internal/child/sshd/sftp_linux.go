@@ -13,7 +13,7 @@ func (s *sftpServer) statvfs(r sftpRequest) error {
 	id := uint64(uint32(fs.Fsid.Val[1]))<<32 | uint64(uint32(fs.Fsid.Val[0]))
 	s.answer.begin(fxpExtendedReply)
 	s.answer.uint64(uint64(fs.Bsize), uint64(fs.Frsize), fs.Blocks, fs.Bfree, fs.Bavail)
-	s.answer.uint64(fs.Files, fs.Ffree, fs.Ffree)
+	s.answer.uint64(fs.Files, fs.Ffree, fs.Ffree) // Linux has no separate f_favail
 	s.answer.uint64(id, uint64(fs.Flags&(unix.ST_RDONLY|unix.ST_NOSUID)), uint64(fs.Namelen))
 	return err
 }

@@ -23,7 +23,7 @@ func (s *sftpServer) readdir(r sftpRequest) error {
 		}
 		for _, name := range names {
 			stat := new(unix.Stat_t)
-			err := error(unix.EINTR)
+			err := error(unix.EINTR) // so that the loop runs at least once
 			for err == unix.EINTR {
 				err = unix.Fstatat(r.file.fd, name, stat, unix.AT_SYMLINK_NOFOLLOW)
 			}
@@ -42,7 +42,7 @@ func (s *sftpServer) readdir(r sftpRequest) error {
 	return nil
 }
 
-// nextNames adds "." and "..", which package os omits. It returns io.EOF after the last name.
+// nextNames returns the next batch of names, or io.EOF. It adds "." and "..", which os omits.
 func (f *sftpFile) nextNames() ([]string, error) {
 	names, err := f.Readdirnames(sftpNamesPerAnswer)
 	if !f.listedDots && (err == nil || err == io.EOF) {

@@ -30,7 +30,7 @@ const (
 	fxUnsupported      = 8
 )
 
-// sftpFields reads the fields of a packet. Beyond its end, they are zero and isShort is set.
+// sftpFields reads the fields of a packet. A read past the end returns zero and sets isShort.
 type sftpFields struct {
 	rest    []byte
 	isShort bool
@@ -72,7 +72,7 @@ func (a *sftpAnswer) reset(id uint32) {
 
 func (a *sftpAnswer) isEmpty() bool { return len(a.buffer) == 0 }
 
-// begin discards all fields, and leaves room for the length.
+// begin starts the answer afresh: four bytes for the length, the kind, and the request's id.
 func (a *sftpAnswer) begin(kind byte) {
 	a.buffer = append(a.buffer[:0], 0, 0, 0, 0, kind)
 	a.uint32(a.id)
@@ -103,7 +103,8 @@ func (a *sftpAnswer) packet() []byte {
 	return a.buffer
 }
 
-// status chooses codes as OpenSSH does, since sshfs turns them back into errors of the system.
+// status replaces the answer with the status for err, which may be nil. It chooses codes as OpenSSH
+// does, since sshfs turns them back into errnos.
 func (a *sftpAnswer) status(err error) {
 	code, message := uint32(fxOK), "Success"
 	if err != nil {
@@ -126,5 +127,5 @@ func (a *sftpAnswer) status(err error) {
 	}
 	a.begin(fxpStatus)
 	a.uint32(code)
-	a.text(message, "") // the second is the language
+	a.text(message, "") // the language tag is empty
 }

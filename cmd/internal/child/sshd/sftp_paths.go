@@ -26,10 +26,10 @@ func (s *sftpServer) mkdir(r sftpRequest) error {
 	return unix.Mkdir(r.path, r.attributes.modeOr(0o777))
 }
 
-// rename replaces no file.
+// rename renames a file, and fails if the new path exists.
 func (s *sftpServer) rename(r sftpRequest) error {
 	err := renameExclusively(r.path, r.newPath)
-	mayLackSupport := err == unix.EINVAL || err == unix.ENOSYS // as NFS does
+	mayLackSupport := err == unix.EINVAL || err == unix.ENOSYS // NFS, for example, has no exclusive rename
 	if !mayLackSupport {
 		return err
 	}
@@ -66,8 +66,8 @@ func (s *sftpServer) expandPath(r sftpRequest) error {
 	return s.realpath(r)
 }
 
-// resolvePath returns an absolute path. It follows links, except in a last element that leads to
-// no file. Clients resolve such a name before they create it.
+// resolvePath returns an absolute path with its links resolved. The last element may be missing,
+// since clients resolve a name before they create the file.
 func resolvePath(path string) (string, error) {
 	missing := ""
 	if _, err := os.Stat(path); errors.Is(err, unix.ENOENT) {
@@ -87,6 +87,6 @@ func resolvePath(path string) (string, error) {
 func (a *sftpAnswer) path(path string) {
 	a.begin(fxpName)
 	a.uint32(1)
-	a.text(path, path)
+	a.text(path, path) // the name, and its long form for listings
 	a.uint32(0)
 }

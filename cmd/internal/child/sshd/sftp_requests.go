@@ -143,7 +143,8 @@ func (s *sftpServer) version(sftpRequest) error {
 	return nil
 }
 
-// limits lets scp and sftp use long packets. They accept no answer that is longer than sftpMaxData.
+// limits answers with the maximum packet, read, write and number of open files. This lets scp and
+// sftp use long packets. They reject packets beyond sftpMaxData, so the data must leave headroom.
 func (s *sftpServer) limits(sftpRequest) error {
 	const readOrWrite = sftpMaxData - sftpHeadroom
 	s.answer.begin(fxpExtendedReply)

@@ -16,7 +16,7 @@ import (
 // stateListen is TCP_LISTEN, as /proc/net/tcp prints it.
 const stateListen = "0A"
 
-// Socket is a TCP socket of this machine. Its IPv4 addresses are never in the form of IPv6.
+// Socket is a TCP socket of this machine. IPv4-mapped addresses appear as plain IPv4.
 type Socket struct {
 	Local, Remote netip.AddrPort
 	User          uint32
@@ -36,8 +36,8 @@ func Listeners() (all []Socket, err error) {
 	return all, err
 }
 
-// receivers returns those of some listeners that may get a connection to an address. Linux prefers
-// the exact address to the wildcard, and the wildcard of IPv4 to that of IPv6.
+// receivers returns the listeners that may get a connection to an address. Linux prefers the exact
+// address, then the IPv4 wildcard, then the IPv6 wildcard.
 func receivers(listeners []Socket, to netip.AddrPort) []Socket {
 	preferred := []netip.Addr{to.Addr().WithZone(""), netip.IPv6Unspecified()}
 	if to.Addr().Is4() {
@@ -53,7 +53,7 @@ func receivers(listeners []Socket, to netip.AddrPort) []Socket {
 	return nil
 }
 
-// acceptedEnds returns the far end of a connection within this machine, if a process has it.
+// acceptedEnds returns the server's socket of a local connection, if a process has accepted it.
 func acceptedEnds(from, to netip.AddrPort) (ends []Socket, err error) {
 	err = scanSockets(func(s Socket) bool {
 		if s.Local == to && s.Remote == from && s.Inode != 0 {
@@ -90,7 +90,7 @@ func scanTable(path string, visit func(Socket) bool) error {
 	return lines.Err()
 }
 
-// parseSocket returns false for the heading of a table.
+// parseSocket parses a line of /proc/net/tcp or tcp6. It returns false for the heading.
 func parseSocket(line string) (s Socket, ok bool) {
 	// These are the indexes of the columns.
 	const local, remote, state, user, inode = 1, 2, 3, 7, 9

@@ -7,14 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setModes gives a terminal the client's keys, and the modes in which people's terminals differ.
-// Each of modes is a code and a 32-bit value.
+// setModes applies the client's control characters, such as Ctrl-C, and four common flags to a
+// terminal. modes is a list of one-byte codes, each with a 32-bit value (RFC 4254, section 8).
+// Other codes and all errors are ignored, which leaves the terminal's defaults.
 func setModes(fd int, modes []byte) {
 	t, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {
 		return
 	}
-	keys := map[byte]int{
+	controlChars := map[byte]int{
 		ssh.VINTR: unix.VINTR, ssh.VQUIT: unix.VQUIT, ssh.VERASE: unix.VERASE, ssh.VKILL: unix.VKILL, ssh.VEOF: unix.VEOF,
 		ssh.VSTART: unix.VSTART, ssh.VSTOP: unix.VSTOP, ssh.VSUSP: unix.VSUSP, ssh.VWERASE: unix.VWERASE,
 	}
@@ -26,15 +27,15 @@ func setModes(fd int, modes []byte) {
 		ssh.ECHO: {&t.Lflag, unix.ECHO}, ssh.ONLCR: {&t.Oflag, unix.ONLCR},
 	}
 	const (
-		modeBytes  = 5
-		endOfModes = 0
-		noKey      = 255 // Linux has 0 for that
+		modeBytes    = 5
+		endOfModes   = 0
+		disabledChar = 255 // SSH's value for a disabled control character
 	)
 	for ; len(modes) >= modeBytes && modes[0] != endOfModes; modes = modes[modeBytes:] {
 		code := modes[0]
 		value := binary.BigEndian.Uint32(modes[1:])
-		if key, ok := keys[code]; ok {
-			t.Cc[key] = byte(value % noKey)
+		if index, ok := controlChars[code]; ok {
+			t.Cc[index] = byte(value % disabledChar) // turns 255 into 0, which means disabled on Linux
 		} else if flag, ok := flags[code]; ok {
 			*flag.word &^= flag.bit
 			if value != 0 {

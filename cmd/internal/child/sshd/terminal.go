@@ -25,21 +25,22 @@ type terminalRequest struct {
 	Modes                        []byte
 }
 
-// terminal is a pseudo-terminal. The server has its master, ours, and the command gets theirs.
+// terminal is a pseudo-terminal. The server keeps the master, and the command gets the slave.
 type terminal struct {
-	ours, theirs *os.File // ours does not block, so Close and deadlines end its reads
-	term         string
+	master, slave *os.File // master is non-blocking, so Close and deadlines end its reads
+	term          string
 }
 
 func openTerminal(q terminalRequest) (*terminal, error) {
-	blocking, theirs, err := pty.Open()
+	blocking, slave, err := pty.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer blocking.Close()
+	// Go polls a file only if it is non-blocking when NewFile wraps it, so wrap a duplicate.
 	fd, err := unix.FcntlInt(blocking.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	err = cmp.Or(err, unix.SetNonblock(fd, true))
-	t := &terminal{ours: os.NewFile(uintptr(fd), "terminal"), theirs: theirs, term: cmp.Or(q.Term, "dumb")}
+	t := &terminal{master: os.NewFile(uintptr(fd), "terminal"), slave: slave, term: cmp.Or(q.Term, "dumb")}
 	if err != nil {
 		t.close()
 		return nil, err
@@ -50,13 +51,13 @@ func openTerminal(q terminalRequest) (*terminal, error) {
 }
 
 func (t *terminal) close() {
-	_ = t.ours.Close()
-	_ = t.theirs.Close()
+	_ = t.master.Close()
+	_ = t.slave.Close()
 }
 
-// control calls do unless the terminal is closed.
+// control calls do with the master's descriptor, unless the terminal is closed.
 func (t *terminal) control(do func(fd int)) {
-	if conn, err := t.ours.SyscallConn(); err == nil {
+	if conn, err := t.master.SyscallConn(); err == nil {
 		_ = conn.Control(func(fd uintptr) { do(int(fd)) })
 	}
 }
@@ -67,24 +68,24 @@ func (t *terminal) resize(rows, columns uint32) {
 	})
 }
 
-// run runs a command, and closes the terminal. The end of ctx hangs it up.
+// run runs cmd on the terminal, and then closes the terminal. Cancelling ctx hangs up.
 func (t *terminal) run(ctx context.Context, cmd *exec.Cmd, client io.ReadWriter) error {
 	defer t.close()
 	isSize := func(v string) bool { return strings.HasPrefix(v, "LINES=") || strings.HasPrefix(v, "COLUMNS=") }
-	cmd.Env = append(slices.DeleteFunc(cmd.Env, isSize), "TERM="+t.term, "SSH_TTY="+t.theirs.Name())
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = t.theirs, t.theirs, t.theirs
+	cmd.Env = append(slices.DeleteFunc(cmd.Env, isSize), "TERM="+t.term, "SSH_TTY="+t.slave.Name())
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = t.slave, t.slave, t.slave
 	cmd.SysProcAttr.Setctty = true
 	if err := cmd.Start(); err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, t.close)()
-	go func() { _, _ = io.Copy(t.ours, client) }()
+	go func() { _, _ = io.Copy(t.master, client) }()
 	ended := make(chan error, 1)
 	go func() {
 		ended <- cmd.Wait()
-		_ = t.ours.SetReadDeadline(time.Now()) // a process in the background may keep the terminal open
+		_ = t.master.SetReadDeadline(time.Now()) // a process in the background may keep the terminal open
 	}()
-	_, _ = io.Copy(client, t.ours)
+	_, _ = io.Copy(client, t.master)
 	_, _ = client.Write(t.buffered())
 	return <-ended
 }
