@@ -15,8 +15,8 @@ import (
 const addressInterval = 2 * time.Second
 
 // LocalAddress returns the address of this machine on the route to the servers. It sends nothing.
-// If the servers are on this machine, that is the loopback address, which ranks of other machines
-// cannot reach; then it is the first other address, if there is one.
+// If the servers are on this machine, the route has a loopback address, which other machines cannot
+// reach. LocalAddress then prefers the machine's first global address.
 func LocalAddress(servers []string) string {
 	address, _ := findAddress(servers, "")
 	return address
@@ -46,7 +46,7 @@ func findAddress(servers []string, present string) (address string, routed bool)
 	return cmp.Or(address, firstGlobalAddress(), loopback), routed
 }
 
-// firstGlobalAddress returns an empty text if the machine has none in IPv4.
+// firstGlobalAddress returns the machine's first global IPv4 address, or "" if there is none.
 func firstGlobalAddress() string {
 	interfaces, _ := net.InterfaceAddrs()
 	for _, a := range interfaces {
@@ -86,9 +86,9 @@ func (a *Agent) followAddress(ctx context.Context, m *client.Member) {
 			return
 		case <-time.After(addressInterval):
 		}
-		installed, err := net.InterfaceAddrs()
+		interfaceAddrs, err := net.InterfaceAddrs()
 		earlier := watch.present
-		if err == nil && watch.update(fmt.Sprint(installed)) {
+		if err == nil && watch.update(fmt.Sprint(interfaceAddrs)) {
 			a.log.Warn("this machine has a new address, which ranks get from now on", "address", watch.present, "earlier", earlier)
 			if err := m.SetHostAddress("tcp:" + watch.present); err != nil {
 				a.log.Error("reporting the address failed", "error", err)
@@ -107,12 +107,12 @@ type addressWatch struct {
 }
 
 // update takes the addresses of the machine's interfaces, and reports whether present has changed.
-// That needs the same new address twice in a row. It calls find only after the interfaces have
-// changed, so a host at rest queries no name server, and its address cannot flap with the answers.
-func (w *addressWatch) update(installed string) (changed bool) {
+// A change needs the same new address twice in a row. find is called only after the interfaces have
+// changed, so a stable host queries no name server, and its address cannot flap.
+func (w *addressWatch) update(interfaceAddrs string) (changed bool) {
 	candidate := w.next
 	w.next = ""
-	if installed == w.settled {
+	if interfaceAddrs == w.settled {
 		return false
 	}
 	found := w.find(w.present)
@@ -123,6 +123,6 @@ func (w *addressWatch) update(installed string) (changed bool) {
 	}
 	changed = found != w.present
 	w.present = found
-	w.settled = installed
+	w.settled = interfaceAddrs
 	return changed
 }

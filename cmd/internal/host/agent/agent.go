@@ -31,7 +31,7 @@ import (
 type Agent struct {
 	cfg       Config
 	log       hclog.Logger
-	orders    []*musterv1.Order // of the agent before it
+	orders    []*musterv1.Order // the orders that the previous agent has stored
 	adopted   map[uint64]machine.Program
 	done      chan struct{} // closed when all worlds that the host is reserved for have ended
 	monitor   monitor
@@ -47,7 +47,7 @@ type Agent struct {
 	gpus      *gpu.Monitor   // nil without GPUs
 	fence     *gpuFence      // nil without Confinement.FenceGPUs
 	pmi       pmi.Host
-	ordered   atomic.Bool // it has got a spawn order
+	ordered   atomic.Bool // the host has received at least one spawn order
 
 	users    users
 	checks   checks
@@ -59,7 +59,7 @@ type Agent struct {
 	noLimits string       // why groups is nil
 	usage    atomic.Pointer[musterv1.HostUsage]
 
-	lastOfEarlierBoot uint64 // of orders
+	lastOfEarlierBoot uint64 // the highest stored order from before the last reboot; 0 = none
 	watermark         statedir.Watermark
 
 	output  *logs.Tracker
@@ -67,7 +67,7 @@ type Agent struct {
 
 	mu          sync.Mutex
 	runs        map[uint64]*run                 // by spawn order
-	closed      bool                            // starts nothing more
+	closed      bool                            // the agent is ending, and starts no further ranks
 	ended       map[string]*musterv1.WorldEnded // worlds that the host was reserved for
 	hasRejoined bool                            // it has joined more than once
 	logError    error                           // why the log of some rank is incomplete
@@ -113,7 +113,7 @@ func New(cfg Config) (*Agent, error) {
 	a.lastOfEarlierBoot = cfg.State.LastOfEarlierBoot(orders)
 	for _, order := range orders {
 		if store, ok := cfg.Output.(logs.Store); ok && order.GetId() <= a.lastOfEarlierBoot {
-			store.DropUnwritten(order.GetSpawn())
+			store.DropUnwritten(order.GetSpawn()) // a power cut may have left zeros at the end of the log
 		}
 	}
 	a.watermark = cfg.State.ReadWatermark()
@@ -153,7 +153,7 @@ func (a *Agent) CheckHandover() error {
 	return nil
 }
 
-// Status is Summary with what the agent waits for.
+// Status returns the Summary, followed by whatever the agent is waiting for.
 func (a *Agent) Status() string {
 	if waits := cmp.Or(a.contact.waitsFor(), a.leftovers.waitsFor()); waits != "" {
 		return a.Summary() + "; waiting for " + waits
@@ -176,7 +176,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer a.closeGroups()
 	defer a.gpus.Close()
 	defer a.cfg.State.AwaitRemovals()
-	releaseScratch := a.scratch.Hold()
+	releaseScratch := a.scratch.Hold() // protects the TMPDIRs of worlds against cleaners of /tmp
 	m, err := a.join(ctx, hurry)
 	if m == nil {
 		return err
@@ -187,17 +187,17 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	if a.cfg.OnJoin != nil {
 		a.cfg.OnJoin(m)
 	}
-	following, stop := context.WithCancel(ctx)
-	defer stop()
-	a.startLoops(following, m)
-	guarding, stopGuard := context.WithCancel(context.WithoutCancel(ctx)) // ranks have their grace after ctx
-	defer stopGuard()
-	a.running.Go(func() { a.serveGuard(guarding) })
-	a.running.Go(func() { a.serveNodes(guarding) })
+	loopsCtx, stopLoops := context.WithCancel(ctx)
+	defer stopLoops()
+	a.startLoops(loopsCtx, m)
+	serversCtx, stopServers := context.WithCancel(context.WithoutCancel(ctx)) // ranks call these servers during their grace period
+	defer stopServers()
+	a.running.Go(func() { a.serveGuard(serversCtx) })
+	a.running.Go(func() { a.serveNodes(serversCtx) })
 	surplus := make(chan struct{})
-	a.running.Go(func() { a.awaitSurplus(following, m, surplus) })
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
+	a.running.Go(func() { a.awaitSurplus(loopsCtx, m, surplus) })
+	everySecond := time.NewTicker(time.Second)
+	defer everySecond.Stop()
 	orphaned := false
 	hurried := hurry
 	for {
@@ -213,11 +213,11 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			a.leave(hurry, m)
 			return nil
 		case <-a.done:
-			stop()
+			stopLoops()
 			a.leave(hurry, m)
 			return a.outcome()
 		case <-surplus:
-			stop()
+			stopLoops()
 			a.leave(hurry, m)
 			return ErrSurplus
 		case <-hurried:
@@ -225,15 +225,15 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			for _, one := range a.all() {
 				one.program.Kill()
 			}
-		case <-second.C:
-			a.startTails(following, m)
-			silent := time.Since(m.Lease())
-			a.contact.update(silent > 0, m.Refused())
+		case <-everySecond.C:
+			a.startTails(loopsCtx, m) // sends the ranks' new output to the cluster
+			sinceLeaseEnd := time.Since(m.Lease())
+			a.contact.update(sinceLeaseEnd > 0, m.Refused())
 			limit := a.orphanTimeout(m)
 			wasOrphaned := orphaned
-			orphaned = limit >= 0 && silent >= limit
+			orphaned = limit >= 0 && sinceLeaseEnd >= limit
 			if orphaned && !wasOrphaned {
-				a.stopOrphans(silent)
+				a.stopOrphans(sinceLeaseEnd)
 			}
 		}
 	}
@@ -279,7 +279,7 @@ func (a *Agent) lost(err error) error {
 		return fmt.Errorf("another agent is host %s now, so this one has stopped its ranks; "+
 			"if its --state-dir is a copy from another machine, give it a new one", a.cfg.Name)
 	case errors.As(err, &ended):
-		// The verdict on a revoked host may overtake the refusal, which has the reason.
+		// The verdict does not show that a credential was revoked, but the refusal of a call does.
 		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 		defer cancel()
 		if _, err := a.cfg.Client.Cluster().WhoAmI(ctx, &musterv1.WhoAmIRequest{}); client.Denied(err) {

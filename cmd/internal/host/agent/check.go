@@ -18,7 +18,7 @@ import (
 )
 
 // The --check of a host is a shell command of its operator. A failure before the start of a rank
-// cordons the host. A failure of a periodic check only sets it aside, until a later one succeeds.
+// cordons the host. A failure of a periodic check only sets the host aside until a check passes.
 
 const (
 	checkTimeout = 30 * time.Second
@@ -33,8 +33,8 @@ const (
 type checks struct {
 	mu      sync.Mutex
 	byWorld map[machine.Generation]*checked
-	begun   int   // checks for ranks
-	idle    error // of the last check of the idle host
+	begun   int   // counts the ranks that have asked for a check
+	idle    error // the result of the last periodic check
 }
 
 func (all *checks) forget(of machine.Generation) {
@@ -48,7 +48,7 @@ type checked struct {
 	done  chan struct{} // closed when err is set
 	err   error
 	at    time.Time       // when it has ended; zero before
-	ranks map[uint32]bool // that have used it
+	ranks map[uint32]bool // the ranks that have used this result
 }
 
 // needsCheck reports whether checkRank has anything to do for an order.
@@ -56,7 +56,7 @@ func (a *Agent) needsCheck(order *musterv1.SpawnOrder) bool {
 	return a.cfg.Check != "" || order.GetUnixUser() != "" || a.users.fallsBackByName(order)
 }
 
-// checkRank is the client.MemberConfig.Check of this host.
+// checkRank looks up the Unix user of a rank, and runs the host's --check if there is one.
 func (a *Agent) checkRank(ctx context.Context, rank *client.Rank) error {
 	if err := a.checkUser(ctx, rank); err != nil || a.cfg.Check == "" {
 		return err
@@ -92,7 +92,8 @@ func (all *checks) check(ctx context.Context, command string, rank *client.Rank,
 	return c.err
 }
 
-// checkWhileIdle runs the check periodically until ctx ends. followFitness acts on the result.
+// checkWhileIdle runs the check periodically while the host has no runs, or the last periodic check
+// has failed. It returns when ctx ends. followFitness acts on the result.
 func (a *Agent) checkWhileIdle(ctx context.Context) {
 	for a.cfg.CheckEvery > 0 {
 		select {
@@ -100,8 +101,8 @@ func (a *Agent) checkWhileIdle(ctx context.Context) {
 			return
 		case <-time.After(a.cfg.CheckEvery):
 		}
-		begun, failed := a.checks.state()
-		if len(a.all()) > 0 && failed == nil {
+		begun, lastErr := a.checks.state()
+		if len(a.all()) > 0 && lastErr == nil {
 			continue
 		}
 		err := runCheck(ctx, a.cfg.Check)

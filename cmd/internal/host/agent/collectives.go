@@ -20,29 +20,30 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A run with Exec.WatchCollectives gets the hook of package collectives, and a Watch.
+// A run with Exec.WatchCollectives gets a Python hook that reports its collectives to the agent.
 //
 // A completed collective is a sign of life, except in a reported phase with a limit of its own. A
-// program that reports nothing is in phaseCollectives from its first one on, and has these limits:
+// program that writes no progress file enters phaseCollectives with its first collective:
 //
-//	until they flow steadily   that of the start; without one, the usual one for a wait in them
-//	then                       the usual one
-//	after its process groups   none, since a script may go on with other work
+//	collectives are  allowed silence
+//	not yet steady   the longer of the start limit and the policy's usual limit
+//	steady           the usual limit
+//	finished         no limit, since a script may go on with other work
 
 const (
 	phaseCollectives = "collectives"
 	// maxParticipantBytes bounds the answer for one run, and maxWaits the Waits of a world.
 	maxParticipantBytes = 44 << 10
 	maxWaits            = 256
-	// The leader accepts so many reasons why runs of a world are not watched.
+	// maxUnwatchedReasons is the most reasons for unwatched runs that the leader accepts per world.
 	maxUnwatchedReasons = 8
 )
 
-// signs is what a run's progress knows of its collectives.
+// signs records the completed collectives of a run, which count as signs of life.
 type signs struct {
 	collectives.Life
 	last    time.Time
-	longest time.Duration // between two of them
+	longest time.Duration // the longest gap between two signs
 }
 
 func (s signs) haveCome() bool { return !s.last.IsZero() }
@@ -51,8 +52,8 @@ func collectivesSocket(progress string) string {
 	return filepath.Join(agentsDir(progress), "collectives")
 }
 
-// signsMark is an empty file that shows the next agent that a run has left its start. The training
-// may be over by then, and the limit of the start must not end what follows.
+// signsMark returns the path of an empty file that marks a run as past its start phase. Without the
+// mark, the next agent would apply the start limit to a program that has finished training.
 func signsMark(progress string) string { return collectivesSocket(progress) + ".began" }
 
 func (r *run) hasMarkedSigns() bool {
@@ -72,7 +73,7 @@ func (s *rankStart) hookCollectives() error {
 		return nil
 	}
 	dir := filepath.Join(agentsDir(progress), "hook")
-	if order.Exec.Standby { // a parked process has the path, and becomes the next run
+	if order.Exec.Standby { // the path must outlast this run, since a parked process uses it
 		dir = cmp.Or(scratch.ScriptDir(spec.Scratch), dir)
 		if spec.TempDir != "" {
 			dir = filepath.Dir(spec.TempDir)
@@ -83,14 +84,14 @@ func (s *rankStart) hookCollectives() error {
 		s.agent.logOf(s.rank).Warn("the collectives of a rank are not watched, since its hook cannot be written", "error", err)
 		return nil
 	}
-	search := ""
+	pythonPath := ""
 	for _, pair := range spec.Env {
 		if value, found := strings.CutPrefix(pair, "PYTHONPATH="); found {
-			search = value
+			pythonPath = value
 		}
 	}
 	spec.Env = append(rankenv.Delete(spec.Env, "PYTHONPATH", collectives.SocketVariable),
-		"PYTHONPATH="+pythonpath.WithHook(search, hook), collectives.SocketVariable+"="+collectivesSocket(progress))
+		"PYTHONPATH="+pythonpath.WithHook(pythonPath, hook), collectives.SocketVariable+"="+collectivesSocket(progress))
 	return nil
 }
 
@@ -137,6 +138,7 @@ func (p *progress) noteLife(life collectives.Life, hang *musterv1.HangPolicy, no
 	p.signs.Life = life
 	begins := life.IsActive && !before.IsActive // also under a new agent
 	if life.Signs == before.Signs && !begins {
+		// Without a start limit, only a wait inside a collective counts as silence at this stage.
 		isPreparing := life.IsActive && !life.IsSteady && !life.IsWaiting
 		if isPreparing && !p.wrote && ownLimit(hang, phaseStart) == 0 {
 			p.signs.last = now
@@ -166,7 +168,7 @@ func (p *progress) limitOfCollectives(hang *musterv1.HangPolicy) time.Duration {
 		return 0
 	case !p.signs.IsSteady:
 		return max(after, ownLimit(hang, phaseStart))
-	case after < 0:
+	case after < 0: // the policy is automatic
 		return autoLimit(p.signs.longest)
 	}
 	return after
@@ -218,7 +220,8 @@ func addUnwatched(w *musterv1.HostUsage_World, reason string, order uint64) {
 	}
 }
 
-// participants answers OutputQuery.Participants.
+// participants describes each process of a run that takes part in collectives. It inspects the
+// processes whose hooks do not answer.
 func (a *Agent) participants(ctx context.Context, of *musterv1.OutputRun) (*musterv1.HostOutput, error) {
 	one := a.run(of.GetOrder())
 	if one == nil {
@@ -229,14 +232,14 @@ func (a *Agent) participants(ctx context.Context, of *musterv1.OutputRun) (*must
 	}
 	all := one.collectives.Participants(ctx, one.redact, func(pid int, p *musterv1.Participant) {
 		p.Silence = "did not answer"
-		if slices.Contains(machine.Processes(one.program)[0], pid) { // others of its user can connect too
+		if slices.Contains(machine.Processes(one.program)[0], pid) { // other processes of the user can connect too
 			snapshot := stacks.Inspect([][]int{{pid}})[0]
 			p.Silence = snapshot.Silence()
 			p.Stack = one.stackReader().Describe(ctx, snapshot)
 		}
 	})
 	answer := &musterv1.HostOutput{Participants: all}
-	// The stacks of those that wait explain least, so they are the first to make room.
+	// If the answer is too large, drop the stacks of waiting processes first: they explain least.
 	waits := func(p *musterv1.Participant) bool {
 		return slices.ContainsFunc(p.Groups, func(g *musterv1.Participant_Group) bool { return g.Pending != nil })
 	}

@@ -25,28 +25,29 @@ import (
 //	muster run           reserved  no         its own
 //
 // A host of the pool serves anybody, so its ranks get the surroundings of their users, and it
-// prepares for ranks that are yet to come. A reserved host was started for its ranks. They get its
-// surroundings, and it ends with their worlds unless it has Config.Stay.
+// prepares for ranks that are yet to come. A reserved host was started for its ranks. They get the
+// agent's surroundings, and the agent ends with their worlds unless Config.Stay is set.
 
-// Config is what an agent is told.
+// Config has the settings of an agent.
 type Config struct {
 	Client *client.Client
 	// Insecure lets programs connect without TLS.
 	Insecure bool
-	// User is that of programs without a Unix user; nil = the agent's. Both need a State with a
-	// directory.
+	// User is the account for programs whose world has no Unix user; nil = the agent's account.
+	// Running a program under another account needs a State with a directory.
 	User *machine.User
 	// OwnUser ignores the Unix user of a world. It is for a person who runs a program of their own.
 	OwnUser bool
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
 	// memory that it leaves at 0 are those of the machine, less a reserve on a host of the pool.
 	Offer *musterv1.HostSpec
-	// Allowance is the number of ranks without GPUs that it may get beside its slots.
+	// Allowance is the number of ranks without GPUs that the host may get beside its slots.
 	Allowance uint32
-	// Hosts is the number of hosts of the only world that this one is reserved for; another one is
-	// surplus. 0 = it may be a spare.
+	// Hosts is the number of hosts that the world of this reserved host needs. The host leaves if the
+	// world has that many without it. 0 = the host may stay as a spare.
 	Hosts int
-	// Exec replaces the program of the world; nil = the world's. It may be larger than a world takes.
+	// Exec replaces the program of the world; nil = the world's. It is exempt from the cluster's limit
+	// on size.
 	Exec *musterv1.Exec
 	// AllowExec lets callers run commands beside the ranks, as their user.
 	AllowExec bool
@@ -69,7 +70,7 @@ type Config struct {
 	Advertise string
 	// FollowAddress replaces Advertise when the address of the machine changes.
 	FollowAddress bool
-	// FollowName means that Name is only the machine's, and yields to one that the credential has.
+	// FollowName means that Name is only a default, which yields to the name in the credential.
 	FollowName bool
 	// Surplus are the variables that ranks with GPUs do not get.
 	Surplus hardware.SurplusVariables
@@ -80,9 +81,9 @@ type Config struct {
 	TakeOver bool
 	State    *statedir.Dir
 	Ports    *machine.Ports
-	// UploadDir is the uploads.Config.Dir.
+	// UploadDir is where the copies of uploads go; empty = the default of package uploads.
 	UploadDir string
-	// Images runs the jobs that have one; nil = the host gets none of them.
+	// Images runs the jobs that have an image; nil = the host gets no such jobs.
 	Images images.Engine
 	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
 	Output   logs.Output

@@ -22,11 +22,11 @@ const (
 )
 
 // contactLog logs that the cluster refuses the agent or does not answer: at once, and then rarely.
-// The agent ends no program for that. A cluster that awaits its restore, or a wrong server at a
-// known address, refuses it in the same way as a cluster that will never know it.
+// A refusal ends no program, because it may be temporary. A cluster that awaits its restore, or a
+// wrong server at a known address, looks just like a cluster that will never know this host.
 type contactLog struct {
 	log   hclog.Logger
-	waits atomic.Value // a string; all other fields belong to Run
+	waits atomic.Value // the string of waitFor; only Agent.Run uses the fields below
 
 	pause   time.Duration // until the next entry; 0 while all is well
 	logged  time.Time
@@ -41,10 +41,10 @@ func (c *contactLog) waitsFor() string {
 	return what
 }
 
-// update takes the present state; refused may be nil. Refusals within the lease are not logged,
-// since they are common during a leader change.
-func (c *contactLog) update(lapsed bool, refused error) {
-	if !lapsed {
+// update logs the state of the contact when an entry is due. refused is the last refusal, or nil.
+// Refusals within the lease are not logged, since they are common during a leader change.
+func (c *contactLog) update(leaseEnded bool, refused error) {
+	if !leaseEnded {
 		if c.pause > 0 {
 			c.log.Info("the cluster accepts this host again")
 		}

@@ -8,9 +8,9 @@ import (
 	"muster/cmd/internal/host/statedir"
 )
 
-// dirLocks keeps cleaners of /tmp from the directories of an agent and its programs. Keepers lock
-// those of their programs, too. But a keeper of an older release does not, and no keeper notices a
-// deleted directory for minutes.
+// dirLocks locks the directories of an agent and its programs against cleaners of /tmp. Keepers
+// also lock their programs' directories, but that is not enough: keepers of older releases do not,
+// and any keeper takes minutes to notice a deleted directory.
 type dirLocks struct {
 	state   *statedir.Dir
 	own     *keeper.Hold // of the state directory, which may be below /tmp as well
@@ -23,11 +23,12 @@ func newDirLocks(d *statedir.Dir) *dirLocks {
 	return &dirLocks{state: d, own: own, runs: map[*run]*keeper.Hold{}, touched: time.Now()}
 }
 
-// renew locks the directories of runs, and releases all others. monitor.mu must be held, so that no
-// directory is made again after its rank was forgotten.
+// renew locks the directories of runs, and releases the locks of ended runs. It also refreshes file
+// times periodically, for cleaners that go by age. monitor.mu must be held, so that no directory is
+// recreated after its rank was forgotten.
 func (l *dirLocks) renew(runs []*run, now time.Time) {
-	due := now.Sub(l.touched) >= keeper.TouchInterval
-	if due {
+	isTouchDue := now.Sub(l.touched) >= keeper.TouchInterval
+	if isTouchDue {
 		l.touched = now
 		l.own.Touch()
 	}
@@ -38,11 +39,11 @@ func (l *dirLocks) renew(runs []*run, now time.Time) {
 		case one.progress.ended:
 			continue
 		case lock == nil:
-			lock = l.state.Machine().Hold(l.temporary(one))
-		case due:
+			lock = l.state.Machine().Hold(l.tempDirSpec(one))
+		case isTouchDue:
 			lock.Touch()
 		case one.progress.file.missing:
-			lock.Renew()
+			lock.Renew() // recreates the directory if it was deleted
 		}
 		locked[one] = lock
 	}
@@ -54,8 +55,8 @@ func (l *dirLocks) renew(runs []*run, now time.Time) {
 	l.runs = locked
 }
 
-// temporary names the directory of a run, unless that is in the state directory.
-func (l *dirLocks) temporary(one *run) keeper.Spec {
+// tempDirSpec returns a Spec that names a run's directory outside the state directory, if any.
+func (l *dirLocks) tempDirSpec(one *run) keeper.Spec {
 	if l.state.Path() == "" && one.progress.path != "" {
 		return keeper.Spec{TempDir: filepath.Dir(one.progress.path)}
 	}

@@ -12,8 +12,9 @@
 // # From an order to processes
 //
 // The leader sends one spawn order for each run of a rank. Package transport/client receives it,
-// and calls the agent for each step. Those that name no file are in orders.go.
+// and calls the agent for each step. Steps that name no file are in orders.go.
 //
+//	step       purpose
 //	Accept     chooses the port of rank 0, and stores the order before the client confirms it
 //	checkRank  looks up the Unix user, and runs the host's --check (check.go)
 //	fetch      provides the copy of an upload (fetch.go), and the container of an image (images.go)
@@ -29,6 +30,7 @@
 // Keepers let their programs run on for Config.Keep, but the cluster waits only for a lease. The
 // next agent continues from the state directory, as it does after an upgrade:
 //
+//	step    purpose
 //	New     reads the stored orders, and adopts their keepers (agent.go)
 //	join    presents the stored key and orders, so that it is the same host (join.go)
 //	Resume  watches each adopted program, and so reports an exit that no agent has seen (orders.go)
@@ -43,7 +45,7 @@
 //
 //	features.go, address.go    its offer to the cluster, and its address
 //	contact.go                 the log entries about a cluster that is silent or refuses it
-//	fitness.go                 sets it aside while it cannot start ranks
+//	fitness.go                 sets the host aside while it cannot start ranks
 //	prepare.go                 keeps keepers and directories ready
 //	gpus.go, images_host.go    its GPUs, and its containers apart from any run
 //	shutdown.go                stops the programs, and leaves the cluster
@@ -63,7 +65,7 @@
 //	notices.go, saves.go       warn it of its end, and follow its checkpoints
 //	usage.go, gpu_usage.go     sample its processors, memory and GPUs
 //	output.go                  its log files, and the queries for its output and stacks
-//	dir_locks.go               keeps cleaners of /tmp from its directories
+//	dir_locks.go               locks its directories against cleaners of /tmp
 //	exec*.go, shell.go         the commands of `muster exec` beside it
 //	ssh*.go                    the SSH servers beside it
 //	survivors.go               its processes that SIGKILL has not ended

@@ -23,7 +23,7 @@ import (
 
 // A command of `muster exec` runs below a keeper of its own, without a directory. So it ends with
 // the agent, with all its processes, and nothing that it does counts as an act of the rank. Only
-// an agent that replaces itself passes it on: see exec_reload.go.
+// an agent that replaces itself passes its commands on: see exec_reload.go.
 
 const (
 	featureExec = "exec"
@@ -51,10 +51,10 @@ type command struct {
 	program *keeper.Program
 	streams *commandStreams
 	mark    string
-	news    []byte // all that was read from its keeper
+	news    []byte // all status messages read from its keeper so far, for the next agent
 }
 
-// Exec implements client.ExecHandler.
+// Exec runs a command beside a rank, and returns its exit. It implements client.ExecHandler.
 func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit {
 	one := a.run(c.Order.GetOrder())
 	log := a.log
@@ -62,7 +62,7 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 	if one == nil {
 		close(rankEnded)
 	} else if simulated, ok := one.program.(client.ExecHandler); ok {
-		return simulated.Exec(ctx, c)
+		return simulated.Exec(ctx, c) // only the programs of the simulation run commands themselves
 	} else {
 		rankEnded = one.done
 		log = a.logOf(one.rank)
@@ -95,7 +95,7 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 		log.Error("an exec left processes that this agent may not end: end them by hand", "left", status.Left)
 	}
 	streams.drain()
-	c.Finish(exit) // while the next agent could still get its files
+	c.Finish(exit) // before the files close, since a reload may still pass them on
 	return exit
 }
 
@@ -117,7 +117,7 @@ func (a *Agent) openCommand(one *run, c *client.Command, log hclog.Logger) (runn
 	return running, err
 }
 
-// startCommand starts a command beside a run, which may be nil.
+// startCommand starts a command beside a run. The run is nil if it has ended.
 func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	order := c.Order
 	if !a.cfg.AllowExec && order.GetLaunch() == "" {
@@ -126,7 +126,7 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	if one == nil {
 		return nil, errors.New("it has ended")
 	}
-	spec, err := one.program.Beside()
+	spec, err := one.program.Beside() // the rank's user, variables, limits and container
 	if err == nil {
 		err = a.enterAsGuest(&spec, one)
 	}
@@ -134,7 +134,7 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 		return nil, err
 	}
 	if order.GetLaunch() != "" {
-		order, err = a.asDelivery(one, spec, order)
+		order, err = a.asDelivery(one, spec, order) // a launch of mpirun, which the rank itself carries out
 	} else if order.GetSsh() {
 		order, err = asSSHServer(one, spec, order)
 	}
@@ -146,8 +146,8 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	}
 	// The command has its own mark, so that the death of its keeper kills no process of the rank.
 	mark := rankenv.Mark(c.Rank.Number, rand.Text())
-	spec.Env = a.fence.presentNumbers(spec, one.rank.Order)
-	spec = keepingVariables(commandSpec(spec, order, mark))
+	spec.Env = a.fence.presentNumbers(spec, one.rank.Order) // the GPUs may have been renumbered
+	spec = keepingVariables(commandSpec(spec, order, mark)) // uses bash if sh would drop variables
 	if order.GetSsh() {
 		spec.Env = a.withSSHSettings(spec.Env, one, order)
 	}
@@ -188,7 +188,7 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 	return spec
 }
 
-// commandExit tells the command's own end from one that its rank or its host has caused.
+// commandExit returns the exit of a command. It is Aborted if the rank or the host has caused it.
 func commandExit(status keeper.Status, rankEnded <-chan struct{}) *musterv1.ExecExit {
 	if status.Signal == uint32(syscall.SIGKILL) || !status.Started {
 		delay := newsAfterFailure

@@ -22,13 +22,13 @@ import (
 // nothing. If the next agent fails, the files close with it, which ends the commands.
 
 const (
-	// commandsVariable lists the descriptors. The first has the output of FreezeCommandsTo.
+	// commandsVariable lists the inherited descriptors. The first is a file with the saved commands.
 	commandsVariable = "MUSTER_AGENT_COMMANDS"
 	// inheritTimeout ends the commands of an agent that does not join.
 	inheritTimeout = time.Minute
 )
 
-// savedCommand is a client.Command.Inherited. Later releases read it.
+// savedCommand is the state of a command that the next agent needs. Later releases read it.
 type savedCommand struct {
 	// Files are the descriptors of news, control, stdin, stdout and stderr; 0 = closed.
 	Files [5]int
@@ -37,7 +37,7 @@ type savedCommand struct {
 	Input inputPosition
 }
 
-// newsReader keeps what it reads from the keeper of a command.
+// newsReader reads the status messages of a command's keeper, and keeps a copy for the next agent.
 type newsReader struct {
 	*command
 	of *client.Command
@@ -69,14 +69,14 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 		frozen[c] = true
 		running, started := a.commands.Load(c)
 		if !started {
-			return nil, c.Inherited == nil
+			return nil, c.Inherited == nil // an inherited command cannot be saved before it is taken over
 		}
 		saved, own, ok := running.(*command).save()
 		descriptors = append(descriptors, own...)
 		return saved, ok
 	})
-	// A command that splices from a dead mount holds the lock of its pipe, and a thread that reads
-	// that pipe keeps the agent from replacing itself.
+	// Stop the commands that could not be frozen. A command that splices from a dead mount holds the
+	// lock of its pipe, and a thread that reads that pipe keeps the agent from replacing itself.
 	for c, running := range a.commands.Range {
 		if !frozen[c] {
 			running.(*command).program.Stop(commandGrace, "the agent of its host is being replaced")
@@ -90,10 +90,10 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 		return nil, thaw
 	}
 	descriptors = append([]int{int(file.Fd())}, descriptors...)
-	syscall.ForkLock.RLock() // no child must get them
+	syscall.ForkLock.RLock() // no child process may inherit the descriptors
 	var list []string
 	for _, fd := range descriptors {
-		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0) // it is open
+		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0) // clears close-on-exec; cannot fail on an open file
 		list = append(list, strconv.Itoa(fd))
 	}
 	return []string{commandsVariable + "=" + strings.Join(list, " ")}, func() {
@@ -106,7 +106,8 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 	}
 }
 
-// save also returns the descriptors of a frozen command. They close only after a further step.
+// save returns the encoded state and the descriptors of a frozen command. The descriptors stay open
+// until the command is thawed.
 func (c *command) save() (state []byte, descriptors []int, ok bool) {
 	saved := savedCommand{Mark: c.mark, News: c.news, Input: c.streams.input}
 	news, control := c.program.Pipes()
@@ -132,7 +133,7 @@ type Inheritance struct {
 	files sync.Map // by descriptor, until a command takes them
 }
 
-// Inherit must be called before the process starts another one.
+// Inherit collects the files that Bequeath has left open. Call it before starting any process.
 func Inherit() *Inheritance {
 	in := &Inheritance{}
 	list := os.Getenv(commandsVariable)
@@ -168,7 +169,7 @@ func (a *Agent) FrozenCommands() io.ReadCloser {
 	return state
 }
 
-// file returns a file once, and then nil.
+// file hands out the inherited file with a descriptor. Later calls for that descriptor return nil.
 func (in *Inheritance) file(fd int) *os.File {
 	found, _ := in.files.LoadAndDelete(fd)
 	file, _ := found.(*os.File)

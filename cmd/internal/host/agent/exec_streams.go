@@ -26,13 +26,13 @@ const outputFrameSize = 16 << 10
 const toStdout, toStderr = false, true
 
 // drainTimeout is how long the output of a command that has ended may pause. Only a process that is
-// not the command's, or that cannot be killed, keeps it open.
+// not the command's, or that cannot be killed, keeps the output open.
 const drainTimeout = 2 * time.Second
 
 // commandStreams are the agent's ends of the standard files of a command. Go's poller watches them,
 // so close ends all reads and writes.
 type commandStreams struct {
-	stdin, stdout, stderr *os.File // a terminal is the first two, and has no stderr
+	stdin, stdout, stderr *os.File // with a terminal, stdin and stdout are one file, and stderr is nil
 	null                  *os.File // see openPipes
 	input                 inputPosition
 
@@ -50,8 +50,8 @@ type inputPosition struct {
 	WithinLine bool
 }
 
-// openCommandStreams also returns the ends of the command, which belong to its user. Otherwise it
-// could not open /dev/stdout or its terminal by name.
+// openCommandStreams returns the agent's ends and the command's ends of new standard files. The
+// command's user owns the latter, or it could not open /dev/stdout or its terminal by name.
 func openCommandStreams(order *musterv1.ExecSpawn, user *syscall.Credential) (*commandStreams, *keeper.Files, error) {
 	s, files := &commandStreams{}, &keeper.Files{}
 	var err error
@@ -82,7 +82,8 @@ func (s *commandStreams) openPipes(files *keeper.Files) error {
 	files.Stdin, s.stdin, errs[0] = os.Pipe()
 	s.stdout, files.Stdout, errs[1] = os.Pipe()
 	s.stderr, files.Stderr, errs[2] = os.Pipe()
-	// The keeper need not read on after the agent's death, and passing a file makes it blocking.
+	// The keeper gets /dev/null in place of the read ends, since passing them would make them
+	// blocking. It has no output to drain, because the command ends with the agent.
 	s.null, errs[3] = os.Open(os.DevNull)
 	files.StdoutReader, files.StderrReader = s.null, s.null
 	return errors.Join(errs[:]...)
@@ -126,8 +127,8 @@ func (s *commandStreams) relay(c *client.Command) {
 	}
 }
 
-// copyInput takes no further input once the command has closed its own, so the caller stops
-// reading.
+// copyInput passes the caller's input and window sizes on to the command. It returns once the
+// command has closed its stdin, so that the caller stops reading input.
 func (s *commandStreams) copyInput(c *client.Command) {
 	const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends the line
 	for {
@@ -147,7 +148,7 @@ func (s *commandStreams) copyInput(c *client.Command) {
 		for err == nil && s.input.Written < len(data) {
 			err = step(c, s.stdin, syscall.RawConn.Write, func(fd int) error {
 				n, err := unix.Write(fd, data[s.input.Written:])
-				s.input.Written += max(n, 0)
+				s.input.Written += max(n, 0) // n is -1 after an error
 				return err
 			})
 		}
@@ -164,7 +165,8 @@ func (s *commandStreams) copyInput(c *client.Command) {
 	}
 }
 
-// copyOutput discards the output once the caller has gone, so that the command can end in order.
+// copyOutput calls send whenever from is readable. It goes on reading after the caller has gone, so
+// that the command does not block on a full pipe.
 func (s *commandStreams) copyOutput(c *client.Command, from *os.File, send func(c *client.Command, fd int) error) {
 	for c.AwaitRoom() == nil || !s.ended.Load() {
 		if s.ended.Load() {
@@ -209,8 +211,8 @@ func (s *commandStreams) sendWaitingErrors(c *client.Command) {
 	}
 }
 
-// step calls try as a step of a command, once a file is ready. It waits outside the step, so a
-// reload finds each byte either in the file or in the state of the command.
+// step waits until file is ready, and calls try within c.Step, which a reload of the agent never
+// interrupts. So a reload finds each byte either in the file or in the state of the command.
 func step(c *client.Command, file *os.File, await func(syscall.RawConn, func(uintptr) bool) error, try func(fd int) error) error {
 	conn, err := file.SyscallConn()
 	if err != nil {

@@ -12,11 +12,12 @@ import (
 
 // Whose fault is it that a rank does not run? Only the host can know, so it tells the cluster:
 //
+//	cause                                                    reported as   consequence
 //	the check has failed                                     unfitError    the host is cordoned
 //	the host lacks space, a directory, a port or a process   unwellError   the host is set aside
 //	the host lacks the Unix user of the world                noUserError   the world moves
 //	the host was shut down, or has lost the keeper           Exit.Lost     no restart is counted
-//	the cluster has asked for the end                        Exit.Ordered  none, even after a restore
+//	the cluster has asked for the end                        Exit.Ordered  likewise, across a restore
 //
 // Everything else is the fault of the program, whatever its exit code. That includes the limits of
 // its user, and each error of a path that the user has named.
@@ -56,12 +57,12 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		a.cannotStart(rank, unwellError{errors.New(status.Failure)})
 		return
 	}
-	if status.HostFault && !status.Started && rank.Number <= a.lastOfEarlierBoot { // the keeper has left no end
+	if status.HostFault && !status.Started && rank.Number <= a.lastOfEarlierBoot { // the keeper has stored no exit status
 		status.Failure = rebooted + ", and " + status.Failure
 	}
 	succeeded := status.Code == 0 && status.Signal == 0 && status.Failure == ""
 	if !succeeded && !status.Ordered {
-		a.gpus.CatchUp()
+		a.gpus.CatchUp() // reports first any GPU fault that may explain the failure
 	}
 	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
 	rank.Exited(&musterv1.Exit{
@@ -75,8 +76,8 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 	})
 }
 
-// withoutEnvironment returns how a rank ends whose order lacks the variables of its submitter; nil
-// if it has them, or needs none.
+// withoutEnvironment returns the exit for a rank whose order should carry its submitter's variables
+// or script, but has neither. It returns nil if the rank can start.
 func (a *Agent) withoutEnvironment(rank *client.Rank) *musterv1.Exit {
 	if e := rank.Order.GetEnvironment(); e == nil || len(e.GetVariables()) > 0 || len(e.GetScript()) > 0 {
 		return nil
@@ -85,7 +86,7 @@ func (a *Agent) withoutEnvironment(rank *client.Rank) *musterv1.Exit {
 		Code:    keeper.CodeCannotRun,
 		Failure: "the cluster cannot decrypt the environment of the job: submit it again",
 	}
-	// An order from the disk never has them. The cluster answers this exit with a new order.
+	// Orders are stored without their environment. The cluster answers this exit with a new order.
 	if slices.ContainsFunc(a.orders, func(o *musterv1.Order) bool { return o.GetId() == rank.Number }) {
 		exit.Failure = "its agent was restarted just before the start"
 		exit.Unwell = true

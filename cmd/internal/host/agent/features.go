@@ -41,10 +41,10 @@ func (a *Agent) offer() *musterv1.HostSpec {
 		needsExec := func(f string) bool { return f == featureExec || f == featureSSH }
 		offer.Features = slices.DeleteFunc(offer.Features, needsExec)
 	}
-	if a.groups != nil {
+	if a.groups != nil { // runs get control groups
 		offer.Features = append(offer.Features, featureLimits)
 	}
-	if a.images.Lack() == nil {
+	if a.images.Lack() == nil { // nothing is missing to run images
 		offer.Features = append(offer.Features, featureImage)
 	}
 	if a.fence != nil {

@@ -8,14 +8,14 @@ import (
 	"muster/transport/client"
 )
 
-// fetch is the client.MemberConfig.Fetch of this host. It returns when ctx ends, even if a disk
-// hangs.
+// fetch provides the upload and the container that a rank needs before its start. It returns when
+// ctx ends, even if a disk hangs.
 func (a *Agent) fetch(ctx context.Context, rank *client.Rank) error {
 	u, err := a.users.ofOrder(rank.Order)
 	if err != nil || a.isClosed() {
-		return nil // Spawn handles both
+		return nil // Spawn reports the unusable account, or skips the start
 	}
-	if err := a.fetchUpload(ctx, rank, u); err != nil { // first, since the container mounts it
+	if err := a.fetchUpload(ctx, rank, u); err != nil { // first, since the container mounts the upload
 		return err
 	}
 	return a.fetchImage(ctx, rank, u)
@@ -38,5 +38,5 @@ func (a *Agent) fetchUpload(ctx context.Context, rank *client.Rank, u *machine.U
 		a.logOf(rank).Warn("rank cannot be started", "error", err)
 		return err
 	}
-	return a.blameHost(rank, err)
+	return a.blameHost(rank, err) // sets this host aside, so that the world can move
 }

@@ -18,12 +18,12 @@ import (
 // new ones. Three events set it aside: a start that fails through its fault (fault.go), a failed
 // probe of its directories, and a failed periodic check (check.go).
 //
-// It returns by itself once no start has failed for leastAside, and the check and the probes pass.
-// To return it also needs a free port, a keeper, and room for an upload that has just failed.
+// The host returns to service once no start has failed for leastAside, and the check and the probes
+// pass. It then also needs a free port, a keeper, and room for the last upload that did not fit.
 
 const (
 	// probeInterval is how often a host that is well tests its directories, so that it is mostly set
-	// aside before a job meets the fault. One that is set aside does so after each recoveryInterval.
+	// aside before a job meets the fault. An unwell host tests them every recoveryInterval.
 	probeInterval    = 10 * time.Second
 	recoveryInterval = time.Second
 	// leastAside is how long a host is set aside after a failed start, even if it finds no fault.
@@ -33,7 +33,7 @@ const (
 	probeTimeout = 10 * time.Second
 )
 
-// fitness is what keeps this host from starting ranks. Safe for concurrent use.
+// fitness records the failed starts and the hanging probes of this host. Safe for concurrent use.
 type fitness struct {
 	hanging sync.Map // the keys are directories with a probe that is overdue
 
@@ -87,16 +87,16 @@ func (f *fitness) probe(dir string, write func(dir string) error) error {
 func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 	var probed time.Time
 	for {
-		was := m.Unwell()
+		oldProblem := m.Unwell()
 		refused, settled := a.fitness.settle()
 		a.releasePorts(refused)
 		_, failedCheck := a.checks.state()
-		isProbeDue := was != nil || time.Since(probed) >= probeInterval
+		isProbeDue := oldProblem != nil || time.Since(probed) >= probeInterval
 		if failedCheck != nil {
-			a.setUnwell(m, was, failedCheck)
+			a.setUnwell(m, oldProblem, failedCheck)
 		} else if settled && isProbeDue {
 			probed = time.Now()
-			a.probeFitness(ctx, m, was)
+			a.probeFitness(ctx, m, oldProblem)
 		}
 		select {
 		case <-ctx.Done():
@@ -106,22 +106,22 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 	}
 }
 
-// probeFitness sets the host aside or returns it to service, depending on its probes. was is why it
-// is set aside at present; nil if it is not.
-func (a *Agent) probeFitness(ctx context.Context, m *client.Member, was error) {
+// probeFitness sets the host aside or returns it to service, depending on its probes. oldProblem is
+// why the host is set aside at present, or nil.
+func (a *Agent) probeFitness(ctx context.Context, m *client.Member, oldProblem error) {
 	err := a.probe()
 	if machine.IsFull(err) {
-		a.setUnwell(m, was, err) // first, since cleaning takes seconds
-		was = m.Unwell()
-		cleaned := a.cleaner.CleanNow(ctx)
+		a.setUnwell(m, oldProblem, err) // first, since cleaning takes seconds
+		oldProblem = m.Unwell()
+		cleaned := a.cleaner.CleanNow(ctx) // deletes old logs
 		if cleaned {
 			err = a.probe()
 		}
 	}
-	if err == nil && was != nil { // a host must pass further probes to return
+	if err == nil && oldProblem != nil { // a host must pass further probes to return
 		err = errors.Join(a.cfg.Ports.Probe(), a.machine.ProbeKeeper(), a.uploads.Probe())
 	}
-	a.setUnwell(m, was, err)
+	a.setUnwell(m, oldProblem, err)
 }
 
 // releasePorts releases the ports of refused worlds that have no rank here. Otherwise those worlds
@@ -134,13 +134,13 @@ func (a *Agent) releasePorts(refused []machine.Generation) {
 	}
 }
 
-func (a *Agent) setUnwell(m *client.Member, was, now error) {
+func (a *Agent) setUnwell(m *client.Member, oldProblem, newProblem error) {
 	switch {
 	case a.isClosed():
-	case was == nil && now != nil:
-		a.log.Error("this host is set aside until it can start ranks", "error", now)
-		m.SetUnwell(now)
-	case was != nil && now == nil:
+	case oldProblem == nil && newProblem != nil:
+		a.log.Error("this host is set aside until it can start ranks", "error", newProblem)
+		m.SetUnwell(newProblem)
+	case oldProblem != nil && newProblem == nil:
 		a.log.Info("this host can start ranks again")
 		m.SetUnwell(nil)
 	}
@@ -175,12 +175,12 @@ func (a *Agent) probe() error {
 	return nil
 }
 
-// probeTempDir accepts a full directory as long as a start can make its own there, since any
-// program can fill it.
+// probeTempDir tests a temporary directory. Any program can fill that directory, so a full one
+// passes as long as a subdirectory can still be created.
 func probeTempDir(dir string) error {
 	err := machine.ProbeDir(dir)
 	if machine.IsFull(err) {
-		if made, failed := os.MkdirTemp(dir, ".muster-probe-"); failed == nil {
+		if made, mkdirErr := os.MkdirTemp(dir, ".muster-probe-"); mkdirErr == nil {
 			return os.Remove(made)
 		}
 	}

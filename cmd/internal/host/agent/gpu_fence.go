@@ -29,23 +29,23 @@ import (
 // Each spawn order lists those GPUs, and of two orders the later one is right:
 //
 //	event                                  effect on the groups of earlier runs
-//	a run of the same world starts         they get its list
-//	a run of another world starts          they lose the GPUs of its list, before it has a process
+//	a run of the same world starts         they get the new run's list
+//	a run of another world starts          they lose the new run's GPUs before it has a process
 //	the cluster reports a GPU as free      they lose it; see followFence
 //	the agent starts again                 it derives their lists from the stored orders
 //
 // For example, world A has GPUs 0 to 3 in two places, and loses the place with 2 and 3. Its
 // remaining ranks can open those until world B starts on them, or followFence finds them free.
 //
-// Commands beside a rank share its group, and a parked process has one that is treated alike. An
-// older leader lists only the GPUs of one place, so each place then keeps a fence of its own.
+// Commands beside a rank share its group, and a parked process has a fenced group of its own. An
+// older leader lists only the GPUs of one place, so each place then keeps a separate fence.
 //
 // The drivers' libraries number only the GPUs that they can open, so a change of the fence can
 // change the numbers. Ranks that share their fence with another place get UUIDs where possible.
 
 const (
-	// featureGPUFence makes the leader send SpawnOrder.PlaceDevices. With featureWorldFence, that has
-	// the devices of all places of the world on this host.
+	// featureGPUFence makes the leader send SpawnOrder.PlaceDevices. With featureWorldFence, that list
+	// has the devices of all places of the world on this host.
 	featureGPUFence, featureWorldFence = "gpu-fence", "gpu-fence-world"
 	// The agent queries the cluster about a GPU without a run after firstFenceCheck, and then ever
 	// less often.
@@ -55,16 +55,16 @@ const (
 // gpuFence is the fence of a host. A nil one changes nothing. It is safe for concurrent use.
 type gpuFence struct {
 	rules  fenceRules
-	nodes  map[string]string // of each device that the host offers
+	nodes  map[string]string // the path in /dev of each device that the host offers
 	uuid   func(device string) string
-	broken error // fails each start
+	broken error // why the fence could not be built; every start then fails
 	log    hclog.Logger
 
 	mu         sync.Mutex
 	enclosures []*enclosure
 }
 
-// fenceRules is a cgroup.Fence.
+// fenceRules sets the device nodes that a control group may open. cgroup.Fence implements it.
 type fenceRules interface {
 	Apply(g *keeper.Group, own []string) error
 	Change(g *keeper.Group, own []string) error
@@ -74,14 +74,14 @@ type fenceRules interface {
 type enclosure struct {
 	group   *keeper.Group
 	order   *musterv1.SpawnOrder
-	open    []string // devices; the slice is replaced, and never changed
+	open    []string // the devices that the group may open; replaced, never changed in place
 	asOf    uint64   // the number of the order that has listed them
 	applied bool     // the kernel has that list
-	warned  bool     // the log has a failure to change it
+	warned  bool     // a failure to change the list was logged
 }
 
-// openFence follows openGroups. An agent that cannot fence does not start, unless it has programs
-// to take over: a GPU may have vanished since the last agent started.
+// openFence builds the fence. Call it after openGroups. An agent that cannot fence does not start,
+// unless it has programs to take over: a GPU may have vanished since the last agent started.
 func (a *Agent) openFence() error {
 	if !a.cfg.Confinement.FenceGPUs {
 		return nil
@@ -125,14 +125,14 @@ func (a *Agent) buildFence() (err error) {
 			return errors.New("ROCR_VISIBLE_DEVICES would name other GPUs inside the fence; unset it, and use --devices")
 		}
 		a.fence.nodes[device] = node
-		// NVIDIA's GPUs also have nodes in /dev/dri, which their owners need for rendering.
+		// Fence only this node's directory: NVIDIA's GPUs need their nodes in /dev/dri for rendering.
 		all = slices.DeleteFunc(all, func(other string) bool { return filepath.Dir(other) != filepath.Dir(node) })
 	}
 	a.fence.rules, err = a.groups.NewFence(all)
 	return err
 }
 
-// deviceNumber returns -1 for a UUID.
+// deviceNumber returns the index of a device, or -1 if the device is named by a UUID.
 func deviceNumber(device string) int {
 	if n, err := strconv.Atoi(device); err == nil {
 		return n
@@ -164,7 +164,7 @@ func (f *gpuFence) enclose(g *keeper.Group, number uint64, order *musterv1.Spawn
 		return f.rules.Apply(g, nil)
 	}
 	e := f.add(g, number, order)
-	e.applied = true // or else the caller removes the group
+	e.applied = true // Apply follows; if it fails, the caller removes the group
 	f.applyChanges()
 	return f.rules.Apply(g, f.nodesOf(e.open))
 }
@@ -175,7 +175,7 @@ func (f *gpuFence) add(g *keeper.Group, number uint64, order *musterv1.SpawnOrde
 	added := &enclosure{group: g, order: order, open: listedDevices(order), asOf: number}
 	// A postponed start and a parked process have old orders, so their world may have a later list.
 	for _, other := range f.enclosures {
-		if other.asOf >= added.asOf && added.belongsTo(other) {
+		if other.asOf >= added.asOf && added.isCoveredBy(other) {
 			added.open, added.asOf = other.open, other.asOf
 		}
 	}
@@ -192,7 +192,7 @@ func (f *gpuFence) add(g *keeper.Group, number uint64, order *musterv1.SpawnOrde
 		case other.asOf >= added.asOf:
 		case !isSameWorld(other.order, order):
 			other.setOpen(without(other.open, added.open))
-		case other.belongsTo(added):
+		case other.isCoveredBy(added):
 			other.setOpen(added.open)
 			other.asOf = added.asOf
 		}
@@ -201,8 +201,8 @@ func (f *gpuFence) add(g *keeper.Group, number uint64, order *musterv1.SpawnOrde
 	return added
 }
 
-// belongsTo reports whether the list of another enclosure is one for e, too.
-func (e *enclosure) belongsTo(other *enclosure) bool {
+// isCoveredBy reports whether other has the same world as e, and lists all devices of e's rank.
+func (e *enclosure) isCoveredBy(other *enclosure) bool {
 	return isSameWorld(e.order, other.order) && len(without(e.order.GetDevices(), other.open)) == 0
 }
 
@@ -274,8 +274,9 @@ func (a *Agent) followFence(ctx context.Context) {
 	}
 }
 
-// doubtful forgets the groups that are gone. It returns the enclosures that need a check, and the
-// number of the latest order that the fence has seen.
+// doubtful forgets the groups that are gone. It returns the enclosures whose list is not applied
+// yet, or has GPUs that no rank of their running world uses. newest is the number of the latest
+// order that the fence has seen.
 func (f *gpuFence) doubtful(runs []*run) (doubtful []*enclosure, newest uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -309,8 +310,8 @@ func (a *Agent) usedDevices(ctx context.Context) (used []string, err error) {
 	return used, err
 }
 
-// closeUnused closes all other devices to the groups whose lists are older than the query. It
-// spares a run whose own devices are not used, since that run is about to end.
+// closeUnused takes the devices that no world uses from each group whose list is no later than the
+// order newest. It spares a run whose own devices are unused, since that run is about to end.
 func (f *gpuFence) closeUnused(used []string, newest uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -323,7 +324,7 @@ func (f *gpuFence) closeUnused(used []string, newest uint64) {
 	f.applyChanges()
 }
 
-// openIn returns the devices that a group can open now; nil if it has none. g may be nil.
+// openIn returns the devices that a group can open now, or nil. g may be nil.
 func (f *gpuFence) openIn(g *keeper.Group) []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -335,8 +336,8 @@ func (f *gpuFence) openIn(g *keeper.Group) []string {
 	return nil
 }
 
-// differs reports whether a process that was parked in a group under one order has had another
-// fence than the next order needs. Their variables may still be equal.
+// differs reports whether the next order needs other GPUs than a parked process has had in its
+// group g, at first or at present. The variables cannot show that, since GPUs are renumbered.
 func (f *gpuFence) differs(g *keeper.Group, earlier, next *musterv1.SpawnOrder) bool {
 	if f == nil {
 		return false
@@ -353,8 +354,8 @@ func (f *gpuFence) renumber(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
 	inside := proto.CloneOf(order)
 	inside.OnlyDevices = true
 	inside.Devices = numbersWithin(listedDevices(order), order.GetDevices())
-	ofPlace := max(len(order.GetDevices()), int(order.GetExec().GetDevicesPerProc()*order.GetLocalWorldSize()))
-	isShared := len(listedDevices(order)) > ofPlace
+	devicesOfPlace := max(len(order.GetDevices()), int(order.GetExec().GetDevicesPerProc()*order.GetLocalWorldSize()))
+	isShared := len(listedDevices(order)) > devicesOfPlace
 	if !isShared {
 		return inside
 	}
@@ -368,7 +369,8 @@ func (f *gpuFence) renumber(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
 	return inside
 }
 
-// numbersWithin returns the numbers of some devices among those that are open. UUIDs stay.
+// numbersWithin maps each device to its index among the open devices, so 3 among 2 and 3 becomes 1.
+// UUIDs stay as they are.
 func numbersWithin(open, devices []string) (numbers []string) {
 	for _, device := range devices {
 		own := deviceNumber(device)

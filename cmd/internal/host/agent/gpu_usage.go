@@ -15,13 +15,13 @@ const maxUnwatched = 30 * time.Second
 
 // gpuWatch follows the GPUs of one run.
 type gpuWatch struct {
-	from      time.Time // earlier samples do not count: they may be those of a predecessor
+	from      time.Time // earlier samples do not count: they may show the previous run
 	updated   time.Time
-	idleSince time.Time          // of the first idle sample; zero unless they idle
+	idleSince time.Time          // the time of the first idle sample; zero unless the GPUs are idle
 	usage     *musterv1.GPUUsage // nil if unknown
 }
 
-// watchGPUs reports whether the GPUs of some run have new values.
+// watchGPUs updates the GPU usage of all runs, and reports whether any has changed.
 func (a *Agent) watchGPUs(runs []*run) (changed bool) {
 	for _, one := range runs {
 		before := one.gpus.usage
@@ -46,8 +46,8 @@ func ownDevices(order *musterv1.SpawnOrder) []string {
 	return devices[rank*each : (rank+1)*each]
 }
 
-// update reads the last samples. The idle time ends with those, so it does not grow without new
-// ones.
+// update combines the latest samples of the devices into w.usage. The idle time is measured up to
+// the latest sample, so it stops growing if no samples arrive. Negative values mean unknown.
 func (w *gpuWatch) update(now time.Time, devices []string, sampleOf func(device string) (gpu.Sample, bool)) {
 	if now.Sub(w.updated) > maxUnwatched {
 		w.from = now

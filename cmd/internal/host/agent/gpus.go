@@ -12,12 +12,12 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Only a join sets labels, so the agent waits for the inventory. The wait is short if a job is
-// waiting, or lives by the lease of this host.
+// The GPU model is a label, and only a join sets labels. So the agent waits for the inventory
+// before it joins. The wait is short if a job is waiting, or running ranks need the lease renewed.
 const inventoryWait, shortInventoryWait = 5 * time.Second, 2 * time.Second
 
 // featureGPUMemory promises a report of the GPUs after each join, with the faults that this host
-// remembers. The cluster starts no rank on them until then.
+// remembers. The cluster starts no rank on those GPUs before that report.
 const featureGPUMemory = "gpu-memory"
 
 // openGPUs takes the inventory of the GPUs, and adds their model to the labels.

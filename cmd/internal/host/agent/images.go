@@ -21,19 +21,19 @@ import (
 )
 
 // A world with an image has one container on this host. fetch provides it before a run starts. All
-// ranks, parked processes and commands of the world enter it, also those of later attempts. It ends
-// with the world, or when that no longer has a place here.
+// ranks, parked processes and commands of the world enter it, also those of later attempts. The
+// container ends with the world, or when the world no longer has a place here.
 
-// fetchImage provides the container of a run, if that has an image. u is nil for the agent's user.
+// fetchImage provides the container of a run with an image. u is nil for the agent's user.
 func (a *Agent) fetchImage(ctx context.Context, rank *client.Rank, u *machine.User) error {
 	order := a.cfg.withOwnExec(rank.Order)
 	image := order.GetExec().GetImage()
 	if image == nil {
 		return nil
 	}
-	credentials, isKnown := rankenv.ImageCredentials(order.GetExec())
+	credentials, isDecrypted := rankenv.ImageCredentials(order.GetExec())
 	_, err := a.provideContainer(ctx, order, u, image, credentials, "")
-	if errors.Is(err, puller.ErrDenied) && !isKnown {
+	if errors.Is(err, puller.ErrDenied) && !isDecrypted {
 		return fmt.Errorf("image %s: the cluster cannot decrypt its credentials; submit the job again", image.GetName())
 	}
 	if err != nil && ctx.Err() == nil {
@@ -42,18 +42,18 @@ func (a *Agent) fetchImage(ctx context.Context, rank *client.Rank, u *machine.Us
 	return err
 }
 
-// provideContainer returns a container for the world of an order. name is empty for that of its
-// own image. The error names the image.
+// provideContainer returns a container for the world of an order. name identifies the container of
+// a batch step, and is empty for the world's main container.
 func (a *Agent) provideContainer(
 	ctx context.Context, order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, credentials []byte, name string,
 ) (container.Info, error) {
 	request := a.containerRequest(order, u, image, name)
-	isShared := a.users.sharesAccount(order, u)
-	if !isShared {
+	isSharedAccount := a.users.sharesAccount(order, u)
+	if !isSharedAccount {
 		request.Credentials = credentials
 	}
 	info, err := a.images.Provide(ctx, request)
-	if errors.Is(err, puller.ErrDenied) && isShared {
+	if errors.Is(err, puller.ErrDenied) && isSharedAccount {
 		err = errors.New("it needs credentials, but the job shares its account with other people's jobs, " +
 			"which could read it; ask an operator for a --unix-user of your own")
 	}
@@ -63,7 +63,7 @@ func (a *Agent) provideContainer(
 	return info, nil
 }
 
-// containerRequest returns the same request for all runs of a world.
+// containerRequest describes a container and its mounts, equally for all runs of a world.
 func (a *Agent) containerRequest(
 	order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, name string,
 ) images.Request {
@@ -82,7 +82,7 @@ func (a *Agent) containerRequest(
 	// The directories of later runs do not exist yet, so the container gets their parents.
 	r.Needed = []string{keeper.TempFor(r.User)}
 	if u == nil && a.cfg.isResumable() {
-		r.Needed = append(r.Needed, filepath.Dir(a.cfg.State.RankDir(0)))
+		r.Needed = append(r.Needed, filepath.Dir(a.cfg.State.RankDir(0))) // any order number gives this parent
 	}
 	workingDir := rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u))
 	r.Usual = []string{r.Home, workingDir, a.uploads.FilesOf(order, u)}
@@ -134,7 +134,8 @@ func (s *rankStart) programsContainer() *container.Info {
 	return s.container
 }
 
-// enterContainer also gives a world without a command the entry point of its image.
+// enterContainer makes the program start in its container, if it has one. A world without a command
+// runs the entry point of its image.
 func (s *rankStart) enterContainer() error {
 	c := s.programsContainer()
 	if c == nil {
@@ -149,8 +150,8 @@ func (s *rankStart) enterContainer() error {
 	return nil
 }
 
-// enterAsGuest puts a command into the container of a run whose own program stays outside. It then
-// sees what the user's processes see. Other commands inherit the container from the program.
+// enterAsGuest puts a command into the container of a run whose own program stays outside. That
+// program is a batch node. Beside other runs, a command inherits the container from the program.
 func (a *Agent) enterAsGuest(spec *keeper.Spec, one *run) error {
 	if one.rank.Order.GetExec().GetImage() == nil || one.kind().startsInContainer() {
 		return nil

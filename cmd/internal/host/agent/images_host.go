@@ -14,7 +14,8 @@ import (
 )
 
 // This file has what a host does for images apart from any run: it offers the feature, confines the
-// holders of containers, and ends the containers that no world needs.
+// holders of containers, and ends the containers that no world needs. A holder is the process that
+// keeps a container alive.
 
 const (
 	featureImage = "image"
@@ -22,11 +23,11 @@ const (
 	idleCheckInterval = 3 * time.Second
 	// A host that cannot run images checks that again after firstLackCheck, and then ever less often.
 	firstLackCheck, lastLackCheck = 2 * time.Second, time.Minute
-	// maxLackBytes is what the leader accepts of the reason.
+	// maxLackBytes is the leader's limit on the text that explains why a host runs no images.
 	maxLackBytes = 1 << 10
 )
 
-// holderLimits suffice for the hooks of a driver.
+// holderLimits confine a holder. They leave room for the setup hooks of a GPU driver.
 var holderLimits = cgroup.Limits{MemoryBytes: 256 << 20, Processes: 256}
 
 // openImages opens the store of images. It must follow openFence, since holders get a fence.
@@ -47,10 +48,10 @@ func (a *Agent) openImages() {
 	if err := a.images.Lack(); err != nil {
 		a.log.Info("this host gets no jobs with --image", "reason", err)
 	}
-	a.storeUsage(nil)
+	a.storeUsage(nil) // the usage carries the result of noImages to the leader
 }
 
-// noImages returns HostUsage.NoImages.
+// noImages returns why this host cannot run images; empty if it can, or if images are turned off.
 func (a *Agent) noImages() string {
 	if a.cfg.Images == nil {
 		return ""
@@ -63,8 +64,8 @@ func (a *Agent) noImages() string {
 	return strings.ToValidUTF8(text[:min(len(text), maxLackBytes)], "")
 }
 
-// followImages offers featureImage as soon as the host has what that takes. After a boot, the CDI
-// file may come later than the agent. Then it ends idle containers until ctx ends.
+// followImages offers featureImage as soon as the host can run images: after a boot, the CDI file
+// for the GPUs may appear late. From then on it ends idle containers until ctx ends.
 func (a *Agent) followImages(ctx context.Context, m *client.Member) {
 	if a.cfg.Images == nil {
 		return
@@ -76,7 +77,7 @@ func (a *Agent) followImages(ctx context.Context, m *client.Member) {
 		case <-time.After(pause):
 		}
 		a.images.Reopen()
-		a.storeUsage(a.usage.Load().GetWorlds())
+		a.storeUsage(a.usage.Load().GetWorlds()) // publishes the new result of noImages
 		if a.images.Lack() == nil {
 			a.log.Info("this host now gets jobs with --image")
 			m.AddHostFeature(featureImage)
@@ -90,12 +91,13 @@ func (a *Agent) followImages(ctx context.Context, m *client.Member) {
 // Pulls returns the progress of the images that worlds wait for.
 func (a *Agent) Pulls() []*musterv1.HostUsage_Pull { return a.images.Pulls() }
 
-// newHolderGroup keeps a user from escaping the limits and the fence through the holder.
+// newHolderGroup creates a holder's control group, so that a user cannot escape the limits and the
+// GPU fence through the holder.
 func (a *Agent) newHolderGroup(name string) (*keeper.Group, error) {
 	if a.groups == nil {
 		return nil, nil
 	}
-	group, err := a.groups.CreateStandby("image-"+name, holderLimits)
+	group, err := a.groups.CreateStandby("image-"+name, holderLimits) // a named group, which needs no order
 	if err == nil {
 		err = a.fence.enclose(group, 0, nil) // without an order, it gets no GPU
 	}
@@ -124,7 +126,7 @@ func (a *Agent) endIdleContainers(ctx context.Context) {
 			return
 		case <-time.After(idleCheckInterval):
 		}
-		asked := time.Now()
+		checkBegan := time.Now()
 		idle := slices.DeleteFunc(a.images.Records(), func(r images.Record) bool { return a.runsWorld(r.World.Number) })
 		if len(idle) == 0 {
 			continue
@@ -137,7 +139,7 @@ func (a *Agent) endIdleContainers(ctx context.Context) {
 			hasSuccessor := slices.ContainsFunc(a.all(), isOfSuccessor)
 			hasLeft := err == nil && !isPlaced
 			if hasLeft || hasSuccessor {
-				a.images.EndUnasked(w, asked)
+				a.images.EndUnasked(w, checkBegan) // spares containers that were requested during this check
 			}
 		}
 	}

@@ -28,9 +28,9 @@ const (
 // join makes the agent a host, with the ranks of the agent before it. It returns no member and no
 // error if ctx ends first.
 //
-// A start that fails is usually a mistake in a flag or a credential. So it leaves the programs of
-// the earlier agent to the next one, and so does an operator who interrupts such a start. Only an
-// agent that is stopped while its own servers are away ends them, as it would after its join.
+// A start that fails is usually a mistake in a flag or a credential. So after a failed or refused
+// join, the adopted programs keep running for the next agent. They are ended only if the agent is
+// stopped while its usual servers do not answer, as they would be after a join.
 func (a *Agent) join(ctx context.Context, hurry <-chan struct{}) (*client.Member, error) {
 	last := a.cfg.State.LastJoin()
 	m, refused, err := a.retryJoin(ctx, last)
@@ -60,8 +60,8 @@ func (a *Agent) join(ctx context.Context, hurry <-chan struct{}) (*client.Member
 	return nil, fmt.Errorf("%w; %s", err, goOn)
 }
 
-// hasKeepers reports whether a keeper of the earlier agent still runs. A copy of a state directory
-// has none.
+// hasKeepers reports whether a keeper of the earlier agent still runs. No keeper runs for a copy of
+// a state directory.
 func (a *Agent) hasKeepers() bool {
 	for _, program := range a.adopted {
 		if program.Kept() {
@@ -72,7 +72,7 @@ func (a *Agent) hasKeepers() bool {
 }
 
 // retryJoin sends joins until one succeeds or fails for good. It has no deadline while no server
-// answers. refused reports whether servers have refused one of them.
+// answers. refused reports whether servers have refused any attempt.
 func (a *Agent) retryJoin(ctx context.Context, last statedir.LastJoin) (m *client.Member, refused bool, err error) {
 	cfg := a.memberConfig(last)
 	began := time.Now()
@@ -82,8 +82,8 @@ func (a *Agent) retryJoin(ctx context.Context, last statedir.LastJoin) (m *clien
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		a.refreshAddress()
 		cfg.Address = "tcp:" + a.cfg.Advertise
-		joining, cancel := context.WithTimeout(ctx, joinTimeout)
-		m, err = a.cfg.Client.Join(joining, cfg)
+		joinCtx, cancel := context.WithTimeout(ctx, joinTimeout)
+		m, err = a.cfg.Client.Join(joinCtx, cfg)
 		cancel()
 		nameInUse := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_ALREADY_EXISTS
 		switch {
@@ -109,7 +109,7 @@ func (a *Agent) retryJoin(ctx context.Context, last statedir.LastJoin) (m *clien
 			return nil, refused, err
 		}
 		if client.Unrecognized(err) {
-			a.contact.update(true, err)
+			a.contact.update(true, err) // logs the refusal, with ever longer pauses
 		} else if lastLogged != err.Error() {
 			lastLogged = err.Error()
 			a.log.Warn("not joined yet; retrying", "error", err)
@@ -131,7 +131,7 @@ func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 		Labels:     a.cfg.Labels,
 		TakeOver:   a.cfg.TakeOver,
 		Keepers:    func() int { return len(a.all()) + a.machine.Keepers().Ready() },
-		Host:       cautious{a},
+		Host:       cautious{a}, // delays ranks until leftover programs have ended
 		Offer:      a.offer(),
 		Resumed:    append([]*musterv1.Order{}, a.orders...),
 		OnRejoin:   a.noteRejoin,
@@ -139,7 +139,7 @@ func (a *Agent) memberConfig(last statedir.LastJoin) client.MemberConfig {
 		NeedsCheck: a.needsCheck,
 		Fetch:      a.fetch,
 		Usage:      a.currentUsage,
-		// Only a copy of the state directory must not take its host along to a new name.
+		// An agent may rename its host, unless it runs on a copy of the state directory.
 		Rename: a.cfg.State.IsOriginal(last) || a.hasKeepers(),
 	}
 }
@@ -158,9 +158,9 @@ func (a *Agent) leaveIfSurplus(ctx context.Context, m *client.Member) error {
 	if err == nil && !surplus {
 		return nil
 	}
-	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	leaveCtx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	return errors.Join(cmp.Or(err, ErrSurplus), m.Leave(leaving))
+	return errors.Join(cmp.Or(err, ErrSurplus), m.Leave(leaveCtx))
 }
 
 // giveUpRename changes cfg after the cluster has refused a rename. The host returns to its earlier
@@ -192,14 +192,14 @@ func cannotRename(err error) bool {
 
 // isRefusal reports whether servers have refused a join for another reason than an election.
 func isRefusal(err error) bool {
-	passing := []musterv1.Reason{
+	transient := []musterv1.Reason{
 		musterv1.Reason_REASON_UNSPECIFIED, musterv1.Reason_REASON_NO_LEADER, musterv1.Reason_REASON_NOT_LEADER,
 		musterv1.Reason_REASON_NOT_SERVING, musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_STALE,
 	}
 	if client.Unrecognized(err) {
 		return true
 	}
-	return !client.OutcomeUnknown(err) && !slices.Contains(passing, client.RefusalOf(err).GetReason())
+	return !client.OutcomeUnknown(err) && !slices.Contains(transient, client.RefusalOf(err).GetReason())
 }
 
 func (a *Agent) noteRejoin(p *musterv1.ProcRef) {
@@ -209,8 +209,8 @@ func (a *Agent) noteRejoin(p *musterv1.ProcRef) {
 	a.log.Info("joined again", "incarnation", p.GetIncarnation())
 }
 
-// isSurplus reports whether all hosts of the world that this one is reserved for are there without
-// it.
+// isSurplus reports whether the world for which this host is reserved already has Config.Hosts
+// other hosts.
 func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
 	if !a.cfg.mayBeSurplus() {
 		return false, nil

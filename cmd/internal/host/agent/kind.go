@@ -10,6 +10,7 @@ import (
 
 // A run has one kind, which decides what its keeper starts:
 //
+//	kind        the keeper starts
 //	plainKind   the command of the user
 //	mpirunKind  that command on rank 0, and placeholders for the processes of mpirun on the others
 //	batchKind   a batch node, which starts the script and the tasks as its own children
@@ -31,7 +32,7 @@ type kind interface {
 	// setProgram may wrap or replace the user's command in the Spec. An error is a fault of the host.
 	setProgram(*rankStart) error
 
-	// signal passes a signal on, and signalScope one that names its receivers.
+	// signal sends a signal to a run. signalScope also selects which of its processes receive it.
 	signal(*run, syscall.Signal)
 	signalScope(*run, syscall.Signal, musterv1.SignalScope)
 	// warn passes on the signal that precedes the time limit.
@@ -41,7 +42,7 @@ type kind interface {
 
 	// owesProgress reports whether the hang policy applies to a run now. monitor.mu must be held.
 	owesProgress(*run) bool
-	// orderSuspects puts those processes of a run first whose state may explain a hang.
+	// orderSuspects sorts the processes of a run so that those which may explain a hang come first.
 	orderSuspects(pids []int) []int
 
 	// exit translates the keeper's last status into that of the rank.

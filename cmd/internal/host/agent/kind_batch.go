@@ -23,7 +23,7 @@ type batchKind struct{}
 
 const featureSteps = "steps"
 
-// takePort leaves the usual port to the tasks if the nodes need one to meet.
+// takePort takes a high port if several nodes must meet, so the usual port stays free for tasks.
 func (batchKind) takePort(ports *machine.Ports, order *musterv1.SpawnOrder) (uint32, error) {
 	if order.GetPlaces() > 1 {
 		return ports.TakeHighest(machine.GenerationOf(order), order.GetAttempt())
@@ -39,7 +39,8 @@ func (batchKind) isPlaceholder(order *musterv1.SpawnOrder) bool { return order.G
 // and its tasks inside.
 func (batchKind) startsInContainer() bool { return false }
 
-// setProgram puts a node before the script. That node takes over the user's stop signal, and PMI.
+// setProgram wraps the script in a batch node. The node sends the user's stop signal and serves
+// PMI, so the keeper does neither.
 func (batchKind) setProgram(s *rankStart) error {
 	spec := &s.spec
 	muster, err := musterFor(s.agent.machine, *spec, s.progress)
@@ -72,7 +73,7 @@ func (batchKind) warn(r *run, s syscall.Signal) {
 
 func (batchKind) announceStop(r *run, reason string) { tellNode(r, batchnode.Notice{Stop: reason}) }
 
-// owesProgress spares a node that may have no task, until one of its tasks has reported.
+// owesProgress exempts nodes other than rank 0 until a task has reported, since they may be idle.
 func (k batchKind) owesProgress(r *run) bool {
 	hasReported := r.progress.wrote || r.progress.signs.haveCome()
 	return hasReported || !k.isPlaceholder(r.rank.Order)
@@ -86,8 +87,8 @@ func (batchKind) orderSuspects(pids []int) []int {
 	return append(slices.Clone(pids[1:]), pids[0])
 }
 
-// exit makes the text in the error file of a node its failure, such as "task 3 of step 0 exited
-// with code 7". With the codes 126 and 127, a failure would mean that no program has run.
+// exit uses the text in a node's error file as its Failure, such as "task 3 of step 0 exited with
+// code 7". It skips the codes 126 and 127, where a Failure would mean that no program has run.
 func (batchKind) exit(status keeper.Status) keeper.Status {
 	meansUnstarted := status.Code == keeper.CodeCannotRun || status.Code == keeper.CodeNotFound
 	if status.Failure == "" && status.Code != 0 && !meansUnstarted {
@@ -139,6 +140,6 @@ func tellNode(r *run, notice batchnode.Notice) {
 		r.log.Warn("a batch job misses a signal or the reason of its stop", "error", err)
 	}
 	if notice.Signal != 0 {
-		r.program.Signal(batchnode.Doorbell)
+		r.program.Signal(batchnode.Doorbell) // makes the node read its inbox
 	}
 }

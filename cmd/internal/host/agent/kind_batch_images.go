@@ -17,7 +17,8 @@ import (
 // kind_batch_server.go). The node reads the agent's address from a file, which each new agent
 // replaces.
 
-// describeImages adds to the Config of a node what it needs for containers.
+// describeImages adds the settings for containers to a node's Config, and writes the file with the
+// agent's address. It does nothing on a host that cannot run images.
 func (a *Agent) describeImages(cfg *batchnode.Config, order *musterv1.SpawnOrder, progress string) error {
 	exec := order.GetExec()
 	if !a.servesNodes() || a.images.Lack() != nil {
@@ -50,7 +51,8 @@ func (a *Agent) servesNodes() bool { return a.cfg.Images != nil }
 
 func agentFileOf(progress string) string { return filepath.Join(agentsDir(progress), "agent") }
 
-// nodeSocket is like guardAddress. After a crash it changes, so no user can take it meanwhile.
+// nodeSocket returns the abstract Unix socket at which nodes call the agent. The name depends on
+// the secret key and the pid, so no user can occupy it between a crash and the next agent.
 func (a *Agent) nodeSocket() string {
 	sum := sha256.Sum256(fmt.Append(nil, a.cfg.State.Key(), "/nodes/", os.Getpid()))
 	return fmt.Sprintf("@muster-%x", sum[:12])

@@ -24,13 +24,13 @@ import (
 )
 
 // A node calls its agent for the containers of its steps: see batchnode/agent_calls.go. The
-// job's user controls the node, so its requests are untrusted. The user, the owner and the world
-// are those of the run whose keeper has started the caller.
+// job's user controls the node, so its requests are untrusted. The agent takes the user, the owner
+// and the world from the run whose keeper has started the calling process.
 
 const (
-	// maxStepContainers bounds the containers of one node, with those that it waits for.
+	// maxStepContainers bounds the containers of one node, including those that are still starting.
 	maxStepContainers = 256
-	// maxNodeCalls leaves room for the other requests. A node repeats a call that gets no reply.
+	// maxNodeCalls bounds the open calls of one node. A node repeats a call that gets no reply.
 	maxNodeCalls = maxStepContainers + 16
 	// These bound one request.
 	maxNodeRequestBytes = 128 << 10
@@ -42,7 +42,7 @@ const (
 type nodeServer struct {
 	agent  *Agent
 	calls  runCounter // the open connections of each run
-	starts runCounter // those that wait for a container
+	starts runCounter // the calls of each run that wait for a container
 }
 
 type runCounter struct {
@@ -70,9 +70,9 @@ func (a *Agent) serveNodes(ctx context.Context) {
 		return
 	}
 	server := &nodeServer{agent: a}
-	for reported := false; ctx.Err() == nil; reported = true {
+	for hasWarned := false; ctx.Err() == nil; hasWarned = true {
 		err := server.accept(ctx)
-		if ctx.Err() == nil && !reported {
+		if ctx.Err() == nil && !hasWarned {
 			a.log.Warn("steps wait for their images until the agent can listen for them", "error", err)
 		}
 		select {
@@ -82,7 +82,8 @@ func (a *Agent) serveNodes(ctx context.Context) {
 	}
 }
 
-// accept closes the connections of all other processes at once, since any user can connect.
+// accept listens, and serves the connections of nodes. Any user can connect, so it closes the
+// connections of other processes at once.
 func (s *nodeServer) accept(ctx context.Context) error {
 	listener, err := s.agent.machine.ListenUnix(s.agent.nodeSocket())
 	if err != nil {
@@ -90,7 +91,7 @@ func (s *nodeServer) accept(ctx context.Context) error {
 	}
 	defer listener.Close()
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
-	s.agent.publishToAdopted()
+	s.agent.publishToAdopted() // nodes that an earlier agent has started need the new address
 	for {
 		conn, err := listener.AcceptUnix()
 		if err != nil {
@@ -157,21 +158,21 @@ func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
 
 // handle performs a request. It prefixes the name of the container with the number of the run, so
 // a request never reaches the container of the job.
-func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.AgentRequest) (none container.Info, _ error) {
+func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.AgentRequest) (noContainer container.Info, _ error) {
 	a := s.agent
 	prefix := fmt.Sprintf("%d-", one.rank.Number)
 	name := prefix + request.Name
 	isOfSteps := func(r images.Record) bool { return r.World == one.of && r.Name != "" }
 	switch {
 	case request.IsWaiting:
-		a.monitor.restartTime(one)
-		return none, nil
+		a.monitor.restartTime(one) // waiting for an image is not a hang
+		return noContainer, nil
 	case request.End:
 		a.images.End(func(r images.Record) bool { return isOfSteps(r) && r.Name == name })
-		return none, nil
+		return noContainer, nil
 	}
 	if err := checkStepImage(request); err != nil {
-		return none, err
+		return noContainer, err
 	}
 	isOfEarlierRun := func(r images.Record) bool { return isOfSteps(r) && !strings.HasPrefix(r.Name, prefix) }
 	a.images.End(isOfEarlierRun)
@@ -180,16 +181,16 @@ func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.Age
 	isUncounted := func(r images.Record) bool { return !isOfSteps(r) || r.Name == name }
 	others := slices.DeleteFunc(a.images.Records(), isUncounted)
 	if len(others)+starting > maxStepContainers {
-		return none, fmt.Errorf("the job has %d containers on this host: let steps share one with --container-name",
+		return noContainer, fmt.Errorf("the job has %d containers on this host: let steps share one with --container-name",
 			maxStepContainers)
 	}
-	if request.Credentials == nil { // the puller ignores the job's if they are for another registry
+	if request.Credentials == nil { // the puller ignores the job's credentials if they are for another registry
 		request.Credentials, _ = rankenv.ImageCredentials(one.rank.Order.GetExec())
 	}
 	return a.provideContainer(ctx, one.rank.Order, one.user, request.Image, request.Credentials, name)
 }
 
-// checkStepImage checks what the servers check for the image of a job.
+// checkStepImage validates the image and the mounts of a step, as the servers do for a job.
 func checkStepImage(request batchnode.AgentRequest) error {
 	image := request.Image
 	if image.GetName() == "" || !regexp.MustCompile(`^sha256:[0-9a-f]{64}$`).MatchString(image.Digest) {
@@ -213,7 +214,7 @@ func checkStepImage(request batchnode.AgentRequest) error {
 	return nil
 }
 
-// restartTime lets the time after which a run hangs begin anew.
+// restartTime restarts the hang timeout of all runs on this host that share the world of a run.
 func (m *monitor) restartTime(one *run) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

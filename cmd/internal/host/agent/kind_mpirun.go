@@ -22,26 +22,27 @@ import (
 // mpirunKind is the kind of a world with --mpirun. All MPI processes of a place belong to its first
 // rank: see package mpirun.
 //
+//	rank                             role
 //	rank 0                           runs the user's command, which calls mpirun
 //	the first rank of another place  runs `muster mpirun hold`, which starts the daemon there
-//	all other ranks                  sleep, and only keep their room from other worlds
+//	all other ranks                  sleep, and only reserve their resources
 type mpirunKind struct{}
 
 const featureMpirun = "mpirun"
 
 // singleRankVariables describe one rank, so they would be wrong for most MPI processes. Libraries
-// prefer them to those of Open MPI, and some expect them when they find those of torchrun.
+// prefer them to Open MPI's variables, and some expect them wherever TORCHELASTIC_* is set.
 var singleRankVariables = []string{
 	"RANK", "LOCAL_RANK", "ROLE_RANK", "MUSTER_PROC_ID", "MUSTER_INCARNATION", "TORCHELASTIC_*", "SLURM_PROCID", "SLURM_LOCALID",
 	"MUSTER_RANK", "MUSTER_LOCAL_RANK",
 }
 
-// sleepScript ignores all signals that a program may get, except SIGTERM.
+// sleepScript sleeps for ever, and ignores every signal that it can, except SIGTERM.
 var sleepScript = func() string {
 	script := "trap ''"
 	for s := syscall.Signal(1); s <= 64; s++ {
-		isOfLibc := s >= 32 && s <= 34
-		canBeIgnored := s != syscall.SIGKILL && s != syscall.SIGSTOP && !isOfLibc
+		isReservedByLibc := s >= 32 && s <= 34
+		canBeIgnored := s != syscall.SIGKILL && s != syscall.SIGSTOP && !isReservedByLibc
 		if canBeIgnored && s != syscall.SIGTERM {
 			script += fmt.Sprint(" ", int(s))
 		}
@@ -107,7 +108,7 @@ func (mpirunKind) exit(status keeper.Status) keeper.Status { return status }
 func (mpirunKind) setHolder(s *rankStart, muster string) {
 	s.spec.Program = muster
 	s.spec.Args = []string{"mpirun", "hold", filepath.Dir(s.progress)}
-	if s.spec.StopSignal != syscall.SIGTERM { // mpirun passes it on, and the processes may save
+	if s.spec.StopSignal != syscall.SIGTERM { // mpirun forwards that signal, and its processes need time to save
 		s.spec.Args = append(s.spec.Args, "patient")
 	}
 	s.spec.StopSignal = syscall.SIGTERM
@@ -129,12 +130,12 @@ func (mpirunKind) setLauncher(s *rankStart, muster string) error {
 	required, defaults := mpirun.Variables(muster, hostFile)
 	spec.Env = withVariables(spec.Env, required, defaults)
 	if order.GetExec().GetWorkingDirectory() == "" {
-		spec.Args = mpirun.InOwnDirectories(spec.Program, spec.Args)
+		spec.Args = mpirun.InOwnDirectories(spec.Program, spec.Args) // rank 0's directory may be missing on other hosts
 	}
 	return nil
 }
 
-// withVariables returns sorted variables with the required ones, and the defaults that they lack.
+// withVariables sets the required variables in env, adds the defaults that env lacks, and sorts it.
 func withVariables(env []string, required, defaults map[string]string) []string {
 	env = slices.DeleteFunc(env, func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
@@ -150,12 +151,12 @@ func withVariables(env []string, required, defaults map[string]string) []string 
 	return env
 }
 
-// asDelivery returns the order of the command that passes a launch to the rank of a run. It needs
-// no --allow-exec: the rank is the world's own program, which starts the command itself.
+// asDelivery turns a launch of mpirun into a `muster mpirun deliver` command, which hands the
+// launch to the holder. That needs no --allow-exec, since the world's own rank starts the daemon.
 func (a *Agent) asDelivery(one *run, spec keeper.Spec, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
-	rank := a.cfg.withOwnExec(one.rank.Order)
-	_, isMpirun := kindOf(rank).(mpirunKind)
-	isHolder := isMpirun && rank.GetPlace() > 0 && rank.GetLocalRank() == 0
+	spawn := a.cfg.withOwnExec(one.rank.Order)
+	_, isMpirun := kindOf(spawn).(mpirunKind)
+	isHolder := isMpirun && spawn.GetPlace() > 0 && spawn.GetLocalRank() == 0
 	if !isHolder {
 		return nil, errors.New("it holds no place for mpirun")
 	}

@@ -16,12 +16,13 @@ import (
 )
 
 // A leftover is a program that an earlier agent has started, and that this one cannot take over
-// because its state directory is new or was emptied. With the join, the cluster takes it for ended
-// and gives its rank and devices away. So the agent stops the leftovers of its host, and starts
-// nothing until they have ended. It cannot do so before the join, which the cluster may refuse.
+// because its state directory is new or was emptied. With the join, the cluster considers the
+// program ended and gives its rank and devices away. So the agent stops the leftovers of its host,
+// and starts nothing until they have ended. It cannot do so before the join, which the cluster may
+// refuse.
 //
-// The host of some programs is uncertain, as below keepers of the release 72d4c91. The agent never
-// stops these. A run that needs their rank or their devices waits until their --keep has passed.
+// Some keepers, such as those of release 72d4c91, do not name their host. The agent never stops
+// their programs. A run that needs the same rank or devices waits until their --keep has passed.
 
 // leftoverInterval is how often a rank that waits checks the leftovers.
 const leftoverInterval = 100 * time.Millisecond
@@ -47,7 +48,7 @@ func newProgramInfo(host string, order *musterv1.SpawnOrder) programInfo {
 	}
 }
 
-// encodeProgramInfo returns the keeper.Spec.Claim of a rank.
+// encodeProgramInfo returns the programInfo of a rank as JSON, for keeper.Spec.Claim.
 func (a *Agent) encodeProgramInfo(order *musterv1.SpawnOrder) string {
 	text, _ := json.Marshal(newProgramInfo(a.cfg.Name, order)) // cannot fail
 	return string(text)
@@ -60,11 +61,11 @@ type leftover struct {
 	wasHere bool // its directory was removed from this agent's state directory
 }
 
-// newLeftover completes the programInfo of a keeper from that keeper's directory. own is this
+// newLeftover completes the programInfo of a keeper from that keeper's directory. stateDir is this
 // agent's directory.
-func newLeftover(m machine.Machine, stray machine.Stray, own string) leftover {
+func newLeftover(m machine.Machine, stray machine.Stray, stateDir string) leftover {
 	found := stray.Describe()
-	wasHere := found.RemovedDir != "" && statedir.PathOf(found.RemovedDir) == own
+	wasHere := found.RemovedDir != "" && statedir.PathOf(found.RemovedDir) == stateDir
 	l := leftover{Stray: stray, wasHere: wasHere}
 	hasInfo := json.Unmarshal([]byte(found.Claim), &l.programInfo) == nil
 	if found.Dir == "" {
@@ -103,19 +104,20 @@ type leftovers struct {
 	found  []leftover
 
 	mu      sync.Mutex
-	waiting map[uint64]bool // ranks that wait for some, by spawn order
+	waiting map[uint64]bool // ranks that wait for leftovers, by spawn order
 }
 
-// findLeftovers searches only once. The first call follows the join, and precedes the first start.
+// findLeftovers returns the programs of other agents. Only the first call searches, which happens
+// after the join and before the first start.
 func (a *Agent) findLeftovers() []leftover {
 	a.leftovers.search.Do(func() {
 		if !a.cfg.isResumable() {
 			return
 		}
 		m := a.machine
-		own := m.RealPath(a.cfg.State.Path())
+		stateDir := m.RealPath(a.cfg.State.Path())
 		for _, found := range m.Find(slices.Collect(maps.Values(a.adopted))) {
-			a.leftovers.found = append(a.leftovers.found, newLeftover(m, found, own))
+			a.leftovers.found = append(a.leftovers.found, newLeftover(m, found, stateDir))
 		}
 	})
 	return a.leftovers.found
@@ -128,7 +130,7 @@ func (a *Agent) endLeftovers(ctx context.Context) {
 	}
 	status, err := a.cfg.Client.Cluster().Status(ctx, &musterv1.StatusRequest{})
 	if err != nil {
-		return // the first order names the cluster, too
+		return // cautious.Spawn stops them instead, with the cluster id of its order
 	}
 	for _, l := range a.findLeftovers() {
 		if l.isOf(status.GetClusterId(), a.cfg.Name) && l.Running() {
@@ -139,8 +141,9 @@ func (a *Agent) endLeftovers(ctx context.Context) {
 	}
 }
 
-// inTheWay returns the leftovers that must end before a rank starts. A doubtful one counts only if
-// it is about to end. If it has an agent, it belongs to another host, except with Config.TakeOver.
+// inTheWay returns the leftovers that must end before a rank starts: those of this host, and those
+// that may collide with the rank. The latter do not count while they have an agent, since they then
+// belong to another host. With Config.TakeOver they count even so.
 func (a *Agent) inTheWay(rank programInfo) []leftover {
 	return slices.DeleteFunc(slices.Clone(a.findLeftovers()), func(l leftover) bool {
 		if l.isOf(rank.Cluster, rank.Host) {
@@ -155,7 +158,8 @@ func (a *Agent) inTheWay(rank programInfo) []leftover {
 // without delaying other orders.
 type cautious struct{ *Agent }
 
-// Spawn starts a rank, or returns it to the client when the leftovers have ended.
+// Spawn starts a rank unless leftovers are in its way. In that case it waits for them in the
+// background, and then hands the rank back to the client for another try.
 func (a cautious) Spawn(rank *client.Rank) {
 	wanted := newProgramInfo(a.cfg.Name, rank.Order)
 	blocking := a.inTheWay(wanted)
@@ -165,7 +169,7 @@ func (a cautious) Spawn(rank *client.Rank) {
 	}
 	for _, l := range blocking {
 		ends := "within its grace period"
-		if l.isOf(wanted.Cluster, wanted.Host) && l.Describe().Claim != "" {
+		if l.isOf(wanted.Cluster, wanted.Host) && l.Describe().Claim != "" { // only a keeper with a Claim obeys Dismiss
 			l.Dismiss()
 		} else {
 			ends = "after the --keep of its agent, or when you end the child of its keeper"
@@ -206,7 +210,7 @@ func (l *leftovers) isWaiting(order uint64) bool {
 	return l.waiting[order]
 }
 
-// waitsFor returns an empty text if no rank waits.
+// waitsFor describes what ranks are waiting for; empty if no rank waits.
 func (l *leftovers) waitsFor() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

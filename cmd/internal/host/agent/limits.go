@@ -21,7 +21,8 @@ type Confinement struct {
 	// Enabled lets the agent use control groups where it may. Otherwise Why is shown to users.
 	Enabled bool
 	Why     string
-	// Delegated and Processes are as in cgroup.Config.
+	// Delegated means that the agent may reorganise its control group without systemd's consent.
+	// Processes is the default limit on the processes of a run.
 	Delegated bool
 	Processes uint32
 	// FenceGPUs lets each world open only its own GPUs.
@@ -57,7 +58,8 @@ func (a *Agent) groupsConfig() cgroup.Config {
 	cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs}
 	if a.cfg.isInPool() {
 		slots := a.cfg.Offer.GetSlots()
-		cfg.Slots = slots + min(a.cfg.Allowance, slots) // all of a large allowance would make each reserve too small
+		// Each slot gets a reserve of process ids. The allowance adds ranks without GPUs.
+		cfg.Slots = slots + min(a.cfg.Allowance, slots) // capped, or each reserve would be too small
 		cfg.Runs = func() int { return len(a.all()) }
 	}
 	return cfg
@@ -69,7 +71,7 @@ func (a *Agent) resumeGroups() (err error) {
 	for _, order := range a.orders {
 		runs[order.GetId()] = limitsOf(order.GetSpawn())
 		if program, ok := a.adopted[order.GetId()]; ok {
-			err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()]))
+			err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()])) // acts only on runs that were once parked
 		}
 	}
 	return errors.Join(err, a.groups.Resume(runs))
@@ -90,8 +92,8 @@ func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
 	}
 }
 
-// createGroup gives a run that starts cold its control group and its fence. The keeper removes the
-// group in the end, or leaves it for the next run.
+// createGroup gives a run its control group and its GPU fence, unless a parked process brings both.
+// In the end the keeper removes the group, or leaves it for the next run.
 func (s *rankStart) createGroup() (err error) {
 	if s.parked != nil {
 		return nil
@@ -106,12 +108,12 @@ func (s *rankStart) createGroup() (err error) {
 	if err := a.fence.enclose(s.spec.Group, s.rank.Number, s.order); err != nil {
 		return unwellError{err}
 	}
-	s.spec.Env = a.fence.presentNumbers(s.spec, s.order)
+	s.spec.Env = a.fence.presentNumbers(s.spec, s.order) // the fence decides how GPUs are numbered
 	return nil
 }
 
-// warnOfTooFewProcessors checks a place of a reserved host, whose size was unknown when the agent
-// started.
+// warnOfTooFewProcessors logs a warning if a reserved host gets more ranks than it has processors.
+// The number of ranks was unknown when the agent started.
 func (a *Agent) warnOfTooFewProcessors(rank *client.Rank) {
 	launcherHasChecked := a.cfg.Hosts != 0
 	if a.cfg.isInPool() || launcherHasChecked || rank.Order.GetLocalRank() != 0 {

@@ -13,7 +13,8 @@ import (
 // warnedFile in the directory of a rank has the number of the last warning that its program got.
 const warnedFile = "warned"
 
-// NoticeRank passes a notice on to a program. It implements client.NoticeHandler.
+// NoticeRank warns a program of its time limit, or shows it whether it is being preempted. It
+// implements client.NoticeHandler.
 func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	one := a.run(rank.Number)
 	if one == nil {
@@ -29,15 +30,15 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	}
 	if notice.Preempted != one.progress.saves.preempted {
 		a.logOf(rank).Info("rank has a notice", "preempted", notice.Preempted)
-		a.monitor.setPreempted(one, notice.Preempted, a.logOf)
+		a.monitor.setPreempted(one, notice.Preempted, a.logOf) // a preempted program is polled often for its save
 	}
 	if err := showPreemption(a.machine, rankenv.PreemptedPath(one.progress.path), notice); err != nil {
 		a.logOf(rank).Warn("rank cannot be told whether it is preempted", "error", err)
 	}
 }
 
-// warn sends the signal of a warning, unless an earlier agent has. It stores the number first,
-// since a second signal may end a program that is saving.
+// warn sends the signal of a warning, unless an earlier agent has sent it. It stores the warning's
+// number first, since a second signal may end a program that is saving.
 func (a *Agent) warn(one *run, notice client.Notice) {
 	one.warned = notice.Warning
 	if dir := a.cfg.State.RankDir(one.rank.Number); dir != "" {
@@ -62,5 +63,5 @@ func showPreemption(m machine.Machine, path string, notice client.Notice) error 
 	if !notice.Preempted {
 		return m.Remove(path)
 	}
-	return m.Put(path, fmt.Appendln(nil, notice.Deadline.Unix())) // an empty file is still a notice
+	return m.Put(path, fmt.Appendln(nil, notice.Deadline.Unix())) // on a full disk the file may be empty, which still counts
 }

@@ -14,14 +14,14 @@ import (
 // Accept chooses the port of rank 0, and keeps the order for a later agent.
 func (a *Agent) Accept(rank *client.Rank) error {
 	a.ordered.Store(true)
-	// A host learns only of the end of the generation that has sent its last order. The release comes
-	// last, so that the new generation gets another port.
+	// The host will get no WorldEnded for earlier generations of this world, so release their ports
+	// here. The release is deferred, so that the new generation gets a different port.
 	defer a.cfg.Ports.ReleaseOthers(machine.GenerationOf(rank.Order))
 	a.uploads.Use(rank.Number, rank.Order)
 	// The other hosts start their ranks once this one has named a port. After that a world without a
 	// restart policy cannot move, so look for a fault now.
-	named := rank.Order.GetMasterPort() != 0 || a.cfg.Ports.Has(machine.GenerationOf(rank.Order), rank.Order.GetAttempt())
-	if !named && rank.Order.GetPlaces() > 1 && !a.isClosed() {
+	hasPort := rank.Order.GetMasterPort() != 0 || a.cfg.Ports.Has(machine.GenerationOf(rank.Order), rank.Order.GetAttempt())
+	if !hasPort && rank.Order.GetPlaces() > 1 && !a.isClosed() {
 		if err := a.probe(); err != nil {
 			return a.blameHost(rank, err)
 		}
@@ -43,7 +43,7 @@ func (a *Agent) Accept(rank *client.Rank) error {
 
 // Forget drops the order, since the cluster knows how the rank ended.
 func (a *Agent) Forget(rank *client.Rank) {
-	if a.survivors.postponeForget(rank.Number) {
+	if a.survivors.postponeForget(rank.Number) { // some of its processes have outlived SIGKILL
 		return
 	}
 	a.uploads.Release(rank.Number)
@@ -55,7 +55,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	if a.isClosed() {
 		return
 	}
-	if a.watermark.MayHaveRun(rank) {
+	if a.watermark.MayHaveRun(rank) { // before a reboot; an order must never run twice
 		rank.Exited(lostWithBoot())
 		return
 	}
@@ -95,7 +95,7 @@ func (a *Agent) Resume(rank *client.Rank) (found bool) {
 
 // StopRank asks a program to exit. A reserved host may run under a system such as Slurm, which
 // signals all processes of a job on all its hosts. The order may arrive before that signal, so such
-// a host calls Stop instead of StopNow: see keeper.Program.
+// a host calls Stop, which allows a moment for that signal, instead of StopNow.
 func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string) {
 	one := a.run(rank.Number)
 	if one == nil {
@@ -104,14 +104,14 @@ func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string
 	a.logOf(rank).Info("rank is asked to end", "timeout", timeout, "reason", reason)
 	hasOutputFile := rank.Order.GetLogFile() != "" || rank.Order.GetErrorFile() != ""
 	if hasOutputFile {
-		one.program.Explain(reason)
+		one.program.Explain(reason) // becomes the last line of that file
 	}
 	one.kind().announceStop(one, reason)
 	if a.cfg.isReserved() {
 		one.program.Stop(timeout, "") // the cluster knows why
 	} else {
 		one.program.StopNow(timeout)
-		go a.expectEnd(one, timeout+dyingTime)
+		go a.expectEnd(one, timeout+dyingTime) // reports processes that outlive SIGKILL
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // busyPause is how long no output goes to the servers after they have dropped some.
 const busyPause = 10 * time.Second
 
-// Query implements client.OutputHandler.
+// Query returns the collectives, stacks, time series or output of a run, whichever q asks for.
 func (a *Agent) Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error) {
 	if q.GetParticipants() {
 		return a.participants(ctx, q.GetRun())
@@ -44,22 +44,22 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 	ctx, cancel := context.WithTimeout(ctx, stacks.Timeout)
 	defer cancel()
 	dump := &musterv1.RankDump{LastOutputUnixMs: a.output.LastWrite(run)}
-	pids := one.kind().orderSuspects(machine.Processes(one.program)[0])
+	pids := one.kind().orderSuspects(machine.Processes(one.program)[0]) // the likeliest causes of a hang come first
 	one.stackReader().Dump(ctx, pids, dump)
 	return dump, nil
 }
 
 func (r *run) stackReader() stacks.Reader {
-	ask := func(ctx context.Context, pid int) string {
+	askHook := func(ctx context.Context, pid int) string {
 		if r.collectives == nil {
 			return ""
 		}
 		return r.collectives.Stack(ctx, pid, r.redact)
 	}
-	return stacks.Reader{User: r.user, Exec: r.rank.Order.GetExec(), Ask: ask}
+	return stacks.Reader{User: r.user, Exec: r.rank.Order.GetExec(), Ask: askHook}
 }
 
-// startTails sends new output in the background, unless that is in progress or no run can have any.
+// startTails sends new output in the background, unless that is in progress or no run has output.
 // Run calls it every second, so an idle agent needs no timer for output.
 func (a *Agent) startTails(ctx context.Context, m *client.Member) {
 	if a.output.IsIdle() || a.tailing.Swap(true) {
@@ -76,7 +76,7 @@ func (a *Agent) startTails(ctx context.Context, m *client.Member) {
 	})
 }
 
-// laterRuns counts the runs of a rank that the earlier agent has started after this one.
+// laterRuns counts the runs of a rank that the earlier agent has started after the given run.
 func (a *Agent) laterRuns(rank *client.Rank) (n uint32) {
 	for _, later := range a.orders {
 		spawn := later.GetSpawn()
@@ -90,7 +90,7 @@ func (a *Agent) laterRuns(rank *client.Rank) (n uint32) {
 }
 
 // outputFilesOf returns the log file and the error file of an order, each of which may be nil. An
-// agent that runs only its own program lets no order write to its files.
+// agent that runs only its own program ignores the files that an order names.
 func (a *Agent) outputFilesOf(order *musterv1.SpawnOrder) (log, stderr *keeper.LogFile) {
 	if a.cfg.runsOwnProgram() {
 		return nil, nil
@@ -98,7 +98,7 @@ func (a *Agent) outputFilesOf(order *musterv1.SpawnOrder) (log, stderr *keeper.L
 	log = outputFile(order, order.LogFile, order.SharesLogFile)
 	stderr = outputFile(order, order.ErrorFile, order.SharesErrorFile)
 	// Only the file with the standard error ends with the reason for a stop.
-	if ending := cmp.Or(stderr, log); ending != nil && ending.Tag != "" {
+	if ending := cmp.Or(stderr, log); ending != nil && ending.Tag != "" { // only a file that ranks share has a Tag
 		ending.Sharing = a.sharingOf(order, ending.Path)
 	}
 	return log, stderr
@@ -110,11 +110,11 @@ func outputFile(order *musterv1.SpawnOrder, path string, isShared bool) *keeper.
 		return nil
 	}
 	file := &keeper.LogFile{Path: path}
-	file.NoEnding = kindOf(order).isPlaceholder(order)
+	file.NoEnding = kindOf(order).isPlaceholder(order) // a rank that only serves rank 0 writes no reason for a stop
 	if isShared {
 		file.Tag = fmt.Sprintf("[%d] ", order.Proc.GetRank())
 	}
-	if !isShared || order.Attempt > 1 { // else earlier lines may be those of other ranks
+	if !isShared || order.Attempt > 1 { // in a shared file, other ranks may have begun the first attempt
 		file.Heading = fmt.Sprintf("attempt %d of %s begins at %s", order.Attempt, order.Proc.GetWorld(), time.Now().Format(time.RFC3339))
 	}
 	return file
@@ -128,7 +128,7 @@ func (a *Agent) sharingOf(order *musterv1.SpawnOrder, path string) *keeper.LogFi
 	}
 	key := fnv.New64a()
 	_, _ = fmt.Fprintln(key, order.ClusterId, order.Generation, order.Created, path)
-	const unusedBits = 2 // the key is an offset, and the byte at it must fit in a file
+	const unusedBits = 2 // keepers use the key as a file offset, which must not overflow
 	return &keeper.LogFileSharing{
 		Dir: filepath.Join(a.cfg.State.Path(), "log-endings"),
 		Key: int64(key.Sum64() >> unusedBits),

@@ -17,10 +17,10 @@ func (a *Agent) prepare(ctx context.Context) {
 	keepers := a.machine.Keepers()
 	defer keepers.Release()
 	if a.cfg.isReserved() {
-		return // it gets all its ranks at once
+		return // a reserved host gets all its ranks at once
 	}
-	_ = keepers.Prepare(0)           // starts none, but lets those of the first ranks return
-	_ = a.cfg.State.PrepareSpares(0) // the same for directories
+	_ = keepers.Prepare(0)           // starts no keeper, but enables the reuse of keepers
+	_ = a.cfg.State.PrepareSpares(0) // likewise enables the reuse of directories
 	for {
 		select {
 		case <-ctx.Done():
@@ -28,13 +28,13 @@ func (a *Agent) prepare(ctx context.Context) {
 		case <-time.After(prepareInterval):
 		}
 		if a.groups != nil {
-			a.groups.Trim()
+			a.groups.Trim() // removes spare control groups that no run has needed lately
 		}
 		free := int(a.cfg.Offer.GetSlots()) - len(a.all())
 		if err := keepers.Prepare(min(free, maxReady)); err != nil {
 			a.log.Debug("no keeper is ready", "error", err)
 		}
-		if !keepers.Quiet() {
+		if !keepers.Quiet() { // programs are starting or ending, and reuse each other's directories
 			continue
 		}
 		if err := a.cfg.State.PrepareSpares(min(free, maxReady)); err != nil {
@@ -43,8 +43,8 @@ func (a *Agent) prepare(ctx context.Context) {
 	}
 }
 
-// Release ends what only this agent needs, before another one replaces it in its process. Parked
-// processes may hang, so they end afterwards, when their sockets are closed.
+// Release ends any running nvidia-smi and the ready keepers, before a new agent replaces this one
+// in the same process. Parked processes may hang, so they are left to end when their sockets close.
 func (a *Agent) Release() {
 	a.gpus.Release()
 	a.machine.Keepers().Release()

@@ -17,10 +17,11 @@ import (
 // A program writes its step and its phase to a file, which the monitor polls. A run has stalled
 // when it has been silent for its limit. The first line that applies gives that limit:
 //
+//	condition                            limit
 //	the host cannot store reports        none; see progress_probe.go, also for the time afterwards
 //	the file is unreadable               none
 //	only collectives are signs of life   see collectives.go
-//	the hang policy names the phase      that of the phase
+//	the hang policy names the phase      the limit of that phase
 //	the phase is phaseStart              none
 //	the policy has a fixed time          that time
 //	the policy is automatic (negative)   autoLimit of the slowest step; none until one was measured
@@ -28,19 +29,19 @@ import (
 // For example, with an automatic policy a slowest step of 2 s gives 30 s, and one of 20 s gives
 // 100 s. A run has no limit without a policy, or while its kind owes no progress.
 //
-// Ranks wait for each other, so one that hangs silences all. The agent reports only one run of each
+// Ranks wait for each other, so one hung rank silences all. The agent reports only one run of each
 // world, the origin: see stall.go.
 
 const (
 	// pollInterval is how often the agent reads the progress of programs, and idlePollInterval while
-	// none reports any.
+	// no program reports progress.
 	pollInterval     = 250 * time.Millisecond
 	idlePollInterval = time.Second
 	// longestPollPause is the longest time between two polls. If more has passed, the machine or the
 	// agent was suspended, which does not count as silence of the programs.
 	longestPollPause = 5 * time.Second
 	// stepWindow is the least time over which the time of a step is measured. It is much longer than
-	// pollInterval, which is the error.
+	// pollInterval, which bounds the error of the measurement.
 	stepWindow = 5 * time.Second
 	// An automatic limit is autoFactor times the slowest step, and at least leastAuto.
 	autoFactor = 5
@@ -51,7 +52,7 @@ const (
 
 // progress is how far a program has come. It belongs to its run.
 type progress struct {
-	machine machine.Machine // has its files
+	machine machine.Machine // the machine that holds the progress file
 
 	path  string // of the file that the program writes
 	step  uint64
@@ -60,7 +61,7 @@ type progress struct {
 	stall *musterv1.Stall
 
 	began   time.Time // when the agent started or adopted the program
-	wrote   bool      // the file has had a text
+	wrote   bool      // the program has written to the file at least once
 	stepped bool      // the program has reported a step
 	overdue bool      // it has reported no step for longer than a step may take
 	ended   bool      // the program has ended
@@ -71,7 +72,7 @@ type progress struct {
 	storage storage
 
 	file       fileWatch
-	partial    string // its half-written last line
+	partial    string // the file's half-written last line
 	doubted    bool   // the file could not be read last time
 	unreadable string // why it could not be read twice in a row; empty if it can
 	logged     bool   // the agent has logged such a reason
@@ -82,7 +83,7 @@ type progress struct {
 	from     time.Time     // when that step was reported
 }
 
-// update returns whether the program has reported progress since the last call.
+// update reads the progress and the saves of a program, and reports whether either has changed.
 func (r *run) update(now time.Time) bool {
 	p := &r.progress
 	wasSaving := p.phase == client.PhaseSave
@@ -96,7 +97,7 @@ func (r *run) update(now time.Time) bool {
 	}
 	if progressed {
 		p.storage.lastSign = now
-		p.storage.lost = p.storage.problem != ""
+		p.storage.lost = p.storage.problem != "" // while the disk fails, a later report may be lost
 	}
 	return progressed
 }
@@ -122,11 +123,11 @@ func (r *run) readProgress(now time.Time) bool {
 	if problem != "" && p.doubted { // the first time, the program may be in the middle of a write
 		unreadable = cmp.Or(p.unreadable, problem)
 	}
-	writes := report.Partial != "" && report.Partial != p.partial
+	isWriting := report.Partial != "" && report.Partial != p.partial
 	p.wrote = true
 	p.doubted = problem != ""
 	p.partial = report.Partial
-	if step == p.step && phase == p.phase && unreadable == p.unreadable && !writes {
+	if step == p.step && phase == p.phase && unreadable == p.unreadable && !isWriting {
 		return false
 	}
 	p.measure(now, step, phase)
@@ -144,7 +145,7 @@ func (r *run) readProgress(now time.Time) bool {
 // long as a step may take. That is only a warning, since loading a checkpoint can take long.
 func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool {
 	after := time.Duration(hang.GetAfterNs())
-	if after < 0 {
+	if after < 0 { // the policy is automatic
 		after = leastAuto
 	}
 	isUnderWay := p.stepped || p.signs.haveCome()
@@ -157,7 +158,7 @@ func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool
 	return true
 }
 
-// measure measures how long steps take, without other phases.
+// measure updates the slowest and the mean time of a step. Only the empty phase counts as stepping.
 func (p *progress) measure(now time.Time, step uint64, phase string) {
 	didSteps := p.phase == "" && step > p.step && !p.storage.lost
 	if didSteps {
@@ -180,26 +181,27 @@ func (p *progress) limit(hang *musterv1.HangPolicy) time.Duration {
 	return p.limitIfStored(hang)
 }
 
-// limitIfStored is limit on a host that can store reports now.
+// limitIfStored returns the limit, assuming that the host can store reports now. If an earlier
+// report may have been lost, the phase is unknown, so the longest limit applies.
 func (p *progress) limitIfStored(hang *musterv1.HangPolicy) time.Duration {
 	limit := p.limitOfPhase(hang)
 	if limit == 0 || !p.storage.lost {
 		return limit
 	}
-	ofSteps := time.Duration(hang.GetAfterNs())
-	if ofSteps < 0 && p.slowest > 0 {
-		ofSteps = autoLimit(p.slowest)
+	stepLimit := time.Duration(hang.GetAfterNs())
+	if stepLimit < 0 && p.slowest > 0 {
+		stepLimit = autoLimit(p.slowest)
 	}
-	if ofSteps <= 0 {
+	if stepLimit <= 0 {
 		return 0 // the lost report may have begun a step, which has no limit
 	}
-	return longestLimit(hang, max(limit, ofSteps))
+	return longestLimit(hang, max(limit, stepLimit))
 }
 
 // limitOfPhase is the limit that follows from the last report.
 func (p *progress) limitOfPhase(hang *musterv1.HangPolicy) time.Duration {
 	if p.unreadable != "" {
-		return 0 // the text may name a long phase, so it proves nothing that it stays the same
+		return 0 // the unreadable text may name a long phase
 	}
 	if !p.wrote && p.signs.haveCome() {
 		return p.limitOfCollectives(hang)
@@ -231,14 +233,14 @@ type monitor struct {
 	worlds map[machine.Generation]*hang
 }
 
-// rankLogger is Agent.logOf.
+// rankLogger returns a logger that names a rank and its world.
 type rankLogger func(*client.Rank) hclog.Logger
 
 // hang is what a monitor knows of the ranks of one world on this host.
 type hang struct {
 	runs []*run
-	// searching is true while it looks for the rank that holds up the others. origin is that rank once
-	// the cluster was told.
+	// searching is true while the monitor looks for the rank that holds up the others. origin is that
+	// rank once the cluster was told.
 	searching bool
 	origin    *run
 	// resumed is when origin made progress again. The others waited for it, so their time begins anew.
@@ -336,8 +338,8 @@ func (w *hang) checkStall(now time.Time, search func(*hang)) {
 }
 
 // follow reads the progress of a program, reports any change, and returns whether the program has
-// made progress. It also logs its warnings, since rules of version 1 drop them. paused is how
-// long the agent was suspended, which does not count as silence.
+// made progress. It also logs warnings, since a cluster with rules of version 1 drops them. paused
+// is how long the agent was suspended, which does not count as silence.
 func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (progressed bool) {
 	p := &r.progress
 	p.since = p.since.Add(paused)
@@ -351,7 +353,7 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 	progressed = r.update(now)
 	isAlive := r.followCollectives(now)
 	storageChanged := p.followStorage(r.hangPolicy(), now)
-	r.endIfExcuseIsOver(now)
+	r.endIfExcuseIsOver(now) // a failing disk excuses silence only for a limited time
 	overdue := p.becomesOverdue(r.hangPolicy(), now)
 	if progressed || overdue || storageChanged {
 		r.reportProgress()
@@ -392,10 +394,10 @@ func (m *monitor) readLast(one *run) {
 	p.file.close() // a read that began before the end may lack the last step
 	progressed := one.update(time.Now())
 	p.ended = true
-	if last := p.file.pending; last != nil {
+	if pendingRead := p.file.pending; pendingRead != nil {
 		m.mu.Unlock()
 		select {
-		case <-last.done:
+		case <-pendingRead.done:
 		case <-time.After(lastReadTimeout):
 		}
 		m.mu.Lock()
@@ -415,7 +417,7 @@ func (r *run) reportProgress() {
 	}
 	report.Unreadable = cmp.Or(p.storage.problem, p.unreadable)
 	report.Saved = p.saves.ended
-	p.times.addTo(&report)
+	p.times.addTo(&report) // adds the first step and the time spent saving
 	if p.overdue {
 		report.NoStepSince = p.began
 	}

@@ -28,9 +28,10 @@ var (
 	errHangs     = errors.New("its file system does not respond")
 )
 
-// fileWatch reads a progress file when it has changed. It never waits for another file system.
+// fileWatch reads a progress file when it has changed. A link may lead to a file system that hangs,
+// so a file behind a link is read in the background.
 type fileWatch struct {
-	stamp   machine.FileStamp // when it was read last
+	stamp   machine.FileStamp // the file's stamp at the last read
 	again   bool              // read it again: it may have changed within one tick of the clock that stamps files
 	missing bool              // it did not exist last time
 
@@ -46,12 +47,12 @@ type linkRead struct {
 	err   error
 }
 
-// readFile returns the report in the progress file, and why that or a part of it cannot be read. ok
-// is false if the file is unchanged, missing or empty. Programs empty or remove it before they
-// write it.
+// readFile returns the report in the progress file, and the problem if any of it is unreadable. ok
+// is false if the file is unchanged, missing or empty. Programs empty or remove the file before
+// they write it.
 func (r *run) readFile() (report parse.Report, problem string, ok bool) {
 	p := &r.progress
-	hide := func(text string) string { return rankenv.Redact(text, r.rank.Order.GetExec()) }
+	redactSecrets := func(text string) string { return rankenv.Redact(text, r.rank.Order.GetExec()) }
 	file, err := r.fetchFile()
 	if err == nil {
 		report, err = parse.End(file.End, file.Size)
@@ -61,9 +62,9 @@ func (r *run) readFile() (report parse.Report, problem string, ok bool) {
 	case p.file.missing || err == errUnchanged:
 		return report, "", false
 	case err != nil:
-		return report, fmt.Sprintf("%v (%s)", err, userpath.Describe(p.path, hide)), true
+		return report, fmt.Sprintf("%v (%s)", err, userpath.Describe(p.path, redactSecrets)), true
 	case report.Unreadable != "":
-		return report, describeLine(hide(report.Unreadable)), true
+		return report, describeLine(redactSecrets(report.Unreadable)), true
 	}
 	return report, "", report != parse.Report{}
 }
@@ -75,10 +76,10 @@ func (r *run) fetchFile() (userpath.Written, error) {
 		return userpath.Written{}, fs.ErrNotExist
 	}
 	file, err := p.machine.Peek(r.credential(), p.path, onlyStamp)
-	if err == userpath.ErrElsewhere {
+	if err == userpath.ErrElsewhere { // a link or a mount is in the way
 		return r.followLink()
 	}
-	w.close()
+	w.close() // the file needs no background reader
 	isNew := file.Stamp != w.stamp
 	needsRead := isNew || w.again
 	if err != nil || !needsRead {
@@ -134,9 +135,9 @@ func describeLine(line string) string {
 	if line == "" {
 		return "its last line has no known form"
 	}
-	const most = 48 // characters; one may take ten bytes as an escape
-	if runes := []rune(line); len(runes) > most {
-		line = string(runes[:most-1]) + "…"
+	const maxRunes = 48 // an escaped rune may take ten bytes
+	if runes := []rune(line); len(runes) > maxRunes {
+		line = string(runes[:maxRunes-1]) + "…"
 	}
 	return fmt.Sprintf("its last line is %q", line)
 }

@@ -17,11 +17,11 @@ import (
 //	state of the directory               limit of the program
 //	a probe fails or hangs               none; the cluster gets the reason as a warning
 //	sound again, and no report since     the longest of its limits, from the recovery on
-//	sound, and the program has reported  the usual one
+//	sound, and the program has reported  the usual limit
 //
-// The host cannot know who has filled a disk, and a program may also hang on a full one. So the
-// excuse ends when the program has not even tried to write for its limit plus maxExcuse. If its
-// world restarts after hangs, the run then ends as a fault of the host.
+// The host cannot know who has filled a disk, and a program may also hang on a full one. So a
+// failing disk stops excusing silence when the program has not even tried to write for its limit
+// plus maxExcuse. If its world restarts after hangs, the run then ends as a fault of the host.
 
 const (
 	// silentProbeInterval is how often the directory of a silent program is probed. Without a limit
@@ -38,17 +38,18 @@ var errNoDirectory = errors.New("the agent has no temporary directory")
 type storage struct {
 	probe   func() probeResult // nil if the directory cannot be probed
 	pending chan probeResult   // nil unless a probe runs
-	probed  time.Time          // when the last one began
+	probed  time.Time          // when the last probe began
 
 	problem  string    // why the host cannot store a report; empty if it can
 	lost     bool      // the program's latest report may have been lost
-	changed  int64     // as in the last probe that failed
-	lastSign time.Time // of a report, or of an attempt to write one
+	changed  int64     // the latest probeResult.changed of a failed probe
+	lastSign time.Time // when the program last reported, or tried to
 	logged   bool      // the agent has logged a problem
 	gaveUp   bool      // the run was asked to end
 }
 
-// probeResult has the results of userpath.Probe.
+// probeResult is the outcome of a test write. changed is when the program's files last changed,
+// which reveals attempts to report.
 type probeResult struct {
 	changed int64
 	err     error
@@ -99,8 +100,8 @@ func (p *progress) followStorage(hang *musterv1.HangPolicy, now time.Time) (chan
 	return false
 }
 
-// noteProbe returns whether a probe has changed the problem. A stall that was found on a sound host
-// stands.
+// noteProbe records the result of a probe, and reports whether a problem has begun or ended. It
+// ignores the result after a stall was reported, since the disk worked at that time.
 func (p *progress) noteProbe(result probeResult, now time.Time) (changed bool) {
 	s := &p.storage
 	if p.stall != nil {
@@ -128,7 +129,7 @@ func describeStorage(path string, err error) string {
 	return fmt.Sprintf("its host cannot store %q (%v), which an administrator must mend", path, err)
 }
 
-// longestLimit replaces the limit of a program whose phase is unknown, since its report was lost.
+// longestLimit returns the greatest of limit and the limits of all phases except the start.
 func longestLimit(hang *musterv1.HangPolicy, limit time.Duration) time.Duration {
 	for _, phase := range hang.GetPhases() {
 		if phase.GetPhase() != phaseStart { // no program returns to it
@@ -154,12 +155,12 @@ func (r *run) endIfExcuseIsOver(now time.Time) {
 	}
 	s.gaveUp = true
 	reason := fmt.Sprintf("its host could not store its progress, and saw no attempt to report any for %v", silence.Round(time.Minute))
-	go r.program.Stop(r.grace, reason) // its keeper may be frozen
+	go r.program.Stop(r.grace, reason) // in the background, since a frozen keeper would block the call
 }
 
-// excuse probes the directories of the silent suspects, and reports whether one of them has failed.
-// It waits for the disk, so monitor.mu must not be held.
-func (m *monitor) excuse(suspects []*suspect) (excused bool) {
+// findStorageFault probes the directories of the silent suspects, and reports whether any probe has
+// failed. It waits for the disk, so monitor.mu must not be held.
+func (m *monitor) findStorageFault(suspects []*suspect) (excused bool) {
 	for _, s := range suspects {
 		if !s.silent || s.probe == nil {
 			continue

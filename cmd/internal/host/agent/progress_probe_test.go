@@ -102,9 +102,9 @@ func TestStall_IsNotReportedWithoutADirectory(t *testing.T) {
 	one.enableProbes()
 	one.progress.storage.problem = "reported before"
 	m, suspects := &monitor{}, []*suspect{{run: one, silent: true, probe: one.progress.storage.probe}}
-	require.False(t, m.excuse(suspects))
+	require.False(t, m.findStorageFault(suspects))
 	require.NoError(t, os.Chmod(dir, 0o500))
-	require.False(t, m.excuse(suspects), "the program has closed its own directory")
+	require.False(t, m.findStorageFault(suspects), "the program has closed its own directory")
 	require.NoError(t, os.Remove(dir), "probes leave no file")
-	require.True(t, m.excuse(suspects))
+	require.True(t, m.findStorageFault(suspects))
 }

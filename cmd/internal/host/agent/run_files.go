@@ -24,7 +24,7 @@ func musterFor(m machine.Machine, spec keeper.Spec, progress string) (string, er
 		return "", errors.New("it has no directory")
 	}
 	path, mayRun := m.Binary(spec.User)
-	if mayRun && !strings.ContainsAny(path, mpirun.Separators) {
+	if mayRun && !strings.ContainsAny(path, mpirun.Separators) { // Open MPI would split the path at these characters
 		return path, nil
 	}
 	path = filepath.Join(agentsDir(progress), "muster")

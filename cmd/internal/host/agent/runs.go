@@ -21,16 +21,16 @@ type run struct {
 	rank     *client.Rank
 	program  machine.Program
 	log      hclog.Logger
-	user     *machine.User // nil for that of the agent
+	user     *machine.User // nil for the agent's user
 	progress progress      // guarded by monitor.mu
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
 	peak     atomic.Uint64 // the most memory in a sample
 	samples  int           // only followUsage uses it
 	gpus     gpuWatch      // all GPUs that it sees; only followUsage uses it
-	ownGPUs  gpuWatch      // those of ownDevices, for its series; only followUsage uses it
-	grace    time.Duration // the world's
+	ownGPUs  gpuWatch      // its share of those GPUs, for its time series; only followUsage uses it
+	grace    time.Duration // the time that the world allows between the stop signal and SIGKILL
 	done     chan struct{} // closed when it has ended, and the client knows how
-	standby  *standby      // nil unless its world has one
+	standby  *standby      // its parked process; nil without Exec.Standby
 
 	collectives machine.Collectives // nil unless its world is watched
 }
@@ -57,17 +57,17 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 	isAdopted := a.adopted[rank.Number] != nil
 	if isAdopted {
 		one.peak.Store(a.cfg.State.Peak(rank.Number))
-		go a.expectEnd(one, time.Second) // it may have been killed under the earlier agent
+		go a.expectEnd(one, time.Second) // its processes may have survived a SIGKILL under the earlier agent
 	}
-	one.enableProbes()
+	one.enableProbes() // lets the monitor test the disk when the program is silent
 	a.addStandby(one)
 	one.watchCollectives(isAdopted)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
 	a.mu.Unlock()
-	a.output.Track(rank, a.laterRuns(rank))
+	a.output.Track(rank, a.laterRuns(rank)) // later runs matter for finding this run's log
 	program.OnLogFileError(rank.LogFileFailed)
-	endPMI := a.pmi.Relay(rank, program)
+	endPMI := a.pmi.Relay(rank, program) // exchanges the keys with which MPI programs start
 	a.running.Go(func() { a.awaitExit(one, endPMI) })
 }
 
@@ -87,7 +87,7 @@ func (a *Agent) awaitExit(one *run, endPMI func()) {
 		return // the agent is being replaced
 	}
 	if status.Group != nil && a.groups != nil {
-		a.groups.Recycle(status.Group, limitsOf(rank.Order))
+		a.groups.Recycle(status.Group, limitsOf(rank.Order)) // a later run may reuse the control group
 	}
 	if status.Late {
 		a.postpone(one, status.Failure)
@@ -109,8 +109,8 @@ func (a *Agent) awaitExit(one *run, endPMI func()) {
 	log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
 	status = one.kind().exit(status)
 	lines := withException(a.output.LastLines(rank, status), status.Error)
-	a.monitor.readLast(one)
-	a.output.Record(rank.Number, a.readingOf(one, keeper.Usage{}, nil)) // for its last steps and its last save
+	a.monitor.readLast(one)                                             // reports the final progress before the exit
+	a.output.Record(rank.Number, a.readingOf(one, keeper.Usage{}, nil)) // adds the last steps and save to the time series
 	a.output.End(rank)
 	status.Usage.Memory = max(status.Usage.Memory, one.peak.Load())
 	a.reportEnd(rank, status, rankenv.Redact(lines, rank.Order.GetExec()))

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// savesSuffix leads from the name of a progress file to that of a file with one byte for each
-	// finished save. The SDKs create it before their first save.
+	// savesSuffix is appended to the path of a progress file to name the file of saves. That file
+	// grows by one byte for each finished save. The SDKs create it before their first save.
 	savesSuffix = ".saves"
 	// preemptedPollInterval is how often the agent reads the progress of a preempted program.
 	preemptedPollInterval = 10 * time.Millisecond
@@ -16,20 +16,20 @@ const (
 
 // saves tracks the checkpoints of a program.
 type saves struct {
-	ended     time.Time // the last one; zero if none has
-	count     int64     // in the file with savesSuffix
+	ended     time.Time // when the last save ended; zero before the first
+	count     int64     // the size of the file of saves
 	polled    time.Time
-	preempted bool // since before the last poll
+	preempted bool // a notice of preemption is in force, and earlier saves were read
 	followed  bool // followSaves runs
 }
 
-// update reports whether a save has ended since the last call. The file of saves decides that.
-// Without one, hasLeftPhase does: the program has left the phase of saving.
+// update reports whether a save has ended since the last call. It goes by the file of saves. If
+// that is missing, it goes by hasLeftPhase, which means that the program has left the save phase.
 //
 // A save that has ended before a preemption must not pass for a later one, so the time errs on the
 // early side. A save that has ended after the notice must count, so its time is now.
 func (s *saves) update(m machine.Machine, progressPath string, hasLeftPhase bool, now time.Time) bool {
-	at := s.polled
+	savedAt := s.polled
 	s.polled = now
 	hasSaved := hasLeftPhase
 	info, err := m.Peek(nil, progressPath+savesSuffix, onlyStamp)
@@ -37,12 +37,12 @@ func (s *saves) update(m machine.Machine, progressPath string, hasLeftPhase bool
 		hasSaved = info.Size != s.count && info.Size > 0
 		s.count = info.Size
 		age := max(now.Sub(time.Unix(0, info.Modified)), 0)
-		at = now.Add(-age) // on the monotonic clock
+		savedAt = now.Add(-age) // on the monotonic clock
 	}
 	if !hasSaved {
 		return false
 	}
-	s.ended = at
+	s.ended = savedAt
 	if s.preempted {
 		s.ended = now
 	}
@@ -53,7 +53,7 @@ func (s *saves) update(m machine.Machine, progressPath string, hasLeftPhase bool
 // must be held.
 func (m *monitor) setPreempted(one *run, preempted bool, logOf rankLogger) {
 	s := &one.progress.saves
-	m.pollOne(one, logOf) // for the saves before the notice
+	m.pollOne(one, logOf) // first, so that earlier saves do not count as following the notice
 	s.preempted = preempted
 	if preempted && !s.followed {
 		s.followed = true

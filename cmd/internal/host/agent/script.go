@@ -20,22 +20,22 @@ import (
 // A run with Exec.Script gets a copy of the script in its order. The copy belongs to the user of
 // the run. Its directory belongs to the agent, so that user can plant no link in it.
 //
-// That directory is inside the one of the run, so it outlasts an agent and ends with the run. With
-// Exec.Standby it lies beside the TMPDIR of the world instead, and ends with that: a parked process
-// has the path in its arguments, and becomes the next run.
+// The copy lies below the run's directory, so it outlasts an agent and is deleted with the run.
+// With Exec.Standby it lies beside the world's TMPDIR instead, and lasts as long as the TMPDIR. The
+// reason is that a parked process has the path in its arguments, and becomes the next run.
 
 // copyScript provides the stored script of an order, if it has one, and puts the path of the copy
 // into the command.
 func (s *rankStart) copyScript() error {
 	spec, order := &s.spec, s.order
-	word := order.GetExec().GetScript()
-	if word == "" {
+	scriptArg := order.GetExec().GetScript()
+	if scriptArg == "" {
 		return nil
 	}
 	command := append([]string{spec.Program}, spec.Args...)
-	position := slices.Index(command, word)
+	position := slices.Index(command, scriptArg)
 	if position < 0 {
-		return fmt.Errorf("the stored script %.80q is no word of the command: submit the job again", word)
+		return fmt.Errorf("the stored script %.80q is no word of the command: submit the job again", scriptArg)
 	}
 	script, err := unpackScript(order.GetEnvironment().GetScript())
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *rankStart) copyScript() error {
 	if order.Exec.Standby {
 		dir = cmp.Or(scratch.ScriptDir(spec.Scratch), dir)
 	}
-	path := filepath.Join(dir, nameOfCopy(word))
+	path := filepath.Join(dir, nameOfCopy(scriptArg))
 	if err := s.agent.machine.WritePrivate(path, script, spec.User); err != nil {
 		return unwellError{fmt.Errorf("copy the stored script: %w", err)}
 	}
@@ -56,7 +56,7 @@ func (s *rankStart) copyScript() error {
 	if position == 0 && isOnNoexecMount(path) {
 		interpreter, ok := interpreterOf(script)
 		if !ok {
-			return fmt.Errorf("program %.80q cannot be run: it is no script, and %s is mounted noexec; use --upload", word, dir)
+			return fmt.Errorf("program %.80q cannot be run: it is no script, and %s is mounted noexec; use --upload", scriptArg, dir)
 		}
 		command = append(interpreter, command...)
 	}
@@ -64,7 +64,7 @@ func (s *rankStart) copyScript() error {
 	return nil
 }
 
-// unpackScript returns the file that an Environment.Script stands for.
+// unpackScript returns the content of a stored script, which may be compressed with gzip.
 func unpackScript(stored []byte) (script []byte, _ error) {
 	const gzipMagic = "\x1f\x8b"
 	if len(stored) == 0 {
@@ -86,10 +86,10 @@ func unpackScript(stored []byte) (script []byte, _ error) {
 	return script, nil
 }
 
-// nameOfCopy returns the base name of a word, unless no file can have that.
-func nameOfCopy(word string) string {
+// nameOfCopy returns the base name of scriptArg, or "script" if that is no valid file name.
+func nameOfCopy(scriptArg string) string {
 	const maxFileName = 255
-	name := filepath.Base(word)
+	name := filepath.Base(scriptArg)
 	if len(name) > maxFileName || slices.Contains([]string{".", "..", "/"}, name) {
 		return "script"
 	}
@@ -103,11 +103,11 @@ func isOnNoexecMount(path string) bool { return errors.Is(unix.Access(path, unix
 // takes all that follows the interpreter as one argument. ok is false for a compiled program.
 func interpreterOf(script []byte) (words []string, ok bool) {
 	const blanks = " \t"
-	first, _, _ := bytes.Cut(script, []byte("\n"))
-	if slices.Contains(first, 0) {
+	firstLine, _, _ := bytes.Cut(script, []byte("\n"))
+	if slices.Contains(firstLine, 0) { // a NUL byte marks a binary
 		return nil, false
 	}
-	line, namesInterpreter := strings.CutPrefix(string(first), "#!")
+	line, namesInterpreter := strings.CutPrefix(string(firstLine), "#!")
 	line = strings.Trim(line, blanks)
 	if !namesInterpreter || line == "" {
 		return []string{"/bin/sh"}, true

@@ -17,26 +17,26 @@ const stoppedByAgent = "the agent of its host was stopped"
 // leaveTimeout bounds the report of the last exits, the leave, and several short queries.
 const leaveTimeout = 3 * time.Second
 
-// leave asks the programs to end, reports how they did, and leaves the pool.
+// leave asks the programs to end, reports their exits, and leaves the pool.
 func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 	a.refuse()
-	a.stepAside(m)
+	a.stepAside(m) // asks the cluster to place no further ranks here
 	a.log.Info("leaving")
 	a.stopAll(hurry)
-	reporting, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	reportCtx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	unreported := m.FlushExits(reporting)
-	if unreported != nil {
-		a.log.Warn("reporting how programs ended failed", "error", unreported)
+	flushErr := m.FlushExits(reportCtx)
+	if flushErr != nil {
+		a.log.Warn("reporting how programs ended failed", "error", flushErr)
 	}
-	if err := a.output.SendTails(reporting, m); err != nil {
+	if err := a.output.SendTails(reportCtx, m); err != nil {
 		a.log.Warn("sending the last output to the servers failed", "error", err)
 	}
-	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	leaveCtx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	if err := m.Leave(leaving); err != nil {
+	if err := m.Leave(leaveCtx); err != nil {
 		a.log.Warn("leaving failed: this host is lost at the end of its lease", "error", err)
-		a.owesExits = unreported != nil
+		a.owesExits = flushErr != nil
 	}
 }
 
@@ -61,7 +61,7 @@ func (a *Agent) stopAll(hurry <-chan struct{}) {
 	}
 }
 
-// refuse starts nothing from now on.
+// refuse makes the agent start no further ranks.
 func (a *Agent) refuse() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -74,8 +74,8 @@ func (a *Agent) isClosed() bool {
 	return a.closed
 }
 
-// close ends every program of a membership that is over, and forgets them unless the next agent
-// must report how they ended.
+// close ends all programs after the membership is over, and releases their containers and ports. It
+// deletes their orders, unless the next agent must report their exits.
 func (a *Agent) close(hurry <-chan struct{}) {
 	a.refuse()
 	a.standbys.dismiss(func(*standby) bool { return true })
@@ -94,9 +94,9 @@ func (a *Agent) close(hurry <-chan struct{}) {
 	}
 }
 
-// awaitChores waits for the goroutines of an agent whose programs have ended. Those of a service
-// may hang on a dead mount, and must not hold up the shutdown of its machine. Those of `muster run`
-// may have output to pass on.
+// awaitChores waits for the agent's goroutines after its programs have ended. A resumable agent
+// gives up after probeTimeout, so that a dead mount cannot hold up the machine's shutdown. Other
+// agents, such as `muster run`, wait without limit, since they may have output to pass on.
 func (a *Agent) awaitChores() {
 	if !a.cfg.isResumable() {
 		a.running.Wait()

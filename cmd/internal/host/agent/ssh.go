@@ -17,13 +17,13 @@ const featureSSH = "ssh"
 
 // asSSHServer returns the order of the command that serves SSH beside a run: see package sshd.
 func asSSHServer(one *run, spec keeper.Spec, order *musterv1.ExecSpawn) (*musterv1.ExecSpawn, error) {
-	muster, err := musterFor(one.machine(), spec, one.progress.path)
+	muster, err := musterFor(one.machine(), spec, one.progress.path) // a path of this binary that the user can run
 	if err != nil {
 		return nil, fmt.Errorf("prepare the SSH server: %w", err)
 	}
 	server := proto.CloneOf(order)
 	server.Command = [][]byte{[]byte(muster), []byte("ssh-server")}
-	if spec.Container == nil { // forwards and SFTP also work in an image without a shell
+	if spec.Container == nil { // an image may lack /bin/sh, and forwards and SFTP must still work
 		findShell := [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(shellScript), []byte(scriptName)}
 		server.Command = append(findShell, server.Command...)
 	}
@@ -37,8 +37,8 @@ func (a *Agent) withSSHSettings(env []string, one *run, order *musterv1.ExecSpaw
 	return append(rankenv.Delete(env, sshd.SettingsVariable), sshd.SettingsVariable+"="+string(text))
 }
 
-// whyNoSSHAgent returns why other people could use an ssh-agent that the caller of an order has
-// forwarded to a run, or else an empty text.
+// whyNoSSHAgent returns the reason to refuse ssh-agent forwarding into a run, or "" to allow it.
+// Forwarding is refused if other people could use the caller's keys.
 func (a *Agent) whyNoSSHAgent(one *run, order *musterv1.ExecSpawn) string {
 	rank := one.rank.Order
 	switch {
@@ -50,7 +50,7 @@ func (a *Agent) whyNoSSHAgent(one *run, order *musterv1.ExecSpawn) string {
 	return ""
 }
 
-// isOwner reports whether the caller of an order is the owner of a world, or that has none.
+// isOwner reports whether the caller of an order owns a world. Any caller owns an ownerless world.
 func isOwner(order *musterv1.ExecSpawn, owner string) bool {
 	const rootOwner = "root" // stands for all callers with the cluster's secret, whatever their names
 	caller := order.GetClaim().GetOwner()
@@ -60,7 +60,7 @@ func isOwner(order *musterv1.ExecSpawn, owner string) bool {
 	case caller.GetKind() == musterv1.Caller_KIND_ROOT:
 		return owner == rootOwner
 	case caller == nil && owner == rootOwner:
-		return true // a command that cannot resume has only the name of its caller
+		return true // an order without a Claim does not show whether its caller has the secret
 	}
 	return order.GetCaller() == owner
 }

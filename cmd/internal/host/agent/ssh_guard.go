@@ -27,7 +27,7 @@ const (
 	// questionTimeout and maxQuestionBytes bound what a connection can cost.
 	questionTimeout  = 10 * time.Second
 	maxQuestionBytes = 1 << 10
-	// guardPause follows a failure to listen or to accept.
+	// guardPause is the wait after a failure to listen or to accept.
 	guardPause = time.Second
 )
 
@@ -43,9 +43,9 @@ func (a *Agent) serveGuard(ctx context.Context) {
 	if !a.cfg.AllowExec {
 		return
 	}
-	for reported := false; ctx.Err() == nil; reported = true {
+	for hasWarned := false; ctx.Err() == nil; hasWarned = true {
 		err := acceptQuestions(ctx, a.machine, a.guardAddress())
-		if ctx.Err() == nil && !reported {
+		if ctx.Err() == nil && !hasWarned {
 			a.log.Warn("forwards are refused until the agent can listen for its SSH servers", "error", err)
 		}
 		select {
@@ -56,7 +56,8 @@ func (a *Agent) serveGuard(ctx context.Context) {
 }
 
 // acceptQuestions serves one connection at a time for each keeper of this agent. Any user of the
-// machine can connect, so it closes all others at once.
+// machine can connect, so it closes all other connections at once. A family is a keeper and the
+// processes below it.
 func acceptQuestions(ctx context.Context, m machine.Machine, address string) error {
 	listener, err := m.ListenUnix(address)
 	if err != nil {
@@ -94,7 +95,7 @@ func answerQuestion(conn net.Conn, asker localJob) (sshd.Answer, error) {
 	if err := json.NewDecoder(io.LimitReader(conn, maxQuestionBytes)).Decode(&q); err != nil {
 		return sshd.Answer{}, err
 	}
-	return asker.answer(q.WithRealUser()), nil
+	return asker.answer(q.WithRealUser()), nil // a server in a container cannot see the host's user ids
 }
 
 // localJob is the job of some process on this machine. Unknown fields of its programInfo are empty.
@@ -121,12 +122,12 @@ func (j localJob) isForeign(other localJob) bool {
 		return true
 	case ownersKnown && j.Cluster == other.Cluster, j.isSameJob(other):
 		return false
-	default: // an older release has started one, or the names are those of two clusters
+	default: // an older release has left an owner unknown, or the clusters differ
 		return j.user != other.user
 	}
 }
 
-// answer responds to the SSH server of this job.
+// answer reports whether the socket in q, or else its process, belongs to another person's job.
 func (j localJob) answer(q sshd.Question) sshd.Answer {
 	if q.Socket == 0 {
 		family, inJob := keeper.FamilyOf(q.Process)
@@ -137,18 +138,18 @@ func (j localJob) answer(q sshd.Question) sshd.Answer {
 		if !j.isForeign(jobOf(family, q.User)) {
 			continue
 		}
-		// Without CAP_SYS_PTRACE, an agent cannot see the files of another account. It takes a socket
-		// of that account for the job's, except one of root, who runs the services of the machine.
-		sockets, hidden := family.Sockets()
-		isLikely := q.User != j.user && q.User != 0 && slices.Contains(hidden, q.User)
-		if sockets[q.Socket] || isLikely {
+		// Without CAP_SYS_PTRACE, an agent cannot see the files of another account. It then assumes that
+		// the job owns every socket of that account. Root is exempt, since it runs system services.
+		sockets, hiddenUsers := family.Sockets()
+		likelyOwnsSocket := q.User != j.user && q.User != 0 && slices.Contains(hiddenUsers, q.User)
+		if sockets[q.Socket] || likelyOwnsSocket {
 			return sshd.Answer{Foreign: true, OwnPorts: j.ports(families)}
 		}
 	}
 	return sshd.Answer{}
 }
 
-// ports returns those on which the ranks and commands of this job listen, sorted.
+// ports returns the sorted ports on which the ranks and commands of this job listen.
 func (j localJob) ports(families []keeper.Family) (ports []uint16) {
 	listeners, _ := sshd.Listeners() // without them, the refusal names no port
 	for _, family := range families {

@@ -16,12 +16,12 @@ import (
 
 // suspect is a rank that may hold up the others of its world.
 type suspect struct {
-	run    *run
-	step   uint64
-	since  time.Time
-	silent bool // for at least half of its limit
-	judged bool // its progress has a limit
-	probe  func() probeResult
+	run        *run
+	step       uint64
+	lastSignAt time.Time
+	silent     bool               // it has been silent for at least half of its limit
+	hasLimit   bool               // the hang policy limits its silence at present
+	probe      func() probeResult // tests whether its progress file can be written
 	stacks.Snapshot
 }
 
@@ -34,20 +34,20 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	for _, one := range w.runs {
 		p := &one.progress
 		suspects = append(suspects, &suspect{
-			run:    one,
-			step:   p.step,
-			since:  p.lastSign(),
-			silent: w.hasUsed(halfLimit, one, now),
-			judged: p.limit(one.hangPolicy()) > 0,
-			probe:  p.storage.probe,
+			run:        one,
+			step:       p.step,
+			lastSignAt: p.lastSign(),
+			silent:     w.hasUsed(halfLimit, one, now),
+			hasLimit:   p.limit(one.hangPolicy()) > 0,
+			probe:      p.storage.probe,
 		})
 	}
 	w.searching = len(suspects) > 0
 	m.mu.Unlock()
 	if len(suspects) == 0 {
-		return // they have ended
+		return // all runs have ended meanwhile
 	}
-	if m.excuse(suspects) {
+	if m.findStorageFault(suspects) { // the silence proves nothing if reports could not be written
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		w.searching = false
@@ -59,7 +59,7 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	defer m.mu.Unlock()
 	w.searching = false
 	p := &origin.run.progress
-	isStillSilent := p.lastSign().Equal(origin.since)
+	isStillSilent := p.lastSign().Equal(origin.lastSignAt)
 	if isStillSilent && slices.Contains(w.runs, origin.run) {
 		w.origin = origin.run
 		p.stall = stall
@@ -67,9 +67,9 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 	}
 }
 
-// mostSuspect returns the rank that cannot run, else the one that has done the fewest steps, else
-// the one that has been silent for longest. A rank whose progress has no limit is only suspected if
-// it cannot run: in many worlds rank 0 alone reports progress.
+// mostSuspect inspects the suspects' processes, and returns the likeliest origin. It prefers, in
+// this order: a rank for which isSuspect holds, a rank that is blocked (cannot run), the fewest
+// steps, and the longest silence.
 func mostSuspect(suspects []*suspect) *suspect {
 	programs := make([]machine.Program, len(suspects))
 	for i, s := range suspects {
@@ -87,13 +87,15 @@ func mostSuspect(suspects []*suspect) *suspect {
 			compareBool(a.isSuspect(), b.isSuspect()),
 			compareBool(a.Blocked, b.Blocked),
 			cmp.Compare(a.step, b.step),
-			a.since.Compare(b.since),
+			a.lastSignAt.Compare(b.lastSignAt),
 		)
 	})
 }
 
+// isSuspect reports whether a rank is silent, or has no limit and is blocked. Silence means nothing
+// without a limit: in many worlds rank 0 alone reports progress.
 func (s *suspect) isSuspect() bool {
-	isBlockedWithoutLimit := !s.judged && s.Blocked
+	isBlockedWithoutLimit := !s.hasLimit && s.Blocked
 	return s.silent || isBlockedWithoutLimit
 }
 

@@ -21,17 +21,17 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A run with Exec.Standby gets a parked process, which outlasts it and becomes the next run of its
-// rank. The process belongs to this agent: nothing on the disk names it, and it ends with the
-// agent. The next one parks another beside the run that it has adopted.
+// A run with Exec.Standby gets a parked process, a second start of its program that does its
+// imports and then waits to become the rank's next run. Nothing on the disk names the process, and
+// it ends with this agent. The next agent parks a new process beside the run that it has adopted.
 
 const (
-	// parkAfter keeps the imports away from the start of a run, and spares short runs.
+	// parkAfter delays parking, so that it does not slow a run's start, and short runs skip it.
 	parkAfter = time.Second
 	// standbyInterval is how often the memory and the state of a parked process are checked.
 	standbyInterval = 250 * time.Millisecond
-	// maxParks bounds the processes that are parked for one run, one after the other. Each library
-	// or file before which they learn to wait costs one.
+	// maxParks bounds the processes that are parked for one run, one after the other. A new process is
+	// needed whenever the hook learns that it must wait before a further library or file.
 	maxParks = 32
 	// A process whose run has ended stays while its rank has a place here. The agent checks that after
 	// firstPlaceCheck, and then ever less often. Without an answer the process stays for
@@ -39,7 +39,7 @@ const (
 	firstPlaceCheck = time.Second
 	lastPlaceCheck  = 15 * time.Second
 	maxUnconfirmed  = 10 * time.Minute
-	// maxStandbyText is what the cluster takes, in bytes.
+	// maxStandbyText is the cluster's limit on each text in a report, in bytes.
 	maxStandbyText = 256
 
 	tooSoon     = "the rank has only just started"
@@ -58,13 +58,13 @@ type standby struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	mu     sync.Mutex
-	parked machine.Parked // nil if there is none
-	spec   keeper.Spec    // of the run, once a process was parked, but with the group of that process
-	note   string         // why there is none
+	mu      sync.Mutex
+	parked  machine.Parked // nil if no process is parked
+	spec    keeper.Spec    // the run's Spec, but with the control group of the parked process
+	whyNone string         // why no process is parked
 }
 
-// seat is a rank through all its attempts.
+// seat identifies a rank across all its attempts.
 type seat struct {
 	of   machine.Generation
 	rank uint32
@@ -101,7 +101,7 @@ func (a *Agent) addStandby(one *run) {
 	if !one.rank.Order.GetExec().GetStandby() {
 		return
 	}
-	s := &standby{run: one, since: time.Now(), started: make(chan struct{}), note: tooSoon}
+	s := &standby{run: one, since: time.Now(), started: make(chan struct{}), whyNone: tooSoon}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	one.standby = s
 	a.standbys.mu.Lock()
@@ -127,8 +127,8 @@ func (s *standby) noteStart(log hclog.Logger) {
 		return
 	}
 	close(s.started)
-	if how := s.run.program.Standby(); how != nil && how.Cold != "" {
-		log.Info("rank starts cold", "reason", how.Cold)
+	if standbyStatus := s.run.program.Standby(); standbyStatus != nil && standbyStatus.Cold != "" {
+		log.Info("rank starts cold", "reason", standbyStatus.Cold)
 	}
 }
 
@@ -145,13 +145,13 @@ func (s *standby) pause(until <-chan struct{}) bool {
 	}
 }
 
-// tendDuringRun parks a process, and another one if that has ended by chance.
+// tendDuringRun keeps a process parked while the run lasts, and replaces it if check allows.
 func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree, fence *gpuFence) {
 	for parks := 0; s.pause(s.run.done) && !isClosed(); {
 		present, mayReplace := s.check(s.run.program)
 		switch {
 		case !mayReplace:
-			parks = maxParks
+			parks = maxParks // park no further process for this run
 		case !present && parks < maxParks && time.Since(s.since) >= parkAfter:
 			if s.park(groups, fence) {
 				parks++
@@ -160,8 +160,8 @@ func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree, fence
 	}
 }
 
-// tendAfterRun returns when no further run will take the process. A host gets no message when it
-// loses a place, as after a drain or a preemption.
+// tendAfterRun watches the parked process until no further run can take it. It polls the cluster,
+// because a host gets no message when it loses a place, as after a drain or a preemption.
 func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bool, error)) {
 	wait := firstPlaceCheck
 	checked := time.Now()
@@ -183,7 +183,7 @@ func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bo
 	}
 }
 
-// hasPlace reports whether the rank of a standby is still one of this host.
+// hasPlace reports whether the rank of a standby is still placed on this host.
 func (a *Agent) hasPlace(s *standby) (bool, error) {
 	if a.cfg.isReserved() {
 		return true, nil // the memory is of no use to other worlds
@@ -195,7 +195,8 @@ func (a *Agent) hasPlace(s *standby) (bool, error) {
 	}), err
 }
 
-// check discards a process that has ended, or whose memory is needed. running is nil after the run.
+// check discards a parked process that has ended, or whose memory is needed. It reports whether a
+// process remains, and whether another may be parked. running is nil after the run.
 //
 // The process has a group of its own, so the kernel never kills the rank on its account.
 func (s *standby) check(running machine.Program) (present, mayReplace bool) {
@@ -223,8 +224,8 @@ func (s *standby) check(running machine.Program) (present, mayReplace bool) {
 
 // park starts a process, if the program has stated that it can be parked.
 func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
-	how := s.run.program.Standby()
-	if how == nil {
+	standbyStatus := s.run.program.Standby()
+	if standbyStatus == nil {
 		return false
 	}
 	journal, err := s.run.program.Journal()
@@ -233,7 +234,7 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 		return false
 	}
 	if journal == nil {
-		s.discard(cmp.Or(how.Unfit, takesNoPart))
+		s.discard(cmp.Or(standbyStatus.Unfit, takesNoPart))
 		return false
 	}
 	defer journal.Close()
@@ -263,16 +264,16 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 }
 
 // take removes the process from s, and returns it with its Spec. If there is none, it returns nil
-// and the reason. note becomes the reason that later callers get.
-func (s *standby) take(note string) (parked machine.Parked, of keeper.Spec, why string) {
+// and the reason. whyNone becomes the reason that later callers get.
+func (s *standby) take(whyNone string) (parked machine.Parked, of keeper.Spec, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	parked, why = s.parked, s.note
-	s.parked, s.note = nil, note
+	parked, why = s.parked, s.whyNone
+	s.parked, s.whyNone = nil, whyNone
 	return parked, s.spec, why
 }
 
-// discard ends the process, if there is one, and notes why there is none.
+// discard ends the parked process, if any, and records the reason.
 func (s *standby) discard(why string) {
 	if parked, _, _ := s.take(why); parked != nil {
 		parked.Discard()
@@ -286,7 +287,7 @@ func (s *standby) report() *musterv1.Standby {
 		return r
 	}
 	s.mu.Lock()
-	parked, note := s.parked, s.note
+	parked, note := s.parked, s.whyNone
 	s.mu.Unlock()
 	if parked != nil {
 		status := parked.Status()
@@ -303,9 +304,9 @@ func (s *standby) report() *musterv1.Standby {
 	clip := func(text string) string {
 		return strings.ToValidUTF8(text[:min(len(text), maxStandbyText)], "")
 	}
-	if how := s.run.program.Standby(); how != nil {
-		r.StartedWarm = how.Warm
-		r.ColdReason = clip(how.Cold)
+	if standbyStatus := s.run.program.Standby(); standbyStatus != nil {
+		r.StartedWarm = standbyStatus.Warm
+		r.ColdReason = clip(standbyStatus.Cold)
 	}
 	r.Note = clip(note)
 	return r

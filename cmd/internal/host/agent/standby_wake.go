@@ -39,40 +39,40 @@ func (s *rankStart) takeStandby() error {
 }
 
 // takeParked returns the process that was parked for a rank, or nil and the reason.
-func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec) (_ machine.Parked, cold string) {
+func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec) (_ machine.Parked, whyCold string) {
 	s := a.standbys.at(at)
 	if s == nil && order.GetAttempt() <= 1 {
-		return nil, ""
+		return nil, "" // a first attempt always starts cold, which needs no reason
 	}
 	if s == nil {
 		return nil, "no process was parked for the rank on this host"
 	}
-	parked, earlier, cold := s.take(keeper.Gone)
+	parked, earlier, whyCold := s.take(keeper.Gone) // Gone is the reason that later callers get
 	s.cancel()
 	switch {
-	case parked == nil && cold == tooSoon:
+	case parked == nil && whyCold == tooSoon:
 		return nil, "the run before has ended before a process was parked"
 	case parked == nil:
-		return nil, cold
+		return nil, whyCold
 	case parked.Status().Ended:
-		cold = parked.Status().Note
+		whyCold = parked.Status().Note
 	case parked.Status().Pid == 0: // its keeper may hang in the start, and would take no order
-		cold = "the parked process was not ready yet"
+		whyCold = "the parked process was not ready yet"
 	case a.fence.differs(earlier.Group, s.run.rank.Order, order):
-		cold = "the devices have changed"
+		whyCold = "the devices have changed"
 	case limitsOf(s.run.rank.Order) != limitsOf(order):
-		cold = "the limits have changed"
+		whyCold = "the limits have changed"
 	default:
-		cold = differs(earlier, spec)
-		if cold == "" {
+		whyCold = differs(earlier, spec)
+		if whyCold == "" {
 			return parked, ""
 		}
 	}
 	a.running.Go(parked.Discard)
-	return nil, cold
+	return nil, whyCold
 }
 
-// awaitStart waits for the program of a run that is new. s may be nil.
+// awaitStart waits until the program of s has started, or s is firstRankTimeout old. s may be nil.
 func (s *standby) awaitStart() {
 	if s == nil {
 		return
@@ -83,10 +83,10 @@ func (s *standby) awaitStart() {
 	}
 }
 
-// differs returns why a process of one Spec cannot become that of the next; empty if it can.
+// differs returns why a process parked with the earlier Spec cannot run the next; empty if it can.
 //
-// Only the variables of an attempt may change. The process can watch which of those it reads. Any
-// other one may have been read by the loader, the interpreter or a library in C.
+// Only the variables of an attempt may change. The parked process notices when it reads these. Any
+// other variable may have been read by the loader, the interpreter or a library in C.
 func differs(earlier, next keeper.Spec) string {
 	switch {
 	case earlier.Program != next.Program || !slices.Equal(earlier.Args, next.Args):

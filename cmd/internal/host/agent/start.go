@@ -19,13 +19,13 @@ import (
 )
 
 // A start turns an order into a keeper.Spec, and hands that to a keeper. Each rank passes all
-// startStages in their order, whatever its kind. A stage that does not concern it does nothing.
+// startStages in their order, whatever its kind. A stage that does not concern a rank does nothing.
 //
 // So a rule for all ranks is a stage. A protection belongs to the group after applyKind, where no
 // kind can undo it. A stage runs in the agent, before the rank has a process. If only the parent of
 // that process can do the work, the stage requests it in a field of the Spec, as setUlimits does.
-// Guests and parked processes pass no stages. They get the fields of the rank's Spec that
-// keeper.Program.Beside and Park copy.
+// Commands of `muster exec` and parked processes pass no stages. They get the fields of the rank's
+// Spec that keeper.Program.Beside and Park copy.
 //
 // The first error ends a start. It is an unwellError if the host is to blame: see fault.go.
 var startStages = []func(*rankStart) error{
@@ -66,12 +66,12 @@ var startStages = []func(*rankStart) error{
 type rankStart struct {
 	agent *Agent
 	rank  *client.Rank
-	order *musterv1.SpawnOrder // that of rank, with Config.Exec applied
+	order *musterv1.SpawnOrder // rank.Order, with Config.Exec applied
 	mark  string               // the variable that identifies the processes of this run
 
 	// The stages set these.
 	spec      keeper.Spec
-	user      *machine.User   // nil for that of the agent
+	user      *machine.User   // nil for the agent's user
 	container *container.Info // of the world; nil without an image
 	files     *keeper.Files   // nil unless the output passes through the agent
 	progress  string          // the path of the progress file; empty if the rank has no directory
@@ -101,7 +101,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	return program, nil
 }
 
-// handToKeeper closes s.files, also if it fails.
+// handToKeeper wakes the parked process, or starts a new program. It always closes s.files.
 func (s *rankStart) handToKeeper() (machine.Program, error) {
 	if s.parked != nil {
 		return s.parked.Wake(s.spec, s.mark, s.files)
@@ -124,7 +124,7 @@ func (s *rankStart) chooseUser() (err error) {
 	return err
 }
 
-// syncOrder keeps the next agent from starting the run again after a crash of the machine.
+// syncOrder records on the disk that the order may have started, so that no reboot repeats the run.
 func (s *rankStart) syncOrder() error {
 	if err := s.agent.watermark.Cover(s.rank, s.rank.NewestOrder()); err != nil {
 		return unwellError{err}
@@ -132,7 +132,8 @@ func (s *rankStart) syncOrder() error {
 	return nil
 }
 
-// shareDirectory gives another user a directory, since only the agent can enter that of the keeper.
+// shareDirectory sets the keeper's directory. Only the agent can enter it, so the program of
+// another user gets a second directory.
 func (s *rankStart) shareDirectory() (err error) {
 	state := s.agent.cfg.State
 	s.spec.Dir = state.RankDir(s.rank.Number)
@@ -148,7 +149,7 @@ func (s *rankStart) shareDirectory() (err error) {
 
 func (s *rankStart) openOutput() error {
 	log, files, err := s.agent.output.Open(s.order)
-	if errors.Is(err, logs.ErrNameTaken) {
+	if errors.Is(err, logs.ErrNameTaken) { // not a fault of the host
 		return err
 	}
 	if err != nil {
@@ -158,11 +159,11 @@ func (s *rankStart) openOutput() error {
 	s.spec.Log = log
 	s.spec.LogBytes = s.agent.cfg.LogBytes
 	s.spec.LogFile, s.spec.StderrFile = s.agent.outputFilesOf(s.order)
-	s.spec.Secrets, _ = rankenv.SecretLines(s.order.Exec)
+	s.spec.Secrets, _ = rankenv.SecretLines(s.order.Exec) // the keeper masks these in the output
 	return nil
 }
 
-// findProgressFile never fails, since most programs run without that file.
+// findProgressFile chooses the progress file. It only logs an error, since few programs need one.
 func (s *rankStart) findProgressFile() error {
 	path, err := s.agent.cfg.State.ProgressPath(s.rank.Number)
 	if err != nil {
@@ -170,7 +171,7 @@ func (s *rankStart) findProgressFile() error {
 		return nil
 	}
 	s.progress = path
-	if !s.agent.cfg.isResumable() { // no later agent would remove it
+	if !s.agent.cfg.isResumable() { // no later agent would remove the directory, so the keeper must
 		s.spec.TempDir = filepath.Dir(path)
 	}
 	return nil
@@ -195,7 +196,7 @@ func (s *rankStart) enterUpload() error {
 	return nil
 }
 
-// setVariables also provides the TMPDIR of the world.
+// setVariables builds the environment of the rank, and creates the TMPDIR of its world.
 func (s *rankStart) setVariables() error {
 	a, order := s.agent, s.order
 	env := a.inherited(order, s.user, s.spec.WorkingDirectory)
@@ -203,7 +204,7 @@ func (s *rankStart) setVariables() error {
 	env = rankenv.BuildIn(s.programsContainer(), env, a.cfg.Client.Servers(), a.fence.renumber(order), s.mark, s.progress)
 	env = a.uploads.WithVariable(env, order, s.user)
 	env = rankenv.Delete(env, a.cfg.Surplus.Of(order)...)
-	s.spec.Env = a.gpus.Give(env, order.GetDevices())
+	s.spec.Env = a.gpus.Give(env, order.GetDevices()) // names GPUs by UUID if a failed GPU has shifted their numbers
 	return nil
 }
 

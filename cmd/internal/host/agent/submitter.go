@@ -7,10 +7,12 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// On a host of the pool, a rank gets the surroundings of its user instead of the agent's. A host
-// with --world was started for its ranks, so they get its own.
+// On a host of the pool, a rank gets its submitter's ulimits, and under another account it loses
+// the variables of the agent's login. A host with --world was started for its ranks, so they
+// inherit both from the agent.
 
-// inherited returns the agent's variables for a rank. The arguments are those of rankenv.Inherited.
+// inherited returns the variables that a rank inherits from the agent. dir is the rank's working
+// directory, and u is nil for the agent's user.
 func (a *Agent) inherited(order *musterv1.SpawnOrder, u *machine.User, dir string) []string {
 	env := rankenv.Inherited(order, u, dir, a.cfg.Insecure)
 	if u == nil || a.cfg.isReserved() {

@@ -17,7 +17,7 @@ const dyingTime = 3 * time.Second
 // directory, so that the next agent finds them again.
 type survivors struct {
 	mu        sync.Mutex
-	forgotten map[uint64]bool // has each by spawn order; true once the cluster knows its exit
+	forgotten map[uint64]bool // an entry for each such run, by spawn order; true if Forget was postponed
 }
 
 func (s *survivors) add(order uint64) (isNew bool) {
@@ -33,7 +33,7 @@ func (s *survivors) add(order uint64) (isNew bool) {
 	return true
 }
 
-// remove reports whether a Forget of the run was postponed.
+// remove drops a run whose survivors have ended, and reports whether its Forget was postponed.
 func (s *survivors) remove(order uint64) (isForgotten bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -42,7 +42,7 @@ func (s *survivors) remove(order uint64) (isForgotten bool) {
 	return isForgotten
 }
 
-// postponeForget reports whether a run survives. If so, it is forgotten when that ends.
+// postponeForget reports whether a run has survivors. If so, followSurvivors calls Forget later.
 func (s *survivors) postponeForget(order uint64) (survives bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,10 +62,10 @@ func (a *Agent) expectEnd(one *run, within time.Duration) {
 	}
 }
 
-// followSurvivors reports those processes of a run that were killed, until they have ended.
+// followSurvivors reports to the cluster which of pids have outlived SIGKILL, until all have ended.
 func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
 	pids = proc.Survivors(pids)
-	if len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot {
+	if len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot { // pids from before a reboot mean nothing
 		return
 	}
 	isNew := a.survivors.add(rank.Number)
@@ -81,7 +81,7 @@ func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
 				return
 			}
 		}
-		rank.Survives(nil)
+		rank.Survives(nil) // withdraws the report
 		isForgotten := a.survivors.remove(rank.Number)
 		if isForgotten {
 			a.Forget(rank)

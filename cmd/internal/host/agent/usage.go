@@ -19,13 +19,13 @@ const (
 	usageInterval      = 5 * time.Second
 	quickUsageInterval = time.Second
 	quickSamples       = 10
-	// usageRest is how many times longer than a sample the pause after it is, up to maxUsagePause.
+	// The pause after a sample is usageRest times as long as the sample took, up to maxUsagePause.
 	// Without that bound, one stall of the machine would freeze the usage for minutes.
 	usageRest     = 50
 	maxUsagePause = 10 * time.Second
 	// maxSampled is the number of runs that a leader accepts in a report.
 	maxSampled = 4096
-	// maxHungPath is the length of a path that it accepts there, in bytes.
+	// maxHungPath is the length of a path that a leader accepts in a report, in bytes.
 	maxHungPath = 256
 )
 
@@ -48,7 +48,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 			last = time.Now()
 			a.storeUsage(a.sample(runs))
 			pause = pauseAfterSample(time.Since(last))
-			a.running.Go(a.output.StoreSeries) // apart, since the disk of the logs may hang
+			a.running.Go(a.output.StoreSeries) // in the background, since the disk of the logs may hang
 		}
 	}
 }
@@ -57,7 +57,7 @@ func (a *Agent) storeUsage(worlds []*musterv1.HostUsage_World) {
 	a.usage.Store(&musterv1.HostUsage{Worlds: worlds, NoLimits: a.noLimits, NoImages: a.noImages()})
 }
 
-// currentUsage is the client.MemberConfig.Usage of this host: the last sample, with the pulls.
+// currentUsage returns the last sample and the progress of image pulls, for a heartbeat.
 func (a *Agent) currentUsage() *musterv1.HostUsage {
 	usage, pulls := a.usage.Load(), a.Pulls()
 	if len(pulls) > 0 {
@@ -71,7 +71,8 @@ func pauseAfterSample(took time.Duration) time.Duration {
 	return min(max(quickUsageInterval, usageRest*took), maxUsagePause)
 }
 
-// isChanging reports whether a run is sampled often. Users wait for its parked process to be ready.
+// isChanging reports whether a run needs frequent samples: it is new, or it has a standby, whose
+// readiness users wait for.
 func (one *run) isChanging() bool { return one.samples < quickSamples || one.standby != nil }
 
 func countRuns(u *musterv1.HostUsage) (n int) {
@@ -101,7 +102,7 @@ func (a *Agent) sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 // Standbys and Gpus stay empty until a run has an entry. From then on they are parallel to Orders.
 func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run) {
 	used := one.program.Usage()
-	if one.standby != nil || len(w.Standbys) > 0 { // a new world of that name may differ
+	if one.standby != nil || len(w.Standbys) > 0 { // two generations of a world may differ in having standbys
 		report := one.standby.report()
 		used.Memory += report.MemoryBytes
 		for len(w.Standbys) < len(w.Orders) {
@@ -115,7 +116,7 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run) {
 		}
 		w.Gpus = append(w.Gpus, cmp.Or(one.gpus.usage, &musterv1.GPUUsage{}))
 	}
-	if path := one.program.Hangs(); path != "" {
+	if path := one.program.Hangs(); path != "" { // the start is stuck on this path
 		path = path[:min(len(path), maxHungPath)]
 		w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path)})
 	}
@@ -132,8 +133,8 @@ func (a *Agent) sampleRun(w *musterv1.HostUsage_World, one *run) {
 	w.PeakMemoryBytes = append(w.PeakMemoryBytes, one.peak.Load())
 }
 
-// readingOf combines the progress of a run with what it uses. If they are unknown, used is the zero
-// value, and gpus is nil.
+// readingOf combines the progress of a run with its usage, as a point of its time series. A zero
+// used or a nil gpus means that those values are unknown.
 func (a *Agent) readingOf(one *run, used keeper.Usage, gpus *musterv1.GPUUsage) series.Reading {
 	r := series.Reading{
 		At: time.Now(), CPUSeconds: series.None, MemoryBytes: series.None,

@@ -15,26 +15,27 @@ import (
 )
 
 // users chooses the account of a program: the Unix user of its world, else the agent's --user, else
-// that of the agent.
+// the agent's own account.
 type users struct {
 	state    *statedir.Dir
 	fallback *machine.User // Config.User
 	ownOnly  bool          // Config.OwnUser
 	accounts machine.Accounts
-	// latest has the fallback with its present groups. It also accepts a system user.
+	// latest caches the fallback user with its present groups. Unlike accounts, it allows system
+	// users.
 	latest machine.Accounts
 }
 
-// fallsBackByName reports whether an order runs as a --user that names no groups itself.
+// fallsBackByName reports whether an order runs as the --user, and that flag has no ":GROUP" part.
 func (all *users) fallsBackByName(order *musterv1.SpawnOrder) bool {
 	return order.GetUnixUser() == "" && all.fallback != nil && !strings.Contains(all.fallback.Name, ":")
 }
 
-// refreshFallback looks up the groups of --user if an order needs them. The start of the agent does
-// not, since it must not wait for a directory service.
+// refreshFallback looks up the groups of --user if an order needs them. The agent skips that lookup
+// at its own start, which must not wait for a directory service.
 func (all *users) refreshFallback(ctx context.Context, order *musterv1.SpawnOrder) {
 	if all.fallsBackByName(order) {
-		_, _ = all.latest.Refresh(ctx, all.fallback.Name) // else it keeps those of /etc/group
+		_, _ = all.latest.Refresh(ctx, all.fallback.Name) // after an error, the groups of /etc/group apply
 	}
 }
 
@@ -50,7 +51,7 @@ func (all *users) runsAsRoot() bool {
 
 // features returns the features that depend on how the agent was started.
 func (all *users) features() (features []string) {
-	canChangeUser := all.state.Path() != "" || !all.state.Machine().IsRoot() // see Config.User
+	canChangeUser := all.state.Path() != "" || !all.state.Machine().IsRoot() // root needs a state directory for that
 	if all.ownOnly || canChangeUser {
 		features = append(features, "unix-users") // it knows SpawnOrder.UnixUser
 	}
@@ -84,7 +85,7 @@ func (all *users) ofOrder(order *musterv1.SpawnOrder) (*machine.User, error) {
 // sharesAccount reports whether the jobs of other people run under the account of an order. u is
 // that account; nil means the agent's.
 func (all *users) sharesAccount(order *musterv1.SpawnOrder, u *machine.User) bool {
-	lacksOwnUser := order.GetUnixUser() == "" // this also finds the --user of an earlier agent
+	lacksOwnUser := order.GetUnixUser() == "" // so it runs as the --user of this or an earlier agent, if any
 	if u == nil {
 		return lacksOwnUser && order.GetUnprivileged() && !all.ownOnly
 	}
@@ -92,7 +93,8 @@ func (all *users) sharesAccount(order *musterv1.SpawnOrder, u *machine.User) boo
 	return lacksOwnUser || isFallback
 }
 
-// asAgent returns the result of a lookup as this agent can use it: nil if it is that user itself.
+// asAgent checks that this agent can run programs as the user that a lookup has returned, and
+// classifies the error. It returns a nil user if the agent already runs as that user.
 func asAgent(u *machine.User, err error) (*machine.User, error) {
 	switch own := os.Geteuid(); {
 	case errors.Is(err, machine.ErrNoAnswer): // the world must not avoid this host for good
@@ -109,7 +111,7 @@ func asAgent(u *machine.User, err error) (*machine.User, error) {
 
 // ofRun returns the account with which a program was started; nil means that of the agent.
 func (all *users) ofRun(rank *client.Rank) *machine.User {
-	if all.state.Shared(rank.Number) == "" {
+	if all.state.Shared(rank.Number) == "" { // only the runs of other users have a shared directory
 		return nil
 	}
 	switch u := all.state.UserOf(rank.Number); {
