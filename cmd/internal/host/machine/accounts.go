@@ -20,6 +20,7 @@ import (
 // A user comes from /etc/passwd, or else from a directory service such as LDAP. An outage of that
 // service must not fail the restart of a job, so a user who was found once stays known:
 //
+//	situation                           the user stays known
 //	the service does not answer         for as long as that lasts
 //	it answers that there is no user    for accountGrace
 
@@ -28,7 +29,7 @@ const (
 	accountTimeout = 10 * time.Second
 	// accountValid is how long a lookup holds, so that ranks that start together share it.
 	accountValid = 2 * time.Second
-	// slowFactor times its duration is how long a slow lookup holds, so that few starts wait for one.
+	// A slow lookup stays valid for slowFactor times its duration, so that few starts have to wait.
 	slowFactor = 10
 	// accountGrace is how long a known user outlasts the answer that there is none. getent gives that
 	// answer also while a directory service is down.
@@ -59,7 +60,7 @@ var errUnknownUser = errors.New("there is no user")
 
 // Accounts has the Unix users that worlds have asked for. Safe for concurrent use.
 type Accounts struct {
-	// LookUp replaces lookUpAccount.
+	// LookUp finds a user; nil means lookUpAccount.
 	LookUp func(ctx context.Context, name string) (*User, error)
 
 	mu     sync.Mutex
@@ -69,7 +70,7 @@ type Accounts struct {
 // account is the latest lookup of a name. Accounts.mu guards all but done.
 type account struct {
 	done  chan struct{} // closed when the lookup has ended
-	at    time.Time     // when it did; zero before
+	at    time.Time     // when the lookup ended; zero before
 	valid time.Duration // how long it holds from then on
 	user  *User         // from the last lookup that had an answer
 	err   error
@@ -77,7 +78,7 @@ type account struct {
 	missedSince time.Time
 }
 
-// Known returns the result of the last lookup; nil if that has failed.
+// Known returns the cached user with a name, or nil. It starts no lookup.
 func (c *Accounts) Known(name string) *User {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,15 +129,15 @@ func (c *Accounts) complete(ctx context.Context, one *account, name string) {
 	u, err := lookUp(ctx, name)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	one.note(u, err)
+	one.record(u, err)
 	if one.user != nil {
 		one.valid = max(one.valid, slowFactor*time.Since(began))
 	}
 	close(one.done)
 }
 
-// note stores the result of a lookup, unless that may be due to an outage.
-func (a *account) note(u *User, err error) {
+// record stores the result of a lookup. A known user is kept if the error may be due to an outage.
+func (a *account) record(u *User, err error) {
 	a.at = time.Now()
 	a.valid = accountValid
 	if a.user == nil {
@@ -185,7 +186,7 @@ func LocalAccount(ctx context.Context, name string) (*User, error) {
 		groups, _ = found.GroupIds() // without them it has fewer rights
 	}
 	u, err := newUser(name, found.HomeDir, append([]string{found.Uid, found.Gid}, groups...))
-	if err != nil || errors.Is(outage, exec.ErrNotFound) {
+	if err != nil || errors.Is(outage, exec.ErrNotFound) { // a missing id command is not an outage
 		return u, err
 	}
 	return u, outage
@@ -245,7 +246,7 @@ func newUser(name, home string, ids []string) (*User, error) {
 	numbers := make([]uint32, len(ids))
 	for i, text := range ids {
 		n, err := strconv.ParseUint(text, 10, 32)
-		if err != nil || n == 1<<32-1 { // the kernel reads that as "unchanged"
+		if err != nil || n == 1<<32-1 { // this is -1, which the kernel reads as "leave the id unchanged"
 			return nil, fmt.Errorf("user %s has the invalid id %.20q", name, text)
 		}
 		numbers[i] = uint32(n)
@@ -257,15 +258,15 @@ func newUser(name, home string, ids []string) (*User, error) {
 
 // isSystemUser reports whether an id is not that of a person, given the text of /etc/login.defs.
 func isSystemUser(uid uint32, loginDefs string) bool {
-	first := uint64(defaultUIDMin)
+	uidMin := uint64(defaultUIDMin)
 	for line := range strings.Lines(loginDefs) {
 		if fields := strings.Fields(line); len(fields) >= 2 && fields[0] == "UID_MIN" {
 			if n, err := strconv.ParseUint(fields[1], 0, 32); err == nil {
-				first = n
+				uidMin = n
 			}
 		}
 	}
 	const nfsNobody = 1<<32 - 2
 	isDynamic := uid >= firstDynamic && uid < 1<<16
-	return uid == 0 || uint64(uid) < first || isDynamic || uid == nfsNobody
+	return uid == 0 || uint64(uid) < uidMin || isDynamic || uid == nfsNobody
 }

@@ -21,7 +21,7 @@ func TestLocalAccount_HasTheGroupsOfTheNameService(t *testing.T) {
 		var known account
 		groups := func(id string) []uint32 {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "id"), []byte("#!/bin/sh\n"+id), 0o700))
-			known.note(LocalAccount(t.Context(), "root"))
+			known.record(LocalAccount(t.Context(), "root"))
 			require.NoError(t, known.err)
 			return known.user.Groups
 		}

@@ -19,7 +19,7 @@ import (
 // probeBytes is more than the files that the start of a rank writes.
 const probeBytes = 16 << 10
 
-// ProbeDir writes a file. Free space alone would miss quotas, permissions and read-only mounts.
+// ProbeDir tests a directory by writing a file, which also detects quotas and read-only mounts.
 func ProbeDir(dir string) error {
 	f, err := os.CreateTemp(dir, ".muster-probe-")
 	if err == nil {
@@ -27,8 +27,8 @@ func ProbeDir(dir string) error {
 		_, err = f.Write(make([]byte, probeBytes))
 		_ = f.Close()
 	}
-	if failed, ok := errors.AsType[*fs.PathError](err); ok {
-		return fmt.Errorf("cannot write to %s: %w", dir, failed.Err)
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return fmt.Errorf("cannot write to %s: %w", dir, pathErr.Err)
 	}
 	return err
 }
@@ -45,7 +45,7 @@ func (m *localMachine) Create(path string) (io.WriteCloser, error) {
 	return createdFile{file, &m.writeback}, nil
 }
 
-// createdFile begins its writeback when it is closed.
+// createdFile is a file whose Close starts to flush it to the disk in the background.
 type createdFile struct {
 	*os.File
 	writeback *writeback
@@ -53,7 +53,7 @@ type createdFile struct {
 
 func (f createdFile) Close() error {
 	f.writeback.add(f.Stat, func() (*os.File, error) {
-		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0) // the flush outlasts f
 		return os.NewFile(uintptr(fd), f.Name()), err
 	})
 	return f.File.Close()
@@ -71,6 +71,7 @@ func (m *localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.A
 	if err := archive.Unpack(content, a, root); err != nil {
 		return err
 	}
+	// Queue large files for a background flush, and hand every entry to the user.
 	err = filepath.WalkDir(root.Name(), func(path string, entry fs.DirEntry, err error) error {
 		if err == nil {
 			relative := "." + path[len(root.Name()):]

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeRange returns when the disk has a part of a file. A later sync of the file system still
-// reports a failure.
+// writeRange flushes a range of a file to the disk, and waits for that. Callers may ignore its
+// error, since a later sync of the file system reports the failure again.
 func writeRange(file *os.File, offset, bytes int64) error {
 	return unix.SyncFileRange(int(file.Fd()), offset, bytes, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
 }
@@ -18,7 +18,7 @@ func (m *localMachine) Sync(dir string) error {
 		return err
 	}
 	defer f.Close()
-	m.writeback.wait()
+	m.writeback.wait() // lets the gradual flush of large files finish first
 	return unix.Syncfs(int(f.Fd()))
 }
 
@@ -28,12 +28,12 @@ func SpaceOf(dir string) (free, total Space) {
 	if unix.Statfs(dir, &fs) != nil {
 		return free, total
 	}
-	const most = 1 << 62 // some file systems report the greatest number
+	const most = 1 << 62 // prevents overflow: some file systems report the maximum uint64
 	block := max(uint64(fs.Frsize), 1)
-	of := func(blocks, files uint64) Space {
+	toSpace := func(blocks, files uint64) Space {
 		return Space{int64(min(blocks, most/block) * block), int64(min(files, most))}
 	}
-	return of(fs.Bavail, fs.Ffree), of(fs.Blocks, fs.Files)
+	return toSpace(fs.Bavail, fs.Ffree), toSpace(fs.Blocks, fs.Files)
 }
 
 // birth returns when an open file was created, in Unix nanoseconds; 0 if that is not recorded.

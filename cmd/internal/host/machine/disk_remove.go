@@ -16,15 +16,15 @@ import (
 
 // A removal works relative to open directories, so a program cannot redirect it with a link. It
 // holds one descriptor for each level. At the depth maxOpenDirs it does not descend, but moves the
-// subdirectory up to a shallow level. That level repeats its pass for as long as entries go.
+// subdirectory up to a shallow level. That level repeats its pass until a pass removes nothing.
 
 // maxOpenDirs bounds the descriptors of one removal, however deep its tree is.
 const maxOpenDirs = 32
 
 // RemoveTree is os.RemoveAll for a tree that a program has written. It follows no link, enters no
 // mount, and also removes the read-only directories that some tools make. It spares a directory of
-// another user that is older than the tree: no container has made that, and a user may have moved
-// it there to have root delete it.
+// another user that is older than the tree: the job cannot have created that directory, and a user
+// may have moved it there so that root deletes it.
 //
 // It can take any time. Users must not be able to change the directories above path.
 func RemoveTree(path string) error {
@@ -48,8 +48,8 @@ type level struct {
 	dir     *os.File
 	stat    unix.Stat_t
 	depth   int
-	shallow *os.File // the highest directory with the same owner, which takes those that lie too deep
-	born    int64    // of the whole tree, see birth
+	shallow *os.File // the ancestor into which directories that lie too deep are moved
+	born    int64    // when the root of the tree was created; 0 if unknown
 	removed *int     // entries of the whole tree that were removed or moved up
 }
 
@@ -91,7 +91,7 @@ func (l level) removeFull(name string) error {
 		return unix.EACCES
 	}
 	hasOtherOwner := sub.stat.Uid != l.stat.Uid
-	isTopOfOwner := l.depth == 0 || (l.depth == 1 && hasOtherOwner)
+	isTopOfOwner := l.depth == 0 || (l.depth == 1 && hasOtherOwner) // the root, or a user's directory right below it
 	switch {
 	case hasOtherOwner && birth(fd) < sub.born: // see RemoveTree
 		return unix.EACCES
@@ -102,28 +102,28 @@ func (l level) removeFull(name string) error {
 	}
 	for {
 		before := *l.removed
-		failed := sub.empty()
+		firstErr := sub.empty()
 		err := unix.Unlinkat(int(l.dir.Fd()), name, unix.AT_REMOVEDIR)
 		if err == nil {
 			return nil
 		}
 		needsAnotherPass := sub.shallow == sub.dir && *l.removed != before
 		if !needsAnotherPass {
-			return cmp.Or(failed, err)
+			return cmp.Or(firstErr, err)
 		}
 	}
 }
 
-// empty makes one pass through the directory, and returns its first error.
-func (l level) empty() (failed error) {
+// empty tries once to remove each entry of the directory, and returns the first error.
+func (l level) empty() (firstErr error) {
 	_, _ = l.dir.Seek(0, io.SeekStart)
 	for {
 		names, err := l.dir.Readdirnames(1024)
 		for _, name := range names {
-			failed = cmp.Or(failed, l.remove(name))
+			firstErr = cmp.Or(firstErr, l.remove(name))
 		}
 		if err != nil {
-			return failed
+			return firstErr
 		}
 	}
 }

@@ -6,6 +6,7 @@
 //
 // These parts of a host bypass Machine, so the simulation replaces them elsewhere or omits them:
 //
+//	part              handled by
 //	logs              package logs, behind the interface logs.Output
 //	stacks            package stacks; Processes returns none for the programs of another Machine
 //	GPUs              package gpu, unless agent.Config.NoGPUMonitor is set

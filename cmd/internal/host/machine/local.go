@@ -69,7 +69,7 @@ func (*localMachine) WriteFile(path string, data []byte, mode WriteMode) error {
 }
 
 func (*localMachine) Rewrite(path string, data []byte) error {
-	file, err := os.OpenFile(path, os.O_WRONLY, 0) // after O_TRUNC, ext4 would flush it
+	file, err := os.OpenFile(path, os.O_WRONLY, 0) // no O_TRUNC, which would make ext4 flush the file on close
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (*localMachine) Probe(dir string) error { return ProbeDir(dir) }
 
 func (*localMachine) Listen(network, address string) (io.Closer, error) {
 	if network == "unix" {
-		return keeper.LockName(address)
+		return keeper.LockName(address) // binds the abstract name, which serves only as a lock
 	}
 	var plain net.ListenConfig
 	plain.SetMultipathTCP(false) // Go's default creates two sockets

@@ -42,7 +42,7 @@ type localStray struct{ keeper.Found }
 
 func (s localStray) Describe() keeper.Found { return s.Found }
 
-// localPrograms returns nil for the programs of another Machine.
+// localPrograms unwraps programs to their keeper.Program. It skips those of another Machine.
 func localPrograms(programs []Program) (local []*keeper.Program) {
 	for _, p := range programs {
 		if one, ok := p.(localProgram); ok {
@@ -52,7 +52,7 @@ func localPrograms(programs []Program) (local []*keeper.Program) {
 	return local
 }
 
-// Processes is keeper.Processes. The programs of another Machine have none.
+// Processes returns the pids of each program, parents first. Simulated programs have no pids.
 func Processes(programs ...Program) [][]int {
 	if local := localPrograms(programs); local != nil {
 		return keeper.Processes(local)

@@ -16,8 +16,8 @@ import (
 
 // This file has the RunFiles of the local machine.
 
-// unfollowed keeps a link or a FIFO from misleading or stalling the agent. A program of the agent's
-// own user can write to all directories of its run.
+// unfollowed are the flags that open a file without following a link or blocking on a FIFO. A
+// program of the agent's own user could plant either in any directory of its run.
 const unfollowed = syscall.O_NOFOLLOW | syscall.O_NONBLOCK
 
 func (*localMachine) Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
@@ -63,11 +63,11 @@ func (*localMachine) AppendPublic(path string, data []byte) error {
 	}
 	_ = file.SetWriteDeadline(time.Now().Add(time.Second)) // only a FIFO has deadlines
 	_, err = file.Write(data)
-	return errors.Join(err, file.Chmod(0o644), file.Close()) // whatever the umask is
+	return errors.Join(err, file.Chmod(0o644), file.Close()) // Chmod overrides the umask
 }
 
 func (*localMachine) WritePrivate(path string, data []byte, user *syscall.Credential) error {
-	present, err := userpath.Peek(user, path, int64(len(data))+1)
+	present, err := userpath.Peek(user, path, int64(len(data))+1) // the extra byte reveals a longer file
 	if err == nil && bytes.Equal(present.End, data) {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (*localMachine) WritePrivate(path string, data []byte, user *syscall.Creden
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	syscall.ForkLock.RLock() // a child that inherited the open copy would keep it from being run
+	syscall.ForkLock.RLock() // running the file fails while a forked child has it open for writing
 	err = writeWithMode(path, bytes.NewReader(data), 0o700)
 	syscall.ForkLock.RUnlock()
 	if err != nil || user == nil {
@@ -113,7 +113,7 @@ func mayRun(user *syscall.Credential, path string) bool {
 	return isOpenToAll && (path == "/" || mayRun(user, filepath.Dir(path)))
 }
 
-// writeWithMode creates a complete file whose mode does not depend on the umask.
+// writeWithMode atomically replaces a file. The mode does not depend on the umask.
 func writeWithMode(path string, content io.Reader, mode os.FileMode) error {
 	file, err := os.CreateTemp(filepath.Dir(path), "new-")
 	if err != nil {

@@ -13,13 +13,13 @@ import (
 )
 
 // Machine is what an agent needs to run ranks and to find them again. It only touches the machine,
-// and its callers make the decisions. So the simulation, which replaces it, runs those.
+// and its callers make the decisions. So a simulated Machine still exercises the real decisions.
 type Machine interface {
 	Launcher
 	OwnFiles
 	RunFiles
 
-	// Uptime is that of package keeper.
+	// Uptime returns the time since the boot, a clock that the agent shares with its keepers.
 	Uptime() time.Duration
 	// Boot is a text that changes when the machine starts again; empty if it is unknown.
 	Boot() string
@@ -49,7 +49,7 @@ type Launcher interface {
 	ResetKeeperDir(dir, callersFile string) bool
 }
 
-// OwnFiles are those in the directories of the agent.
+// OwnFiles accesses the files in the agent's own directories.
 type OwnFiles interface {
 	Mkdir(dir string) error
 	MkdirAll(dir string) error
@@ -66,7 +66,7 @@ type OwnFiles interface {
 	// Rename refuses to replace a directory.
 	Rename(from, to string) error
 	Unlink(path string) error
-	// RemoveAll is RemoveTree.
+	// RemoveAll deletes a tree without following links or entering mounts.
 	RemoveAll(path string) error
 	// Stat describes a link itself, and not its target.
 	Stat(path string) (FileStamp, error)
@@ -76,24 +76,25 @@ type OwnFiles interface {
 	IsOwnDir(dir string) bool
 	// Probe returns why a directory does not take the files of a new rank.
 	Probe(dir string) error
-	// Space is SpaceOf.
+	// Space returns the room on the file system of a directory; zeros if it is unknown.
 	Space(dir string) (free, total Space)
-	// Hold keeps cleaners of /tmp from the directories of a Spec.
+	// Hold locks the directories of a Spec against cleaners of /tmp.
 	Hold(keeper.Spec) *keeper.Hold
 
 	// Create replaces a file that is too large for WriteFile. It is not synced.
 	Create(path string) (io.WriteCloser, error)
-	// Unpack creates dir, and in it a directory with a name that has the content of an archive. That
-	// belongs to u, which may be nil, and no other user can enter it. Nothing is synced.
+	// Unpack creates dir, and extracts an archive into dir/name. The extracted tree belongs to u, or
+	// to the agent if u is nil, and no other user can enter it. Nothing is synced.
 	Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error
 	// Sync makes all earlier writes to the file system of a directory durable.
 	Sync(dir string) error
 }
 
-// RunFiles are those in the directories of a run, where its program may have put links and FIFOs.
-// None is synced, since a run ends with its machine. A nil user means that of the agent.
+// RunFiles accesses the directories of a run, where its program may have put links and FIFOs. No
+// file is synced, since a run ends with its machine. A nil user means the agent's user.
 type RunFiles interface {
-	// Peek, Put and Remove are those of package userpath, and ProbeAs is its Probe.
+	// Peek reads the end of a file, Put replaces a file, and Remove deletes a file. ProbeAs tests
+	// whether a user can write to a directory. Package userpath has the details.
 	Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error)
 	Put(path string, data []byte) error
 	Remove(path string) error
@@ -101,7 +102,7 @@ type RunFiles interface {
 	NewReader() Reader
 
 	// WriteStart overwrites the first bytes of a file of the agent, which it creates if need be.
-	// ReadStart returns them, or none after an error.
+	// ReadStart returns those bytes, or nothing after an error.
 	WriteStart(path string, data []byte) error
 	ReadStart(path string, most int) []byte
 	// WritePublic replaces a file that all users can read, and AppendPublic adds to one.
@@ -131,7 +132,7 @@ const (
 	Unsynced WriteMode = iota
 	// Durable files are on the disk when the write returns.
 	Durable
-	// InPlace is Durable with the conditions of atomicfile.Overwrite.
+	// InPlace is a faster Durable for a file that keeps its length, of at most 512 bytes.
 	InPlace
 )
 

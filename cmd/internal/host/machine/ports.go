@@ -13,10 +13,11 @@ import (
 	"muster/cmd/internal/child/keeper"
 )
 
-// Ports are those where rank 0 of a world may listen for its peers: the free ones of a range. An
-// abstract socket for each, held for as long as the world lasts, keeps agents from giving one port
-// twice. Abstract sockets belong to the network namespace, as ports do, so this holds across users,
-// containers and temporary directories. Safe for concurrent use.
+// Ports gives each world a free port from a range, on which its rank 0 listens for its peers. Two
+// abstract sockets keep agents from giving a port out twice. The agent holds one while the world
+// lasts. The keeper of rank 0 holds the other, which covers the time while the agent is down.
+// Abstract sockets belong to the network namespace, as ports do, so the locks work across users and
+// containers. Safe for concurrent use.
 type Ports struct {
 	from, to int
 	machine  Machine
@@ -29,7 +30,7 @@ type Ports struct {
 type port struct {
 	number  uint32
 	attempt uint32
-	lock    io.Closer // nil if it could not be had
+	lock    io.Closer // the agent's abstract socket; nil if Hold found it taken
 }
 
 // ParsePorts parses a range such as "29500-29999", or one port.
@@ -46,7 +47,7 @@ func ParsePorts(text string) (*Ports, error) {
 	return &Ports{from: int(from), to: int(to), machine: Local(), taken: map[Generation]port{}}, nil
 }
 
-// UseMachine replaces the local machine. It precedes all other calls.
+// UseMachine replaces the local machine. Call it before any other method.
 func (p *Ports) UseMachine(m Machine) { p.machine = m }
 
 // Take returns the port of an attempt, the same one for all its ranks. A later attempt gets another
@@ -55,14 +56,14 @@ func (p *Ports) Take(g Generation, attempt uint32) (uint32, error) {
 	return p.take(g, attempt, p.lockNext)
 }
 
-// TakeHighest is Take for a world whose programs choose ports of their own. They favour 29500 and
-// the following ones, with which the default range begins.
+// TakeHighest is like Take, but searches from the top of the range. It suits programs that also
+// choose ports themselves, since they favour 29500 and up, where the default range begins.
 func (p *Ports) TakeHighest(g Generation, attempt uint32) (uint32, error) {
 	downward := func(i int) int { return p.to - i }
 	return p.take(g, attempt, func(int) port { return p.lockFirst(downward) })
 }
 
-func (p *Ports) take(g Generation, attempt uint32, lock func(after int) port) (uint32, error) {
+func (p *Ports) take(g Generation, attempt uint32, lockFree func(after int) port) (uint32, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	held, ok := p.taken[g]
@@ -72,8 +73,8 @@ func (p *Ports) take(g Generation, attempt uint32, lock func(after int) port) (u
 	if len(p.taken) == 0 {
 		p.last = 0
 	}
-	// The search resumes after the last port, or a busy host would try those of all its worlds first.
-	next := lock(int(cmp.Or(held.number, p.last)))
+	// Search after the world's old port, or else after the last port given, to skip the taken ones.
+	next := lockFree(int(cmp.Or(held.number, p.last)))
 	switch {
 	case next.number != 0:
 		held.unlock()
@@ -117,14 +118,15 @@ func (p *Ports) Probe() error {
 // returns the zero port.
 func (p *Ports) lockNext(after int) port {
 	count := p.to - p.from + 1
-	first := max(after+1-p.from, 0)
+	first := max(after+1-p.from, 0) // an offset in the range; 0 if after lies below the range
 	return p.lockFirst(func(i int) int { return p.from + (first+i)%count })
 }
 
-// lockFirst locks the first free port in some order of the range.
-func (p *Ports) lockFirst(order func(i int) int) port {
+// lockFirst tries portAt(0), portAt(1) and so on, and locks the first free port. A port is free if
+// no agent and no keeper has locked it, and no process listens on it.
+func (p *Ports) lockFirst(portAt func(i int) int) port {
 	for i := range p.to - p.from + 1 {
-		n := order(i)
+		n := portAt(i)
 		lock, err := p.lockPort(n)
 		if err != nil {
 			continue // assigned to another world
@@ -147,7 +149,7 @@ func (p *Ports) Hold(g Generation, attempt, number uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, ok := p.taken[g]; !ok && number != 0 {
-		lock, _ := p.lockPort(int(number)) // a world of another agent may have the port by its own wish
+		lock, _ := p.lockPort(int(number)) // a world of another agent may have requested the same port
 		p.taken[g] = port{number, attempt, lock}
 	}
 }
@@ -170,8 +172,8 @@ func (p *Ports) Release(g Generation) {
 	delete(p.taken, g)
 }
 
-// ReleaseOthers gives back the ports of the other generations of a world. Their keepers still hold
-// those that programs use.
+// ReleaseOthers gives back the ports of the other generations of a world. Their keepers still lock
+// the ports of running programs.
 func (p *Ports) ReleaseOthers(g Generation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

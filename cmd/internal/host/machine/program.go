@@ -15,7 +15,7 @@ import (
 // These are the handles that a Machine returns. Each stands for a type of another package, which
 // explains its methods.
 
-// Program is a keeper.Program.
+// Program controls a started program through its keeper. See keeper.Program.
 type Program interface {
 	Wait(started func()) (keeper.Status, error)
 	OnLogFileError(func(why string))
@@ -45,13 +45,13 @@ type Program interface {
 	Journal() (Journal, error)
 }
 
-// Journal is the open file that keeper.Program.Park needs.
+// Journal is the open file in which a program has stated that it can be parked.
 type Journal interface {
 	Park(hook []byte, mark string, group *keeper.Group, withheld []string) (Parked, error)
 	io.Closer
 }
 
-// Parked is a keeper.Parked. It ends with Wake or Discard.
+// Parked is a process that waits to become a rank's next run, until Wake or Discard is called.
 type Parked interface {
 	Status() keeper.ParkedStatus
 	Memory() uint64
@@ -67,7 +67,7 @@ type ReadyKeepers interface {
 	Release()
 }
 
-// Collectives is a collectives.Watch.
+// Collectives follows the collective operations of one run. See collectives.Watch.
 type Collectives interface {
 	Life() collectives.Life
 	Unwatched(collectives.Redactor) string
@@ -76,13 +76,13 @@ type Collectives interface {
 	Stack(ctx context.Context, pid int, redact collectives.Redactor) string
 }
 
-// Reader is a keeper.Reader.
+// Reader reads a file behind a link or a mount, which may hang. See keeper.Reader.
 type Reader interface {
 	Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error)
 	Close()
 }
 
-// Stray is a keeper.Found.
+// Stray is a keeper that this agent has neither started nor adopted. See keeper.Found.
 type Stray interface {
 	Describe() keeper.Found
 	Running() bool

@@ -19,8 +19,8 @@ const (
 )
 
 // writeback moves large new files to the disk in the background, piece by piece. A sync would
-// write them at once, and a server's log on the same disk would wait for all of it. It promises
-// nothing, so it leaves errors to that sync. Safe for concurrent use.
+// write them at once, and a server's log on the same disk would wait for all of it. writeback
+// ignores errors, since only the later sync guarantees durability. Safe for concurrent use.
 type writeback struct {
 	write func(file *os.File, offset, bytes int64) error
 
@@ -44,14 +44,14 @@ func (w *writeback) add(stat func() (os.FileInfo, error), open func() (*os.File,
 	if err != nil {
 		return
 	}
-	before := w.last
+	previousDone := w.last
 	done := make(chan struct{})
 	w.files++
 	w.last = done
 	go func() {
 		defer close(done)
-		if before != nil {
-			<-before
+		if previousDone != nil {
+			<-previousDone
 		}
 		w.drain(file, info.Size())
 		w.mu.Lock()
@@ -60,7 +60,7 @@ func (w *writeback) add(stat func() (os.FileInfo, error), open func() (*os.File,
 	}()
 }
 
-// drain writes a file unless it is deleted meanwhile, and closes it.
+// drain flushes a file piece by piece, and closes it. It stops early if the file is deleted.
 func (w *writeback) drain(file *os.File, size int64) {
 	defer file.Close()
 	for offset := int64(0); offset < size; offset += writebackPiece {
