@@ -22,18 +22,18 @@ func (d *Dir) LastOfEarlierBoot(orders []*musterv1.Order) (last uint64) {
 		return 0
 	}
 	path := filepath.Join(d.path, bootFile)
-	noted := ""
+	storedBoot := ""
 	text, _ := d.machine.ReadFile(path)
-	_, _ = fmt.Sscan(string(text), &noted, &last) // without the file, all orders count as of this boot
-	if noted == boot {
+	_, _ = fmt.Sscan(string(text), &storedBoot, &last) // without the file, all orders belong to this boot
+	if storedBoot == boot {
 		return last
 	}
 	last = 0
-	if noted != "" && len(orders) > 0 {
+	if storedBoot != "" && len(orders) > 0 {
 		last = orders[len(orders)-1].GetId()
 	}
 	if d.machine.WriteFile(path, fmt.Appendln(nil, boot, last), machine.Durable) != nil {
-		_ = d.machine.RemoveAll(path) // else the next agent would take its orders for those of another boot
+		_ = d.machine.RemoveAll(path) // a stale file would assign this agent's orders to an earlier boot
 	}
 	return last
 }

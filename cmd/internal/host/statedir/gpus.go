@@ -8,13 +8,13 @@ import (
 
 const gpusFile = "gpus"
 
-// GPUs returns what KeepGPUs has stored, or nothing. Both need a Dir with a path.
+// GPUs returns the text that KeepGPUs has stored, or nothing. Both methods need a Dir with a path.
 func (d *Dir) GPUs() []byte {
 	text, _ := d.machine.ReadFile(filepath.Join(d.path, gpusFile))
 	return text
 }
 
-// KeepGPUs stores what the next agent must know of the GPUs.
+// KeepGPUs durably stores the GPU faults that the next agent must remember.
 func (d *Dir) KeepGPUs(text []byte) error {
 	return d.machine.WriteFile(filepath.Join(d.path, gpusFile), text, machine.Durable)
 }

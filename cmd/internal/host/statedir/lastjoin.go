@@ -13,21 +13,21 @@ import (
 
 const joinedFile = "joined"
 
-// LastJoin is what a state directory has of the last agent that the cluster accepted. It is empty
-// in a new directory, and in one of the release 72d4c91.
+// LastJoin records the last join that the cluster accepted. It is empty in a new state directory,
+// and in a directory that release 72d4c91 has written.
 type LastJoin struct {
 	Name    string
 	Servers []string
-	// Stamp is that of the directory at the time.
+	// Stamp identifies the state directory and the boot at the time of the join: see Dir.stamp.
 	Stamp string
 }
 
-// MayBeOf reports whether some servers may be those of the join.
+// MayBeOf reports whether the join used any of these servers, or its servers are unknown.
 func (j LastJoin) MayBeOf(servers []string) bool {
 	return len(j.Servers) == 0 || slices.ContainsFunc(servers, func(s string) bool { return slices.Contains(j.Servers, s) })
 }
 
-// ReadLastJoin reads the state directory of any agent.
+// ReadLastJoin returns the last join in the state directory of any agent; empty after an error.
 func ReadLastJoin(m machine.Machine, stateDir string) (j LastJoin) {
 	text, _ := m.ReadFile(filepath.Join(stateDir, joinedFile))
 	if json.Unmarshal(text, &j) != nil {
@@ -56,8 +56,8 @@ func (d *Dir) NoteJoin(name string, servers []string) {
 	}
 }
 
-// IsOriginal reports whether a join was made with this very directory, and not with one of which
-// this is a copy. After a reboot it returns false, but no programs are left then.
+// IsOriginal reports whether a join was made with this very directory. It returns false for a copy
+// of the directory. It also does after a reboot, but no programs are left then.
 func (d *Dir) IsOriginal(j LastJoin) bool { return j.Stamp != "" && j.Stamp == d.stamp() }
 
 // stamp identifies the lock file and the boot of the machine; empty if they are unknown.

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 )
 
-// peakFile has the number of an order, and the peak of its run. Directories are reused, so a crash
-// of the machine can bring back the file of an earlier run.
+// peakFile has the number of an order, and the peak memory of its run. The number exposes a stale
+// file: directories are reused, so a crash of the machine can bring back an earlier run's.
 const peakFile = "peak"
 
 // KeepPeak stores the most memory that a run has used so far. The text never gets shorter, so one
@@ -24,8 +24,8 @@ func (d *Dir) Peak(order uint64) uint64 {
 	}
 	const maxText = 64
 	text := d.machine.ReadStart(filepath.Join(d.RankDir(order), peakFile), maxText)
-	var of, bytes uint64
-	if _, err := fmt.Sscan(string(text), &of, &bytes); err != nil || of != order {
+	var storedOrder, bytes uint64
+	if _, err := fmt.Sscan(string(text), &storedOrder, &bytes); err != nil || storedOrder != order {
 		return 0
 	}
 	return bytes

@@ -9,18 +9,18 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
-// A tree that a program has written can take any time to delete. So each gets a goroutine of its
-// own. Its name stays on the disk until the end, where the next agent finds it.
+// A tree that a program has written can take any time to delete. So each removal gets its own
+// goroutine. The tree's top directory goes last, so the next agent finds an unfinished removal.
 
 const (
-	// RemovalTimeout is how long a chore waits for one tree, and an agent that exits for all.
+	// RemovalTimeout bounds the wait for one removal, and an exiting agent's wait for all removals.
 	RemovalTimeout = time.Second
 	// gonePrefix begins the name of a rank's directory that is being deleted.
 	gonePrefix = "gone-"
 )
 
-// Aside calls remove in the background, and waits for it for some time. It does nothing while an
-// earlier call with the same path is at work.
+// Aside calls remove in the background, and waits for it for at most timeout. It does nothing while
+// an earlier call with the same path is at work.
 func (d *Dir) Aside(path string, timeout time.Duration, remove func()) {
 	done := make(chan struct{})
 	if _, busy := d.removals.LoadOrStore(path, done); busy {
@@ -50,7 +50,8 @@ func (d *Dir) AwaitRemovals() {
 	}
 }
 
-// removeRank frees the name of a rank's directory, and deletes it with the one that it shares.
+// removeRank renames a rank's directory to free its name, and deletes it in the background. It also
+// deletes the directory that Share has made for the rank.
 func (d *Dir) removeRank(dir string) {
 	timeout := time.Duration(0)
 	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) {
@@ -58,7 +59,7 @@ func (d *Dir) removeRank(dir string) {
 		if err := d.machine.Rename(dir, gone); err == nil {
 			dir = gone
 		} else { // the disk may be full
-			_ = d.machine.Unlink(filepath.Join(dir, orderFile))
+			_ = d.machine.Unlink(filepath.Join(dir, orderFile)) // so that no agent resumes the order
 			timeout = RemovalTimeout
 		}
 	}
@@ -71,9 +72,9 @@ func (d *Dir) removeRank(dir string) {
 	})
 }
 
-// removeShared deletes a result of Share, unless a user has taken its name since.
+// removeShared deletes a directory that Share has made, unless a user has taken its name since.
 func removeShared(dir string) error {
-	held, _ := keeper.HoldDir(nil, keeper.SharedRoot(dir), nil)
+	held, _ := keeper.HoldDir(nil, keeper.SharedRoot(dir), nil) // fails unless the agent owns the directory
 	if held == nil {
 		return nil
 	}

@@ -13,10 +13,11 @@ import (
 // sharedLink in the directory of a rank leads to a directory that its program can write to.
 const sharedLink = "shared"
 
-// Share gives the program of another user a directory, since it cannot enter the state directory.
+// Share creates a temporary directory for a program that runs as u, who cannot enter the state
+// directory. It also stores the account, for UserOf.
 func (d *Dir) Share(order uint64, u *machine.User) (string, error) {
-	if dir := d.Shared(order); dir != "" { // of a start that was postponed, maybe by an agent with another user
-		d.Aside(dir, 0, func() { _ = removeShared(dir) })
+	if dir := d.Shared(order); dir != "" { // left by a postponed start, possibly for another user
+		d.Aside(dir, 0, func() { _ = removeShared(dir) }) // in the background, without waiting
 		if err := os.Remove(filepath.Join(d.RankDir(order), sharedLink)); err != nil {
 			return "", err
 		}

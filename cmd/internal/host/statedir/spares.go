@@ -7,14 +7,14 @@ import (
 )
 
 // A new rank gets its directory from the first of these sources: a spare that PrepareSpares has
-// made, the directory of an ended run, or else a new one. The first two lie below spareDir. The
-// order is written there before the rename, so the next agent can delete all that it finds there.
+// made, the directory of an ended run, or else a new one. The first two lie below spareDir. A
+// directory leaves spareDir before its order is confirmed, so the next agent can empty spareDir.
 
 // maxUsed bounds the directories of ended runs that wait for another run.
 const maxUsed = 256
 
 // PrepareSpares makes sure that the directories of n more ranks exist. Creating their files is most
-// of an agent's work at the start of a rank.
+// of an agent's work at the start of a rank. It also deletes the directories of ended runs.
 func (d *Dir) PrepareSpares(n int) error {
 	if d.path == "" {
 		return nil
@@ -42,7 +42,7 @@ func (d *Dir) PrepareSpares(n int) error {
 	return nil
 }
 
-// removeOldSpares deletes those of the agent before this one.
+// removeOldSpares deletes the spare directories that the previous agent has left.
 func (d *Dir) removeOldSpares() {
 	names, _ := d.machine.ReadDir(filepath.Join(d.path, spareDir)) // there may be none
 	for _, name := range names {
@@ -67,8 +67,8 @@ func (d *Dir) useSpare(dir string, order []byte) bool {
 	return true
 }
 
-// keepForReuse leaves the directory of an ended run to the next rank, or to PrepareSpares. It
-// reports success.
+// keepForReuse leaves the directory of an ended run for the next rank, until PrepareSpares deletes
+// it. It reports success.
 func (d *Dir) keepForReuse(dir string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -80,8 +80,8 @@ func (d *Dir) keepForReuse(dir string) bool {
 	return true
 }
 
-// takeSpare returns an empty text if there is none. A host that starts one short program after the
-// other never prepares any, and uses those of ended runs again.
+// takeSpare returns a prepared directory, or else the reset directory of an ended run, or else "".
+// A host that starts short programs without a pause never prepares any, and relies on reuse.
 func (d *Dir) takeSpare() string {
 	if dir := d.takeFirst(&d.spares); dir != "" {
 		return dir

@@ -24,7 +24,7 @@ import (
 	"muster/transport/smallfile"
 )
 
-// Dir is what an agent keeps for the agent after it. Only one agent at a time has it.
+// Dir is the state directory, which an agent keeps for its successor. One agent at a time holds it.
 type Dir struct {
 	path string // empty = nothing is kept, and no agent follows
 	lock *os.File
@@ -56,7 +56,7 @@ func Open(path string) (*Dir, error) {
 	_ = lock.Truncate(0)
 	_, _ = lock.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	d := &Dir{path: path, lock: lock, machine: machine.Local()}
-	d.key, err = d.readKey()
+	d.key, err = d.readOrCreateKey()
 	if err != nil {
 		_ = lock.Close()
 		return nil, err
@@ -65,14 +65,14 @@ func Open(path string) (*Dir, error) {
 	return d, nil
 }
 
-// On is Open on another Machine, which must not run two agents with one path.
+// On opens a state directory on another Machine. It takes no lock, so agents must not share a path.
 func On(m machine.Machine, path string) (*Dir, error) {
 	d := &Dir{path: path, machine: m}
 	err := m.MkdirAll(filepath.Join(path, "ranks"))
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	d.key, err = d.readKey()
+	d.key, err = d.readOrCreateKey()
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func On(m machine.Machine, path string) (*Dir, error) {
 	return d, nil
 }
 
-// Path is empty if nothing is kept, and no agent follows.
+// Path returns the path of the directory. It is empty if nothing is kept, and no agent follows.
 func (d *Dir) Path() string { return d.path }
 
 // Machine returns the machine that has the directory.
@@ -112,7 +112,7 @@ func (d *Dir) HasRanks() bool {
 // Key proves to the cluster that the agent is the same one as before.
 func (d *Dir) Key() string { return d.key }
 
-func (d *Dir) readKey() (string, error) {
+func (d *Dir) readOrCreateKey() (string, error) {
 	path := filepath.Join(d.path, "key")
 	text, err := d.machine.ReadFile(path)
 	if errors.Is(err, smallfile.ErrTooLarge) {
@@ -155,7 +155,7 @@ func (d *Dir) RankDir(order uint64) string {
 	return filepath.Join(d.path, "ranks", strconv.FormatUint(order, 10))
 }
 
-// PathOf is the inverse of Dir.RankDir.
+// PathOf returns the state directory that contains a rank's directory.
 func PathOf(rankDir string) string { return filepath.Dir(filepath.Dir(rankDir)) }
 
 // ReadOrder returns the order in a RankDir of any agent; nil if it cannot be read.
@@ -193,14 +193,14 @@ func (d *Dir) Keep(rank *client.Rank) error {
 		return nil
 	}
 	text, err := proto.Marshal(&musterv1.Order{Id: rank.Number, What: &musterv1.Order_Spawn{Spawn: withoutValues(rank.Order)}})
-	if err == nil && d.useSpare(dir, text) {
+	if err == nil && d.useSpare(dir, text) { // a prepared directory has taken the order
 		return nil
 	}
 	if err == nil {
 		err = d.machine.MkdirAll(dir)
 	}
 	if err == nil {
-		err = d.machine.WriteFile(filepath.Join(dir, orderFile), text, machine.Unsynced) // see watermark
+		err = d.machine.WriteFile(filepath.Join(dir, orderFile), text, machine.Unsynced) // the Watermark covers a loss of power
 	}
 	if err != nil {
 		return fmt.Errorf("keep the order of a rank: %w", err)
@@ -211,7 +211,7 @@ func (d *Dir) Keep(rank *client.Rank) error {
 // Forget drops the order and the files of a rank.
 func (d *Dir) Forget(order uint64) {
 	if dir := d.RankDir(order); dir != "" {
-		isKept := d.Shared(order) == "" && d.keepForReuse(dir)
+		isKept := d.Shared(order) == "" && d.keepForReuse(dir) // the directory of another user's run is never reused
 		if !isKept {
 			d.removeRank(dir)
 		}
@@ -225,14 +225,14 @@ func (d *Dir) Forget(order uint64) {
 	}
 }
 
-// isOrderOf reports whether an order belongs in a directory. After a crash of the machine, one that
-// was used again may have the order of its earlier run.
+// isOrderOf reports whether an order belongs in a directory. After a crash of the machine, a reused
+// directory may have the order of its earlier run.
 func (d *Dir) isOrderOf(dir string, order *musterv1.Order) bool {
 	return order.GetSpawn() != nil && d.RankDir(order.GetId()) == dir
 }
 
-// Orders are those that were kept and not forgotten, by their numbers. One that was cut off is
-// dropped: it was never accepted, or its program has ended with a crash of the machine.
+// Orders returns the stored orders, sorted by number. It deletes a directory whose order is missing
+// or damaged: that order was never accepted, or its program has ended with a crash of the machine.
 func (d *Dir) Orders() ([]*musterv1.Order, error) {
 	if d.path == "" {
 		return nil, nil

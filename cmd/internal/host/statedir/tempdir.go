@@ -16,23 +16,25 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
-// An agent without a state directory keeps the progress files of its ranks in a temporary one. The
-// agent removes it, or else its last keeper does. If all of them are killed, the next agent does.
+// An agent without a state directory keeps the progress files of its ranks in a temporary
+// directory. The agent removes that directory, or else its last keeper does. If all of them are
+// killed, the next agent removes it.
 
 // lockTime is how long a new directory may be without its lock.
 const lockTime = time.Second
 
-// tempPrefix includes the machine, since a lock on a shared file system may be invisible to others.
+// tempPrefix returns how the names of temporary directories begin. It has a hash of the host name,
+// since other machines may not see a lock on a shared file system.
 func tempPrefix() string {
-	machine, _ := os.Hostname()
-	return fmt.Sprintf("muster-progress-%08x-", crc32.ChecksumIEEE([]byte(machine)))
+	hostname, _ := os.Hostname()
+	return fmt.Sprintf("muster-progress-%08x-", crc32.ChecksumIEEE([]byte(hostname)))
 }
 
 // TempDir creates the temporary directory of a rank.
 func (d *Dir) TempDir(order uint64) (dir string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.temp != nil { // a cleaner may have removed it
+	if d.temp != nil { // HoldDir recreates the directory if a cleaner of /tmp has removed it
 		d.temp, _ = keeper.HoldDir(d.temp, d.temp.Name(), nil)
 	}
 	if d.temp == nil {

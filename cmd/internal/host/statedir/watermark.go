@@ -12,8 +12,8 @@ const watermarkFile = "watermark"
 
 // Watermark keeps an order from running twice if the machine loses power. The files of a rank are
 // not synced, and the leader repeats an order whose confirmation it has not received. So before a
-// program starts, the disk has a number that is at least that of its order. One write covers all
-// orders that have arrived, and changes no directory.
+// program starts, the disk has a number at least as high as the program's order. One write covers
+// all orders that have arrived, and changes no directory.
 //
 // For example, orders 7 to 9 have arrived, so the start of 7 writes 9. If the power fails then, the
 // next agent reports 8 and 9 as lost too, although they have never run.
@@ -25,9 +25,9 @@ type Watermark struct {
 	boot    string
 
 	cluster string // the numbers of different clusters are unrelated
-	// No order above highest has started, and none above earlier has started in an earlier boot.
+	// highest bounds the orders that have ever started, and earlier those started before this boot.
 	highest, earlier uint64
-	synced           bool // by this agent: the last one may have died in the middle of a write
+	synced           bool // this agent has written the file; the previous agent may have died mid-write
 }
 
 // ReadWatermark returns the watermark that the last agent has left.
@@ -37,10 +37,10 @@ func (d *Dir) ReadWatermark() Watermark {
 		return w
 	}
 	w.path = filepath.Join(d.path, watermarkFile)
-	var boot string
+	var storedBoot string
 	text, _ := d.machine.ReadFile(w.path) // it is missing until the first start
-	_, _ = fmt.Sscan(string(text), &boot, &w.highest, &w.earlier, &w.cluster)
-	if boot != w.boot {
+	_, _ = fmt.Sscan(string(text), &storedBoot, &w.highest, &w.earlier, &w.cluster)
+	if storedBoot != w.boot {
 		w.earlier = w.highest
 	}
 	return w
@@ -51,8 +51,8 @@ func (w *Watermark) MayHaveRun(rank *client.Rank) bool {
 	return rank.Order.GetClusterId() == w.cluster && rank.Number <= w.earlier
 }
 
-// Cover returns when the watermark on the disk covers an order. If it has to write, it also covers
-// the later ones up to newest.
+// Cover raises the watermark on the disk to at least the order of a rank. If it has to write, it
+// also covers the later orders up to newest.
 func (w *Watermark) Cover(rank *client.Rank, newest uint64) error {
 	if cluster := rank.Order.GetClusterId(); cluster != w.cluster {
 		w.cluster = cluster
