@@ -22,14 +22,13 @@ import (
 const (
 	// sweepInterval is how often the agent syncs new copies, and deletes old copies and archives.
 	sweepInterval = 10 * time.Second
-	// The cache keeps an archive for cacheTime. Beyond cacheBytes it keeps only the newest one.
+	// The cache keeps an archive for cacheTime. Beyond cacheBytes it drops the oldest archives.
 	cacheBytes = 1 << 30
 	cacheTime  = 24 * time.Hour
-	// Unused copies go before their logs while less is free than a twentieth of the disk, or than
-	// mostReserve.
+	// makeRoom tries to keep a twentieth of the disk free, but at most mostReserve bytes.
 	mostReserve = 1 << 30
-	// shortageTime is how long a host stays aside at most because an upload did not fit. Smaller jobs
-	// may still fit.
+	// shortageTime is the longest time for which a host refuses ranks because an upload did not fit.
+	// Smaller jobs may still fit.
 	shortageTime = time.Minute
 )
 
@@ -65,7 +64,7 @@ func (s *Store) sweep() {
 // remaining copies of this boot that still need a sync.
 func (s *Store) sweepCopies(dir string) (unsynced []storedCopy) {
 	for _, c := range s.copiesIn(dir) {
-		if !c.complete || c.logged.IsZero() {
+		if !c.complete || c.logsChanged.IsZero() {
 			deleted := s.deleteUnused(c)
 			if deleted {
 				continue
@@ -96,19 +95,19 @@ type storedCopy struct {
 	dir        string
 	generation uint64
 	complete   bool
-	// noted is when its note was written. logged is when the directory of its logs last changed, as at
-	// each start and at the end of the world; zero if that has gone.
-	noted, logged time.Time
+	// noteWritten is when copy.json was written. logsChanged is when the world's log directory last
+	// changed, as it does at each start and at the world's end; zero if the logs have gone.
+	noteWritten, logsChanged time.Time
 }
 
 func (c storedCopy) lastUse() time.Time {
-	if c.logged.After(c.noted) {
-		return c.logged
+	if c.logsChanged.After(c.noteWritten) {
+		return c.logsChanged
 	}
-	return c.noted
+	return c.noteWritten
 }
 
-// copiesIn returns the copies in a directory, the one that was used last at the end.
+// copiesIn returns the copies in a directory, the least recently used first.
 func (s *Store) copiesIn(dir string) (all []storedCopy) {
 	names, _ := s.machine.ReadDir(dir) // there may be none
 	for _, name := range names {
@@ -116,11 +115,11 @@ func (s *Store) copiesIn(dir string) (all []storedCopy) {
 		if parts == nil {
 			continue
 		}
-		c := storedCopy{dir: filepath.Join(dir, name), noted: s.modified(filepath.Join(dir, name, copyNoteFile))}
+		c := storedCopy{dir: filepath.Join(dir, name), noteWritten: s.modified(filepath.Join(dir, name, copyNoteFile))}
 		c.generation, _ = strconv.ParseUint(parts[1], 10, 64)
 		c.copyNote, c.complete = s.readNote(c.dir)
 		if store, ok := s.cfg.Output.(logs.Store); ok && c.complete {
-			c.logged = store.Changed(c.Logs)
+			c.logsChanged = store.Changed(c.Logs)
 		}
 		all = append(all, c)
 	}
@@ -128,12 +127,12 @@ func (s *Store) copiesIn(dir string) (all []storedCopy) {
 	return all
 }
 
-// withCopy calls do under the lock of a copy, unless that is taken or the copy has been replaced
-// since it was listed.
+// withCopy calls do under the lock of a copy, unless the lock is taken or the copy has been
+// replaced since it was listed.
 func (s *Store) withCopy(c storedCopy, do func()) {
 	if unlock, _ := s.locks.try(c.dir); unlock != nil {
 		defer unlock()
-		if s.modified(filepath.Join(c.dir, copyNoteFile)).Equal(c.noted) {
+		if s.modified(filepath.Join(c.dir, copyNoteFile)).Equal(c.noteWritten) {
 			do()
 		}
 	}
@@ -145,7 +144,7 @@ func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
 		if s.isUsed(c.generation) {
 			return
 		}
-		if store, ok := s.cfg.Output.(logs.Store); ok && c.complete && !store.Changed(c.Logs).Equal(c.logged) {
+		if store, ok := s.cfg.Output.(logs.Store); ok && c.complete && !store.Changed(c.Logs).Equal(c.logsChanged) {
 			return // a whole run has passed since the listing
 		}
 		err := s.deleteCopy(c.dir)
@@ -196,11 +195,11 @@ func (s *Store) freeBytes(dir string) (free, reserve uint64) {
 	if free, total := s.machine.Space(dir); total.Bytes > 0 {
 		return uint64(free.Bytes), uint64(min(total.Bytes/20, mostReserve))
 	}
-	return math.MaxUint64, 0
+	return math.MaxUint64, 0 // unknown space counts as unlimited
 }
 
-// makeRoom deletes archives, and then the oldest unused copies, until some bytes and the reserve
-// are free. Copies stay for logs.NewestGrace, so that their owners can collect results.
+// makeRoom deletes archives, and then the oldest unused copies, until the given bytes and the
+// reserve are free. Copies stay for logs.NewestGrace, so that their owners can collect results.
 func (s *Store) makeRoom(dir string, bytes uint64) {
 	isShort := func() bool {
 		free, reserve := s.freeBytes(dir)
@@ -226,8 +225,8 @@ func (s *Store) makeRoom(dir string, bytes uint64) {
 	}
 }
 
-// needSpace returns an error unless some bytes fit into a directory. Filling the disk to find that
-// out would harm the programs that run.
+// needSpace makes room for the given bytes in dir, and returns ENOSPC if they still do not fit.
+// Filling the disk to find that out would harm the programs that run.
 func (s *Store) needSpace(dir string, bytes uint64) error {
 	s.makeRoom(dir, bytes)
 	if free, _ := s.freeBytes(dir); free < bytes {
@@ -254,8 +253,8 @@ func (s *Store) noteShortage(dir string, upload *musterv1.Archive, err error) {
 	s.short = shortage{dir, need, err, time.Now()}
 }
 
-// Probe returns an error while the last upload still does not fit. A small probe would pass,
-// and the world would return to this host at once.
+// Probe returns an error while the last failed upload still does not fit, for at most shortageTime.
+// A small test write would pass, and the world would return to this host at once.
 func (s *Store) Probe() error {
 	s.mu.Lock()
 	short := s.short

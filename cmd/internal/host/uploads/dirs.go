@@ -20,8 +20,8 @@ import (
 // state directory.
 const defaultUploadDir = "/var/lib"
 
-// uploadDir returns the directory with the copies of a user. That of the agent, nil, also has the
-// cache.
+// uploadDir returns the directory with the copies of a user. A nil u means the agent's user, whose
+// directory also has the cache of archives.
 func (s *Store) uploadDir(u *machine.User) (string, error) {
 	state := s.cfg.State
 	switch {
@@ -31,17 +31,17 @@ func (s *Store) uploadDir(u *machine.User) (string, error) {
 		return filepath.Join(state.Path(), "uploads"), nil
 	}
 	// The agents of a machine must not delete each other's copies.
-	own := fmt.Sprintf("muster-uploads-%08x", crc32.ChecksumIEEE([]byte(state.Path())))
+	name := fmt.Sprintf("muster-uploads-%08x", crc32.ChecksumIEEE([]byte(state.Path())))
 	suffix, _ := s.machine.ReadFile(filepath.Join(state.Path(), suffixFile)) // mostly there is none
-	own += string(suffix)
-	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), own), nil
+	name += string(suffix)
+	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), name), nil
 }
 
 // suffixFile in the state directory has the end of the name of the directory below Config.Dir.
 const suffixFile = "uploads-suffix"
 
-// chooseDirName creates the directory below Config.Dir, or chooses a name that no user can foresee
-// if one has taken the present name. createUploadDir reports all other trouble.
+// chooseDirName creates the agent's directory below Config.Dir. If a user has taken that name, it
+// stores a random suffix for the name instead. createUploadDir reports all other trouble.
 func (s *Store) chooseDirName() error {
 	if s.cfg.Dir == "" || s.cfg.State.Path() == "" {
 		return nil
@@ -57,10 +57,10 @@ func (s *Store) chooseDirName() error {
 	return s.machine.WriteFile(filepath.Join(s.cfg.State.Path(), suffixFile), []byte("-"+rand.Text()[:8]), machine.Durable)
 }
 
-// uploadDirs returns the results of uploadDir that exist.
+// uploadDirs returns the existing upload directories, for the agent's user and for other users.
 func (s *Store) uploadDirs() (dirs []string) {
 	if s.cfg.State.Path() == "" && !s.wereUsed() {
-		return nil // the last keeper of `muster run` removes only an empty temporary directory
+		return nil // uploadDir would create a temporary directory that no keeper removes
 	}
 	anyOtherUser := &machine.User{Credential: syscall.Credential{Uid: uint32(os.Geteuid() + 1)}}
 	for _, u := range []*machine.User{nil, anyOtherUser} {
@@ -92,8 +92,8 @@ func (s *Store) createUploadDir(dir string, u *machine.User) error {
 	return nil
 }
 
-// CheckDir returns why a Config.Dir does not suit programs of other users. These must
-// reach it, and must not be able to replace a part of its path. It trusts the owners of the
+// CheckDir returns why a Config.Dir does not suit programs of other users. Those users must be able
+// to reach dir, and must not be able to replace a part of its path. It trusts the owners of the
 // directories above the state directory, as the agent does anyway.
 func CheckDir(dir, stateDir string) error {
 	resolved, err := filepath.EvalSymlinks(dir)
@@ -108,7 +108,7 @@ func CheckDir(dir, stateDir string) error {
 		switch {
 		case isChangeable(part, info, stateDir):
 			return fmt.Errorf("--upload-dir %s: other users can change %s; give a directory that only root can change", dir, part)
-		case info.Mode()&0o001 == 0:
+		case info.Mode()&0o001 == 0: // others may not enter
 			return fmt.Errorf("--upload-dir %s: programs of other users cannot enter %s; give a directory that they can reach", dir, part)
 		case part == filepath.Dir(part):
 			return nil
@@ -129,6 +129,6 @@ func ChangeablePart(dir, stateDir string) string {
 
 func isChangeable(dir string, info fs.FileInfo, stateDir string) bool {
 	trusted := ownerOf(info) == 0 || strings.HasPrefix(stateDir, dir+"/")
-	writable := info.Mode()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0
-	return !trusted || writable
+	othersCanWrite := info.Mode()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0
+	return !trusted || othersCanWrite
 }

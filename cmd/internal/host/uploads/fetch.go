@@ -24,15 +24,15 @@ const (
 	downloadTimeout = 2 * time.Minute
 )
 
-// openArchive opens the archive of an order in the cache, after a download if that lacks it. The
-// caller verifies it. copies is the directory that will get its copy.
-func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, copies string) (file machine.File, path string, err error) {
-	own, err := s.uploadDir(nil)
+// openArchive opens the archive of an order in the cache, and downloads it first if need be. The
+// caller verifies the content. copiesDir is the directory in which the archive will be unpacked.
+func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, copiesDir string) (file machine.File, path string, err error) {
+	agentDir, err := s.uploadDir(nil)
 	if err != nil {
 		return nil, "", err
 	}
 	upload := order.GetUpload()
-	path = filepath.Join(own, archivesDir, hex.EncodeToString(upload.GetHash()))
+	path = filepath.Join(agentDir, archivesDir, hex.EncodeToString(upload.GetHash()))
 	unlock, err := s.locks.lock(ctx, path)
 	if err != nil {
 		return nil, "", err
@@ -40,12 +40,12 @@ func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, cop
 	defer unlock()
 	if stamp, err := s.machine.Stat(path); err != nil || uint64(stamp.Size) != upload.GetBytes() {
 		need := upload.GetBytes()
-		if copies == own { // else the download could be in vain
+		if copiesDir == agentDir { // the copy must fit on the same disk, or the download is in vain
 			need += upload.GetUnpackedBytes()
 		}
-		err = s.createUploadDir(own, nil)
+		err = s.createUploadDir(agentDir, nil)
 		if err == nil {
-			err = cmp.Or(s.needSpace(own, need), s.machine.MkdirAll(filepath.Dir(path)))
+			err = cmp.Or(s.needSpace(agentDir, need), s.machine.MkdirAll(filepath.Dir(path)))
 		}
 		if err == nil {
 			err = s.download(ctx, order, path)
@@ -69,17 +69,17 @@ func (s *Store) download(ctx context.Context, order *musterv1.SpawnOrder, path s
 		}
 		into := &boundedFile{w: file, left: upload.GetBytes()}
 		err = s.cfg.Client.Cluster().DownloadArchive(ctx, world, order.GetGeneration(), into)
-		local := cmp.Or(into.err, file.Close(), ctx.Err())
+		localErr := cmp.Or(into.err, file.Close(), ctx.Err())
 		switch {
-		case local != nil:
-			return local
+		case localErr != nil:
+			return localErr
 		case err == nil:
 			s.cfg.Logger.Info("fetched an upload", "world", world, "bytes", upload.GetBytes())
 			return nil
 		case errors.Is(err, client.ErrArchiveLost):
 			return worldFault{errors.New("all servers have lost its upload; submit the directory again")}
 		case s.cfg.CutOff():
-			began = time.Now()
+			began = time.Now() // time without a leader does not count toward the timeout
 		case time.Since(began) > downloadTimeout:
 			s.cfg.Logger.Error("fetching an upload failed", "world", world, "error", err)
 			return fmt.Errorf("its downloads of an upload have failed for %v; see the log of its agent", downloadTimeout)
@@ -95,7 +95,8 @@ func (s *Store) download(ctx context.Context, order *musterv1.SpawnOrder, path s
 	}
 }
 
-// boundedFile takes no more than the size of an archive, and keeps its error.
+// boundedFile refuses more bytes than the archive should have. It keeps its error, so that download
+// can distinguish a failed write from a failed transfer.
 type boundedFile struct {
 	w    io.Writer
 	left uint64
@@ -112,8 +113,8 @@ func (f *boundedFile) Write(p []byte) (n int, _ error) {
 	return n, f.err
 }
 
-// deleteArchive deletes an archive from the cache, unless it is being fetched. Readers keep it
-// open.
+// deleteArchive deletes an archive from the cache, unless it is being fetched. A reader that has
+// the file open is not disturbed.
 func (s *Store) deleteArchive(path string) {
 	if unlock, _ := s.locks.try(path); unlock != nil {
 		defer unlock()

@@ -39,8 +39,8 @@ const uploadVariable = "MUSTER_UPLOAD_DIR"
 type copyNote struct {
 	// Logs is the directory of its generation below --log-dir.
 	Logs string
-	// Boot is the Machine.Boot in which it was unpacked. It is valid only in that one until it is
-	// Synced: a start does not wait for the disk.
+	// Boot identifies the boot in which the copy was unpacked. Until Synced is set, a reboot
+	// invalidates the copy, since a start does not wait for the disk.
 	Boot   string
 	Synced bool
 }
@@ -48,9 +48,9 @@ type copyNote struct {
 // Config is what a Store needs of its agent.
 type Config struct {
 	State *statedir.Dir
-	// Dir gets a directory for uploads; empty = State, and for other users defaultUploadDir.
+	// Dir is the parent of the upload directory; empty = State, or defaultUploadDir for other users.
 	Dir string
-	// Output keeps a copy for as long as it has the logs of its world.
+	// Output has the logs. A copy is kept for as long as the logs of its world exist.
 	Output logs.Output
 	Client *client.Client
 	// CutOff reports whether the host waits for the cluster. A download then has no deadline.
@@ -66,43 +66,43 @@ type Store struct {
 	naming  sync.Mutex // held in chooseDirName
 
 	mu    sync.Mutex
-	users map[uint64]uint64 // the generations of the runs with an upload, by spawn order
+	inUse map[uint64]uint64 // the generations of the runs with an upload, by spawn order
 	short shortage
 }
 
-// New returns a store. Clean deletes from it.
+// New returns a store. The caller runs Clean to delete old copies and archives.
 func New(cfg Config) *Store { return &Store{cfg: cfg, machine: cfg.State.Machine()} }
 
-// Use keeps the copy of a run until Release.
+// Use protects the copy of a run from deletion until Release. number is the run's spawn order.
 func (s *Store) Use(number uint64, order *musterv1.SpawnOrder) {
 	if order.GetUpload() == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.users == nil {
-		s.users = map[uint64]uint64{}
+	if s.inUse == nil {
+		s.inUse = map[uint64]uint64{}
 	}
-	s.users[number] = order.GetGeneration()
+	s.inUse[number] = order.GetGeneration()
 }
 
 // Release ends the Use of a run.
 func (s *Store) Release(number uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.users, number)
+	delete(s.inUse, number)
 }
 
 func (s *Store) wereUsed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.users != nil
+	return s.inUse != nil // the first Use creates the map
 }
 
 func (s *Store) isUsed(generation uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, used := range s.users {
+	for _, used := range s.inUse {
 		if used == generation {
 			return true
 		}
@@ -115,12 +115,12 @@ func (s *Store) isUsed(generation uint64) bool {
 func (s *Store) copyOf(order *musterv1.SpawnOrder, u *machine.User) (string, error) {
 	parent, err := s.uploadDir(u)
 	world := order.GetProc().GetWorld()
-	uid := -1
+	uid := -1 // stands for the agent's user
 	if u != nil {
 		uid = int(u.Uid)
 	}
 	id := sha256.Sum256(fmt.Appendln(nil, order.GetClusterId(), order.GetCreated(), world, order.GetUpload().GetHash(), uid))
-	const maxWorldBytes = 128 // the whole name must fit into that of a file
+	const maxWorldBytes = 128 // keeps the whole name within the limit for file names
 	short := strings.ToValidUTF8(world[:min(len(world), maxWorldBytes)], "")
 	return filepath.Join(parent, fmt.Sprintf("%s.%d.%x", short, order.GetGeneration(), id[:8])), err
 }
@@ -139,8 +139,8 @@ func (s *Store) WorkingDirectory(order *musterv1.SpawnOrder, u *machine.User) st
 	return cmp.Or(order.GetExec().GetWorkingDirectory(), s.FilesOf(order, u))
 }
 
-// WithVariable returns the variables of a program with its uploadVariable, and with no other value
-// of that.
+// WithVariable sets uploadVariable in env to the path of the copy, or removes the variable if the
+// order has no upload.
 func (s *Store) WithVariable(env []string, order *musterv1.SpawnOrder, u *machine.User) []string {
 	env = rankenv.Delete(env, uploadVariable)
 	if files := s.FilesOf(order, u); files != "" {
@@ -152,7 +152,7 @@ func (s *Store) WithVariable(env []string, order *musterv1.SpawnOrder, u *machin
 // worldFault is a failure that another host would have, too.
 type worldFault struct{ error }
 
-// IsWorldFault reports whether an error of Provide is such a failure.
+// IsWorldFault reports whether an error of Provide would occur on any other host, too.
 func IsWorldFault(err error) bool { return errors.As(err, &worldFault{}) }
 
 // Provide makes the copy of an order, unless it exists.
@@ -175,7 +175,7 @@ func (s *Store) Provide(ctx context.Context, order *musterv1.SpawnOrder, u *mach
 	if err := s.createUploadDir(filepath.Dir(dir), u); err != nil {
 		return err
 	}
-	// The cache is not synced, and the disk of a server may have damaged its archive.
+	// Retry an invalid archive: a crash may have damaged the cache, or one server's file may be bad.
 	const tries = 3
 	for try := 1; ; try++ {
 		err = s.deleteCopy(dir)
@@ -196,7 +196,7 @@ func (s *Store) Provide(ctx context.Context, order *musterv1.SpawnOrder, u *mach
 // blameFor returns the error to report for a copy that could not be made below a directory. Other
 // teams can read why a host is set aside, so such an error names neither the world nor its files.
 func (s *Store) blameFor(err error, dir string, upload *musterv1.Archive) error {
-	errno, ofSystem := errors.AsType[syscall.Errno](err)
+	errno, isErrno := errors.AsType[syscall.Errno](err)
 	switch {
 	case errors.Is(err, archive.ErrInvalid):
 		return worldFault{fmt.Errorf("its upload is damaged on the servers: %w", err)}
@@ -204,8 +204,8 @@ func (s *Store) blameFor(err error, dir string, upload *musterv1.Archive) error 
 		return worldFault{fmt.Errorf("the file system of its host refuses an entry of its upload: %w", err)}
 	case machine.IsFull(err):
 		err = fmt.Errorf("an upload does not fit into %s: %w", dir, errno)
-		s.noteShortage(dir, upload, err)
-	case ofSystem:
+		s.noteShortage(dir, upload, err) // keeps the host set aside while the upload does not fit
+	case isErrno:
 		return fmt.Errorf("cannot store an upload in %s: %w; mend that, or give another --upload-dir", dir, errno)
 	}
 	return err
@@ -249,13 +249,13 @@ func (s *Store) writeNote(dir string, note copyNote, mode machine.WriteMode) err
 	return s.machine.WriteFile(filepath.Join(dir, copyNoteFile), text, mode)
 }
 
-// deleteCopy deletes the note first, so that a part of the copy never counts as complete. The
-// rest gets another copyName, so that a new copy need not wait for it.
+// deleteCopy deletes the note first, so that a partial copy never counts as complete. It renames
+// the rest and deletes it in the background, so that a new copy need not wait.
 func (s *Store) deleteCopy(dir string) error {
 	if err := s.machine.RemoveAll(filepath.Join(dir, copyNoteFile)); err != nil {
 		return err
 	}
-	const gonePrefix = "gone.0." // no world has that generation
+	const gonePrefix = "gone.0." // the cleaner takes this for a copy of generation 0, which no world has
 	name := filepath.Base(dir)
 	// The copy of a world with a name such as "gone.0" has that prefix too, but more dots.
 	isRenamed := strings.HasPrefix(name, gonePrefix) && strings.Count(name, ".") <= 2
@@ -288,7 +288,8 @@ type pathLocks struct {
 	held sync.Map // channels that are closed at the unlock
 }
 
-// try returns nil and the channel of the holder if the lock is taken.
+// try locks a path without waiting. If the path is locked already, unlock is nil, and released is
+// closed when the holder unlocks it.
 func (l *pathLocks) try(path string) (unlock func(), released <-chan struct{}) {
 	own := make(chan struct{})
 	if other, taken := l.held.LoadOrStore(path, own); taken {
