@@ -19,11 +19,12 @@ import (
 	"muster/system/output/bounds"
 )
 
-// unknownRetention is how long files outlast a world of which the cluster has no trace. Its state
-// may be restored yet. Unlike for logs, no bound on space would ever take them.
+// unknownRetention is how long files outlast a world of which the cluster has no trace. The cluster
+// may yet be restored. A time limit is needed, since no limit on space applies here.
 const unknownRetention = 7 * 24 * time.Hour
 
-// cleaner is the state of Store.Clean.
+// cleaner is the state of Store.Clean. A key names the files of one world: see doc.go. The fate of
+// a world is the cluster's answer about it: kept, gone or unknown.
 type cleaner struct {
 	*Store
 	ask    logs.AskFates
@@ -31,7 +32,7 @@ type cleaner struct {
 	// settled are the keys whose fate cannot change until the cluster drops a world, or is restored.
 	settled map[string]bool
 	last    *musterv1.LogFates
-	unknown map[string]time.Time // since when, by key
+	unknown map[string]time.Time // since when the cluster has not known each key's world
 }
 
 // Clean deletes the files of worlds that have gone, until ctx ends. isUsed reports whether a
@@ -58,33 +59,33 @@ func (c *cleaner) round(ctx context.Context) (asked int) {
 	if len(keys) == 0 {
 		return 0
 	}
-	now, err := c.ask(ctx, nil)
+	current, err := c.ask(ctx, nil) // an empty query shows whether a restore or a drop has happened
 	if err != nil {
 		return 0
 	}
-	if now.GetEpoch() != c.last.GetEpoch() || now.GetLastDropped() != c.last.GetLastDropped() {
+	if current.GetEpoch() != c.last.GetEpoch() || current.GetLastDropped() != c.last.GetLastDropped() {
 		clear(c.settled)
 	}
-	c.last = now
+	c.last = current
 	keys = slices.DeleteFunc(keys, func(key string) bool { return c.settled[key] })
-	for some := range slices.Chunk(keys, bounds.MaxFates) {
+	for batch := range slices.Chunk(keys, bounds.MaxFates) {
 		var worlds []*musterv1.LogFatesQuery_World
-		for _, key := range some {
+		for _, key := range batch {
 			worlds = append(worlds, worldOf(key))
 		}
 		answer, err := c.ask(ctx, worlds)
 		if err != nil {
 			break
 		}
-		for i, key := range some {
+		for i, key := range batch {
 			c.applyFate(ctx, key, worlds[i], answer.GetFates()[i].GetKind())
 		}
 	}
 	return len(keys)
 }
 
-// applyFate deletes the files of a world unless they stay. If a program of such a world still runs
-// here, its key remains unsettled for the next round.
+// applyFate deletes the files of a world that has gone, in the background. If a program of that
+// world still runs here, the files stay, and the next round asks again.
 func (c *cleaner) applyFate(
 	ctx context.Context, key string, world *musterv1.LogFatesQuery_World, fate musterv1.LogFates_Kind,
 ) {
@@ -107,7 +108,7 @@ func (c *cleaner) keeps(key string, fate musterv1.LogFates_Kind) bool {
 	return fate == musterv1.LogFates_KIND_KEPT
 }
 
-// worldOf returns nil for a name that is no key.
+// worldOf parses the world in a key. It returns nil if the key is malformed.
 func worldOf(key string) *musterv1.LogFatesQuery_World {
 	w := &musterv1.LogFatesQuery_World{}
 	if _, err := fmt.Sscan(strings.ReplaceAll(key, ".", " "), &w.Generation, &w.Created, &w.ClusterId); err != nil {
@@ -146,7 +147,7 @@ func (s *Store) remove(key string) {
 	temp := s.tempOf(key)
 	err := machine.RemoveTree(temp)
 	if temp != "" {
-		err = cmp.Or(err, machine.RemoveTree(filepath.Join(filepath.Dir(temp), key))) // see ScriptDir
+		err = cmp.Or(err, machine.RemoveTree(filepath.Join(filepath.Dir(temp), key))) // the world's stored script
 	}
 	if err != nil {
 		s.log.Debug("deleting the TMPDIR of a world failed", "error", err)
@@ -155,18 +156,18 @@ func (s *Store) remove(key string) {
 	_ = os.Remove(link)
 }
 
-// Hold locks the directories of earlier agents. Its result unlocks all, and deletes the empty ones,
-// since no agent may follow. No program must run by then.
+// Hold locks the parents of existing TMPDIRs against cleaners of /tmp. release unlocks them, and
+// deletes the empty directories, since no agent may follow. Call it after all programs have ended.
 func (s *Store) Hold() (release func()) {
 	if s == nil {
 		return func() {}
 	}
 	go func() {
 		for _, key := range s.keys() {
-			s.tempOf(key)
+			s.tempOf(key) // called only to lock the parent
 		}
 	}()
-	return func() { s.state.Aside(s.dir, 0, s.release) }
+	return func() { s.state.Aside(s.dir, 0, s.release) } // in the background, without waiting
 }
 
 func (s *Store) release() {

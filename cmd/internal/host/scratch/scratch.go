@@ -23,14 +23,14 @@ const shmSuffix = ".shm"
 // Store has the temporary files of worlds. A nil Store gives them none. Safe for concurrent use.
 type Store struct {
 	state *statedir.Dir
-	dir   string // of the links
+	dir   string // STATE/scratch, which has a link to each TMPDIR
 	log   hclog.Logger
 
 	mu      sync.Mutex
-	parents map[string]*os.File // those that are locked, by path
+	parents map[string]*os.File // the locked parent directories of TMPDIRs, by path
 }
 
-// New returns nil for an agent without a state directory.
+// New returns the store of an agent, or nil if the agent has no state directory.
 func New(state *statedir.Dir, log hclog.Logger) *Store {
 	if state.Path() == "" {
 		return nil
@@ -38,14 +38,14 @@ func New(state *statedir.Dir, log hclog.Logger) *Store {
 	return &Store{state: state, dir: filepath.Join(state.Path(), "scratch"), log: log, parents: map[string]*os.File{}}
 }
 
-// Provide appends the TMPDIR of an order's world to the variables that it inherits. user is nil for
-// that of the agent. It never fails, since a program can break its own directory. That one then
-// gets the directory that all share.
+// Provide creates the TMPDIR of an order's world, and appends the variable to env. user is nil for
+// the agent's user. A program can break its own TMPDIR, so an error does not fail the start: the
+// world then gets the machine's common temporary directory.
 func (s *Store) Provide(env []string, order *musterv1.SpawnOrder, user *syscall.Credential) ([]string, keeper.Scratch) {
 	if s == nil {
 		return env, keeper.Scratch{}
 	}
-	if order.GetCreated() == 0 { // these servers cannot report that a world has gone
+	if order.GetCreated() == 0 { // older servers cannot report that a world has gone
 		return append(env, "TMPDIR="+keeper.TempFor(user)), keeper.Scratch{}
 	}
 	uid := os.Geteuid()
@@ -72,13 +72,13 @@ func ScriptDir(files keeper.Scratch) string {
 	return filepath.Join(files.Parent, key)
 }
 
-// create returns the directory of a link, and creates what is missing. The link comes first, so
-// that a crash leaves no files that the next agent would miss.
+// create returns the TMPDIR to which link points, and creates either if it is missing. The link
+// comes first, so that a crash leaves no files that the next agent would miss.
 func (s *Store) create(link string, user *syscall.Credential) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	dir, err := os.Readlink(link)
-	if err != nil || s.lockParent(filepath.Dir(dir)) != nil { // a user may have taken its name after a reboot
+	if err != nil || s.lockParent(filepath.Dir(dir)) != nil { // a user may have taken the parent's name after a reboot
 		parent, err := s.parentIn(keeper.TempFor(user))
 		if err != nil {
 			return "", err
