@@ -13,6 +13,7 @@ import (
 
 // The ranks of an attempt publish their keys in rounds. On each host, a round has these steps:
 //
+//	method   step
 //	update   a keeper brings the keys of its rank, and the round that the rank has entered
 //	Reports  the session sends those to the leader, with a cursor if a rank waits
 //	Receive  the leader returns the keys of all ranks from that cursor on, in one or more replies
@@ -22,7 +23,8 @@ import (
 // have another leader. An exchange that has failed answers each request with its failure.
 
 const (
-	// maxPMIHost bounds the keys of all worlds on a host. Each counts with pmiKeyOverhead.
+	// maxPMIHost bounds the keys of all worlds on a host. It is in bytes, and each key counts
+	// pmiKeyOverhead extra.
 	maxPMIHost     = 256 << 20
 	pmiKeyOverhead = 64
 	// pmiReportBytes is the size at which a report is full, and maxPMIInFlight bounds the reports
@@ -41,9 +43,9 @@ type pmiRun struct {
 	of      machine.Generation
 	attempt uint32
 	rank    uint32
-	number  uint64
-	order   func(keeper.PMIOrder)
-	wake    func() // makes the session call Reports
+	number  uint64                // of its spawn order
+	order   func(keeper.PMIOrder) // sends a message to its keeper
+	wake    func()                // makes the session call Reports
 
 	// Guarded by Host.mu.
 	exchange    *pmiExchange // nil before its first news
@@ -52,7 +54,7 @@ type pmiRun struct {
 	request     uint64 // the keeper's request that waits for that round; 0 = none
 	get         []byte // the key whose value that request wants
 	over        bool   // the run has ended
-	sentKeys    int    // in this session
+	sentKeys    int    // how many keys the leader was sent in this session
 	sentEntered uint32
 }
 
@@ -65,7 +67,7 @@ type pmiExchange struct {
 	bytes   int
 	failure string
 
-	complete, offset uint32 // as PMICursor
+	complete, offset uint32 // the cursor: the last complete round, and the number of keys received beyond it
 	asked            bool   // the leader has that cursor
 	inFlight         bool
 	retry            *time.Timer
@@ -87,13 +89,13 @@ func (h *Host) update(r *pmiRun, news keeper.PMINews) {
 	}
 	x := r.exchange
 	for i, key := range news.Keys {
-		isNext := news.First+i == len(r.keys)
+		isNext := news.First+i == len(r.keys) // skips keys that are repeated or out of order
 		if isNext && h.charge(x, len(key.Key)+len(key.Value)+pmiKeyOverhead) {
 			r.keys = append(r.keys, &musterv1.PMIKey{Key: key.Key, Value: key.Value, Round: key.Round})
 		}
 	}
 	if len(r.keys) < news.Total && x.failure == "" {
-		r.order(keeper.PMIOrder{Read: true, From: len(r.keys)})
+		r.order(keeper.PMIOrder{Read: true, From: len(r.keys)}) // asks the keeper for the remaining keys
 		return
 	}
 	r.entered = max(r.entered, news.Round)
@@ -105,7 +107,8 @@ func (h *Host) update(r *pmiRun, news keeper.PMINews) {
 	}
 }
 
-// join adds a run to the exchange of its attempt. A later attempt replaces an earlier one.
+// join adds a run to the exchange of its attempt. A later attempt, or a second run of the same
+// rank, replaces the exchange. A run of an earlier attempt gets an exchange that has failed.
 func (h *Host) join(r *pmiRun) {
 	x := h.exchanges[r.of]
 	sameRank := func(other *pmiRun) bool { return other.rank == r.rank }
@@ -141,7 +144,7 @@ func (h *Host) WorldEnded(of machine.Generation) {
 	h.drop(of)
 }
 
-// ended notes the end of a run.
+// ended notes the end of a run. The exchange is dropped pmiRetention after its last run has ended.
 func (h *Host) ended(r *pmiRun) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,7 +153,7 @@ func (h *Host) ended(r *pmiRun) {
 	if r.exchange == nil || r.exchange.isRunning() {
 		return
 	}
-	of, id := r.of, r.exchange.id // the timer must not keep the keys
+	of, id := r.of, r.exchange.id // the timer must not hold r, which would keep the keys in memory
 	time.AfterFunc(pmiRetention, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -160,7 +163,7 @@ func (h *Host) ended(r *pmiRun) {
 	})
 }
 
-// charge counts bytes for an exchange, or fails it if the host has no room.
+// charge adds bytes to an exchange, and reports success. The exchange fails if the host is full.
 func (h *Host) charge(x *pmiExchange, bytes int) bool {
 	total := bytes
 	for _, other := range h.exchanges {
@@ -175,7 +178,7 @@ func (h *Host) charge(x *pmiExchange, bytes int) bool {
 	return x.failure == ""
 }
 
-// Reports returns the reports that the session must send now, without their host.
+// Reports returns the reports that the session must send now. The caller fills in their host.
 func (h *Host) Reports(newSession bool) (reports []*musterv1.PMIReport) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -211,7 +214,7 @@ func (h *Host) retryLater(x *pmiExchange) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		x.asked, x.inFlight = false, false
-		x.runs[0].wake()
+		x.runs[0].wake() // any run wakes the same session
 	})
 }
 
@@ -236,14 +239,14 @@ func (h *Host) apply(x *pmiExchange, reply *musterv1.PMIReply) {
 		x.fail(reply.GetFailure())
 	}
 	if at := reply.GetCursor(); at == nil || at.GetRound() != x.complete || at.GetOffset() != x.offset {
-		return // a repetition
+		return // the reply has no keys for the present cursor
 	}
 	for _, key := range reply.GetKeys() {
-		grows := len(key.GetKey()) + len(key.GetValue()) + pmiKeyOverhead
+		addedBytes := len(key.GetKey()) + len(key.GetValue()) + pmiKeyOverhead
 		if old, has := x.values[string(key.GetKey())]; has {
-			grows = len(key.GetValue()) - len(old)
+			addedBytes = len(key.GetValue()) - len(old)
 		}
-		if !h.charge(x, grows) {
+		if !h.charge(x, addedBytes) {
 			return
 		}
 		x.values[string(key.GetKey())] = key.GetValue()
@@ -307,7 +310,7 @@ func (x *pmiExchange) report(generation uint64) *musterv1.PMIReport {
 	report := &musterv1.PMIReport{Id: x.id, Generation: generation}
 	size := 0
 	for i, r := range x.runs {
-		isNeeded := r.hasNews() || i == 0 // the first one proves that the host runs the attempt
+		isNeeded := r.hasNews() || i == 0 // the first run is always sent: it proves that the host runs the attempt
 		if size >= pmiReportBytes || !isNeeded {
 			continue
 		}

@@ -10,8 +10,9 @@ import (
 	"muster/transport/client"
 )
 
-// Offer returns how the keeper of a rank offers PMI; nil if it does not. An older leader would end
-// a session that reports keys. A single rank runs correctly without PMI.
+// Offer returns the PMI settings for the keeper of a rank, or nil for no PMI. Unless the world has
+// chosen, PMI is offered to programs that link MPI, in worlds with several ranks and no mpirun. The
+// leader must relay PMI, since an older leader would end a session that reports keys.
 func Offer(order *musterv1.SpawnOrder) *keeper.MPI {
 	exec := order.GetExec()
 	ifLinked := exec.Mpi == nil && order.GetWorldSize() > 1 && !exec.GetMpirun()
@@ -19,13 +20,13 @@ func Offer(order *musterv1.SpawnOrder) *keeper.MPI {
 	if !order.GetRelaysPmi() || !isWanted {
 		return nil
 	}
-	attempt := sha256.Sum256(fmt.Appendln(nil,
+	attemptHash := sha256.Sum256(fmt.Appendln(nil,
 		order.GetClusterId(), order.GetProc().GetWorld(), order.GetGeneration(), order.GetCreated(), order.GetAttempt()))
 	return &keeper.MPI{
 		IfLinked: ifLinked,
 		Rank:     order.GetProc().GetRank(),
 		Size:     order.GetWorldSize(),
-		Name:     fmt.Sprintf("muster_%x", attempt[:8]),
+		Name:     fmt.Sprintf("muster_%x", attemptHash[:8]),
 	}
 }
 
