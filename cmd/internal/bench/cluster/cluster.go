@@ -18,8 +18,8 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// The timeouts of the servers are short, so that a demonstration is, too. The lease has room
-// for two report intervals and the grace.
+// The servers' timeouts are short, so that a demonstration ends quickly. The lease has room for two
+// report intervals and the grace.
 const (
 	reportInterval = 400 * time.Millisecond
 	Lease          = 3 * time.Second
@@ -36,13 +36,13 @@ type Cluster struct {
 	Servers []*Server
 	Client  *client.Client // connected while the servers run
 
-	// Insecure makes it an open cluster.
+	// Insecure runs the cluster without authentication.
 	Insecure bool
 	// Flags are added to the command line of each server.
 	Flags []string
 	// Addresses are those of the servers. The first Start chooses them.
 	Addresses []string
-	// Network, if not nil, gives each server a machine.
+	// Network, if not nil, gives each server a network namespace of its own.
 	Network *netns.Network
 
 	secret *tlsconf.Secret
@@ -99,8 +99,8 @@ func (c *Cluster) Root() client.Config {
 	return client.Config{Servers: c.Addresses, Keys: tlsconf.NewKeyring(c.secret)}
 }
 
-// Operator returns the configuration of a client with a new token. That costs more than the secret,
-// since each call carries it.
+// Operator returns the configuration of a client with a new operator token. Such calls cost more
+// than calls with the secret, since each carries the token.
 func (c *Cluster) Operator(ctx context.Context) (client.Config, error) {
 	if c.Insecure {
 		return c.Root(), nil
@@ -122,7 +122,8 @@ func (c *Cluster) StartServer(s *Server) (err error) {
 	return err
 }
 
-// Replace starts an empty server with a new name and address. When that votes, it removes old.
+// Replace starts an empty server with a new name and address. Once the new server is a voter,
+// Replace removes old from the cluster and ends its process.
 func (c *Cluster) Replace(ctx context.Context, old *Server) error {
 	free, err := scratch.FreeAddresses(1)
 	if err != nil {
@@ -170,7 +171,7 @@ func (c *Cluster) Nodes(ctx context.Context) map[string]*musterv1.NodeStatus {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	nodes := map[string]*musterv1.NodeStatus{}
-	status, _ := c.Client.Cluster().Status(ctx, &musterv1.StatusRequest{}) // callers poll
+	status, _ := c.Client.Cluster().Status(ctx, &musterv1.StatusRequest{}) // callers retry, so errors are ignored
 	for _, node := range status.GetNodes() {
 		nodes[node.GetName()] = node
 	}
@@ -197,7 +198,7 @@ func (c *Cluster) AwaitHealthy(ctx context.Context) error {
 		for _, s := range c.Servers {
 			node := nodes[s.Name]
 			leads := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_LEADER && node.GetTermPublished()
-			follows := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_FOLLOWER && node.GetLastContactMs() >= 0
+			follows := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_FOLLOWER && node.GetLastContactMs() >= 0 // -1 = never
 			hasRole := leads || follows
 			if !hasRole || node.GetProblem() != "" || node.GetAppliedIndex() < committed {
 				return false, nil

@@ -29,7 +29,7 @@ type Plan struct {
 	Flags []string
 	// Addresses are those of the servers; nil chooses free loopback ports.
 	Addresses []string
-	// Network, if not nil, puts the servers on its machines instead, after the first Skip ones.
+	// Network, if not nil, overrides Addresses: the servers run on its machines from Skip+1 on.
 	Network *netns.Network
 	Skip    int
 }

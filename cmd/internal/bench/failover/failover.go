@@ -25,7 +25,7 @@ const (
 	outage = 2 * time.Second
 	// slowSync is an fsync so slow that the disk explains the pause.
 	slowSync = 50 * time.Millisecond
-	// victimInterval is the number of trials between two in which a member dies with the leader.
+	// In every victimInterval-th trial a member, the victim, dies together with the leader.
 	victimInterval = 4
 	startLimit     = 2 * time.Minute
 	trialLimit     = 45 * time.Second
@@ -57,9 +57,9 @@ type Result struct {
 	FalseExpiries int `json:"false_expiries"`
 	Undeliverable int `json:"undeliverable"` // orders and messages
 
-	// LateExpiry is the longest delay of a dead member's expiry. It excludes the lease, and the longer
-	// of the pause and the uncharged time. Uncharged is the longest time that counted toward no lease.
-	// Both are in milliseconds.
+	// LateExpiry is the longest time by which a dead member outlived its lease, beyond the delay that
+	// the leader change explains. Uncharged is the longest time that the cluster's clock lost in a
+	// change, and so charged to no lease. Both are in milliseconds.
 	LateExpiry float64 `json:"late_expiry_ms"`
 	Uncharged  float64 `json:"uncharged_ms"`
 }
@@ -85,7 +85,7 @@ type trials struct {
 // Servers is the number of machines that Run needs.
 const Servers = cluster.Size
 
-// Enter runs a command in a new network of some machines.
+// Enter runs cmd in a new virtual network, with one network namespace for each machine.
 func Enter(ctx context.Context, machines int, cmd *exec.Cmd) error {
 	return netns.Enter(ctx, machines, cmd)
 }
@@ -93,7 +93,7 @@ func Enter(ctx context.Context, machines int, cmd *exec.Cmd) error {
 // InNetwork reports whether Enter has started this process.
 func InNetwork() bool { return netns.Current() != nil }
 
-// Run measures. For the mode "partition" it must run inside a network: see Enter.
+// Run starts a cluster and runs the trials. For the mode "partition", call it under Enter.
 func Run(ctx context.Context, cfg Config) (Result, error) {
 	t := &trials{cfg: cfg, result: Result{Mode: cfg.Mode}}
 	limit := startLimit + time.Duration(cfg.Trials)*trialLimit
@@ -164,7 +164,7 @@ func (t *trials) trial(ctx context.Context, number int) error {
 // change replaces a server as leader while orders are in flight, and returns the pause in the
 // client's writes. The victim, if any, dies at the same time.
 func (t *trials) change(ctx context.Context, s *cluster.Server, v *victim) (pause load.Span, err error) {
-	if err := t.writes.Flow(ctx, time.Now()); err != nil {
+	if err := t.writes.Flow(ctx, time.Now()); err != nil { // wait until writes succeed
 		return pause, err
 	}
 	background := make(chan error, 2)
@@ -174,7 +174,7 @@ func (t *trials) change(ctx context.Context, s *cluster.Server, v *victim) (paus
 	if err := t.replace(ctx, s); err != nil {
 		return pause, err
 	}
-	if err := t.writes.Flow(ctx, time.Now()); err != nil {
+	if err := t.writes.Flow(ctx, time.Now()); err != nil { // wait until they succeed again
 		return pause, err
 	}
 	pause = t.writes.LongestGap(start)
@@ -185,7 +185,7 @@ func (t *trials) change(ctx context.Context, s *cluster.Server, v *victim) (paus
 	return pause, errors.Join(err, t.AwaitHealthy(ctx))
 }
 
-// replace does to a server what the mode says.
+// replace takes the leadership from s in the way that Config.Mode selects.
 func (t *trials) replace(ctx context.Context, s *cluster.Server) error {
 	switch t.cfg.Mode {
 	case "kill":

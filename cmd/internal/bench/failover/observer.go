@@ -18,8 +18,8 @@ type observer struct {
 	falseExpiries, undeliverable int
 	err                          error
 
-	// lag is how far the cluster's clock is behind ours, in nanoseconds. It grows by the time that
-	// counts toward no lease.
+	// lag is how far the cluster's clock is behind the local clock, in nanoseconds. It grows while the
+	// cluster's clock stands still, and such time counts toward no lease.
 	lag     atomic.Int64
 	victim  atomic.Pointer[victim]
 	started time.Time
@@ -74,7 +74,7 @@ func (w *workload) joinVictim(ctx context.Context, rank uint32) (*victim, error)
 	return v, err
 }
 
-// die ends the member's connection without a goodbye. A nil victim does nothing.
+// die closes the member's connection without leaving its world. A nil victim does nothing.
 func (v *victim) die() error {
 	if v == nil {
 		return nil

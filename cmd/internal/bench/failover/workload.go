@@ -28,7 +28,7 @@ const (
 
 // workload is what goes on during the trials: a client that writes, members, and hosts with ranks.
 type workload struct {
-	writes, syncs load.Repeater
+	writes, syncs load.Repeater // syncs times fsync on the servers' disk, to detect a slow disk
 
 	progress io.Writer
 	access   client.Config
@@ -128,7 +128,7 @@ func (w *workload) join(ctx context.Context) error {
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for i, cfg := range configs {
-		if i <= hosts || i%(members/hosts) == 0 { // a few clients, each with some members
+		if i <= hosts || i%(members/hosts) == 0 { // each host gets a client; members share a few
 			if _, err := w.connect(); err != nil {
 				return err
 			}
@@ -172,7 +172,7 @@ func (w *workload) stop(ctx context.Context, r *Result) error {
 	return errors.Join(err, w.observer.err)
 }
 
-// missingRanks counts the ranks that do not run as ordered last.
+// missingRanks counts the ranks whose latest start order has not been executed and confirmed.
 func (w *workload) missingRanks(ctx context.Context) (int, error) {
 	view, err := w.cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: []string{hostedWorld}})
 	if err != nil || len(view.GetWorlds()) != 1 {
@@ -195,7 +195,7 @@ func (w *workload) missingRanks(ctx context.Context) (int, error) {
 type host struct{ w *workload }
 
 func (h host) Accept(r *client.Rank) error {
-	r.Order.MasterPort = max(r.Order.MasterPort, 1)
+	r.Order.MasterPort = max(r.Order.MasterPort, 1) // a real host replaces 0 with a free port
 	return nil
 }
 
@@ -216,7 +216,7 @@ func (h host) SignalRank(*client.Rank, syscall.Signal) {}
 func (h host) WorldEnded(*musterv1.WorldEnded) {}
 
 // labelWriter adds labels to worlds. Each write requires the revision that the previous one
-// left, so a write that is applied twice fails. Lost writes are missing when the world is full.
+// left, so a write that is applied twice fails. When a world is full, check counts its lost labels.
 type labelWriter struct {
 	*workload
 	world    int

@@ -39,14 +39,14 @@ type Result struct {
 	Samples []time.Duration `json:"-"`
 }
 
-// Run repeats call until the duration is over. The first error ends it. The arguments of call
-// count callers and calls from 0.
+// Run repeats call in each caller until Duration is over, Calls is reached, or a call fails. caller
+// is the index of the caller, and n numbers the calls of all callers. Both start at 0.
 func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller, n int) error) (result Result, err error) {
 	batch := max(c.Batch, 1)
 	if c.CPU == nil {
 		c.CPU = func(context.Context) (float64, error) { return 0, nil }
 	}
-	used, err := c.CPU(ctx)
+	cpuBefore, err := c.CPU(ctx)
 	if err != nil {
 		return Result{}, err
 	}
@@ -54,17 +54,17 @@ func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller,
 	var calls, done atomic.Int64
 	stopProgress := Progress(c.Progress, "operations", &done)
 	defer stopProgress()
-	group, calling := errgroup.WithContext(ctx)
+	group, callCtx := errgroup.WithContext(ctx)
 	start := time.Now()
 	for i := range c.Number {
 		group.Go(func() error {
-			for calling.Err() == nil && time.Since(start) < c.Duration {
+			for callCtx.Err() == nil && time.Since(start) < c.Duration {
 				sent := time.Now()
 				n := int(calls.Add(1) - 1)
 				if c.Calls > 0 && n >= c.Calls {
 					break
 				}
-				if err := call(calling, i, n); err != nil {
+				if err := call(callCtx, i, n); err != nil {
 					return err
 				}
 				samples[i] = append(samples[i], time.Since(sent))
@@ -81,13 +81,13 @@ func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller,
 		return Result{}, err
 	}
 	elapsed := time.Since(start).Seconds()
-	usedNow, err := c.CPU(ctx)
+	cpuAfter, err := c.CPU(ctx)
 	operations := float64(done.Load())
 	result = Result{
 		Operations: int(operations),
 		Seconds:    math.Round(1000*elapsed) / 1000,
 		PerSecond:  math.Round(operations / elapsed),
-		CPU:        math.Round(1e7*(usedNow-used)/max(operations, 1)) / 10, // microseconds, to one decimal
+		CPU:        math.Round(1e7*(cpuAfter-cpuBefore)/max(operations, 1)) / 10, // microseconds, to one decimal
 	}
 	for _, s := range samples {
 		result.Samples = append(result.Samples, s...)

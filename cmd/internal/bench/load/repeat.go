@@ -24,9 +24,9 @@ type Repeater struct {
 }
 
 const (
-	// flowing is the number of successes that prove that a service works.
-	flowing = 5
-	// flowLimit is the time that they may take.
+	// flowSuccesses is the number of successes that prove that a service works.
+	flowSuccesses = 5
+	// flowLimit is how long Flow waits for those successes.
 	flowLimit = time.Minute
 )
 
@@ -50,13 +50,13 @@ func (r *Repeater) Spans() []Span {
 	return r.spans[:len(r.spans):len(r.spans)]
 }
 
-// Flow waits until several repetitions have succeeded that began after start.
+// Flow waits until the service works: flowSuccesses repetitions begun after start have succeeded.
 func (r *Repeater) Flow(ctx context.Context, start time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, flowLimit, errors.New("the service does not answer"))
 	defer cancel()
 	for {
 		spans := r.Spans()
-		if n := len(spans); n >= flowing && spans[n-flowing].Start.After(start) {
+		if n := len(spans); n >= flowSuccesses && spans[n-flowSuccesses].Start.After(start) {
 			return nil
 		}
 		if err := Sleep(ctx, time.Millisecond); err != nil {

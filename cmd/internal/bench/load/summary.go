@@ -21,8 +21,8 @@ func Summarize(samples []time.Duration) Summary {
 	return Summary{Permille(sorted, 500), Permille(sorted, 990), Permille(sorted, 1000)}
 }
 
-// Permille returns the least of some sorted samples that p thousandths of them do not exceed, in
-// milliseconds; 0 without a sample.
+// Permille returns the p/1000 quantile of sorted samples in milliseconds, by the nearest-rank
+// method. It returns 0 if there is no sample.
 func Permille(sorted []time.Duration, p int) float64 {
 	if len(sorted) == 0 {
 		return 0
@@ -46,14 +46,14 @@ func Histogram(samples []time.Duration) string {
 	}
 	counts := make([]int, len(bounds)+1)
 	for _, s := range samples {
-		i, _ := slices.BinarySearch(bounds, s+1)
+		i, _ := slices.BinarySearch(bounds, s+1) // +1, since a bucket excludes its upper bound
 		counts[i]++
 	}
-	most := max(slices.Max(counts), 1)
+	maxCount := max(slices.Max(counts), 1)
 	var text strings.Builder
 	for i, n := range counts[:len(bounds)] {
 		if n > 0 {
-			fmt.Fprintf(&text, "  < %5v %-*s %d\n", bounds[i], width, strings.Repeat("#", (n*width+most-1)/most), n)
+			fmt.Fprintf(&text, "  < %5v %-*s %d\n", bounds[i], width, strings.Repeat("#", (n*width+maxCount-1)/maxCount), n)
 		}
 	}
 	if n := counts[len(bounds)]; n > 0 {

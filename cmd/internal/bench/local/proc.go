@@ -12,7 +12,7 @@ func Runs(pid int) bool {
 	return state != "" && state != "Z" && state != "X"
 }
 
-// Parent returns the process that has started another one; 0 if that does not exist.
+// Parent returns the id of the parent of a process, or 0 if the process does not exist.
 func Parent(pid int) int {
 	_, parent := stat(pid)
 	return parent
@@ -20,7 +20,7 @@ func Parent(pid int) int {
 
 func stat(pid int) (state string, parent int) {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // an empty text says that it is gone
-	_, rest, _ := strings.Cut(string(text), ") ")
+	_, rest, _ := strings.Cut(string(text), ") ")             // the format is "PID (NAME) STATE PPID ..."
 	_, _ = fmt.Sscan(rest, &state, &parent)
 	return state, parent
 }

@@ -64,7 +64,7 @@ func (g *Group) printLogs() {
 		text, _ := os.ReadFile(log)
 		if len(text) > logTail {
 			text = text[len(text)-logTail:]
-			text = text[bytes.IndexByte(text, '\n')+1:]
+			text = text[bytes.IndexByte(text, '\n')+1:] // drop the partial first line
 		}
 		if len(text) > 0 {
 			fmt.Fprintf(os.Stderr, "--- end of %s:\n%s", filepath.Base(log), text)
@@ -93,8 +93,8 @@ func (g *Group) Start(name string, cmd *exec.Cmd) (*Process, error) {
 	return p, err
 }
 
-// Start starts a process that appends its output to a log file, which also names it. The caller
-// ends it.
+// Start starts a process that appends its output to file, and names the process after that file.
+// The caller must end the process.
 func Start(file string, cmd *exec.Cmd) (*Process, error) {
 	name := strings.TrimSuffix(filepath.Base(file), ".log")
 	log, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -146,7 +146,7 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Wait waits until the process ends by itself. Another exit code than 0 is an error.
+// Wait waits up to Patience for the process to end. An exit code other than 0 is an error.
 func (p *Process) Wait(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, Patience, fmt.Errorf("not within %v", Patience))
 	defer cancel()
@@ -169,7 +169,8 @@ func (p *Process) Terminate(ctx context.Context) error {
 	return p.Wait(ctx)
 }
 
-// Await polls until done returns true. It fails as soon as a process of the group has failed.
+// Await polls until done returns true. It fails if done fails, if Patience has passed, or if a
+// process of the group has failed without a call of Kill.
 func (g *Group) Await(ctx context.Context, what string, done func(ctx context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, Patience, fmt.Errorf("not within %v", Patience))
 	defer cancel()

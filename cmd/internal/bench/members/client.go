@@ -55,7 +55,7 @@ func Dial(ctx context.Context, cfg client.Config) (*Client, error) {
 
 // DialWith is Dial with a number of connections.
 func DialWith(ctx context.Context, cfg client.Config, connections int) (*Client, error) {
-	debug.SetGCPercent(800) // the servers may share this machine
+	debug.SetGCPercent(800) // collect less often, to leave the processors to local servers
 	sdk, err := client.New(cfg)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (c *Client) findLeader(ctx context.Context) error {
 	c.leader = leader.GetAddress()
 	for range c.connections {
 		conn, err := c.cfg.NewConn(c.leader,
-			// With windows that grow, gRPC sends a ping after nearly every message.
+			// Fix the window sizes. With dynamic windows, gRPC sends a ping after nearly every message.
 			grpc.WithInitialWindowSize(1<<20), grpc.WithInitialConnWindowSize(4<<20))
 		if err != nil {
 			return fmt.Errorf("connect to %s: %w", c.leader, err)
@@ -95,7 +95,7 @@ func (c *Client) findLeader(ctx context.Context) error {
 	return nil
 }
 
-// service returns the API over one of the connections, the same one for the same number.
+// service returns the API over connection i, modulo the number of connections.
 func (c *Client) service(i int) musterv1grpc.MemberServiceClient {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,7 +116,7 @@ func (c *Client) NewWorld(ctx context.Context, interval, lease time.Duration) (s
 		World: name, Shape: &musterv1.Shape{Open: true}, OnFailure: musterv1.FailurePolicy_FAILURE_POLICY_KEEP,
 		Timeouts: &musterv1.Timeouts{
 			ReportIntervalNs: int64(interval), LeaseNs: int64(lease), DeliveryNs: int64(2 * longLease),
-			EvictionNs: -1, ProcTimeoutNs: int64(time.Second),
+			EvictionNs: -1, ProcTimeoutNs: int64(time.Second), // -1 = never evict
 		},
 	}})
 	return name, err
@@ -127,7 +127,7 @@ func (c *Client) newSilentWorld(ctx context.Context) (string, error) { return c.
 
 // Join adds a member to a world. It retries while the cluster has no leader.
 func (c *Client) Join(ctx context.Context, world string, rank int) (*musterv1.JoinResponse, error) {
-	// Like the calls to etcd in the comparison, this one carries no deadline. The server has its own.
+	// The request has no deadline, as in the benchmark of etcd. This deadline bounds only retries.
 	deadline := time.Now().Add(joinLimit)
 	req := &musterv1.JoinRequest{
 		World: world, Rank: uint32(rank), Key: "bench", Machine: "bench", Address: "tcp:bench:1",
@@ -147,8 +147,8 @@ func (c *Client) Join(ctx context.Context, world string, rank int) (*musterv1.Jo
 			return nil, fmt.Errorf("join of rank %d: %w", rank, err)
 		}
 		time.Sleep(retryPause)
-		finding, cancel := context.WithDeadline(ctx, deadline)
-		findErr := c.findLeader(finding)
+		findCtx, cancel := context.WithDeadline(ctx, deadline)
+		findErr := c.findLeader(findCtx)
 		cancel()
 		if findErr != nil {
 			return nil, fmt.Errorf("join of rank %d: %w", rank, err)
@@ -181,7 +181,7 @@ func (c *Client) JoinAll(ctx context.Context, world string, n int, joined *atomi
 	return procs, epoch.Load(), err
 }
 
-// nonce authenticates a member. It is derived from the world and the rank, so it needs no memory.
+// nonce returns the value that authenticates a member. It is derived, so it need not be stored.
 func nonce(world string, rank uint32) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d", world, rank))
 	return sum[:16]

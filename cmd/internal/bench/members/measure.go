@@ -26,9 +26,9 @@ func (c *Client) Joins(ctx context.Context, callers load.Callers) (load.Result, 
 	})
 }
 
-// Reports returns a function that measures reports that members are alive. Each caller has a
-// session with procs members. It sends messages that name perMessage of them each, and waits until
-// all are acknowledged. An operation is the report of one member.
+// Reports returns a benchmark of heartbeats. Each caller has a session with procs members. It
+// reports them alive in messages of perMessage members each, and waits until all messages are
+// acknowledged. An operation is the report of one member.
 func Reports(procs, perMessage int) func(*Client, context.Context, load.Callers) (load.Result, error) {
 	return func(c *Client, ctx context.Context, callers load.Callers) (load.Result, error) {
 		return c.reports(ctx, callers, procs, perMessage)

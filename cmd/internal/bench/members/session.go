@@ -12,7 +12,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// resendAfter is when reports are sent again that no answer has acknowledged. The leader
+// resendAfter is how long a report may go unacknowledged before it is sent again. The leader
 // acknowledges nothing if Raft rejects an entry, so members have to report again.
 const resendAfter = 2 * time.Second
 
@@ -32,14 +32,14 @@ type Session struct {
 
 // Open opens a session for members. Adjacent members of one world share a message in each report.
 // The session ends with ctx.
-func (c *Client) Open(ctx context.Context, number int, epoch uint64, procs []*musterv1.ProcRef) (*Session, error) {
-	stream, err := c.service(number).Session(ctx)
+func (c *Client) Open(ctx context.Context, connection int, epoch uint64, procs []*musterv1.ProcRef) (*Session, error) {
+	stream, err := c.service(connection).Session(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("open a session: %w", err)
 	}
 	s := &Session{stream: stream, Reported: time.Now()}
 	s.resend = time.AfterFunc(time.Hour, s.sendPending)
-	s.resend.Stop()
+	s.resend.Stop() // the timer stays idle until sendPending resets it
 	hello := &musterv1.Hello{Epoch: epoch}
 	for _, p := range procs {
 		hello.Members = append(hello.Members, &musterv1.HelloMember{Proc: p, Nonce: nonce(p.GetWorld(), p.GetRank())})
@@ -77,7 +77,7 @@ func (s *Session) Report() error {
 	s.mu.Lock()
 	s.pending = messages
 	s.mu.Unlock()
-	s.sendPending() // an error also ends receive
+	s.sendPending() // if sending fails, receive returns an error
 	err := s.receive(func(m *musterv1.SessionResponse) bool { return m.GetAckedSeq() >= s.seq })
 	s.mu.Lock()
 	s.pending = nil

@@ -16,7 +16,7 @@ const variable = "MUSTER_BENCH_NETWORK"
 // Network is named after the namespace of its bridge. Its machines count from 1.
 type Network struct{ name string }
 
-// networks counts those of this process, which may have several at once.
+// networks counts the networks that this process has created, to give each a unique name.
 var networks atomic.Int32
 
 func newNetwork() *Network {
@@ -62,26 +62,27 @@ func Here(machines int) (*Network, error) {
 	return n, n.create(fmt.Sprintf("netns attach %s %d", n.name, os.Getpid()), machines)
 }
 
-// create begins with the arguments of ip that provide the namespace of the bridge.
-func (n *Network) create(first string, machines int) error {
-	in := "-n " + n.name + " "
+// create builds the bridge and the machines. bridgeSetup has the arguments with which ip provides
+// the namespace of the bridge.
+func (n *Network) create(bridgeSetup string, machines int) error {
+	onBridge := "-n " + n.name + " "
 	lines := []string{
-		first,
-		in + "link set lo up",
-		in + "link add bridge type bridge forward_delay 0",
-		in + "address add " + IP(254) + "/24 dev bridge",
-		in + "link set bridge up",
+		bridgeSetup,
+		onBridge + "link set lo up",
+		onBridge + "link add bridge type bridge forward_delay 0",
+		onBridge + "address add " + IP(254) + "/24 dev bridge",
+		onBridge + "link set bridge up",
 	}
 	for i := range machines {
 		machine, wire := n.Namespace(i+1), fmt.Sprint("wire-n", i+1)
-		at := "-n " + machine + " "
+		onMachine := "-n " + machine + " "
 		lines = append(lines,
 			"netns add "+machine,
-			at+"link set lo up",
-			in+"link add "+wire+" type veth peer name wire netns "+machine,
-			in+"link set "+wire+" master bridge up",
-			at+"address add "+IP(i+1)+"/24 dev wire",
-			at+"link set wire up")
+			onMachine+"link set lo up",
+			onBridge+"link add "+wire+" type veth peer name wire netns "+machine,
+			onBridge+"link set "+wire+" master bridge up",
+			onMachine+"address add "+IP(i+1)+"/24 dev wire",
+			onMachine+"link set wire up")
 	}
 	for _, line := range lines {
 		if err := ip(line); err != nil {

@@ -4,9 +4,10 @@
 // reads PyTorch's Flight Recorder, and talks to a Watch of the agent on a Unix socket of the run.
 // It connects again after a restart of the agent. The agent learns three things:
 //
-//	signs of life   that collectives complete
-//	waits           for how much of each step the process waits in them
-//	participants    on request, what it has entered, and where it is in its code
+//	what            meaning
+//	signs of life   collectives keep completing
+//	waits           the share of each step that a process spends waiting in collectives
+//	participants    on request, the collectives that a process has entered, and its stack
 //
 // The leader draws the conclusions, in system/internal/diagnose.
 //

@@ -22,7 +22,7 @@ var sources embed.FS
 
 // Archive returns the content of the file with the hook. The caller must not change it.
 var Archive = sync.OnceValue(func() []byte {
-	var archive bytes.Buffer // so no step can fail
+	var archive bytes.Buffer // writes to memory cannot fail, so errors are ignored
 	w := zip.NewWriter(&archive)
 	modules, _ := sources.ReadDir(".")
 	for _, module := range modules {

@@ -20,7 +20,7 @@ import (
 // one byte at any time. The next report then comes at once, and has the answer.
 
 const (
-	askGroups = "g" // with the stack
+	askGroups = "g" // the process groups, and the stack
 	askStack  = "s"
 	askPace   = "p"
 )
@@ -33,16 +33,17 @@ const (
 	// A process is silent when it has sent nothing for silentAfter. Even then it gets leastPatience
 	// for an answer, since the agent may have been the one that was held up.
 	silentAfter, leastPatience = 3 * time.Second, 250 * time.Millisecond
-	// The pace costs a process up to 0.1 s, so the time between two requests doubles within these
-	// bounds. NCCL's waits come only with the pace, every timedInterval.
+	// Computing its pace costs a process up to 0.1 s, so the interval between requests doubles from
+	// firstPaceInterval to lastPaceInterval. If NCCL times its collectives, the waits arrive only with
+	// the pace, so the interval is timedInterval.
 	firstPaceInterval, lastPaceInterval, timedInterval = 10 * time.Second, 5 * time.Minute, 30 * time.Second
 )
 
-// process is a connection of the hook.
+// process is the connection to the hook in one Python process, and what the hook has reported.
 type process struct {
 	conn    net.Conn
 	pid     int
-	asking  chan struct{} // full while ask waits
+	asking  chan struct{} // a semaphore that ask holds while it waits for an answer
 	answers chan *report
 
 	mu       sync.Mutex
@@ -56,8 +57,9 @@ type process struct {
 	paceInterval time.Duration
 }
 
-// read passes each report to note. It returns nil when the connection has ended.
-func (p *process) read(note func(*report)) error {
+// read stores each report and passes it to onReport. It also requests the pace when that is due,
+// and hands answers to ask. It returns nil when the connection has ended.
+func (p *process) read(onReport func(*report)) error {
 	lines := bufio.NewScanner(p.conn)
 	lines.Buffer(nil, maxReport)
 	for lines.Scan() {
@@ -68,7 +70,7 @@ func (p *process) read(note func(*report)) error {
 		if wantsPace := p.store(r, time.Now()); wantsPace {
 			p.send(askPace)
 		}
-		note(r)
+		onReport(r)
 		isAnswer := r.Answers == askGroups || r.Answers == askStack || r.Problem != ""
 		if isAnswer && len(p.asking) > 0 {
 			select {
@@ -128,7 +130,7 @@ func (p *process) ask(ctx context.Context, request string) *report {
 		return nil
 	}
 	if len(p.answers) > 0 {
-		<-p.answers // it was too late for an earlier request
+		<-p.answers // discard a late answer to an earlier request
 	}
 	p.send(request)
 	for {
@@ -157,7 +159,7 @@ func (p *process) lastState() state {
 	return p.state
 }
 
-// identity returns nil while the process has no rank.
+// identity returns the rank and MASTER_PORT of the process, or nil while it has no rank.
 func (p *process) identity() *musterv1.Participant {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,7 +170,7 @@ func (p *process) identity() *musterv1.Participant {
 	return &musterv1.Participant{Rank: *p.state.Rank, Port: uint32(port)}
 }
 
-// waits returns nil unless the process has lately made enough steps.
+// waits returns how long the process waits in collectives, or nil if it has too few recent steps.
 func (p *process) waits() *musterv1.Waits {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,6 +184,7 @@ func (p *process) waits() *musterv1.Waits {
 	waits := waitsOf(marks, p.pace.PerStep)
 	if waits != nil {
 		waits.Rank = *p.state.Rank
+		// Processes with the same port and group wait for each other, and get the same checksum.
 		waits.Peers = crc32.ChecksumIEEE([]byte(p.state.Port + " " + p.pace.Group))
 	}
 	return waits

@@ -36,10 +36,11 @@ type report struct {
 // state is the part of a report that holds until the next one.
 type state struct {
 	Rank *uint32
-	Port string
+	Port string // MASTER_PORT
 	// Active means that the process has a group, and has completed a collective.
 	Active bool
-	// Steady and Waiting are as in Life.
+	// Waiting means that a collective is pending before the process is Steady. Steady means that
+	// collectives have kept completing for some seconds.
 	Steady, Waiting bool
 	UsesNCCL        bool `json:"nccl"`
 }
@@ -49,7 +50,7 @@ type pace struct {
 	// PerStep is the number of collectives in a step, and Group the widest group among them.
 	PerStep uint16 `json:"per_step"`
 	Group   string
-	Timed   []mark
+	Timed   []mark // the marks from NCCL's own timing
 }
 
 // group is a process group. musterv1.Participant_Group describes its fields.
@@ -71,20 +72,20 @@ type frame struct {
 // A Redactor removes secret values from a text of the program. It may withhold the whole text.
 type Redactor func(string) string
 
-func (redact Redactor) text(text string, most int) string { return printable(redact(text), most) }
+func (redact Redactor) text(text string, limit int) string { return printable(redact(text), limit) }
 
-// printable returns one line of at most that many bytes, without control characters.
-func printable(text string, most int) string {
+// printable replaces unprintable characters, including newlines, and cuts text to limit bytes.
+func printable(text string, limit int) string {
 	text = strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return '?'
 		}
 		return r
 	}, text)
-	return strings.ToValidUTF8(text[:min(len(text), most)], "")
+	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
 
-// describe adds an answer to askGroups to a participant.
+// describe copies the groups, stack and source position from r, an answer to askGroups, into p.
 func (r *report) describe(p *musterv1.Participant, redact Redactor) {
 	for _, g := range r.Groups[max(len(r.Groups)-maxGroups, 0):] {
 		p.Groups = append(p.Groups, g.describe())
@@ -95,7 +96,7 @@ func (r *report) describe(p *musterv1.Participant, redact Redactor) {
 		return
 	}
 	innermostOwn := slices.IndexFunc(r.Stack, func(f frame) bool { return !f.Library })
-	f := r.Stack[max(innermostOwn, 0)]
+	f := r.Stack[max(innermostOwn, 0)] // the innermost frame, if all are in libraries
 	p.Line = fmt.Sprintf("%s:%d", printable(filepath.Base(redact(f.File)), maxName), f.Line)
 	p.Function = redact.text(f.Function, maxName)
 }

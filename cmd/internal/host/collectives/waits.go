@@ -20,7 +20,7 @@ import (
 const (
 	// quantiles is the length of Waits.Percents, and the least number of rounds.
 	quantiles = 20
-	// leastRound is five samples of the hook.
+	// leastRound is the shortest usable round. The hook takes five samples in that time.
 	leastRound = 50 * time.Millisecond
 	// window is how far back rounds count. It grows if it has fewer rounds than quantiles.
 	window = 20 * time.Second
@@ -29,8 +29,8 @@ const (
 	maxMarks    = 4096
 )
 
-// A mark has a time in nanoseconds, the number of collectives until then, and the nanoseconds for
-// which the process has waited in them.
+// A mark is a sample of three values: [0] the time in nanoseconds, [1] the number of collectives so
+// far, and [2] the nanoseconds that the process has spent waiting in them.
 type mark [3]int64
 
 // since returns the round between an earlier mark and m.
@@ -55,7 +55,8 @@ type round struct {
 	collectives  int64
 }
 
-// waitsOf returns nil if there are too few rounds.
+// waitsOf returns the quantiles of waiting and the time of a step, or nil if there are too few
+// rounds. It doubles the size of a round until the median round takes at least leastRound.
 func waitsOf(marks []mark, perStep uint16) *musterv1.Waits {
 	for size := int64(perStep); size > 0; size *= 2 {
 		rounds := roundsOf(marks, size)

@@ -29,8 +29,8 @@ const (
 type Watch struct {
 	mu        sync.Mutex
 	processes []*process
-	signs     uint64
-	problem   string // the last one, which outlasts its process
+	signs     uint64 // counts the reports of completed collectives
+	problem   string // the latest problem of any process, kept after that process has ended
 }
 
 // Serve listens at a path until ctx ends. Only user can connect; nil means the user of this
@@ -62,7 +62,7 @@ func listen(path string, user *syscall.Credential) (*net.UnixListener, error) {
 	if err != nil {
 		return nil, err
 	}
-	listener.SetUnlinkOnClose(false) // the descriptor will be another file by then
+	listener.SetUnlinkOnClose(false) // address is valid only while dir is open
 	err = os.Chmod(address, 0o600)
 	if err == nil && user != nil {
 		err = os.Lchown(address, int(user.Uid), int(user.Gid))
@@ -77,13 +77,13 @@ func listen(path string, user *syscall.Credential) (*net.UnixListener, error) {
 func (w *Watch) follow(ctx context.Context, conn *net.UnixConn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	pid, _, _ := peer.Of(conn) // without an id, it only gets no state from the kernel
+	pid, _, _ := peer.Of(conn) // a process whose pid is unknown is still watched
 	p := &process{conn: conn, pid: pid, heard: time.Now(), asking: make(chan struct{}, 1), answers: make(chan *report, 1)}
 	if !w.admit(p) {
 		w.noteProblem(fmt.Sprintf("more than %d of its processes have process groups; start them as ranks", maxProcesses))
 		return
 	}
-	if err := p.read(w.note); err != nil {
+	if err := p.read(w.recordReport); err != nil {
 		w.noteProblem(err.Error())
 	}
 	w.mu.Lock()
@@ -101,7 +101,7 @@ func (w *Watch) admit(p *process) bool {
 	return true
 }
 
-func (w *Watch) note(r *report) {
+func (w *Watch) recordReport(r *report) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.problem = cmp.Or(r.Problem, w.problem)
@@ -110,7 +110,7 @@ func (w *Watch) note(r *report) {
 	}
 }
 
-func (w *Watch) noteProblem(problem string) { w.note(&report{Problem: problem}) }
+func (w *Watch) noteProblem(problem string) { w.recordReport(&report{Problem: problem}) }
 
 func (w *Watch) all() []*process {
 	if w == nil {
@@ -181,8 +181,8 @@ func (w *Watch) Waits() (all []*musterv1.Waits) {
 	return all
 }
 
-// Participants asks all processes how far they have come. describeSilent completes the Participant
-// of one that does not answer.
+// Participants asks all processes how far they have come, and omits those without a rank. For a
+// process that does not answer, it calls describeSilent to complete the Participant.
 func (w *Watch) Participants(
 	ctx context.Context, redact Redactor, describeSilent func(pid int, p *musterv1.Participant),
 ) []*musterv1.Participant {

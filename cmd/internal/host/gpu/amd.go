@@ -2,7 +2,8 @@ package gpu
 
 import "path/filepath"
 
-// readAMD reads the GPUs with some render nodes from sysfs.
+// readAMD reads the identity, use and error count of AMD's GPUs from sysfs. nodes has their names
+// in /dev/dri. A GPU that sysfs lacks is reported as lost.
 func readAMD(nodes []string) (a answer) {
 	for index, node := range nodes {
 		dir, err := filepath.EvalSymlinks(filepath.Join(root, "sys/class/drm", node, "device"))
@@ -10,7 +11,7 @@ func readAMD(nodes []string) (a answer) {
 			a.readings = append(a.readings, lostReading(identity{Index: index}))
 			continue
 		}
-		r := reading{errors: Unknown, signs: signs{listing: sound}}
+		r := reading{errors: Unknown, signs: signs{listing: sound}} // the GPU is listed, so it is not lost
 		r.identity = identity{
 			Index: index, Address: parseAddress(filepath.Base(dir)), Model: cleanName(readText(dir, "product_name")),
 			Node: filepath.Join(root, "dev/dri", node), AMD: true,
@@ -24,7 +25,7 @@ func readAMD(nodes []string) (a answer) {
 		blocks, _ := filepath.Glob(filepath.Join(dir, "ras/*_err_count"))
 		for _, block := range blocks {
 			if uncorrected := number(readPairs(block)["ue"]); uncorrected != Unknown {
-				r.errors = max(r.errors, 0) + uncorrected
+				r.errors = max(r.errors, 0) + uncorrected // the count starts as Unknown, which is -1
 			}
 		}
 		a.readings = append(a.readings, r)

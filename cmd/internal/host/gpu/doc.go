@@ -11,7 +11,8 @@
 //	outsiders.go   finds processes that Muster has not started
 //
 // A device is a name that the host offers, such as "0" or a UUID. A card is the physical GPU that
-// it means. An Xid is the number of an error that NVIDIA's driver writes to the kernel's log.
+// it means. An Xid is the number of an error that NVIDIA's driver writes to the kernel's log. Sound
+// means healthy. A GPU is out while the cluster gives it to no rank, and afterwards it returns.
 //
 // A driver with a failed GPU may block its callers for ever. So one goroutine makes all such calls,
 // and holds no lock meanwhile.

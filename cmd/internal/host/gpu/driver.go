@@ -8,9 +8,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A driver that serves no new process closes all GPUs of its host. Only a clear answer of
-// nvidia-smi shows that. A query that hangs or fails in another way changes nothing, and without
-// nvidia-smi the driver counts as working.
+// If the driver serves no new process, no GPU of the host is usable. Only a clear answer of
+// nvidia-smi proves such trouble. A query that hangs or fails in another way changes nothing, and
+// without nvidia-smi the driver counts as working.
 
 type driverTrouble = musterv1.GPU_Driver
 
@@ -45,7 +45,7 @@ func driverTroubleOf(code int, out string) driverTrouble {
 // host that lives for one job has no other GPUs to turn to, so it stores nothing. m.mu must be
 // held.
 func (m *Monitor) updateDriver(a answer) (isNew bool) {
-	works := a.unasked || len(a.readings) > 0
+	works := a.unasked || len(a.readings) > 0 // unasked: polling is off, or nvidia-smi is missing
 	if works {
 		m.driverSeen = time.Now()
 	}
@@ -62,8 +62,8 @@ func (m *Monitor) updateDriver(a answer) (isNew bool) {
 	return isNew
 }
 
-// reportNoDriver lets the cluster excuse the ranks that have started since the driver last worked.
-// m.mu must be held.
+// reportNoDriver reports for each GPU that the driver has failed, and how long ago it last worked.
+// The cluster then does not blame the ranks that have started since. m.mu must be held.
 func (m *Monitor) reportNoDriver() {
 	for _, device := range m.cfg.Devices {
 		if isDeviceOfDriver(device) {
@@ -72,8 +72,8 @@ func (m *Monitor) reportNoDriver() {
 	}
 }
 
-// driverTrouble returns why no new process can use a GPU of the machine. The cluster decides that
-// itself for the faults of offered GPUs, so they are omitted. m.mu must be held.
+// driverTrouble returns why no new process can use any GPU of the machine. A lost GPU counts only
+// if the host does not offer it, since the cluster judges the offered GPUs. m.mu must be held.
 func (m *Monitor) driverTrouble() driverTrouble {
 	if m.state.Driver != driverWorks {
 		return m.state.Driver

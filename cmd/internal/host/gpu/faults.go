@@ -18,10 +18,10 @@ import (
 
 // update applies a reading to its card. m.mu must be held.
 func (m *Monitor) update(c *card, r reading) {
-	var within time.Duration
+	var within time.Duration // how long ago a new fault may have occurred
 	if c.listed {
 		within = time.Since(c.sample.At)
-	} else if m.cfg.isTransient() { // a GPU can work for months with these, so they explain no failure
+	} else if m.cfg.isTransient() { // old remapped rows are not reported: a GPU can work with them for months
 		c.Signs = signs{pendingField: r.signs[pendingField], failureField: r.signs[failureField]}
 	}
 	r.At = time.Now()
@@ -83,18 +83,19 @@ func (m *Monitor) updateSigns(c *card, read signs, within time.Duration) {
 	}
 }
 
-// repeatSigns asks for a poll that reports the lasting faults of some devices again, since an
-// operator may have returned them. m.mu must be held.
+// repeatSigns requests a poll that reports the lasting faults of devices again, since an operator
+// may have put those GPUs back into service. m.mu must be held.
 func (m *Monitor) repeatSigns(devices []string) {
 	for _, device := range devices {
 		if c := m.cardOf(device); c != nil && len(c.Signs) > 0 && !m.cfg.isTransient() {
 			c.inUse = true
-			m.hurry.send()
+			m.pollSoon.send()
 		}
 	}
 }
 
-// fault reports bad news, which outdates an earlier reset. m.mu must be held.
+// fault reports bad news about c, and cancels a pending report of a reset. It also records whether
+// c is gone or draining, and whether CUDA renumbers the later GPUs. m.mu must be held.
 func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
 	c.faults++
 	if c.Due == wasReset {
@@ -104,7 +105,7 @@ func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
 	isOffTheBus := k == lost || (k == loggedXid && xid == xidOffTheBus)
 	if (isOffTheBus || k == needsReboot) && !c.Gone {
 		c.Gone = true
-		m.hurry.send() // The next inventory reports that, if the host does not offer the GPU.
+		m.pollSoon.send() // The next poll reports the loss even if the host does not offer the GPU.
 	}
 	c.Draining = c.Draining || k == drainsP2P
 	isUnusable := isOffTheBus || k == needsReset || k == needsReboot || k == needsRepair
@@ -116,17 +117,17 @@ func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
 	m.report(c, k, xid, within)
 }
 
-// returnSound reports the good news that is due, if the host passes its check.
+// returnSound reports card.Due for each offered card without signs, if the host passes its check.
 func (m *Monitor) returnSound(ctx context.Context) {
-	faults := map[*card]int{}
+	faultsBefore := map[*card]int{}
 	m.mu.Lock()
 	for _, c := range m.offered {
 		if c.Due != sound && c.listed && len(c.Signs) == 0 {
-			faults[c] = c.faults
+			faultsBefore[c] = c.faults
 		}
 	}
 	m.mu.Unlock()
-	if len(faults) == 0 {
+	if len(faultsBefore) == 0 {
 		return
 	}
 	if err := m.cfg.Check(ctx); err != nil {
@@ -138,7 +139,7 @@ func (m *Monitor) returnSound(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range m.offered {
-		before, wasChecked := faults[c]
+		before, wasChecked := faultsBefore[c]
 		hasPassed := wasChecked && c.faults == before // no fault has come during the check
 		if hasPassed && c.Due != sound {
 			m.reportGood(c, c.Due)

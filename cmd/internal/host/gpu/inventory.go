@@ -30,15 +30,15 @@ type identity struct {
 	Index       int    // in the order of the bus, or of HIP
 	Address     string // such as 0000:9b:00
 	UUID, Model string // may be empty
-	Node        string // empty if only nvidia-smi knows the GPU
+	Node        string // the device file; empty if only nvidia-smi knows the GPU
 	AMD         bool
 }
 
 // card is a GPU. The next agent gets its exported fields.
 type card struct {
 	identity
-	Signs    signs  // of faults that have not ended
-	Errors   int64  // uncorrected ones, at the last reading
+	Signs    signs  // the symptoms of faults that have not ended
+	Errors   int64  // the count of uncorrected errors at the last reading
 	Due      kind   // present or wasReset, to report once Config.Check passes; sound if none
 	Outsider string // a process from outside Muster that holds its memory
 	Shifted  bool   // CUDA may have another number for it
@@ -50,16 +50,16 @@ type card struct {
 	listed bool      // the driver has shown it to this agent
 	inUse  bool      // a rank may have it despite its signs, so the next poll repeats them
 	faults int       // counts its bad news
-	given  time.Time // to a rank, most recently
+	given  time.Time // when a rank last got this GPU
 }
 
 // HasNVIDIA reports whether the machine has a GPU with NVIDIA's driver.
 func HasNVIDIA() bool { return len(nvidiaNodes()) > 0 }
 
-// nvidiaNodes returns the device nodes of NVIDIA's GPUs, by their numbers.
+// nvidiaNodes returns the device nodes of NVIDIA's GPUs, in numerical order.
 func nvidiaNodes() []string {
 	nodes, _ := filepath.Glob(filepath.Join(root, "dev/nvidia[0-9]*"))
-	slices.SortStableFunc(nodes, func(a, b string) int { return len(a) - len(b) })
+	slices.SortStableFunc(nodes, func(a, b string) int { return len(a) - len(b) }) // nvidia9 before nvidia10
 	return nodes
 }
 
@@ -129,7 +129,8 @@ func (m *Monitor) learn(found identity) {
 	}
 }
 
-// find returns the only card that matches, or nil. It and the next five need m.mu.
+// find returns the only card that matches, or nil. m.mu must be held, as for cardAt, cardNumbered,
+// cardOf, offered and knowsOrder.
 func (m *Monitor) find(matches func(*card) bool) *card {
 	i := slices.IndexFunc(m.state.Cards, matches)
 	if i >= 0 && !slices.ContainsFunc(m.state.Cards[i+1:], matches) {
@@ -247,15 +248,15 @@ func shortModel(model string) string {
 	return strings.Join(words, "-")
 }
 
-// Give returns the variables of a new rank, changed so that CUDA and the inventory agree on its
-// devices. CUDA skips a failed GPU when it counts, so later ones are then named by their UUIDs.
+// Give records that a new rank gets devices, and adjusts env so that CUDA and the inventory agree
+// on them. CUDA skips a failed GPU when it counts, so later GPUs are then named by their UUIDs.
 func (m *Monitor) Give(env, devices []string) []string {
 	if m == nil {
 		return env
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.repeatSigns(devices)
+	m.repeatSigns(devices) // if one of them still has a fault, report that again
 	var uuids []string
 	var numbered, shifted bool
 	for _, device := range devices {

@@ -29,21 +29,21 @@ const (
 	maxRecord = 8 << 10
 	// tailBytes is how much of a file shows whether it was replaced.
 	tailBytes = 256
-	// lookBack is the age up to which a record counts for a new agent. After an older one the GPU may
-	// have been reset, and a poll finds a fault that lasts.
+	// lookBack is the greatest age of a record that a new agent reports. The GPU may have been reset
+	// since an older record, and a poll finds any fault that remains.
 	lookBack = time.Hour
 	// idleWaitMs bounds a wait for new records, so that followLog notices the end of its context.
 	idleWaitMs = 1000
 	// catchUpWait bounds how long CatchUp delays the report of a rank's exit.
 	catchUpWait = time.Second
-	// briefWait bounds its wait for a poll if the log is readable, which shows most faults.
+	// briefWait bounds CatchUp's wait for a poll if the log is readable, since that shows most faults.
 	briefWait = 200 * time.Millisecond
 )
 
 // position is how far a log was handled.
 type position struct {
-	Seq    uint64 // of the last record
-	Sum    uint32 // of that record
+	Seq    uint64 // the sequence number of the last record
+	Sum    uint32 // the checksum of that record
 	Offset int64  // in a regular file
 	Tail   []byte // the bytes before Offset
 }
@@ -58,13 +58,13 @@ func (p position) covers(r record) bool {
 type kernelLog struct {
 	path     string
 	fd       int           // -1 for a regular file, which is opened for each pass
-	isKernel bool          // its records have true times
-	opened   time.Duration // uptime
+	isKernel bool          // the source is /dev/kmsg, so the times of records are reliable
+	opened   time.Duration // the uptime at which the log was opened
 
 	mu          sync.Mutex
 	closed      bool
-	at, earlier position // of this agent, and of the one before it
-	line        []byte   // that is incomplete
+	at, earlier position // how far this agent and the previous agent have read
+	line        []byte   // the start of a line whose end has not arrived
 	buffer      [maxRecord]byte
 }
 
@@ -91,8 +91,8 @@ func isKmsg(s *unix.Stat_t) bool {
 	return s.Mode&unix.S_IFMT == unix.S_IFCHR && uint64(s.Rdev) == unix.Mkdev(major, minor)
 }
 
-// openSource prefers the standard input, if that is the kernel's log. systemd opens it there, so
-// that the log stays closed to the rest of the service.
+// openSource opens path, or duplicates the standard input if that is /dev/kmsg and the operator has
+// named no log. systemd passes the log that way, so the rest of the service cannot open it.
 func (m *Monitor) openSource(path string) (int, error) {
 	var s unix.Stat_t
 	if m.cfg.KernelLog != "" || unix.Fstat(unix.Stdin, &s) != nil || !isKmsg(&s) {
@@ -159,7 +159,7 @@ func (m *Monitor) followLog(ctx context.Context) {
 	if l == nil {
 		return
 	}
-	goesOn := await(ctx, m.attached)
+	goesOn := await(ctx, m.attached) // Run has set the cluster to report to
 	for goesOn {
 		if l.fd >= 0 {
 			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(l.fd), Events: unix.POLLIN}}, idleWaitMs)
@@ -191,7 +191,7 @@ func (m *Monitor) CatchUp() {
 		wait = 0
 	}
 	m.mu.Unlock()
-	m.hurry.send()
+	m.pollSoon.send()
 	ctx, cancel := context.WithTimeout(context.Background(), catchUpWait)
 	go func() {
 		defer cancel()
@@ -233,7 +233,7 @@ func (m *Monitor) readLog() {
 func (m *Monitor) readFile(fd int) {
 	l := m.log
 	if l.at.Offset > 0 && bytes.Equal(tailOf(fd, l.at.Offset), l.at.Tail) {
-		l.earlier = position{} // the rest is new, whatever its numbers
+		l.earlier = position{} // all further records are new, whatever their sequence numbers
 	} else {
 		l.at.Offset, l.at.Tail = 0, nil
 		l.line = nil
@@ -256,7 +256,7 @@ func (m *Monitor) readLines(read func([]byte) (int, error)) {
 		n, err := read(l.buffer[:])
 		if errors.Is(err, unix.EPIPE) {
 			m.warn("the kernel's log has overflowed, so a fault of a GPU may show only in nvidia-smi")
-			m.hurry.send()
+			m.pollSoon.send()
 			continue
 		}
 		if n <= 0 {
@@ -290,7 +290,8 @@ func (m *Monitor) handleLine(line string) {
 	}
 }
 
-// handleRecord reports a record. m.mu must be held.
+// handleRecord applies a record to its card, and reports any fault. A record of an unknown GPU
+// waits in m.unknown for the next poll. m.mu must be held.
 func (m *Monitor) handleRecord(r record, age time.Duration) {
 	switch c := m.cardAt(r.address); {
 	case r.kind == switchFault:
@@ -306,7 +307,7 @@ func (m *Monitor) handleRecord(r record, age time.Duration) {
 		m.reportGood(c, drainedP2P)
 	case r.kind == sound:
 		c.Due = wasReset
-		m.hurry.send()
+		m.pollSoon.send()
 	default:
 		m.fault(c, r.kind, r.xid, age)
 	}

@@ -18,7 +18,7 @@ import (
 // verdictsTimeout bounds a query of the cluster's verdicts.
 const verdictsTimeout = 5 * time.Second
 
-// memory is a musterv1.GPUMemory as the disk has it. It is zero for a GPU that has had no fault.
+// memory is the stored copy of the cluster's verdict on a GPU. It is zero if there was no fault.
 type memory struct {
 	Faults                    uint32
 	Kind                      kind // sound if the fault has been cleared
@@ -30,7 +30,7 @@ type memory struct {
 
 func (r memory) isOut() bool { return r.Kind != sound }
 
-// message returns nil for the zero memory.
+// message converts r for the cluster. It returns nil if the GPU has had no fault.
 func (r memory) message() *musterv1.GPUMemory {
 	if r.Faults == 0 {
 		return nil
@@ -42,8 +42,8 @@ func (r memory) message() *musterv1.GPUMemory {
 	return message
 }
 
-// following returns the memory after the cluster has shown its verdict. boot is the present one.
-func (r memory) following(g *musterv1.GPUState, boot string) memory {
+// withVerdict returns r updated with the cluster's verdict g. boot identifies the current boot.
+func (r memory) withVerdict(g *musterv1.GPUState, boot string) memory {
 	if g.Out == nil && g.Faults < r.Faults {
 		return r // The cluster has not adopted this memory yet.
 	}
@@ -51,7 +51,7 @@ func (r memory) following(g *musterv1.GPUState, boot string) memory {
 		return memory{Faults: g.Faults}
 	}
 	if r.isOut() && r.Faults == g.Faults {
-		boot = r.Boot // Views omit the boot of a fault.
+		boot = r.Boot // The fault is the same, and g does not name its boot.
 	}
 	return memory{
 		Faults: g.Faults, Kind: g.Out.Kind, Xid: g.Out.Xid, AtUnixMs: g.Out.AtUnixMs,
@@ -99,8 +99,8 @@ func (m *Monitor) awaitChange(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// refreshMemories copies the cluster's verdicts if they may have changed, and returns the memories.
-// Otherwise it returns before.
+// refreshMemories queries and stores the cluster's verdicts, and returns the new memories. If no
+// query is due, or the query fails, it returns its argument before.
 func (m *Monitor) refreshMemories(ctx context.Context, before map[string]memory) map[string]memory {
 	m.mu.Lock()
 	isDue := m.needsVerdicts()
@@ -127,7 +127,7 @@ func (m *Monitor) refreshMemories(ctx context.Context, before map[string]memory)
 		return before
 	}
 	m.remember(verdicts)
-	m.describeLocked()
+	m.sendInventoryLocked()
 	return maps.Clone(m.state.Memories)
 }
 
@@ -139,7 +139,7 @@ func (m *Monitor) remember(verdicts []*musterv1.GPUState) {
 		known := m.state.Memories[c.key()]
 		for _, g := range verdicts {
 			if g.GetGpu().GetDevice() == device {
-				known = known.following(g, m.cfg.Boot)
+				known = known.withVerdict(g, m.cfg.Boot)
 			}
 		}
 		if known.Faults > 0 {

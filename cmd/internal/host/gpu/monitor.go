@@ -41,13 +41,13 @@ type Config struct {
 	Boot    string   // changes when the machine starts again
 	// Wait bounds how long Open waits for the first inventory of a boot.
 	Wait time.Duration
-	// Store keeps a text, which the next agent passes as Stored. It is nil for a host that lives for
-	// one job. Such a host ignores earlier records and outsiders.
+	// Store saves the monitor's state, which the next agent passes as Stored. It is nil for a host
+	// that lives for one job. Such a host ignores old kernel records, and processes outside Muster.
 	Store  func([]byte) error
 	Stored []byte
 	// Verdicts returns the cluster's view of the GPUs. If it is nil, the host remembers no faults.
 	Verdicts func(context.Context) ([]*musterv1.GPUState, error)
-	// Check must succeed before a GPU returns.
+	// Check is the host's health check. It must pass before a GPU returns to service.
 	Check func(context.Context) error
 	// Held returns the devices of the ranks that run, and Processes returns their processes.
 	Held      func() []string
@@ -87,7 +87,7 @@ type Monitor struct {
 	cluster  Cluster
 	attached chan struct{} // closed when cluster is set
 	changed  wakeup        // wakes Run to store the state
-	hurry    wakeup        // wakes followDriver for an early poll
+	pollSoon wakeup        // wakes followDriver for an early poll
 	warned   sync.Map      // the keys are messages
 
 	mu          sync.Mutex
@@ -101,7 +101,8 @@ type Monitor struct {
 	polled      chan struct{} // closed when the next poll to begin is applied
 }
 
-// Open takes the inventory. The caller must call Close.
+// Open takes the inventory and starts to follow the driver and the kernel's log. It returns a nil
+// Monitor if there is nothing to observe. The caller must call Close.
 func Open(cfg Config) (*Monitor, error) {
 	if len(cfg.Devices) == 0 {
 		return nil, nil
@@ -112,7 +113,7 @@ func Open(cfg Config) (*Monitor, error) {
 	if len(nvidiaNodes()) == 0 {
 		amd = hardware.AMDRenderNodes()
 		hasNoSource := len(amd) == 0 && smiErr != nil && cfg.KernelLog == ""
-		if hasNoSource && !m.state.HadDriverTrouble { // otherwise the cluster must learn that it is over
+		if hasNoSource && !m.state.HadDriverTrouble { // after trouble, a Monitor must report its end
 			return nil, nil
 		}
 	}
@@ -121,14 +122,14 @@ func Open(cfg Config) (*Monitor, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
-	known := make(wakeup, 1)
+	hasInventory := make(wakeup, 1)
 	if len(m.state.Cards) > 0 {
-		known.send()
+		hasInventory.send()
 	}
-	go m.followDriver(ctx, amd, known)
+	go m.followDriver(ctx, amd, hasInventory)
 	go m.followLog(ctx)
 	select {
-	case <-known:
+	case <-hasInventory:
 	case <-time.After(cfg.Wait):
 		m.warn("the driver is slow to list the GPUs, so this host lacks the label gpu until its agent restarts; give it with --label")
 	}
@@ -136,16 +137,16 @@ func Open(cfg Config) (*Monitor, error) {
 }
 
 func newMonitor(cfg Config) *Monitor {
-	m := &Monitor{cfg: cfg, attached: make(chan struct{}), changed: make(wakeup, 1), hurry: make(wakeup, 1)}
+	m := &Monitor{cfg: cfg, attached: make(chan struct{}), changed: make(wakeup, 1), pollSoon: make(wakeup, 1)}
 	m.polled = make(chan struct{})
 	m.hasNews = true
 	m.driverSeen = time.Now()
-	m.smi.timeout = 10 * min(max(cfg.Poll, time.Second), 6*time.Second)
+	m.smi.timeout = 10 * min(max(cfg.Poll, time.Second), 6*time.Second) // ten polls, within 10 to 60 s
 	err := json.Unmarshal(cfg.Stored, &m.state)
 	if err != nil || slices.Contains(m.state.Cards, nil) {
 		m.state = state{}
 	}
-	if m.state.Boot != cfg.Boot { // only a file keeps its records through a reboot
+	if m.state.Boot != cfg.Boot { // a reboot empties /dev/kmsg, but the offset in a file stays valid
 		m.state = state{
 			Boot: cfg.Boot, Log: position{Offset: m.state.Log.Offset, Tail: m.state.Log.Tail},
 			HadDriverTrouble: m.state.HadDriverTrouble, Memories: m.state.Memories,
@@ -162,8 +163,8 @@ func (m *Monitor) Run(ctx context.Context, cluster Cluster) {
 	}
 	next := m.snapshot()
 	m.cluster = cluster
-	if !next.hasUnplacedFault() { // otherwise the first poll sends the first inventory
-		m.describe()
+	if !next.hasUnplacedFault() { // a remembered fault must wait until a poll has listed its GPU
+		m.sendInventory()
 	}
 	close(m.attached)
 	if m.cfg.isTransient() {
@@ -213,15 +214,15 @@ func (m *Monitor) Close() {
 	}
 }
 
-// describe passes the inventory to the cluster.
-func (m *Monitor) describe() {
+// sendInventory passes the inventory to the cluster.
+func (m *Monitor) sendInventory() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.describeLocked()
+	m.sendInventoryLocked()
 }
 
-// describeLocked is describe for a caller that holds m.mu.
-func (m *Monitor) describeLocked() {
+// sendInventoryLocked is sendInventory for a caller that holds m.mu.
+func (m *Monitor) sendInventoryLocked() {
 	driver := m.driverTrouble()
 	if driver != driverWorks && !m.state.HadDriverTrouble {
 		m.state.HadDriverTrouble = true
@@ -258,8 +259,8 @@ func (m *Monitor) report(of *card, k kind, xid uint32, within time.Duration) {
 // reportGood is report for good news, which has no Xid and no age. m.mu must be held.
 func (m *Monitor) reportGood(of *card, k kind) { m.report(of, k, noXid, 0) }
 
-// send reports news. It also logs a fault, since a job that hangs shows no cause, and older rules
-// get no reports. m.mu must be held.
+// send reports news to the cluster. It also logs each fault at most once a minute, since a hanging
+// job shows no cause, and a cluster with older rules gets no reports. m.mu must be held.
 func (m *Monitor) send(n *musterv1.GPUNews) {
 	m.cluster.ReportGPU(n)
 	m.hasNews = true

@@ -299,7 +299,7 @@ func TestLog_Overflows(t *testing.T) {
 			}
 			return -1, syscall.EAGAIN
 		})
-		require.Len(t, h.hurry, 1)
+		require.Len(t, h.pollSoon, 1)
 		require.LessOrEqual(t, len(h.unknown), maxCards+1)
 		h.reports("0 XID 79")
 	})

@@ -25,8 +25,8 @@ type process struct {
 	name string
 }
 
-// findOutsiders names a process from outside Muster for each free GPU that has one. If the query
-// fails, the names stay.
+// findOutsiders sets card.Outsider for each free GPU that a process outside Muster uses, and clears
+// it for the other GPUs. If the query fails, it changes nothing.
 func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
 	began := time.Now()
 	held := m.cfg.Held()
@@ -55,8 +55,8 @@ func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
 	}
 }
 
-// queryOutsiders asks for names in a second query, since a name with a line break could invent a
-// process on another GPU.
+// queryOutsiders returns the processes outside Muster that use a GPU. It gets their names in a
+// second query, since a name with a line break could fake a process on another GPU.
 func (m *Monitor) queryOutsiders(ctx context.Context) ([]process, error) {
 	const query = "--query-compute-apps=gpu_uuid,pid"
 	out, err := m.smi.run(ctx, query)
@@ -101,9 +101,10 @@ func parseProcesses(out string) (all []process) {
 		if cleanName(uuid) == "" || !isNumber(pid) {
 			continue
 		}
-		if size := strings.LastIndexByte(rest, ','); size >= 0 {
-			rest = rest[:size]
+		if lastComma := strings.LastIndexByte(rest, ','); lastComma >= 0 {
+			rest = rest[:lastComma] // drop the size; the name itself may contain commas
 		}
+		// nvidia-smi prints [N/A] for a name that it cannot read.
 		_, program := filepath.Split(strings.TrimSpace(strings.TrimSuffix(rest, "[N/A]")))
 		program = strings.Map(printable, program[:min(len(program), maxProcessName)])
 		all = append(all, process{uuid: uuid, pid: int(number(pid)), name: program})

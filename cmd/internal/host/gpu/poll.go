@@ -13,7 +13,7 @@ const (
 	Unknown = -1
 	// DefaultPoll is the usual Options.Poll.
 	DefaultPoll = 30 * time.Second
-	// leastPause is the time between two polls if failures of ranks ask for them.
+	// leastPause is the shortest pause before a poll that was requested early.
 	leastPause = 100 * time.Millisecond
 	// A sample holds for freshPolls polls, and at least for leastFresh.
 	freshPolls, leastFresh = 3, 5 * time.Second
@@ -26,11 +26,11 @@ type Sample struct {
 	MemoryUsed, MemoryTotal int64 // bytes
 }
 
-// signs has what each field shows of a GPU's health. A field without a value is absent, so it
-// neither begins nor ends a fault.
+// signs maps fields of nvidia-smi to what they show of a GPU's health. A field without a value is
+// absent, so it neither begins nor ends a fault.
 type signs map[string]kind
 
-// listing is the key of signs for the line as a whole.
+// listing is the key in signs for the state of the GPU as a whole, such as lost.
 const listing = "listing"
 
 // reading is what a poll shows of one GPU.
@@ -38,7 +38,7 @@ type reading struct {
 	identity
 	Sample
 	signs  signs
-	errors int64 // uncorrected ones since the last reset
+	errors int64 // the count of uncorrected errors since the last reset
 	split  bool  // by MIG
 }
 
@@ -80,17 +80,18 @@ func (m *Monitor) learnInstalled(amd []string) answer {
 	for _, one := range found {
 		m.learn(one)
 		r := lostReading(one)
-		r.signs = nil
+		r.signs = nil // the GPU is not lost; only its numbers are unknown
 		installed.readings = append(installed.readings, r)
 	}
 	return installed
 }
 
-// followDriver polls until ctx ends. It signals known once it has an inventory, or has found none.
-func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) {
+// followDriver polls until ctx ends. It signals hasInventory once it knows which GPUs exist. amd
+// has the render nodes of AMD's GPUs.
+func (m *Monitor) followDriver(ctx context.Context, amd []string, hasInventory wakeup) {
 	installed := m.learnInstalled(amd)
 	if len(installed.readings) > 0 && installed.readings[0].Model != "" {
-		known.send()
+		hasInventory.send()
 	}
 	for {
 		m.mu.Lock()
@@ -102,12 +103,12 @@ func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) 
 		for _, r := range a.readings {
 			m.learn(r.identity)
 		}
-		known.send()
-		if !await(ctx, m.attached) {
+		hasInventory.send()
+		if !await(ctx, m.attached) { // until Run has set the cluster to report to
 			return
 		}
 		m.apply(a)
-		close(polled)
+		close(polled) // wakes CatchUp
 		m.conclude(ctx, usedSMI)
 		if !m.pause(ctx) {
 			return
@@ -133,12 +134,13 @@ func (m *Monitor) poll(ctx context.Context, amd []string, installed answer) (_ a
 	return a, true
 }
 
-// conclude does the part of a poll that follows its faults, since it may hang.
+// conclude sends the inventory, looks for processes outside Muster, and reports recovered GPUs.
+// These steps may hang, so they run after the faults of a poll have been reported.
 func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
-	m.describe()
+	m.sendInventory()
 	if !m.cfg.isTransient() {
 		m.findOutsiders(ctx, usedSMI)
-		m.describe()
+		m.sendInventory()
 		m.returnSound(ctx)
 	}
 }
@@ -150,12 +152,12 @@ func (m *Monitor) pause(ctx context.Context) bool {
 	m.mu.Unlock()
 	interval := m.cfg.Poll
 	if interval == 0 {
-		interval = DefaultPoll // a check may have to be repeated
+		interval = DefaultPoll // even without polling, a failed Config.Check must be retried
 	}
 	due, cancel := context.WithTimeout(ctx, interval)
 	defer cancel()
 	await(due, time.After(leastPause))
-	await(due, m.hurry)
+	await(due, m.pollSoon)
 	return ctx.Err() == nil
 }
 
@@ -164,7 +166,7 @@ func (m *Monitor) apply(a answer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	driverFails := m.updateDriver(a)
-	m.describeLocked() // The cluster needs the inventory and its memories before the news.
+	m.sendInventoryLocked() // The cluster needs the inventory and its memories before the news.
 	if driverFails {
 		m.reportNoDriver()
 	}
@@ -199,7 +201,7 @@ func (m *Monitor) updateCards(a answer) {
 			m.update(c, lostReading(c.identity))
 		}
 	}
-	for i, c := range listed { // after the missing ones, for the reason of lostFirst
+	for i, c := range listed { // lost GPUs must be reported first; see lostFirst
 		m.update(c, readings[i])
 	}
 }

@@ -42,14 +42,14 @@ const (
 // record is a record of the kernel's log about a GPU or a switch. It has none of the text.
 type record struct {
 	seq     uint64
-	sum     uint32        // of the line
+	sum     uint32        // the checksum of the line
 	uptime  time.Duration // at which it was written
 	address string
 	kind    kind // sound if the driver withdraws its verdict, or confirms a reset
 	xid     uint32
 }
 
-// pattern compiles at the first use, since each start of the binary would pay for it.
+// pattern returns a matcher for expr. It compiles expr on first use, to keep start-up fast.
 func pattern(expr string) func(text string) []string {
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 	return func(text string) []string { return compiled().FindStringSubmatch(text) }
@@ -67,7 +67,7 @@ var (
 	matchSwitch  = pattern(`^nvidia-nvswitch\d+: SXid \(PCI:` + addressExpr + `\): (\d{1,9}), Fatal`)
 	matchFallen  = pattern(`^NVRM: (?:The NVIDIA )?GPU (?:at )?` + addressExpr +
 		`(?:(?:: GPU)? has|\S* *NVRM: \(PCI ID: [\w:]+\) installed in this system has\S* *NVRM:) fallen off the bus`)
-	// A name can add one of these two words to a record, but cannot remove the driver's own.
+	// A process name can add one of these words to a record, but cannot remove the driver's word.
 	matchFatal    = pattern(`\bFatal\b`)
 	matchNonfatal = pattern(`(?i)\bnon-?fatal\b`)
 	// Newer kernels omit the second "amdgpu:". The braces have the number of an event.
@@ -123,7 +123,7 @@ func parseRecord(line string) (r record, ok bool) {
 	return r, ok || r.xid != 0
 }
 
-// kindOfXid returns the verdict that the text of an Xid has, or else loggedXid.
+// kindOfXid returns the recovery action that the text of an Xid calls for, or else loggedXid.
 func kindOfXid(xid uint32, text string) kind {
 	isOfLink := firstLinkXid <= xid && xid <= lastLinkXid
 	if isOfLink && matchFatal(text) != nil && matchNonfatal(text) == nil {
@@ -142,7 +142,7 @@ func kindOfXid(xid uint32, text string) kind {
 	case !known:
 		return loggedXid
 	case from == drainsP2P && to == sound:
-		return drainedP2P // That confirms no reset.
+		return drainedP2P // The end of a drain does not mean that the GPU was reset.
 	default:
 		return to
 	}

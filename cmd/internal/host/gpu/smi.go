@@ -17,7 +17,7 @@ import (
 
 const (
 	smiProgram = "nvidia-smi"
-	// smiLostCode is its exit code if a GPU has become inaccessible.
+	// smiLostCode is the exit code of nvidia-smi if a GPU has become inaccessible.
 	smiLostCode = 15
 
 	errorsField  = "ecc.errors.uncorrected.volatile.total"
@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	// Every driver has basicFields. One that lacks a field refuses the whole query.
+	// Every driver supports basicFields. A driver refuses a whole query if it lacks one of the fields.
 	basicFields = []string{"index", "uuid", "pci.bus_id", "name", "utilization.gpu", "memory.used", "memory.total"}
 	allFields   = append(slices.Clip(basicFields), errorsField, pendingField, failureField, verdictField, migField)
 
@@ -41,7 +41,7 @@ var (
 type smi struct {
 	timeout time.Duration
 	refused []string     // the fields that this driver does not have
-	pid     atomic.Int64 // 0 unless it runs
+	pid     atomic.Int64 // of the running nvidia-smi; 0 if none runs
 }
 
 // run returns the output of a query. It waits for a process that outlives SIGKILL, so that no
@@ -86,8 +86,8 @@ func (s *smi) read(ctx context.Context, fields []string) (answer, error) {
 	a := parseAnswer(out, fields)
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	reportsLost := exited && exit.ExitCode() == smiLostCode
-	a.lacksOne = a.complete && reportsLost
-	a.complete = a.complete && err == nil
+	a.lacksOne = a.complete && reportsLost // some GPU is lost, and the list may stop at it
+	a.complete = a.complete && err == nil  // only then is each unlisted GPU known to be lost
 	if exited && len(a.readings) == 0 {
 		a.driver = driverTroubleOf(exit.ExitCode(), out)
 	}
@@ -120,6 +120,7 @@ func parseAnswer(out string, fields []string) (a answer) {
 	return a
 }
 
+// parseReading parses the line of one GPU. ok is false unless it has an address or a fatal state.
 func parseReading(line string, fields []string) (r reading, ok bool) {
 	if found := matchLost(line); found != nil {
 		return lostReading(identity{Index: int(number(found[1])), Address: parseAddress(found[2])}), true
@@ -178,6 +179,7 @@ func percent(text string) int64 {
 	return Unknown
 }
 
+// mebibytes converts a number of MiB to bytes. It returns Unknown for an implausible value.
 func mebibytes(text string) int64 {
 	if n := number(text); n >= 0 && n < 1<<30 {
 		return n << 20

@@ -1,7 +1,7 @@
 package gpu
 
-// UUID returns the name by which CUDA finds a device, whichever others it can open. It is empty if
-// that is unknown, and for a GPU of AMD. m may be nil.
+// UUID returns the UUID of a device, which unlike its number does not depend on the other visible
+// GPUs. The result is empty if the UUID is unknown, and for a GPU of AMD. m may be nil.
 func (m *Monitor) UUID(device string) string {
 	if m == nil {
 		return ""

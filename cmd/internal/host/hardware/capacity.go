@@ -33,8 +33,8 @@ func Capacity() (milliCPUs uint32, memoryBytes uint64) {
 	return uint32(min(byAffinity, processorQuota(os.DirFS("/")))), memoryBytes
 }
 
-// WithCapacity returns a copy of an offer that has processors and memory. A host that is reserved
-// for worlds keeps nothing back, since its user has sized the machine or allocation for them.
+// WithCapacity returns a copy of offer in which unset processors and memory come from Capacity. A
+// host that serves only named worlds keeps no reserve, since its user has sized it for them.
 func WithCapacity(offer *musterv1.HostSpec) *musterv1.HostSpec {
 	milliCPUs, memoryBytes := Capacity()
 	isReserved := len(offer.GetWorlds()) > 0
@@ -46,8 +46,8 @@ func WithCapacity(offer *musterv1.HostSpec) *musterv1.HostSpec {
 	return filled
 }
 
-// lessReserve subtracts what the system, the agent and the keepers need. A small machine reserves
-// no processor: processes can share one, and it would lose a large part of its ranks.
+// lessReserve subtracts what the system, the agent and the keepers need. A machine with up to 16
+// processors reserves only memory, since a whole processor would cost it a large part of its ranks.
 func lessReserve(milliCPUs uint32, memoryBytes uint64) (uint32, uint64) {
 	if milliCPUs > 16*1000 {
 		milliCPUs -= 1000
@@ -62,7 +62,7 @@ func lessReserve(milliCPUs uint32, memoryBytes uint64) (uint32, uint64) {
 func processorQuota(root fs.FS) uint64 {
 	least := uint64(MaxMilliCPUs)
 	for line := range strings.Lines(readText(root, "proc/self/cgroup")) {
-		parts := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		parts := strings.SplitN(strings.TrimSpace(line), ":", 3) // ID:CONTROLLERS:PATH
 		if len(parts) < 3 {
 			continue
 		}
@@ -74,7 +74,7 @@ func processorQuota(root fs.FS) uint64 {
 			}
 			mount += "/cpu" // cgroup 1 has a link of that name where controllers share a mount
 		}
-		// In a container the path may be that of the machine, and the mount that of the group itself.
+		// Walk up to the mount point. In a container, that may be the only directory that exists.
 		for dir := path.Join(mount, group); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
 			least = min(least, groupQuota(root, dir))
 		}

@@ -16,29 +16,28 @@ var deviceFiles = "/dev/nvidia[0-9]*"
 // maxDevices is the number of devices that a host may offer.
 const maxDevices = 1024
 
-// Devices returns the devices of this machine: those that its variables name, else those of
-// NVIDIA's driver, else AMD's. CUDA numbers them from 0, also in a container that has only
-// /dev/nvidia2.
+// Devices returns the GPUs in CUDA_VISIBLE_DEVICES or HIP_VISIBLE_DEVICES, or else all of NVIDIA's
+// GPUs, or else AMD's. CUDA numbers them from 0, even in a container that has only /dev/nvidia2.
 func Devices() []string {
 	if listed, ok := os.LookupEnv(listingVariable()); ok {
 		return visibleDevices(listed)
 	}
-	if devices := installedDevices(); len(devices) > 0 {
+	if devices := nvidiaDevices(); len(devices) > 0 {
 		return devices
 	}
 	return amdDevices()
 }
 
-// listingVariable returns the variable that names the devices of this process. HIP prefers its own
-// to that of CUDA, unless it is empty.
+// listingVariable returns the variable that names the devices of this process. Without NVIDIA's
+// GPUs, HIP's variable wins if it is set, unless it is empty and CUDA's is set too.
 func listingVariable() string {
 	hip, hasHIP := os.LookupEnv(hipVariable)
-	_, hasCUDA := os.LookupEnv(devicesVariable)
+	_, hasCUDA := os.LookupEnv(cudaVariable)
 	prefersHIP := hasHIP && (hip != "" || !hasCUDA)
-	if prefersHIP && len(installedDevices()) == 0 {
+	if prefersHIP && len(nvidiaDevices()) == 0 {
 		return hipVariable
 	}
-	return devicesVariable
+	return cudaVariable
 }
 
 // DevicesWarning returns a warning if CUDA finds other devices in the listingVariable than a person
@@ -68,15 +67,15 @@ func visibleDevices(listed string) (devices []string) {
 		}
 		device := match[1] + match[2] // a UUID or a number; the other is empty
 		if slices.Contains(devices, device) {
-			return nil
+			return nil // CUDA sees no device if one is repeated
 		}
 		devices = append(devices, device)
 	}
 	return devices
 }
 
-// installedDevices returns the devices of NVIDIA's driver.
-func installedDevices() []string {
+// nvidiaDevices returns the devices of NVIDIA's driver.
+func nvidiaDevices() []string {
 	found, _ := filepath.Glob(deviceFiles)
 	return numbered(len(found))
 }
@@ -92,7 +91,7 @@ func numbered(count int) (devices []string) {
 // CheckDevices returns an error for a device number that NVIDIA's driver does not have. checked is
 // false if a device is not a number, or if no driver has it: it may be of another maker.
 func CheckDevices(devices []string) (checked bool, err error) {
-	installed, amd := len(installedDevices()), len(amdGPUs())
+	nvidia, amd := len(nvidiaDevices()), len(amdGPUs())
 	if listed, ok := os.LookupEnv(rocrVariable); ok {
 		amd = min(amd, len(visibleDevices(listed)))
 	}
@@ -102,10 +101,10 @@ func CheckDevices(devices []string) (checked bool, err error) {
 		switch {
 		case err != nil:
 			checked = false
-		case installed == 0:
+		case nvidia == 0:
 			checked = checked && n < uint64(amd)
-		case n >= uint64(installed):
-			return false, fmt.Errorf("this machine has no device %d, only 0 to %d", n, installed-1)
+		case n >= uint64(nvidia):
+			return false, fmt.Errorf("this machine has no device %d, only 0 to %d", n, nvidia-1)
 		}
 	}
 	return checked, nil

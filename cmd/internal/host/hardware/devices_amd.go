@@ -10,8 +10,8 @@ import (
 // amdRoot is the directory that has sys and dev. Tests change it.
 var amdRoot = "/"
 
-// integratedSIMDs is the size up to which a GPU is taken for the graphics of a processor. A desktop
-// that offered it would have only one slot.
+// A GPU with at most integratedSIMDs SIMD units counts as integrated graphics, and is not offered.
+// Otherwise a desktop would have only one slot for ranks.
 const integratedSIMDs = 48
 
 // amdDevices returns the GPUs that ROCm shows this process, as HIP numbers them.
@@ -28,7 +28,7 @@ func amdDevices() (devices []string) {
 }
 
 // AMDRenderNodes returns the names in /dev/dri of AMD's GPUs, as HIP numbers them. The list ends
-// before a GPU that the runtime selects by its UUID.
+// at the first entry of ROCR_VISIBLE_DEVICES that is a UUID or out of range.
 func AMDRenderNodes() (nodes []string) {
 	gpus := amdGPUs()
 	visible := numbered(len(gpus))

@@ -33,7 +33,7 @@ func TestDevices_AreReadAsByCUDA(t *testing.T) {
 		{"0,GPU-\xff", "0", true},
 		{"GPU-" + strings.Repeat("a", 300), "", true},
 	} {
-		t.Setenv(devicesVariable, c.listed)
+		t.Setenv(cudaVariable, c.listed)
 		assert.Equal(t, c.want, strings.Join(Devices(), ","), c.listed)
 		assert.Equal(t, c.warns, DevicesWarning() != "", c.listed)
 	}
@@ -51,7 +51,7 @@ func TestDevices_OfAMD(t *testing.T) {
 	}
 	require.NoError(t, os.CopyFS(amdRoot, machine))
 	under := func(env string) string {
-		for _, name := range []string{devicesVariable, hipVariable, rocrVariable} {
+		for _, name := range []string{cudaVariable, hipVariable, rocrVariable} {
 			_, rest, set := strings.Cut(env, name+"=")
 			value, _, _ := strings.Cut(rest, " ")
 			if t.Setenv(name, value); !set {

@@ -7,18 +7,18 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// AMD's libraries filter the GPUs twice. The runtime applies rocrVariable. HIP then takes the
-// numbers of hipVariable, or else those of devicesVariable, as positions in the rest. The devices
-// of a host are such positions, so they go to the last two, and the first stays the agent's.
+// AMD's libraries filter the GPUs twice. First the runtime applies rocrVariable. HIP then reads
+// hipVariable, or else cudaVariable, as positions among the remaining GPUs. A host's devices are
+// such positions, so a rank gets them in both variables, and keeps the agent's rocrVariable.
 const (
-	devicesVariable = "CUDA_VISIBLE_DEVICES"
-	hipVariable     = "HIP_VISIBLE_DEVICES"
-	rocrVariable    = "ROCR_VISIBLE_DEVICES"
+	cudaVariable = "CUDA_VISIBLE_DEVICES"
+	hipVariable  = "HIP_VISIBLE_DEVICES"
+	rocrVariable = "ROCR_VISIBLE_DEVICES"
 )
 
 var (
 	// listVariables name the devices of a rank.
-	listVariables = []string{devicesVariable, hipVariable}
+	listVariables = []string{cudaVariable, hipVariable}
 	// numberingVariables decide which GPU a number in those lists means.
 	numberingVariables = []string{rocrVariable, "CUDA_DEVICE_ORDER"}
 )
@@ -31,9 +31,9 @@ func SelectsDevices(name string) bool {
 	return ListsDevices(name) || slices.Contains(numberingVariables, name)
 }
 
-// ShowDevices changes the variables of a rank so that it sees the devices of its order. agents has
-// those of the agent.
-func ShowDevices(env, agents map[string]string, order *musterv1.SpawnOrder) {
+// ShowDevices changes env so that a rank sees the devices of its order. If the rank must see no
+// other GPU, the numberingVariables are reset to their values in agentEnv.
+func ShowDevices(env, agentEnv map[string]string, order *musterv1.SpawnOrder) {
 	if len(order.GetDevices()) == 0 && !order.GetOnlyDevices() {
 		return
 	}
@@ -45,12 +45,12 @@ func ShowDevices(env, agents map[string]string, order *musterv1.SpawnOrder) {
 	}
 	for _, name := range numberingVariables {
 		delete(env, name)
-		if value, ok := agents[name]; ok {
+		if value, ok := agentEnv[name]; ok {
 			env[name] = value
 		}
 	}
 	if len(order.GetDevices()) == 0 {
-		env[rocrVariable] = "" // some versions of HIP take an empty list of their own for all GPUs
+		env[rocrVariable] = "" // some versions of HIP read an empty hipVariable as all GPUs
 	}
 }
 
@@ -62,7 +62,7 @@ type SurplusVariables []string
 // --one-gpu-list.
 func FindSurplusVariables(oneList bool) SurplusVariables {
 	switch {
-	case len(installedDevices()) > 0:
+	case len(nvidiaDevices()) > 0:
 		return SurplusVariables{hipVariable, rocrVariable}
 	case oneList:
 		return SurplusVariables{hipVariable}

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// CheckProcessors returns an error if this process is bound to a part of its machine that has fewer
-// processors than ranks. Ranks inherit the binding, and then only run slowly. On a whole machine it
-// reports nothing, since its user has chosen the number of ranks for that machine.
+// CheckProcessors returns an error if the CPU affinity of this process allows fewer processors than
+// there are ranks. Ranks inherit the affinity, and would run slowly. It returns nil if all
+// processors are allowed, since the user has then chosen the number of ranks for this machine.
 func CheckProcessors(ranks uint32) error {
 	online, _ := os.ReadFile("/sys/devices/system/cpu/online") // without it, no binding is known
 	inSlurm := os.Getenv("SLURM_JOB_ID") != ""

@@ -17,8 +17,8 @@ import (
 
 // The cache has one directory, an entry, for each Source.CacheKey. A pull waits for its turn,
 // empties the entry, and then writes begunFile, rootfsDir and noteFile in that order. The image is
-// whole from then on. After a reboot it is whole only with syncedFile, which follows in the
-// background. An entry that is neither whole nor locked is deleted by the next sweep.
+// whole from then on. After a reboot it is whole only if syncedFile exists, which is written in the
+// background. The next sweep deletes an entry that is neither whole nor locked.
 
 const (
 	cacheDir, rootfsDir, noteFile = "cache", "rootfs", "image.json"
@@ -30,23 +30,23 @@ const (
 	// pullDir is locked by the process that pulls. Other processes try the lock every pullPoll.
 	pullDir  = "pull"
 	pullPoll = 100 * time.Millisecond
-	// maxPullers bounds the processes of one owner, since their memory counts toward no job.
+	// maxPullers bounds the concurrent pulls of one owner, since their memory counts toward no job.
 	maxPullers = 4
 )
 
-// cacheNote describes a complete image. Agents of later releases read it. The time of its file is
-// that of the last use.
+// cacheNote is the content of noteFile, and describes a whole image. Agents of later releases read
+// it. The modification time of the file records the last use of the image.
 type cacheNote struct {
 	puller.Result
 	// Name is for operators.
 	Name string
-	// Boot is the Machine.Boot of the pull. Without syncedFile, the image is valid only in that one.
+	// Boot identifies the boot of the pull. Without syncedFile, a reboot invalidates the image.
 	Boot string
 }
 
 var thisMachine = machine.Local()
 
-// readNote reports whether an entry of the cache has a whole image.
+// readNote returns the note of a cache entry, and reports whether its image is whole.
 func readNote(dir string) (note cacheNote, isWhole bool) {
 	if !readJSON(filepath.Join(dir, noteFile), &note) || !exists(filepath.Join(dir, begunFile)) {
 		return note, false
@@ -71,7 +71,7 @@ func (l *Local) useImage(source Source) (*os.File, cacheNote, error) {
 
 func noteUse(dir string) {
 	now := time.Now()
-	_ = os.Chtimes(filepath.Join(dir, noteFile), now, now) // else it is only evicted too soon
+	_ = os.Chtimes(filepath.Join(dir, noteFile), now, now) // a failure only hastens the eviction
 }
 
 func (l *Local) lockEntry(source Source) (*os.File, error) {
@@ -97,11 +97,11 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 		return err
 	}
 	dir := entry.Name()
-	defer l.sweep() // after an error, that deletes this entry
+	defer l.sweep() // deletes this entry if the pull has failed
 	defer unlock(entry)
 	m := &meter{report: progress}
 	var release func()
-	m.excuse(func() { release, err = l.awaitTurn(ctx, dir, source.Owner) })
+	m.withoutStall(func() { release, err = l.awaitTurn(ctx, dir, source.Owner) })
 	if err != nil {
 		return l.diskError(err)
 	}
@@ -118,7 +118,7 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 		Progress: m.advance,
 		Reserve: func(bytes, files uint64) (err error) {
 			size := machine.Space{Bytes: int64(bytes), Files: int64(files)}
-			m.excuse(func() { err = l.reserve(dir, size, m) })
+			m.withoutStall(func() { err = l.reserve(dir, size, m) })
 			return err
 		},
 	})
@@ -135,7 +135,7 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	return nil
 }
 
-// awaitTurn waits until the owner may run another puller, and no other one writes to an entry.
+// awaitTurn waits for one of the owner's maxPullers slots, and for the pull lock of the entry dir.
 func (l *Local) awaitTurn(ctx context.Context, dir, owner string) (release func(), _ error) {
 	path := filepath.Join(dir, pullDir)
 	if err := os.MkdirAll(path, 0o700); err != nil {
@@ -177,8 +177,8 @@ func resetEntry(dir string, source Source) error {
 	)
 }
 
-// syncEntry lets an image outlast this boot. It takes the open directory, since its path may be
-// that of a later pull by then.
+// syncEntry flushes an image to the disk and then writes syncedFile. It takes an open directory,
+// since the path may belong to a later pull by the time the flush ends.
 func syncEntry(entry *os.Root) {
 	defer entry.Close()
 	if thisMachine.Sync(entry.Name()) == nil {

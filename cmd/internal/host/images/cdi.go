@@ -17,22 +17,22 @@ import (
 // An image lacks the libraries of NVIDIA's driver, since they must match the kernel of the host. A
 // file of the Container Device Interface (CDI) lists them, and the hooks that tell the linker.
 //
-// A container has all of /dev, so it needs none of the device nodes in that file. Variables and the
-// fence choose the GPUs of a rank, as they do without an image. AMD's GPUs need nothing else.
+// A container has all of /dev, so it needs none of the device nodes in that file. The agent limits
+// a rank to its GPUs as it does without an image. AMD's GPUs need no CDI file.
 
 const (
 	allGPUs        = "nvidia.com/gpu=all"
 	generateRemedy = "run 'nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml' on the host"
 )
 
-// driver is what a container with GPUs gets.
+// driver has the mounts, hooks and variables that bring NVIDIA's driver into a container.
 type driver struct {
 	binds []container.Bind
 	hooks []specs.Hook
 	env   []string
 }
 
-// readDriver reads the files anew for each container, since an upgrade of the driver changes them.
+// readDriver reads the CDI files. It caches nothing, since an upgrade of the driver changes them.
 func (l *Local) readDriver() (driver, error) {
 	dirs := l.CDIDirs
 	if dirs == nil {
@@ -55,6 +55,7 @@ func (l *Local) readDriver() (driver, error) {
 		strings.Join(dirs, " or "), generateRemedy)
 }
 
+// driverOf applies CDI edits to an empty container spec, and returns what they have added.
 func driverOf(all ...cdispecs.ContainerEdits) (d driver, _ error) {
 	spec := specs.Spec{Process: &specs.Process{}, Hooks: &specs.Hooks{}}
 	for _, edits := range all {

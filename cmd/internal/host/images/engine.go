@@ -18,8 +18,8 @@ import (
 
 // Engine has the images and the containers of a machine. It must be safe for concurrent use.
 type Engine interface {
-	// Open is the first call. It returns the containers of the agent before this one, and why the
-	// machine cannot run images. It is called again for as long as it returns such a lack.
+	// Open is called first. It returns the containers of the previous agent. lack is why the machine
+	// cannot run images, or nil if it can. Open is called again until lack is nil.
 	Open(Host) (adopted []Container, lack error)
 	// Pull makes one try to put an image into the cache. Its errors are those of puller.Pull.
 	Pull(ctx context.Context, source Source, progress func(done, total uint64)) error
@@ -40,14 +40,14 @@ type Host struct {
 	NewGroup func(name string) (*keeper.Group, error)
 	// ResumeGroup takes over such a group from an earlier agent.
 	ResumeGroup func(*keeper.Group)
-	// AwaitRuns waits for the runs that a world has now.
+	// AwaitRuns waits until the current runs of a world have ended.
 	AwaitRuns func(machine.Generation)
 }
 
 // Container is a container that has started. A process, its holder, keeps it open for programs.
 type Container interface {
 	Record() Record
-	// Kill ends it. The programs in it go on.
+	// Kill ends the holder. Programs that are already in the container keep running.
 	Kill()
 	// Wait returns when programs can no longer enter it. Remove then deletes its files.
 	Wait()
@@ -57,7 +57,7 @@ type Container interface {
 // Record describes a container. Agents of later releases read it.
 type Record struct {
 	World machine.Generation
-	// Created, Name, Key and CacheKey are those of its Request.
+	// Created, Name, Key and CacheKey are copied from the container's Request.
 	Created             uint64
 	Name, Key, CacheKey string
 	Info                container.Info
@@ -88,16 +88,16 @@ func (s Source) CacheKey() string {
 type Request struct {
 	Source
 	World machine.Generation
-	// Created tells two worlds of one generation apart, as in musterv1.SpawnOrder.
+	// Created distinguishes worlds with the same generation, which can repeat after a restore.
 	Created uint64
 	// Name tells the containers of a world's steps apart. It is empty for the world's own.
 	Name string
-	// Predecessor has the same world, name and image, but other mounts, as after an update of the
-	// directory. It passes on the files that programs have written. The Store sets it; nil = none.
+	// Predecessor is an earlier container with the same world, name and image, but other mounts. The
+	// new container takes over the files written in it. The Store sets this field; nil = none.
 	Predecessor Container
 	// UserName and Home are those of the user.
 	UserName, Home string
-	// Needed and Usual are paths of the host, as in container.Binds.
+	// Needed and Usual are host paths to mount. Another mount may hide only a Usual path.
 	Needed, Usual []string
 	// GPUs adds the files of the driver.
 	GPUs bool

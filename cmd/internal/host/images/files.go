@@ -13,7 +13,8 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
-// lockShared keeps a directory from being deleted until it is closed. It creates a missing one.
+// lockShared opens or creates a directory, with a shared lock that protects it from eviction. It
+// tries again if another process has deleted the directory meanwhile.
 func lockShared(path string) (*os.File, error) {
 	for {
 		if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -25,10 +26,10 @@ func lockShared(path string) (*os.File, error) {
 	}
 }
 
-// lockUnused fails with EWOULDBLOCK if a directory is locked.
+// lockUnused locks a directory exclusively. It fails with EWOULDBLOCK if the directory is in use.
 func lockUnused(path string) (*os.File, error) { return lock(path, unix.LOCK_EX|unix.LOCK_NB) }
 
-// lock returns fs.ErrNotExist if the previous holder has deleted the directory.
+// lock opens and flocks a directory. It returns fs.ErrNotExist if that was deleted or replaced.
 func lock(path string, how int) (*os.File, error) {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -36,7 +37,7 @@ func lock(path string, how int) (*os.File, error) {
 	}
 	err = unix.Flock(int(dir.Fd()), how)
 	locked, _ := dir.Stat()
-	if present, missing := os.Stat(path); missing != nil || !os.SameFile(locked, present) {
+	if present, statErr := os.Stat(path); statErr != nil || !os.SameFile(locked, present) {
 		err = fs.ErrNotExist
 	}
 	if err != nil {
@@ -53,8 +54,8 @@ func unlock(dir *os.File) {
 	_ = dir.Close()
 }
 
-// evict deletes an entry of the cache, unless it is in use. The note goes first, so that a part
-// never counts as an image. The rest gets another name, so that a new pull need not wait for it.
+// evict deletes a cache entry, unless it is in use. It removes noteFile first, so that a partly
+// deleted image never counts as whole. It then renames the entry, so that a new pull need not wait.
 func evict(path string) {
 	dir, err := lockUnused(path)
 	if err != nil {
@@ -62,7 +63,7 @@ func evict(path string) {
 	}
 	defer unlock(dir)
 	if os.Remove(filepath.Join(path, noteFile)) == nil {
-		_ = dir.Sync() // also after a crash of the machine
+		_ = dir.Sync() // so that the removal survives a crash of the machine
 	}
 	gone := filepath.Join(filepath.Dir(path), "gone-"+rand.Text())
 	if os.Rename(path, gone) == nil {
@@ -76,7 +77,7 @@ func readJSON(path string, into any) (ok bool) {
 	return err == nil && json.Unmarshal(text, into) == nil
 }
 
-// writeJSON need not be atomic, since readJSON refuses a part of a file.
+// writeJSON stores value in a file. It need not be atomic, since readJSON rejects a partial file.
 func writeJSON(path string, value any) error {
 	text, _ := json.Marshal(value) // cannot fail
 	return os.WriteFile(path, text, 0o600)

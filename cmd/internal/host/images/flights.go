@@ -23,7 +23,8 @@ type flight struct {
 	err     error
 }
 
-// do returns the result of the work with a key. It returns when ctx ends, even if the work hangs.
+// do starts work, or joins the work in flight under key, and returns its result. It returns when
+// ctx ends, even if the work hangs.
 func (all *flights) do(ctx context.Context, key string, work func(context.Context) error) error {
 	f := all.join(key, work)
 	select {

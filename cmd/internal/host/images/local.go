@@ -28,7 +28,7 @@ const (
 
 // Local is the Engine of this machine.
 type Local struct {
-	// Dir is created in a directory where no other user can replace it.
+	// Dir holds the images and containers. Its parent must not let other users replace it.
 	Dir string
 	// Bound is the size of the cache, in bytes; 0 = half of its file system.
 	Bound uint64
@@ -38,8 +38,8 @@ type Local struct {
 	CDIDirs []string
 	// NVIDIA means that the host has GPUs which need such a file.
 	NVIDIA bool
-	// Transient means that no agent follows, as under `muster run`. Its first container then shows
-	// what the machine lacks.
+	// Transient means that no later agent adopts the containers, as under `muster run`. Open then
+	// skips its checks, so the first Start reports what the machine lacks.
 	Transient bool
 
 	host  Host
@@ -52,14 +52,14 @@ type Local struct {
 func (l *Local) Open(host Host) (adopted []Container, lack error) {
 	l.host = host
 	if l.Transient && (!exists(l.Dir) || l.makeDirs() != nil) {
-		return nil, nil // Start creates it, or reports why it cannot
+		return nil, nil // Start creates Dir, or reports why it cannot
 	}
 	if err := l.makeDirs(); err != nil {
 		return nil, err
 	}
 	adopted = l.adopt()
 	go l.sweep()
-	// A host that lost the feature would also lose the jobs that still run.
+	// Skip the checks if containers still run: a host that failed them would lose those jobs.
 	if l.Transient || len(adopted) > 0 {
 		return adopted, nil
 	}
@@ -69,7 +69,8 @@ func (l *Local) Open(host Host) (adopted []Container, lack error) {
 	return nil, l.probeOnce()
 }
 
-// makeDirs precedes each use of Dir, since a cleaner or an operator may have deleted it.
+// makeDirs creates Dir and its subdirectories. Call it before each use, since a cleaner or an
+// operator may have deleted them.
 func (l *Local) makeDirs() error {
 	dir, err := keeper.HoldDir(nil, l.Dir, nil)
 	if err == nil {
@@ -84,20 +85,20 @@ func (l *Local) makeDirs() error {
 
 func (l *Local) path(names ...string) string { return filepath.Join(l.Dir, filepath.Join(names...)) }
 
-// probeOnce remembers a success until the next boot, so that it delays no agent after a crash.
+// probeOnce calls probe, unless that has succeeded for this user since the last boot.
 func (l *Local) probeOnce() error {
-	var earlier string
-	present := keyOf(thisMachine.Boot(), l.host.User)
-	if readJSON(l.path(probedFile), &earlier) && earlier == present {
+	var storedKey string
+	currentKey := keyOf(thisMachine.Boot(), l.host.User)
+	if readJSON(l.path(probedFile), &storedKey) && storedKey == currentKey {
 		return nil
 	}
 	if err := l.probe(); err != nil {
 		return err
 	}
-	return l.diskError(writeJSON(l.path(probedFile), present))
+	return l.diskError(writeJSON(l.path(probedFile), currentKey))
 }
 
-// probe builds a container without files.
+// probe checks that the machine can run containers, by building one from an empty image.
 func (l *Local) probe() error {
 	c, err := l.newContainer()
 	if err != nil {
@@ -124,7 +125,7 @@ func (l *Local) adopt() (adopted []Container) {
 		}
 		c := &localContainer{dir: dir}
 		c.holder, err = keeper.Adopt(filepath.Join(dir.Name(), keeperDir), c.mark())
-		if err == nil && !c.holder.Kept() { // its process id may be another's by now
+		if err == nil && !c.holder.Kept() { // the keeper is gone, so the pid may have been reused
 			c.holder.Close()
 			c.holder = nil
 		}
@@ -133,7 +134,7 @@ func (l *Local) adopt() (adopted []Container) {
 			go discard(c)
 			continue
 		}
-		c.image, _ = lockShared(l.path(cacheDir, c.record.CacheKey)) // its programs go on without the lock
+		c.image, _ = lockShared(l.path(cacheDir, c.record.CacheKey)) // adopt it even if the lock fails
 		l.host.ResumeGroup(c.holder.Group())
 		adopted = append(adopted, c)
 	}
@@ -142,7 +143,7 @@ func (l *Local) adopt() (adopted []Container) {
 
 // Start implements Engine.
 func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
-	plan, driverVariables, err := l.planOf(r) // first, so that its error does not follow a long pull
+	plan, driverVariables, err := l.planOf(r) // first, so that a bad request fails before a long pull
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +204,7 @@ func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err err
 			return container.Plan{}, nil, err
 		}
 	}
-	// A user need not have access to each of the host's mounts, so these have no remedy.
+	// Only the job's own mounts get this advice, since a user need not reach all of the host's mounts.
 	const remedy = "mount only paths that you can reach on each host"
 	named := slices.Concat(bindsOf(l.Mounts, ""), bindsOf(r.Image.GetMounts(), remedy))
 	binds, err := container.Binds(r.Needed, r.Usual, named)
@@ -238,6 +239,7 @@ func (l *Local) newContainer() (*localContainer, error) {
 
 func (c *localContainer) id() string { return filepath.Base(c.dir.Name()) }
 
+// mark returns the environment entry by which the holder's processes can be found.
 func (c *localContainer) mark() string { return rankenv.Mark(0, c.id()) }
 
 func (c *localContainer) build(ctx context.Context, image string, plan container.Plan, holder keeper.Spec) (err error) {
@@ -247,7 +249,7 @@ func (c *localContainer) build(ctx context.Context, image string, plan container
 	cfg := container.Config{Plan: plan, Image: image, Dir: c.dir.Name(), Holder: holder, Mark: c.mark()}
 	c.holder, c.record.Info.Container, err = container.Start(ctx, cfg)
 	if c.holder == nil {
-		holder.Group.Remove() // otherwise the keeper does
+		holder.Group.Remove() // a keeper that has started removes the control group itself
 	}
 	return err
 }

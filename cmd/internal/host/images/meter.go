@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// meter passes on the progress of one try.
+// meter reports the progress of one try of a pull, and remembers the last report.
 type meter struct {
 	report      func(done, total uint64)
 	done, total atomic.Uint64
@@ -26,9 +26,9 @@ func (m *meter) remaining() float64 {
 	return float64(total-done) / float64(total)
 }
 
-// excuse calls wait, and repeats the last report until it returns. So a wait that is no fault of
-// the source, such as for an eviction, does not count as a stall.
-func (m *meter) excuse(wait func()) {
+// withoutStall calls wait, and repeats the last progress report until wait returns. So a delay that
+// is no fault of the image's source, such as an eviction, does not count as a stall.
+func (m *meter) withoutStall(wait func()) {
 	over := make(chan struct{})
 	go func() {
 		defer close(over)

@@ -26,10 +26,10 @@ const (
 	firstPause, lastPause = time.Second, time.Minute
 	maxPullTime           = 4 * time.Hour
 	giveUpAfter           = 10 * time.Minute
-	// pullLinger keeps a pull whose runs are withdrawn and ordered again, as after a lost host.
+	// pullLinger is how long a pull continues without a waiting run, in case the run is ordered again.
 	pullLinger = 2 * time.Second
 
-	// The leader accepts so many pulls in a report, and so many bytes of trouble in each.
+	// The leader accepts maxReported pulls in a report, each with maxTrouble bytes of error text.
 	maxReported, maxTrouble = 256, 256
 )
 
@@ -37,7 +37,7 @@ var errStalled = fmt.Errorf("no data has arrived for %v; check the registry or t
 
 var errTooSlow = registryError{fmt.Errorf("its pull has taken %v; use a nearer registry, or a file", maxPullTime)}
 
-// registryError is a client.ErrRegistry.
+// registryError wraps an error so that errors.Is matches it with client.ErrRegistry.
 type registryError struct{ error }
 
 func (registryError) Is(target error) bool { return target == client.ErrRegistry }
@@ -58,7 +58,8 @@ type progress struct {
 	trouble     string // the failure of the last try, until the present one gets data
 }
 
-// pullKey keeps the wrong password of one job from failing another job with the same image.
+// pullKey identifies a shared pull. It includes the credentials, so that the wrong password of one
+// job does not fail another job with the same image.
 func (s Source) pullKey() string { return keyOf(s.CacheKey(), s.Image.GetName(), s.Credentials) }
 
 // await returns when the image of a request is in the cache.
@@ -82,7 +83,7 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 	defer cancel()
 	log.Info("pulling an image")
 	var furthest uint64
-	advanced := time.Now()
+	advancedAt := time.Now()
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
 		err := p.try(ctx, source)
 		isTransient := errors.Is(err, puller.ErrUnavailable) || errors.Is(err, errStalled)
@@ -91,18 +92,18 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 		}
 		// The first try may have waited long for its turn, which is no fault of the registry.
 		isFirstTry := pause == firstPause
-		if isFirstTry && time.Since(advanced) > stallTimeout {
-			advanced = time.Now().Add(-stallTimeout)
+		if isFirstTry && time.Since(advancedAt) > stallTimeout {
+			advancedAt = time.Now().Add(-stallTimeout)
 		}
 		p.locked(func() {
 			reached := p.progress[key]
 			if reached.done > furthest {
 				furthest = reached.done
-				advanced = time.Now()
+				advancedAt = time.Now()
 			}
 			p.progress[key] = progress{total: reached.total, trouble: err.Error()}
 		})
-		if time.Since(advanced) >= giveUpAfter {
+		if time.Since(advancedAt) >= giveUpAfter {
 			return registryError{fmt.Errorf("its pull has failed for %v: %w", giveUpAfter, err)}
 		}
 		log.Warn("pulling an image failed; retrying", "error", err, "pause", pause)

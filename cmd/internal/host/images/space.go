@@ -13,9 +13,9 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
-// The size of an image shows only while it is unpacked, so a pull asks for room step by step. A
-// step must keep the cache within its bound, and leave a reserve on the disk for the other jobs.
-// To make room, the least recently used images are evicted that no container holds. None is
+// The size of an image is known only as it is unpacked, so a pull asks for room step by step. A
+// step must keep the cache within its bound, and leave a reserve on the disk for the other jobs. To
+// make room, images that no container uses are evicted, the least recently used first. No image is
 // evicted for a step that would not fit anyway.
 
 // The reserve is a tenth of the file system, and at most this.
@@ -31,7 +31,7 @@ type space struct {
 type grant struct {
 	total, step machine.Space
 	meter       *meter
-	remaining   float64 // meter.remaining when the last step was granted
+	remaining   float64 // the share of the image left to unpack when the last step was granted
 }
 
 // unwrittenBytes estimates the rest of the last step. For a squashfs, one step is the whole image.
@@ -58,7 +58,7 @@ type shortage struct{ cacheBytes, diskBytes, diskFiles int64 }
 
 func (s shortage) exists() bool { return max(s.cacheBytes, s.diskBytes, s.diskFiles) > 0 }
 
-// reserve lets the pull of an entry grow to a size.
+// reserve lets the pull into dir grow to total, evicting images if needed. It fails without room.
 func (l *Local) reserve(dir string, total machine.Space, m *meter) error {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
@@ -99,7 +99,7 @@ func (l *Local) reserve(dir string, total machine.Space, m *meter) error {
 // shortageWith compares the images and all grants with the limits. l.space.mu must be held.
 func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
 	free, disk := machine.SpaceOf(l.Dir)
-	bound = cmp.Or(int64(l.Bound), disk.Bytes/2, math.MaxInt64/2)
+	bound = cmp.Or(int64(l.Bound), disk.Bytes/2, math.MaxInt64/2) // no bound if both sizes are 0
 	short = shortage{
 		cacheBytes: -bound,
 		diskBytes:  min(disk.Bytes/10, maxReserveBytes) - free.Bytes,
@@ -123,7 +123,7 @@ func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
 	return short, bound
 }
 
-// listCache returns the whole images, the least recently used first.
+// listCache returns the whole images that no grant counts, the least recently used first.
 func (l *Local) listCache() (images []cached) {
 	entries, _ := os.ReadDir(l.path(cacheDir))
 	for _, entry := range entries {

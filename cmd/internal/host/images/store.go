@@ -23,14 +23,14 @@ type Store struct {
 
 	mu         sync.Mutex
 	containers map[string]*held // by Request.Key
-	lack       error
+	lack       error            // why the host cannot run images; nil if it can
 	closed     bool
 }
 
 // held is a container that programs can enter.
 type held struct {
 	Container
-	asked time.Time // when a caller last got it
+	asked time.Time // when the container was added, or last returned by Find
 }
 
 var (
@@ -49,7 +49,8 @@ func Open(engine Engine, host Host, log hclog.Logger) *Store {
 	return s
 }
 
-// Reopen checks again whether a host with an engine and a Lack can run images.
+// Reopen checks again whether the host can run images, and adopts the containers that it finds. The
+// store must have an engine.
 func (s *Store) Reopen() {
 	adopted, lack := s.engine.Open(s.host)
 	for _, c := range adopted {
@@ -92,6 +93,7 @@ func (s *Store) Find(r Request) (container.Info, error) {
 	return h.Record().Info, nil
 }
 
+// start builds the container of r unless it exists, and then ends the container that it replaces.
 func (s *Store) start(ctx context.Context, r Request) error {
 	if _, err := s.Find(r); err == nil {
 		return nil
@@ -125,7 +127,8 @@ func (s *Store) predecessorOf(r Request) Container {
 	return nil
 }
 
-// add keeps a container until it ends.
+// add registers a container, and removes its files once it has ended. It discards the container at
+// once if it is a duplicate, or if the store is closed.
 func (s *Store) add(c Container) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,7 +170,7 @@ func (s *Store) End(matches func(Record) bool) {
 	s.end(func(h *held) bool { return matches(h.Record()) })
 }
 
-// EndUnasked ends the containers of a world, except those that a caller has got since a time.
+// EndUnasked ends the containers of a world that no caller has requested since the given time.
 func (s *Store) EndUnasked(world machine.Generation, since time.Time) {
 	s.end(func(h *held) bool { return h.Record().World == world && h.asked.Before(since) })
 }

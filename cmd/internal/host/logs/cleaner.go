@@ -34,8 +34,8 @@ const (
 	touchDelay, boundInterval = time.Second, 10 * time.Second
 	// scanInterval is the least time between two routine scans of all logs.
 	scanInterval = time.Minute
-	// The pause after reading directories is a multiple of the time that it took. That makes many logs
-	// and slow disks cheap. The shorter one applies if there is a reason to read them.
+	// After reading directories, the cleaner pauses for routinePause times as long as the read took.
+	// If a run has started or ended, or space is short, the factor is reasonPause.
 	reasonPause, routinePause = 100, 1000
 	// NewestGrace is how long the world with the newest ended run keeps the last ended run of each
 	// rank beyond the bound, so that its owner can read why it has failed.
@@ -56,7 +56,7 @@ type Cleaner struct {
 	dirs              map[string]*storedDir
 	used              usage
 	scanned, measured pacing
-	epoch             uint64 // of the fates in dirs
+	epoch             uint64 // the cluster's epoch in which the fates in dirs were learned
 }
 
 // pacing is when directories were last read, and how long that took.
@@ -72,7 +72,7 @@ func (p pacing) isDue(least, multiple time.Duration) bool {
 	return time.Since(p.ended) >= max(least, multiple*p.took)
 }
 
-// NewCleaner returns nil unless the output goes to a Store. So `muster run` deletes nothing.
+// NewCleaner returns a cleaner, or nil if the output goes to no Store, as under `muster run`.
 func NewCleaner(tracker *Tracker, stateDir string, log hclog.Logger) *Cleaner {
 	logs, ok := tracker.output.(Store)
 	if !ok {
@@ -82,7 +82,7 @@ func NewCleaner(tracker *Tracker, stateDir string, log hclog.Logger) *Cleaner {
 	return &Cleaner{tracker: tracker, logs: logs, log: log, dirs: map[string]*storedDir{}}
 }
 
-// touch notes that the run with a log has started or ended. Only a Store has such runs.
+// touch marks the directory of log for the cleaner to measure. k.output must be a Store.
 func (k *Tracker) touch(log string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,9 +126,9 @@ func (c *Cleaner) Run(ctx context.Context, m *client.Member) {
 	}
 }
 
-// CleanNow applies the bound of the logs now, and reports whether it has deleted any. It is for a
-// start that has failed for want of space, so it also finds a quota, and does not spare the newest
-// world. It can take seconds. c may be nil.
+// CleanNow enforces the bound at once, and reports whether it has deleted logs. Call it when a
+// start has failed for lack of space. Unlike a routine round, it detects an exhausted quota and
+// ignores NewestGrace. It can take seconds. c may be nil.
 func (c *Cleaner) CleanNow(ctx context.Context) (deleted bool) {
 	if c == nil {
 		return false
@@ -139,7 +139,7 @@ func (c *Cleaner) CleanNow(ctx context.Context) (deleted bool) {
 
 // awaitTails waits until the servers have the end of each ended run, at most for tailsTimeout.
 func (c *Cleaner) awaitTails(ctx context.Context) {
-	isUnsent := func(t *tracked) bool { return t.ended.Load() }
+	isUnsent := func(t *tracked) bool { return t.ended.Load() } // a run is tracked until its end is sent
 	began := time.Now()
 	for ctx.Err() == nil && time.Since(began) < tailsTimeout && c.tracker.tracksAny(isUnsent) {
 		time.Sleep(followInterval)
@@ -188,7 +188,7 @@ func (c *Cleaner) scan(ctx context.Context) {
 		delete(unseen, name)
 	}
 	for name := range unseen {
-		c.measure(name)
+		c.measure(name) // drops the entry if the directory is gone
 	}
 	c.scanned = pacingSince(began)
 }
@@ -252,8 +252,8 @@ func (c *Cleaner) limitRuns(name string) {
 	}
 }
 
-// deleteRun deletes the files of a run, unless it runs or the servers lack its end. open is as for
-// unlinkRun. The caller updates the index.
+// deleteRun deletes the files of a run, unless it still runs or the servers lack its end. It also
+// spares a run with a file in open, which may be nil. The caller updates the index.
 func (c *Cleaner) deleteRun(name string, r storedRun, open map[fileID]bool) error {
 	log := filepath.Join(c.logs.Dir, name, logName(r.rank))
 	isRun := func(t *tracked) bool { return t.path == log && (r.isLatest() || r.serial == t.run.Serial) }
@@ -263,15 +263,15 @@ func (c *Cleaner) deleteRun(name string, r storedRun, open map[fileID]bool) erro
 		release, err = c.logs.unlinkRun(name, r, open)
 	}
 	c.tracker.renaming.Unlock()
-	release()
+	release() // frees the disk blocks, which is too slow to do under the lock
 	if err != nil && !errors.Is(err, errLogInUse) && !errors.Is(err, fs.ErrNotExist) {
 		c.log.Debug("deleting a log failed", "log", log, "error", err)
 	}
 	return err
 }
 
-// deleteIfEmpty deletes a directory without runs. That of a world that may run here again stays,
-// since it has the serials of the runs.
+// deleteIfEmpty deletes a directory without runs. It keeps the directory if its world may run here
+// again, since the directory records which serials were used.
 func (c *Cleaner) deleteIfEmpty(name string) {
 	d := c.dirs[name]
 	if d == nil || len(d.runs) > 0 || d.mayRunAgain() {

@@ -12,9 +12,9 @@ import (
 	"muster/cmd/internal/child/keeper"
 )
 
-// Copy writes the last lines of a log (all for a negative number), also those in the file that was
-// rotated last. With follow it goes on with what is added until ctx ends, also when the file is
-// emptied, rotated, or not there yet.
+// Copy writes the last lines of a log to out, or all lines if last is negative. It includes the
+// rotated file. With follow, it keeps copying new output until ctx ends, even if the file is
+// emptied, is rotated, or does not exist yet.
 func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool) error {
 	t := &tail{path: path, out: out}
 	defer t.close()
@@ -24,7 +24,7 @@ func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool
 		return fmt.Errorf("log: %w", err)
 	}
 	for {
-		ended := !follow || ctx.Err() != nil // before the read, which then has all output
+		ended := !follow || ctx.Err() != nil // checked first, so that the final read misses nothing
 		if err := t.copy(); err != nil {
 			return fmt.Errorf("log: %w", err)
 		}
@@ -43,8 +43,9 @@ type tail struct {
 	path string
 	file *os.File
 	out  io.Writer
-	// noted is the size that the file has with the note of a gap. That note was written already.
-	noted int64
+	// A gap is output that the disk has refused. Copy prints a note about it, which the keeper may
+	// later append to the file. noteEnd is the offset after that note, so it is not printed twice.
+	noteEnd int64
 }
 
 // open opens the log at the start of its last lines. If it has too few, or if last is negative,
@@ -75,8 +76,8 @@ func (t *tail) copyRotated(last int) error {
 		return err
 	}
 	defer older.Close()
-	if now, err := os.Stat(t.path); err != nil || !isSameFile(now, t.file) {
-		return err // rotated meanwhile: what is older has gone
+	if atPath, err := os.Stat(t.path); err != nil || !isSameFile(atPath, t.file) {
+		return err // the log was rotated again, so the older lines are gone
 	}
 	if last >= 0 {
 		if _, err := seekLines(older, last); err != nil {
@@ -92,8 +93,8 @@ func isSameFile(info fs.FileInfo, f *os.File) bool {
 	return err == nil && os.SameFile(info, ours)
 }
 
-// copy writes what was added. A file that is shorter than what was read was emptied; one that has
-// another identity than the path's was rotated.
+// copy writes the output that was added since its last call. If the path names another file than
+// the open one, the log was rotated, and copy continues in the new file.
 func (t *tail) copy() error {
 	for {
 		if t.file == nil {
@@ -110,8 +111,8 @@ func (t *tail) copy() error {
 		if err != nil {
 			return err
 		}
-		now, err := os.Stat(t.path)
-		wasRotated := err == nil && !os.SameFile(now, ours)
+		atPath, err := os.Stat(t.path)
+		wasRotated := err == nil && !os.SameFile(atPath, ours)
 		if !wasRotated {
 			return nil
 		}
@@ -132,7 +133,7 @@ func (t *tail) copyAdded() (fs.FileInfo, error) {
 		return nil, err
 	}
 	if info.Size() < at { // it was emptied
-		at, t.noted = 0, 0
+		at, t.noteEnd = 0, 0
 	}
 	return info, t.copyFrom(at, info)
 }
@@ -148,25 +149,25 @@ func (t *tail) finishRotated() error {
 		return err
 	}
 	t.close()
-	t.file, t.noted = nil, 0
+	t.file, t.noteEnd = nil, 0
 	return nil
 }
 
 // copyFrom writes the file from an offset up to the size in info, and the note of a gap at its end.
 func (t *tail) copyFrom(at int64, info fs.FileInfo) error {
 	size := info.Size()
-	at = min(max(at, t.noted), size)
+	at = min(max(at, t.noteEnd), size)
 	if _, err := t.file.Seek(at, io.SeekStart); err != nil {
 		return err
 	}
-	if _, err := io.Copy(t.out, io.LimitReader(t.file, size-at)); err != nil || size < t.noted {
+	if _, err := io.Copy(t.out, io.LimitReader(t.file, size-at)); err != nil || size < t.noteEnd {
 		return err
 	}
 	note := gapNoteOf(t.file, info)
 	if note == "" {
 		return nil
 	}
-	t.noted = size + int64(len(note))
+	t.noteEnd = size + int64(len(note))
 	_, err := io.WriteString(t.out, note)
 	return err
 }

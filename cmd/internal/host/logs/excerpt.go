@@ -42,7 +42,7 @@ type logPart struct {
 	from, to    int64   // offsets in the run's output
 	marks       int     // the number of marks, at least 1
 	modifiedMs  int64
-	gapNote     string // follows the file
+	gapNote     string // the text that readers append during a gap; otherwise empty
 	// undated is true if the time of the part is unknown. Writes that fail change a file's time, too.
 	undated bool
 }
@@ -71,11 +71,12 @@ type unwritten struct {
 
 func newUnwritten(u *keeper.Unwritten) *unwritten { return &unwritten{*u, time.Now().UnixMilli()} }
 
-// continued returns l with the end that its files lack. l may be empty.
+// continued appends the unwritten end u to l. If l is empty or does not connect to u, it closes l
+// and returns u alone.
 func (l runLog) continued(u *unwritten) runLog {
 	if len(l) > 0 {
-		if known := l.size() - u.Offset; 0 <= known && known <= int64(len(u.Data)) {
-			return append(l, memoryPart(l.size(), u.Data[known:], u.endedMs))
+		if overlap := l.size() - u.Offset; 0 <= overlap && overlap <= int64(len(u.Data)) {
+			return append(l, memoryPart(l.size(), u.Data[overlap:], u.endedMs))
 		}
 	}
 	l.close()
@@ -84,7 +85,7 @@ func (l runLog) continued(u *unwritten) runLog {
 
 var errRotating = errors.New("the log is being rotated")
 
-// openRunLog opens the files of a log.
+// openRunLog opens the files of a log. During a rotation it returns errRotating; try again then.
 func openRunLog(path string) (runLog, error) {
 	present, err := openPart(path)
 	if err != nil {
@@ -102,7 +103,7 @@ func openRunLog(path string) (runLog, error) {
 			runLog{older}.close()
 		}
 	}
-	if now, err := os.Stat(path); err != nil || !isSameFile(now, present.file.(*os.File)) {
+	if atPath, err := os.Stat(path); err != nil || !isSameFile(atPath, present.file.(*os.File)) {
 		l.close()
 		return nil, errRotating
 	}
@@ -202,7 +203,7 @@ func (l runLog) read(from, to int64) (*musterv1.Excerpt, error) {
 	return e, err
 }
 
-// readMarked is read with marks. It omits the start of the range if that has too many.
+// readMarked reads [from, to) with its marks. Beyond bounds.MaxMarks, it omits the oldest output.
 func (l runLog) readMarked(from, to int64) (*musterv1.Excerpt, error) {
 	var marks, times []int64
 	start := to
@@ -235,20 +236,20 @@ func (l runLog) offsetAfter(unixMs int64) int64 {
 	return l.size()
 }
 
-// gapLeadMs is less than the time before a failure whose output the leader shows.
+// gapLeadMs must be shorter than the period of output that the leader shows before a failure.
 const gapLeadMs = 5000
 
 // redateGap dates the note of a gap at the end of an excerpt to at most gapLeadMs before a time.
 // Else the output around a failure would omit a long gap's note, and the rank would seem silent.
 func redateGap(e *musterv1.Excerpt, unixMs int64) {
-	note := keeper.GapNote[1:]
+	note := keeper.GapNote[1:] // without its leading newline
 	if len(e.Marks) == 0 || !bytes.HasSuffix(e.Data, []byte(note)) {
 		return
 	}
 	start := e.Offset + int64(len(e.Data)-len(note))
 	at := min(max(e.UnixMs[len(e.UnixMs)-1], unixMs-gapLeadMs), unixMs)
 	before, _ := slices.BinarySearch(e.Marks, start)
-	first := max(before+1-bounds.MaxMarks, 0)
+	first := max(before+1-bounds.MaxMarks, 0) // leaves room for the note's mark
 	e.Marks = append(e.Marks[first:before], start)
 	e.UnixMs = append(e.UnixMs[first:before], at)
 }

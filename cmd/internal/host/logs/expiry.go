@@ -16,6 +16,7 @@ import (
 
 // The fate of a world is the leader's answer on what has become of it:
 //
+//	fate     consequence
 //	KEPT     its logs stay; the host asks again when LogFates.last_dropped has changed
 //	DROPPED  its logs go once their retention has passed
 //	GONE     its logs go at once
@@ -25,14 +26,14 @@ import (
 // their world, or if their createdFile has no number. The bound still applies to them.
 
 const (
-	// The pause between two rounds of questions to the leader grows with their worlds, which bounds
-	// its load.
+	// The pause between two rounds grows with the number of worlds queried, which bounds the load on
+	// the leader.
 	fatesInterval, fatesPausePerWorld, longestFatesPause = 5 * time.Second, 10 * time.Millisecond, time.Minute
-	// fatesTimeout bounds the wait for one answer. Tails wait meanwhile.
+	// fatesTimeout bounds the wait for one answer, during which no output is sent to the servers.
 	fatesTimeout = 5 * time.Second
 )
 
-// AskFates is client.Member.LogFates.
+// AskFates queries the leader for the fates of worlds.
 type AskFates func(context.Context, []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error)
 
 // Fates returns an AskFates that is safe for concurrent use.
@@ -52,7 +53,7 @@ func FatesPause(worlds int) time.Duration {
 }
 
 // followFates deletes the logs of worlds that were deleted, or whose retention has passed, until
-// ctx ends. The host asks and stores no answer, so it misses nothing while it is away.
+// ctx ends. The host polls and keeps no answer on disk, so it misses nothing while it is down.
 func (c *Cleaner) followFates(ctx context.Context, m *client.Member) {
 	asked := 0
 	for {
@@ -70,28 +71,28 @@ func (c *Cleaner) expire(ctx context.Context, ask AskFates) (asked int) {
 	if !c.hasFates() {
 		return 0
 	}
-	now, err := ask(ctx, nil)
+	cluster, err := ask(ctx, nil)
 	if err != nil {
 		return 0
 	}
-	open := c.undecided(now)
-	for names := range slices.Chunk(slices.Collect(maps.Keys(open)), bounds.MaxFates) {
+	queries := c.undecided(cluster)
+	for names := range slices.Chunk(slices.Collect(maps.Keys(queries)), bounds.MaxFates) {
 		var worlds []*musterv1.LogFatesQuery_World
 		for _, name := range names {
-			worlds = append(worlds, open[name])
+			worlds = append(worlds, queries[name])
 		}
 		answer, err := ask(ctx, worlds)
-		if err != nil || answer.GetEpoch() != now.GetEpoch() {
-			return len(open)
+		if err != nil || answer.GetEpoch() != cluster.GetEpoch() {
+			return len(queries)
 		}
 		c.decide(names, worlds, answer)
 	}
-	for name, created := range c.expired(now) {
+	for name, created := range c.expired(cluster) {
 		if ctx.Err() == nil {
 			c.deleteWorld(name, created)
 		}
 	}
-	return len(open)
+	return len(queries)
 }
 
 // hasFates reports whether the leader can know the fate of any directory.
@@ -107,23 +108,23 @@ func (c *Cleaner) hasFates() bool {
 }
 
 // undecided returns the worlds whose fate may have changed, by the names of their directories.
-func (c *Cleaner) undecided(now *musterv1.LogFates) map[string]*musterv1.LogFatesQuery_World {
+func (c *Cleaner) undecided(cluster *musterv1.LogFates) map[string]*musterv1.LogFatesQuery_World {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
-	open := map[string]*musterv1.LogFatesQuery_World{}
+	queries := map[string]*musterv1.LogFatesQuery_World{}
 	for name, d := range c.dirs {
-		if c.epoch != now.GetEpoch() { // a restore can bring a world back
+		if c.epoch != cluster.GetEpoch() { // a restore can bring a world back
 			d.fate = nil
 		}
-		isOutdated := d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != now.GetLastDropped()
+		isOutdated := d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != cluster.GetLastDropped()
 		if d.created != 0 && (d.fate == nil || isOutdated) {
-			parts := generationName.FindStringSubmatch(filepath.Base(name))
+			parts := generationName.FindStringSubmatch(filepath.Base(name)) // [1] generation, [2] cluster id
 			generation, _ := strconv.ParseUint(parts[1], 10, 64)
-			open[name] = &musterv1.LogFatesQuery_World{Generation: generation, Created: d.created, ClusterId: parts[2]}
+			queries[name] = &musterv1.LogFatesQuery_World{Generation: generation, Created: d.created, ClusterId: parts[2]}
 		}
 	}
-	c.epoch = now.GetEpoch()
-	return open
+	c.epoch = cluster.GetEpoch()
+	return queries
 }
 
 // decide stores the fates of an answer. names, worlds and the fates have the same order.
@@ -137,14 +138,14 @@ func (c *Cleaner) decide(names []string, worlds []*musterv1.LogFatesQuery_World,
 	}
 }
 
-// expired returns the directories that can go, with the numbers at which their worlds were created.
-func (c *Cleaner) expired(now *musterv1.LogFates) map[string]uint64 {
+// expired maps the name of each directory that can be deleted to the number in its createdFile.
+func (c *Cleaner) expired(cluster *musterv1.LogFates) map[string]uint64 {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()
 	expired := map[string]uint64{}
 	for name, d := range c.dirs {
 		kind := d.fate.GetKind()
-		isPastRetention := kind == musterv1.LogFates_KIND_DROPPED && d.fate.GetEndedByNs() < now.GetExpiredBeforeNs()
+		isPastRetention := kind == musterv1.LogFates_KIND_DROPPED && d.fate.GetEndedByNs() < cluster.GetExpiredBeforeNs()
 		if kind == musterv1.LogFates_KIND_GONE || isPastRetention {
 			expired[name] = d.created
 		}
@@ -152,7 +153,7 @@ func (c *Cleaner) expired(now *musterv1.LogFates) map[string]uint64 {
 	return expired
 }
 
-// deleteWorld deletes the directory of a generation. The next round takes logs that are in use now.
+// deleteWorld deletes the directory of a generation. Logs in use are left for the next round.
 func (c *Cleaner) deleteWorld(name string, created uint64) {
 	c.indexing.Lock()
 	defer c.indexing.Unlock()

@@ -25,7 +25,7 @@ func (k *Tracker) LastLines(rank *client.Rank, status keeper.Status) string {
 	}
 	cause := status.LogError[strings.LastIndexByte(status.LogError, ':')+1:] // without the path
 	note := fmt.Sprintf("%sthe log is incomplete: %.80s]\n", keeper.NotePrefix, strings.TrimSpace(cause))
-	if status.Unwritten == nil { // after an older keeper, these lines may be from the middle
+	if status.Unwritten == nil { // an older keeper saves no refused output, so the note goes last
 		const cut = false
 		return LastLines([]byte(strings.TrimSuffix(lines, "\n")+"\n"+note), cut)
 	}
@@ -43,7 +43,7 @@ func (k *Tracker) LastLines(rank *client.Rank, status keeper.Status) string {
 	return note + lastOf(split, lastLines-1, lastLineBytes-len(note)-1) + "\n"
 }
 
-// endOf returns the bytes of a run from which its last lines come; nil if they cannot be read.
+// endOf returns the last lastLineBytes of a run's output, or nil if they cannot be read.
 func (k *Tracker) endOf(t *tracked) *musterv1.Excerpt {
 	l, err := k.openLog(t.run)
 	if err != nil {
@@ -69,16 +69,16 @@ func lastLinesOf(path string) string {
 	return LastLines(output, cut)
 }
 
-// lastBytesOf returns the end of a file with the note of a gap, and whether there is more before
-// it.
-func lastBytesOf(path string, most int64) (end []byte, cut bool) {
+// lastBytesOf returns up to maxBytes from the end of a file, followed by a note if the disk has
+// refused further output. cut reports whether earlier bytes were omitted.
+func lastBytesOf(path string, maxBytes int64) (end []byte, cut bool) {
 	f, info, err := openRegular(path)
 	if err != nil {
 		return nil, false
 	}
 	defer f.Close()
 	size := info.Size()
-	start := max(0, size-most)
+	start := max(0, size-maxBytes)
 	end = make([]byte, size-start)
 	n, err := f.ReadAt(end, start)
 	if err != nil && err != io.EOF {
@@ -90,9 +90,9 @@ func lastBytesOf(path string, most int64) (end []byte, cut bool) {
 // escapes are the sequences that set colours and move the cursor of a terminal.
 var escapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[@-Z\\^_])`)
 
-// LastLines are the last lines of some output as a terminal would show them, at most 20 and 4 KiB,
-// as valid UTF-8. Blank lines at the end do not count, since the last line gives the reason of a
-// failure. cut says that the output began before the first byte.
+// LastLines returns the last lines of output as a terminal would show them: at most 20 lines and 4
+// KiB of valid UTF-8. It drops trailing blank lines, since the last line should explain a failure.
+// cut means that output may begin in mid-line; that line is dropped if others follow.
 func LastLines(output []byte, cut bool) string {
 	text := strings.ToValidUTF8(string(output), "\uFFFD")
 	text = strings.ReplaceAll(text, "\x00", "\uFFFD")

@@ -58,7 +58,7 @@ const maxCreatedBytes, maxLatestBytes = 32, 64
 // createOnce opens a new file. O_NONBLOCK spares package os four system calls.
 const createOnce = os.O_WRONLY | os.O_CREATE | os.O_EXCL | syscall.O_NONBLOCK
 
-// Open returns the file for a rank that is about to start.
+// Open returns the log path for a rank that is about to start, and sets its previous log aside.
 func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	world := filepath.Join(l.Dir, order.GetProc().GetWorld())
 	generation := fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId())
@@ -102,7 +102,7 @@ func (l Store) checkName(world string) error {
 	}
 	path := filepath.Join(l.Dir, world)
 	err := unix.Lstat(path, &entry)
-	squashed := entry.Uid == machine.NobodyID && entry.Mode&unix.S_IFMT == unix.S_IFDIR // by NFS
+	squashed := entry.Uid == machine.NobodyID && entry.Mode&unix.S_IFMT == unix.S_IFDIR // NFS may map root to nobody
 	isForeign := err == nil && entry.Uid != 0 && entry.Uid != top.Uid && !squashed
 	if err == unix.EACCES || isForeign {
 		return fmt.Errorf("its log: %s %w", path, ErrNameTaken)
@@ -111,8 +111,8 @@ func (l Store) checkName(world string) error {
 }
 
 // noteCreated writes the createdFile of a directory. If two worlds with the same name and
-// generation use the directory, the file is empty, and neither takes the logs of the other with it.
-// An error only leaves the logs to the bound.
+// generation share the directory, it empties the file, so that neither world's expiry deletes the
+// other's logs. Errors are ignored, since the size bound still applies to the logs.
 func noteCreated(dir string, created uint64) {
 	path := filepath.Join(dir, createdFile)
 	known, _ := lastBytesOf(path, maxCreatedBytes)
@@ -125,7 +125,7 @@ func noteCreated(dir string, created uint64) {
 	}
 }
 
-// writeCreated is noteCreated for a directory without that file.
+// writeCreated stores created in a new createdFile. It leaves an existing file alone.
 func writeCreated(dir string, created uint64) {
 	if created == 0 {
 		return
@@ -144,7 +144,7 @@ func writeCreated(dir string, created uint64) {
 // Started implements Output.
 func (Store) Started(uint32) {}
 
-// OpenLog opens DIR/RANK.log for a new run, like a log that Open returns. See keeper.OpenLog.
+// OpenLog sets the previous log of a rank aside, and opens dir/RANK.log for a new run.
 func OpenLog(dir string, rank uint32, limit int64) (io.WriteCloser, error) {
 	path := filepath.Join(dir, logName(rank))
 	if err := setAside(path); err != nil {
@@ -183,9 +183,9 @@ func earlierLog(path string, serial uint32) string {
 	return fmt.Sprintf("%s.%d.log", strings.TrimSuffix(path, ".log"), serial)
 }
 
-// serialOf returns the number of the latest run of a rank on this machine, from 1. Each restart
-// needs it, so it searches by halves. The steps do not depend on the deleted runs: a gap that it
-// has once passed never comes up again.
+// serialOf returns the serial of the latest run of a rank on this machine, counting from 1. Each
+// restart calls it, so it finds the last past serial by doubling and then bisecting. The search
+// always starts at 1, so a missing file that it has once skipped is never probed later.
 func serialOf(path string) uint32 {
 	deleted := deletedRuns(path)
 	isPast := func(serial uint32) bool {
@@ -196,7 +196,7 @@ func serialOf(path string) uint32 {
 		return err == nil
 	}
 	var past uint32
-	for next := uint32(1); next != 0 && isPast(next); next *= 2 {
+	for next := uint32(1); next != 0 && isPast(next); next *= 2 { // next overflows to 0
 		past = next
 	}
 	for step := past / 2; step > 0; step /= 2 {
@@ -218,8 +218,8 @@ func deletedRuns(path string) uint32 {
 	return uint32(min(info.Size(), math.MaxInt32))
 }
 
-// noteDeleted keeps later runs from reusing the serial of a deleted one. Else a reader that asks
-// for the deleted run would get their output.
+// noteDeleted records the serial of a deleted run, so that no later run reuses it. Otherwise a
+// query for the deleted run would return the later run's output.
 func noteDeleted(path string, serial uint32) error {
 	if serial <= deletedRuns(path) {
 		return nil

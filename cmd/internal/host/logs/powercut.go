@@ -11,9 +11,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// DropUnwritten mends the log of a run that has ended with its machine. A file system may have
-// stored the new size of a file without the data, which then reads as zeros. Other logs keep their
-// zeros, since programs may print any bytes.
+// DropUnwritten cuts trailing zeros from the log of a run whose machine has crashed. A file system
+// may have stored the new size of a file without the data, which then reads as zeros. Do not call
+// it for other logs, since programs may print zeros.
 func (l Store) DropUnwritten(order *musterv1.SpawnOrder) {
 	if l.checkName(order.GetProc().GetWorld()) != nil {
 		return
@@ -25,7 +25,8 @@ func (l Store) DropUnwritten(order *musterv1.SpawnOrder) {
 	}
 }
 
-// dropZeros cuts the records that are all zeros from the end of a file, and keeps its time.
+// dropZeros cuts all-zero records from the end of a file, and preserves the file's times. It leaves
+// the file alone if a keeper has it open.
 func dropZeros(path string, recordBytes int64) {
 	f, info, err := openRegular(path)
 	if err != nil {
@@ -34,15 +35,15 @@ func dropZeros(path string, recordBytes int64) {
 	defer f.Close()
 	end := info.Size()
 	block := make([]byte, 64<<10)
-	for data := 0; end > 0 && data == 0; {
+	for dataBytes := 0; end > 0 && dataBytes == 0; {
 		start := max(0, end-int64(len(block)))
 		if _, err := f.ReadAt(block[:end-start], start); err != nil {
 			return
 		}
-		data = len(bytes.TrimRight(block[:end-start], "\x00"))
-		end = start + int64(data)
+		dataBytes = len(bytes.TrimRight(block[:end-start], "\x00"))
+		end = start + int64(dataBytes)
 	}
-	end = (end + recordBytes - 1) / recordBytes * recordBytes // The last record may end in zeros.
+	end = (end + recordBytes - 1) / recordBytes * recordBytes // Round up: a record may end in zeros.
 	var was unix.Stat_t
 	if end >= info.Size() || unix.Fstat(int(f.Fd()), &was) != nil || keeper.IsWritten(f) {
 		return

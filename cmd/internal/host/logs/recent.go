@@ -22,9 +22,9 @@ type recorder interface {
 type Recent struct {
 	mu     sync.Mutex
 	data   []byte
-	size   int64  // of all output
-	marks  []byte // in the format of a keeper's file
-	lastMs int64
+	size   int64  // the bytes written so far, including those dropped from data
+	marks  []byte // pairs of an offset and the time of its write, as in a keeper's file
+	lastMs int64  // the time of the last mark
 }
 
 // Write implements io.Writer. It copies only the end of a large write.

@@ -13,8 +13,8 @@ import (
 )
 
 // The series of a run is one more file of its log, and is renamed, counted and deleted with it.
-// The servers find a run that has ended by its tail. So a run with a series and no output sends an
-// empty tail.
+// The servers learn of an ended run from its tail, the end of its output. So a run with a series
+// and no output sends an empty tail.
 
 // seriesOf returns the name of the file with the series of a log's run.
 func seriesOf(log string) string { return log + ".series" }
@@ -26,7 +26,7 @@ func (k *Tracker) Record(order uint64, r series.Reading) {
 	}
 }
 
-// StoreSeries writes the new readings of all runs, unless an earlier call still does.
+// StoreSeries writes the new readings of all runs. It does nothing while another call is running.
 func (k *Tracker) StoreSeries() {
 	if k.storing.Swap(true) {
 		return
@@ -39,7 +39,7 @@ func (k *Tracker) StoreSeries() {
 
 // storeSeries writes the new readings of a run. After a failure, the next call writes them.
 func (k *Tracker) storeSeries(t *tracked) {
-	if t.recent != nil || t.series.KeptSince() == 0 {
+	if t.recent != nil || t.series.KeptSince() == 0 { // the run has no log file, or is too short
 		return
 	}
 	k.renaming.Lock()
@@ -62,7 +62,7 @@ func presentName(latest string, serial uint32) string {
 	return latest
 }
 
-// readSeries reads the series beside a log. It returns an empty one with an error.
+// readSeries reads the series beside a log. On an error, it also returns an empty series.
 func readSeries(log string, order uint64) (*series.Series, error) {
 	file, _, err := openRegular(seriesOf(log))
 	if err != nil {
@@ -105,7 +105,7 @@ func (t *tracked) emptyTail() *musterv1.Excerpt {
 	return &musterv1.Excerpt{Run: run}
 }
 
-// announceSeries adds the empty tail of a run that the servers do not know to a batch.
+// announceSeries adds the run's empty tail to batch, unless the servers already know of the run.
 // Tracker.sending must be held.
 func (t *tracked) announceSeries(batch *tailBatch) {
 	if t.announced || t.sent.Load() > 0 {

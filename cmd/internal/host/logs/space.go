@@ -9,8 +9,8 @@ import (
 	"muster/cmd/internal/host/machine"
 )
 
-// leastBound is the space that logs may take of a large disk, however full it is. Deleting less
-// would help no one.
+// leastBound is the space that logs may take of a large disk, however full it is. Freeing so little
+// space would not help.
 var leastBound = usage{bytes: 64 << 20, files: 10_000}
 
 // defaultBound returns the space that logs may take: a quarter of their file system, and no more
@@ -51,8 +51,8 @@ func idOf(info fs.FileInfo) fileID {
 	return fileID{uint64(stat.Dev), stat.Ino}
 }
 
-// filesOfKeepers returns the files that the keepers of this user have open. Those of an older
-// release do not lock their logs, and may belong to another agent.
+// filesOfKeepers returns the files that this user's keepers have open. Checking locks is not
+// enough: keepers of an older release, perhaps under another agent, do not lock their logs.
 func filesOfKeepers() map[fileID]bool {
 	open := map[fileID]bool{}
 	for _, info := range keeper.WrittenFiles() {

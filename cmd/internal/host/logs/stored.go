@@ -16,8 +16,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The directory of logs may be shared with other files. So only regular files count that have one
-// of our names, in a directory with the id of a cluster in its name. No link is followed.
+// The log directory may hold files of other programs. So the cleaner considers only regular files
+// that match these patterns, in the directory of a generation. It follows no links.
 var (
 	// generationName captures the generation and the id of the cluster.
 	generationName = regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`)
@@ -84,8 +84,8 @@ func (l Store) nameOf(log string) string {
 	return name
 }
 
-// isGeneration reports whether a directory has the name of a generation. The release 5adcc2c named
-// it by a number alone, which proves nothing in a directory that others use too.
+// isGeneration reports whether name is GENERATION.CLUSTER. Release 5adcc2c used the number alone,
+// which is accepted only if no other program shares Dir.
 func (l Store) isGeneration(name string) bool {
 	parts := generationName.FindStringSubmatch(name)
 	return parts != nil && (parts[2] != "" || l.private)
@@ -206,7 +206,8 @@ func readCreated(path string) uint64 {
 }
 
 // unlinkRun deletes the files of a run, unless one has changed since it was measured, is locked by
-// a keeper, or is in open. Freeing their blocks can take long, so that waits for release.
+// a keeper, or is in open. Freeing their blocks can be slow, so the files stay open until the
+// caller calls release. release is never nil.
 func (l Store) unlinkRun(name string, r storedRun, open map[fileID]bool) (release func(), err error) {
 	dir, err := l.openDir(name)
 	if err != nil {
@@ -297,7 +298,8 @@ func (l Store) removeDir(name string) {
 	_ = syscall.Rmdir(filepath.Join(l.Dir, worldName))
 }
 
-// Changed returns when the directory of a generation last changed; zero only if it has gone.
+// Changed returns when the directory of a generation last changed. It returns the zero time if the
+// directory is gone, and the current time after any other error.
 func (l Store) Changed(name string) time.Time {
 	info, err := os.Lstat(filepath.Join(l.Dir, name))
 	switch {

@@ -51,9 +51,9 @@ func (b *tailBatch) add(tail *musterv1.Excerpt) {
 // addTail adds the new output of a run to a batch. k.sending must be held.
 func (k *Tracker) addTail(batch *tailBatch, t *tracked) {
 	ended := t.ended.Load()
-	var now unix.Stat_t
-	if !ended && !t.hasChanged(&now) {
-		t.announceSeries(batch)
+	var logStat unix.Stat_t
+	if !ended && !t.hasChanged(&logStat) {
+		t.announceSeries(batch) // the servers must also learn of a run without output
 		return
 	}
 	tail := k.tailOf(t, bounds.MaxTail)
@@ -62,15 +62,15 @@ func (k *Tracker) addTail(batch *tailBatch, t *tracked) {
 	}
 	batch.confirmations = append(batch.confirmations, func() {
 		t.sent.Store(max(t.sent.Load(), tail.GetSize()))
-		t.seen = now
+		t.seen = logStat
 		if ended {
 			k.Untrack(t.run.Order)
 		}
 	})
 }
 
-// tailOf returns the last bytes of a run's new output; nil if there is none.
-func (k *Tracker) tailOf(t *tracked, most int64) *musterv1.Excerpt {
+// tailOf returns the last maxBytes of a run's unsent output; nil if there is none to read.
+func (k *Tracker) tailOf(t *tracked, maxBytes int64) *musterv1.Excerpt {
 	l, err := k.openLog(t.run)
 	if err != nil {
 		return nil
@@ -80,11 +80,11 @@ func (k *Tracker) tailOf(t *tracked, most int64) *musterv1.Excerpt {
 	if l.size() <= sent {
 		return nil
 	}
-	tail, err := l.readMarked(max(sent, l.size()-most), l.size())
+	tail, err := l.readMarked(max(sent, l.size()-maxBytes), l.size())
 	if err != nil {
 		return nil
 	}
 	tail.Run = proto.CloneOf(t.run)
-	_, tail.Run.BeganUnixMs = l[0].mark(0)
+	_, tail.Run.BeganUnixMs = l[0].mark(0) // the time of the oldest output that is kept
 	return tail
 }

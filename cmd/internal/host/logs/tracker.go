@@ -43,8 +43,8 @@ type Tracker struct {
 	output    Output
 	isRunning func(order uint64) bool
 
-	sending  sync.Mutex  // held while tails are sent
-	renaming sync.Mutex  // held while logs are set aside or opened
+	sending  sync.Mutex  // held while tails are sent or fates are queried
+	renaming sync.Mutex  // held while logs are set aside, opened or deleted
 	storing  atomic.Bool // StoreSeries runs
 
 	mu      sync.Mutex
@@ -68,12 +68,12 @@ func (k *Tracker) Open(order *musterv1.SpawnOrder) (log string, files *keeper.Fi
 type tracked struct {
 	run    *musterv1.OutputRun // never changes
 	path   string
-	recent *Recent      // not nil: there is no file
+	recent *Recent      // the output in memory; nil if the run has a log file
 	sent   atomic.Int64 // the offset that the servers have confirmed
 	ended  atomic.Bool
-	seen   unix.Stat_t // of the log at that offset; guarded by Tracker.sending
+	seen   unix.Stat_t // the state of the log when sent was stored; guarded by Tracker.sending
 
-	unwritten atomic.Pointer[unwritten] // nil unless the run has ended in a gap
+	unwritten atomic.Pointer[unwritten] // the end of the output, if the disk has refused it
 
 	series    *series.Series
 	announced bool // the servers have confirmed its empty tail; guarded by Tracker.sending
@@ -94,9 +94,9 @@ func (k *Tracker) pathOf(run *musterv1.OutputRun) (string, error) {
 	return logs.Path(run.GetWorld(), fmt.Sprintf("%d.%s", run.GetGeneration(), run.GetClusterId()), run.GetRank()), nil
 }
 
-// Track notes a run that was started or adopted. later is the number of runs of its rank that have
-// started since.
-func (k *Tracker) Track(rank *client.Rank, later uint32) {
+// Track begins to follow a run that was started or adopted. laterRuns is the number of runs of the
+// same rank that have started after it.
+func (k *Tracker) Track(rank *client.Rank, laterRuns uint32) {
 	o := rank.Order
 	run := &musterv1.OutputRun{
 		World: o.GetProc().GetWorld(), Generation: o.GetGeneration(), Rank: o.GetProc().GetRank(), Order: rank.Number,
@@ -115,14 +115,14 @@ func (k *Tracker) Track(rank *client.Rank, later uint32) {
 		k.renaming.Lock()
 		run.Serial = serialOf(t.path)
 		log := t.path
-		if later > 0 {
-			log = earlierLog(t.path, run.Serial-later)
+		if laterRuns > 0 {
+			log = earlierLog(t.path, run.Serial-laterRuns)
 		}
 		t.series, _ = readSeries(log, run.Order) // only an adopted run has a file
 		k.renaming.Unlock()
 		k.touch(t.path)
 	}
-	run.Serial -= later
+	run.Serial -= laterRuns
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.tracked[run.Order] = t
@@ -154,8 +154,8 @@ func (k *Tracker) Untrack(order uint64) {
 	delete(k.tracked, order)
 }
 
-// End announces the output of a run that has ended, if the servers do not know of it. The
-// tail follows later, so that it does not delay a restart.
+// End marks a run as ended, stores its series, and announces its output if the servers have none
+// yet. The output itself is sent later, so that it does not delay a restart.
 func (k *Tracker) End(rank *client.Rank) {
 	t := k.trackedRun(rank.Number)
 	if t == nil {
@@ -180,7 +180,7 @@ func (k *Tracker) End(rank *client.Rank) {
 	}
 }
 
-// restoreNotes writes the files beside the log of a run that has ended, if they were deleted.
+// restoreNotes rewrites the createdFile and the record of used serials, in case they were deleted.
 func (t *tracked) restoreNotes(created uint64) {
 	noteCreated(filepath.Dir(t.path), created)
 	if t.run.Serial > 1 && serialOf(t.path) < t.run.Serial {
@@ -204,19 +204,19 @@ func (t *tracked) isSilent() bool {
 	return !wasSetAside
 }
 
-// hasOutput reports whether a log has bytes, or keeper.GapMode.
+// hasOutput reports whether a log has bytes, or the sticky bit that marks refused writes.
 func hasOutput(log *unix.Stat_t) bool { return log.Size > 0 || log.Mode&unix.S_ISVTX != 0 }
 
 // hasChanged reports whether a running rank may have new output. It opens no file, and stores the
-// state of the log in now.
-func (t *tracked) hasChanged(now *unix.Stat_t) bool {
+// state of the log in current.
+func (t *tracked) hasChanged(current *unix.Stat_t) bool {
 	if t.recent != nil {
 		return t.recent.written() > t.sent.Load()
 	}
-	if unix.Stat(t.path, now) != nil || !hasOutput(now) {
+	if unix.Stat(t.path, current) != nil || !hasOutput(current) {
 		return false
 	}
-	return now.Size != t.seen.Size || now.Mtim != t.seen.Mtim || now.Mode != t.seen.Mode
+	return current.Size != t.seen.Size || current.Mtim != t.seen.Mtim || current.Mode != t.seen.Mode
 }
 
 // openLog opens the log of a run.
@@ -238,7 +238,8 @@ func (k *Tracker) openFiles(run *musterv1.OutputRun) (runLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	running := run.GetSerial() != 0 && k.isRunning(run.GetOrder()) // earlier logs may have been deleted
+	// A running rank has the latest log, even if deleted logs make serialOf return another serial.
+	running := run.GetSerial() != 0 && k.isRunning(run.GetOrder())
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		k.renaming.Lock()
 		l, err := openRunLog(earlierLog(path, run.GetSerial()))
@@ -255,7 +256,7 @@ func (k *Tracker) openFiles(run *musterv1.OutputRun) (runLog, error) {
 	}
 }
 
-// resolve completes the run of a query, whose serial the servers may lack.
+// resolve returns the tracked version of run if there is one, since a query may lack the serial.
 func (k *Tracker) resolve(run *musterv1.OutputRun) *musterv1.OutputRun {
 	if t := k.trackedRun(run.GetOrder()); t != nil {
 		return t.run

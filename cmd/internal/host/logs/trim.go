@@ -60,8 +60,8 @@ type candidate struct {
 	storedRun
 }
 
-// withoutNewest removes the runs that NewestGrace spares from a list that begins with the oldest.
-// Running ranks do not count as newer: their logs stay anyway.
+// withoutNewest removes the runs to spare from all, which is sorted oldest first. If the newest
+// ended run is within NewestGrace, the last ended run of each rank in its directory is spared.
 func (c *Cleaner) withoutNewest(all []candidate) []candidate {
 	running := map[string]bool{}
 	for _, t := range c.tracker.allTracked() {

@@ -20,8 +20,8 @@ import (
 // found by it.
 const RunVariable = "MUSTER_RUN"
 
-// Mark is the RunVariable of a spawn order. No other run has it, of any agent or cluster, and the
-// key of the agent cannot be learned from it.
+// Mark returns the entry "MUSTER_RUN=value" for a spawn order. The value is unique across agents
+// and clusters, and does not reveal the agent's key.
 func Mark(order uint64, key string) string {
 	sum := sha256.Sum256([]byte(key + "/" + strconv.FormatUint(order, 10)))
 	return RunVariable + "=" + hex.EncodeToString(sum[:8])
@@ -30,17 +30,18 @@ func Mark(order uint64, key string) string {
 // errorFileVariable is set by the keeper, which has the file.
 const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 
-// Build returns what a rank's program gets: defaults, the agent's variables, the submitter's, the
-// world's, and the rank's, of which the later ones win.
-func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
-	return BuildIn(nil, agents, servers, order, mark, progress)
+// Build returns the environment of a rank's program. In rising precedence, it merges defaults and
+// the variables of the agent, the submitter, the world and the rank. progress is the path of the
+// progress file, and mark is a result of Mark.
+func Build(agentEnv []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
+	return BuildIn(nil, agentEnv, servers, order, mark, progress)
 }
 
 // BuildIn is Build for a program in a container, which may be nil. The variables of its image yield
 // to those of the world and of the rank.
-func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
+func BuildIn(inside *container.Info, agentEnv, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
 	chosen := defaults(order)
-	inherited := inherit(agents, order)
+	inherited := inherit(agentEnv, order)
 	ofSubmitter := submitted(order)
 	ofRank := rankVariables(servers, order, mark, progress)
 	env := make(map[string]string, len(inherited)+len(ofSubmitter)+len(ofRank)+len(chosen)) // so that it need not grow
@@ -49,8 +50,8 @@ func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.S
 	if inside != nil {
 		container.AddVariables(env, inside.Env)
 	}
-	dropOuterPosition(env)
-	dropWorkerVariables(env, order.GetExec())
+	dropOuterPosition(env)                    // MUSTER_RANK and the like, if inherited from an enclosing job
+	dropWorkerVariables(env, order.GetExec()) // torchrun's variables, under --no-torchrun
 	dropWorkerVariables(chosen, order.GetExec())
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
@@ -63,7 +64,7 @@ func BuildIn(inside *container.Info, agents, servers []string, order *musterv1.S
 	maps.DeleteFunc(chosen, func(name, _ string) bool { return isSet(env, name) })
 	describeToJAX(chosen, order)
 	addChosen(env, chosen, inherited[environ.ChosenVariable])
-	delete(env, errorFileVariable) // of two values, most programs would read this one
+	delete(env, errorFileVariable) // most programs would prefer this value to the keeper's
 	out := make([]string, 0, len(env))
 	for name, value := range env {
 		out = append(out, name+"="+value)
@@ -154,7 +155,7 @@ func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress 
 		"TORCHELASTIC_MAX_RESTARTS":    decimal(order.GetMaxRestarts()),
 		"TORCHELASTIC_USE_AGENT_STORE": "False",
 	}
-	renamePosition(env, order.GetExec())
+	renamePosition(env, order.GetExec()) // --no-torchrun and batch scripts hide torchrun's names
 	return env
 }
 

@@ -13,12 +13,12 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// The launcher of the agent has left variables that describe the agent's process: its number
-// among others, its open files, its directory. Libraries believe them, so a rank gets its own value
-// or none. Variables that describe the whole job or the machine pass unchanged.
+// The agent's launcher sets variables that describe the agent's process, such as its task number,
+// open files and directory. Libraries trust them, so a rank must get its own value or no value.
+// Variables that describe the whole job or the machine pass unchanged.
 
-// processVariables are those that no rank inherits. Neither does it inherit those of an MPI
-// process: it cannot reach the server of that launcher. Accelerate and DeepSpeed read RANK instead.
+// processVariables are never inherited by a rank. Nor are the variables of an MPI process, since a
+// rank cannot reach the MPI launcher's server. Accelerate and DeepSpeed read RANK instead.
 var processVariables = environ.List{
 	// Shells.
 	"OLDPWD", "_",
@@ -30,13 +30,13 @@ var processVariables = environ.List{
 	// systemd.
 	"LISTEN_PID", "LISTEN_PIDFDID", "LISTEN_FDS", "LISTEN_FDNAMES", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC",
 	"JOURNAL_STREAM", "INVOCATION_ID", "SYSTEMD_EXEC_PID", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
-	// The group of a rank is not delegated to an agent that the rank may start.
+	// A rank's control group is not delegated to an agent that the rank may start.
 	"MUSTER_CGROUPS",
 	// An outer torchrun. All its other variables, and those of an outer rank, get new values.
 	"TORCHELASTIC_TIMER_FILE",
 }
 
-// sessionVariables belong to the agent's account, so programs of another one cannot use them.
+// sessionVariables belong to the agent's account, so programs of other accounts cannot use them.
 var sessionVariables = []string{"XDG_RUNTIME_DIR", "XDG_SESSION_ID", "DBUS_SESSION_BUS_ADDRESS", "MAIL"}
 
 // accountVariables name private files of an account, or the person who has switched to it. Unlike
@@ -68,12 +68,12 @@ func Inherited(order *musterv1.SpawnOrder, u *machine.User, dir string, insecure
 }
 
 // inherit returns the agent's variables as the rank of an order gets them.
-func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
-	env := make(map[string]string, len(agents))
-	for _, v := range agents {
+func inherit(agentEnv []string, order *musterv1.SpawnOrder) map[string]string {
+	env := make(map[string]string, len(agentEnv))
+	for _, v := range agentEnv {
 		name, value, ok := strings.Cut(v, "=")
 		withheld := environ.Credentials.Has(name) || processVariables.Has(name) || environ.IdentifiesMPIProcess(name)
-		if order.GetExec().GetSteps() { // its node describes the job
+		if order.GetExec().GetSteps() { // a batch script gets Slurm's variables from its batch node
 			withheld = withheld || isOfTorchrun(name) || environ.List{"SLURM_*", "SLURMD_*"}.Has(name)
 		}
 		if ok && name != "" && !withheld {

@@ -10,7 +10,8 @@ import (
 	"muster/transport/environ"
 )
 
-// programSecrets returns the secret variables that a program gets.
+// programSecrets returns the secret variables that a program gets. A program in an image, or a
+// batch script, does not get the login for the registry.
 func programSecrets(exec *musterv1.Exec) []*musterv1.SecretVariable {
 	if exec.GetImage() == nil && !exec.GetSteps() {
 		return exec.GetSecrets()
@@ -23,7 +24,7 @@ func isImageCredentials(v *musterv1.SecretVariable) bool {
 }
 
 // ImageCredentials returns the login for the registry of a program's image; nil if it has none.
-// known is false if it has one without a value.
+// known is false if the login exists but the agent lacks its value.
 func ImageCredentials(exec *musterv1.Exec) (credentials []byte, known bool) {
 	i := slices.IndexFunc(exec.GetSecrets(), isImageCredentials)
 	if i < 0 {
@@ -44,12 +45,12 @@ func CheckSecrets(exec *musterv1.Exec) error {
 	return nil
 }
 
-// minSecretLine is the length below which a line of a longer value, such as a brace, reveals
-// nothing.
+// minSecretLine is the shortest line of a secret that is redacted, unless the whole secret is
+// shorter. A shorter line, such as a brace, reveals nothing.
 const minSecretLine = 4
 
-// SecretLines returns the lines of the values of secret variables, the longest first. An agent that
-// has taken over the program does not know them.
+// SecretLines returns the lines of all secret values, the longest first. known is false if a value
+// is missing, as it is after a restarted agent has adopted the program.
 func SecretLines(exec *musterv1.Exec) (lines []string, known bool) {
 	for _, v := range programSecrets(exec) {
 		if v.Value == nil {

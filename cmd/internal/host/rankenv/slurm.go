@@ -43,7 +43,7 @@ func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 		}
 	}
 	if isSet(env, "SLURM_NTASKS") {
-		env["SLURM_NTASKS_PER_NODE"] = "" // Lightning refuses several tasks without it
+		env["SLURM_NTASKS_PER_NODE"] = "" // filled in below; Lightning needs it for several tasks
 	}
 	rank, size, local := order.GetProc().GetRank(), order.GetWorldSize(), order.GetLocalWorldSize()
 	sizes := placeSizes(order)
@@ -65,7 +65,7 @@ func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 		env["SLURM_GTIDS"] = strings.Join(ranks, ",")
 	}
 	if node := env["SLURMD_NODENAME"]; node != "" && order.GetPlaces() == 1 {
-		replace(env, "SLURM_STEP_NODELIST", node) // JAX looks for rank 0 on the first of them
+		replace(env, "SLURM_STEP_NODELIST", node) // JAX looks for rank 0 on the first node listed
 	}
 }
 
@@ -76,8 +76,8 @@ func replace(env map[string]string, name, value string) {
 	}
 }
 
-// placeSizes returns the number of ranks in each place. An order only has the size of its own, so
-// the others are taken to be equal but for the last. If they cannot be, the result is an estimate
+// placeSizes returns the number of ranks in each place. An order gives only its own place's size,
+// so all places but the last are assumed equal. If that is impossible, the result is an estimate
 // with the right sums before and after this place. For example, if the first of 3 places has 4 of
 // 10 ranks, the result is 4, 4, 2. If it has 2 of them, the result is 2, 4, 4.
 func placeSizes(order *musterv1.SpawnOrder) []uint32 {

@@ -14,7 +14,7 @@ import (
 // MASTER_ADDR, MASTER_PORT and NODE_RANK remain. They describe no worker, and such programs need
 // them to span several hosts.
 //
-// A batch script gets none of all these from Muster. It keeps those that its submitter has set.
+// Muster sets neither group of variables for a batch script, which keeps its submitter's values.
 
 // workerVariables are those by which a library recognizes a worker of torchrun.
 var workerVariables = environ.List{
@@ -22,7 +22,7 @@ var workerVariables = environ.List{
 	"ROLE_NAME", "ROLE_RANK", "ROLE_WORLD_SIZE", "TORCHELASTIC_*",
 }
 
-// ownNames has the names under which a rank with --no-torchrun still learns its position.
+// ownNames maps torchrun's variables to the names that replace them under --no-torchrun.
 var ownNames = map[string]string{
 	"RANK":             "MUSTER_RANK",
 	"WORLD_SIZE":       "MUSTER_WORLD_SIZE",
@@ -46,7 +46,8 @@ func dropOuterPosition(env map[string]string) {
 	}
 }
 
-// renamePosition moves the position of a rank to ownNames if its program has --no-torchrun.
+// renamePosition replaces torchrun's variables with ownNames under --no-torchrun. For a batch
+// script, it deletes all of torchrun's variables.
 func renamePosition(env map[string]string, exec *musterv1.Exec) {
 	if exec.GetSteps() {
 		maps.DeleteFunc(env, func(name, _ string) bool { return isOfTorchrun(name) })

@@ -50,7 +50,7 @@ func (s *Series) checksum(record []byte) uint32 {
 	return crc32.Update(uint32(s.order), crc32.IEEETable, record[:spanBytes])
 }
 
-// KeptSince returns the start of a series that is worth keeping; 0 if it is too short.
+// KeptSince returns the start of the series, or 0 if the series is too short to be worth keeping.
 func (s *Series) KeptSince() (unixMs int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,8 +60,8 @@ func (s *Series) KeptSince() (unixMs int64) {
 	return s.spans[0].FromMs
 }
 
-// Store brings a file up to date. It also completes one that was deleted, or that a full disk has
-// cut short. Add does not wait for it. It must not be called concurrently with itself.
+// Store brings file up to date, even if it was deleted or a full disk has cut it short. Add does
+// not wait for the write. Store must not be called concurrently with itself.
 func (s *Series) Store(file *os.File) error {
 	info, err := file.Stat()
 	if err != nil {
@@ -83,7 +83,7 @@ func (s *Series) takeChanges(size int64) (records []byte, offset int64) {
 	defer s.mu.Unlock()
 	first := min(int64(s.stored), size/recordBytes)
 	for _, one := range s.spans[first:] {
-		record, _ := binary.Append(nil, binary.LittleEndian, one) // it has only numbers
+		record, _ := binary.Append(nil, binary.LittleEndian, one) // cannot fail: a span has a fixed size
 		records = binary.LittleEndian.AppendUint32(append(records, record...), s.checksum(record))
 	}
 	s.stored = len(s.spans)

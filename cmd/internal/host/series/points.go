@@ -5,7 +5,8 @@ import (
 	"muster/system/output/bounds"
 )
 
-// Points returns the means at the points of an axis, from the first span to the last one.
+// Points returns the mean of each quantity in each interval of axis. It omits the intervals before
+// the first span and after the last span. First is the index of the first interval returned.
 func (s *Series) Points(axis *musterv1.SeriesAxis) *musterv1.Series {
 	s.mu.Lock()
 	defer s.mu.Unlock()

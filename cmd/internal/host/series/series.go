@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	// A series is thinned when it has maxSpans. Its recentSpans stay as they are, and the others
-	// become between oldSpans and about twice as many.
+	// A series is thinned when it reaches maxSpans spans. The latest recentSpans stay as they are, and
+	// the older spans are merged until about oldSpans to 2*oldSpans remain.
 	maxSpans, recentSpans, oldSpans = 1024, 256, 256
-	// maxPause is the longest time between two readings that is no gap.
+	// Two readings more than maxPause apart make no span, and leave a gap in the series.
 	maxPause = time.Minute
-	// saveDelay is how late the agent may notice a save. An older one precedes this agent.
+	// saveDelay is how late the agent may notice a saved checkpoint. An older save is ignored.
 	saveDelay = 2 * time.Second
 )
 
-// None is the value of a quantity that is unknown.
+// None is the value of a quantity that is unknown. It is negative.
 const None = bounds.NoValue
 
 // The indexes of quantities, in the order of Curve.Kind.
@@ -34,9 +34,9 @@ type values [bounds.Kinds]float32
 // Reading is the state of a run at one moment.
 type Reading struct {
 	At     time.Time
-	Step   uint64    // the last one that it has reported; 0 if none
-	StepAt time.Time // when it has last reported progress
-	Saved  time.Time // the end of its last save; zero if none
+	Step   uint64    // the last step that the program has reported; 0 if none
+	StepAt time.Time // when the program last reported progress
+	Saved  time.Time // when the program last finished saving a checkpoint; zero if never
 
 	// Each of these may be None.
 
@@ -68,51 +68,51 @@ type Series struct {
 // New returns the empty series of the run with a spawn order.
 func New(order uint64) *Series { return &Series{order: order} }
 
-// Add records the time since the previous reading.
-func (s *Series) Add(now Reading) {
+// Add appends a span for the time since the previous reading, and thins the series if it is full.
+func (s *Series) Add(current Reading) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.last
-	took := now.At.Sub(before.At)
+	took := current.At.Sub(before.At)
 	if took < time.Millisecond {
 		return
 	}
-	s.last = now
-	if took > maxPause { // also the first reading
+	s.last = current
+	if took > maxPause { // also true for the first reading
 		s.last.Saved = time.Time{} // a recent save belongs to the next span
 		s.pace = pace{}
-		s.pace.restart(now)
+		s.pace.restart(current)
 		return
 	}
-	next := spanBetween(before, now)
+	next := spanBetween(before, current)
 	s.endBy(next.FromMs)
 	s.spans = append(s.spans, next)
-	s.setStepRate(s.pace.update(before, now))
+	s.setStepRate(s.pace.update(before, current))
 	if len(s.spans) >= maxSpans {
 		s.thin()
 	}
 }
 
 // spanBetween returns a span without its rate of steps.
-func spanBetween(before, now Reading) span {
-	took := now.At.Sub(before.At) // on the monotonic clock
-	one := span{FromMs: now.At.Add(-took).UnixMilli(), UntilMs: now.At.UnixMilli()}
+func spanBetween(before, current Reading) span {
+	took := current.At.Sub(before.At) // on the monotonic clock
+	one := span{FromMs: current.At.Add(-took).UnixMilli(), UntilMs: current.At.UnixMilli()}
 	one.Means = values{
-		steps: None, cpu: None, memory: float32(now.MemoryBytes),
-		gpu: float32(now.GPUPercent), gpuMemory: float32(now.GPUMemoryBytes),
+		steps: None, cpu: None, memory: float32(current.MemoryBytes),
+		gpu: float32(current.GPUPercent), gpuMemory: float32(current.GPUMemoryBytes),
 	}
 	// Without a control group, a process that ends may take its processor time with it.
-	if before.CPUSeconds != None && now.CPUSeconds >= before.CPUSeconds {
-		one.Means[cpu] = float32((now.CPUSeconds - before.CPUSeconds) / took.Seconds())
+	if before.CPUSeconds != None && current.CPUSeconds >= before.CPUSeconds {
+		one.Means[cpu] = float32((current.CPUSeconds - before.CPUSeconds) / took.Seconds())
 	}
-	hasNewSave := !now.Saved.Equal(before.Saved) && before.At.Sub(now.Saved) < saveDelay
+	hasNewSave := !current.Saved.Equal(before.Saved) && before.At.Sub(current.Saved) < saveDelay
 	if hasNewSave {
-		one.SavedMs = min(max(now.Saved.UnixMilli(), one.FromMs), one.UntilMs-1)
+		one.SavedMs = min(max(current.Saved.UnixMilli(), one.FromMs), one.UntilMs-1)
 	}
 	return one
 }
 
-// endBy moves all spans back if they end after a time, since the clock was then set back.
+// endBy shifts all spans back so that none ends after unixMs. Only a clock set back requires that.
 func (s *Series) endBy(unixMs int64) {
 	if len(s.spans) == 0 {
 		return
@@ -141,7 +141,7 @@ func (s *Series) setStepRate(rate float64, within time.Duration) {
 	}
 }
 
-// thin merges old spans up to one width, so the start of a run keeps as much detail as its middle.
+// thin merges adjacent old spans up to a common width, so all old parts keep equal detail.
 func (s *Series) thin() {
 	old, recent := s.spans[:len(s.spans)-recentSpans], s.spans[len(s.spans)-recentSpans:]
 	widthMs := (old[len(old)-1].UntilMs - old[0].FromMs) / oldSpans

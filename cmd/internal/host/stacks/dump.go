@@ -23,7 +23,7 @@ var dumpStates = map[byte]string{
 	'R': "running", 'S': "sleeping", 'D': "waiting for a device", 'T': "stopped by a signal", 't': "held by a debugger",
 }
 
-// Dump adds as many processes to a dump as fit into an answer.
+// Dump describes the processes pids in dump, until dump would exceed bounds.MaxExcerpt bytes.
 func (s Reader) Dump(ctx context.Context, pids []int, dump *musterv1.RankDump) {
 	threads := threadsOf(pids)
 	for i, t := range threads {
@@ -36,11 +36,11 @@ func (s Reader) Dump(ctx context.Context, pids []int, dump *musterv1.RankDump) {
 	}
 }
 
-// dump describes the process of a thread.
+// dump returns the state, stack and open files of the thread's process, without secret values.
 func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
-	clean := func(text string, most int) string {
+	clean := func(text string, maxBytes int) string {
 		text = rankenv.Redact(text, s.Exec)
-		return strings.ToValidUTF8(text[:min(len(text), most)], "?")
+		return strings.ToValidUTF8(text[:min(len(text), maxBytes)], "?")
 	}
 	const withChildren = false
 	p := &musterv1.RankDump_Process{
@@ -63,14 +63,14 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 		}
 		p.Stack = strings.TrimPrefix(p.Stack, "\n")
 	}
-	files, _ := readAside(t, "fd", linksIn)
+	files, _ := readWithTimeout(t, "fd", linksIn)
 	for _, file := range files {
 		p.Files = append(p.Files, clean(file, maxDumpPath))
 	}
 	return p
 }
 
-// linksIn returns the targets of the first links in a directory. It follows none.
+// linksIn returns the targets of up to maxDumpFiles links in a directory, and "…" if it has more.
 func linksIn(path string) (targets []string, err error) {
 	dir, err := os.Open(path)
 	if err != nil {

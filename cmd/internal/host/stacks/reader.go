@@ -18,11 +18,11 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Reader reads the stacks of a Python program with py-spy. That parses memory and files that the
+// Reader reads the stacks of a Python program with py-spy. py-spy parses memory and files that the
 // program controls, so it runs as the program's user, and without the agent's variables.
 type Reader struct {
-	User *machine.User  // nil for that of the agent
-	Exec *musterv1.Exec // has the secret values
+	User *machine.User  // the program's user; nil means the agent's user
+	Exec *musterv1.Exec // has the secret values to redact
 	// Ask requests a stack from the process itself, if py-spy has given none. It returns an empty
 	// text if there is no answer. It may be nil.
 	Ask func(ctx context.Context, pid int) string
@@ -50,7 +50,7 @@ func (s Reader) stack(ctx context.Context, pid int) (string, error) {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &s.User.Credential}
 		allowTracing(cmd.SysProcAttr)
 	}
-	err, ended := proc.Read(&spyReader, pid, cmd.Run)
+	err, ended := proc.Read(&spyReader, pid, cmd.Run) // ended is false if py-spy hangs
 	switch {
 	case !ended, err != nil && ctx.Err() != nil:
 		return "", fmt.Errorf("py-spy did not answer within %v", Timeout)
@@ -71,7 +71,7 @@ func ptraceScope() int {
 
 // pySpyFailure explains why py-spy has failed, from its error and what it wrote to standard error.
 func pySpyFailure(err error, complaint string, scope int) error {
-	const most = 200
+	const maxLineBytes = 200
 	lower := strings.ToLower(complaint)
 	denied := errors.Is(err, syscall.EPERM) ||
 		strings.Contains(lower, "permission denied") || strings.Contains(lower, "not permitted")
@@ -89,5 +89,5 @@ func pySpyFailure(err error, complaint string, scope int) error {
 		return errors.New("py-spy has no permission to read the process; run the agent as root with CAP_SYS_PTRACE")
 	}
 	line, _, _ := strings.Cut(strings.TrimSpace(complaint), "\n")
-	return fmt.Errorf("py-spy failed: %s", cmp.Or(strings.ToValidUTF8(line[:min(len(line), most)], "?"), err.Error()))
+	return fmt.Errorf("py-spy failed: %s", cmp.Or(strings.ToValidUTF8(line[:min(len(line), maxLineBytes)], "?"), err.Error()))
 }

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// deviceWait is how long a thread waits for a device before it counts as blocked. Reads and writes
-	// take less.
+	// deviceWait is how long a thread must wait for a device to count as blocked. Ordinary reads and
+	// writes take less.
 	deviceWait = 300 * time.Millisecond
 	// Timeout bounds reading the stack of a Python program.
 	Timeout = 2 * time.Second
@@ -21,8 +21,8 @@ const (
 
 // Snapshot is the state of the processes of one program.
 type Snapshot struct {
-	// Blocked is true if a thread is stopped. If no program has such a thread, a long wait for a
-	// device counts.
+	// Blocked is true if a thread of the program is stopped. If no inspected program has a stopped
+	// thread, Blocked is true if a thread has waited for a device for deviceWait.
 	Blocked bool
 	threads []thread
 }
@@ -64,8 +64,8 @@ func (s Snapshot) Silence() string {
 	return "was silent, as in a call that holds the interpreter's lock"
 }
 
-// Describe returns what a program does: the state of each process, and the stack of the first
-// Python program, or those of the kernel.
+// Describe returns the state of each process, with stopped and waiting processes first. It appends
+// the first Python stack that it can read, or else the kernel stacks of all processes.
 func (s Reader) Describe(ctx context.Context, program Snapshot) string {
 	threads := slices.Clone(program.threads)
 	slices.SortStableFunc(threads, func(a, b thread) int {
@@ -74,10 +74,10 @@ func (s Reader) Describe(ctx context.Context, program Snapshot) string {
 	})
 	var states, stacks strings.Builder
 	var python string
-	var missing error
+	var pythonErr error
 	for _, t := range threads {
 		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.command(), cmp.Or(stateNames[t.state], "has ended"))
-		if at := t.file("wchan"); at != "" && at != "0" {
+		if at := t.file("wchan"); at != "" && at != "0" { // the kernel function in which it waits
 			fmt.Fprintf(&states, " in %s", at)
 		}
 		states.WriteByte('\n')
@@ -85,11 +85,11 @@ func (s Reader) Describe(ctx context.Context, program Snapshot) string {
 			fmt.Fprintf(&stacks, "kernel stack of process %d:\n%s\n", t.pid, stack)
 		}
 		if python == "" && t.isPython() {
-			python, missing = t.pythonStack(ctx, s)
+			python, pythonErr = t.pythonStack(ctx, s)
 		}
 	}
-	if missing != nil {
-		fmt.Fprintf(&states, "(no Python stack: %v)\n", missing)
+	if pythonErr != nil {
+		fmt.Fprintf(&states, "(no Python stack: %v)\n", pythonErr)
 	}
 	text := strings.ToValidUTF8(states.String()+cmp.Or(python, stacks.String()), "?")
 	return strings.ToValidUTF8(text[:min(len(text), maxStack)], "") // drops a rune that was cut

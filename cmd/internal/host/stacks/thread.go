@@ -40,8 +40,8 @@ func (t thread) path(name string) string {
 	return fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name)
 }
 
-// readAside calls read with the path of a file that may hang together with the thread's process.
-func readAside[T any](t thread, name string, read func(path string) (T, error)) (T, error) {
+// readWithTimeout calls read on a file of the thread in /proc. It returns errHangs if read blocks.
+func readWithTimeout[T any](t thread, name string, read func(path string) (T, error)) (T, error) {
 	type result struct {
 		value T
 		err   error
@@ -58,7 +58,7 @@ func readAside[T any](t thread, name string, read func(path string) (T, error)) 
 
 // file returns the content of a file of the thread in /proc; empty if it cannot be read.
 func (t thread) file(name string) string {
-	text, _ := readAside(t, name, os.ReadFile)
+	text, _ := readWithTimeout(t, name, os.ReadFile)
 	return strings.TrimSpace(string(text))
 }
 
@@ -70,9 +70,9 @@ func (t thread) command() string {
 
 func (t thread) isPython() bool { return t.checkPython() == nil }
 
-// checkPython returns why the thread is not known to run Python.
+// checkPython returns nil if the thread's executable is Python, and otherwise the reason.
 func (t thread) checkPython() error {
-	program, err := readAside(t, "exe", os.Readlink)
+	program, err := readWithTimeout(t, "exe", os.Readlink)
 	switch {
 	case errors.Is(err, errHangs):
 		return err
@@ -97,6 +97,7 @@ func (t thread) pythonStack(ctx context.Context, s Reader) (string, error) {
 	return stack, err
 }
 
+// spiedStack reads the stacks with py-spy. If the main thread has ended, it uses the id of t.
 func (t thread) spiedStack(ctx context.Context, s Reader) (string, error) {
 	if err := t.checkPython(); err != nil {
 		return "", err
@@ -110,8 +111,8 @@ func (t thread) spiedStack(ctx context.Context, s Reader) (string, error) {
 // kernelStack returns the stack of the thread in the kernel. If there is none, it returns the
 // reason, and the function in which the thread waits if that is known.
 func (t thread) kernelStack() (string, error) {
-	stack, err := readAside(t, "stack", os.ReadFile)
-	at := strings.TrimPrefix(t.file("wchan"), "0")
+	stack, err := readWithTimeout(t, "stack", os.ReadFile)
+	at := strings.TrimPrefix(t.file("wchan"), "0") // wchan is "0" if no function is known
 	switch {
 	case len(stack) > 0:
 		return strings.TrimSpace(string(stack)), nil
@@ -141,15 +142,15 @@ func threadsOf(pids []int) []thread {
 	var all []thread
 	for _, pid := range pids {
 		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
-		one := readThread(pid, pid)
+		chosen := readThread(pid, pid)
 		for _, task := range tasks {
 			var tid int
 			_, _ = fmt.Sscan(filepath.Base(task), &tid)
-			if other := readThread(pid, tid); other.interest() > one.interest() {
-				one = other
+			if other := readThread(pid, tid); other.interest() > chosen.interest() {
+				chosen = other
 			}
 		}
-		all = append(all, one)
+		all = append(all, chosen)
 	}
 	return all
 }

@@ -18,22 +18,22 @@ var (
 	})
 )
 
-// RankArchive returns the keeper.Standby.Hook of a rank. Each start carries it, so it has only the
-// modules that write the journal. The caller must not change it.
+// RankArchive returns the zipped hook for a running rank. It is sent with each start, so it has
+// only the modules that write the journal. The caller must not change it.
 func RankArchive() []byte { return rankArchive() }
 
-// ParkedArchive returns the keeper.Standby.Hook of a parked process. The caller must not change it.
+// ParkedArchive returns the zipped hook for a parked process. The caller must not change it.
 func ParkedArchive() []byte { return parkedArchive() }
 
 // archiveOf archives some modules. It does not compress them, since a Python may lack zlib.
 func archiveOf(modules ...string) []byte {
-	var archive bytes.Buffer // so no step can fail
+	var archive bytes.Buffer // writes to memory cannot fail, so errors are ignored
 	w := zip.NewWriter(&archive)
-	imported := strings.NewReplacer("standby_hook", "sitecustomize", "standby_early", "encodings")
+	startupNames := strings.NewReplacer("standby_hook", "sitecustomize", "standby_early", "encodings")
 	for _, module := range modules {
 		name := "standby_" + module + ".py"
 		source, _ := sources.ReadFile(name)
-		file, _ := w.CreateHeader(&zip.FileHeader{Name: imported.Replace(name), Method: zip.Store})
+		file, _ := w.CreateHeader(&zip.FileHeader{Name: startupNames.Replace(name), Method: zip.Store})
 		_, _ = file.Write(source)
 	}
 	_ = w.Close()
