@@ -26,11 +26,11 @@ var (
 	Uint64          = kind((*pflag.FlagSet).Uint64VarP, parser{read: parse.IntegerReader(0, math.MaxUint64)})
 	Shape           = kind((*pflag.FlagSet).StringVarP, parser{form: FormList})
 
-	Text      = TextOf(nil) // as it was typed
+	Text      = TextOf(nil) // keeps the text as it was typed
 	List      = ListOf(nil)
 	Choice    = TextOf(parse.ReadWord)
 	Path      = TextOf(parse.ReadPath)
-	Directory = TextOf(parse.ReadDirectory) // one that the command may create
+	Directory = TextOf(parse.ReadDirectory) // a directory that the command may create
 )
 
 // The kinds of flags that may be repeated. Unlike Words, Names keeps quotation marks and an empty
@@ -44,13 +44,13 @@ var (
 	Exports   = kind((*pflag.FlagSet).StringArrayVarP, parser{form: FormExports})
 )
 
-// TextOf returns the kind of a text that has its own reader.
+// TextOf returns the kind of a string flag whose text is checked and cleaned by read.
 func TextOf(read parse.Reader) Kind[string] {
 	return kind((*pflag.FlagSet).StringVarP, parser{read: read})
 }
 
-// ListOf is TextOf for a flag that takes a whole list at once. It warns if a second list replaces
-// the first.
+// ListOf returns the kind of a string flag that takes a whole list at once, cleaned by read. The
+// flag warns if a second list replaces the first.
 func ListOf(read parse.Reader) Kind[string] {
 	return kind((*pflag.FlagSet).StringVarP, parser{read: read, form: FormList, warnsOfSecond: true})
 }
@@ -68,8 +68,8 @@ func Var(cmd *cobra.Command, p pflag.Value, name, usage string, marks ...Mark) {
 }
 
 // Alias declares a second name for a flag of cmd.
-func Alias(cmd *cobra.Command, name, of string) {
-	flag := cmd.Flags().VarPF(cmd.Flags().Lookup(of).Value, name, "", "")
+func Alias(cmd *cobra.Command, name, original string) {
+	flag := cmd.Flags().VarPF(cmd.Flags().Lookup(original).Value, name, "", "")
 	if v, ok := flag.Value.(*value); ok { // warnings quote the name that was typed
 		flag.Value = v.Value
 		v.attach(cmd, flag)
@@ -86,10 +86,10 @@ func kind[T any](define func(*pflag.FlagSet, *T, string, string, T, string), wit
 	}
 }
 
-// A Form describes the items in the text of a flag. It determines the YAML of its key.
+// A Form describes the items in the text of a flag. Job files derive their syntax from it.
 type Form int
 
-// The forms. Flags with those from FormRepeated on may be repeated.
+// A flag may be repeated if it has FormRepeated or a later form.
 const (
 	FormSingle   Form = iota
 	FormList          // all items, with commas

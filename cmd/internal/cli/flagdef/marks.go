@@ -15,7 +15,7 @@ type Mark struct {
 	position int
 }
 
-// At returns the mark with the position of a flag among all flags that have the mark.
+// At returns a copy of the mark with a position, by which Flags sorts the marked flags.
 func (m Mark) At(position int) Mark {
 	m.position = position
 	return m
@@ -40,7 +40,7 @@ func (m Mark) Flags(all *pflag.FlagSet) (marked []*pflag.Flag) {
 	return marked
 }
 
-// FirstGiven returns the first of Flags that the user has given, or nil.
+// FirstGiven returns the first marked flag that the user has given, in the order of Flags, or nil.
 func (m Mark) FirstGiven(all *pflag.FlagSet) *pflag.Flag {
 	for _, flag := range m.Flags(all) {
 		if flag.Changed {

@@ -11,12 +11,12 @@ import (
 	"muster/cmd/internal/parse"
 )
 
-// A parser is all that a declaration determines about the texts of a flag.
+// A parser describes how a flag reads its text.
 type parser struct {
 	read          parse.Reader // nil takes a text as it is
 	form          Form
 	splits        bool // each item counts as one use of the flag
-	warnsOfSecond bool
+	warnsOfSecond bool // warn if a second use of the flag replaces the first
 }
 
 // value passes the clean form of each text on to a value of pflag.
@@ -25,9 +25,10 @@ type value struct {
 	parser
 	cmd    *cobra.Command
 	flag   *pflag.Flag
-	warned []string // a flag may be repeated
+	warned []string // the warnings printed so far, since a flag may be repeated
 }
 
+// attach wraps the value of a flag, so that each text goes through the parser first.
 func (p parser) attach(cmd *cobra.Command, flag *pflag.Flag) {
 	flag.Value = &value{Value: flag.Value, parser: p, cmd: cmd, flag: flag}
 	// The help omits an empty default, but pflag recognises these two only for its own types.
