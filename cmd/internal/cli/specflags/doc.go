@@ -17,7 +17,7 @@
 //     End the declaration with the marks of marks.go that apply, such as its group in the help.
 //     The flag is then also a key of job files, unless a mark restricts it.
 //  2. Check the value and put it into the spec, in the group's Apply, Describe or Request. A flag
-//     for a whole job is read in Submit.JobRequest. Package submit reads those that only change
+//     for a whole job is read in Submit.JobRequest. Package submit reads the flags that only change
 //     what the command does, in both submitWorld and runJob.
 //  3. Add its keyword to deploy/python/muster/_settings.py, and a case to PROGRAMS in
 //     test_settings.py. If only submit has it, list it in test_each_flag_has_a_keyword there, and

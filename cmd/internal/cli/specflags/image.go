@@ -17,12 +17,12 @@ import (
 	"muster/transport/input"
 )
 
-// imageFlags has --image and --mount. They only describe an image, and PinImages looks it up.
+// imageFlags has --image and --mount. They only describe an image; PinImages finds its digest.
 type imageFlags struct {
 	name   string
 	mounts []string
-	// A relative source starts at the directory of the job file, if there is one, unless the mount
-	// is from the command line.
+	// fileDir is the directory of the job file, or empty. Relative sources of mounts start there,
+	// except for typedMounts, which come from the command line.
 	fileDir     string
 	typedMounts []string
 }
@@ -89,8 +89,9 @@ func (f *imageFlags) parsedMounts() (mounts []*musterv1.Mount, _ error) {
 
 func targetOf(mount *musterv1.Mount) string { return cmp.Or(mount.Target, mount.Source) }
 
-// hostPath returns the path outside the image for one that the program sees. dir is its working
-// directory. ok is false for a file that probably belongs to the image.
+// hostPath translates a path that the program sees in its image to the path on the host. Besides
+// its mounts, the program sees its working directory dir, the home and the temporary directory. ok
+// is false for a file that probably belongs to the image.
 func (f *imageFlags) hostPath(inside, dir string) (outside string, ok bool) {
 	if f.name == "" || !filepath.IsAbs(inside) {
 		return inside, true

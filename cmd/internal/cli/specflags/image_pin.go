@@ -18,8 +18,8 @@ var unpinned = "sha256:" + strings.Repeat("0", 64)
 // PinImages adds the digests of their images to specs, and the user's logins for the registries. It
 // looks each name up once, so the roles of a job agree even if a tag moves.
 //
-// cluster is the one that will get the logins, or nil. An open cluster gets none, since they would
-// travel without TLS.
+// cluster is the cluster that will get the specs, or nil. An open cluster gets no logins, since
+// they would travel without TLS.
 func PinImages(ctx context.Context, c *base.Globals, cluster *client.Cluster, specs ...*musterv1.WorldSpec) error {
 	byName := map[string]image.Pinned{}
 	for _, spec := range specs {
@@ -39,6 +39,7 @@ func PinImages(ctx context.Context, c *base.Globals, cluster *client.Cluster, sp
 	return nil
 }
 
+// pinImage finds the digest and the login for one image. It drops the login for an open cluster.
 func pinImage(ctx context.Context, c *base.Globals, cluster *client.Cluster, name string) (image.Pinned, error) {
 	pinned, err := image.Pin(ctx, name)
 	if err != nil || pinned.Credentials == nil || cluster == nil {

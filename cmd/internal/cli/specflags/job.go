@@ -42,7 +42,7 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 	} else if given("max-failed") {
 		return nil, placeOf("max-failed").Errorf(maxFailedNeedsArray)
 	}
-	depend := func(flag string, names []string) error {
+	addDependencies := func(flag string, names []string) error {
 		if err := base.CheckWorlds(cmd, slices.DeleteFunc(slices.Clone(names), lookup.IsNumber)); err != nil {
 			return placeOf(flag).Errorf("--%s: %w", flag, err)
 		}
@@ -53,7 +53,7 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 		}
 		return nil
 	}
-	return req, cmp.Or(depend("after", f.after), depend("after-any", f.afterAny), depend("after-failure", f.afterFailure))
+	return req, cmp.Or(addDependencies("after", f.after), addDependencies("after-any", f.afterAny), addDependencies("after-failure", f.afterFailure))
 }
 
 // IsPrivate returns --private, which applies to all roles of a job.
@@ -64,7 +64,7 @@ func (f *Submit) IsPrivate() bool { return f.world.private }
 func (f *Submit) TakeJobRestarts() error {
 	if f.world.onFailure == RestartJob {
 		f.world.onFailure = ""
-		f.world.restart.ofJob = true
+		f.world.restart.restartsJob = true
 	}
 	if _, err := parse.OnFailure(f.world.onFailure); err != nil {
 		return fmt.Errorf("--on-failure %.80q: give stop, keep or %s", f.world.onFailure, RestartJob)
@@ -74,15 +74,15 @@ func (f *Submit) TakeJobRestarts() error {
 
 // JobRestarts returns how often and how a role restarts its job. Call it after Request.
 func (f *Submit) JobRestarts() (uint32, *musterv1.RestartPolicy) {
-	if r := &f.world.restart; r.ofJob {
+	if r := &f.world.restart; r.restartsJob {
 		return r.maxRestarts, r.jobPolicy
 	}
 	return 0, nil
 }
 
-// ResolvePaths makes the paths of a job file relative to its directory. That is also where programs
-// start by default. Paths from the command line stay as they are. Mounts may come from both, so
-// typedMounts has those of the command line.
+// ResolvePaths resolves the relative paths of a job file against its directory dir, which is also
+// where programs start by default. Paths that were typed on the command line stay as they are.
+// Mounts may come from both places, so typedMounts lists the mounts of the command line.
 func (f *Submit) ResolvePaths(dir string, isTyped func(flag string) bool, typedMounts []string) {
 	f.world.program.image.resolvePaths(dir, isTyped("image"), typedMounts)
 	if f.Upload != "" && !isTyped("upload") && !filepath.IsAbs(f.Upload) {

@@ -2,8 +2,8 @@ package specflags
 
 import "muster/cmd/internal/cli/flagdef"
 
-// These marks order the help of submit. Positions are multiples of ten, so that a new flag fits
-// between two others.
+// These marks arrange the help of submit. A flag declared with sizeHelp.At(20) appears in the
+// section "Size", sorted by its position 20. Positions leave gaps for new flags.
 var (
 	// ShortHelp marks the flags that -h shows.
 	ShortHelp = flagdef.Mark{Name: "short help"}
@@ -20,18 +20,19 @@ var (
 	orderHelp     = flagdef.Mark{Name: "Order"}
 )
 
-// These marks restrict where a flag may be given. If a command line has several flags that one mark
-// forbids, their order only selects the flag that the error names.
+// These marks restrict where a flag may be given. If a command line has several forbidden flags,
+// the error names the flag with the lowest position, or among equals the first one declared.
 var (
 	// NotForShell marks the flags that the command shell hides and refuses.
 	NotForShell = flagdef.Mark{Name: "not for shell"}
 	// CommandLineOnly marks the flags that are not keys of job files.
 	CommandLineOnly = flagdef.Mark{Name: "command line only"}
-	// WholeJob marks the flags that are keys at the top of a job file, but not defaults for roles.
+	// WholeJob marks the flags that apply to a job as a whole, such as --name. A job file has them at
+	// its top level, and its roles do not inherit them.
 	WholeJob = flagdef.Mark{Name: "whole job"}
 
-	// needsProgram marks the flags that Program.Exec refuses without a program.
+	// needsProgram marks the flags that are refused for a world without a program.
 	needsProgram = flagdef.Mark{Name: "needs program"}
-	// needsRestart marks the flags that Restart.Apply refuses if neither ranks nor the job restart.
+	// needsRestart marks the flags that tune restarts. They are refused if nothing restarts.
 	needsRestart = flagdef.Mark{Name: "needs restart"}
 )

@@ -70,7 +70,8 @@ func (f *Program) Exec(cmd *cobra.Command, command []string) (*musterv1.Exec, er
 	return exec, nil
 }
 
-// Describe returns a command with the values of the flags. An update may leave its program empty.
+// Describe builds an Exec from a command and the flags. For `world update`, command[0] may be
+// empty, which keeps the world's program.
 func (f *Program) Describe(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
 	switch {
 	case f.ready != "start" && f.ready != "join":
@@ -112,7 +113,7 @@ func (f *Program) readSecrets() (secrets []*musterv1.SecretVariable, _ error) {
 	return secrets, nil
 }
 
-// RegisterStartup adds the flags that `world update` lacks, since a world keeps them.
+// RegisterStartup declares the flags that are fixed at creation, so that `world update` lacks them.
 func (f *Program) RegisterStartup(cmd *cobra.Command) {
 	f.image.register(cmd)
 	flagdef.Bool(cmd, &f.mpirun, "mpirun", false,

@@ -71,7 +71,7 @@ func (f *Resources) Apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err err
 			return err
 		}
 	}
-	noteDevices(cmd, spec)
+	noteDevices(cmd, spec) // suggests --gpus if ranks with --devices may share a host
 	return nil
 }
 
@@ -88,7 +88,7 @@ func (f *Resources) checkAmounts(cmd *cobra.Command) error {
 	return CheckMaxProcesses(f.processes)
 }
 
-// warning parses --warn. Without --time, the cluster compares it with the limit of the team.
+// warning parses --warn. Without --time, the cluster checks --warn against the team's time limit.
 func (f *Resources) warning() (*musterv1.TimeWarning, error) {
 	name, text, found := strings.Cut(f.warn, "@")
 	if !found {
@@ -109,7 +109,7 @@ func (f *Resources) warning() (*musterv1.TimeWarning, error) {
 	return &musterv1.TimeWarning{Signal: uint32(signal), BeforeNs: int64(before)}, nil
 }
 
-// CheckMaxProcesses checks the value of --max-processes, which hosts have too.
+// CheckMaxProcesses checks the value of --max-processes, which is also a flag of `muster host`.
 func CheckMaxProcesses(n uint32) error {
 	if n > fsm.MaxProcesses {
 		return parse.Usagef("--max-processes %d: give at most %d", n, fsm.MaxProcesses)

@@ -22,9 +22,9 @@ type Restart struct {
 	stopSignal                 string
 	standby, watchCollectives  bool
 
-	requeue   bool                    // World declares it, since only a pool has a queue
-	ofJob     bool                    // the role has "on-failure: restart-job"
-	jobPolicy *musterv1.RestartPolicy // nil if the cluster can derive it
+	requeue     bool                    // declared by World, since `muster run` has no queue
+	restartsJob bool                    // the role has "on-failure: restart-job"
+	jobPolicy   *musterv1.RestartPolicy // how the job restarts; nil if maxRestarts alone describes that
 
 	flags *pflag.FlagSet
 }
@@ -100,7 +100,7 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 // restarts, flags such as --backoff tune those restarts, and the world gets no policy.
 func (f *Restart) applyPolicy(spec *musterv1.WorldSpec) (err error) {
 	choice := f.choice()
-	f.restart = choice.Ranks()
+	f.restart = choice.Ranks() // --requeue without --restart implies "all"
 	spec.Restart, err = f.policy()
 	if err != nil {
 		return err
@@ -110,12 +110,12 @@ func (f *Restart) applyPolicy(spec *musterv1.WorldSpec) (err error) {
 	}
 	spec.Requeue = f.requeue
 	// With restart-job, --max-restarts is meant for the restarts of the job.
-	asksForRankRestarts := f.flags.Changed("max-restarts") && !f.ofJob
+	asksForRankRestarts := f.flags.Changed("max-restarts") && !f.restartsJob
 	if choice.onlyRequeues() && !asksForRankRestarts {
-		spec.Restart.MaxRestarts = 0
+		spec.Restart.MaxRestarts = 0 // with --requeue alone, a crash ends the job
 	}
 	if f.restart == "never" {
-		if f.ofJob && !f.clusterCanDeriveJobPolicy() {
+		if f.restartsJob && !f.clusterCanDeriveJobPolicy() {
 			f.jobPolicy = spec.Restart
 			f.jobPolicy.MaxRestarts = 0 // JobRestarts returns the number separately
 		}
@@ -158,7 +158,7 @@ func ParseStopSignal(text string) (uint32, error) {
 	return uint32(signal), nil
 }
 
-// policy returns nil for --restart never, unless the job restarts instead.
+// policy returns the restart policy of the flags, or nil if neither ranks nor the job restart.
 func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts, WindowNs: int64(f.window)}
 	if f.window < 0 {
@@ -166,7 +166,7 @@ func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 	}
 	switch f.restart {
 	case "never":
-		if f.ofJob {
+		if f.restartsJob {
 			break
 		}
 		if flag := needsRestart.FirstGiven(f.flags); flag != nil {
@@ -192,7 +192,7 @@ func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 	return p, nil
 }
 
-// hang returns nil without --hang-after.
+// hang returns the policy of --hang-after and --on-hang, or nil without --hang-after.
 func (f *Restart) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, error) {
 	switch {
 	case f.onHang != "report" && f.onHang != "restart":
@@ -201,7 +201,7 @@ func (f *Restart) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, e
 		return nil, parse.Usagef("--on-hang needs --hang-after")
 	case f.hangAfter == "":
 		return nil, nil
-	case f.onHang == "restart" && restart == nil && !f.ofJob:
+	case f.onHang == "restart" && restart == nil && !f.restartsJob:
 		return nil, parse.Usagef("--on-hang restart needs --restart all or --restart rank")
 	}
 	h, err := parse.HangAfter(f.hangAfter)

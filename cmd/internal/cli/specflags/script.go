@@ -22,7 +22,7 @@ import (
 )
 
 // This file checks the script of a command before the job waits in the queue. A script that cannot
-// run, such as one in UTF-16, is refused. One that only lacks its run bit gets its interpreter, so
+// run, as in UTF-16, is refused. A script that only lacks its run bit gets its interpreter, so
 // ./train.py becomes "python3 ./train.py". A file that cannot be read here is no error, since it
 // may exist only on the hosts. The exception is --store-script, which needs its content.
 
@@ -34,7 +34,7 @@ const (
 )
 
 var (
-	// interpreters run scripts without a #! line. Those with other endings get sh.
+	// interpreters maps the ending of a script without a #! line to its program. The default is sh.
 	interpreters = map[string]string{".py": "python3", ".bash": "bash", ".R": "Rscript", ".jl": "julia", ".pl": "perl", ".sh": "sh"}
 	shellName    = regexp.MustCompile(`(^|[/ ])(ba|da|k|z|t?c)?sh( |$)`)
 )
@@ -59,21 +59,21 @@ func (f *Submit) TakeScript(cmd *cobra.Command, args []string) ([]string, error)
 		return nil, parse.Usagef("%.200q is no script: give a job file with -f", name)
 	}
 	path, err := input.Abs(name)
-	start, _ := input.Abs(cmp.Or(f.world.program.cwd, f.Upload, filepath.Dir(f.file)))
-	if below, _ := filepath.Rel(start, path); filepath.IsLocal(below) {
+	startDir, _ := input.Abs(cmp.Or(f.world.program.cwd, f.Upload, filepath.Dir(f.file)))
+	if below, _ := filepath.Rel(startDir, path); filepath.IsLocal(below) {
 		path = "./" + below
 	} else if startsInCopy && !f.storeScript {
 		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of --upload, so the hosts must have it", name))
 	}
-	if _, isVisible := f.world.program.image.hostPath(path, start); !isVisible && !f.storeScript {
+	if _, isVisible := f.world.program.image.hostPath(path, startDir); !isVisible && !f.storeScript {
 		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%.200q lies outside of your directory and your home, "+
 			"so the image may hide it; add --mount or --store-script", name))
 	}
-	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
+	_ = cmd.Flags().Parse([]string{"--"}) // later checks expect a -- before the program
 	return append([]string{path}, args[1:]...), err
 }
 
-// takeCommand checks a command. It returns the one that hosts will run, and its script.
+// takeCommand checks a typed command. It returns the command that hosts will run, and its script.
 func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandScript, error) {
 	if len(typed) == 0 { // the entry point of an image
 		if f.storeScript {
@@ -100,51 +100,51 @@ func (f *Submit) takeCommand(log io.Writer, typed []string) ([]string, commandSc
 	return command, script, err
 }
 
-// runnable finds the faults of a script that a host would find only after the wait in the queue.
-// It puts the interpreter before a script that the kernel would not run.
+// runnable checks the script at the start of a command, and returns the command and that script. If
+// the kernel would not run the script, the returned command begins with an interpreter.
 func (f *Submit) runnable(log io.Writer, command []string) (_ []string, script commandScript, _ error) {
 	name := command[0]
-	hasShell := len(command) > 1 && shellName.MatchString(command[0]) && !strings.HasPrefix(command[1], "-")
-	if hasShell { // as in "bash train.sh"
+	startsWithShell := len(command) > 1 && shellName.MatchString(command[0]) && !strings.HasPrefix(command[1], "-")
+	if startsWithShell { // as in "bash train.sh"
 		name = command[1]
 	}
-	inPath := !hasShell && !strings.Contains(name, "/")
+	searchesPATH := !startsWithShell && !strings.Contains(name, "/")
 	interpreter := interpreters[filepath.Ext(name)]
-	if inPath && interpreter == "" {
+	if searchesPATH && interpreter == "" {
 		return command, script, nil
 	}
-	head, mayRun, found := f.readFile(log, name)
+	head, isExecutable, found := f.readFile(log, name)
 	if !found {
 		return command, script, nil
 	}
 	s := parseScript(head, cmp.Or(interpreter, "sh"))
-	forShell := slices.ContainsFunc(s.interpreter, shellName.MatchString)
+	isShellScript := slices.ContainsFunc(s.interpreter, shellName.MatchString)
 	isUTF16 := strings.HasPrefix(s.head, "\xff\xfe") || strings.HasPrefix(s.head, "\xfe\xff")
 	hasNUL := strings.Contains(s.head, "\x00")
 	isBinary := !s.hasShebang && hasNUL
 	hasCleanShebang := s.hasShebang && !s.hasCR && !s.hasBOM
-	runsByItself := mayRun && (forShell || hasCleanShebang)
+	runsByItself := isExecutable && (isShellScript || hasCleanShebang)
 	const crlf = "the lines of %.200q end with CR LF or CR, which a shell misreads: save it with LF alone, for example with dos2unix"
 	switch {
-	case inPath && f.storeScript:
+	case searchesPATH && f.storeScript:
 		return nil, script, parse.Usagef("--store-script: hosts search PATH for %.200q; put ./ before it", name)
-	case inPath:
+	case searchesPATH:
 		parse.Warn(log, fmt.Sprintf("hosts search PATH for %.200q; for the file in the job's directory, put ./ before it", name))
 	case isUTF16:
 		return nil, script, parse.Usagef("%.200q cannot be run: it is in UTF-16; save it as UTF-8", name)
 	case isBinary:
-		if !mayRun && !hasShell {
+		if !isExecutable && !startsWithShell {
 			parse.Warn(log, fmt.Sprintf("%.200q is neither a script nor executable; run chmod +x on it before the job starts", name))
 		}
-	case hasShell && s.hasCR:
+	case startsWithShell && s.hasCR:
 		parse.Warn(log, fmt.Sprintf(crlf, name))
-	case forShell && s.hasCR:
+	case isShellScript && s.hasCR:
 		return nil, script, parse.Usagef(crlf, name)
-	case !hasShell && !runsByItself:
+	case !startsWithShell && !runsByItself:
 		command = append(s.interpreter, command...)
 	}
 	hasLaterCRLF := !s.hasCR && strings.Contains(s.head, "\r\n")
-	if forShell && hasLaterCRLF && !hasNUL {
+	if isShellScript && hasLaterCRLF && !hasNUL {
 		parse.Warn(log, fmt.Sprintf(crlf, name))
 	}
 	if s.head == "" {
@@ -165,7 +165,7 @@ type scriptStart struct {
 	interpreter []string // a program and at most one argument
 }
 
-// parseScript uses defaultInterpreter unless a #! line names another one.
+// parseScript analyzes the start of a file. defaultInterpreter applies if no #! line names another.
 func parseScript(head, defaultInterpreter string) scriptStart {
 	s := scriptStart{interpreter: []string{defaultInterpreter}}
 	s.head, s.hasBOM = strings.CutPrefix(head, "\ufeff")
@@ -184,15 +184,15 @@ func parseScript(head, defaultInterpreter string) scriptStart {
 	return s
 }
 
-// readFile returns the start of a regular file that the command names. A child reads it, since a
-// dead mount would keep this process from exiting, although often only the hosts need the file.
-func (f *Submit) readFile(log io.Writer, path string) (head string, mayRun, found bool) {
+// readFile returns the start of a regular file that the command names. A child process does the
+// reading, since a read from a dead mount would keep this process from exiting.
+func (f *Submit) readFile(log io.Writer, path string) (head string, isExecutable, found bool) {
 	if !filepath.IsAbs(path) {
 		path = cmp.Or(f.world.program.cwd, f.Upload) + "/" + path
 	}
 	if outside, ok := f.world.program.image.hostPath(path, cmp.Or(f.world.program.cwd, f.Upload)); ok {
 		path = outside
-	} else if !f.storeScript { // a file of that name on this machine is another one
+	} else if !f.storeScript { // the path means a file in the image, not the local file
 		return "", false, false
 	}
 	limit := scriptHeadBytes

@@ -12,11 +12,11 @@ import (
 )
 
 // A script for Slurm runs under submit like any other, and so may go wrong in silence: a sweep
-// without SLURM_ARRAY_TASK_ID trains one configuration in each task. These warnings name what it
-// lacks, and point to `muster sbatch`.
+// without SLURM_ARRAY_TASK_ID trains one configuration in each task. These warnings name what the
+// script lacks, and point to `muster sbatch`.
 
-// ownVariables has the variables of a rank that can stand for those of Slurm.
-var ownVariables = map[string]string{
+// musterEquivalents maps Slurm's variables to the variables of a rank that can replace them.
+var musterEquivalents = map[string]string{
 	"SLURM_ARRAY_TASK_ID": "MUSTER_ARRAY_INDEX", "SLURM_ARRAY_TASK_COUNT": "MUSTER_REPLICAS", "SLURM_ARRAY_JOB_ID": "MUSTER_JOB",
 	"SLURM_JOB_ID": "MUSTER_GENERATION", "SLURM_JOBID": "MUSTER_GENERATION", "SLURM_JOB_NAME": "MUSTER_WORLD",
 	"SLURM_PROCID": "RANK", "SLURM_LOCALID": "LOCAL_RANK", "SLURM_NODEID": "NODE_RANK",
@@ -32,16 +32,16 @@ func (f *Submit) warnOfSlurm(log io.Writer, command []string, s commandScript) {
 		parse.Warn(log, fmt.Sprintf("the #SBATCH lines of %.200q have no effect; to run it as Slurm does: muster sbatch %.200[1]q", s.word))
 		script, _ := slurm.ReadScript(s.word, s.text) // sbatch reports the faults
 		printEquivalentFlags(log, script.Settings)
-		if script.Settings.Has("array") { // a program that the script starts may read it
+		if script.Settings.Has("array") { // a program that the script starts may read the index
 			variables = append(variables, "SLURM_ARRAY_TASK_ID")
 		}
 	}
 	var empty []string
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(variables))) {
-		switch own := ownVariables[name]; {
+		switch equivalent := musterEquivalents[name]; {
 		case f.setsVariable(name):
-		case own != "":
-			empty = append(empty, fmt.Sprintf("%s (use %s)", name, own))
+		case equivalent != "":
+			empty = append(empty, fmt.Sprintf("%s (use %s)", name, equivalent))
 		default:
 			empty = append(empty, name)
 		}

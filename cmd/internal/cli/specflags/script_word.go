@@ -13,7 +13,8 @@ type commandScript struct {
 	text string // only its start, unless the script is to be stored
 }
 
-// scriptAmongArguments returns the first argument that is named like a script.
+// scriptAmongArguments reads the first argument that is named like a script. It returns the zero
+// value if there is no such argument, or if the file cannot be read.
 func (f *Submit) scriptAmongArguments(log io.Writer, command []string) commandScript {
 	for _, word := range command[1:] {
 		if word == "-c" || word == "-m" { // the later words belong to code or to a module

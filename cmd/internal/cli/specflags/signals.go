@@ -65,5 +65,5 @@ func ParseSignal(text string) Signal {
 		text = Signal(n).Name()
 	}
 	name := strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "SIG")
-	return Signal(1 + slices.Index(signalNames, name))
+	return Signal(1 + slices.Index(signalNames, name)) // Index returns -1 for an unknown name
 }

@@ -40,7 +40,7 @@ type Submit struct {
 	requeues, maxFailed uint32
 }
 
-// PrivateName is the default name of a private job, since the usual one is part of its command.
+// PrivateName is the default name of a private job. The usual default would reveal its command.
 const PrivateName = "private"
 
 // submitDirVariable names the directory in which a job was submitted.
@@ -100,7 +100,7 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	_ = cmd.Flags().MarkHidden("open") // submit only refuses it, since it excludes a program
 }
 
-// Request checks the flags and arguments. The result lacks the upload.
+// Request checks the flags and the command, and builds the request for a world, without its upload.
 func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.UpsertWorldRequest, error) {
 	if err := f.checkUsage(cmd, command); err != nil {
 		return nil, err
@@ -167,7 +167,7 @@ func (f *Submit) checkUsage(cmd *cobra.Command, command []string) error {
 		return parse.Usagef("--log-file is empty: give a file, such as logs/%%x-%%r.out")
 	case given("error-file") && f.errorFile == "":
 		return parse.Usagef("--error-file is empty: give a file, such as logs/%%x-%%r.err")
-	case given("max-failed"):
+	case given("max-failed"): // an array passes this flag to JobRequest instead
 		return parse.Usagef(maxFailedNeedsArray)
 	}
 	return nil
@@ -248,7 +248,8 @@ func ExportedEnvironment(export []string, exec *musterv1.Exec, script []byte) (*
 	if err != nil {
 		return nil, err
 	}
-	// These are overridden, and must not return when an update removes them.
+	// Drop the variables that --env and --secret-env override. Otherwise their exported values
+	// would reappear when an update removes the overrides.
 	for _, v := range exec.GetVariables() {
 		delete(variables, v.GetKey())
 	}
@@ -284,7 +285,7 @@ func (f *Submit) Check(req *musterv1.UpsertWorldRequest) error {
 	return err
 }
 
-// flagOfField names the flags of the fields that only the checks of the servers refuse.
+// flagOfField maps the field in a refusal of form.Check to the flag that the user must correct.
 var flagOfField = map[string]string{
 	"labels": "--label", "spec.on": "--on", "spec.same": "--same", "spec.notify": "--notify", "spec.shape": "--shape or --procs",
 	"spec.exec.variables": "--env", "spec.exec.secrets": "--secret-env", "spec.exec.working_directory": "--cwd",

@@ -28,7 +28,7 @@ func noteDevices(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 }
 
 // ownGPUVariables returns the flags with which a program selects its GPUs, such as
-// "--env CUDA_VISIBLE_DEVICES". With --devices it returns none, since warnOverridden covers that.
+// "--env CUDA_VISIBLE_DEVICES". With --devices it returns nil, since warnOverridden warns then.
 func ownGPUVariables(exec *musterv1.Exec) (flags []string) {
 	if exec.GetDevicesPerProc() > 0 {
 		return nil
@@ -61,16 +61,16 @@ func hasGPUsFlag(spec *musterv1.WorldSpec) bool {
 	return spec.GetResources() != nil && spec.Resources.Gpus != nil
 }
 
-// WarnOfRun is warnOfGPUVariables for the world of `muster run`.
+// WarnOfRun warns if `muster run` has both --gpus and a variable that selects GPUs.
 func WarnOfRun(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 	if hasGPUsFlag(spec) {
 		warnOfGPUVariables(cmd, spec.Exec, setByRequest)
 	}
 }
 
-// WarnOfNewWorld warns of a grace that the cluster may cut, and of variables that select GPUs in
-// vain. Without --gpus, that depends on a setting of the cluster. It ignores errors, since the
-// request for the world reports them.
+// WarnOfNewWorld warns of a --grace that the cluster may cut, and of variables that select GPUs but
+// will be overridden. Without --gpus, a setting of the cluster decides whether they are. Failed
+// queries are ignored, since the request that creates the world reports such errors.
 func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) {
 	warnOfLongGrace(ctx, cmd, cluster, spec)
 	switch {
@@ -85,7 +85,7 @@ func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Clu
 	}
 }
 
-// WarnOfUpdate is warnOfGPUVariables for new variables of a world.
+// WarnOfUpdate warns if an update sets a variable that selects GPUs, although Muster selects them.
 func WarnOfUpdate(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.RestartRequest) {
 	if len(ownGPUVariables(req.GetExec())) == 0 {
 		return
@@ -112,7 +112,7 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 	}
 }
 
-// variableRemedies name the flags that determine variables of a rank.
+// variableRemedies has advice for a user who tries to set one of these variables.
 var variableRemedies = map[string]string{
 	"MASTER_ADDR":               "give --advertise to 'muster run' or 'muster host'",
 	"MASTER_PORT":               "give --master-port",

@@ -13,15 +13,16 @@ import (
 	"muster/transport/client"
 )
 
-// warnOfLongGrace warns if the cluster may cut the grace that a world asks for.
+// warnOfLongGrace warns if --grace exceeds the cluster's max-grace. It skips a world that runs only
+// on hosts reserved for it, and ignores a failed query.
 func warnOfLongGrace(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) {
 	grace := spec.GetTimeouts().GetProcTimeoutNs()
 	if grace == 0 || fsm.OnlyReserved(spec) {
 		return
 	}
 	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
-	if most, ok := fsm.MaxGrace(status.GetState().GetSettings()); ok && grace > most {
+	if maxGrace, ok := fsm.MaxGrace(status.GetState().GetSettings()); ok && grace > maxGrace {
 		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--grace %v is cut to the cluster's max-grace of %v at a time limit, a preemption or a drain",
-			time.Duration(grace), time.Duration(most)))
+			time.Duration(grace), time.Duration(maxGrace)))
 	}
 }

@@ -14,15 +14,15 @@ import (
 )
 
 var (
-	// launchers give each of their workers its own variables, whatever the rank has.
+	// launchers are programs that start workers, and set variables such as RANK for them.
 	launchers = []string{"torchrun", "accelerate", "deepspeed", "mpirun", "mpiexec"}
 	// launcherCall matches a launcher after a wrapper, or in a line for a shell. It omits the words
 	// that are also values of options, as in "--strategy deepspeed".
 	launcherCall = regexp.MustCompile(`[\s/;&](torchrun|accelerate launch|torch\.distributed\.(run|launch))\s`)
 )
 
-// NoteOwnWorkers points out both ways to use several GPUs, if a job has one rank with several. The
-// spec must have its final size.
+// NoteOwnWorkers prints a note if a job has a single rank with several GPUs: the user probably
+// wants either --no-torchrun or a rank for each GPU. The spec must have its final size.
 func NoteOwnWorkers(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 	exec := spec.GetExec()
 	gpus := max(spec.GetResources().GetGpus(), exec.GetDevicesPerProc())

@@ -135,10 +135,10 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 	if err := f.checkSize(cmd, spec); err != nil {
 		return nil, err
 	}
-	if err := f.elastic.Apply(spec, "--procs", f.procs, 1); err != nil {
+	if err := f.elastic.Apply(spec, "--procs", f.procs, 1); err != nil { // --procs counts single ranks
 		return nil, err
 	}
-	NoteOwnWorkers(cmd, spec)
+	NoteOwnWorkers(cmd, spec) // prints advice for a single rank with several GPUs
 	spec.OnFailure, err = parse.OnFailure(f.onFailure)
 	if err != nil {
 		return nil, err
@@ -192,14 +192,14 @@ func (f *World) timeouts() *musterv1.Timeouts {
 
 // parsedShape returns the shape from --shape, --procs or --open.
 func (f *World) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, error) {
-	shapes := 0
+	shapeFlagsGiven := 0
 	for _, flag := range []string{"shape", "procs", "open"} {
 		if flags.Changed(flag) {
-			shapes++
+			shapeFlagsGiven++
 		}
 	}
 	switch {
-	case shapes != 1:
+	case shapeFlagsGiven != 1:
 		return nil, parse.Usagef("give exactly one of --procs, --shape and --open")
 	case f.open:
 		return &musterv1.Shape{Open: true}, nil
