@@ -19,8 +19,8 @@ import (
 // A jobFile is a job as it is written. Its keys and the forms of their values are valid.
 type jobFile struct {
 	parse.Place
-	// dir is the absolute directory to which its paths are relative, and stem its name without the
-	// ending. Both are empty for a pipe.
+	// dir is the absolute directory of the file, where relative paths start. stem is the file's name
+	// without its ending. Both are empty for the standard input or a pipe.
 	dir, stem string
 	top       jobValues
 	roles     []jobRole
@@ -58,7 +58,7 @@ func readJobFile(path string, stdin io.Reader) (*jobFile, error) {
 		return file, err
 	}
 	file.stem = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
-	dir, _ := filepath.Split(path) // Dir would remove a .. together with the link before it
+	dir, _ := filepath.Split(path) // filepath.Dir would drop "link/..", which is wrong for a symlink
 	file.dir, err = input.Abs(dir)
 	if err != nil {
 		return nil, fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
@@ -75,17 +75,17 @@ func parseJobFile(name, text string) (*jobFile, error) {
 		return nil, root.Errorf(`this is no job file; give YAML or JSON with keys, such as "command: python3 train.py"`)
 	}
 	file := &jobFile{Place: parse.Place{File: name}}
-	var own []parse.Value
+	var jobItems []parse.Value
 	for _, item := range root.Items {
 		if !strings.HasPrefix(item.Key, "x-") && item.Key != "$schema" { // these hold anchors, or are for editors
-			own = append(own, item)
+			jobItems = append(jobItems, item)
 		}
 	}
-	file.top, err = topKeys().read(own)
+	file.top, err = topKeys().read(jobItems)
 	if err != nil {
 		return nil, err
 	}
-	for _, item := range own {
+	for _, item := range jobItems {
 		if parse.OptionName(item.Key) == "roles" && !file.top["roles"].isRemoved {
 			file.roles, err = readRoles(item)
 		}
@@ -192,7 +192,7 @@ func pairTexts(mapping parse.Value) (texts []string, err error) {
 	return texts, nil
 }
 
-// escapeLabel keeps the value of a label from being split.
+// escapeLabel escapes the commas in the value of a label, at which the flag would split it.
 func escapeLabel(value string) string { return strings.ReplaceAll(value, ",", `\,`) }
 
 // scalarText returns the text of a value. subject names it in errors.

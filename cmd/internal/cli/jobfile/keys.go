@@ -49,7 +49,8 @@ var submitFlags = sync.OnceValue(func() *pflag.FlagSet {
 	return flags
 })
 
-// topKeys returns the keys at the top of a job file. Each flag of submit is one.
+// topKeys returns the keys at the top of a job file: five that only files have, and the flags of
+// submit that are neither hidden nor restricted to the command line.
 var topKeys = sync.OnceValue(func() jobKeys {
 	keys := jobKeys{
 		"command":      {form: formCommand, usage: "program and arguments as a list, or a script for sh"},
@@ -70,7 +71,7 @@ var topKeys = sync.OnceValue(func() jobKeys {
 	return keys
 })
 
-// roleKeys returns the keys of a role. Its key "after" has another meaning than that at the top.
+// roleKeys returns the keys of a role. There "after" names roles, whereas at the top it names jobs.
 var roleKeys = sync.OnceValue(func() jobKeys {
 	keys := maps.Clone(topKeys())
 	maps.DeleteFunc(keys, func(_ string, key jobKey) bool { return key.isWholeJob })
@@ -78,19 +79,19 @@ var roleKeys = sync.OnceValue(func() jobKeys {
 	return keys
 })
 
-// keyForms has the form of a key for that of its flag.
+// keyForms maps the form of a flag to the form of its key.
 var keyForms = map[flagdef.Form]keyForm{
 	flagdef.FormSingle: formScalar, flagdef.FormList: formJoined, flagdef.FormRepeated: formRepeated,
 	flagdef.FormLabels: formPairs, flagdef.FormVariable: formPairs, flagdef.FormExports: formPairs,
 }
 
-// hasFlagForm reports whether a key is a flag that was declared with a form.
+// hasFlagForm reports whether key stands for a flag that was declared with the given form.
 func hasFlagForm(key string, form flagdef.Form) bool {
 	flag := topKeys()[key].flag
 	return flag != nil && flagdef.FormOf(flag) == form
 }
 
-// foreignKeys maps the words of other schedulers to our keys, where the spelling would mislead.
+// foreignKeys maps the words of other schedulers to our keys, to suggest them in errors.
 var foreignKeys = map[string]string{
 	"args": "command", "cmd": "command", "entrypoint": "command", "run": "command", "script": "command",
 	"chdir": "cwd", "workdir": "cwd", "working-dir": "cwd", "depends-on": "after", "dependency": "after",

@@ -30,7 +30,7 @@ const onlyRole = "main"
 type Plan struct {
 	// Request lacks the uploads.
 	Request *musterv1.SubmitJobRequest
-	// Uploads has the directory of each role, which may be empty.
+	// Uploads has the directory to upload for each role, or "" if the role uploads nothing.
 	Uploads []string
 	// Flags has the values of the whole job.
 	Flags *specflags.Submit
@@ -55,7 +55,7 @@ func Load(cmd *cobra.Command, commandLine, command []string, log io.Writer) (_ *
 
 // plan returns the job of the file, whose top the command line overrides. Warnings go to log.
 func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
-	top := commandLine.over(file.top.over(jobValues{}))
+	top := commandLine.over(file.top.over(jobValues{})) // the inner call drops the file's null keys
 	flags, cmd, err := top.asFlags(log)
 	if err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func (p *Plan) addRoles(roles []jobRole, dir string, typedMounts []string, log i
 		role.World.Ulimits = ulimits
 		role.World.Private = p.Flags.IsPrivate()
 		if role.JobRestart != nil && written.values.asksForPolicy() {
-			p.Request.KeepJobRestart = true
+			p.Request.KeepJobRestart = true // an older cluster must refuse the policy, not ignore it
 		}
 		p.Request.Spec.Roles = append(p.Request.Spec.Roles, role)
 		p.Uploads = append(p.Uploads, flags.Upload)
@@ -160,13 +160,13 @@ func (file *jobFile) defaultName(roles []jobRole, image *musterv1.Image) string 
 	switch {
 	case file.stem != "":
 		return parse.NameOfCommand([]string{file.stem}, maxRunes)
-	case command.File == "":
+	case command.File == "": // the command is not from the file
 		return specflags.DefaultName(command.texts, image.GetName(), maxRunes)
 	}
 	return "job"
 }
 
-// spec returns a role with all its values, and its flags.
+// spec checks the values of a role, and returns its spec and the flags that have parsed the values.
 func (r jobRole) spec(
 	dir string, typedMounts []string, log io.Writer,
 ) (role *musterv1.RoleSpec, _ *specflags.Submit, err error) {
@@ -219,7 +219,7 @@ func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
 	case len(command.texts) == 0 || strings.TrimSpace(command.texts[0]) == "":
 		return r.explain(command.Place, errors.New("the command is empty; give a program with its arguments"))
 	}
-	count := func(key string, least int64) (*uint32, error) {
+	parseCount := func(key string, least int64) (*uint32, error) {
 		value, ok := r.values[key]
 		if !ok {
 			return nil, nil
@@ -231,14 +231,14 @@ func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
 		n, err := strconv.ParseUint(clean, 10, 32)
 		return new(uint32(n)), err
 	}
-	replicas, err := count("replicas", 1)
+	replicas, err := parseCount("replicas", 1)
 	if err != nil {
 		return err
 	}
 	if replicas != nil {
 		role.Replicas = *replicas
 	}
-	role.MinReplicas, err = count("min-replicas", 0)
+	role.MinReplicas, err = parseCount("min-replicas", 0)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ var jobField = regexp.MustCompile(`^spec\.(?:roles\[(\d+)\]\.(?:world\.(?:exec\.
 // keyOfField has the fields of a job whose keys have other names.
 var keyOfField = map[string]string{"job": "name", "args": "command", "variables": "env"}
 
-// placeOfField returns the place at which a field of a job is written.
+// placeOfField returns where a field of a refusal is written, else where its role is, else at.
 func placeOfField(field string, values jobValues, roles []jobRole, at parse.Place) parse.Place {
 	match := jobField.FindStringSubmatch(field)
 	if match == nil {

@@ -26,6 +26,7 @@ func Schema() schema {
 	return top
 }
 
+// formDefinitions maps the form of a key to its entry among the definitions of Schema.
 var formDefinitions = map[keyForm]string{
 	formScalar: "scalar", formJoined: "list", formRepeated: "list", formCommand: "list", formPairs: "pairs",
 	formConditions: "conditions", formRoles: "roles",

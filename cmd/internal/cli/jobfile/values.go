@@ -36,7 +36,7 @@ type jobValue struct {
 	isUnasked bool
 }
 
-// word returns the value of a choice.
+// word returns the last text of a value, normalized as for a choice such as --restart.
 func (v jobValue) word() string {
 	if len(v.texts) == 0 {
 		return ""
@@ -65,7 +65,7 @@ func commandLineValues(cmd *cobra.Command, commandLine []string) jobValues {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(cmd.Flags())
 	_ = flags.ParseAll(commandLine, func(flag *pflag.Flag, text string) error { // cobra has accepted it
-		if _, isKey := topKeys()[flag.Name]; isKey || flag.Name == "open" {
+		if _, isKey := topKeys()[flag.Name]; isKey || flag.Name == "open" { // --open is kept to be refused
 			values[flag.Name] = jobValue{texts: append(values[flag.Name].texts, text)}
 		}
 		return nil
@@ -74,7 +74,7 @@ func commandLineValues(cmd *cobra.Command, commandLine []string) jobValues {
 }
 
 var (
-	// displacedKeys names the default that a key replaces besides its own.
+	// displacedKeys maps a key to the alternative key whose inherited value it also removes.
 	displacedKeys = map[string]string{"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
 	// restartKeys need a restart policy.
 	restartKeys = []string{"backoff", "give-up-on", "max-restarts", "on-hang", "requeue", "restart-window", "standby"}
@@ -107,8 +107,9 @@ func (values jobValues) over(defaults jobValues) jobValues {
 	return merged
 }
 
-// switchesRestartsOff reports whether the keys of one level, own, leave these merged values without
-// restarts of ranks. A contradiction does not count, so that it remains for the flags to refuse.
+// switchesRestartsOff reports whether a level has switched the restarts of ranks off. own has the
+// keys of that level, and values the result of the merge. It returns false if restart contradicts
+// requeue, so that the flags still see and refuse both keys.
 func (values jobValues) switchesRestartsOff(own jobValues) bool {
 	if !own.has("restart") && !own.has("on-failure") {
 		return false
@@ -149,7 +150,8 @@ func (values jobValues) asksForPolicy() bool {
 	})
 }
 
-// addItems returns the items of a repeated flag after those defaults that have other names.
+// addItems merges the items of a repeated flag with its defaults. An item NAME=value replaces the
+// default with the same NAME.
 func addItems(flag string, defaults, items []string) []string {
 	if len(defaults) == 0 {
 		return items
@@ -192,7 +194,7 @@ func singleItems(flag string, texts []string) (items []string) {
 func (values jobValues) asFlags(log io.Writer) (*specflags.Submit, *cobra.Command, error) {
 	f, cmd := &specflags.Submit{}, &cobra.Command{Use: "submit"}
 	f.Register(cmd)
-	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
+	_ = cmd.Flags().Parse([]string{"--"}) // Request expects a -- before the program
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		value := values[name]
 		flag := cmd.Flags().Lookup(name)
@@ -207,7 +209,7 @@ func (values jobValues) asFlags(log io.Writer) (*specflags.Submit, *cobra.Comman
 			}
 			flag.Changed = true
 		}
-		if value.File != "" { // the command line has had its warnings
+		if value.File != "" { // warnings about the command line are printed already
 			_, _ = io.WriteString(log, strings.ReplaceAll(warnings.String(), "warning: --", "warning: "+value.Prefix()))
 		}
 	}
@@ -217,12 +219,12 @@ func (values jobValues) asFlags(log io.Writer) (*specflags.Submit, *cobra.Comman
 
 var flagInText = regexp.MustCompile(`--([a-z][a-z-]*)`)
 
-// placeOf returns the place of the first value whose flag an error names, or else otherwise.
-func (values jobValues) placeOf(err error, otherwise parse.Place) parse.Place {
+// placeOf returns the place of the first value whose flag an error names, or else fallback.
+func (values jobValues) placeOf(err error, fallback parse.Place) parse.Place {
 	for _, match := range flagInText.FindAllStringSubmatch(err.Error(), -1) {
 		if value, ok := values[match[1]]; ok {
 			return value.Place
 		}
 	}
-	return otherwise
+	return fallback
 }
