@@ -20,7 +20,7 @@ import (
 	"muster/transport/client"
 )
 
-// runJob is submit for a job.
+// runJob runs `muster submit` for a job file, an array, or a program with dependencies.
 func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []string) error {
 	hasFile := cmd.Flags().Changed("file")
 	if len(command) == 0 && !hasFile && !specflags.HasImage(cmd) {
@@ -56,6 +56,8 @@ func distinct(texts []string) (kept []string) {
 	return kept
 }
 
+// submitJob creates the job of a plan and prints its name. With wait, it follows the output
+// instead. sendableEnvironment keeps the user's variables from a cluster without TLS.
 func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster, wait bool) (err error) {
 	spec := p.Request.Spec
 	spec.Environment, err = sendableEnvironment(c, p.Flags, cmd, cluster, spec.Environment)
@@ -64,7 +66,7 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	}
 	answer, err := Request{Job: p}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
-		return withFlag(err)
+		return nameUnsupportedFlag(err)
 	}
 	created := answer.Job
 	return submission[*musterv1.JobView]{
@@ -79,8 +81,8 @@ func createJob(
 ) (_ *musterv1.SubmitJobResponse, err error) {
 	uploads := map[string]*musterv1.Upload{}
 	for _, dir := range distinct(p.Uploads) {
-		first := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]
-		uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir, first.World.Exec)
+		firstRole := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]
+		uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir, firstRole.World.Exec)
 		if err != nil {
 			return nil, err
 		}

@@ -18,7 +18,9 @@ import (
 	"muster/transport/client"
 )
 
-// This file decides which name a job with `--name lab` gets. lookup/short_name.go has the model.
+// This file decides which name a job with `--name lab` gets. If another team holds that name, the
+// job gets a number, and lab becomes its short name: an alias in its owner's commands.
+// lookup/short_name.go has the details.
 //
 //	the name                                  the request is for
 //	is the short name of the caller's lab-7   lab-7, so it repeats or replaces that job, or is refused
@@ -36,7 +38,7 @@ type naming struct {
 	short    string // the short name; empty for none
 }
 
-// labels returns the labels of a job with that of its short name, sorted by key.
+// labels returns the given labels plus the label that records the short name, sorted by key.
 func (n naming) labels(given []*musterv1.Label) []*musterv1.Label {
 	short := lookup.ShortNameLabel(n.short)
 	labels := slices.DeleteFunc(slices.Clone(given), func(l *musterv1.Label) bool { return l.Key == short.Key })
@@ -45,7 +47,7 @@ func (n naming) labels(given []*musterv1.Label) []*musterv1.Label {
 	return labels
 }
 
-// sendWorld creates the world of a request. The answer has its name if that is not the given one.
+// sendWorld creates a world. The answer has the world's name if that differs from the request's.
 func sendWorld(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.UpsertWorldRequest,
 ) (created *musterv1.UpsertWorldResponse, err error) {
@@ -68,7 +70,7 @@ func sendWorld(
 	return created, err
 }
 
-// submitAsWorld is UpsertWorld, with an error that begins as that of SubmitJob does.
+// submitAsWorld calls UpsertWorld, and names the operation "submit job" in its error.
 func submitAsWorld(
 	ctx context.Context, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (*musterv1.UpsertWorldResponse, error) {
@@ -79,7 +81,7 @@ func submitAsWorld(
 	return created, err
 }
 
-// sendJob is sendWorld for an array or a job of roles, which has the labels of its first role.
+// sendJob creates an array or a job of roles. A short name becomes a label of the first role.
 func sendJob(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.SubmitJobRequest,
 ) (created *musterv1.SubmitJobResponse, err error) {
@@ -135,7 +137,7 @@ func sendNamed(
 // The refusals of a taken name have no reason of their own, and released servers cannot get one. So
 // the following functions recognize them by their words.
 
-// isHeldByOtherTeam reports whether a job is refused because of one that the caller cannot see.
+// isHeldByOtherTeam reports whether a job is refused because another team holds its name.
 func isHeldByOtherTeam(err error) bool {
 	return isAboutName(err) && strings.Contains(client.RefusalOf(err).GetMessage(), "belongs to another team;")
 }
@@ -164,7 +166,7 @@ func explainTakenName(cmd *cobra.Command, name string, err error) error {
 	}
 	refusal := client.RefusalOf(err)
 	text := regexp.MustCompile(`^cannot (create|change) (job|world) `).ReplaceAllString(refusal.Message, "cannot submit job ")
-	text = strings.TrimSuffix(text, "; ask its owner or an operator") // about labels, which a shell always has
+	text = strings.TrimSuffix(text, "; ask its owner or an operator") // that advice is for changing labels, not for a taken name
 	if refusal.Reason == musterv1.Reason_REASON_WORLD_ENDED {
 		subject, _, _ := strings.Cut(text, " (")
 		text = subject + ", and still has its name: add --replace to reuse the name"

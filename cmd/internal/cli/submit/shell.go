@@ -22,7 +22,8 @@ import (
 
 const (
 	defaultShellTime = 8 * time.Hour
-	featureExec      = "exec"
+	// featureExec is declared by the agents that accept `muster exec`, which a shell needs.
+	featureExec = "exec"
 )
 
 func NewShell(c *base.Globals) *cobra.Command {
@@ -80,10 +81,11 @@ func shellRequest(f *specflags.Submit, cmd *cobra.Command, args []string) (*must
 	case strings.Contains(cmd.Flag("procs").Value.String(), ":"):
 		return nil, parse.Usagef("--procs: a shell cannot change its size; give one number")
 	}
+	// The label makes the leader stop the waiting job if this process ceases to query the queue.
 	if err := flags.Parse([]string{"--needs", featureExec, "--label", fsm.AttendedLabel + "=shell", "--"}); err != nil {
 		return nil, err
 	}
-	return f.Request(cmd, []string{"shell"}) // the default name follows from it
+	return f.Request(cmd, []string{"shell"}) // this stand-in program gives the job its default name
 }
 
 // create submits the world. A signal does not interrupt the request, since only its answer has the
@@ -104,10 +106,10 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 	if err != nil {
 		return err
 	}
-	setPlaceholder(req.Spec)
+	setPlaceholder(req.Spec) // the ranks only hold the resources, and the shell runs beside rank 0
 	answer, err := Request{World: req, Flags: f}.Finish(context.WithoutCancel(ctx), s.c, s.cmd, s.cluster, Create)
 	if err != nil {
-		return withFlag(err)
+		return nameUnsupportedFlag(err)
 	}
 	created := answer.World
 	s.name = cmp.Or(created.World, f.Name)
@@ -118,7 +120,7 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 	return nil
 }
 
-// checkHosts refuses a pool whose hosts all refuse exec. An empty pool may still get others.
+// checkHosts fails if all hosts refuse exec. An empty pool passes, since suitable hosts may join.
 func (s *shell) checkHosts(ctx context.Context) error {
 	accepts := func(h *musterv1.HostView) bool { return slices.Contains(h.GetSpec().GetFeatures(), featureExec) }
 	var refusal error
@@ -138,7 +140,8 @@ func (s *shell) checkHosts(ctx context.Context) error {
 	}
 }
 
-// defaultTime returns 0 if the caller's team has a limit, which the cluster then applies.
+// defaultTime returns the time limit in nanoseconds for a shell without --time. It returns 0 if the
+// caller's team has a limit, which the cluster then applies.
 func (s *shell) defaultTime(ctx context.Context) (int64, error) {
 	me, err := s.cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
 	if err != nil {

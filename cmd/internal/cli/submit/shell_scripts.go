@@ -11,8 +11,8 @@ import (
 // the run ties them together: the shell's parent is its one lasting writer, and the rank reads it
 // to its end. So the job ends on its host, whatever happens to the caller.
 
-// makeFIFO begins both scripts, since either may be first. Of the variables that name the directory
-// of the run, an exec has only this one.
+// makeFIFO creates the FIFO, and inserts its path as $1. Both scripts begin with it, since either
+// may run first. MUSTER_PREEMPTED is the only variable that shows an exec the run's directory.
 const makeFIFO = `: "${MUSTER_PREEMPTED:?the host has no directory for this run}"
 set -- "${MUSTER_PREEMPTED%/*}/shell" "$@"
 command -p mkfifo -m 600 "$1" 2>/dev/null
@@ -31,9 +31,10 @@ while read -r line; do ending=$line; done
 trap - TERM
 [ "$ending" = exited ] || { echo "its caller has gone"; sleep 1; }`
 
-// enterScript runs the shell that its argument names, or else that of the account. The shell does
-// not inherit the FIFO, so its background processes cannot keep the job alive. A host runs this
-// script with bash if sh would drop variables of the rank. Bash then also replaces such a shell.
+// enterScript runs the shell that its argument names, or else the account's login shell. The shell
+// does not inherit the FIFO, so its background processes cannot keep the job alive. If sh would
+// drop variables of the rank, the host runs this script with bash, which then replaces sh or dash
+// as the user's shell too.
 const enterScript = makeFIFO + `[ -p "$1" ] || { echo "muster: cannot create $1; ask an operator to check this host"; exit 93; }
 exec 3>"$1"
 echo $$ >&3
@@ -49,7 +50,7 @@ code=$?
 echo exited >&3
 exit $code`
 
-// checkTools precedes placeholderScript in an image, which may lack the programs of every host.
+// checkTools precedes placeholderScript in an image, which may lack mkfifo or sleep.
 const checkTools = `command -pv mkfifo >/dev/null && command -pv sleep >/dev/null || exit 127
 `
 

@@ -59,7 +59,7 @@ func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) error
 	}
 	defer s.stop()
 	err := s.attend(ctx)
-	if ctx.Err() != nil && daemon.SignalOf(ctx) == 0 {
+	if ctx.Err() != nil && daemon.SignalOf(ctx) == 0 { // SignalOf does not report the SIGHUP caught above
 		return base.SilentExit(daemon.SignalExit + int(syscall.SIGHUP))
 	}
 	return err
@@ -76,11 +76,11 @@ func (s *shell) attend(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	attached, detach := context.WithCancel(ctx)
+	warnCtx, stopWarnings := context.WithCancel(ctx)
 	var warner sync.WaitGroup
-	warner.Go(func() { s.warnOfEnds(attached) })
+	warner.Go(func() { s.warnOfEnds(warnCtx) })
 	err = inspect.AttachTerminal(ctx, s.cmd, start, running)
-	detach()
+	stopWarnings()
 	warner.Wait()
 	running.Close()
 	if cause := s.awaitEnd(ctx, err); cause != nil && err != nil {
@@ -117,8 +117,9 @@ func (s *shell) poll(ctx context.Context, done func(*musterv1.WorldView, *muster
 	}
 }
 
-// enter waits until rank 0 runs, and starts the shell there. It repeats a start that has failed, as
-// during an election, since the wait may have taken hours. A shell without a caller does no harm.
+// enter waits until rank 0 runs, and starts the shell there. Since the wait may have taken hours,
+// it retries a failed start, as during an election, unless the refusal is REASON_FULL. If a failed
+// start has left a shell behind, that shell does no harm.
 func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *client.Exec, failure error) {
 	ctx, cancel := s.c.IfTimeoutGiven(ctx, s.cmd)
 	defer cancel()
@@ -136,11 +137,11 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 			explain(world)
 			return false
 		}
-		call, cancel := context.WithTimeout(ctx, s.c.Timeout)
+		requestCtx, cancel := context.WithTimeout(ctx, s.c.Timeout)
 		defer cancel()
 		start.Terminal.Size = terminal.Size(s.cmd.OutOrStdout(), s.cmd.InOrStdin())
 		s.attempt, s.order = world.Attempt, rank.Assignment.Order
-		running, failure = s.cluster.Exec(call, start)
+		running, failure = s.cluster.Exec(requestCtx, start)
 		if failure == nil {
 			fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s runs on %s\n", s.name, render.OneLine(rank.Machine))
 		}
@@ -152,8 +153,8 @@ func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *
 	return running, cmp.Or(err, failure)
 }
 
-// explainer returns a function that prints why the job waits, if that is news. Its queries also
-// keep the job in the queue: see fsm.AttendedLabel.
+// explainer returns a function that prints why the job waits, when the reason changes. Its queries
+// also keep the job alive: the leader stops a waiting shell whose owner ceases to query the queue.
 func (s *shell) explainer(ctx context.Context) func(*musterv1.WorldView) {
 	var shown string
 	var shownAt time.Time
@@ -178,9 +179,9 @@ func (s *shell) explainer(ctx context.Context) func(*musterv1.WorldView) {
 	}
 }
 
-// awaitEnd lets rank 0 complete after the shell, whose exec has returned exit. If the job has ended
-// first, it returns why. Without an answer it returns nil, so that the outcome of the exec stands.
-func (s *shell) awaitEnd(ctx context.Context, exit error) (cause error) {
+// awaitEnd waits briefly for rank 0 to complete, after the shell's exec has returned execErr. It
+// returns the cause if the job has ended before the shell, and nil if the cluster does not answer.
+func (s *shell) awaitEnd(ctx context.Context, execErr error) (cause error) {
 	ctx, cancel := context.WithTimeout(ctx, endPatience)
 	defer cancel()
 	err := s.poll(ctx, func(world *musterv1.WorldView, rank *musterv1.ProcView) bool {
@@ -196,7 +197,7 @@ func (s *shell) awaitEnd(ctx context.Context, exit error) (cause error) {
 		return cause != nil
 	})
 	// A shell that has exited by itself keeps its code, even if its job was deleted at once.
-	code, hasCode := errors.AsType[base.SilentExit](exit)
+	code, hasCode := errors.AsType[base.SilentExit](execErr)
 	exitedByItself := hasCode && code < daemon.SignalExit
 	if errors.Is(err, errGone) && !exitedByItself {
 		return err
@@ -232,7 +233,7 @@ func (s *shell) ended(world *musterv1.WorldView) error {
 	return base.WithCode(code, fmt.Errorf("%s has ended: %s; %s", s.name, why, advice))
 }
 
-// stop ends the job at once. Without that, its host or the leader does so later.
+// stop ends the job at once. If the request fails, the host or the leader ends the job later.
 func (s *shell) stop() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.cmd.Context()), endPatience)
 	defer cancel()

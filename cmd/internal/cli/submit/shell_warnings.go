@@ -16,24 +16,25 @@ import (
 //	a planned drain of one of its hosts   at once, shellWarning before it, and if it is withdrawn
 //
 // Both may change, and each new deadline gets its own warnings. A drain after the time limit gets
-// none.
+// no warning.
 
+// shellWarning is how long before its end a shell is warned.
 const shellWarning = 5 * time.Minute
 
 // warnOfEnds prints the warnings until ctx ends.
 func (s *shell) warnOfEnds(ctx context.Context) {
-	var given shellWarnings
+	var warnings shellWarnings
 	warn := func(text string) {
 		if text != "" {
 			fmt.Fprintf(s.cmd.ErrOrStderr(), "\r\nmuster: %s\r\n", text)
 		}
 	}
 	_ = s.poll(ctx, func(world *musterv1.WorldView, _ *musterv1.ProcView) bool { // the exec reports errors
-		warn(given.ofLimit(world))
-		call, cancel := context.WithTimeout(ctx, s.c.Timeout)
+		warn(warnings.ofLimit(world))
+		requestCtx, cancel := context.WithTimeout(ctx, s.c.Timeout)
 		defer cancel()
-		if hosts, err := s.cluster.Hosts(call, &musterv1.HostsRequest{World: s.name}); err == nil {
-			warn(given.ofDrain(world, hosts.GetHosts()))
+		if hosts, err := s.cluster.Hosts(requestCtx, &musterv1.HostsRequest{World: s.name}); err == nil {
+			warn(warnings.ofDrain(world, hosts.GetHosts()))
 		}
 		return false
 	})
@@ -50,7 +51,7 @@ type shellWarnings struct {
 type drainWarning struct {
 	host   string
 	atNs   int64 // by the cluster's clock
-	isNear bool
+	isNear bool  // the drain is at most shellWarning away
 }
 
 func (w *shellWarnings) ofLimit(world *musterv1.WorldView) string {

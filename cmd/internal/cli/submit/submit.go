@@ -99,7 +99,7 @@ func submitWorld(
 	}
 	answer, err := Request{World: req, Flags: f}.Finish(cmd.Context(), c, cmd, cluster, Create)
 	if err != nil {
-		return withFlag(err)
+		return nameUnsupportedFlag(err)
 	}
 	created := answer.World
 	created.World = cmp.Or(created.World, f.Name)
@@ -120,8 +120,8 @@ var newerSettings = map[string]string{
 	"image": "--image",
 }
 
-// withFlag adds to a refusal the flag that has caused it.
-func withFlag(err error) error {
+// nameUnsupportedFlag adds the responsible flag to the error if an older cluster refuses a field.
+func nameUnsupportedFlag(err error) error {
 	refusal := client.RefusalOf(err)
 	for field, words := range newerSettings {
 		if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && strings.HasSuffix(refusal.Field, field) {
@@ -131,7 +131,8 @@ func withFlag(err error) error {
 	return err
 }
 
-// sendableEnvironment returns nil for an open cluster, where variables would travel without TLS.
+// sendableEnvironment returns the environment unless the cluster is open, where it would travel
+// without TLS. Then it warns and returns nil, or fails if the user gave --export or --store-script.
 func sendableEnvironment(
 	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, environment *musterv1.Environment,
 ) (*musterv1.Environment, error) {

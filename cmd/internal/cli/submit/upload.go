@@ -20,7 +20,7 @@ import (
 	"muster/transport/client"
 )
 
-// uploadDirectory stores a frozen copy of a directory in the cluster, unless that has it already.
+// uploadDirectory stores a frozen copy of a directory in the cluster, unless the copy is there.
 // ctx should have no deadline: --timeout limits each query, and a transfer goes on while it
 // makes progress.
 func uploadDirectory(
@@ -40,15 +40,15 @@ func uploadDirectory(
 	if err != nil {
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
 	}
-	errs := cmd.ErrOrStderr()
-	warnOfOmittedFiles(errs, listing, program)
-	packed, a, err := packListing(ctx, listing, errs)
+	stderr := cmd.ErrOrStderr()
+	warnOfOmittedFiles(stderr, listing, program)
+	packed, a, err := packListing(ctx, listing, stderr)
 	if err != nil {
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
 	}
 	defer packed.Close()
 	for _, note := range listing.Notes {
-		fmt.Fprintf(errs, "muster: --upload %s: %s\n", dir, note)
+		fmt.Fprintf(stderr, "muster: --upload %s: %s\n", dir, note)
 	}
 	found, err = find(a.GetHash())
 	if err != nil {
@@ -56,39 +56,39 @@ func uploadDirectory(
 	}
 	content := render.Plural(uint32(listing.Files), "file") + ", " + archive.SizeText(a.GetUnpackedBytes())
 	if found.GetStored() {
-		fmt.Fprintf(errs, "The cluster has %s already (%s).\n", dir, content)
+		fmt.Fprintf(stderr, "The cluster has %s already (%s).\n", dir, content)
 		return &musterv1.Upload{Hash: a.GetHash()}, nil
 	}
-	bar := newUploadBar(errs, "Uploading", a.GetBytes())
+	bar := newUploadBar(stderr, "Uploading", a.GetBytes())
 	err = cluster.UploadArchive(ctx, a, packed, bar.show)
 	bar.erase()
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(errs, "Uploaded %s (%s).\n", dir, content)
+	fmt.Fprintf(stderr, "Uploaded %s (%s).\n", dir, content)
 	return &musterv1.Upload{Hash: a.GetHash()}, nil
 }
 
 // warnOfOmittedFiles warns if a program starts in the upload, and names a file that is not in it.
-func warnOfOmittedFiles(errs io.Writer, listing *archive.Listing, program *musterv1.Exec) {
+func warnOfOmittedFiles(stderr io.Writer, listing *archive.Listing, program *musterv1.Exec) {
 	startsInCopy := program.GetWorkingDirectory() == ""
 	for _, word := range append([]string{program.GetProgram()}, program.GetArgs()...) {
 		if startsInCopy && word != program.GetScript() && listing.Omits(word) {
-			parse.Warn(errs, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
+			parse.Warn(stderr, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
 		}
 	}
 }
 
 // packListing writes an archive into a file without a name, which even a kill does not leave
 // behind.
-func packListing(ctx context.Context, listing *archive.Listing, errs io.Writer) (*os.File, *musterv1.Archive, error) {
+func packListing(ctx context.Context, listing *archive.Listing, stderr io.Writer) (*os.File, *musterv1.Archive, error) {
 	const advice = "name another temporary directory in TMPDIR"
 	file, err := os.CreateTemp("", "muster-upload-")
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w; %s", err, advice)
 	}
 	_ = os.Remove(file.Name())
-	bar := newUploadBar(errs, "Packing", listing.Bytes)
+	bar := newUploadBar(stderr, "Packing", listing.Bytes)
 	defer bar.erase()
 	a, err := listing.Pack(ctx, file, bar.show)
 	if failed, ok := errors.AsType[*fs.PathError](err); ok && failed.Path == file.Name() {
@@ -136,6 +136,6 @@ func (b *uploadBar) show(done int64) {
 
 func (b *uploadBar) erase() {
 	if b.drawn {
-		fmt.Fprint(b.out, "\r\x1b[K")
+		fmt.Fprint(b.out, "\r\x1b[K") // clears the terminal's line
 	}
 }

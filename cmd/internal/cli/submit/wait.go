@@ -32,7 +32,7 @@ type submission[V proto.Message] struct {
 	outcome func(V) error
 }
 
-// report prints the name for scripts, and notes for a person. With wait, it goes on to attend.
+// report prints notes for a person, and then the job's name, or with wait the job's output.
 func (s submission[V]) report(c *base.Globals, cmd *cobra.Command, wait bool) error {
 	log := cmd.ErrOrStderr()
 	switch {
@@ -59,7 +59,7 @@ func (s submission[V]) report(c *base.Globals, cmd *cobra.Command, wait bool) er
 	return s.attend(c, cmd)
 }
 
-// attend prints the output until the submission has ended, and returns how it did.
+// attend prints the output until the submission has ended, and returns its outcome.
 func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 	ctx, cancel := c.IfTimeoutGiven(cmd.Context(), cmd)
 	defer cancel()
@@ -79,7 +79,7 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 	default:
 		return fmt.Errorf("wait for job %s: %w", s.name, err)
 	}
-	if err := c.Printer(cmd).Message(view, func(*render.Buffer) {}); err != nil {
+	if err := c.Printer(cmd).Message(view, func(*render.Buffer) {}); err != nil { // prints only with -o json
 		return err
 	}
 	return s.outcome(view)
@@ -101,7 +101,7 @@ func jobOutcome(job *musterv1.JobView) error {
 	return nil
 }
 
-// worldOutcome is jobOutcome for a world.
+// worldOutcome returns nil for a completed world, else an error with the exit code of its end.
 func worldOutcome(world *musterv1.WorldView) error {
 	if err := outcome(world); err != nil {
 		return base.WithJobCode(&worldError{world.GetWorld(), err})
@@ -109,7 +109,8 @@ func worldOutcome(world *musterv1.WorldView) error {
 	return nil
 }
 
-// outcome adds to launch.Outcome the failure of a private world, which only its last line has.
+// outcome returns the error for the end of a world, or nil. For a private world it appends Muster's
+// reason for the failure, which is kept only in the last line of the output.
 func outcome(world *musterv1.WorldView) error {
 	err := launch.Outcome(world)
 	exit := world.GetFirstCause().GetExit()
