@@ -36,7 +36,8 @@ type syntax struct {
 	hasProgram bool
 }
 
-// globalFlags are those of Muster that each command accepts. Slurm has its own --output.
+// globalFlags are Muster's flags that each command accepts; "=" marks a flag with a value. They
+// exclude --output, since Slurm has its own.
 const globalFlags = "servers= insecure secret-file= cert= key= ca= timeout="
 
 // newCommand completes cmd, so that it reads its options and reports its errors as Slurm does.
@@ -45,9 +46,9 @@ func newCommand(c *base.Globals, cmd *cobra.Command, s syntax, run func(*call) e
 	// The usual help would list Muster's -h and -o, which mean something else here.
 	cmd.DisableFlagsInUseLine = true
 	cmd.SetUsageTemplate("Usage:\n  {{.UseLine}}\n\nExamples:\n{{.Example}}\n")
-	cmd.PersistentPreRunE = func(*cobra.Command, []string) error { return nil }
+	cmd.PersistentPreRunE = func(*cobra.Command, []string) error { return nil } // skips the root's hook
 	cmd.RunE = func(cmd *cobra.Command, words []string) error {
-		c.Parsed = true
+		c.Parsed = true // later errors are not reported as wrong usage
 		k := &call{Globals: c, cmd: cmd}
 		err := k.parse(s, words)
 		switch {
@@ -87,7 +88,7 @@ func (k *call) parse(s syntax, words []string) (err error) {
 			return err
 		}
 	}
-	k.Access.RememberServers = !k.given.Has("servers") // the flag may pick out one node
+	k.Access.RememberServers = !k.given.Has("servers") // --servers may name just one node on purpose
 	return nil
 }
 

@@ -62,14 +62,14 @@ func resolveID(ctx context.Context, cluster *client.Cluster, id jobID) (*musterv
 	return found, id, err
 }
 
-// findByGeneration also gives the number as the generation, which excludes the other jobs whose
-// names end with it.
+// findByGeneration finds the job with a generation. As a name alone, the number would also match
+// other jobs whose names end with it.
 func findByGeneration(ctx context.Context, cluster *client.Cluster, number uint64) (*musterv1.FindJobResponse, error) {
 	return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: strconv.FormatUint(number, 10), Generation: number})
 }
 
-// findTask returns the part of a job that the world of a generation is; nil if there is none. No
-// request selects a world by its generation alone, so this reads from the newest one down to it.
+// findTask returns the task or replica whose world has the given generation, or nil. No request
+// selects a world by its generation alone, so findTask pages through the worlds, newest first.
 func findTask(ctx context.Context, cluster *client.Cluster, generation uint64) (*musterv1.Replica, error) {
 	req := &musterv1.ViewRequest{IncludeEnded: true, OmitProcs: true, Order: musterv1.ViewRequest_ORDER_NEWEST}
 	for {
@@ -96,16 +96,16 @@ func areOwnJob(ids []jobID) bool {
 	return os.Getenv("MUSTER_WORLD") != "" && len(ids) > 0 && !slices.ContainsFunc(ids, isOther)
 }
 
-// aboutJobs is Globals.Cluster for a command that the pass of a rank permits for its own job. Such
-// a command needs no login of the owner, and gets no warning.
-func (k *call) aboutJobs(ids []jobID, do func(context.Context, *client.Cluster) error) error {
+// connectForJobs connects to the cluster and calls do. If the ids name only the job in which this
+// process runs, it uses the rank's own credential (its pass), so the owner need not be logged in.
+func (k *call) connectForJobs(ids []jobID, do func(context.Context, *client.Cluster) error) error {
 	if !areOwnJob(ids) {
 		return k.Cluster(k.cmd, do)
 	}
 	return k.withOwnCredential(do)
 }
 
-// withOwnCredential is Globals.Cluster, but keeps the pass of a rank.
+// withOwnCredential connects and calls do within --timeout. Inside a job it uses the rank's pass.
 func (k *call) withOwnCredential(do func(context.Context, *client.Cluster) error) error {
 	muster, err := k.NewClient(k.Access)
 	if err != nil {

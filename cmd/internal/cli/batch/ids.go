@@ -96,7 +96,7 @@ func (id jobID) element() (index uint32, ok bool) {
 	return id.ranges[0].first, true
 }
 
-// includes reports whether the id means the element of an index, alone or among others.
+// includes reports whether the id selects the array element with this index.
 func (id jobID) includes(index uint32) bool {
 	return id.ranges == nil || slices.ContainsFunc(id.ranges, func(r indexRange) bool {
 		return r.first <= index && index <= r.last && (index-r.first)%r.step == 0
@@ -133,7 +133,7 @@ func foldIndexes(indexes []uint32) string {
 	return strings.TrimPrefix(string(text), ",")
 }
 
-// countStepped returns how many of the first indexes follow each other at a distance.
+// countStepped returns the length of the initial run of indexes that are step apart.
 func countStepped(indexes []uint32, step uint32) int {
 	n := 1
 	for n < len(indexes) && indexes[n]-indexes[n-1] == step {

@@ -23,7 +23,7 @@ type taskOutcome struct {
 	code   uint32
 }
 
-// readArray returns the rows of the elements that some ids include, or of all if there are none.
+// readArray returns the rows of the elements that ids select, or of all elements if ids is nil.
 func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids []jobID) ([]*jobRow, error) {
 	job := whole.job
 	views, err := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: job.Job, Generation: job.Generation})
@@ -53,26 +53,27 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	return a.rows, nil
 }
 
-// readTasks passes at least the tasks from first to last to add, which must not keep them. It reads
-// pages only up to the last task that has ended, since the spec has the indexes of the others.
+// readTasks passes at least the tasks from first to last to add, which must not keep them. Once it
+// has read all ended tasks, it takes the remaining indexes from the spec and passes them as
+// Pending.
 func readTasks(
 	ctx context.Context, cluster *client.Cluster, array *musterv1.JobView, first, last uint32, add func(*musterv1.TasksResponse_Task),
 ) error {
 	counts := array.Roles[0]
-	endedAhead := int(counts.Completed + counts.Failed + counts.Stopped)
+	unreadEnded := int(counts.Completed + counts.Failed + counts.Stopped)
 	for {
 		page, err := cluster.Tasks(ctx, &musterv1.TasksRequest{Job: array.Job, Generation: array.Generation, FromIndex: first})
 		for _, task := range page.GetTasks() {
 			add(task)
 			if task.Status != musterv1.Status_STATUS_PENDING && task.Status != musterv1.Status_STATUS_LIVE {
-				endedAhead--
+				unreadEnded--
 			}
 		}
 		if err != nil || page.NextIndex == nil || *page.NextIndex > last {
 			return err
 		}
 		first = *page.NextIndex
-		if endedAhead <= 0 {
+		if unreadEnded <= 0 {
 			break
 		}
 	}
@@ -117,9 +118,9 @@ func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.Worl
 	return a
 }
 
-// add adds a task, whose index is greater than all before it. The tasks are read after the worlds,
-// so a task may be ahead of its world. An ended world counts only if the task has ended alike,
-// since the task may run again.
+// add puts a task into a row. Call it in the order of the indexes. Tasks are read after the worlds,
+// so a task's status may be newer than its world's. An ended world is used only if the task has the
+// same status, since the task may run again.
 func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 	if w := a.worlds[task.Index]; w != nil {
 		r := a.newRow()
@@ -134,7 +135,7 @@ func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 		}
 	}
 	outcome := taskOutcome{task.Status, task.GetCode()}
-	if outcome.status == musterv1.Status_STATUS_LIVE {
+	if outcome.status == musterv1.Status_STATUS_LIVE { // no started world was seen for it
 		outcome.status = musterv1.Status_STATUS_PENDING
 	}
 	shared := a.shared[outcome]
@@ -170,7 +171,7 @@ func (a *arrayRows) newSharedRow(outcome taskOutcome) *jobRow {
 	return r
 }
 
-// hideLimit omits the limit from the ids, as Slurm does for a choice of elements.
+// hideLimit omits the %2 of an id such as 7_[0-9%2], as Slurm does if elements were selected.
 func (a *arrayRows) hideLimit() {
 	for _, r := range a.shared {
 		r.atOnce = 0

@@ -52,8 +52,8 @@ func readDetails(ctx context.Context, cluster *client.Cluster, rows []*jobRow) e
 		}
 	}
 	worlds := map[uint64]*musterv1.WorldView{}
-	for some := range slices.Chunk(names, maxNamedWorlds) {
-		answer, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: some, IncludeEnded: true})
+	for chunk := range slices.Chunk(names, maxNamedWorlds) {
+		answer, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: chunk, IncludeEnded: true})
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func readDetails(ctx context.Context, cluster *client.Cluster, rows []*jobRow) e
 	return nil
 }
 
-// replicasOf names the latest worlds of a job. view is nil for a world of its own.
+// replicasOf names the latest worlds of a job. view is nil if the job is a single world.
 func replicasOf(job *musterv1.JobSummary, view *musterv1.JobView) []*musterv1.ReplicaView {
 	if job.Kind == musterv1.JobSummary_KIND_WORLD {
 		return []*musterv1.ReplicaView{{World: job.Job, Generation: job.Generation}}
@@ -98,8 +98,8 @@ func (r *jobRow) setDetails(view *musterv1.JobView, worlds map[uint64]*musterv1.
 	}
 }
 
-// readDependencies writes the dependencies of the rows that wait for them, as Slurm does. A spec
-// has their names, so each id costs a call.
+// readDependencies sets the dependency text of each row that waits for other jobs. A spec has only
+// the names of those jobs, so finding each id costs a call.
 func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobRow) error {
 	return concurrently(len(rows), func(i int) error {
 		r := rows[i]
@@ -124,7 +124,8 @@ func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobR
 	})
 }
 
-// describeDependency falls back to the name of a job that the caller does not see.
+// describeDependency returns a text such as "afterok:7(unfulfilled)". If the caller cannot see the
+// job, the text has its name instead of its id.
 func describeDependency(d *musterv1.Dependency, found *musterv1.FindJobResponse) string {
 	kind, id := "afterok", d.Name
 	switch {

@@ -14,11 +14,11 @@ import (
 // userNames translates owners to Unix users. Scripts say $USER, so that name stands for the caller,
 // whatever its identity is called. Other owners keep their names.
 type userNames struct {
-	owner string // of the caller's jobs
-	// isPass means that the caller owns nothing, and sees only the job that it runs in.
+	owner string // the caller's name as an owner of jobs
+	// isPass means that the caller has a rank's credential: it owns nothing, and sees only its job.
 	isPass    bool
-	name, uid string
-	uids      map[string]string
+	name, uid string            // the caller's Unix account
+	uids      map[string]string // caches the uids of other owners
 }
 
 // nobodyUID is shown for an owner without an account on this machine.
@@ -41,9 +41,9 @@ func unixName() string {
 	return strconv.Itoa(os.Getuid())
 }
 
-// ofUnixUser begins the name of an owner who is known only by slurm.LabelUser. No identity's name
-// begins with it, so the two cannot be confused.
-const ofUnixUser = "\x00"
+// unixUserPrefix marks an owner who is known only by the Unix name in a job's label. No identity's
+// name begins with it, so a Unix name cannot be mistaken for an identity.
+const unixUserPrefix = "\x00"
 
 // ownerOf returns the owner of a job. All who use the cluster's secret are root to the cluster, yet
 // `scancel --me` must not stop the jobs of colleagues. So their Unix names tell them apart.
@@ -51,7 +51,7 @@ func (u *userNames) ownerOf(r *jobRow) string {
 	const holderOfSecret = "root"
 	submitter := r.label(slurm.LabelUser)
 	if r.job.Owner == holderOfSecret && submitter != "" && submitter != u.name {
-		return ofUnixUser + submitter
+		return unixUserPrefix + submitter
 	}
 	return r.job.Owner
 }
@@ -64,7 +64,7 @@ func (u *userNames) means(name, owner string) bool {
 	if u.isCaller(name) {
 		return u.owns(owner)
 	}
-	return name != "" && name == strings.TrimPrefix(owner, ofUnixUser)
+	return name != "" && name == strings.TrimPrefix(owner, unixUserPrefix)
 }
 
 // of returns the Unix name and the uid to show for an owner.
@@ -72,7 +72,7 @@ func (u *userNames) of(owner string) (name, uid string) {
 	if u.owns(owner) {
 		return u.name, u.uid
 	}
-	owner = strings.TrimPrefix(owner, ofUnixUser)
+	owner = strings.TrimPrefix(owner, unixUserPrefix)
 	if u.uids[owner] == "" {
 		u.uids[owner] = nobodyUID
 		if account, err := user.Lookup(owner); err == nil {

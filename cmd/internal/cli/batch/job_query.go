@@ -35,11 +35,11 @@ type jobQuery struct {
 	endedWithin                               time.Duration // 0 = only living jobs
 
 	details      bool // all rows need their details
-	dependencies bool // and the ids of the jobs that they wait for
+	dependencies bool // rows need the ids of the jobs that they wait for
 	wholeArrays  bool // an array is one row, unless an id names elements
 }
 
-// newJobQuery refuses or notes the options of a command, and reads those that select jobs.
+// newJobQuery checks the options of a command, and builds a query from those that select jobs.
 func (k *call) newJobQuery(idLists []string) (q *jobQuery, err error) {
 	if err := k.checkQuery(); err != nil {
 		return nil, err
@@ -63,7 +63,8 @@ func (k *call) newJobQuery(idLists []string) (q *jobQuery, err error) {
 	return q, err
 }
 
-// checkQuery is check for the command line of a query. --clusters works if it means this cluster.
+// checkQuery refuses unsupported options, and prints a note on options without an effect, such as a
+// --clusters that names another cluster.
 func (k *call) checkQuery() error {
 	if s, ok := k.given.Last("clusters"); ok && s.Value != "all" && s.Value != clusterName {
 		k.notef("--clusters has no effect: there is one cluster, which --servers chooses")
@@ -96,7 +97,7 @@ func (q *jobQuery) read(ctx context.Context, cluster *client.Cluster) ([]*jobRow
 // manyIDs is the number of ids from which one listing is cheaper than a search for each.
 const manyIDs = 20
 
-// find returns the jobs of the ids, and the ids by the generation of their job.
+// find returns the jobs that q.ids name, and those ids grouped by the generation of their job.
 func (q *jobQuery) find(ctx context.Context, cluster *client.Cluster) (*musterv1.ListJobsResponse, map[uint64][]jobID, error) {
 	listing := &musterv1.ListJobsResponse{}
 	if len(q.ids) >= manyIDs {
@@ -122,7 +123,7 @@ func (q *jobQuery) find(ctx context.Context, cluster *client.Cluster) (*musterv1
 		}
 		return err
 	})
-	listing.Jobs = nil
+	listing.Jobs = nil // refilled with only the jobs that were asked for
 	ids := map[uint64][]jobID{}
 	for i, id := range resolved {
 		job := found[i].GetJob()

@@ -17,9 +17,9 @@ import (
 // (rowOfSummary), and gets details only if a query needs them (setWorld, setDetails).
 type jobRow struct {
 	job     *musterv1.JobSummary // of the whole job
-	rawID   uint64
-	indexes []uint32 // of the elements, ascending; nil outside of arrays
-	atOnce  uint32   // the limit of the array; 0 = none
+	rawID   uint64               // the generation of the job, or of an element's own world
+	indexes []uint32             // of the elements, ascending; nil outside of arrays
+	atOnce  uint32               // the limit of the array; 0 = none
 	user    string
 	uid     string
 
@@ -29,7 +29,7 @@ type jobRow struct {
 	restarts     uint32
 	peakMemory   uint64 // in bytes
 	isStep       bool   // the row stands for the step "batch" of its job
-	share        int    // divides the job's resources, since that step has only one node; 0 for a job
+	share        int    // for that step, the job's node count, which divides its resources; else 0
 
 	now, start, end time.Time // start and end are zero until they have happened
 	elapsed, limit  time.Duration
@@ -41,8 +41,8 @@ type jobRow struct {
 	// These details cost further calls, and the history lacks them.
 	spec       *musterv1.WorldSpec
 	worlds     []*musterv1.WorldView
-	jobSpec    *musterv1.JobSpec // nil for a world of its own
-	dependency string            // see readDependencies
+	jobSpec    *musterv1.JobSpec // nil if the job is a single world
+	dependency string            // such as "afterok:7(unfulfilled)"
 }
 
 func labelValue(labels []*musterv1.Label, key string) string {
@@ -111,7 +111,8 @@ func (r *jobRow) gpus() int {
 	return r.ranks() * int(cmp.Or(r.spec.GetResources().GetGpus(), r.spec.GetExec().GetDevicesPerProc()))
 }
 
-// batch returns what sbatch has stored. It is empty for other jobs, and for private ones of others.
+// batch returns the description that sbatch has stored in the spec. It is empty for jobs that are
+// not from sbatch, and for the private jobs of other users.
 func (r *jobRow) batch() slurm.Batch {
 	b, _ := slurm.DecodeBatch(labelValue(r.spec.GetExec().GetVariables(), slurm.BatchVariable))
 	return b
@@ -170,9 +171,9 @@ func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 	return r
 }
 
-// nodesWanted returns the least number of nodes. Only sbatch is known to give each rank its own.
+// nodesWanted returns the least number of nodes: one for each rank of a job from sbatch, else 1.
 func (r *jobRow) nodesWanted() int {
-	if r.label(slurm.LabelName) == "" {
+	if r.label(slurm.LabelName) == "" { // sbatch sets this label
 		return 1
 	}
 	return r.ranks()
@@ -189,12 +190,12 @@ func (r *jobRow) setHosts(hosts []string) {
 	}
 }
 
-// setWorld describes a row by its only world, which has its members. Like Slurm's, the times are
-// those since the last requeue.
+// setWorld fills a row from its only world, whose view must include the procs. As under Slurm, the
+// times count from the last requeue.
 func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.spec = w.Spec
 	r.worlds = []*musterv1.WorldView{w}
-	r.restarts = max(w.Attempt, 1) - 1
+	r.restarts = max(w.Attempt, 1) - 1 // the first attempt is no restart
 	r.elapsed = time.Duration(w.TimeUsedNs)
 	r.limit = time.Duration(w.Spec.GetTimeLimitNs())
 	r.setHosts(hostsOf(r.worlds))
@@ -215,7 +216,7 @@ func (r *jobRow) setWorld(w *musterv1.WorldView) {
 
 // hostsOf returns the hosts of some worlds, each once, in the order of their ranks.
 func hostsOf(worlds []*musterv1.WorldView) (hosts []string) {
-	seen := map[string]bool{"": true}
+	seen := map[string]bool{"": true} // skips ranks without a host
 	for _, w := range worlds {
 		for _, p := range w.Procs {
 			if !seen[p.Machine] {

@@ -129,7 +129,7 @@ func whyPending(status musterv1.Status, text string) string {
 
 // Slurm's numbers for the end of a job.
 const (
-	signalCodeBase    = 128
+	signalCodeBase    = 128 // an exit code of 128+N stands for signal N
 	outOfMemorySignal = 125
 )
 
@@ -151,12 +151,14 @@ func (r *jobRow) setFailure(text string, cause *musterv1.Cause) {
 	}
 }
 
-// isAmbiguous reports whether an exit code may be the program's own, or Muster's for a cause.
+// isAmbiguous reports whether an exit code may be either the program's own, or Muster's code for a
+// time limit, a lost host or a signal.
 func isAmbiguous(code uint32) bool {
 	return code == fsm.ExitTimeLimit || code == fsm.ExitHostFault || code > signalCodeBase
 }
 
-// endOfProgram finds the cluster's words for an exit. The program's last line only follows them.
+// endOfProgram matches the cluster's words for an exit. A reason may also quote the program's
+// output, but only after those words, so the first match is the cluster's.
 var endOfProgram = regexp.MustCompile(`exited with code|was ended by|out of memory`)
 
 // guessCause stands in for the first cause, which summaries and the history lack. text is the

@@ -18,6 +18,7 @@ import (
 
 // This file prints rows of any type as squeue and sinfo do. A layout comes from one of two forms:
 //
+//	example                         fields are given as
 //	--format '%.18i %9P|'           letters; a dot aligns to the right, and other text is printed
 //	--Format 'JobID:.18,Name:9|'    names; the default width is 20
 
@@ -43,7 +44,7 @@ const (
 	isDependency
 	// isUncut marks a value that may exceed its width.
 	isUncut
-	// isSum marks a value of sinfo that describes a group of nodes, and does not split it.
+	// isSum marks a value of sinfo that sums up a group of nodes, so nodes are not grouped by it.
 	isSum
 )
 
@@ -89,7 +90,7 @@ func (t fieldTable[R]) withLetter(letter string) (*outputField[R], error) {
 
 type column[R any] struct {
 	*outputField[R]
-	width       int // 0 = that of each value
+	width       int // 0 = as wide as each value
 	alignsRight bool
 	suffix      string
 }
@@ -131,7 +132,7 @@ func (t fieldTable[R]) parseLetters(format string) (*layout[R], error) {
 		}
 		_, size := utf8.DecodeRuneInString(c.suffix)
 		if part == "all" {
-			size = len(part) // it is refused, and not read as %a
+			size = len(part) // so that %all is refused, and not read as %a
 		}
 		c.outputField, err = t.withLetter(c.suffix[:size])
 		if err != nil {
@@ -164,7 +165,7 @@ func (t fieldTable[R]) parseNames(format string) (*layout[R], error) {
 	return l, nil
 }
 
-// delimiterOf returns the bar if a format has one. Other separators are too common in names.
+// delimiterOf returns "|" if the format contains it. Other separators are too common in names.
 func delimiterOf(format string) string {
 	if strings.Contains(format, "|") {
 		return "|"
@@ -172,8 +173,8 @@ func delimiterOf(format string) string {
 	return ""
 }
 
-// parseLayout reads the format of an option, else that of a variable such as SQUEUE_FORMAT, else
-// the standard one.
+// parseLayout reads the format from --format or --Format, else from a variable such as
+// SQUEUE_FORMAT or SQUEUE_FORMAT2, else from standard.
 func (t fieldTable[R]) parseLayout(k *call, standard string) (*layout[R], error) {
 	switch {
 	case k.given.Has("format"):
@@ -235,7 +236,7 @@ func (f *outputField[R]) text(r R, delimiter string) string {
 	return strings.ReplaceAll(text, delimiter, "_")
 }
 
-// withoutControls is render.OneLine for a text that may stay empty.
+// withoutControls replaces control characters. Unlike render.OneLine, it keeps an empty text empty.
 func withoutControls(text string) string {
 	if text == "" {
 		return ""

@@ -95,15 +95,15 @@ func createLinks(program, dir string) ([]string, error) {
 }
 
 // warnIfUnused warns if a shell would not find the links of a directory.
-func warnIfUnused(errs io.Writer, program, dir string) {
-	isDir := func(entry string) bool { return isSameFile(entry, dir) }
-	if !slices.ContainsFunc(filepath.SplitList(os.Getenv("PATH")), isDir) {
-		parse.Warn(errs, dir+" is not in PATH: add it at the beginning")
+func warnIfUnused(stderr io.Writer, program, dir string) {
+	isLinkDir := func(entry string) bool { return isSameFile(entry, dir) }
+	if !slices.ContainsFunc(filepath.SplitList(os.Getenv("PATH")), isLinkDir) {
+		parse.Warn(stderr, dir+" is not in PATH: add it at the beginning")
 		return
 	}
 	for _, name := range slurm.Commands {
 		if first, err := exec.LookPath(name); err == nil && !isSameFile(first, program) {
-			parse.Warn(errs, fmt.Sprintf("%s comes first in PATH: move %s before it", first, dir))
+			parse.Warn(stderr, fmt.Sprintf("%s comes first in PATH: move %s before it", first, dir))
 			return
 		}
 	}

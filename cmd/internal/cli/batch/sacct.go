@@ -58,10 +58,10 @@ func runSacct(k *call) error {
 		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
 	}
 	idLists := valuesOf(k.given, "jobs")
-	namesScript := false // an id such as 7.batch asks for the step without its job
+	namesBatchStep := false // an id such as 7.batch asks for the step without its job
 	for i, list := range idLists {
 		idLists[i] = strings.ReplaceAll(list, batchStep, "")
-		namesScript = namesScript || idLists[i] != list
+		namesBatchStep = namesBatchStep || idLists[i] != list
 	}
 	q, err := k.newJobQuery(idLists)
 	if err != nil {
@@ -79,12 +79,12 @@ func runSacct(k *call) error {
 	if err != nil {
 		return err
 	}
-	q.states = nil // the period has them, since they apply to any moment in it
+	q.states = nil // the period filters by state instead, since past states count too
 	q.endedWithin = period.reach()
 	q.mine = q.ids == nil && q.users == nil && !k.given.Has("allusers")
 	q.details = slices.ContainsFunc(report.columns, func(c column[*jobRow]) bool { return c.has(isDetail) })
-	report.showsJobs = !namesScript || !report.showsSteps
-	return k.aboutJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) error {
+	report.showsJobs = !namesBatchStep || !report.showsSteps
+	return k.connectForJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) error {
 		rows, err := q.read(ctx, cluster)
 		if err != nil {
 			return err
@@ -97,7 +97,7 @@ func runSacct(k *call) error {
 type accountReport struct {
 	columns                       []column[*jobRow]
 	titles, showsJobs, showsSteps bool
-	// isParsable means that values have their own width.
+	// isParsable means that values are neither padded nor cut.
 	isParsable bool
 	// delimiter stands between the values, and terminator after the last one.
 	delimiter, terminator string
@@ -145,7 +145,7 @@ func parseAccountFormat(all []column[*jobRow], format string) (columns []column[
 			if err != nil || n == 0 || n < -maxWidth || n > maxWidth {
 				return nil, fmt.Errorf("field %.80q: give a width from 1 to %d, as in JobName%%30", item, maxWidth)
 			}
-			c.width = max(n, -n)
+			c.width = max(n, -n) // the sign only selects the alignment
 			c.alignsRight = n > 0
 		}
 		columns = append(columns, c)
@@ -161,23 +161,23 @@ func (p *accountReport) print(out io.Writer, rows []*jobRow) error {
 	if p.titles && !p.isParsable {
 		p.printLine(w, func(c column[*jobRow]) string { return strings.Repeat("-", c.width) }, "")
 	}
-	forbidden := ""
+	delimiterToReplace := ""
 	if p.isParsable {
-		forbidden = p.delimiter
+		delimiterToReplace = p.delimiter
 	}
 	for r := range eachRow(rows, (*jobRow).mayFold) {
 		if p.showsJobs {
-			p.printLine(w, func(c column[*jobRow]) string { return c.text(r, forbidden) }, "+")
+			p.printLine(w, func(c column[*jobRow]) string { return c.text(r, delimiterToReplace) }, "+")
 		}
 		if p.showsSteps && r.hasStarted() {
 			step := r.batchStep()
-			p.printLine(w, func(c column[*jobRow]) string { return c.text(step, forbidden) }, "+")
+			p.printLine(w, func(c column[*jobRow]) string { return c.text(step, delimiterToReplace) }, "+")
 		}
 	}
 	return w.Flush()
 }
 
-// printLine ends a value that it cuts with a mark. It leaves errors to the Flush of w.
+// printLine writes one line. A value that is cut ends with mark. The Flush of w reports errors.
 func (p *accountReport) printLine(w *bufio.Writer, cell func(column[*jobRow]) string, mark string) {
 	for i, c := range p.columns {
 		text := cell(c)

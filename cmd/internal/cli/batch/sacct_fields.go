@@ -14,21 +14,21 @@ import (
 const batchStep = ".batch"
 
 // accountColumns returns the fields of sacct with their usual widths. Their order decides what an
-// abbreviation means. unit is that of sizes, or empty. keepsUnits is --noconvert.
+// abbreviation means. unit is the value of --units, or empty. keepsUnits is --noconvert.
 func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
-	requested, measured := unit, cmp.Or(unit, "K")
+	requestedUnit, measuredUnit := unit, cmp.Or(unit, "K")
 	if keepsUnits {
-		requested = cmp.Or(unit, "M")
+		requestedUnit = cmp.Or(unit, "M")
 	}
 	cpus := func(r *jobRow) string { return strconv.Itoa(r.cpus()) }
 	nodes := func(r *jobRow) string { return strconv.Itoa(r.nodes) }
 	cpuTime := func(r *jobRow) time.Duration { return r.elapsed.Truncate(time.Second) * time.Duration(r.cpus()) }
-	tres := func(r *jobRow) string { return r.accountedTRES(requested) }
+	tres := func(r *jobRow) string { return r.accountedTRES(requestedUnit) }
 	submitted := func(r *jobRow) string { return formatStamp(r.submitted(), "Unknown") }
-	peak := func(r *jobRow) string { return formatSize(r.peakMemory-r.peakMemory%1024, measured) } // whole KiB
+	peak := func(r *jobRow) string { return formatSize(r.peakMemory-r.peakMemory%1024, measuredUnit) } // whole KiB
 	unmeasured := fixed[*jobRow]("")
 	return []column[*jobRow]{
-		// Snakemake would check any account that it finds here with sacctmgr, and give up without that.
+		// Account stays empty: Snakemake would check it with sacctmgr, which Muster lacks, and give up.
 		accounted("Account", 10, isFreeText, fixed[*jobRow]("")),
 		accounted("AllocCPUS", 10, isDetail, cpus),
 		accounted("AllocNodes", 10, plain, func(r *jobRow) string { return strconv.Itoa(len(r.hosts)) }),
@@ -62,7 +62,7 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("QOS", 10, isFreeText|isDetail, ofJob((*jobRow).qos)),
 		accounted("Reason", 22, plain, ofJob(func(r *jobRow) string { return r.reason })),
 		accounted("ReqCPUS", 8, isDetail, cpus),
-		accounted("ReqMem", 10, isDetail, ofJob(func(r *jobRow) string { return formatSize(r.memory(), requested) })),
+		accounted("ReqMem", 10, isDetail, ofJob(func(r *jobRow) string { return formatSize(r.memory(), requestedUnit) })),
 		accounted("ReqNodes", 8, plain, nodes),
 		accounted("ReqTRES", 10, isDetail, ofJob(tres)),
 		accounted("Start", 19, plain, (*jobRow).accountedStart),
@@ -90,7 +90,7 @@ func accounted(title string, width int, traits fieldTraits, value func(*jobRow) 
 	return column[*jobRow]{outputField: field, width: max(width, -width), alignsRight: width > 0}
 }
 
-// only returns a value that is empty in the rows to which it does not apply.
+// only wraps a value function, so that it returns "" for the rows that applies rejects.
 func only(applies func(*jobRow) bool, value func(*jobRow) string) func(*jobRow) string {
 	return func(r *jobRow) string {
 		if !applies(r) {
@@ -100,7 +100,7 @@ func only(applies func(*jobRow) bool, value func(*jobRow) string) func(*jobRow) 
 	}
 }
 
-// ofJob returns a value that steps lack.
+// ofJob wraps a value function, so that it returns "" for the row of a step.
 func ofJob(value func(*jobRow) string) func(*jobRow) string {
 	return only(func(r *jobRow) bool { return !r.isStep }, value)
 }
@@ -122,7 +122,7 @@ func (r *jobRow) batchStep() *jobRow {
 	if r.hosts != nil {
 		step.setHosts(r.hosts[:1])
 	}
-	step.share = r.nodes
+	step.share = r.nodes // the script has one node's part of the resources
 	switch {
 	case r.state == stateCancelled || r.state == stateTimeout:
 		step.state, step.signal = stateCancelled, sigterm
@@ -148,7 +148,8 @@ func (r *jobRow) accountedStart() string {
 	return formatStamp(r.start, "Unknown")
 }
 
-// accountedState names the owner as the user who has cancelled a job. Summaries have no other.
+// accountedState returns the state, such as "CANCELLED by 1000". The uid is always the owner's,
+// since a summary does not record which user has cancelled the job.
 func (r *jobRow) accountedState() string {
 	if r.state == stateCancelled && !r.isStep && r.reason == reasonNone {
 		return r.state.name + " by " + r.uid

@@ -12,12 +12,14 @@ import (
 	"muster/cmd/internal/slurm"
 )
 
-// An accountPeriod selects the jobs of sacct by time. Its defaults are Slurm's:
+// An accountPeriod is the span of time whose jobs sacct lists. --starttime and --endtime set it.
+// As under Slurm, their defaults depend on the filters --jobs and --states:
 //
-//	options     start      end
-//	none        midnight   now
-//	-j          any        now
-//	-s          now        the start
+//	filters given   default start   default end
+//	neither         midnight        unbounded
+//	only --jobs     unbounded       unbounded
+//	only --states   now             same as the start
+//	both            unbounded       same as the start
 type accountPeriod struct {
 	start, end time.Time // zero = unbounded
 	now        time.Time
@@ -47,18 +49,20 @@ func newAccountPeriod(given slurm.Settings, q *jobQuery, now time.Time) (p accou
 	case q.states != nil:
 		p.end = p.start
 	}
-	if p.end.Equal(now) { // the clock of the servers may be ahead
+	if p.end.Equal(now) { // leave the end open, since the servers' clock may be ahead of ours
 		p.end = time.Time{}
 	}
 	return p, nil
 }
 
-// reach returns how far back a listing must go. The hour allows for the clock of the servers.
+// reach returns how far into the past a listing of jobs must go. It adds an hour, since the
+// servers' clock may differ. An unbounded start counts as a century, so the sum cannot overflow.
 func (p accountPeriod) reach() time.Duration {
 	const century = 100 * 365 * 24 * time.Hour
 	return min(max(p.now.Sub(p.start), 0), century) + time.Hour
 }
 
+// excludes reports whether a job did not exist during the period, or had none of p.states in it.
 func (p accountPeriod) excludes(r *jobRow) bool {
 	end := r.end // zero while the job lives
 	if r.state.hasEnded() {
@@ -80,7 +84,7 @@ func (p accountPeriod) excludes(r *jobRow) bool {
 	})
 }
 
-// overlaps reports whether the period shares a second with another, whose end may be zero.
+// overlaps reports whether the period overlaps the span from start to end. A zero end is open.
 func (p accountPeriod) overlaps(start, end time.Time) bool {
 	beginsInTime := p.end.IsZero() || start.Unix() <= p.end.Unix()
 	return beginsInTime && (end.IsZero() || !end.Before(p.start))
@@ -122,16 +126,18 @@ func parseOffset(text string, now time.Time) (_ time.Time, ok bool) {
 
 // parseDate reads a date, a time of day, or both.
 func parseDate(text string, now time.Time) (time.Time, error) {
-	// The forms without a year or a date get those of today as a prefix.
-	for _, date := range []string{"2006-1-2T", "1/2/06-", "1.2.06-", "010206-", "1/2-", "1.2-", "0102-", ""} {
+	// Each date layout ends with the separator before a time of day, and is tried alone, with minutes
+	// and with seconds. If it lacks the year or the whole date, prefix adds that part to the layout,
+	// and now.Format(prefix) adds today's value to the text.
+	for _, dateLayout := range []string{"2006-1-2T", "1/2/06-", "1.2.06-", "010206-", "1/2-", "1.2-", "0102-", ""} {
 		prefix := ""
 		switch {
-		case date == "":
+		case dateLayout == "":
 			prefix = "2006-01-02 "
-		case !strings.Contains(date, "06"):
+		case !strings.Contains(dateLayout, "06"):
 			prefix = "2006 "
 		}
-		for _, form := range []string{strings.TrimRight(date, "T-"), date + "15:04", date + "15:04:05"} {
+		for _, form := range []string{strings.TrimRight(dateLayout, "T-"), dateLayout + "15:04", dateLayout + "15:04:05"} {
 			if t, err := time.ParseInLocation(prefix+form, now.Format(prefix)+text, now.Location()); err == nil && text != "" {
 				return t, nil
 			}

@@ -41,6 +41,7 @@ func runSbatch(k *call) error {
 	if err != nil {
 		return err
 	}
+	// Later settings override earlier ones. Pyxis is Slurm's plugin for containers.
 	given := slices.Concat(
 		slurm.PyxisVariables(os.LookupEnv), script.Settings, slurm.SbatchVariables(os.LookupEnv), k.given)
 	if _, err := given.Check(); err != nil {
@@ -75,8 +76,8 @@ func runSbatch(k *call) error {
 	})
 }
 
-// readScript returns the script of the command line, and its path or else a word for it. It leaves
-// the arguments of the script in k.args.
+// readScript reads the script from --wrap, a file or the standard input. name is "wrap", the file's
+// path or "sbatch", respectively. The arguments of the script remain in k.args.
 func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 	if wrap, isGiven := k.given.Last("wrap"); isGiven {
 		if len(k.args) > 0 {

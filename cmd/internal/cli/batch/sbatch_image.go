@@ -9,8 +9,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// imageFlags reads the options of Pyxis, and returns the flags of submit for the image of the job.
-// musterLines has the flags that the script gives itself.
+// imageFlags translates the --container-* options of Slurm's plugin Pyxis to flags of submit.
+// musterLines has the flags in the script's #MUSTER lines, which may also name an image.
 func (s *submission) imageFlags(musterLines []string) (words []string, _ error) {
 	c, notes, err := slurm.ReadContainer(s.given, s.batch.SubmitDir)
 	if err != nil {
@@ -47,8 +47,8 @@ func (s *submission) checkWithoutImage() error {
 	return nil
 }
 
-// noteMounts makes the mounts of the job the default of its steps, with those of #MUSTER lines.
-func (s *submission) noteMounts(image *musterv1.Image) {
+// setStepMounts makes all mounts of the job, also from #MUSTER lines, the default for its steps.
+func (s *submission) setStepMounts(image *musterv1.Image) {
 	if image == nil {
 		return
 	}

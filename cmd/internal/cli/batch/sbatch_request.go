@@ -20,10 +20,10 @@ import (
 )
 
 // A submission becomes a request in two steps. First `muster submit` reads a command line with the
-// #MUSTER lines, the name, the time limit and the dependencies. Then complete adds what no flag of
-// submit can say, or would say with warnings about ranks.
+// #MUSTER lines, the name, the time limit and the dependencies. Then complete writes the rest into
+// the spec: settings for which submit has no flag, or whose flags would warn about ranks.
 
-// placeholder is the program in that command line. submit would read a real script.
+// placeholder stands for the program in that command line, since submit would read a real script.
 const placeholder = "batch"
 
 // A request is for a single world, or for a job of one role if it has dependencies or is an array.
@@ -34,8 +34,8 @@ type request struct {
 
 // ownFlags returns the flags of submit that stand for options of sbatch. words has the other flags.
 func (s *submission) ownFlags(words []string) []string {
-	const maxStem = 24 // it leaves room for the names of an array's tasks
-	own := []string{"--export=NONE"}
+	const maxStem = 24                              // it leaves room for the names of an array's tasks
+	own := []string{"--export=NONE"}                // request sets the environment itself
 	asked, _, _ := parseAsSubmit(words, io.Discard) // request reports the error
 	if s.given.Has("job-name") || !asked.IsPrivate() {
 		stem := strings.TrimSuffix(s.batch.Name, path.Ext(s.batch.Name))
@@ -60,21 +60,21 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
 	r.Flags = flags
 	if err != nil {
-		return nil, s.ofFlags(err)
+		return nil, s.withFlagOrigin(err)
 	}
 	if !submit.IsJob(cmd) {
 		r.World, err = flags.Request(cmd, []string{placeholder})
 		if err != nil {
-			return nil, s.ofFlags(err)
+			return nil, s.withFlagOrigin(err)
 		}
 		r.spec = r.World.Spec
 		r.World.Spec.Environment = s.environment
 		r.World.Labels = s.complete(r, r.World.Labels, placement)
-		return r, s.ofFlags(flags.Check(r.World))
+		return r, s.withFlagOrigin(flags.Check(r.World))
 	}
 	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
 	if err != nil {
-		return nil, s.ofFlags(err)
+		return nil, s.withFlagOrigin(err)
 	}
 	job := r.Job.Request.Spec
 	if s.array != nil {
@@ -86,8 +86,8 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 	return r, nil
 }
 
-// ofFlags adds to an error of submit where its flags were written.
-func (s *submission) ofFlags(err error) error {
+// withFlagOrigin prefixes an error of submit with the place of the first #MUSTER line, if any.
+func (s *submission) withFlagOrigin(err error) error {
 	if err == nil || len(s.script.Muster) == 0 {
 		return err
 	}
@@ -108,7 +108,7 @@ func (s *submission) requeues(words []string) bool {
 	return true
 }
 
-// complete makes the spec of a request that of a batch job, and returns its labels.
+// complete turns the spec of a request into a batch job, and returns labels with Slurm's added.
 func (s *submission) complete(r *request, labels []*musterv1.Label, placement slurm.Placement) []*musterv1.Label {
 	share := s.size.ShareOn(placement.Nodes)
 	s.completeSpec(r.spec, placement, share)
@@ -142,6 +142,7 @@ func (s *submission) completeBatch(placement slurm.Placement, share slurm.Share)
 	b.Tasks = s.size.TasksOn(placement.Nodes)
 	b.GPUs = share.GPUs
 	b.Partition = cmp.Or(placement.Labels[slurm.PartitionLabel], b.Partition)
+	// Guess whether the script or its tasks will connect to the nodes by name.
 	b.NamesHosts = b.Tasks > 1 || strings.Contains(s.script.Text, "NODELIST") || strings.Contains(s.script.Text, "show hostname")
 	if s.size.CountsTasks() {
 		b.Variables["SLURM_NTASKS"] = strconv.Itoa(b.Tasks)
@@ -152,7 +153,7 @@ func (s *submission) completeBatch(placement slurm.Placement, share slurm.Share)
 // completeExec replaces the placeholder by the script, and stores s.batch in a variable.
 func (s *submission) completeExec(r *request) {
 	exec := r.spec.Exec
-	s.noteMounts(exec.Image)
+	s.setStepMounts(exec.Image)
 	exec.Steps = true
 	exec.Script = s.command[0]
 	exec.Program = s.command[0]
@@ -176,7 +177,7 @@ func (s *submission) labels(r *request, cpus int) map[string]string {
 	}
 }
 
-// withLabels returns sorted labels with further ones, except those without a value.
+// withLabels sets the non-empty values of more in labels, and returns the labels sorted by key.
 func withLabels(labels []*musterv1.Label, more map[string]string) []*musterv1.Label {
 	labels = slices.DeleteFunc(labels, func(l *musterv1.Label) bool { return more[l.Key] != "" })
 	for key, value := range more {

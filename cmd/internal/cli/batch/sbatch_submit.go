@@ -37,7 +37,7 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, err
 	}
-	ofImage, err := s.imageFlags(words)
+	imageFlags, err := s.imageFlags(words)
 	if err != nil {
 		return "", 0, err
 	}
@@ -45,11 +45,11 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, err
 	}
-	after, err := s.findDependencies(ctx, cluster)
+	dependencyFlags, err := s.findDependencies(ctx, cluster)
 	if err != nil {
 		return "", 0, err
 	}
-	r, err := s.request(k, slices.Concat(after, ofImage, words), placement)
+	r, err := s.request(k, slices.Concat(dependencyFlags, imageFlags, words), placement)
 	if err != nil {
 		return "", 0, err
 	}
@@ -61,7 +61,8 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 		return "", 0, nil
 	}
 	name, generation, err = r.send(k, cluster)
-	// Without a limit there is no warning, as under Slurm. Only the cluster knows the team's default.
+	// Slurm ignores --signal for a job without a time limit. Only the cluster knows whether the team
+	// has a default limit, so the request is repeated without the signal if that is refused.
 	if s.limit == 0 && strings.Contains(client.RefusalOf(err).GetField(), "warn") {
 		r.spec.Warn = nil
 		name, generation, err = r.send(k, cluster)

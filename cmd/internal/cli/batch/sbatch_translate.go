@@ -44,7 +44,7 @@ type submission struct {
 	notes        []string
 }
 
-// translate checks the options of a script. name is its path, or a word for it.
+// translate checks the options of a script and converts them. name is its path, "wrap" or "sbatch".
 func translate(name string, script slurm.Script, given slurm.Settings, args []string) (s *submission, err error) {
 	s = &submission{given: given, script: script, command: append([]string{strings.ToValidUTF8(name, "?")}, args...)}
 	s.batch = slurm.Batch{
@@ -95,7 +95,7 @@ func (s *submission) readArray() (err error) {
 	}
 	s.array, err = parse.Array(setting.Value)
 	if err != nil {
-		_, why, _ := strings.Cut(err.Error(), `": `)
+		_, why, _ := strings.Cut(err.Error(), `": `) // drops the flag and its quoted value
 		return setting.Errorf("Invalid job array specification: %s", why)
 	}
 	ranges := s.array.Ranges
@@ -140,8 +140,8 @@ func (s *submission) readFiles() (err error) {
 	return err
 }
 
-// earliestWarning is the least time that a job runs before its signal. Slurm looks for such jobs
-// that often, so a program can count on it to set up its handler.
+// earliestWarning is the least time that a job runs before it gets the signal of --signal. Slurm
+// checks for due signals at this interval, so programs count on that time to set up a handler.
 const earliestWarning = 30 * time.Second
 
 func (s *submission) readTimes() (err error) {
@@ -191,12 +191,12 @@ func (s *submission) readOthers() (err error) {
 	if s.script.Foreign != "" && !s.given.Has("ignore-pbs") {
 		s.notef("%s: lines for PBS and LSF have no effect; write them as #SBATCH lines", s.script.Foreign)
 	}
-	s.noteOptionsForSteps()
+	s.exportOptionsForSteps()
 	return cmp.Or(badDistribution, badBinding)
 }
 
-// noteOptionsForSteps sets the variables that repeat an option, from which srun has its defaults.
-func (s *submission) noteOptionsForSteps() {
+// exportOptionsForSteps copies options into SLURM_* variables, from which srun takes its defaults.
+func (s *submission) exportOptionsForSteps() {
 	for name := range strings.FieldsSeq(`ntasks-per-node ntasks-per-gpu cpus-per-task cpus-per-gpu gpus gpus-per-node gpus-per-task
 		gpu-bind distribution`) {
 		if value := s.given.Value(name); value != "" {
@@ -217,12 +217,12 @@ func (s *submission) noteOptionsForSteps() {
 }
 
 var (
-	// passedOn has variables that `muster submit` leaves behind, and Slurm does not. A batch script
-	// gets none of torchrun's from Muster, and may well use their names.
+	// passedOn lists variables that Slurm exports to a job, but `muster submit` does not. Muster sets
+	// no variables of torchrun for a batch script, so the user may well set them.
 	passedOn = environ.List{
 		"MASTER_ADDR", "MASTER_PORT", "RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "NODE_RANK", "SLURM_*", "SHELL", "TERM",
 	}
-	// ofEnclosingJob has the exceptions, which would mislead the new job.
+	// ofEnclosingJob lists variables that are dropped inside a job, since they describe that job.
 	ofEnclosingJob = environ.List{
 		"SLURM_STEP*", "SLURM_TASK_PID", "SLURM_RESTART_COUNT", "SLURM_TMPDIR", "SLURM_EXPORT_ENV", "SLURM_JOB_GPUS", "SLURM_GPUS_ON_NODE",
 	}
@@ -238,9 +238,9 @@ func (s *submission) readEnvironment() error {
 	maps.Copy(variables, export.Named)
 	maps.DeleteFunc(s.batch.OwnDirs, func(name, _ string) bool { return export.Named[name] != "" })
 	if path, isSet := variables["PATH"]; isSet {
-		variables["PATH"] = batchnode.WithoutCommands(path)
+		variables["PATH"] = batchnode.WithoutCommands(path) // drops the srun directory of an enclosing job
 	}
-	if setting.Value != "" { // it may have secrets, so it travels with the others
+	if setting.Value != "" { // --export may contain secrets, so it goes into the encrypted environment
 		variables["SLURM_EXPORT_ENV"] = setting.Value
 	}
 	var err error
@@ -251,7 +251,8 @@ func (s *submission) readEnvironment() error {
 	return nil
 }
 
-// exportAll returns the variables of --export=ALL, and notes the submitter's directories.
+// exportAll returns the variables of --export=ALL. It also records the submitter's HOME and TMPDIR
+// in OwnDirs, which a node uses if it can write there.
 func (s *submission) exportAll() map[string]string {
 	variables := client.Exportable(os.Environ())
 	inJob := os.Getenv("MUSTER_RUN") != ""

@@ -10,8 +10,8 @@ import (
 	"muster/transport/client"
 )
 
-// awaitJob returns the exit code of a job when it has ended. As under Slurm, that is the highest of
-// an array, and 1 unless the script has exited by itself.
+// awaitJob waits for the end of a job, and returns its exit code. As under Slurm, an array has the
+// highest code of its tasks, and a script that has not exited by itself has the code 1.
 func awaitJob(ctx context.Context, cluster *client.Cluster, name string, generation uint64) (code int, _ error) {
 	const firstPause, maxPause = 5 * time.Millisecond, time.Second
 	began := time.Now()
@@ -30,10 +30,10 @@ func awaitJob(ctx context.Context, cluster *client.Cluster, name string, generat
 	}
 }
 
-// exitCodeOfJob falls back on the summary if the cluster has forgotten the details.
+// exitCodeOfJob returns the code of an ended job. Without details, it uses the code of the summary.
 func exitCodeOfJob(ctx context.Context, cluster *client.Cluster, job *musterv1.JobSummary) int {
 	if job.Status != musterv1.Status_STATUS_FAILED {
-		return min(int(job.ExitCode), 1)
+		return min(int(job.ExitCode), 1) // 0 if the job has completed, 1 if it was stopped
 	}
 	var cause *musterv1.Cause
 	switch job.Kind {

@@ -72,8 +72,9 @@ func runScancel(k *call) error {
 	return err
 }
 
-// cancelFromInside handles the job or array of this process, if the caller has only its pass. The
-// servers let no pass stop or signal a job, but its own node can end it. It then counts as failed.
+// cancelFromInside lets a job cancel itself. The servers refuse that to a rank's credential, but
+// the job's node can end the job, which then counts as failed. For a signal or for any other
+// target, cancelFromInside returns the servers' refusal.
 func (c *cancellation) cancelFromInside(refusal error) error {
 	own := []string{os.Getenv("SLURM_JOB_ID"), os.Getenv("SLURM_ARRAY_JOB_ID") + "_" + os.Getenv("SLURM_ARRAY_TASK_ID")}
 	namesOnlyItself := len(c.args) == 1 && slices.Contains(own, c.args[0])
@@ -107,7 +108,7 @@ func newCancellation(k *call) (*cancellation, error) {
 		if signal == 0 {
 			return nil, k.failf("Unknown job signal: %.80s", s.Value)
 		}
-		if signal.Name() != "SIGKILL" { // Slurm takes that one for a plain scancel
+		if signal.Name() != "SIGKILL" { // Slurm treats SIGKILL as a plain scancel
 			c.signal = uint32(signal)
 		}
 	}
@@ -125,7 +126,7 @@ func withTimeout[Q, A any](k *call, do func(context.Context, Q) (A, error), requ
 	return do(ctx, request)
 }
 
-// forEach calls do for each row. It goes on after a refusal, but not after another error.
+// forEach calls do for each row. It stops at any error other than a refusal or errMissed.
 func (c *cancellation) forEach(rows []*jobRow, do func(*jobRow) error) error {
 	var refusals []error
 	for _, r := range rows {
@@ -145,8 +146,8 @@ func (c *cancellation) forEach(rows []*jobRow, do func(*jobRow) error) error {
 	return cmp.Or(refusals...)
 }
 
-// stopAll stops the rows that wait first, and among those the newest. Otherwise they could start on
-// freed hosts, or when their dependency ends.
+// stopAll stops the waiting rows before the started ones, and the newest first. Otherwise a waiting
+// job could start on freed hosts, or when its dependency ends.
 func (c *cancellation) stopAll() error {
 	rows, err := withTimeout(c.call, c.query.read, c.cluster)
 	if err != nil {
@@ -200,7 +201,7 @@ func (c *cancellation) signalAll() error {
 // signalPause is the time between two looks at a job that waits for its signal.
 const signalPause = 200 * time.Millisecond
 
-// signalID waits for a job that has not started, as Slurm does.
+// signalID signals the job of an id. Like Slurm, it waits for the job to start, up to --timeout.
 func (c *cancellation) signalID(id jobID) error {
 	q := *c.query
 	q.ids = []jobID{id}
@@ -224,7 +225,7 @@ func (c *cancellation) signalID(id jobID) error {
 // errMissed means that a signal has not reached all ranks. forEach still goes on to the next job.
 var errMissed = errors.New("a host did not answer, or a program has just ended")
 
-// signalRunning returns the number of selected rows, and of the ranks that were signalled.
+// signalRunning signals the running jobs of q. It counts the rows selected and the ranks reached.
 func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ error) {
 	rows, err := withTimeout(c.call, q.read, c.cluster)
 	if err != nil {

@@ -54,7 +54,7 @@ func runScontrol(k *call) error {
 	if len(k.args) == 0 {
 		return errors.New("there is no interactive mode: give a command, such as 'show job'")
 	}
-	instead := "it has show, requeue, update and ping"
+	advice := "it has show, requeue, update and ping"
 	switch verb, args := strings.ToLower(k.args[0]), k.args[1:]; verb {
 	case "show", "sho", "sh":
 		return k.show(args)
@@ -70,13 +70,13 @@ func runScontrol(k *call) error {
 		_, err := fmt.Fprintln(k.cmd.OutOrStdout(), "slurm", slurm.Version)
 		return err
 	case "hold", "uhold", "release", "suspend", "resume", "requeuehold":
-		instead = "stop the job with scancel, and repeat it later with 'muster again'"
+		advice = "stop the job with scancel, and repeat it later with 'muster again'"
 	case "top":
-		instead = "use 'muster world update JOB --priority'"
+		advice = "use 'muster world update JOB --priority'"
 	case "reboot":
-		instead = "use 'muster drain'"
+		advice = "use 'muster drain'"
 	}
-	return fmt.Errorf("invalid keyword: %.80s: Muster does not have that; %s", k.args[0], instead)
+	return fmt.Errorf("invalid keyword: %.80s: Muster does not have that; %s", k.args[0], advice)
 }
 
 func (k *call) ping() error {
@@ -129,8 +129,9 @@ func (k *call) changeJob(id jobID, change func(context.Context, *client.Cluster,
 		}
 		return failure
 	}
-	// A pass may requeue its own element of an array. Other changes need the owner's login.
-	err := k.aboutJobs([]jobID{id}, do)
+	// Inside the job, try the rank's credential first, which may requeue its own job or element. If
+	// the cluster refuses that credential, k.Cluster tries the owner's login.
+	err := k.connectForJobs([]jobID{id}, do)
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && areOwnJob([]jobID{id}) {
 		return k.Cluster(k.cmd, do)
 	}
@@ -198,7 +199,7 @@ func (k *call) updateJob(words []string) error {
 	})
 }
 
-// parseNewLimit returns a function from the present time limit to the new one. 0 means none.
+// parseNewLimit returns a function from the present time limit to the new one. 0 is unlimited.
 func parseNewLimit(text string) (func(time.Duration) (time.Duration, error), error) {
 	span, adds := strings.CutPrefix(text, "+")
 	span, subtracts := strings.CutPrefix(span, "-")

@@ -121,7 +121,7 @@ func (k *call) showHostList(lists []string, sorts bool) error {
 	return err
 }
 
-// The records have Slurm's lines. $name is a field of squeue or sinfo, or one that the code adds.
+// These are templates of Slurm's output. $name is a field of squeue or sinfo, or of recordValues.
 // A line that begins with "?" is omitted if its last value is empty.
 const (
 	jobRecord = `JobId=$jobid ${array}JobName=$name
@@ -179,7 +179,7 @@ JobDefaults=(null)
 DefMemPerNode=UNLIMITED MaxMemPerNode=UNLIMITED`
 )
 
-// fillRecord returns a record for a row. more has the values that are no fields.
+// fillRecord expands a template for the row r. It looks each $name up in more, and then in fields.
 func fillRecord[R any](record string, fields fieldTable[R], r R, more map[string]string, isOneLine bool) string {
 	var lines []string
 	for line := range strings.SplitSeq(record, "\n") {
@@ -188,7 +188,7 @@ func fillRecord[R any](record string, fields fieldTable[R], r R, more map[string
 			if value, ok := more[name]; ok {
 				return withoutControls(value)
 			}
-			f, _ := fields.named(name) // the tests fill each record
+			f, _ := fields.named(name) // tests ensure that each name in a template exists
 			return f.text(r, "")
 		})
 		if !isOptional || !strings.HasSuffix(line, "=") {
@@ -208,7 +208,7 @@ func (k *call) showJobs(idLists []string) error {
 	}
 	q := &jobQuery{ids: ids, endedWithin: minJobAge, details: true, dependencies: true}
 	var rows []*jobRow
-	err = k.aboutJobs(ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
+	err = k.connectForJobs(ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
 		rows, err = q.read(ctx, cluster)
 		return err
 	})
@@ -272,7 +272,7 @@ func (k *call) showPartitions(names []string) error {
 	return k.showHostGroups("Partition", partitionRecord, names, hostGroup.partition)
 }
 
-// showHostGroups prints a record for each of the groups with some names, or for all.
+// showHostGroups groups the hosts by nameOf, and prints a record for each named group, or for all.
 func (k *call) showHostGroups(kind, record string, names []string, nameOf func(hostGroup) string) error {
 	hosts, err := k.readHosts()
 	if err != nil {

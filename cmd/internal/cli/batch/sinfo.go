@@ -67,6 +67,7 @@ func (k *call) readHosts() (hosts hostGroup, _ error) {
 	return hosts, err
 }
 
+// compareHostNames orders names by their stem, and then by their final number.
 func compareHostNames(a, b string) int {
 	const digits = "0123456789"
 	return cmp.Or(cmp.Compare(strings.TrimRight(a, digits), strings.TrimRight(b, digits)), len(a)-len(b), cmp.Compare(a, b))
@@ -107,16 +108,16 @@ func printHosts(k *call, out io.Writer, hosts hostGroup) error {
 	return l.print(out, slices.Values(groups), !k.given.Has("noheader"))
 }
 
-// standardHostFormat returns Slurm's format and order for some options. The columns of nodes and
-// partitions grow with their longest name.
+// standardHostFormat returns Slurm's default format and sort order for the given options. #N and #P
+// stand for the columns of nodes and partitions, which grow with their longest name.
 func standardHostFormat(given slurm.Settings, hosts hostGroup) (format, order string) {
 	const minWidth = 9
-	node, partition := minWidth, minWidth
+	nodeWidth, partitionWidth := minWidth, minWidth
 	for i, h := range hosts {
-		node = max(node, len(h.Name)+1)
-		partition = max(partition, len(hosts[i:].partition())+1)
+		nodeWidth = max(nodeWidth, len(h.Name)+1)
+		partitionWidth = max(partitionWidth, len(hosts[i:].partition())+1) // the partition of host i
 	}
-	widths := strings.NewReplacer("#N", fmt.Sprint(min(node, maxWidth), "N"), "#P", fmt.Sprint(min(partition, maxWidth), "P"))
+	widths := strings.NewReplacer("#N", fmt.Sprint(min(nodeWidth, maxWidth), "N"), "#P", fmt.Sprint(min(partitionWidth, maxWidth), "P"))
 	order = "P,t"
 	switch isLong := given.Has("long"); {
 	case given.Has("summarize"):
@@ -159,8 +160,8 @@ func selectHosts(given slurm.Settings, hosts hostGroup) (selected hostGroup, err
 	}
 	partitions := itemsOf(given, "partition")
 	for i, h := range hosts {
-		state := hosts[i:].state()
-		switch { // each case rejects the host
+		state := hosts[i:].state() // a group reports the state of its first host
+		switch {                   // each case rejects the host
 		case !accepts(names, h.Name), !accepts(partitions, hosts[i:].partition()):
 		case given.Has("states") && !slices.Contains(states, state):
 		case given.Has("dead") && state != hostDown, given.Has("responding") && state == hostDown:

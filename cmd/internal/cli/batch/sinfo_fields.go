@@ -9,8 +9,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A hostGroup is a line of sinfo. Its first host stands for all in the fields that are no sums.
-// So g[i:].state() is the state of host i.
+// A hostGroup is the hosts of one line of sinfo. Except for counts and lists, its methods describe
+// only the first host. So g[i:].state() is the state of host i.
 type hostGroup []*musterv1.HostView
 
 // A hostState is one of Slurm's states of a node. They are declared in the order of sinfo.
@@ -51,7 +51,7 @@ func (s hostState) isOpen() bool { return s >= hostMixed }
 
 func (g hostGroup) state() hostState {
 	h := g[0]
-	isBusy := h.UsedSlots+h.UsedAllowance > 0
+	isBusy := h.UsedSlots+h.UsedAllowance > 0 // the allowance has the ranks that use no slot
 	isClosed := h.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED || h.Unwell != ""
 	switch {
 	case h.Health != musterv1.Health_HEALTH_ALIVE:
@@ -128,7 +128,7 @@ func (g hostGroup) closure() *musterv1.Scheduling {
 	return g[0].Scheduling
 }
 
-// gres writes some of the GPUs of a host.
+// gres formats the number of gpus as "gpu:N", or as "(null)" for a host that has no GPUs at all.
 func (g hostGroup) gres(gpus []string) string {
 	if len(g[0].Spec.GetDevices()) == 0 {
 		return null

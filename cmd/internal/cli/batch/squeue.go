@@ -75,7 +75,7 @@ func runSqueue(k *call) error {
 	}
 	var rows []*jobRow
 	isKnown := true
-	err = k.aboutJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
+	err = k.connectForJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
 		rows, err = q.read(ctx, cluster)
 		// Slurm fails for a single id that it does not know, but not for one that a filter rejects.
 		if err == nil && len(rows) == 0 && len(q.ids) == 1 {
@@ -102,7 +102,8 @@ func isRecent(ctx context.Context, cluster *client.Cluster, id jobID) (bool, err
 	return endedMs == 0 || found.NowUnixMs-endedMs <= minJobAge.Milliseconds(), err
 }
 
-// failf prints an error that has no prefix under Slurm, since clients compare its whole line.
+// failf prints an error without the usual prefix, and returns the exit code 1. It is for errors
+// that Slurm prints in this way, since clients compare the whole line.
 func (k *call) failf(format string, args ...any) error {
 	fmt.Fprintln(k.cmd.ErrOrStderr(), render.OneLine(fmt.Sprintf(format, args...)))
 	return base.SilentExit(base.ExitFailed)
@@ -111,7 +112,7 @@ func (k *call) failf(format string, args ...any) error {
 // newQueueReport reads the options for the output, and adds their needs to the query.
 func newQueueReport(k *call, q *jobQuery) (report *queueReport, err error) {
 	report = &queueReport{titles: !k.given.Has("noheader"), showsDate: k.given.Has("long"), unfoldsArrays: k.given.Has("array")}
-	format, order := queueFormat, "P,t"
+	format, order := queueFormat, "P,t" // by partition, then by state
 	switch {
 	case k.given.Has("start"):
 		format, order = startQueueFormat, "S"

@@ -15,7 +15,8 @@ import (
 // null is Slurm's word for an absent text.
 const null = "(null)"
 
-// queueFields returns the fields of squeue, which `scontrol show job` has too.
+// queueFields returns the fields of squeue, which `scontrol show job` has too. Each entry has its
+// letter for --format, its names for --Format, its title, its traits and its value.
 func queueFields() fieldTable[*jobRow] {
 	const freeDetail = isFreeText | isDetail
 	number := func(r *jobRow) int64 { return int64(r.job.Generation) }
@@ -153,7 +154,7 @@ func (r *jobRow) gresPerNode() string {
 	return fmt.Sprintf("gres:gpu:%d", r.gpus()/r.nodes)
 }
 
-// tres lists the resources of a job in the order of squeue and scontrol.
+// tres lists a job's "trackable resources", as Slurm calls them, in the order of squeue.
 func (r *jobRow) tres() string {
 	text := fmt.Sprintf("cpu=%d", r.cpus())
 	if r.memory() > 0 {
@@ -182,7 +183,7 @@ func (r *jobRow) command() string {
 
 func (r *jobRow) outputPattern() string { return cmp.Or(r.batch().Output, r.spec.GetLogFile()) }
 
-// file returns the path that a pattern means for the script of a job.
+// file expands a pattern such as slurm-%j.out to the path that the job's script uses.
 func (r *jobRow) file(pattern string) string {
 	if pattern == "" {
 		return null

@@ -66,16 +66,17 @@ func runSrun(k *call) error {
 	return withExitCode(step.Run(k.cmd.Context()))
 }
 
-// newNode returns the program that agents give each rank of a job of sbatch.
+// newNode returns the hidden command that an agent runs as each rank of a job of sbatch.
 func newNode(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use: batchnode.Command, Short: "Be a node of a job of sbatch (for agents only)", Hidden: true, DisableFlagParsing: true,
 		Example: "  muster " + batchnode.Command + " ./job.sh", Args: cobra.MinimumNArgs(1),
 		PersistentPreRunE: func(*cobra.Command, []string) error {
-			c.Parsed = true
+			c.Parsed = true // later errors are not reported as wrong usage
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, command []string) error {
+			// Terminated passes on a SIGTERM that arrives before Run catches signals itself.
 			return withExitCode(batchnode.Run(daemon.Terminated(cmd.Context()), command))
 		},
 	}

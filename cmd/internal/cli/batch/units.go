@@ -36,7 +36,8 @@ func formatClock(d time.Duration) string {
 // sizeUnits are the letters of 2^10, 2^20 and so on.
 const sizeUnits = "KMGTP"
 
-// formatSize writes bytes in a unit. Without one, it takes the greatest that leaves a whole number.
+// formatSize formats bytes in a unit. If unit is empty, it rounds down to KiB, and takes the
+// greatest unit that leaves a whole number.
 func formatSize(bytes uint64, unit string) string {
 	bytesOf := func(power int) uint64 { return 1 << (10 * power) }
 	power := strings.Index(sizeUnits, unit) + 1 // 1 for K, and for no unit
@@ -46,12 +47,12 @@ func formatSize(bytes uint64, unit string) string {
 			power++
 		}
 	}
-	one, letter := bytesOf(power), sizeUnits[power-1]
+	unitBytes, letter := bytesOf(power), sizeUnits[power-1]
 	switch {
 	case bytes == 0:
 		return "0"
-	case bytes%one == 0:
-		return fmt.Sprintf("%d%c", bytes/one, letter)
+	case bytes%unitBytes == 0:
+		return fmt.Sprintf("%d%c", bytes/unitBytes, letter)
 	}
-	return fmt.Sprintf("%.2f%c", float64(bytes)/float64(one), letter)
+	return fmt.Sprintf("%.2f%c", float64(bytes)/float64(unitBytes), letter)
 }
