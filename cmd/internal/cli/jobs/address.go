@@ -45,14 +45,14 @@ never run again, and with 4 after --timeout.`,
 			if err := lookup.NamesOrNumbers(cmd, []string{req.Job}); err != nil {
 				return err
 			}
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				req.Job, err = lookup.FullName(first, cluster, req.Job)
+			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+				req.Job, err = lookup.FullName(requestCtx, cluster, req.Job)
 				if err != nil {
 					return err
 				}
-				answer, err := cluster.RoleAddress(first, req)
-				if lookup.IsNotFound(err) {
-					return cmp.Or(refuseSingleWorld(first, cluster, req.Job, "find a role of", "'muster world get' shows its address"), err)
+				answer, err := cluster.RoleAddress(requestCtx, req)
+				if lookup.IsNotFound(err) { // a job that is a single world gets a better error
+					return cmp.Or(refuseSingleWorld(requestCtx, cluster, req.Job, "find a role of", "'muster world get' shows its address"), err)
 				}
 				if err == nil && answer.GetAddress() == "" { // The replica does not run yet.
 					answer, err = cluster.WaitAddress(ctx, req.Job, req.Role, req.Replica)

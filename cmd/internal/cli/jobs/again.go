@@ -24,7 +24,7 @@ run the tasks again that have failed or were canceled. A job that is only in the
 'muster submit', and a shell needs a new 'muster shell'.`,
 		Example: "  muster again hello\n  muster again 42",
 		Args: func(cmd *cobra.Command, args []string) error {
-			return cmp.Or(base.ExactArgs("one job")(cmd, args), lookup.CheckJobs(args, false))
+			return cmp.Or(base.ExactArgs("one job")(cmd, args), lookup.CheckJobs(args, false)) // no patterns
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
@@ -42,7 +42,7 @@ func runAgain(ctx context.Context, p render.Printer, cluster *client.Cluster, ar
 	}
 	repeated, err := cluster.RepeatJob(ctx, found)
 	if err != nil {
-		return aboutJob(err, found)
+		return rewordForPart(err, found) // so that the error does not call a task a job
 	}
 	result := struct {
 		Job        string `json:"job"`

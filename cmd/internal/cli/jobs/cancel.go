@@ -125,7 +125,8 @@ func (f *canceler) find(args []string) (jobs []*musterv1.FindJobResponse, _ erro
 	return jobs, nil
 }
 
-// match returns at least one job for an argument. The flags apply to a name as to a pattern.
+// match returns the jobs that an argument selects, or an error if it selects no job. Filters such
+// as --pending apply to a plain name too.
 func (f *canceler) match(ctx context.Context, arg string) ([]*musterv1.FindJobResponse, error) {
 	if !lookup.IsPattern(arg) && !f.hasFilter() {
 		return findAll(ctx, f.cluster, []string{arg})
@@ -137,8 +138,8 @@ func (f *canceler) match(ctx context.Context, arg string) ([]*musterv1.FindJobRe
 	if jobs, err := f.list(ctx, pattern); err != nil || len(jobs) > 0 {
 		return jobs, err
 	}
-	wider := &musterv1.ListJobsRequest{Patterns: []string{pattern}, Labels: f.filter.Labels, Statuses: f.filter.Statuses}
-	if others, _ := f.cluster.ListJobs(ctx, wider); len(others.GetJobs()) > 0 {
+	ofAnyOwner := &musterv1.ListJobsRequest{Patterns: []string{pattern}, Labels: f.filter.Labels, Statuses: f.filter.Statuses}
+	if others, _ := f.cluster.ListJobs(ctx, ofAnyOwner); len(others.GetJobs()) > 0 {
 		return nil, fmt.Errorf("nothing was canceled: %q matches only jobs of others, such as %s of %s; give --owner if you may stop them",
 			arg, others.Jobs[0].Job, render.OneLine(cmp.Or(others.Jobs[0].Owner, "no owner")))
 	}
@@ -172,7 +173,8 @@ func (f *canceler) confirm(jobs []*musterv1.FindJobResponse) error {
 	return err
 }
 
-// cancelAll goes on after a refusal, but not when the cluster stops answering.
+// cancelAll cancels the jobs, and with --wait awaits their ends. It goes on after a refusal, but
+// not when the cluster stops answering.
 func (f *canceler) cancelAll(jobs []*musterv1.FindJobResponse) error {
 	if len(jobs) == 0 {
 		fmt.Fprintln(f.cmd.ErrOrStderr(), "muster: nothing to cancel: the flags select no job that waits or runs")
@@ -215,7 +217,7 @@ func (f *canceler) cancelOne(found *musterv1.FindJobResponse) (canceled bool, er
 		canceled, err = f.cluster.CancelJob(ctx, found, how)
 		switch {
 		case err != nil:
-			return false, aboutJob(err, found)
+			return false, rewordForPart(err, found) // so that the error does not call a task a job
 		case canceled:
 			text = "Canceled %s."
 		default:

@@ -59,7 +59,8 @@ type worldCommand[A proto.Message] struct {
 	stale bool
 	// onlyReads lets the number of an earlier run stand for the name of its job.
 	onlyReads bool
-	// earlier gets the generation if the argument is the number of an earlier run, for call to use.
+	// earlier, if set, allows the argument to be the number of an earlier run. The generation of that
+	// run, or 0, is stored there before call runs.
 	earlier *uint64
 }
 
@@ -75,6 +76,7 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 		if w.earlier != nil && *w.earlier != 0 { // the worlds of the latest run are no substitute
 			return err
 		}
+		// If no world has the name, a job may have it.
 		found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name, Stale: w.stale})
 		switch {
 		case found != nil:
@@ -82,6 +84,7 @@ func (w worldCommand[A]) run(c *base.Globals, cmd *cobra.Command, arg string) er
 		case w.stale: // OrAbsent would wait for a leader
 			return err
 		}
+		// OrAbsent explains a known name without a world, or retries if the world has just appeared.
 		return lookup.OrAbsent(ctx, cluster, err, name, anyGeneration, call)
 	})
 }
@@ -130,7 +133,7 @@ func (w worldCommand[A]) runOnJob(
 	})
 }
 
-// runOnPart is runOnWorld for one of several worlds.
+// runOnPart makes the call for one of several worlds, and prints the answer with the world's name.
 func (w worldCommand[A]) runOnPart(ctx context.Context, p render.Printer, cluster *client.Cluster, world string) error {
 	answer, err := w.call(ctx, cluster, world)
 	if err != nil {

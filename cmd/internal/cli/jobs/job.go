@@ -101,6 +101,7 @@ func getJob(ctx context.Context, p render.Printer, cluster *client.Cluster, arg 
 		return cmp.Or(refuseSingleWorld(ctx, cluster, name, "list the tasks of", "omit --tasks"), noJob(name))
 	}
 	show := func() error { return printWorld(ctx, p, cluster, name) }
+	// OrAbsent explains a known name without a world, or retries if the world has just appeared.
 	err = lookup.OrAbsent(ctx, cluster, show(), name, anyGeneration, show)
 	if lookup.IsNotFound(err) {
 		return noJob(name)

@@ -44,8 +44,8 @@ role needs no ROLE. For an array, change how many tasks may run at once; 0 remov
 // A jobChanger has the form of (*client.Cluster).ChangeJob, which base.Request takes.
 type jobChanger = func(*client.Cluster, context.Context, *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error)
 
-// changeJob returns a call that changes an array or a job of roles. It replaces a number in its
-// request by the name. action and advice are those of refuseSingleWorld.
+// changeJob returns a call that changes an array or a job of roles. The call replaces a number in
+// req.Job by the name. For a single world, it fails with "cannot ACTION job …; ADVICE".
 func changeJob(action, advice string) jobChanger {
 	return func(cluster *client.Cluster, ctx context.Context, req *musterv1.ChangeJobRequest) (_ *musterv1.ChangeJobResponse, err error) {
 		req.Job, err = lookup.CurrentName(ctx, cluster, req.Job)

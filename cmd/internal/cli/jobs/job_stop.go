@@ -56,7 +56,7 @@ func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
 		return isJob
 	})
 	s.markForgotten(ctx)
-	return errors.Join(s.print(), err, render.UnknownWorlds(s.worlds))
+	return errors.Join(s.print(), err, render.UnknownWorlds(s.worlds)) // the names that are still unknown are an error
 }
 
 // stopJobsOrWorlds stops the names as jobs first, and then the unknown ones as worlds.
@@ -88,8 +88,8 @@ func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
 	return errors.Join(s.print(), errors.Join(errs...))
 }
 
-// markForgotten corrects the result for the jobs that are only in the history. They have ended,
-// but the request to stop them does not look there.
+// markForgotten changes the result "unknown" to "already ended" for jobs that are only in the
+// history, which a stop request does not search.
 func (s *stopper) markForgotten(ctx context.Context) {
 	for _, w := range s.worlds.Worlds {
 		if w.GetResult() != musterv1.WorldStop_RESULT_UNKNOWN {

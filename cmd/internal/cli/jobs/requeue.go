@@ -27,13 +27,13 @@ Inside a job, the default is that job or task, and the command needs no login.`,
 		Example: "  muster requeue train\n  muster requeue 43 sweep-42-7",
 		Args:    func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, false) },
 		RunE: func(cmd *cobra.Command, args []string) error {
-			own := os.Getenv("MUSTER_WORLD")
-			if len(args) == 0 && own == "" {
+			ownWorld := os.Getenv("MUSTER_WORLD")
+			if len(args) == 0 && ownWorld == "" {
 				return parse.Usagef("give a job: only a command inside a job can omit it")
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 				if len(args) == 0 {
-					return requeue(ctx, c.Printer(cmd), cluster, own)
+					return requeue(ctx, c.Printer(cmd), cluster, ownWorld)
 				}
 				return requeueAll(ctx, c.Printer(cmd), cluster, args)
 			})
@@ -41,13 +41,14 @@ Inside a job, the default is that job or task, and the command needs no login.`,
 	}
 }
 
-// requeueAll goes on after a refusal, but not when the cluster stops answering.
+// requeueAll requeues each job. It goes on after a refusal, but not after the end of ctx.
 func requeueAll(ctx context.Context, p render.Printer, cluster *client.Cluster, args []string) error {
 	var failures []error
 	for _, arg := range args {
 		name, err := lookup.CurrentName(ctx, cluster, arg)
 		if err == nil {
 			call := func() error { return requeue(ctx, p, cluster, name) }
+			// OrAbsent explains a known name without a world, or retries if the world has just appeared.
 			err = lookup.OrAbsent(ctx, cluster, call(), name, anyGeneration, call)
 		}
 		failures = append(failures, err)

@@ -31,7 +31,7 @@ type statsCommand struct {
 	request   musterv1.StatsRequest
 	rank      uint32
 	last      time.Duration
-	hasHeader bool // of the CSV, which all tasks or replicas share
+	hasHeader bool // the CSV header is printed; all tasks or replicas share it
 }
 
 // NewStats returns `muster stats`.
@@ -81,13 +81,14 @@ func (s *statsCommand) run(target string) error {
 	q.WithinNs = int64(s.last)
 	if q.Points == 0 && s.globals.Output == "table" {
 		columns := cmp.Or(terminal.Size(s.cmd.OutOrStdout()).GetColumns(), defaultColumns)
+		// Draw one point in each column beside the margin, but at least StatsMargin points.
 		q.Points = max(columns, 2*render.StatsMargin) - render.StatsMargin
 	}
 	return worldCommand[*musterv1.StatsResponse]{
 		call:  s.call,
 		write: s.write,
 		worlds: func(ctx context.Context, cluster *client.Cluster, job *musterv1.JobView) ([]string, error) {
-			return lookup.KeptWorlds(ctx, cluster, job, false)
+			return lookup.KeptWorlds(ctx, cluster, job, false) // living and ended worlds; no stale read
 		},
 		needsOneWorld: rank != nil,
 		earlier:       &q.Generation,

@@ -58,8 +58,8 @@ To stop a single job, use 'muster cancel'.`,
 				return err
 			}
 			req.Everything = true
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				answer, err := cluster.Stop(first, req)
+			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Stop(requestCtx, req)
 				if err != nil {
 					return err
 				}
@@ -77,7 +77,7 @@ To stop a single job, use 'muster cancel'.`,
 func (f *stopFlags) finishStopAll(
 	ctx context.Context, p render.Printer, warnings io.Writer, cluster *client.Cluster, answer *musterv1.StopResponse,
 ) error {
-	if answer.GetOperation() == 0 {
+	if answer.GetOperation() == 0 { // there was nothing to stop
 		return p.Message(answer, func(t *render.Buffer) { t.Line("The system has stopped.") })
 	}
 	err := p.Message(answer, func(t *render.Buffer) {
@@ -138,16 +138,16 @@ func stopByName(c *base.Globals, noun string, stop func(*stopper, context.Contex
 		if err != nil {
 			return err
 		}
-		return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+		return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
 			req.Worlds = slices.Clone(args)
 			for i, arg := range args {
-				req.Worlds[i], err = lookup.CurrentName(first, cluster, arg)
+				req.Worlds[i], err = lookup.CurrentName(requestCtx, cluster, arg)
 				if err != nil {
 					return err
 				}
 			}
 			s := &stopper{cmd: cmd, printer: c.Printer(cmd), cluster: cluster, request: req}
-			err := stop(s, first)
+			err := stop(s, requestCtx)
 			if f.wait {
 				err = errors.Join(s.wait(ctx), err)
 			}
@@ -157,7 +157,8 @@ func stopByName(c *base.Globals, noun string, stop func(*stopper, context.Contex
 	return cmd
 }
 
-// waitStops waits for the stop operations of an answer and prints their outcomes.
+// waitStops waits for the stop operations of an answer and prints their outcomes. It fails if an
+// operation has reached its deadline before its procs have ended.
 func waitStops(ctx context.Context, p render.Printer, warnings io.Writer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
 	var unconfirmed error
 	operations := []uint64{answer.GetOperation()}
@@ -166,7 +167,7 @@ func waitStops(ctx context.Context, p render.Printer, warnings io.Writer, cluste
 	}
 	slices.Sort(operations)
 	for _, operation := range slices.Compact(operations) {
-		if operation == 0 {
+		if operation == 0 { // there was nothing to stop
 			continue
 		}
 		stop, err := cluster.WaitStop(ctx, operation)

@@ -21,12 +21,14 @@ import (
 
 // `world wait` and `job wait` accept the same names. The way to wait depends on what a name means:
 //
+//	the name means                                   function
 //	an array or a job of roles                       waitJob
 //	a task or a replica that has a world             waitFound
-//	one that has no world, or a job in the history   waitAbsent
+//	a task or a replica that has no world            waitAbsent
+//	a job that is only in the history                waitAbsent
 //	any other world                                  waitWorld
 //
-// With a generation, only the first and the last apply. `--for live` ignores the history.
+// With a generation, only waitJob and waitWorld apply. `--for live` ignores the history.
 // `muster wait` is in wait_end.go.
 
 func newWorldWait(c *base.Globals) *cobra.Command {
@@ -99,7 +101,8 @@ type waitFlags struct {
 	generation uint64
 }
 
-// wait waits for a job or a world. Each command looks for its own kind first, in isJob.
+// wait waits for the job or the world that arg names. isJob decides which of the two a name means,
+// since `job wait` prefers a job and `world wait` a world.
 func (f *waitFlags) wait(
 	c *base.Globals, cmd *cobra.Command, arg string, isJob func(context.Context, *client.Cluster, string) (bool, error),
 ) error {
@@ -107,33 +110,33 @@ func (f *waitFlags) wait(
 	if err != nil {
 		return err
 	}
-	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-		name, earlier, err := lookup.Run(first, cluster, arg)
+	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+		name, earlierGeneration, err := lookup.Run(requestCtx, cluster, arg) // a number may mean an earlier run
 		if err != nil {
 			return err
 		}
-		f.generation = cmp.Or(f.generation, earlier)
-		switch job, err := isJob(first, cluster, name); {
+		f.generation = cmp.Or(f.generation, earlierGeneration)
+		switch job, err := isJob(requestCtx, cluster, name); {
 		case err != nil:
 			return err
 		case job:
 			return waitJob(ctx, c.Printer(cmd), cluster, name, f.generation, until)
 		}
-		if found := f.findPartOrPast(first, cluster, name); found != nil {
+		if found := f.findPartOrPast(requestCtx, cluster, name); found != nil {
 			return waitFound(ctx, c.Printer(cmd), cluster, found, until)
 		}
 		return waitWorld(ctx, c.Printer(cmd), cluster, name, f.generation, until)
 	})
 }
 
-// findPartOrPast returns the task, the replica or the record in the history that has a name, and
-// else nil. It ignores the history for `--for live`, which also waits for a new world with an old
-// name.
+// findPartOrPast returns the task, the replica or the record in the history that has the name. It
+// returns nil if nothing matches, or if a generation is given. It ignores the history for `--for
+// live`, which also waits for a new world with an old name.
 func (f *waitFlags) findPartOrPast(ctx context.Context, cluster *client.Cluster, name string) *musterv1.FindJobResponse {
 	if f.generation != 0 {
 		return nil
 	}
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}) // older servers lack it
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}) // older servers lack FindJob
 	until, _ := parse.Until(f.until)
 	if found.GetPart() != nil || (found.GetJob().GetOnlyHistory() && until != client.UntilLive) {
 		return found
@@ -141,8 +144,8 @@ func (f *waitFlags) findPartOrPast(ctx context.Context, cluster *client.Cluster,
 	return nil
 }
 
-// waitFound is waitWorld for a result of findPartOrPast. A task may get or lose its world at any
-// moment, but its job keeps the outcome.
+// waitFound waits for a task, a replica or a past job that findPartOrPast has found. A task may get
+// or lose its world at any moment, but its job keeps the outcome.
 func waitFound(ctx context.Context, p render.Printer, cluster *client.Cluster, found *musterv1.FindJobResponse, until client.Until) error {
 	if lookup.IsAbsent(found) {
 		return waitAbsent(ctx, p, cluster, &lookup.Absent{Found: found}, until)
@@ -165,7 +168,8 @@ func waitFound(ctx context.Context, p render.Printer, cluster *client.Cluster, f
 // turnPause is the time between two checks whether the turn of a task has come.
 const turnPause = 250 * time.Millisecond
 
-// waitAbsent is waitWorld for a task before its turn, or for an outcome whose world is forgotten.
+// waitAbsent waits for a name without a world. It polls until a waiting task gets its world or
+// ends. If the task or job has ended, it reports the recorded outcome.
 func waitAbsent(ctx context.Context, p render.Printer, cluster *client.Cluster, absent *lookup.Absent, until client.Until) error {
 	req := &musterv1.FindJobRequest{Name: client.FoundName(absent.Found), Generation: absent.Found.Job.GetGeneration()}
 	for absent.Waits() {
@@ -216,7 +220,8 @@ func waitJob(ctx context.Context, p render.Printer, cluster *client.Cluster, nam
 	})
 }
 
-// waitWorld is waitJob for a world.
+// waitWorld waits until a world meets a condition, and prints the result. With `--for ended`, it
+// also prints the outcomes of the world's stop, if it had one.
 func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, generation uint64, until client.Until) error {
 	world, err := cluster.WaitWorld(ctx, name, generation, until)
 	var missed *client.Missed
@@ -246,7 +251,7 @@ func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, n
 	return errors.Join(err, p.Text(func(t *render.Buffer) { render.OutcomeTable(t, stop) }))
 }
 
-// missedText returns how a world ended instead.
+// missedText describes how a world has ended without meeting the awaited condition.
 func missedText(missed *client.Missed) string {
 	world := missed.World
 	text := fmt.Sprintf("job %s (generation %d) will not be %s: it is %s",

@@ -18,8 +18,8 @@ import (
 	"muster/transport/client"
 )
 
-// watchedAtOnce is the number of jobs that are read concurrently. The cluster could forget one
-// while the command waits for another.
+// watchedAtOnce is the number of jobs that are awaited concurrently. If they were awaited in turn,
+// the cluster could forget an ended job while the command waits for another.
 const watchedAtOnce = 64
 
 func NewWait(c *base.Globals) *cobra.Command {
@@ -38,8 +38,8 @@ limit, or 1 if it was canceled. It is 4 after a --timeout that you give. That an
 			if len(args) == 0 {
 				return parse.Usagef("give at least one job; 'muster jobs' lists yours")
 			}
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				jobs, err := findAll(first, cluster, args)
+			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+				jobs, err := findAll(requestCtx, cluster, args)
 				if err != nil {
 					return lookup.IfTooOld(err, "'muster job wait'")
 				}
@@ -62,16 +62,16 @@ func findAll(ctx context.Context, cluster *client.Cluster, names []string) (jobs
 	return jobs, nil
 }
 
-// aboutJob rewords a final refusal that calls a task or a replica a job.
-func aboutJob(err error, found *musterv1.FindJobResponse) error {
+// rewordForPart corrects a final refusal that says "job NAME" of a task or a replica.
+func rewordForPart(err error, found *musterv1.FindJobResponse) error {
 	if client.RefusalOf(err) == nil || base.ExitCode(err) != base.ExitFailed || errors.Is(err, context.Canceled) {
 		return err
 	}
 	return errors.New(strings.ReplaceAll(err.Error(), "job "+client.FoundName(found), render.FoundSubject(found)))
 }
 
-// waitAll prints the end of each job. failure has the exit code of the first that has not
-// completed.
+// waitAll waits for each job, and prints how it has ended. failure has the exit code of the first
+// job that has not completed. err means that the wait itself has failed.
 func waitAll(ctx context.Context, p render.Printer, cluster *client.Cluster, jobs []*musterv1.FindJobResponse) (failure, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -102,7 +102,8 @@ func newWorldLabel(c *base.Globals) *cobra.Command {
 					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
 				}
 				req := &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision}
-				// Labels alone need newer rules. So the request repeats the spec where that is possible.
+				// Older clusters refuse LabelsOnly. So the request repeats the spec, unless the view omits
+				// parts of the spec or the world belongs to a job.
 				viewOmitsParts := fsm.HasCiphertexts(req.Spec) || req.Spec.Private
 				if viewOmitsParts || world.GetReplica() != nil {
 					req.Spec = &musterv1.WorldSpec{World: name}
@@ -142,22 +143,23 @@ cluster's retention time. The name or the number of a job deletes that job.`,
 // A deleter deletes the world or the job with a name, and prints the result.
 type deleter func(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error
 
-// deleteByName tries the kind that a command expects, and then the other kind.
+// deleteByName deletes a world or a job. It calls expected, and then other if the name is unknown.
 func deleteByName(c *base.Globals, cmd *cobra.Command, arg string, expected, other deleter) error {
 	return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 		name, err := lookup.CurrentName(ctx, cluster, arg)
 		if err != nil {
 			return err
 		}
-		notFound := expected(ctx, c.Printer(cmd), cluster, name)
-		if !lookup.IsNotFound(notFound) {
-			return notFound
+		firstErr := expected(ctx, c.Printer(cmd), cluster, name)
+		if !lookup.IsNotFound(firstErr) {
+			return firstErr
 		}
 		if _, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}); err != nil {
-			return notFound // also from older servers, which would refuse the other kind in other words
+			return firstErr // the name is unknown, or the servers are too old for FindJob
 		}
 		err = other(ctx, c.Printer(cmd), cluster, name)
 		again := func() error { return deleteWorld(ctx, c.Printer(cmd), cluster, name) }
+		// OrAbsent explains a known name without a world, or retries if the world has just appeared.
 		return lookup.OrAbsent(ctx, cluster, err, name, anyGeneration, again)
 	})
 }

@@ -44,7 +44,7 @@ procs join by themselves through the SDK.`,
 			if err != nil {
 				return err
 			}
-			if specflags.HasImage(cmd) { // the look-up must not use up the time of the request
+			if specflags.HasImage(cmd) { // find the image's digest first, outside the request's --timeout
 				pin := func(muster *client.Client) error {
 					return specflags.PinImages(cmd.Context(), c, muster.Cluster(), req.Spec)
 				}
@@ -57,11 +57,11 @@ procs join by themselves through the SDK.`,
 				return cluster.UpsertWorld(ctx, req)
 			}
 			err = base.Request(c, cmd, create, req, func(t *render.Buffer, a *musterv1.UpsertWorldResponse) {
-				done := "is created"
+				outcome := "is created"
 				if !a.GetChanged() {
-					done = "exists already"
+					outcome = "exists already"
 				}
-				t.Line("World %s %s (generation %d).", args[0], done, a.GetGeneration())
+				t.Line("World %s %s (generation %d).", args[0], outcome, a.GetGeneration())
 				if a.GetNote() != "" {
 					t.Line("It %s.", render.OneLine(a.GetNote()))
 				}

@@ -27,15 +27,20 @@ func newWorldGet(c *base.Globals) *cobra.Command {
 				}
 				show := func() error { return printWorld(ctx, c.Printer(cmd), cluster, name) }
 				err = show()
+				// If no world has the name, an array or a job of roles may have it.
 				if job := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name}); job != nil {
 					return printJob(ctx, c.Printer(cmd), cluster, job)
 				}
+				// If the name is still not found, OrAbsent explains a known job or task that has no world. It
+				// calls show again if a task has got its world in the meantime.
 				return lookup.OrAbsent(ctx, cluster, err, name, anyGeneration, show)
 			})
 		},
 	}
 }
 
+// printWorld prints the newest generation of a world. For a task or a replica without a world,
+// which Explain reports with generation 0, it prints the answer of Explain.
 func printWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error {
 	view, world, err := lookup.World(ctx, cluster, name)
 	if lookup.IsNotFound(err) { // it may be a task or replica that has no world now

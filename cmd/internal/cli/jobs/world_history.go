@@ -30,7 +30,7 @@ func newWorldHistory(c *base.Globals) *cobra.Command {
 				write: func(t *render.Buffer, _ string, history *musterv1.HistoryResponse) { render.History(t, history) },
 				title: "World %s:\n",
 				worlds: func(ctx context.Context, cluster *client.Cluster, job *musterv1.JobView) ([]string, error) {
-					return lookup.KeptWorlds(ctx, cluster, job, stale)
+					return lookup.KeptWorlds(ctx, cluster, job, stale) // both living and ended worlds
 				},
 				stale:     stale,
 				onlyReads: true,

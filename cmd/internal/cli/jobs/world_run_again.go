@@ -37,8 +37,8 @@ func runWorldAgain(ctx context.Context, p render.Printer, cluster *client.Cluste
 	}
 	answer, err := cluster.RunAgain(ctx, name)
 	if lookup.IsNotFound(err) {
-		// The name may be that of a job, or runAgain can explain why it has no world.
-		if _, unknown := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}); unknown == nil {
+		// No world has the name. If a job or task has it, proceed as `muster again` does.
+		if _, findErr := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}); findErr == nil {
 			return runAgain(ctx, p, cluster, name)
 		}
 	}

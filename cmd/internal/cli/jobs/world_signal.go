@@ -61,7 +61,7 @@ func checkDelivered(answer *musterv1.SignalResponse) error {
 	if missed == 0 {
 		return nil
 	}
-	ranks := id.FormatRuns(id.AppendRuns(nil, answer.GetMissed()))
+	ranks := id.FormatRuns(id.AppendRuns(nil, answer.GetMissed())) // folds adjacent ranks into ranges
 	if more := int(missed) - len(answer.GetMissed()); more > 0 {
 		ranks += fmt.Sprintf(" and %d more", more)
 	}

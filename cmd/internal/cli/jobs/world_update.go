@@ -25,7 +25,8 @@ import (
 // come first. All other changes are one request that restarts the ranks. The steps are not atomic,
 // so the earlier changes stay if a later one fails.
 
-// fieldOfFlag names the fields of Exec whose flags can ask for the default again, as --cwd "" does.
+// fieldOfFlag maps flags to the fields of Exec that an update resets before it sets them. So an
+// empty value, as in --cwd "", restores the default.
 var fieldOfFlag = map[string]string{
 	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port", "mpi": "mpi",
 }
@@ -95,7 +96,7 @@ func showDefaultAsUnchanged(flag *pflag.Flag) {
 	}
 	usage, _, _ := strings.Cut(flag.Usage, " (default")
 	flag.Usage = usage + " (default: unchanged)"
-	flag.DefValue = strings.TrimPrefix(flag.DefValue, "start") // That is the default of --ready.
+	flag.DefValue = strings.TrimPrefix(flag.DefValue, "start") // hides "start", the default of --ready
 }
 
 // update changes the world or job that arg names, and prints the changes. req is nil if nothing
@@ -131,10 +132,12 @@ func (f *worldUpdateFlags) update(
 		}
 		return c.Printer(cmd).Message(done.answer, func(t *render.Buffer) { t.WriteString(done.text) })
 	}
+	// OrAbsent explains a known name without a world, or retries if the world has just appeared.
 	return lookup.OrAbsent(ctx, cluster, apply(), name, anyGeneration, apply)
 }
 
-// updateJob is update for a job of several worlds, unless only its priority changes.
+// updateJob sets the priority of a job of several worlds, and applies the other changes to each
+// living world. It refuses a restart while some of the job's worlds do not exist yet.
 func (f *worldUpdateFlags) updateJob(
 	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster,
 	job *musterv1.JobView, req *musterv1.RestartRequest,
@@ -284,7 +287,7 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 	case hasProgram:
 		req.Exec, err = f.program.Exec(cmd, args[1:])
 	case hasOnlyName && hasRestartingFlag:
-		req.Exec, err = f.program.Describe(cmd, []string{""})
+		req.Exec, err = f.program.Describe(cmd, []string{""}) // an empty program keeps the present one
 	case hasOnlyName && hasInPlaceFlag:
 		return nil, lookup.NamesOrNumbers(cmd, args)
 	default:
@@ -313,8 +316,9 @@ func setsVariable(exec *musterv1.Exec, name string) bool {
 		slices.ContainsFunc(exec.Secrets, func(v *musterv1.SecretVariable) bool { return v.GetName() == name })
 }
 
-// updateWorld sends a request with the field merge. Rules of version 1 lack that, so for them it
-// merges the program here. It cannot keep secret variables then, since no answer has their values.
+// updateWorld sends a request whose changes the cluster merges into the world's program. A cluster
+// with rules of version 1 cannot merge, so updateWorld then reads the program and merges it here.
+// That drops the secret variables, since no answer has their values.
 func updateWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.RestartRequest) (*musterv1.RestartResponse, error) {
 	answer, err := cluster.Restart(ctx, req)
 	if client.RefusalOf(err).GetReason() != musterv1.Reason_REASON_UNSUPPORTED {
