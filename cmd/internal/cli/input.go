@@ -13,8 +13,8 @@ import (
 	"muster/transport/input"
 )
 
-// expandDirectoryVariables replaces ~ in the variables from which default paths follow, also for
-// the programs that this process starts.
+// expandDirectoryVariables expands ~ in the XDG variables, which determine default paths. It
+// changes the environment, so child processes get the expanded values too.
 func expandDirectoryVariables() {
 	for _, name := range []string{"XDG_STATE_HOME", "XDG_CONFIG_HOME"} {
 		if path := input.Path(os.Getenv(name)); path != os.Getenv(name) {
@@ -23,7 +23,8 @@ func expandDirectoryVariables() {
 	}
 }
 
-// explainFlagError rewrites the error of a boolean that cobra adds by itself, such as --help.
+// explainFlagError improves an error from parsing flags. It reports an unknown command in place of
+// the flag, and rewords the error for a bad value of one of cobra's own booleans, such as --help.
 func explainFlagError(cmd *cobra.Command, err error) error {
 	if word := unknownCommand(cmd); word != "" { // the flag may be right for the command that was meant
 		return cmd.ValidateArgs([]string{word})

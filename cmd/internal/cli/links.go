@@ -7,8 +7,8 @@ import (
 	"muster/cmd/internal/slurm"
 )
 
-// commandLine returns the arguments of this process. Through a link with the name of one of
-// Slurm's commands, they begin with that command.
+// commandLine returns args without the program's name. If the program was started through a link
+// named after a Slurm command, such as sbatch, that name becomes the first argument.
 func commandLine(args []string) []string {
 	if len(args) == 0 {
 		return nil

@@ -25,7 +25,8 @@ import (
 func Main(build string) int {
 	info, _ := debug.ReadBuildInfo()
 	version = cmp.Or(build, buildName(release, info))
-	if code, first := daemon.AsFirstProcess(); first {
+	// As PID 1 of a container, this process runs the command in a child and reaps orphans.
+	if code, isInit := daemon.AsFirstProcess(); isInit {
 		return code
 	}
 	expandDirectoryVariables()
@@ -58,10 +59,10 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	printError(ctx, errs, err)
 	code := base.ExitCode(err)
 	if coded := new(base.CodedError); errors.As(err, &coded) {
-		return code // often that of a user's program, where our hints would mislead
+		return code // The code often comes from a user's program, so the hints below would mislead.
 	}
 	if code == base.ExitNoAnswer || errors.Is(err, tlsconf.ErrNoTLS) {
-		warnOfVariables(cmd)
+		warnOfVariables(cmd) // A malformed MUSTER_SERVERS or MUSTER_INSECURE may be the cause.
 	}
 	switch code {
 	case base.ExitUsage:
@@ -73,8 +74,8 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	return code
 }
 
-// printError prints the error of a command. After a signal it does not wait long for a reader that
-// has paused.
+// printError prints the error of a command. The write can block, as on a full pipe, so after a
+// signal printError waits for at most terminal.Patience.
 func printError(ctx context.Context, errs io.Writer, err error) {
 	printed := make(chan struct{})
 	go func() {

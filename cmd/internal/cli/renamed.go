@@ -10,18 +10,18 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 )
 
-// A formerName is a command, flag or argument of the release v0.1.0 that no help shows. It has
-// one of flag and argument, or neither for the whole command.
+// A formerName is a command, flag or argument of release v0.1.0 that the help no longer shows. At
+// most one of flag and argument is set. If neither is, the entry stands for the whole command.
 type formerName struct {
 	command  string
 	flag     string
-	argument string // its prefix
+	argument string // the prefix of the first argument
 
-	// aliasOf is the flag that it sets.
+	// aliasOf is the present name of a renamed flag.
 	aliasOf string
 	// initial is the default of a flag that its command still reads: an int or a bool.
 	initial any
-	// advice is for a name that is refused: its successor, or why it has none.
+	// advice is set if the name is refused. It names the replacement, or explains why there is none.
 	advice string
 }
 
@@ -65,7 +65,7 @@ func (n formerName) String() string {
 func addFormerNames(root *cobra.Command) {
 	for _, n := range formerNames {
 		cmd, missing, _ := root.Find(strings.Fields(n.command))
-		if len(missing) > 0 {
+		if len(missing) > 0 { // The command is gone, so add a hidden stub that refuses it.
 			parent := cmd
 			cmd = &cobra.Command{Use: missing[0], Short: "This command is gone: " + n.advice, Hidden: true, Args: cobra.ArbitraryArgs}
 			cmd.FParseErrWhitelist.UnknownFlags = true
@@ -96,13 +96,14 @@ func (n formerName) defineFlag(cmd *cobra.Command) {
 			flagdef.Alias(cmd, n.flag, n.aliasOf)
 		} else {
 			flagdef.Text(cmd, new(string), n.flag, "", "")
-			cmd.Flags().Lookup(n.flag).NoOptDefVal = "given" // it is refused with a value or without one
+			cmd.Flags().Lookup(n.flag).NoOptDefVal = "given" // The flag then parses without a value too.
 		}
 	}
 	cmd.Flags().Lookup(n.flag).Hidden = true
 }
 
-// check refuses a name that is gone, and an alias beside its flag.
+// check refuses a command line that uses a removed name, or both names of a renamed flag. If only
+// the former name is given, check marks the present flag as changed.
 func (n formerName) check(cmd *cobra.Command, args []string) error {
 	flags := cmd.Flags()
 	otherArgument := n.argument != "" && (len(args) == 0 || !strings.HasPrefix(args[0], n.argument))

@@ -28,7 +28,7 @@ hosts are the pool. The API and 'muster world' call one group of ranks a world.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout, 5 disk hangs.`,
 		Args: cobra.NoArgs,
-		// run prints errors itself, in one form.
+		// The function run in main.go prints all errors.
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

@@ -12,13 +12,13 @@ import (
 	"muster/cmd/internal/slurm"
 )
 
-// commandsForSlurm has the nearest command for those of Slurm that Muster lacks.
+// commandsForSlurm maps each Slurm command that Muster lacks to Muster's nearest command.
 var commandsForSlurm = map[string]string{
 	"salloc": "shell", "sattach": "logs", "sbcast": "submit --upload", "sacctmgr": "team", "sshare": "usage", "sreport": "usage",
 	"sprio": "queue", "sstat": "ps", "seff": "explain", "sdiag": "status", "strigger": "watch", "sview": "ui",
 }
 
-// flagsForSlurm has the nearest flags of submit for the options of sbatch, by their long names.
+// flagsForSlurm maps the long name of an sbatch option to the nearest flags of submit.
 var flagsForSlurm = map[string]string{
 	"nodes": "--procs for the number of ranks, with --procs-per-host", "ntasks": "--procs", "ntasks-per-node": "--procs-per-host",
 	"gres": gpusOfRank, "gpus": gpusOfRank, "gpus-per-node": gpusOfRank, "gpus-per-task": "--gpus",
@@ -43,6 +43,7 @@ func slurmFlagHint(cmd *cobra.Command, err error) string {
 		return ""
 	}
 	typed := refusedFlag(cmd, err)
+	// Parsing the flag with a dummy value finds the sbatch option, also for a short form.
 	settings, _, _ := slurm.SbatchOptions().Parse([]string{typed, "value"}, "")
 	if len(settings) == 0 {
 		return ""
@@ -62,8 +63,8 @@ func slurmFlagHint(cmd *cobra.Command, err error) string {
 	}
 }
 
-// refusedFlag returns the flag of an error if it is unknown, or if its value has Slurm's form.
-// Otherwise the result is empty.
+// refusedFlag returns the flag that caused err if it may be meant for sbatch: an unknown flag,
+// --gpus TYPE:N, or an --output that is no format. Otherwise it returns "".
 func refusedFlag(cmd *cobra.Command, err error) string {
 	unknown, isUnknown := errors.AsType[*pflag.NotExistError](err)
 	invalid, isInvalid := errors.AsType[*pflag.InvalidValueError](err)

@@ -12,15 +12,15 @@ import (
 	"muster/cmd/internal/render"
 )
 
-// release is the number of this source tree, and the first row in reference/releases.md. The
-// Makefile reads it here.
+// release is the version of this source tree, and the first row in reference/releases.md. The
+// Makefile reads this constant.
 const release = "v1.4.0-dev"
 
 // version is the name of this build. Main sets it.
 var version = release
 
-// buildName adds the commit to a number that is not released yet, since upgrade-check distinguishes
-// binaries by their names. info may be nil.
+// buildName appends the commit to a version number that ends in -dev, so that `muster cluster
+// upgrade-check` can distinguish unreleased binaries. info may be nil.
 func buildName(number string, info *debug.BuildInfo) string {
 	if info == nil || !strings.HasSuffix(number, "-dev") {
 		return number

@@ -16,9 +16,9 @@ import (
 	"muster/transport/input"
 )
 
-// Some input has no effect, or another one than in a release. Those command lines succeeded, so
-// they get a warning and no refusal. Input that is harmless and may be part of every call, such as
-// an exported variable or a flag in a shell's alias, gets none.
+// Some input has no effect, or had another effect in an earlier release. That release accepted it,
+// so it causes a warning and not an error. Harmless input that may be part of every call, such as
+// an exported variable or a flag in a shell's alias, causes no warning.
 
 // warnOfInput prints the warnings about input that is read in several places, or by other packages.
 func warnOfInput(c *base.Globals, cmd *cobra.Command, args []string) {
@@ -73,7 +73,7 @@ func offersVisibleDevices(cmd *cobra.Command) bool {
 	return cmd.CommandPath() == "muster dev"
 }
 
-// warnOfVariables names the faults of variables that may be why a command has reached no server.
+// warnOfVariables warns of a malformed MUSTER_SERVERS or MUSTER_INSECURE.
 func warnOfVariables(cmd *cobra.Command) {
 	if !cmd.Flags().Changed("servers") {
 		_, skipped, _ := parse.Servers("MUSTER_SERVERS", os.Getenv("MUSTER_SERVERS"))
@@ -86,7 +86,7 @@ func warnOfVariables(cmd *cobra.Command) {
 	}
 }
 
-// warnOfGlobalFlags names the global flags that promise what a command does not do.
+// warnOfGlobalFlags warns of global flags that were given but have no effect on cmd.
 func warnOfGlobalFlags(c *base.Globals, cmd *cobra.Command) {
 	command := strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
 	is := func(commands ...string) bool { return slices.Contains(commands, command) }

@@ -57,7 +57,7 @@ a team may set it, or invite such an identity again. A new Unix user ends the pr
 			req.Name = args[0]
 			req.TtlNs = int64(ttl)
 			req.Grant.Role = musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(role)])
-			if req.Grant.Role == 0 {
+			if req.Grant.Role == 0 { // The map has no such role.
 				return parse.Usagef("--role %q: give operator, user, reader, host or proc", role)
 			}
 			setsUser := req.Grant.UnixUser != "" && !req.NoUnixUser
@@ -113,7 +113,7 @@ func addCredential(req *musterv1.InviteRequest, lasting bool) (tlsconf.Token, er
 	return token, nil
 }
 
-// invite sends a request, and prints its credential and what to do with it.
+// invite registers an identity with the cluster, and prints its credential with instructions.
 func invite(
 	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.InviteRequest, token tlsconf.Token,
 ) error {
@@ -125,8 +125,8 @@ func invite(
 	if err != nil {
 		return err
 	}
-	rules := status.GetState().GetMachineVersion()
-	hasOldRules := rules != 0 && rules < fsm.CredentialsExpireByDate
+	rulesVersion := status.GetState().GetMachineVersion()
+	hasOldRules := rulesVersion != 0 && rulesVersion < fsm.CredentialsExpireByDate
 	if req.TtlNs != 0 && hasOldRules {
 		fmt.Fprintln(cmd.ErrOrStderr(),
 			"The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
@@ -140,18 +140,18 @@ func invite(
 		login.Servers = append(login.Servers, n.GetAddress())
 	}
 	text := login.Text()
-	use := "muster login"
+	loginCommand := "muster login"
 	if req.Grant.Role == musterv1.Grant_ROLE_HOST {
-		use = "muster host --login"
+		loginCommand = "muster host --login"
 	}
 	switch token.Kind {
 	case tlsconf.KindIdentity:
 		text = token.Text()
 		fmt.Fprintf(cmd.ErrOrStderr(), "This token of %s is shown once. Give it in MUSTER_TOKEN or MUSTER_TOKEN_FILE.\n", req.Name)
 	case tlsconf.KindGroupInvitation:
-		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation as a file to up to %d machines and run there, within a day: %s FILE\n", req.Uses, use)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation as a file to up to %d machines and run there, within a day: %s FILE\n", req.Uses, loginCommand)
 	default:
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s runs this once, within a day: %s INVITATION\n", req.Name, use)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s runs this once, within a day: %s INVITATION\n", req.Name, loginCommand)
 	}
 	keepPrivate(cmd.OutOrStdout())
 	return c.Printer(cmd).Value(map[string]string{"name": req.Name, "credential": text}, func(t *render.Buffer) { t.Line("%s", text) })

@@ -69,21 +69,21 @@ It waits for at most 5 minutes, unless you give --timeout. If it is interrupted,
 
 // removeNode removes a server from the cluster. successor names the one that replaces it, if any.
 func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) error {
-	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-		if _, err := cluster.FindLeader(first); err != nil {
+	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+		if _, err := cluster.FindLeader(requestCtx); err != nil {
 			return fmt.Errorf("%w; members change only with a majority, so start more servers, or see 'muster server recover --help'", err)
 		}
-		status, err := cluster.Status(first, &musterv1.StatusRequest{Local: true})
+		status, err := cluster.Status(requestCtx, &musterv1.StatusRequest{Local: true})
 		if err != nil {
 			return err
 		}
-		find := func(name string) int {
+		memberIndex := func(name string) int {
 			return slices.IndexFunc(status.Members, func(m *musterv1.ClusterMember) bool { return m.GetName() == name })
 		}
-		if find(name) < 0 {
+		if memberIndex(name) < 0 {
 			return fmt.Errorf("node %q is no member: see 'muster cluster members'", name)
 		}
-		if successor != "" && find(successor) < 0 {
+		if successor != "" && memberIndex(successor) < 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Waiting for node %s: start it with 'muster server --node %s --join %s'.\n",
 				successor, successor, status.GetLeader().GetAddress())
 		}
@@ -92,7 +92,7 @@ func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) err
 			ctx, cancel = context.WithTimeout(ctx, 5*time.Minute)
 			defer cancel()
 		}
-		req := &musterv1.RemoveNodeRequest{ServerId: status.Members[find(name)].GetServerId(), Successor: successor}
+		req := &musterv1.RemoveNodeRequest{ServerId: status.Members[memberIndex(name)].GetServerId(), Successor: successor}
 		answer, err := cluster.RemoveNode(ctx, req)
 		if err != nil {
 			return err

@@ -18,7 +18,8 @@ import (
 
 const (
 	upgradePoll = 100 * time.Millisecond
-	// recentContact is more than the interval between heartbeats in all profiles.
+	// recentContact is how long ago a healthy node may last have heard from the leader. It exceeds the
+	// heartbeat interval of every --profile.
 	recentContact = 2 * time.Second
 )
 
@@ -54,7 +55,8 @@ type upgradeCheck struct {
 	Obstacles []string `json:"obstacles"`
 	// Next is a server with another version than this binary; empty if there is none.
 	Next string `json:"next"`
-	// Rules is the version in force, and CommonRules the newest that all servers support.
+	// Rules is the version of the state machine's rules that the cluster follows. CommonRules is the
+	// newest version that all servers support. The API calls these machine versions.
 	Rules       uint32 `json:"rules"`
 	CommonRules uint32 `json:"commonRules"`
 
@@ -95,7 +97,8 @@ func servingLeader(status *musterv1.StatusResponse) *musterv1.NodeStatus {
 	return nil
 }
 
-// checkUpgrade checks an upgrade to the version target. All nodes must have applied committed.
+// checkUpgrade determines whether a server may stop for an upgrade to the version target, and which
+// server is next. All nodes must have applied the log up to the index committed.
 func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target string) *upgradeCheck {
 	state := status.GetState()
 	leader := servingLeader(status)
@@ -140,7 +143,7 @@ func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target stri
 func (c *upgradeCheck) checkCaughtUp(n, leader *musterv1.NodeStatus, committed uint64, heldBackBy []string) {
 	hasNewRules := func(n *musterv1.NodeStatus) bool { return n.MachineVersion > c.Rules }
 	isRegisteredAsNew := !slices.Contains(heldBackBy, n.Name)
-	hasRecentContact := n.LastContactMs >= 0 && n.LastContactMs <= recentContact.Milliseconds()
+	hasRecentContact := n.LastContactMs >= 0 && n.LastContactMs <= recentContact.Milliseconds() // -1 means never.
 	switch {
 	case n.RaftTerm != leader.RaftTerm || !hasRecentContact:
 		c.addObstacle("node %s has no contact with the leader", n.Name)

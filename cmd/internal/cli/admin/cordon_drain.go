@@ -27,7 +27,8 @@ type scheduleFlags struct {
 	noWait  bool
 }
 
-// NewSchedule returns the command cordon, uncordon or drain.
+// NewSchedule returns the command that verb names: cordon, uncordon or drain. All three set the
+// scheduling state of a host, which decides whether the host gets work.
 func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 	req := &musterv1.ScheduleHostRequest{}
 	f := &scheduleFlags{verb: verb, request: req}
@@ -43,7 +44,7 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 		cmd.Short = "Give a host no new work"
 		cmd.Long = "Give a host no new work. Its ranks go on."
 		cmd.Example += ` --reason "new disk"`
-	case "uncordon":
+	case "uncordon": // The zero req.State lets the host get work.
 		cmd.Short = "Give a host work again, after cordon, drain or a failed check"
 		cmd.Long = "Give a host work again, after cordon, drain or a failed check. Its failures are forgotten.\n" +
 			"A GPU that is out returns only with --gpu."
@@ -68,7 +69,7 @@ The command waits until nothing runs on the host, without a time limit unless --
 		flagdef.Text(cmd, &req.Reason, "reason", "", "reason to show to people")
 	}
 	if verb == "drain" {
-		extendDrain(c, cmd, req)
+		addByAndStateDir(c, cmd, req)
 	}
 	return cmd
 }
@@ -84,13 +85,13 @@ func (f *scheduleFlags) run(c *base.Globals, cmd *cobra.Command, host string) er
 	}
 	req.Host = host
 	req.ProcTimeoutNs = int64(f.grace)
-	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-		answer, err := cluster.ScheduleHost(first, req)
+	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+		answer, err := cluster.ScheduleHost(requestCtx, req)
 		if err != nil {
 			return err
 		}
-		if req.ByNs != 0 {
-			return printPlan(c.Printer(cmd), host, answer)
+		if req.ByNs != 0 { // With --by the drain begins later, so there is nothing to wait for.
+			return printPlannedDrain(c.Printer(cmd), host, answer)
 		}
 		return f.finish(ctx, c, cmd, cluster, answer)
 	})
@@ -112,7 +113,8 @@ func (f *scheduleFlags) finish(
 		stopVerb, moveVerb = "Stopped", "Moved"
 	}
 	var stopped, moved []string
-	if !cmd.Flags().Changed("state-dir") { // The credential of a host cannot read which worlds move.
+	// With --state-dir the command uses the host's credential, which cannot read the worlds.
+	if !cmd.Flags().Changed("state-dir") {
 		stopped, moved = splitDrained(ctx, cluster, answer.GetWorlds())
 	}
 	text := f.hostSentence(state)
@@ -138,8 +140,8 @@ func (f *scheduleFlags) hostSentence(state string) string {
 	return fmt.Sprintf("Host %s has GPU %s %s.", f.request.Host, gpus, gpuState)
 }
 
-// splitDrained separates the worlds that a drain stops from those that start again elsewhere. It
-// ignores errors, since the drain has succeeded.
+// splitDrained divides the worlds of a drained host. Worlds with a restart policy move to other
+// hosts, and the rest are stopped. It ignores errors, since the drain has succeeded.
 func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string) (stopped, moved []string) {
 	if len(worlds) == 0 {
 		return nil, nil
@@ -163,8 +165,8 @@ func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string)
 	return stopped, moved
 }
 
-// waitDrained waits until nothing runs on a host, or it has gone. That includes worlds that were
-// being stopped before the drain.
+// waitDrained waits until the host runs no world, not even one that was stopping before the drain,
+// or has left the cluster. operation identifies the stop that the drain began, and is 0 for none.
 func waitDrained(ctx context.Context, cluster *client.Cluster, host string, operation uint64, warnings io.Writer) error {
 	for {
 		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{host}})
@@ -182,12 +184,13 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string, oper
 	}
 }
 
-// checkDrained is base.CheckConfirmed for the stop of a drain, once its host has no places.
-func checkDrained(ctx context.Context, cluster *client.Cluster, now *musterv1.HostsResponse, operation uint64, warnings io.Writer) error {
+// checkDrained checks that the ranks of a drained host are known to have ended. It warns if the
+// host is lost, and returns an error if the stop operation timed out without an answer.
+func checkDrained(ctx context.Context, cluster *client.Cluster, hosts *musterv1.HostsResponse, operation uint64, warnings io.Writer) error {
 	if operation == 0 {
 		return nil
 	}
-	for _, h := range now.GetHosts() {
+	for _, h := range hosts.GetHosts() {
 		if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED || h.GetHealth() == musterv1.Health_HEALTH_CONNECTION_FAILURE {
 			parse.Warn(warnings, "host "+h.GetName()+" is lost: if it is only cut off, its programs run until it returns")
 			return nil

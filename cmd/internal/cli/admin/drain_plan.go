@@ -16,8 +16,8 @@ import (
 	"muster/transport/client"
 )
 
-// extendDrain adds --by and --state-dir to the command drain, which sends req.
-func extendDrain(c *base.Globals, cmd *cobra.Command, req *musterv1.ScheduleHostRequest) {
+// addByAndStateDir adds --by and --state-dir to the command drain, which sends req.
+func addByAndStateDir(c *base.Globals, cmd *cobra.Command, req *musterv1.ScheduleHostRequest) {
 	var by time.Duration
 	var stateDir string
 	cmd.Long += `
@@ -30,12 +30,12 @@ stays if its time limit ends before the drain.`
 	flagdef.Duration(cmd, &by, "by", 0, "time for jobs to finish or to save before the drain begins")
 	flagdef.Directory(cmd, &stateDir, "state-dir", "", "state directory of an agent on this machine, "+
 		"to drain its host with its credential; HOST is then optional")
-	oneHost, drain := cmd.Args, cmd.RunE
+	checkArgs, runDrain := cmd.Args, cmd.RunE
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if stateDir != "" && len(args) == 0 {
 			return nil
 		}
-		return oneHost(cmd, args)
+		return checkArgs(cmd, args)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		req.ByNs = int64(by)
@@ -52,7 +52,7 @@ stays if its time limit ends before the drain.`
 			}
 			args = []string{host}
 		}
-		return drain(cmd, args)
+		return runDrain(cmd, args)
 	}
 }
 
@@ -77,8 +77,8 @@ func ownHost(c *base.Globals, cmd *cobra.Command) (name string, err error) {
 	return name, err
 }
 
-// printPlan prints the answer to drain --by.
-func printPlan(p render.Printer, host string, answer *musterv1.ScheduleHostResponse) error {
+// printPlannedDrain prints the answer to drain --by.
+func printPlannedDrain(p render.Printer, host string, answer *musterv1.ScheduleHostResponse) error {
 	return p.Message(answer, func(t *render.Buffer) {
 		if answer.GetScheduling().GetDrainByNs() != 0 {
 			t.Line("Host %s is cordoned, and its drain begins in %v.", host, time.Duration(answer.GetDrainInNs()))

@@ -28,7 +28,7 @@ no credential. A supervisor may restart a server that fails the check, but not o
 		Example: "  muster health\n  muster health --ready 127.0.0.1:7381",
 		Args:    flagdef.Arguments(parse.ReadServer, cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			address := cmp.Or(cmp.Or(args...), base.DefaultServer)
+			address := cmp.Or(cmp.Or(args...), base.DefaultServer) // args has at most one element.
 			path := "/healthz"
 			if _, _, err := net.SplitHostPort(address); err != nil || cmd.Flags().Changed("servers") {
 				return parse.Usagef("give the host:port of one server as the argument")
@@ -37,7 +37,7 @@ no credential. A supervisor may restart a server that fails the check, but not o
 				path = "/readyz"
 			}
 			if err := probeServer(cmd.Context(), address, path, c.Timeout); err != nil {
-				return base.WithCode(base.ExitFailed, err) // Docker knows no other code
+				return base.WithCode(base.ExitFailed, err) // A Docker health check must exit with 0 or 1.
 			}
 			return c.Printer(cmd).Value(map[string]bool{"ok": true}, func(t *render.Buffer) { t.Line("ok") })
 		},

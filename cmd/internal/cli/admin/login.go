@@ -40,7 +40,7 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 			if input.ConfigHome.IsRelative(path) { // that file would hide a login that is stored elsewhere
 				return fmt.Errorf("cannot keep a login: XDG_CONFIG_HOME is relative; set it to an absolute path, or move %s to ~/.config/muster", path)
 			}
-			ctx, stop := c.IfTimeoutGiven(cmd.Context(), cmd) // the default would hurry a person who pastes
+			ctx, stop := c.IfTimeoutGiven(cmd.Context(), cmd) // The default timeout is too short for pasting.
 			defer stop()
 			invitation, err := readInvitation(ctx, args[0], cmd.InOrStdin())
 			if err != nil {
@@ -49,7 +49,7 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 			machine, _ := os.Hostname()
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
-			answer, err := take(ctx, c, invitation, machine, path)
+			answer, err := redeem(ctx, c, invitation, machine, path)
 			if err != nil {
 				return err
 			}
@@ -62,17 +62,19 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 
 var notInName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
 
-// LogIn uses an invitation, and adds the new token to a file of logins.
+// LogIn redeems the invitation in arg, which may also be a file name, or "-" for in. It adds the
+// new token to the file of logins at path.
 func LogIn(ctx context.Context, c *base.Globals, arg string, in io.Reader, machine, path string) (*musterv1.TakeResponse, error) {
 	invitation, err := readInvitation(ctx, arg, in)
 	if err != nil {
 		return nil, err
 	}
-	return take(ctx, c, invitation, machine, path)
+	return redeem(ctx, c, invitation, machine, path)
 }
 
-// take is LogIn for an invitation that has been read.
-func take(ctx context.Context, c *base.Globals, invitation client.Login, machine, path string) (*musterv1.TakeResponse, error) {
+// redeem creates a token, and registers it with the cluster in exchange for the invitation. It
+// stores the token in the file at path, in place of earlier logins for the same servers.
+func redeem(ctx context.Context, c *base.Globals, invitation client.Login, machine, path string) (*musterv1.TakeResponse, error) {
 	muster, err := c.NewClient(client.Config{Token: invitation.Text()})
 	if err != nil {
 		return nil, err
@@ -82,23 +84,24 @@ func take(ctx context.Context, c *base.Globals, invitation client.Login, machine
 	if err != nil {
 		return nil, err
 	}
-	// The token is stored first, so that neither a lost answer nor a full disk wastes the invitation.
-	pending := fmt.Sprintf("%s.%.4x", path, invitation.Token.Hash())
-	own := client.Login{Token: tlsconf.NewToken(tlsconf.KindIdentity, invitation.Token.Fingerprint), Servers: muster.Servers()}
-	if earlier, _ := client.ReadLogins(pending); len(earlier) > 0 {
-		own.Token = earlier[0].Token
-	} else if err := client.WriteLogins(pending, own); err != nil {
+	// The token is stored before the request, so that neither a lost answer nor a full disk wastes the
+	// invitation. A retry finds the token again by the invitation's hash in the file name.
+	pendingFile := fmt.Sprintf("%s.%.4x", path, invitation.Token.Hash())
+	login := client.Login{Token: tlsconf.NewToken(tlsconf.KindIdentity, invitation.Token.Fingerprint), Servers: muster.Servers()}
+	if earlier, _ := client.ReadLogins(pendingFile); len(earlier) > 0 {
+		login.Token = earlier[0].Token
+	} else if err := client.WriteLogins(pendingFile, login); err != nil {
 		return nil, fmt.Errorf("cannot keep a token: %w", err)
 	}
 	machine = fmt.Sprintf("%.63s", notInName.ReplaceAllString(machine, "-"))
-	answer, err := muster.Cluster().Take(ctx, &musterv1.TakeRequest{TokenHash: own.Token.Hash(), Machine: machine})
+	answer, err := muster.Cluster().Take(ctx, &musterv1.TakeRequest{TokenHash: login.Token.Hash(), Machine: machine})
 	if err == nil {
-		own.Token.Fingerprint = answer.GetFingerprint()
-		others := slices.DeleteFunc(logins, func(l client.Login) bool { return l.Serves(own.Servers) })
-		err = client.WriteLogins(path, append(others, own)...)
+		login.Token.Fingerprint = answer.GetFingerprint()
+		others := slices.DeleteFunc(logins, func(l client.Login) bool { return l.Serves(login.Servers) })
+		err = client.WriteLogins(path, append(others, login)...)
 	}
 	if err == nil || client.Denied(err) {
-		_ = os.Remove(pending)
+		_ = os.Remove(pendingFile)
 	}
 	return answer, err
 }

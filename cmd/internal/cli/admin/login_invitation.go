@@ -14,15 +14,15 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// readInvitation reads an invitation from an argument, from the file that it names, or from in.
-func readInvitation(ctx context.Context, arg string, in io.Reader) (client.Login, error) {
+// readInvitation reads an invitation from an argument, from the file that it names, or from stdin.
+func readInvitation(ctx context.Context, arg string, stdin io.Reader) (client.Login, error) {
 	invitation, err := client.ParseLogin(arg)
 	if invitation.Token.Kind == tlsconf.KindGroupInvitation {
 		return invitation, parse.Usagef("other users can read the arguments of a process: " +
 			"give an invitation for many uses as a file, or with - on the standard input")
 	}
 	if err != nil { // The argument is no invitation, so it names a file or is "-".
-		invitation, err = awaitInvitation(ctx, arg, in)
+		invitation, err = awaitInvitation(ctx, arg, stdin)
 		if err != nil {
 			return invitation, err
 		}
@@ -34,11 +34,11 @@ func readInvitation(ctx context.Context, arg string, in io.Reader) (client.Login
 }
 
 // credentialPart matches an argument that may be a damaged credential, which errors must not show.
-// It has the start of one, or is no path and contains 26 of its digits in a row.
+// Such an argument has a credential's prefix, or 26 base-32 digits in a row before any slash.
 var credentialPart = regexp.MustCompile(`(?i)(m[a-z]1|secret-1)-[0-9a-v]{12}|^[^/]*[0-9a-v]{26}`)
 
-// invitationIn reads the invitation in a file, or in in if the name is -.
-func invitationIn(name string, in io.Reader) (client.Login, error) {
+// invitationIn reads the invitation from the named file, or from stdin if the name is "-".
+func invitationIn(name string, stdin io.Reader) (client.Login, error) {
 	if name == "-" {
 		name = "the standard input"
 	} else {
@@ -50,9 +50,9 @@ func invitationIn(name string, in io.Reader) (client.Login, error) {
 			return client.Login{}, parse.Usagef("cannot read the invitation in %q: %w", name, errors.Unwrap(err))
 		}
 		defer file.Close()
-		in = file
+		stdin = file
 	}
-	line, err := smallfile.FirstLine(in, name)
+	line, err := smallfile.FirstLine(stdin, name)
 	if err != nil {
 		return client.Login{}, err
 	}
@@ -66,13 +66,13 @@ func invitationIn(name string, in io.Reader) (client.Login, error) {
 	return invitation, nil
 }
 
-// awaitInvitation is invitationIn until ctx ends. A terminal or a pipe may never deliver one.
-func awaitInvitation(ctx context.Context, name string, in io.Reader) (client.Login, error) {
+// awaitInvitation calls invitationIn but gives up when ctx ends, since a read may block for ever.
+func awaitInvitation(ctx context.Context, name string, stdin io.Reader) (client.Login, error) {
 	var invitation client.Login
 	read := make(chan error, 1)
 	go func() { // If ctx ends first, this read may last until the process exits.
 		var err error
-		invitation, err = invitationIn(name, in)
+		invitation, err = invitationIn(name, stdin)
 		read <- err
 	}()
 	select {

@@ -17,8 +17,8 @@ import (
 // of the timeout. Safe for concurrent use.
 type progressFunc func(extra time.Duration)
 
-// transfer is Globals.Cluster for state files, whose size is unknown. If the user set --timeout, it
-// limits the whole transfer. Otherwise the transfer fails after that time without progress.
+// transfer connects to the cluster and calls do, which sends or receives a state file. A --timeout
+// that the user set limits the whole transfer. The default limits only the time without progress.
 func transfer(
 	c *base.Globals, cmd *cobra.Command, do func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error,
 ) error {
@@ -73,7 +73,7 @@ func (w progressWriter) Write(p []byte) (int, error) {
 }
 
 const (
-	// socketBuffers is more than a connection buffers of a stream that its receiver does not read.
+	// socketBuffers exceeds the bytes that a connection can buffer while its receiver does not read.
 	socketBuffers = 1 << 20
 	// restoreRate is how many bytes of a state file the nodes load per second, at least.
 	restoreRate = 1 << 20

@@ -55,7 +55,7 @@ start first if it does not delay that. Name an array or a job of roles to list i
 	return cmd
 }
 
-// readQueue returns the waiting worlds that some names or numbers mean, or all for none.
+// readQueue returns the waiting worlds of the jobs in args, or all waiting worlds if args is empty.
 func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*musterv1.QueueResponse, error) {
 	const stale = false
 	names, err := lookup.FullNames(ctx, cluster, args, stale)
@@ -66,6 +66,7 @@ func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*mu
 	if err != nil {
 		return nil, err
 	}
+	// A name that matched no waiting world may be an array or a job of roles.
 	jobs := lookup.JobsAmong(ctx, cluster, names, queue.GetWorlds(), stale)
 	if len(jobs) == 0 {
 		return queue, nil
@@ -73,7 +74,7 @@ func readQueue(ctx context.Context, cluster *client.Cluster, args []string) (*mu
 	for _, job := range jobs {
 		names = append(names, lookup.LivingWorlds(job)...)
 	}
-	// Jobs can have more worlds than a request may name.
+	// Jobs can have more worlds than a request may name, so fetch the whole queue and filter it.
 	queue, err = cluster.Queue(ctx, &musterv1.QueueRequest{})
 	if err != nil {
 		return nil, err

@@ -48,7 +48,7 @@ a node and copy the file to the others. Then run 'muster secret rotate' and 'mus
 	return cmd
 }
 
-// addSecret appends to a file, so that it keeps its owner.
+// addSecret appends a secret to the file at path. It writes in place, so the file keeps its owner.
 func addSecret(path string, secret *tlsconf.Secret) error {
 	text, err := tlsconf.ReadPrivate(path)
 	if err != nil {

@@ -26,6 +26,7 @@ func newClusterSettings(c *base.Globals) *cobra.Command {
 	}
 }
 
+// currentSettings fetches the cluster's settings. It has the signature that base.Request needs.
 func currentSettings(cluster *client.Cluster, ctx context.Context, _ struct{}) (*musterv1.Settings, error) {
 	status, err := cluster.Status(ctx, &musterv1.StatusRequest{})
 	if err != nil {

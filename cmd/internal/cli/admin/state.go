@@ -77,7 +77,7 @@ A file of the earlier release v0.1.0 is converted. Its worlds with running progr
   muster state restore muster.state --yes`,
 		Args: flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withInput(c, cmd, args[0], func(in io.Reader) error {
+			return withStateFile(c, cmd, args[0], func(in io.Reader) error {
 				if plan {
 					return planRestore(c, cmd, in, adopt, c.Printer(cmd))
 				}

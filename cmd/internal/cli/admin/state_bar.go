@@ -15,7 +15,7 @@ import (
 // with it, since a server has the true size only at the end.
 const typicalRecord = 170
 
-// saveBar shows on a terminal how many bytes were written to it.
+// saveBar is a writer that counts the bytes of a save, and draws a progress bar on a terminal.
 type saveBar struct {
 	terminal          io.Writer
 	written, expected int64
@@ -27,7 +27,7 @@ func newSaveBar(ctx context.Context, terminal io.Writer, cluster *client.Cluster
 	defer cancel()
 	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true}) // the save reports errors
 	s := status.GetState()
-	records := 1 + int64(s.GetProcs()) + int64(s.GetWorlds()) + int64(s.GetEndedWorlds())
+	records := 1 + int64(s.GetProcs()) + int64(s.GetWorlds()) + int64(s.GetEndedWorlds()) // never 0
 	return &saveBar{terminal: terminal, expected: typicalRecord * records}
 }
 
@@ -40,4 +40,5 @@ func (b *saveBar) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// erase clears the terminal's line.
 func (b *saveBar) erase() { fmt.Fprint(b.terminal, "\r\x1b[K") }

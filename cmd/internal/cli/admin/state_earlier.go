@@ -15,9 +15,9 @@ import (
 // maxConverted is the size of the largest file that a cluster restores.
 const maxConverted = 1 << 30
 
-// converted returns a state file in the present format. If it is one of the earlier release, it
-// prints what the conversion changes. With -o json, that goes to standard error.
-func converted(c *base.Globals, cmd *cobra.Command, in io.Reader) (io.Reader, error) {
+// convertIfOld returns the state file in the present format. For a file of the earlier release, it
+// prints what the conversion changes. With -o json, that report goes to standard error.
+func convertIfOld(c *base.Globals, cmd *cobra.Command, in io.Reader) (io.Reader, error) {
 	in, report, err := migrate.Open(in, maxConverted)
 	if report == nil {
 		return in, err

@@ -80,8 +80,8 @@ func writeInto(ctx context.Context, name string, save func(io.Writer) (int64, er
 func replaceFile(name string, save func(io.Writer) (int64, error)) (size int64, err error) {
 	file, target, err := createBeside(name)
 	if err != nil {
-		if where := new(os.PathError); errors.As(err, &where) {
-			where.Op, where.Path = "open", name // not the temporary file
+		if pathErr := new(os.PathError); errors.As(err, &pathErr) {
+			pathErr.Op, pathErr.Path = "open", name // Report the user's path, not the temporary file.
 		}
 		return 0, err
 	}

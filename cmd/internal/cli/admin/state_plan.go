@@ -41,6 +41,7 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 			t.Line("\nThis ends %s of worlds that are not in the file.", render.Plural(gone, "proc"))
 		}
 	})
+	// Core.Generation is 0 until the cluster creates its first world.
 	needsAdopt := file.Header.GetClusterId() != live.Header.GetClusterId() && live.Core.Generation > 0
 	if err == nil && needsAdopt && !adopt {
 		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them",
@@ -49,8 +50,8 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 	return err
 }
 
-// restoredChanges returns the differences that a restore applies. Identities stay as they are,
-// except that a new cluster with the file's secret adds those of the file.
+// restoredChanges returns the differences that a restore applies. A restore changes no identities,
+// except that a new cluster with the same secret as the file adds the file's identities.
 func restoredChanges(live, file *statefile.Summary) []statefile.Change {
 	isNew := live.Core.Generation == 0 && live.Core.RestoreEpoch == 0
 	security := live.Core.Security
@@ -73,12 +74,12 @@ func procsNotInFile(live, file *statefile.Summary) (count uint32) {
 
 // confirmRestore shows the plan and asks the user. After a yes, the file is at its start again.
 func confirmRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool) error {
-	file, seeks := in.(io.Seeker)
-	if seeks {
-		_, err := file.Seek(0, io.SeekCurrent)
-		seeks = err == nil
+	file, canSeek := in.(io.Seeker)
+	if canSeek {
+		_, err := file.Seek(0, io.SeekCurrent) // A pipe has the method too, but the call fails.
+		canSeek = err == nil
 	}
-	if !seeks || !terminal.IsTerminal(cmd.InOrStdin()) {
+	if !canSeek || !terminal.IsTerminal(cmd.InOrStdin()) {
 		return parse.Usagef("cannot ask for confirmation: that needs a terminal and a regular file; review the changes with --plan, then add --yes")
 	}
 	if err := planRestore(c, cmd, in, adopt, render.Printer{Out: cmd.ErrOrStderr()}); err != nil {

@@ -127,17 +127,18 @@ progress, usage, events and the servers.`,
 	}
 }
 
-// withInput calls do with a state file in the present format, which is standard input for "-".
-// Errors name the file.
-func withInput(c *base.Globals, cmd *cobra.Command, name string, do func(io.Reader) error) error {
+// withStateFile opens the named state file, or standard input for "-", converts it to the present
+// format if needed, and passes it to do. Errors name the file.
+func withStateFile(c *base.Globals, cmd *cobra.Command, name string, do func(io.Reader) error) error {
 	read := func(in io.Reader) error {
-		in, err := converted(c, cmd, in)
+		in, err := convertIfOld(c, cmd, in)
 		if err != nil {
 			return err
 		}
 		return do(in)
 	}
-	if name == "-" && terminal.IsTerminal(cmd.InOrStdin()) { // do may refuse it without waiting for input
+	// The conversion would wait for input from a terminal, before do has a chance to refuse it.
+	if name == "-" && terminal.IsTerminal(cmd.InOrStdin()) {
 		return do(cmd.InOrStdin())
 	}
 	if name == "-" {
@@ -155,14 +156,14 @@ func withInput(c *base.Globals, cmd *cobra.Command, name string, do func(io.Read
 }
 
 func readStateFile(c *base.Globals, cmd *cobra.Command, name string, visit func(proto.Message) error) (s *statefile.Summary, err error) {
-	err = withInput(c, cmd, name, func(in io.Reader) error {
+	err = withStateFile(c, cmd, name, func(in io.Reader) error {
 		s, err = statefile.Read(in, visit)
 		return err
 	})
 	return s, err
 }
 
-// readLiveState reads the leader's state while it arrives.
+// readLiveState downloads the leader's state, and summarizes it as it arrives.
 func readLiveState(c *base.Globals, cmd *cobra.Command) (s *statefile.Summary, err error) {
 	r, w := io.Pipe()
 	read := make(chan error, 1)

@@ -70,8 +70,8 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 				}
 				team := answer.GetTeam()
 				parse.Warn(cmd.ErrOrStderr(),
-					excess(team, team.GetGpus(), "GPU", f.gpus, f.maxGPUs),
-					excess(team, team.GetSlots(), "slot", f.slots, f.maxSlots))
+					excessWarning(team, team.GetGpus(), "GPU", f.gpus, f.maxGPUs),
+					excessWarning(team, team.GetSlots(), "slot", f.slots, f.maxSlots))
 				return c.Printer(cmd).Message(answer, func(t *render.Buffer) { render.TeamTable(t, team) })
 			})
 		},
@@ -90,7 +90,8 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 	return cmd
 }
 
-// request clears each limit that has a flag, and then sets those that are not none.
+// request builds the request from the flags. The cluster resets the limits in ResetFields and then
+// applies Limits, so a flag with the value "none" removes its limit.
 func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamRequest, error) {
 	req := &musterv1.SetTeamRequest{Team: team, Limits: &musterv1.TeamLimits{
 		Gpus: f.gpus.Value, MaxGpus: f.maxGPUs.Value, MaxGpusPerUser: f.userGPUs.Value,
@@ -114,8 +115,8 @@ func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamR
 	return req, nil
 }
 
-// excess returns a warning if a team holds more than one of its new limits.
-func excess(team *musterv1.TeamView, held uint32, noun string, limits ...parse.Amount) string {
+// excessWarning returns a warning if a team holds more than one of its new limits.
+func excessWarning(team *musterv1.TeamView, held uint32, noun string, limits ...parse.Amount) string {
 	for _, limit := range limits {
 		if limit.Value != nil && held > *limit.Value {
 			return fmt.Sprintf("team %s holds %s, more than its new limit of %d; its running jobs go on",

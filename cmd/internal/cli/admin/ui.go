@@ -52,14 +52,15 @@ The browser warns of the cluster's own certificate, unless the servers have a --
 	return cmd
 }
 
-// consoleLink returns a link with a ticket, which is in the fragment so that no server logs it.
+// consoleLink returns the URL of the console with a ticket, a token that logs one browser in. The
+// ticket is in the URL's fragment, so that no server logs it.
 func consoleLink(ctx context.Context, muster *client.Client) (string, error) {
 	status, err := muster.Cluster().Status(ctx, &musterv1.StatusRequest{Local: true})
 	if err != nil {
 		return "", err
 	}
 	link := url.URL{Scheme: "http", Host: muster.Connected(), Path: "/"}
-	if status.GetCaller() == "" {
+	if status.GetCaller() == "" { // The caller has no credential, so the cluster is open.
 		return link.String(), nil
 	}
 	ticket := tlsconf.NewToken(tlsconf.KindBrowser, "")

@@ -41,6 +41,7 @@ day counts whole. With -o csv, the table is for spreadsheets; -o json also has e
 				if err != nil {
 					return explainOldServers(cmd, err)
 				}
+				// Either the totals or the days may be truncated, and only JSON shows the days.
 				if answer.GetTruncated() && (c.Output == "json" || len(answer.GetTotals()) >= fsm.MaxUsageTotals) {
 					parse.Warn(cmd.ErrOrStderr(), "the answer is incomplete, since it has too many rows; give --team, or a shorter --since")
 				}

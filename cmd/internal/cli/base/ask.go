@@ -12,7 +12,7 @@ import (
 func Ask(cmd *cobra.Command, question string) (string, error) {
 	fmt.Fprint(cmd.ErrOrStderr(), question)
 	answers := make(chan string, 1)
-	go func() { // after an interrupt, it ends with the process
+	go func() { // After an interrupt, this goroutine lasts until the process exits.
 		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
 		answers <- strings.TrimSpace(line)
 	}()

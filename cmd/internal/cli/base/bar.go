@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Bar returns a progress bar. total is above 0.
+// Bar returns a progress bar such as "[===>  ]". total must be above 0.
 func Bar(done, total uint64) string {
 	const width = 30
 	filled := int(min(width*done/total, width-1))

@@ -54,8 +54,8 @@ func Group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// DescribeDefault gives the manual words for a default that depends on the machine. The help still
-// prints the value.
+// DescribeDefault sets the words that the manual prints for a flag whose default depends on the
+// machine. --help still prints the actual value.
 func DescribeDefault(cmd *cobra.Command, name, words string) {
 	_ = cmd.Flags().SetAnnotation(name, DefaultInWords, []string{words}) // the flag exists
 }
@@ -66,7 +66,7 @@ const DefaultInWords = "default"
 // PrintsCSV is the key of the annotation of a command that accepts -o csv.
 const PrintsCSV = "csv"
 
-// WarnUnused warns of a flag that was given, if it is unused in this command line.
+// WarnUnused warns that a flag has no effect, if the user gave the flag and unused is true.
 func WarnUnused(cmd *cobra.Command, flag string, unused bool, why string) {
 	if unused && cmd.Flags().Changed(flag) {
 		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--%s has no effect: %s", flag, why))

@@ -40,7 +40,8 @@ func (e *CodedError) Error() string { return e.err.Error() }
 
 func (e *CodedError) Unwrap() error { return e.err }
 
-// SilentExit is the exit code of a user's command, which has printed its own error.
+// SilentExit is an error that sets the exit code and prints no message. It passes on the exit code
+// of a user's program, which has printed its own error.
 type SilentExit int
 
 func (e SilentExit) Error() string { return fmt.Sprintf("exit code %d", int(e)) }

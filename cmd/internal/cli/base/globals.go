@@ -37,7 +37,7 @@ type Globals struct {
 // Register declares the flags for cmd and all commands below it.
 func (c *Globals) Register(cmd *cobra.Command) {
 	c.root = cmd
-	// --servers is no List: one server is enough, and a second flag often overrides that of an alias.
+	// A repeated --servers replaces the earlier value, so that a user can override a shell alias.
 	flagdef.Text(cmd, &c.Servers, "servers", os.Getenv("MUSTER_SERVERS"),
 		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS "+
 			"(default: those of your login, or "+DefaultServer+")")
@@ -92,20 +92,20 @@ func (c *Globals) Cluster(cmd *cobra.Command, do func(context.Context, *client.C
 	})
 }
 
-// Wait is Cluster for commands that wait for events: ctx has a deadline only if the user set
-// --timeout. The first call uses first, which always has one, so that a cluster that does not
-// answer ends the command.
-func (c *Globals) Wait(cmd *cobra.Command, do func(ctx, first context.Context, cluster *client.Cluster) error) error {
-	return c.Cluster(cmd, func(first context.Context, cluster *client.Cluster) error {
+// Wait connects to the cluster and calls do, for a command that may wait indefinitely. ctx is for
+// the wait, and has a deadline only if the user set --timeout. requestCtx always ends after
+// --timeout. Use it for the initial requests, so that the command fails if no server answers.
+func (c *Globals) Wait(cmd *cobra.Command, do func(ctx, requestCtx context.Context, cluster *client.Cluster) error) error {
+	return c.Cluster(cmd, func(requestCtx context.Context, cluster *client.Cluster) error {
 		if cmd.Flags().Changed("timeout") {
-			return do(first, first, cluster)
+			return do(requestCtx, requestCtx, cluster)
 		}
-		return do(cmd.Context(), first, cluster)
+		return do(cmd.Context(), requestCtx, cluster)
 	})
 }
 
-// NewClient returns a client with a credential, for the servers of the flags, else those of the
-// credential, else the default.
+// NewClient returns a client with the credential in cfg. The client uses the servers of --servers,
+// or else the servers stored with the credential, or else DefaultServer.
 func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error) {
 	cfg.Servers, err = c.ServerList()
 	if err != nil {
@@ -120,8 +120,8 @@ func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error
 	return muster, err
 }
 
-// Connect calls do with a client of the cluster. It is for commands that need more than the pass of
-// a rank, such as submit.
+// Connect calls do with a client of the cluster, and sets no deadline. It is for commands such as
+// submit, which need more rights than a rank's own token (its pass) has.
 func (c *Globals) Connect(do func(*client.Cluster) error) error {
 	return c.WithClient(c.root, func(muster *client.Client) error {
 		c.warnIfNotOwner(muster.Cluster())
@@ -129,8 +129,8 @@ func (c *Globals) Connect(do func(*client.Cluster) error) error {
 	})
 }
 
-// WithClient calls do once, with a client that has the credential for cmd. pass.go describes the
-// choice inside a job.
+// WithClient calls do once with a client. Inside a job, the client has either the rank's pass or a
+// credential of the job's owner, depending on cmd: see pass.go.
 func (c *Globals) WithClient(cmd *cobra.Command, do func(*client.Client) error) error {
 	muster, err := c.NewClient(c.Access)
 	if err != nil {
@@ -160,7 +160,7 @@ func (c *Globals) Printer(cmd *cobra.Command) render.Printer {
 	return render.Printer{Out: cmd.OutOrStdout(), JSON: c.Output == "json"}
 }
 
-// IfTimeoutGiven returns a context that ends after --timeout, unless that has its default.
+// IfTimeoutGiven returns a context that ends after --timeout only if the user set that flag.
 func (c *Globals) IfTimeoutGiven(ctx context.Context, cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	if cmd.Flags().Changed("timeout") {
 		return context.WithTimeout(ctx, c.Timeout)

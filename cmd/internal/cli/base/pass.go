@@ -18,12 +18,12 @@ import (
 
 // Commands inside a job: with which credential do they run?
 //
-// A rank has a pass in MUSTER_TOKEN, which only reads and requeues its own job. A command that
+// A rank's pass, the token in MUSTER_TOKEN, can only read and requeue its own job. A command that
 // needs more runs with a credential of the job's owner, if this account has one (pass_owner.go).
 // The choice comes before the command's first request, so no request is sent with both.
 //
 //	command                            runs with   if the account has no credential of the owner
-//	one that names a credential        that one
+//	one that names a credential        that credential
 //	one of passSuffices                the pass
 //	a read of the rank's own job       the pass
 //	a requeue of that job or task      the pass
@@ -53,7 +53,7 @@ var (
 
 const (
 	onlyOwnJob = "this shows only what the pass of this rank may see, which is its own job"
-	// serversRemedy begins the advice with which servers refuse a pass. Ours replaces it.
+	// serversRemedy begins the advice in a server's refusal of a pass. passError replaces the advice.
 	serversRemedy = "; give the program a token in"
 )
 
@@ -147,7 +147,7 @@ func (r rank) isStale() bool {
 	return stale != nil && stale.Value.String() == "true"
 }
 
-// namedJobs returns the jobs that one of readsJobs names, perhaps as JOB/RANK.
+// namedJobs returns the jobs that the command line names, each as JOB or JOB/RANK.
 func (r rank) namedJobs() []string {
 	switch r.cmd.Name() {
 	case "view":
@@ -159,8 +159,8 @@ func (r rank) namedJobs() []string {
 	return r.cmd.Flags().Args()
 }
 
-// areOwnJob reports whether there are names, and the pass sees them all. The rank's own world needs
-// no call here, since thousands of ranks may poll it.
+// areOwnJob reports whether names is not empty and the pass can read every job in it. Checking the
+// rank's own world takes no request, since thousands of ranks may poll that world.
 func (r rank) areOwnJob(ctx context.Context, names []string) bool {
 	needsEnded := r.isOneOf(readsEnded) && !r.isStale()
 	for _, name := range names {
@@ -179,8 +179,8 @@ func (r rank) areOwnJob(ctx context.Context, names []string) bool {
 	return len(names) > 0
 }
 
-// mayRequeue reports whether the pass may requeue all names. It may name its own world, and its job
-// unless that is an array.
+// mayRequeue reports whether the pass may requeue everything in names. A pass may requeue its own
+// world, and also its whole job unless the job is an array.
 func (r rank) mayRequeue(ctx context.Context, names []string) bool {
 	for _, name := range names {
 		if name == r.world {

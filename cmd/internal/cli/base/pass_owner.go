@@ -67,8 +67,8 @@ func viewWorld(ctx context.Context, cluster *client.Cluster, name string) (*must
 	return view.Worlds[0], nil
 }
 
-// candidates returns the credentials of this account that may be those of an owner, the latest
-// first. problem describes a file that cannot be used.
+// candidates returns the credentials of this Unix account that may belong to owner, the latest
+// first. If a credential file cannot be used, problem is the reason.
 func (r rank) candidates(owner string) (all []client.Config, problem string) {
 	cfg := r.c.Access
 	switch owner {
@@ -76,7 +76,7 @@ func (r rank) candidates(owner string) (all []client.Config, problem string) {
 		if !cfg.Insecure && !input.IsTrue(os.Getenv("MUSTER_INSECURE")) {
 			return nil, ""
 		}
-		cfg.Token = "none" // an insecure client ignores a text that is no token, and then has none
+		cfg.Token = "none" // This overrides the pass. An insecure client ignores a malformed token.
 		return []client.Config{cfg}, ""
 	case rootOwner:
 		keys, _, err := tlsconf.FindKeyring("")
@@ -100,9 +100,9 @@ func (r rank) candidates(owner string) (all []client.Config, problem string) {
 	return all, ""
 }
 
-// isOwner reports whether an identity owns a job, which may be nil. A name that was given out again
-// counts only with the job's team and Unix user. A new token does count, since that is how a person
-// renews a login.
+// isOwner reports whether the identity me owns job, which may be nil. The name of an identity can
+// be reused, so the team and the Unix user must fit too. The token may differ, since a person who
+// renews a login gets a new token.
 func isOwner(me *musterv1.WhoAmIResponse, job *musterv1.WorldView) bool {
 	grant := me.GetGrant()
 	coversTeam := grant.GetTeam() == "" || grant.GetTeam() == job.GetTeam()
@@ -110,7 +110,8 @@ func isOwner(me *musterv1.WhoAmIResponse, job *musterv1.WorldView) bool {
 	return job != nil && me.GetOwner() == job.GetOwner() && coversTeam && hasUnixUser
 }
 
-// explainNoOwner names only remedies that need no operator. problem may be empty.
+// explainNoOwner builds the error for a missing credential of owner. It suggests only remedies that
+// need no operator. problem is an optional detail.
 func explainNoOwner(owner, problem string) noOwnerError {
 	lack := fmt.Sprintf("%s has no valid login of the job's owner %s", client.LoginsPath(), owner)
 	remedy := "set MUSTER_TOKEN_FILE to a copy of the file muster/logins that 'muster login' wrote for you"

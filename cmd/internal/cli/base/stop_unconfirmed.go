@@ -10,8 +10,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// CheckConfirmed returns an error if a stop has ended at its deadline, and not because its procs
-// have. It warns of procs on lost hosts, for which there is nothing more to wait for.
+// CheckConfirmed returns an error if a stop reached its deadline before all its procs answered.
+// Procs on lost hosts cause only a warning, since waiting longer would not help.
 func CheckConfirmed(stop *musterv1.ViewStopResponse, warnings io.Writer) error {
 	if lost := procsWith(stop, fsm.OutcomeHostGone); lost != "" {
 		parse.Warn(warnings, "the end of "+lost+" is not confirmed: on a host that is only cut off, programs run until it returns")
@@ -22,17 +22,17 @@ func CheckConfirmed(stop *musterv1.ViewStopResponse, warnings io.Writer) error {
 	return nil
 }
 
-// procsWith names the first procs of a stop with an outcome; empty if there is none.
+// procsWith lists the procs of a stop that have the given outcome, or returns "" if none has.
 func procsWith(stop *musterv1.ViewStopResponse, outcome string) string {
-	const most = 5
+	const maxListed = 5
 	var names []string
 	for _, target := range stop.GetTargets() {
 		if target.GetOutcome() == outcome {
 			names = append(names, fmt.Sprintf("%s/%d", target.GetProc().GetWorld(), target.GetProc().GetRank()))
 		}
 	}
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	if len(names) > maxListed {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListed], ", "), len(names)-maxListed)
 	}
 	return strings.Join(names, ", ")
 }

@@ -31,7 +31,7 @@ func benchCluster(c *base.Globals, cmd *cobra.Command, callers load.Callers, ope
 	if callers.Number < 1 || callers.Duration < time.Millisecond {
 		return parse.Usagef("%d callers for %v: give at least 1, and a duration such as 10s", callers.Number, callers.Duration)
 	}
-	connections, _ := cmd.Flags().GetInt("connections") // formerNames defines these flags
+	connections, _ := cmd.Flags().GetInt("connections") // cli/renamed.go defines these hidden flags.
 	keep, _ := cmd.Flags().GetBool("keep")
 	if connections < 1 || connections > maxBenchConnections {
 		return parse.Usagef("--connections %d: give 1 to %d", connections, maxBenchConnections)
@@ -51,7 +51,7 @@ func benchCluster(c *base.Globals, cmd *cobra.Command, callers load.Callers, ope
 	result, err := measure(m, cmd.Context(), callers)
 	finish := m.Close
 	if keep {
-		finish = m.Disconnect
+		finish = m.Disconnect // Unlike Close, this leaves the members and their worlds in the cluster.
 	}
 	if err := errors.Join(err, finish()); err != nil {
 		return err

@@ -42,6 +42,7 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 			if err != nil {
 				return fmt.Errorf("find the muster binary: %w", err)
 			}
+			// A partition needs a private network, so the command runs itself again inside a new one.
 			if cfg.Mode == "partition" && !failover.InNetwork() {
 				again := exec.Command(cfg.Muster, "bench", "failover", "--mode", cfg.Mode, "--trials", strconv.Itoa(cfg.Trials),
 					"--output", c.Output, fmt.Sprint("--insecure=", c.Access.Insecure))

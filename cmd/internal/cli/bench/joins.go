@@ -22,7 +22,7 @@ which a majority of the nodes stores. The members join a new world, which is rem
 		Example: "  muster bench joins\n  muster bench joins --callers 1 --duration 1s",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			callers.Calls, _ = cmd.Flags().GetInt("count") // formerNames defines it
+			callers.Calls, _ = cmd.Flags().GetInt("count") // cli/renamed.go defines this hidden flag.
 			if callers.Calls < 1 && cmd.Flags().Changed("count") {
 				return parse.Usagef("--count %d: give at least 1", callers.Calls)
 			}

@@ -13,7 +13,7 @@ import (
 	"muster/cmd/internal/parse"
 )
 
-// maxReportMessages limits the messages of a session that are in flight. Each has its own world.
+// maxReportMessages limits the concurrent messages of a session. Each message needs its own world.
 const maxReportMessages = 256
 
 func newBenchReports(c *base.Globals) *cobra.Command {
@@ -31,7 +31,7 @@ members join a new world, which is removed afterwards.`,
 			if procs < 1 {
 				return parse.Usagef("--procs %d: give at least 1", procs)
 			}
-			perMessage, _ := cmd.Flags().GetInt("per-message") // formerNames defines it
+			perMessage, _ := cmd.Flags().GetInt("per-message") // cli/renamed.go defines this hidden flag.
 			perMessage = cmp.Or(perMessage, procs)
 			if perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
 				return parse.Usagef("--per-message %d: give 0 for all, or enough for %d procs in %d messages", perMessage, procs, maxReportMessages)

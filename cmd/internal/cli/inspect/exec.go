@@ -53,8 +53,8 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 			if err := f.parse(cmd, args); err != nil {
 				return err
 			}
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				running, err := f.begin(first, cluster)
+			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+				running, err := f.begin(requestCtx, cluster)
 				if err != nil {
 					return err
 				}
@@ -71,9 +71,9 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 	return cmd
 }
 
-// parse completes the request.
+// parse checks the flags and arguments, and fills in f.start.
 func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
-	q := f.start
+	req := f.start
 	dash := cmd.ArgsLenAtDash()
 	hasOnlyTarget := dash < 0 && len(args) <= 1
 	if dash != 1 && !hasOnlyTarget {
@@ -84,64 +84,66 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 	switch {
 	case err != nil:
 		return err
-	case q.All && rank != nil:
+	case req.All && rank != nil:
 		return parse.Usagef("--all is for all ranks: give only the job %s", world)
-	case q.All && (f.tty || asksForStdin):
+	case req.All && (f.tty || asksForStdin):
 		return parse.Usagef("--all gives the commands no input: omit --tty and --stdin, or name one rank")
 	case len(args) == 1 && !f.tty:
 		return parse.Usagef("give a program after --, or -t for a shell")
 	case len(args) > 1 && args[1] == "":
 		return parse.Usagef("the name of the program is empty")
-	case q.Parallel == 0 || q.Parallel > client.MaxExecParallel:
-		return parse.Usagef("--parallel %d: give 1 to %d", q.Parallel, client.MaxExecParallel)
+	case req.Parallel == 0 || req.Parallel > client.MaxExecParallel:
+		return parse.Usagef("--parallel %d: give 1 to %d", req.Parallel, client.MaxExecParallel)
 	}
-	base.WarnUnused(cmd, "parallel", !q.All, "without --all there is one command")
-	q.World = world
+	base.WarnUnused(cmd, "parallel", !req.All, "without --all there is one command")
+	req.World = world
 	if rank != nil {
-		q.Rank = *rank
+		req.Rank = *rank
 	}
 	for _, arg := range args[1:] {
-		q.Command = append(q.Command, []byte(arg))
+		req.Command = append(req.Command, []byte(arg))
 	}
 	if f.tty {
-		q.Terminal = &musterv1.ExecTerminal{
+		req.Terminal = &musterv1.ExecTerminal{
 			Term: strings.ToValidUTF8(os.Getenv("TERM"), ""), Size: terminal.Size(cmd.OutOrStdout(), cmd.InOrStdin()),
 		}
 	}
 	return nil
 }
 
-// begin starts the command in the world that the request names, or in the only one of that job.
+// begin starts the command in the world that f.start names. If that name belongs to a job, begin
+// uses the job's only world.
 func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *client.Exec, err error) {
-	q := f.start
-	q.World, err = lookup.CurrentName(ctx, cluster, q.World)
+	req := f.start
+	req.World, err = lookup.CurrentName(ctx, cluster, req.World)
 	if err != nil {
 		return nil, err
 	}
-	running, err := cluster.Exec(ctx, q)
-	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: q.World})
+	running, err := cluster.Exec(ctx, req)
+	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World})
 	if found == nil {
-		err = lookup.OrAbsent(ctx, cluster, err, q.World, 0, func() (err error) {
-			running, err = cluster.Exec(ctx, q)
+		// If a task has no world, report why. If it has just got its world, try again.
+		err = lookup.OrAbsent(ctx, cluster, err, req.World, 0, func() (err error) {
+			running, err = cluster.Exec(ctx, req)
 			return err
 		})
 		return running, err
 	}
-	q.World, err = lookup.OnlyWorld(found.Jobs[0])
+	req.World, err = lookup.OnlyWorld(found.Jobs[0])
 	if err != nil {
 		return nil, err
 	}
-	return cluster.Exec(ctx, q)
+	return cluster.Exec(ctx, req)
 }
 
-// AttachTerminal connects the terminal of this process to a command that has one, and returns how
-// that has ended.
+// AttachTerminal connects this process's terminal to a remote command that was started with a
+// terminal. It returns nil if the command succeeds.
 func AttachTerminal(ctx context.Context, cmd *cobra.Command, start *musterv1.ExecStart, running *client.Exec) error {
 	return (&execFlags{start: start, stdin: true, tty: true}).attach(ctx, cmd, running)
 }
 
-// attach connects the standard files of this process to a running exec, and returns how that has
-// ended.
+// attach connects standard input, output and error to a running command. It returns nil if the
+// command succeeds.
 func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *client.Exec) error {
 	in, out, errs := cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
 	fatal := make(chan os.Signal, 1)
@@ -158,21 +160,22 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 		defer stopResizing()
 	}
 	if !f.start.All {
-		go f.sendInput(running, in) // a read cannot be canceled, so it ends with the process
+		go f.sendInput(running, in) // A read cannot be canceled, so this may last until the process exits.
 	}
-	if !f.tty && !terminal.IsTerminal(out) && terminal.IsTerminal(errs) { // a script gets only the command's own errors
+	if !f.tty && !terminal.IsTerminal(out) && terminal.IsTerminal(errs) { // Warn only a person, not a script.
 		out = watchWrites(out, func() {
 			fmt.Fprintln(errs, "muster: the output has not been read for a minute, which holds the command up: read on, or end its reader")
 		})
 	}
 	done := make(chan error, 1)
-	go func() { // so that a reader that has paused does not delay a signal
+	go func() { // Print in a goroutine, so that a blocked write does not delay a signal.
 		switch {
 		case f.start.All:
 			done <- printAllRanks(ctx, running, out, errs)
 		case f.tty:
 			done <- printOneRank(ctx, running, f.start.World, out, errs)
 		default:
+			// Guarded removes control sequences that could misuse the user's terminal.
 			done <- printOneRank(ctx, running, f.start.World, terminal.Guarded(out, out), terminal.Guarded(errs, errs))
 		}
 	}()
@@ -191,18 +194,18 @@ func (f *execFlags) sendInput(running *client.Exec, in io.Reader) {
 		signal.Ignore(syscall.SIGTTIN) // in the background the read then fails, and does not stop the process
 		_, _ = io.Copy(running, in)
 	}
-	if f.stdin || !f.tty { // a program such as top would take Ctrl-D for a key
+	if f.stdin || !f.tty { // On a terminal this sends Ctrl-D, which top would take for a keystroke.
 		_ = running.CloseInput()
 	}
 }
 
-// printOneRank prints the output of a command, and returns its exit.
+// printOneRank prints the output of a command until it exits, and returns nil if it succeeded.
 func printOneRank(ctx context.Context, running *client.Exec, world string, out, errs io.Writer) error {
 	for {
 		rank, frame, err := running.Next(ctx)
 		switch exit := frame.GetExit(); {
 		case err != nil:
-			return cutOff(ctx, err)
+			return lostExecError(ctx, err)
 		case exit.GetFailure() != "":
 			return base.WithCode(execCode(exit), fmt.Errorf("exec: rank %d of job %s: %s", rank, world, render.OneLine(exit.GetFailure())))
 		case exit != nil && execCode(exit) != base.ExitDone:
@@ -223,9 +226,9 @@ func printOneRank(ctx context.Context, running *client.Exec, world string, out, 
 	}
 }
 
-// cutOff returns the error for an exec that was lost after its start. Unless ctx has ended, it has
-// an exit code that few programs use.
-func cutOff(ctx context.Context, err error) error {
+// lostExecError returns the error for an exec that was lost after its start. Unless ctx has ended,
+// the error has an exit code that few programs use, so that scripts can recognize the loss.
+func lostExecError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("exec: %w", ctx.Err())
 	}

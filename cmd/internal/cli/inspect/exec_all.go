@@ -25,12 +25,12 @@ const maxExecFailures = 10
 func printAllRanks(ctx context.Context, running *client.Exec, out, errs io.Writer) error {
 	type streams struct {
 		stdout, stderr         *terminal.Stream
-		guardedOut, guardedErr io.Writer
+		guardedOut, guardedErr io.Writer // the same streams, without dangerous control sequences
 	}
-	console := terminal.NewConsole(out, errs, math.MaxUint32, terminal.RankTag)
+	console := terminal.NewConsole(out, errs, math.MaxUint32, terminal.RankTag) // The number of ranks is unknown.
 	open := map[uint32]streams{}
 	outcomes := execOutcomes{failed: map[uint32]*musterv1.ExecExit{}}
-	end := func(rank uint32) {
+	closeStreams := func(rank uint32) {
 		open[rank].stdout.Close()
 		open[rank].stderr.Close()
 		delete(open, rank)
@@ -39,10 +39,10 @@ func printAllRanks(ctx context.Context, running *client.Exec, out, errs io.Write
 		rank, frame, err := running.Next(ctx)
 		if err != nil {
 			for _, rank := range slices.Sorted(maps.Keys(open)) {
-				end(rank)
+				closeStreams(rank)
 			}
 			if !errors.Is(err, io.EOF) {
-				return cutOff(ctx, err)
+				return lostExecError(ctx, err)
 			}
 			return errors.Join(outcomes.err(), console.Failure())
 		}
@@ -53,9 +53,9 @@ func printAllRanks(ctx context.Context, running *client.Exec, out, errs io.Write
 			s.guardedErr = terminal.Guarded(s.stderr, errs)
 			open[rank] = s
 		}
-		switch { // the console keeps the errors of writes
+		switch { // console.Failure reports write errors at the end.
 		case frame.GetExit() != nil:
-			end(rank)
+			closeStreams(rank)
 			outcomes.add(rank, frame.GetExit())
 		case frame.GetStderr() != nil:
 			_, _ = s.guardedErr.Write(frame.GetStderr())
@@ -78,8 +78,8 @@ func (o *execOutcomes) add(rank uint32, exit *musterv1.ExecExit) {
 	}
 }
 
-// err lists the failures, with one line for ranks that have failed alike. It has the exit code of
-// the lowest rank.
+// err returns an error with one line for each reason of failure, or nil if all commands succeeded.
+// Its exit code is that of the lowest rank that failed.
 func (o *execOutcomes) err() error {
 	if o.ranks == 0 {
 		return errors.New("exec: no rank runs now")
@@ -88,25 +88,25 @@ func (o *execOutcomes) err() error {
 		return nil
 	}
 	failed := slices.Sorted(maps.Keys(o.failed))
-	alike := map[string][]uint32{} // the ranks, by the reason of their failure
+	ranksByReason := map[string][]uint32{}
 	var reasons []string
 	for _, rank := range failed {
 		reason := render.OneLine(o.failed[rank].GetFailure())
 		if o.failed[rank].GetFailure() == "" {
 			reason = fmt.Sprintf("exit code %d", execCode(o.failed[rank]))
 		}
-		if alike[reason] == nil {
+		if ranksByReason[reason] == nil {
 			reasons = append(reasons, reason)
 		}
-		alike[reason] = append(alike[reason], rank)
+		ranksByReason[reason] = append(ranksByReason[reason], rank)
 	}
 	lines := []string{fmt.Sprintf("exec: the command failed beside %d of %s", len(failed), render.Plural(o.ranks, "rank"))}
 	for _, reason := range reasons[:min(len(reasons), maxExecFailures)] {
 		subject := "rank"
-		if len(alike[reason]) > 1 {
+		if len(ranksByReason[reason]) > 1 {
 			subject = "ranks"
 		}
-		lines = append(lines, fmt.Sprintf("%s %s: %s", subject, id.FormatRuns(id.AppendRuns(nil, alike[reason])), reason))
+		lines = append(lines, fmt.Sprintf("%s %s: %s", subject, id.FormatRuns(id.AppendRuns(nil, ranksByReason[reason])), reason))
 	}
 	if more := len(reasons) - maxExecFailures; more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))

@@ -58,6 +58,7 @@ func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cl
 	case found == nil && req.Stale: // OrAbsent would wait for a leader
 		return err
 	case found == nil:
+		// OrAbsent detects a known name without a world, and retries if a task has just got its world.
 		return explainAbsent(p, lookup.OrAbsent(ctx, cluster, err, req.World, 0, explain))
 	case !req.OneRank:
 		return explainJob(ctx, p, cluster, found, req.Stale)
@@ -69,7 +70,8 @@ func explainWorldOrJob(ctx context.Context, p render.Printer, cluster *client.Cl
 	return explain()
 }
 
-// explainAbsent prints a record of the history whose name another team has taken.
+// explainAbsent prints a job's record if err means that only the history has the job, and otherwise
+// returns err. Explain misses such a job if another team has taken its name.
 func explainAbsent(p render.Printer, err error) error {
 	if absent, ok := errors.AsType[*lookup.Absent](err); ok && absent.Found.Job.GetOnlyHistory() {
 		return p.Message(absent.Found, func(t *render.Buffer) { render.HistoryRecord(t, absent.Found.Job) })
@@ -84,7 +86,7 @@ func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster
 	}
 	w := answer.GetWorld()
 	mayBeOnlyHistory := w.GetSpec() == nil && render.HasEnded(w)
-	if mayBeOnlyHistory && !req.Stale { // the history has more than this answer
+	if mayBeOnlyHistory && !req.Stale { // The record in the history has more details.
 		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World, Generation: w.Generation})
 		if found.GetJob().GetOnlyHistory() {
 			return p.Message(answer, func(t *render.Buffer) { render.HistoryRecord(t, found.Job) })
@@ -93,7 +95,8 @@ func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster
 	return p.Message(answer, func(t *render.Buffer) { render.Explanation(t, req, answer) })
 }
 
-// explainJob explains the one job of an answer, and of each role the world that needs it most.
+// explainJob explains the only job in answer, and the most troubled world of each role. The world
+// of a job that has only one is always explained.
 func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, answer *musterv1.JobsResponse, stale bool) error {
 	job := answer.Jobs[0]
 	var worlds []*musterv1.ExplainResponse
@@ -123,8 +126,8 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	return p.Value(both, func(t *render.Buffer) { render.JobExplanation(t, answer, worlds) })
 }
 
-// mostTroubled returns the world that most needs an explanation, by the order of the statuses
-// below. It returns nil if all worlds run well, or have ended as they should.
+// mostTroubled returns the world that most needs an explanation: by the order of the statuses
+// below, or else a world with a stuck or slow rank. It returns nil if there is no such world.
 func mostTroubled(worlds []*musterv1.ReplicaView) *musterv1.ReplicaView {
 	for _, status := range []musterv1.Status{
 		musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_RESTARTING, musterv1.Status_STATUS_STOPPING,

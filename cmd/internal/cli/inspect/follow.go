@@ -17,8 +17,8 @@ import (
 // readerPoll is the time between two checks whether the output still has a reader.
 const readerPoll = 100 * time.Millisecond
 
-// startFollowing limits the context of a command that prints until the user has seen enough.
-// The context ends with the reader of the output, and after a --timeout that was given.
+// startFollowing replaces the context of cmd, which prints until the user stops it. The new context
+// ends when the output loses its reader, or after a --timeout that the user set.
 func startFollowing(c *base.Globals, cmd *cobra.Command) (stop func()) {
 	ctx, cancel := whileRead(cmd.Context(), cmd.OutOrStdout())
 	ctx, release := c.IfTimeoutGiven(ctx, cmd)

@@ -28,7 +28,7 @@ import (
 	"muster/transport/client"
 )
 
-// The pause between two attempts to reach a rank grows from the first to the second.
+// These are the bounds of the exponential backoff between attempts to reach a rank.
 const minForwardPause, maxForwardPause = 100 * time.Millisecond, 3 * time.Second
 
 func NewForward(c *base.Globals) *cobra.Command {
@@ -59,12 +59,12 @@ and moves, and exits with 0 when the job ends. --timeout, if given, limits the w
 				return err
 			}
 			defer listener.Close()
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
 				f := &forward{
 					cluster: cluster, timeout: c.Timeout, rank: start.Rank, port: remote,
 					listener: listener, accepted: make(chan net.Conn), log: cmd.ErrOrStderr(),
 				}
-				if err := f.find(first, start.World); err != nil {
+				if err := f.find(requestCtx, start.World); err != nil {
 					return err
 				}
 				return f.run(ctx)
@@ -74,19 +74,20 @@ and moves, and exits with 0 when the job ends. --timeout, if given, limits the w
 }
 
 func parsePorts(arg string) (local, remote uint16, _ error) {
-	here, there, both := strings.Cut(arg, ":")
+	localText, remoteText, both := strings.Cut(arg, ":")
 	if !both {
-		there = here
+		remoteText = localText
 	}
-	from, badFrom := strconv.ParseUint(here, 10, 16)
-	to, badTo := strconv.ParseUint(there, 10, 16)
+	from, badFrom := strconv.ParseUint(localText, 10, 16)
+	to, badTo := strconv.ParseUint(remoteText, 10, 16)
 	if badFrom != nil || badTo != nil || to == 0 {
 		return 0, 0, parse.Usagef("%.80q is no port: give 1 to 65535, or LOCAL:PORT such as 8000:6006", arg)
 	}
 	return uint16(from), uint16(to), nil
 }
 
-// forward carries all its connections through one SSH server for each run of the rank.
+// forward is a running `muster forward`. It starts an SSH server beside the rank, tunnels all local
+// connections through that server, and starts a new server whenever the rank restarts.
 type forward struct {
 	cluster  *client.Cluster
 	timeout  time.Duration            // of one call
@@ -97,17 +98,17 @@ type forward struct {
 	accepted chan net.Conn // while the rank is away, connections wait in the kernel
 	reached  bool          // The rank has been reached at least once.
 
-	mu   sync.Mutex
-	log  io.Writer
-	last string // the line that note has printed last
+	mu       sync.Mutex // guards log and lastLine
+	log      io.Writer
+	lastLine string // the line that report has printed last
 }
 
-// note prints a line unless it repeats the last one.
-func (f *forward) note(format string, args ...any) {
+// report prints a line for the user, unless it repeats the previous line.
+func (f *forward) report(format string, args ...any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if line := render.OneLine(fmt.Sprintf(format, args...)); line != f.last {
-		f.last = line
+	if line := render.OneLine(fmt.Sprintf(format, args...)); line != f.lastLine {
+		f.lastLine = line
 		fmt.Fprintln(f.log, "muster:", line)
 	}
 }
@@ -149,13 +150,13 @@ func (f *forward) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return fmt.Errorf("forward: %w", ctx.Err())
 		}
-		found, failed := f.cluster.FindJob(ctx, f.job) // it waits for servers that are away
-		if _, ended := client.FoundOutcome(found); ended || lookup.IsNotFound(failed) {
-			f.note("%s has ended", f.job.Name)
+		found, findErr := f.cluster.FindJob(ctx, f.job) // This call blocks while the servers are down.
+		if _, ended := client.FoundOutcome(found); ended || lookup.IsNotFound(findErr) {
+			f.report("%s has ended", f.job.Name)
 			return nil
 		}
 		if ctx.Err() == nil {
-			f.note("the forward waits: %s", strings.TrimPrefix(err.Error(), "exec: "))
+			f.report("the forward waits: %s", strings.TrimPrefix(err.Error(), "exec: "))
 		}
 	}
 }
@@ -167,7 +168,7 @@ func (f *forward) isFinal(err error) bool {
 		musterv1.Reason_REASON_INVALID:
 		return true
 	case musterv1.Reason_REASON_NOT_FOUND:
-		return refusal.Field == "rank" && !f.reached // an elastic world may grow again
+		return refusal.Field == "rank" && !f.reached // A rank that once existed may return to an elastic world.
 	case musterv1.Reason_REASON_CONTRADICTS:
 		return refusal.Field == "ssh"
 	}
@@ -180,7 +181,7 @@ func (f *forward) accept(ctx context.Context) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		} else if err != nil {
-			f.note("%v; close some connections", err)
+			f.report("%v; close some connections", err)
 			time.Sleep(minForwardPause)
 			continue
 		}
@@ -194,42 +195,44 @@ func (f *forward) accept(ctx context.Context) {
 
 var errServerFailed = errors.New("the SSH server beside the rank has failed")
 
-// serve forwards connections to the present run of the rank, and returns why that has ended.
+// serve forwards connections until the SSH server beside the rank ends, and returns the reason.
 func (f *forward) serve(ctx context.Context) error {
-	first, cancel := context.WithTimeout(ctx, f.timeout)
+	requestCtx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	start := &musterv1.ExecStart{World: f.job.Name, Rank: f.rank, Ssh: true}
-	running, err := beginSSH(first, f.cluster, start)
+	running, err := beginSSH(requestCtx, f.cluster, start)
 	if err != nil {
 		return err
 	}
 	defer running.Close()
+	// The server speaks SSH on its standard output, which printOneRank copies into this pipe.
 	in, out := io.Pipe()
 	defer in.Close()
 	ended := make(chan error, 1)
 	go func() {
 		defer out.Close()
 		err := printOneRank(ctx, running, start.World, out, io.Discard)
-		if code, own := errors.AsType[base.SilentExit](err); own && code < daemon.SignalExit {
+		if code, hasExited := errors.AsType[base.SilentExit](err); hasExited && code < daemon.SignalExit {
 			err = fmt.Errorf("%w (%v); 'muster ssh-proxy %s.%d' shows why", errServerFailed, err, start.World, f.rank)
 		}
 		ended <- cmp.Or(err, io.ErrUnexpectedEOF)
 	}()
-	// The cluster has authenticated the host.
+	// The cluster has authenticated the host, so its key needs no check.
 	conn, channels, requests, err := ssh.NewClientConn(sshd.Conn(in, running), "",
 		&ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
 	if err != nil {
 		_ = running.CloseInput()
 		return <-ended
 	}
-	// The client refuses all that the server asks for. If it fails, the server must end, too.
+	// The SSH client refuses all requests of the server. If the connection fails, closing the server's
+	// input ends the server too.
 	server := ssh.NewClient(conn, channels, requests)
 	go func() {
 		_ = server.Wait()
 		_ = running.CloseInput()
 	}()
 	f.reached = true
-	f.announce(first, start.World)
+	f.announce(requestCtx, start.World)
 	for {
 		select {
 		case err := <-ended:
@@ -244,11 +247,11 @@ func (f *forward) serve(ctx context.Context) error {
 func (f *forward) carry(server *ssh.Client, local net.Conn) {
 	defer local.Close()
 	reportStall := func() {
-		f.note("the client at %s has not read for a minute, which holds its connection up: resume or close it", local.RemoteAddr())
+		f.report("the client at %s has not read for a minute, which holds its connection up: resume or close it", local.RemoteAddr())
 	}
 	err := sshd.Forward(server, watchedConn{local, watchWrites(local, reportStall)}, f.port)
 	if refusal, ok := errors.AsType[*ssh.OpenChannelError](err); ok {
-		f.note("%.500s", refusal.Message)
+		f.report("%.500s", refusal.Message)
 	}
 }
 
@@ -257,5 +260,5 @@ func (f *forward) announce(ctx context.Context, world string) {
 	if _, view, _ := lookup.World(ctx, f.cluster, world, f.rank); len(view.GetProcs()) > 0 {
 		where = ", on " + view.Procs[0].GetMachine()
 	}
-	f.note("http://%s leads to port %d beside rank %d of %s%s", f.listener.Addr(), f.port, f.rank, f.job.Name, where)
+	f.report("http://%s leads to port %d beside rank %d of %s%s", f.listener.Addr(), f.port, f.rank, f.job.Name, where)
 }

@@ -29,19 +29,20 @@ const (
 	firstWorldsPage, laterWorldsPage = 8, 1000
 )
 
-// printWorldOrJob prints the output of a world, or of the job that has its name.
+// printWorldOrJob prints the output of the requested world, or else of the job with that name.
 func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) error {
-	q := f.request
+	req := f.request
 	if part := f.waitingPart(c, cmd, cluster); part != nil {
 		return f.printAtItsTurn(c, cmd, cluster, part)
 	}
 	err := f.printRemote(c, cmd, cluster)
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 	defer cancel()
-	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: q.World, Generation: q.Generation})
+	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Generation: req.Generation})
 	if found == nil {
-		err = lookup.OrAbsent(ctx, cluster, err, q.World, q.Generation, func() error {
-			if q.Cursor != nil { // The world was found, and has gone since.
+		// The name may be a task without a world. If the task has just got its world, try again.
+		err = lookup.OrAbsent(ctx, cluster, err, req.World, req.Generation, func() error {
+			if req.Cursor != nil { // The world was found, and has gone since.
 				return err
 			}
 			return f.printRemote(c, cmd, cluster)
@@ -52,32 +53,32 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 		return err
 	}
 	job := found.Jobs[0]
-	selectsRun := q.Rank != nil || q.Attempt != 0 || q.AtUnixMs != 0
+	selectsRun := req.Rank != nil || req.Attempt != 0 || req.AtUnixMs != 0
 	switch {
 	case selectsRun && !lookup.HasOneWorld(job):
 		return lookup.SeveralWorlds(job)
-	case q.AroundFailure && job.GetFailedWorld() == "":
+	case req.AroundFailure && job.GetFailedWorld() == "":
 		return fmt.Errorf("no failure of a task or replica of job %s is known: see 'muster explain %[1]s'", job.GetJob())
-	case q.AroundFailure:
-		q.World, q.Generation = job.GetFailedWorld(), 0
-		fmt.Fprintln(cmd.ErrOrStderr(), "muster: the first cause is in", render.OneLine(q.World))
+	case req.AroundFailure:
+		req.World, req.Generation = job.GetFailedWorld(), 0
+		fmt.Fprintln(cmd.ErrOrStderr(), "muster: the first cause is in", render.OneLine(req.World))
 		return f.printRemote(c, cmd, cluster)
 	}
-	logs := &jobLogs{c: c, cmd: cmd, cluster: cluster, follow: f.follow, name: job.GetJob(), generation: job.GetGeneration(), template: q}
+	logs := &jobLogs{c: c, cmd: cmd, cluster: cluster, follow: f.follow, name: job.GetJob(), generation: job.GetGeneration(), template: req}
 	return logs.print()
 }
 
-// waitingPart returns the task that a reader follows, if that waits for its turn. After a retry,
-// its latest world still has the old failure.
+// waitingPart returns the requested task or replica if --follow is set and it waits for its turn,
+// and otherwise nil. Without this check, a retried task would show the output of its old failure.
 func (f *logsFlags) waitingPart(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) *lookup.Absent {
-	q := f.request
-	mayBePart := lookup.IsNumber(q.World[strings.LastIndex(q.World, "-")+1:])
-	if !f.follow || q.Generation != 0 || !mayBePart {
+	req := f.request
+	mayBePart := lookup.IsNumber(req.World[strings.LastIndex(req.World, "-")+1:]) // as in sweep-42-7
+	if !f.follow || req.Generation != 0 || !mayBePart {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 	defer cancel()
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: q.World}) // older servers lack it
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World}) // Older servers lack FindJob.
 	part := &lookup.Absent{Found: found}
 	isPartWithoutWorld := found.GetPart() != nil && found.Part.Generation == 0
 	if isPartWithoutWorld && part.Waits() {
@@ -86,7 +87,8 @@ func (f *logsFlags) waitingPart(c *base.Globals, cmd *cobra.Command, cluster *cl
 	return nil
 }
 
-// printAtItsTurn reports that a task or replica has no output yet. A reader that follows waits.
+// printAtItsTurn reports that a task or replica has no output yet. With --follow, it waits until
+// the part has a world, and prints that world's output.
 func (f *logsFlags) printAtItsTurn(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, part *lookup.Absent) (err error) {
 	fmt.Fprintln(cmd.ErrOrStderr(), "muster:", part)
 	if !f.follow {
@@ -122,7 +124,7 @@ func (f *logsFlags) printAtItsTurn(c *base.Globals, cmd *cobra.Command, cluster 
 // rounds end when the job has ended and all its output is printed.
 //
 // A task or replica that was run again has several worlds. The first listing takes only the latest
-// of them, unless attends is set.
+// of them, unless fromStart is set.
 type jobLogs struct {
 	c          *base.Globals
 	cmd        *cobra.Command
@@ -131,27 +133,27 @@ type jobLogs struct {
 	generation uint64
 	template   *musterv1.LogsRequest // of the request for each world
 	follow     bool
-	attends    bool // The reader follows a new job from its start. A job's only rank then gets no tags.
+	fromStart  bool // The job is new and followed from its start. A sole rank then gets no tags.
 
 	job    *musterv1.JobView
 	listed bool         // the worlds have been listed before
-	seen   int          // the number of those worlds
-	newest uint64       // the greatest generation among them
-	worlds []*worldLogs // those that may have more output
+	seen   int          // the number of worlds listed so far
+	newest uint64       // the greatest generation listed so far
+	worlds []*worldLogs // the worlds that may have more output
 	text   logsText
 }
 
 // worldLogs is the position in the output of one world.
 type worldLogs struct {
-	request *musterv1.LogsRequest
-	noted   map[string]bool
-	done    bool
+	request      *musterv1.LogsRequest
+	printedNotes map[string]bool
+	done         bool
 }
 
 func (l *jobLogs) print() error {
-	l.cmd.SetOut(terminal.Guarded(l.cmd.OutOrStdout(), l.cmd.OutOrStdout()))
+	l.cmd.SetOut(terminal.Guarded(l.cmd.OutOrStdout(), l.cmd.OutOrStdout())) // It drops dangerous control sequences.
 	defer func() { _ = l.c.Printer(l.cmd).Text(l.text.endLine) }()
-	defer l.noteForgotten()
+	defer l.warnOfForgotten()
 	if !l.follow {
 		return l.printOnce()
 	}
@@ -170,13 +172,13 @@ func (l *jobLogs) print() error {
 		}
 		select {
 		case <-l.cmd.Context().Done():
-		case <-time.After(max(pause, min(time.Since(began), time.Second))): // many worlds are read less often
+		case <-time.After(max(pause, min(time.Since(began), time.Second))): // A slow round lengthens the pause.
 		}
 	}
 }
 
-// noteForgotten warns if worlds have run whose records were dropped before they were listed.
-func (l *jobLogs) noteForgotten() {
+// warnOfForgotten warns of ended worlds that the cluster dropped before they could be listed.
+func (l *jobLogs) warnOfForgotten() {
 	missed := -l.seen
 	for _, role := range l.job.GetRoles() {
 		missed += int(role.GetCompleted() + role.GetFailed())
@@ -217,7 +219,8 @@ func (l *jobLogs) round() (more bool, err error) {
 	return more, nil
 }
 
-// callContext limits one call. A reader that follows waits through outages.
+// callContext returns the context for one request. With follow it has no timeout, to last through
+// outages.
 func (l *jobLogs) callContext() (context.Context, context.CancelFunc) {
 	if l.follow {
 		return context.WithCancel(l.cmd.Context())
@@ -225,8 +228,8 @@ func (l *jobLogs) callContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(l.cmd.Context(), l.c.Timeout)
 }
 
-// findWorlds adds the worlds that were created since its last call. It reads the job first: if that
-// has ended, no world can follow.
+// findWorlds adds the worlds that were created since its last call. It reads the job before the
+// worlds, so that the list is complete if the job has ended.
 func (l *jobLogs) findWorlds() error {
 	ctx, cancel := l.callContext()
 	defer cancel()
@@ -252,7 +255,7 @@ func (l *jobLogs) findWorlds() error {
 	for i, w := range found {
 		l.newest = max(l.newest, w.GetGeneration())
 		superseded := i+1 < len(found) && found[i+1].GetWorld() == w.GetWorld()
-		if l.listed || l.attends || !superseded {
+		if l.listed || l.fromStart || !superseded {
 			l.add(w)
 		}
 	}
@@ -288,19 +291,20 @@ func (l *jobLogs) newWorlds(ctx context.Context) (found []*musterv1.WorldView, e
 }
 
 func (l *jobLogs) add(world *musterv1.WorldView) {
-	q := proto.CloneOf(l.template)
-	q.World, q.Generation = world.GetWorld(), world.GetGeneration()
+	req := proto.CloneOf(l.template)
+	req.World, req.Generation = world.GetWorld(), world.GetGeneration()
 	if l.listed {
-		q.LastLines = nil // all its output is new
+		req.LastLines = nil // all its output is new
 	}
 	switch ranks := fsm.MaxSize(world.GetSpec()); {
-	case q.Rank == nil && l.follow && ranks > maxFollowedRanks:
-		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: showing only rank 0 of %s; 'muster logs %[1]s/RANK' shows another one\n", q.World)
-		q.Rank = new(uint32(0))
-	case l.attends && ranks == 1 && lookup.HasOneWorld(l.job):
-		q.Rank = new(uint32(0))
+	case req.Rank == nil && l.follow && ranks > maxFollowedRanks:
+		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: showing only rank 0 of %s; 'muster logs %[1]s/RANK' shows another one\n", req.World)
+		req.Rank = new(uint32(0))
+	// A request for one rank prints lines without tags.
+	case l.fromStart && ranks == 1 && lookup.HasOneWorld(l.job):
+		req.Rank = new(uint32(0))
 	}
-	l.worlds = append(l.worlds, &worldLogs{request: q, noted: map[string]bool{}})
+	l.worlds = append(l.worlds, &worldLogs{request: req, printedNotes: map[string]bool{}})
 }
 
 // printBatch prints the next page of some worlds, and reports whether more output is there.
@@ -334,8 +338,8 @@ func (l *jobLogs) printBatch(batch []*worldLogs) (more bool, err error) {
 func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 	world := w.request.World
 	for _, note := range page.GetNotes() {
-		if !w.noted[note] {
-			w.noted[note] = true
+		if !w.printedNotes[note] {
+			w.printedNotes[note] = true
 			fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: %s: %s\n", world, render.OneLine(note))
 		}
 	}
@@ -345,7 +349,7 @@ func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 	l.text.request = w.request
 	l.text.part = ""
 	if !lookup.HasOneWorld(l.job) {
-		l.text.request = l.template
+		l.text.request = l.template // The template names no rank, so every line gets a tag.
 		l.text.part = strings.TrimPrefix(world, l.name+"-")
 	}
 	named := struct {
@@ -358,7 +362,7 @@ func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 // FollowJob prints the output of a new job until it has ended.
 func FollowJob(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, name string, generation uint64) error {
 	logs := &jobLogs{
-		c: c, cmd: cmd, cluster: cluster, follow: true, attends: true,
+		c: c, cmd: cmd, cluster: cluster, follow: true, fromStart: true,
 		name: name, generation: generation, template: &musterv1.LogsRequest{},
 	}
 	return logs.print()

@@ -97,16 +97,16 @@ func jobOfPart(ctx context.Context, cluster *client.Cluster, arg string) string 
 	if dash < 0 || !lookup.IsNumber(arg[dash+1:]) || lookup.IsPattern(arg) {
 		return ""
 	}
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg}) // the listing reports a lasting error
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg}) // If the error lasts, ListJobs reports it.
 	if found.GetPart() == nil {
 		return ""
 	}
 	return found.Job.GetJob()
 }
 
-// parse completes the request.
+// parse checks the flags, and fills in f.request.
 func (f *jobsFlags) parse(c *base.Globals) error {
-	q := f.request
+	req := f.request
 	period, err := parse.Period(f.since, time.Now())
 	if err != nil {
 		return parse.Usagef("--since %q: %w", f.since, err)
@@ -114,13 +114,13 @@ func (f *jobsFlags) parse(c *base.Globals) error {
 	if f.watch && c.Output == "csv" {
 		return parse.Usagef("--watch prints many lists, and CSV holds one: omit --watch, or give -o json")
 	}
-	q.Mine = !f.all && q.Owner == "" && q.Team == ""
-	q.EndedWithinNs = int64(period)
-	q.Statuses, err = parse.Statuses(f.statuses)
+	req.Mine = !f.all && req.Owner == "" && req.Team == ""
+	req.EndedWithinNs = int64(period)
+	req.Statuses, err = parse.Statuses(f.statuses)
 	if err != nil {
 		return err
 	}
-	q.Labels, err = parse.Labels("--label", f.labels)
+	req.Labels, err = parse.Labels("--label", f.labels)
 	return err
 }
 
@@ -154,10 +154,10 @@ func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.
 		case <-ctx.Done():
 		case <-time.After(jobsPause):
 		}
-		late := time.AfterFunc(c.Timeout, func() { parse.Warn(cmd.ErrOrStderr(), "the list is outdated: the cluster does not answer") })
+		warning := time.AfterFunc(c.Timeout, func() { parse.Warn(cmd.ErrOrStderr(), "the list is outdated: the cluster does not answer") })
 		next, err := cluster.ListJobs(ctx, f.request)
 		answer = next
-		hasWarned := !late.Stop()
+		hasWarned := !warning.Stop()
 		if hasWarned {
 			shown = "" // Even an unchanged list is printed again after the warning.
 		}
@@ -169,8 +169,8 @@ func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.
 	}
 }
 
-// asScreen returns a text that replaces the content of a terminal and fits it. Without a terminal,
-// an empty line separates it from the next text.
+// asScreen returns text with the control sequences that clear the terminal, cut to the terminal's
+// size. Without a terminal, it returns text with an empty line as a separator.
 func asScreen(text string, size *musterv1.WindowSize) string {
 	const erase, cutLines, wrapLines = "\x1b[H\x1b[J", "\x1b[?7l", "\x1b[?7h"
 	lines := slices.Collect(strings.Lines(text))

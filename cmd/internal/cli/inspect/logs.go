@@ -23,8 +23,8 @@ import (
 	"muster/transport/client"
 )
 
-// logsPause is the time between two requests of `logs --follow`. It begins with firstLogsPause, and
-// grows, since a new world often prints at once.
+// The pause between two requests of `logs --follow` grows from firstLogsPause to logsPause. It
+// starts short, since a new world often prints at once.
 const firstLogsPause, logsPause = 10 * time.Millisecond, 250 * time.Millisecond
 
 type logsFlags struct {
@@ -32,13 +32,13 @@ type logsFlags struct {
 	stateDir, logDir string
 	at               string
 	follow           bool
-	answered         bool // the cluster has answered before the first page
-	last             int32
+	answered         bool // The cluster has answered a request before the first page.
+	lastLines        int32
 }
 
 func NewLogs(c *base.Globals) *cobra.Command {
-	q := &musterv1.LogsRequest{}
-	f := &logsFlags{request: q}
+	req := &musterv1.LogsRequest{}
+	f := &logsFlags{request: req}
 	cmd := &cobra.Command{
 		Use:   "logs JOB[/RANK]",
 		Short: "Print the output of a job",
@@ -61,13 +61,13 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 	}
 	flagdef.Bool(cmd, &f.follow, "follow,f", false,
 		"continue with new output, also of later attempts, until the job has ended")
-	flagdef.Int32(cmd, &f.last, "lines,n", -1, "number of last lines per rank; -1 = all")
-	flagdef.Uint32(cmd, &q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
+	flagdef.Int32(cmd, &f.lastLines, "lines,n", -1, "number of last lines per rank; -1 = all")
+	flagdef.Uint32(cmd, &req.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
 	flagdef.TextOf(parse.ReadTime)(cmd, &f.at, "at", "",
 		"time, such as \"2026-03-01 04:12:30 UTC\" or \"10m ago\", that selects an earlier run of each rank, or an earlier failure")
-	flagdef.Bool(cmd, &q.AroundFailure, "around-failure", false,
+	flagdef.Bool(cmd, &req.AroundFailure, "around-failure", false,
 		"only the ten seconds before the first cause, in the order of time (UTC)")
-	flagdef.Uint64(cmd, &q.Generation, "generation", 0, "generation of the job (default: the latest)")
+	flagdef.Uint64(cmd, &req.Generation, "generation", 0, "generation of the job (default: the latest)")
 	flagdef.Path(cmd, &f.stateDir, "state-dir", "", "state directory of a host agent on this machine")
 	flagdef.Path(cmd, &f.logDir, "log-dir", "", "log directory of a host agent on this machine")
 	return cmd
@@ -75,8 +75,8 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 
 // run checks the flags, and prints the output of target from this machine or from the cluster.
 func (f *logsFlags) run(c *base.Globals, cmd *cobra.Command, target string) (err error) {
-	q := f.request
-	q.World, q.Rank, err = lookup.ParseTarget(target)
+	req := f.request
+	req.World, req.Rank, err = lookup.ParseTarget(target)
 	if err != nil {
 		return err
 	}
@@ -85,61 +85,62 @@ func (f *logsFlags) run(c *base.Globals, cmd *cobra.Command, target string) (err
 		if err != nil {
 			return parse.Usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
 		}
-		q.AtUnixMs = at.UnixMilli()
+		req.AtUnixMs = at.UnixMilli()
 	}
 	if f.follow {
 		stopFollowing := startFollowing(c, cmd)
 		defer stopFollowing()
 	}
 	isLocal := f.stateDir != "" || f.logDir != ""
-	needsCluster := q.Attempt != 0 || q.AroundFailure || f.at != ""
-	selectsLines := f.follow || f.last >= 0
+	needsCluster := req.Attempt != 0 || req.AroundFailure || f.at != ""
+	selectsLines := f.follow || f.lastLines >= 0
 	switch {
 	case isLocal && needsCluster:
 		return parse.Usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
-	case q.AroundFailure && selectsLines:
+	case req.AroundFailure && selectsLines:
 		return parse.Usagef("--around-failure selects the lines itself: omit --follow and --lines")
-	case isLocal && lookup.IsNumber(q.World):
-		return parse.Usagef("only the cluster can look up the number %s: give the full name", q.World)
+	case isLocal && lookup.IsNumber(req.World):
+		return parse.Usagef("only the cluster can look up the number %s: give the full name", req.World)
 	case isLocal:
 		return f.printLocal(cmd.Context(), cmd.OutOrStdout())
 	}
-	if f.last >= 0 {
-		q.LastLines = new(uint32(f.last))
+	if f.lastLines >= 0 {
+		req.LastLines = new(uint32(f.lastLines))
 	}
 	return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-		name, earlier, err := lookup.Run(ctx, cluster, q.World)
+		// A number may stand for an earlier run of the job. earlier is then that run's generation.
+		name, earlier, err := lookup.Run(ctx, cluster, req.World)
 		if err != nil {
 			return err
 		}
-		q.World = name
-		q.Generation = cmp.Or(q.Generation, earlier)
+		req.World = name
+		req.Generation = cmp.Or(req.Generation, earlier)
 		return f.printWorldOrJob(c, cmd, cluster)
 	})
 }
 
 // printRemote prints page after page. With --follow, it polls until the world has ended.
 func (f *logsFlags) printRemote(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) error {
-	cmd.SetOut(terminal.Guarded(cmd.OutOrStdout(), cmd.OutOrStdout()))
-	q := f.request
-	text := &logsText{request: q}
-	noted := map[string]bool{}
+	cmd.SetOut(terminal.Guarded(cmd.OutOrStdout(), cmd.OutOrStdout())) // It drops dangerous control sequences.
+	req := f.request
+	text := &logsText{request: req}
+	printedNotes := map[string]bool{}
 	defer func() { _ = c.Printer(cmd).Text(text.endLine) }()
 	for pause := firstLogsPause; ; pause = min(pause+pause/4, logsPause) {
 		page, err := f.readPage(cmd.Context(), cluster, c.Timeout)
-		if f.follow && followEnded(cmd.Context(), q.Cursor != nil) {
+		if f.follow && followEnded(cmd.Context(), req.Cursor != nil) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		printNewNotes(cmd.ErrOrStderr(), page.GetNotes(), noted)
+		printNewNotes(cmd.ErrOrStderr(), page.GetNotes(), printedNotes)
 		if !f.follow || len(page.GetChunks()) > 0 {
 			if err := c.Printer(cmd).Message(page, func(t *render.Buffer) { text.write(t, page) }); err != nil {
 				return err
 			}
 		}
-		q.Cursor = page.GetCursor()
+		req.Cursor = page.GetCursor()
 		if page.GetMore() {
 			continue
 		}
@@ -153,8 +154,8 @@ func (f *logsFlags) printRemote(c *base.Globals, cmd *cobra.Command, cluster *cl
 	}
 }
 
-// readPage requests the next page. The timeout applies to each page, but a reader that follows
-// waits without limit for a cluster that has answered before.
+// readPage requests the next page within the timeout. With --follow there is no timeout once the
+// cluster has answered, so that the command lasts through outages.
 func (f *logsFlags) readPage(
 	ctx context.Context, cluster *client.Cluster, timeout time.Duration,
 ) (*musterv1.LogsResponse, error) {
@@ -167,22 +168,22 @@ func (f *logsFlags) readPage(
 	return cluster.Logs(ctx, f.request)
 }
 
-// printNewNotes prints the notes that are not in noted, and adds them to it.
-func printNewNotes(log io.Writer, notes []string, noted map[string]bool) {
+// printNewNotes prints the notes that are not in printedNotes, and adds them to it.
+func printNewNotes(log io.Writer, notes []string, printedNotes map[string]bool) {
 	for _, note := range notes {
-		if !noted[note] {
-			noted[note] = true
+		if !printedNotes[note] {
+			printedNotes[note] = true
 			fmt.Fprintln(log, "muster:", render.OneLine(note))
 		}
 	}
 }
 
-// logsText puts the rank, and the time if it is known, before each line. The output of a single
-// rank stays unchanged.
+// logsText formats output, with a tag before each line: the rank, and with --around-failure also
+// the time. Without that flag, a request for a single rank gets no tags.
 type logsText struct {
 	request *musterv1.LogsRequest
-	part    string // names the world in the tags of a job that has several
-	open    string // the tag of a line that has no end yet
+	part    string // the task or replica to name in the tags, if the job has several
+	openTag string // the tag of a line that has no end yet
 }
 
 func (l *logsText) write(t *render.Buffer, page *musterv1.LogsResponse) {
@@ -198,25 +199,25 @@ func (l *logsText) write(t *render.Buffer, page *musterv1.LogsResponse) {
 			continue
 		}
 		for line := range strings.Lines(string(chunk.GetData())) {
-			if l.open != tag {
+			if l.openTag != tag {
 				l.endLine(t)
 				t.WriteString(tag)
 			}
 			// A progress bar returns to the start of its line with \r, and would overwrite the tag.
 			body := strings.TrimRight(line, "\r\n")
 			t.WriteString(strings.ReplaceAll(body, "\r", "\r"+tag) + line[len(body):])
-			l.open = tag
+			l.openTag = tag
 			if strings.HasSuffix(line, "\n") {
-				l.open = ""
+				l.openTag = ""
 			}
 		}
 	}
 }
 
 func (l *logsText) endLine(t *render.Buffer) {
-	if l.open != "" {
+	if l.openTag != "" {
 		t.WriteByte('\n')
-		l.open = ""
+		l.openTag = ""
 	}
 }
 
@@ -232,7 +233,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 		ctx = l.UntilClosed(ctx, world, directory)
 	}
 	if rank := f.request.Rank; rank != nil {
-		if err := logs.Copy(ctx, terminal.Guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+		if err := logs.Copy(ctx, terminal.Guarded(out, out), l.Path(world, directory, *rank), int(f.lastLines), f.follow); err != nil {
 			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
 		}
 		return nil
@@ -245,7 +246,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 	err = copyRanks(ranks, f.follow, func(rank uint32) error {
 		s := c.Stdout(rank)
 		defer s.Close()
-		return logs.Copy(ctx, terminal.Guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
+		return logs.Copy(ctx, terminal.Guarded(s, out), l.Path(world, directory, rank), int(f.lastLines), f.follow)
 	})
 	return errors.Join(err, c.Failure())
 }
@@ -264,13 +265,13 @@ func copyRanks(ranks []uint32, follow bool, show func(rank uint32) error) error 
 	for _, rank := range ranks {
 		go func() { errs <- show(rank) }()
 	}
-	var first error
+	var firstErr error
 	for range ranks {
-		if err := <-errs; first == nil {
-			first = err
+		if err := <-errs; firstErr == nil {
+			firstErr = err
 		}
 	}
-	return first
+	return firstErr
 }
 
 // maxFollowedRanks is the number of ranks whose output the cluster can follow at once.
@@ -283,7 +284,7 @@ func FollowWorld(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, n
 		fmt.Fprintf(cmd.ErrOrStderr(), "muster: showing only rank 0; 'muster logs %s/RANK' shows another one\n", name)
 	}
 	if ranks == 1 || ranks > maxFollowedRanks {
-		logs.request.Rank = new(uint32(0))
+		logs.request.Rank = new(uint32(0)) // A request for one rank prints lines without tags.
 	}
 	return logs.printRemote(c, cmd, cluster)
 }

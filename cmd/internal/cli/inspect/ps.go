@@ -62,16 +62,17 @@ func printWorldOrJobProcs(
 		}
 		return printProcs(ctx, p, cluster, world, rank)
 	}
+	// The name may be a task or an old job without a world. If a task has just got one, list again.
 	err = lookup.OrAbsent(ctx, cluster, err, name, 0, list)
 	absent, isAbsent := errors.AsType[*lookup.Absent](err)
 	if isAbsent && rank == nil && !absent.Found.Job.GetOnlyHistory() {
 		// This part of a job has no world. Its list is empty, which is no error.
 		return p.Message(&musterv1.ViewResponse{}, func(t *render.Buffer) { t.Line("%v", absent) })
 	}
-	return lookup.ForJob(err)
+	return lookup.ForJob(err) // It rewords the error for an unknown name.
 }
 
-// printProcs lists one rank of a world, or all for nil.
+// printProcs lists one rank of a world, or all ranks if rank is nil.
 func printProcs(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, rank *uint32) error {
 	var ranks []uint32
 	if rank != nil {
@@ -87,13 +88,13 @@ func printProcs(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	return p.Message(view, func(t *render.Buffer) { render.ProcTable(t, view, world, rank == nil) })
 }
 
-// printJobProcs lists the procs of the worlds that the view of a job names, in its order.
+// printJobProcs lists the procs of a job's current worlds, in the order of its roles and replicas.
 func printJobProcs(ctx context.Context, p render.Printer, cluster *client.Cluster, job *musterv1.JobView) error {
 	view, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Job: job.GetJob(), IncludeEnded: !job.GetIsArray()})
 	if err != nil {
 		return err
 	}
-	position := map[uint64]int{} // by generation, from 1
+	position := map[uint64]int{} // by the world's generation; 0 means that job does not list the world
 	for _, role := range job.GetRoles() {
 		for _, replica := range role.GetWorlds() {
 			position[replica.GetGeneration()] = len(position) + 1

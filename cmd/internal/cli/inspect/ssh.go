@@ -26,9 +26,9 @@ import (
 	"muster/transport/client"
 )
 
-// sshStanza passes on %n, since ssh turns %h into lower case. A shell reads that name, and only a
-// quotation mark could end its quoting, so the stanza excludes such names. The first line is empty
-// because the user's file may lack its last line end.
+// sshStanza is the entry for ~/.ssh/config. It passes the host name as %n, since ssh turns %h into
+// lower case. A shell reads that name in single quotes, so the Host pattern excludes names with a
+// single quote. The first line is empty because the user's file may lack its last newline.
 const sshStanza = `
 # Jobs of Muster, as JOB.muster or JOB.RANK.muster. The cluster authenticates both ends.
 Host *.muster "!*'*"
@@ -100,14 +100,16 @@ func proxyCommand(c *base.Globals) (string, error) {
 	return strings.Join(words, " "), err
 }
 
-// NewSSHProxy is named in users' files, so its form must stay although it is hidden.
+// NewSSHProxy returns the hidden ProxyCommand of sshStanza. Users have it in their SSH
+// configurations, so its syntax must not change.
 func NewSSHProxy(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use: "ssh-proxy HOST", Short: "Connect ssh to a job (see ssh-config)", Hidden: true, Args: base.ExactArgs("one host"),
 		Example: "  muster ssh-proxy train.3.muster",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			began, err := proxySSH(c, cmd, args[0])
-			if err != nil && !began && isDiscarded(cmd.ErrOrStderr()) { // as ssh does under ControlPersist
+			// Under ControlPersist, ssh discards standard error, so send the error in the SSH protocol.
+			if err != nil && !began && isDiscarded(cmd.ErrOrStderr()) {
 				sshd.Refuse(cmd.InOrStdin(), cmd.OutOrStdout(), "muster: "+render.OneLine(err.Error()))
 			}
 			return err
@@ -123,14 +125,14 @@ func proxySSH(c *base.Globals, cmd *cobra.Command, host string) (began bool, err
 	if err != nil {
 		return false, fmt.Errorf("the host %.80q names no job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", host)
 	}
-	err = c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-		running, err := beginSSH(first, cluster, start)
+	err = c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+		running, err := beginSSH(requestCtx, cluster, start)
 		if err != nil {
 			return err
 		}
 		began = true
 		defer running.Close()
-		if !signal.Ignored(syscall.SIGHUP) { // ssh sends it at its end
+		if !signal.Ignored(syscall.SIGHUP) { // ssh sends SIGHUP to its proxy when it exits.
 			var stop context.CancelFunc
 			ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 			defer stop()
@@ -154,7 +156,7 @@ func isDiscarded(w io.Writer) bool {
 	return err == nil && os.SameFile(info, null)
 }
 
-// sshStart returns the request for the SSH server beside JOB or JOB/RANK.
+// sshStart returns the request that starts an SSH server beside JOB/RANK, or rank 0 of JOB.
 func sshStart(target string) (*musterv1.ExecStart, error) {
 	world, rank, err := lookup.ParseTarget(target)
 	return &musterv1.ExecStart{World: world, Rank: *cmp.Or(rank, new(uint32)), Ssh: true}, err

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// stallPatience is how long a reader may take nothing before its user gets a line about it.
+// stallPatience is how long a write may block before the user is warned.
 const stallPatience = time.Minute
 
 // watchedWriter reports its first write that blocks for stallPatience. The write goes on.

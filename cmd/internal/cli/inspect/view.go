@@ -52,7 +52,7 @@ rest is read in pages that may be newer.`,
 	return cmd
 }
 
-// viewWorldsAndJobs is ViewAll for a request that may also name jobs.
+// viewWorldsAndJobs fetches the worlds that req selects. A job's name selects all the job's worlds.
 func viewWorldsAndJobs(cluster *client.Cluster, ctx context.Context, req *musterv1.ViewRequest) (view *musterv1.ViewResponse, err error) {
 	req.Worlds, err = lookup.FullNames(ctx, cluster, req.Worlds, req.Stale)
 	if err != nil {
@@ -62,16 +62,16 @@ func viewWorldsAndJobs(cluster *client.Cluster, ctx context.Context, req *muster
 	if err != nil {
 		return nil, err
 	}
-	isNamed := func(world *musterv1.WorldView) bool { return slices.Contains(req.Worlds, world.GetWorld()) }
+	isInView := func(world *musterv1.WorldView) bool { return slices.Contains(req.Worlds, world.GetWorld()) }
 	for _, job := range lookup.JobsAmong(ctx, cluster, req.Worlds, view.GetWorlds(), req.Stale) {
-		ofJob := proto.CloneOf(req)
-		ofJob.Worlds = nil
-		ofJob.Job = job.GetJob()
-		more, err := cluster.ViewAll(ctx, ofJob)
+		jobReq := proto.CloneOf(req)
+		jobReq.Worlds = nil
+		jobReq.Job = job.GetJob()
+		more, err := cluster.ViewAll(ctx, jobReq)
 		if err != nil {
 			return nil, err
 		}
-		view.Worlds = append(view.Worlds, slices.DeleteFunc(more.Worlds, isNamed)...)
+		view.Worlds = append(view.Worlds, slices.DeleteFunc(more.Worlds, isInView)...)
 	}
 	return view, nil
 }

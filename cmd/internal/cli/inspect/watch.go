@@ -73,8 +73,8 @@ func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (
 	if err != nil {
 		return err
 	}
-	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-		if _, err := cluster.Status(first, &musterv1.StatusRequest{Local: true}); err != nil {
+	return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
+		if _, err := cluster.Status(requestCtx, &musterv1.StatusRequest{Local: true}); err != nil {
 			return err
 		}
 		return f.watch(ctx, c, cmd, cluster, req)
@@ -86,7 +86,7 @@ func (f *watchFlags) run(c *base.Globals, cmd *cobra.Command, worlds []string) (
 func (f *watchFlags) watch(
 	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.WatchRequest,
 ) (err error) {
-	ctx, cancel := whileRead(ctx, cmd.OutOrStdout())
+	ctx, cancel := whileRead(ctx, cmd.OutOrStdout()) // The context ends if the output loses its reader.
 	defer cancel()
 	handle := func(a *musterv1.WatchResponse) error {
 		if f.command != "" {
@@ -147,14 +147,14 @@ func printEvents(out io.Writer, events []*musterv1.Event, asJSON bool) error {
 // leaderPatience is how long a watch waits for a leader that can look up short names.
 const leaderPatience = 3 * time.Second
 
-// namesToWatch returns the full names of jobs. A watch needs no leader, but a short name does. So
-// without a leader, a name stands for itself.
+// namesToWatch returns the full names of the jobs in args. Looking up a short name needs a leader,
+// but a watch does not. So if no leader answers soon, the names are used as given.
 func namesToWatch(ctx context.Context, c *base.Globals, cluster *client.Cluster, args []string) ([]string, error) {
-	brief, cancel := context.WithTimeout(ctx, min(c.Timeout/2, leaderPatience))
+	lookupCtx, cancel := context.WithTimeout(ctx, min(c.Timeout/2, leaderPatience))
 	defer cancel()
 	const fromLeader, stale = false, true
-	names, err := lookup.FullNames(brief, cluster, args, fromLeader)
-	if err != nil && brief.Err() != nil {
+	names, err := lookup.FullNames(lookupCtx, cluster, args, fromLeader)
+	if err != nil && lookupCtx.Err() != nil {
 		return lookup.FullNames(ctx, cluster, args, stale)
 	}
 	return names, err

@@ -17,14 +17,14 @@ import (
 	"muster/transport/client"
 )
 
-// IsNumber reports whether an argument is the bare number of a numbered name. No name has that
-// form.
+// IsNumber reports whether arg has only digits, like the 42 that stands for the job sweep-42. No
+// valid name has that form.
 func IsNumber(arg string) bool { return arg != "" && strings.Trim(arg, "0123456789") == "" }
 
 // IsPattern reports whether an argument has wildcards.
 func IsPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
 
-// CheckJobs accepts names and numbers, and patterns if a command takes those.
+// CheckJobs checks that each argument is a job's name or number, or a pattern if takesPatterns.
 func CheckJobs(args []string, takesPatterns bool) error {
 	for _, arg := range args {
 		if takesPatterns && IsPattern(arg) {
@@ -38,7 +38,8 @@ func CheckJobs(args []string, takesPatterns bool) error {
 	return nil
 }
 
-// NamesOrNumbers accepts any number of names of worlds or jobs, and numbers of jobs.
+// NamesOrNumbers checks that each argument is the name of a world or job, or the number of a job.
+// Below `muster job`, the error speaks of jobs instead of worlds.
 func NamesOrNumbers(cmd *cobra.Command, args []string) error {
 	if cmd.HasParent() && cmd.Parent().Name() == "job" {
 		const takesPatterns = false
@@ -81,8 +82,8 @@ func FullName(ctx context.Context, cluster *client.Cluster, arg string) (string,
 	return client.FoundName(found), IfTooOld(err, "the full name")
 }
 
-// CannotFind reports whether the servers are too old for Find, or refuse the caller or the name.
-// The command's own call then works, or has the better error.
+// CannotFind reports whether Find failed because the servers are too old, or refused the caller or
+// the name. The command should still send its own request, which works or gets a clearer error.
 func CannotFind(err error) bool {
 	switch client.RefusalOf(err).GetReason() {
 	case musterv1.Reason_REASON_UNSUPPORTED, musterv1.Reason_REASON_NOT_ALLOWED, musterv1.Reason_REASON_INVALID:
@@ -91,8 +92,8 @@ func CannotFind(err error) bool {
 	return status.Code(err) == codes.Unimplemented
 }
 
-// NameToRead is FullName for a command that has --stale. Such a read must work without a leader,
-// so it knows no short names.
+// NameToRead returns the full name for arg in a command that has --stale. A stale read must work
+// without a leader, so it looks up only numbers and not short names.
 func NameToRead(ctx context.Context, cluster *client.Cluster, arg string, stale bool) (string, error) {
 	if stale && !IsNumber(arg) {
 		return arg, nil
@@ -100,8 +101,8 @@ func NameToRead(ctx context.Context, cluster *client.Cluster, arg string, stale 
 	return FullName(ctx, cluster, arg)
 }
 
-// Run is FullName for a command that can act on an earlier run of a job. If arg is the number of
-// such a run, earlier is its generation. Otherwise earlier is 0.
+// Run returns the full name for arg. If arg is the number of an earlier run of that job, earlier is
+// the generation of that run. Otherwise earlier is 0.
 func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string, earlier uint64, err error) {
 	if !IsNumber(arg) {
 		name, err = FullName(ctx, cluster, arg)
@@ -113,7 +114,7 @@ func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string,
 	}
 	name = client.FoundName(meant)
 	latest, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
-	if err != nil && !IsNotFound(err) { // the name of a deleted job means nothing
+	if err != nil && !IsNotFound(err) { // A deleted job is not found by its name.
 		return "", 0, err
 	}
 	if generation := meant.GetJob().GetGeneration(); generation < latest.GetJob().GetGeneration() {
@@ -122,8 +123,8 @@ func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string,
 	return name, earlier, nil
 }
 
-// CurrentName is FullName for a command that changes a job. It refuses the number of an earlier
-// run, since the name means a later one now.
+// CurrentName returns the full name for arg in a command that changes a job. It refuses the number
+// of an earlier run, since the command would change the latest run instead.
 func CurrentName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
 	name, earlier, err := Run(ctx, cluster, arg)
 	if earlier != 0 {
@@ -132,7 +133,7 @@ func CurrentName(ctx context.Context, cluster *client.Cluster, arg string) (stri
 	return name, err
 }
 
-// FullNames is NameToRead for several arguments.
+// FullNames calls NameToRead for each argument.
 func FullNames(ctx context.Context, cluster *client.Cluster, args []string, stale bool) (names []string, _ error) {
 	for _, arg := range args {
 		name, err := NameToRead(ctx, cluster, arg, stale)
@@ -156,7 +157,7 @@ func IfTooOld(err error, substitute string) error {
 // in the history, or a task or replica before its turn or after its world is forgotten.
 type Absent struct{ Found *musterv1.FindJobResponse }
 
-// Waits reports whether it may still get a world.
+// Waits reports whether the task or replica may still get a world.
 func (a *Absent) Waits() bool {
 	_, ended := client.FoundOutcome(a.Found)
 	return !ended && !a.Found.Job.GetOnlyHistory()
@@ -170,15 +171,15 @@ func (a *Absent) Error() string {
 		render.FoundSentence(a.Found), client.FoundName(a.Found))
 }
 
-// OrAbsent returns an *Absent if that is why a call has not found a name, and otherwise err.
+// OrAbsent refines err, the error of a request about name. If the request found nothing because
+// name has no world, OrAbsent returns an *Absent. Other errors are returned unchanged.
 //
-// A task or replica may have got its world since the call, so that err is out of date. OrAbsent
-// then repeats the call with again. It does so once for each world, since the call may have missed
-// something else, such as a rank.
-func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64, again func() error) error {
+// A task or replica may have got its world since the request. OrAbsent then calls retry to repeat
+// the request, but only once for each world, since something else may be missing, such as a rank.
+func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64, retry func() error) error {
 	var tried uint64 // the generation of the last world for which the call was repeated
 	for IsNotFound(err) {
-		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // older servers lack it
+		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // Older servers lack FindJob.
 		if IsAbsent(found) {
 			return &Absent{found}
 		}
@@ -187,14 +188,14 @@ func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name stri
 			break
 		}
 		tried = world
-		err = again()
+		err = retry()
 	}
 	return err
 }
 
 // FindAbsent returns nil unless the cluster knows a name that has no world.
 func FindAbsent(ctx context.Context, cluster *client.Cluster, name string, generation uint64) *Absent {
-	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // older servers lack it
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // Older servers lack FindJob.
 	if IsAbsent(found) {
 		return &Absent{found}
 	}

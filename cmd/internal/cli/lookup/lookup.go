@@ -10,7 +10,7 @@ import (
 	"muster/transport/client"
 )
 
-// unknownWorld is the name of a world that a view lacks.
+// unknownWorld is the error for a world that the cluster did not return. Its value is the name.
 type unknownWorld string
 
 func (name unknownWorld) Error() string {
@@ -25,14 +25,14 @@ func ForJob(err error) error {
 	return err
 }
 
-// IsNotFound reports whether err means that the cluster has nothing of a name.
+// IsNotFound reports whether err means that the cluster did not find what a request named.
 func IsNotFound(err error) bool {
 	_, unknown := errors.AsType[unknownWorld](err)
 	return unknown || client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND
 }
 
-// Job returns an answer with the one job of a request, or nil. It drops errors, such as that of
-// a server without jobs, since its callers then report the world that they have not found.
+// Job fetches the job that req names, or returns nil. It ignores errors, as from a server too old
+// for jobs, since its callers then report their own failure to find a world.
 func Job(ctx context.Context, cluster *client.Cluster, req *musterv1.JobsRequest) *musterv1.JobsResponse {
 	if answer, err := cluster.Jobs(ctx, req); err == nil && len(answer.GetJobs()) > 0 {
 		return answer
@@ -40,7 +40,8 @@ func Job(ctx context.Context, cluster *client.Cluster, req *musterv1.JobsRequest
 	return nil
 }
 
-// JobInstead is Job after a call about a world has failed with err.
+// JobInstead fetches the job that req names if err, from a request for a world of the same name,
+// means "not found". It returns nil for any other err, or if there is no such job.
 func JobInstead(ctx context.Context, cluster *client.Cluster, err error, req *musterv1.JobsRequest) *musterv1.JobsResponse {
 	if !IsNotFound(err) {
 		return nil
@@ -53,7 +54,7 @@ func HasOneWorld(job *musterv1.JobView) bool {
 	return !job.GetIsArray() && len(job.GetRoles()) == 1 && job.Roles[0].GetReplicas() == 1
 }
 
-// OnlyWorld returns the name of the world that JOB/RANK means.
+// OnlyWorld returns the name of a job's single world. It fails if the job has several or none.
 func OnlyWorld(job *musterv1.JobView) (string, error) {
 	switch {
 	case !HasOneWorld(job):
@@ -67,7 +68,7 @@ func OnlyWorld(job *musterv1.JobView) (string, error) {
 // maxListedWorlds limits the names in the error of SeveralWorlds.
 const maxListedWorlds = 6
 
-// SeveralWorlds returns the error for a job in a place that takes one world.
+// SeveralWorlds returns the error for a command that needs one world but got a job with several.
 func SeveralWorlds(job *musterv1.JobView) error {
 	parts, example := "tasks", job.GetJob()+"-INDEX"
 	if !job.GetIsArray() {
@@ -89,7 +90,7 @@ func SeveralWorlds(job *musterv1.JobView) error {
 		job.GetJob(), parts, example, choices)
 }
 
-// NewestWorld is World for a request that names one world.
+// NewestWorld sends req, which names one world, and keeps only the newest generation in the view.
 func NewestWorld(
 	ctx context.Context, cluster *client.Cluster, req *musterv1.ViewRequest,
 ) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
@@ -110,15 +111,15 @@ func NewestWorld(
 	return view, latest, nil
 }
 
-// World returns the newest generation of a world, ended or not, with the members that have some
-// ranks, or else with all. The view contains only that world.
+// World returns the newest generation of a world, ended or not, and a view with only that world.
+// The world lists the procs of the given ranks, or all procs if no ranks are given.
 func World(
 	ctx context.Context, cluster *client.Cluster, name string, ranks ...uint32,
 ) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
-	_, head, err := NewestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true})
+	_, newest, err := NewestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true})
 	if err != nil {
 		return nil, nil, err
 	}
-	req := &musterv1.ViewRequest{Worlds: []string{name}, Generation: head.GetGeneration(), Ranks: ranks, WithPlaces: len(ranks) == 0}
+	req := &musterv1.ViewRequest{Worlds: []string{name}, Generation: newest.GetGeneration(), Ranks: ranks, WithPlaces: len(ranks) == 0}
 	return NewestWorld(ctx, cluster, req)
 }

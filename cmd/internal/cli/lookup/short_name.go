@@ -35,14 +35,14 @@ func ShortNameLabel(name string) *musterv1.Label {
 	return &musterv1.Label{Key: shortNameKey, Value: name}
 }
 
-// Stem returns as much of a name as leaves room for a number.
+// Stem truncates a name so that a dash and a number can be appended.
 func Stem(name string) string {
 	runes := []rune(name)
 	return string(runes[:min(len(runes), fsm.MaxPrefixRunes)])
 }
 
-// Find is FindJob for an argument of a command. It also accepts the short name of a job, and the
-// names of tasks and replicas that begin with one: lab-3 is task 3 of the array lab-7.
+// Find looks up the job, task or replica that an argument means. Besides names and numbers it
+// accepts short names, also as a prefix: lab-3 is task 3 of the array lab-7.
 func Find(ctx context.Context, cluster *client.Cluster, arg string) (*musterv1.FindJobResponse, error) {
 	if IsNumber(arg) {
 		return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
@@ -54,16 +54,15 @@ func Find(ctx context.Context, cluster *client.Cluster, arg string) (*musterv1.F
 	}
 	// The names of jobs and of roles may contain dashes, so the short name can end at any of them.
 	for end := strings.LastIndexByte(arg, '-'); end > 0; end = strings.LastIndexByte(arg[:end], '-') {
-		part, failed := findPart(ctx, cluster, arg[:end], arg[end:])
-		if part != nil || failed != nil {
-			return part, failed
+		part, lookupErr := findPart(ctx, cluster, arg[:end], arg[end:])
+		if part != nil || lookupErr != nil {
+			return part, lookupErr
 		}
 	}
 	return nil, err
 }
 
-// findPart returns the task or replica whose name has a suffix after that of the job; nil if there
-// is none.
+// findPart returns the task or replica named by the full name of job plus suffix, or nil.
 func findPart(ctx context.Context, cluster *client.Cluster, job, suffix string) (*musterv1.FindJobResponse, error) {
 	whole, err := FindName(ctx, cluster, job)
 	if err != nil {
@@ -83,10 +82,10 @@ func FindName(ctx context.Context, cluster *client.Cluster, name string) (*muste
 	if !IsNotFound(err) && !exact.GetJob().GetOnlyHistory() {
 		return exact, err
 	}
-	own, failed := findByShortName(ctx, cluster, name)
+	own, lookupErr := findByShortName(ctx, cluster, name)
 	switch {
-	case failed != nil:
-		return nil, failed
+	case lookupErr != nil:
+		return nil, lookupErr
 	case own.GetJob().GetGeneration() > exact.GetJob().GetGeneration():
 		return own, nil
 	}
@@ -116,7 +115,7 @@ func findByShortName(ctx context.Context, cluster *client.Cluster, name string) 
 	if latest == nil {
 		return nil, err
 	}
-	// Commands go on with the full name. The job may be deleted, or another may have that name now.
+	// The command will use the full name, so check that the name still means this job.
 	found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: latest.Job})
 	if found.GetPart() != nil || found.GetJob().GetGeneration() != latest.Generation {
 		return nil, unlessUnknown(err)
@@ -124,7 +123,7 @@ func findByShortName(ctx context.Context, cluster *client.Cluster, name string) 
 	return found, nil
 }
 
-// unlessUnknown returns nil if err means that no job has a name, or that none can have it.
+// unlessUnknown returns err, or nil if err only means that the name is unknown or invalid.
 func unlessUnknown(err error) error {
 	if IsNotFound(err) || client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_INVALID {
 		return nil

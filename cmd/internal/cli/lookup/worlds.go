@@ -9,8 +9,8 @@ import (
 	"muster/transport/client"
 )
 
-// Replicas returns the latest world of each replica of a job, by role and number. Of an array, it
-// returns those of the tasks whose turn has come and that have not ended.
+// Replicas returns the latest world of each replica of a job, by role and number. For an array, it
+// returns the worlds of the tasks whose turn has come and that have not ended.
 func Replicas(job *musterv1.JobView) (worlds []*musterv1.ReplicaView) {
 	for _, role := range job.GetRoles() {
 		worlds = append(worlds, role.GetWorlds()...)
@@ -58,8 +58,8 @@ func KeptWorlds(ctx context.Context, cluster *client.Cluster, job *musterv1.JobV
 	return names, nil
 }
 
-// JobsAmong returns the arrays and jobs of roles that some names mean. It skips the names of the
-// worlds that a command has found already.
+// JobsAmong fetches the arrays and jobs of roles that are in names. It skips the names in found,
+// which the caller has already identified as worlds.
 func JobsAmong[W interface{ GetWorld() string }](
 	ctx context.Context, cluster *client.Cluster, names []string, found []W, stale bool,
 ) (jobs []*musterv1.JobView) {

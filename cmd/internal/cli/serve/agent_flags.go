@@ -49,7 +49,7 @@ const (
 // empty, the host takes the name of the machine.
 func (f *agentFlags) config(loggerName, host string, servers []string, log io.Writer) (cfg agent.Config, err error) {
 	cfg = agent.Config{Name: host, Grace: f.grace, FollowName: host == "", FollowAddress: f.advertise == ""}
-	cfg.Surplus = hardware.FindSurplusVariables(f.oneGPUList)
+	cfg.Surplus = hardware.FindSurplusVariables(f.oneGPUList) // GPU variables to withhold from ranks
 	if f.grace < 0 {
 		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
 	}

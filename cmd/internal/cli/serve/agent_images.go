@@ -16,20 +16,21 @@ import (
 	"muster/transport/image"
 )
 
-// runImageDir is the --image-dir of `muster run`. A home is often on NFS, which takes no overlay.
+// runImageDir is the default --image-dir of `muster run`. A home directory is often on NFS, which
+// does not support overlay mounts.
 const runImageDir = "/var/tmp"
 
 // imageFlags say how an agent runs jobs with --image.
 type imageFlags struct {
 	dir, cdiDir string
-	bound       int64
+	cacheBytes  int64
 	mounts      []string // Only `muster host` has this flag.
 }
 
 func (f *imageFlags) register(cmd *cobra.Command, defaultDir string) {
 	flagdef.Directory(cmd, &f.dir, "image-dir", "",
 		"directory on a local disk for images and containers (default: "+defaultDir+")")
-	flagdef.Size(cmd, &f.bound, "image-cache", 0, "space for unpacked images, such as 500G (default: half of their disk)")
+	flagdef.Size(cmd, &f.cacheBytes, "image-cache", 0, "space for unpacked images, such as 500G (default: half of their disk)")
 	flagdef.Path(cmd, &f.cdiDir, "cdi-dir", "",
 		"directory with the CDI file of NVIDIA's driver (default: /etc/cdi and /var/run/cdi)")
 }
@@ -39,12 +40,12 @@ func (f *imageFlags) registerMounts(cmd *cobra.Command) {
 		"path SOURCE[:TARGET][:ro] that each job with --image sees, such as /scratch; may be repeated")
 }
 
-// engine returns the value of agent.Config.Images. stateDir is empty for `muster run` and `dev`.
+// engine returns the agent's container engine. stateDir is empty for `muster run` and `dev`.
 func (f *imageFlags) engine(stateDir string) (_ images.Engine, err error) {
-	if f.bound < 0 {
-		return nil, parse.Usagef("--image-cache %d: give a size such as 500G", f.bound)
+	if f.cacheBytes < 0 {
+		return nil, parse.Usagef("--image-cache %d: give a size such as 500G", f.cacheBytes)
 	}
-	local := &images.Local{Bound: uint64(f.bound), NVIDIA: gpu.HasNVIDIA(), Transient: stateDir == ""}
+	local := &images.Local{Bound: uint64(f.cacheBytes), NVIDIA: gpu.HasNVIDIA(), Transient: stateDir == ""}
 	if f.cdiDir != "" {
 		local.CDIDirs = []string{f.cdiDir}
 		local.NVIDIA = true
@@ -60,22 +61,23 @@ func (f *imageFlags) engine(stateDir string) (_ images.Engine, err error) {
 	return local, err
 }
 
-// ownDir returns the images.Local.Dir. The agents of a machine must not adopt each other's
-// containers, but all `muster run` of a user share their images.
+// ownDir returns the directory for this agent's images and containers. Each state directory gets
+// its own, so that the agents of a machine do not adopt each other's containers. Agents without a
+// state directory, as in `muster run`, share one directory per user.
 func (f *imageFlags) ownDir(stateDir string) (string, error) {
 	if f.dir == "" && stateDir != "" {
 		return filepath.Join(stateDir, "images"), nil
 	}
-	ofUser := fmt.Sprint("muster-images-user-", os.Geteuid())
+	userDir := fmt.Sprint("muster-images-user-", os.Geteuid())
 	if f.dir == "" {
-		return filepath.Join(runImageDir, ofUser), nil
+		return filepath.Join(runImageDir, userDir), nil
 	}
 	parent, err := resolveDir("--image-dir", f.dir)
 	if err != nil {
 		return "", err
 	}
 	if stateDir == "" {
-		return filepath.Join(parent, ofUser), nil
+		return filepath.Join(parent, userDir), nil
 	}
 	if part := uploads.ChangeablePart(parent, stateDir); part != "" && os.Geteuid() == 0 {
 		return "", parse.Usagef("--image-dir %s: other users can change %s; give a directory that only root can change",

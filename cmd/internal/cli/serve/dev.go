@@ -26,7 +26,7 @@ import (
 
 const (
 	devNodes = 3
-	// devReady is the time limit for the nodes to elect a leader, once their timeouts have passed.
+	// devReady is how long the nodes may take to elect a leader, on top of two election timeouts.
 	devReady = 20 * time.Second
 	// devSlots is how many ranks the host of a development cluster runs at once.
 	devSlots = 64
@@ -68,7 +68,7 @@ func NewDev(c *base.Globals) *cobra.Command {
 	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
 	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
 		"silence of the leader before an election; raise it on a busy machine")
-	f.settings.register(cmd, fsm.Never)
+	f.settings.register(cmd, fsm.Never) // The default of --max-grace is never.
 	return cmd
 }
 
@@ -98,9 +98,9 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 		return err
 	}
 	defer c.Close()
-	ready, cancel := context.WithTimeout(ctx, devReady+2*f.electionTimeout)
+	readyCtx, cancel := context.WithTimeout(ctx, devReady+2*f.electionTimeout)
 	defer cancel()
-	leader, err := c.Cluster().FindLeader(ready)
+	leader, err := c.Cluster().FindLeader(readyCtx)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 	return host.Run(ctx, daemon.SecondInterrupt())
 }
 
-// host returns the host agent of the cluster. It keeps nothing for a later one.
+// host returns the cluster's only host agent, which has no state directory.
 func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*agent.Agent, error) {
 	flags := agentFlags{advertise: "127.0.0.1", portRange: defaultPorts, logLevel: f.logLevel, gpus: gpu.Options{Poll: gpu.DefaultPoll}}
 	cfg, err := flags.config("host", "", servers, log)
@@ -134,7 +134,7 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 	}
 	cfg.Client = c
 	cfg.State = statedir.None()
-	cfg.AnyName = true
+	cfg.AnyName = true // A number is appended if the name is taken.
 	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: hardware.Devices()}
 	cfg.Output, err = f.logBound.logs(f.logDir)
 	if err != nil {

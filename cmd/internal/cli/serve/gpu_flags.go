@@ -10,7 +10,7 @@ import (
 	"muster/cmd/internal/parse"
 )
 
-// leastInterval bounds the flags that start a process periodically.
+// leastInterval is the minimum of --gpu-poll and --check-every, which start a process each time.
 const leastInterval = 10 * time.Millisecond
 
 func (f *agentFlags) registerGPUs(cmd *cobra.Command) {

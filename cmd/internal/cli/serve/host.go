@@ -110,7 +110,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value of this host; may be repeated")
 	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
 	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
-	flagdef.Bool(cmd, new(bool), inheritsFlag, false, "")
+	flagdef.Bool(cmd, new(bool), inheritsFlag, false, "") // An upgrading agent probes for this flag.
 	_ = cmd.Flags().MarkHidden(inheritsFlag)
 	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
 		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
@@ -123,6 +123,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 
 func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log io.Writer) error {
 	daemon.SurviveBrokenPipes()
+	// After an upgrade by SIGHUP, this process still has the exec sessions and the children of the
+	// previous agent. Both must be taken over before it starts any child.
 	inherited := agent.Inherit()
 	if os.Getenv(replacedVariable) != "" {
 		keeper.ReapInherited()
@@ -138,9 +140,9 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 		return err
 	}
 	defer state.Close()
-	loggedIn := service.Await("waiting for a leader, to log in")
+	endAwait := service.Await("waiting for a leader, to log in") // This averts systemd's start timeout.
 	muster, err := f.client(ctx, c, state.HasRanks(), in, log)
-	loggedIn()
+	endAwait()
 	if err != nil {
 		return err
 	}
@@ -153,10 +155,10 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	cfg.Client = muster
 	cfg.Insecure = c.Access.Insecure
 	cfg.Inherited = inherited
-	if err := f.separate(c, &cfg); err != nil {
+	if err := f.isolatePrograms(c, &cfg); err != nil {
 		return err
 	}
-	restoreTimers := daemon.RelaxTimers() // before any thread can hang on a mount
+	restoreTimers := daemon.RelaxTimers() // Set the timer slack before any thread can hang on a mount.
 	running, err := agent.New(cfg)
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ import (
 )
 
 // client returns the client of an agent. It prefers the token in the state directory, and uses
-// --login only if there is none that the cluster accepts.
+// --login if that token is missing or refused. With neither, it uses the user's credential.
 func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, in io.Reader, log io.Writer) (*client.Client, error) {
 	own := admin.AgentAccess(f.stateDir, c.Access.Insecure)
 	c.Access.ServersFile = own.ServersFile
@@ -59,22 +59,22 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 }
 
 // usersClient returns a client with the credential of the agent's user. Ranks belong to the
-// identity that has started them, so an agent with ranks keeps the secret although its user has
-// logged in since.
+// identity that started them. So an agent with running ranks keeps using the secret that it started
+// them with, even if its user has logged in since.
 func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client, error) {
 	cfg := c.Access
-	note := filepath.Join(f.stateDir, "secret-path") // It names the secret with which the ranks were started.
-	if path, _ := smallfile.Read(note); hasRanks {
+	recordFile := filepath.Join(f.stateDir, "secret-path") // It names the secret with which the ranks were started.
+	if path, _ := smallfile.Read(recordFile); hasRanks {
 		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
 	}
 	muster, err := c.NewClient(cfg)
 	if err == nil && !hasRanks {
-		_ = atomicfile.Write(note, []byte(muster.SecretFile())) // An agent with a full disk starts no ranks.
+		_ = atomicfile.Write(recordFile, []byte(muster.SecretFile())) // An agent with a full disk starts no ranks.
 	}
 	return muster, err
 }
 
-// isRefused reports whether the cluster answers soon, and does not accept a credential.
+// isRefused reports whether the credential in cfg is unusable, or the cluster promptly rejects it.
 func isRefused(ctx context.Context, c *base.Globals, cfg client.Config) bool {
 	muster, err := c.NewClient(cfg)
 	if err != nil {
@@ -87,9 +87,9 @@ func isRefused(ctx context.Context, c *base.Globals, cfg client.Config) bool {
 	return client.Denied(err) || client.Unrecognized(err)
 }
 
-// separate sets the user of the programs, and refuses to give them the secret of a cluster that
-// spans machines.
-func (f *hostFlags) separate(c *base.Globals, cfg *agent.Config) (err error) {
+// isolatePrograms sets the Unix user of the programs. It fails if they could read the secret of a
+// cluster with remote servers. If ranks are already running, it only logs that error.
+func (f *hostFlags) isolatePrograms(c *base.Globals, cfg *agent.Config) (err error) {
 	if f.user != "" {
 		cfg.User, err = lookUpUser(f.user)
 		if err != nil {
@@ -112,8 +112,8 @@ func (f *hostFlags) separate(c *base.Globals, cfg *agent.Config) (err error) {
 	return nil
 }
 
-// exposedSecret returns where programs could read the cluster's secret; empty if in none of the
-// usual places. Those are the agent's own, the user's file, and data directories beside that.
+// exposedSecret returns a place where programs could read the cluster's secret, or "". It checks
+// the agent's own secret, the user's secret file, and the data directories beside that file.
 func exposedSecret(c *base.Globals, cfg *agent.Config) string {
 	own, _, _ := tlsconf.FindKeyring(c.Access.SecretFile)
 	all := []*tlsconf.Keyring{own, tlsconf.FileKeyring(tlsconf.UserSecretPath())}

@@ -73,7 +73,7 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	if err := f.checkDevices(cfg.Offer.Devices, cfg.Logger); err != nil {
 		return cfg, err
 	}
-	cfg.Allowance = fsm.Allowance(hardware.WithCapacity(cfg.Offer))
+	cfg.Allowance = fsm.Allowance(hardware.WithCapacity(cfg.Offer)) // extra slots for ranks without GPUs
 	f.warnOfExcess(cfg.Offer, cfg.Logger)
 	cfg.Labels = make(map[string]string, len(labels))
 	for _, l := range labels {
@@ -102,7 +102,7 @@ func (f *hostFlags) checkWorlds() error {
 	return nil
 }
 
-// makeDirsAbsolute completes --state-dir and --log-dir. By default, the logs are in the former.
+// makeDirsAbsolute makes --state-dir and --log-dir absolute. --log-dir defaults to STATE-DIR/logs.
 func (f *hostFlags) makeDirsAbsolute() (err error) {
 	f.stateDir, err = filepath.Abs(f.stateDir)
 	if err != nil {
@@ -134,7 +134,7 @@ func (f *hostFlags) checkDevices(devices []string, log hclog.Logger) error {
 
 // warnOfExcess warns if an offer exceeds the processors or the memory of this machine.
 func (f *hostFlags) warnOfExcess(offer *musterv1.HostSpec, log hclog.Logger) {
-	// With --world, the agent checks the processors for each place instead.
+	// With --world, the agent instead checks the processors whenever it is given ranks.
 	if err := hardware.CheckProcessors(offer.Slots); err != nil && !f.isReserved() {
 		log.Warn("the slots outnumber the allowed processors", "reason", err)
 	}
@@ -144,7 +144,7 @@ func (f *hostFlags) warnOfExcess(offer *musterv1.HostSpec, log hclog.Logger) {
 	}
 }
 
-// resolveUploadDir returns the value of agent.Config.UploadDir.
+// resolveUploadDir returns the real path of --upload-dir, or "" if the flag is not set.
 func (f *hostFlags) resolveUploadDir(log hclog.Logger) (string, error) {
 	if f.uploadDir == "" {
 		return "", nil
@@ -159,7 +159,8 @@ func (f *hostFlags) resolveUploadDir(log hclog.Logger) (string, error) {
 	return dir, nil
 }
 
-// resolveDir returns the directory of a flag without links, which their owners could change later.
+// resolveDir returns the absolute path of an existing directory. It resolves symbolic links, since
+// their owners could redirect them later. flag is for the error message.
 func resolveDir(flag, given string) (string, error) {
 	dir, err := filepath.Abs(given)
 	if err == nil {
@@ -194,14 +195,14 @@ func (f *hostFlags) offer() *musterv1.HostSpec {
 		offer.Slots = maxSlots
 	case len(offer.Devices) > 0:
 		offer.Slots = uint32(len(offer.Devices))
-		offer.Features = []string{fsm.FeatureDefaultSlots}
+		offer.Features = []string{fsm.FeatureDefaultSlots} // Ranks without GPUs get extra slots.
 	default:
 		offer.Slots = uint32(runtime.NumCPU())
 	}
 	return offer
 }
 
-// parseOrphan returns the value of agent.Config.OrphanTimeout.
+// parseOrphan returns how long ranks may run without a leader; 0 selects the cluster's setting.
 func (f *hostFlags) parseOrphan() (time.Duration, error) {
 	switch f.orphan {
 	case "cluster":

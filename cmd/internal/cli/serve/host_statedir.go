@@ -14,7 +14,8 @@ func DefaultStateDir(uid int) string {
 	if uid == 0 {
 		return "/var/lib/muster/host"
 	}
-	// The directory alone is no state, since "muster dev" creates it for its logs.
+	// A relative XDG_STATE_HOME counts only if the requested path exists. Ask for the agent's files
+	// and not for their directory, which `muster dev` also creates for its logs.
 	if file := cmp.Or(input.StateHome.Path("host/key"), input.StateHome.Path("host/token")); file != "" {
 		return filepath.Dir(file)
 	}

@@ -25,21 +25,22 @@ import (
 // agent left SIGHUP ignored, so that a second signal cannot end the process before catchHangups.
 const replacedVariable = "MUSTER_AGENT_REPLACED"
 
-// catchHangups overrides nohup on a host of the pool, which needs the signal for its upgrades. The
-// signal never ends an agent, so the agent still outlives its terminal.
-func catchHangups(ofPool bool) chan os.Signal {
+// catchHangups returns a channel that receives SIGHUP. A host of the pool needs the signal for
+// upgrades and catches it even under nohup, as does an agent that has replaced another. SIGHUP
+// never ends an agent, so the agent still outlives its terminal.
+func catchHangups(servesPool bool) chan os.Signal {
 	hangups := make(chan os.Signal, 1)
-	if ofPool || os.Getenv(replacedVariable) != "" {
-		_ = os.Unsetenv(replacedVariable) // programs inherit the rest
+	if servesPool || os.Getenv(replacedVariable) != "" {
+		_ = os.Unsetenv(replacedVariable) // Programs must not inherit this variable.
 		signal.Notify(hangups, syscall.SIGHUP)
 	} else {
-		daemon.Notify(hangups, syscall.SIGHUP)
+		daemon.Notify(hangups, syscall.SIGHUP) // This has no effect under nohup.
 	}
 	return hangups
 }
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
-// the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
+// the ranks. A SIGHUP that arrives during a shutdown causes no upgrade.
 func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
 	binary, err := os.Executable() // This comes first, since a file that was replaced has no path.
 	if err != nil {
@@ -58,9 +59,10 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 		}
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)
+		// End this agent's helper processes, and freeze the commands of `muster exec` for the next one.
 		running.Release()
-		commands, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
-		env := slices.Concat(os.Environ(), service.Variables, commands, []string{replacedVariable + "=yes"})
+		commandVariables, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
+		env := slices.Concat(os.Environ(), service.Variables, commandVariables, []string{replacedVariable + "=yes"})
 		err := syscall.Exec(binary, os.Args, env) // It returns only if it fails.
 		takeBack()
 		signal.Notify(hangups, syscall.SIGHUP)
@@ -68,8 +70,8 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 	}
 }
 
-// inheritsFlag has no effect. A binary that accepts it calls agent.Inherit. An older one would keep
-// the files of commands open for ever, and leak them to the programs of other users.
+// inheritsFlag has no effect, but marks a binary that can take over the commands of `muster exec`.
+// An older binary would keep their files open for ever, and leak them to other users' programs.
 const inheritsFlag = "inherits-commands"
 
 // inheritsCommands reports whether a binary accepts inheritsFlag.

@@ -16,7 +16,7 @@ func (f *logBoundFlag) register(cmd *cobra.Command) {
 		"(default: a quarter of the file system, and no more than the logs leave free)")
 }
 
-// logs returns the logs in a directory, with this bound.
+// logs returns a log store in dir whose size is limited by the flag.
 func (f *logBoundFlag) logs(dir string) (logs.Store, error) {
 	if f.bytes < 0 {
 		return logs.Store{}, parse.Usagef("--log-dir-bytes %d: give a size above 0, or 0 for the default", f.bytes)

@@ -14,7 +14,7 @@ import (
 	"muster/transport/client"
 )
 
-// NewMpirun returns the verbs of package mpirun. Their arguments pass unchanged.
+// NewMpirun returns the hidden command with which ranks start Open MPI's daemons: see runMpirun.
 func NewMpirun(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use: "mpirun", Short: "Start the daemons of Open MPI (for ranks with --mpirun only)", Hidden: true, DisableFlagParsing: true,
@@ -35,15 +35,16 @@ func NewMpirun(c *base.Globals) *cobra.Command {
 
 // runMpirun runs one of these verbs, and returns the exit code of this process:
 //
+//	arguments                    action
 //	launch HOST WORD…            runs a shell line on a host, as ssh would
-//	deliver DIR LAUNCH COMMAND…  passes a command to the hold of DIR, and prints its exit code
+//	deliver DIR LAUNCH COMMAND…  sends a command to the process `hold DIR`; prints its exit code
 //	hold DIR [patient]           starts the delivered commands, until SIGTERM
 //	rename NAME COMMAND…         runs a command with its own host name
 func runMpirun(c *base.Globals, cmd *cobra.Command, args []string) (code int, err error) {
 	is := func(verb string, minArgs int) bool { return len(args) > minArgs && args[0] == verb }
 	switch {
 	case is("launch", 2):
-		c.Access.Token = os.Getenv("MUSTER_TOKEN") // the pass, also if the program has a token of its own
+		c.Access.Token = os.Getenv("MUSTER_TOKEN") // Use the rank's token, even if the program has another.
 		err = c.Connect(func(cluster *client.Cluster) (err error) {
 			code, err = mpirun.Launch(cmd.Context(), cluster, args[1], strings.Join(args[2:], " "), cmd.ErrOrStderr())
 			return err
@@ -59,7 +60,7 @@ func runMpirun(c *base.Globals, cmd *cobra.Command, args []string) (code int, er
 		}
 		return base.ExitDone, err
 	case is("hold", 1):
-		isPatient := len(args) > 2
+		isPatient := len(args) > 2 // After SIGTERM, a patient hold waits for the commands' processes.
 		return mpirun.Hold(daemon.Terminated(cmd.Context()), args[1], isPatient)
 	case is("rename", 2):
 		return base.ExitDone, mpirun.Rename(args[1], args[2:])

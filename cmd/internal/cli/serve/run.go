@@ -135,9 +135,9 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	return cmd
 }
 
-// leavesOuterCluster reports whether this command runs inside a rank, and MUSTER_SERVERS is only
-// that of the outer job. The pass of a rank cannot create a world there. An open cluster needs no
-// pass, so there only --head shows that the job is meant to have its own.
+// leavesOuterCluster reports whether this command runs inside a rank, and should ignore the
+// MUSTER_SERVERS of that outer job. It should if its only credential is the rank's token (the
+// pass), which cannot create a world. It also should if --head asks for a separate cluster.
 func (f *runFlags) leavesOuterCluster(c *base.Globals) bool {
 	onlyPass := strings.HasPrefix(os.Getenv("MUSTER_TOKEN"), string(tlsconf.KindPass)) &&
 		os.Getenv("MUSTER_TOKEN_FILE") == "" && c.Access.CertFile == "" && c.Access.SecretFile == ""
@@ -186,14 +186,14 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	if spec.Warn != nil && spec.TimeLimitNs == 0 {
 		return nil, parse.Usagef("--warn needs --time")
 	}
-	specflags.WarnOfRun(cmd, spec)
+	specflags.WarnOfRun(cmd, spec) // It warns of GPU variables that would have no effect.
 	if err := f.restart.Apply(spec); err != nil {
 		return nil, err
 	}
 	if err := f.elastic.Apply(spec, "--nnodes", f.nodes, f.perNode); err != nil {
 		return nil, err
 	}
-	specflags.NoteOwnWorkers(cmd, spec)
+	specflags.NoteOwnWorkers(cmd, spec) // It prints a hint if a job's only rank has several GPUs.
 	return spec, nil
 }
 
@@ -214,13 +214,15 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 			return host, err
 		},
 	}
-	// Searching all output for secrets would slow it down, so such a job shares none.
-	shared := !ownCluster && len(spec.GetExec().GetSecrets()) == 0
-	// A login for the registry is no such secret: it reaches neither the cluster nor the program.
+	// A permanent cluster gets the end of the output, unless the job has secrets: searching all output
+	// for them would be slow.
+	sharesOutput := !ownCluster && len(spec.GetExec().GetSecrets()) == 0
+	// PinImages resolves the image's digest, and may add a registry login to the secrets. That login
+	// does not count above, since it reaches neither the cluster nor the program.
 	if err := specflags.PinImages(cmd.Context(), c, nil, spec); err != nil {
 		return err
 	}
-	cfg.Output, err = f.output(cmd, shared)
+	cfg.Output, err = f.output(cmd, sharesOutput)
 	if err != nil {
 		return err
 	}
@@ -245,10 +247,10 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 }
 
 // output returns where the output of the ranks goes.
-func (f *runFlags) output(cmd *cobra.Command, shared bool) (_ *terminal.Output, err error) {
+func (f *runFlags) output(cmd *cobra.Command, sharesOutput bool) (_ *terminal.Output, err error) {
 	cfg := terminal.OutputConfig{
 		Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), Ranks: f.perNode, Tag: f.tag && !f.noTag, TTY: f.tty,
-		LogDir: f.logDir, LogBytes: f.logBytes, Shared: shared,
+		LogDir: f.logDir, LogBytes: f.logBytes, Shared: sharesOutput,
 	}
 	cfg.Stdin, _ = cmd.InOrStdin().(*os.File)
 	if f.quietRanks != "" {
@@ -274,18 +276,18 @@ func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 	if err != nil {
 		return err
 	}
-	known := uint32(len(f.slurm.Nodes))
-	if known > 0 && !cmd.Flags().Changed("nnodes") {
-		f.nodes = parse.CountRange{Min: known, Max: known}
+	slurmNodes := uint32(len(f.slurm.Nodes))
+	if slurmNodes > 0 && !cmd.Flags().Changed("nnodes") {
+		f.nodes = parse.CountRange{Min: slurmNodes, Max: slurmNodes}
 	}
 	if ownCluster || f.nodes.Max > 1 {
 		f.world = cmp.Or(f.world, f.slurm.World)
 	}
-	matchesSlurm := f.nodes.Min <= known && known <= f.nodes.Max
+	matchesSlurm := f.nodes.Min <= slurmNodes && slurmNodes <= f.nodes.Max
 	if f.nodes.Max == 1 || !matchesSlurm {
 		return nil
 	}
-	if f.slurm.Later {
+	if f.slurm.Later { // srun has started another task on this node.
 		return parse.Usagef("this process is surplus: each node runs this command once, as with 'srun --ntasks-per-node 1'")
 	}
 	if ownCluster {
@@ -310,7 +312,7 @@ func (f *runFlags) warnOfFlags(cmd *cobra.Command, spec *musterv1.WorldSpec, own
 	warnOfLimit("--memory", spec.GetResources().GetMemoryBytes() > 0)
 	warnOfLimit("--cpus", spec.GetResources().GetMilliCpus() > 0)
 	warnOfLimit("--max-processes", spec.GetResources().GetMaxProcesses() > 0)
-	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // its error comes later
+	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // f.output reports the error.
 	ranks := f.perNode * f.nodes.Max
 	base.WarnUnused(cmd, "cert", ownCluster, "without --servers, the job has a cluster of its own")
 	base.WarnUnused(cmd, "log-bytes", f.logDir == "", "no logs are kept without --log-dir")

@@ -17,8 +17,9 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// nodeKeys returns the secrets of a node; nil with --insecure. A node that has never been in a
-// cluster creates the user's secret if it finds none. dataDir may be empty.
+// nodeKeys returns the secrets of a node, or nil with --insecure unless the cluster is secured. A
+// node that has never been in a cluster creates the default secret file if that is missing. dataDir
+// may be empty.
 func nodeKeys(c *base.Globals, id storage.Identity, dataDir string, log hclog.Logger) (*tlsconf.Keyring, error) {
 	if c.Access.Insecure {
 		if !id.IsSecured() {
@@ -61,7 +62,8 @@ func createSecret(keys *tlsconf.Keyring, log hclog.Logger) error {
 	return keys.Reload()
 }
 
-// findNodeKeys is tlsconf.FindKeyring for a node, which may have a secret in its data directory.
+// findNodeKeys locates a node's secret. It prefers MUSTER_SECRET, --secret-file, MUSTER_SECRET_FILE
+// and DATA-DIR/secret, in that order. explicit is false if it falls back on the user's file.
 func findNodeKeys(c *base.Globals, dataDir string) (keys *tlsconf.Keyring, explicit bool, err error) {
 	path := cmp.Or(c.Access.SecretFile, os.Getenv("MUSTER_SECRET_FILE"))
 	if _, err := os.Lstat(filepath.Join(dataDir, "secret")); err == nil && dataDir != "" {

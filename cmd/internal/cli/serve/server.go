@@ -106,8 +106,8 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
 			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(cmd)
-	f.settings.register(cmd, fsm.ServerMaxGrace)
-	f.configurable(c, cmd)
+	f.settings.register(cmd, fsm.ServerMaxGrace) // the default of --max-grace
+	f.addConfigAndCheck(c, cmd)
 	cmd.AddCommand(newMigrateLog(c), newRecover(c))
 	return cmd
 }
@@ -120,6 +120,7 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 	if err != nil {
 		return err
 	}
+	// Refuse a data directory in the format of an earlier release.
 	if warning, err := storage.CheckRelease(f.dataDir); err != nil {
 		return err
 	} else if warning != "" {
@@ -154,17 +155,17 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", c.Version)
 	stopSupervising := daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)
 	defer stopSupervising()
-	tuning, stopTuning := context.WithCancel(context.Background())
+	tuneCtx, stopTuning := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
-	tuner.Go(func() { daemon.TuneGarbage(tuning, daemon.ServerGarbage) })
+	tuner.Go(func() { daemon.TuneGarbage(tuneCtx, daemon.ServerGarbage) })
 	defer tuner.Wait()
 	defer stopTuning()
 	closed := make(chan error, 1)
 	stop := context.AfterFunc(ctx, func() {
 		cfg.Logger.Info("stopping: transferring leadership and closing connections")
-		closing, cancel := context.WithTimeout(context.Background(), node.CloseTimeout)
+		closeCtx, cancel := context.WithTimeout(context.Background(), node.CloseTimeout)
 		defer cancel()
-		closed <- n.Close(closing)
+		closed <- n.Close(closeCtx)
 	})
 	defer stop()
 	select {

@@ -27,32 +27,32 @@ func (f *serverFlags) readAddresses(cfg *node.Config, log io.Writer) error {
 		return err
 	}
 	parse.Warn(log, append(warnings, skipped)...)
-	own := "" // This is the address of this node, once it is known.
+	ownAddress := "" // It stays empty until the address of this node is known.
 	isPeer := map[string]bool{}
 	for _, p := range peers {
 		isPeer[p.Address] = true
 		if p.Name == f.node {
-			own = p.Address
+			ownAddress = p.Address
 		}
 	}
 	// All servers may have the same flags, as in a StatefulSet: the peers form the cluster, and others
 	// join them.
 	joinsOnlyPeers := !slices.ContainsFunc(join, func(address string) bool { return !isPeer[address] })
-	if own != "" && joinsOnlyPeers {
+	if ownAddress != "" && joinsOnlyPeers {
 		join = nil
 	}
-	if len(peers) > 0 && own == "" && len(join) == 0 {
+	if len(peers) > 0 && ownAddress == "" && len(join) == 0 {
 		return parse.Usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server",
 			f.node, f.peers)
 	}
-	if err := f.completeListenPort(own); err != nil {
+	if err := f.completeListenPort(ownAddress); err != nil {
 		return err
 	}
-	if own == "" {
-		own = f.routedAddress(join)
+	if ownAddress == "" {
+		ownAddress = f.routedAddress(join)
 	}
-	f.listen = cmp.Or(f.listen, own, base.DefaultServer)
-	f.completeAdvertise(own, log)
+	f.listen = cmp.Or(f.listen, ownAddress, base.DefaultServer)
+	f.completeAdvertise(ownAddress, log)
 	cfg.Peers, cfg.Join = peers, join
 	return nil
 }
@@ -64,7 +64,8 @@ func (f *serverFlags) parseJoin() (join []string, warning string, err error) {
 	if err == nil {
 		return join, warning, nil
 	}
-	// Earlier releases only looked for a colon, and a member of a cluster starts without --join.
+	// Earlier releases accepted any entry with a colon. A server with such an entry must still start,
+	// since it does not need --join once it is a member.
 	join = input.Entries(f.join)
 	if slices.ContainsFunc(join, lacksColon) {
 		return nil, "", err
@@ -72,14 +73,14 @@ func (f *serverFlags) parseJoin() (join []string, warning string, err error) {
 	return join, err.Error(), nil
 }
 
-// completeListenPort checks --listen if it is given, and adds a port if it has none. own is the
-// address of this node in --peers, or empty.
-func (f *serverFlags) completeListenPort(own string) error {
-	hasEmptyPort := !lacksColon(f.listen) && strings.HasSuffix(f.listen, ":") // That means any free one.
+// completeListenPort checks --listen if it is given, and adds a port if it has none. ownAddress is
+// the address of this node in --peers, or empty.
+func (f *serverFlags) completeListenPort(ownAddress string) error {
+	hasEmptyPort := !lacksColon(f.listen) && strings.HasSuffix(f.listen, ":") // "HOST:" means any free port.
 	if f.listen == "" || hasEmptyPort {
 		return nil
 	}
-	listen, err := input.Address(f.listen, cmp.Or(portOf(own), portOf(f.advertise), input.DefaultPort))
+	listen, err := input.Address(f.listen, cmp.Or(portOf(ownAddress), portOf(f.advertise), input.DefaultPort))
 	if err != nil {
 		return parse.Usagef("--listen %q: %w", f.listen, err)
 	}
@@ -101,12 +102,12 @@ func (f *serverFlags) routedAddress(join []string) string {
 
 // completeAdvertise gives --advertise its default, or adds a port if it has none. A wrong address
 // causes only a warning, since a single server works without it.
-func (f *serverFlags) completeAdvertise(own string, log io.Writer) {
+func (f *serverFlags) completeAdvertise(ownAddress string, log io.Writer) {
 	if f.advertise == "" {
-		f.advertise = cmp.Or(own, f.listen)
+		f.advertise = cmp.Or(ownAddress, f.listen)
 		return
 	}
-	advertise, err := input.Address(f.advertise, cmp.Or(portOf(own), portOf(f.listen)))
+	advertise, err := input.Address(f.advertise, cmp.Or(portOf(ownAddress), portOf(f.listen)))
 	if err != nil {
 		parse.Warn(log, fmt.Sprintf("--advertise %q: %v", f.advertise, err))
 		return

@@ -42,11 +42,11 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 	warning, err := storage.CheckRelease(f.dataDir)
 	parse.Warn(cmd.ErrOrStderr(), warning)
 	p := &serverPlan{Node: f.node, Listen: f.listen, Advertise: f.advertise, DataDir: f.dataDir, Options: options, Problems: []string{}}
-	p.note(err)
+	p.addProblem(err)
 	id, running, err := storage.Peek(f.dataDir, f.node, f.logStore)
 	switch {
 	case err != nil:
-		p.note(err)
+		p.addProblem(err)
 	case id.ClusterID != "":
 		p.Start = "resumes as a member of cluster " + id.ClusterID
 	case len(cfg.Join) > 0:
@@ -56,28 +56,28 @@ func (f *serverFlags) check(c *base.Globals, cmd *cobra.Command, options []optio
 	default:
 		p.Start = "forms a cluster of its own"
 	}
-	p.note(checkWritable("--data-dir", f.dataDir))
-	if running { // it holds the port
+	p.addProblem(checkWritable("--data-dir", f.dataDir))
+	if running { // The running server holds the port, so the port cannot be tested.
 		p.Start += ", after the running server has stopped"
 	} else if listener, err := net.Listen("tcp", f.listen); err != nil {
-		p.note(fmt.Errorf("%w; give --listen a free port on an address of this machine", err))
+		p.addProblem(fmt.Errorf("%w; give --listen a free port on an address of this machine", err))
 	} else {
-		p.note(listener.Close())
+		p.addProblem(listener.Close())
 	}
-	p.note(cfg.Validate())
-	p.note(cfg.CheckRules(id))
+	p.addProblem(cfg.Validate())
+	p.addProblem(cfg.CheckRules(id))
 	if f.saves.Dir != "" {
-		p.note(checkWritable("--save-dir", f.saves.Dir))
+		p.addProblem(checkWritable("--save-dir", f.saves.Dir))
 	}
 	p.Access, err = plannedAccess(c, cfg, id, f.dataDir)
-	p.note(err)
+	p.addProblem(err)
 	if err := c.Printer(cmd).Value(p, p.write); err != nil || len(p.Problems) == 0 {
 		return err
 	}
 	return errors.New("the server would not start:\n  " + strings.Join(p.Problems, "\n  "))
 }
 
-func (p *serverPlan) note(problem error) {
+func (p *serverPlan) addProblem(problem error) {
 	if problem != nil && !slices.Contains(p.Problems, problem.Error()) {
 		p.Problems = append(p.Problems, problem.Error())
 	}
@@ -103,7 +103,7 @@ func (p *serverPlan) write(t *render.Buffer) {
 // plannedAccess describes the secret that nodeKeys would return, without creating one.
 func plannedAccess(c *base.Globals, cfg node.Config, id storage.Identity, dataDir string) (string, error) {
 	if c.Access.Insecure && !id.IsSecured() {
-		return render.SecurityText(nil), nil
+		return render.SecurityText(nil), nil // the text for an open cluster
 	}
 	keys, explicit, err := findNodeKeys(c, dataDir)
 	if err != nil {

@@ -21,8 +21,8 @@ type option struct {
 	Source string `json:"source"`
 }
 
-// configurable lets variables and a file set all flags of the server's command, and adds --check.
-func (f *serverFlags) configurable(c *base.Globals, cmd *cobra.Command) {
+// addConfigAndCheck adds --config and --check, and lets environment variables set the flags.
+func (f *serverFlags) addConfigAndCheck(c *base.Globals, cmd *cobra.Command) {
 	cmd.Long += `
 
 Each flag can also be a variable, such as MUSTER_DATA_DIR, or a line in the YAML file of --config,
@@ -56,7 +56,8 @@ func OptionFlags(cmd *cobra.Command) *pflag.FlagSet {
 	return flags
 }
 
-// loadOptions sets the flags that are not on the command line from variables, else from the file.
+// loadOptions sets each flag that is not on the command line from its environment variable, or else
+// from the file of --config. It returns all flags that are set, with their sources.
 func loadOptions(cmd *cobra.Command) ([]option, error) {
 	flags := OptionFlags(cmd)
 	sources := map[string]string{}

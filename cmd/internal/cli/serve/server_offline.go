@@ -81,6 +81,7 @@ It also prints where the log ends. Of several survivors, choose the highest term
 	return cmd
 }
 
+// recoverState saves the state in the data directory of a stopped server to a state file.
 func recoverState(c *base.Globals, cmd *cobra.Command, dir, file string, uncommitted bool) error {
 	state, r, err := node.Recover(dir, uncommitted)
 	if err != nil {

@@ -49,12 +49,12 @@ func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
 			return err
 		}
 	}
-	fresh, err := os.MkdirTemp(dir, "recovering-")
+	newDir, err := os.MkdirTemp(dir, "recovering-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(fresh)
-	cfg.Storage, err = storage.Open(fresh, id.Name, kind)
+	defer os.RemoveAll(newDir)
+	cfg.Storage, err = storage.Open(newDir, id.Name, kind)
 	if err == nil {
 		err = node.RestoreAlone(cmd.Context(), cfg, state)
 	}
@@ -62,7 +62,7 @@ func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
 		return fmt.Errorf("create the new cluster: %w; nothing was changed", err)
 	}
 	backup := filepath.Join(dir, "before-recovery-"+id.ServerID)
-	if err := storage.Replace(dir, fresh, backup); err != nil {
+	if err := storage.Replace(dir, newDir, backup); err != nil {
 		return fmt.Errorf("replace the data in %s: %w", dir, err)
 	}
 	last := lastEventText(state)
@@ -86,18 +86,19 @@ func setRecoveryKeys(
 	if err := cfg.CheckSecret(id); err != nil {
 		return err
 	}
-	// A new cluster would take the last secret of the file, which may not be in use yet.
-	first := cmp.Or(cfg.Keys.Find(security.Previous), cfg.Keys.Find(security.Fingerprint))
-	if first == nil {
+	// A new cluster would take the last secret of the file, which may not be in use yet. During a
+	// rotation, prefer the previous secret.
+	inUse := cmp.Or(cfg.Keys.Find(security.Previous), cfg.Keys.Find(security.Fingerprint))
+	if inUse == nil {
 		return fmt.Errorf("the cluster has the secret %s: give it with --secret-file", tlsconf.Short(security.Fingerprint))
 	}
-	cfg.Keys = tlsconf.NewKeyring(first)
+	cfg.Keys = tlsconf.NewKeyring(inUse)
 	return nil
 }
 
 // lastEventText returns the time, the world and the text of the last event of a state.
 func lastEventText(state *fsm.State) string {
-	events := state.Events(0, 0)
+	events := state.Events(0, 0) // all stored events of all worlds
 	if len(events) == 0 {
 		return "none"
 	}

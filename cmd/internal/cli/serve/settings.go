@@ -82,9 +82,9 @@ func (f *settingFlags) register(cmd *cobra.Command, maxGraceNs int64) {
 	defaults := fsm.DefaultSettings()
 	defaults.MaxGraceNs = &maxGraceNs
 	for _, s := range fsm.ListSettings(defaults) {
-		one := &settingFlag{Setting: s}
-		*f = append(*f, one)
-		flag := cmd.Flags().VarPF(one, s.Name, "", settingUsage[s.Name])
+		setting := &settingFlag{Setting: s}
+		*f = append(*f, setting)
+		flag := cmd.Flags().VarPF(setting, s.Name, "", settingUsage[s.Name])
 		if s.Kind == fsm.SettingSwitch {
 			flag.NoOptDefVal = "true"
 		}
@@ -93,9 +93,9 @@ func (f *settingFlags) register(cmd *cobra.Command, maxGraceNs int64) {
 
 // unset returns the names of the flags that were not given.
 func (f settingFlags) unset() (names []string) {
-	for _, one := range f {
-		if !one.isGiven {
-			names = append(names, one.Name)
+	for _, setting := range f {
+		if !setting.isGiven {
+			names = append(names, setting.Name)
 		}
 	}
 	return names
@@ -104,8 +104,8 @@ func (f settingFlags) unset() (names []string) {
 // settings returns the flags' values, after validation.
 func (f settingFlags) settings() (*musterv1.Settings, error) {
 	all := fsm.DefaultSettings()
-	for _, one := range f {
-		change := &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text, List: one.List}
+	for _, setting := range f {
+		change := &musterv1.SettingChange{Name: setting.Name, Value: setting.Value, Text: setting.Text, List: setting.List}
 		if err := fsm.ApplyChange(all, change); err != nil {
 			return nil, &parse.UsageError{Err: err}
 		}
