@@ -55,7 +55,7 @@ func (e *HeadsLostError) Error() string {
 // Outcome returns nil if an ended world has completed, else an error that tells how it ended.
 func Outcome(world *musterv1.WorldView) error {
 	if world.GetCondition().GetStatus() == musterv1.Status_STATUS_COMPLETED {
-		return nil // with --mpirun, a held rank may have been lost
+		return nil // Ignore FirstCause: with --mpirun, a world can complete despite a lost rank.
 	}
 	exit := world.GetFirstCause().GetExit()
 	switch world.GetFirstCause().GetFault() {

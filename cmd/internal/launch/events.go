@@ -21,12 +21,12 @@ const eventsLinger = 2 * time.Second
 // errLastEvent ends the watch of a world that has ended.
 var errLastEvent = errors.New("the world has ended")
 
-// reportEvents prints why ranks restart, which ones stall, and what happens to the time limit, from
-// the creation of the world on. It watches events, since a poll would miss a short attempt. The
-// caller must call finish.
+// reportEvents starts to print the world's restarts, stalled and slow ranks, size changes and time
+// limit warnings. It watches events, since a poll would miss a short attempt. The caller must call
+// finish, which waits briefly for the last events if the world has ended.
 func (j *job) reportEvents() (finish func()) {
 	if j.spec.GetHang() == nil && j.spec.GetRestart() == nil && j.spec.GetWarn() == nil {
-		return func() {} // That saves a large job a stream for each node.
+		return func() {} // Not watching saves a large job one stream for each node.
 	}
 	req := &musterv1.WatchRequest{From: j.created, Worlds: []string{j.spec.GetWorld()}, Kinds: j.eventKinds()}
 	n := narrator{generation: j.generation, say: j.output.Message}
@@ -137,8 +137,8 @@ func (n *narrator) readStatus(e *musterv1.Event) error {
 	return nil
 }
 
-// restartsFor reports whether an event begins a restart, and repeats the text of a stall as its
-// cause.
+// restartsFor reports whether the event e begins a restart whose cause is the given stall. The
+// texts are then equal, or e ends with what follows the first colon in the stall's text.
 func restartsFor(e, stall *musterv1.Event) bool {
 	_, how, found := strings.Cut(stall.GetText(), ": ")
 	endsAlike := found && strings.HasSuffix(e.GetText(), how)
@@ -161,7 +161,7 @@ func (n *narrator) reportOthers() {
 
 func (n *narrator) print(text string) { n.say("muster: " + render.OneLine(text)) }
 
-// aboutRanks puts some ranks before the text of their event.
+// aboutRanks prefixes text with "rank 3" or "ranks 0-2". runs is an encoded set of ranks.
 func aboutRanks(runs []byte, text string) string {
 	switch ranks := id.FormatRuns(runs); {
 	case len(runs) == 0:

@@ -30,40 +30,41 @@ import (
 
 const (
 	maxHeads = 3
-	// By default, Linux gives the ports from firstHeadPort on to no outgoing connection. A prime
-	// number of slots, of maxHeads ports each, keeps jobs with adjacent numbers apart.
+	// The default ports of heads begin at firstHeadPort, above Linux's range for outgoing connections.
+	// A job's name hashes to one of headSlots groups of maxHeads ports. headSlots is prime, which
+	// keeps jobs with adjacent numbers apart.
 	firstHeadPort, headSlots = 61000, 1499
 
-	headTimeout = time.Second // of a question to one head
+	headTimeout = time.Second // the time limit of one request to a head
 	// A port whose owner does not answer as a server for so long belongs to another program.
 	foreignAfter = 10 * time.Second
-	// A head serves the other nodes for at most headsLinger after its own end, and for headsSettle
-	// after all of them know how the job has ended, so that the other heads learn that too.
+	// After the job, a head waits at most headsLinger until all nodes have confirmed the outcome. It
+	// then serves for headsSettle more, so that the other heads see the confirmations too.
 	headsLinger, headsSettle = 10 * time.Second, 500 * time.Millisecond
 )
 
 // jobCluster is the cluster that the nodes of one job share. Its servers run inside `muster run` on
 // some of the nodes, the heads, in memory. It ends with the job.
 type jobCluster struct {
-	heads  []peers.Peer       // the name differs in each job
-	hosts  []string           // of the heads, as the user names them
-	nodes  int                // the number of the job's nodes; confirm subtracts the absent ones
-	access client.Config      // the credential and the dialer of this process
-	own    *node.Node         // nil if this process is no head
-	taken  [maxHeads]bool     // the head is on this node, and its port was in use
-	ready  bool               // a head has reported a leader
-	links  []*grpc.ClientConn // to the heads, from before they may end
+	heads     []peers.Peer       // Their names contain a hash that identifies the job.
+	hosts     []string           // the heads' host names, as the user gave them
+	nodes     int                // the number of the job's nodes; confirm subtracts the absent ones
+	access    client.Config      // the credential and the dialer of this process
+	own       *node.Node         // nil if this process is no head
+	portInUse [maxHeads]bool     // the head is on this node, and its port was in use
+	ready     bool               // a head has reported a leader
+	links     []*grpc.ClientConn // connections to the heads, with which close detects their exit
 }
 
-// newJobCluster returns the cluster of a world. Of the given nodes, the first three are heads, or
-// the first if there are fewer.
-func newJobCluster(world string, nodes int, list []string) (*jobCluster, error) {
-	job := shortHash(world + " " + strings.Join(list, ","))
-	if len(list) < maxHeads {
-		list = list[:1]
+// newJobCluster returns the cluster of a world. The first three candidates become heads. With fewer
+// than three candidates, only the first does.
+func newJobCluster(world string, nodes int, candidates []string) (*jobCluster, error) {
+	jobHash := shortHash(world + " " + strings.Join(candidates, ","))
+	if len(candidates) < maxHeads {
+		candidates = candidates[:1]
 	}
 	c := &jobCluster{nodes: nodes}
-	for i, item := range list[:min(len(list), maxHeads)] {
+	for i, item := range candidates[:min(len(candidates), maxHeads)] {
 		host, port, err := net.SplitHostPort(item)
 		if err != nil {
 			host, port = strings.Trim(item, "[]"), strconv.Itoa(headPort(world, i))
@@ -73,7 +74,7 @@ func newJobCluster(world string, nodes int, list []string) (*jobCluster, error) 
 		}
 		c.hosts = append(c.hosts, host)
 		c.heads = append(c.heads, peers.Peer{
-			Name: fmt.Sprintf("head%d-%s", i+1, job), Address: net.JoinHostPort(slurm.Address(host), port),
+			Name: fmt.Sprintf("head%d-%s", i+1, jobHash), Address: net.JoinHostPort(slurm.Address(host), port),
 		})
 	}
 	return c, nil
@@ -111,7 +112,8 @@ func (c *jobCluster) start(ctx context.Context, cfg Config) error {
 	return c.await(ctx, time.Duration(limit), cfg.Log, serve)
 }
 
-// serve starts a server if this process is a head. Of several processes on a head, one serves.
+// serve starts a server if this node is a head. If several processes run on that node, the one that
+// gets the port serves.
 func (c *jobCluster) serve(cfg Config) error {
 	for i, head := range c.heads {
 		if !isThisNode(c.hosts[i], cfg.Slurm) {
@@ -119,11 +121,11 @@ func (c *jobCluster) serve(cfg Config) error {
 		}
 		host, port, _ := net.SplitHostPort(head.Address)
 		if net.ParseIP(host) == nil {
-			host = "" // the name may stand for loopback here, and for another address elsewhere
+			host = "" // Listen on all addresses, since the name may resolve to loopback on this machine.
 		}
 		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
-		c.taken[i] = errors.Is(err, syscall.EADDRINUSE)
-		if c.taken[i] {
+		c.portInUse[i] = errors.Is(err, syscall.EADDRINUSE)
+		if c.portInUse[i] {
 			continue // await checks whether a head of this job has the port.
 		}
 		if err != nil {
@@ -136,8 +138,8 @@ func (c *jobCluster) serve(cfg Config) error {
 	return nil
 }
 
-// isThisNode reports whether this process runs on a node. Slurm's names come first, because several
-// of its nodes may share a machine.
+// isThisNode reports whether host names the node of this process. Slurm's node names take
+// precedence, because several Slurm nodes may share a machine.
 func isThisNode(host string, allocation slurm.Job) bool {
 	if slices.Contains(allocation.Nodes, host) {
 		return host == allocation.Node
@@ -157,8 +159,8 @@ func isThisNode(host string, allocation slurm.Job) bool {
 	})
 }
 
-// await returns when the cluster has a leader, for which all heads must be there. It reports which
-// are not. It calls serve again while a socket that does not listen has the port of this head.
+// await waits until the cluster has a leader, which requires all heads, and logs the missing heads.
+// While an outgoing connection occupies the port of this head, await retries serve.
 func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writer, serve func() error) error {
 	began := time.Now()
 	reportedMissing := 0
@@ -222,7 +224,7 @@ func (c *jobCluster) pollHeads(
 			return nil, "", fmt.Errorf(
 				"%s does not belong to this job, but to another job or program: give each head a free port with "+
 					"--head %s:PORT,…, and the same --head and --world on all nodes", head.Address, c.hosts[i])
-		case c.taken[i] && errors.Is(err, syscall.ECONNREFUSED):
+		case c.portInUse[i] && errors.Is(err, syscall.ECONNREFUSED):
 			blocked = fmt.Sprintf(
 				"the port of head %s is in use on this node, probably by an outgoing connection: give a port outside "+
 					"of net.ipv4.ip_local_port_range with --head %s:PORT,… on all nodes", head.Address, c.hosts[i])
@@ -246,7 +248,7 @@ var errNoServer = errors.New("no Muster server")
 func (c *jobCluster) headStatus(ctx context.Context, address string) (*musterv1.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
-	conn, err := c.access.Dial(ctx, address) // a client would retry
+	conn, err := c.access.Dial(ctx, address) // Dial directly, since a client would retry a refusal.
 	if err != nil {
 		return nil, err
 	}

@@ -11,12 +11,13 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// knowsEnd begins the names of the worlds by which nodes report that they know how the job has
-// ended. The job's world takes no change after its end, and a new world reaches all heads with one
-// write. Only a job's own cluster has such worlds, and it ends with them.
-const knowsEnd = "knows-end-"
+// confirmationPrefix begins the names of marker worlds. Each node creates an empty marker world to
+// confirm that it knows the job's outcome, and the heads count the markers before they exit. The
+// job's own world cannot record this, since an ended world accepts no change. Markers exist only in
+// a job's own cluster, and vanish with it.
+const confirmationPrefix = "knows-end-"
 
-// link connects to all heads, so that close learns when they end.
+// link connects to all heads, so that close can detect when they exit.
 func (c *jobCluster) link(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
@@ -39,8 +40,8 @@ func (c *jobCluster) link(ctx context.Context) {
 	}
 }
 
-// confirm reports to the heads that this node knows how the job has ended. A node that took no part
-// does not.
+// confirm creates this node's marker world, if the node knows the job's outcome. It also stops
+// expecting markers from absent nodes.
 func (c *jobCluster) confirm(j *job) {
 	c.nodes -= j.absent
 	if !j.ended {
@@ -49,9 +50,9 @@ func (c *jobCluster) confirm(j *job) {
 	ctx, cancel := context.WithTimeout(context.Background(), headsLinger)
 	defer cancel()
 	c.link(ctx)
-	// If that fails, the heads are gone, or end after headsLinger.
+	// An error is harmless: the heads are gone already, or exit after headsLinger.
 	_, _ = j.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{
-		Spec: &musterv1.WorldSpec{World: knowsEnd + randomHex(), Shape: &musterv1.Shape{Open: true}},
+		Spec: &musterv1.WorldSpec{World: confirmationPrefix + randomHex(), Shape: &musterv1.Shape{Open: true}},
 	})
 }
 
@@ -90,7 +91,7 @@ func (c *jobCluster) confirmed() (count int) {
 	c.own.Read(func(at node.StateAt) {
 		view, _ := at.State.View(&musterv1.ViewRequest{OmitProcs: true})
 		for _, world := range view.GetWorlds() {
-			if strings.HasPrefix(world.GetWorld(), knowsEnd) {
+			if strings.HasPrefix(world.GetWorld(), confirmationPrefix) {
 				count++
 			}
 		}

@@ -82,7 +82,7 @@ func TestHeads_PortOfAnOutgoingConnection(t *testing.T) {
 		c, err := newJobCluster("w", 1, []string{"10.0.0.1:40000"})
 		require.NoError(t, err)
 		network, head := raftnodetest.NewNetwork(), c.heads[0]
-		c.taken[0] = true
+		c.portInUse[0] = true
 		c.access = client.Config{Insecure: true, Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			if c.own == nil {
 				return nil, syscall.ECONNREFUSED
@@ -91,7 +91,7 @@ func TestHeads_PortOfAnOutgoingConnection(t *testing.T) {
 		}}
 		free := time.Now().Add(time.Minute)
 		serve := func() (err error) {
-			if c.taken[0] = time.Now().Before(free); !c.taken[0] {
+			if c.portInUse[0] = time.Now().Before(free); !c.portInUse[0] {
 				c.own, err = node.StartPeer(head, c.heads, network.Listen(head.Address), "", node.Config{Dial: network.Dialer(head.Address)})
 			}
 			return err

@@ -11,9 +11,9 @@ import (
 	"muster/transport/environ"
 )
 
-// Each node pins the image of its own command line, and pulls it with its own login. The world has
-// the digest, so the cluster refuses a node that has found another one. The world lacks the login,
-// which may differ between nodes.
+// Each node resolves the image to a digest, and pulls it with its own registry login. The world
+// stores the digest, so the cluster refuses a node with a different digest. The world does not
+// store the login, which may differ between nodes.
 
 // withoutLogin returns a program without the login for the registry of its image.
 func withoutLogin(exec *musterv1.Exec) *musterv1.Exec {
@@ -27,19 +27,19 @@ func withoutLogin(exec *musterv1.Exec) *musterv1.Exec {
 	return exec
 }
 
-// checkDigest returns an error if the world has the image of this node with another digest.
+// checkDigest returns an error if this node and the world have different digests for one image.
 func (j *job) checkDigest(ctx context.Context) error {
 	own := j.spec.GetExec().GetImage()
 	if own == nil {
 		return nil
 	}
-	world, _ := j.world(ctx, &musterv1.ViewRequest{OmitProcs: true}) // the caller has another error
-	first := world.GetSpec().GetExec().GetImage()
-	if first.GetName() != own.Name || first.GetDigest() == own.Digest {
+	world, _ := j.world(ctx, &musterv1.ViewRequest{OmitProcs: true}) // On failure, the caller reports its own error.
+	stored := world.GetSpec().GetExec().GetImage()
+	if stored.GetName() != own.Name || stored.GetDigest() == own.Digest {
 		return nil
 	}
-	remedy := fmt.Sprintf("its tag has moved; give --image %s@%s on all nodes", own.Name, first.Digest)
-	if own.Name[0] == '/' {
+	remedy := fmt.Sprintf("its tag has moved; give --image %s@%s on all nodes", own.Name, stored.Digest)
+	if own.Name[0] == '/' { // The image is a local file.
 		remedy = "give all nodes the same file, on a shared file system or copied with 'cp -a'"
 	}
 	return fmt.Errorf("image %s differs from the one with which the job began: %s", own.Name, remedy)

@@ -31,9 +31,9 @@ type job struct {
 	nodes   []string // the names of all nodes, if they are known
 	lack    error    // why this node cannot run its ranks; nil if it can
 
-	silence time.Duration // how long the job waits for servers that do not answer; not positive = for ever
-	silent  chan struct{} // closed when that time has passed
-	leave   func()        // called before the connection to the cluster is closed
+	maxSilence time.Duration // how long the job waits for servers that do not answer; not positive = for ever
+	silent     chan struct{} // closed when that time has passed
+	leave      func()        // called before the connection to the cluster is closed
 
 	generation uint64 // of the world, once it exists
 	created    uint64 // number of the state when this node created the world, or found it
@@ -51,45 +51,46 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	}
 	cfg.Offer.Worlds = []*musterv1.ReservedWorld{{World: j.spec.GetWorld(), Generation: j.generation}}
 	cfg.Hosts = j.hosts()
-	cfg.OwnUser = true
+	cfg.OwnUser = true // The ranks run as the user of this process.
 	cfg.Confinement = agent.Confinement{Why: "'muster run' leaves limits to Slurm, or whatever has started it"}
-	local, err := agent.New(cfg)
+	localAgent, err := agent.New(cfg)
 	if err != nil {
 		return err
 	}
-	background, end := context.WithCancel(context.Background())
+	backgroundCtx, stopBackground := context.WithCancel(context.Background())
 	var wait sync.WaitGroup
-	wait.Go(func() { j.reportWaiting(background) })
-	wait.Go(func() { j.reportPull(background, local) })
+	wait.Go(func() { j.reportWaiting(backgroundCtx) })
+	wait.Go(func() { j.reportPull(backgroundCtx, localAgent) })
 	if j.spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP {
-		wait.Go(func() { j.stopWhenAllEnded(background) })
+		wait.Go(func() { j.stopWhenAllEnded(backgroundCtx) })
 	}
 	finishEvents := j.reportEvents()
-	stopped := j.awaitStop(ctx, background, local)
+	stopReasons := j.watchForStop(ctx, backgroundCtx, localAgent)
 
-	// The agent outlives the order to stop, which ends the world, which ends the agent. Only if the
-	// cluster cannot be told, the agent stops its ranks by itself.
-	serving, abandon := context.WithCancel(context.Background())
-	defer abandon()
+	// The agent does not use ctx. Normally this node asks the cluster to stop the world, and the agent
+	// returns when the world has ended. If that request is slow or fails, the agent stops the local
+	// ranks by itself.
+	agentCtx, cancelAgent := context.WithCancel(context.Background())
+	defer cancelAgent()
 	ended := make(chan error, 1)
-	go func() { ended <- local.Run(serving, daemon.SecondInterrupt()) }()
+	go func() { ended <- localAgent.Run(agentCtx, daemon.SecondInterrupt()) }()
 	var reason error  // why this node stops the job
 	var stopErr error // why its request to stop has failed
 	for running := true; running; {
 		select {
 		case err = <-ended:
 			running = false
-		case reason = <-stopped:
-			late := time.AfterFunc(stopPatience, local.Stop)
+		case reason = <-stopReasons:
+			localStop := time.AfterFunc(stopPatience, localAgent.Stop)
 			stopErr = j.stop(reason.Error())
 			if stopErr != nil {
 				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", stopErr)
-				abandon()
+				cancelAgent()
 			}
-			late.Stop()
+			localStop.Stop()
 		}
 	}
-	end()
+	stopBackground()
 	wait.Wait()
 	if errors.Is(err, agent.ErrSurplus) {
 		finishEvents()
@@ -136,13 +137,14 @@ func (j *job) create(ctx context.Context) error {
 		case reason == musterv1.Reason_REASON_WORLD_ENDED:
 			return fmt.Errorf("%w (--replace)%s", err, j.stoppedEarly(ctx))
 		case reason == musterv1.Reason_REASON_CONTRADICTS && !j.single:
+			// This node's spec differs from the world's. labelRefusal shows the waiting nodes why.
 			if err := j.checkDigest(ctx); err != nil {
 				j.labelRefusal(ctx, "its image has another digest")
 				return err
 			}
 			j.labelRefusal(ctx, client.RefusalOf(err).GetMessage())
 			return err
-		case !mustAwaitOld:
+		case !mustAwaitOld: // success, or any other error
 			j.generation = created.GetGeneration()
 			j.created = created.GetNumber()
 			return err
@@ -163,8 +165,9 @@ func (j *job) awaitOldWorld(ctx context.Context) error {
 	return err
 }
 
-// stoppedEarly returns why the world was stopped before it was live, or an empty text. This node is
-// then probably late for a job that another node has ended, and the heads need not wait for it.
+// stoppedEarly returns a suffix for an error message if the world was stopped before it was live,
+// and otherwise "". This node is then probably late for a job that another node has ended. So
+// stoppedEarly also sets j.ended, and the heads need not wait for this node.
 func (j *job) stoppedEarly(ctx context.Context) string {
 	view, _ := j.cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: []string{j.spec.GetWorld()}, OmitProcs: true, IncludeEnded: true})
 	if j.single || len(view.GetWorlds()) == 0 {
@@ -179,18 +182,18 @@ func (j *job) stoppedEarly(ctx context.Context) string {
 	return "; it was stopped before it was live: " + last.GetCondition().GetReason()
 }
 
-// endCrashed ends an earlier run of the job if all its machines have crashed. They have if none
-// reports until its lease ends.
+// endCrashed stops an earlier run of the job if all its machines have crashed. It polls until
+// either a machine sends a heartbeat or the leases of all machines have expired.
 func (j *job) endCrashed(ctx context.Context) error {
 	reportAges := map[string]int64{}
 	for {
-		attempt, cancel := context.WithTimeout(ctx, j.timeout)
+		requestCtx, cancel := context.WithTimeout(ctx, j.timeout)
 		defer cancel()
-		old, err := j.world(attempt, &musterv1.ViewRequest{OmitProcs: true})
+		old, err := j.world(requestCtx, &musterv1.ViewRequest{OmitProcs: true})
 		if err != nil || old == nil {
 			return err
 		}
-		answer, err := j.cluster.Hosts(attempt, &musterv1.HostsRequest{World: j.spec.GetWorld()})
+		answer, err := j.cluster.Hosts(requestCtx, &musterv1.HostsRequest{World: j.spec.GetWorld()})
 		if err != nil {
 			return err
 		}
@@ -202,7 +205,7 @@ func (j *job) endCrashed(ctx context.Context) error {
 			return nil
 		}
 		if !slices.ContainsFunc(answer.GetHosts(), isAlive) {
-			_, err := j.cluster.Stop(attempt, &musterv1.StopRequest{
+			_, err := j.cluster.Stop(requestCtx, &musterv1.StopRequest{
 				Worlds:     []string{j.spec.GetWorld()},
 				Generation: old.GetGeneration(),
 				Reason:     "all its machines were lost, and it is run again",
@@ -247,15 +250,16 @@ func (j *job) world(ctx context.Context, req *musterv1.ViewRequest) (*musterv1.W
 	return nil, nil
 }
 
-// outcome returns nil if the world completed, else an error that tells how it ended.
-func (j *job) outcome(stopped, agentErr error) error {
+// outcome waits for the world to end, and returns nil if it completed. stopReason, which is set if
+// this node stopped the job, takes precedence. agentErr counts only if the wait fails.
+func (j *job) outcome(stopReason, agentErr error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), j.timeout)
 	defer cancel()
 	world, err := j.cluster.WaitWorld(ctx, j.spec.GetWorld(), j.generation, client.UntilEnded)
 	j.ended = err == nil
 	switch {
-	case stopped != nil:
-		return stopped
+	case stopReason != nil:
+		return stopReason
 	case err != nil && agentErr != nil:
 		return agentErr
 	case err != nil:

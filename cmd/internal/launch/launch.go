@@ -63,7 +63,7 @@ func Run(ctx context.Context, cfg Config) error {
 	j := newJob(cfg)
 	if lack := checkCapacity(cfg.Spec, offer, len(cfg.Slurm.Nodes) > 0); lack != nil {
 		if !j.single {
-			j.withdraw(ctx, cfg, lack)
+			j.withdraw(ctx, cfg, lack) // Stop the job, so that the other nodes do not wait for this one.
 		}
 		return fmt.Errorf("this machine has %w", lack)
 	}
@@ -91,7 +91,7 @@ func (j *job) runAlone(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer local.Close()
-	defer awaitPosted(local.Nodes[0], cfg.Log)
+	defer awaitPosted(local.Nodes[0], cfg.Log) // Deliver the last events of --notify first.
 	cfg.Access = client.Config{Keys: keys, Servers: local.Addresses}
 	return j.host(ctx, cfg)
 }
@@ -111,9 +111,9 @@ func (j *job) runWithHeads(ctx context.Context, cfg Config) error {
 		return err
 	}
 	cfg.Access.Servers = shared.addresses()
-	j.silence = time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs())
+	j.maxSilence = time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs())
 	j.silent = make(chan struct{})
-	j.leave = func() { shared.confirm(j) }
+	j.leave = func() { shared.confirm(j) } // The heads serve until every node has confirmed the end.
 	return j.host(ctx, cfg)
 }
 
@@ -122,40 +122,40 @@ func newJob(cfg Config) *job {
 		spec: proto.CloneOf(cfg.Spec), replace: cfg.Replace, timeout: cfg.Timeout,
 		output: cfg.Output, log: cfg.Log, nodes: cfg.Slurm.Nodes, leave: func() {},
 	}
-	j.spec.Exec = abridged(withoutLogin(j.spec.Exec))
+	j.spec.Exec = abridged(withoutLogin(j.spec.Exec)) // The registry login stays on this node.
 	j.single = j.hosts() == 1
 	return j
 }
 
 // host connects to the cluster, and runs the job with an agent that serves only its world.
 func (j *job) host(ctx context.Context, cfg Config) error {
-	own, err := cfg.Agent(cfg.Access.Servers)
+	agentCfg, err := cfg.Agent(cfg.Access.Servers)
 	if err != nil {
 		return err
 	}
-	own.State = statedir.None()
-	own.Output = cfg.Output
-	own.AnyName = true
-	own.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: hardware.Devices()}
-	own.Exec = cfg.Spec.GetExec()
-	own.Insecure = cfg.Access.Insecure
+	agentCfg.State = statedir.None()
+	agentCfg.Output = cfg.Output
+	agentCfg.AnyName = true // A number is appended if the name is taken.
+	agentCfg.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: hardware.Devices()}
+	agentCfg.Exec = cfg.Spec.GetExec()
+	agentCfg.Insecure = cfg.Access.Insecure
 	if index := slices.Index(cfg.Slurm.Nodes, cfg.Slurm.Node); index >= 0 && !j.single {
 		// Programs that know Slurm look for rank 0 on its first node.
-		own.Labels = map[string]string{fsm.OrderLabel: strconv.Itoa(index)}
+		agentCfg.Labels = map[string]string{fsm.OrderLabel: strconv.Itoa(index)}
 	}
-	own.Client, err = client.New(cfg.Access)
+	agentCfg.Client, err = client.New(cfg.Access)
 	if err != nil {
 		return err
 	}
-	defer own.Client.Close()
+	defer agentCfg.Client.Close()
 	defer j.leave()
-	j.cluster = own.Client.Cluster()
-	j.machine = own.Name
-	return j.run(ctx, own)
+	j.cluster = agentCfg.Client.Cluster()
+	j.machine = agentCfg.Name
+	return j.run(ctx, agentCfg)
 }
 
-// DefaultWorld returns the name of a job that was given none. With heads, all nodes derive the same
-// one from their list.
+// DefaultWorld returns the name for a job without --world. It is a hash of --head, so that all
+// nodes agree on it, or else random.
 func DefaultWorld(heads string) string {
 	if heads != "" {
 		return "run-" + shortHash(heads)
@@ -166,12 +166,12 @@ func DefaultWorld(heads string) string {
 // abridged returns the program as the world stores it. If its arguments and variables are too long
 // or not UTF-8, a count and a hash replace them. Each node has them on its own command line.
 func abridged(exec *musterv1.Exec) *musterv1.Exec {
-	const most = 16 << 10
+	const maxBytes = 16 << 10
 	text := strings.Join(exec.GetArgs(), "\x00")
 	for _, v := range exec.GetVariables() {
 		text += "\x00" + v.GetKey() + "=" + v.GetValue()
 	}
-	if len(text) <= most && utf8.ValidString(text) {
+	if len(text) <= maxBytes && utf8.ValidString(text) {
 		return exec
 	}
 	short := proto.CloneOf(exec)

@@ -15,8 +15,9 @@ import (
 // postLinger is how long a job's cluster outlives the job to post its last events.
 const postLinger = 10 * time.Second
 
-// postKeys returns the secrets that sign the posts of a job on one machine. Its server has a random
-// secret, which no receiver could have. Without a secret of the user, posts are not signed.
+// postKeys returns the user's secrets, which sign the --notify posts of a job on one machine. The
+// job's server has a random secret, which no receiver could verify. If the user has no secret,
+// posts are not signed.
 func postKeys(cfg Config) *tlsconf.Keyring {
 	if cfg.Spec.GetNotify() == "" {
 		return nil
@@ -31,9 +32,8 @@ func postKeys(cfg Config) *tlsconf.Keyring {
 	return tlsconf.NewKeyring(keys.Trusted()...)
 }
 
-// awaitPosted returns when the receiver of events has got all of them, or cannot within postLinger.
-// It reports what the receiver has missed. n is a node of a cluster that ends with its job, so no
-// later leader posts them; it may be nil.
+// awaitPosted waits up to postLinger until the receiver of --notify has all events, and logs how
+// many it missed. The cluster of n ends with the job, so no event is posted later. n may be nil.
 func awaitPosted(n *node.Node, log io.Writer) {
 	if n == nil {
 		return

@@ -12,7 +12,7 @@ import (
 // pullReportInterval keeps a pull of an hour from filling the output of a batch job.
 const pullReportInterval = 15 * time.Second
 
-// reportPull prints how far this machine has come with the job's image, until ctx ends.
+// reportPull periodically prints the progress of this machine's image pull, until ctx ends.
 func (j *job) reportPull(ctx context.Context, local *agent.Agent) {
 	image := j.spec.GetExec().GetImage()
 	if image == nil {

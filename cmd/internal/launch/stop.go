@@ -20,21 +20,21 @@ import (
 // ranks. The sender of SIGTERM may follow it with SIGKILL after ten seconds.
 const stopPatience = 2 * time.Second
 
-// awaitStop yields the first reason to stop the job. It passes signals on to the ranks until
-// passing ends.
-func (j *job) awaitStop(ctx, passing context.Context, local *agent.Agent) <-chan error {
+// watchForStop returns a channel that receives the first reason to stop the job, such as the end of
+// ctx. Until backgroundCtx ends, it also forwards SIGUSR1, SIGUSR2 and SIGHUP to the ranks.
+func (j *job) watchForStop(ctx, backgroundCtx context.Context, localAgent *agent.Agent) <-chan error {
 	reasons := make(chan error, 1)
 	signals := make(chan os.Signal, 16)
 	daemon.Notify(signals, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	hadTerminal := hasTerminal()
-	go j.handleSignals(ctx, passing, local, signals, hadTerminal, reasons)
+	go j.handleSignals(ctx, backgroundCtx, localAgent, signals, hadTerminal, reasons)
 	return reasons
 }
 
-// handleSignals is the loop of awaitStop. Besides signals, its reasons are an output that has lost
-// its reader, and servers that stay silent.
+// handleSignals is the loop of watchForStop. The reasons to stop are the end of ctx, SIGQUIT, a
+// closed terminal, an output that has lost its reader, and servers that stay silent.
 func (j *job) handleSignals(
-	ctx, passing context.Context, local *agent.Agent, signals <-chan os.Signal, hadTerminal bool, reasons chan<- error,
+	ctx, backgroundCtx context.Context, localAgent *agent.Agent, signals <-chan os.Signal, hadTerminal bool, reasons chan<- error,
 ) {
 	interrupted := ctx.Done()
 	noReader := j.output.NoReader()
@@ -49,25 +49,25 @@ func (j *job) handleSignals(
 	}
 	for {
 		select {
-		case <-passing.Done():
+		case <-backgroundCtx.Done():
 			return
 		case <-interrupted:
 			stop(&InterruptedError{daemon.SignalOf(ctx), "interrupted by " + unix.SignalName(daemon.SignalOf(ctx))})
 		case <-noReader:
 			stop(&InterruptedError{syscall.SIGPIPE, "the reader of the output has gone"})
 		case <-silent:
-			stop(&HeadsLostError{j.silence})
+			stop(&HeadsLostError{j.maxSilence})
 		case s := <-signals:
 			switch {
 			case s == syscall.SIGQUIT:
 				stop(&InterruptedError{syscall.SIGQUIT, "interrupted by SIGQUIT"})
-			case s != syscall.SIGHUP:
-				local.Signal(s.(syscall.Signal))
+			case s != syscall.SIGHUP: // SIGUSR1 or SIGUSR2
+				localAgent.Signal(s.(syscall.Signal))
 			case hadTerminal && !hasTerminal():
 				stop(&InterruptedError{syscall.SIGHUP, "the terminal was closed"})
-			case !stopping && !daemon.ComesWithStop(ctx):
+			case !stopping && !daemon.ComesWithStop(ctx): // systemd may send SIGHUP along with SIGTERM.
 				// During a stop, SIGHUP is not passed on, since it would kill most programs.
-				local.Signal(syscall.SIGHUP)
+				localAgent.Signal(syscall.SIGHUP)
 			}
 		}
 	}
@@ -91,8 +91,8 @@ func (j *job) stop(reason string) error {
 	return errors.Join(err, render.UnknownWorlds(answer))
 }
 
-// stopWhenAllEnded stops a world that keeps going after failures once its last rank has ended. The
-// cluster itself would wait for a restart of the failed ranks.
+// stopWhenAllEnded stops a world with --on-failure keep once its last rank has ended. The cluster
+// itself would wait for a restart of the failed ranks.
 func (j *job) stopWhenAllEnded(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

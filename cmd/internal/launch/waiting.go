@@ -14,8 +14,8 @@ import (
 // waitingSoon is how long the job may wait for something before the user is told.
 const waitingSoon = 3 * time.Second
 
-// reportWaiting tells the user what the job waits for, when that takes long enough to wonder.
-// It closes j.silent and returns if no server has answered for longer than j.silence.
+// reportWaiting prints what the job waits for, once a wait has lasted for waitingSoon. It closes
+// j.silent and returns if no server has answered for longer than j.maxSilence.
 func (j *job) reportWaiting(ctx context.Context) {
 	const interval = 500 * time.Millisecond
 	var reported, current string
@@ -35,7 +35,7 @@ func (j *job) reportWaiting(ctx context.Context) {
 			failingSince = time.Time{}
 		case failingSince.IsZero():
 			failingSince = time.Now()
-		case j.silence > 0 && time.Since(failingSince) > j.silence:
+		case j.maxSilence > 0 && time.Since(failingSince) > j.maxSilence:
 			close(j.silent)
 			return
 		}
@@ -55,7 +55,7 @@ func (j *job) reportWaiting(ctx context.Context) {
 	}
 }
 
-// waitsFor returns what keeps the job from running, or an empty text.
+// waitsFor describes what keeps the job from running, or returns "". It also updates j.absent.
 func (j *job) waitsFor(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)
 	defer cancel()
@@ -68,8 +68,9 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	case musterv1.Status_STATUS_RESTARTING:
 		switch {
 		case why.GetWorld().GetPausedUntilNs() != 0 && why.GetWorld().GetStop() == 0:
+			// The ranks have stopped, and the world pauses before its next attempt.
 			return condition.GetReason(), nil
-		case j.spec.GetRestart() == nil: // on request, and reportEvents may not be watching
+		case j.spec.GetRestart() == nil: // A user requested the restart; reportEvents may not print it.
 			return "restarting: " + condition.GetReason(), nil
 		}
 		return "waiting for ranks to end before the restart (--grace)", nil
@@ -107,7 +108,7 @@ func (j *job) presentNodes(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// missingNodes names the nodes that are not present, if the names are known.
+// missingNodes returns the absent nodes as "a, b: ", or "" if the job's node names are unknown.
 func (j *job) missingNodes(present []string) string {
 	if len(j.nodes) < j.leastHosts() || len(j.nodes) > j.hosts() {
 		return ""
@@ -116,8 +117,8 @@ func (j *job) missingNodes(present []string) string {
 	return strings.Join(missing, ", ") + ": "
 }
 
-// refusedLabel begins the labels of a world that say why a node does not take part. The cluster
-// keeps nothing of a refused request, so that node stores the reason where the others read anyway.
+// refusedLabel begins the key of a world's label that holds why a node was refused. The cluster
+// keeps no record of a refused request, so the node stores the reason for the others to print.
 const refusedLabel = "refused "
 
 // refusals returns why nodes do not take part.
