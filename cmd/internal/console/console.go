@@ -22,8 +22,8 @@ var mediaTypes = map[string]string{".html": "text/html", ".css": "text/css", ".j
 // acceptsGzip matches an Accept-Encoding that gives gzip a weight above 0.
 var acceptsGzip = regexp.MustCompile(`\bgzip *($|,|; *q=[0.]*[1-9])`)
 
-// padding matches the comments of a script that have their lines to themselves, the types within
-// lines, and indentation. No string in a script may span lines.
+// padding matches three things in a script: comments on lines of their own, inline @type comments,
+// and indentation. Removing them is safe only while no string in a script spans lines.
 var padding = regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*+[^*/])*\*+/)$|/\*\* @type [^*\n]*\*/ |^ +`)
 
 // finalComment matches a comment after code. Without quotation marks, it cannot be in a string.
@@ -46,7 +46,7 @@ type file struct {
 	plain, gzipped  []byte
 }
 
-// files returns the files by their paths. It compresses them for the first request.
+// files returns the embedded files by URL path. The first call minifies and compresses them.
 var files = sync.OnceValue(func() map[string]file {
 	all := map[string]file{}
 	entries, _ := static.ReadDir("static") // nothing here can fail: all of it is in memory

@@ -19,8 +19,8 @@ const (
 	// ServerGarbage and AgentGarbage are that allowance, in bytes. A host's memory is for its ranks.
 	ServerGarbage, AgentGarbage = 512 << 20, 32 << 20
 
-	minPercent = 100
-	maxPercent = 300
+	minPercent = 100 // the lowest GOGC
+	maxPercent = 300 // the highest GOGC
 
 	// Go also collects after two minutes without a collection. That was a sixth of the processor time
 	// in "bench hosts", so a quiet server waits for maxQuiet instead.
@@ -53,26 +53,26 @@ func TuneGarbage(ctx context.Context, maxGarbage uint64) {
 
 // postponeCollection suspends Go's periodic collection for a time. That needs GOGC=off, so a memory
 // limit keeps the heap within its goal. A collection by that limit ends the suspension.
-func postponeCollection(ctx context.Context, most time.Duration) {
+func postponeCollection(ctx context.Context, timeout time.Duration) {
 	mapped := runtimeMetric("/memory/classes/total:bytes") - runtimeMetric("/memory/classes/heap/released:bytes")
 	heap := runtimeMetric("/memory/classes/heap/objects:bytes") + runtimeMetric("/memory/classes/heap/free:bytes")
-	limit := mapped - heap + max(heap, runtimeMetric("/gc/heap/goal:bytes"))
+	limit := mapped - heap + max(heap, runtimeMetric("/gc/heap/goal:bytes")) // all memory, with the heap at its goal
 	usualLimit := debug.SetMemoryLimit(int64(min(limit, runtimeMetric("/gc/gomemlimit:bytes"))))
 	percent := debug.SetGCPercent(-1)
-	awaitCollection(ctx, most)
+	awaitCollection(ctx, timeout)
 	debug.SetGCPercent(percent)
 	debug.SetMemoryLimit(usualLimit)
 }
 
-// awaitCollection reports whether a garbage collection ends within a time.
-func awaitCollection(ctx context.Context, most time.Duration) bool {
+// awaitCollection waits for a garbage collection. It returns false on timeout, or if ctx ends.
+func awaitCollection(ctx context.Context, timeout time.Duration) bool {
 	collected := make(chan struct{})
 	// The new object is garbage at once, so its cleanup runs after the next collection.
 	runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
 	select {
 	case <-collected:
 		return true
-	case <-time.After(most):
+	case <-time.After(timeout):
 	case <-ctx.Done():
 	}
 	return false

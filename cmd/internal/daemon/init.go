@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AsFirstProcess returns the exit code of this program if it is the first process of a container.
-// It runs the program again as a child, passes signals on, and reaps orphans, which nobody else
-// would.
+// AsFirstProcess acts as init if this is process 1 of a container: it runs the program again as a
+// child, forwards signals, reaps orphans, and returns the child's exit code. In any other process
+// it does nothing, and first is false.
 func AsFirstProcess() (code int, first bool) {
 	if os.Getpid() != 1 {
 		return 0, false
@@ -22,8 +22,8 @@ func AsFirstProcess() (code int, first bool) {
 	attributes := &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}}
 	if terminal, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil {
 		defer terminal.Close()
-		// The terminal sends Ctrl-C to a whole group. In one with this process, the child would get it
-		// twice.
+		// The terminal sends Ctrl-C to the whole foreground group. The child gets its own group, or it
+		// would receive the signal twice: from the terminal and from this process.
 		foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
 		if err == nil && foreground == unix.Getpgrp() {
 			attributes.Sys = &syscall.SysProcAttr{Foreground: true, Ctty: int(terminal.Fd())}

@@ -42,8 +42,8 @@ func SignalOf(ctx context.Context) syscall.Signal {
 	return 0
 }
 
-// Terminated returns a channel that is closed if SIGTERM ends ctx. A command that catches signals
-// itself needs it for one that UntilSignal has taken just before.
+// Terminated returns a channel that is closed if SIGTERM ends ctx. A command that installs its own
+// signal handler uses the channel to learn of a SIGTERM that arrived before the handler.
 func Terminated(ctx context.Context) <-chan struct{} {
 	terminated := make(chan struct{})
 	context.AfterFunc(ctx, func() {
@@ -76,8 +76,8 @@ func SecondInterrupt() <-chan struct{} {
 	return second
 }
 
-// ComesWithStop reports whether a SIGHUP belongs to a request to end. systemd can send SIGTERM and
-// SIGHUP together, and they arrive in any order.
+// ComesWithStop reports whether ctx ends within sameRequest. Call it after a SIGHUP: to stop a
+// service, systemd can send SIGTERM and SIGHUP together, and they arrive in any order.
 func ComesWithStop(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():

@@ -21,7 +21,7 @@ var systemdVariables = []string{"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"
 type Systemd struct {
 	socket   string
 	watchdog time.Duration // 0 = none
-	// Variables are for a binary that replaces this one in its process.
+	// Variables has the removed variables as NAME=value, to be passed on if this process calls exec.
 	Variables []string
 }
 
@@ -42,7 +42,7 @@ func TakeSystemd() *Systemd {
 
 // Supervise reports that the service has started, and later that ctx has ended. It feeds the
 // watchdog for as long as status returns, so status should take the locks that the service needs.
-// Neither depends on other machines: a restart cannot bring back a quorum.
+// Readiness and the watchdog ignore other machines, since a restart cannot bring back a quorum.
 func (s *Systemd) Supervise(ctx context.Context, log hclog.Logger, status func() string) (stop func()) {
 	if s.socket == "" {
 		return func() {}

@@ -14,7 +14,8 @@ import (
 	"muster/transport/rpcstatus"
 )
 
-// RestoreAlone runs a new node on loopback until it has restored a state. It closes the storage.
+// RestoreAlone writes state into the new cfg.Storage. To do so, it runs a single node on loopback,
+// restores the state through the API, and kills the node. It closes the storage.
 func RestoreAlone(ctx context.Context, cfg Config, state *fsm.State) (err error) {
 	var file bytes.Buffer
 	frozen, err := state.Freeze()
@@ -40,9 +41,9 @@ func RestoreAlone(ctx context.Context, cfg Config, state *fsm.State) (err error)
 		return err
 	}
 	defer muster.Close()
-	inUse := state.Security().GetFingerprint()
-	if cfg.Keys != nil && cfg.Keys.Find(inUse) == nil {
-		if err := n.repeatRotation(ctx, muster.Cluster(), inUse); err != nil {
+	stateFingerprint := state.Security().GetFingerprint()
+	if cfg.Keys != nil && cfg.Keys.Find(stateFingerprint) == nil { // The new node does not trust the state's secret yet.
+		if err := n.repeatRotation(ctx, muster.Cluster(), stateFingerprint); err != nil {
 			return err
 		}
 	}
@@ -51,7 +52,8 @@ func RestoreAlone(ctx context.Context, cfg Config, state *fsm.State) (err error)
 	return err
 }
 
-// repeatRotation waits until the node leads, and repeats an unfinished rotation to a secret.
+// repeatRotation waits until the node leads, and then rotates the new cluster to the secret with
+// the given fingerprint. The old cluster had not finished that rotation.
 func (n *Node) repeatRotation(ctx context.Context, cluster *client.Cluster, fingerprint string) error {
 	if _, err := cluster.FindLeader(ctx); err != nil {
 		return err

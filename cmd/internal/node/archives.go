@@ -10,9 +10,11 @@ import (
 	"muster/transport/server"
 )
 
-// maxArchiveLag is the silence of the leader after which a node deletes no archive.
+// maxArchiveLag is how long after its last contact with the leader a node still counts as current.
+// A node that is not current deletes no archive.
 const maxArchiveLag = 10 * time.Second
 
+// newArchives creates the service that stores and replicates the directories that users upload.
 func (n *Node) newArchives() *archives.Service {
 	store := n.cfg.Archives
 	if dir := n.cfg.Storage.Dir(); store == nil && dir != "" {
@@ -25,7 +27,7 @@ func (n *Node) newArchives() *archives.Service {
 		Read: reader{n}.Read, Propose: n.system.Propose, Members: n.Members, Leads: n.isLeading,
 		IsCurrent: func() bool {
 			r := n.raft.Status()
-			return n.ready.Load() && r.LastContact >= 0 && r.LastContact < maxArchiveLag
+			return n.ready.Load() && r.LastContact >= 0 && r.LastContact < maxArchiveLag // negative: no contact yet
 		},
 		Room: func() int64 {
 			if space := n.raft.Space(); space.Known {
@@ -36,7 +38,7 @@ func (n *Node) newArchives() *archives.Service {
 	})
 }
 
-// uploadAlarms reports the uploads that are in danger, and that this node cannot fetch some.
+// uploadAlarms reports uploads with no copy or too few copies, and this node's failure to fetch.
 func (n *Node) uploadAlarms() (alarms []string) {
 	stats := n.archives.Stats()
 	if lost := stats.Census.Lost; len(lost) > 0 {

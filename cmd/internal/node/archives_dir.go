@@ -17,11 +17,11 @@ import (
 
 const archiveSuffix, draftPattern = ".tar.gz", ".draft-*"
 
-// archiveDir is an archives.Store with one file for each copy, named by its hash. It leaves other
-// files alone. The directory is created with the first copy.
+// archiveDir is an archives.Store that keeps each archive in a file named by the archive's hash. It
+// leaves other files alone. Create makes the directory if necessary.
 type archiveDir string
 
-// openArchiveDir deletes the drafts that a crash has left.
+// openArchiveDir returns the store at path, after deleting the drafts that a crash has left.
 func openArchiveDir(path string) archiveDir {
 	drafts, _ := fs.Glob(os.DirFS(path), draftPattern)
 	for _, name := range drafts {
@@ -81,7 +81,8 @@ func (d archiveDir) List() (hashes []archives.Hash, _ error) {
 	return hashes, err
 }
 
-// archiveDraft syncs after each piece, so that no sync of the log waits for more than that.
+// archiveDraft is an archive that is being written. It is synced in small pieces, so that a sync of
+// the Raft log on the same disk waits for one piece at most.
 type archiveDraft struct {
 	*paced.Writer
 	dir  archiveDir
@@ -96,7 +97,7 @@ func (d *archiveDraft) Commit(h archives.Hash) error {
 }
 
 func (d *archiveDraft) Discard() {
-	_ = d.Wait()
+	_ = d.Wait() // A piece may still be on its way to the file.
 	_ = d.file.Close()
 	_ = paced.Remove(context.Background(), d.file.Name()) // after Commit there is no such file
 }

@@ -9,7 +9,8 @@ import (
 	"muster/raftnode/storage"
 )
 
-// WatchDamage returns a channel for damage that a running server finds. The process must then end.
+// WatchDamage returns a channel that reports corrupt data in the store of a running server. The
+// goroutine that read the data blocks forever, so the receiver must end the process.
 func WatchDamage(store *storage.Store) <-chan error {
 	found := make(chan error)
 	store.OnDamage(func(err error) {
@@ -19,7 +20,8 @@ func WatchDamage(store *storage.Store) <-chan error {
 	return found
 }
 
-// LocateDamage adds the offset to an error about a snapshot, whose format storage does not know.
+// LocateDamage adds the offset of the first bad record to an error about a damaged snapshot.
+// Package storage cannot do that, since it does not parse snapshots. Other errors pass unchanged.
 func LocateDamage(err error) error {
 	damage, ok := errors.AsType[*storage.Damage](err)
 	if !ok || !damage.InSnapshot() {

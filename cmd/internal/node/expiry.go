@@ -13,12 +13,12 @@ const (
 	day = 24 * time.Hour
 	// expiryWarning is how long before the end of a host's identity the leader raises an alarm.
 	expiryWarning = 7 * day
-	// maxExpiryAlarms bounds those alarms; the others follow when these are dealt with.
+	// maxExpiryAlarms is the number of expiring identities that are reported at a time.
 	maxExpiryAlarms = 5
 )
 
-// expiryAlarms warns of hosts that will be lost with their identities. Only the leader does, since
-// the texts of several nodes would differ in their times.
+// expiryAlarms warns of hosts whose identities expire soon or have expired. Only the leader warns,
+// since each node would report a different remaining time, and so a separate alarm.
 func (n *Node) expiryAlarms() (texts []string) {
 	if !n.isLeading() {
 		return nil

@@ -15,8 +15,8 @@ import (
 )
 
 // A leader that is short of space refuses new work, so it hands over to a healthy voter with room.
-// It queries their status, in which every release reports its disk. Each voter applies its own
-// --min-free, so it never takes over only to find itself short. Two more rules prevent circles:
+// The leader reads the free space from each voter's status. Each voter applies its own
+// --min-free, so it never takes over only to find itself short. Two more rules prevent loops:
 //
 //   - The voter must have room in several checks in a row. Servers measure at different moments, so
 //     on a shared disk one can report room that is gone.
@@ -51,7 +51,7 @@ type handover struct {
 	pause       time.Duration // after lastAttempt
 }
 
-// handOverWhenShort returns when ctx ends.
+// handOverWhenShort checks regularly whether to transfer leadership, until ctx ends.
 func (n *Node) handOverWhenShort(ctx context.Context) {
 	h := &handover{n: n, passed: map[string]int{}, attempts: map[string]int{}}
 	clock.Every(ctx, roomInterval, func() { h.check(ctx) })
@@ -79,7 +79,8 @@ func (h *handover) check(ctx context.Context) {
 		h.pause = 0
 		clear(h.attempts)
 	}
-	// Attempts count first, or a voter with much room that never takes over would block the others.
+	// Prefer the fewest attempts, then the most free space, then the first name. Attempts come first,
+	// or a voter with much room that never takes over would block the others.
 	h.attempt(ctx, slices.MinFunc(successors, func(a, b string) int {
 		return cmp.Or(cmp.Compare(h.attempts[a], h.attempts[b]), cmp.Compare(free[b], free[a]), cmp.Compare(a, b))
 	}))
@@ -138,7 +139,7 @@ func canTakeOver(serverID string, status *musterv1.StatusResponse, leader raftno
 		return false
 	}
 	voter := status.Nodes[0]
-	// A problem that the leader reports, too, concerns a third node, such as a parked one.
+	// A problem that the leader reports, too, concerns a third node, and not this voter.
 	hasOwnProblem := voter.Problem != "" && voter.Problem != leader.Problem
 	isShort := slices.ContainsFunc(status.Alarms, func(a *musterv1.Alarm) bool { return a.Kind == "disk" })
 	return voter.Ready && !hasOwnProblem && voter.DiskFreeBytes > 0 && !isShort

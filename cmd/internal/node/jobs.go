@@ -8,16 +8,17 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// endedSeries is how long an ended world keeps its series, so that scrapes see how it ended.
+// endedSeries is how long an ended world stays in the metrics, so that scrapes see how it ended.
 const endedSeries = 10 * time.Minute
 
-// sampleWorlds returns the latest generation of each world, by name. It locks the state per page.
+// sampleWorlds returns the latest generation of up to metrics.MaxListed living or recently ended
+// worlds, by name. It locks the state for one page at a time.
 func (n *Node) sampleWorlds() map[string]*musterv1.WorldView {
 	worlds := map[string]*musterv1.WorldView{}
 	q := &musterv1.ViewRequest{OmitProcs: true, IncludeEnded: true}
 	for {
 		var page *musterv1.ViewResponse
-		n.raft.Read(func() { page, _ = n.machine.state.View(q) }) // only a foreign token is an error
+		n.raft.Read(func() { page, _ = n.machine.state.View(q) }) // only an invalid page token is an error
 		for _, w := range page.GetWorlds() {
 			isLatest := w.Generation > worlds[w.World].GetGeneration()
 			if keepsSeries(w.GetCondition(), page.ClockNs) && isLatest && len(worlds) < metrics.MaxListed {
@@ -31,7 +32,8 @@ func (n *Node) sampleWorlds() map[string]*musterv1.WorldView {
 	}
 }
 
-// keepsSeries reports whether a world has not ended, or did so within endedSeries by both clocks.
+// keepsSeries reports whether a world stays in the metrics: it has not ended, or it ended less than
+// endedSeries ago by both the cluster clock and the wall clock.
 func keepsSeries(c *musterv1.Condition, clockNs int64) bool {
 	switch c.GetStatus() {
 	case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
@@ -64,12 +66,12 @@ func (n *Node) sampleHosts(q *musterv1.HostsRequest) map[string]metrics.Host {
 	return hosts
 }
 
-// sampleUsage returns what the running ranks of some worlds use, by name.
+// sampleUsage sums up the hosts' latest reports of resource usage for each listed world, by name.
 func (n *Node) sampleUsage(listed map[string]*musterv1.WorldView) map[string]metrics.Usage {
 	sums := map[string]metrics.Usage{}
 	for host, usage := range n.hub.AllUsage() {
 		var worlds []*musterv1.HostUsage_World
-		n.raft.Read(func() { worlds = n.machine.state.PlacedUsage(host, usage) })
+		n.raft.Read(func() { worlds = n.machine.state.PlacedUsage(host, usage) }) // skips worlds that are not placed on the host
 		for _, w := range worlds {
 			if listed[w.World] != nil {
 				sums[w.World] = sums[w.World].Plus(w)

@@ -94,7 +94,7 @@ func listenLocal(count, port int) ([]net.Listener, []peers.Peer, error) {
 	return listeners, nodes, nil
 }
 
-// Close kills the nodes: no node is left that could take over leadership.
+// Close kills all nodes. A graceful stop would try to hand leadership to nodes that also stop.
 func (c *Local) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), CloseTimeout)
 	defer cancel()

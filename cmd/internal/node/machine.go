@@ -16,10 +16,10 @@ import (
 // machine applies the log to the state. raftnode calls its methods under a lock.
 type machine struct {
 	state    *fsm.State
-	applied  func(fsm.Effects)
-	restored func()
+	applied  func(fsm.Effects) // called after each entry
+	restored func()            // called after the entry that completes a restore
 	log      hclog.Logger
-	broken   func(rules int)
+	broken   func(rules int) // counts violated invariants
 }
 
 func (m *machine) Apply(index, term uint64, e *musterv1.Entry) ([]*musterv1.Outcome, bool, error) {
@@ -48,6 +48,7 @@ func (m *machine) Freeze() (raftnode.Frozen, error) {
 	return f, nil
 }
 
+// Decode reads a snapshot, and returns a function that installs it as the state.
 func (m *machine) Decode(r io.Reader) (func(), error) {
 	s, err := fsm.Decode(r)
 	if err != nil {
@@ -66,8 +67,8 @@ func (r reader) Read(f func(*fsm.State)) {
 // term is a raftnode.Term that refuses some commands and returns the errors of package system.
 type term struct {
 	*raftnode.Term
-	refused  func(musterv1.Reason)
-	declines func(*musterv1.Command) *musterv1.Refusal
+	refused  func(musterv1.Reason)                     // counts a refusal in the metrics
+	declines func(*musterv1.Command) *musterv1.Refusal // returns why not to propose a command, or nil
 }
 
 func (t term) Declines(c *musterv1.Command) *musterv1.Refusal {
@@ -101,7 +102,7 @@ func (t term) Submit(ctx context.Context, c *musterv1.Command) (wait func() (*mu
 	}
 }
 
-// refusal returns why a proposal had no effect, or possibly none.
+// refusal returns why a proposal failed or may have failed, and REASON_UNSPECIFIED if it succeeded.
 func refusal(out *musterv1.Outcome, err error) musterv1.Reason {
 	switch {
 	case err == nil:

@@ -24,7 +24,7 @@ func (n *Node) Members() (all []*musterv1.ClusterMember) {
 	return all
 }
 
-// Peers returns this node and the members, or all known nodes while there are none.
+// Peers returns this node and the members. Before it has members, it returns all known nodes.
 func (n *Node) Peers() (all []*musterv1.NodeStatus) {
 	for _, m := range n.Members() {
 		all = append(all, &musterv1.NodeStatus{Name: m.Name, Address: m.Address, ServerId: m.ServerId})
@@ -52,16 +52,17 @@ func addressesOf(r raftnode.Status) (all []string) {
 	return all
 }
 
-// ServerList implements server.Node.
+// ServerList returns the addresses that announceServers has stored, separated by commas, and
+// whether they are up to date.
 func (n *Node) ServerList() (list string, current bool) {
 	list, _ = n.serverList.Load().(string)
 	return list, n.ready.Load()
 }
 
-// announceServers passes a change of the members on to clients.
+// announceServers stores the members' addresses, and sends them to open sessions if they changed.
 func (n *Node) announceServers(r raftnode.Status) {
 	addresses := addressesOf(r)
-	if r.Role == raftnode.RoleWaiting { // so that `cluster rejoin` finds the leader from here
+	if r.Role == raftnode.RoleWaiting { // Not a member yet; `cluster rejoin` must still find the leader.
 		for _, p := range n.raft.Known() {
 			addresses = append(addresses, p.Address)
 		}
@@ -79,13 +80,13 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 	switch {
 	case errors.Is(err, raftnode.ErrUnknownNode):
 		err = server.ErrUnknownNode
-	case added == "": // it has changed nothing yet, so the next leader can start over
+	case added == "": // nothing has changed yet, so the next leader can start over
 		err = asNotLeader(err)
 	}
 	return removed, added, err
 }
 
-// Remove implements server.Node.
+// Remove takes a server out of the cluster. It waits while that would endanger uploaded archives.
 func (n *Node) Remove(ctx context.Context, serverID, successor string) error {
 	return asNotLeader(archives.AwaitCopies(ctx, func() error { return n.raft.Remove(ctx, serverID, successor) }))
 }

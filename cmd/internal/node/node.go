@@ -99,14 +99,14 @@ type Config struct {
 	Poster http.RoundTripper
 	// PostKeys has the secrets that sign those posts; nil means Keys.
 	PostKeys *tlsconf.Keyring
-	// Build is called before this node starts to lead and can fail that. For tests; may be nil.
+	// Build is called before this node starts to lead, to inject an error. For tests; may be nil.
 	Build func() error
 	// Now replaces time.Now as the wall clock of this node's entries. For tests; may be nil.
 	Now func() time.Time
 	// Rules makes the node declare an older version of the rules, as an older binary does. For tests;
 	// may be 0.
 	Rules uint32
-	// TrailingLogs is that of raftnode.Config. For tests; may be 0.
+	// TrailingLogs is how many entries a snapshot leaves in the log. For tests; may be 0.
 	TrailingLogs uint64
 	// Logger may be nil.
 	Logger hclog.Logger
@@ -168,7 +168,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, errors.Join(err, cfg.Listener.Close(), cfg.Storage.Close())
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, startedMs: time.Now().UnixMilli()}
-	n.guard.now.Store(&security)
+	n.guard.rules.Store(&security)
 	n.assemble()
 	n.raft, err = raftnode.Start(n.raftConfig())
 	if err != nil {
@@ -193,7 +193,7 @@ func (n *Node) assemble() {
 		HasRoom: func() bool { return len(n.Disk()) == 0 }, Logger: cfg.Logger.Named("output"),
 	})
 	n.hub.OnOutput(n.output.Receive)
-	n.system.AskHostsThrough(n.output.Participants)
+	n.system.AskHostsThrough(n.output.Participants) // to diagnose stalled worlds
 	n.archives = n.newArchives()
 	n.machine = &machine{
 		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
@@ -235,12 +235,12 @@ func (n *Node) startLoops() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	n.wait.Go(func() { n.lead(ctx) })
-	n.wait.Go(func() { n.watch(ctx) })
-	n.wait.Go(func() { clock.Every(ctx, server.AlarmInterval, func() { n.checkAlarms() }) })
+	n.wait.Go(func() { n.watch(ctx) })                                                       // updates readiness
+	n.wait.Go(func() { clock.Every(ctx, server.AlarmInterval, func() { n.checkAlarms() }) }) // records when alarms begin
 	n.wait.Go(func() { n.output.Run(ctx, n.server) })
-	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) })
-	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })
-	n.wait.Go(func() { n.followRules(ctx) })
+	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) }) // applies changes of access
+	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })   // reloads secrets and certificates
+	n.wait.Go(func() { n.followRules(ctx) })                             // stores the version of the rules
 	n.wait.Go(func() { n.handOverWhenShort(ctx) })
 	n.wait.Go(func() { n.archives.Run(ctx) })
 	n.wait.Go(func() { n.saver.Run(ctx) })
@@ -273,7 +273,7 @@ func (n *Node) lead(ctx context.Context) {
 			n.leading = t
 			n.mu.Unlock()
 			n.output.BeginTerm()
-			n.wait.Go(func() { n.output.CatchUp(t.Context(), n.server) })
+			n.wait.Go(func() { n.output.CatchUp(t.Context(), n.server) }) // fetches output of ranks that this node has missed
 			n.system.Lead(term{t, n.metrics.Refused, n.declines})
 		}
 	}
@@ -285,10 +285,10 @@ func (n *Node) isLeading() bool {
 	return leads
 }
 
-// restored renews the current term after a restore, since its view of the state is outdated. The
-// caller holds the lock of the state.
+// restored renews the current term after a restore, since the term's view of the state is outdated.
+// The caller holds the lock of the state.
 func (n *Node) restored() {
-	n.server.ForgetRefusals()
+	n.server.ForgetRefusals() // The restored state may admit callers that were refused.
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.leading != nil {
@@ -339,7 +339,7 @@ func (n *Node) Abandon() {
 		_ = n.web.Close()
 		stopped, cancel := context.WithCancel(context.Background())
 		cancel()
-		n.server.Stop(stopped)
+		n.server.Stop(stopped) // With a canceled context, Stop waits for no call.
 		n.raft.Disconnect()
 	}()
 	select {
@@ -355,7 +355,7 @@ func (n *Node) Kill(ctx context.Context) error {
 	_ = n.mux.Close()
 	stopped, cancel := context.WithCancel(ctx)
 	cancel()
-	n.server.Stop(stopped)
+	n.server.Stop(stopped) // With a canceled context, Stop waits for no call.
 	err := n.raft.Close(ctx)
 	n.wait.Wait()
 	return err

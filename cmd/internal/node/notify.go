@@ -10,8 +10,8 @@ import (
 // lossAlarm is how long the alarm about lost events stays on.
 const lossAlarm = time.Hour
 
-// notifyAlarms describes the receiver that has failed longest, and the latest loss of events. It
-// omits their URLs, which may be secret.
+// notifyAlarms describes the webhook receiver that has been failing longest, and the latest loss of
+// events. The texts omit the receivers' URLs, which may be secret.
 func (n *Node) notifyAlarms() (texts []string) {
 	if failures := n.system.Failures(); len(failures) > 0 {
 		first := failures[0]
@@ -24,7 +24,7 @@ func (n *Node) notifyAlarms() (texts []string) {
 	}
 	var loss *musterv1.NotifyLoss
 	n.Read(func(at StateAt) { loss = at.State.NotifyLoss() })
-	// Only the leader reports it, so that nodes whose states lag add no alarm with another count.
+	// Only the leader reports the loss. A lagging node would add a second alarm with another count.
 	if n.isLeading() && loss != nil && time.Since(time.UnixMilli(loss.WallMs)) < lossAlarm {
 		texts = append(texts, fmt.Sprintf("the receiver of %s has missed events: %s; receivers have missed %d so far; "+
 			"this alarm ends an hour after the last one", sourceOfEvents(loss.World), loss.Cause, loss.Events))

@@ -17,14 +17,14 @@ func (n *Node) watch(ctx context.Context) {
 	ready, registered := false, false
 	clock.Every(ctx, watchInterval, func() {
 		r := n.raft.Status()
-		hint := n.Leader()
-		n.announceServers(r)
-		if now := r.Serving && hint != nil; now != ready {
-			ready = now
+		leader := n.Leader()
+		n.announceServers(r) // Clients learn of changed members.
+		if isReadyNow := r.Serving && leader != nil; isReadyNow != ready {
+			ready = isReadyNow
 			n.setReady(ready)
 		}
 		if !registered && ready && r.ServerID != "" {
-			if err := n.register(ctx, hint, r.ServerID); err != nil {
+			if err := n.register(ctx, leader, r.ServerID); err != nil {
 				n.log.Debug("not registered yet", "error", err)
 			} else {
 				registered = true

@@ -11,8 +11,9 @@ import (
 	"muster/raftnode/storage"
 )
 
-// Recover returns the state that the data directory of a stopped node contains, read as
-// raftnode.Recover describes. A restore that was in progress at its end has no effect.
+// Recover rebuilds the state from the data directory of a stopped node. It replays the log up to
+// the last entry that is known to be committed, or to the end if uncommitted is true. A restore
+// that is unfinished at that point has no effect.
 func Recover(dir string, uncommitted bool) (*fsm.State, storage.Recovery, error) {
 	m := &machine{
 		state: fsm.New(), applied: func(fsm.Effects) {}, restored: func() {}, broken: func(int) {},
@@ -28,8 +29,8 @@ func Recover(dir string, uncommitted bool) (*fsm.State, storage.Recovery, error)
 	return m.state, r, nil
 }
 
-// endRestore discards an unfinished restore, because a state cannot be saved with one. The first
-// entry of a new leader does the same.
+// endRestore discards an unfinished restore, which would prevent saving the state. It applies a
+// TermStart, the first command of a new leader, since that command aborts any restore.
 func endRestore(s *fsm.State, index uint64) error {
 	if !s.Restoring() {
 		return nil

@@ -25,7 +25,8 @@ func (n *Node) followRules(ctx context.Context) {
 	n.storeRules()
 }
 
-// storeRules notes the version of the rules where an older binary finds it before it takes part.
+// storeRules writes the version of the state machine's rules to the data directory. After a
+// downgrade, CheckRules reads the version there, before the node joins its cluster.
 func (n *Node) storeRules() {
 	var rules uint32
 	n.raft.Read(func() { rules = n.machine.state.MachineVersion() })

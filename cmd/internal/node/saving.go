@@ -9,14 +9,15 @@ import (
 // saveSource is the node as a saves.Source.
 type saveSource struct{ *Node }
 
-// ShouldSave is false in a cluster that awaits a restore: its empty state would be the newest file.
+// ShouldSave reports whether the node leads and awaits no restore. A cluster that awaits a restore
+// must not save, since its empty state would become the newest file.
 func (s saveSource) ShouldSave() bool {
 	_, _, leads := s.system.Serving()
 	return leads && !s.awaitsRestore()
 }
 
 func (s saveSource) Freeze() (frozen *fsm.Frozen, err error) {
-	s.raft.Read(func() { frozen, err = s.server.Freeze(s.machine.state) })
+	s.raft.Read(func() { frozen, err = s.server.Freeze(s.machine.state) }) // The server allows only one Freeze at a time.
 	return frozen, err
 }
 

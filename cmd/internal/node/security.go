@@ -30,21 +30,22 @@ const maxRenewed = 150
 
 // guard has the rules for connections that a node applies.
 type guard struct {
-	now atomic.Pointer[storage.Security]
+	rules atomic.Pointer[storage.Security]
 	// rejected has the error of the last handshake with other nodes, by address, while this node does
 	// not trust them.
 	rejected sync.Map
 
 	// Only Node.followState uses these.
-	audit    uint64 // fsm.State.AuditNumber at the last check of streams
-	checked  time.Time
+	audit    uint64    // fsm.State.AuditNumber at the last check of streams
+	checked  time.Time // when that check ran
 	expiring bool      // identities could still expire at that check
 	changed  time.Time // when the rules last changed
 	renewing bool      // connections with the previous secret may be left
 	unstored bool      // the last write of the rules has failed
 }
 
-// initialSecurity checks the secrets of a node against its data directory.
+// initialSecurity returns the rules with which a node starts. It fails if the node's secrets do not
+// match its data directory.
 func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) {
 	stored := id.Security
 	own := cfg.Keys.Current()
@@ -55,11 +56,11 @@ func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) 
 		return storage.Security{}, nil
 	case own == nil:
 		return stored, nil
-	case id.ClusterID == "":
+	case id.ClusterID == "": // A new node with a secret starts secured.
 		return storage.Security{Secured: true, Fingerprint: own.Fingerprint()}, nil
-	case stored.Fingerprint == "":
+	case stored.Fingerprint == "": // The cluster has no secret yet.
 		return stored, nil
-	case cfg.Keys.Use(stored.Fingerprint, stored.Previous):
+	case cfg.Keys.Use(stored.Fingerprint, stored.Previous): // Use selects the stored secret, if the node has it.
 		return stored, nil
 	case cfg.NewSecret:
 		stored.Fingerprint, stored.Previous = own.Fingerprint(), ""
@@ -69,13 +70,13 @@ func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) 
 		"or give --new-secret if all nodes have lost it", tlsconf.Short(stored.Fingerprint), own)
 }
 
-// Accepts reports whether this node talks over a connection.
+// Accepts reports whether the rules allow a connection with p.
 func (n *Node) Accepts(p tlsconf.Peer) bool {
 	if p.Plain() {
-		return !n.guard.now.Load().Secured
+		return !n.guard.rules.Load().Secured
 	}
 	hasTrustedSecret := p.Fingerprint == "" || n.cfg.Keys.Find(p.Fingerprint) != nil
-	hasExpired := p.URI != "" && !time.Now().Before(p.NotAfter)
+	hasExpired := p.URI != "" && !time.Now().Before(p.NotAfter) // the certificate of a client
 	return hasTrustedSecret && !hasExpired
 }
 
@@ -90,8 +91,8 @@ func (n *Node) verifyPeer(c net.Conn, name string) error {
 	return nil
 }
 
-// dialer returns a function that connects to a service of another node. While the cluster is open,
-// a node without a secret costs a second dial.
+// dialer returns a function that connects to a service of another node. If the other node speaks no
+// TLS and the cluster is open, the function dials again without TLS.
 func (n *Node) dialer(protocol string) func(context.Context, string) (net.Conn, error) {
 	client := tlsconf.Client{Protocol: protocol, Keys: n.cfg.Keys, Name: tlsconf.NodeName(n.cfg.Name)}
 	return func(ctx context.Context, address string) (net.Conn, error) {
@@ -111,8 +112,8 @@ func (n *Node) dialer(protocol string) func(context.Context, string) (net.Conn, 
 		if err != nil {
 			return nil, err
 		}
-		c = n.mux.Track(c, peer)
-		if !n.Accepts(peer) { // the rules have changed during the dial
+		c = n.mux.Track(c, peer) // so that a change of the rules can close c
+		if !n.Accepts(peer) {    // the rules have changed during the dial
 			return nil, errors.Join(net.ErrClosed, c.Close())
 		}
 		return c, nil
@@ -144,7 +145,7 @@ func (n *Node) followState() {
 	n.raft.Read(func() {
 		s := n.machine.state
 		wanted = s.Security()
-		audit = s.AuditNumber()
+		audit = s.AuditNumber() // changes whenever rights do
 		expires = s.AccessExpires()
 		registered = s.HasNode(self)
 	})
@@ -158,7 +159,7 @@ func (n *Node) followState() {
 		g.audit = audit
 		g.checked = time.Now()
 		g.expiring = expires
-		n.server.Reauthorize()
+		n.server.Reauthorize() // ends the streams of identities whose rights have changed
 	}
 }
 
@@ -166,24 +167,24 @@ func (n *Node) followState() {
 // node lacks their secret, it applies them only if they secure an open cluster.
 func (n *Node) adoptSecurity(wanted *musterv1.Security, registered bool) {
 	g := &n.guard
-	now := g.now.Load()
+	current := g.rules.Load()
 	// A node that replays the log passes through earlier rules. It must not return to them.
-	if wanted.GetNumber() <= now.Number {
+	if wanted.GetNumber() <= current.Number {
 		return
 	}
-	// With a new disk it has no number to compare. So until it finds its own registration, it takes
-	// only rules that are at least as strict.
-	isAsStrict := wanted.Secured && wanted.Fingerprint == now.Fingerprint
+	// A node with a new disk has no number to compare. So until the state has the node's registration,
+	// the node adopts only rules that are at least as strict as its own.
+	isAsStrict := wanted.Secured && wanted.Fingerprint == current.Fingerprint
 	if !registered && !isAsStrict {
 		return
 	}
 	hasSecret := n.cfg.Keys.Use(wanted.Fingerprint, wanted.Previous)
-	becomesSecured := wanted.Secured && !now.Secured
+	becomesSecured := wanted.Secured && !current.Secured
 	if !hasSecret && !becomesSecured {
 		return
 	}
-	staysSecured := now.Secured && !wanted.Reopened
-	g.now.Store(&storage.Security{
+	staysSecured := current.Secured && !wanted.Reopened
+	g.rules.Store(&storage.Security{
 		Secured:     wanted.Secured || staysSecured,
 		Fingerprint: wanted.Fingerprint, Previous: wanted.Previous, Number: wanted.Number,
 	})
@@ -198,7 +199,7 @@ func (n *Node) renewConnections() {
 	if !g.renewing {
 		return
 	}
-	previous := g.now.Load().Previous
+	previous := g.rules.Load().Previous
 	dropped := n.mux.Drop(maxRenewed, func(p tlsconf.Peer) bool {
 		return p.Fingerprint == previous && p.Name.Node() == "" && p.Since.Before(g.changed)
 	})
@@ -211,7 +212,7 @@ func (n *Node) dropUnaccepted() {
 
 // storeSecurity writes the rules unless they are stored, and so also repeats a write that failed.
 func (n *Node) storeSecurity() {
-	err := n.cfg.Storage.SetSecurity(*n.guard.now.Load())
+	err := n.cfg.Storage.SetSecurity(*n.guard.rules.Load())
 	if err != nil && !n.guard.unstored {
 		n.log.Error("cannot store the fingerprint of the secret", "error", err)
 	}
@@ -230,6 +231,6 @@ func (n *Node) followFiles() {
 // security returns the rules for connections that this node has stored. Commands take them as its
 // confirmation, so they must outlast a crash.
 func (n *Node) security() *musterv1.Security {
-	now := n.cfg.Storage.Identity().Security
-	return &musterv1.Security{Secured: now.Secured, Fingerprint: now.Fingerprint, Previous: now.Previous, Number: now.Number}
+	stored := n.cfg.Storage.Identity().Security
+	return &musterv1.Security{Secured: stored.Secured, Fingerprint: stored.Fingerprint, Previous: stored.Previous, Number: stored.Number}
 }

@@ -13,26 +13,26 @@ import (
 // securityAlarms describes what weakens the protection of this node, or will soon.
 func (n *Node) securityAlarms() []*musterv1.Alarm {
 	var alarms []*musterv1.Alarm
-	if !n.awaitsRestore() { // Until the restore, all hosts are unknown.
+	if !n.awaitsRestore() { // Until the restore, all hosts are unknown, so refused callers are expected.
 		alarms = server.NewAlarms("refusals", n.cfg.Name, n.server.Alarms()...)
 	}
 	add := func(format string, args ...any) {
 		text := "node " + n.cfg.Name + " " + fmt.Sprintf(format, args...)
 		alarms = append(alarms, server.NewAlarms("security", n.cfg.Name, text)...)
 	}
-	var wanted string
-	n.raft.Read(func() { wanted = n.machine.state.Security().GetFingerprint() })
-	if !n.guard.now.Load().Secured {
+	var clusterFingerprint string
+	n.raft.Read(func() { clusterFingerprint = n.machine.state.Security().GetFingerprint() })
+	if !n.guard.rules.Load().Secured {
 		alarms = append(alarms, n.openClusterAlarms()...)
 	}
-	if wanted != "" && n.cfg.Keys.Find(wanted) == nil {
-		add("does not have the cluster's secret %s; copy it from another node", tlsconf.Short(wanted))
+	if clusterFingerprint != "" && n.cfg.Keys.Find(clusterFingerprint) == nil {
+		add("does not have the cluster's secret %s; copy it from another node", tlsconf.Short(clusterFingerprint))
 	}
 	n.guard.rejected.Range(func(address, why any) bool {
 		add("does not connect to %s: %s", address, why)
 		return true
 	})
-	notAfter, problem := n.cfg.Own.Status()
+	notAfter, problem := n.cfg.Own.Status() // of the operator's own certificate, --tls-cert
 	problem = cmp.Or(problem, n.cfg.Keys.Problem())
 	if problem != nil {
 		add("ignores a changed file: %v", problem)

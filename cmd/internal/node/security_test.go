@@ -14,7 +14,7 @@ func TestSecurity_IsConfirmedOnceStored(t *testing.T) {
 	require.NoError(t, err)
 	defer store.Close()
 	n := &Node{cfg: Config{Storage: store}}
-	n.guard.now.Store(&storage.Security{Secured: true, Number: 7})
+	n.guard.rules.Store(&storage.Security{Secured: true, Number: 7})
 	require.Zero(t, n.security().GetNumber())
 	n.storeSecurity()
 	require.EqualValues(t, 7, n.security().GetNumber())

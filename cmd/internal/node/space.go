@@ -42,11 +42,11 @@ func (n *Node) spaceAlarms() []string {
 
 // Disk returns the problems of this node's disk.
 func (n *Node) Disk() []string {
-	notes := n.spaceAlarms()
+	problems := n.spaceAlarms()
 	if problem := n.raft.DiskProblem(); problem != "" {
-		notes = append(notes, fmt.Sprintf("node %s: %s", n.cfg.Name, problem))
+		problems = append(problems, fmt.Sprintf("node %s: %s", n.cfg.Name, problem))
 	}
-	return notes
+	return problems
 }
 
 func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }

@@ -59,7 +59,8 @@ func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv
 	return s, state, alarms
 }
 
-// checkAlarms is Status without the pool. It records when each alarm began.
+// checkAlarms returns the status of this node, the status of its state without the pool of hosts,
+// and the alarms. It also records when each alarm began.
 func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm) {
 	r := n.raft.Status()
 	leading := n.isLeading()
@@ -80,26 +81,28 @@ func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*mu
 	})
 	_, hasLeader := n.raft.Leader()
 	s.Ready = r.Serving && hasLeader
-	// The state keeps the records of removed nodes.
+	// HeldBackBy names the nodes whose old binaries delay an upgrade. Omit removed nodes, whose
+	// records stay in the state.
 	state.HeldBackBy = slices.DeleteFunc(state.HeldBackBy, func(name string) bool {
 		return !slices.ContainsFunc(r.Servers, func(s raftnode.Server) bool { return s.Name == name })
 	})
 	if state.Settings != nil {
 		s.FlagsDiffer = differences(n.cfg.Settings, state.Settings, state.MachineVersion, n.cfg.UnsetSettings...)
 	}
-	return s, state, n.alarmClock.Date(n.alarms(s, state))
+	return s, state, n.alarmClock.Date(n.alarms(s, state)) // Date adds the time at which each alarm began.
 }
 
-// Problem returns why this node does not work as it should, or nothing. It does not read the state.
+// Problem returns why this node does not work as it should, or "". It does not read the state.
 func (n *Node) Problem() string {
 	problem := n.raft.Status().Problem
-	if err := n.system.Unbuilt(); err != nil && problem == "" {
+	if err := n.system.Unbuilt(); err != nil && problem == "" { // The node leads, but failed to set up its term.
 		return err.Error()
 	}
 	return problem
 }
 
-// Staleness returns the possible age of the state that this node has applied.
+// Staleness returns the possible age of this node's state, which is the time since its last contact
+// with a leader. The age is -1 if there was no contact yet.
 func (n *Node) Staleness() *musterv1.Staleness {
 	r := n.raft.Status()
 	return &musterv1.Staleness{Node: n.cfg.Name, AgeNs: max(int64(r.LastContact), -1)}
@@ -111,10 +114,10 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	if s.Problem != "" {
 		add("node", s.Name, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
 	}
-	add("copy", "", n.raft.Copies()...)
+	add("copy", "", n.raft.Copies()...) // duplicates of a server, which this node keeps out
 	add("disk", s.Name, n.spaceAlarms()...)
-	add("expiry", "", n.expiryAlarms()...)
-	add("host", "", n.unwellAlarms()...)
+	add("expiry", "", n.expiryAlarms()...) // identities of hosts that expire soon
+	add("host", "", n.unwellAlarms()...)   // hosts that cannot start programs
 	add("uploads", "", n.uploadAlarms()...)
 	add("saves", s.Name, n.saveAlarms()...)
 	if len(s.FlagsDiffer) > 0 {
@@ -167,16 +170,18 @@ func role(r raftnode.Status) musterv1.NodeStatus_NodeRole {
 
 // differences lists the flags of a node that differ from the settings of the cluster. It omits
 // URLs, which may be secret, and the flags that are unset.
-func differences(flags, state *musterv1.Settings, rules uint32, unset ...string) []string {
-	// A cluster that is older than a setting could not take it from the flags of its servers.
+func differences(flags, state *musterv1.Settings, rulesVersion uint32, unset ...string) []string {
+	// Ignore the settings that are newer than the cluster, which could not take them from its flags.
+	// BoundsHolding and LeaderSchedules are the versions of the rules that introduced them. Also
+	// ignore a max-grace flag at its default, ServerMaxGrace.
 	flags = proto.CloneOf(flags)
 	if state.UnrequestedDevices == "" {
 		flags.UnrequestedDevices = ""
 	}
-	if flags.GetMaxGraceNs() == fsm.ServerMaxGrace || rules < fsm.BoundsHolding {
+	if flags.GetMaxGraceNs() == fsm.ServerMaxGrace || rulesVersion < fsm.BoundsHolding {
 		flags.MaxGraceNs = state.MaxGraceNs
 	}
-	if rules < fsm.LeaderSchedules {
+	if rulesVersion < fsm.LeaderSchedules {
 		flags.Topology, flags.MinRunNs, flags.PreemptWaitNs = state.Topology, state.MinRunNs, state.PreemptWaitNs
 		flags.UploadLimitBytes, flags.UploadSpaceBytes = 0, 0
 	}

@@ -10,10 +10,10 @@ import (
 // maxUnwellAlarms is the number of hosts that get an alarm of their own. The others share one.
 const maxUnwellAlarms = 5
 
-// unwellAlarms names the hosts that have set themselves aside.
+// unwellAlarms names the hosts that report that they cannot start programs.
 func (n *Node) unwellAlarms() (texts []string) {
 	if !n.isLeading() {
-		return nil // its state may be old
+		return nil // a follower's state may be outdated
 	}
 	var hosts []fsm.UnwellHost
 	n.raft.Read(func() { hosts = n.machine.state.UnwellHosts() })

@@ -53,12 +53,13 @@ func (n *Node) newWeb() *http.Server {
 const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
-// guardPlain sends the browsers of a secured cluster to HTTPS. An open cluster refuses host names,
-// since any site could point its own name at this node and then act as an operator.
+// guardPlain restricts requests without TLS. A secured cluster redirects GET / to HTTPS, and
+// answers any other GET with 404. An open cluster refuses host names other than localhost, since
+// any site could point its own name at this node and then act as an operator.
 func (n *Node) guardPlain(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		address := url.URL{Scheme: "https", Host: r.Host, Path: r.URL.Path}
-		from := server.RemoteOf(r)
+		from := server.RemoteOf(r) // Accepts allows a plain connection only in an open cluster.
 		host := address.Hostname()
 		switch {
 		case from.Plain() && !n.Accepts(from.Peer) && r.Method == http.MethodGet && r.URL.Path == "/":
@@ -83,7 +84,7 @@ func sameOrigin(next http.Handler) http.Handler {
 	})
 }
 
-// forReaders serves callers that may read all worlds.
+// forReaders admits only callers that may read all worlds, unless OpenMetrics is set.
 func (n *Node) forReaders(next http.Handler) http.Handler {
 	if n.cfg.OpenMetrics {
 		return next
@@ -121,7 +122,7 @@ func (n *Node) sample() *metrics.Sample {
 	s.Node, s.State, alarms = n.Status()
 	s.Alarms = len(alarms)
 	s.Uploads = n.archives.Stats()
-	if s.Node.GetTermPublished() {
+	if s.Node.GetTermPublished() { // This node leads.
 		s.Worlds = n.sampleWorlds()
 		s.Hosts = n.sampleHosts(&musterv1.HostsRequest{})
 		s.Teams = n.sampleTeams()
@@ -139,7 +140,7 @@ func (n *Node) sample() *metrics.Sample {
 	return s
 }
 
-// sampleStragglers locks the state once for each page, so that it holds the lock only briefly.
+// sampleStragglers returns the slow ranks of all worlds. It locks the state for one page at a time.
 func (n *Node) sampleStragglers() (all []fsm.Straggler) {
 	from := ""
 	for {

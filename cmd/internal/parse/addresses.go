@@ -11,8 +11,8 @@ import (
 	"muster/transport/input"
 )
 
-// Servers parses a list of addresses of servers. One that works is enough, so it skips wrong
-// entries with a warning if there are others.
+// Servers parses a list of server addresses. A client needs only one working server, so invalid
+// entries cause a warning instead of an error if a valid entry remains.
 func Servers(flag, list string) (addresses []string, warning string, err error) {
 	addresses, err = input.Servers(list)
 	switch {
@@ -46,7 +46,7 @@ func ReadHeads(text string) (clean, warning string, err error) {
 			return "", "", fmt.Errorf("%.80q: give a node as NAME or NAME:PORT", head)
 		case port != "":
 			heads[i] = net.JoinHostPort(host, port)
-		case head != host && strings.Contains(host, ":"):
+		case head != host && strings.Contains(host, ":"): // An IPv6 address keeps its brackets.
 			heads[i] = "[" + host + "]"
 		default:
 			heads[i] = host
@@ -58,7 +58,7 @@ func ReadHeads(text string) (clean, warning string, err error) {
 var spacedEquals = lazily(`\s*=\s*`)
 
 // Peers parses a list of NAME=ADDRESS, in which both sides may have ranges: n[1-3]=gpu[4-6]. A peer
-// without a name has that of its host, or else n1, n2 and so on by its position.
+// without a name takes its host name, or for an IP address n1, n2 and so on by its position.
 func Peers(list string) (nodes []peers.Peer, warnings []string, err error) {
 	entries := input.Entries(spacedEquals().ReplaceAllString(list, "="))
 	for _, entry := range entries {
@@ -73,7 +73,8 @@ func Peers(list string) (nodes []peers.Peer, warnings []string, err error) {
 		for i, address := range addresses {
 			peer, err := unnamedPeer(address, len(nodes)+1)
 			if err != nil {
-				// Earlier releases started with a wrong NAME=HOST:PORT, and the others may be a majority.
+				// An invalid NAME=HOST:PORT among several entries is only a warning. Earlier releases accepted
+				// it, and the other peers may form a majority.
 				_, _, malformed := net.SplitHostPort(address)
 				if malformed != nil || !named || len(entries) == 1 {
 					return nil, nil, Usagef("--peers: %.80q: %w", entry, err)
@@ -109,7 +110,7 @@ func expandPeers(entry string) (names, addresses []string, _ error) {
 	return names, addresses, nil
 }
 
-// maxPeers only bounds the ranges of --peers.
+// maxPeers keeps the ranges of --peers from expanding without bound.
 const maxPeers = 1024
 
 func unnamedPeer(address string, position int) (peers.Peer, error) {

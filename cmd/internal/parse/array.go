@@ -13,7 +13,7 @@ import (
 var thousands = lazily(`[1-9]\d*,000\b`)
 
 // Array parses the forms of sbatch --array, such as 0-9999%64 and 1,3,5-9:2. The indexes may have
-// any order, and one that is given twice counts once.
+// any order, and a repeated index counts once.
 func Array(text string) (*musterv1.Array, error) {
 	list, limit, hasLimit := strings.Cut(strings.Trim(tidy(text), "[]"), "%")
 	atOnce, err := Count(limit, fsm.MaxTasks)
@@ -25,7 +25,7 @@ func Array(text string) (*musterv1.Array, error) {
 	}
 	items := rangeItems(strings.TrimRight(list, "] "))
 	if len(items) == 0 {
-		items = []string{""} // it is refused like any other text
+		items = []string{""} // so that the loop reports an empty list as invalid
 	}
 	var indexes []uint32
 	for _, item := range items {
@@ -33,7 +33,7 @@ func Array(text string) (*musterv1.Array, error) {
 		first, last, ok := span(bounds, math.MaxUint32)
 		step := uint64(1)
 		if hasStep {
-			step, _ = Count(stepText, math.MaxUint32)
+			step, _ = Count(stepText, math.MaxUint32) // An invalid step gives 0, which is refused below.
 		}
 		isStepWithoutRange := hasStep && !strings.Contains(bounds, "-")
 		switch {

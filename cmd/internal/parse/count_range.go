@@ -34,7 +34,7 @@ func (r *CountRange) Set(text string) error {
 		return err
 	}
 	from, to, _ := strings.Cut(clean, ":")
-	least, _ := strconv.ParseUint(from, 10, 32) // both are clean
+	least, _ := strconv.ParseUint(from, 10, 32) // ReadCountRange has validated both numbers
 	most, _ := strconv.ParseUint(cmp.Or(to, from), 10, 32)
 	if least > most {
 		return fmt.Errorf("the minimum is above the maximum: give %d:%d", most, least)
@@ -43,7 +43,7 @@ func (r *CountRange) Set(text string) error {
 	return nil
 }
 
-// IsRange reports whether it allows more than one number.
+// IsRange reports whether r allows more than one number.
 func (r *CountRange) IsRange() bool { return r.Min < r.Max }
 
 func (r *CountRange) String() string {
@@ -53,5 +53,5 @@ func (r *CountRange) String() string {
 	return fmt.Sprint(r.Min)
 }
 
-// Type implements pflag.Value. It is the type that such flags were released with.
+// Type implements pflag.Value. It returns uint32, the type that these flags had when released.
 func (*CountRange) Type() string { return "uint32" }

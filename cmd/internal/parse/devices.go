@@ -10,7 +10,7 @@ import (
 // maxDevices is the number of devices that a host may offer.
 const maxDevices = 1024
 
-// deviceRange matches a device by its number, also as PyTorch names it, or a range of them.
+// deviceRange matches a device number or a range, with PyTorch's optional prefix: 3, 0-3 or cuda:3.
 var deviceRange = lazily(`^(?i:cuda:)?(\d{1,9})(?:-(\d{1,9}))?$`)
 
 // ReadDevices is the Reader of the devices that a host offers. Their clean form is auto, none, or
@@ -19,7 +19,7 @@ func ReadDevices(text string) (clean, warning string, err error) {
 	written := Items(text)
 	distinct := slices.Compact(slices.Sorted(slices.Values(written)))
 	if len(distinct) < len(written) {
-		return text, "", nil // a repeated device may stand for a missing one, so the cluster refuses it
+		return text, "", nil // A duplicate may be a typo. Keep it, so that the cluster refuses the list.
 	}
 	var devices []string
 	switch Word(text) {

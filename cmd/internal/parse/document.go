@@ -68,7 +68,7 @@ func Document(file, text string) (Value, error) {
 	return (&expansion{file: file}).value(root, 0)
 }
 
-// expansion counts what a document has become so far.
+// expansion converts YAML nodes to Values. It counts values and bytes to enforce the bounds above.
 type expansion struct {
 	file          string
 	values, bytes int
@@ -119,7 +119,7 @@ func (e *expansion) value(node *yaml.Node, depth int) (Value, error) {
 func (e *expansion) mapping(node *yaml.Node, depth int) (Value, error) {
 	v := Value{Place: Place{e.file, node.Line}, Kind: Mapping}
 	var merged []Value
-	lines := map[string]int{} // It has the line of each key in v.
+	lines := map[string]int{} // the line of each key in v; 0 for a new key
 	for pair := range slices.Chunk(node.Content, 2) {
 		keyNode, valueNode := pair[0], pair[1]
 		item, err := e.mappingItem(keyNode, valueNode, depth+1)

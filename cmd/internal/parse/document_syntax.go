@@ -20,7 +20,7 @@ var (
 	errorPrefix = lazily(`^yaml: (?:line (\d+): )?`)
 )
 
-// decodeDocument returns the only value of a text; nil if it has none.
+// decodeDocument returns the root node of a text with one document, or nil if the text is empty.
 func decodeDocument(file, text string) (*yaml.Node, error) {
 	text = withPlainSpaces(lineEnds.Replace(text))
 	lines := strings.SplitAfter(text, "\n")
@@ -32,6 +32,7 @@ func decodeDocument(file, text string) (*yaml.Node, error) {
 	}
 	root, single, err := decodeYAML(text)
 	if err != nil {
+		// Retry without the tabs that indent blank lines and comments.
 		text = emptyIndent().ReplaceAllStringFunc(text, strings.NewReplacer("\t", " ").Replace)
 		root, single, err = decodeYAML(text)
 	}
@@ -39,9 +40,9 @@ func decodeDocument(file, text string) (*yaml.Node, error) {
 	case err != nil:
 		return nil, syntaxError(file, strings.SplitAfter(text, "\n"), err)
 	case !single:
-		first := min(root.Line, len(lines))
-		second := slices.IndexFunc(lines[first:], func(line string) bool { return strings.HasPrefix(line, "---") })
-		return nil, Place{file, first + second + 1}.Errorf("more text follows the first document; give each document a file of its own")
+		rootLine := min(root.Line, len(lines))
+		linesToSeparator := slices.IndexFunc(lines[rootLine:], func(line string) bool { return strings.HasPrefix(line, "---") })
+		return nil, Place{file, rootLine + linesToSeparator + 1}.Errorf("more text follows the first document; give each document a file of its own")
 	}
 	return root, nil
 }
@@ -55,8 +56,8 @@ func jsonAsYAML(text string) string {
 	})
 }
 
-// syntaxError names the line and the likely cause of an error. The decoder reports the line at
-// which the enclosing value begins, or none, so this finds the shortest text with the same error.
+// syntaxError names the line and the likely cause of an error. The decoder reports at best where
+// the enclosing value begins, so a binary search finds the first line that reproduces the error.
 func syntaxError(file string, lines []string, err error) error {
 	prefix := errorPrefix().FindStringSubmatch(err.Error())
 	from := 0

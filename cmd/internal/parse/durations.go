@@ -30,7 +30,8 @@ var units = map[time.Duration][]string{
 
 var (
 	durationTerm = lazily(`^(\d+(?:\.\d*)?|\.\d+) ?(\pL*)(?:,? ?)`)
-	// These are Slurm's forms, except for the two that people also use with another meaning.
+	// slurmHours and slurmDays capture days, hours, minutes and seconds; the days of slurmHours are
+	// always empty. twoFields (1:30) and capitalM (5M) match ambiguous forms, which are refused.
 	slurmHours = lazily(`^()(\d+):(\d\d?):(\d\d?)$`)
 	slurmDays  = lazily(`^(\d+)-(\d\d?)(?::(\d\d?)(?::(\d\d?))?)?$`)
 	twoFields  = lazily(`^(\d+):(\d\d?)$`)
@@ -113,7 +114,7 @@ func unitOf(name string) time.Duration {
 	return 0
 }
 
-// isNever reports whether a text switches a time limit off. Slurm has the last two words.
+// isNever reports whether a text switches a time limit off, in Muster's or Slurm's words.
 func isNever(text string) bool {
 	return slices.Contains([]string{"never", "unlimited", "infinite"}, Word(text))
 }
@@ -132,7 +133,7 @@ func ReadDurationOrNever(text string) (clean, warning string, err error) {
 	return ReadDuration(text)
 }
 
-// explained returns the error of Duration if that names a cause, and else the advice.
+// explained returns err if it is a specific error of Duration, and otherwise advice as an error.
 func explained(err error, advice string) error {
 	if err == nil || errors.Is(err, errNoDuration) {
 		return errors.New(advice)
@@ -143,7 +144,7 @@ func explained(err error, advice string) error {
 // Backoff parses FIRST-LONGEST, or one duration for both.
 func Backoff(text string) (first, longest time.Duration, err error) {
 	from, to, isRange := strings.Cut(text, "-")
-	isSlurm := slurmDays().MatchString(tidy(text)) && strings.Contains(to, ":")
+	isSlurm := slurmDays().MatchString(tidy(text)) && strings.Contains(to, ":") // 1-12:00 is one duration, not a range.
 	if !isRange || isSlurm {
 		from, to = text, text
 	}
@@ -174,7 +175,7 @@ func (t *Timeout) Type() string { return "duration" }
 
 func (t *Timeout) Set(text string) error {
 	if t.AllowNever && isNever(text) {
-		t.Ns = -1
+		t.Ns = -1 // never
 		return nil
 	}
 	duration, err := Duration(text)

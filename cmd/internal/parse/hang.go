@@ -39,11 +39,11 @@ func HangAfter(text string) (*musterv1.HangPolicy, error) {
 // spacedPhase matches the name of a phase with white space around it, which earlier releases kept.
 var spacedPhase = lazily(`(^|,)\s[^,]*=|\s=`)
 
-// ReadHangAfter is the Reader of --hang-after. It only warns.
+// ReadHangAfter is the Reader of --hang-after. It may warn, but returns the text unchanged.
 func ReadHangAfter(text string) (clean, warning string, err error) {
 	unnamed := slices.DeleteFunc(Items(text), func(part string) bool { return strings.Contains(part, "=") })
 	switch _, err := HangAfter(text); {
-	case err != nil: // The caller of HangAfter reports it.
+	case err != nil: // The command reports the error when it calls HangAfter itself.
 	case len(unnamed) > 1:
 		warning = "has several times without a phase, and only the last one counts"
 	case spacedPhase().MatchString(text):

@@ -36,7 +36,7 @@ func readLabels(flag string, texts []string) (labels []*musterv1.Label, warnings
 	}
 	slices.Sort(pairs)
 	labels, err = literalLabels(flag, slices.Compact(pairs))
-	if len(labels) > max(len(texts), id.MaxLabels) { // the cluster refuses too many texts
+	if len(labels) > max(len(texts), id.MaxLabels) { // Only an excess caused by splitting is refused here.
 		err = Usagef("%s: there are more than %d labels", flag, id.MaxLabels)
 	}
 	if err == nil {
@@ -49,8 +49,8 @@ func readLabels(flag string, texts []string) (labels []*musterv1.Label, warnings
 	return nil, nil, err
 }
 
-// nextLabel matches a comma that separates labels, with the key after it. Any other comma is part
-// of a value, as in zones=a,b. So is one after a backslash.
+// nextLabel matches a comma before the next key or the end of the text. Any other comma is part of
+// a value, as in zones=a,b. Group 1 is a backslash that escapes the comma, and group 2 is "key=".
 var nextLabel = lazily(`(\\?),[,\s]*([\pL\pN_./:-]+\s*=|$)`)
 
 // splitLabels returns the one or more pairs of a text, without white space around keys and values.

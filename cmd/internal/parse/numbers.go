@@ -15,7 +15,7 @@ var (
 	decimalForm  = lazily(`^[+-]?(\d+(_\d+)*(\.\d*)?|\.\d+)(e[+-]?\d\d?)?$`)
 	prefixedForm = lazily(`^[+-]?0[xob]`)
 	groupedForm  = lazily(`^[+-]?[1-9]\d{0,2}([, ']\d{3})+$`)
-	// pointedForm is a fraction in English, and thousands in German.
+	// pointedForm matches a number such as 1.200: a fraction in English, but 1200 in German.
 	pointedForm  = lazily(`^[+-]?[1-9]\d{0,2}\.\d{3}$`)
 	suffixedForm = lazily(`^[\d.]+ ?[kmg]$`)
 	commaForm    = lazily(`\d,\d`)
@@ -85,8 +85,8 @@ func IntegerReader(least int64, most uint64) Reader {
 	}
 }
 
-// octalWarning returns a warning if earlier releases, which read numbers as Go does, got another
-// one than n.
+// octalWarning returns a warning if text, such as 010, differs from n when read as a Go literal.
+// Earlier releases read numbers that way.
 func octalWarning(text string, n *big.Int) string {
 	if octal, ok := new(big.Int).SetString(text, 0); ok && octal.Cmp(n) != 0 {
 		return fmt.Sprintf("is read as %v, not as the octal form of %v", n, octal)
@@ -115,7 +115,7 @@ func Size(text string) (int64, error) {
 }
 
 // scaled returns the bytes of a size. For "1.5kib", number is "1.5", prefix is "k" and rest is
-// "ib". It rounds away from 0, which has a meaning of its own for most flags.
+// "ib". It rounds away from 0, since most flags give a size of 0 a special meaning.
 func scaled(number, prefix, rest string) (*big.Int, error) {
 	n, ok := decimal(number)
 	switch {

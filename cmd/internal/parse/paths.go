@@ -9,7 +9,8 @@ import (
 	"muster/transport/input"
 )
 
-// ReadPath is the Reader of the paths on this machine.
+// ReadPath is the Reader of paths on this machine. It expands a leading ~ or $HOME, unless the
+// literal path exists and has contents: earlier releases created directories named "~".
 func ReadPath(text string) (clean, warning string, err error) {
 	clean = input.Path(text)
 	switch expanded := input.ExpandHome(text); {
@@ -17,7 +18,7 @@ func ReadPath(text string) (clean, warning string, err error) {
 		warning = fmt.Sprintf("stays ./%s, since that exists and is not empty; move it to %s, or write ./%[1]s", text, expanded)
 	case clean == "~" || strings.HasPrefix(clean, "~/"):
 		warning = "stays ./" + text + ", since you have no home directory; set HOME, or give the full path"
-	case clean != text && exists(filepath.Dir(text)): // earlier releases could write there
+	case clean != text && exists(filepath.Dir(text)): // earlier releases would have used the literal path
 		warning = movedWarning(text, clean)
 	}
 	return clean, warning, nil
@@ -32,7 +33,8 @@ func movedWarning(text, clean string) string {
 	return fmt.Sprintf("is read as %s, not as ./%s", clean, text)
 }
 
-// ReadDirectory is ReadPath for directories, which earlier releases have created as written.
+// ReadDirectory reads a path as ReadPath does, but warns of every expansion, since earlier releases
+// created the directory under its literal name.
 func ReadDirectory(text string) (clean, warning string, err error) {
 	clean, warning, err = ReadPath(text)
 	if clean != text {

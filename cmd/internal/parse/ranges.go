@@ -40,7 +40,7 @@ var timesSign = lazily(`(\d) ?[xX×*] ?`)
 func Shape(text string) (*musterv1.Shape, error) {
 	shape := &musterv1.Shape{}
 	for _, part := range rangeItems(timesSign().ReplaceAllString(text, "$1,")) {
-		dim, _ := Count(part, math.MaxUint32)
+		dim, _ := Count(part, math.MaxUint32) // An invalid dimension gives 0, which is refused below.
 		shape.Dims = append(shape.Dims, uint32(dim))
 	}
 	if len(shape.Dims) == 0 || slices.Contains(shape.Dims, 0) {
@@ -49,8 +49,8 @@ func Shape(text string) (*musterv1.Shape, error) {
 	return shape, nil
 }
 
-// maxRestarted is the number of ranks that one request may name.
-const maxRestarted = 10000
+// maxNamedRanks is the number of ranks that one request may name.
+const maxNamedRanks = 10000
 
 // Ranks parses ranks and ranges such as "3,5-7". It returns them sorted, without duplicates. flag
 // names their origin in errors.
@@ -58,19 +58,19 @@ func Ranks(flag, text string) ([]uint32, error) {
 	var ranks []uint32
 	parts := rangeItems(text)
 	if len(parts) == 0 {
-		parts = []string{""} // it is refused like any other text
+		parts = []string{""} // so that the loop reports an empty list as invalid
 	}
 	for _, part := range parts {
 		first, last, ok := span(part, id.MaxRank)
 		if !ok {
 			return nil, Usagef("%s %q: give ranks of at most %d, separated by commas, such as 3,5-7", flag, text, id.MaxRank)
 		}
-		if int(last-first)+len(ranks) >= maxRestarted {
+		if int(last-first)+len(ranks) >= maxNamedRanks {
 			remedy := "give fewer"
 			if flag == "--ranks" {
 				remedy = "give --all, or restart them in several steps"
 			}
-			return nil, Usagef("%s %q: more than %d ranks: %s", flag, text, maxRestarted, remedy)
+			return nil, Usagef("%s %q: more than %d ranks: %s", flag, text, maxNamedRanks, remedy)
 		}
 		for rank := first; rank <= last; rank++ {
 			ranks = append(ranks, uint32(rank))
@@ -96,7 +96,7 @@ func ExitCodes(text string) ([]uint32, error) {
 	return codes, nil
 }
 
-// ReadPorts is the Reader of a range of ports, which firewalls write with a colon.
+// ReadPorts is the Reader of a range of ports. It also accepts FIRST:LAST, as firewalls write it.
 func ReadPorts(text string) (clean, warning string, err error) {
 	if items := rangeItems(strings.ReplaceAll(text, ":", "-")); len(items) == 1 {
 		return items[0], "", nil

@@ -11,11 +11,11 @@ import (
 )
 
 // A Reader turns a text as people type it into the one clean form that the rest of a command
-// accepts. A warning continues a sentence that begins with the text. It is due if the user may
-// expect another result, for example because an earlier release has read the text differently.
+// accepts. It warns if the user may expect another result, for example from an earlier release. The
+// warning is printed after the text, and so lacks a subject: "is read as 10".
 type Reader func(text string) (clean, warning string, err error)
 
-// tidy removes white space around a text, and reduces that within it to single spaces.
+// tidy trims a text, and replaces each run of white space within it by one space.
 func tidy(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 // ReadBool is the Reader of booleans.
@@ -71,7 +71,7 @@ func ReadWords(text string) (clean, warning string, err error) {
 	return strings.Join(items, ","), "", err
 }
 
-// OptionName returns the name of a setting or of a key in a file as that of its flag.
+// OptionName spells a setting or a key of a file like its flag: Max_Grace becomes max-grace.
 func OptionName(text string) string {
 	return strings.ReplaceAll(strings.TrimPrefix(Word(text), "--"), "_", "-")
 }

@@ -48,8 +48,8 @@ func (*CPUs) Type() string { return "number" }
 // Memory is a flag for an amount of memory, in bytes.
 type Memory uint64
 
-// Set accepts the forms of Size. It refuses a small number without a unit, which means megabytes
-// for sbatch.
+// Set accepts a size such as 512M or 4GiB. It refuses a positive number below 1 MiB without a unit,
+// since users of sbatch would mean megabytes.
 func (m *Memory) Set(text string) error {
 	bytes, err := Size(text)
 	_, wholeErr := whole(text)
@@ -81,7 +81,7 @@ func isNone(text string) bool { return Word(text) == "none" || isNever(text) }
 // TimeLimit is a flag for a limit of the running time, in nanoseconds. 0 stands for none.
 type TimeLimit int64
 
-// Set refuses a duration of 0, which can mean no time or no limit.
+// Set accepts a duration or "none". It refuses 0, which could mean no time or no limit.
 func (l *TimeLimit) Set(text string) error {
 	if isNone(text) {
 		*l = 0

@@ -23,7 +23,7 @@ func Change(arg string) (*musterv1.SettingChange, error) {
 	}
 	change, err := Setting(name, kind, text)
 	if err == nil {
-		err = fsm.ApplyChange(fsm.DefaultSettings(), change)
+		err = fsm.ApplyChange(fsm.DefaultSettings(), change) // validates the value on throwaway settings
 	}
 	if err != nil {
 		return nil, Usagef("%s: %w", arg, err)
@@ -65,6 +65,7 @@ func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingC
 	return &musterv1.SettingChange{Name: name, Text: text}, fsm.ValidateReceiver(text)
 }
 
+// parseValue parses a setting that is stored as a number: a switch, size, count or duration.
 func parseValue(kind fsm.SettingKind, text string) (int64, error) {
 	switch kind {
 	case fsm.SettingSwitch:

@@ -11,7 +11,8 @@ var shellWords = strings.Fields(`. alias bg break case cd command continue eval 
 
 var (
 	plainWords = lazily(`^[\w./:,=+@% \t-]*$`)
-	// inert matches the parts of a script in which no character ends a command.
+	// inert matches the parts of a script in which no character ends a command: comments, escapes,
+	// quoted strings, simple $(...) substitutions, and the redirection >&.
 	inert = lazily(`(?ms)(^|[ \t])#[^\n]*|\\.|'[^']*'|"(\\.|[^"\\])*"|\$\([^()'"\\#]*\)|>&`)
 	// oneProgram matches a masked script that has only assignments and a program with its arguments.
 	oneProgram = lazily(`^\s*(?:\w+=[^\s;&|('"]*[ \t]+)*([\w./~$][^\s=;&|('"]*)(?:[ \t][^\n;&|('"]*)?\s*$`)
@@ -21,6 +22,7 @@ var (
 // see whether their program uses MPI. Any other script that only starts one program gets an exec,
 // because some shells would remain as its parent and take its stop signal.
 //
+//	SCRIPT           COMMAND
 //	./solver in.dat  runs without a shell
 //	./solver *.dat   sh -c "exec ./solver *.dat"
 //	make; ./solver   sh -c "make; ./solver"
@@ -37,7 +39,8 @@ func ShellCommand(script string) []string {
 	return []string{"sh", "-c", before + "exec " + rest}
 }
 
-// mask returns a text of the same length that means nothing to a shell.
+// mask replaces a match of inert by filler of the same length, so that offsets stay valid. Comments
+// and line continuations become spaces, >& loses its &, and the rest becomes part of a word.
 func mask(part string) string {
 	switch {
 	case part == "\\\n" || strings.HasPrefix(strings.TrimLeft(part, " \t"), "#"):

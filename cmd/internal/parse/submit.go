@@ -34,7 +34,7 @@ func Export(lists, environ []string) (map[string]string, error) {
 		case strings.EqualFold(name, "NONE"):
 		default:
 			i := slices.IndexFunc(environ, func(v string) bool { return strings.HasPrefix(v, name+"=") })
-			if i < 0 { // the item may be a part of a value, so the error does not repeat a long one
+			if i < 0 { // The item may be the rest of a value with a comma, so the error shortens it.
 				return nil, Usagef("--export %.24q: your environment has no such variable; export it first, also if its value has a comma", name)
 			}
 			named[name] = environ[i][len(name)+1:]
@@ -47,8 +47,8 @@ func Export(lists, environ []string) (map[string]string, error) {
 // scriptEndings mark the argument of an interpreter that names the job.
 var scriptEndings = []string{".py", ".sh", ".jl", ".R", ".r", ".js", ".rb", ".pl", ".lua", ".ipynb"}
 
-// NameOfCommand returns a valid name of a world for a command: that of its script or module, or
-// else of its program.
+// NameOfCommand derives a valid world name from a command's script, Python module, or else program.
+// For example, "python train.py" gives "train".
 func NameOfCommand(command []string, maxRunes int) string {
 	name := command[0]
 	for i, arg := range command {
@@ -61,8 +61,8 @@ func NameOfCommand(command []string, maxRunes int) string {
 			break
 		}
 	}
-	isOther := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' }
-	name = strings.Join(strings.FieldsFunc(path.Base(name), isOther), "-")
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' }
+	name = strings.Join(strings.FieldsFunc(path.Base(name), isSeparator), "-")
 	runes := []rune(strings.TrimLeftFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && r != '_' }))
 	if len(runes) == 0 {
 		return "job"

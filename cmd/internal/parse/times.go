@@ -25,7 +25,7 @@ var (
 )
 
 // Time parses a time in the past. Without a zone it is in UTC, like all times that Muster prints,
-// and zoned is false. A time of day is the latest such time until now.
+// and zoned is false. A time of day without a date means its most recent occurrence.
 func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	text, _, _ = strings.Cut(strings.ToLower(tidy(text)), " (") // `muster explain` prints an age after a time.
 	text = strings.TrimPrefix(strings.Trim(text, "()"), "since ")
@@ -35,7 +35,7 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	}
 	if m := unixTime().FindStringSubmatch(text); m != nil {
 		seconds, _ := strconv.ParseInt(m[1], 10, 64)
-		ms, _ := strconv.ParseInt("0"+m[2], 10, 64)
+		ms, _ := strconv.ParseInt("0"+m[2], 10, 64) // The "0" stands in for absent milliseconds.
 		return time.UnixMilli(1000*seconds + ms), true, nil
 	}
 	switch {
@@ -70,8 +70,8 @@ func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
 	return t, false, errNoTime
 }
 
-// cutZone removes the zone from a time in upper case; nil if it has none. Names of zones are not
-// unique, so it accepts only UTC and the name of the zone of now.
+// cutZone splits an upper-case time into its zone, which may be nil, and the rest. Names of zones
+// are not unique, so it accepts only offsets, names of UTC, and the name of now's zone.
 func cutZone(text string, now time.Time) (rest string, zone *time.Location, err error) {
 	m := timeZone().FindStringSubmatch(text)
 	if m == nil {
@@ -114,7 +114,7 @@ func ReadTime(text string) (clean, warning string, err error) {
 	return t.UTC().Format(time.RFC3339Nano), warning, err
 }
 
-// Period is Since for a caller that needs the length of the period.
+// Period parses the same forms as Since, and returns the length of the period.
 func Period(text string, now time.Time) (time.Duration, error) {
 	since, err := Since(text, now)
 	return time.Duration(now.UnixMilli()-since) * time.Millisecond, err

@@ -11,7 +11,7 @@ import (
 	"muster/transport/smallfile"
 )
 
-// YAMLMapping returns the keys and values of a YAML file, in turns.
+// YAMLMapping returns the top-level mapping of a YAML file as key, value, key, value and so on.
 func YAMLMapping(path string) ([]*yaml.Node, error) {
 	text, err := smallfile.Read(path)
 	if err != nil {
@@ -45,17 +45,17 @@ func decodeYAML(text string) (root *yaml.Node, single bool, err error) {
 	return document.Content[0], single, nil
 }
 
-// withLine adds the line to a syntax error, which the decoder omits for the first one. It names a
-// fence of Markdown as the cause.
+// withLine adds "line 1" to a syntax error in the first line, where the decoder omits the number.
+// If the text has a Markdown code fence, withLine reports the fence instead.
 func withLine(err error, text string) error {
 	for i, line := range strings.Split(text, "\n") {
 		if strings.HasPrefix(strings.TrimSpace(line), "```") {
 			return fmt.Errorf("line %d is a fence of Markdown; remove the lines with ```", i+1)
 		}
 	}
-	// One line further down, the same error has its number.
-	below := yaml.Unmarshal([]byte("\n"+text), new(yaml.Node))
-	if below != nil && hasLine(below) && !hasLine(err) {
+	// If the error gains a line number when the text moves down by a line, it is in line 1.
+	shiftedErr := yaml.Unmarshal([]byte("\n"+text), new(yaml.Node))
+	if shiftedErr != nil && hasLine(shiftedErr) && !hasLine(err) {
 		return errors.New("yaml: line 1: " + strings.TrimPrefix(err.Error(), "yaml: "))
 	}
 	return err

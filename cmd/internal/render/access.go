@@ -21,9 +21,9 @@ func Identities(t *Buffer, list *musterv1.ListResponse) {
 	for _, i := range list.GetIdentities() {
 		rec := i.GetRecord()
 		var invitation, expires, inviter string
-		left := rec.GetInvitation().GetUses() - rec.GetInvitation().GetUsed()
-		if left > 0 && list.GetClockNs() <= rec.Invitation.UntilNs {
-			invitation = fmt.Sprintf("%d left", left)
+		usesLeft := rec.GetInvitation().GetUses() - rec.GetInvitation().GetUsed()
+		if usesLeft > 0 && list.GetClockNs() <= rec.Invitation.UntilNs {
+			invitation = fmt.Sprintf("%d left", usesLeft)
 		}
 		if rec.GetUntilNs() != 0 {
 			expires = ageText(rec.UntilNs - list.GetClockNs())

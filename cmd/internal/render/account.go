@@ -11,7 +11,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// accountPart is a part of a TimeAccount, with its names in CSV and in sentences.
+// accountPart is one category of a TimeAccount, which records how a job has spent its time. column
+// is the category's name in CSV, and words is its name in sentences.
 type accountPart struct {
 	column, words string
 	ms            uint64
@@ -37,12 +38,12 @@ func accountLine(t *Buffer, a *musterv1.TimeAccount, restarts uint32, sum string
 	if a.GetTotalMs() == 0 {
 		return
 	}
-	const longestMs = uint64(math.MaxInt64 / time.Millisecond)
+	const longestMs = uint64(math.MaxInt64 / time.Millisecond) // More would overflow a Duration.
 	whole := ageText(int64(min(a.TotalMs, longestMs)) * int64(time.Millisecond))
 	t.Line("time: %s, of which %s", joinGiven(" in ", whole, sum), sharesText(a, restarts))
 }
 
-// allParts names the worlds of an array or a job of roles.
+// allParts returns the phrase for all worlds of a job: tasks in an array, and otherwise replicas.
 func allParts(isArray bool) string {
 	if isArray {
 		return "all tasks"
@@ -79,8 +80,8 @@ func accountColumns(unit string) []string {
 	return names
 }
 
-// accountCells returns the whole and the parts of an account. All are empty if it is nil, and the
-// productive one is empty without steps.
+// accountCells returns a cell for the total, and one for each part. All cells are empty for a nil
+// account. The productive cell is empty instead of 0, since the job may simply report no steps.
 func accountCells(a *musterv1.TimeAccount, format func(ms uint64) string) []string {
 	cells := []string{textIf(a != nil, format(a.GetTotalMs()))}
 	for _, p := range accountParts(a) {

@@ -35,17 +35,18 @@ func CauseSentence(cause *musterv1.Cause) string {
 	return fmt.Sprintf("%s exited with code %d", rank, exit.GetCode())
 }
 
-// isStallWithoutRank reports whether a cause is a verdict that blames no rank. Its last lines are
-// the stack of any one.
+// isStallWithoutRank reports whether a world stalled and no single rank was blamed. The last lines
+// of such a cause are the stack of an arbitrary rank.
 func isStallWithoutRank(cause *musterv1.Cause) bool {
 	return cause.GetMachine() == "" && cause.GetExit().GetFailure() == "no progress"
 }
 
+// mayBeOfRank reports whether a cause names the rank of ref. A stall without a rank names no rank.
 func mayBeOfRank(cause *musterv1.Cause, ref *musterv1.ProcRef) bool {
 	return cause.GetRank() == ref.GetRank() && !isStallWithoutRank(cause)
 }
 
-// lastOutput writes the last lines of a cause, if it has any. prefix precedes its rank.
+// lastOutput writes a cause's last lines, if any. prefix precedes the rank's number in the heading.
 func lastOutput(t *Buffer, prefix string, cause *musterv1.Cause) {
 	heading := fmt.Sprint("Last output of ", prefix, cause.GetRank())
 	if isStallWithoutRank(cause) {

@@ -8,7 +8,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// DumpText writes one rank of each group with equal stacks. Older servers send no groups.
+// DumpText writes one example rank for each group of ranks with equal stacks. If an older server
+// sends no groups, it writes every rank.
 func DumpText(t *Buffer, dump *musterv1.DumpResponse) {
 	for _, group := range dump.GetGroups() {
 		rankDumpText(t, group.GetExample(), group.GetRanks())
@@ -24,13 +25,13 @@ func DumpText(t *Buffer, dump *musterv1.DumpResponse) {
 }
 
 func rankDumpText(t *Buffer, r *musterv1.RankDump, group []uint32) {
-	wrote := "no output in its log"
+	lastWrite := "no output in its log"
 	if at := r.GetLastOutputUnixMs(); at != 0 {
-		wrote = "last output at " + UTCText(at, time.DateTime) + " UTC"
+		lastWrite = "last output at " + UTCText(at, time.DateTime) + " UTC"
 	}
-	t.Line("Rank %d on %s, %s", r.GetRank(), OneLine(r.GetMachine()), wrote)
+	t.Line("Rank %d on %s, %s", r.GetRank(), OneLine(r.GetMachine()), lastWrite)
 	if len(group) > 1 {
-		t.Line("  %d ranks have these stacks: %s", len(group), id.FormatRuns(id.AppendRuns(nil, group)))
+		t.Line("  %d ranks have these stacks: %s", len(group), id.FormatRuns(id.AppendRuns(nil, group))) // as ranges, such as 0-7
 	}
 	for _, p := range r.GetProcesses() {
 		t.Line("  process %d (%s): %s, processor time %v",

@@ -44,7 +44,7 @@ func EventText(event *musterv1.Event) string {
 	}
 	if len(event.GetRanks()) > 0 {
 		subject := "rank"
-		ranks := webhook.Ranks(event)
+		ranks := webhook.Ranks(event) // such as "3" or "0-7"
 		if strings.ContainsAny(ranks, "-,") {
 			subject += "s"
 		}
@@ -64,14 +64,14 @@ func byCaller(event *musterv1.Event) string {
 	return " (by " + OneLine(event.GetCaller()) + ")"
 }
 
-// MergeEvents joins events in a row that only differ in their ranks.
+// MergeEvents joins consecutive events that differ only in their ranks.
 func MergeEvents(events []*musterv1.Event) (merged []*musterv1.Event) {
 	for _, event := range events {
 		if n := len(merged); n > 0 && sameButRanks(merged[n-1], event) {
 			last := proto.CloneOf(merged[n-1])
 			ranks := append(slices.Collect(id.Ranks(last.GetRanks())), slices.Collect(id.Ranks(event.GetRanks()))...)
 			slices.Sort(ranks)
-			last.Ranks = id.AppendRuns(nil, slices.Compact(ranks))
+			last.Ranks = id.AppendRuns(nil, slices.Compact(ranks)) // encodes the ranks as ranges
 			merged[n-1] = last
 			continue
 		}

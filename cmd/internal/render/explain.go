@@ -18,7 +18,7 @@ type explanation struct {
 func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainResponse) {
 	e := explanation{t, r}
 	if req.GetOneRank() {
-		e.member(id.Worker(req.GetWorld(), req.GetRank()).Ref(0))
+		e.member(id.Worker(req.GetWorld(), req.GetRank()).Ref(0)) // The incarnation, 0, is not shown.
 		e.world()
 		if reason := r.GetWorld().GetCondition().GetReason(); reason != "" {
 			e.Line("  why: %s", OneLine(reason))
@@ -63,7 +63,7 @@ func (e explanation) recentEvents() {
 	}
 }
 
-// ago returns the age of a moment that is given on both clocks.
+// ago returns the age of a moment, given by the wall clock and by the cluster clock.
 func (e explanation) ago(unixMs, clockNs int64) string {
 	return agoText(e.r.GetNowUnixMs(), unixMs, e.r.GetClockNs()-clockNs)
 }
@@ -73,7 +73,7 @@ func (e explanation) world() {
 	world := e.r.GetWorld()
 	condition := world.GetCondition()
 	age := e.ago(condition.GetSinceUnixMs(), condition.GetSinceNs())
-	if world.GetGeneration() == 0 { // a task or replica without a world has no time
+	if world.GetGeneration() == 0 { // a task or replica without a world has no time of its status
 		e.Line("%s: %s", world.GetWorld(), StatusText(world))
 		return
 	}
@@ -84,7 +84,8 @@ func (e explanation) world() {
 	e.Line("%s %s, generation %d: %s %s", noun(world), world.GetWorld(), world.GetGeneration(), StatusText(world), since)
 }
 
-// why writes the reason of the status and the first cause, or one of them if they agree.
+// why writes the reason of the status, the first cause, and the program's last lines. It omits a
+// reason that begins with the cause.
 func (e explanation) why() {
 	reason, cause := e.r.GetWorld().GetCondition().GetReason(), e.r.GetWorld().GetFirstCause()
 	switch {
@@ -115,8 +116,8 @@ func (e explanation) earlier() {
 		when := fmt.Sprintf("  %s ago: ", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()))
 		// The place where a rank was stuck gets a line of its own.
 		const ofStuckRank = "it was "
-		sentence, where, isVerdict := strings.Cut(earlierSentence(cause), "); "+ofStuckRank)
-		if isVerdict {
+		sentence, where, wasStuck := strings.Cut(earlierSentence(cause), "); "+ofStuckRank)
+		if wasStuck {
 			e.Line("%s%s)", when, sentence)
 			when = strings.Repeat(" ", len(when))
 			sentence = ofStuckRank + where
@@ -186,7 +187,7 @@ func (e explanation) member(ref *musterv1.ProcRef) {
 	exit := assignment.GetExit()
 	cause := e.r.GetWorld().GetFirstCause()
 	if HasEnded(e.r.GetWorld()) && cause.GetExit() != nil && mayBeOfRank(cause, ref) {
-		exit = cause.GetExit() // it has more lines
+		exit = cause.GetExit() // the cause keeps more lines of output than the assignment
 	}
 	e.WriteString(LastLines(exit))
 	text := "assignment: " + EnumText(assignment.GetState(), "STATE_")

@@ -93,7 +93,7 @@ func outOf(count, wanted uint32) string {
 	return fmt.Sprintf("%d/%d", count, wanted)
 }
 
-// presentShapeText is shapeText for a world that exists: an elastic one also has a size.
+// presentShapeText returns the shape of a world, after its current size if it is elastic: 6 (4:8).
 func presentShapeText(spec *musterv1.WorldSpec) string {
 	if spec.GetElastic() == nil {
 		return shapeText(spec)
@@ -141,7 +141,7 @@ func ageText(ns int64) string {
 	case age < time.Hour:
 		return age.Round(time.Second).String()
 	}
-	return strings.TrimSuffix(age.Round(time.Minute).String(), "0s")
+	return strings.TrimSuffix(age.Round(time.Minute).String(), "0s") // 1h5m0s becomes 1h5m.
 }
 
 // agoText returns the age of a moment by the wall clock, so that it agrees with printed dates. If a
@@ -251,7 +251,7 @@ func ranksWithout(world *musterv1.WorldView, present func(*musterv1.ProcView) bo
 	slices.Sort(ranks)
 	var runs []string
 	next := uint32(0)
-	// Each gap before a present rank is a run. The appended size ends the last gap.
+	// Each gap before a present rank is a range. The world's size is appended to end the last gap.
 	for _, rank := range append(ranks, world.GetWanted()) {
 		if rank > world.GetWanted() {
 			break
@@ -280,7 +280,7 @@ func StalenessText(s *musterv1.Staleness) string {
 	return text + ", which last heard from the leader " + ageText(s.GetAgeNs()) + " ago"
 }
 
-// textIf returns a text, or an empty one for a fact that does not apply.
+// textIf returns text if applies is true, and otherwise "".
 func textIf(applies bool, text string) string {
 	if applies {
 		return text

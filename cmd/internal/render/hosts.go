@@ -22,7 +22,7 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n) + gpusOutText(h)
 		}
 		slots := fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots())
-		if n := h.GetUsedAllowance(); n > 0 {
+		if n := h.GetUsedAllowance(); n > 0 { // ranks without GPUs, which run beside the slots
 			slots += fmt.Sprintf("+%d/%d", n, h.GetAllowance())
 		}
 		state := hostState(h)
@@ -32,7 +32,7 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 		rows = append(rows, []string{
 			h.GetName(), state, slots, devices, LabelsText(h.GetLabels()),
 			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()),
-			withGPUs(hostReason(h), h, answer),
+			appendGPUTroubles(hostReason(h), h, answer),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
 			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
 			imagesText(h),
@@ -51,13 +51,13 @@ func hostState(h *musterv1.HostView) string {
 	default:
 		states = append(states, "lost")
 	}
-	planned := h.GetScheduling().GetDrainByNs() != 0
+	isDrainPlanned := h.GetScheduling().GetDrainByNs() != 0
 	state := h.GetScheduling().GetState()
-	drains := planned || state == musterv1.Scheduling_STATE_DRAINING
+	drains := isDrainPlanned || state == musterv1.Scheduling_STATE_DRAINING
 	switch {
 	case drains && len(h.GetPlaces()) == 0:
 		states = append(states, "drained")
-	case planned:
+	case isDrainPlanned:
 		states = append(states, "cordoned, drain in "+ageText(h.GetDrainInNs()))
 	case state != musterv1.Scheduling_STATE_UNSPECIFIED:
 		states = append(states, fsm.SchedulingName(state))
@@ -71,6 +71,8 @@ func hostState(h *musterv1.HostView) string {
 	return strings.Join(states, ", ")
 }
 
+// hostReason returns why a host has expired, or else its troubles, separated by "; ". The calls of
+// Trim remove the separator if reason was empty.
 func hostReason(h *musterv1.HostView) string {
 	if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED {
 		return h.GetCause()

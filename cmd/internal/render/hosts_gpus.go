@@ -9,13 +9,14 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// withGPUs adds the GPUs that are out, that a process from outside holds, or that MIG has split, to
-// a host's reason. GPUs with the same trouble share a sentence.
-func withGPUs(reason string, h *musterv1.HostView, now *musterv1.HostsResponse) string {
+// appendGPUTroubles extends a host's reason by the GPUs that are out of service ("out"), closed to
+// new ranks, held by a process outside Muster, or split by NVIDIA's Multi-Instance GPU (MIG). GPUs
+// with the same trouble share a sentence. answer supplies the current time.
+func appendGPUTroubles(reason string, h *musterv1.HostView, answer *musterv1.HostsResponse) string {
 	var texts []string
 	devices := map[string][]string{}
 	for _, g := range h.GetGpus() {
-		for _, text := range []string{gpuTrouble(g, h, now), textIf(g.GetGpu().GetSplit(), splitText)} {
+		for _, text := range []string{gpuTrouble(g, h, answer), textIf(g.GetGpu().GetSplit(), splitText)} {
 			if text == "" {
 				continue
 			}
@@ -42,20 +43,21 @@ const splitText = "split by MIG, but offered whole; " +
 	"to offer the instances, give their UUIDs from 'nvidia-smi -L' to --devices of 'muster host'"
 
 // gpuTrouble continues a sentence such as "GPU 3 is". It is empty for a GPU without trouble.
-func gpuTrouble(g *musterv1.GPUState, h *musterv1.HostView, now *musterv1.HostsResponse) string {
+func gpuTrouble(g *musterv1.GPUState, h *musterv1.HostView, answer *musterv1.HostsResponse) string {
 	kind := g.GetOut().GetKind()
-	isAdvice := kind == musterv1.GPUNews_KIND_ADVISES_RESET || kind == musterv1.GPUNews_KIND_DRAINS_P2P
+	waitsForJob := kind == musterv1.GPUNews_KIND_ADVISES_RESET || kind == musterv1.GPUNews_KIND_DRAINS_P2P
 	isUsed := slices.Contains(h.GetUsedDevices(), g.GetGpu().GetDevice())
-	hasNoDriver := g.GetGpu().GetDriver() != musterv1.GPU_DRIVER_UNSPECIFIED
-	isClosed := hasNoDriver || slices.ContainsFunc(h.GetGpus(), (*musterv1.GPUState).GetClosesHost)
+	hasDriverFault := g.GetGpu().GetDriver() != musterv1.GPU_DRIVER_UNSPECIFIED
+	isClosed := hasDriverFault || slices.ContainsFunc(h.GetGpus(), (*musterv1.GPUState).GetClosesHost)
 	switch outsider := g.GetGpu().GetOutsider(); {
-	case isAdvice && isUsed:
+	case waitsForJob && isUsed:
 		return "in use until its job ends, and then out: " + g.WhyOut
 	case g.GetOut() != nil:
-		what, remedy, _ := strings.Cut(g.WhyOut, "; ")
-		age := agoText(now.GetNowUnixMs(), g.Out.AtUnixMs, now.GetClockNs()-g.Out.AtNs)
+		what, remedy, _ := strings.Cut(g.WhyOut, "; ") // WhyOut has the form "fault; remedy".
+		age := agoText(answer.GetNowUnixMs(), g.Out.AtUnixMs, answer.GetClockNs()-g.Out.AtNs)
 		return fmt.Sprintf("out: %s, %s ago; %s", what, age, remedy)
 	case g.GetCordon() != nil:
+		// If the caller is unknown, TrimSuffix removes the empty "(by )".
 		return strings.TrimSuffix("out: "+g.WhyOut+" (by "+g.Cordon.Caller+")", " (by )")
 	case isClosed:
 		return "closed to new ranks: " + g.WhyOut
@@ -67,7 +69,7 @@ func gpuTrouble(g *musterv1.GPUState, h *musterv1.HostView, now *musterv1.HostsR
 	return ""
 }
 
-// gpusOutText continues the count of a host's devices.
+// gpusOutText returns a suffix such as " (2 out)" for a host's GPU count, or "" if no GPU is out.
 func gpusOutText(h *musterv1.HostView) string {
 	if n := fsm.RoomOut(&musterv1.HostRecord{Gpus: h.GetGpus()}, h.GetSpec().GetDevices()).GPUs; n > 0 {
 		return fmt.Sprintf(" (%d out)", n)
@@ -75,7 +77,8 @@ func gpusOutText(h *musterv1.HostView) string {
 	return ""
 }
 
-// gpuCauseSentence is CauseSentence for a cause with the fault of a GPU.
+// gpuCauseSentence describes a failure that involves a GPU fault. If the text has the form
+// "FAILURE, and GPU ...", it rewords FAILURE like any other cause, and keeps the part on the GPU.
 func gpuCauseSentence(c *musterv1.Cause) string {
 	i := strings.LastIndex(c.Text, fsm.GPUCauseSeparator+"GPU ")
 	if i < 0 {
@@ -85,7 +88,8 @@ func gpuCauseSentence(c *musterv1.Cause) string {
 	return CauseSentence(withoutGPU) + OneLine(c.Text[i:])
 }
 
-// earlierSentence is CauseSentence for trouble that a world has outlived.
+// earlierSentence describes a failure that a world has survived. For a GPU fault that was blamed on
+// the host, it adds that the world's budget of restarts was not charged.
 func earlierSentence(c *musterv1.Cause) string {
 	if c.GetGpu() != nil && c.Fault == musterv1.Cause_FAULT_HOST {
 		return CauseSentence(c) + "; no restart was used"

@@ -8,12 +8,12 @@ import (
 )
 
 // survivorsText names the processes of a host that SIGKILL has not ended.
-func survivorsText(all []*musterv1.Survivor) string {
+func survivorsText(survivors []*musterv1.Survivor) string {
 	var named []string
-	for _, one := range all {
-		text := "process " + strings.Trim(fmt.Sprint(one.GetPids()), "[]")
-		if one.GetWorld() != "" {
-			text += fmt.Sprintf(" of %s[%d]", OneLine(one.GetWorld()), one.GetRank())
+	for _, survivor := range survivors {
+		text := "process " + strings.Trim(fmt.Sprint(survivor.GetPids()), "[]") // [7 8] becomes 7 8.
+		if survivor.GetWorld() != "" {
+			text += fmt.Sprintf(" of %s[%d]", OneLine(survivor.GetWorld()), survivor.GetRank())
 		}
 		named = append(named, text)
 	}

@@ -94,18 +94,18 @@ func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*mus
 }
 
 // roleRestartText returns what a failure of a role restarts, and how; empty if nothing.
-func roleRestartText(role *musterv1.RoleSpec, used, ofJob uint32) string {
+func roleRestartText(role *musterv1.RoleSpec, usedByRole, usedByJob uint32) string {
 	var policies []string
 	if p := role.GetWorld().GetRestart(); p != nil {
 		policies = append(policies, fmt.Sprintf("%s ranks, up to %s, %s",
 			strings.ToLower(EnumText(p.Ranks, "RANKS_")), Plural(p.MaxRestarts, "time"), pausesText(p)))
 	}
-	budget := fmt.Sprintf("the whole job, %d of %d used", used, role.JobRestarts)
+	budget := fmt.Sprintf("the whole job, %d of %d used", usedByRole, role.JobRestarts)
 	switch {
 	case role.JobRestart != nil:
 		policies = append(policies, budget+", "+pausesText(role.JobRestart))
-	case role.JobRestarts == 0:
-	case used == 0 && ofJob > 0: // under rules 2 a role has no count of its own
+	case role.JobRestarts == 0: // The role never restarts the whole job.
+	case usedByRole == 0 && usedByJob > 0: // Version 2 of the rules does not count restarts by role.
 		policies = append(policies, "the whole job, up to "+Plural(role.JobRestarts, "time"))
 	default:
 		policies = append(policies, budget)
@@ -224,21 +224,21 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 func JobProcTable(t *Buffer, view *musterv1.ViewResponse) {
 	var rows [][]string
 	header := "NAME RANK " + rankHeader + " " + usageHeader
-	standby := slices.ContainsFunc(view.GetWorlds(), hasStandby)
-	if standby {
+	showsStandby := slices.ContainsFunc(view.GetWorlds(), hasStandby)
+	if showsStandby {
 		header += standbyHeader
 	}
-	gpus := slices.ContainsFunc(view.GetWorlds(), hasGPUUsage)
-	header += textIf(gpus, gpuUsageHeader)
+	showsGPUs := slices.ContainsFunc(view.GetWorlds(), hasGPUUsage)
+	header += textIf(showsGPUs, gpuUsageHeader)
 	for _, world := range view.GetWorlds() {
-		own := append(procRows(view, world), absentRows(world)...)
-		if standby {
-			own = withStandby(own, world)
+		worldRows := append(procRows(view, world), absentRows(world)...)
+		if showsStandby {
+			worldRows = withStandby(worldRows, world)
 		}
-		if gpus {
-			own = withGPUUsage(own, world)
+		if showsGPUs {
+			worldRows = withGPUUsage(worldRows, world)
 		}
-		for _, row := range own {
+		for _, row := range worldRows {
 			rows = append(rows, append([]string{world.GetWorld()}, row...))
 		}
 	}

@@ -22,13 +22,14 @@ func Summaries(t *Buffer, answer *musterv1.ListJobsResponse, withOwners bool) {
 	}
 	if !withOwners {
 		for i, row := range rows {
-			rows[i] = slices.Delete(row, 1, 2)
+			rows[i] = slices.Delete(row, 1, 2) // the column OWNER
 		}
 	}
 	t.columns(rows)
 }
 
-// partsText counts the tasks or replicas of a job, or its ranks if those are all one group.
+// partsText counts a job's tasks or replicas by state. For a job that is a single world and no
+// array, it returns the number of ranks.
 func partsText(job *musterv1.JobSummary) string {
 	p := job.GetParts()
 	parts := p.GetRunning() + p.GetWaiting() + p.GetCompleted() + p.GetFailed() + p.GetStopped()
@@ -45,12 +46,13 @@ func ranText(job *musterv1.JobSummary) string {
 	return textIf(job.StartedUnixMs != 0 || job.RanNs > 0, RoughText(job.RanNs))
 }
 
-// whereOrWhy returns the hosts of a job that is well, and the reason of any other.
+// whereOrWhy returns the hosts and step of a live or completed job, and the reason of any other. It
+// adds the expected start, idle GPUs, a slow rank and restarts, where they apply.
 func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 	text := job.Reason
 	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
-		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason))
+		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason)) // Reason describes the pull of an image.
 	}
 	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), slowText(job.Slow), text,
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
@@ -72,7 +74,7 @@ func summaryLabels(job *musterv1.JobSummary) string {
 
 // SummariesCSV writes jobs for spreadsheets. Scripts count the columns, so add new ones at the end.
 func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
-	w := csv.NewWriter(out) // it keeps the error of a write
+	w := csv.NewWriter(out) // w.Error reports failed writes at the end
 	columns := strings.Fields(`job generation owner team status exit_code ranks gpus waiting running completed failed stopped
 		submitted started ended ran_seconds limit_seconds restarts gpu_hours peak_memory_bytes hosts labels command reason idle_gpus`)
 	_ = w.Write(append(columns, accountColumns("seconds")...))
@@ -90,7 +92,7 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 		}
 		for _, cell := range cells {
 			text := fmt.Sprint(cell)
-			row = append(row, textIf(text != "", withoutFormula(OneLine(text))))
+			row = append(row, textIf(text != "", withoutFormula(OneLine(text)))) // OneLine would turn "" into "-".
 		}
 		_ = w.Write(append(row, accountCells(j.Account, inSeconds)...))
 	}

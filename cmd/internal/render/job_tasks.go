@@ -19,7 +19,7 @@ func TaskTable(t *Buffer, answer *musterv1.TasksResponse) {
 	t.Table("INDEX STATUS CODE", rows)
 }
 
-// PartDetails is WorldDetails for a task or replica that has no world now.
+// PartDetails describes the status and owner of a task or replica that currently has no world.
 func PartDetails(t *Buffer, part *musterv1.ExplainResponse) {
 	w := part.GetWorld()
 	givenPairs(t, [][2]string{
@@ -35,7 +35,7 @@ func taskCode(task *musterv1.TasksResponse_Task) string {
 	return fmt.Sprint(task.GetCode())
 }
 
-// failedTaskTable has one row for all tasks with the same outcome, by their first index.
+// failedTaskTable writes one row for each pair of status and exit code, in order of appearance.
 func failedTaskTable(t *Buffer, tasks []*musterv1.TasksResponse_Task) {
 	type outcome struct{ status, code string }
 	var outcomes []outcome

@@ -67,7 +67,7 @@ func (p Printer) Message(message proto.Message, write func(*Buffer)) error {
 	return p.indented(encoded)
 }
 
-// API lets a message of the API be a part of a Value.
+// API wraps a Protobuf message, so that encoding/json can encode it within a larger value.
 type API struct{ Message proto.Message }
 
 // MarshalJSON includes default values, so that a script finds rank 0 like any other rank.
@@ -75,7 +75,7 @@ func (a API) MarshalJSON() ([]byte, error) {
 	return protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(a.Message)
 }
 
-// Value is Message for results that are not API messages.
+// Value writes any Go value as JSON, or the text that write produces.
 func (p Printer) Value(value any, write func(*Buffer)) error {
 	if !p.JSON {
 		return p.Text(write)

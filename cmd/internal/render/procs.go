@@ -43,16 +43,16 @@ func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView) [][]string
 	var rows [][]string
 	for _, proc := range world.GetProcs() {
 		rank := strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)
-		run := proc.GetProc().GetIncarnation()
+		attemptOrIncarnation := proc.GetProc().GetIncarnation()
 		if hasProgram(world) {
-			run = uint64(max(world.GetAttempt(), 1))
+			attemptOrIncarnation = uint64(max(world.GetAttempt(), 1))
 		}
-		rows = append(rows, slices.Concat([]string{rank}, procColumns(view, world, proc, run), usageColumns(proc)))
+		rows = append(rows, slices.Concat([]string{rank}, procColumns(view, world, proc, attemptOrIncarnation), usageColumns(proc)))
 	}
 	return rows
 }
 
-// absentRows continues procRows with a row for each range of ranks that are not among the procs.
+// absentRows returns a row, with the columns of procRows, for each range of ranks without a proc.
 func absentRows(world *musterv1.WorldView) (rows [][]string) {
 	health := "Missing"
 	if HasEnded(world) {
@@ -79,14 +79,14 @@ const (
 	procHeader = "HEALTH INCARNATION ADDRESS HOST REPORT CAUSE"
 )
 
-func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView, run uint64) []string {
+func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView, attemptOrIncarnation uint64) []string {
 	report := agoText(view.GetNowUnixMs(), proc.GetReportUnixMs(), proc.GetReportAgeNs())
 	if HasEnded(world) {
 		report = agoText(view.GetNowUnixMs(), proc.GetSinceUnixMs(), 0)
 	} else if proc.GetHealth() == musterv1.Health_HEALTH_UNSPECIFIED {
 		report = "" // not reported yet
 	}
-	return []string{HealthText(proc), strconv.FormatUint(run, 10), proc.GetAddress(), proc.GetMachine(), report, causeText(proc)}
+	return []string{HealthText(proc), strconv.FormatUint(attemptOrIncarnation, 10), proc.GetAddress(), proc.GetMachine(), report, causeText(proc)}
 }
 
 // View describes the system, and lists its worlds and their procs.

@@ -7,7 +7,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Queue writes the worlds that wait for hosts. named tells that the request has named some worlds.
+// Queue lists the worlds that wait for hosts. named is true if the user asked for specific worlds.
 func Queue(t *Buffer, queue *musterv1.QueueResponse, named bool) {
 	var rows [][]string
 	for _, w := range queue.GetWorlds() {
@@ -35,8 +35,8 @@ func Queue(t *Buffer, queue *musterv1.QueueResponse, named bool) {
 	}
 }
 
-// startsText returns the latest start of a world in UTC, rounded up to a minute. It names the date
-// unless that is today's, and the zone unless now has the same.
+// startsText returns the latest start of a world in UTC, rounded up to a minute: "by 14:20". It
+// adds the date if the start is not today, and "UTC" if now is in another zone.
 func startsText(unixMs int64, now time.Time) string {
 	if unixMs == 0 {
 		return ""

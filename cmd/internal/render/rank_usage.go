@@ -11,17 +11,17 @@ import (
 
 const usageHeader = "MEMORY PEAK CPU"
 
-// usageColumns returns what a rank uses, or has used in all.
+// usageColumns returns the cells for usageHeader. A rank that has ended has no current memory.
 func usageColumns(proc *musterv1.ProcView) []string {
 	u := cmp.Or(proc.GetUsage(), proc.GetAssignment().GetExit().GetUsage())
 	if u == nil {
 		return []string{"", "", ""}
 	}
-	present := ""
+	currentMemory := ""
 	if proc.GetUsage() != nil {
-		present = MemoryText(u.MemoryBytes)
+		currentMemory = MemoryText(u.MemoryBytes)
 	}
-	return []string{present, MemoryText(u.PeakMemoryBytes), cpuTimeText(u.CpuNs)}
+	return []string{currentMemory, MemoryText(u.PeakMemoryBytes), cpuTimeText(u.CpuNs)}
 }
 
 const gpuUsageHeader = " GPU-BUSY GPU-MEMORY"
@@ -30,7 +30,8 @@ func hasGPUUsage(world *musterv1.WorldView) bool {
 	return slices.ContainsFunc(world.GetProcs(), func(p *musterv1.ProcView) bool { return p.GetUsage().GetGpus() != nil })
 }
 
-// withGPUUsage adds the columns of gpuUsageHeader to the procRows of a world.
+// withGPUUsage appends the cells for gpuUsageHeader to each row. Row i belongs to world.Procs[i];
+// any further rows are for missing ranks, and get empty cells.
 func withGPUUsage(rows [][]string, world *musterv1.WorldView) [][]string {
 	for i := range rows {
 		u := &musterv1.GPUUsage{}
@@ -44,7 +45,7 @@ func withGPUUsage(rows [][]string, world *musterv1.WorldView) [][]string {
 }
 
 func cpuTimeText(ns uint64) string {
-	d := time.Duration(min(ns, 1<<62))
+	d := time.Duration(min(ns, 1<<62)) // The bound prevents an overflow.
 	if d < time.Minute {
 		return d.Round(10 * time.Millisecond).String()
 	}

@@ -18,7 +18,7 @@ var rewordings = []struct{ pattern, plain string }{
 	{`use more procs, or an array`, "use more ranks in each, or an array"},
 }
 
-// ErrorText returns the text of an error. A refused spec gets the words of those who submit jobs.
+// ErrorText returns the text of an error, with all rewordings applied.
 func ErrorText(err error) string {
 	text := err.Error()
 	for _, r := range rewordings {

@@ -55,7 +55,7 @@ func RoughText(ns int64) string {
 	}
 }
 
-// shareText returns how much of an offer is in use, such as 2/8. It is empty without either.
+// shareText returns how much of an offer is in use, such as 2/8. It is empty if both are 0.
 func shareText(used, offered uint64, format func(uint64) string) string {
 	if used == 0 && offered == 0 {
 		return ""

@@ -12,7 +12,8 @@ func hasStandby(world *musterv1.WorldView) bool {
 	return world.GetSpec().GetExec().GetStandby() && !HasEnded(world)
 }
 
-// withStandby adds the columns of standbyHeader to the procRows of a world.
+// withStandby appends the cells for standbyHeader to each row. Row i belongs to world.Procs[i]; any
+// further rows are for missing ranks, and get empty cells.
 func withStandby(rows [][]string, world *musterv1.WorldView) [][]string {
 	for i := range rows {
 		var s *musterv1.Standby
@@ -24,23 +25,24 @@ func withStandby(rows [][]string, world *musterv1.WorldView) [][]string {
 	return rows
 }
 
-// standbyColumns returns, for example: warm, and parked (pid 4711, 210M).
+// standbyColumns returns how a rank started, such as "warm", and the state of the spare process
+// that waits for its next start, such as "parked (pid 4711, 210M)".
 func standbyColumns(s *musterv1.Standby) []string {
 	if s == nil {
 		return []string{"", ""}
 	}
-	start, parked := "cold", "none"
+	start, spare := "cold", "none"
 	if s.StartedWarm {
 		start = "warm"
 	}
 	switch s.State {
 	case musterv1.Standby_STATE_WARMING:
-		parked = "warming"
+		spare = "warming"
 	case musterv1.Standby_STATE_PARKED:
-		parked = "parked"
+		spare = "parked"
 	}
 	if s.Pid != 0 {
-		parked += fmt.Sprintf(" (pid %d, %s)", s.Pid, MemoryText(s.MemoryBytes))
+		spare += fmt.Sprintf(" (pid %d, %s)", s.Pid, MemoryText(s.MemoryBytes))
 	}
-	return []string{start, parked}
+	return []string{start, spare}
 }

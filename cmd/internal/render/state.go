@@ -32,17 +32,17 @@ func Forecast(t *Buffer, f statefile.Forecast) {
 // Summary describes a state file, and lists its worlds.
 func Summary(t *Buffer, s *statefile.Summary) {
 	access := "open"
-	last := ""
+	lastEvent := ""
 	if s.Core.Security != nil {
 		access = SecurityText(s.Core.Security)
 	}
 	if s.LastEventMs != 0 {
-		last = UTCText(s.LastEventMs, time.DateTime+" UTC")
+		lastEvent = UTCText(s.LastEventMs, time.DateTime+" UTC")
 	}
 	pairs := [][2]string{
 		{"Cluster", s.Header.ClusterId},
 		{"Number", fmt.Sprintf("%d (epoch %d)", s.Header.Number, s.Header.Epoch)},
-		{"Last event", last},
+		{"Last event", lastEvent},
 		{"Format", fmt.Sprintf("%d, with rules of version %d", s.Header.Format, s.Core.MachineVersion)},
 		{"Access", access},
 		{"Identities", fmt.Sprint(len(s.Identities))},

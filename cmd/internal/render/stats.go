@@ -14,7 +14,7 @@ import (
 
 // A curve is drawn as bars, one column for each point. The median gets several rows. Below it, each
 // rank of a small job gets one row, or else the range and the outlier do. All rows of a curve have
-// the same scale, from 0. A gap is blank, and 0 is a line.
+// the same scale, from 0. A negative value is a gap in the data, and is blank. 0 is drawn as "_".
 
 const (
 	// StatsMargin is the number of columns to the left of a curve.
@@ -66,7 +66,8 @@ func pointsOf(stats *musterv1.StatsResponse) int {
 	return len(stats.Curves[0].GetMedian())
 }
 
-// attemptsByPoint returns for each point the attempt of its last mark; 0 if it has none.
+// attemptsByPoint maps marks, which are saves or starts of attempts, to the points of the curves.
+// Each point gets the attempt number of its last mark, at least 1, or 0 if it has no mark.
 func attemptsByPoint(stats *musterv1.StatsResponse, marks []*musterv1.StatsResponse_Mark) []uint32 {
 	attempts := make([]uint32, pointsOf(stats))
 	for _, mark := range marks {
@@ -136,7 +137,7 @@ func (q quantity) draw(t *Buffer, curve *musterv1.Curve, axis string) {
 	write("0", "└"+axis)
 	writeSmall := func(label string, values []float64) { write(label, " "+bars(values, top, 0, 1)) }
 	switch {
-	case len(curve.Lines) == 0:
+	case len(curve.Lines) == 0: // Only small jobs have a line for each rank.
 		writeSmall("highest", curve.High)
 		writeSmall("lowest", curve.Low)
 	case len(curve.Lines) > 1:
@@ -144,9 +145,9 @@ func (q quantity) draw(t *Buffer, curve *musterv1.Curve, axis string) {
 			writeSmall(fmt.Sprint("rank ", line.GetRank()), line.GetValues())
 		}
 	}
-	if odd := curve.Outlier; odd != nil {
-		writeSmall(fmt.Sprint("rank ", odd.Rank), odd.Values)
-		write("", fmt.Sprintf(" rank %d on %s stands out", odd.Rank, OneLine(odd.Machine)))
+	if outlier := curve.Outlier; outlier != nil {
+		writeSmall(fmt.Sprint("rank ", outlier.Rank), outlier.Values)
+		write("", fmt.Sprintf(" rank %d on %s stands out", outlier.Rank, OneLine(outlier.Machine)))
 	}
 }
 
@@ -156,7 +157,7 @@ func bars(values []float64, top float64, row, rows int) string {
 	for i, value := range values {
 		switch {
 		case value > 0:
-			height := max(int(math.Round(value/top*float64(8*rows))), 1)
+			height := max(int(math.Round(value/top*float64(8*rows))), 1) // in eighths of a row
 			cells[i] = eighths[min(max(height-8*row, 0), 8)]
 		case value == 0 && row == 0:
 			cells[i] = '_'

@@ -55,13 +55,14 @@ func Status(t *Buffer, status *musterv1.StatusResponse) {
 	}
 }
 
-// sharesGPUs reports whether worlds may use each other's GPUs, and the cluster could prevent that.
+// sharesGPUs reports whether worlds may use each other's GPUs, although the cluster's rules are new
+// enough (version LeaderSchedules) for the setting that prevents it.
 func sharesGPUs(state *musterv1.StateStatus) bool {
 	seesAll := state.GetSettings() != nil && state.Settings.UnrequestedDevices != fsm.DevicesBySlot
 	return seesAll && state.GetMachineVersion() >= fsm.LeaderSchedules && state.GetPool().GetGpus() > 0
 }
 
-// lacksMaxGrace reports whether a cluster could have a max-grace, and never chose one.
+// lacksMaxGrace reports whether max-grace is unset, although the cluster's rules support it.
 func lacksMaxGrace(state *musterv1.StateStatus) bool {
 	isUnset := state.GetSettings() != nil && state.Settings.MaxGraceNs == nil
 	return isUnset && state.GetMachineVersion() >= fsm.BoundsHolding
@@ -81,7 +82,7 @@ func accessText(status *musterv1.StatusResponse) string {
 	return SecurityText(least) + "; you are " + cmp.Or(status.GetCaller(), "anonymous")
 }
 
-// poolText counts the hosts, and says what they have left.
+// poolText counts the hosts by state, the slots and GPUs in use, and the waiting worlds.
 func poolText(p *musterv1.PoolStatus) string {
 	text := strconv.FormatUint(uint64(p.GetOpen()+p.GetCordoned()+p.GetDraining()+p.GetLost()), 10)
 	for _, part := range []struct {

@@ -20,8 +20,8 @@ func StopTable(t *Buffer, answer *musterv1.StopResponse) {
 	t.Table("JOB RESULT OPERATION", rows)
 }
 
-// UnknownWorlds returns an error that names the requested worlds that do not exist. The others are
-// being stopped.
+// UnknownWorlds returns an error that names the worlds of a stop request that do not exist, or nil.
+// The request still stops the worlds that do exist.
 func UnknownWorlds(answer *musterv1.StopResponse) error {
 	var errs []error
 	for _, world := range answer.GetWorlds() {
@@ -38,7 +38,7 @@ func OutcomeTable(t *Buffer, stop *musterv1.ViewStopResponse) {
 	for _, target := range stop.GetTargets() {
 		outcome := target.GetOutcome()
 		switch {
-		case outcome != "" || target.GetDone():
+		case outcome != "" || target.GetDone(): // Show the outcome as reported.
 		case target.GetAccepted():
 			outcome = "stopping"
 		default:

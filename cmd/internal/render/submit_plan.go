@@ -29,6 +29,7 @@ func JobPlan(t *Buffer, req *musterv1.SubmitJobRequest, uploads []string) {
 		{"After", dependenciesText(spec)},
 		{"Primary", strings.Join(spec.Primary, ", ")},
 	}
+	// The otherwise empty WorldSpec yields only the line on the job's environment.
 	givenPairs(t, append(pairs, optionalPairs(&musterv1.WorldSpec{Environment: spec.Environment})...))
 	for i, role := range spec.Roles {
 		t.Line("")
@@ -36,7 +37,7 @@ func JobPlan(t *Buffer, req *musterv1.SubmitJobRequest, uploads []string) {
 	}
 }
 
-// givenPairs is Buffer.Pairs without the pairs whose value is empty.
+// givenPairs writes a "name: value" line for each pair whose value is not empty.
 func givenPairs(t *Buffer, pairs [][2]string) {
 	t.Pairs(slices.DeleteFunc(pairs, func(pair [2]string) bool { return pair[1] == "" })...)
 }
@@ -74,7 +75,7 @@ func unlessZero(n uint32) string {
 // namesForJobs rewords the names that a plan shares with `muster world get`.
 var namesForJobs = strings.NewReplacer("Devices per proc", "Own GPUs per rank", "per proc", "per rank")
 
-// settingPairs describes a spec as WorldDetails does, without most defaults.
+// settingPairs returns the names and values of a spec's settings. It omits most defaults.
 func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload string) [][2]string {
 	pairs := [][2]string{
 		{"Shape", shapeText(spec)}, {"Ranks per host", unlessZero(spec.ProcsPerHost)},
@@ -101,7 +102,8 @@ func settingPairs(spec *musterv1.WorldSpec, labels []*musterv1.Label, upload str
 	return pairs
 }
 
-// HideSecrets removes the values from a spec that may be confidential.
+// HideSecrets strips a spec for printing. It removes the login for the image registry, the values
+// of secret variables, the environment, and all of the notify URL but its scheme and host.
 func HideSecrets(spec *musterv1.WorldSpec) {
 	if exec := spec.GetExec(); exec != nil {
 		exec.Secrets = slices.DeleteFunc(exec.Secrets, func(v *musterv1.SecretVariable) bool { return isImageLogin(exec, v) })

@@ -38,7 +38,7 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 		row := []string{
 			team.GetTeam(), fmt.Sprint(team.GetGpus()), amountText(l.Gpus), amountText(l.MaxGpus),
 			fmt.Sprint(team.GetSlots()), amountText(l.Slots), amountText(l.MaxSlots),
-			fmt.Sprint(max(l.Weight, 1)), LimitText(l.DefaultTimeNs), LimitText(l.MaxTimeNs),
+			fmt.Sprint(max(l.Weight, 1)), LimitText(l.DefaultTimeNs), LimitText(l.MaxTimeNs), // An unset weight counts as 1.
 		}
 		if perUser {
 			row = append(row, amountText(l.MaxGpusPerUser), amountText(l.MaxSlotsPerUser))
@@ -51,7 +51,7 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 	t.Table(header, rows)
 }
 
-// amountText is empty for no limit.
+// amountText formats a limit. It returns "" for nil, which means unlimited.
 func amountText(limit *uint32) string {
 	if limit == nil {
 		return ""

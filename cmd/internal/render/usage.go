@@ -30,19 +30,19 @@ func Usage(t *Buffer, req *musterv1.UsageRequest, answer *musterv1.UsageResponse
 	}
 	var rows [][]string
 	var gpuMs, slotMs uint64
-	sampled := slices.ContainsFunc(answer.GetTotals(), func(u *musterv1.Usage) bool { return u.GetSampledGpuMs() > 0 })
+	hasGPUSamples := slices.ContainsFunc(answer.GetTotals(), func(u *musterv1.Usage) bool { return u.GetSampledGpuMs() > 0 })
 	for _, u := range answer.GetTotals() {
 		row := usageRow(u, func(name string) string { return name }, hoursText)
-		if sampled {
+		if hasGPUSamples {
 			row = append(row, busyText(u, "%.0f%%"))
 		}
 		rows = append(rows, row)
 		gpuMs += u.GetGpuMs()
 		slotMs += u.GetSlotMs()
 	}
-	t.Table("TEAM OWNER GPU-HOURS SLOT-HOURS LOST-GPU-HOURS LOST-SLOT-HOURS"+textIf(sampled, " GPU-BUSY"), rows)
+	t.Table("TEAM OWNER GPU-HOURS SLOT-HOURS LOST-GPU-HOURS LOST-SLOT-HOURS"+textIf(hasGPUSamples, " GPU-BUSY"), rows)
 	t.Line("\nTotal%s: %s GPU hours and %s slot hours.", since, hoursText(gpuMs), hoursText(slotMs))
-	gpuAccounts(t, answer.GetTotals())
+	gpuAccounts(t, answer.GetTotals()) // a second table, of how the GPU hours were spent
 }
 
 // csvHourDigits is the number of decimal places that hours have in CSV.
@@ -80,7 +80,7 @@ func withoutFormula(text string) string {
 	return text
 }
 
-// hoursText has more digits for less than a minute, so that a short job does not look like none.
+// hoursText formats ms as hours. Less than a minute gets four decimals, so as not to show as 0.00.
 func hoursText(ms uint64) string {
 	if ms > 0 && ms < uint64(time.Minute.Milliseconds()) {
 		return inHours(ms, 4)

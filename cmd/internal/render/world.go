@@ -22,7 +22,8 @@ func restartText(world *musterv1.WorldView) string {
 	return fmt.Sprintf("%s, %d of %d used, %s", ranks, world.GetRestarts(), p.GetMaxRestarts(), pausesText(p))
 }
 
-// pausesText describes a policy without its ranks and its budget; empty for nil.
+// pausesText describes the pauses of a restart policy, how long a restart counts against the
+// budget, and the exit codes that prevent a restart. It returns "" for nil.
 func pausesText(p *musterv1.RestartPolicy) string {
 	if p == nil {
 		return ""
@@ -115,7 +116,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 	}
 	pairs = append(pairs, programPairs(world)...)
 	pairs = append(pairs, optionalPairs(spec)...)
-	pairs = append(pairs, holdingPairs(view, world)...)
+	pairs = append(pairs, holdingPairs(view, world)...) // hosts, GPUs and time used
 	pairs = append(pairs,
 		[2]string{"Joined", outOf(world.GetJoined(), world.GetWanted())},
 		[2]string{"Healthy", outOf(world.GetHealthy(), world.GetWanted())},

@@ -8,10 +8,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// maxPlaces is the number of places that are listed.
+// maxPlaces is the number of places that are listed. A place is a range of ranks on one host.
 const maxPlaces = 8
 
-// holdingPairs describes what a world has got from the scheduler, and for how long.
+// holdingPairs describes a world's places, its GPUs, the time it has used, and a coming preemption.
 func holdingPairs(view *musterv1.ViewResponse, world *musterv1.WorldView) (pairs [][2]string) {
 	if len(world.GetPlaces()) > 0 {
 		pairs = append(pairs, [2]string{"Places", placesText(world)})

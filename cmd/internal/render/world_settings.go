@@ -24,7 +24,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		}
 	}
 	exec, hang := spec.GetExec(), spec.GetHang()
-	if exec == nil { // programPairs has these lines in any case
+	if exec == nil { // For a world with a program, programPairs writes these lines.
 		add(len(spec.On) > 0, "On", LabelsText(spec.On))
 		add(spec.Same != "", "Same", spec.Same)
 		add(spec.Priority != 0, "Priority", strconv.Itoa(int(spec.Priority)))
@@ -125,7 +125,7 @@ func onHangText(hang *musterv1.HangPolicy) string {
 }
 
 // receiverText returns only the scheme and the host of a URL, since any other part may be a token.
-// The servers hide all of it from callers other than operators.
+// The servers hide the whole URL from callers other than operators.
 func receiverText(address string) string {
 	parsed, err := url.Parse(address)
 	if err != nil || parsed.Host == "" {

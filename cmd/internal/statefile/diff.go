@@ -22,7 +22,7 @@ type Change struct {
 	Detail string `json:"detail"`
 }
 
-// KindIdentity is the kind of changes that a restore usually does not make.
+// KindIdentity marks a change of an identity. A restore usually leaves identities as they are.
 const KindIdentity = "identity"
 
 // Diff returns the changes that lead from a to b. It ignores what changes by itself: clocks,
@@ -44,7 +44,7 @@ func Diff(a, b *Summary) []Change {
 		}
 	}
 	if a.Core.Settings.Notify != b.Core.Settings.Notify {
-		changed("setting", "notify", "URL differs") // it may be secret
+		changed("setting", "notify", "URL differs") // the URL may be secret
 	}
 	return append(changes, slices.Concat(
 		compare("world", a.Worlds, b.Worlds, (*World).describe, (*World).diff),
@@ -56,8 +56,8 @@ func Diff(a, b *Summary) []Change {
 	)...)
 }
 
-// settings lists the settings of a state. One of version 1 lacks some, and gets their defaults
-// when its rules move. That is no difference.
+// settings lists the settings of a state. A state with rules of version 1 lacks two of them. They
+// get their defaults here, as in an upgrade, so that an upgrade does not show as a change.
 func (s *Summary) settings() []fsm.Setting {
 	settings := proto.CloneOf(s.Core.Settings)
 	if defaults := fsm.DefaultSettings(); s.Core.MachineVersion < fsm.LeaderSchedules {
@@ -120,7 +120,7 @@ func diffHost(a, b *musterv1.HostRecord) string {
 	cordon := func(h *musterv1.HostRecord) *musterv1.Scheduling {
 		s := &musterv1.Scheduling{}
 		proto.Merge(s, h.Scheduling)
-		s.SinceNs = 0 // a restore moves it
+		s.SinceNs = 0 // a restore shifts this time, so ignore it
 		return s
 	}
 	return join(

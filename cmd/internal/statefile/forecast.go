@@ -43,7 +43,7 @@ type Effect struct {
 	// Now and Saved are its status in the cluster and in the file; empty where it is absent.
 	Now   string `json:"now"`
 	Saved string `json:"saved"`
-	// Outcome is one of the constants.
+	// Outcome is one of the Outcome constants above.
 	Outcome string `json:"outcome"`
 	// EndedPrograms is the number of its programs that run now, and that hosts will end.
 	EndedPrograms uint32 `json:"endedPrograms"`
@@ -104,7 +104,7 @@ func (s *Summary) lives() map[life]*World {
 	return all
 }
 
-// Predict returns what happens if a file replaces the state live now.
+// Predict returns what would happen if the saved state, file, replaced the cluster's state, live.
 func Predict(live, file *Summary) Forecast {
 	f := Forecast{Worlds: []Effect{}, Unknown: []string{}}
 	present, past := live.lives(), file.lives()
@@ -123,19 +123,19 @@ func Predict(live, file *Summary) Forecast {
 		if saved.Spec == nil {
 			continue // it awaits its creation, so it is no job yet
 		}
-		if now := present[saved.life()]; now != nil || sameCluster {
-			add(saved, effectOn(saved, cmp.Or(now, &World{})))
+		if current := present[saved.life()]; current != nil || sameCluster {
+			add(saved, effectOn(saved, cmp.Or(current, &World{})))
 		} else {
 			add(saved, guess(saved))
 		}
 	}
-	for _, now := range live.Worlds {
-		running := now.count(run.isRunning)
-		if saved := past[now.life()]; saved == nil {
-			add(now, Effect{Outcome: OutcomeGone, EndedPrograms: running, Detail: "it is not in the file; create it again if you need it"})
+	for _, current := range live.Worlds {
+		running := current.count(run.isRunning)
+		if saved := past[current.life()]; saved == nil {
+			add(current, Effect{Outcome: OutcomeGone, EndedPrograms: running, Detail: "it is not in the file; create it again if you need it"})
 		} else if saved.Ended != 0 {
 			detail := "it has ended in the file, and will be shown as " + saved.Status()
-			add(now, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: detail})
+			add(current, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: detail})
 		}
 	}
 	slices.SortFunc(f.Worlds, func(a, b Effect) int {
@@ -161,17 +161,17 @@ type difference struct {
 	kept  uint32 // run now, and are in the file
 	stray uint32 // run now, and are not in the file
 	lost  uint32 // run in the file, and no longer do
-	// ordered are lost, too, but the file does not show that their hosts have accepted them.
+	// ordered counts runs that are gone, too, but that no host had accepted at the time of the save.
 	ordered uint32
 	left    uint32 // processes that had joined by themselves, and have ended or left
 }
 
-func compareRuns(saved, now *World) (d difference) {
+func compareRuns(saved, current *World) (d difference) {
 	// The programs of a world that has begun to stop since the save were asked to end.
-	stopsAllRanks := now.GetEnd() != nil || now.GetRestarting() == musterv1.RestartPolicy_RANKS_ALL
-	ending := now.GetStop() != saved.Stop && stopsAllRanks
+	stopsAllRanks := current.GetEnd() != nil || current.GetRestarting() == musterv1.RestartPolicy_RANKS_ALL
+	ending := current.GetStop() != saved.Stop && stopsAllRanks
 	open := map[uint64]run{}
-	for _, r := range now.runs {
+	for _, r := range current.runs {
 		if r.isOpen() && !ending {
 			open[r.order] = r
 		}
@@ -188,21 +188,21 @@ func compareRuns(saved, now *World) (d difference) {
 			d.ordered++
 		}
 	}
-	slices.Sort(now.joined)
+	slices.Sort(current.joined)
 	for _, rank := range saved.joined {
-		if _, found := slices.BinarySearch(now.joined, rank); !found {
+		if _, found := slices.BinarySearch(current.joined, rank); !found {
 			d.left++
 		}
 	}
-	d.stray = now.count(run.isRunning) - d.kept
+	d.stray = current.count(run.isRunning) - d.kept
 	return d
 }
 
-// effectOn returns the effect on a world of the file; the zero value if it simply continues. now is
-// empty if the cluster has dropped the world's record.
-func effectOn(saved, now *World) Effect {
-	d := compareRuns(saved, now)
-	hasEnded := now.WorldRecord == nil || now.Ended != 0
+// effectOn returns the effect of a restore on the world saved, or the zero value if the world
+// simply continues. current is the same world in the cluster, and empty if its record is gone.
+func effectOn(saved, current *World) Effect {
+	d := compareRuns(saved, current)
+	hasEnded := current.WorldRecord == nil || current.Ended != 0
 	since := "it has ended since the save"
 	if !hasEnded {
 		since = "ranks have ended or started since the save"
@@ -212,7 +212,7 @@ func effectOn(saved, now *World) Effect {
 		return Effect{}
 	case saved.End != nil:
 		return Effect{Outcome: OutcomeEnds, EndedPrograms: d.stray + d.kept, Detail: endsAs(saved)}
-	case saved.Stop != 0:
+	case saved.Stop != 0: // A stop without a final status is a restart.
 		return Effect{Outcome: OutcomeRunsAgain, EndedPrograms: d.stray, Detail: since + "; it restarts in the file, and will run again"}
 	case d.lost+d.ordered > 0:
 		e, endsAll := afterLoss(saved)
@@ -236,7 +236,7 @@ func endsAs(saved *World) string {
 	return "it is stopping in the file, and will be shown as " + fsm.StatusName(saved.End.GetStatus())
 }
 
-// afterLoss returns what the policy of a world makes of lost runs, and whether it ends the others.
+// afterLoss returns how a world's policy reacts to lost runs, and whether the surviving runs end.
 func afterLoss(saved *World) (e Effect, endsAll bool) {
 	spec := saved.GetSpec()
 	stopsByDefault := spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_UNSPECIFIED && spec.GetExec() != nil

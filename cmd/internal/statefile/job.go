@@ -16,6 +16,7 @@ type Job struct {
 // Status returns the status as the command line shows it.
 func (j *Job) Status() string { return fsm.StatusName(j.GetCondition().GetStatus()) }
 
+// add folds one record of outcomes into the hash j.outcomes.
 func (j *Job) add(part *musterv1.JobOutcomes) {
 	ofPart := maphash.Bytes(seed, part.Outcomes)
 	j.outcomes = maphash.Comparable(seed, [4]uint64{j.outcomes, uint64(part.Role), uint64(part.First), ofPart})

@@ -16,7 +16,7 @@ import (
 type Summary struct {
 	Header *musterv1.SnapshotHeader
 	Core   *musterv1.CoreRecord
-	// Records is the number of all records, and Procs that of the members of worlds.
+	// Records is the number of all records, and Procs counts the members of worlds.
 	Records, Procs uint32
 	// LastEventMs is the Unix time of the newest event; 0 without one.
 	LastEventMs int64
@@ -36,7 +36,7 @@ type Summary struct {
 	usageDay  uint32 // of the latest record of usage; they are sorted by day
 	detached  members
 	hostNames map[uint32]string // by number
-	buffer    []byte
+	buffer    []byte            // reused by addMember
 }
 
 // World is a world with its members.
@@ -137,12 +137,12 @@ func (s *Summary) add(record *musterv1.Record) {
 	}
 }
 
-// addMember omits what changes while a member merely runs.
+// addMember stores a hash of p. It first clears the fields that change while a member merely runs.
 func (s *Summary) addMember(to members, p *musterv1.ProcRecord) {
 	p.LastReportNs = 0
 	p.Progress = nil
 	p.Greeted = false
 	p.HighestOrder = 0
-	s.buffer, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buffer[:0], p) // it was just decoded
+	s.buffer, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buffer[:0], p) // cannot fail: p was just decoded
 	to[id.SeatOf(p.Proc)] = maphash.Bytes(seed, s.buffer)
 }

@@ -43,13 +43,13 @@ const shortLine = 10
 // rank that wrote it. A part of a line, such as a progress bar or a question, appears at once. Safe
 // for concurrent use.
 type Console struct {
-	out, errs *screen // the same one if both are one file, as below 2>&1
+	out, errs *screen // the same screen if both are one file, as with 2>&1
 	tag       func(rank uint32) string
 
-	mu      sync.Mutex
+	mu      sync.Mutex  // guards the screens and their streams
 	writing atomic.Bool // a write is in progress, and may wait for a reader that has paused
 
-	failing  sync.Mutex
+	errMu    sync.Mutex    // guards err, which must be readable while a write blocks under mu
 	err      error         // the first error that has lost output
 	noReader chan struct{} // closed when a reader has gone, as after `| head`
 }
@@ -63,10 +63,10 @@ type screen struct {
 	gone     bool // its reader has gone
 	buffer   []byte
 
-	open    *Stream            // whose line has no end yet
-	partial map[*Stream]string // on a terminal of several ranks: what stands below the complete lines
-	order   []*Stream          // of partial, from top to bottom
-	drawn   int                // rows of order that stand on the terminal
+	open    *Stream            // the stream whose unfinished line was written last, or nil
+	partial map[*Stream]string // on a terminal with several ranks: each stream's partial line
+	order   []*Stream          // the keys of partial, from top to bottom
+	drawn   int                // the number of terminal rows that the partial lines occupy
 }
 
 // Stream is what one rank writes on a screen.
@@ -79,7 +79,7 @@ type Stream struct {
 	timerSet bool
 }
 
-// position is where the next byte of a stream comes to stand.
+// position is where in its line the next byte of a stream will appear.
 type position int
 
 const (
@@ -129,10 +129,10 @@ func (c *Console) Stdout(rank uint32) *Stream { return c.out.stream(rank) }
 func (c *Console) Stderr(rank uint32) *Stream { return c.errs.stream(rank) }
 
 func (s *screen) stream(rank uint32) *Stream {
-	one := &Stream{screen: s, tag: s.console.tag(rank)}
-	one.timer = time.AfterFunc(time.Hour, one.showPartial)
-	one.timer.Stop()
-	return one
+	created := &Stream{screen: s, tag: s.console.tag(rank)}
+	created.timer = time.AfterFunc(time.Hour, created.showPartial) // The delay is a placeholder: Write sets the timer.
+	created.timer.Stop()
+	return created
 }
 
 // Write shows complete lines, and the rest soon. Its error is always nil, so that a reader that has
@@ -154,7 +154,7 @@ func (s *Stream) Write(p []byte) (int, error) {
 		s.show(s.held)
 		s.held = s.held[:0]
 	}
-	if len(s.held) > 0 && !s.timerSet { // a bar that changes all the time must not put this off
+	if len(s.held) > 0 && !s.timerSet { // a busy progress bar must not keep postponing the timer
 		s.timerSet = true
 		s.timer.Reset(partialDelay)
 	}
@@ -175,7 +175,7 @@ func (s *Stream) showPartial() {
 	}
 }
 
-// Close shows what has no end yet.
+// Close writes the stream's partial line, and ends that line if it has a tag.
 func (s *Stream) Close() {
 	s.console.mu.Lock()
 	defer s.console.mu.Unlock()
@@ -219,7 +219,7 @@ func (s *Stream) show(text ...[]byte) {
 }
 
 // appendTagged adds text with the tag at the start of each line, and after each carriage return,
-// since what follows that would stand over the tag.
+// since the text after a carriage return would overwrite the tag.
 func (s *Stream) appendTagged(b, text []byte) []byte {
 	if s.tag == "" {
 		return append(b, text...)
@@ -262,7 +262,7 @@ func (s *Stream) appendTagged(b, text []byte) []byte {
 func appendShort(b []byte, tag string, lines []byte) []byte {
 	var padded [8]byte
 	copy(padded[:], tag)
-	word := binary.NativeEndian.Uint64(padded[:])
+	word := binary.NativeEndian.Uint64(padded[:]) // so that one store writes the whole tag
 	size := len(b) + len(lines) + bytes.Count(lines, []byte{'\n'})*len(tag)
 	b = slices.Grow(b, size-len(b)+len(padded)) // the tag after the last line is cut off
 	to := b[len(b) : size+len(padded)]
@@ -308,10 +308,10 @@ func (s *screen) write(text []byte) {
 	}
 }
 
-// fail records the first error that has lost output, such as a full disk. The job goes on.
+// fail records the first error that has lost output, except for a broken pipe. The job goes on.
 func (c *Console) fail(err error) {
-	c.failing.Lock()
-	defer c.failing.Unlock()
+	c.errMu.Lock()
+	defer c.errMu.Unlock()
 	if c.err == nil && !errors.Is(err, unix.EPIPE) {
 		c.err = err
 	}
@@ -328,8 +328,8 @@ func (c *Console) readerGone() bool {
 
 // Failure is why the output is incomplete; nil if it is not.
 func (c *Console) Failure() error {
-	c.failing.Lock()
-	defer c.failing.Unlock()
+	c.errMu.Lock()
+	defer c.errMu.Unlock()
 	if c.err == nil {
 		return nil
 	}

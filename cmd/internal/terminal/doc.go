@@ -1,5 +1,6 @@
 // Package terminal shows the output of ranks, each line tagged with its rank.
 //
+//	FILE        PURPOSE
 //	console.go  interleaves lines, progress bars and questions of many ranks
 //	redraw.go   keeps partial lines below the complete ones on a terminal
 //	output.go   connects the ranks of `muster run` to a Console, by pipes

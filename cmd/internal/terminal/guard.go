@@ -25,7 +25,7 @@ type terminalGuard struct {
 	held []byte // an incomplete sequence or character
 }
 
-// Guarded puts a terminalGuard before w if its output reaches a terminal.
+// Guarded wraps w in a terminalGuard if destination, where w's output ends up, is a terminal.
 func Guarded(w, destination io.Writer) io.Writer {
 	if !IsTerminal(destination) {
 		return w
@@ -33,7 +33,7 @@ func Guarded(w, destination io.Writer) io.Writer {
 	return &terminalGuard{to: w}
 }
 
-// Write implements io.Writer.
+// Write filters p. It holds back an incomplete sequence or character at the end for the next call.
 func (g *terminalGuard) Write(p []byte) (int, error) {
 	text := slices.Concat(g.held, p)
 	end := len(text)
@@ -45,6 +45,6 @@ func (g *terminalGuard) Write(p []byte) (int, error) {
 	}
 	g.held = text[end:]
 	valid := bytes.ToValidUTF8(text[:end], []byte("\uFFFD"))
-	_, err := g.to.Write(controls().ReplaceAll(valid, []byte("$1")))
+	_, err := g.to.Write(controls().ReplaceAll(valid, []byte("$1"))) // $1 keeps the harmless sequences.
 	return len(p), err
 }

@@ -29,7 +29,7 @@ func (l *lastBytes) Write(p []byte) (int, error) {
 		l.cut = true
 	}
 	l.bytes = append(l.bytes, p...)
-	if len(l.bytes) > 2*lastBytesKept {
+	if len(l.bytes) > 2*lastBytesKept { // Trimming only at twice the size keeps copies rare.
 		kept := copy(l.bytes, l.bytes[len(l.bytes)-lastBytesKept:])
 		l.bytes = l.bytes[:kept]
 		l.cut = true

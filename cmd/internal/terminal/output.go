@@ -86,12 +86,12 @@ type rankOutput struct {
 	out, errs lastBytes
 	recent    *logs.Recent // nil unless the output is shared
 	reading   sync.WaitGroup
-	read      chan struct{} // closed when there is no more
+	read      chan struct{} // closed when all output has been read
 }
 
 const (
-	// Patience is how long the output of a rank that has ended may keep its end from being
-	// reported. Its reader may have paused, or a process that cannot be killed may hold the pipe.
+	// Patience is how long to wait for the remaining output of a rank that has ended. The reader of
+	// the console may have paused, or a process that cannot be killed may hold the pipe.
 	Patience = time.Second
 	// sameTime is the interval within which the order of writes to two pipes is unknown.
 	sameTime = 50 * time.Millisecond
@@ -99,14 +99,14 @@ const (
 	pipeBytes = 256 << 10
 )
 
-// Open returns pipes for a rank that is about to start.
+// Open returns pipes or a terminal for a rank that is about to start. The string is always empty.
 func (o *Output) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	rank := order.GetProc().GetRank()
 	r := &rankOutput{read: make(chan struct{})}
-	var kept []io.Writer
+	var sinks []io.Writer
 	if o.shared {
 		r.recent = &logs.Recent{}
-		kept = append(kept, r.recent)
+		sinks = append(sinks, r.recent)
 	}
 	closeLog := func() {}
 	if o.logDir != "" {
@@ -114,14 +114,14 @@ func (o *Output) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error)
 		if err != nil {
 			return "", nil, err
 		}
-		kept = append(kept, log)
-		closeLog = func() { o.console.fail(log.Close()) }
+		sinks = append(sinks, log)
+		closeLog = func() { o.console.fail(log.Close()) } // A nil error records nothing.
 	}
 	open := o.openPipes
 	if o.tty && rank == 0 {
 		open = o.openTerminal
 	}
-	files, err := open(rank, r, kept)
+	files, err := open(rank, r, sinks)
 	go func() {
 		r.reading.Wait()
 		closeLog()
@@ -136,7 +136,7 @@ func (o *Output) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error)
 	return "", files, nil
 }
 
-func (o *Output) openTerminal(_ uint32, r *rankOutput, kept []io.Writer) (*keeper.Files, error) {
+func (o *Output) openTerminal(_ uint32, r *rankOutput, sinks []io.Writer) (*keeper.Files, error) {
 	o.mu.Lock()
 	if o.typed == nil && o.stdin != nil {
 		o.typed = readInput(o.stdin)
@@ -144,14 +144,14 @@ func (o *Output) openTerminal(_ uint32, r *rankOutput, kept []io.Writer) (*keepe
 	stdin, typed := o.stdin, o.typed
 	o.mu.Unlock()
 	r.reading.Add(1)
-	files, err := openTerminal(stdin, typed, io.MultiWriter(append(kept, &r.out, o.console.raw())...), r.reading.Done)
+	files, err := openTerminal(stdin, typed, io.MultiWriter(append(sinks, &r.out, o.console.raw())...), r.reading.Done)
 	if err != nil {
 		r.reading.Done()
 	}
 	return files, err
 }
 
-func (o *Output) openPipes(rank uint32, r *rankOutput, kept []io.Writer) (*keeper.Files, error) {
+func (o *Output) openPipes(rank uint32, r *rankOutput, sinks []io.Writer) (*keeper.Files, error) {
 	stdin, err := o.openStdin(rank)
 	if err != nil {
 		return nil, err
@@ -168,28 +168,28 @@ func (o *Output) openPipes(rank uint32, r *rankOutput, kept []io.Writer) (*keepe
 		if err != nil {
 			return nil, errors.Join(err, stdin.Close(), files.Stdout.Close(), files.StdoutReader.Close())
 		}
-		o.copy(rank, r, files.StderrReader, c.errs, append(slices.Clip(kept), &r.errs))
+		o.copy(rank, r, files.StderrReader, c.errs, append(slices.Clip(sinks), &r.errs))
 	}
-	o.copy(rank, r, files.StdoutReader, c.out, append(slices.Clip(kept), &r.out))
+	o.copy(rank, r, files.StdoutReader, c.out, append(slices.Clip(sinks), &r.out))
 	return files, nil
 }
 
-// copy shows what comes from a pipe until it ends.
-func (o *Output) copy(rank uint32, r *rankOutput, from *os.File, to *screen, kept []io.Writer) {
+// copy starts to copy a pipe to the sinks and, unless the rank is quiet, to the screen.
+func (o *Output) copy(rank uint32, r *rankOutput, from *os.File, to *screen, sinks []io.Writer) {
 	growPipe(from)
 	s := to.stream(rank)
 	if !o.quiet(rank) && !isDevNull(to.file) {
-		kept = append(kept, s)
+		sinks = append(sinks, s)
 	}
 	r.reading.Go(func() {
 		defer from.Close()
 		defer s.Close()
-		_, _ = io.CopyBuffer(io.MultiWriter(kept...), &batchReader{pipe: from}, make([]byte, pipeBytes))
+		_, _ = io.CopyBuffer(io.MultiWriter(sinks...), &batchReader{pipe: from}, make([]byte, pipeBytes))
 	})
 }
 
-// batchReader reads a pipe that a program floods in large pieces. A reader that waits in the kernel
-// is woken by each write, and the program pays for that.
+// batchReader pauses briefly before a read while a program floods the pipe, so that data piles up.
+// Otherwise each write would have to wake the reader, which slows the program down.
 type batchReader struct {
 	pipe *os.File
 	last int // bytes of the previous read
@@ -217,8 +217,8 @@ func (o *Output) Recent(rank uint32) *logs.Recent {
 // Close implements logs.Output.
 func (o *Output) Close(string) {}
 
-// openStdin returns standard input for rank 0, unless that is a terminal, and nothing for the
-// others.
+// openStdin returns a duplicate of standard input for rank 0, unless that input is a terminal. In
+// all other cases it opens /dev/null.
 func (o *Output) openStdin(rank uint32) (*os.File, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -232,7 +232,8 @@ func (o *Output) openStdin(rank uint32) (*os.File, error) {
 	return os.Open(os.DevNull)
 }
 
-// Started leaves standard input to rank 0. A second run of the rank finds it read.
+// Started closes this process's standard input once rank 0 has inherited it. A second run of the
+// rank gets /dev/null.
 func (o *Output) Started(rank uint32) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -242,8 +243,8 @@ func (o *Output) Started(rank uint32) {
 	}
 }
 
-// LastLines are the last lines of a rank that has ended. Those on standard error come last if they
-// were written at the same time as those on standard output, since they give the reason.
+// LastLines returns the last lines of a rank that has ended, the stream with the later write last.
+// In a tie, standard error comes last, since it usually has the reason of a failure.
 func (o *Output) LastLines(order *musterv1.SpawnOrder) string {
 	o.mu.Lock()
 	r := o.readers[order.GetProc().GetRank()]
@@ -277,7 +278,7 @@ func (o *Output) Flush(ctx context.Context) {
 			case <-r.read:
 				waiting = false
 			case <-time.After(Patience):
-				waiting = ctx.Err() == nil && o.console.writing.Load()
+				waiting = ctx.Err() == nil && o.console.writing.Load() // A write in progress means a slow reader, so wait on.
 			}
 		}
 	}

@@ -31,8 +31,9 @@ func readInput(in *os.File) chan []byte {
 	return typed
 }
 
-// openTerminal returns a new terminal for a program. It gets typed, which comes from in, and writes
-// to out unchanged. done is called when the program has ended.
+// openTerminal returns a new pseudo-terminal for a program. The program receives the input from the
+// channel typed, and its output goes to out unchanged. If the source of that input, in, is a
+// terminal, it is put in raw mode and its size is passed on. done is called when the output ends.
 func openTerminal(in *os.File, typed <-chan []byte, out io.Writer, done func()) (*keeper.Files, error) {
 	ours, theirs, err := pty.Open()
 	if err != nil {
@@ -63,8 +64,8 @@ func openTerminal(in *os.File, typed <-chan []byte, out io.Writer, done func()) 
 	return &keeper.Files{Stdin: theirs, Stdout: theirs, Stderr: theirs}, nil
 }
 
-// forwardInput passes typed and the size of in on to the terminal ours, until ended is closed. When
-// typed is closed, it sends Ctrl-D, so that the program reads the end of its input.
+// forwardInput copies typed input and the window size to the pseudo-terminal, until ended is
+// closed. When typed is closed, it sends Ctrl-D, so that the program reads the end of its input.
 func forwardInput(ours, in *os.File, typed <-chan []byte, resized <-chan os.Signal, ended <-chan struct{}) {
 	const ctrlD = "\x04"
 	endOfInput := ctrlD

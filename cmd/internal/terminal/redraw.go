@@ -12,10 +12,10 @@ import (
 	"golang.org/x/text/width"
 )
 
-// longestPartial is how many bytes of a line a terminal shows before its end.
+// longestPartial is how many bytes of an unfinished line a terminal shows.
 const longestPartial = 2 << 10
 
-// draw shows a line that has no end yet below the complete ones, where each rank has one.
+// draw shows the stream's unfinished line. Such lines stay below all complete lines.
 func (s *Stream) draw(text string) {
 	if _, there := s.partial[s]; !there {
 		s.order = append(s.order, s)
@@ -33,7 +33,7 @@ const (
 	resetColour  = "\x1b[0m"
 )
 
-// redraw writes complete lines above the partial ones, which it writes anew.
+// redraw erases the partial lines, writes the complete lines, and draws the partial lines again.
 func (s *screen) redraw(lines []byte) {
 	columns, rows := 80, 24
 	if file, ok := s.file.(*os.File); ok {
@@ -51,8 +51,8 @@ func (s *screen) redraw(lines []byte) {
 	}
 	b.Write(lines)
 	var shown []string
-	for _, one := range s.order {
-		shown = append(shown, wrap(one.tag+strings.TrimRight(s.partial[one], "\r"), columns-1)...)
+	for _, stream := range s.order {
+		shown = append(shown, wrap(stream.tag+strings.TrimRight(s.partial[stream], "\r"), columns-1)...)
 	}
 	s.drawn = min(len(shown), max(1, rows-1)) // rows that have left the top cannot be changed
 	b.WriteString(strings.Join(shown[:s.drawn], "\n"))

@@ -33,8 +33,8 @@ func Size(streams ...any) *musterv1.WindowSize {
 	return nil
 }
 
-// FollowSize calls resize whenever Size differs from the last one, until that fails or stop is
-// called.
+// FollowSize calls resize whenever the size of the terminal among streams changes, starting from
+// the size last. It ends when resize fails or stop is called.
 func FollowSize(last *musterv1.WindowSize, resize func(*musterv1.WindowSize) error, streams ...any) (stop func()) {
 	changed := make(chan os.Signal, 1)
 	signal.Notify(changed, syscall.SIGWINCH)

@@ -7,6 +7,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// ofGPUs are the metrics of GPUs and drains. A GPU is "out" if it is out of service. The columns
+// are name, kind, labels, help and the function that reads the values.
 var ofGPUs = []metric{
 	{"muster_state_gpus_out", gauge, nil, "GPUs that no rank gets.", value(func(s *Sample) int { return s.GPUsOut })},
 	{"muster_host_gpu_out", gauge, []string{"gpu", "host", "reason"}, "Always 1. A GPU that no rank gets.", gpusOut},
@@ -26,17 +28,17 @@ func gpusOut(s *Sample, out emit) {
 	}
 }
 
-func reasonOut(g *musterv1.GPUState, ofHost []*musterv1.GPUState) string {
-	hasNoDriver := g.Gpu.GetDriver() != musterv1.GPU_DRIVER_UNSPECIFIED
+func reasonOut(g *musterv1.GPUState, hostGPUs []*musterv1.GPUState) string {
+	hasDriverFault := g.Gpu.GetDriver() != musterv1.GPU_DRIVER_UNSPECIFIED
 	switch {
 	case g.Out != nil:
 		return "fault"
 	case g.Cordon != nil:
 		return "cordon"
-	case hasNoDriver, slices.ContainsFunc(ofHost, (*musterv1.GPUState).GetClosesHost):
-		return "fault" // so that the same alert fires
+	case hasDriverFault, slices.ContainsFunc(hostGPUs, (*musterv1.GPUState).GetClosesHost):
+		return "fault" // A fault of the whole host fires the same alert as a fault of this GPU.
 	}
-	return "outsider"
+	return "outsider" // A process from outside Muster holds the GPU.
 }
 
 func gpuFaults(s *Sample, out emit) {
@@ -72,7 +74,7 @@ func idleGPUs(s *Sample, out emit) {
 	for _, job := range s.Idle {
 		gpus += float64(job.GPUs)
 	}
-	if s.Idle != nil {
+	if s.Idle != nil { // Only the leader has this series.
 		out(gpus)
 	}
 }

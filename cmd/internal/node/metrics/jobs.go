@@ -39,7 +39,7 @@ var ofJobs = []metric{
 	perHost("muster_host_slots", "Ranks that a host can run at once.",
 		func(h Host) int { return int(h.Spec.GetSlots()) }),
 	perHost("muster_host_ranks", "Ranks that are placed on a host.",
-		func(h Host) int { return int(h.UsedSlots + h.UsedAllowance) }),
+		func(h Host) int { return int(h.UsedSlots + h.UsedAllowance) }), // The allowance is for ranks without GPUs, beside the slots.
 	perHost("muster_host_devices", "Devices of a host.",
 		func(h Host) int { return len(h.Spec.GetDevices()) }),
 	perHost("muster_host_used_devices", "Devices of a host that ranks have.",
@@ -59,6 +59,7 @@ func jobsByStatus(s *Sample, out emit) {
 	}
 }
 
+// perWorld returns a metric that calls read for each world, and adds the label "world".
 func perWorld(name string, kind prometheus.ValueType, help string, read func(*musterv1.WorldView, emit), labels ...string) metric {
 	return metric{name, kind, append(labels, "world"), help, func(s *Sample, out emit) {
 		for _, w := range s.Worlds {

@@ -88,7 +88,7 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 			m.refused.WithLabelValues(reasonName(reason))
 		}
 	}
-	m.denied.WithLabelValues(fsm.RoleName(0), reasonName(musterv1.Reason_REASON_UNKNOWN_CALLER))
+	m.denied.WithLabelValues(fsm.RoleName(0), reasonName(musterv1.Reason_REASON_UNKNOWN_CALLER)) // An unknown caller has no role.
 	for _, limit := range limits {
 		m.limited.WithLabelValues(limit)
 	}
@@ -117,16 +117,16 @@ func enumLabel(value fmt.Stringer, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(value.String(), prefix))
 }
 
-// Sealed implements raftnode.Observer.
+// Sealed records the size of a log entry that this node proposes.
 func (m *Metrics) Sealed(commands, bytes int) {
 	m.commands.Observe(float64(commands))
 	m.bytes.Observe(float64(bytes))
 }
 
-// Committed implements raftnode.Observer.
+// Committed records the time from proposing an entry to applying it.
 func (m *Metrics) Committed(d time.Duration) { m.committed.Observe(d.Seconds()) }
 
-// Stored implements raftnode.Observer.
+// Stored records the duration of a write to the log.
 func (m *Metrics) Stored(d time.Duration) {
 	m.stored.Observe(d.Seconds())
 	m.mu.Lock()

@@ -28,15 +28,16 @@ type Sample struct {
 	Stragglers []fsm.Straggler
 	// Watched are the worlds that may have a slow rank.
 	Watched []*musterv1.WorldRecord
-	// Worlds, Hosts and Teams are by name. Only the leader has them, so that sums count each once.
+	// Worlds, Hosts and Teams are keyed by name. Only the leader sets them, so that a sum over all
+	// nodes counts nothing twice.
 	Worlds map[string]*musterv1.WorldView
 	Hosts  map[string]Host
 	Teams  map[string]*Team
 	// Usage has an entry for each of Worlds whose ranks run.
 	Usage map[string]Usage
-	// Troubled has the hosts in trouble, also those that Hosts has no room for.
+	// Troubled has the hosts in trouble, even if Hosts omits them because of MaxListed.
 	Troubled map[string]Host
-	// Idle is nil except on the leader.
+	// Idle has the jobs that leave their GPUs unused. It is nil except on the leader.
 	Idle fsm.IdleJobs
 	// GPUsOut counts the GPUs that no rank gets, on all hosts.
 	GPUsOut int

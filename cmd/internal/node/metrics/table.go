@@ -17,7 +17,8 @@ const (
 	gauge   = prometheus.GaugeValue
 )
 
-// metrics lists everything that a collector reads.
+// metrics lists everything that a collector reads. In each table, the columns are name, kind,
+// labels, help and the function that reads the values from a Sample.
 var metrics = slices.Concat(ofNode, ofRaft, ofState, ofLeader, ofScheduler, ofJobs, ofUsage, ofGPUs, ofTeams, ofSaves, ofUploads)
 
 var ofNode = []metric{
@@ -201,7 +202,7 @@ func freeSpace(s *Sample, out emit) {
 }
 
 func lastContact(s *Sample, out emit) {
-	if s.Raft.LastContact >= 0 {
+	if s.Raft.LastContact >= 0 { // negative: no contact yet
 		out(s.Raft.LastContact.Seconds())
 	}
 }

@@ -17,28 +17,28 @@ type Team struct {
 	gpuMs, slotMs, lostGPUMs, lostSlotMs uint64
 }
 
-// Teams returns up to MaxListed teams by name. Those that only have usage are the first to be left
-// out.
+// Teams merges views, queues and usage into at most MaxListed teams, by name. Teams that appear
+// only in usage are the first to be left out.
 func Teams(views []*musterv1.TeamView, queues []scheduler.TeamQueue, usage []*musterv1.Usage) map[string]*Team {
 	teams := map[string]*Team{}
-	named := func(name string) *Team {
+	findOrAdd := func(name string) *Team {
 		t := teams[name]
 		if t == nil {
 			t = &Team{}
-			if len(teams) < MaxListed {
+			if len(teams) < MaxListed { // Otherwise the caller fills in a Team that is discarded.
 				teams[name] = t
 			}
 		}
 		return t
 	}
 	for _, v := range views {
-		named(v.Team).view = v
+		findOrAdd(v.Team).view = v
 	}
 	for _, q := range queues {
-		named(q.Team).queue = q
+		findOrAdd(q.Team).queue = q
 	}
 	for _, u := range usage {
-		t := named(u.Team)
+		t := findOrAdd(u.Team)
 		t.gpuMs += u.GpuMs
 		t.slotMs += u.SlotMs
 		t.lostGPUMs += u.LostGpuMs

@@ -1,5 +1,6 @@
 package metrics
 
+// ofUploads has the columns name, kind, labels, help and the function that reads the values.
 var ofUploads = []metric{
 	{"muster_uploads", gauge, nil,
 		"Archives of uploaded directories in the state.", value(func(s *Sample) int { return s.Uploads.Archives })},

@@ -6,17 +6,17 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Usage is the sum over some running ranks.
+// Usage is the combined resource usage of some running ranks.
 type Usage struct {
 	MemoryBytes, CPUSeconds, LargestPeakBytes float64
 	// sampledRanks counts the ranks whose use of GPUs is known, and busyPercents sums up that use.
 	sampledRanks, busyPercents float64
 }
 
-// Plus returns the sum with the runs of some worlds on one host.
+// Plus returns u plus the usage that one host has reported for its ranks of the given worlds.
 func (u Usage) Plus(worlds ...*musterv1.HostUsage_World) Usage {
 	for _, w := range worlds {
-		for i := range w.Orders {
+		for i := range w.Orders { // The slices of w are parallel, with one element for each run.
 			u.MemoryBytes += float64(w.MemoryBytes[i])
 			u.CPUSeconds += float64(w.CpuNs[i]) / 1e9
 			u.LargestPeakBytes = max(u.LargestPeakBytes, float64(w.PeakMemoryBytes[i]))

@@ -34,8 +34,9 @@ func Remove(ctx context.Context, path string) error {
 	return nil
 }
 
-// unsharedSize returns the size of a deleted file, or 0 if a backup may still need its content.
-// That is so if it has another name or a reader; the kernel grants no write lease beside a reader.
+// unsharedSize returns the size of a deleted file, or 0 if truncating it could damage a backup: the
+// file has another hard link, or is open elsewhere. The kernel refuses a write lease on such an
+// open file, which serves as the test.
 func unsharedSize(f *os.File) int64 {
 	var stat unix.Stat_t
 	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 {

@@ -9,11 +9,11 @@ type File interface {
 }
 
 // Writer writes and syncs a file piece by piece. The disk takes one piece while the caller fills
-// the next one in memory, so the file never has more than one that is not synced.
+// the next piece in memory, so the file never has more than one unsynced piece.
 type Writer struct {
 	file           File
 	filling, spare []byte
-	stored         chan error // the result for spare; nil unless that is in flight
+	stored         chan error // receives the result of writing spare; nil if no write is in flight
 	err            error
 }
 
@@ -56,7 +56,7 @@ func (w *Writer) Wait() error {
 	return w.err
 }
 
-// Flush writes the rest, which the caller must sync.
+// Flush writes the last, partial piece. The caller must then sync the file.
 func (w *Writer) Flush() error {
 	if w.Wait() == nil {
 		_, w.err = w.file.Write(w.filling)

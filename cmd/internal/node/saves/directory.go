@@ -21,11 +21,12 @@ import (
 
 const (
 	timeLayout = "20060102T150405Z"
-	// abandonedAfter is the age at which a partial file has no writer. Nodes may share a directory.
+	// abandonedAfter is the age at which a partial file is deleted. Until then, another node that
+	// shares the directory may still be writing the file.
 	abandonedAfter = 10 * time.Minute
 )
 
-// fileName has the time of a save, its cluster and the number of its state.
+// fileName matches the name of a save. Its groups are the time, the cluster and the state's number.
 var fileName = regexp.MustCompile(`^muster-(\d{8}T\d{6}Z)-(\w+)-(\d+)\.state$`)
 
 // directory has the saves of one cluster. It leaves other files alone, so a new cluster never
@@ -79,7 +80,7 @@ func (d directory) write(ctx context.Context, state *fsm.Frozen, at time.Time) (
 	return path, size, nil
 }
 
-// removeAbandoned deletes what crashes have left. After an error, the next save tries again.
+// removeAbandoned deletes old partial files left by crashes. After an error, the next save retries.
 func (d directory) removeAbandoned(pattern string) {
 	names, _ := fs.Glob(os.DirFS(d.path), pattern)
 	for _, name := range names {
@@ -90,7 +91,7 @@ func (d directory) removeAbandoned(pattern string) {
 	}
 }
 
-// prune deletes all but the newest keep saves. The one that was just written is among these.
+// prune keeps the file at the path written and the newest keep-1 other saves, and deletes the rest.
 func (d directory) prune(ctx context.Context, keep int, written string) error {
 	files, err := d.list()
 	files = slices.DeleteFunc(files, func(f file) bool { return f.path == written })
@@ -102,7 +103,8 @@ func (d directory) prune(ctx context.Context, keep int, written string) error {
 	return err
 }
 
-// pacedFile leaves the disk and the processor to the log at least half of the time.
+// pacedFile syncs after each piece, and then sleeps for as long as the piece took. That leaves the
+// disk and the processor to the Raft log at least half of the time.
 type pacedFile struct {
 	ctx  context.Context
 	file interface {

@@ -41,10 +41,10 @@ type Source interface {
 // Stats describes the saves of one node.
 type Stats struct {
 	Every time.Duration
-	// Newest is the time of the newest save, or without one that of the first attempt. It is zero
+	// Newest is the time of the newest save, or of the first attempt if no save exists. It is zero
 	// while the node does not lead.
 	Newest time.Time
-	// Problem is why the leader has no recent save; nil if there is none.
+	// Problem is why the leader has no recent save; nil if saves succeed.
 	Problem         error
 	Saves, Failures uint64
 	// Duration and Bytes are those of the last save that succeeded.
@@ -68,7 +68,7 @@ func New(schedule Schedule, source Source, log hclog.Logger) *Saver {
 	return &Saver{schedule: schedule, source: source, log: log, stats: Stats{Every: schedule.Every}}
 }
 
-// Stats never waits for the directory.
+// Stats returns the current statistics. It does not block, even if the directory hangs.
 func (s *Saver) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +114,7 @@ func (s *Saver) lead(ctx context.Context) {
 	now := time.Now()
 	s.update(func() { s.busySince = now })
 	newest, due := now, now
-	if files, _ := dir.list(); len(files) > 0 { // the save reports errors
+	if files, _ := dir.list(); len(files) > 0 { // if listing fails, the next save reports it
 		if age := now.Sub(files[0].time); age >= 0 { // else a clock is wrong
 			newest = now.Add(-age) // on the monotonic clock
 			due = newest.Add(s.schedule.Every)
@@ -134,7 +134,7 @@ func (s *Saver) save(ctx context.Context, dir directory) time.Time {
 	began := time.Now()
 	state, err := s.source.Freeze()
 	if err != nil {
-		return began // a restore is in progress
+		return began // A restore is in progress, so retry at the next check.
 	}
 	s.update(func() { s.busySince = began })
 	next := began.Add(s.schedule.Every)

@@ -46,7 +46,8 @@ func End(end []byte, size int64) (Report, error) {
 	return Parse(text), nil
 }
 
-// Parse parses the text of a progress file. Its last line counts.
+// Parse parses the text of a progress file. The report comes from the last line that is not
+// half-written. If that line has no step, the latest earlier step is used.
 func Parse(text string) Report {
 	lines, ended := lastLines(text)
 	partial := ""
@@ -70,10 +71,10 @@ func Parse(text string) Report {
 	return r
 }
 
-// lastLines returns the last lines that have text, and whether the program has ended the last one.
+// lastLines returns up to maxLines last non-blank lines, and whether a line end follows them.
 func lastLines(text string) (lines []string, ended bool) {
-	// Zeros precede the text in a file that was truncated without a seek. Without its zeros and its
-	// byte order mark, UTF-16 is ASCII.
+	// NUL bytes precede the text in a file that was truncated without a seek. Removing them and the
+	// byte order mark also turns UTF-16 into ASCII.
 	text = strings.ReplaceAll(text, "\x00", "")
 	text = strings.TrimPrefix(strings.TrimPrefix(text, "\xff\xfe"), "\xfe\xff")
 	if whole := clean(text); strings.HasPrefix(whole, "{") && json.Valid([]byte(whole)) {
@@ -92,9 +93,9 @@ func lastLines(text string) (lines []string, ended bool) {
 	return lines, ended
 }
 
-// isHalfWritten reports whether a last line without an end is a part of what the program meant to
-// append. A buffer can hold the rest for a long time. Such a line may also be whole, since progress
-// bars end no line.
+// isHalfWritten guesses whether the rest of an unterminated last line is still in the program's
+// buffer. The missing line end proves nothing, since progress bars write none. The line before must
+// be readable, and the last line must be unreadable, be a prefix of it, or have a lower step.
 func isHalfWritten(last, before string) bool {
 	previous, ok := parseLine(before)
 	if !ok {

@@ -11,6 +11,7 @@ import (
 
 // A line is split into words, a named phase is taken out, and fromStep finds the step in the rest:
 //
+//	LINE                      RESULT
 //	1200 eval                 step 1200, phase eval
 //	loss=0.3 step=1,200/5000  step 1200, by its name
 //	epoch 3                   step 3, since the line has no other number
@@ -37,7 +38,7 @@ var (
 	escape = lazily(`\x1b\[[0-9;?]*[A-Za-z]`)
 )
 
-// lazily compiles an expression at its first use, so that other commands do not start later.
+// lazily compiles an expression at its first use, so that it does not slow down every start.
 func lazily(expression string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 }
@@ -77,24 +78,24 @@ func parseLine(line string) (r Report, ok bool) {
 			return r, r.Phase != ""
 		}
 	}
-	counted := fromStep(line, words)
-	if len(counted) == 0 {
+	stepAndRest := fromStep(line, words)
+	if len(stepAndRest) == 0 {
 		return Report{}, false
 	}
-	r.Step, r.HasStep = parseCount(counted[0])
+	r.Step, r.HasStep = parseCount(stepAndRest[0])
 	if !r.HasStep {
 		return Report{}, false
 	}
-	if len(counted) != 2 || strings.HasPrefix(line, "{") {
+	if len(stepAndRest) != 2 || strings.HasPrefix(line, "{") {
 		return r, true
 	}
 	// Exactly one word follows the step.
-	if phaseForm().MatchString(counted[1]) {
-		r.Phase = cmp.Or(r.Phase, counted[1])
+	if phaseForm().MatchString(stepAndRest[1]) {
+		r.Phase = cmp.Or(r.Phase, stepAndRest[1])
 		return r, true
 	}
-	_, isCount := parseCount(counted[1]) // "step 1 200" may mean 1200
-	isStepNamed := len(counted) < len(words)
+	_, isCount := parseCount(stepAndRest[1]) // "step 1 200" may mean 1200
+	isStepNamed := len(stepAndRest) < len(words)
 	return r, isStepNamed && !isCount
 }
 
@@ -110,7 +111,8 @@ func wordsOf(line string) []string {
 	return strings.Fields(line)
 }
 
-// fromStep returns the words of a line from its step on; none if it is unclear which word that is.
+// fromStep returns the step and the words after it, or nil if the step is ambiguous. It tries, in
+// order: one of stepNames, a batch beside an epoch, a progress bar, a vague name, the first word.
 func fromStep(line string, words []string) []string {
 	if at := findName(words, stepNames...); at >= 0 {
 		return afterName(words, at)
@@ -130,8 +132,8 @@ func fromStep(line string, words []string) []string {
 	return nil
 }
 
-// afterName returns the words after the name at an index; none if the name returns with another
-// value. A program may append its reports without line ends, and then the first one never changes.
+// afterName returns the words after the name words[at], or nil if the name recurs with another
+// count. That happens if a program appends reports without line ends; the first count is stale.
 func afterName(words []string, at int) []string {
 	for i := at + 2; i < len(words)-1; i++ {
 		name := strings.TrimLeft(words[i], "0123456789.") // the number before it may end without a space
@@ -142,7 +144,7 @@ func afterName(words []string, at int) []string {
 	return words[at+1:]
 }
 
-// findName returns the index of the first of the names that a word follows; -1 if there is none.
+// findName tries the names in order, and returns the index of a match before the last word, or -1.
 func findName(words []string, names ...string) int {
 	for _, name := range names {
 		at := slices.IndexFunc(words, func(word string) bool { return strings.EqualFold(word, name) })
@@ -153,7 +155,7 @@ func findName(words []string, names ...string) int {
 	return -1
 }
 
-// areNamedValues reports whether words are pairs such as "loss 0.3", each with another name.
+// areNamedValues reports whether words are pairs such as "loss 0.3", with distinct names.
 func areNamedValues(words []string) bool {
 	seen := map[string]bool{}
 	for pair := range slices.Chunk(words, 2) {
