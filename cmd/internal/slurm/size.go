@@ -79,6 +79,7 @@ func ReadSize(given Settings) (Size, error) {
 			return Size{}, setting.Errorf("%w", err)
 		}
 	}
+	// Any option with 0 GPUs has set NoGPUs, but another option may ask for some.
 	s.NoGPUs = s.NoGPUs && s.GPUs+s.GPUsPerNode+s.GPUsPerTask == 0
 	return s, nil
 }
@@ -171,7 +172,7 @@ func (room Share) Holds(share Share) bool {
 // CountsTasks reports whether an option gives or implies the number of tasks.
 func (s Size) CountsTasks() bool {
 	isGiven := s.Tasks+s.TasksPerNode+s.TasksPerGPU > 0
-	isImplied := s.GPUs+s.MinNodes > 0 && s.GPUsPerTask > 0
+	isImplied := (s.GPUs > 0 || s.MinNodes > 0) && s.GPUsPerTask > 0
 	return isGiven || isImplied
 }
 
@@ -216,8 +217,8 @@ func (s Size) ShareOn(nodes int) Share {
 	return share
 }
 
-// Shortage returns an error about the option by which a share exceeds a room. whose introduces
-// the size of the room, as in "the largest host has".
+// Shortage returns an error that names the option which asks for more than room. The text whose
+// precedes the available amount, as in "the largest host has".
 func (s Size) Shortage(share, room Share, whose string) error {
 	const tasks = " ntasks-per-node ntasks ntasks-per-gpu"
 	switch {

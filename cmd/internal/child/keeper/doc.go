@@ -5,12 +5,12 @@
 // keeper leads a session, starts the program in a process group, and reaps whatever the program
 // leaves. Two pipes connect them: on one the agent writes orders, on the other the keeper writes
 // the program's status. The end of either says that the other side has gone. Nothing polls: while
-// nothing happens, a keeper only renews its Hold, a few times an hour.
+// nothing happens, a keeper only touches its directories against cleaners, a few times an hour.
 //
-// On a host of the pool, a keeper whose program has left nothing waits for another one. So a world
-// that restarts needs no new keepers.
+// On a host of the pool, a keeper waits for a new program if the last has left no process. So a
+// world that restarts needs no new keepers.
 //
-// With a directory the pipes are FIFOs in it, and the latest status is in a file beside them. An
+// With Spec.Dir the pipes are FIFOs there, and the latest status is in a file beside them. An
 // agent that is started later adopts the keeper there, or reads how the program ended in the
 // meantime.
 //
@@ -70,7 +70,7 @@
 //	keeper_error_file.go     the exception that the program leaves
 //	keeper_locks.go          the locks on its port and its directories
 //	keeper_stop.go           orders, stops, and the processes that outlive the program
-//	keeper_pass.go           a stop signal that a user sends without a stop
+//	keeper_pass.go           the stop signal when a user sends it, and the run goes on
 //	keeper_abandon.go        a program that outlives SIGKILL
 //	keeper_fault.go          whether the machine has caused a failure
 //	keeper_group.go          how the program enters its group; when that can be reused
@@ -96,7 +96,7 @@
 //	caller_families.go       the keeper above a process, and the sockets below a keeper
 //	caller_orphans.go        the processes that a killed keeper has left
 //	caller_processes.go      the processes of programs, and those that they have left
-//	caller_reader.go         reads behind links, through a keeper without a program
+//	caller_reader.go         Reader: a keeper without a program reads a user's file
 //	caller_usage.go          what a running program uses; the memory of the machine
 //	caller_group_reuse.go    a control group for the next run
 //	caller_reset.go          a Spec.Dir for the next run

@@ -18,7 +18,8 @@ import (
 )
 
 // The --check of a host is a shell command of its operator. A failure before the start of a rank
-// cordons the host. A failure of a periodic check only sets the host aside until a check passes.
+// closes the host until an operator uncordons it. A failure of a periodic check closes it only
+// until a check passes.
 
 const (
 	checkTimeout = 30 * time.Second
@@ -161,7 +162,7 @@ func (a *Agent) checkUser(ctx context.Context, rank *client.Rank) error {
 	if name == "" || a.cfg.OwnUser {
 		return nil
 	}
-	_, err := asAgent(a.users.accounts.Refresh(ctx, name))
+	_, err := usableUser(a.users.accounts.Refresh(ctx, name))
 	if errors.Is(err, client.ErrUnwell) && ctx.Err() == nil {
 		return a.blameHost(rank, err)
 	}

@@ -31,13 +31,13 @@ const (
 	// standbyInterval is how often the memory and the state of a parked process are checked.
 	standbyInterval = 250 * time.Millisecond
 	// maxParks bounds the processes that are parked for one run, one after the other. A new process is
-	// needed whenever the hook learns that it must wait before a further library or file.
+	// needed whenever the hook in Python finds a further library or file that it must not load early.
 	maxParks = 32
 	// A process whose run has ended stays while its rank has a place here. The agent checks that after
 	// firstPlaceCheck, and then ever less often. Without an answer the process stays for
 	// maxUnconfirmed.
 	firstPlaceCheck = time.Second
-	lastPlaceCheck  = 15 * time.Second
+	maxCheckPause   = 15 * time.Second
 	maxUnconfirmed  = 10 * time.Minute
 	// maxStandbyText is the cluster's limit on each text in a report, in bytes.
 	maxStandbyText = 256
@@ -178,7 +178,7 @@ func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bo
 		if err == nil {
 			confirmed = time.Now()
 		}
-		wait = min(2*wait, lastPlaceCheck)
+		wait = min(2*wait, maxCheckPause)
 		checked = time.Now()
 	}
 }
@@ -186,7 +186,7 @@ func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bo
 // hasPlace reports whether the rank of a standby is still placed on this host.
 func (a *Agent) hasPlace(s *standby) (bool, error) {
 	if a.cfg.isReserved() {
-		return true, nil // the memory is of no use to other worlds
+		return true, nil // no other world could use the parked process's memory
 	}
 	places, err := a.places(s.ctx)
 	at := s.seat()
@@ -228,6 +228,7 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 	if standbyStatus == nil {
 		return false
 	}
+	// A program writes its journal once it supports standby. The parked process gets that file.
 	journal, err := s.run.program.Journal()
 	if err != nil {
 		s.discard("cannot park a process: " + err.Error())

@@ -77,9 +77,9 @@ func (all *users) ofOrder(order *musterv1.SpawnOrder) (*machine.User, error) {
 		return all.fallback, nil
 	}
 	if u := all.accounts.Known(name); u != nil {
-		return asAgent(u, nil)
+		return usableUser(u, nil)
 	}
-	return asAgent(all.accounts.Refresh(context.Background(), name))
+	return usableUser(all.accounts.Refresh(context.Background(), name))
 }
 
 // sharesAccount reports whether the jobs of other people run under the account of an order. u is
@@ -93,9 +93,9 @@ func (all *users) sharesAccount(order *musterv1.SpawnOrder, u *machine.User) boo
 	return lacksOwnUser || isFallback
 }
 
-// asAgent checks that this agent can run programs as the user that a lookup has returned, and
+// usableUser checks that this agent can run programs as the user that a lookup has returned, and
 // classifies the error. It returns a nil user if the agent already runs as that user.
-func asAgent(u *machine.User, err error) (*machine.User, error) {
+func usableUser(u *machine.User, err error) (*machine.User, error) {
 	switch own := os.Geteuid(); {
 	case errors.Is(err, machine.ErrNoAnswer): // the world must not avoid this host for good
 		return nil, unwellError{err}

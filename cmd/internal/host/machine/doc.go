@@ -1,6 +1,6 @@
 // Package machine is the operating system as an agent uses it: keepers, files, ports and accounts.
 //
-// Machine is the part that the simulation replaces, so that it runs the real agent. Local is the
+// The simulation runs the real agent on a fake implementation of Machine. Local is the
 // only other implementation. machine.go and program.go have the interfaces, and the files local*.go
 // and disk*.go implement them. Ports works on any Machine.
 //
@@ -8,13 +8,13 @@
 //
 //	part              handled by
 //	logs              package logs, behind the interface logs.Output
-//	stacks            package stacks; Processes returns none for the programs of another Machine
+//	stacks            package stacks; a simulated program has no processes
 //	GPUs              package gpu, unless agent.Config.NoGPUMonitor is set
 //	control groups    package cgroup, if agent.Config.Confinement enables them
 //	scratch           package scratch, unless agent.Config.NoScratch is set
 //	images            package images, behind the interface images.Engine
 //	other users       Accounts, and the directories of statedir.Dir.Share
-//	commands of exec  their keepers and streams; a simulated Program may run commands itself
+//	muster exec       package agent; a simulated Program runs such commands itself
 //
 // The agent also runs the --check, finds its address and creates temporary directories directly.
 // The same holds for its test of whether a script lies on a noexec mount.

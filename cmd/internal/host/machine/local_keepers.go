@@ -23,6 +23,7 @@ func (m *localMachine) Keepers() ReadyKeepers { return &m.keepers }
 func (*localMachine) ProbeKeeper() error      { return keeper.Probe() }
 func (*localMachine) MemoryIsShort() bool     { return keeper.MemoryIsShort() }
 
+// MakeKeeperDir also creates an empty file for the agent, so that a start only has to fill it.
 func (*localMachine) MakeKeeperDir(dir, callersFile string) error {
 	return errors.Join(keeper.MakeDir(dir), os.WriteFile(filepath.Join(dir, callersFile), nil, 0o600))
 }
@@ -74,7 +75,7 @@ func (m *localMachine) asProgram(p *keeper.Program, err error) (Program, error) 
 
 func (p localProgram) Journal() (Journal, error) {
 	file, err := p.Program.Journal()
-	if file == nil {
+	if file == nil { // err is nil too if the program has no journal yet
 		return nil, err
 	}
 	return localJournal{file, p}, nil

@@ -39,8 +39,8 @@ var processVariables = environ.List{
 // sessionVariables belong to the agent's account, so programs of other accounts cannot use them.
 var sessionVariables = []string{"XDG_RUNTIME_DIR", "XDG_SESSION_ID", "DBUS_SESSION_BUS_ADDRESS", "MAIL"}
 
-// accountVariables name private files of an account, or the person who has switched to it. Unlike
-// environ.Login they travel with a job, which runs as its submitter.
+// accountVariables name private files of an account, or the person who has switched to it. A rank
+// must not get the agent's values. It keeps its submitter's, so they are not in environ.Login.
 var accountVariables = []string{
 	"XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "GNUPGHOME", "HISTFILE", "ICEAUTHORITY", "SESSION_MANAGER",
 	"DOAS_USER", "PKEXEC_UID",
@@ -58,7 +58,7 @@ func Inherited(order *musterv1.SpawnOrder, u *machine.User, dir string, insecure
 	if dir := WorkingDirectory(dir); dir != "" {
 		env = append(env, "PWD="+dir)
 	}
-	if _, err := tlsconf.ParseToken(order.GetPass()); err != nil || insecure {
+	if _, err := tlsconf.ParseToken(order.GetPass()); err != nil || insecure { // only a secured cluster issues tokens
 		env = append(env, "MUSTER_INSECURE=1")
 	}
 	if u != nil {
@@ -67,7 +67,7 @@ func Inherited(order *musterv1.SpawnOrder, u *machine.User, dir string, insecure
 	return env
 }
 
-// inherit returns the agent's variables as the rank of an order gets them.
+// inherit filters the result of Inherited: it drops or adapts what would mislead a rank.
 func inherit(agentEnv []string, order *musterv1.SpawnOrder) map[string]string {
 	env := make(map[string]string, len(agentEnv))
 	for _, v := range agentEnv {

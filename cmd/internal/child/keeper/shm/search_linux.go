@@ -33,15 +33,15 @@ type search struct {
 	uid    uint32
 	start  unix.Stat_t // of a file that was made just before the run
 	budget budget
-	// turn is locked during a measurement, which other keepers of the user would disturb.
+	// turn is a lock file. Only one keeper of a user at a time may measure who pays for a file.
 	turn  *os.File
 	found bytes.Buffer
 	seen  int // the number of directory entries read so far
 }
 
-// Watch must be called before a program starts, and finish after its end. finish appends the files
-// that the program has made to the file list, and updates the time of list. group is the directory
-// of the program's control group for memory. A nil user means the user of this process.
+// Watch records the files that a program leaves. Call it before the program starts, and call its
+// result after the end. That appends the new files to the file at the path list, and touches it.
+// group is the program's control group for memory. A nil user means the user of this process.
 func Watch(list, group string, user *syscall.Credential) (finish func()) {
 	s := &search{group: group, uid: uint32(os.Geteuid())}
 	if err := s.markStart(); err != nil {
@@ -85,7 +85,7 @@ func (s *search) listFiles(list string, user *syscall.Credential) {
 	turnPath := filepath.Join(filepath.Dir(list), fmt.Sprint("turn-", s.uid))
 	s.turn, _ = os.OpenFile(turnPath, os.O_RDONLY|os.O_CREATE, 0o600)
 	defer s.turn.Close()
-	s.stat, _ = os.Open(filepath.Join(s.group, "memory.stat")) // without either, no file is found
+	s.stat, _ = os.Open(filepath.Join(s.group, "memory.stat")) // the search needs both files
 	defer s.stat.Close()
 	_ = userpath.As(user, nil, func(userpath.FS) {
 		if top, err := os.Open(mountPoint); err == nil {
