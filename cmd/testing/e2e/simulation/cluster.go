@@ -27,6 +27,8 @@ var firstServers = []string{"n1", "n2", "n3"}
 
 // cluster is all machines of one run.
 type cluster struct {
+	finish func(*workload.Record) // see execute
+
 	setup   setup
 	record  *workload.Record
 	network *raftnodetest.Network
@@ -87,7 +89,14 @@ func (c *cluster) executeUsual(p plan, users workload.Config) {
 	}
 	<-striking.Done()
 	c.checkLeader()
-	faults.Wait() // an operator may still be changing servers
+	// An operator may still be changing servers, or wait for ever for a service that does not stop.
+	const longestFault = 15 * time.Minute
+	overdue := time.AfterFunc(longestFault, func() {
+		c.record.Failf(workload.Progress, time.Now(), nil, "a fault has not ended after %v", longestFault)
+		c.finish(c.record)
+	})
+	faults.Wait()
+	overdue.Stop()
 	c.record.Notef("", "the faults have ended")
 	c.users.Finish(progressTime)
 	calling.Wait()
@@ -105,6 +114,7 @@ func newCluster(seed uint64, setup setup, finish func(*workload.Record)) *cluste
 	c.network.SetDelay(c.setup.networkDelay)
 	c.links = newRaftLinks(seed, c.record)
 	c.network.SetTaps(c.links.newTap)
+	c.finish = finish
 	c.disks = newDisks(c.record, finish)
 	for range firstServers {
 		c.addServer(!c.setup.oldRules)
