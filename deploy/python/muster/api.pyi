@@ -315,7 +315,8 @@ class Exit(Message):
     usage: RankUsage
     ordered: b.bool
     registry_failed: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ...) -> None: ...
+    cancelled: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ..., registry_failed: b.bool | None = ..., cancelled: b.bool | None = ...) -> None: ...
 
 class RankUsage(Message):
     memory_bytes: b.int

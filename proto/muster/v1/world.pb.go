@@ -1894,8 +1894,10 @@ type Exit struct {
 	// The host did not start the program, because the registry of its image has kept failing. That is
 	// neither the program's fault nor the host's. `failure` has the reason.
 	RegistryFailed bool `protobuf:"varint,410,opt,name=registry_failed,json=registryFailed,proto3" json:"registry_failed,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A batch job has cancelled itself. Its world is then stopped, and does not run again.
+	Cancelled     bool `protobuf:"varint,500,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Exit) Reset() {
@@ -2001,6 +2003,13 @@ func (x *Exit) GetOrdered() bool {
 func (x *Exit) GetRegistryFailed() bool {
 	if x != nil {
 		return x.RegistryFailed
+	}
+	return false
+}
+
+func (x *Exit) GetCancelled() bool {
+	if x != nil {
+		return x.Cancelled
 	}
 	return false
 }
@@ -3888,7 +3897,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tImageWait\x12\x1a\n" +
 	"\x16IMAGE_WAIT_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13IMAGE_WAIT_FETCHING\x10\x01\x12\x16\n" +
-	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\xb9\x02\n" +
+	"\x12IMAGE_WAIT_FETCHED\x10\x02\"\xd8\x02\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -3901,7 +3910,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\x12+\n" +
 	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\x12\x19\n" +
 	"\aordered\x18\xac\x02 \x01(\bR\aordered\x12(\n" +
-	"\x0fregistry_failed\x18\x9a\x03 \x01(\bR\x0eregistryFailed\"\xca\x01\n" +
+	"\x0fregistry_failed\x18\x9a\x03 \x01(\bR\x0eregistryFailed\x12\x1d\n" +
+	"\tcancelled\x18\xf4\x03 \x01(\bR\tcancelled\"\xca\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
