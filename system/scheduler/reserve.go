@@ -51,6 +51,8 @@ type reservation struct {
 	spare  map[*node]fsm.Room // what the hosts of the layout have left over at atNs
 	lender uint64             // the generation of the world; 0 if the room is not lent
 	under  *reservation       // in node.reservation: the earlier reservation on the same host
+
+	mayOutgrowTeam bool // its time is not sure: see roomToKeepInTeam
 }
 
 // outlasts reports whether a world that ends at a time is gone before r, and each reservation under
@@ -141,7 +143,7 @@ func (p *pass) withReservation(w *world, why *reason, r *reservation) *reason {
 	reserved.isReserved = true
 	reserved.startsNs = r.atNs
 	_, isSure := p.restraintsToReserve(w)
-	if !isSure || slices.ContainsFunc(w.members(), p.mayOutgrowTeam) {
+	if !isSure || r.mayOutgrowTeam {
 		reserved.startsNs = never
 	}
 	if r.victims != nil {
@@ -280,7 +282,9 @@ func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
 	if r.victims == nil {
 		p.recallLoans(w, r)
 	}
-	p.reserveInTeam(w, t, r.layout.total(w), r, isOverdue)
+	need, isEnough := p.roomToKeepInTeam(w, t, r.layout.total(w))
+	r.mayOutgrowTeam = !isEnough
+	p.reserveInTeam(w, t, need, r, isOverdue)
 	for n, room := range r.spare {
 		kept := *r // each host has a copy, which links to its own earlier reservations
 		kept.under = n.reservation

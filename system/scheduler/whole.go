@@ -99,12 +99,49 @@ func (p *pass) withinLimits(w *world, c *choice) *choice {
 	return (&choice{all: small}).complete()
 }
 
-// mayOutgrowTeam reports whether w takes whole hosts of different sizes, and its team has limits.
-// It may then start on larger hosts than it has reserved, and must wait for its team.
-func (p *pass) mayOutgrowTeam(w *world) bool {
+// hasUncertainSize reports whether w takes whole hosts of different sizes, and its team has limits.
+// It may then start on larger hosts than it has reserved.
+func (p *pass) hasUncertainSize(w *world) bool {
 	if !w.isWhole || p.limits[w.team] == nil {
 		return false
 	}
 	hosts := p.verdictOf(w).choice.all
 	return slices.ContainsFunc(hosts, func(c feasibleHost) bool { return c.size != hosts[0].size })
+}
+
+// greatestNeed bounds the allocation of w on any hosts. Whole ones count as the largest, and as
+// many of them as it would take of the smallest.
+func (p *pass) greatestNeed(w *world) fsm.Room {
+	var largest fsm.Room
+	count := 0
+	for _, c := range p.verdictOf(w).choice.all {
+		ranks := unrestrained.ranksIn(w, c.node, c.size)
+		switch {
+		case ranks == 0:
+		case w.isWhole:
+			largest = largest.Max(w.allocationOn(c.node, min(ranks, w.ranks)))
+			count = max(count, w.hostsNeeded(ranks))
+		default:
+			largest = largest.Max(w.eachOn(c.node))
+			count = w.ranks
+		}
+	}
+	return largest.Times(count)
+}
+
+// roomToKeepInTeam returns the room that a team keeps for w, whose reserved hosts count as planned.
+// isEnough is false if w may get larger hosts than its team has room for, and then has to wait.
+func (p *pass) roomToKeepInTeam(w *world, t *team, planned fsm.Room) (_ fsm.Room, isEnough bool) {
+	if !slices.ContainsFunc(w.members(), p.hasUncertainSize) {
+		return planned, true
+	}
+	var greatest fsm.Room
+	for _, member := range w.members() {
+		greatest = greatest.Plus(p.greatestNeed(member))
+	}
+	greatest = greatest.Max(planned)
+	if t.reservation != nil || t.refuses(w, greatest, fsm.Room{}, never) != nil {
+		return planned, false
+	}
+	return greatest, true
 }

@@ -105,6 +105,19 @@ func TestWholeHosts_CountInFullTowardLimits(t *testing.T) {
 	p.waits("never", "with whole hosts it needs 4 GPUs, and each user of team vision may hold 2 (max-gpus-per-user)")
 }
 
+func TestWholeHosts_OfDifferentSizesHaveAStartTimeIfTheQuotaFitsAny(t *testing.T) {
+	p := newPool(t).hosts(8, 8, "large").hosts(4, 4, "small")
+	p.SetTeam("audio", quota(10))
+	p.create("short", 4, limit(time.Hour))
+	p.create("long", 1, limit(2*time.Hour))
+	p.has("short", "small:4")
+
+	p.create("alone", 1, gpus(1), whole, team("audio"))
+	require.Equal(t, time.Hour+stopTime, p.startsIn("alone"))
+	p.create("later", 3, gpus(1), team("audio"))
+	p.has("later", "") // the team would have no room left for the large host
+}
+
 func TestWholeHosts_WithoutGPUsAwaitAHostWithoutGPUs(t *testing.T) {
 	p := newPool(t).hosts(4, 0, "cpu").hosts(4, 4, "gpu")
 	p.create("other", 1, gpus(0))
