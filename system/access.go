@@ -2,6 +2,7 @@ package system
 
 import (
 	"context"
+	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
 
@@ -82,13 +83,29 @@ func (l *leadership) openEnvironment(sealed *musterv1.Environment, exec *musterv
 	return opened
 }
 
-// attemptKey returns SpawnOrder.AttemptKey. It is derived, so that no state contains it and each
-// leader finds the same until the secret is replaced. Its source is a pass that no run has: no
-// spawn order has the number 0.
+// seedKeys are Keys that also decrypt the secret seed which is stored with a script.
+type seedKeys interface {
+	OpenSeed(e *musterv1.Environment) []byte
+}
+
+// attemptKey returns SpawnOrder.AttemptKey, for an order whose environment is still encrypted. It
+// is derived from the seed of the script, so each leader finds the same, also after a rotation.
+//
+// A job of older rules has no seed. Its key derives from a pass that no run has, since no spawn
+// order has the number 0, and changes with the secret.
 func (l *leadership) attemptKey(o *musterv1.SpawnOrder) []byte {
 	attempt := fmt.Sprintf("%x-%d-%d-%d", o.ClusterId, o.Generation, o.Created, o.Attempt)
-	key := sha256.Sum256([]byte(l.keys.Pass(&musterv1.ProcRef{World: o.Proc.World}, 0, attempt)))
-	return key[:]
+	var seed []byte
+	if keys, opensSeeds := l.keys.(seedKeys); opensSeeds && o.Environment != nil {
+		seed = keys.OpenSeed(o.Environment)
+	}
+	if len(seed) == 0 {
+		key := sha256.Sum256([]byte(l.keys.Pass(&musterv1.ProcRef{World: o.Proc.World}, 0, attempt)))
+		return key[:]
+	}
+	mac := hmac.New(sha256.New, seed)
+	mac.Write([]byte(attempt))
+	return mac.Sum(nil)
 }
 
 // proposeInTurn proposes a command within the share of its caller's team.

@@ -128,14 +128,14 @@ func query[Q proto.Message, A any](
 }
 
 // sealJob encrypts the environment and the secret variables of a job, which are bound to its name.
-func sealJob(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.JobSpec) error {
+func sealJob(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.JobSpec, rules uint32) error {
 	for _, role := range spec.Roles {
 		if err := seal(secret, from, spec.Job, role.World.Exec); err != nil {
 			return err
 		}
 	}
 	shared := &musterv1.WorldSpec{Environment: spec.Environment}
-	err := sealEnvironment(secret, from, caller, shared)
+	err := sealEnvironment(secret, from, caller, shared, rules)
 	spec.Environment = shared.Environment
 	return err
 }

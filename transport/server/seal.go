@@ -20,9 +20,9 @@ func (s *Server) hideSecrets(ctx context.Context, req any, _ *grpc.UnaryServerIn
 	switch q := req.(type) {
 	case *musterv1.UpsertWorldRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetSpec().GetExec())
-		err = cmp.Or(err, sealEnvironment(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec()))
+		err = cmp.Or(err, sealEnvironment(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec(), s.rules()))
 	case *musterv1.SubmitJobRequest:
-		err = sealJob(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec())
+		err = sealJob(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec(), s.rules())
 	case *musterv1.RestartRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetWorld(), q.GetExec())
 	case *musterv1.JoinRequest:
@@ -61,7 +61,7 @@ const environmentName = "submitted environment"
 
 // sealEnvironment encrypts the variables and the script of a submitter. Their id depends on the
 // caller, so nobody can test a guess against the world of another.
-func sealEnvironment(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.WorldSpec) error {
+func sealEnvironment(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.WorldSpec, rules uint32) error {
 	switch e := spec.GetEnvironment(); {
 	case e == nil:
 	case from.Plain() && len(e.Script) > 0:
@@ -71,6 +71,9 @@ func sealEnvironment(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1
 	case len(e.Variables) > 0 || len(e.Script) > 0:
 		plaintext := plaintextOf(e)
 		id := secret.Seal(fsm.CallerName(caller), "id of a "+environmentName, plaintext)[:fsm.EnvironmentIDBytes]
+		if len(e.Script) > 0 && rules >= rulesWithSeeds {
+			plaintext = withSeed(secret, id, plaintext)
+		}
 		spec.Environment = sealedEnvironment(secret, slices.Clone(id), plaintext)
 	case from.Name.Node() == "":
 		return form.Invalid("spec.environment", "has no variables; only nodes may send ciphertext")
@@ -93,6 +96,17 @@ func plaintextOf(e *musterv1.Environment) []byte {
 	}
 	encoded, _ := proto.Marshal(&musterv1.Environment{Variables: e.Variables, Script: e.Script}) // it has only bytes
 	return append([]byte{scriptMark}, encoded...)
+}
+
+// rulesWithSeeds is the first version of the rules whose leaders all use the seed of a script.
+const rulesWithSeeds = 5
+
+// withSeed adds a secret to the plaintext of a script, in the field Id of its message. The keys of
+// a batch job derive from this seed. A rotation encrypts it again, so it does not change them.
+func withSeed(secret *tlsconf.Secret, id, plaintext []byte) []byte {
+	seed := secret.Seal(string(id), "seed of a "+environmentName, nil)
+	field, _ := proto.Marshal(&musterv1.Environment{Id: seed}) // it has only bytes
+	return slices.Concat(plaintext, field)
 }
 
 // environmentOf is the reverse of plaintextOf. It returns nil if the plaintext is damaged.
@@ -162,6 +176,9 @@ func (k Keys) OpenEnvironment(e *musterv1.Environment) (variables []byte) {
 
 // OpenScript is OpenEnvironment for the stored script; nil if there is none.
 func (k Keys) OpenScript(e *musterv1.Environment) []byte { return k.decrypt(e).GetScript() }
+
+// OpenSeed returns the secret that is stored with a script; nil if there is none.
+func (k Keys) OpenSeed(e *musterv1.Environment) []byte { return k.decrypt(e).GetId() }
 
 // decrypt returns neither variables nor a script if this node lacks the secret.
 func (k Keys) decrypt(e *musterv1.Environment) *musterv1.Environment {

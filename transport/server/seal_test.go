@@ -36,7 +36,7 @@ func TestSeal_ScriptIsPartOfTheEnvironment(t *testing.T) {
 	keys := Keys{tlsconf.NewKeyring(secret)}
 	sealOf := func(variables, script string) *musterv1.Environment {
 		spec := &musterv1.WorldSpec{Environment: &musterv1.Environment{Variables: []byte(variables), Script: []byte(script)}}
-		require.NoError(t, sealEnvironment(secret, from, nil, spec))
+		require.NoError(t, sealEnvironment(secret, from, nil, spec, rulesWithSeeds))
 		require.Nil(t, spec.Environment.Script)
 		require.Equal(t, variables, string(keys.OpenEnvironment(spec.Environment)))
 		require.Equal(t, script, string(keys.OpenScript(spec.Environment)))
@@ -49,6 +49,13 @@ func TestSeal_ScriptIsPartOfTheEnvironment(t *testing.T) {
 	require.NotEqual(t, first.Id, sealOf(variables+"B=2\x00", "").Id)
 	require.Nil(t, Keys{tlsconf.NewKeyring(tlsconf.NewSecret())}.OpenScript(first))
 
+	require.GreaterOrEqual(t, len(keys.OpenSeed(first)), 16)
+	require.NotContains(t, string(first.Id)+string(first.Sealed), string(keys.OpenSeed(first)))
+	older := &musterv1.WorldSpec{Environment: &musterv1.Environment{Variables: []byte(variables), Script: []byte("B=2\x00")}}
+	require.NoError(t, sealEnvironment(secret, from, nil, older, rulesWithSeeds-1))
+	require.Nil(t, keys.OpenSeed(older.Environment), "an older leader would derive another key")
+	require.Equal(t, first.Id, older.Environment.Id)
+
 	// Releases have stored environments without a script in this way.
 	plain := sealOf(variables, "")
 	require.Equal(t, secret.Seal(fsm.CallerName(nil), "id of a submitted environment", []byte(variables))[:16], plain.Id)
@@ -57,5 +64,5 @@ func TestSeal_ScriptIsPartOfTheEnvironment(t *testing.T) {
 	largest := sealOf(variables, strings.Repeat("x", fsm.MaxEnvironment-len(variables)))
 	require.Less(t, proto.Size(largest), fsm.MaxEnvironment+fsm.MaxName, "the state must take it")
 	open := &musterv1.WorldSpec{Environment: &musterv1.Environment{Script: []byte("echo")}}
-	require.ErrorContains(t, sealEnvironment(nil, tlsconf.Peer{}, nil, open), fsm.OpenHasNoScript)
+	require.ErrorContains(t, sealEnvironment(nil, tlsconf.Peer{}, nil, open, rulesWithSeeds), fsm.OpenHasNoScript)
 }

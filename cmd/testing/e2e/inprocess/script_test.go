@@ -76,6 +76,53 @@ func TestScript_ReachesOnlyTheHostsThatRunIt(t *testing.T) {
 	})
 }
 
+func TestScript_AnAttemptKeepsItsKeyThroughARotation(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, tlsconf.WritePrivate(path, Secret.Text()))
+	Bubble(t, func(cfg *node.Config) {
+		cfg.Keys = tlsconf.FileKeyring(path)
+		require.NoError(t, cfg.Keys.Reload())
+	}, func(t *testing.T, c *Cluster) {
+		asRoot := client.Config{SecretFile: path}
+		root := c.ClientAs(asRoot, "root").Cluster()
+		keys := make(chan []byte, 2)
+		a := NewAgent()
+		a.Start = func(r *client.Rank) bool {
+			keys <- r.Order.AttemptKey
+			return true
+		}
+		cfg := a.Config("a")
+		cfg.Offer.Features = []string{"environment", "script", "steps"}
+		a.Member = JoinWith(t, c.ClientAs(asRoot, "a"), cfg)
+		silent := cfg
+		silent.Machine, silent.Key = "b", "b"
+		JoinWith(t, c.ClientAs(asRoot, "b"), silent)
+		c.Network.Isolate("b")
+
+		_, err := root.UpsertWorld(Soon(t), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{
+			World: "w", Shape: &musterv1.Shape{Dims: []uint32{2}}, ProcsPerHost: 1, DistinctHosts: true,
+			Exec:        &musterv1.Exec{Program: "a.sh", Script: "a.sh", Steps: true, MasterPort: 7000},
+			Environment: &musterv1.Environment{Script: []byte("true")},
+		}})
+		require.NoError(t, err)
+		c.Eventually("the first node", func() bool { return len(keys) == 1 })
+
+		require.NoError(t, tlsconf.WritePrivate(path, Secret.Text()+"\n"+tlsconf.NewSecret().Text()))
+		_, err = root.Rotate(Soon(t), &musterv1.RotateRequest{})
+		require.NoError(t, err)
+		time.Sleep(time.Second)
+		_, err = root.Retire(Soon(t), &musterv1.RetireRequest{Anyway: true})
+		require.NoError(t, err)
+		spare := cfg
+		spare.Machine, spare.Key = "c", "c"
+		JoinWith(t, c.ClientAs(asRoot, "c"), spare)
+		c.Eventually("the second node", func() bool { return len(keys) == 2 })
+		first := <-keys
+		require.Len(t, first, 32)
+		require.Equal(t, first, <-keys)
+	})
+}
+
 func TestScript_NoTeammateFindsIt(t *testing.T) {
 	withPrivateScene(t, func(t *testing.T, s *privateScene) {
 		u := program("batch")
