@@ -41,6 +41,7 @@ var jobKinds = map[string][]string{
 	"array without restarts": {"submit j array=0-2 atonce=2 maxfailed=1 as=ann + task" + everyJob},
 	"roles":                  {"submit j as=ann + learner" + restartsJob + " + actor" + restartsJob},
 	"elastic":                {"upsert j shape=2 per=1 exec elastic=1:2 restart=all max=1 as=ann" + everyJob},
+	"batch":                  {"upsert j shape=2 per=1 exec steps may-requeue restart=all max=0 as=ann" + everyJob},
 	// To the state, a shell is a world of one rank that never restarts.
 	"shell": {"upsert j shape=1 exec as=ann" + everyJob},
 }
@@ -53,7 +54,7 @@ var troubles = map[string]func(r *jobRun){
 		r.do("progress W/0 step=1 age=1m stall=waiting as=root")
 	},
 	"lost host": func(r *jobRun) {
-		r.hosts = nil
+		r.hosts = r.hosts[1:]
 		r.pass(time.Minute)
 		r.do("expire host:a")
 	},
@@ -61,11 +62,16 @@ var troubles = map[string]func(r *jobRun){
 		fault := r.gpuCommand(strings.Fields("gpu a 0 48"))
 		fault.Caller = root
 		r.Append(r.Seal(fault))
-		r.do("exited W/0 code=3 as=root")
+		if r.pulls == nil {
+			r.do("exited W/0 code=3 as=root")
+		}
 	},
 	"drain": func(r *jobRun) { r.do("drain a as=root") },
 	"planned drain": func(r *jobRun) {
-		r.do("progress W/0 step=1 saved=0s as=root", "drain a in=1h as=root")
+		if r.pulls == nil {
+			r.do("progress W/0 step=1 saved=0s as=root")
+		}
+		r.do("drain a in=1h as=root")
 		r.pass(2 * time.Hour)
 	},
 	"preemption": func(r *jobRun) { r.do("upsert urgent shape=1 exec gpus=4 priority=5 as=root") },
@@ -168,6 +174,19 @@ var jobOutcomes = map[string]map[string]string{
 		"changed team":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 2, pays 1, program, exit 3",
 	},
+	"batch": {
+		"crash":            "attempt 1, free, program, exit 3",
+		"hang":             "attempt 1, free, program, exit 1",
+		"lost host":        "attempt 2, free, host, exit 0",
+		"failed GPU":       "attempt 2, free, host, exit 0",
+		"drain":            "attempt 2, free, host, exit 0",
+		"planned drain":    "attempt 2, free, host, exit 0",
+		"preemption":       "attempt 2, free, preemption, exit 0",
+		"time limit":       "attempt 1, free, time_limit, exit 124",
+		"restore":          "attempt 2, free, host, exit 0",
+		"changed team":     "attempt 1, free, no cause, exit 0",
+		"end of retention": "attempt 1, free, program, exit 3",
+	},
 	"shell": {
 		"crash":            "attempt 1, free, program, exit 3",
 		"hang":             "attempt 1, free, no cause, exit 0",
@@ -197,7 +216,7 @@ func TestJobs_NeverPayForTheMachine(t *testing.T) {
 }
 
 const (
-	tableFeatures = "gpus,notices,unprivileged"
+	tableFeatures = "gpus,image,notices,steps,unprivileged"
 	tableHost     = " slots=4 devices=0,1,2,3 features=" + tableFeatures
 )
 
@@ -208,15 +227,23 @@ type jobRun struct {
 	world             string   // the first world of the job
 	hosts             []string // those that report
 	outlastsRetention bool
+	// pulls replaces the command "obey" if the job has an image.
+	pulls *pulls
 }
 
-// runJobInTrouble returns a cell of jobOutcomes.
-func runJobInTrouble(t *testing.T, submit []string, trouble func(*jobRun)) string {
+// newJobRun returns a cluster with host a.
+func newJobRun(t *testing.T) *jobRun {
 	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}}
 	s.Manual, s.saved = true, map[string]*file{}
 	r := &jobRun{script: s, t: t}
 	r.do("term aaaa", "set min-run:0s as=root", "invite ann user team=red lasting as=root", "team red default-time=10h as=root")
 	r.join("a")
+	return r
+}
+
+// runJobInTrouble returns a cell of jobOutcomes.
+func runJobInTrouble(t *testing.T, submit []string, trouble func(*jobRun)) string {
+	r := newJobRun(t)
 	r.do(submit...)
 	r.pass(time.Second)
 	r.world = r.worldOnFirstGPU()
@@ -260,7 +287,12 @@ func (r *jobRun) pass(d time.Duration) {
 	for _, host := range r.hosts {
 		r.do("report host:" + host)
 	}
-	r.do("tick", "due all", "obey")
+	r.do("tick", "due all")
+	if r.pulls != nil {
+		r.obeyWithPulls()
+	} else {
+		r.do("obey")
+	}
 }
 
 func (r *jobRun) worldOnFirstGPU() string {

@@ -96,6 +96,7 @@ import (
 //   - Row 4 needs a restart policy. The other trouble must be in a needed role, or be a recent loss
 //     of hosts. It must have begun in this attempt, so it excuses one failure. A host is silent
 //     after two missed reports.
+//   - Before row 4, a peer in the same world that waits for a host is an excuse (rules_waits.go).
 //   - Rows 3, 4, 9 and 14 excuse no exit code of give_up_on, and no rank that was not started.
 //   - Row 5: an episode waits for the lease of a silent host, however short the grace is.
 //   - Row 6 holds whatever the exit code is, and even after the host has accepted the order to

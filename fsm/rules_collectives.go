@@ -36,7 +36,7 @@ func (s *State) applyCollectiveFinding(f *musterv1.CollectiveFinding) *musterv1.
 	case w == nil || !s.isWatched(w.rec) || w.rec.Attempt != f.Attempt || w.rec.Stop != 0:
 	case f.Verdict == nil:
 		s.putSlowRank(w, f.Slow)
-	case awaitsNaming(w.rec) && w.rec.Stalled.FirstNs == f.StallNs:
+	case s.awaitsNaming(w.rec) && w.rec.Stalled.FirstNs == f.StallNs:
 		s.nameStalledBy(w, f.Verdict)
 	}
 	return &musterv1.Outcome{}

@@ -26,7 +26,8 @@ import (
 // request for the whole host without a deadline withdraws the plan.
 //
 // A drain is a fault of the host, so it uses none of a world's restarts. A world whose ranks on the
-// host have all ended only loses its places there, and goes on.
+// host have all ended only loses its places there, and goes on. Ranks that have not started leave
+// any closed host without a stop (rules_waits.go).
 //
 // These scripts in testdata show the rules: hosts_schedule.txt, hosts_drain_idle.txt,
 // hosts_drain_first.txt, max_grace_drain.txt, drain_by.txt and drain_self.txt.
@@ -128,6 +129,7 @@ func (s *State) putScheduling(h *host, next *musterv1.Scheduling) {
 	s.offerRoom(h)
 	s.armForgetHost(h)
 	s.reviewMoves(h)
+	s.reviewWaitsOn(h)
 
 	text := SchedulingName(next.State)
 	if h.awaitsDrain() {
@@ -158,6 +160,7 @@ func SchedulingName(state musterv1.Scheduling_State) string {
 // program to end. If it is 0, each world has its own.
 func (s *State) drainHost(h *host, reason string, graceNs int64) (operation uint64, names []string) {
 	s.vacateEndedPlaces(h)
+	s.moveHeldBackPlaces(h)
 	s.setDrainGrace(h, graceNs)
 	var endings []ending
 	for i, p := range h.places {
@@ -166,7 +169,7 @@ func (s *State) drainHost(h *host, reason string, graceNs int64) (operation uint
 		}
 		w := s.worlds[p.World]
 		s.cutStop(w)
-		if w.rec.Stop != 0 {
+		if w.rec.Stop != 0 || s.drainAwaitsAnswer(w, h) {
 			continue
 		}
 		names = append(names, p.World)
@@ -236,7 +239,7 @@ func (s *State) blameDrain(w *world, h *host, why string) ending {
 		reason += ": " + why
 	}
 	s.setFirstCause(w, s.newCause(musterv1.Cause_FAULT_HOST, reason))
-	if w.rec.Spec.GetRestart() == nil {
+	if w.rec.Spec.GetRestart() == nil && !s.scriptAwaitsNodes(w) {
 		return ending{world: w, end: stoppedCondition(reason)}
 	}
 	return ending{world: w, restarting: s.ranksToRenew(w)}

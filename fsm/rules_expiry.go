@@ -141,6 +141,7 @@ func (s *State) loseHostAndRanks(slot Slot, present *record, health musterv1.Hea
 	for _, p := range slices.Clone(h.places) {
 		w := s.worlds[p.World]
 		s.blameLostHost(w, h, text)
+		s.refundWaitForLostHost(w, p)
 		s.takeBackPlace(w, p)
 	}
 	return lost

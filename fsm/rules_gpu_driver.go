@@ -140,7 +140,13 @@ func (s *State) excuseStartsOnOtherGPUs(observed observedGPUFault) {
 func (s *State) excuseUsersOfGPU(observed observedGPUFault, device string, startedAfterNs int64) {
 	h := observed.host
 	cause := s.gpuCause(h, observed.fault)
-	isConcerned := func(w *musterv1.WorldRecord) bool { return max(w.AttemptSinceNs, w.PlacedNs) > startedAfterNs }
+	isConcerned := func(w *musterv1.WorldRecord) bool {
+		startedNs := max(w.AttemptSinceNs, w.PlacedNs)
+		if s.follows(waitingRanksMove) {
+			startedNs = afterImageWait(w, startedNs)
+		}
+		return startedNs > startedAfterNs
+	}
 	for _, generation := range s.usersOfGPU(observed, device) {
 		if rec := s.worldRecord(generation); rec != nil && isConcerned(rec) {
 			s.blameLateGPUFault(generation, cause, observed.sinceNs)

@@ -126,11 +126,13 @@ func (s *State) applyNewGPUFault(observed observedGPUFault, boot string) {
 }
 
 // usersOfGPU returns the generations of the worlds that a fault may have hit on a device. These are
-// the worlds of the places on that GPU, and a world that has just given the GPU up in trouble.
+// the worlds that have run on that GPU and have it, or have just given it up in trouble.
 func (s *State) usersOfGPU(observed observedGPUFault, device string) []uint64 {
 	var generations []uint64
 	for _, p := range s.placesOnGPU(observed.host, device) {
-		generations = append(generations, s.worlds[p.World].rec.Generation)
+		if w := s.worlds[p.World]; !s.hasOnlyWaited(w, p, observed.sinceNs) {
+			generations = append(generations, w.rec.Generation)
+		}
 	}
 	g := observed.host.gpu(device)
 	wasJustLeft := g.GetLeftBy() != 0 && g.LeftNs >= observed.sinceNs

@@ -3,7 +3,6 @@ package fsm
 import (
 	"slices"
 
-	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -59,20 +58,16 @@ func (s *State) scheduleSpawnsOfHost(h *host) {
 // awaitsGPUReport reports whether a rank of w is due to start on GPUs that may be broken.
 func (s *State) awaitsGPUReport(w *world) (awaits bool) {
 	w.places.Scan(func(place uint32, p *musterv1.PlaceRecord) (more bool) {
-		awaits = len(p.Devices) > 0 && s.hostAt(p.Host).rec.AwaitsGpuReport && s.lacksSpawnOrder(w, place)
+		awaits = len(p.Devices) > 0 && s.hostAt(p.Host).rec.AwaitsGpuReport && s.holdsBackRank(w, place)
 		return !awaits
 	})
 	return awaits
 }
 
-// lacksSpawnOrder reports whether a rank of a place still waits for its order to start.
-func (s *State) lacksSpawnOrder(w *world, place uint32) bool {
-	from, to := RanksOf(w.rec, place)
-	for rank := from; rank < to; rank++ {
-		_, rec := s.lookup(id.Worker(w.rec.World, rank))
-		if rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order == 0 {
-			return true
-		}
-	}
-	return false
+// holdsBackRank reports whether a rank of a place is held back. Older rules overlook those that
+// wait for their image.
+func (s *State) holdsBackRank(w *world, place uint32) bool {
+	return s.anyRankOfPlace(w, place, func(r *record) bool {
+		return isHeldBack(r) && (r.order == 0 || s.follows(waitingRanksMove))
+	})
 }

@@ -491,6 +491,7 @@ func (s *State) updateGPUs(h *host, change func(rec *musterv1.HostRecord)) {
 		s.worldChanged(w) // The end of w would free different room than before.
 		if RoomOut(h.rec, p.Devices).GPUs > 0 {
 			s.vacateIfNotOrdered(w, p)
+			s.reviewWaitsOn(h)
 		}
 	}
 }
@@ -558,16 +559,11 @@ func (s *State) gpuRemedy(g *musterv1.GPUState) string {
 // vacateIfNotOrdered takes a place from its host if its ranks still wait for their orders, as in
 // the pause before an attempt. The world then waits for a host again.
 func (s *State) vacateIfNotOrdered(w *world, p *musterv1.PlaceRecord) {
-	if w.rec.Stop == 0 && !s.mayRunPlace(w, p) && s.wantsHost(w, p.Place) {
+	isOrdered := s.anyRankOfPlace(w, p.Place, (*record).mayRun)
+	if w.rec.Stop == 0 && !isOrdered && s.wantsHost(w, p.Place) {
 		s.vacatePlace(w, p)
 		s.updateWaiting(w)
 	}
-}
-
-// mayRunPlace reports whether the host of a place runs any of its ranks, or is ordered to.
-func (s *State) mayRunPlace(w *world, p *musterv1.PlaceRecord) bool {
-	from, to := RanksOf(w.rec, p.Place)
-	return s.mayRunAny(w, from, to)
 }
 
 // Reading the states of GPUs.

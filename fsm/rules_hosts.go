@@ -218,7 +218,9 @@ func (s *State) renameMachineOfRanks(h *host, newName string) {
 func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	// An agent that had another name stays cordoned, and keeps its failures and the state of its GPUs.
 	hostRec := &musterv1.HostRecord{Spec: j.Host}
-	if former := s.pool.byKey[j.Key]; former != nil && former != h {
+	former := s.pool.byKey[j.Key]
+	hadOtherName := former != nil && former != h
+	if hadOtherName {
 		hostRec.Scheduling = former.rec.Scheduling
 		hostRec.Failures = former.rec.Failures
 		hostRec.SlowJobs = former.rec.SlowJobs
@@ -235,6 +237,9 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.supersede(s.pool.members, earlier)
 		hostRec = proto.CloneOf(h.rec)
 		hostRec.Spec = j.Host
+		if hadOtherName && s.follows(cordonsFollowAgents) {
+			bringTrouble(hostRec, former.rec)
+		}
 		s.withdrawRoom(h)
 		s.unindexHost(h)
 	}
@@ -272,10 +277,25 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	s.offerRoom(admitted)
 	s.offeredDevicesChanged(admitted)
 	s.takeBackUnsuitable(admitted.places)
+	if !resumes {
+		s.keepWaitsFromNewAgent(admitted)
+	}
+	s.reviewWaitsOn(admitted)
 	if wasAwaitingGPUs { // This agent may send no report.
 		s.scheduleSpawnsOfHost(admitted)
 	}
 	return s.answerJoin(0, member)
+}
+
+// bringTrouble gives the record of a name the trouble of the machine that takes it. If that machine
+// is open, a cordon of the name stays.
+func bringTrouble(name, machine *musterv1.HostRecord) {
+	if machine.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
+		name.Scheduling = machine.Scheduling
+	}
+	name.Failures = machine.Failures
+	name.SlowJobs = machine.SlowJobs
+	name.Gpus = machine.Gpus
 }
 
 // freeHostNumber returns the lowest number that no host has.
@@ -422,6 +442,7 @@ func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Survivors = survivors })
 	s.offerRoom(h)
 	s.offeredDevicesChanged(h)
+	s.reviewWaitsOn(h)
 }
 
 // maxSurvivorBytes bounds the survivors in the record of a host. Further survivors are ignored.

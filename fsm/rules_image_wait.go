@@ -25,6 +25,7 @@ import (
 //   - The host joins again. An agent keeps no secrets on its disk, so it needs a new order.
 //   - The world lacks a host, pauses, or waits for other roles. It then runs nothing, so the rules
 //     and the scheduler can take its other hosts.
+//   - The host is closed, or a GPU of the place goes out (rules_waits.go).
 //
 // While runs wait, the world awaits its image. It is not idle then, and runs only if other ranks
 // have started. Its timeouts for the start, an eviction, a stall and the last ranks are suspended,

@@ -280,7 +280,9 @@ func (s *State) markSpawnAccepted(order pendingOrder) {
 	slot, present := s.lookup(order.subject)
 	rec := present.clone()
 	rec.setAssigned(musterv1.Assignment_STATE_ACCEPTED)
-	s.replaceMember(s.worlds[order.subject.World], slot, rec)
+	w := s.worlds[order.subject.World]
+	s.replaceMember(w, slot, rec)
+	s.noteAnswer(w, rec.rank)
 }
 
 // markStopAccepted notes in the target of a stop that its order was accepted.

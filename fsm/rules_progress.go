@@ -168,8 +168,8 @@ func (s *State) putStallCandidate(w *world, stalled *musterv1.Stalled) {
 }
 
 // awaitsNaming reports whether a world has a candidate whose timer runs.
-func awaitsNaming(rec *musterv1.WorldRecord) bool {
-	return rec.Stalled != nil && !rec.Stalled.Named && !rec.AwaitsImage
+func (s *State) awaitsNaming(rec *musterv1.WorldRecord) bool {
+	return rec.Stalled != nil && !rec.Stalled.Named && !rec.AwaitsImage && !s.stallAwaitsPeers(rec)
 }
 
 // endOfStallWindow returns when hosts have had their time to report further stalled ranks.

@@ -165,6 +165,7 @@ func (s *State) beginEpisode(w *world, allFailed bool) {
 	if requeued {
 		return
 	}
+	s.blameWaitingPeer(w)
 	s.blamePeerWorld(w)
 	s.blameLateCrash(w)
 	e := ending{world: w, end: s.afterFailure(w), allFailed: allFailed, notBeforeNs: s.leasesEnd(w)}
@@ -665,7 +666,7 @@ func (s *State) noteCompletedSince(w *world) {
 // without finish_within, which may not even have a spec.
 func (s *State) finishDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	sinceNs := afterImageWait(rec, max(rec.CompletedSinceNs, rec.AttemptSinceNs))
-	runs := rec.Stop == 0 && rec.PausedUntilNs == 0 && !rec.AwaitsImage
+	runs := rec.Stop == 0 && rec.PausedUntilNs == 0 && !rec.AwaitsImage && !s.isQueuedAgain(rec)
 	isLimited := rec.Spec.GetFinishWithinNs() != 0 || !s.follows(finishNeedsLimit)
 	ok = rec.CompletedSinceNs != 0 && runs && isLimited
 	return s.withGrace(sinceNs + rec.Spec.GetFinishWithinNs()), ok

@@ -284,6 +284,7 @@ func (s *State) noteUnwell(hello *musterv1.HelloMember) {
 	s.withdrawRoom(h)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Unwell = why })
 	s.offerRoom(h)
+	s.reviewWaitsOn(h)
 	switch {
 	case why == "":
 		s.emitHost(h, musterv1.Event_KIND_SCHEDULING, "can start programs again")
@@ -325,7 +326,7 @@ func (s *State) mayHaveStarted(w *world, moving *musterv1.PlaceRecord) bool {
 			return true
 		}
 		wouldStartAgain := moving.Place == 0 && placeOf(w.rec, rank) != 0
-		if wouldStartAgain && rec.isHosted() && rec.order != 0 && rec.imageWait() == notWaiting {
+		if wouldStartAgain && rec.isHosted() && rec.order != 0 && !isHeldBack(rec) {
 			return true
 		}
 	}

@@ -97,6 +97,9 @@ func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict
 func (s *State) updatePresentRun(m id.Seat, run *musterv1.HeldRank) {
 	w := s.worlds[m.World]
 	slot, rec := s.lookup(m)
+	if isUnanswered(rec) {
+		s.noteAnswer(w, rec.rank)
+	}
 	// A hello can report the start and the exit at once, so the notes about the start come first.
 	isNewStart := run.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED
 	if isNewStart {

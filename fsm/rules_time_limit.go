@@ -66,6 +66,9 @@ func (s *State) trackRunTime(w *world) {
 
 // countsAsRunning reports whether the time of w, which has hosts, counts toward its time limit.
 func (s *State) countsAsRunning(w *world, hasMaxGrace bool) bool {
+	if s.scriptAwaitsNodes(w) {
+		return false
+	}
 	mayStartRanks := w.rec.PausedUntilNs == 0 && len(w.vacant) == 0 && !w.rec.AwaitsRoles
 	if w.alive.all > 0 || mayStartRanks {
 		return true
@@ -458,10 +461,11 @@ func PausesLeft(w *musterv1.WorldRecord, maxGraceNs, ranNs int64) int64 {
 	return min(maxGraceNs, max(longPause, ranNs)) - w.IdledNs
 }
 
-// giveUpIdleHosts takes the hosts of w and lets it rest, unless it still runs a program there.
+// giveUpIdleHosts takes the hosts of w and lets it rest, unless it still runs a program there. The
+// nodes of a batch job that only wait for the others are stopped first.
 func (s *State) giveUpIdleHosts(w *world) {
 	s.touch(w)
-	if !s.runsNothing(w) {
+	if !s.runsNothing(w) && !s.scriptAwaitsNodes(w) {
 		return
 	}
 	if w.places.Len() > 0 {

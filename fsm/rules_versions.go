@@ -50,6 +50,12 @@ func refuseVersion2() *musterv1.Outcome {
 const (
 	// Before, a partial restart moved a starting rank off a closed host, which could still start it.
 	closedHostsKeepStartingRanks = version5
+	// Before, a rank that waited started on a closed host or a failed GPU, and a drain stopped it.
+	waitingRanksMove = version5
+	// Before, a rank used restarts, hung or finished late while its peers waited for a host.
+	peersAwaitWaitingRanks = version5
+	// Before, an agent lost its cordon and its GPUs' faults if it took the name of another host.
+	cordonsFollowAgents = version5
 )
 
 // The gates of version 4, which is released and closed.

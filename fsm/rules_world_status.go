@@ -89,6 +89,7 @@ func (s *State) clearTouched() {
 	for i, w := range s.entry.touched {
 		w.touched = false
 		w.reason = ""
+		w.hostHasChanged = false
 		s.entry.touched[i] = nil
 	}
 	s.entry.touched = s.entry.touched[:0]
@@ -99,6 +100,7 @@ func (s *State) clearTouched() {
 func (s *State) settleWorld(w *world) {
 	// These rules may begin a stop operation, at once or through a timer.
 	s.finishPlaceholders(w)
+	s.settleWaits(w)
 	s.beginEpisodeIfDue(w)
 	s.noteCompletedSince(w)
 	s.settlePreemption(w)
@@ -233,6 +235,7 @@ func (s *State) settleUseOfHosts(w *world) {
 // setCondition gives w a new status, and emits the event of that change.
 func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 	was := w.rec.Condition
+	wasQueued := s.isQueuedAgain(w.rec)
 	if status == musterv1.Status_STATUS_STARTING && was.WasLive {
 		// The world was Live during its pause, so it cannot be starting in this attempt.
 		status = musterv1.Status_STATUS_UNHEALTHY
@@ -269,6 +272,9 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 			}
 		}
 	})
+	if wasQueued {
+		s.renewPatience(w)
+	}
 	s.emit(&musterv1.Event{
 		Kind:       musterv1.Event_KIND_WORLD_STATUS,
 		World:      w.rec.World,

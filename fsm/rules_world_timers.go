@@ -137,9 +137,9 @@ func init() {
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Hangs }),
 		deadline: func(s *State, rec *musterv1.WorldRecord) (int64, bool) {
 			if s.isWatched(rec) {
-				return endOfStallWindow(rec) + verdictPatienceNs, awaitsNaming(rec)
+				return endOfStallWindow(rec) + verdictPatienceNs, s.awaitsNaming(rec)
 			}
-			return endOfStallWindow(rec), awaitsNaming(rec)
+			return endOfStallWindow(rec), s.awaitsNaming(rec)
 		},
 		act:     onLiving((*State).nameStalled),
 		explain: fixedText(""), // explainRestart reports a stall once the rank is known

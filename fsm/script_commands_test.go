@@ -18,7 +18,7 @@ import (
 // flags are the words that stand for themselves among the options.
 var flags = []string{
 	"takeover", "resumes", "rename", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again",
-	"preemptible", "distinct", "anew", "remove", "nouser", "nounix", "environment", "starting", "labels-only", "merge", "ordered",
+	"steps", "preemptible", "distinct", "anew", "remove", "nouser", "nounix", "environment", "starting", "labels-only", "merge", "ordered",
 }
 
 // options are the key=value words of a command, and its flags, which have no value.

@@ -339,7 +339,7 @@ func (s *script) print(a fsm.Applied) string {
 				fmt.Fprintf(&b, "it %s\n", u.Note)
 			}
 		case *musterv1.Outcome_ScheduleHost:
-			fmt.Fprintf(&b, "%s, stops %v\n", fsm.SchedulingName(o.ScheduleHost.Scheduling.State), o.ScheduleHost.Worlds)
+			fmt.Fprintf(&b, "%s, stops %v\n", fsm.SchedulingName(o.ScheduleHost.Scheduling.GetState()), o.ScheduleHost.Worlds)
 		case *musterv1.Outcome_Stop:
 			fmt.Fprintf(&b, "operation %d\n", o.Stop.Operation)
 			for _, w := range o.Stop.Worlds {

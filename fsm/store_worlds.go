@@ -71,6 +71,8 @@ type world struct {
 	// must be settled. reason describes what has just made it unhealthy.
 	touched bool
 	reason  string
+	// hostHasChanged means that settleWaits must check its places.
+	hostHasChanged bool
 
 	// gathering is the world's open event, while an entry is applied.
 	gathering *gathering

@@ -12,7 +12,7 @@ import (
 // clock from which that is due. The world is nil if it needs none.
 func (s *State) AwaitsVerdict(generation uint64) (_ *musterv1.WorldRecord, fromNs int64) {
 	w := s.byGeneration[generation]
-	if w == nil || !s.isWatched(w.rec) || !awaitsNaming(w.rec) || w.rec.Stop != 0 {
+	if w == nil || !s.isWatched(w.rec) || !s.awaitsNaming(w.rec) || w.rec.Stop != 0 {
 		return nil, 0
 	}
 	return w.rec, endOfStallWindow(w.rec)

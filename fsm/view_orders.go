@@ -308,7 +308,7 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 		from, to := RanksOf(w, place.Place)
 		for rank := from; rank < to; rank++ {
 			_, rec := s.lookup(id.Worker(w.World, rank))
-			if hasImage(w.Spec) && rec.mayRun() && rec.imageWait() == notWaiting {
+			if hasImage(w.Spec) && rec.mayRun() && !isHeldBack(rec) {
 				notices.Released = append(notices.Released, rec.order)
 			}
 			if mayGetNotices && rec.mayRun() {
