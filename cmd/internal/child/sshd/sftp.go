@@ -18,11 +18,12 @@ import (
 // other order would damage files. That rules out github.com/pkg/sftp, which has parallel workers.
 
 const (
-	// sftpMaxData is the longest read that is answered in full, and the longest write.
+	// sftpMaxData is the longest write, and the longest packet that OpenSSH's clients accept.
 	sftpMaxData   = 256 << 10
 	sftpHeadroom  = 1 << 10 // for the other fields of a packet
 	sftpMaxPacket = sftpMaxData + sftpHeadroom
-	sftpMaxFiles  = 1 << 14 // that a client holds open
+	sftpMaxRead   = sftpMaxData - sftpHeadroom // a longer read gets this much, as from OpenSSH
+	sftpMaxFiles  = 1 << 14                    // that a client holds open
 )
 
 type sftpServer struct {

@@ -82,7 +82,7 @@ func (s *sftpServer) read(r sftpRequest) error {
 	lengthAt := len(s.answer.buffer)
 	s.answer.uint32(0) // the length, which is not known yet
 	start := len(s.answer.buffer)
-	wanted := int(min(r.number, sftpMaxData)) // number holds the requested length
+	wanted := int(min(r.number, sftpMaxRead)) // number holds the requested length
 	buffer := slices.Grow(s.answer.buffer, wanted)
 	n, err := r.file.ReadAt(buffer[start:start+wanted], r.offset)
 	binary.BigEndian.PutUint32(buffer[lengthAt:], uint32(n))
@@ -93,13 +93,17 @@ func (s *sftpServer) read(r sftpRequest) error {
 	return err
 }
 
-func (s *sftpServer) write(r sftpRequest) (err error) {
-	if r.file.appends {
-		_, err = r.file.Write(r.data)
-	} else {
-		_, err = r.file.WriteAt(r.data, r.offset)
-	}
+func (s *sftpServer) write(r sftpRequest) error {
+	_, err := r.file.writerAt(r.offset).Write(r.data)
 	return err
+}
+
+// writerAt writes from an offset on, or at the end of a file that was opened to append.
+func (f *sftpFile) writerAt(offset int64) io.Writer {
+	if f.appends {
+		return f.File
+	}
+	return io.NewOffsetWriter(f.File, offset)
 }
 
 func (s *sftpServer) fsync(r sftpRequest) error { return r.file.Sync() }

@@ -41,6 +41,7 @@ type sftpRequest struct {
 	offset        int64
 	number        uint32 // the flags of an open, or the length of a read
 	data          []byte
+	copy          sftpCopy
 	attributes    sftpAttributes
 }
 
@@ -54,6 +55,7 @@ const (
 	withOffset
 	withNumber
 	withData
+	withCopy
 	withAttributes
 )
 
@@ -85,6 +87,7 @@ var sftpOperations = map[byte]sftpOperation{
 }
 
 var sftpExtensions = map[string]sftpOperation{
+	"copy-data":                {withHandle | withOffset | withCopy, (*sftpServer).copyData},
 	"expand-path@openssh.com":  {withPath, (*sftpServer).expandPath},
 	"fsync@openssh.com":        {withHandle, (*sftpServer).fsync},
 	"hardlink@openssh.com":     {withPath | withNewPath, (*sftpServer).hardlink},
@@ -116,6 +119,11 @@ func (s *sftpServer) parse(fields *sftpFields, operation sftpOperation) (r sftpR
 	if has(withData) {
 		r.data = fields.bytes()
 	}
+	if has(withCopy) {
+		r.copy.length = int64(fields.uint64())
+		r.copy.to = s.files[string(fields.bytes())]
+		r.copy.offset = int64(fields.uint64())
+	}
 	if has(withAttributes) {
 		r.attributes = fields.attributes()
 	}
@@ -124,7 +132,7 @@ func (s *sftpServer) parse(fields *sftpFields, operation sftpOperation) (r sftpR
 		return r, unix.EBADMSG
 	case operation.perform == nil:
 		return r, unix.ENOSYS
-	case has(withHandle) && r.file == nil:
+	case has(withHandle) && r.file == nil, has(withCopy) && r.copy.to == nil:
 		return r, errors.New("the handle is not open")
 	}
 	return r, nil
@@ -146,7 +154,7 @@ func (s *sftpServer) version(sftpRequest) error {
 // limits answers with the maximum packet, read, write and number of open files. This lets scp and
 // sftp use long packets. They reject packets beyond sftpMaxData, so the data must leave headroom.
 func (s *sftpServer) limits(sftpRequest) error {
-	const readOrWrite = sftpMaxData - sftpHeadroom
+	const readOrWrite = sftpMaxRead
 	s.answer.begin(fxpExtendedReply)
 	s.answer.uint64(sftpMaxData, readOrWrite, readOrWrite, sftpMaxFiles)
 	return nil
