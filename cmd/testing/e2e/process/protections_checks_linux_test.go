@@ -74,7 +74,13 @@ func (c *protectionCell) outputNamesTimeLimit() {
 func (c *protectionCell) outputNamesMemory() {
 	need.Command(c.t, "run it as root, in a control group whose children can limit memory",
 		"sh", "-c", `echo "$0" | grep -q '  enforced'`, c.must("hosts"))
-	c.start(protectedJob{submit: "--memory 96M", slurm: "--mem 96M", program: "dd if=/dev/zero of=/dev/null bs=300M count=1"})
+	c.start(protectedJob{
+		// mpirun may exit before another host reports the kill, which then counts as the cause only
+		// within the grace. This is the default, which the servers of tests have shortened.
+		flags:  "--grace 30s",
+		submit: "--memory 96M", slurm: "--mem 96M",
+		program: "dd if=/dev/zero of=/dev/null bs=300M count=1",
+	})
 	c.endsAs("OUT_OF_MEMORY")
 	c.outputShows("muster: .*out of memory")
 }
