@@ -351,6 +351,7 @@ func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (pro
 		p.signs.last = p.signs.last.Add(paused)
 	}
 	progressed = r.update(now)
+	r.followDuty(now)
 	isAlive := r.followCollectives(now)
 	storageChanged := p.followStorage(r.hangPolicy(), now)
 	r.endIfExcuseIsOver(now) // a failing disk excuses silence only for a limited time
