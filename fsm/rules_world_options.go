@@ -323,7 +323,9 @@ func sharesFile(spec *musterv1.WorldSpec, pattern string) bool {
 // stands for its attempt, and for its job. The note outlasts the world, since users often miss the
 // file only then.
 func (s *State) noteLogFile(w *world, rec *record, why string) {
-	if why == "" || !s.follows(ranksWriteLogFiles) || !hasOutputFile(w.rec.Spec) {
+	hasLogFile := s.follows(ranksWriteLogFiles) && hasOutputFile(w.rec.Spec)
+	isBatchJob := w.rec.Spec.GetExec().GetSteps() && s.follows(batchOutputErrorsAreNoted)
+	if why == "" || !(hasLogFile || isBatchJob) {
 		return
 	}
 	attemptPrefix := fmt.Sprintf("in attempt %d, ", w.rec.Attempt)
@@ -337,6 +339,9 @@ func (s *State) noteLogFile(w *world, rec *record, why string) {
 	}
 	if w.isPrivate() {
 		file = privateText
+	}
+	if !hasLogFile { // Only the nodes of a batch job know the names of its files.
+		kind, file = "file of", "--output or --error"
 	}
 	text := fmt.Sprintf("rank %d on %s could not write its %s %s: %s; `muster logs` has the output",
 		rec.rank, rec.machine(), kind, clipTo(file, maxText/2), clipTo(w.quoteReason(why), MaxLogFileError))

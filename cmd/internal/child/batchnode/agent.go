@@ -24,6 +24,8 @@ const (
 	ConfigVariable = "MUSTER_SBATCH_CONFIG"
 	// Doorbell tells a node that its inbox has grown. A process that is still starting ignores it.
 	Doorbell = syscall.SIGWINCH
+	// CancelledByScript is the failure of a head whose job has cancelled itself.
+	CancelledByScript = "its script has cancelled it"
 )
 
 // Config is what an agent tells a node.
@@ -42,6 +44,10 @@ type Config struct {
 	// StopSignal asks the processes of the job to end, and they are killed after Grace.
 	StopSignal syscall.Signal
 	Grace      time.Duration
+	// Secrets names the variables of --secret-env.
+	Secrets []string `json:",omitempty"`
+	// DutyFile is where the node writes its Shift. It is empty without a hang policy.
+	DutyFile string `json:",omitempty"`
 
 	// AgentFile has an AgentAddress, if the host runs images.
 	AgentFile string `json:",omitempty"`

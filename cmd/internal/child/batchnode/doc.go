@@ -24,6 +24,7 @@
 //	after a failed task   The node of that task exits first, and with the code of the script. So
 //	                      the cluster takes that host and that task's last lines for the cause.
 //	the cluster stops it  Each node signals all its processes except srun, and waits for them.
+//	it cancels itself     The head ends all processes, and reports that to its keeper.
 //	a node is lost        A step that needs it never returns, so the script cannot mistake that for
 //	                      a failed task. The cluster notices the loss, and stops the attempt.
 //
@@ -38,6 +39,8 @@
 //	part.go                 the tasks of a step on one node
 //	task.go                 one of them, with its files
 //	tail.go                 the last lines of a task
+//	duty.go                 when the silence of a node is a hang
+//	keeper.go               the channel to the keeper, which needs no disk
 //	containers.go           the containers of a node, and how long each lasts
 //	container_enter.go      how a process starts inside
 //	container_variables.go  the variables inside
@@ -47,6 +50,7 @@
 //
 //	head.go                 the script, and the end of the job
 //	head_blame.go           which failed task is the cause of a failed job
+//	head_notes.go           the lines that say why a job has ended
 //	room.go                 which nodes and GPUs a step gets, and when
 //
 // These run in srun; start at srun.go:
@@ -62,6 +66,8 @@
 //	wire.go                 the messages
 //	variables.go            the variables of the script and of tasks
 //	output.go               lines, labels and files
+//	output_upload.go        where the files of a job with an upload land
+//	secrets.go              which output is masked, and where
 //	pmi.go                  the keys and barriers of MPICH
 //
 // The agent uses the exported names of these files, and the rest runs in a node:

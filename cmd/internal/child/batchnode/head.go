@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -35,6 +34,10 @@ type head struct {
 	room   *room
 	pins   sync.Map // the look-up of each image's digest, by name; see pinOnce
 
+	// Only the goroutine of runHead uses these.
+	hasAnnounced bool
+	blamed       *failure // the failure for which a worker was told to exit
+
 	mu       sync.Mutex
 	lost     string // the first node that a step has lost
 	gaveUp   string // why the head has ended the script
@@ -47,12 +50,13 @@ type head struct {
 func (n *node) runHead(command []string) Ending {
 	h := &head{node: n}
 	n.head = h
-	output, err := openScriptOutput(n.batch, n.names())
+	output, err := n.openScriptOutput()
 	if err != nil {
 		return failedEnding(err)
 	}
 	h.output = output
 	defer output.close()
+	defer h.explainLateStop()
 	status, err := h.runScript(command)
 	if err != nil && n.stopped.Err() != nil {
 		return stoppedEnding
@@ -70,7 +74,8 @@ func (n *node) runHead(command []string) Ending {
 // runScript gathers the nodes, and returns when the script has ended.
 func (h *head) runScript(command []string) (Status, error) {
 	nodes, links, err := gather(h.stopped, h.cfg, func(ranks []int) {
-		h.output.notef("the script waits for the ranks %v to connect to %s; a firewall may be in the way", ranks, h.cfg.Head)
+		h.output.notef("the script waits for the ranks %v to connect to %s; "+
+			"they may not have started yet, or a firewall may be in the way", ranks, h.cfg.Head)
 	})
 	if err != nil {
 		return Status{}, fmt.Errorf("%v", err) // %v hides the errno, which must not become the exit code
@@ -81,25 +86,41 @@ func (h *head) runScript(command []string) (Status, error) {
 		return Status{}, fmt.Errorf("%v", err)
 	}
 	h.tellWorkers(message{Welcome: nodes})
+	for _, l := range links[1:] {
+		go h.followWorker(l)
+	}
 	if h.batch.NamesHosts {
 		h.checkNames()
 	}
+	h.duty.noteScript(true)
+	defer h.duty.noteScript(false)
 	ended, err := h.startScript(command)
 	if err != nil {
 		return Status{}, err
 	}
 	defer h.script.Store(0)
-	var status Status
-	select {
-	case status = <-ended:
-		if h.stopped.Err() != nil {
+	return h.awaitScript(ended), nil
+}
+
+// awaitScript returns the status of the script. If a stop comes first, it ends all tasks.
+func (h *head) awaitScript(ended <-chan Status) Status {
+	for {
+		select {
+		case s := <-h.missedWarnings:
+			h.noteMissedWarning(s)
+		case status := <-ended:
+			if h.stopped.Err() != nil {
+				h.announceStop()
+			} else {
+				h.noteFatalWarning(status)
+			}
+			return status
+		case <-h.stopped.Done():
 			h.announceStop()
+			h.endEverywhere() // the cluster may not know of this stop yet, as when an agent shuts down
+			return <-ended
 		}
-	case <-h.stopped.Done():
-		h.announceStop()
-		status = <-ended
 	}
-	return status, nil
 }
 
 func (h *head) startScript(command []string) (<-chan Status, error) {
@@ -173,17 +194,17 @@ func resolves(ctx context.Context, name string) bool {
 	return err == nil || ctx.Err() != nil
 }
 
-// announceStop writes Slurm's line about a stopped job, which tools look for, and ends all tasks.
-func (h *head) announceStop() {
-	reason, _ := h.stopReason.Load().(string)
-	due := ""
-	// A job that "asked for a fresh time limit" is requeued, and has not reached its limit.
-	if strings.Contains(reason, "time limit") && !strings.Contains(reason, "fresh") {
-		due = " DUE TO TIME LIMIT"
+// followWorker takes the messages of a worker until its link ends.
+func (h *head) followWorker(l *link) {
+	for {
+		m, err := l.control.receive()
+		if err != nil {
+			return
+		}
+		if m.TasksReport {
+			h.duty.noteReportOfWorker()
+		}
 	}
-	h.output.notef("*** JOB %s ON %s CANCELLED AT %s%s *** %s",
-		h.cfg.JobID, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
-	h.endEverywhere() // the cluster may not know of this stop yet, as when an agent shuts down
 }
 
 func (h *head) tellWorkers(m message) {
@@ -204,8 +225,12 @@ func (h *head) endEverywhere() {
 // giveUp ends the script and all tasks, and records why as the failure of the job.
 func (h *head) giveUp(why string) {
 	h.mu.Lock()
+	isFirstCause := h.gaveUp == "" && h.stopped.Err() == nil
 	h.gaveUp = cmp.Or(h.gaveUp, why)
 	h.mu.Unlock()
+	if isFirstCause {
+		h.noteCancellation(why)
+	}
 	h.endEverywhere()
 	go h.endAll()
 }
@@ -264,6 +289,8 @@ func (h *head) serveStep(s *stream, w want) {
 		return
 	}
 	defer release()
+	h.steps.Add(1)
+	defer h.steps.Add(-1)
 	began := time.Now()
 	s.send(message{Grant: &g})
 	for m := range fromSrun {

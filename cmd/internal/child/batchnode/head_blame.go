@@ -3,6 +3,7 @@ package batchnode
 import (
 	"errors"
 	"slices"
+	"syscall"
 	"time"
 )
 
@@ -21,6 +22,8 @@ type failure struct {
 	// outlived means that a later step has succeeded, so the script may have expected this failure.
 	outlived bool
 }
+
+func (f failure) wasKilled() bool { return f.code == signalExit+int(syscall.SIGKILL) }
 
 // noteOutcome records a failed step. After a success, it marks earlier failures as outlived.
 func (h *head) noteOutcome(began time.Time, o outcome) {
@@ -62,10 +65,15 @@ func (h *head) endingAfter(script Status) Ending {
 	}
 	f := h.failures[first] // needs no lock: the list is fixed once the node is ending
 	end := Ending{Status: script, Failure: f.Text, Lines: f.Lines}
-	isOnConnectedWorker := f.Node > 0 && f.Node < len(h.links) && !h.links[f.Node].IsClosed()
-	if !isOnConnectedWorker {
+	isOnWorker := f.Node > 0 && f.Node < len(h.links)
+	if !isOnWorker {
 		return end
 	}
+	// A worker that is out of memory dies just after its task. Its exit then has the better cause.
+	if h.links[f.Node].IsClosed() && !f.wasKilled() {
+		return end
+	}
+	h.blamed = &f
 	go h.links[f.Node].control.send(message{Blame: &end})
 	select {
 	case <-h.stopped.Done():

@@ -1,6 +1,7 @@
 package batchnode
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -20,11 +21,15 @@ import (
 //
 // Both ends derive the same key pair from the key of the attempt. Each proves in the handshake that
 // it has the private key, so no authority and no clock takes part.
+//
+// A node cannot know whether a missing worker has started: the job may be back in the queue for a
+// host. So the head and the connected workers wait without a bound. A broken network still ends the
+// job, since the worker behind it gives up.
 
 const (
 	// handshakeTimeout bounds what a stranger's connection to the head can cost.
 	handshakeTimeout = 30 * time.Second
-	// joinTimeout is how long the nodes wait for each other. A host may first fetch an upload.
+	// joinTimeout is how long a worker tries to reach the head, which may first fetch an upload.
 	joinTimeout = 10 * time.Minute
 	// pingTimeout is how long a node waits for the response to a ping while the job ends.
 	pingTimeout = 5 * time.Second
@@ -98,17 +103,21 @@ type arrival struct {
 // gather returns all nodes, and the links of the workers by their ranks. If that takes longer than
 // handshakeTimeout, it calls waiting once with the ranks that are missing.
 func gather(ctx context.Context, cfg Config, waiting func(ranks []int)) ([]Node, []*link, error) {
-	nodes, links := make([]Node, cfg.Nodes), make([]*link, cfg.Nodes)
-	nodes[0] = cfg.Own
 	if cfg.Nodes == 1 {
-		return nodes, links, nil
+		return []Node{cfg.Own}, []*link{nil}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	arrivals, err := listen(ctx, cfg)
 	if err != nil {
 		return nil, nil, fmt.Errorf("listen for the other nodes: %w", err)
 	}
+	return awaitWorkers(ctx, cfg, arrivals, waiting)
+}
+
+func awaitWorkers(ctx context.Context, cfg Config, arrivals <-chan arrival, waiting func([]int)) ([]Node, []*link, error) {
+	nodes, links := make([]Node, cfg.Nodes), make([]*link, cfg.Nodes)
+	nodes[0] = cfg.Own
 	missing := func() (ranks []int) {
 		for rank := 1; rank < cfg.Nodes; rank++ {
 			if links[rank] == nil {
@@ -128,8 +137,7 @@ func gather(ctx context.Context, cfg Config, waiting func(ranks []int)) ([]Node,
 		case <-slow:
 			waiting(missing())
 		case <-ctx.Done():
-			return nil, nil, fmt.Errorf("the ranks %v have not connected to %s: check that the hosts reach each other there",
-				missing(), cfg.Head)
+			return nil, nil, ctx.Err()
 		}
 	}
 	return nodes, links, nil
@@ -203,6 +211,8 @@ func acceptAll(listener net.Listener, serve func(net.Conn)) {
 	}
 }
 
+var errNoWelcome = errors.New("it has not welcomed this node")
+
 // join connects a worker to the head, and returns all nodes once they have joined.
 func join(ctx context.Context, cfg Config) ([]Node, *link, error) {
 	tlsCfg, err := tlsConfig(cfg.Key)
@@ -212,9 +222,13 @@ func join(ctx context.Context, cfg Config) ([]Node, *link, error) {
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout, KeepAliveConfig: keepAlive}, Config: tlsCfg}
 	deadline := time.Now().Add(joinTimeout)
 	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+		began := time.Now()
 		nodes, l, err := joinOnce(ctx, dialer, cfg)
 		if err == nil {
 			return nodes, l, nil
+		}
+		if errors.Is(err, errNoWelcome) { // the time for which it was connected does not count
+			deadline = deadline.Add(time.Since(began))
 		}
 		if ctx.Err() != nil || time.Now().After(deadline) {
 			return nil, nil, fmt.Errorf(
@@ -240,7 +254,7 @@ func joinOnce(ctx context.Context, dialer tls.Dialer, cfg Config) ([]Node, *link
 	}
 	if len(m.Welcome) != cfg.Nodes {
 		_ = session.Close()
-		return nil, nil, fmt.Errorf("it has not welcomed this node: %w", err)
+		return nil, nil, fmt.Errorf("%w: %w", errNoWelcome, cmp.Or(err, io.ErrUnexpectedEOF))
 	}
 	return m.Welcome, l, nil
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -83,4 +85,14 @@ func TestStream_RefusesAHugeFrame(t *testing.T) {
 	go func() { _, _ = far.Write([]byte{byte(frameStdout), 0xff, 0xff, 0xff, 0xff}) }()
 	_, err := (&stream{Conn: near}).receive()
 	require.ErrorContains(t, err, "4294967295 bytes")
+}
+
+func TestHead_WaitsForAWorkerInTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		arrivals := make(chan arrival, 1)
+		time.AfterFunc(24*time.Hour, func() { arrivals <- arrival{hello{1, Node{Name: "late"}}, &link{}} })
+		nodes, _, err := awaitWorkers(t.Context(), Config{Nodes: 2, Own: Node{Name: "head"}}, arrivals, func([]int) {})
+		require.NoError(t, err)
+		require.Equal(t, "head,late", namesOf(nodes))
+	})
 }

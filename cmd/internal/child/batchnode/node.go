@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/sys/peer"
 	"muster/cmd/internal/sys/proc"
@@ -27,6 +28,9 @@ type node struct {
 	batch    slurm.Batch
 	job      job
 	children *children
+	keeper   keeperChannel
+	duty     *duty
+	secrets  []string // the texts to mask
 	// On the head, links has the link to each worker at its rank. A worker has one, to the head.
 	links []*link
 	head  *head // nil on a worker
@@ -45,6 +49,11 @@ type node struct {
 	script    atomic.Int64 // the process id of the script while it runs, else 0
 	parts     sync.WaitGroup
 	partsMu   sync.Mutex // keeps a part or the script from starting once ending is cancelled
+
+	// These are for the head's notes about the warning before the time limit.
+	steps          atomic.Int64 // the steps that run on any node
+	warning        atomic.Int64 // its signal, once it has come
+	missedWarnings chan syscall.Signal
 }
 
 // An Ending is how a node exits.
@@ -97,7 +106,7 @@ func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 }
 
 func newNode(terminated <-chan struct{}) (n *node, err error) {
-	n = &node{}
+	n = &node{keeper: takeChannel(), missedWarnings: make(chan syscall.Signal, 1)}
 	n.cfg, err = takeConfig()
 	if err != nil {
 		return nil, err
@@ -110,7 +119,15 @@ func newNode(terminated <-chan struct{}) (n *node, err error) {
 	if err != nil {
 		return nil, err
 	}
+	n.secrets = secretsIn(os.Environ(), n.cfg.Secrets)
 	n.handleSignals(terminated)
+	n.duty, err = newDuty(n.cfg.DutyFile, os.Getenv("MUSTER_PROGRESS"))
+	if err != nil {
+		fmt.Println("muster: warning: this node may count as hung while it has no tasks:", err)
+	}
+	if n.duty != nil {
+		go n.duty.follow(n.ending)
+	}
 	return n, nil
 }
 
@@ -143,13 +160,14 @@ func (n *node) handleSignals(terminated <-chan struct{}) {
 	}()
 	go func() {
 		in := inbox{path: n.cfg.Inbox}
-		n.obey(in.next()) // notices may have arrived before Doorbell had a handler
+		notices := func() []Notice { return append(in.next(), n.keeper.next()...) }
+		n.obey(notices()) // notices may have arrived before Doorbell had a handler
 		for {
 			select {
 			case <-doorbell:
-				n.obey(in.next())
+				n.obey(notices())
 			case <-stops:
-				n.obey(in.next())
+				n.obey(notices())
 				stop()
 				n.terminate()
 			}
@@ -160,6 +178,9 @@ func (n *node) handleSignals(terminated <-chan struct{}) {
 // obey records the reason of a stop, and sends signals to all processes, the steps or the script.
 func (n *node) obey(notices []Notice) {
 	for _, notice := range notices {
+		if notice.Warns {
+			n.noteWarning(notice.Signal) // first, since the signal may end its receivers
+		}
 		if notice.Warns && n.batch.WarnsScript {
 			notice.Scope = musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM
 		}
@@ -173,6 +194,22 @@ func (n *node) obey(notices []Notice) {
 		case script != 0:
 			_ = syscall.Kill(script, notice.Signal)
 		}
+	}
+}
+
+// noteWarning records the warning before the time limit, and whether it has no receiver.
+func (n *node) noteWarning(s syscall.Signal) {
+	n.warning.Store(int64(s))
+	hasReceiver := n.steps.Load() > 0
+	if n.batch.WarnsScript {
+		hasReceiver = n.script.Load() != 0
+	}
+	if hasReceiver {
+		return
+	}
+	select {
+	case n.missedWarnings <- s:
+	default: // only the head takes them
 	}
 }
 
@@ -266,7 +303,8 @@ func (n *node) serve(s *stream) {
 	case request.Pin != nil:
 		s.send(n.head.pinOnce(*request.Pin))
 	case request.Cancel:
-		n.head.giveUp("its script has cancelled it")
+		n.keeper.report(keeper.Report{Cancelled: true})
+		n.head.giveUp(CancelledByScript)
 	}
 }
 

@@ -2,14 +2,17 @@ package batchnode
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/slurm"
 )
 
@@ -28,6 +31,9 @@ type outputFile struct {
 	file   *os.File
 	report func(error)
 	once   sync.Once
+	// These are for a job with an upload: see output_upload.go. twin may be nil.
+	hasLanded bool
+	twin      *os.File
 }
 
 // openOutput opens a file, and truncates it unless appends is set. Like Slurm, it always uses
@@ -48,10 +54,38 @@ func openOutput(path string, appends bool, umask uint32, report func(error)) (*o
 }
 
 func (f *outputFile) Write(p []byte) (int, error) {
-	if _, err := f.file.Write(p); err != nil {
-		f.once.Do(func() { f.report(err) })
+	_, err := f.file.Write(p)
+	f.check(err)
+	if f.twin != nil {
+		_, err = f.twin.Write(p)
+		f.check(err)
 	}
 	return len(p), nil
+}
+
+// close may report an error too, since NFS finds a full disk only then.
+func (f *outputFile) close() {
+	f.check(f.file.Close())
+	if f.twin != nil {
+		f.check(f.twin.Close())
+	}
+}
+
+func (f *outputFile) check(err error) {
+	if err != nil {
+		f.once.Do(func() { f.report(err) })
+	}
+}
+
+// realPath returns the path of a regular file without its links, and "" for any other. A link such
+// as /dev/fd/1 would mean another file to the keeper.
+func (f *outputFile) realPath() string {
+	info, err := f.file.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	path, _ := filepath.EvalSymlinks(f.file.Name())
+	return path
 }
 
 // scriptOutput copies the output of the script to its files, and to the log of the rank.
@@ -63,37 +97,62 @@ type scriptOutput struct {
 	readers        []*os.File
 }
 
-func openScriptOutput(b slurm.Batch, names slurm.Names) (o *scriptOutput, err error) {
-	o = &scriptOutput{}
-	outputPath, errorPath := names.Expand(b.Output), names.Expand(b.Error)
-	o.stdout, err = o.pipeTo(outputPath, b.Append)
+// openScriptOutput opens the files of --output and --error, and tells the keeper which of them has
+// the standard error.
+func (n *node) openScriptOutput() (*scriptOutput, error) {
+	names := n.names()
+	outputName, errorName := names.Expand(n.batch.Output), names.Expand(n.batch.Error)
+	o := &scriptOutput{}
+	file, err := n.openFileOfScript(outputName)
+	if err != nil {
+		return nil, err
+	}
+	o.stdout, err = o.pipeTo(file, n.secrets)
 	if err != nil {
 		return nil, err
 	}
 	o.stderr = o.stdout
-	if errorPath != "" && errorPath != outputPath {
-		o.stderr, err = o.pipeTo(errorPath, b.Append)
+	if errorName != "" && errorName != outputName {
+		file, err = n.openFileOfScript(errorName)
+		if err != nil {
+			return nil, err
+		}
+		o.stderr, err = o.pipeTo(file, n.secrets)
 	}
+	n.keeper.report(keeper.Report{EndingFile: []byte(file.realPath())})
 	return o, err
 }
 
-func (o *scriptOutput) pipeTo(path string, appends bool) (*os.File, error) {
-	if path == "none" || path == "/dev/stdout" || path == "/dev/stderr" { // the log gets it anyway
-		path = os.DevNull
+func (n *node) openFileOfScript(name string) (*outputFile, error) {
+	if name == "none" || name == "/dev/stdout" || name == "/dev/stderr" { // the log gets it anyway
+		name = os.DevNull
 	}
-	warn := func(err error) { fmt.Printf("muster: warning: output is missing in a file: %v\n", err) }
-	file, err := openOutput(path, appends, noUmask, warn)
-	if err != nil {
-		return nil, err
+	warn := func(err error) {
+		fmt.Printf("muster: warning: output is missing in a file: %v\n", err)
+		withoutPath := cmp.Or(errors.Unwrap(err), err)
+		n.keeper.report(keeper.Report{WriteError: withoutPath.Error()})
 	}
+	dir, _ := os.Getwd() // only a job with an upload needs it
+	l := landingOf(dir, os.Getenv(uploadVariable), n.batch.SubmitDir)
+	file, err := l.open("", name, n.batch.Append, noUmask, warn)
+	if err == nil && l.concerns(name) && !file.hasLanded {
+		fmt.Print(slurm.OutputDirRecord(dir))
+	}
+	return file, err
+}
+
+// pipeTo returns the write end of a pipe, and copies its content to a file and to the log.
+func (o *scriptOutput) pipeTo(file *outputFile, secrets []string) (*os.File, error) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
 	o.readers = append(o.readers, reader)
 	o.copies.Go(func() {
-		defer file.file.Close()
-		copyAll(io.MultiWriter(file, os.Stdout), reader)
+		defer file.close()
+		masked := keeper.NewRedactor(file, secrets)
+		copyAll(io.MultiWriter(masked, os.Stdout), reader) // the keeper masks the log
+		masked.Flush()
 	})
 	return writer, nil
 }

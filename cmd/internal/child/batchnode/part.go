@@ -62,6 +62,7 @@ func (n *node) runPart(s *stream, l *launch) {
 	}
 	p.dir = p.workingDirectory()
 	p.offerPMI() // lets the tasks of an MPI program find each other
+	tasksEnded := n.duty.notePart(p.NodeID == 0)
 	for local := range p.Tasks {
 		p.startTask(local)
 	}
@@ -75,6 +76,7 @@ func (n *node) runPart(s *stream, l *launch) {
 	}()
 	p.exits.Wait()
 	p.finish()
+	tasksEnded()
 	p.leaveContainer()
 	var lines []byte
 	if failed := p.failed.Load(); failed != nil {
@@ -185,7 +187,7 @@ func (p *part) finish() {
 	children.forget(p.pids)
 	drain(p.readers, &p.copies)
 	for _, f := range p.files {
-		_ = f.file.Close()
+		f.close()
 	}
 }
 

@@ -170,3 +170,19 @@ func FuzzPlan(f *testing.F) {
 		require.Equal(t, p.taskCount()-1, ids[len(ids)-1])
 	})
 }
+
+func TestRoom_BoundsTheStepsOfANode(t *testing.T) {
+	r := newRoom(threeNodes())
+	w := want{Shares: []slurm.Share{{}}, Candidates: []int{0, 1}, Overlaps: true}
+	var last grant
+	var isGranted bool
+	for range 2 * 512 {
+		last, isGranted = r.take(w)
+		require.True(t, isGranted)
+	}
+	_, isGranted = r.take(w)
+	require.False(t, isGranted)
+	r.release(w, last)
+	_, isGranted = r.take(w)
+	require.True(t, isGranted)
+}

@@ -17,6 +17,10 @@ import (
 // Where a step has a choice, it gets the nodes with the fewest steps. So steps that a script starts
 // in the background spread over the job, as they do under Slurm.
 
+// maxStepsOfNode bounds the steps that run on a node at once, since each costs it threads and open
+// files. Further steps wait, even if they overlap.
+const maxStepsOfNode = 512
+
 var errEnding = errors.New("the job is ending")
 
 // room tracks the free processors, GPUs and memory on the nodes of a job.
@@ -68,7 +72,10 @@ func (r *room) reserve(ctx context.Context, w want, onWait func()) (_ grant, rel
 
 // take grants a step if enough nodes have room for its largest share, Shares[0]. r.mu must be held.
 func (r *room) take(w want) (g grant, isGranted bool) {
-	isBusy := func(node int) bool { return !w.Overlaps && !r.nodes[node].free.Holds(w.Shares[0]) }
+	isBusy := func(node int) bool {
+		lacksRoom := !w.Overlaps && !r.nodes[node].free.Holds(w.Shares[0])
+		return lacksRoom || r.nodes[node].steps >= maxStepsOfNode
+	}
 	others := slices.DeleteFunc(slices.Clone(w.Candidates), isBusy)
 	slices.SortStableFunc(others, func(a, b int) int { return cmp.Compare(r.nodes[a].steps, r.nodes[b].steps) })
 	g.Nodes = slices.Concat(w.Required, others)

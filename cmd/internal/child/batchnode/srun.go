@@ -60,7 +60,9 @@ type srun struct {
 
 	stdin          io.Reader
 	stdout, stderr io.Writer
+	closers        []func() // of the output files that srun has opened
 	writing        sync.Mutex
+	hasLostOutput  bool // a write to a stream that the script has redirected has failed
 }
 
 // remotePart is a part as srun sees it.
@@ -105,6 +107,10 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	if result == nil { // no container has failed, so the tasks run
 		go s.feed() // forwards the standard input
 		result = new(s.supervise(signals))
+	}
+	isComplete := s.closeStreams()
+	if !isComplete {
+		result.Code = cmp.Or(result.Code, 1)
 	}
 	s.head.send(message{Ended: result})
 	_, _ = s.head.receive() // the head ends the stream when the script may go on
@@ -227,7 +233,7 @@ func (s *srun) launch(jobName string) error {
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
 		Env: s.variableChanges(nodes), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
-		Container: s.container, Workdir: s.workdir,
+		Container: s.container, Workdir: s.workdir, Landing: landingOf(s.dir, s.job.Upload, s.job.SubmitDir),
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)

@@ -2,13 +2,18 @@ package batchnode
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
+	"syscall"
+	"time"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/slurm"
 )
 
@@ -40,6 +45,15 @@ type streams struct {
 	// order.
 	Together                  bool
 	Append, Label, Unbuffered bool
+	// MasksOutput and MasksError mean that this stream of srun ends in a file: see secrets.go.
+	MasksOutput, MasksError bool `json:",omitempty"`
+}
+
+func (s streams) masks(kind frameKind) bool {
+	if kind == frameStdout {
+		return s.MasksOutput
+	}
+	return s.MasksError
 }
 
 // openStreams reads the options about input and output, and opens the files that srun itself uses.
@@ -56,7 +70,7 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	st.Error, errorPath = s.readRoute(cmp.Or(given.Value("error"), given.Value("output")), names)
 	s.stdin, s.stdout, s.stderr = s.Stdin, s.Stdout, s.Stderr
 	if inputPath != "" {
-		s.stdin, err = os.Open(inputPath)
+		s.stdin, err = os.Open(pathIn(s.Dir, inputPath))
 		if err != nil {
 			return fmt.Errorf("cannot read the file of --input: %w", err)
 		}
@@ -71,7 +85,7 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	if err != nil {
 		return err
 	}
-	if errorPath != "" && errorPath == outputPath {
+	if errorPath != "" && pathIn(s.Dir, errorPath) == pathIn(s.Dir, outputPath) {
 		s.stderr = s.stdout
 	} else {
 		s.stderr, err = s.openOrKeep(errorPath, s.stderr, st.Append)
@@ -82,6 +96,7 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	if st.Output == st.Error {
 		st.Together = st.Output.isFileOfNode() || s.stdout == s.stderr || isSameFile(s.stdout, s.stderr)
 	}
+	st.MasksOutput, st.MasksError = s.endsInFileOfMuster(s.stdout), s.endsInFileOfMuster(s.stderr)
 	s.streams = st
 	return nil
 }
@@ -97,7 +112,7 @@ func (s *srun) readRoute(text string, names slurm.Names) (_ route, path string) 
 	case !r.isFileOfNode() || namesTaskOrNode(text):
 		return r, ""
 	}
-	return "", pathIn(s.Dir, names.Expand(text)) // --chdir is only for the tasks
+	return "", names.Expand(text) // relative to s.Dir, since --chdir is only for the tasks
 }
 
 // namesTaskOrNode reports whether the pattern of a file has %t, %n or %N, perhaps with a width.
@@ -110,7 +125,24 @@ func (s *srun) openOrKeep(path string, stream io.Writer, appends bool) (io.Write
 	if path == "" {
 		return stream, nil
 	}
-	return openOutput(path, appends, noUmask, func(err error) { s.notef("error: %v", err) })
+	report := func(err error) { s.notef("error: %v", err) }
+	file, err := landingOf(s.Dir, s.job.Upload, s.job.SubmitDir).open(s.Dir, path, appends, noUmask, report)
+	if err != nil {
+		return nil, err
+	}
+	masked := keeper.NewRedactor(file, secretsIn(s.job.Env, s.job.Secrets))
+	s.closers = append(s.closers, masked.Flush, file.close)
+	return masked, nil
+}
+
+// closeStreams closes srun's files, and reports whether its own streams have taken all output.
+func (s *srun) closeStreams() (isComplete bool) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	for _, closer := range s.closers {
+		closer()
+	}
+	return !s.hasLostOutput
 }
 
 func isSameFile(a, b any) bool {
@@ -125,6 +157,9 @@ func isSameFile(a, b any) bool {
 // inputSize is how much input is in flight, in bytes.
 const inputSize = 32 << 10
 
+// unreadNoteAfter is how long input may wait for a task before srun prints a note.
+const unreadNoteAfter = 5 * time.Second
+
 // feed sends the input to the parts that read it. It reads on when all of them have taken a piece,
 // so a task that reads nothing costs no memory.
 func (s *srun) feed() {
@@ -137,9 +172,11 @@ func (s *srun) feed() {
 			}
 		}
 	}
+	noteUnread := sync.OnceFunc(s.noteUnreadInput)
 	buffer := make([]byte, inputSize)
 	for len(readers) > 0 {
 		n, err := s.stdin.Read(buffer)
+		slow := time.AfterFunc(unreadNoteAfter, noteUnread)
 		for _, p := range readers {
 			if n > 0 {
 				_ = p.stream.sendFrame(frameStdin, buffer[:n])
@@ -153,21 +190,37 @@ func (s *srun) feed() {
 				p.stream.send(message{InputEnds: true})
 			}
 		}
+		slow.Stop()
 		if err != nil {
 			return
 		}
 	}
 }
 
-// write passes on the output of tasks. As under Slurm, a reader that has gone ends no task.
+// noteUnreadInput explains why the input has stopped, if one task can hold it up for another.
+func (s *srun) noteUnreadInput() {
+	isShared := s.streams.Input == "" && (len(s.parts) > 1 || len(s.parts[0].tasks) > 1)
+	if isShared && !s.Given.Has("quiet") {
+		s.notef("warning: a task leaves its standard input unread, so the others wait for theirs; " +
+			"if only task 0 reads it, add --input=0")
+	}
+}
+
+// write passes on the output of tasks. No error ends a task. As under Slurm, a reader may go away.
+// Any other error fails srun in the end, as it would have failed the program without srun.
 func (s *srun) write(kind frameKind, content []byte) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+	to := s.stderr
 	if kind == frameStdout {
-		_, _ = s.stdout.Write(content)
-	} else {
-		_, _ = s.stderr.Write(content)
+		to = s.stdout
 	}
+	_, err := to.Write(content)
+	if err == nil || errors.Is(err, syscall.EPIPE) || s.hasLostOutput {
+		return
+	}
+	s.hasLostOutput = true
+	s.notef("error: output of the tasks is missing: %v", err)
 }
 
 // notef prints a line of srun itself.

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/sys/proc"
 )
 
@@ -108,7 +109,7 @@ func (t *runningTask) openFiles() error {
 func (t *runningTask) openInput() (*os.File, error) {
 	switch route := t.Streams.Input; {
 	case route.isFileOfNode():
-		file, err := os.Open(t.pathOf(route))
+		file, err := os.Open(pathIn(t.dir, t.nameOf(route)))
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the file of --input: %v", err)
 		}
@@ -142,11 +143,19 @@ func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 	if t.Streams.Label || mayMix {
 		to = lines
 	}
+	var secrets []string
+	if route.isFileOfNode() || t.Streams.masks(kind) {
+		secrets = t.node.secrets
+	}
+	toSink := keeper.NewRedactor(to, secrets)
+	toTail := keeper.NewRedactor(t.tail, t.node.secrets) // before the tail cuts a secret in two
 	t.readers = append(t.readers, reader)
 	t.output.Add(1)
 	t.copies.Go(func() {
 		defer t.output.Done()
-		copyAll(io.MultiWriter(t.tail, to), reader)
+		copyAll(io.MultiWriter(toTail, toSink), reader)
+		toTail.Flush()
+		toSink.Flush()
 		lines.pass(len(lines.partial)) // flushes an unfinished last line
 	})
 	return writer, nil
@@ -160,9 +169,11 @@ func (t *runningTask) sinkOf(route route, kind frameKind) (io.Writer, error) {
 	case !route.isFileOfNode():
 		return io.Discard, nil
 	}
-	path := t.pathOf(route)
+	name := t.nameOf(route)
+	path := pathIn(t.dir, name)
 	if t.files[path] == nil {
-		file, err := openOutput(path, t.Streams.Append, umaskOf(t.Ulimits), func(err error) { t.complain("error: %v", err) })
+		report := func(err error) { t.complain("error: %v", err) }
+		file, err := t.Landing.open(t.dir, name, t.Streams.Append, umaskOf(t.Ulimits), report)
 		if err != nil {
 			return nil, err
 		}
@@ -171,19 +182,19 @@ func (t *runningTask) sinkOf(route route, kind frameKind) (io.Writer, error) {
 	return t.files[path], nil
 }
 
-// pathOf returns the file that a route means for this task.
-func (t *runningTask) pathOf(r route) string {
+// nameOf returns the name of the file that a route means for this task.
+func (t *runningTask) nameOf(r route) string {
 	names := t.node.job.Names
 	names.JobName = t.JobName
 	names.Step = strconv.Itoa(t.Step)
 	names.NodeID = t.NodeID
 	names.Task = t.ID
-	return pathIn(t.dir, names.Expand(t.paths.Replace(string(r))))
+	return names.Expand(t.paths.Replace(string(r)))
 }
 
-// pathIn returns the file that a path means in a directory.
+// pathIn returns the file that a path means in a directory. An empty one is that of this process.
 func pathIn(dir, path string) string {
-	if filepath.IsAbs(path) {
+	if dir == "" || filepath.IsAbs(path) {
 		return path
 	}
 	return dir + "/" + path // Join would resolve ".." without regard to links

@@ -98,7 +98,12 @@ func (n *node) names() slurm.Names {
 func (n *node) describe(nodes []Node, commands, socket string) job {
 	j := job{Names: n.names(), Attempt: n.cfg.Attempt, Nodes: nodes, GPUs: n.batch.GPUs, Grace: n.cfg.Grace}
 	env := variablesOf(os.Environ())
-	j.Dirs = []string{commands, env["TMPDIR"], env["MUSTER_UPLOAD_DIR"]}
+	j.Dirs = []string{commands, env["TMPDIR"], env[uploadVariable]}
+	j.Upload, j.SubmitDir = env[uploadVariable], n.batch.SubmitDir
+	j.Secrets = n.cfg.Secrets
+	if n.head != nil {
+		j.OutputPipes = []uint64{pipeID(n.head.output.stdout), pipeID(n.head.output.stderr)}
+	}
 	delete(env, errorFileVariable)
 	delete(env, slurm.BatchVariable)
 	env[slurm.NodeVariable] = socket
@@ -191,10 +196,13 @@ if [ -z "$BASH_ENV" ]; then unset BASH_ENV; elif [ -r "$BASH_ENV" ]; then . "$BA
 `
 	commands, _, _ := strings.Cut(env["PATH"], ":")
 	path := filepath.Join(commands, ".bash-env")
-	if os.WriteFile(path, []byte(restore), 0o600) == nil {
-		env["MUSTER_BASH_ENV"] = env["BASH_ENV"]
-		env["BASH_ENV"] = path
+	err := os.WriteFile(path, []byte(restore), 0o600)
+	if err != nil {
+		h.output.notef("warning: a login shell may not find srun: %v", err)
+		return env
 	}
+	env["MUSTER_BASH_ENV"] = env["BASH_ENV"]
+	env["BASH_ENV"] = path
 	return env
 }
 

@@ -37,10 +37,11 @@ const (
 // A message has exactly one field set. The comment beside a field names its sender.
 type message struct {
 	// Between a worker and the head, on their first stream.
-	Hello     *hello  `json:",omitempty"` // worker
-	Welcome   []Node  `json:",omitempty"` // head
-	Terminate bool    `json:",omitempty"` // head: the script has ended
-	Blame     *Ending `json:",omitempty"` // head: exit with this Ending, since a task there failed the job
+	Hello       *hello  `json:",omitempty"` // worker
+	Welcome     []Node  `json:",omitempty"` // head
+	Terminate   bool    `json:",omitempty"` // head: the script has ended
+	Blame       *Ending `json:",omitempty"` // head: exit with this Ending, since a task there failed the job
+	TasksReport bool    `json:",omitempty"` // worker: its tasks have begun to report progress
 
 	// On a stream of their own, see pins.go.
 	Pin    *pinRequest   `json:",omitempty"` // worker
@@ -96,6 +97,11 @@ type job struct {
 	Dirs []string
 	// Container has the job's options --container-*. Its Image may also come from a #MUSTER line.
 	Container slurm.Container `json:",omitzero"`
+	// Secrets is Config.Secrets. OutputPipes has the pipeID of the script's outputs, on the head.
+	Secrets     []string `json:",omitempty"`
+	OutputPipes []uint64 `json:",omitempty"`
+	// Upload is this node's copy of the upload, if the job has one.
+	Upload, SubmitDir string `json:",omitempty"`
 }
 
 // want asks for the nodes of a step. A node is its index in the job.
@@ -137,6 +143,8 @@ type launch struct {
 	// Container is nil unless the step has its own. Workdir replaces Dir inside any container.
 	Container *stepContainer `json:",omitempty"`
 	Workdir   string         `json:",omitempty"`
+	// Landing is the counterpart of Dir.
+	Landing landing `json:",omitzero"`
 }
 
 // task is a process of a step. GPUs has indexes into the job's list of GPUs on the task's node.

@@ -19,6 +19,13 @@ func (n *node) runWorker() Ending {
 	}
 	blamed := make(chan Ending, 1)
 	go n.followHead(toHead, blamed)
+	if n.duty != nil {
+		go func() {
+			for range n.duty.firstReports {
+				toHead.control.send(message{TasksReport: true})
+			}
+		}()
+	}
 	end := stoppedEnding
 	select {
 	case end = <-blamed:

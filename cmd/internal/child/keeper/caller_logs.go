@@ -32,3 +32,12 @@ func IsWritten(log *os.File) bool { return output.IsWritten(log) }
 
 // MissingGapNote returns the text that must be appended to a log so that it ends with GapNote.
 func MissingGapNote(log io.ReaderAt, size int64) string { return output.MissingGapNote(log, size) }
+
+// Redactor replaces secrets in a stream.
+type Redactor = output.Redactor
+
+// NewRedactor returns a Redactor for the result of SecretLines.
+func NewRedactor(to io.Writer, secrets []string) *Redactor { return output.NewRedactor(to, secrets) }
+
+// SecretLines returns the texts to redact for the values of secret variables, the longest first.
+func SecretLines(values []string) []string { return output.SecretLines(values) }

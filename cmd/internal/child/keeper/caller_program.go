@@ -313,6 +313,9 @@ func (p *Program) Signal(s syscall.Signal) { p.order(order{Signal: s}) }
 // signal does not get it.
 func (p *Program) Warn(s syscall.Signal) { p.order(order{Signal: s, Warning: true}) }
 
+// Tell sends a packet to a program with Spec.Channel. An older keeper ignores it.
+func (p *Program) Tell(notice []byte) { p.order(order{Notice: notice}) }
+
 // reportOOMKills tells the keeper of each kill for want of memory, until Close.
 func (p *Program) reportOOMKills() { oomWatch.add(p, func(news oomNews) { p.order(order{OOM: news}) }) }
 

@@ -64,7 +64,7 @@
 //	keeper_start_hung.go     a start that waits for a dead mount still obeys a stop
 //	keeper_container.go      the start of a program in a container
 //	keeper_guess.go          whether a command is Python or an MPI program
-//	keeper_inherit_linux.go  the tag and the OOM score that the program inherits
+//	keeper_inherit_linux.go  the tag, the OOM score and other settings that a program inherits
 //	keeper_keyring_linux.go  a new keyring for a program of another user
 //	keeper_files.go          the standard files of the program
 //	keeper_error_file.go     the exception that the program leaves
@@ -79,6 +79,7 @@
 //	keeper_kernel_log.go     the victims of the OOM killer in /dev/kmsg
 //	keeper_usage.go          what an ended program has used
 //	keeper_pmi.go            the PMI server of an MPI program
+//	keeper_channel.go        the reports of a batch node, and the last line of its output file
 //	keeper_standby.go        standby: its protocol, and the choice of a warm or cold start
 //	keeper_standby_park.go   a process that is parked before the Spec of its run arrives
 //	keeper_requests.go       the answers to Find, Program.Spec and Reader
@@ -110,6 +111,7 @@
 //	shared_status.go         Status, and the files in a Spec.Dir
 //	shared_wire.go           the encoding of a Spec; orders; the messages of a Reader
 //	shared_pmi.go            the messages about PMI
+//	shared_channel.go        the messages between a keeper and a batch node
 //	shared_standby.go        the messages about standby
 //	shared_owner.go          how a keeper shows whose program it runs
 //	shared_waits.go          times on which both sides rely

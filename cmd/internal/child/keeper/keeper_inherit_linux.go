@@ -55,3 +55,27 @@ func ownNice() (nice int, reversible bool) {
 }
 
 func setOOMScore(score int) { _ = cgroupfs.Write(ownProcDir, oomScoreFile, strconv.Itoa(score)) }
+
+// heritage has the settings that a program inherits from the thread that starts it, and that any
+// process of the keeper's user can change, as with renice, taskset, chrt, ionice or prlimit. Most
+// such changes cannot be undone without a privilege, so a changed keeper takes no other program.
+type heritage struct {
+	priority, oomScore int
+	policy, ioPriority uintptr
+	processors         unix.CPUSet
+	limits             [unix.RLIMIT_RTTIME + 1]unix.Rlimit
+}
+
+// readHeritage returns the settings of this thread. A setting that cannot be read never differs.
+func readHeritage() (h heritage) {
+	const thisThread, ioprioWhoProcess = 0, 1
+	h.priority, _ = unix.Getpriority(unix.PRIO_PROCESS, thisThread)
+	h.oomScore, _ = oomScore()
+	h.policy, _, _ = unix.RawSyscall(unix.SYS_SCHED_GETSCHEDULER, thisThread, 0, 0)
+	h.ioPriority, _, _ = unix.RawSyscall(unix.SYS_IOPRIO_GET, ioprioWhoProcess, thisThread, 0)
+	_ = unix.SchedGetaffinity(thisThread, &h.processors)
+	for resource := range h.limits {
+		_ = unix.Getrlimit(resource, &h.limits[resource])
+	}
+	return h
+}

@@ -62,6 +62,8 @@ func serveSpecs(signals <-chan os.Signal) error {
 	defer socket.Close()
 	// These are read only once, since a keeper whose groups change takes no other program.
 	groups, memory := controlGroups(), memoryGroup()
+	new(Ulimits).Lend()() // the first loan changes the limit on open files for good
+	original := readHeritage()
 	kernel := openKernelLog()
 	kept := newSlot()
 	var waiting *parked
@@ -90,6 +92,7 @@ func serveSpecs(signals <-chan os.Signal) error {
 		news, control, programFiles := passed[0], passed[1], passed[2:]
 		k := newProcess(spec, news, control)
 		k.groups = groups
+		k.heritage = original
 		k.oom = newOOMJudgeOf(spec, memory, kernel)
 		k.parked, waiting = waiting, nil
 		reusable := k.run(signals, programFiles)
@@ -130,8 +133,11 @@ func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
 		return spec, nil, err
 	}
 	messages, err := unix.ParseSocketControlMessage(rights[:rightsBytes])
-	if err != nil || len(messages) != 1 {
-		return spec, nil, fmt.Errorf("%d messages with files: %w", len(messages), err)
+	if err != nil {
+		return spec, nil, fmt.Errorf("read the files of a spec: %w", err)
+	}
+	if len(messages) != 1 {
+		return spec, nil, fmt.Errorf("a spec came with %d lists of files instead of one", len(messages))
 	}
 	descriptors, err := unix.ParseUnixRights(&messages[0])
 	for _, fd := range descriptors {

@@ -44,6 +44,8 @@ type process struct {
 	parked  *parked       // nil unless a process waits to become the program
 	standby standbyFiles
 
+	heritage heritage // at the start of the keeper
+	channel  *channel // nil without Spec.Channel; mu guards it once the program runs
 	starting starting
 	stuck    bool // a thread of awaitWrappedMPI may still hang on a dead mount
 
@@ -150,8 +152,11 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	end.unwritten, end.logError = k.files.close()
 	message, errorFileHangs := exception.message(k.spec.Secrets, exitCode != 0)
 	end.exception = message
-	logFileHangs := k.files.output.CloseLogFile(cmp.Or(end.breach, end.oomFailure), k.whyEnded(end.status))
-	hangs := logFileHangs || errorFileHangs || k.stuck
+	failure, whyEnded := cmp.Or(end.breach, end.oomFailure), k.whyEnded(end.status)
+	logFileHangs := k.files.output.CloseLogFile(failure, whyEnded)
+	cancelled, endingFileHangs := k.closeChannel(failure, whyEnded)
+	end.cancelled = cancelled
+	hangs := logFileHangs || endingFileHangs || errorFileHangs || k.stuck
 	if hangs {
 		defer k.news.Close() // a thread that outlasts SIGKILL would keep it open
 	}
@@ -182,12 +187,17 @@ func (k *process) noteStart(pid int) {
 		s.Started, s.Program = true, pid
 		s.Group = k.spec.ownGroup()
 	})
-	k.files.output.StartLogFile(func(why string) {
-		k.publish(func(s *Status) { s.LogFileError = cmp.Or(s.LogFileError, why) })
-	})
+	k.files.output.StartLogFile(k.noteLogFileError)
 	k.guard.watch()
 	k.oom.program = pid
 	k.servePMI()
+	if k.channel != nil {
+		go k.serveChannel(k.channel)
+	}
+}
+
+func (k *process) noteLogFileError(why string) {
+	k.publish(func(s *Status) { s.LogFileError = cmp.Or(s.LogFileError, why) })
 }
 
 // ending is what a keeper collects for the last Status of a program.
@@ -200,12 +210,13 @@ type ending struct {
 	spareGroup *Group // nil unless the group stays for another run
 
 	exception string // see Status.Error
+	cancelled bool
 	logError  error
 	unwritten *Unwritten
 }
 
 // awaitEnd waits for the program, and ends its other processes. Then it removes their group, or
-// leaves it for another run. The caller fills in exception, logError and unwritten.
+// leaves it for another run. The caller fills in the fields from exception on.
 func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	end.status = k.reap(pid)
 	end.oomFailure = k.oom.verdict(end.status)
@@ -224,11 +235,11 @@ func (k *process) awaitEnd(pid int, finishScratch func()) (end ending) {
 	return end
 }
 
-// isAsNew reports whether the keeper has no process or output of its program left, and is back in
-// its own control groups and keyring.
+// isAsNew reports whether the keeper has no process or output of its program left, is back in its
+// own control groups and keyring, and would pass on the settings with which it began.
 func (k *process) isAsNew() bool {
 	nothingIsLeft := isClosed(k.reaped) && isClosed(k.files.copied)
-	return nothingIsLeft && controlGroups() == k.groups && !stranded
+	return nothingIsLeft && controlGroups() == k.groups && !stranded && readHeritage() == k.heritage
 }
 
 // publishEnd publishes the last status of a program that has run.
@@ -244,6 +255,7 @@ func (k *process) publishEnd(end ending, reusable bool) {
 		s.Group = end.spareGroup
 		k.setCause(s, end)
 		s.Error = end.exception
+		s.Cancelled = end.cancelled
 		if end.logError != nil {
 			s.LogError, s.Unwritten = end.logError.Error(), end.unwritten
 		}

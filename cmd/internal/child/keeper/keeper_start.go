@@ -50,6 +50,13 @@ func (k *process) start() (pid int, code uint32, err error) {
 		attributes.Env = k.pmi.environment(s.Env)
 		attributes.Files = append(attributes.Files, k.pmi.theirs.Fd())
 	}
+	if s.Channel {
+		k.channel, err = newChannel()
+		if err != nil {
+			return 0, CodeCannotRun, err
+		}
+		attributes.Files = append(attributes.Files, uintptr(k.channel.theirs))
+	}
 	if failsWithCRLF(file.line) {
 		return 0, CodeCannotRun, fmt.Errorf(
 			"program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)

@@ -159,11 +159,14 @@ func (k *process) obey() {
 // carryOut carries out an order. During the start it drops the parts that need a running program.
 func (k *process) carryOut(o order) {
 	if k.isStarting() {
-		o.OOM, o.Signal, o.PMI = 0, 0, nil
+		o.OOM, o.Signal, o.PMI, o.Notice = 0, 0, nil, nil
 	}
 	k.noteExplanation(o)
 	if o.OOM != 0 {
 		k.oom.recount(o.OOM)
+	}
+	if len(o.Notice) > 0 {
+		k.unlessOver(func() { k.channel.tell(o.Notice) })
 	}
 	if o.Signal != 0 {
 		time.AfterFunc(broadcastDelay, k.acceptSignal(o))
@@ -285,6 +288,9 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	defer k.abandonLater(byHost) // bounds the wait for a program that outlives SIGKILL
 	if !k.exited {
 		k.stoppedFor = cmp.Or(k.stoppedFor, reason, k.explanation)
+	}
+	if byHost && !k.asked {
+		k.channel.tellStop(reason)
 	}
 	until := time.Now().Add(grace)
 	if k.deadline != nil && !until.Before(k.until) {

@@ -17,3 +17,7 @@ func bequeath(uint64) (restore func())       { return func() {} }
 func bequeathTo(int, uint64)                 {}
 func ownNice() (int, bool)                   { return 0, false }
 func joinKeyring() (leave func(), err error) { return nil, Supported() }
+
+type heritage struct{}
+
+func readHeritage() heritage { return heritage{} }

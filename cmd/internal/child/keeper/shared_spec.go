@@ -71,6 +71,8 @@ type Spec struct {
 	Guest bool
 	// MPI gives the program PMI, see keeper_pmi.go; nil = none.
 	MPI *MPI `json:",omitempty"`
+	// Channel gives the program a socket to its keeper, see shared_channel.go. It excludes MPI.
+	Channel bool `json:",omitempty"`
 	// Standby lets a process be parked for the next run, see keeper_standby.go; nil = none.
 	Standby *Standby `json:",omitempty"`
 	// Read makes the keeper read a file as User, and run no program. All other fields are then unset.

@@ -38,13 +38,15 @@ type Status struct {
 	// Ordered is true if the cluster, and not the host, has asked the program to end. The keeper
 	// records this, since the agent that relayed the stop may be gone.
 	Ordered bool `json:",omitempty"`
+	// Cancelled is true if a batch job has cancelled itself.
+	Cancelled bool `json:",omitempty"`
 	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.
 	Error string
 	// LogError is why the log is incomplete.
 	LogError string
 	// Unwritten comes with LogError, except from the keeper of an older release.
 	Unwritten *Unwritten `json:",omitempty"`
-	// LogFileError is the first reason why Spec.LogFile or StderrFile could not be written.
+	// LogFileError is the first reason why an output file of the user could not be written.
 	LogFileError string `json:",omitempty"`
 	// Left names processes that could not be killed.
 	Left string

@@ -71,6 +71,8 @@ type order struct {
 	Warning bool `json:",omitempty"`
 	// Explanation precedes a Stop, see Program.Explain. An older keeper ignores it.
 	Explanation string `json:",omitempty"`
+	// Notice is passed on, see Program.Tell.
+	Notice []byte `json:",omitempty"`
 	// SendSpec requests the Spec, see Program.Beside.
 	SendSpec bool `json:",omitempty"`
 	// PMI concerns the PMI of the program.

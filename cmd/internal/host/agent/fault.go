@@ -72,6 +72,7 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		LastLines: lastLines,
 		Lost:      hostFault && !succeeded,
 		Ordered:   status.Ordered,
+		Cancelled: status.Cancelled,
 		Usage:     exitUsage(status.Usage),
 	})
 }

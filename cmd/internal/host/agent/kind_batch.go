@@ -57,6 +57,7 @@ func (batchKind) setProgram(s *rankStart) error {
 	spec.StopSignal = syscall.SIGTERM
 	spec.SignalGroup = false
 	spec.MPI = nil
+	spec.Channel = true
 	return nil
 }
 
@@ -71,12 +72,9 @@ func (batchKind) warn(r *run, s syscall.Signal) {
 	tellNode(r, batchnode.Notice{Signal: s, Warns: true})
 }
 
-func (batchKind) announceStop(r *run, reason string) { tellNode(r, batchnode.Notice{Stop: reason}) }
-
-// owesProgress exempts nodes other than rank 0 until a task has reported, since they may be idle.
-func (k batchKind) owesProgress(r *run) bool {
-	hasReported := r.progress.wrote || r.progress.signs.haveCome()
-	return hasReported || !k.isPlaceholder(r.rank.Order)
+func (batchKind) announceStop(r *run, reason string) {
+	r.program.Explain(reason) // the keeper writes it if the node is killed first
+	tellNode(r, batchnode.Notice{Stop: reason})
 }
 
 // orderSuspects moves the node from the front to the end, since its state explains no hang.
@@ -94,6 +92,9 @@ func (batchKind) exit(status keeper.Status) keeper.Status {
 	if status.Failure == "" && status.Code != 0 && !meansUnstarted {
 		status.Failure = status.Error
 		status.Error = ""
+	}
+	if status.Failure == batchnode.CancelledByScript { // a node of an older release says no more
+		status.Cancelled = true
 	}
 	return status
 }
@@ -123,6 +124,10 @@ func nodeConfig(s *rankStart) batchnode.Config {
 		StopSignal: spec.StopSignal,
 		Grace:      spec.Grace,
 		Container:  s.container,
+		Secrets:    rankenv.SecretNames(order.GetExec()),
+	}
+	if order.GetHang() != nil {
+		cfg.DutyFile = dutyFileOf(progress)
 	}
 	if replica := order.GetReplica(); replica.GetIsTask() {
 		cfg.ArrayJobID, cfg.ArrayTaskID = fmt.Sprint(replica.Generation), fmt.Sprint(replica.Number)
@@ -134,10 +139,13 @@ func nodeConfig(s *rankStart) batchnode.Config {
 
 func inboxOf(progress string) string { return filepath.Join(agentsDir(progress), "inbox") }
 
-// tellNode leaves a notice for the node of a run.
+// tellNode leaves a notice for the node of a run. It prefers the inbox, which nodes of all releases
+// read. On a full disk the notice goes through the keeper.
 func tellNode(r *run, notice batchnode.Notice) {
-	if err := r.machine().AppendPublic(inboxOf(r.progress.path), notice.Line()); err != nil {
-		r.log.Warn("a batch job misses a signal or the reason of its stop", "error", err)
+	err := r.machine().AppendPublic(inboxOf(r.progress.path), notice.Line())
+	if err != nil {
+		r.log.Warn("the inbox of a batch job takes no notice; a job that an older release has started misses it", "error", err)
+		r.program.Tell(notice.Line())
 	}
 	if notice.Signal != 0 {
 		r.program.Signal(batchnode.Doorbell) // makes the node read its inbox

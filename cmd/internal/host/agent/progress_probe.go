@@ -144,7 +144,7 @@ func longestLimit(hang *musterv1.HangPolicy, limit time.Duration) time.Duration 
 func (r *run) endIfExcuseIsOver(now time.Time) {
 	p := &r.progress
 	s := &r.progress.storage
-	hang := r.rank.Order.GetHang()
+	hang := r.hangPolicy()
 	if !s.lost || s.gaveUp || !hang.GetRestart() {
 		return
 	}

@@ -23,6 +23,7 @@ type run struct {
 	log      hclog.Logger
 	user     *machine.User // nil for the agent's user
 	progress progress      // guarded by monitor.mu
+	duty     duty          // of a batch node; guarded by monitor.mu
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
 	peak     atomic.Uint64 // the most memory in a sample
 	samples  int           // only followUsage uses it

@@ -62,7 +62,11 @@ func (*localMachine) AppendPublic(path string, data []byte) error {
 		return err
 	}
 	_ = file.SetWriteDeadline(time.Now().Add(time.Second)) // only a FIFO has deadlines
-	_, err = file.Write(data)
+	written, err := file.Write(data)
+	if err != nil && written > 0 { // half a line would garble the next one
+		start, _ := file.Seek(-int64(written), io.SeekEnd)
+		_ = file.Truncate(start)
+	}
 	return errors.Join(err, file.Chmod(0o644), file.Close()) // Chmod overrides the umask
 }
 

@@ -27,6 +27,7 @@ type Program interface {
 	Kill()
 	Signal(syscall.Signal)
 	Warn(syscall.Signal)
+	Tell(notice []byte)
 
 	Running() bool
 	Kept() bool

@@ -45,26 +45,25 @@ func CheckSecrets(exec *musterv1.Exec) error {
 	return nil
 }
 
-// minSecretLine is the shortest line of a secret that is redacted, unless the whole secret is
-// shorter. A shorter line, such as a brace, reveals nothing.
-const minSecretLine = 4
-
 // SecretLines returns the lines of all secret values, the longest first. known is false if a value
 // is missing, as it is after a restarted agent has adopted the program.
 func SecretLines(exec *musterv1.Exec) (lines []string, known bool) {
+	var values []string
 	for _, v := range programSecrets(exec) {
 		if v.Value == nil {
 			return nil, false
 		}
-		for line := range strings.Lines(string(v.Value)) {
-			line = strings.TrimSpace(line)
-			if len(line) >= min(minSecretLine, len(v.Value)) {
-				lines = append(lines, line)
-			}
-		}
+		values = append(values, string(v.Value))
 	}
-	slices.SortFunc(lines, func(a, b string) int { return len(b) - len(a) }) // one may begin with another
-	return lines, true
+	return keeper.SecretLines(values), true
+}
+
+// SecretNames returns the names of the secret variables that a program gets.
+func SecretNames(exec *musterv1.Exec) (names []string) {
+	for _, v := range programSecrets(exec) {
+		names = append(names, v.GetName())
+	}
+	return names
 }
 
 // Redact removes the values of secret variables from a text that goes to the cluster. If they are

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/child/keeper"
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/sys/proc"
 	musterv1 "muster/proto/muster/v1"
@@ -45,7 +46,7 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 	const withChildren = false
 	p := &musterv1.RankDump_Process{
 		Pid:     uint32(t.pid),
-		Command: strings.ToValidUTF8(t.command(), "?"),
+		Command: strings.ToValidUTF8(s.redactName(t.command()), "?"),
 		State:   cmp.Or(dumpStates[t.state], "ended"),
 		CpuNs:   int64(proc.ProcessorTime(t.pid, withChildren)),
 	}
@@ -68,6 +69,26 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 		p.Files = append(p.Files, clean(file, maxDumpPath))
 	}
 	return p
+}
+
+// redactName removes secret values from the name of a process, which the program can choose. The
+// kernel cuts a long name, so that may end with the beginning of a secret.
+func (s Reader) redactName(name string) string {
+	const cutAt, shortestPart = 15, 4
+	secrets, known := rankenv.SecretLines(s.Exec)
+	if !known {
+		return keeper.Redacted
+	}
+	mayBeCut := len(name) >= cutAt
+	name = rankenv.Redact(name, s.Exec)
+	for start := 0; mayBeCut && start+shortestPart <= len(name); start++ {
+		for _, secret := range secrets {
+			if strings.HasPrefix(secret, name[start:]) {
+				return name[:start] + keeper.Redacted
+			}
+		}
+	}
+	return name
 }
 
 // linksIn returns the targets of up to maxDumpFiles links in a directory, and "…" if it has more.

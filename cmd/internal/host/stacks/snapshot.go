@@ -76,7 +76,7 @@ func (s Reader) Describe(ctx context.Context, program Snapshot) string {
 	var python string
 	var pythonErr error
 	for _, t := range threads {
-		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.command(), cmp.Or(stateNames[t.state], "has ended"))
+		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, s.redactName(t.command()), cmp.Or(stateNames[t.state], "has ended"))
 		if at := t.file("wchan"); at != "" && at != "0" { // the kernel function in which it waits
 			fmt.Fprintf(&states, " in %s", at)
 		}

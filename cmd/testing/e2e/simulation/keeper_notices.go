@@ -33,6 +33,9 @@ func (k *rankKeeper) checkInbox(stop keeperOrder) {
 	}
 }
 
+// Tell drops a notice that the inbox has refused, since a simulated batch node reads none.
+func (*keeperHold) Tell([]byte) {}
+
 func (m *agentMachine) WatchCollectives(_ context.Context, socket string, _ *syscall.Credential) hostmachine.Collectives {
 	k, found := m.keeperOf.Load(path.Dir(socket))
 	if !found {

@@ -42,14 +42,22 @@ func endingOf(why string, secrets []string, now time.Time) string {
 		return ""
 	}
 	var redacted strings.Builder
-	r := newRedactor(&redacted, secrets)
+	r := NewRedactor(&redacted, secrets)
 	_, _ = r.Write([]byte(why))
-	r.flush()
+	r.Flush()
 	why = strings.Map(printableOrSpace, redacted.String())
 	if len(why) > maxWhy {
 		why = strings.ToValidUTF8(why[:maxWhy], "") + "..."
 	}
 	return "stopped at " + now.Format(time.RFC3339) + ": " + why
+}
+
+// AppendEnding adds an ending to a file that the program has written itself, and passes an error to
+// report. hangs is true if a thread may still wait for the file.
+func AppendEnding(c Config, path, why string, report func(why string)) (hangs bool) {
+	file := newLogCopy(&LogFile{Path: path}, c)
+	file.start(report)
+	return file.close("", endingOf(why, c.Secrets, time.Now()))
 }
 
 func printableOrSpace(r rune) rune {

@@ -3,13 +3,33 @@ package output
 import (
 	"io"
 	"slices"
+	"strings"
 )
 
 // Redacted stands for the value of a secret variable.
 const Redacted = "***"
 
-// redactor replaces secrets in a stream. It holds back trailing bytes that may begin a secret.
-type redactor struct {
+// minSecretLine is the shortest line of a secret that is redacted, unless the whole secret is
+// shorter. A shorter line, such as a brace, reveals nothing.
+const minSecretLine = 4
+
+// SecretLines returns the texts to redact for the values of secret variables, the longest first.
+func SecretLines(values []string) (lines []string) {
+	for _, value := range values {
+		value = strings.TrimSpace(value)
+		for line := range strings.Lines(value) {
+			line = strings.TrimSpace(line)
+			if len(line) >= min(minSecretLine, len(value)) {
+				lines = append(lines, line)
+			}
+		}
+	}
+	slices.SortFunc(lines, func(a, b string) int { return len(b) - len(a) }) // one may begin with another
+	return lines
+}
+
+// Redactor replaces secrets in a stream. It holds back trailing bytes that may begin a secret.
+type Redactor struct {
 	to      io.Writer
 	secrets []string  // the longest first
 	starts  [256]bool // the bytes with which a secret begins
@@ -17,8 +37,9 @@ type redactor struct {
 	out     []byte    // a buffer that pass reuses
 }
 
-func newRedactor(to io.Writer, secrets []string) *redactor {
-	r := &redactor{to: to}
+// NewRedactor returns a Redactor for the result of SecretLines. Call Flush after the last write.
+func NewRedactor(to io.Writer, secrets []string) *Redactor {
+	r := &Redactor{to: to}
 	for _, s := range secrets {
 		if s != "" {
 			r.secrets = append(r.secrets, s)
@@ -29,7 +50,7 @@ func newRedactor(to io.Writer, secrets []string) *redactor {
 }
 
 // Write implements io.Writer.
-func (r *redactor) Write(p []byte) (int, error) {
+func (r *Redactor) Write(p []byte) (int, error) {
 	if len(r.secrets) == 0 {
 		return r.to.Write(p)
 	}
@@ -40,12 +61,12 @@ func (r *redactor) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// flush writes the rest at the end of the stream.
-func (r *redactor) flush() { r.pass(true) }
+// Flush writes the rest at the end of the stream.
+func (r *Redactor) Flush() { r.pass(true) }
 
 // pass redacts and writes the pending input. Unless final is true, it stops where the remaining
 // bytes may be the start of a secret.
-func (r *redactor) pass(final bool) {
+func (r *Redactor) pass(final bool) {
 	rest, out := r.pending, r.out[:0]
 scan:
 	for len(rest) > 0 {

@@ -14,12 +14,16 @@ func TestRedactor(t *testing.T) {
 	} {
 		for size := 1; size <= len(text); size++ {
 			var got strings.Builder
-			r := newRedactor(&got, []string{"hunter22", "hunter2", ""})
+			r := NewRedactor(&got, []string{"hunter22", "hunter2", ""})
 			for part := range slices.Chunk([]byte(text), size) {
 				_, _ = r.Write(part)
 			}
-			r.flush()
+			r.Flush()
 			require.Equal(t, want, got.String(), "in writes of %d bytes", size)
 		}
 	}
+}
+
+func TestSecretLines(t *testing.T) {
+	require.Equal(t, []string{"a long line", "abc"}, SecretLines([]string{"abc\n", "{\n a long line\n}", " \n", ""}))
 }

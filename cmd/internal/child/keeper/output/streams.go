@@ -14,7 +14,7 @@ import (
 func (w *Writer) CopyStreams(stdout, stderr *os.File, buffer []byte) {
 	const ended = -1 // poll ignores this descriptor
 	pipes := []unix.PollFd{{Fd: int32(stdout.Fd()), Events: unix.POLLIN}, {Fd: int32(stderr.Fd()), Events: unix.POLLIN}}
-	targets := []*redactor{w.redactorFor(w.logCopy), w.redactorFor(w.stderrCopy)}
+	targets := []*Redactor{w.redactorFor(w.logCopy), w.redactorFor(w.stderrCopy)}
 	for pipes[0].Fd != ended || pipes[1].Fd != ended {
 		if _, err := unix.Poll(pipes, -1); err != nil {
 			continue // a signal has interrupted it, or the kernel was short of memory
@@ -27,7 +27,7 @@ func (w *Writer) CopyStreams(stdout, stderr *os.File, buffer []byte) {
 			case n > 0:
 				_, _ = targets[i].Write(buffer[:n]) // these writes never fail
 			case err != unix.EINTR && err != unix.EAGAIN:
-				targets[i].flush()
+				targets[i].Flush()
 				pipes[i].Fd = ended
 			}
 		}

@@ -49,16 +49,16 @@ func Open(c Config) (*Writer, error) {
 // Copy copies the program's output to the log and the LogFile, until the output ends.
 func (w *Writer) Copy(program io.Reader, buffer []byte) {
 	out := w.redactorFor(w.logCopy)
-	defer out.flush()
+	defer out.Flush()
 	_, _ = io.CopyBuffer(out, struct{ io.Reader }{program}, buffer) // a WriteTo would ignore the buffer
 }
 
 // redactorFor returns the writer of a stream that goes to the log, and to a file that may be nil.
-func (w *Writer) redactorFor(file *logCopy) *redactor {
+func (w *Writer) redactorFor(file *logCopy) *Redactor {
 	if file == nil {
-		return newRedactor(w.log, w.secrets)
+		return NewRedactor(w.log, w.secrets)
 	}
-	return newRedactor(io.MultiWriter(w.log, file), w.secrets)
+	return NewRedactor(io.MultiWriter(w.log, file), w.secrets)
 }
 
 // stderrPrefix begins an error of the StderrFile. The cluster relies on it to name the right file.
