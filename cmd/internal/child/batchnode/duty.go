@@ -19,7 +19,7 @@ import (
 //	                 is relieved of this when the tasks of a worker begin to report
 //
 // For example, a training reports on two nodes, and ends. The script may then copy files for any
-// time. An evaluation on the head puts that node on duty again, and its allowed silence starts anew.
+// time. An evaluation on the head puts that node on duty again, with its whole limit.
 
 // dutyPoll is how often a node looks for a new report in its progress file.
 const dutyPoll = 250 * time.Millisecond

@@ -29,7 +29,8 @@ import (
 const (
 	// handshakeTimeout bounds what a stranger's connection to the head can cost.
 	handshakeTimeout = 30 * time.Second
-	// joinTimeout is how long a worker tries to reach the head, which may first fetch an upload.
+	// joinTimeout is how long a worker tries to reach the head. No worker starts before the host of
+	// the head has fetched its upload, and has named its port.
 	joinTimeout = 10 * time.Minute
 	// pingTimeout is how long a node waits for the response to a ping while the job ends.
 	pingTimeout = 5 * time.Second
