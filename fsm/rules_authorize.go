@@ -388,6 +388,8 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 		return cmp.Or(r.permitOwn("rerun", rec), r.permitActAs("rerun", rec))
 	case comparesSpecs && r.PermitPrivate("create", rec) != nil: // the answer would confirm a guess of the spec
 		return privateNameTaken("create world", rec)
+	case addsLabels && hasPrivateLabel(q.Labels) && s.follows(privateLabelsNeedOwner):
+		return cmp.Or(r.permitOwn("change", rec), r.PermitPrivate("label", rec))
 	case q.GetLabelsOnly() || addsLabels:
 		return r.permitOwn("change", rec)
 	case r.Role == roleUser && !r.ownsWorld(rec):

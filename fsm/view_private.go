@@ -20,6 +20,8 @@ import (
 //	JobSummary   its command line
 //	ProcView     its last lines, the causes of its failed actors, and the notes of its standby
 //
+// The first three also lose their private labels (rules_private_labels.go).
+//
 // Views share messages with the state. So Conceal changes only the views themselves, and replaces
 // a message in them by a changed copy. If the state has forgotten a world, Conceal hides its words
 // from all callers but administrators.
@@ -44,6 +46,9 @@ func (c concealer) visit(m protoreflect.Message) {
 		if v.Spec.GetPrivate() && c.hidesJob(v.World, v.Generation) {
 			concealWorld(v)
 		}
+		if v.Spec == nil && hasPrivateLabel(v.Labels) && c.hidesPast(v.World, v.Generation) {
+			v.Labels = withoutPrivateLabels(v.Labels)
+		}
 	case *musterv1.JobView:
 		if v.Private && c.hidesJob(v.Job, v.Generation) {
 			concealJob(v)
@@ -51,6 +56,7 @@ func (c concealer) visit(m protoreflect.Message) {
 	case *musterv1.JobSummary:
 		if v.Private && c.hidesJob(v.Job, v.Generation) {
 			v.Command = privateText
+			v.Labels = withoutPrivateLabels(v.Labels)
 		}
 	case *musterv1.ProcView: // this view does not show whether its world is private
 		hasWords := v.Assignment.GetExit().GetLastLines() != "" || len(v.FailedActors) > 0 || v.Usage.GetStandby() != nil
@@ -110,6 +116,17 @@ func (c concealer) hidesJob(name string, generation uint64) bool {
 	})
 }
 
+// hidesPast is hides for the WorldView of a record of the history. That has no spec, and so does
+// not show whether the job is private.
+func (c concealer) hidesPast(name string, generation uint64) bool {
+	isPublic := false
+	c.read(func(s *State) {
+		p := s.history.byGeneration[generation]
+		isPublic = p != nil && p.name == name && p.private == nil
+	})
+	return !isPublic && c.hidesJob(name, generation)
+}
+
 // ownershipOfGeneration returns a record for PermitPrivate; nil if there is none. A job or a record
 // of the history is presented as a world with the same owner.
 func (s *State) ownershipOfGeneration(name string, generation uint64) *musterv1.WorldRecord {
@@ -124,6 +141,12 @@ func (s *State) ownershipOfGeneration(name string, generation uint64) *musterv1.
 	return s.worldRecord(generation)
 }
 
+// mayFilter reports whether the caller may learn if a world, a job or a record of the history has
+// the labels of a filter.
+func (s *State) mayFilter(r Rights, filter []*musterv1.Label, name string, generation uint64) bool {
+	return !hasPrivateLabel(filter) || r.PermitPrivate("read", s.ownershipOfGeneration(name, generation)) == nil
+}
+
 // worldOfMember returns the living or ended world of an incarnation; nil if it is forgotten.
 func (s *State) worldOfMember(p *musterv1.ProcRef) *musterv1.WorldRecord {
 	if w := s.worlds[p.GetWorld()]; w != nil && w.rec.Created <= p.Incarnation {
@@ -134,6 +157,7 @@ func (s *State) worldOfMember(p *musterv1.ProcRef) *musterv1.WorldRecord {
 
 func concealWorld(v *musterv1.WorldView) {
 	v.Spec = concealedSpec(v.Spec)
+	v.Labels = withoutPrivateLabels(v.Labels)
 	v.FirstCause = concealedCause(v.FirstCause)
 	var earlier []*musterv1.Cause
 	for _, cause := range v.EarlierCauses {
@@ -149,6 +173,7 @@ func concealJob(v *musterv1.JobView) {
 	v.Spec = proto.CloneOf(v.Spec)
 	for _, role := range v.Spec.GetRoles() {
 		role.World = concealedSpec(role.World)
+		role.Labels = withoutPrivateLabels(role.Labels)
 	}
 	v.FirstCause = concealedCause(v.FirstCause)
 }

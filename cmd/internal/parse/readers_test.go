@@ -127,6 +127,7 @@ func TestTimes(t *testing.T) {
 		"04:12:30": want + unzoned, "23:00Z": "2026-02-28T23:00:00Z", "10 min ago": "2026-03-01T11:50:00Z", "now": "2026-03-01T12:00:00Z",
 		"01/03/2026 04:12": "? the day or with the month", "2026-03-01 04:12:30 IST": "? zone IST", "4:12 pm": "? 24 hours",
 		"2026-02-30 04:12:30": "? give a time", "10 ago": "? no unit", "soon": "? give a time",
+		"2026-03-01T05:12:30+01:60": "? give a time", "2026-03-01T05:11:30+00:59": want,
 	}.check(t, func(text string) (clean, warning string, err error) {
 		at, zoned, err := Time(text, now)
 		if !zoned {

@@ -88,7 +88,7 @@ func cutZone(text string, now time.Time) (rest string, zone *time.Location, err 
 		if signedHours[0] == '-' {
 			offset = -offset
 		}
-		if hours > 24 || minutes > 60 {
+		if hours > 24 || minutes > 59 {
 			return "", nil, errNoTime
 		}
 		return rest, time.FixedZone("", offset), nil

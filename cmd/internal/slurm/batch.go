@@ -28,7 +28,8 @@ const (
 	LabelCPUs      = ".x-cpus"
 	LabelPartition = ".x-partition"
 	// LabelUser has the Unix name of the submitter, for clusters whose users share one identity.
-	LabelUser    = ".x-user"
+	LabelUser = ".x-user"
+	// Servers know these two keys, and hide them if the job is private.
 	LabelAccount = ".y-account"
 	LabelComment = ".z-comment"
 )

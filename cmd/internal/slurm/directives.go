@@ -74,12 +74,16 @@ func equivalentOfPyxis(name string, settings Settings) string {
 	dir, _ := os.Getwd() // after an error, paths stay relative
 	c, _, err := ReadContainer(settings, dir)
 	isPlain := regexp.MustCompile(`^[\w./][\w./:@#+-]*$`).MatchString
+	hasColon := func(mount string) bool {
+		source, _, _ := SplitMount(mount)
+		return strings.Contains(source, ":")
+	}
 	switch {
 	case err != nil || !isPlain(c.Image):
 		return ""
 	case name == "container-image":
 		return "--image " + c.Image
-	case isPlain(strings.Join(c.Mounts, "")):
+	case isPlain(strings.Join(c.Mounts, "")) && !slices.ContainsFunc(c.Mounts, hasColon):
 		return "--mount " + strings.Join(c.Mounts, " --mount ")
 	}
 	return ""

@@ -1,11 +1,13 @@
 package slurm
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"muster/transport/input"
 	"muster/transport/smallfile"
@@ -92,16 +94,20 @@ func readHosts(list string) ([]string, error) {
 	return distinctHosts(list)
 }
 
+// readHostFile reads a list of hosts in which, as under Slurm, # begins a comment.
 func readHostFile(path string) ([]string, error) {
 	text, err := smallfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
-	return distinctHosts(text)
+	return distinctHosts(regexp.MustCompile(`#[^\r\n]*`).ReplaceAllString(text, ""))
 }
 
 // distinctHosts returns the sorted hosts of a list, which may be empty or have white space.
 func distinctHosts(list string) ([]string, error) {
+	if !utf8.ValidString(list) {
+		return nil, errors.New("a name is not UTF-8: write the list in that encoding")
+	}
 	entries := input.Entries(list)
 	if len(entries) == 0 {
 		return nil, nil
@@ -109,4 +115,30 @@ func distinctHosts(list string) ([]string, error) {
 	hosts, err := ExpandHosts(strings.Join(entries, ","))
 	slices.Sort(hosts)
 	return slices.Compact(hosts), err
+}
+
+// HostNotes returns a note for each option that was meant to choose hosts, and does not. A failed
+// command leaves an empty file or value, with which the job would take any host.
+func (s Size) HostNotes() (notes []string) {
+	add := func(setting Setting, why string) {
+		notes = append(notes, "warning: "+setting.Errorf("it has no effect, since %s", why).Error())
+	}
+	var required Setting
+	for _, setting := range s.given {
+		if setting.Name != "nodelist" && setting.Name != "nodefile" {
+			continue
+		}
+		if required.Option != nil && required.Name != setting.Name {
+			add(required, "--"+setting.Name+" replaces it")
+		}
+		required = setting
+	}
+	if required.Option != nil && len(s.Hosts) == 0 {
+		add(required, "it names no host")
+	}
+	excluded, _ := s.given.Last("exclude")
+	if excluded.Value != "" && len(s.Excluded) == 0 { // templates leave --exclude empty on purpose
+		add(excluded, "it names no host")
+	}
+	return notes
 }

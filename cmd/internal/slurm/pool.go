@@ -3,6 +3,7 @@ package slurm
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"sort"
 )
@@ -17,6 +18,10 @@ import (
 // As under Slurm, a job is refused if no host could hold one of its nodes. If the pool only has too
 // few hosts, the job waits for more.
 //
+// These rules first see only the hosts and GPUs that can run the job now. If those are too few,
+// they also see the hosts that are closed and the GPUs that are out, since these may return. If
+// the job is still refused, they see the whole pool, since an agent may get what it lacks.
+//
 // For example, --gpus=12 on hosts with 8 GPUs gets 2 nodes with 6 each. With only one such host
 // it is refused: a job that gives --gpus without --nodes does not wait for the pool to grow.
 
@@ -25,6 +30,15 @@ type Host struct {
 	Name       string
 	Labels     map[string]string
 	Room, Free Share // the host's capacity, and the unused part of it
+	// GPUsOut is the number of GPUs in Room that get no work.
+	GPUsOut int
+	// IsClosed means that the host gets no new work, as when it is lost or drained.
+	IsClosed bool
+	// IsUnsuited means that it serves another team, or lacks a label or feature that the job needs
+	// beyond the options of Slurm.
+	IsUnsuited bool
+	// Domain must be the same for all nodes of the job, as with '#MUSTER --same rack'.
+	Domain string
 }
 
 // Placement is the size of a job, and the labels of its hosts.
@@ -69,18 +83,9 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	if excludeNote != "" {
 		notes = append(notes, excludeNote)
 	}
-	var best Placement
-	var refusal error
-	for _, labels := range sets {
-		p, err := s.placeOn(s.candidates(pool, labels, least), least, most)
-		refusal = cmp.Or(refusal, err)
-		if err == nil && (best.Nodes == 0 || p.supply > best.supply) {
-			best = p
-			best.Labels = labels
-		}
-	}
-	if best.Nodes == 0 {
-		return Placement{}, refusal
+	best, err := s.placeOnUsable(pool, sets, least, most)
+	if err != nil {
+		return Placement{}, err
 	}
 	if len(sets) > 1 {
 		notes = append(notes, "of the kinds of host that would do, the job gets those with "+printLabels(best.Labels))
@@ -89,6 +94,56 @@ func (s Size) Place(pool []Host) (Placement, error) {
 		notes = append(notes, fmt.Sprint("all nodes get the same number of GPUs, so the job takes ", gpus))
 	}
 	best.Notes = append(notes, best.Notes...)
+	return best, nil
+}
+
+// placeOnUsable sizes the job for the hosts that can run it now, or else for those that may later.
+func (s Size) placeOnUsable(pool []Host, sets []labelSet, least, most int) (Placement, error) {
+	ready, suited := domains{}, domains{}
+	for _, h := range pool {
+		if h.IsUnsuited {
+			continue
+		}
+		suited[h.Domain] = append(suited[h.Domain], h)
+		if !h.IsClosed {
+			h.Room.GPUs -= h.GPUsOut
+			ready[h.Domain] = append(ready[h.Domain], h)
+		}
+	}
+	p, _ := s.placeOnBest(ready, sets, least, most)
+	if p.supply > tooFewHosts {
+		return p, nil
+	}
+	p, err := s.placeOnBest(suited, sets, least, most)
+	if p.Nodes == 0 {
+		p, err = s.placeOnBest(domains{"": pool}, sets, least, most)
+	}
+	if p.supply > tooFewHosts {
+		p.Notes = append(p.Notes, "too few of the hosts that fit are open to the job now, so it may wait; see 'muster explain'")
+	}
+	return p, err
+}
+
+// domains has hosts by their Domain.
+type domains map[string][]Host
+
+// placeOnBest chooses among sets of labels and domains, by rule 3 above. The result has no nodes
+// if there are no hosts, or all refuse the job.
+func (s Size) placeOnBest(hosts domains, sets []labelSet, least, most int) (best Placement, refusal error) {
+	names := slices.Sorted(maps.Keys(hosts))
+	for _, labels := range sets {
+		for _, domain := range names {
+			p, err := s.placeOn(s.candidates(hosts[domain], labels, least), least, most)
+			refusal = cmp.Or(refusal, err)
+			if err == nil && (best.Nodes == 0 || p.supply > best.supply) {
+				best = p
+				best.Labels = labels
+			}
+		}
+	}
+	if best.Nodes == 0 {
+		return Placement{}, refusal
+	}
 	return best, nil
 }
 
@@ -109,7 +164,7 @@ func (s Size) nodeRange() (least, most int, _ error) {
 	case s.TasksPerNode > MaxTasksPerNode:
 		return 0, 0, s.Blame("ntasks-per-node", "a node runs at most %d tasks", MaxTasksPerNode)
 	case least > most:
-		return 0, 0, s.Blame("ntasks gpus nodelist", "that needs %d nodes, and the job may have only %d", least, most)
+		return 0, 0, s.Blame("ntasks gpus nodelist nodefile", "that needs %d nodes, and the job may have only %d", least, most)
 	}
 	return least, most, nil
 }
@@ -149,7 +204,7 @@ func (s Size) candidates(pool []Host, labels map[string]string, nodes int) []Hos
 // placeOn chooses a number of nodes from least to most for the given hosts, by rule 2 above.
 func (s Size) placeOn(hosts []Host, least, most int) (Placement, error) {
 	if len(hosts) == 0 {
-		return Placement{}, s.Blame("nodelist exclude constraint partition", "no host meets all conditions of the job; see 'muster hosts'")
+		return Placement{}, s.Blame("nodelist nodefile exclude constraint partition", "no host meets all conditions of the job; see 'muster hosts'")
 	}
 	capacities, free := map[Share]int{}, map[Share]int{} // the number of hosts of each size
 	for _, h := range hosts {

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // Pyxis is NVIDIA's plugin for Slurm, which adds the options --container-* to sbatch and srun.
@@ -43,7 +44,8 @@ func PyxisVariables(lookUp func(string) (string, bool)) Settings {
 
 // Container is what the options of Pyxis ask for. It is part of a Batch, so fields are only added.
 type Container struct {
-	// Image and Mounts have the forms of --image and --mount, with absolute paths.
+	// Image and Mounts have the forms of --image and --mount, with absolute paths. Since those may
+	// have colons, only SplitMount can read a mount.
 	Image   string   `json:",omitempty"`
 	Mounts  []string `json:",omitempty"`
 	Name    string   `json:",omitempty"`
@@ -80,6 +82,10 @@ func ReadContainer(given Settings, dir string) (c Container, notes []string, _ e
 func (c *Container) apply(s Setting, dir string) (err error) {
 	if s.value == requiredValue && s.Value == "" {
 		return errors.New("it is empty: give a value, or omit the option")
+	}
+	isPath := slices.Contains([]string{"container-image", "container-mounts", "container-workdir"}, s.Name)
+	if isPath && !utf8.ValidString(s.Value) {
+		return errors.New("that is not UTF-8: write it in that encoding")
 	}
 	switch s.Name {
 	case "container-image":
@@ -161,6 +167,23 @@ func (c *Container) AddMount(source, target string, isReadOnly bool) {
 	if !slices.Contains(c.Mounts, mount) {
 		c.Mounts = append(c.Mounts, mount)
 	}
+}
+
+// SplitMount is the reverse of AddMount. Nobody can type a colon within a path, but a source gets
+// those of the working directory. So a target has a colon only if it equals its source.
+func SplitMount(mount string) (source, target string, isReadOnly bool) {
+	paths, isReadOnly := strings.CutSuffix(mount, ":ro")
+	for _, text := range []string{mount, paths} {
+		half := text[:len(text)/2]
+		if text == half+":"+half {
+			return half, half, text != mount
+		}
+	}
+	colon := strings.LastIndex(paths, ":")
+	if colon < 0 {
+		return paths, paths, isReadOnly
+	}
+	return paths[:colon], paths[colon+1:], isReadOnly
 }
 
 func isPathForPyxis(text string) bool { return filepath.IsAbs(text) || strings.HasPrefix(text, ".") }

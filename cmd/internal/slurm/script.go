@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 // A batch script begins with #!, and has its directives before the first command:
@@ -14,6 +15,9 @@ import (
 //
 // A directive begins in the first column. Quotes group words, a backslash protects the next
 // character, nothing expands, and any other # begins a comment.
+//
+// A directive that may not be read as its author meant it gets a note, and no refusal: Slurm runs
+// such scripts too.
 
 // A Script is a batch script with its directives.
 type Script struct {
@@ -24,6 +28,8 @@ type Script struct {
 	Muster []Directive
 	// Foreign is the position of the first #PBS or #BSUB line, which Slurm would translate; or empty.
 	Foreign string
+	// Notes are for the user.
+	Notes []string
 }
 
 // A Directive holds the words that follow the keyword of a line, such as #MUSTER.
@@ -41,14 +47,30 @@ func ReadScript(name, text string) (Script, error) {
 	number := 0
 	for line := range strings.Lines(s.Text) {
 		number++
-		if text := strings.TrimSpace(line); text != "" && text[0] != '#' {
+		if isCommand(line) {
 			break
 		}
 		if err := s.readLine(fmt.Sprintf("%s:%d", name, number), line); err != nil {
 			return Script{}, err
 		}
 	}
+	s.Notes = append(s.Notes, strayDirectives(name, s.Text)...)
 	return s, nil
+}
+
+// WrapScript returns the script for the value of --wrap, in which no directive counts.
+func WrapScript(command string) Script {
+	s := Script{Text: "#!/bin/sh\n" + command + "\n"}
+	if HasMusterLine(command) {
+		s.Notes = []string{"warning: #MUSTER has no effect in --wrap: submit a script with that line"}
+	}
+	return s
+}
+
+// isCommand reports whether a line is neither blank nor a comment.
+func isCommand(line string) bool {
+	text := strings.TrimSpace(line)
+	return text != "" && text[0] != '#'
 }
 
 // checkScript refuses a text that no host could run as its author meant it.
@@ -82,7 +104,7 @@ func (s *Script) readLine(origin, line string) error {
 	if i < 0 {
 		return nil
 	}
-	words, err := splitDirective(line[len(keywords[i]):])
+	words, err := s.readWords(origin, line[len(keywords[i]):])
 	if err != nil {
 		return errorAt(origin, "%w", err)
 	}
@@ -101,8 +123,51 @@ func (s *Script) readLine(origin, line string) error {
 	return errorAt(origin, "invalid directive %.80q: put a value with spaces in plain quotes, and a comment after #", others[0])
 }
 
-// splitDirective splits a line into words. As under Slurm, a final backslash is dropped.
-func splitDirective(line string) (words []string, _ error) {
+// readWords returns the words of a directive in UTF-8, which is all that a spec can store.
+func (s *Script) readWords(origin, line string) ([]string, error) {
+	words, isCut, err := splitDirective(fromLatin1(line))
+	if err != nil {
+		return nil, err
+	}
+	undecoded, _, _ := splitDirective(line)
+	if !slices.Equal(words, undecoded) { // the encoding of a comment does not matter
+		s.notef("%s: the line is not UTF-8, and is read as Latin-1: %.200q; save the script as UTF-8",
+			origin, strings.Join(words, " "))
+	}
+	if isCut {
+		s.notef("%s: the # after %.80q begins a comment: put the value in quotes if it goes on",
+			origin, words[len(words)-1])
+	}
+	return words, nil
+}
+
+func (s *Script) notef(format string, args ...any) {
+	s.Notes = append(s.Notes, "warning: "+fmt.Sprintf(format, args...))
+}
+
+// fromLatin1 converts the bytes of a text that are not UTF-8. Those that Latin-1 has no printable
+// character for become question marks.
+func fromLatin1(text string) string {
+	const firstPrintable = 0xa0
+	var converted strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		isInvalid := r == utf8.RuneError && size == 1
+		switch {
+		case isInvalid && text[0] >= firstPrintable:
+			r = rune(text[0])
+		case isInvalid:
+			r = '?'
+		}
+		converted.WriteRune(r)
+		text = text[size:]
+	}
+	return converted.String()
+}
+
+// splitDirective splits a line into words. As under Slurm, a final backslash is dropped. isCut
+// means that a comment begins within the last word, as in registry#image.
+func splitDirective(line string) (words []string, isCut bool, _ error) {
 	var word strings.Builder
 	var quote rune
 	inWord, isEscaped := false, false
@@ -124,7 +189,7 @@ func splitDirective(line string) (words []string, _ error) {
 				words = append(words, word.String())
 			}
 			if r == '#' {
-				return words, nil
+				return words, inWord, nil
 			}
 			inWord = false
 			word.Reset()
@@ -134,7 +199,7 @@ func splitDirective(line string) (words []string, _ error) {
 		}
 	}
 	if quote != 0 {
-		return nil, fmt.Errorf("the quote %c is not closed", quote)
+		return nil, false, fmt.Errorf("the quote %c is not closed", quote)
 	}
-	return words, nil
+	return words, false, nil
 }

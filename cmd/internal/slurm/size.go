@@ -138,7 +138,8 @@ func (s *Size) readGPUs(setting Setting, text string) (int, error) {
 	if err != nil {
 		return 0, errors.New("give a number of GPUs, perhaps after one type, such as 4 or a100:4")
 	}
-	if model != "" {
+	last, _ := s.given.Last(setting.Name)
+	if model != "" && setting == last { // a later use of the option replaces the type too
 		s.GPUType, s.gpuTypeSetting = model, setting
 	}
 	s.NoGPUs = s.NoGPUs || n == 0

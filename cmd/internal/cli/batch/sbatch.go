@@ -25,7 +25,8 @@ There, srun starts its tasks on all nodes.
 
 Options come from the command line, from SBATCH_* variables and from #SBATCH lines, in this order of
 precedence. Each one works, gets a note because only a site's Slurm needs it, or is refused.
-Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'.
+Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'. Like #SBATCH lines, they
+begin in the first column, above the first command.
 With --container-image, the script and its steps run in that image, as under Pyxis.
 
 The job runs again after a lost host or a preemption, unless you give --no-requeue. All other
@@ -83,7 +84,7 @@ func (k *call) readScript() (name string, _ slurm.Script, _ error) {
 		if len(k.args) > 0 {
 			return "", slurm.Script{}, wrap.Errorf("it excludes a script and arguments: put %.80q inside its quotes", k.args[0])
 		}
-		return "wrap", slurm.Script{Text: "#!/bin/sh\n" + wrap.Value + "\n"}, nil
+		return "wrap", slurm.WrapScript(wrap.Value), nil
 	}
 	name = "sbatch"
 	origin := "(standard input)"

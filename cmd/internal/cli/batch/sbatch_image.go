@@ -3,13 +3,14 @@ package batch
 import (
 	"cmp"
 	"io"
+	"slices"
 
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 )
 
-// imageFlags translates the --container-* options of Slurm's plugin Pyxis to flags of submit.
+// imageFlags reads the options --container-* of Pyxis, and returns the flag of submit for an image.
 // musterLines has the flags in the script's #MUSTER lines, which may also name an image.
 func (s *submission) imageFlags(musterLines []string) (words []string, _ error) {
 	c, notes, err := slurm.ReadContainer(s.given, s.batch.SubmitDir)
@@ -31,9 +32,6 @@ func (s *submission) imageFlags(musterLines []string) (words []string, _ error) 
 	case !inMusterLine:
 		return nil, s.checkWithoutImage()
 	}
-	for _, mount := range c.Mounts {
-		words = append(words, "--mount="+mount)
-	}
 	return words, nil
 }
 
@@ -47,12 +45,24 @@ func (s *submission) checkWithoutImage() error {
 	return nil
 }
 
-// setStepMounts makes all mounts of the job, also from #MUSTER lines, the default for its steps.
-func (s *submission) setStepMounts(image *musterv1.Image) {
+// completeMounts adds --container-mounts to an image that has the mounts of #MUSTER lines, and makes
+// them all the default for steps. The flag --mount would split a path at its colons and commas.
+func (s *submission) completeMounts(image *musterv1.Image) {
 	if image == nil {
 		return
 	}
 	c := &s.batch.Container
+	targets := map[string]bool{}
+	for _, m := range image.Mounts {
+		targets[cmp.Or(m.Target, m.Source)] = true
+	}
+	for _, text := range slices.Backward(c.Mounts) {
+		source, target, isReadOnly := slurm.SplitMount(text)
+		if !targets[target] { // the last mount of a target counts
+			targets[target] = true
+			image.Mounts = slices.Insert(image.Mounts, 0, &musterv1.Mount{Source: source, Target: target, ReadOnly: isReadOnly})
+		}
+	}
 	c.Mounts = nil
 	for _, m := range image.Mounts {
 		c.AddMount(m.Source, cmp.Or(m.Target, m.Source), m.ReadOnly)

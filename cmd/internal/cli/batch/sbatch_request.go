@@ -2,12 +2,13 @@ package batch
 
 import (
 	"cmp"
-	"fmt"
 	"io"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/jobfile"
 	"muster/cmd/internal/cli/specflags"
@@ -29,7 +30,9 @@ const placeholder = "batch"
 // A request is for a single world, or for a job of one role if it has dependencies or is an array.
 type request struct {
 	submit.Request
-	spec *musterv1.WorldSpec // of that world or role
+	// These belong to that world or role.
+	spec   *musterv1.WorldSpec
+	labels *[]*musterv1.Label
 }
 
 // ownFlags returns the flags of submit that stand for options of sbatch. words has the other flags.
@@ -53,8 +56,8 @@ func (s *submission) ownFlags(words []string) []string {
 	return own
 }
 
-// request returns the request for the job. words are further flags of submit.
-func (s *submission) request(k *call, words []string, placement slurm.Placement) (r *request, err error) {
+// request returns the request for the job, before complete. words are further flags of submit.
+func (s *submission) request(k *call, words []string) (r *request, err error) {
 	words = slices.Concat(s.ownFlags(words), words)
 	r = &request{}
 	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
@@ -69,7 +72,7 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 		}
 		r.spec = r.World.Spec
 		r.World.Spec.Environment = s.environment
-		r.World.Labels = s.complete(r, r.World.Labels, placement)
+		r.labels = &r.World.Labels
 		return r, s.withFlagOrigin(flags.Check(r.World))
 	}
 	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
@@ -82,39 +85,38 @@ func (s *submission) request(k *call, words []string, placement slurm.Placement)
 	}
 	r.spec = job.Roles[0].World
 	job.Environment = s.environment
-	job.Roles[0].Labels = s.complete(r, job.Roles[0].Labels, placement)
+	r.labels = &job.Roles[0].Labels
 	return r, nil
-}
-
-// withFlagOrigin prefixes an error of submit with the place of the first #MUSTER line, if any.
-func (s *submission) withFlagOrigin(err error) error {
-	if err == nil || len(s.script.Muster) == 0 {
-		return err
-	}
-	return fmt.Errorf("%s: %w", s.script.Muster[0].Origin, err)
 }
 
 // requeues reports whether the job runs again after a lost host. words are the flags of submit.
 func (s *submission) requeues(words []string) bool {
 	flags, _, _ := parseAsSubmit(words, io.Discard) // request reports the error
-	if !flags.AllowsRequeue() {
-		return false
-	}
 	for _, setting := range slices.Backward(s.given) {
-		if setting.Name == "requeue" || setting.Name == "no-requeue" {
-			return setting.Name == "requeue"
+		if setting.Name == "no-requeue" {
+			return false
 		}
+		if setting.Name != "requeue" {
+			continue
+		}
+		if !flags.AllowsRequeue() {
+			s.notef("warning: %v", setting.Errorf("it has no effect beside this '#MUSTER --restart': omit that, or give it the value all"))
+		}
+		break
 	}
-	return true
+	return flags.AllowsRequeue()
 }
 
-// complete turns the spec of a request into a batch job, and returns labels with Slurm's added.
-func (s *submission) complete(r *request, labels []*musterv1.Label, placement slurm.Placement) []*musterv1.Label {
+// complete turns a request into that of a batch job, and checks its form.
+func (s *submission) complete(r *request, placement slurm.Placement) error {
 	share := s.size.ShareOn(placement.Nodes)
 	s.completeSpec(r.spec, placement, share)
 	s.completeBatch(placement, share)
 	s.completeExec(r)
-	return withLabels(labels, s.labels(r, share.CPUs*placement.Nodes))
+	*r.labels = withLabels(*r.labels, s.labels(r, share.CPUs*placement.Nodes))
+	named := proto.CloneOf(r.spec)
+	named.World = placeholder // the spec of a role has no name
+	return specflags.CheckForm(&musterv1.UpsertWorldRequest{Spec: named, Labels: *r.labels})
 }
 
 // completeSpec gives a spec its hosts and limits. Each node is one rank, which holds its share.
@@ -153,7 +155,7 @@ func (s *submission) completeBatch(placement slurm.Placement, share slurm.Share)
 // completeExec replaces the placeholder by the script, and stores s.batch in a variable.
 func (s *submission) completeExec(r *request) {
 	exec := r.spec.Exec
-	s.setStepMounts(exec.Image)
+	s.completeMounts(exec.Image)
 	exec.Steps = true
 	exec.Script = s.command[0]
 	exec.Program = s.command[0]

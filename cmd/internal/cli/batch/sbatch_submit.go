@@ -13,8 +13,6 @@ import (
 
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/cli/submit"
-	"muster/cmd/internal/slurm"
-	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -24,9 +22,6 @@ import (
 const notInMusterLines = `procs shape open procs-per-host distinct-hosts gpus devices cpus memory time warn cwd export array
 	name replace file wait dry-run store-script log-file error-file hosts avoid-hosts whole-hosts requeue
 	signal-to no-torchrun standby mpi mpirun jax ready master-port address`
-
-// featureSteps is declared by the agents that can run a batch script.
-const featureSteps = "steps"
 
 // submit creates the job, unless --test-only is given.
 func (s *submission) submit(k *call, cluster *client.Cluster) (name string, generation uint64, _ error) {
@@ -40,18 +35,23 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, err
 	}
-	placement, err := s.place(ctx, cluster)
-	if err != nil {
-		return "", 0, err
-	}
 	dependencyFlags, err := s.findDependencies(ctx, cluster)
 	if err != nil {
 		return "", 0, err
 	}
-	r, err := s.request(k, slices.Concat(dependencyFlags, imageFlags, words), placement)
+	r, err := s.request(k, slices.Concat(dependencyFlags, imageFlags, words))
 	if err != nil {
 		return "", 0, err
 	}
+	placement, err := s.place(ctx, cluster, r.spec)
+	if err != nil {
+		return "", 0, err
+	}
+	err = s.complete(r, placement)
+	if err != nil {
+		return "", 0, s.inTypedTerms(err)
+	}
+	s.noteVisibleLabels(ctx, cluster, r)
 	if s.given.Has("test-only") {
 		if _, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.TestOnly); err != nil {
 			return "", 0, err
@@ -66,7 +66,20 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 		r.spec.Warn = nil
 		name, generation, err = r.send(k, cluster)
 	}
-	return name, generation, err
+	return name, generation, s.inTypedTerms(err)
+}
+
+// noteVisibleLabels warns if the cluster is too old to hide the comment or account of a private
+// job. It ignores a failed query.
+func (s *submission) noteVisibleLabels(ctx context.Context, cluster *client.Cluster, r *request) {
+	const firstHidingRules = 5
+	if !r.spec.Private || s.given.Value("comment")+s.given.Value("account") == "" {
+		return
+	}
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	if err == nil && status.GetState().GetMachineVersion() < firstHidingRules {
+		s.notef("warning: your team can read the --comment and --account of a private job until all servers are upgraded")
+	}
 }
 
 // musterLines returns the flags in the #MUSTER lines.
@@ -85,6 +98,9 @@ func (s *submission) musterLines() (words []string, _ error) {
 			return nil, fmt.Errorf("%s: %w", line.Origin, err)
 		}
 		words = append(words, line.Words...)
+		if cmd.ArgsLenAtDash() >= 0 { // after a final "--", the next lines would count as a program
+			words = words[:len(words)-1]
+		}
 	}
 	return words, nil
 }
@@ -95,48 +111,4 @@ func parseAsSubmit(words []string, log io.Writer) (*specflags.Submit, *cobra.Com
 	cmd.SetErr(log)
 	cmd.Flags().SetOutput(io.Discard)
 	return flags, cmd, cmd.Flags().Parse(words)
-}
-
-// place chooses the number of nodes, and the labels of their hosts.
-func (s *submission) place(ctx context.Context, cluster *client.Cluster) (slurm.Placement, error) {
-	hosts, err := cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
-	if err != nil {
-		return slurm.Placement{}, err
-	}
-	var pool []slurm.Host
-	runsSteps := false
-	for _, h := range hosts.Hosts {
-		if isReserved := len(h.GetSpec().GetWorlds()) > 0; !isReserved {
-			pool = append(pool, hostOfPool(h))
-			runsSteps = runsSteps || slices.Contains(h.GetSpec().GetFeatures(), featureSteps)
-		}
-	}
-	if !runsSteps {
-		s.notef("no host of the pool runs batch scripts, so the job waits for one: start or upgrade an agent")
-	}
-	placement, err := s.size.Place(pool)
-	s.notes = append(s.notes, placement.Notes...)
-	return placement, err
-}
-
-func hostOfPool(view *musterv1.HostView) slurm.Host {
-	spec := view.GetSpec()
-	h := slurm.Host{Name: view.Name, Labels: map[string]string{}}
-	for _, label := range view.Labels {
-		h.Labels[label.Key] = label.Value
-	}
-	h.Room = slurm.Share{
-		CPUs:   int(spec.GetMilliCpus() / milliPerCPU),
-		GPUs:   len(spec.GetDevices()),
-		Memory: int(spec.GetMemoryBytes() / megabyte),
-	}
-	isOpen := view.GetScheduling().GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && view.Unwell == ""
-	if isOpen && view.Health == musterv1.Health_HEALTH_ALIVE {
-		h.Free = slurm.Share{
-			CPUs:   h.Room.CPUs - int((view.UsedMilliCpus+milliPerCPU-1)/milliPerCPU),
-			GPUs:   h.Room.GPUs - len(view.UsedDevices),
-			Memory: h.Room.Memory - int(view.UsedMemoryBytes/megabyte),
-		}
-	}
-	return h
 }

@@ -57,6 +57,7 @@ func translate(name string, script slurm.Script, given slurm.Settings, args []st
 	if err != nil {
 		return nil, err
 	}
+	s.notes = slices.Concat(script.Notes, s.size.HostNotes())
 	// readFiles follows readArray, since an array has another default for its output.
 	readers := []func() error{s.checkTexts, s.readArray, s.readFiles, s.readTimes, s.readOthers, s.readEnvironment}
 	for _, read := range readers {
@@ -144,10 +145,17 @@ func (s *submission) readFiles() (err error) {
 // checks for due signals at this interval, so programs count on that time to set up a handler.
 const earliestWarning = 30 * time.Second
 
+// maxLimitDays is the longest time limit that a cluster takes.
+const maxLimitDays = 365
+
 func (s *submission) readTimes() (err error) {
 	s.limit, err = s.given.TimeLimit()
 	if err != nil {
 		return err
+	}
+	if s.limit > maxLimitDays*24*time.Hour {
+		setting, _ := s.given.Last("time")
+		return setting.Errorf("give at most %d days, or UNLIMITED", maxLimitDays)
 	}
 	setting, isGiven := s.given.Last("signal")
 	if !isGiven {
@@ -201,6 +209,14 @@ func (s *submission) exportOptionsForSteps() {
 		gpu-bind distribution`) {
 		if value := s.given.Value(name); value != "" {
 			s.batch.Variables["SLURM_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))] = value
+		}
+	}
+	for _, setting := range slices.Backward(s.given) {
+		if setting.Name == "gpus-per-node" {
+			break
+		}
+		if setting.Name == "gres" && s.given.Has("gpus-per-node") { // steps must not ask for the replaced number
+			s.batch.Variables["SLURM_GPUS_PER_NODE"] = strconv.Itoa(s.size.GPUsPerNode)
 		}
 	}
 	for name, megabytes := range map[string]int{"NODE": s.size.Memory, "CPU": s.size.MemoryPerCPU, "GPU": s.size.MemoryPerGPU} {

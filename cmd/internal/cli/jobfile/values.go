@@ -14,6 +14,7 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
+	"muster/transport/input"
 )
 
 // Values have three levels: a role overrides the command line, which overrides the top of the file.
@@ -111,13 +112,14 @@ func (values jobValues) over(defaults jobValues) jobValues {
 // keys of that level, and values the result of the merge. It returns false if restart contradicts
 // requeue, so that the flags still see and refuse both keys.
 func (values jobValues) switchesRestartsOff(own jobValues) bool {
-	if !own.has("restart") && !own.has("on-failure") {
+	if !own.has("restart") && !own.has("on-failure") && !own.has("requeue") {
 		return false
 	}
+	requeues, _ := input.Bool(values["requeue"].word()) // the flag reports a wrong value
 	choice := specflags.RestartChoice{
 		Restart:      cmp.Or(values["restart"].word(), "never"),
 		RestartGiven: values.has("restart"),
-		Requeue:      values.has("requeue") && !own.has("restart"), // a level's own restart decides alone
+		Requeue:      requeues && !own.has("restart"), // a level's own restart decides alone
 	}
 	return choice.Ranks() == "never" && !choice.IsContradictory()
 }

@@ -69,6 +69,9 @@ It also prints where the log ends. Of several survivors, choose the highest term
 			if file == "" && cmd.Flags().Changed("save") {
 				return parse.Usagef("--save is empty: give the file to write, or -")
 			}
+			if file == "" && cmd.Flags().Changed("include-uncommitted") {
+				parse.Warn(cmd.ErrOrStderr(), "--include-uncommitted has no effect without --save: the cluster keeps all that its log contains")
+			}
 			if file == "" {
 				return recoverCluster(c, cmd, dir)
 			}

@@ -9,7 +9,8 @@ package specflags
 //	rank, never   as given            a contradiction
 //
 // Restart.Apply refuses a contradiction. Two callers avoid it by letting --restart win:
-// sbatch omits --requeue, and a job file drops the inherited key of a role with "restart: never".
+// sbatch omits --requeue, with a note if it was given, and a job file drops the inherited key of a
+// role with "restart: never".
 type RestartChoice struct {
 	Restart      string // the value of --restart, which is "never" by default
 	RestartGiven bool

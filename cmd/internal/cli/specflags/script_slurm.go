@@ -36,6 +36,9 @@ func (f *Submit) warnOfSlurm(log io.Writer, command []string, s commandScript) {
 			variables = append(variables, "SLURM_ARRAY_TASK_ID")
 		}
 	}
+	if slurm.HasMusterLine(s.text) {
+		parse.Warn(log, fmt.Sprintf("the #MUSTER lines of %.200q have no effect: give their flags here, or use 'muster sbatch'", s.word))
+	}
 	var empty []string
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(variables))) {
 		switch equivalent := musterEquivalents[name]; {

@@ -276,13 +276,18 @@ func (f *Submit) Check(req *musterv1.UpsertWorldRequest) error {
 	if info, err := os.Stat(f.Upload); f.Upload != "" && (err != nil || !info.IsDir()) {
 		return parse.Usagef("--upload %.200q: there is no such directory; give one that exists", f.Upload)
 	}
-	req = proto.CloneOf(req)
-	req.Meta = &musterv1.RequestMeta{Id: make([]byte, 16)} // a stand-in for the id that the client adds
-	err := form.Check(req)
+	err := CheckForm(req)
 	if refusal := client.RefusalOf(err); refusal != nil {
 		return parse.Usagef("%s: %s", cmp.Or(flagOfField[refusal.GetField()], refusal.GetField()), RefusalText(refusal))
 	}
 	return err
+}
+
+// CheckForm returns the refusal that a server would make before it consults its state.
+func CheckForm(req *musterv1.UpsertWorldRequest) error {
+	req = proto.CloneOf(req)
+	req.Meta = &musterv1.RequestMeta{Id: make([]byte, 16)} // a stand-in for the id that the client adds
+	return form.Check(req)
 }
 
 // flagOfField maps the field in a refusal of form.Check to the flag that the user must correct.

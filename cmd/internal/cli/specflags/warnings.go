@@ -17,10 +17,11 @@ import (
 	"muster/transport/client"
 )
 
-// noteDevices points to --gpus if ranks with --devices may share a host.
+// noteDevices points to --gpus if ranks with --devices may share a host. The least size of an
+// elastic world decides that too, since it grows by whole hosts.
 func noteDevices(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 	hasSeveralRanks := slices.ContainsFunc(spec.GetShape().GetDims(), func(dim uint32) bool { return dim > 1 })
-	mayShareHost := (hasSeveralRanks || spec.GetElastic() != nil) && spec.GetProcsPerHost() != 1
+	mayShareHost := hasSeveralRanks && spec.GetProcsPerHost() != 1
 	if spec.GetExec().GetDevicesPerProc() > 0 && mayShareHost {
 		fmt.Fprintln(cmd.ErrOrStderr(), "muster: note: with --devices, each rank sees only its own GPUs; "+
 			"programs for torchrun select theirs by LOCAL_RANK, and need --gpus")

@@ -1,0 +1,104 @@
+package batch
+
+import (
+	"context"
+	"slices"
+
+	"muster/cmd/internal/slurm"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// This file describes the pool to slurm.Size.Place. Whether a host suits the job is decided by
+// fsm.Demand, as in the scheduler, so that no job is sized for a host that it would not get.
+
+// featureSteps is declared by the agents that can run a batch script.
+const featureSteps = "steps"
+
+// place chooses the number of nodes, and the labels of their hosts. spec has the image and the
+// #MUSTER lines.
+func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *musterv1.WorldSpec) (slurm.Placement, error) {
+	hosts, err := cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
+	if err != nil {
+		return slurm.Placement{}, err
+	}
+	caller, err := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	if err != nil {
+		return slurm.Placement{}, err
+	}
+	demand := demandOfBatch(spec, caller.GetGrant())
+	var pool []slurm.Host
+	runsSteps := false
+	for _, h := range hosts.Hosts {
+		if isReserved := len(h.GetSpec().GetWorlds()) > 0; !isReserved {
+			pool = append(pool, hostOfPool(h, &demand))
+			runsSteps = runsSteps || slices.Contains(h.GetSpec().GetFeatures(), featureSteps)
+		}
+	}
+	if !runsSteps {
+		s.notef("no host of the pool runs batch scripts, so the job waits for one: start or upgrade an agent")
+	}
+	placement, err := s.size.Place(pool)
+	s.notes = append(s.notes, placement.Notes...)
+	return placement, err
+}
+
+// demandOfBatch returns what a batch job asks of each host, apart from its size.
+func demandOfBatch(spec *musterv1.WorldSpec, owner *musterv1.Grant) fsm.Demand {
+	demand := fsm.DemandOf(&musterv1.WorldRecord{
+		Spec:         spec,
+		Team:         owner.GetTeam(),
+		UnixUser:     owner.GetUnixUser(),
+		Unprivileged: owner.GetRole() == musterv1.Grant_ROLE_USER,
+	})
+	demand.Needs = append(slices.Clip(demand.Needs), featureSteps)
+	return demand
+}
+
+func hostOfPool(view *musterv1.HostView, demand *fsm.Demand) slurm.Host {
+	spec := view.GetSpec()
+	domain, suits := demand.Suits(&musterv1.HostRecord{Team: view.Team, Spec: spec}, view.Labels)
+	isOpen := view.GetScheduling().GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && view.Unwell == ""
+	h := slurm.Host{
+		Name:       view.Name,
+		Labels:     map[string]string{},
+		IsClosed:   !isOpen || view.Health != musterv1.Health_HEALTH_ALIVE,
+		IsUnsuited: !suits,
+		Domain:     domain,
+		Room: slurm.Share{
+			CPUs:   int(spec.GetMilliCpus() / milliPerCPU),
+			GPUs:   len(spec.GetDevices()),
+			Memory: int(spec.GetMemoryBytes() / megabyte),
+		},
+	}
+	for _, label := range view.Labels {
+		h.Labels[label.Key] = label.Value
+	}
+	freeGPUs := 0
+	for _, device := range spec.GetDevices() {
+		switch {
+		case isDeviceWithheld(view, device):
+			h.GPUsOut++
+		case !slices.Contains(view.UsedDevices, device):
+			freeGPUs++
+		}
+	}
+	if !h.IsClosed {
+		h.Free = slurm.Share{
+			CPUs:   h.Room.CPUs - int((view.UsedMilliCpus+milliPerCPU-1)/milliPerCPU),
+			GPUs:   freeGPUs,
+			Memory: h.Room.Memory - int(view.UsedMemoryBytes/megabyte),
+		}
+	}
+	return h
+}
+
+// isDeviceWithheld reports whether a GPU is out, or is held by a process that cannot be killed.
+func isDeviceWithheld(view *musterv1.HostView, device string) bool {
+	takesOut := func(g *musterv1.GPUState) bool {
+		return g.ClosesHost || (g.WhyOut != "" && g.GetGpu().GetDevice() == device)
+	}
+	holds := func(s *musterv1.Survivor) bool { return slices.Contains(s.Devices, device) }
+	return slices.ContainsFunc(view.Gpus, takesOut) || slices.ContainsFunc(view.Survivors, holds)
+}

@@ -1,0 +1,98 @@
+package batch
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/cli/specflags"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// Servers name the fields of a request in their refusals, and submit names its flags. The user of
+// sbatch has written neither, so this file finds the option or the #MUSTER line that is meant.
+
+// sourcesOfField has the options of sbatch, and the flag of #MUSTER lines, that fill a field.
+var sourcesOfField = map[string]struct{ options, flag string }{
+	"labels":                   {"job-name comment account partition", "label"},
+	"on":                       {"constraint partition", "on"},
+	"hosts":                    {options: "nodelist nodefile"},
+	"avoid_hosts":              {options: "exclude"},
+	"shape":                    {options: "nodes ntasks"},
+	"procs_per_host":           {options: "nodes ntasks"},
+	"resources":                {options: "ntasks ntasks-per-node cpus-per-task cpus-per-gpu mincpus mem mem-per-cpu mem-per-gpu"},
+	"resources.gpus":           {options: "gres gpus gpus-per-node gpus-per-task ntasks-per-gpu"},
+	"time_limit_ns":            {options: "time"},
+	"warn":                     {options: "signal"},
+	"array":                    {options: "array"},
+	"array.ranges":             {options: "array"},
+	"array.at_once":            {options: "array"},
+	"exec.working_directory":   {options: "chdir"},
+	"exec.image.mounts":        {"container-mounts", "mount"},
+	"exec.image.mounts.source": {"container-mounts", "mount"},
+	"exec.image.mounts.target": {"container-mounts", "mount"},
+}
+
+// inTypedTerms rewords the refusal of an invalid request. It leaves the words of other errors.
+func (s *submission) inTypedTerms(err error) error {
+	refusal := client.RefusalOf(err)
+	if refusal.GetReason() != musterv1.Reason_REASON_INVALID {
+		return s.withFlagOrigin(err)
+	}
+	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.Field, "")
+	why := strings.Replace(specflags.RefusalText(refusal), "with --on", "with --constraint", 1)
+	sources := sourcesOfField[field]
+	var typed []string
+	for option := range strings.FieldsSeq(sources.options) {
+		if s.given.Has(option) {
+			typed = append(typed, "--"+option)
+		}
+	}
+	inMusterLine := s.originOfFlag(sources.flag) != ""
+	switch {
+	case field == "exec.args":
+		return fmt.Errorf("the arguments of the script: %s", why)
+	case len(typed) == 1 && !inMusterLine:
+		setting, _ := s.given.Last(strings.TrimPrefix(typed[0], "--"))
+		return setting.Errorf("%s", why)
+	case inMusterLine:
+		typed = append(typed, "#MUSTER --"+sources.flag)
+	case len(typed) == 0:
+		return s.withFlagOrigin(errors.New(refusal.Message))
+	}
+	return fmt.Errorf("%s: in all, %s", strings.Join(typed, ", "), why)
+}
+
+// withFlagOrigin prefixes an error with the place of the #MUSTER line whose flag it names, if any.
+func (s *submission) withFlagOrigin(err error) error {
+	if err == nil {
+		return nil
+	}
+	why, isAboutImage := strings.CutPrefix(err.Error(), "--image: ")
+	setting, isGiven := s.given.Last("container-image")
+	if isAboutImage && isGiven { // see imageFlags
+		return setting.Errorf("%s", why)
+	}
+	for _, match := range regexp.MustCompile(`--([a-z][a-z-]*)`).FindAllStringSubmatch(err.Error(), -1) {
+		origin := s.originOfFlag(match[1])
+		if origin != "" {
+			return fmt.Errorf("%s: %w", origin, err)
+		}
+	}
+	return err
+}
+
+// originOfFlag returns the place of the last #MUSTER line with a flag; empty if there is none.
+func (s *submission) originOfFlag(name string) string {
+	for _, line := range slices.Backward(s.script.Muster) {
+		_, cmd, _ := parseAsSubmit(line.Words, io.Discard) // musterLines has accepted it
+		if cmd.Flags().Changed(name) {
+			return line.Origin
+		}
+	}
+	return ""
+}
