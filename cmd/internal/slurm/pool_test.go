@@ -14,8 +14,10 @@ func testPool() []Host {
 	big, small := Share{CPUs: 16, GPUs: 4, Memory: 4000}, Share{CPUs: 8, GPUs: 1, Memory: 1000}
 	a100 := map[string]string{"gpu": "a100-sxm4-80gb", "partition": "train", "ib": "yes"}
 	return []Host{
-		{"v1", a100, big, big}, {"v2", a100, big, big}, {"v3", a100, big, Share{}},
-		{"w", map[string]string{"gpu": "a10", "partition": "debug"}, small, small},
+		{Name: "v1", Labels: a100, Room: big, Free: big},
+		{Name: "v2", Labels: a100, Room: big, Free: big},
+		{Name: "v3", Labels: a100, Room: big},
+		{Name: "w", Labels: map[string]string{"gpu": "a10", "partition": "debug"}, Room: small, Free: small},
 	}
 }
 
@@ -38,6 +40,10 @@ var placements = map[string]string{
 	"--gpus-per-node=2 --ntasks-per-gpu=2":   "1 4 {4 2 0}",
 	"-N2 -n2 --ntasks-per-node=4":            "2 2 {4 0 0}",
 	"-N2 -G3 -x typo":                        `2 2 {1 2 0} --exclude "typo": the pool has no host "typo" all nodes get the same number of GPUs, so the job takes 4`,
+	"-G h100:1 -G2":                          "1 1 {1 2 0}",
+	"--gres=gpu:a10:1 --gres=gpu:2":          "1 1 {1 2 0}",
+	"--gres=gpu:a10:1 --gres=none":           "1 1 {1 0 0}",
+	"--gres=gpu:a10:1 --gpus-per-node=1":     "1 1 {1 1 0} gpu=a10",
 	"--mem=1500K":                            "1 1 {1 0 2}",
 	"--gres=gpu:A10:1":                       "1 1 {1 1 0} gpu=a10",
 	"-C ib&80gb -p all":                      "1 1 {1 0 0} gpu=a100-sxm4-80gb,ib=yes",

@@ -88,3 +88,16 @@ func TestTranslate_Pyxis(t *testing.T) {
 		assert.Equal(t, want, strings.Join(flags, " ")+"|"+strings.Join(others, " "))
 	}
 }
+
+func TestSplitMount_KeepsColons(t *testing.T) {
+	for _, source := range []string{"/a", "/12:30/a", "/a:/b", "/a:ro"} {
+		for _, target := range []string{"/data", source} {
+			for _, isReadOnly := range []bool{false, true} {
+				var c Container
+				c.AddMount(source, target, isReadOnly)
+				gotSource, gotTarget, gotReadOnly := SplitMount(c.Mounts[0])
+				assert.Equal(t, []any{source, target, isReadOnly}, []any{gotSource, gotTarget, gotReadOnly})
+			}
+		}
+	}
+}

@@ -45,6 +45,7 @@ func (s *submission) inTypedTerms(err error) error {
 	}
 	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.Field, "")
 	why := strings.Replace(specflags.RefusalText(refusal), "with --on", "with --constraint", 1)
+	why = regexp.MustCompile(`^world .* (\d+) places .*(at most \d+).*`).ReplaceAllString(why, "$1 nodes: $2")
 	sources := sourcesOfField[field]
 	var typed []string
 	for option := range strings.FieldsSeq(sources.options) {

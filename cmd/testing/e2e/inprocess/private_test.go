@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -111,10 +112,15 @@ func (s *privateScene) spec(world string) *musterv1.WorldSpec {
 	}
 }
 
+// privateLabels returns the labels for the options --account and --comment of sbatch.
+func privateLabels() []*musterv1.Label {
+	return []*musterv1.Label{{Key: slurm.LabelAccount, Value: planted}, {Key: slurm.LabelComment, Value: planted}}
+}
+
 func (s *privateScene) job(name string, roles ...string) *musterv1.SubmitJobRequest {
 	spec := &musterv1.JobSpec{Job: name}
 	for _, role := range roles {
-		spec.Roles = append(spec.Roles, &musterv1.RoleSpec{Name: role, World: s.spec("")})
+		spec.Roles = append(spec.Roles, &musterv1.RoleSpec{Name: role, World: s.spec(""), Labels: privateLabels()})
 	}
 	return &musterv1.SubmitJobRequest{Spec: spec}
 }
@@ -131,7 +137,7 @@ func (s *privateScene) rank(world string) (r *client.Rank) {
 
 // start returns the rank of a new world, which has written the word.
 func (s *privateScene) start(spec *musterv1.WorldSpec) *client.Rank {
-	s.must(s.ann.Cluster().UpsertWorld(Soon(s.t), &musterv1.UpsertWorldRequest{Spec: spec}))
+	s.must(s.ann.Cluster().UpsertWorld(Soon(s.t), &musterv1.UpsertWorldRequest{Spec: spec, Labels: privateLabels()}))
 	s.c.AwaitStatus(spec.World, Live)
 	s.write(s.t, s.rank(spec.World), planted+"\n")
 	return s.rank(spec.World)
@@ -205,6 +211,7 @@ func (s *privateScene) plant() {
 	array, after := s.job("sweep", "main"), s.job("after", "main")
 	array.Spec.Array, after.Spec.After = &musterv1.Array{Ranges: []*musterv1.Array_Range{{}}}, []*musterv1.Dependency{{Name: "sweep"}}
 	after.Spec.Roles[0].World = program("").Spec // a public job quotes why its dependency has failed
+	after.Spec.Roles[0].Labels = nil
 	for _, q := range []*musterv1.SubmitJobRequest{array, after, s.job("rl", "a", "b")} {
 		s.must(ann.SubmitJob(Soon(t), q))
 	}
@@ -256,6 +263,38 @@ func TestPrivate_OnlyTheOwnerFindsAPlantedWord(t *testing.T) {
 
 		token := s.c.Identity("ann", musterv1.Grant_ROLE_USER, "red") // any operator of the team can get one
 		require.Empty(t, s.find(token, readingMethods, append(past, s.targets...)), "a new token with the owner's name")
+	})
+}
+
+func TestPrivate_NoFilterConfirmsAComment(t *testing.T) {
+	withPrivateScene(t, func(t *testing.T, s *privateScene) {
+		public := program("open")
+		public.Labels = privateLabels()
+		s.must(s.ann.Cluster().UpsertWorld(Soon(t), public))
+		s.must(s.ann.Cluster().SubmitJob(Soon(t), s.job("rl", "a")))
+		s.start(s.spec("w"))
+		s.start(s.spec("past"))
+		for _, name := range []string{"past", "open"} {
+			s.rank(name).Exited(&musterv1.Exit{Code: 1})
+			s.c.AwaitStatus(name, musterv1.Status_STATUS_FAILED)
+			s.must(s.ann.Cluster().DeleteWorld(Soon(t), &musterv1.DeleteWorldRequest{World: name}))
+		}
+		requireFinds := func(cl *client.Client, jobs, worlds, labelsOfPast int) {
+			t.Helper()
+			list, err := cl.Cluster().ListJobs(Soon(t), &musterv1.ListJobsRequest{Labels: privateLabels(), EndedWithinNs: int64(time.Hour)})
+			require.NoError(t, err)
+			require.Len(t, list.Jobs, jobs)
+			view, err := cl.Cluster().View(Soon(t), &musterv1.ViewRequest{WorldLabels: privateLabels()})
+			require.NoError(t, err)
+			require.Len(t, view.Worlds, worlds)
+			for name, labels := range map[string]int{"past": labelsOfPast, "open": 2} {
+				explained, err := cl.Cluster().Explain(Soon(t), &musterv1.ExplainRequest{World: name})
+				require.NoError(t, err)
+				require.Len(t, explained.World.Labels, labels, name)
+			}
+		}
+		requireFinds(s.ann, 4, 2, 2)
+		requireFinds(s.c.ClientAs(s.outsiders["colleague"], "bob"), 1, 0, 0)
 	})
 }
 
