@@ -220,7 +220,7 @@ func (s *State) listRetained(r Rights, l *JobList, next *retainedCursor, after u
 
 // listJob adds an array or a job of roles, if the request selects it and the caller sees it.
 func (s *State) listJob(r Rights, l *JobList, j *job) {
-	isSelected := l.selects(r, j.head())
+	isSelected := l.selects(r, j.head()) && s.mayFilter(r, l.q.Labels, j.name(), j.rec.Generation)
 	if isSelected && r.seesJob(j.rec.Team, j.rec.Generation) {
 		v := s.summarizeJob(j)
 		l.add(v, s.QueuedWorld(v))
@@ -237,7 +237,7 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 // listWorld adds a world that is a job of its own, if the request selects it and the caller sees
 // it.
 func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
-	isSelected := l.selects(r, headOfWorld(rec))
+	isSelected := l.selects(r, headOfWorld(rec)) && s.mayFilter(r, l.q.Labels, rec.World, rec.Generation)
 	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
 		v := s.summarizeWorld(rec)
 		l.add(v, s.QueuedWorld(v))
@@ -249,7 +249,7 @@ func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 
 // listPast adds a record of the history, if the request selects it and the caller sees it.
 func (s *State) listPast(r Rights, l *JobList, p *pastJob) {
-	isSelected := l.selects(r, p.jobHead)
+	isSelected := l.selects(r, p.jobHead) && s.mayFilter(r, l.q.Labels, p.name, p.generation)
 	if isSelected && s.seesPast(r, p) {
 		l.add(p.summary(), 0)
 	}

@@ -98,6 +98,9 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 		if !matches(rec) || !belongsInViewSection(q, rec, at.section) {
 			continue
 		}
+		if hasPrivateLabel(q.GetWorldLabels()) && r.PermitPrivate("read", rec) != nil { // see mayFilter
+			continue
+		}
 		more := s.addWorldToPage(p, q, pageWorld{world: s.captureWorld(r, rec), at: at}, b)
 		if more != nil {
 			p.endAt(*more)

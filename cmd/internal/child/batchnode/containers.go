@@ -117,10 +117,8 @@ func (p *part) fill(ctx context.Context, slot *containerSlot) (err error) {
 	}
 	wanted := &musterv1.Image{Name: pinned.Image.GetName(), Digest: pinned.Image.GetDigest()}
 	for _, text := range asked.Mounts {
-		mount, err := image.ParseMount(p.paths.Replace(text))
-		if err != nil {
-			return err
-		}
+		source, target, isReadOnly := slurm.SplitMount(p.paths.Replace(text))
+		mount := &musterv1.Mount{Source: source, Target: target, ReadOnly: isReadOnly}
 		wanted.Mounts = append(wanted.Mounts, mount)
 	}
 	info, err := p.node.callAgent(ctx, AgentRequest{Name: p.slotName(), Image: wanted, Credentials: pinned.Credentials})

@@ -47,6 +47,7 @@ func planStep(given slurm.Settings, j *job) (p plan, err error) {
 	if err != nil {
 		return p, err
 	}
+	p.notes = p.size.HostNotes()
 	p.isCyclic, err = given.IsCyclic()
 	if err != nil {
 		return p, err
