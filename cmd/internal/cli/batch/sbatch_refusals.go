@@ -22,8 +22,6 @@ var sourcesOfField = map[string]struct{ options, flag string }{
 	"on":                       {"constraint partition", "on"},
 	"hosts":                    {options: "nodelist nodefile"},
 	"avoid_hosts":              {options: "exclude"},
-	"shape":                    {options: "nodes ntasks"},
-	"procs_per_host":           {options: "nodes ntasks"},
 	"resources":                {options: "ntasks ntasks-per-node cpus-per-task cpus-per-gpu mincpus mem mem-per-cpu mem-per-gpu"},
 	"resources.gpus":           {options: "gres gpus gpus-per-node gpus-per-task ntasks-per-gpu"},
 	"time_limit_ns":            {options: "time"},
@@ -45,7 +43,6 @@ func (s *submission) inTypedTerms(err error) error {
 	}
 	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.Field, "")
 	why := strings.Replace(specflags.RefusalText(refusal), "with --on", "with --constraint", 1)
-	why = regexp.MustCompile(`^world .* (\d+) places .*(at most \d+).*`).ReplaceAllString(why, "$1 nodes: $2")
 	sources := sourcesOfField[field]
 	var typed []string
 	for option := range strings.FieldsSeq(sources.options) {
