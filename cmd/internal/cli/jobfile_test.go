@@ -249,6 +249,7 @@ var badJobFiles = map[string]string{
 	"command: a\n---\ncommand: b":                             ":2: more text follows the first document",
 	"```yaml\ncommand: a\n```":                                ":1: this is a fence of Markdown",
 	"// note\n{\"command\": \"a\"}":                           ":2: mapping values are not allowed in this context; begin a comment with #",
+	"// note\n{\"command\":\"a\"}":                            ":1: begin a comment with #",
 	"command: a\n<<: b":                                       ":2: << merges mappings",
 	"command: a\nenv: &e {<<: *e}":                            ":2: the alias *e expands too far",
 	aliasBomb():                                               ":5: the alias *a3 expands too far",

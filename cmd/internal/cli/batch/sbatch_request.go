@@ -70,10 +70,11 @@ func (s *submission) request(k *call, words []string) (r *request, err error) {
 		if err != nil {
 			return nil, s.withFlagOrigin(err)
 		}
+		err = flags.Check(r.World) // it would refuse the script, which no command uses yet
 		r.spec = r.World.Spec
 		r.World.Spec.Environment = s.environment
 		r.labels = &r.World.Labels
-		return r, s.withFlagOrigin(flags.Check(r.World))
+		return r, s.withFlagOrigin(err)
 	}
 	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
 	if err != nil {

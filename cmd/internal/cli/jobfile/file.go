@@ -71,6 +71,9 @@ func parseJobFile(name, text string) (*jobFile, error) {
 	if err != nil {
 		return nil, err
 	}
+	if root.Kind != parse.Mapping && strings.HasPrefix(text, "//") { // YAML takes it and compact JSON for one text
+		return nil, root.Errorf("begin a comment with #, not with //")
+	}
 	if root.Kind != parse.Mapping {
 		return nil, root.Errorf(`this is no job file; give YAML or JSON with keys, such as "command: python3 train.py"`)
 	}
