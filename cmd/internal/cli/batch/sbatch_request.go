@@ -116,7 +116,7 @@ func (s *submission) complete(r *request, placement slurm.Placement) error {
 	s.completeExec(r)
 	*r.labels = withLabels(*r.labels, s.labels(r, share.CPUs*placement.Nodes))
 	named := proto.CloneOf(r.spec)
-	named.World = placeholder // the spec of a role has no name
+	named.World, named.Environment = placeholder, s.environment // the spec of a role has neither
 	return specflags.CheckForm(&musterv1.UpsertWorldRequest{Spec: named, Labels: *r.labels})
 }
 

@@ -277,8 +277,10 @@ func TestPrivate_NoFilterConfirmsAComment(t *testing.T) {
 		for _, name := range []string{"past", "open"} {
 			s.rank(name).Exited(&musterv1.Exit{Code: 1})
 			s.c.AwaitStatus(name, musterv1.Status_STATUS_FAILED)
-			s.must(s.ann.Cluster().DeleteWorld(Soon(t), &musterv1.DeleteWorldRequest{World: name}))
 		}
+		retention := []*musterv1.SettingChange{{Name: "retention", Value: int64(time.Second)}}
+		s.must(s.c.Client().Cluster().Set(Soon(t), &musterv1.SetRequest{Changes: retention}))
+		s.c.Eventually("only the history has them", func() bool { return s.c.World("past") == nil && s.c.World("open") == nil })
 		requireFinds := func(cl *client.Client, jobs, worlds, labelsOfPast int) {
 			t.Helper()
 			list, err := cl.Cluster().ListJobs(Soon(t), &musterv1.ListJobsRequest{Labels: privateLabels(), EndedWithinNs: int64(time.Hour)})
