@@ -45,7 +45,7 @@ func (s *submission) checkWithoutImage() error {
 	return nil
 }
 
-// completeMounts adds --container-mounts to an image that has the mounts of #MUSTER lines, and makes
+// completeMounts adds --container-mounts to an image with the mounts of #MUSTER lines, and makes
 // them all the default for steps. The flag --mount would split a path at its colons and commas.
 func (s *submission) completeMounts(image *musterv1.Image) {
 	if image == nil {
