@@ -70,6 +70,27 @@ func TestDriver_NamesTheLostGPUFirst(t *testing.T) {
 	})
 }
 
+func TestDriver_AGPUThatNeverCameUpIsNotLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		withoutLastGPU := func() *host {
+			h := newHost(t)
+			h.learn(identity{Index: 2, Address: "0000:1c:00", Node: "/dev/nvidia2"})
+			h.Remove(2)
+			return h
+		}
+		h := withoutLastGPU()
+		h.reports("2 NEEDS_RESET, 0 PRESENT, 1 PRESENT")
+		h.cfg.Devices = h.cfg.Devices[:2]
+		h.restart()
+		h.reports("")
+		require.Equal(t, driverWorks, h.gpus[0].Driver, "also if the host does not offer it")
+
+		h = withoutLastGPU()
+		h.Xid(2, 79)
+		h.reports("2 XID 79, 2 LOST, 0 PRESENT, 1 PRESENT")
+	})
+}
+
 func TestDrainP2P_EndsWithoutAReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := polledHost(t)

@@ -45,6 +45,7 @@ type card struct {
 	Draining bool   // the driver has asked to drain its traffic with peers
 	Gone     bool   // it has left the bus, or the driver has asked for a reboot
 	Split    bool   // by MIG
+	Unseen   bool   // no poll since the boot has listed it
 
 	sample Sample
 	listed bool      // the driver has shown it to this agent
@@ -120,7 +121,7 @@ func (m *Monitor) learn(found identity) {
 		c.UUID = cmp.Or(c.UUID, found.UUID)
 		c.Model = cmp.Or(c.Model, found.Model)
 	} else if isValid && m.cardNumbered(found.Index) == nil {
-		m.state.Cards = append(m.state.Cards, &card{identity: found, Errors: Unknown, Due: present})
+		m.state.Cards = append(m.state.Cards, &card{identity: found, Errors: Unknown, Due: present, Unseen: true})
 		m.changed.send()
 	}
 	if !m.knowsOrder() && slices.ContainsFunc(m.cfg.Devices, isNumber) {

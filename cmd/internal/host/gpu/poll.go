@@ -198,12 +198,26 @@ func (m *Monitor) updateCards(a answer) {
 	identifiesLost := a.lacksOne && len(missing) == 1
 	if a.complete || identifiesLost {
 		for _, c := range missing {
-			m.update(c, lostReading(c.identity))
+			m.update(c, missingReading(c, a))
 		}
 	}
 	for i, c := range listed { // lost GPUs must be reported first; see lostFirst
+		c.Unseen = false
 		m.update(c, readings[i])
 	}
+}
+
+// missingReading returns the reading of a card that an answer lacks.
+//
+// NVIDIA's driver keeps the files of a GPU that it could not initialise, while nvidia-smi omits it
+// without an error. The other GPUs work, so it must not count as lost, which would close the host.
+func missingReading(c *card, a answer) reading {
+	r := lostReading(c.identity)
+	neverCameUp := c.Unseen && a.complete && !c.Gone && !c.AMD
+	if neverCameUp {
+		r.signs[listing] = needsReset
+	}
+	return r
 }
 
 // lostFirst returns the readings with those of lost GPUs at the front. The driver may ask for a
