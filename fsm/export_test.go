@@ -117,3 +117,26 @@ func (s *State) WorldAccounts() (all []WorldAccount) {
 
 // MaxPastBytes bounds a summary in the history, without its account.
 const MaxPastBytes = maxPastBytes
+
+// InflateEnvironment gives a stored environment a size that would take thousands of submissions.
+func (s *State) InflateEnvironment(id, sealed []byte) {
+	e, _ := s.environments.Get(string(id))
+	e.rec = &musterv1.Environment{Id: id, Sealed: sealed, Fingerprint: e.rec.Fingerprint}
+	s.putEnvironment(e, false)
+}
+
+// CheckEnds checks the sum of the environments, and that no world outlasts its ranks except in a
+// wait for an Xid. Check cannot demand the latter, since it must accept all that it once has.
+func (s *State) CheckEnds() error {
+	if sum := s.sumEnvironments(); sum != s.environmentBytes {
+		return fmt.Errorf("the environments have %d bytes, counted %d", sum, s.environmentBytes)
+	}
+	for name, w := range s.worldsFrom("") {
+		hasOnlyToEnd := w.isFailing() && w.rec.Stop != 0 && s.stops[w.rec.Stop].open[w.rec.Generation] == 0
+		mayWait := s.awaitsXid(w) && !w.rec.EndAsked && isProgramAtFault(w.rec.FirstCause)
+		if hasOnlyToEnd && !mayWait {
+			return fmt.Errorf("world %s does not end, although it waits for nothing", name)
+		}
+	}
+	return nil
+}

@@ -268,6 +268,7 @@ func playGPUs(t *testing.T, story string) *fsmtest.Machine {
 			require.NoError(t, err, line)
 		}
 		require.NoError(t, s.roundTrip(), step)
+		require.NoError(t, s.State.CheckEnds(), step)
 	}
 	return s.Machine
 }

@@ -80,7 +80,8 @@ import (
 //     3, 12 and 14 store a cause with its own time.
 //   - A correction during an episode decides anew whether the world restarts, unless a caller has
 //     asked for its end. A failing world then still ends as Failed.
-//   - No correction revives a world or a job that has ended.
+//   - No correction revives a world or a job that has ended. So a crash may wait for row 10
+//     before it ends its world (rules_gpu_wait.go).
 //   - If a GPU's fault (rows 2 and 10) is not fatal, or was provoked, the program stays at fault.
 //     The cause then only mentions the GPU. A GPU of a reserved host spares no restart.
 //   - Blame passes between worlds only in a job that restarts like a world (roleInWorldLikeJob).
@@ -355,11 +356,12 @@ func (s *State) isEpisodeDecidedByCause(w *world) bool {
 	if w.rec.Stop == 0 || w.rec.EndAsked {
 		return false
 	}
-	return w.rec.End == nil || proto.Equal(w.rec.End, s.afterFailure(w))
+	return w.rec.End == nil || s.awaitsXid(w) || proto.Equal(w.rec.End, s.afterFailure(w))
 }
 
 // decideEpisodeAnew lets w restart or fail by its corrected cause, when its ranks have ended.
 func (s *State) decideEpisodeAnew(w *world, reason string) {
+	s.reconsiderXidWait(w)
 	end := s.afterFailure(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.End = end
@@ -547,7 +549,8 @@ func (s *State) blameLateCrash(w *world) {
 		for _, peer := range r.worlds.Values() {
 			isResult := func(c *musterv1.Cause) bool { return crash.wasOvertakenBy(r, peer.rec.World, c) }
 			s.refundRestarts(peer, isResult)
-			if peer.rec.Stop != 0 && isResult(peer.rec.FirstCause) {
+			// A peer that only waits for an Xid would have ended by now, and gains nothing else.
+			if peer.rec.Stop != 0 && !s.awaitsXid(peer) && isResult(peer.rec.FirstCause) {
 				s.correctCause(peer, nil, withPeerFault(peer.rec.FirstCause))
 			}
 		}
@@ -570,7 +573,7 @@ func (s *State) refundRestarts(w *world, isResult func(*musterv1.Cause) bool) {
 		s.withdrawBlameFromHost(w.rec.World, c)
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.EarlierCauses[i].Fault = musterv1.Cause_FAULT_PEER
-			uncountLastRestart(&rec.Restarts, &rec.Counted)
+			s.uncountRestart(c, &rec.Restarts, &rec.Counted)
 		})
 	}
 }
@@ -579,13 +582,23 @@ func (s *State) refundRestarts(w *world, isResult func(*musterv1.Cause) bool) {
 // its job, and has used no restart for it.
 func isInheritedCause(w *musterv1.WorldRecord, c *musterv1.Cause) bool { return c.Number <= w.Created }
 
-// uncountLastRestart takes back the last restart that a world or a role has counted, if it has any.
-func uncountLastRestart(restarts *uint32, counted *[]*musterv1.CountedRestart) {
+// uncountRestart takes back the restart that a world or a role has counted for the failure c,
+// unless that restart has ceased to count.
+func (s *State) uncountRestart(c *musterv1.Cause, restarts *uint32, counted *[]*musterv1.CountedRestart) {
+	i := len(*counted) - 1
+	if s.follows(refundsMatchTheirCrash) {
+		i = slices.IndexFunc(*counted, func(r *musterv1.CountedRestart) bool {
+			return r.Rank == c.Rank && r.AtNs >= c.AtNs
+		})
+	}
+	hasUnlisted := int(*restarts) > len(*counted)
+	if i >= 0 {
+		*counted = slices.Delete(*counted, i, i+1)
+	} else if !hasUnlisted {
+		return
+	}
 	if *restarts > 0 {
 		*restarts--
-	}
-	if n := len(*counted); n > 0 {
-		*counted = (*counted)[:n-1]
 	}
 }
 

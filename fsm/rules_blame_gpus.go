@@ -14,8 +14,9 @@ import (
 //
 // A fault explains the failures of started ranks from 10 s before it may have happened. If the GPU
 // is at fault, their restarts are refunded, and the pause ends. But an Xid explains only the latest
-// crash, and among independent ranks only a crash on the GPU's host counts. A GPU of a reserved
-// host refunds nothing. A world that has ended gets the new cause, and stays ended.
+// crash, and among independent ranks only a crash on the GPU's host counts, preferably one of the
+// rank that has the GPU. A GPU of a reserved host refunds nothing. A world that has ended gets the
+// new cause, and stays ended. rules_gpu_wait.go delays such an end.
 //
 // For example, a world crashes at 20 s, 22 s and 26 s. A fatal Xid at 27 s refunds one restart. If
 // a poll finds at 27 s that the GPU needs a reset, all three are refunded.
@@ -33,6 +34,8 @@ func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceN
 		gpu.Rank = s.firstRankOn(w, s.pool.byName[gpu.Machine])
 	}
 	firstNumber := s.firstNumberExplained(rec, gpu)
+	ownCrash := s.crashOfRankWithGPU(w, gpu, sinceNs)
+	failsByCause := w != nil && w.isFailing() && s.isEpisodeDecidedByCause(w)
 	isResult := func(c *musterv1.Cause) bool {
 		// A cause that names a GPU's fault has its explanation already. A diagnosis may still
 		// change that cause, but another Xid may change only the first cause of a living world.
@@ -41,6 +44,9 @@ func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceN
 			return false
 		}
 		isRecent := c.GetAtNs() >= sinceNs && c.GetNumber() >= firstNumber
+		if ownCrash != nil && (c == rec.FirstCause || slices.Contains(rec.EarlierCauses, c)) {
+			isRecent = c == ownCrash
+		}
 		return isRecent && explainedByGPU(c, gpu) != c && s.mayDependOnGPU(rec, c, gpu)
 	}
 	refunds := isGPUAtFault(gpu) && !s.isReservedGPUAtFault(gpu)
@@ -53,6 +59,10 @@ func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceN
 	if isResult(rec.FirstCause) {
 		s.explainFirstCause(w, rec, gpu)
 	}
+	stillFails := failsByCause && w.isFailing()
+	if stillFails && refunds && s.follows(refundsMatchTheirCrash) && s.afterFailure(w) == nil {
+		s.decideEpisodeAnew(w, w.rec.FirstCause.GetText()) // A refund has given it a restart to use.
+	}
 	r := s.roleInWorldLikeJob(rec)
 	if r == nil || !refunds || r.job.hasEnded() {
 		return
@@ -61,6 +71,35 @@ func (s *State) blameLateGPUFault(generation uint64, gpu *musterv1.Cause, sinceN
 	if c := r.job.rec.FirstCause; isResult(c) {
 		s.blameHostForJob(r, rec, explainedByGPU(c, gpu))
 	}
+}
+
+// crashOfRankWithGPU returns the latest crash since sinceNs of the independent rank whose GPU has
+// an Xid. A later crash of its neighbour must not take the refund. It returns nil if there is no
+// such crash. w may be nil.
+func (s *State) crashOfRankWithGPU(w *world, gpu *musterv1.Cause, sinceNs int64) *musterv1.Cause {
+	isXid := gpu.Gpu.Xid != 0
+	if w == nil || !isXid || !s.follows(refundsMatchTheirCrash) || !s.areIndependent(w.rec) {
+		return nil
+	}
+	causes := append(slices.Clip(w.rec.EarlierCauses), w.rec.FirstCause)
+	for _, c := range slices.Backward(causes) {
+		isRecentCrash := mayFollowPeer(c, nil) && c.AtNs >= sinceNs
+		if isRecentCrash && c.Machine == gpu.Machine && s.hasDevice(w, c.Rank, gpu) {
+			return c
+		}
+	}
+	return nil
+}
+
+// hasDevice reports whether a rank has the GPU of a cause. Ranks take the GPUs of a place in order.
+func (s *State) hasDevice(w *world, rank uint32, gpu *musterv1.Cause) bool {
+	p, isPlaced := w.places.Get(placeOf(w.rec, rank))
+	if !isPlaced || s.hostAt(p.Host).name != gpu.Machine {
+		return false
+	}
+	from, to := RanksOf(w.rec, p.Place)
+	i := slices.Index(p.Devices, gpu.Gpu.Device)
+	return i >= 0 && i*int(to-from)/len(p.Devices) == int(rank-from)
 }
 
 // firstNumberExplained returns the least Cause.number that the fault of a GPU can explain.
@@ -115,7 +154,7 @@ func (s *State) explainEarlierCause(w *world, rec *musterv1.WorldRecord, i int, 
 	s.updateWorldRecord(rec.Generation, func(rec *musterv1.WorldRecord) {
 		rec.EarlierCauses[i] = corrected
 		if refunds && !isInheritedCause(rec, old) {
-			uncountLastRestart(&rec.Restarts, &rec.Counted)
+			s.uncountRestart(old, &rec.Restarts, &rec.Counted)
 		}
 		rec.Condition = withCorrectedReason(rec.Condition, old, corrected)
 	})
@@ -194,7 +233,7 @@ func (s *State) refundJobRestarts(j *job, gpu *musterv1.Cause, isResult func(*mu
 			rec.Failures[i].Cause = explainedByGPU(failure.Cause, gpu)
 			if roleHasPast {
 				past := rec.Roles[r.index].Past
-				uncountLastRestart(&past.Restarts, &past.Counted)
+				s.uncountRestart(failure.Cause, &past.Restarts, &past.Counted)
 			}
 			renewTimeOfRoles(rec, gpu)
 		})

@@ -115,7 +115,7 @@ func (s *State) onlyAwaitsImage(w *world) bool {
 // still to get its orders.
 func (s *State) isReadyForRelease(w *world) bool {
 	allHaveImage := w.image.fetched > 0 && w.image.fetching == 0
-	if !allHaveImage || !w.mayOrderSpawns() {
+	if !allHaveImage || !w.mayOrderSpawns() || s.isHeldByArray(w) {
 		return false
 	}
 	awaitsPort := w.rec.MasterPort == 0 && s.hostOf(w, 0) != nil

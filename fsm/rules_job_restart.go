@@ -98,11 +98,7 @@ func (s *State) decideAfterLoss(r *role, w *musterv1.WorldRecord, reason string)
 func (s *State) restartOrFailJob(first, loss trouble, policy *musterv1.RestartPolicy, reason string) {
 	j := first.role.job
 	standIn := standInForTrouble(first, loss, policy, reason)
-	end := s.afterFailure(standIn) // nil means a restart
-	lossForbidsRestart := forbidsRestart(loss.world) && first.cause.Fault != musterv1.Cause_FAULT_HOST
-	if lossForbidsRestart || policy == nil || forbidsRestart(first.world) {
-		end = failed(reason)
-	}
+	end := s.afterLoss(first, loss, policy, reason)
 	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.FirstCause, rec.FailedWorld = first.cause, first.world.World })
 	episode := &musterv1.JobRecord_Episode{
 		Role:         uint32(first.role.index),
@@ -117,6 +113,15 @@ func (s *State) restartOrFailJob(first, loss trouble, policy *musterv1.RestartPo
 	}
 	// The episode is stored last, since stopJob closes any episode that the job has.
 	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Episode = episode })
+}
+
+// afterLoss returns the condition in which a job ends after a loss, or nil if the job restarts.
+func (s *State) afterLoss(first, loss trouble, policy *musterv1.RestartPolicy, reason string) *musterv1.Condition {
+	lossForbidsRestart := forbidsRestart(loss.world) && first.cause.Fault != musterv1.Cause_FAULT_HOST
+	if lossForbidsRestart || policy == nil || forbidsRestart(first.world) {
+		return failed(reason)
+	}
+	return s.afterFailure(standInForTrouble(first, loss, policy, reason))
 }
 
 // standInForTrouble returns a stand-in for the role that has the first trouble. It adds to

@@ -72,6 +72,7 @@ func (s *State) settleJobs() {
 		s.entry.caller = ""
 
 		s.settleJob(j)
+		s.followFailures(j)
 		s.suspectsChanged(j)  // If an array suspects hosts, the scheduler rereads its tasks.
 		s.settleRegrouping(j) // Worlds that gave way or were requeued wait for hosts as a gang.
 		s.resolveParts(j)     // Jobs that await a replica or task of j receive its final outcome.
@@ -123,6 +124,9 @@ func (s *State) touchJob(j *job) {
 func (s *State) touchJobOf(w *world) {
 	r, position := s.roleOf(w.rec)
 	if r != nil && s.byGeneration[w.rec.Generation] == w {
+		if _, wasFailing := r.failing.Get(position); wasFailing && !w.isFailing() {
+			r.failuresChanged = true
+		}
 		next := r.nextTask()
 		r.indexWorld(position, w)
 		s.passTurnOfArray(r, next)
@@ -135,6 +139,9 @@ func (s *State) clearTouchedJobs() {
 	for _, j := range s.entry.touchedJobs {
 		j.touched = false
 		j.loss = nil
+		for _, r := range j.roles {
+			r.failuresChanged = false
+		}
 	}
 	s.entry.touchedJobs = nil
 }
@@ -155,6 +162,10 @@ func (s *State) noteEndOfReplica(rec *musterv1.WorldRecord) {
 	r.worlds.Delete(position)
 	r.queued.Delete(position)
 	r.unstarted.Delete(position)
+	_, wasFailing := r.failing.Delete(position)
+	if wasFailing || rec.Condition.Status == musterv1.Status_STATUS_FAILED {
+		r.failuresChanged = true
+	}
 	s.passTurnOfArray(r, next)
 	s.touchJob(j)
 	if rec.Dismissed { // The replica gets no outcome, so it waits for a world again.
@@ -233,6 +244,10 @@ func (s *State) excuseEndedPart(before *musterv1.WorldRecord) {
 	s.putOutcome(r, position, j.outcomeOf(corrected))
 	if !j.isArray() || before.Condition.Status != musterv1.Status_STATUS_FAILED {
 		return
+	}
+	if s.follows(crashesAwaitXids) {
+		r.failuresChanged = true
+		s.touchJob(j)
 	}
 	s.withdrawFailedTask(j, before.FirstCause.Machine)
 	if j.rec.FailedWorld == before.World && r.tally.ownFailures() == 0 {

@@ -192,7 +192,8 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	awaited, failure, unknownDependency := s.findDependencies(spec)
 	nameIsTaken := s.checkJobNames(spec, replaced, q.ReplaceEnded)
 	lacksRoom := s.checkJobRoom(s.entry.rights.Team, nil, spec)
-	if out := cmp.Or(unknownDependency, nameIsTaken, lacksRoom); out != nil {
+	lacksSpace := s.checkEnvironmentSpace(q.Spec.Environment)
+	if out := cmp.Or(unknownDependency, nameIsTaken, lacksRoom, lacksSpace); out != nil {
 		return out
 	}
 	s.addEnvironmentReference(&musterv1.WorldSpec{Environment: q.Spec.Environment})

@@ -79,7 +79,7 @@ func (s *State) scheduleSpawns(w *world) {
 	}
 	duePlaces := PlacesOf(w.rec)
 	if exec := w.rec.Spec.Exec; exec != nil {
-		if len(w.vacant) > 0 || s.awaitsGPUReport(w) {
+		if len(w.vacant) > 0 || s.awaitsGPUReport(w) || s.isHeldByArray(w) {
 			return
 		}
 		hasMaster := s.refreshMasterAddress(w, exec.MasterPort)

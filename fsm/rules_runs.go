@@ -32,6 +32,7 @@ import (
 //	situation                                          the rank
 //	its host refused to start it, and that is handled  is taken back (rules_restart_hosts.go)
 //	it is Completed, Failed or Stopped already         keeps that health
+//	its batch job has cancelled itself                 is Stopped (rules_self_cancel.go)
 //	it is a target of the stop of its world            is Stopped, whatever its exit code
 //	the exit has code 0, no signal and no failure      is Completed
 //	any other exit                                     is Failed
@@ -206,8 +207,12 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	text := clip(s.describeEnd(w, exit))
 	rec := present.clone()
 	rec.setExit(exit)
+	cancelsWorld := s.isSelfCancel(w, reported)
 	if !hasFinalHealth(rec) {
 		switch {
+		case cancelsWorld:
+			rec.setHealth(musterv1.Health_HEALTH_STOPPED, selfCancelReason)
+			text = stoppedText(text)
 		case s.isStopTarget(w, rec):
 			// This exit may show that the trouble of w has another cause than the stored one.
 			what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
@@ -223,6 +228,9 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 		}
 	}
 	s.putEnded(w, slot, rec, text, causeExit)
+	if cancelsWorld {
+		s.cancelForScript(w)
+	}
 
 	// The stop of w may have given this run up already. Its target then gets the real outcome.
 	if op, i := s.unreportedTarget(w.rec, rec.seat(), rec.order); op != nil {

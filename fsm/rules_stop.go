@@ -170,6 +170,7 @@ func (s *State) endInsteadOfRestart(w *world, end *musterv1.Condition) {
 		}
 	})
 	if !wasRestarting {
+		s.reconsiderXidWait(w)
 		return
 	}
 	s.setCondition(w, musterv1.Status_STATUS_STOPPING, end.Reason)

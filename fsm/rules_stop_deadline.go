@@ -249,7 +249,7 @@ func (s *State) setLeaveBy(op *stop, w *world, by int64) {
 		rec.LeaveByNs = nonZero(by)
 		rec.GiveUpNs = nonZero(giveUp)
 	})
-	if op.awaitsOnly(w) && giveUp < op.rec.DeadlineNs {
+	if op.awaitsOnly(w) && giveUp < op.rec.DeadlineNs && !s.awaitsXid(w) {
 		s.moveStopDeadline(op, giveUp, op.rec.ProcTimeoutNs)
 	}
 }
@@ -323,7 +323,8 @@ func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool
 	if rec.GiveUpNs == 0 || rec.Stop == 0 {
 		return 0, false
 	}
-	if len(s.joinedTargets(s.byGeneration[rec.Generation])) > 0 {
+	w := s.byGeneration[rec.Generation]
+	if len(s.joinedTargets(w)) > 0 || s.awaitsXid(w) {
 		return rec.LeaveByNs, true
 	}
 	return rec.GiveUpNs, true

@@ -301,7 +301,7 @@ func withLabels(world string, have, added []*musterv1.Label) ([]*musterv1.Label,
 // checkWorldAdmission refuses a valid spec that the cluster or the team cannot take at present.
 // These checks only apply when a world gets its spec, and not to a repeated request.
 func (s *State) checkWorldAdmission(team string, spec *musterv1.WorldSpec) *musterv1.Outcome {
-	if out := s.checkPrivate(spec); out != nil {
+	if out := cmp.Or(s.checkPrivate(spec), s.checkEnvironmentSpace(spec.GetEnvironment())); out != nil {
 		return out
 	}
 	if spec.GetExec() == nil {

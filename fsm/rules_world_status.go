@@ -19,6 +19,7 @@ import (
 //	the world                                what follows
 //	has an operation with open targets       it stays Stopping or Restarting
 //	has an operation, and restarts           its next attempt begins
+//	has crashed, and an Xid may excuse it    it stays Stopping (rules_gpu_wait.go)
 //	has an operation, and an end             it ends with that condition
 //	awaits its creation                      it is removed if it is empty
 //	has only completed ranks                 it ends as Completed
@@ -72,7 +73,9 @@ func (s *State) settle() {
 			s.settleWorld(w)
 		}
 		for _, w := range s.entry.touched {
-			s.finishStop(s.stops[w.rec.Stop])
+			if !s.awaitsXid(w) {
+				s.finishStop(s.stops[w.rec.Stop])
+			}
 			s.touchJobOf(w)
 		}
 		s.clearTouched()
@@ -120,6 +123,9 @@ func (s *State) settleWorld(w *world) {
 		} else {
 			s.settleUseOfHosts(w) // A drain has begun another operation.
 		}
+	case hasStop && s.shouldAwaitXid(w):
+		s.awaitXid(w)
+		s.settleUseOfHosts(w)
 	case hasStop:
 		s.endWorld(w, w.rec.End.Status, w.rec.End.Reason)
 	case w.rec.Spec == nil && w.isUnused():

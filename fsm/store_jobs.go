@@ -77,6 +77,10 @@ type role struct {
 
 	unstarted  btree.Set[uint32] // the part of queued that is tasks that have not run yet
 	regrouping btree.Set[uint64] // the generations of the worlds that give way
+
+	failing btree.Map[uint32, *world] // the part of worlds that is to end as Failed
+	// failuresChanged is set when a failure has become final or void, until the job is settled.
+	failuresChanged bool
 }
 
 // Reading jobs and roles.
@@ -365,6 +369,10 @@ func (s *State) emitJob(j *job, status musterv1.Status, text string) {
 // indexWorld adds a living world to the indexes of its role, or updates them.
 func (r *role) indexWorld(position uint32, w *world) {
 	r.worlds.Set(position, w)
+	r.failing.Delete(position)
+	if w.isFailing() {
+		r.failing.Set(position, w)
+	}
 	r.regrouping.Delete(w.rec.Generation)
 	if w.rec.Regrouping != 0 {
 		r.regrouping.Insert(w.rec.Generation)

@@ -605,6 +605,7 @@ func (l *loader) deriveIndexes() {
 	s.sortPending()
 	l.derivePool()
 	s.deriveJobIndexes()
+	s.environmentBytes = s.sumEnvironments()
 	s.entry.effects = Effects{} // no entry has caused them
 	l.checker = newChecker(s)
 }

@@ -58,17 +58,19 @@ type State struct {
 	endedOfJob   map[jobKey]int   // derived: how many of them are tasks or replicas of each job
 	failedOfJob  map[jobKey]int   // derived: how many of those have failed
 
-	environments btree.Map[string, environment] // by id
-	outcomes     outcomeTable
-	jobs         jobTable
-	history      historyTable
-	requests     requestTable
-	events       eventLog
-	backlogs     []*musterv1.Backlog                        // in the order of their generations
-	archives     btree.Map[string, *musterv1.ArchiveRecord] // by archiveKey
-	staged       *stagedRestore                             // the restore in progress, or nil
-	access       *accessTable
-	audit        []*musterv1.Event // the audit events, oldest first
+	environments     btree.Map[string, environment] // by id
+	environmentBytes int64                          // derived: the sum of their sizes
+
+	outcomes outcomeTable
+	jobs     jobTable
+	history  historyTable
+	requests requestTable
+	events   eventLog
+	backlogs []*musterv1.Backlog                        // in the order of their generations
+	archives btree.Map[string, *musterv1.ArchiveRecord] // by archiveKey
+	staged   *stagedRestore                             // the restore in progress, or nil
+	access   *accessTable
+	audit    []*musterv1.Event // the audit events, oldest first
 
 	// Members, by slot. The times of their last reports are kept apart from their records, because
 	// they change all the time.

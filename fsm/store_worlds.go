@@ -278,6 +278,17 @@ type environment struct {
 	references int // derived: the loader counts the references again
 }
 
+// sizeOfEnvironment returns the bytes of the ciphertext of e, which may be nil.
+func sizeOfEnvironment(e *musterv1.Environment) int64 { return int64(len(e.GetSealed())) }
+
+// sumEnvironments computes State.environmentBytes anew.
+func (s *State) sumEnvironments() (bytes int64) {
+	for _, e := range s.environments.Values() {
+		bytes += sizeOfEnvironment(e.rec)
+	}
+	return bytes
+}
+
 // environmentID returns the key of a spec's environment in s.environments; empty if it has none.
 func environmentID(spec *musterv1.WorldSpec) string { return string(spec.GetEnvironment().GetId()) }
 
@@ -314,12 +325,14 @@ func (s *State) dropEnvironmentReference(spec *musterv1.WorldSpec) {
 		return
 	}
 	s.environments.Delete(environmentID(spec))
+	s.environmentBytes -= sizeOfEnvironment(e.rec)
 	s.entry.digest.dropped("environment", spec.Environment)
 }
 
 // putEnvironment stores e. The digest covers a new ciphertext, but not the reference count.
 func (s *State) putEnvironment(e environment, hasNewCiphertext bool) {
-	s.environments.Set(string(e.rec.Id), e)
+	old, _ := s.environments.Set(string(e.rec.Id), e)
+	s.environmentBytes += sizeOfEnvironment(e.rec) - sizeOfEnvironment(old.rec)
 	if hasNewCiphertext {
 		s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e.rec}})
 	}

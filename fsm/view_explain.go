@@ -240,7 +240,11 @@ func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAct
 		if rec.End == nil {
 			then = fmt.Sprintf("attempt %d begins", rec.Attempt+1)
 		}
-		next = append(next, &musterv1.NextAction{AtNs: at, What: "ranks that have not ended are given up, and " + then})
+		what := "ranks that have not ended are given up, and " + then
+		if s.awaitsXid(s.byGeneration[rec.Generation]) {
+			what = "its crash counts, unless the fault of a GPU explains it by then"
+		}
+		next = append(next, &musterv1.NextAction{AtNs: at, What: what})
 	}
 	s.yieldWorldTimers(rec, ended, func(t Timer) bool {
 		row := worldTimerOf(t.Kind)

@@ -96,6 +96,46 @@ func TestEnvironment_MustBeEncryptedWithTheSecretInUse(t *testing.T) {
 	require.Empty(t, s.State.Environments())
 }
 
+func TestEnvironmentSpace(t *testing.T) {
+	s := newSubmitter(t)
+	s.teams["root"] = root
+	environment := func(n byte) *musterv1.Environment { return sealedEnvironment(n, "aaaa") }
+	submit := func(team, name string, n byte) string {
+		return s.send(team, s.job(name, environment(n))).GetRefusal().GetMessage()
+	}
+	submitArray := func(name string, n byte) string {
+		return s.Apply(commandOf(s.teams["red"], &musterv1.SubmitJobRequest{Meta: s.meta(), Spec: &musterv1.JobSpec{
+			Job: name, Environment: environment(n),
+			Array: &musterv1.Array{Ranges: []*musterv1.Array_Range{{Last: 1}}, AtOnce: 1},
+			Roles: []*musterv1.RoleSpec{{Name: "task", World: s.job("", nil).Spec}},
+		}}))[0].GetRefusal().GetMessage()
+	}
+	half := make([]byte, 512<<20) // Nothing reads it, so it takes no memory.
+
+	require.Empty(t, submit("red", "a", 1))
+	s.State.InflateEnvironment(environment(1).Id, half[len(environment(2).Sealed):])
+	require.Empty(t, submitArray("sweep", 2), "it fits exactly")
+	require.Contains(t, submit("red", "b", 3), "those of your jobs may take 512")
+	require.Contains(t, submitArray("b", 3), "those of your jobs may take 512")
+
+	require.Empty(t, submit("blue", "c", 4))
+	s.State.InflateEnvironment(environment(4).Id, half)
+	require.Contains(t, submit("root", "d", 5), "those of the cluster may take 1")
+
+	require.Empty(t, submit("red", "e", 2), "it is stored already")
+	s.stop("sweep-0")
+	require.NotZero(t, s.State.Generation("sweep-1"))
+	s.stop("a")
+	again := &musterv1.UpsertWorldRequest{Meta: s.meta(), Again: true, Spec: &musterv1.WorldSpec{World: "a"}}
+	require.Nil(t, s.send("red", again).GetRefusal())
+
+	s.stop("a")
+	require.Regexp(t, "deleting your ended jobs.*one copy$", submit("red", "b", 3))
+	s.Apply(commandOf(s.teams["red"], &musterv1.DeleteWorldRequest{Meta: s.meta(), World: "a"}))
+	require.Empty(t, submit("red", "b", 3))
+	require.NoError(t, s.State.CheckEnds())
+}
+
 func TestStoredScript_StaysWithItsProgramAndWord(t *testing.T) {
 	const refused = "(refused)"
 	for update, want := range map[string]string{
