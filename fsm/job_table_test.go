@@ -363,3 +363,15 @@ func (r *jobRun) completeAll() {
 	}
 	require.Fail(r.t, "the job does not end", "%v", r.summary())
 }
+
+func TestRestart_LeavesNoStopBehind(t *testing.T) {
+	r := newJobRun(t)
+	r.do(jobKinds["plain"]...)
+	r.do("obey", "exited j/0 code=3 as=root")
+	view, _ := r.State.View(&musterv1.ViewRequest{})
+	stop := &musterv1.ViewStopRequest{Operation: view.Worlds[0].Stop}
+	require.NotNil(t, r.State.ViewStop(fsm.AllRights(), stop))
+	r.do("obey")
+	r.pass(time.Hour)
+	require.Nil(t, r.State.ViewStop(fsm.AllRights(), stop))
+}

@@ -566,10 +566,16 @@ func (s *State) stopTimedOut(op *stop) {
 	}
 	clear(op.open)
 	op.openInAll = 0
+	hasWorlds := false
 	for _, w := range s.worldsFrom("") {
 		if w.rec.Stop == op.rec.Operation {
+			hasWorlds = true
 			s.touch(w)
 		}
+	}
+	// Worlds that restart leave their operation, so that settle does not finish it.
+	if !hasWorlds && s.follows(stopsOfRestartsFinish) {
+		s.finishStop(op)
 	}
 }
 

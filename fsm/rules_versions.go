@@ -56,6 +56,8 @@ const (
 	peersAwaitWaitingRanks = version5
 	// Before, an agent lost its cordon and its GPUs' faults if it took the name of another host.
 	cordonsFollowAgents = version5
+	// Before, the stop operation of each restart stayed in the state for ever.
+	stopsOfRestartsFinish = version5
 )
 
 // The gates of version 4, which is released and closed.
