@@ -168,14 +168,19 @@ func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string)
 // waitDrained waits until the host runs no world, not even one that was stopping before the drain,
 // or has left the cluster. operation identifies the stop that the drain began, and is 0 for none.
 func waitDrained(ctx context.Context, cluster *client.Cluster, host string, operation uint64, warnings io.Writer) error {
+	hadRanks := operation != 0
 	for {
 		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{host}})
 		if err != nil {
 			return err
 		}
 		if len(answer.GetHosts()) == 0 || len(answer.Hosts[0].GetPlaces()) == 0 {
+			if !hadRanks {
+				return nil
+			}
 			return checkDrained(ctx, cluster, answer, operation, warnings)
 		}
+		hadRanks = true
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("host %s still runs %s: %w", host, render.HostWorlds(answer.Hosts[0]), context.Cause(ctx))
@@ -187,14 +192,14 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string, oper
 // checkDrained checks that the ranks of a drained host are known to have ended. It warns if the
 // host is lost, and returns an error if the stop operation timed out without an answer.
 func checkDrained(ctx context.Context, cluster *client.Cluster, hosts *musterv1.HostsResponse, operation uint64, warnings io.Writer) error {
-	if operation == 0 {
-		return nil
-	}
 	for _, h := range hosts.GetHosts() {
 		if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED || h.GetHealth() == musterv1.Health_HEALTH_CONNECTION_FAILURE {
 			parse.Warn(warnings, "host "+h.GetName()+" is lost: if it is only cut off, its programs run until it returns")
 			return nil
 		}
+	}
+	if operation == 0 {
+		return nil
 	}
 	stop, err := cluster.ViewStop(ctx, operation)
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
