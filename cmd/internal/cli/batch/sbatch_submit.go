@@ -35,7 +35,7 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 	if err != nil {
 		return "", 0, err
 	}
-	dependencyFlags, err := s.findDependencies(ctx, cluster)
+	dependencyFlags, generations, err := s.findDependencies(ctx, cluster)
 	if err != nil {
 		return "", 0, err
 	}
@@ -52,6 +52,7 @@ func (s *submission) submit(k *call, cluster *client.Cluster) (name string, gene
 		return "", 0, s.inTypedTerms(err)
 	}
 	s.noteVisibleLabels(ctx, cluster, r)
+	r.bindDependencies(generations)
 	if s.given.Has("test-only") {
 		if _, err := r.Finish(k.cmd.Context(), k.Globals, k.cmd, cluster, submit.TestOnly); err != nil {
 			return "", 0, err
