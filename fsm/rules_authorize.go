@@ -343,6 +343,9 @@ func (s *State) permitGeneration(r Rights, name string, generation uint64) *must
 // permitUpsert lets users and operators create a world under a name that their team may use. Only
 // an administrator may give it a priority above 0, also when the world runs again.
 func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.Refusal {
+	if s.mayGetShortName(q) {
+		q = s.nameWorld(r, q).applyTo(q)
+	}
 	name := s.requestedName(q)
 	if r.hasRole(roleUser) && !s.coversName(r, name) {
 		return nameTaken("create world", name)

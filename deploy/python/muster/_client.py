@@ -137,6 +137,7 @@ class Client:
             settings["max_restarts"] = None if isinstance(max_restarts, _Default) else max_restarts
         request = upsert_request(world, command, cast(WorldSettings, {**settings, **more}))
         pin_images(self, [request.spec])
+        _names.add_submitter(self, request)
         return self.call(request)
 
     @overload
@@ -191,6 +192,7 @@ class Client:
         _submit.keep_environment_private(self, request.spec, export is not None)
         if upload is not None:
             request.spec.upload.CopyFrom(upload_directory(self._transport, upload, self.timeout, on_progress))
+        _names.add_submitter(self, request)
         created = self.call(request)
         job = Job(self, created.world or request.spec.world, created)
         if wait:
@@ -211,6 +213,7 @@ class Client:
         for role, path in zip(request.spec.roles, uploads):
             if path:
                 role.world.upload.CopyFrom(sent[path])
+        _names.add_submitter(self, request)
         submitted = JobSet(self, self.call(request))
         if wait:
             _submit.attend(submitted)
@@ -235,7 +238,7 @@ class Client:
 
     def find_job(self, name: str | int, *, generation: int = 0) -> JobHandle:
         """Return a job of any kind, a task or a replica, also from the history. A number stands for the name that has it."""
-        found = self.call(api.FindJobRequest(name=text("name", str(name)), generation=generation))
+        found = _names.look_up(self, text("name", str(name)), generation)
         return FoundJob(self, found.part.world or found.job.job, found.job.generation)
 
     def cancel_jobs(
