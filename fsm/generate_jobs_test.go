@@ -90,7 +90,31 @@ func (g *generator) submitJob() *musterv1.SubmitJobRequest {
 		spec.Roles[0].Labels = []*musterv1.Label{{Key: ".title", Value: []string{"j", "a"}[g.State.Number()%2]}}
 	}
 	meta := &musterv1.RequestMeta{Id: g.bytes(), Issued: g.State.Number()}
-	return &musterv1.SubmitJobRequest{Meta: meta, Spec: spec, ReplaceEnded: g.rng.IntN(8) > 0, Numbered: g.rng.IntN(12) == 0}
+	q := &musterv1.SubmitJobRequest{Meta: meta, Spec: spec, ReplaceEnded: g.rng.IntN(8) > 0, Numbered: g.rng.IntN(12) == 0}
+	if g.drawsNaming(2) {
+		q.NumberIfTaken, q.Submitter = true, "ann"
+	}
+	if len(spec.After) > 0 && g.drawsNaming(3) {
+		spec.After[0].Generation = g.someRunOf(spec.After[0].Name)
+	}
+	return q
+}
+
+// drawsNaming is drawsNewRule for the fields that came with short names.
+func (g *generator) drawsNaming(n uint64) bool {
+	return g.State.MachineVersion() >= 5 && g.State.Number()%n == 0
+}
+
+// someRunOf returns the generation of a present or past job with a name, or with a part of that name.
+func (g *generator) someRunOf(name string) uint64 {
+	latest, _ := g.State.FindJob(fsm.AllRights(), &musterv1.FindJobRequest{Name: name})
+	last := latest.GetJob().GetGeneration()
+	for back := min(g.State.Number()%16, last); back > 0; back-- {
+		if found, _ := g.State.FindJob(fsm.AllRights(), &musterv1.FindJobRequest{Name: name, Generation: last - back}); found != nil {
+			return last - back
+		}
+	}
+	return last
 }
 
 // endsSoon reports whether a rank completes now. Those of jobs often do, so that later roles start.

@@ -95,6 +95,9 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 			if u.Numbered && u.ReplaceEnded && g.State.MachineVersion() > 2 {
 				u.AfterNumber = new("x")
 			}
+			if g.drawsNaming(2) {
+				u.NumberIfTaken, u.Submitter = true, "ann"
+			}
 		}
 	}
 	if g.rng.IntN(5) == 0 {
@@ -128,6 +131,11 @@ func (g *generator) stop() *musterv1.StopRequest {
 	}
 	for range 1 + g.rng.IntN(2) {
 		q.Worlds = append(q.Worlds, g.world())
+	}
+	if g.drawsNaming(5) {
+		for _, name := range q.Worlds {
+			q.Generations = append(q.Generations, g.someRunOf(name))
+		}
 	}
 	return q
 }

@@ -176,6 +176,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) *musterv1.JobSummary {
 	}
 	raiseSummaryStep(v, rec)
 	v.Slow = slowRankOf(rec)
+	s.classifySummary(v, rec.FirstCause)
 	return v
 }
 
@@ -223,7 +224,66 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 	if !j.isArray() && isFailureQuoting(j.rec.Condition, cause) {
 		v.Reason = j.rec.FailedWorld + ": " + cause.Text
 	}
+	s.classifySummary(v, cause)
+	s.classifyDependent(v, j)
 	return v
+}
+
+// classifySummary adds the failure and the obstacle, so that no client has to read the reason. The
+// leader may know a better obstacle.
+func (s *State) classifySummary(v *musterv1.JobSummary, cause *musterv1.Cause) {
+	if !s.follows(summariesAreTyped) {
+		return
+	}
+	v.Failure = failureOf(v.Status, cause)
+	if !isFinal(v.Status) {
+		v.Obstacle = musterv1.JobSummary_OBSTACLE_ROOM
+	}
+}
+
+// classifyDependent corrects classifySummary for a job that has not got past its dependencies.
+func (s *State) classifyDependent(v *musterv1.JobSummary, j *job) {
+	switch {
+	case !s.follows(summariesAreTyped) || !j.awaitsOthers():
+	case !j.hasEnded():
+		v.Obstacle = musterv1.JobSummary_OBSTACLE_DEPENDENCY
+	case v.Status == musterv1.Status_STATUS_FAILED && len(j.rec.Awaited) > 0:
+		v.Failure = musterv1.Failure_FAILURE_DEPENDENCY
+	}
+}
+
+// outOfMemory begins the Exit.failure of a program that has run out of memory, with the agents of
+// all releases.
+const outOfMemory = "out of memory: "
+
+// failureOf returns what the result of ExitCodeOf stands for. cause may be nil.
+func failureOf(status musterv1.Status, cause *musterv1.Cause) musterv1.Failure {
+	switch {
+	case status != musterv1.Status_STATUS_FAILED:
+		return musterv1.Failure_FAILURE_UNSPECIFIED
+	case whoseFault(cause) == theMachine, cause.GetFault() == musterv1.Cause_FAULT_REGISTRY:
+		return musterv1.Failure_FAILURE_HOST
+	case whoseFault(cause) == theTimeLimit:
+		return musterv1.Failure_FAILURE_TIME_LIMIT
+	case strings.HasPrefix(reportedFailure(cause.GetExit()), outOfMemory):
+		return musterv1.Failure_FAILURE_OUT_OF_MEMORY
+	case cause.GetExit().GetSignal() != 0:
+		return musterv1.Failure_FAILURE_SIGNAL
+	}
+	return musterv1.Failure_FAILURE_EXIT
+}
+
+// maxSubmitter bounds Totals.submitter, in bytes.
+const maxSubmitter = 64
+
+// keptSubmitter returns what a new job of an owner keeps of the submitter in its request. An
+// identity stands for one person, so its jobs need none.
+func (s *State) keptSubmitter(owner, submitter string) string {
+	isShared := owner == rootOwner || owner == ""
+	if !s.follows(summariesAreTyped) || !isShared || len(submitter) > maxSubmitter {
+		return ""
+	}
+	return submitter
 }
 
 // summarizeRoles adds all roles of j to its summary: the counts of their replicas or tasks, the
@@ -279,6 +339,7 @@ func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *muster
 		GpuSeconds:      t.GpuMs / 1000,
 		PeakMemoryBytes: t.PeakMemoryBytes,
 		Account:         t.Account,
+		Submitter:       t.Submitter,
 	}
 }
 
@@ -565,5 +626,6 @@ func (s *State) reopenTotals(rec *musterv1.JobRecord) {
 func fitsTotals(t *musterv1.Totals) bool {
 	return hostBytes(t.GetHosts()) <= maxHostBytes &&
 		fits(t.GetAccount(), 0) &&
+		len(t.GetSubmitter()) <= maxSubmitter &&
 		len(t.ProtoReflect().GetUnknown()) <= MaxName
 }

@@ -23,7 +23,8 @@ import (
 //
 // A job can have dependencies (JobSpec.after), and creates no world until all are satisfied. Each
 // names a job, a world, or a part of a job: a task or a replica. The name is bound to a generation
-// when the job is submitted (findDependencies). When a dependency ends (reportEndToDependents):
+// when the job is submitted (findDependencies): the one in the request, or else the latest. When a
+// dependency ends (reportEndToDependents):
 //
 //	any_end is set                                 The job stops waiting for it.
 //	it has completed, and only_failure is not set  The same.
@@ -196,7 +197,7 @@ func (s *State) findDependencies(
 	spec *musterv1.JobSpec,
 ) (awaited []*musterv1.JobRecord_Awaited, failure string, _ *musterv1.Outcome) {
 	for i, d := range spec.After {
-		kind, a, condition := s.findDependency(d.Name)
+		kind, a, condition := s.findDependency(d.Name, d.Generation)
 		if condition == nil {
 			return nil, "", refuseField(musterv1.Reason_REASON_NOT_FOUND, fmt.Sprintf("spec.after[%d]", i),
 				"job %s cannot wait for %s: there is no such %s, or it was deleted; check the name",
@@ -216,12 +217,17 @@ func (s *State) findDependencies(
 
 // findDependency returns what a name means for the caller, with its present condition. It tries a
 // job, a part of a job, a world and a record of the history, in this order. kind is the word for it
-// in texts. The condition is nil if the caller sees nothing of that name.
-func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_Awaited, _ *musterv1.Condition) {
-	if j := s.visibleJob(s.entry.rights, name, 0); j != nil {
+// in texts. The condition is nil if the caller sees nothing of that name. wanted is as
+// Dependency.generation.
+func (s *State) findDependency(
+	name string, wanted uint64,
+) (kind string, _ *musterv1.JobRecord_Awaited, _ *musterv1.Condition) {
+	if j := s.visibleJob(s.entry.rights, name, wanted); j != nil {
 		return "job", &musterv1.JobRecord_Awaited{Generation: j.rec.Generation}, j.rec.Condition
 	}
-	if p, ok := s.visiblePart(s.entry.rights, name); ok && s.follows(jobsAwaitParts) {
+	p, isPart := s.visiblePart(s.entry.rights, name)
+	isWantedPart := isPart && (wanted == 0 || wanted == p.role.job.rec.Generation)
+	if isWantedPart && s.follows(jobsAwaitParts) {
 		generation := p.role.job.rec.Generation
 		// A replica beyond the size of its role is known only if it has had a world in this job.
 		if !p.exists() && s.latestRecord(name).GetReplica().GetGeneration() != generation {
@@ -229,13 +235,26 @@ func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_
 		}
 		return p.kind(), &musterv1.JobRecord_Awaited{Generation: generation, IsPart: true}, s.conditionOfPart(p)
 	}
-	if rec := s.latestRecord(name); rec.GetSpec() != nil && s.sees(s.entry.rights, rec) {
+	if rec := s.findWorldByName(name, wanted); rec.GetSpec() != nil && s.sees(s.entry.rights, rec) {
 		return s.jobText("world"), &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
 	}
-	if past := s.findPast(s.entry.rights, name, 0); past != nil {
+	if past := s.findPast(s.entry.rights, name, wanted); past != nil {
 		return "job", &musterv1.JobRecord_Awaited{Generation: past.generation}, past.condition()
 	}
 	return "", nil, nil
+}
+
+// findWorldByName returns the record of a living or ended world with a name and a generation; nil
+// if there is none. Generation 0 means the latest.
+func (s *State) findWorldByName(name string, generation uint64) *musterv1.WorldRecord {
+	latest := s.latestRecord(name)
+	if latest == nil || generation == 0 || generation == latest.Generation {
+		return latest
+	}
+	if i := s.endedIndex(generation); i >= 0 && s.ended[i].World == name {
+		return s.ended[i]
+	}
+	return nil
 }
 
 // visiblePart is partWithName for the jobs that a caller may read.

@@ -53,7 +53,8 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 		case q.Spec == nil:
 			return refuseField(musterv1.Reason_REASON_INVALID, "spec", "the request has no job")
 		}
-		spec := s.asStoredJob(q)
+		n := s.nameJob(s.entry.rights, q)
+		spec := asStoredJob(q, n)
 		if out := s.checkJobSpec(spec, q.Spec.Environment); out != nil {
 			return out
 		}
@@ -66,15 +67,22 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 				"job %s has ended (%s, generation %d): replace it, or choose another name",
 				spec.Job, StatusName(present.rec.Condition.Status), present.rec.Generation)
 		}
-		return s.submitNewJob(q, spec, present)
+		return s.withGenerationOf(n, func() *musterv1.Outcome { return s.submitNewJob(q, spec, present) })
 	})
 }
 
 // asStoredJob returns the spec of a request as the record of the job has it. That spec has the
 // final name, and only the id of the environment.
-func (s *State) asStoredJob(q *musterv1.SubmitJobRequest) *musterv1.JobSpec {
+func asStoredJob(q *musterv1.SubmitJobRequest, n naming) *musterv1.JobSpec {
 	spec := proto.CloneOf(q.Spec)
-	spec.Job = s.requestedJobName(q)
+	spec.Job = n.name
+	if n.short != "" {
+		spec.Roles[0].Labels = n.addLabel(spec.Roles[0].Labels)
+	}
+	// JobRecord.awaited holds the generations for this run. `again` waits for the latest runs.
+	for _, d := range spec.After {
+		d.Generation = 0
+	}
 	if spec.Environment != nil {
 		spec.Environment = &musterv1.Environment{Id: spec.Environment.Id}
 	}
@@ -85,16 +93,6 @@ func (s *State) asStoredJob(q *musterv1.SubmitJobRequest) *musterv1.JobSpec {
 		}
 	}
 	return spec
-}
-
-// requestedJobName returns the name of the job that a request is about. A numbered job gets its
-// number in the same way as a numbered world.
-func (s *State) requestedJobName(q *musterv1.SubmitJobRequest) string {
-	return s.requestedName(&musterv1.UpsertWorldRequest{
-		Spec:        &musterv1.WorldSpec{World: q.GetSpec().GetJob()},
-		Numbered:    q.GetNumbered(),
-		AfterNumber: q.AfterNumber,
-	})
 }
 
 // maxJobSpec bounds the spec of a job, in bytes. It leaves room for the fields that the spec of a
@@ -189,7 +187,7 @@ func checkSameJob(j *job, spec *musterv1.JobSpec) *musterv1.Outcome {
 // submitNewJob runs the last checks, and creates a job that belongs to the caller. replaced is the
 // ended job of that name, and may be nil.
 func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpec, replaced *job) *musterv1.Outcome {
-	awaited, failure, unknownDependency := s.findDependencies(spec)
+	awaited, failure, unknownDependency := s.findDependencies(&musterv1.JobSpec{Job: spec.Job, After: q.Spec.After})
 	nameIsTaken := s.checkJobNames(spec, replaced, q.ReplaceEnded)
 	lacksRoom := s.checkJobRoom(s.entry.rights.Team, nil, spec)
 	lacksSpace := s.checkEnvironmentSpace(q.Spec.Environment)
@@ -200,7 +198,9 @@ func (s *State) submitNewJob(q *musterv1.SubmitJobRequest, spec *musterv1.JobSpe
 	if replaced != nil {
 		s.dropJob(replaced, "was replaced")
 	}
-	j := s.createJob(spec, s.entry.rights.signJob(spec), s.presentTerms(s.entry.rights.Team), awaited, failure)
+	signed := s.entry.rights.signJob(spec)
+	signed.Totals = &musterv1.Totals{Submitter: q.Submitter}
+	j := s.createJob(spec, signed, s.presentTerms(s.entry.rights.Team), awaited, failure)
 	s.settle()
 	return s.answerSubmitJob(j, true)
 }
@@ -242,6 +242,9 @@ func (s *State) createJob(
 		},
 	}
 	rec.AwaitsNamesakes = spec.AfterNamesakes
+	if submitter := s.keptSubmitter(signed.Owner, signed.Totals.GetSubmitter()); submitter != "" {
+		rec.Totals.Submitter = submitter
+	}
 	if s.follows(jobsRestartLikeWorlds) {
 		rec.Rules = s.core.MachineVersion // job.follows reads this version, also after an upgrade
 	}
@@ -282,7 +285,7 @@ func (s *State) answerSubmitJob(j *job, changed bool) *musterv1.Outcome {
 // checkJobNames refuses a new job if a name that it needs is taken. replaced is the ended job of
 // its name, and may be nil. A caller learns nothing about the holder of a name in another team.
 func (s *State) checkJobNames(spec *musterv1.JobSpec, replaced *job, replaceEnded bool) *musterv1.Outcome {
-	name, holder := s.takenName(spec, replaced, replaceEnded)
+	name, holder := s.takenName(s.entry.rights, spec, replaced, replaceEnded)
 	if name == "" {
 		return nil
 	}
@@ -296,7 +299,7 @@ func (s *State) checkJobNames(spec *musterv1.JobSpec, replaced *job, replaceEnde
 // takenName returns a taken name that a new job needs, and describes its holder. Both are empty if
 // all names are free. With replaceEnded, the job may use the names of ended worlds for its own
 // worlds, if the caller may change those. The name of the job itself must be that of no world.
-func (s *State) takenName(spec *musterv1.JobSpec, replaced *job, replaceEnded bool) (name, holder string) {
+func (s *State) takenName(r Rights, spec *musterv1.JobSpec, replaced *job, replaceEnded bool) (name, holder string) {
 	if other := s.jobWithName(spec.Job); other != nil && other != replaced {
 		return spec.Job, "job " + other.name()
 	}
@@ -308,7 +311,6 @@ func (s *State) takenName(spec *musterv1.JobSpec, replaced *job, replaceEnded bo
 		stems[stemOf(spec, role)] = true
 	}
 	needs := func(name string) bool { return isWorldNameOfJob(spec, stems, name) }
-	r := s.entry.rights
 	for _, rec := range s.ended {
 		if !needs(rec.World) {
 			continue
@@ -539,7 +541,7 @@ func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64)
 // permitSubmitJob refuses a caller that may not submit jobs, use the requested name, or set the
 // priorities of the spec.
 func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv1.Refusal {
-	name := s.requestedJobName(q)
+	name := s.nameJob(r, q).name
 	if !r.hasRole(roleUser) {
 		return r.permitIf(false, "submit job "+name, s.leastRoleToCreate())
 	}
@@ -595,6 +597,7 @@ func (j *job) asWorld() *musterv1.WorldRecord {
 		Owner:       j.rec.Owner,
 		UnixUser:    j.rec.UnixUser,
 		OwnerSerial: j.rec.OwnerSerial,
+		Totals:      j.rec.Totals, // for the submitter
 		Spec:        &musterv1.WorldSpec{Environment: j.rec.Spec.Environment, Private: j.isPrivate()},
 	}
 }

@@ -371,8 +371,8 @@ func privateNameTaken(action string, rec *musterv1.WorldRecord) *musterv1.Refusa
 
 // withoutPrivateFailure returns the exit of a rank as the rules take it. In a private world, the
 // text of a failure moves to the last lines, which Conceal removes. A text that only describes the
-// host stays.
-func withoutPrivateFailure(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
+// host stays. A lack of memory is as public as an exit code, but its details are not.
+func (s *State) withoutPrivateFailure(w *musterv1.WorldRecord, exit *musterv1.Exit) *musterv1.Exit {
 	if !w.Spec.GetPrivate() || exit.Failure == "" {
 		return exit
 	}
@@ -382,8 +382,22 @@ func withoutPrivateFailure(w *musterv1.WorldRecord, exit *musterv1.Exit) *muster
 	}
 	exit = proto.CloneOf(exit)
 	exit.LastLines = strings.TrimPrefix(strings.TrimRight(exit.LastLines, "\n")+"\nmuster: "+exit.Failure, "\n")
-	exit.Failure = privateReason
+	if s.follows(lackOfMemoryIsPublic) && strings.HasPrefix(exit.Failure, outOfMemory) {
+		exit.Failure = outOfMemory + "the details are private"
+	} else {
+		exit.Failure = privateReason
+	}
 	return exit
+}
+
+// reportedFailure returns the failure of an exit, also if withoutPrivateFailure has moved all of it.
+// So the result may be private. exit may be nil.
+func reportedFailure(exit *musterv1.Exit) string {
+	if exit.GetFailure() != privateReason {
+		return exit.GetFailure()
+	}
+	lastLine := exit.LastLines[strings.LastIndexByte(exit.LastLines, '\n')+1:]
+	return strings.TrimPrefix(lastLine, "muster: ")
 }
 
 // quotableExit returns the part of an exit that a sentence may quote. For a private world, that

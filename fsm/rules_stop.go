@@ -73,12 +73,19 @@ func (s *State) applyStop(q *musterv1.StopRequest) *musterv1.Outcome {
 		if n := len(q.GetWorlds()); n > MaxNamedWorlds {
 			return refuseField(musterv1.Reason_REASON_INVALID, "worlds", "%d: at most %d", n, MaxNamedWorlds)
 		}
+		generations := q.GetGenerations()
+		if len(generations) == 0 {
+			generations = slices.Repeat([]uint64{q.GetGeneration()}, len(q.GetWorlds()))
+		}
+		if len(generations) != len(q.GetWorlds()) {
+			return refuseField(musterv1.Reason_REASON_INVALID, "generations", "%d: give one for each world", len(generations))
+		}
 		reason := cmp.Or(q.GetReason(), "asked for")
 		answer := &musterv1.StopResponse{}
 		if q.GetEverything() {
 			answer.Operation = s.stopEverything(timeout, reason)
 		} else {
-			answer.Operation, answer.Worlds = s.stopWorlds(q.GetWorlds(), q.GetGeneration(), timeout, reason)
+			answer.Operation, answer.Worlds = s.stopWorlds(q.GetWorlds(), generations, timeout, reason)
 		}
 		s.settle() // ends the worlds that have no open target
 		for _, r := range answer.Worlds {
@@ -93,14 +100,15 @@ func (s *State) applyStop(q *musterv1.StopRequest) *musterv1.Outcome {
 
 // stopWorlds stops the worlds with some names, and returns a result for each name. The worlds that
 // have no operation share a new one. It returns the number of that operation, or 0 if it needs
-// none. If generation is not 0, a world of another generation counts as ended.
+// none. Each name has a generation. Unless that is 0, a world of another one counts as ended.
 func (s *State) stopWorlds(
-	names []string, generation uint64, timeout int64, reason string,
+	names []string, generations []uint64, timeout int64, reason string,
 ) (operation uint64, results []*musterv1.WorldStop) {
 	var running []*world
 	// For each existing operation, namedTargets counts the open targets of the worlds named so far.
 	namedTargets := map[*stop]int{}
 	for i, name := range names {
+		generation := generations[i]
 		r := &musterv1.WorldStop{World: name, Result: musterv1.WorldStop_RESULT_STOPPING}
 		results = append(results, r)
 		switch w := s.worlds[name]; {

@@ -36,7 +36,8 @@ import (
 //	labels_only   addLabels       takes the spec of the living world
 //	numbered      createNumbered  adds a number to the name, so that the name is free
 //
-// Jobs create their worlds with addNewWorld. rules_world_spec.go defines which specs are valid.
+// Jobs create their worlds with addNewWorld. rules_world_spec.go defines which specs are valid,
+// and rules_naming.go which name a world gets.
 //
 // Scripts in testdata: world_lifecycle.txt, world_out_of_shape.txt, world_labels_only.txt,
 // hosts_per_host.txt, again.txt and people_again.txt.
@@ -63,6 +64,9 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		}
 		if u.GetNumbered() && s.follows(numbersWorlds) {
 			return s.createNumbered(u)
+		}
+		if s.mayGetShortName(u) {
+			return s.upsertAs(s.nameWorld(s.entry.rights, u), u)
 		}
 		return s.upsert(u)
 	})
@@ -109,6 +113,9 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 			w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
 		} else {
 			s.setWorldSpec(w, spec)
+		}
+		if submitter := s.keptSubmitter(w.rec.Owner, u.Submitter); submitter != "" {
+			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Totals.Submitter = submitter })
 		}
 		if procsPerHostChosen {
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.ProcsPerHostChosen = true })
@@ -437,6 +444,7 @@ func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 		return out
 	}
 	u := &musterv1.UpsertWorldRequest{Spec: s.specToRepeat(old), Labels: old.Labels, ReplaceEnded: true}
+	u.Submitter = old.Totals.GetSubmitter()
 	if old.ProcsPerHostChosen {
 		u.Spec.ProcsPerHost = 0 // The cluster chooses again.
 	}
@@ -530,67 +538,19 @@ func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 
 // createNumbered creates a world under a free name that begins with the name in the request.
 func (s *State) createNumbered(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
-	prefix := u.GetSpec().GetWorld()
-	name := s.requestedName(u)
-	if !s.isFreeForNumbering(name) || u.Spec == nil {
+	n := s.nameWorld(s.entry.rights, u)
+	if !s.isFreeForNumbering(n.name) || u.Spec == nil {
 		return s.refuseJobField(musterv1.Reason_REASON_ALREADY_EXISTS, "spec.world",
-			"found no free name that begins with %.80q: name the world", prefix)
+			"found no free name that begins with %.80q: name the world", u.GetSpec().GetWorld())
 	}
-	u = proto.CloneOf(u)
-	u.Spec.World = name
-	for _, secret := range u.Spec.GetExec().GetSecrets() {
-		secret.SealedFor = prefix // The value was encrypted before the full name was known.
-	}
-	out := s.upsert(u)
-	if created := out.GetUpsertWorld(); created != nil {
-		created.World = name
+	return s.upsertAs(n, u)
+}
+
+// upsertAs applies a request under the name that the cluster has chosen for it.
+func (s *State) upsertAs(n naming, u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
+	out := s.withGenerationOf(n, func() *musterv1.Outcome { return s.upsert(n.applyTo(u)) })
+	if created := out.GetUpsertWorld(); created != nil && n.name != u.Spec.World {
+		created.World = n.name
 	}
 	return out
-}
-
-const (
-	// MaxPrefixRunes leaves room in the name of a world for "-" and any number.
-	MaxPrefixRunes = 42
-	// maxNameTries bounds the search for a short name.
-	maxNameTries = 16
-)
-
-// requestedName returns the name of the world that a request is about.
-//
-// A numbered world gets its generation as its number. If a caller has chosen that name by hand, the
-// following numbers are tried. The last resort is the state's number, whose name may be taken too.
-func (s *State) requestedName(u *musterv1.UpsertWorldRequest) string {
-	prefix := u.GetSpec().GetWorld()
-	isNumbered := u.GetNumbered() && !u.Again && !u.LabelsOnly
-	if !isNumbered || !s.follows(numbersWorlds) {
-		return prefix
-	}
-	var after *string
-	if s.follows(numbersGoAnywhere) {
-		after = u.AfterNumber
-	}
-	nextGeneration := s.core.Generation + 1
-	for i := range uint64(maxNameTries) {
-		name := NumberedName(prefix, fmt.Sprint(nextGeneration+i), after)
-		if s.isFreeForNumbering(name) {
-			return name
-		}
-	}
-	return NumberedName(prefix, fmt.Sprint(s.core.Number), after)
-}
-
-// isFreeForNumbering reports whether no world, job or Detached member has a name. Even an unowned
-// world counts, since a numbered request must create a new world.
-func (s *State) isFreeForNumbering(name string) bool {
-	_, taken := s.teamOfName(name)
-	return !taken && s.worlds[name] == nil
-}
-
-// NumberedName returns the name for a numbered request. after is the AfterNumber of that request,
-// and may be nil.
-func NumberedName(prefix, number string, after *string) string {
-	if after == nil {
-		return prefix + "-" + number
-	}
-	return prefix + number + *after
 }

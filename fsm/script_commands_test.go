@@ -262,8 +262,8 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	}
 	u := &musterv1.UpsertWorldRequest{
 		Meta: s.meta(o), ReplaceEnded: o.has("replace"), Again: o.has("again"), LabelRevision: o.number("revision", 0),
-		LabelsOnly: o.has("labels-only"),
-		Spec:       &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
+		LabelsOnly: o.has("labels-only"), Numbered: o.has("with-number"), NumberIfTaken: o.has("short"), Submitter: o["by"],
+		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
 	}
 	u.Spec.Notify, u.Spec.Needs = o["notify"], list(o["needs"])
 	u.Spec.On, u.Spec.Same, u.Spec.ReservedOnly = labels(o["on"]), o["same"], o.has("reserved")
@@ -350,6 +350,9 @@ func (s *script) stop(names []string, o options) *musterv1.StopRequest {
 		q.Everything = true
 	} else {
 		q.Worlds = names
+	}
+	for _, generation := range list(o["generations"]) {
+		q.Generations = append(q.Generations, uint64(atou(generation)))
 	}
 	return q
 }

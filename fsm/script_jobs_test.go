@@ -16,7 +16,7 @@ import (
 // Scripts have these commands about jobs. A role also takes the options of upsert.
 //
 //	submit J [primary=R,S array=0-9:2,20 atonce=N after=X,Y:any numbered replace environment]
-//	         [after=X:failure namesakes=yes]
+//	         [after=X:failure after=X@GENERATION namesakes=yes short=yes by=SUBMITTER]
 //	       + ROLE [replicas=N min=N restarts=N after=R:live,S:completed arg=TEXT] + ROLE …
 //	job stop|retry|delete J · job scale J N [role=R]
 //
@@ -63,7 +63,8 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 	for _, d := range list(o["after"]) {
 		name, anyEnd := strings.CutSuffix(d, ":any")
 		name, onlyFailure := strings.CutSuffix(name, ":failure")
-		spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: anyEnd, OnlyFailure: onlyFailure})
+		name, generation, _ := strings.Cut(name, "@")
+		spec.After = append(spec.After, &musterv1.Dependency{Name: name, Generation: uint64(atou(generation)), AnyEnd: anyEnd, OnlyFailure: onlyFailure})
 	}
 	spec.AfterNamesakes = o.has("namesakes")
 	if o.has("array") {
@@ -93,7 +94,10 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 		}
 		spec.Roles = append(spec.Roles, role)
 	}
-	return &musterv1.SubmitJobRequest{Meta: s.meta(o), Spec: spec, Numbered: len(args) > 1, ReplaceEnded: o.has("replace")}
+	return &musterv1.SubmitJobRequest{
+		Meta: s.meta(o), Spec: spec, Numbered: len(args) > 1, ReplaceEnded: o.has("replace"),
+		NumberIfTaken: o.has("short"), Submitter: o["by"],
+	}
 }
 
 // jobQuery plays one of these queries; ok is false if the line is something else.

@@ -12,13 +12,17 @@ import (
 
 // listQuery plays one of these queries, which take as=CALLER:
 //
-//	list [PATTERN …] [since=1h mine=yes owner=O team=T status=S label=k:v] · find NAME [generation=N]
+//	list [PATTERN …] [since=1h mine=yes owner=O team=T status=S label=k:v generations=1,2]
+//	find NAME [generation=N tasks=yes typed=yes]
 func (s *script) listQuery(rights fsm.Rights, verb string, args []string, o options) string {
 	if verb == "find" {
-		found, refusal := s.State.FindJob(rights, &musterv1.FindJobRequest{Name: args[0], Generation: o.number("generation", 0)})
+		found, refusal := s.State.FindJob(rights, &musterv1.FindJobRequest{Name: args[0], Generation: o.number("generation", 0), WithTasks: o.has("tasks")})
 		switch p := found.GetPart(); {
 		case refusal != nil:
 			return refusal.Message
+		case o.has("typed"):
+			v := found.Job
+			return fmt.Sprintf("%s (%d) by %q: %v, %v", v.Job, v.Generation, v.Submitter, v.Failure, v.Obstacle)
 		case p != nil:
 			return fmt.Sprintf("%s (%d) of %s: %s, code %d", p.World, p.Generation, found.Job.Job, fsm.StatusName(p.Status), p.ExitCode)
 		}
@@ -31,6 +35,9 @@ func (s *script) listQuery(rights fsm.Rights, verb string, args []string, o opti
 	}
 	for _, name := range list(o["status"]) {
 		q.Statuses = append(q.Statuses, musterv1.Status(musterv1.Status_value["STATUS_"+strings.ToUpper(name)]))
+	}
+	for _, generation := range list(o["generations"]) {
+		q.Generations = append(q.Generations, uint64(atou(generation)))
 	}
 	names, _, refusal := listNames(s.State, rights, q, s.Seal().WallMs)
 	return cmp.Or(refusal.GetMessage(), strings.Join(names, " "), "none")

@@ -83,6 +83,9 @@ func (s *State) fitsPast(p *pastJob) bool {
 	if s.follows(jobsKeepAccounts) {
 		maxBytes += maxAccountBytes
 	}
+	if s.follows(summariesAreTyped) {
+		maxBytes += maxSubmitter + 16 // with its tag, and the way of the failure
+	}
 	isBounded := fitsWorldName(p.name) && len(p.encoded) <= maxBytes
 	hasEnded := isFinal(p.status) && p.ended > 0 && s.arePast(p.endedNs)
 	hasDrawnNumbers := p.generation > 0 && s.areDrawn(p.ended, p.generation)

@@ -40,6 +40,7 @@ type jobTable struct {
 	endedBlocks int                   // number of the blocks of outcomes that the ended jobs have
 	footprint   jobFootprint          // the sum over the living jobs
 
+	byGeneration   map[uint64]*job
 	behindNamesake map[uint64]map[string]*job // by JobRecord.awaited_namesake, and then by name
 }
 
@@ -47,6 +48,7 @@ func newJobTable() jobTable {
 	return jobTable{
 		byStem:         map[string]*role{},
 		dependents:     map[uint64]dependents{},
+		byGeneration:   map[uint64]*job{},
 		behindNamesake: map[uint64]map[string]*job{},
 	}
 }
@@ -286,6 +288,7 @@ func (s *State) addJob(rec *musterv1.JobRecord) *job {
 		s.jobs.byStem[stemOf(rec.Spec, spec)] = j.roles[i]
 	}
 	s.jobs.byName.Set(rec.Spec.Job, j)
+	s.jobs.byGeneration[rec.Generation] = j
 	s.putJob(j, rec)
 	return j
 }
@@ -413,6 +416,7 @@ func (s *State) dropJob(j *job, why string) {
 	s.recordJob(j, why == wasDeleted)
 	s.jobs.removeEnded(j)
 	s.jobs.byName.Delete(j.name())
+	delete(s.jobs.byGeneration, j.rec.Generation)
 	for _, r := range j.roles {
 		delete(s.jobs.byStem, stemOf(j.rec.Spec, r.spec()))
 		s.releaseArchive(r.template())

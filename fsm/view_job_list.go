@@ -19,6 +19,8 @@ import (
 //	1  the living worlds                    by generation
 //	2  all that have ended                  the latest end first, including the history
 //
+// A request with generations has one section instead, which looks those up in their order.
+//
 // The history can be large, and a request may select few of its records. Apply waits for readers,
 // so a page is collected in short steps:
 //
@@ -47,6 +49,10 @@ type JobList struct {
 
 	jobs  []*musterv1.JobSummary // the page so far; nil where a later summary has replaced one
 	index map[uint64]int         // positions in jobs, by generation
+
+	// These fields of the answer are only for a request with generations.
+	tasks          []*musterv1.ListJobsResponse_Task
+	lastGeneration uint64
 
 	// These fields say where the next step begins. Section 0 continues at the name. Section 1
 	// continues at the generation in number, and section 2 with the ends before that number.
@@ -97,6 +103,11 @@ func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
 	l.cost = 0
 	// Each of these functions reports whether it has reached the end of its section.
 	sections := [listSections]func(Rights, *JobList) bool{s.listLivingJobs, s.listLivingWorlds, s.listEnded}
+	if len(l.q.GetGenerations()) > 0 {
+		const last = listSections - 1
+		sections[last] = s.listGenerations
+		l.section = max(l.section, last)
+	}
 	for l.section < listSections {
 		done := sections[l.section](r, l)
 		if !done {
@@ -110,7 +121,7 @@ func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
 
 // Answer returns the page. It needs no lock.
 func (l *JobList) Answer() *musterv1.ListJobsResponse {
-	page := &musterv1.ListJobsResponse{NowUnixMs: l.nowMs}
+	page := &musterv1.ListJobsResponse{NowUnixMs: l.nowMs, Tasks: l.tasks, LastGeneration: l.lastGeneration}
 	page.Jobs = slices.DeleteFunc(l.jobs, func(v *musterv1.JobSummary) bool { return v == nil })
 	if l.section < listSections {
 		page.NextPageToken = cursor{section: l.section, world: l.name, generation: l.number}.String()
@@ -120,6 +131,61 @@ func (l *JobList) Answer() *musterv1.ListJobsResponse {
 
 // isStepOver reports whether the present step has done enough work, or the page is full.
 func (l *JobList) isStepOver() bool { return l.cost >= pageCost || l.bytes >= pageBytes }
+
+// listGenerations continues a request with generations, at the index in l.number.
+func (s *State) listGenerations(r Rights, l *JobList) (done bool) {
+	l.lastGeneration = s.core.Generation
+	for ; l.number < uint64(len(l.q.Generations)); l.number++ {
+		if l.isStepOver() {
+			return false
+		}
+		l.cost += worldCost
+		generation := l.q.Generations[l.number]
+		isJob := s.listJobOrPast(r, l, generation)
+		if !isJob {
+			s.listWorldOrTask(r, l, generation)
+		}
+	}
+	return true
+}
+
+// listJobOrPast lists the array, job of roles or record with a generation, if there is one. Many
+// tasks may lead to one array, which a page summarizes only once.
+func (s *State) listJobOrPast(r Rights, l *JobList, generation uint64) (exists bool) {
+	_, isListed := l.index[generation]
+	switch j, p := s.jobs.byGeneration[generation], s.history.byGeneration[generation]; {
+	case isListed:
+	case j != nil:
+		s.listJob(r, l, j)
+	case p != nil:
+		s.listPast(r, l, p)
+	default:
+		return false
+	}
+	return true
+}
+
+// listWorldOrTask lists the world with a generation, or its array if it is a task.
+func (s *State) listWorldOrTask(r Rights, l *JobList, generation uint64) {
+	if s.byGeneration[generation] == nil {
+		l.cost += len(s.ended) / 16 // worldRecord searches them
+	}
+	rec := s.worldRecord(generation)
+	if rec == nil {
+		return
+	}
+	if !rec.Replica.GetIsTask() {
+		s.listWorld(r, l, rec)
+		return
+	}
+	array := rec.Replica.Generation
+	s.listJobOrPast(r, l, array)
+	if _, isListed := l.index[array]; isListed {
+		task := &musterv1.ListJobsResponse_Task{Generation: generation, Array: array, Index: rec.Replica.Number}
+		l.tasks = append(l.tasks, task)
+		l.bytes += proto.Size(task)
+	}
+}
 
 // listLivingJobs continues section 0. It stops only at a job that the caller sees, since the token
 // of the next page reveals the name of that job.
@@ -311,11 +377,16 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	if i, ok := l.index[v.Generation]; ok { // the job has ended between two steps
 		l.jobs[i] = nil
 	}
+	if l.q.Brief && !isFinal(v.Status) {
+		v.Command, v.Reason, v.Account = "", "", nil
+	}
 	l.index[v.Generation] = len(l.jobs)
 	l.jobs = append(l.jobs, v)
 	l.bytes += proto.Size(v)
 	if queued != 0 {
 		l.Queued[queued] = v
+	}
+	if queued != 0 && !l.q.Brief {
 		l.bytes += maxQueueReason
 	}
 }

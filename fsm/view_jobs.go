@@ -28,9 +28,11 @@ import (
 //  2. A part of such a job, which is a task or a replica. It need not have a world.
 //  3. A living or ended world.
 //  4. A record of the history.
-//  5. The number in the name of a job, a world or a record, if only one name has that number.
-//  6. The generation of a job, a world or a record. That is the %j in the name of its log file,
-//     also after `again`, which keeps the name.
+//
+// A number means the latest run of the name that has it, and also the job whose generation it is.
+// That is what sbatch prints, and the %j in the name of a log file. Mostly both are the same job.
+// If not, the number is refused: a name such as train-2 may have been chosen by hand, or by older
+// rules for generation 1.
 //
 // The scripts jobs_roles.txt and jobs_arrays.txt show the first three queries. history_totals.txt
 // and history_rights.txt show FindJob.
@@ -172,7 +174,9 @@ func (s *State) Tasks(rights Rights, q *musterv1.TasksRequest) (*musterv1.TasksR
 			status, code := r.statusAt(position)
 			isFailedOrStopped := isFinal(status) && status != musterv1.Status_STATUS_COMPLETED
 			if !q.OnlyFailed || isFailedOrStopped {
-				page.Tasks = append(page.Tasks, &musterv1.TasksResponse_Task{Index: index, Status: status, Code: code})
+				page.Tasks = append(page.Tasks, &musterv1.TasksResponse_Task{
+					Index: index, Status: status, Code: code, Failure: r.outcomeAt(position).failure(),
+				})
 			}
 		}
 		rangeStart = rangeEnd
@@ -202,6 +206,23 @@ func (r *role) statusAt(position uint32) (_ musterv1.Status, code *uint32) {
 		return musterv1.Status_STATUS_STOPPED, nil
 	}
 	return musterv1.Status_STATUS_PENDING, nil
+}
+
+// failure returns TasksResponse.Task.failure.
+func (o outcome) failure() musterv1.Failure {
+	const maxSignal = 64
+	isOfProgram := o.kind == outcomeExited
+	switch {
+	case !isOfProgram && o.kind != outcomeFailed && o.kind != outcomeExcused:
+		return musterv1.Failure_FAILURE_UNSPECIFIED
+	case !isOfProgram && o.code == ExitTimeLimit:
+		return musterv1.Failure_FAILURE_TIME_LIMIT
+	case !isOfProgram && o.code == ExitHostFault:
+		return musterv1.Failure_FAILURE_HOST
+	case o.code > signalCodeBase && o.code <= signalCodeBase+maxSignal:
+		return musterv1.Failure_FAILURE_SIGNAL
+	}
+	return musterv1.Failure_FAILURE_EXIT
 }
 
 // RoleAddress returns where rank 0 of a replica listens. The answer is empty if the replica has no
@@ -254,47 +275,89 @@ func (s *State) JobsByStatus() map[musterv1.Status]int {
 }
 
 // FindJob returns the job that a name or a number means to the caller. It refuses a number that
-// several names have.
+// several jobs have.
 func (s *State) FindJob(r Rights, q *musterv1.FindJobRequest) (*musterv1.FindJobResponse, *musterv1.Refusal) {
-	if found := s.findByName(r, q.GetName(), q.GetGeneration()); found != nil {
-		return found, nil
+	found := s.findByName(r, q.GetName(), q.GetGeneration())
+	var refusal *musterv1.Refusal
+	if number, err := strconv.ParseUint(q.GetName(), 10, 64); err == nil && found == nil {
+		found, refusal = s.findByNumber(r, q, number)
 	}
-	names := s.namesWithNumber(r, q.GetName(), q.GetGeneration())
-	if len(names) > 1 {
-		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
-			"several jobs have the number %s: %s; use the whole name", q.Name, printNames(names)).GetRefusal()
+	if found == nil && refusal == nil {
+		refusal = refuseField(musterv1.Reason_REASON_NOT_FOUND, "name", "there is no job %s", q.GetName()).GetRefusal()
 	}
-	if len(names) == 1 {
-		// A number never means a part, but a task may have taken the name of a forgotten job.
-		if found := s.findByName(r, names[0], q.Generation); found != nil && found.Part == nil {
-			return found, nil
-		}
-	}
-	if found := s.findByGeneration(r, q); found != nil {
-		return found, nil
-	}
-	return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "name", "there is no job %s", q.GetName()).GetRefusal()
+	return found, refusal
 }
 
-// findByGeneration returns the job, world or record whose generation a request has as its name; nil
-// if the caller sees none. Replicas and tasks do not count.
-func (s *State) findByGeneration(r Rights, q *musterv1.FindJobRequest) *musterv1.FindJobResponse {
-	generation, err := strconv.ParseUint(q.GetName(), 10, 64)
-	if err != nil || generation == 0 || cmp.Or(q.Generation, generation) != generation {
-		return nil
+// findByNumber is FindJob for a request whose name is a number. Both results are nil if the caller
+// sees nothing with that number.
+func (s *State) findByNumber(
+	r Rights, q *musterv1.FindJobRequest, number uint64,
+) (*musterv1.FindJobResponse, *musterv1.Refusal) {
+	if q.Generation != 0 && q.Generation == number { // no other job can match, so none is visited
+		return s.findByGeneration(r, number), nil
 	}
-	if rec := s.worldRecord(generation); rec != nil && rec.Replica == nil {
-		return s.findByName(r, rec.World, generation)
+	var exact *musterv1.FindJobResponse
+	if q.Generation == 0 {
+		exact = s.findByGeneration(r, number)
+		if exact == nil && q.WithTasks {
+			exact = s.findTaskByGeneration(r, number)
+		}
+	}
+	names := s.namesWithNumber(r, q.Name, q.Generation)
+	exactName := cmp.Or(exact.GetPart().GetWorld(), exact.GetJob().GetJob())
+	if exact != nil && len(names) > 0 && !slices.Contains(names, exactName) {
+		names = append(names, exactName)
+	}
+	switch {
+	case len(names) > 1:
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
+			"several jobs have the number %s: %s; use the whole name", q.Name, printNames(names)).GetRefusal()
+	case exact.GetPart() != nil && exact.Part.Generation != number:
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "name",
+			"%s is an earlier run of task %s, which has ended; give the name for the latest run", q.Name, exactName).GetRefusal()
+	case len(names) == 0:
+		return exact, nil
+	}
+	latest := s.findByName(r, names[0], q.Generation)
+	// The name may have passed to a task, or from a job of sbatch to one that does not repeat it.
+	isOtherJob := latest.GetPart() != nil || (hasTitle(exact.GetJob()) && !hasTitle(latest.GetJob()))
+	if latest == nil || isOtherJob {
+		return exact, nil
+	}
+	return latest, nil
+}
+
+// hasTitle reports whether a job, which may be nil, has titleLabel.
+func hasTitle(v *musterv1.JobSummary) bool {
+	return slices.ContainsFunc(v.GetLabels(), func(l *musterv1.Label) bool { return l.Key == titleLabel })
+}
+
+// findByGeneration returns the job, world or record with a generation; nil if the caller sees none.
+// Replicas and tasks do not count.
+func (s *State) findByGeneration(r Rights, generation uint64) *musterv1.FindJobResponse {
+	if j := s.jobs.byGeneration[generation]; j != nil {
+		return s.findByName(r, j.name(), generation)
 	}
 	if p := s.history.byGeneration[generation]; p != nil {
 		return s.findByName(r, p.name, generation)
 	}
-	for name, j := range s.jobs.byName.Scan {
-		if j.rec.Generation == generation {
-			return s.findByName(r, name, generation)
-		}
+	if rec := s.worldRecord(generation); rec != nil && rec.Replica == nil {
+		return s.findByName(r, rec.World, generation)
 	}
 	return nil
+}
+
+// findTaskByGeneration returns the task that has had a world with a generation; nil if the caller
+// sees none. A world that has outlasted its array stands for itself.
+func (s *State) findTaskByGeneration(r Rights, generation uint64) *musterv1.FindJobResponse {
+	rec := s.worldRecord(generation)
+	if !rec.GetReplica().GetIsTask() {
+		return nil
+	}
+	if found := s.findJobPart(r, rec.World, rec.Replica.Generation); found != nil {
+		return found
+	}
+	return s.findByName(r, rec.World, generation)
 }
 
 // findByName returns the job, part, world or record of a name; nil if the caller sees none.
@@ -358,19 +421,6 @@ func (s *State) viewPart(p jobPart) *musterv1.FindJobResponse_Part {
 		v.ExitCode = cmp.Or(keptCode, ExitCodeOf(condition.Status, nil))
 	}
 	return v
-}
-
-// findWorldByName returns the record of a living or ended world with a name and a generation; nil
-// if there is none. Generation 0 means the latest.
-func (s *State) findWorldByName(name string, generation uint64) *musterv1.WorldRecord {
-	latest := s.latestRecord(name)
-	if latest == nil || generation == 0 || generation == latest.Generation {
-		return latest
-	}
-	if i := s.endedIndex(generation); i >= 0 && s.ended[i].World == name {
-		return s.ended[i]
-	}
-	return nil
 }
 
 // namesWithNumber returns the sorted names that have a number, of the worlds, jobs and records that

@@ -292,7 +292,7 @@ func (s *State) newestFirst(q *musterv1.ViewRequest, from cursor) iter.Seq2[curs
 		isTooNew := func(rec *musterv1.WorldRecord) bool { return rec.Generation > newest }
 		listed := slices.DeleteFunc(s.viewedEnded(q), isTooNew)
 		newestInIndex := newest
-		if len(q.Worlds) > 0 {
+		if namesWorlds(q) {
 			for _, w := range s.livingFrom(q, "") {
 				if !isTooNew(w.rec) {
 					listed = append(listed, w.rec)
@@ -322,14 +322,25 @@ func (s *State) newestFirst(q *musterv1.ViewRequest, from cursor) iter.Seq2[curs
 	}
 }
 
+// namesWorlds reports whether a request is only for some named worlds, or for those of one job.
+func namesWorlds(q *musterv1.ViewRequest) bool { return len(q.GetWorlds()) > 0 || q.GetJob() != "" }
+
 // livingFrom yields the living worlds from a name on, in order. If the request names worlds, it
 // visits no others.
 func (s *State) livingFrom(q *musterv1.ViewRequest, first string) iter.Seq2[string, *world] {
-	if len(q.GetWorlds()) == 0 {
+	if !namesWorlds(q) {
 		return s.worldsFrom(first)
 	}
+	names := slices.Clone(q.Worlds)
+	if j := s.job(q.Job); j != nil && len(names) == 0 {
+		for _, w := range j.worlds() {
+			names = append(names, w.rec.World)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
 	return func(yield func(string, *world) bool) {
-		for _, name := range slices.Compact(slices.Sorted(slices.Values(q.GetWorlds()))) {
+		for _, name := range names {
 			w := s.worlds[name]
 			if w == nil || name < first {
 				continue
@@ -349,7 +360,8 @@ func (s *State) viewedEnded(q *musterv1.ViewRequest) []*musterv1.WorldRecord {
 	}
 	names := setOf(q.Worlds)
 	return slices.DeleteFunc(slices.Clone(s.ended), func(rec *musterv1.WorldRecord) bool {
-		return len(names) > 0 && !names[rec.World]
+		isOfOtherJob := q.Job != "" && q.Job != rec.Replica.GetJob()
+		return isOfOtherJob || (len(names) > 0 && !names[rec.World])
 	})
 }
 
@@ -444,6 +456,7 @@ func (c capturedWorld) view() *musterv1.WorldView {
 	}
 	v.Wanted, _ = wantedSize(rec.Spec)
 	v.Slow = slowRankOf(rec)
+	v.Failure = failureOf(rec.Condition.GetStatus(), rec.FirstCause)
 	if c.hidesURL {
 		v.Spec = proto.CloneOf(v.Spec)
 		v.Spec.Notify = HiddenURL

@@ -2,14 +2,28 @@ package system
 
 import (
 	"context"
+	"time"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/scheduler"
 )
 
-// ExplainJobs adds the scheduler's reasons and start times to waiting jobs. Their keys are the
-// generations of their worlds in the queue. Jobs that no plan has keep the reason of the state.
+// ExplainJobs adds the scheduler's reasons, obstacles and start times to waiting jobs. Their keys
+// are the generations of their worlds in the queue. Jobs that no plan has stay as they are.
 func (s *System) ExplainJobs(ctx context.Context, queued map[uint64]*musterv1.JobSummary) {
+	s.annotateJobs(ctx, queued, (*scheduler.Result).Why)
+}
+
+// ClassifyJobs is ExplainJobs without the reasons, whose texts may each take a search.
+func (s *System) ClassifyJobs(ctx context.Context, queued map[uint64]*musterv1.JobSummary) {
+	s.annotateJobs(ctx, queued, func(*scheduler.Result, int) string { return "" })
+}
+
+// annotateJobs is ExplainJobs with a function that words the reason at an index of the queue.
+func (s *System) annotateJobs(
+	ctx context.Context, queued map[uint64]*musterv1.JobSummary, why func(*scheduler.Result, int) string,
+) {
 	l, err := s.admitted()
 	if err != nil || len(queued) == 0 {
 		return
@@ -17,9 +31,16 @@ func (s *System) ExplainJobs(ctx context.Context, queued map[uint64]*musterv1.Jo
 	plan, _ := l.currentPlan(ctx) // an older plan is better than none
 	nowNs, wallMs := l.clock.NowNs(), l.wallMs()
 	for i, waiting := range plan.Queue {
-		if job := queued[waiting.Record().Generation]; job != nil {
-			view := plan.View(i, nowNs, wallMs)
-			job.Reason, job.StartsByUnixMs = view.Why, view.StartsByUnixMs
+		job := queued[waiting.Record().Generation]
+		if job == nil {
+			continue
+		}
+		job.Reason = why(plan, i)
+		if plan.AwaitsTurn(i) {
+			job.Obstacle = musterv1.JobSummary_OBSTACLE_TURN
+		}
+		if startsByNs, _ := waiting.Reservation(); startsByNs != 0 {
+			job.StartsByUnixMs = wallMs + time.Duration(max(startsByNs-nowNs, 0)).Milliseconds()
 		}
 	}
 }

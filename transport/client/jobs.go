@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
+	"muster/transport/version"
 )
 
 type jobService = musterv1grpc.JobServiceClient
@@ -55,27 +55,44 @@ func (c *Cluster) Jobs(ctx context.Context, req *musterv1.JobsRequest) (*musterv
 // the order of their submission. The others follow, the latest end first.
 func (c *Cluster) ListJobs(ctx context.Context, req *musterv1.ListJobsRequest) (*musterv1.ListJobsResponse, error) {
 	req = cmp.Or(proto.CloneOf(req), &musterv1.ListJobsRequest{})
-	living := map[uint64]*musterv1.JobSummary{}
-	var ended []*musterv1.JobSummary
+	var living, ended []*musterv1.JobSummary
+	var tasks []*musterv1.ListJobsResponse_Task
+	hasEnded := map[uint64]bool{}
 	for {
 		page, err := do(ctx, c.client, call{op: "list jobs", read: true}, rpc(newJobs, jobService.ListJobs, req))
 		if err != nil {
 			return nil, err
 		}
+		tasks = append(tasks, page.GetTasks()...)
 		for _, job := range page.GetJobs() {
 			if job.GetEndedUnixMs() == 0 {
-				living[job.GetGeneration()] = job
-				continue
+				living = append(living, job)
+			} else if !hasEnded[job.Generation] { // tasks on several pages may lead to one array
+				hasEnded[job.Generation] = true
+				ended = append(ended, job)
 			}
-			delete(living, job.GetGeneration()) // it may have ended between two pages
-			ended = append(ended, job)
 		}
 		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
-			byAge := func(a, b *musterv1.JobSummary) int { return cmp.Compare(a.GetGeneration(), b.GetGeneration()) }
-			page.Jobs = append(slices.SortedFunc(maps.Values(living), byAge), ended...)
+			// A job may have ended between two pages.
+			living = slices.DeleteFunc(living, func(job *musterv1.JobSummary) bool { return hasEnded[job.Generation] })
+			slices.SortFunc(living, func(a, b *musterv1.JobSummary) int { return cmp.Compare(a.Generation, b.Generation) })
+			living = slices.CompactFunc(living, func(a, b *musterv1.JobSummary) bool { return a.Generation == b.Generation })
+			page.Jobs, page.Tasks = slices.Concat(living, ended), tasks
 			return page, nil
 		}
 	}
+}
+
+// Understands reports whether the cluster's rules know all fields of a request. It does not send the
+// request. A server that lags may say no, although the leader would take it.
+func (c *Cluster) Understands(ctx context.Context, request proto.Message) (bool, error) {
+	ask := rpc(newCluster, musterv1grpc.ClusterServiceClient.FindLeader, &musterv1.FindLeaderRequest{})
+	found, err := do(ctx, c.client, call{op: "read the version of the rules", read: true}, ask)
+	if err != nil {
+		return false, err
+	}
+	needed, _ := version.Needed(request)
+	return max(found.GetMachineVersion(), 1) >= needed, nil
 }
 
 // FindJob returns the job of a name or a number, and the task or replica if the name means one.

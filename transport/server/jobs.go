@@ -92,6 +92,10 @@ func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) 
 	for more := true; more && ctx.Err() == nil; {
 		v.s.local(func(st *fsm.State) { more = st.ListJobs(rights, list) })
 	}
+	if q.GetBrief() {
+		v.s.cfg.System.ClassifyJobs(ctx, list.Queued)
+		return list.Answer(), nil
+	}
 	v.s.cfg.System.ExplainJobs(ctx, list.Queued)
 	resp := list.Answer()
 	v.s.addPulls(ctx, resp.Jobs...)

@@ -6,6 +6,9 @@ A job of one world, such as one with after, stands for that world.
 
 from __future__ import annotations
 
+import getpass
+import os
+import re
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -17,24 +20,47 @@ from ._input import text
 
 _R = TypeVar("_R")
 _LISTED_WORLDS = 6
+_NUMBER = re.compile("[0-9]+(_[0-9]+)?")
+_SUBMITTER_SINCE = _TASK_NUMBERS_SINCE = 5
 _OUT_OF_REACH = (api.REASON_NOT_FOUND, api.REASON_WORLD_ENDED, api.REASON_WORLD_STOPPING)
 
 
+def _follows(client: Caller, rules: int) -> bool:
+    return client.call(api.FindLeaderRequest()).machine_version >= rules
+
+
+def add_submitter(client: Caller, request: api.UpsertWorldRequest | api.SubmitJobRequest) -> None:
+    """Add the Unix name by which scancel tells people apart who share the cluster's secret, if the rules keep it."""
+    if not _follows(client, _SUBMITTER_SINCE):
+        return
+    try:
+        name = os.environ.get("USER") or getpass.getuser()
+    except (KeyError, OSError):  # the account has no name
+        name = str(os.getuid())
+    request.submitter = name.encode(errors="replace").decode()
+
+
+def look_up(client: Caller, name: str, generation: int = 0) -> api.FindJobResponse:
+    """Return what a name or a number means. A task has a number of its own, and one such as 42_7."""
+    if not _NUMBER.fullmatch(name):
+        return client.call(api.FindJobRequest(name=name, generation=generation))
+    number, _, index = name.partition("_")
+    if index:
+        array = client.call(api.FindJobRequest(name=number, generation=generation or int(number))).job
+        return client.call(api.FindJobRequest(name=f"{array.job}-{index}", generation=array.generation))
+    return client.call(api.FindJobRequest(name=name, generation=generation, with_tasks=_follows(client, _TASK_NUMBERS_SINCE)))
+
+
 def full_name(client: Caller, given: str | int) -> str:
-    """Return a name, or the name that has a number."""
+    """Return a name, or the name that has a number. The number of an earlier run is refused, since the name means another."""
     name = str(given) if isinstance(given, int) else text("world", given)
-    is_number = isinstance(name, str) and name.isascii() and name.isdigit()
-    return client.call(api.FindJobRequest(name=name)).job.job if is_number else name
-
-
-def current_name(client: Caller, given: str | int) -> str:
-    """Return full_name for a method that changes a job. The number of an earlier run is refused."""
-    name = full_name(client, given)
-    if name != str(given):
-        meant, latest = (client.call(api.FindJobRequest(name=each)).job.generation for each in (str(given), name))
-        if meant != latest:
-            advice = "give the name for the latest run"
-            raise Refused(f"{given} is an earlier run of job {name}, which has ended; {advice}", api.REASON_CONTRADICTS)
+    if not isinstance(name, str) or not _NUMBER.fullmatch(name):
+        return name
+    meant = look_up(client, name)
+    name = meant.part.world or meant.job.job
+    if meant.job.generation < find(client, name).job.generation:
+        advice = f"give the name for the latest run, or use find_job({given})"
+        raise Refused(f"{given} is an earlier run of job {name}, which has ended; {advice}", api.REASON_CONTRADICTS)
     return name
 
 

@@ -8,10 +8,11 @@
 //
 // Each command has the files that begin with its name. They share these:
 //
-//	command.go  options, notes and errors
-//	find.go     the job that an id means
-//	ids.go      ids such as 7_[0-9%2]
-//	job_*.go    jobs as rows in Slurm's terms, and the calls that read them
-//	layout.go   the formats of squeue and sinfo
-//	units.go    dates, durations and sizes as Slurm writes them
+//	command.go    options, notes and errors
+//	find.go       the jobs that ids mean
+//	ids.go        ids such as 7_[0-9%2]
+//	job_*.go      jobs as rows in Slurm's terms, and the calls that read them
+//	layout.go     the formats of squeue and sinfo
+//	old_rules.go  what servers before version 5 of the rules do not answer
+//	units.go      dates, durations and sizes as Slurm writes them
 package batch

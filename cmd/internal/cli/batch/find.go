@@ -5,88 +5,87 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 
-	"muster/cmd/internal/cli/lookup"
-	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
-// findJob returns the job that an id such as 7 or 7_4 means. The answer has a Part if the id is
-// that of an element of an array. An unknown id gives slurm.ErrNoJob.
-func findJob(ctx context.Context, cluster *client.Cluster, id string) (*musterv1.FindJobResponse, error) {
-	parsed, err := parseJobID(id)
+// idsPerRequest is the number of ids that one request looks up.
+const idsPerRequest = 1000
+
+// foundIDs has the jobs of some ids.
+type foundIDs struct {
+	// ids has each id in its place. An element's own number has become ARRAY_INDEX: 12 is 7_4 if
+	// that element's world has generation 12.
+	ids   []jobID
+	jobs  map[uint64]*musterv1.JobSummary // by generation
+	nowMs int64
+	// lastNumber is the greatest number that the cluster has given out; 0 if the servers do not say.
+	lastNumber uint64
+}
+
+// findIDs looks up some ids. An unknown one is no error.
+func findIDs(ctx context.Context, cluster *client.Cluster, ids []jobID) (*foundIDs, error) {
+	var numbers []uint64
+	for _, id := range ids {
+		numbers = append(numbers, id.number)
+	}
+	slices.Sort(numbers)
+	listing, err := listNumbers(ctx, cluster, slices.Compact(numbers))
 	if err != nil {
 		return nil, err
 	}
-	found, parsed, err := resolveID(ctx, cluster, parsed)
-	if err != nil || parsed.ranges == nil {
-		return found, err
+	f := &foundIDs{jobs: map[uint64]*musterv1.JobSummary{}, nowMs: listing.NowUnixMs, lastNumber: listing.LastGeneration}
+	for _, job := range listing.Jobs {
+		f.jobs[job.Generation] = job
 	}
-	index, ok := parsed.element()
-	if !ok {
-		return nil, fmt.Errorf("%w: %.80q; name the whole array, or one element", slurm.ErrNoJob, id)
+	elements := map[uint64]jobID{}
+	for _, task := range listing.Tasks {
+		elements[task.Generation] = jobID{number: task.Array, ranges: []indexRange{{first: task.Index, last: task.Index, step: 1}}}
 	}
-	found, err = cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: taskName(found.Job, index), Generation: parsed.number})
-	if lookup.IsNotFound(err) {
-		return nil, fmt.Errorf("%w: %.80q", slurm.ErrNoJob, id)
+	for _, id := range ids {
+		if element, isOwnNumber := elements[id.number]; isOwnNumber && id.ranges == nil {
+			id = element
+		}
+		f.ids = append(f.ids, id)
 	}
-	return found, err
+	return f, nil
+}
+
+// jobOf returns the whole job of one of f.ids; nil if there is none. Only an array has elements.
+func (f *foundIDs) jobOf(id jobID) *musterv1.JobSummary {
+	job := f.jobs[id.number]
+	if id.ranges != nil && job.GetKind() != musterv1.JobSummary_KIND_ARRAY {
+		return nil
+	}
+	return job
+}
+
+// listNumbers lists at least the jobs and tasks with some ascending generations.
+func listNumbers(ctx context.Context, cluster *client.Cluster, numbers []uint64) (*musterv1.ListJobsResponse, error) {
+	isUnderstood, err := cluster.Understands(ctx, &musterv1.ListJobsRequest{Generations: numbers})
+	if err != nil {
+		return nil, err
+	}
+	if !isUnderstood {
+		return listNumbersOfOldRules(ctx, cluster, numbers)
+	}
+	all := &musterv1.ListJobsResponse{}
+	for chunk := range slices.Chunk(numbers, idsPerRequest) {
+		listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Generations: chunk, EndedWithinNs: int64(unlimited)})
+		if err != nil {
+			return nil, err
+		}
+		all.Jobs = append(all.Jobs, listing.Jobs...)
+		all.Tasks = append(all.Tasks, listing.Tasks...)
+		all.NowUnixMs, all.LastGeneration = listing.NowUnixMs, listing.LastGeneration
+	}
+	return all, nil
 }
 
 // taskName returns Muster's name for an element of an array.
 func taskName(array *musterv1.JobSummary, index uint32) string {
 	return fmt.Sprintf("%s-%d", array.Job, index)
-}
-
-// resolveID returns the whole job of an id. It also returns the id, in the form ARRAY_INDEX if it
-// was an element's own number. So 12 becomes 7_4 if that element's world has generation 12.
-func resolveID(ctx context.Context, cluster *client.Cluster, id jobID) (*musterv1.FindJobResponse, jobID, error) {
-	unknown := fmt.Errorf("%w: %q", slurm.ErrNoJob, id)
-	found, err := findByGeneration(ctx, cluster, id.number)
-	if lookup.IsNotFound(err) && id.ranges == nil {
-		task, viewErr := findTask(ctx, cluster, id.number)
-		if viewErr != nil {
-			return nil, id, viewErr
-		}
-		if task.GetIsTask() {
-			element := indexRange{first: task.Number, last: task.Number, step: 1}
-			id = jobID{number: task.Generation, ranges: []indexRange{element}}
-			found, err = findByGeneration(ctx, cluster, id.number)
-		}
-	}
-	if lookup.IsNotFound(err) {
-		return nil, id, unknown
-	}
-	return found, id, err
-}
-
-// findByGeneration finds the job with a generation. As a name alone, the number would also match
-// other jobs whose names end with it.
-func findByGeneration(ctx context.Context, cluster *client.Cluster, number uint64) (*musterv1.FindJobResponse, error) {
-	return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: strconv.FormatUint(number, 10), Generation: number})
-}
-
-// findTask returns the task or replica whose world has the given generation, or nil. No request
-// selects a world by its generation alone, so findTask pages through the worlds, newest first.
-func findTask(ctx context.Context, cluster *client.Cluster, generation uint64) (*musterv1.Replica, error) {
-	req := &musterv1.ViewRequest{IncludeEnded: true, OmitProcs: true, Order: musterv1.ViewRequest_ORDER_NEWEST}
-	for {
-		page, err := cluster.View(ctx, req)
-		for _, world := range page.GetWorlds() {
-			if world.Generation == generation {
-				return world.Replica, nil
-			}
-			if world.Generation < generation {
-				return nil, nil
-			}
-		}
-		req.PageToken = page.GetNextPageToken()
-		if req.PageToken == "" {
-			return nil, err
-		}
-	}
 }
 
 // areOwnJob reports whether there are ids, and all mean the job or the array of this process.

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -98,9 +99,39 @@ func (id jobID) element() (index uint32, ok bool) {
 
 // includes reports whether the id selects the array element with this index.
 func (id jobID) includes(index uint32) bool {
-	return id.ranges == nil || slices.ContainsFunc(id.ranges, func(r indexRange) bool {
-		return r.first <= index && index <= r.last && (index-r.first)%r.step == 0
-	})
+	return id.ranges == nil || slices.ContainsFunc(id.ranges, func(r indexRange) bool { return r.includes(index) })
+}
+
+func (r indexRange) includes(index uint32) bool {
+	return r.first <= index && index <= r.last && (index-r.first)%r.step == 0
+}
+
+// An indexSelection tells which elements any of many ids includes, without a visit of all ids for
+// each element. It must be asked in the order of the indexes.
+type indexSelection struct {
+	ahead []indexRange // sorted by their first index
+	open  []indexRange // those that have begun and not ended
+}
+
+func newIndexSelection(ids []jobID) *indexSelection {
+	s := &indexSelection{}
+	for _, id := range ids {
+		if id.ranges == nil {
+			return &indexSelection{open: []indexRange{{last: math.MaxUint32, step: 1}}}
+		}
+		s.ahead = append(s.ahead, id.ranges...)
+	}
+	slices.SortFunc(s.ahead, func(a, b indexRange) int { return cmp.Compare(a.first, b.first) })
+	return s
+}
+
+func (s *indexSelection) includes(index uint32) bool {
+	for len(s.ahead) > 0 && s.ahead[0].first <= index {
+		s.open = append(s.open, s.ahead[0])
+		s.ahead = s.ahead[1:]
+	}
+	s.open = slices.DeleteFunc(s.open, func(r indexRange) bool { return r.last < index })
+	return slices.ContainsFunc(s.open, func(r indexRange) bool { return r.includes(index) })
 }
 
 // String returns the id for a message.

@@ -3,7 +3,6 @@ package batch
 import (
 	"context"
 	"math"
-	"slices"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -15,12 +14,7 @@ type arrayRows struct {
 	whole  *jobRow // the array, with its spec
 	worlds map[uint32]*musterv1.WorldView
 	rows   []*jobRow
-	shared map[taskOutcome]*jobRow
-}
-
-type taskOutcome struct {
-	status musterv1.Status
-	code   uint32
+	shared map[outcome]*jobRow
 }
 
 // readArray returns the rows of the elements that ids select, or of all elements if ids is nil.
@@ -30,16 +24,17 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	if len(views.GetJobs()) == 0 { // it has just moved to the history
 		return []*jobRow{whole}, err
 	}
-	worlds, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Job: job.Job, IncludeEnded: true})
-	if err != nil {
-		return nil, err
-	}
-	a := newArrayRows(whole, views.Jobs[0].Spec, worlds.Worlds)
 	if ids == nil {
 		ids = []jobID{{}} // an id without ranges includes all elements
 	}
+	worlds, err := readTaskWorlds(ctx, cluster, job, ids)
+	if err != nil {
+		return nil, err
+	}
+	a := newArrayRows(whole, views.Jobs[0].Spec, worlds)
+	selection := newIndexSelection(ids)
 	add := func(task *musterv1.TasksResponse_Task) {
-		if slices.ContainsFunc(ids, func(id jobID) bool { return id.includes(task.Index) }) {
+		if selection.includes(task.Index) {
 			a.add(task)
 		}
 	}
@@ -53,6 +48,28 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 	return a.rows, nil
 }
 
+// readTaskWorlds returns at least the worlds of the selected elements that get rows of their own.
+func readTaskWorlds(ctx context.Context, cluster *client.Cluster, job *musterv1.JobSummary, ids []jobID) ([]*musterv1.WorldView, error) {
+	onlyWaits := job.Status == musterv1.Status_STATUS_PENDING && job.StartedUnixMs == 0 && job.Restarts == 0
+	if onlyWaits {
+		return nil, nil
+	}
+	req := &musterv1.ViewRequest{Job: job.Job, IncludeEnded: true}
+	for _, id := range ids {
+		index, isElement := id.element()
+		if !isElement || len(ids) > maxNamedElements {
+			req.Worlds = nil
+			break
+		}
+		req.Worlds = append(req.Worlds, taskName(job, index))
+	}
+	view, err := cluster.ViewAll(ctx, req)
+	return view.GetWorlds(), err
+}
+
+// maxNamedElements is the number of elements beyond which all worlds of their array are read.
+const maxNamedElements = 100
+
 // readTasks passes at least the tasks from first to last to add, which must not keep them. Once it
 // has read all ended tasks, it takes the remaining indexes from the spec and passes them as
 // Pending.
@@ -61,7 +78,8 @@ func readTasks(
 ) error {
 	counts := array.Roles[0]
 	unreadEnded := int(counts.Completed + counts.Failed + counts.Stopped)
-	for {
+	allWait := counts.Waiting == counts.Replicas
+	for !allWait {
 		page, err := cluster.Tasks(ctx, &musterv1.TasksRequest{Job: array.Job, Generation: array.Generation, FromIndex: first})
 		for _, task := range page.GetTasks() {
 			add(task)
@@ -79,7 +97,7 @@ func readTasks(
 	}
 	task := &musterv1.TasksResponse_Task{Status: musterv1.Status_STATUS_PENDING}
 	for _, r := range array.Spec.Array.GetRanges() {
-		for index := uint64(r.First); index <= uint64(r.Last); index += uint64(max(r.Step, 1)) {
+		for index := uint64(r.First); index <= uint64(min(r.Last, last)); index += uint64(max(r.Step, 1)) {
 			task.Index = uint32(index)
 			if task.Index >= first {
 				add(task)
@@ -104,7 +122,7 @@ func boundsOf(ids []jobID) (first, last uint32) {
 }
 
 func newArrayRows(whole *jobRow, spec *musterv1.JobSpec, worlds []*musterv1.WorldView) *arrayRows {
-	a := &arrayRows{whole: whole, worlds: map[uint32]*musterv1.WorldView{}, shared: map[taskOutcome]*jobRow{}}
+	a := &arrayRows{whole: whole, worlds: map[uint32]*musterv1.WorldView{}, shared: map[outcome]*jobRow{}}
 	whole.jobSpec = spec
 	whole.spec = spec.Roles[0].World
 	whole.atOnce = spec.Array.GetAtOnce()
@@ -134,14 +152,14 @@ func (a *arrayRows) add(task *musterv1.TasksResponse_Task) {
 			return
 		}
 	}
-	outcome := taskOutcome{task.Status, task.GetCode()}
-	if outcome.status == musterv1.Status_STATUS_LIVE { // no started world was seen for it
-		outcome.status = musterv1.Status_STATUS_PENDING
+	o := outcomeOfTask(task)
+	if o.status == musterv1.Status_STATUS_LIVE { // no started world was seen for it
+		o.status = musterv1.Status_STATUS_PENDING
 	}
-	shared := a.shared[outcome]
+	shared := a.shared[o]
 	if shared == nil {
-		shared = a.newSharedRow(outcome)
-		a.shared[outcome] = shared
+		shared = a.newSharedRow(o)
+		a.shared[o] = shared
 		a.rows = append(a.rows, shared)
 	}
 	shared.indexes = append(shared.indexes, task.Index)
@@ -158,10 +176,10 @@ func (a *arrayRows) newRow() *jobRow {
 	return r
 }
 
-func (a *arrayRows) newSharedRow(outcome taskOutcome) *jobRow {
+func (a *arrayRows) newSharedRow(o outcome) *jobRow {
 	job := a.whole.job
 	r := a.newRow()
-	r.setStatus(outcome.status, job.Reason, guessCause(outcome.code, ""))
+	r.setOutcome(o)
 	switch {
 	case r.state.hasEnded():
 		r.end = timeOfMs(job.EndedUnixMs) // the cluster keeps no time for these

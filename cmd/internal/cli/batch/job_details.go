@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -23,8 +25,7 @@ const (
 // needsDetails reports whether the summary of a job may mislead about its state, nodes or time.
 func (r *jobRow) needsDetails() bool {
 	isRequeued := r.restarts > 0 || (r.limit > 0 && r.elapsed > r.limit)
-	hasUnclearEnd := r.job.Status == musterv1.Status_STATUS_FAILED && isAmbiguous(r.job.ExitCode)
-	return isRequeued || hasUnclearEnd || r.hasCutHosts()
+	return isRequeued || hasUnclearFailure(r.job) || r.hasCutHosts()
 }
 
 // readDetails adds the spec and the worlds to rows of whole jobs that are no arrays. A job that has
@@ -94,7 +95,7 @@ func (r *jobRow) setDetails(view *musterv1.JobView, worlds map[uint64]*musterv1.
 	hasOwnStatus := len(r.worlds) != 1 || r.state.hasEnded()
 	if view != nil && hasOwnStatus {
 		r.end = timeOfMs(r.job.EndedUnixMs)
-		r.setStatus(statusOfJob(r.job), r.job.Reason, view.FirstCause)
+		r.setOutcome(outcomeOfJob(r.job, view.FirstCause))
 	}
 }
 
@@ -142,6 +143,26 @@ func describeDependency(d *musterv1.Dependency, found *musterv1.FindJobResponse)
 		}
 	}
 	return kind + ":" + id + "(unfulfilled)"
+}
+
+// readOutputDirs asks the hosts of batch jobs with an upload where their output lands. A row whose
+// host does not answer in time keeps the usual directory.
+func readOutputDirs(ctx context.Context, cluster *client.Cluster, rows []*jobRow) {
+	const patience = 3 * time.Second // for all hosts together
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	_ = concurrently(len(rows), func(i int) error {
+		r, exec := rows[i], rows[i].spec.GetExec()
+		runsInUpload := exec.GetSteps() && r.spec.Upload != nil && exec.WorkingDirectory == ""
+		if !runsInUpload || !r.hasStarted() || len(r.worlds) != 1 {
+			return nil
+		}
+		log, _ := cluster.Logs(ctx, &musterv1.LogsRequest{World: r.worlds[0].World, Generation: r.worlds[0].Generation, Rank: new(uint32(0))})
+		if len(log.GetChunks()) > 0 {
+			r.outputDir = slurm.OutputDirIn(string(log.Chunks[0].Data))
+		}
+		return nil
+	})
 }
 
 // concurrently calls do for 0 to n-1, and returns an error of those calls.

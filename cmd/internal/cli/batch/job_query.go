@@ -3,7 +3,6 @@ package batch
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -37,6 +36,10 @@ type jobQuery struct {
 	details      bool // all rows need their details
 	dependencies bool // rows need the ids of the jobs that they wait for
 	wholeArrays  bool // an array is one row, unless an id names elements
+
+	// A job is unsigned if the caller shares its owner with others, and it names no submitter.
+	takesUnsigned   bool // such jobs count as the caller's
+	omittedUnsigned int  // otherwise read counts them here
 }
 
 // newJobQuery checks the options of a command, and builds a query from those that select jobs.
@@ -74,85 +77,109 @@ func (k *call) checkQuery() error {
 
 // read returns the rows in the order of their ids. An unknown id gives no row, and no error.
 func (q *jobQuery) read(ctx context.Context, cluster *client.Cluster) ([]*jobRow, error) {
-	me, err := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	if len(q.ids) > 0 {
+		rows, _, err := q.readIDs(ctx, cluster)
+		return rows, err
+	}
+	users, err := readUserNames(ctx, cluster)
 	if err != nil {
 		return nil, err
 	}
-	users := newUserNames(me)
-	if len(q.ids) > 0 {
-		listing, ids, err := q.find(ctx, cluster)
+	req := &musterv1.ListJobsRequest{EndedWithinNs: int64(q.endedWithin)}
+	req.Mine = q.mine || (len(q.users) == 1 && users.isCaller(q.users[0]))
+	if !q.details {
+		req.Brief, err = cluster.Understands(ctx, &musterv1.ListJobsRequest{Brief: true})
 		if err != nil {
 			return nil, err
 		}
-		return q.complete(ctx, cluster, q.wholeJobs(listing, users), ids)
 	}
-	onlyMine := q.mine || (len(q.users) == 1 && users.isCaller(q.users[0]))
-	listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{Mine: onlyMine, EndedWithinNs: int64(q.endedWithin)})
+	listing, err := cluster.ListJobs(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	return q.complete(ctx, cluster, q.wholeJobs(listing, users), nil)
 }
 
-// manyIDs is the number of ids from which one listing is cheaper than a search for each.
-const manyIDs = 20
-
-// find returns the jobs that q.ids name, and those ids grouped by the generation of their job.
-func (q *jobQuery) find(ctx context.Context, cluster *client.Cluster) (*musterv1.ListJobsResponse, map[uint64][]jobID, error) {
-	listing := &musterv1.ListJobsResponse{}
-	if len(q.ids) >= manyIDs {
-		var err error
-		listing, err = cluster.ListJobs(ctx, &musterv1.ListJobsRequest{EndedWithinNs: int64(time.Hour)})
-		if err != nil {
-			return nil, nil, err
-		}
+// readIDs is read for a query with ids. It also returns what those mean.
+func (q *jobQuery) readIDs(ctx context.Context, cluster *client.Cluster) ([]*jobRow, *foundIDs, error) {
+	users, err := readUserNames(ctx, cluster)
+	if err != nil {
+		return nil, nil, err
 	}
-	listed := map[uint64]*musterv1.FindJobResponse{}
-	for _, job := range listing.Jobs {
-		listed[job.Generation] = &musterv1.FindJobResponse{Job: job, NowUnixMs: listing.NowUnixMs}
+	found, err := findIDs(ctx, cluster, q.ids)
+	if err != nil {
+		return nil, nil, err
 	}
-	found := make([]*musterv1.FindJobResponse, len(q.ids))
-	resolved := slices.Clone(q.ids)
-	err := concurrently(len(q.ids), func(i int) (err error) {
-		found[i] = listed[q.ids[i].number]
-		if found[i] == nil {
-			found[i], resolved[i], err = resolveID(ctx, cluster, q.ids[i])
-		}
-		if errors.Is(err, slurm.ErrNoJob) {
-			return nil
-		}
-		return err
-	})
-	listing.Jobs = nil // refilled with only the jobs that were asked for
-	ids := map[uint64][]jobID{}
-	for i, id := range resolved {
-		job := found[i].GetJob()
-		if job == nil || (id.ranges != nil && job.Kind != musterv1.JobSummary_KIND_ARRAY) {
+	listing := &musterv1.ListJobsResponse{NowUnixMs: found.nowMs}
+	idsOfJob := map[uint64][]jobID{}
+	for _, id := range found.ids {
+		job := found.jobOf(id)
+		if job == nil {
 			continue
 		}
-		if ids[id.number] == nil {
+		if idsOfJob[id.number] == nil {
 			listing.Jobs = append(listing.Jobs, job)
 		}
-		ids[id.number] = append(ids[id.number], id)
-		listing.NowUnixMs = max(listing.NowUnixMs, found[i].NowUnixMs)
+		idsOfJob[id.number] = append(idsOfJob[id.number], id)
 	}
-	return listing, ids, err
+	rows, err := q.complete(ctx, cluster, q.wholeJobs(listing, users), idsOfJob)
+	return rows, found, err
+}
+
+// readEach returns the rows of each of q.ids. A row of several elements may have some of other ids.
+func (q *jobQuery) readEach(ctx context.Context, cluster *client.Cluster) ([][]*jobRow, error) {
+	rows, found, err := q.readIDs(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	type element struct {
+		array uint64
+		index uint32
+	}
+	ofJob, ofElement := map[uint64][]*jobRow{}, map[element][]*jobRow{}
+	for i, r := range rows {
+		ofJob[r.job.Generation] = append(ofJob[r.job.Generation], r)
+		for _, index := range r.indexes {
+			ofElement[element{r.job.Generation, index}] = rows[i : i+1]
+		}
+	}
+	each := make([][]*jobRow, len(found.ids))
+	for i, id := range found.ids {
+		index, isElement := id.element()
+		switch job := found.jobOf(id); {
+		case job == nil:
+		case id.ranges == nil || job.OnlyHistory:
+			each[i] = ofJob[id.number]
+		case isElement:
+			each[i] = ofElement[element{id.number, index}]
+		default:
+			isOther := func(r *jobRow) bool { return !slices.ContainsFunc(r.indexes, id.includes) }
+			each[i] = slices.DeleteFunc(slices.Clone(ofJob[id.number]), isOther)
+		}
+	}
+	return each, nil
 }
 
 // wholeJobs returns a row for each job that the filters on whole jobs accept.
 func (q *jobQuery) wholeJobs(listing *musterv1.ListJobsResponse, users *userNames) (rows []*jobRow) {
+	asksForOwn := q.mine || slices.ContainsFunc(q.users, users.isCaller)
 	for _, job := range listing.Jobs {
 		r := rowOfSummary(job, timeOfMs(listing.NowUnixMs))
 		owner := users.ownerOf(r)
 		r.user, r.uid = users.of(owner)
 		meansOwner := func(name string) bool { return users.means(name, owner) }
 		isOfUser := len(q.users) == 0 || slices.ContainsFunc(q.users, meansOwner)
-		switch { // each case rejects the job
-		case !isOfUser, q.mine && !users.owns(owner), q.isTooOld(r):
+		isSelected := isOfUser && (!q.mine || users.owns(owner))
+		switch { // the empty cases reject the job
+		case q.isTooOld(r):
 		case !accepts(q.names, r.name()), !accepts(q.accounts, r.account()):
-		case !accepts(q.partitions, strings.Split(r.partition(), ",")...):
-		default:
+		case q.partitions != nil && !accepts(q.partitions, strings.Split(r.partition(), ",")...):
+		case isSelected:
 			rows = append(rows, r)
+		case asksForOwn && users.mayOwn(r) && q.takesUnsigned:
+			rows = append(rows, r)
+		case asksForOwn && users.mayOwn(r):
+			q.omittedUnsigned++
 		}
 	}
 	slices.SortFunc(rows, func(a, b *jobRow) int { return cmp.Compare(a.rawID, b.rawID) })
@@ -168,7 +195,7 @@ func accepts[T comparable](filter []T, values ...T) bool {
 	return len(filter) == 0 || slices.ContainsFunc(values, func(v T) bool { return slices.Contains(filter, v) })
 }
 
-// complete takes steps 3 and 4 at the top of this file. ids is the result of find, or nil.
+// complete takes steps 3 and 4 at the top of this file. ids has those of each job, or is nil.
 func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs []*jobRow, ids map[uint64][]jobID) ([]*jobRow, error) {
 	rowsOfJob := make([][]*jobRow, len(jobs))
 	var arrays []int

@@ -43,6 +43,7 @@ type jobRow struct {
 	worlds     []*musterv1.WorldView
 	jobSpec    *musterv1.JobSpec // nil if the job is a single world
 	dependency string            // such as "afterok:7(unfulfilled)"
+	outputDir  string            // of a job whose output stays in the copy of its upload
 }
 
 func labelValue(labels []*musterv1.Label, key string) string {
@@ -167,7 +168,7 @@ func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {
 		hosts, _ := slurm.ExpandHosts(job.Hosts) // a name that Slurm cannot write leaves the list as it is
 		r.setHosts(hosts)
 	}
-	r.setStatus(statusOfJob(job), job.Reason, guessCause(job.ExitCode, job.Reason))
+	r.setOutcome(outcomeOfJob(job, nil))
 	return r
 }
 
@@ -199,7 +200,7 @@ func (r *jobRow) setWorld(w *musterv1.WorldView) {
 	r.elapsed = time.Duration(w.TimeUsedNs)
 	r.limit = time.Duration(w.Spec.GetTimeLimitNs())
 	r.setHosts(hostsOf(r.worlds))
-	r.setStatus(w.Condition.GetStatus(), w.Condition.GetReason(), w.FirstCause)
+	r.setOutcome(outcomeOfWorld(w))
 	until := r.now
 	if r.state.hasEnded() {
 		until = timeOfMs(w.Condition.SinceUnixMs)

@@ -3,7 +3,6 @@ package batch
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,7 +20,7 @@ import (
 //	Stopping                                COMPLETING
 //	Completed                               COMPLETED
 //	Stopped, or Failed for a dependency     CANCELLED
-//	Failed, by its first cause              TIMEOUT, NODE_FAIL, OUT_OF_MEMORY or FAILED
+//	Failed, by its Failure                  TIMEOUT, NODE_FAIL, OUT_OF_MEMORY or FAILED
 
 // A jobState is one of Slurm's states.
 type jobState struct{ name, short string }
@@ -80,10 +79,43 @@ func statusOfJob(job *musterv1.JobSummary) musterv1.Status {
 	return job.Status
 }
 
-// setStatus sets the state, and all that follows from it. text is the reason of the status.
-func (r *jobRow) setStatus(status musterv1.Status, text string, cause *musterv1.Cause) {
+// An outcome is the status of a job, a task or a world. Only a failure needs the other fields.
+type outcome struct {
+	status  musterv1.Status
+	failure musterv1.Failure
+	code    uint32 // as `muster wait` has it
+}
+
+// outcomeOfJob returns the outcome of a whole job. cause is its first one, and may be nil.
+func outcomeOfJob(job *musterv1.JobSummary, cause *musterv1.Cause) outcome {
+	o := outcome{statusOfJob(job), job.Failure, job.ExitCode}
+	switch {
+	case o.status != musterv1.Status_STATUS_FAILED || o.failure != musterv1.Failure_FAILURE_UNSPECIFIED:
+	case cause != nil:
+		o.failure = failureOfCause(cause)
+	default:
+		o.failure = guessFailure(o.code, job.Reason)
+	}
+	return o
+}
+
+func outcomeOfWorld(w *musterv1.WorldView) outcome {
+	status := w.Condition.GetStatus()
+	return outcome{status, cmp.Or(w.Failure, failureOfCause(w.FirstCause)), fsm.ExitCodeOf(status, w.FirstCause)}
+}
+
+func outcomeOfTask(task *musterv1.TasksResponse_Task) outcome {
+	o := outcome{task.Status, task.Failure, task.GetCode()}
+	if o.status == musterv1.Status_STATUS_FAILED && o.failure == musterv1.Failure_FAILURE_UNSPECIFIED {
+		o.failure = guessFailure(o.code, "")
+	}
+	return o
+}
+
+// setOutcome sets the state, and all that follows from it.
+func (r *jobRow) setOutcome(o outcome) {
 	r.reason, r.code, r.signal = reasonNone, 0, 0
-	switch status {
+	switch o.status {
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_LIVE, musterv1.Status_STATUS_UNHEALTHY:
 		r.state = stateRunning
 	case musterv1.Status_STATUS_STOPPING:
@@ -93,9 +125,9 @@ func (r *jobRow) setStatus(status musterv1.Status, text string, cause *musterv1.
 	case musterv1.Status_STATUS_STOPPED:
 		r.state = stateCancelled
 	case musterv1.Status_STATUS_FAILED:
-		r.setFailure(text, cause)
+		r.setFailure(o.failure, o.code)
 	default:
-		r.state, r.reason = statePending, whyPending(status, text)
+		r.state, r.reason = statePending, whyPending(o.status, r.job)
 		r.start = time.Time{}
 		r.elapsed = 0
 		r.nodeList = ""
@@ -103,25 +135,20 @@ func (r *jobRow) setStatus(status musterv1.Status, text string, cause *musterv1.
 	}
 }
 
-// The beginnings of the cluster's reasons for a job with dependencies.
-const (
-	waitsForJobs     = "waits for the end of "
-	dependencyFailed = "it waited for "
-)
-
 // The reasons of Slurm that other code looks for.
 const (
 	reasonNone       = "None"
 	reasonDependency = "Dependency"
 )
 
-func whyPending(status musterv1.Status, text string) string {
+func whyPending(status musterv1.Status, job *musterv1.JobSummary) string {
+	obstacle := cmp.Or(job.Obstacle, guessObstacle(job.Reason))
 	switch {
 	case status == musterv1.Status_STATUS_RESTARTING:
 		return "BeginTime"
-	case strings.HasPrefix(text, waitsForJobs):
+	case obstacle == musterv1.JobSummary_OBSTACLE_DEPENDENCY:
 		return reasonDependency
-	case strings.Contains(text, "earlier job"):
+	case obstacle == musterv1.JobSummary_OBSTACLE_TURN:
 		return "Priority"
 	}
 	return "Resources"
@@ -133,51 +160,19 @@ const (
 	outOfMemorySignal = 125
 )
 
-func (r *jobRow) setFailure(text string, cause *musterv1.Cause) {
-	exit := cause.GetExit()
-	switch {
-	case strings.HasPrefix(text, dependencyFailed):
+func (r *jobRow) setFailure(failure musterv1.Failure, code uint32) {
+	switch failure {
+	case musterv1.Failure_FAILURE_DEPENDENCY:
 		r.state, r.reason = stateCancelled, "DependencyNeverSatisfied"
-	case cause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
+	case musterv1.Failure_FAILURE_TIME_LIMIT:
 		r.state, r.reason = stateTimeout, "TimeLimit"
-	case cause.GetFault() == musterv1.Cause_FAULT_HOST, cause.GetFault() == musterv1.Cause_FAULT_REGISTRY:
+	case musterv1.Failure_FAILURE_HOST:
 		r.state, r.reason = stateNodeFail, "NodeDown"
-	case strings.HasPrefix(exit.GetFailure(), "out of memory"):
+	case musterv1.Failure_FAILURE_OUT_OF_MEMORY:
 		r.state, r.reason, r.signal = stateOutOfMemory, "OutOfMemory", outOfMemorySignal
-	case exit.GetSignal() != 0:
-		r.state, r.reason, r.signal = stateFailed, "JobLaunchFailure", exit.Signal
+	case musterv1.Failure_FAILURE_SIGNAL:
+		r.state, r.reason, r.signal = stateFailed, "JobLaunchFailure", code-signalCodeBase
 	default:
-		r.state, r.reason, r.code = stateFailed, "NonZeroExitCode", cmp.Or(exit.GetCode(), 1)
+		r.state, r.reason, r.code = stateFailed, "NonZeroExitCode", cmp.Or(code, 1)
 	}
-}
-
-// isAmbiguous reports whether an exit code may be either the program's own, or Muster's code for a
-// time limit, a lost host or a signal.
-func isAmbiguous(code uint32) bool {
-	return code == fsm.ExitTimeLimit || code == fsm.ExitHostFault || code > signalCodeBase
-}
-
-// endOfProgram matches the cluster's words for an exit. A reason may also quote the program's
-// output, but only after those words, so the first match is the cluster's.
-var endOfProgram = regexp.MustCompile(`exited with code|was ended by|out of memory`)
-
-// guessCause stands in for the first cause, which summaries and the history lack. text is the
-// reason of the failure, and may be empty.
-func guessCause(code uint32, text string) *musterv1.Cause {
-	const maxSignal = 64
-	if code == 0 {
-		return nil
-	}
-	switch words := endOfProgram.FindString(text); {
-	case words == "exited with code": // the code is the program's own
-	case words == "out of memory":
-		return &musterv1.Cause{Exit: &musterv1.Exit{Failure: words}}
-	case code == fsm.ExitTimeLimit:
-		return &musterv1.Cause{Fault: musterv1.Cause_FAULT_TIME_LIMIT}
-	case code == fsm.ExitHostFault:
-		return &musterv1.Cause{Fault: musterv1.Cause_FAULT_HOST}
-	case code > signalCodeBase && code <= signalCodeBase+maxSignal:
-		return &musterv1.Cause{Exit: &musterv1.Exit{Signal: code - signalCodeBase}}
-	}
-	return &musterv1.Cause{Exit: &musterv1.Exit{Code: code}}
 }

@@ -3,6 +3,7 @@ package batch
 import (
 	"bytes"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -172,6 +173,20 @@ func TestRows_TellEndsApart(t *testing.T) {
 	}
 }
 
+func TestRows_IgnoreTheWordsOfTypedSummaries(t *testing.T) {
+	for failure, want := range map[musterv1.Failure]string{
+		musterv1.Failure_FAILURE_EXIT: "FAILED|9:0", musterv1.Failure_FAILURE_SIGNAL: "FAILED|0:9",
+		musterv1.Failure_FAILURE_OUT_OF_MEMORY: "OUT_OF_MEMORY|0:125", musterv1.Failure_FAILURE_HOST: "NODE_FAIL|0:0",
+	} {
+		job := summaryOf(1, "a", musterv1.Status_STATUS_FAILED, "v1")
+		job.ExitCode, job.Failure, job.Reason = 137, failure, "it waited for nothing"
+		assert.Equal(t, want+"\n", sacctText(t, []*jobRow{rowOfRoot(job)}, "-XnPo", "state,exitcode"))
+	}
+	job := summaryOf(1, "a", musterv1.Status_STATUS_PENDING, "")
+	job.Obstacle, job.Reason = musterv1.JobSummary_OBSTACLE_DEPENDENCY, "cannot run; an earlier job"
+	assert.Equal(t, "Dependency", rowOfRoot(job).reason)
+}
+
 func TestRows_LookEndedOnlyAfterTheEnd(t *testing.T) {
 	for status, want := range map[musterv1.Status]jobState{
 		musterv1.Status_STATUS_RESTARTING: statePending, musterv1.Status_STATUS_STOPPING: stateCompleting,
@@ -248,6 +263,7 @@ func TestFoldIndexes(t *testing.T) {
 func FuzzQueryParsers(f *testing.F) {
 	for _, seed := range []string{
 		"7_[0-999999999999:3,5%2],8_*", "7_[", "%.18i %9P|%", "%99999999999999999999j", "JobID:.9|,name:", "jobname%-9223372036854775808", "now-9weeks",
+		"7_30,7_[2-20:4,3-5],7_1",
 	} {
 		f.Add(seed)
 	}
@@ -264,6 +280,10 @@ func FuzzQueryParsers(f *testing.F) {
 		}
 		_, _ = parseMoment(text, recordedAt)
 		ids, _ := parseJobIDs([]string{text})
+		selection := newIndexSelection(ids)
+		for index := range uint32(50) {
+			require.Equal(t, slices.ContainsFunc(ids, func(id jobID) bool { return id.includes(index) }), selection.includes(index))
+		}
 		for _, id := range ids {
 			r := rows[len(rows)-1]
 			r.indexes = nil
@@ -311,4 +331,12 @@ func TestUsers_WhoShareTheSecretOwnOnlyTheirJobs(t *testing.T) {
 	require.Equal(t, []string{"bob"}, selected(jobQuery{mine: true}))
 	require.Equal(t, []string{"bob"}, selected(jobQuery{users: []string{"bob"}}))
 	require.Equal(t, []string{"alice"}, selected(jobQuery{users: []string{"alice"}}))
+
+	// Jobs of `muster submit` have no label, and those of older releases no submitter at all.
+	listing.Jobs = []*musterv1.JobSummary{
+		{Generation: 1, Owner: "root", Submitter: "bob"}, {Generation: 2, Owner: "root", Submitter: "alice"}, {Generation: 3, Owner: "root"},
+	}
+	require.Equal(t, []string{"bob"}, selected(jobQuery{mine: true}))
+	require.Equal(t, []string{"root"}, selected(jobQuery{users: []string{"root"}}))
+	require.Equal(t, []string{"bob", "root"}, selected(jobQuery{mine: true, takesUnsigned: true}))
 }

@@ -82,6 +82,7 @@ func runSacct(k *call) error {
 	q.states = nil // the period filters by state instead, since past states count too
 	q.endedWithin = period.reach()
 	q.mine = q.ids == nil && q.users == nil && !k.given.Has("allusers")
+	q.takesUnsigned = true // or an upgrade would hide the earlier jobs of `muster submit`
 	q.details = slices.ContainsFunc(report.columns, func(c column[*jobRow]) bool { return c.has(isDetail) })
 	report.showsJobs = !namesBatchStep || !report.showsSteps
 	return k.connectForJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) error {

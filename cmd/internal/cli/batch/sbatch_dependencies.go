@@ -1,31 +1,95 @@
 package batch
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"fmt"
 
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
-// findDependencies returns the flags of submit for --dependency.
-func (s *submission) findDependencies(ctx context.Context, cluster *client.Cluster) (words []string, _ error) {
+// A job must not start on a guess of how its dependency has ended. So it depends on what is left:
+//
+//	the id is that of                                  the job waits for
+//	a job or an element                                that, in the generation of the id
+//	an element of an array that is only in the history the array, if all its tasks have ended alike
+//	something that the cluster has forgotten           nothing with afterany; otherwise it is refused
+//	nothing so far                                     nothing, with a note
+
+// findDependencies returns the flags of submit for --dependency, and the generation of each name.
+func (s *submission) findDependencies(
+	ctx context.Context, cluster *client.Cluster,
+) (words []string, generations map[string]uint64, _ error) {
 	flags := map[string]string{slurm.AfterOK: "--after", slurm.AfterAny: "--after-any", slurm.AfterNotOK: "--after-failure"}
+	generations = map[string]uint64{}
 	for _, d := range s.dependencies {
 		if d.Kind == slurm.Singleton {
 			words = append(words, "--after-namesakes")
 			continue
 		}
-		found, err := findJob(ctx, cluster, d.Job)
-		if errors.Is(err, slurm.ErrNoJob) { // as Slurm does with a job that it has forgotten
+		name, generation, err := findDependency(ctx, cluster, d)
+		switch other := generations[name]; {
+		case err != nil:
+			return nil, nil, fmt.Errorf("--dependency: %w", err)
+		case name == "":
 			s.notef("there is no job %s, so this one does not wait for it", d.Job)
-			continue
+		case other != 0 && other != generation:
+			return nil, nil, fmt.Errorf("--dependency: %d and %d are two runs of job %s: name one of them", other, generation, name)
+		default:
+			generations[name] = generation
+			words = append(words, flags[d.Kind], name)
 		}
-		if err != nil {
-			return nil, err
-		}
-		words = append(words, flags[d.Kind], cmp.Or(found.GetPart().GetWorld(), found.Job.Job))
 	}
-	return words, nil
+	return words, generations, nil
+}
+
+// findDependency returns what a job waits for. The name is empty for nothing.
+func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Dependency) (name string, generation uint64, _ error) {
+	id, err := parseJobID(d.Job)
+	if err != nil { // such as 0, with which scripts begin a chain
+		return "", 0, nil
+	}
+	found, err := findIDs(ctx, cluster, []jobID{id})
+	if err != nil {
+		return "", 0, err
+	}
+	id = found.ids[0]
+	job := found.jobOf(id)
+	index, isElement := id.element()
+	isForgotten := found.jobs[id.number] == nil && id.number <= found.lastNumber
+	isAmongMixed := isElement && job.GetOnlyHistory() && !haveEndedAlike(job.Parts)
+	switch {
+	case (isForgotten || isAmongMixed) && d.Kind != slurm.AfterAny:
+		return "", 0, fmt.Errorf("the outcome of %.80s is no longer kept, or is not yours to see: name its array, or omit it", d.Job)
+	case job == nil:
+		return "", 0, nil
+	case id.ranges != nil && !isElement:
+		return "", 0, fmt.Errorf("%w: %.80q; name the whole array, or one element", slurm.ErrNoJob, d.Job)
+	case !isElement || job.OnlyHistory:
+		return job.Job, job.Generation, nil
+	}
+	name = taskName(job, index)
+	_, err = cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: job.Generation})
+	hasNoSuchIndex := lookup.IsNotFound(err) && job.EndedUnixMs == 0 // an ended array may just have left
+	if hasNoSuchIndex {
+		return "", 0, nil
+	}
+	return name, job.Generation, err
+}
+
+// haveEndedAlike reports whether all tasks of an ended array have completed, or none has.
+func haveEndedAlike(tasks *musterv1.JobSummary_Parts) bool {
+	return tasks.GetCompleted() == 0 || tasks.Failed+tasks.Stopped == 0
+}
+
+// bindDependencies gives the dependencies of a request the generations of their ids.
+func (r *request) bindDependencies(generations map[string]uint64) {
+	if r.Job == nil {
+		return
+	}
+	for _, d := range r.Job.Request.Spec.After {
+		d.Generation = generations[d.Name]
+	}
 }

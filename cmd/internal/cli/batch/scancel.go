@@ -66,6 +66,7 @@ func runScancel(k *call) error {
 		}
 		return c.signalAll()
 	})
+	k.noteUnsigned(c.query)
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && areOwnJob(c.query.ids) {
 		return c.cancelFromInside(err)
 	}
@@ -73,8 +74,8 @@ func runScancel(k *call) error {
 }
 
 // cancelFromInside lets a job cancel itself. The servers refuse that to a rank's credential, but
-// the job's node can end the job, which then counts as failed. For a signal or for any other
-// target, cancelFromInside returns the servers' refusal.
+// the job's node can end the job, which then counts as cancelled. For a signal or for any
+// other target, cancelFromInside returns the servers' refusal.
 func (c *cancellation) cancelFromInside(refusal error) error {
 	own := []string{os.Getenv("SLURM_JOB_ID"), os.Getenv("SLURM_ARRAY_JOB_ID") + "_" + os.Getenv("SLURM_ARRAY_TASK_ID")}
 	namesOnlyItself := len(c.args) == 1 && slices.Contains(own, c.args[0])
@@ -156,23 +157,80 @@ func (c *cancellation) stopAll() error {
 	slices.Reverse(rows)
 	waiting := slices.DeleteFunc(slices.Clone(rows), (*jobRow).hasStarted)
 	started := slices.DeleteFunc(rows, func(r *jobRow) bool { return !r.hasStarted() })
-	return c.forEach(append(waiting, started...), c.stop)
+	return c.stopRows(append(waiting, started...))
+}
+
+// stopsPerRequest keeps a request below its bound, even with the longest names.
+const stopsPerRequest = 400
+
+// stopRows stops rows in their order. Consecutive worlds and single elements share a request. If
+// that is refused, as for the job of a colleague or by older rules, each gets its own.
+func (c *cancellation) stopRows(rows []*jobRow) error {
+	next := 0     // the index of the row that forEach passes
+	batchEnd := 0 // the rows before this index have been in a shared request
+	var batchErr error
+	return c.forEach(rows, func(r *jobRow) error {
+		if c.given.Has("verbose") {
+			c.notef("Terminating job %s", r.id())
+		}
+		i := next
+		next++
+		if i >= batchEnd {
+			req := stopOfFirst(rows[i:])
+			if len(req.Worlds) <= 1 {
+				return c.stop(r)
+			}
+			batchEnd = i + len(req.Worlds)
+			_, batchErr = withTimeout(c.call, c.cluster.Stop, req)
+		}
+		if client.RefusalOf(batchErr) != nil {
+			return c.stop(r)
+		}
+		return batchErr
+	})
+}
+
+const cancelReason = "canceled"
+
+// stopOfFirst returns a request for as many of the first rows as can share one.
+func stopOfFirst(rows []*jobRow) *musterv1.StopRequest {
+	req := &musterv1.StopRequest{Reason: cancelReason}
+	for _, r := range rows[:min(len(rows), stopsPerRequest)] {
+		switch {
+		case r.job.Kind == musterv1.JobSummary_KIND_WORLD:
+			req.Worlds = append(req.Worlds, r.job.Job)
+		case len(r.indexes) == 1 && len(r.worlds) == 1:
+			req.Worlds = append(req.Worlds, r.worlds[0].World)
+		default:
+			return req
+		}
+		req.Generations = append(req.Generations, r.rawID)
+	}
+	return req
+}
+
+// stopWhole stops a whole job. CancelJob first reads the job, which waits for the scheduler. So an
+// array or a job of roles needs it only after a refusal, since the job may have ended meanwhile.
+func (c *cancellation) stopWhole(ctx context.Context, job *musterv1.JobSummary) (isStopped bool, _ error) {
+	how := &musterv1.ChangeJobRequest_Stop{Reason: cancelReason}
+	if job.Kind != musterv1.JobSummary_KIND_WORLD {
+		stop := &musterv1.ChangeJobRequest_Stop_{Stop: how}
+		_, err := c.cluster.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: job.Job, Generation: job.Generation, Change: stop})
+		if client.RefusalOf(err) == nil {
+			return err == nil, err
+		}
+	}
+	return c.cluster.CancelJob(ctx, &musterv1.FindJobResponse{Job: job}, how)
 }
 
 func (c *cancellation) stop(r *jobRow) error {
-	const reason = "canceled"
-	if c.given.Has("verbose") {
-		c.notef("Terminating job %s", r.id())
-	}
 	if r.indexes == nil {
-		_, err := withTimeout(c.call, func(ctx context.Context, found *musterv1.FindJobResponse) (bool, error) {
-			return c.cluster.CancelJob(ctx, found, &musterv1.ChangeJobRequest_Stop{Reason: reason})
-		}, &musterv1.FindJobResponse{Job: r.job})
+		_, err := withTimeout(c.call, c.stopWhole, r.job)
 		return err
 	}
 	// The last elements go first, since each one that leaves the queue lets the next one enter it.
 	for _, indexes := range slices.Backward(slices.Collect(slices.Chunk(r.indexes, maxNamedWorlds))) {
-		req := &musterv1.StopRequest{Reason: reason}
+		req := &musterv1.StopRequest{Reason: cancelReason}
 		for _, index := range indexes {
 			req.Worlds = append(req.Worlds, taskName(r.job, index))
 		}
@@ -186,14 +244,17 @@ func (c *cancellation) stop(r *jobRow) error {
 // signalAll signals the selected rows that run. Each id must reach a program.
 func (c *cancellation) signalAll() error {
 	if c.query.ids == nil {
-		_, _, err := c.signalRunning(c.query)
+		rows, err := withTimeout(c.call, c.query.read, c.cluster)
+		if err != nil {
+			return err
+		}
+		_, err = c.signalRunning(rows)
 		return err
 	}
-	var errs []error
-	for _, id := range c.query.ids {
-		if err := c.signalID(id); err != nil {
-			errs = append(errs, err)
-		}
+	rowsOfID, err := withTimeout(c.call, c.query.readEach, c.cluster)
+	errs := []error{err}
+	for i, rows := range rowsOfID {
+		errs = append(errs, c.signalID(c.query.ids[i], rows))
 	}
 	return errors.Join(errs...)
 }
@@ -201,36 +262,36 @@ func (c *cancellation) signalAll() error {
 // signalPause is the time between two looks at a job that waits for its signal.
 const signalPause = 200 * time.Millisecond
 
-// signalID signals the job of an id. Like Slurm, it waits for the job to start, up to --timeout.
-func (c *cancellation) signalID(id jobID) error {
+// signalID signals the rows of an id. Like Slurm, it waits for the job to start, up to --timeout.
+func (c *cancellation) signalID(id jobID, rows []*jobRow) error {
 	q := *c.query
 	q.ids = []jobID{id}
 	deadline := time.Now().Add(c.Timeout)
 	for {
-		rows, reached, err := c.signalRunning(&q)
+		reached, err := c.signalRunning(rows)
 		switch {
 		case err != nil || reached > 0:
 			return err
-		case rows == 0 && c.given.Has("quiet"):
+		case len(rows) == 0 && c.given.Has("quiet"):
 			return nil
-		case rows == 0:
+		case len(rows) == 0:
 			return fmt.Errorf("%w %v: %w", slurm.ErrKill, id, slurm.ErrNoJob)
 		case time.Now().After(deadline):
 			return fmt.Errorf("%w %v: %w; --timeout sets how long to wait for it", slurm.ErrKill, id, slurm.ErrPending)
 		}
 		time.Sleep(signalPause)
+		rows, err = withTimeout(c.call, q.read, c.cluster)
+		if err != nil {
+			return err
+		}
 	}
 }
 
 // errMissed means that a signal has not reached all ranks. forEach still goes on to the next job.
 var errMissed = errors.New("a host did not answer, or a program has just ended")
 
-// signalRunning signals the running jobs of q. It counts the rows selected and the ranks reached.
-func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ error) {
-	rows, err := withTimeout(c.call, q.read, c.cluster)
-	if err != nil {
-		return 0, 0, err
-	}
+// signalRunning signals those of the rows that run, and counts the ranks reached.
+func (c *cancellation) signalRunning(rows []*jobRow) (reached int, err error) {
 	err = c.forEach(rows, func(r *jobRow) error {
 		for _, w := range r.startedWorlds() {
 			req := &musterv1.SignalRequest{World: w.World, Signal: c.signal, Scope: c.scope}
@@ -245,7 +306,7 @@ func (c *cancellation) signalRunning(q *jobQuery) (selected, reached int, _ erro
 		}
 		return nil
 	})
-	return len(rows), reached, err
+	return reached, err
 }
 
 // startedWorlds returns the worlds of a row whose ranks have all started, and may still run.

@@ -91,51 +91,93 @@ func (k *call) ping() error {
 	})
 }
 
-// changeJobs calls change for the living rows of each id. It goes on after an id that fails.
-func (k *call) changeJobs(idLists []string, change func(context.Context, *client.Cluster, *jobRow) error) error {
+// A rowChange changes the job or the element of a living row.
+type rowChange func(context.Context, *client.Cluster, *jobRow) error
+
+// changeJobs calls change for the living rows of each id. It goes on after an id that is refused.
+func (k *call) changeJobs(idLists []string, change rowChange) error {
 	ids, err := parseJobIDs(idLists)
 	if err != nil || ids == nil {
 		return cmp.Or(err, errors.New("give the id of a job"))
 	}
 	var failure error
+	report := func(id jobID, err error) {
+		if err != nil {
+			failure = k.failFor(id, err)
+		}
+	}
+	// The job of this process goes last, since a requeue ends this process.
+	isOwn := func(id jobID) bool { return areOwnJob([]jobID{id}) }
+	if others := slices.DeleteFunc(slices.Clone(ids), isOwn); len(others) > 0 {
+		report(others[len(others)-1], k.changeOtherJobs(others, change, report))
+	}
 	for _, id := range ids {
-		if err := k.changeJob(id, change); err != nil {
-			what, remedy, hasRemedy := strings.Cut(render.ErrorText(err), "; ")
-			what += fmt.Sprint(" for job ", id)
-			if hasRemedy {
-				what += "; " + remedy
-			}
-			failure = k.failf("%s", what)
+		if isOwn(id) {
+			report(id, k.changeOwnJob(id, change))
 		}
 	}
 	return failure
 }
 
-func (k *call) changeJob(id jobID, change func(context.Context, *client.Cluster, *jobRow) error) error {
+// failFor prints the error of one id as Slurm does.
+func (k *call) failFor(id jobID, err error) error {
+	what, remedy, hasRemedy := strings.Cut(render.ErrorText(err), "; ")
+	what += fmt.Sprint(" for job ", id)
+	if hasRemedy {
+		what += "; " + remedy
+	}
+	return k.failf("%s", what)
+}
+
+// changeOtherJobs reads all ids at once, and reports the result of each but the last. It returns
+// that one, to which WithClient may add advice on credentials.
+func (k *call) changeOtherJobs(ids []jobID, change rowChange, report func(jobID, error)) error {
+	return k.WithClient(k.cmd, func(muster *client.Client) error {
+		q := &jobQuery{ids: ids, endedWithin: unlimited, details: true}
+		rowsOfID, err := withTimeout(k, q.readEach, muster.Cluster())
+		for i, rows := range rowsOfID {
+			ctx, cancel := context.WithTimeout(k.cmd.Context(), k.Timeout)
+			err = changeRows(ctx, muster.Cluster(), rows, change)
+			cancel()
+			if i < len(ids)-1 {
+				report(ids[i], err)
+			}
+		}
+		return err
+	})
+}
+
+// changeOwnJob tries the rank's credential first, which may requeue its own job or element. If the
+// cluster refuses that credential, k.Cluster tries the owner's login.
+func (k *call) changeOwnJob(id jobID, change rowChange) error {
 	do := func(ctx context.Context, cluster *client.Cluster) error {
 		q := &jobQuery{ids: []jobID{id}, endedWithin: unlimited, details: true}
 		rows, err := q.read(ctx, cluster)
-		if err != nil || len(rows) == 0 {
-			return cmp.Or[error](err, slurm.ErrNoJob)
+		if err != nil {
+			return err
 		}
-		name := rows[0].job.Job
-		rows = slices.DeleteFunc(rows, func(r *jobRow) bool { return r.state.hasEnded() })
-		if len(rows) == 0 {
-			return fmt.Errorf("%w ('muster again %s' runs it again)", slurm.ErrFinished, name)
-		}
-		var failure error
-		for _, r := range rows {
-			failure = cmp.Or(failure, change(ctx, cluster, r))
-		}
-		return failure
+		return changeRows(ctx, cluster, rows, change)
 	}
-	// Inside the job, try the rank's credential first, which may requeue its own job or element. If
-	// the cluster refuses that credential, k.Cluster tries the owner's login.
-	err := k.connectForJobs([]jobID{id}, do)
-	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && areOwnJob([]jobID{id}) {
+	err := k.withOwnCredential(do)
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED {
 		return k.Cluster(k.cmd, do)
 	}
 	return err
+}
+
+// changeRows calls change for the living ones among the rows of one id.
+func changeRows(ctx context.Context, cluster *client.Cluster, rows []*jobRow, change rowChange) (failure error) {
+	if len(rows) == 0 {
+		return slurm.ErrNoJob
+	}
+	living := slices.DeleteFunc(slices.Clone(rows), func(r *jobRow) bool { return r.state.hasEnded() })
+	if len(living) == 0 {
+		return fmt.Errorf("%w ('muster again %s' runs it again)", slurm.ErrFinished, rows[0].job.Job)
+	}
+	for _, r := range living {
+		failure = cmp.Or(failure, change(ctx, cluster, r))
+	}
+	return failure
 }
 
 func requeueRow(ctx context.Context, cluster *client.Cluster, r *jobRow) error {

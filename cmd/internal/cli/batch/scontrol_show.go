@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/slurm"
 	"muster/transport/client"
+	"muster/transport/smallfile"
 )
 
 // show runs `scontrol show ENTITY [NAME]`, which may also be written ENTITY=NAME.
@@ -92,6 +94,9 @@ func (k *call) showHostNames(lists []string) error {
 // maxHostFile bounds the bytes of a file of hosts.
 const maxHostFile = 16 << 20
 
+// commentInHostFile matches what --nodefile skips, too.
+var commentInHostFile = regexp.MustCompile(`#[^\r\n]*`)
+
 // showHostList folds a list, or the content of the file that an absolute path names.
 func (k *call) showHostList(lists []string, sorts bool) error {
 	if len(lists) == 0 {
@@ -108,7 +113,7 @@ func (k *call) showHostList(lists []string, sorts bool) error {
 		if err != nil || len(content) == maxHostFile {
 			return cmp.Or(err, fmt.Errorf("%s is too large for a list of hosts", list))
 		}
-		list = string(content)
+		list = commentInHostFile.ReplaceAllString(smallfile.Text(string(content)), "")
 	}
 	hosts, err := expandHostLists(list)
 	if err != nil || hosts == nil {
@@ -181,17 +186,22 @@ DefMemPerNode=UNLIMITED MaxMemPerNode=UNLIMITED`
 
 // fillRecord expands a template for the row r. It looks each $name up in more, and then in fields.
 func fillRecord[R any](record string, fields fieldTable[R], r R, more map[string]string, isOneLine bool) string {
+	valueOf := func(name string) string {
+		if value, ok := more[name]; ok {
+			return withoutControls(value)
+		}
+		f, _ := fields.named(name) // tests ensure that each name in a template exists
+		return f.text(r, "")
+	}
 	var lines []string
 	for line := range strings.SplitSeq(record, "\n") {
 		line, isOptional := strings.CutPrefix(line, "?")
+		lastValue := ""
 		line = os.Expand(line, func(name string) string {
-			if value, ok := more[name]; ok {
-				return withoutControls(value)
-			}
-			f, _ := fields.named(name) // tests ensure that each name in a template exists
-			return f.text(r, "")
+			lastValue = valueOf(name)
+			return lastValue
 		})
-		if !isOptional || !strings.HasSuffix(line, "=") {
+		if !isOptional || lastValue != "" {
 			lines = append(lines, line)
 		}
 	}
@@ -210,6 +220,7 @@ func (k *call) showJobs(idLists []string) error {
 	var rows []*jobRow
 	err = k.connectForJobs(ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
 		rows, err = q.read(ctx, cluster)
+		readOutputDirs(ctx, cluster, rows)
 		return err
 	})
 	switch {

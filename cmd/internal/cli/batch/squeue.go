@@ -3,9 +3,9 @@ package batch
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -73,6 +73,9 @@ func runSqueue(k *call) error {
 	if slices.ContainsFunc(q.states, jobState.hasEnded) {
 		q.endedWithin = minJobAge
 	}
+	// Nearly all memory stays in use until the rows are printed, so a collection frees little.
+	usualPercent := debug.SetGCPercent(400)
+	defer debug.SetGCPercent(usualPercent)
 	var rows []*jobRow
 	isKnown := true
 	err = k.connectForJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
@@ -89,17 +92,21 @@ func runSqueue(k *call) error {
 	case !isKnown:
 		return k.failf("slurm_load_jobs error: %v", slurm.ErrNoJob)
 	}
+	k.noteUnsigned(q)
 	return report.print(k.cmd.OutOrStdout(), rows)
 }
 
 // isRecent reports whether the job of an id lives, or has ended within minJobAge.
 func isRecent(ctx context.Context, cluster *client.Cluster, id jobID) (bool, error) {
-	found, _, err := resolveID(ctx, cluster, id)
-	if errors.Is(err, slurm.ErrNoJob) {
+	found, err := findIDs(ctx, cluster, []jobID{id})
+	if err != nil {
+		return false, err
+	}
+	job := found.jobs[found.ids[0].number]
+	if job == nil {
 		return false, nil
 	}
-	endedMs := found.GetJob().GetEndedUnixMs()
-	return endedMs == 0 || found.NowUnixMs-endedMs <= minJobAge.Milliseconds(), err
+	return job.EndedUnixMs == 0 || found.nowMs-job.EndedUnixMs <= minJobAge.Milliseconds(), nil
 }
 
 // failf prints an error without the usual prefix, and returns the exit code 1. It is for errors

@@ -101,7 +101,7 @@ func (r *jobRow) qos() string   { return cmp.Or(r.batch().QOS, "normal") }
 func (r *jobRow) priority() int { return int(r.spec.GetPriority()) }
 func (r *jobRow) tasks() int    { return cmp.Or(r.batch().Tasks, r.ranks()) }
 func (r *jobRow) workDir() string {
-	return cmp.Or(r.spec.GetExec().GetWorkingDirectory(), r.batch().SubmitDir)
+	return cmp.Or(r.outputDir, r.spec.GetExec().GetWorkingDirectory(), r.batch().SubmitDir)
 }
 
 func (r *jobRow) firstIndex() int64 {

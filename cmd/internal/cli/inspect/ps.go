@@ -46,7 +46,7 @@ Of an array, list the ranks of the tasks whose turn has come and that have not e
 func printWorldOrJobProcs(
 	ctx context.Context, p render.Printer, cluster *client.Cluster, name string, rank *uint32,
 ) error {
-	name, err := lookup.FullName(ctx, cluster, name)
+	name, err := lookup.CurrentName(ctx, cluster, name)
 	if err != nil {
 		return err
 	}

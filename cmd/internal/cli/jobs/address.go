@@ -46,7 +46,7 @@ never run again, and with 4 after --timeout.`,
 				return err
 			}
 			return c.Wait(cmd, func(ctx, requestCtx context.Context, cluster *client.Cluster) error {
-				req.Job, err = lookup.FullName(requestCtx, cluster, req.Job)
+				req.Job, err = lookup.CurrentName(requestCtx, cluster, req.Job)
 				if err != nil {
 					return err
 				}

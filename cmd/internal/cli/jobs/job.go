@@ -85,7 +85,7 @@ failed by their exit codes. The name of a world shows that world.`,
 
 // getJob prints the job or the world that an argument means, or the tasks of an array.
 func getJob(ctx context.Context, p render.Printer, cluster *client.Cluster, arg string, tasks bool) error {
-	name, err := lookup.FullName(ctx, cluster, arg)
+	name, err := lookup.CurrentName(ctx, cluster, arg)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func newWorldGet(c *base.Globals) *cobra.Command {
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				name, err := lookup.FullName(ctx, cluster, args[0])
+				name, err := lookup.CurrentName(ctx, cluster, args[0])
 				if err != nil {
 					return err
 				}

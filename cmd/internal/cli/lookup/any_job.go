@@ -17,10 +17,6 @@ import (
 	"muster/transport/client"
 )
 
-// IsNumber reports whether arg has only digits, like the 42 that stands for the job sweep-42. No
-// valid name has that form.
-func IsNumber(arg string) bool { return arg != "" && strings.Trim(arg, "0123456789") == "" }
-
 // IsPattern reports whether an argument has wildcards.
 func IsPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
 
@@ -54,7 +50,7 @@ func NamesOrNumbers(cmd *cobra.Command, args []string) error {
 }
 
 // TargetHelp ends the help of the commands that use ParseTarget.
-const TargetHelp = "JOB is a job, the number at the end of its name, or a task or replica such as sweep-42-7."
+const TargetHelp = "JOB is a job, its number, or a task or replica such as sweep-42-7 or 42_7."
 
 // ParseTarget parses JOB or JOB/RANK. The job may be a number: see FullName.
 func ParseTarget(arg string) (name string, rank *uint32, err error) {
@@ -98,7 +94,7 @@ func NameToRead(ctx context.Context, cluster *client.Cluster, arg string, stale 
 	if stale && !IsNumber(arg) {
 		return arg, nil
 	}
-	return FullName(ctx, cluster, arg)
+	return CurrentName(ctx, cluster, arg)
 }
 
 // Run returns the full name for arg. If arg is the number of an earlier run of that job, earlier is
@@ -108,27 +104,21 @@ func Run(ctx context.Context, cluster *client.Cluster, arg string) (name string,
 		name, err = FullName(ctx, cluster, arg)
 		return name, 0, err
 	}
-	meant, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
+	meant, err := findNumber(ctx, cluster, arg)
 	if err != nil {
 		return "", 0, IfTooOld(err, "the full name")
 	}
 	name = client.FoundName(meant)
-	latest, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
-	if err != nil && !IsNotFound(err) { // A deleted job is not found by its name.
-		return "", 0, err
-	}
-	if generation := meant.GetJob().GetGeneration(); generation < latest.GetJob().GetGeneration() {
-		earlier = generation
-	}
-	return name, earlier, nil
+	earlier, err = earlierRun(ctx, cluster, name, meant.GetJob().GetGeneration())
+	return name, earlier, err
 }
 
-// CurrentName returns the full name for arg in a command that changes a job. It refuses the number
-// of an earlier run, since the command would change the latest run instead.
+// CurrentName returns the full name for arg in a command that reaches only the latest run of a job.
+// It refuses the number of an earlier run, since the command would show or change another one.
 func CurrentName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
 	name, earlier, err := Run(ctx, cluster, arg)
 	if earlier != 0 {
-		return "", fmt.Errorf("%s is an earlier run of job %s, which has ended; give the name for the latest run", arg, name)
+		return "", earlierRunError(arg, name)
 	}
 	return name, err
 }

@@ -14,8 +14,8 @@ import (
 //
 // Names are keys of the whole pool. If a job that the caller cannot see holds the name lab, submit
 // creates lab-7 instead, and stores "lab" in a label of that job. For its owner, lab is then the
-// job's short name. Only the command line reads the label, so the servers and the SDKs know the job
-// as lab-7 alone. The label stays through `again`, a restore and the history.
+// job's short name. The servers read the label only at a submission, so other requests and the SDKs
+// know the job as lab-7 alone. The label stays through `again`, a restore and the history.
 //
 // The first of these that exists decides what lab means:
 //
@@ -45,10 +45,10 @@ func Stem(name string) string {
 // accepts short names, also as a prefix: lab-3 is task 3 of the array lab-7.
 func Find(ctx context.Context, cluster *client.Cluster, arg string) (*musterv1.FindJobResponse, error) {
 	if IsNumber(arg) {
-		return cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
+		return findNumber(ctx, cluster, arg)
 	}
 	found, err := FindName(ctx, cluster, arg)
-	mayBePart := IsNumber(arg[strings.LastIndexByte(arg, '-')+1:])
+	mayBePart := isDigits(arg[strings.LastIndexByte(arg, '-')+1:])
 	if !IsNotFound(err) || !mayBePart {
 		return found, err
 	}

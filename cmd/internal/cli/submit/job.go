@@ -94,7 +94,7 @@ func createJob(
 		specflags.WarnOfNewWorld(ctx, cmd, cluster, role.World)
 	}
 	for _, d := range p.Request.Spec.After {
-		d.Name, err = lookup.CurrentName(ctx, cluster, d.Name)
+		err = lookup.Bind(ctx, cluster, d)
 		if err != nil {
 			return nil, err
 		}

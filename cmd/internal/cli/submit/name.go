@@ -12,15 +12,18 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
-// This file decides which name a job with `--name lab` gets. If another team holds that name, the
-// job gets a number, and lab becomes its short name: an alias in its owner's commands.
-// lookup/short_name.go has the details.
+// If another team holds the name of a job with `--name lab`, the job gets a number, and lab becomes
+// its short name: an alias in its owner's commands. lookup/short_name.go has the details.
+//
+// The servers decide that in one step (fsm/rules_naming.go). Only under older rules does the client
+// look first, and then two submissions at once can make two jobs:
 //
 //	the name                                  the request is for
 //	is the short name of the caller's lab-7   lab-7, so it repeats or replaces that job, or is refused
@@ -49,6 +52,60 @@ func (n naming) labels(given []*musterv1.Label) []*musterv1.Label {
 
 // sendWorld creates a world. The answer has the world's name if that differs from the request's.
 func sendWorld(
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.UpsertWorldRequest,
+) (*musterv1.UpsertWorldResponse, error) {
+	req := proto.CloneOf(given)
+	req.NumberIfTaken, req.Submitter = true, base.UnixName()
+	isUnderstood, err := cluster.Understands(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if !isUnderstood {
+		return sendWorldToOldRules(ctx, cmd, cluster, given)
+	}
+	created, err := submitAsWorld(ctx, cluster, req)
+	if req.Numbered {
+		return created, err
+	}
+	if created.GetChanged() {
+		noteShortName(cmd, req.Spec.World, cmp.Or(created.World, req.Spec.World))
+	}
+	return created, explainTakenName(cmd, req.Spec.World, err)
+}
+
+// sendJob creates an array or a job of roles.
+func sendJob(
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.SubmitJobRequest,
+) (*musterv1.SubmitJobResponse, error) {
+	req := proto.CloneOf(given)
+	req.NumberIfTaken, req.Submitter = true, base.UnixName()
+	isUnderstood, err := cluster.Understands(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if !isUnderstood {
+		return sendJobToOldRules(ctx, cmd, cluster, given)
+	}
+	created, err := cluster.SubmitJob(ctx, req)
+	if req.Numbered {
+		return created, err
+	}
+	if created.GetChanged() {
+		noteShortName(cmd, req.Spec.Job, created.Job)
+	}
+	return created, explainTakenName(cmd, req.Spec.Job, err)
+}
+
+// noteShortName tells the user if a job has got another name than the requested one.
+func noteShortName(cmd *cobra.Command, requested, name string) {
+	if name != requested {
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: the name %s is taken, so this job is %s; in your commands, %[1]s means this job\n",
+			requested, render.OneLine(name))
+	}
+}
+
+// sendWorldToOldRules is sendWorld for servers that give no short names.
+func sendWorldToOldRules(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.UpsertWorldRequest,
 ) (created *musterv1.UpsertWorldResponse, err error) {
 	if given.Numbered {
@@ -81,8 +138,8 @@ func submitAsWorld(
 	return created, err
 }
 
-// sendJob creates an array or a job of roles. A short name becomes a label of the first role.
-func sendJob(
+// sendJobToOldRules is sendJob for those servers. A short name becomes a label of the first role.
+func sendJobToOldRules(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.SubmitJobRequest,
 ) (created *musterv1.SubmitJobResponse, err error) {
 	if given.Numbered {
@@ -128,8 +185,7 @@ func sendNamed(
 		return fmt.Errorf("%w; nor can the job get a number: %w", refused, err)
 	}
 	if err == nil {
-		fmt.Fprintf(cmd.ErrOrStderr(), "muster: the name %s is taken, so this job is %s; in your commands, %[1]s means this job\n",
-			name, render.OneLine(numbered))
+		noteShortName(cmd, name, numbered)
 	}
 	return err
 }
