@@ -154,7 +154,7 @@ func (s *State) rankReturned(w *world, slot Slot, present *record) {
 
 // rankEnded ends a run with the exit that its host has reported.
 func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
-	s.endRank(w, slot, present, withoutPrivateFailure(w.rec, reported), true)
+	s.endRank(w, slot, present, s.withoutPrivateFailure(w.rec, reported), true)
 }
 
 // endVanishedRuns ends the runs whose orders a host has accepted, but which its hello does not
@@ -317,7 +317,7 @@ func (s *State) applyLateExit(run *musterv1.HeldRank) {
 	if op == nil {
 		return
 	}
-	exit := clipExit(withoutPrivateFailure(ended, run.Exit), maxText)
+	exit := clipExit(s.withoutPrivateFailure(ended, run.Exit), maxText)
 	exit.Usage = s.keptUsage(run.Exit)
 	text := stoppedText(describeExit(quotableExit(ended, exit)))
 	machine := s.hostAt(op.targets[i].Via.Rank).name
