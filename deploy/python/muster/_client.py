@@ -331,7 +331,7 @@ class Client:
             all=True, merge=True, exec=to_exec(command, env, secret_env, cwd or ""),
             unset_variables=[text("unset_env", name) for name in unset_env], reset_fields=[] if cwd is None else ["working_directory"],
         )
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         answer = _names.on_world(self, world, lambda name: self._update_one(name, changes))
         if answer.dropped_secrets:
             warnings.warn(
@@ -356,7 +356,7 @@ class Client:
     def set_time_limit(self, world: str | int, time: Span | None) -> api.SetTimeLimitResponse:
         """Change the time limit of a world without a restart. It includes the time that the world has run. None removes it."""
         limit = limit_ns("time", time)
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         return _names.on_world(self, world, lambda name: self.call(api.SetTimeLimitRequest(world=name, time_limit_ns=limit)))
 
     def worlds(self, *, labels: Mapping[str, StrPath] | None = None, ended: bool = False) -> list[api.WorldView]:
@@ -442,7 +442,7 @@ class Client:
             result = api.WorldStop.RESULT_STOPPING if answer.affected else api.WorldStop.RESULT_ALREADY_ENDED
             return api.StopResponse(worlds=[api.WorldStop(world=job.job, result=result)], number=answer.number)
 
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         return _names.on_world(self, world, of_world, of_job)
 
     def restart(self, world: str | int, ranks: Sequence[int] = (), *, all: bool = False) -> api.RestartResponse:
@@ -455,7 +455,7 @@ class Client:
             answers = _names.on_started_worlds(job, of_world)
             return api.RestartResponse(ranks=sum(answer.ranks for answer in answers), number=answers[-1].number)
 
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         return _names.on_world(self, world, of_world, None if ranks else of_job)
 
     def requeue(self, world: str | int) -> api.RestartResponse:
@@ -468,11 +468,11 @@ class Client:
             answers = _names.on_started_worlds(job, of_world)
             return api.RestartResponse(ranks=sum(answer.ranks for answer in answers), number=answers[-1].number)
 
-        return _names.on_world(self, _names.current_name(self, world), of_world, of_job)
+        return _names.on_world(self, _names.full_name(self, world), of_world, of_job)
 
     def run_again(self, world: str | int) -> api.UpsertWorldResponse:
         """Start an ended world again as it was, also with its secret variables. For a job, this is JobHandle.again."""
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         return _names.on_world(
             self, world, lambda name: self.call(api.UpsertWorldRequest(spec=api.WorldSpec(world=name), again=True)),
             lambda job: api.UpsertWorldResponse(generation=self._handle(job).again().generation, changed=True),
@@ -491,12 +491,12 @@ class Client:
                 missed=[missed for answer in answers for missed in answer.missed],
             )
 
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         return _names.on_world(self, world, of_world, of_job if rank is None else None)
 
     def delete_world(self, world: str | int) -> api.DeleteWorldResponse:
         """Delete an ended world, or an ended job with its worlds."""
-        world = _names.current_name(self, world)
+        world = _names.full_name(self, world)
         return _names.on_world(
             self, world, lambda name: self.call(api.DeleteWorldRequest(world=name)),
             lambda job: api.DeleteWorldResponse(generations=1, number=self._handle(job).delete().number),
