@@ -418,7 +418,10 @@ type Dependency struct {
 	AnyEnd bool `protobuf:"varint,2,opt,name=any_end,json=anyEnd,proto3" json:"any_end,omitempty"`
 	// The job fails if this one completes, or has itself waited in vain for a failure. Any other end
 	// will do. It excludes any_end.
-	OnlyFailure   bool `protobuf:"varint,400,opt,name=only_failure,json=onlyFailure,proto3" json:"only_failure,omitempty"`
+	OnlyFailure bool `protobuf:"varint,400,opt,name=only_failure,json=onlyFailure,proto3" json:"only_failure,omitempty"`
+	// Not 0: this generation instead of the latest; for a task or replica, that of its job. It holds
+	// for this submission, so the stored spec lacks it.
+	Generation    uint64 `protobuf:"varint,510,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -474,6 +477,13 @@ func (x *Dependency) GetOnlyFailure() bool {
 	return false
 }
 
+func (x *Dependency) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 // SubmitJobRequest creates a job, or confirms that a living one is as requested.
 type SubmitJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -489,8 +499,12 @@ type SubmitJobRequest struct {
 	AfterNumber *string `protobuf:"bytes,350,opt,name=after_number,json=afterNumber,proto3,oneof" json:"after_number,omitempty"`
 	// The user has asked for RoleSpec.job_restart, so SDKs keep it, and older rules refuse the job.
 	KeepJobRestart bool `protobuf:"varint,351,opt,name=keep_job_restart,json=keepJobRestart,proto3" json:"keep_job_restart,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// As UpsertWorldRequest.number_if_taken. The first role gets the label.
+	NumberIfTaken bool `protobuf:"varint,510,opt,name=number_if_taken,json=numberIfTaken,proto3" json:"number_if_taken,omitempty"`
+	// As UpsertWorldRequest.submitter.
+	Submitter     string `protobuf:"bytes,511,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubmitJobRequest) Reset() {
@@ -563,6 +577,20 @@ func (x *SubmitJobRequest) GetKeepJobRestart() bool {
 		return x.KeepJobRestart
 	}
 	return false
+}
+
+func (x *SubmitJobRequest) GetNumberIfTaken() bool {
+	if x != nil {
+		return x.NumberIfTaken
+	}
+	return false
+}
+
+func (x *SubmitJobRequest) GetSubmitter() string {
+	if x != nil {
+		return x.Submitter
+	}
+	return ""
 }
 
 // SubmitJobResponse describes the job after the request.
@@ -1733,7 +1761,10 @@ type TasksResponse_Task struct {
 	Status Status `protobuf:"varint,2,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
 	// Its exit code as a shell reports it. That is 124 after a time limit, and 93 after the fault
 	// of a host or a GPU. Absent if neither one of those nor a program has ended it.
-	Code          *uint32 `protobuf:"varint,3,opt,name=code,proto3,oneof" json:"code,omitempty"`
+	Code *uint32 `protobuf:"varint,3,opt,name=code,proto3,oneof" json:"code,omitempty"`
+	// How it has failed, as far as its array keeps that. A lack of memory counts as a signal here,
+	// and so does the exit code of a signal. The view of its world tells those apart.
+	Failure       Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1787,6 +1818,13 @@ func (x *TasksResponse_Task) GetCode() uint32 {
 		return *x.Code
 	}
 	return 0
+}
+
+func (x *TasksResponse_Task) GetFailure() Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return Failure_FAILURE_UNSPECIFIED
 }
 
 // Stop stops all worlds of the job, and starts no others.
@@ -2050,19 +2088,24 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\rR\x04step\"]\n" +
+	"\x04step\x18\x03 \x01(\rR\x04step\"~\n" +
 	"\n" +
 	"Dependency\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\aany_end\x18\x02 \x01(\bR\x06anyEnd\x12\"\n" +
-	"\fonly_failure\x18\x90\x03 \x01(\bR\vonlyFailure\"\x8d\x02\n" +
+	"\fonly_failure\x18\x90\x03 \x01(\bR\vonlyFailure\x12\x1f\n" +
+	"\n" +
+	"generation\x18\xfe\x03 \x01(\x04R\n" +
+	"generation\"\xd5\x02\n" +
 	"\x10SubmitJobRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12'\n" +
 	"\x04spec\x18\xc8\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1a\n" +
 	"\bnumbered\x18\x02 \x01(\bR\bnumbered\x12#\n" +
 	"\rreplace_ended\x18\x03 \x01(\bR\freplaceEnded\x12'\n" +
 	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01\x12)\n" +
-	"\x10keep_job_restart\x18\xdf\x02 \x01(\bR\x0ekeepJobRestartB\x0f\n" +
+	"\x10keep_job_restart\x18\xdf\x02 \x01(\bR\x0ekeepJobRestart\x12'\n" +
+	"\x0fnumber_if_taken\x18\xfe\x03 \x01(\bR\rnumberIfTaken\x12\x1d\n" +
+	"\tsubmitter\x18\xff\x03 \x01(\tR\tsubmitterB\x0f\n" +
 	"\r_after_number\"\x8b\x01\n" +
 	"\x11SubmitJobResponse\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -2134,15 +2177,16 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"from_index\x18\x03 \x01(\rR\tfromIndex\x12\x1f\n" +
 	"\vonly_failed\x18\x04 \x01(\bR\n" +
-	"onlyFailed\"\xe2\x01\n" +
+	"onlyFailed\"\x92\x02\n" +
 	"\rTasksResponse\x123\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1d.muster.v1.TasksResponse.TaskR\x05tasks\x12\"\n" +
 	"\n" +
-	"next_index\x18\x02 \x01(\rH\x00R\tnextIndex\x88\x01\x01\x1ai\n" +
+	"next_index\x18\x02 \x01(\rH\x00R\tnextIndex\x88\x01\x01\x1a\x98\x01\n" +
 	"\x04Task\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12)\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x17\n" +
-	"\x04code\x18\x03 \x01(\rH\x00R\x04code\x88\x01\x01B\a\n" +
+	"\x04code\x18\x03 \x01(\rH\x00R\x04code\x88\x01\x01\x12-\n" +
+	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailureB\a\n" +
 	"\x05_codeB\r\n" +
 	"\v_next_index\"\xc0\x04\n" +
 	"\x10ChangeJobRequest\x12*\n" +
@@ -2231,6 +2275,7 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*Cause)(nil),                   // 33: muster.v1.Cause
 	(*TimeAccount)(nil),             // 34: muster.v1.TimeAccount
 	(Status)(0),                     // 35: muster.v1.Status
+	(Failure)(0),                    // 36: muster.v1.Failure
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
@@ -2262,11 +2307,12 @@ var file_muster_v1_job_proto_depIdxs = []int32{
 	25, // 26: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
 	24, // 27: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
 	35, // 28: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	36, // 29: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }

@@ -78,6 +78,63 @@ func (JobSummary_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{0, 0}
 }
 
+// Obstacle is what a job waits for, in broad terms.
+type JobSummary_Obstacle int32
+
+const (
+	// It has ended, or the rules are older than version 5.
+	JobSummary_OBSTACLE_UNSPECIFIED JobSummary_Obstacle = 0
+	// Nothing but room, if it waits at all.
+	JobSummary_OBSTACLE_ROOM JobSummary_Obstacle = 1
+	// The end of a dependency or a namesake.
+	JobSummary_OBSTACLE_DEPENDENCY JobSummary_Obstacle = 2
+	// Its turn: the room goes to an earlier job.
+	JobSummary_OBSTACLE_TURN JobSummary_Obstacle = 3
+)
+
+// Enum value maps for JobSummary_Obstacle.
+var (
+	JobSummary_Obstacle_name = map[int32]string{
+		0: "OBSTACLE_UNSPECIFIED",
+		1: "OBSTACLE_ROOM",
+		2: "OBSTACLE_DEPENDENCY",
+		3: "OBSTACLE_TURN",
+	}
+	JobSummary_Obstacle_value = map[string]int32{
+		"OBSTACLE_UNSPECIFIED": 0,
+		"OBSTACLE_ROOM":        1,
+		"OBSTACLE_DEPENDENCY":  2,
+		"OBSTACLE_TURN":        3,
+	}
+)
+
+func (x JobSummary_Obstacle) Enum() *JobSummary_Obstacle {
+	p := new(JobSummary_Obstacle)
+	*p = x
+	return p
+}
+
+func (x JobSummary_Obstacle) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JobSummary_Obstacle) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_job_summary_proto_enumTypes[1].Descriptor()
+}
+
+func (JobSummary_Obstacle) Type() protoreflect.EnumType {
+	return &file_muster_v1_job_summary_proto_enumTypes[1]
+}
+
+func (x JobSummary_Obstacle) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JobSummary_Obstacle.Descriptor instead.
+func (JobSummary_Obstacle) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{0, 1}
+}
+
 // JobSummary describes whatever was submitted: a world of its own, an array or a job of roles.
 type JobSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -147,7 +204,14 @@ type JobSummary struct {
 	// The rank that the others wait for in most steps; absent if none is known.
 	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
 	// Where its time has gone; absent if no host has run it under rules of version 4.
-	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	// How it has failed; of an array, how its first failed task has.
+	Failure Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
+	// What it waits for.
+	Obstacle JobSummary_Obstacle `protobuf:"varint,511,opt,name=obstacle,proto3,enum=muster.v1.JobSummary_Obstacle" json:"obstacle,omitempty"`
+	// The Unix name that the submitting client has given, if the job has no owner or the owner root.
+	// It tells people apart who share the cluster's secret, and grants nothing.
+	Submitter     string `protobuf:"bytes,512,opt,name=submitter,proto3" json:"submitter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -413,6 +477,27 @@ func (x *JobSummary) GetAccount() *TimeAccount {
 	return nil
 }
 
+func (x *JobSummary) GetFailure() Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return Failure_FAILURE_UNSPECIFIED
+}
+
+func (x *JobSummary) GetObstacle() JobSummary_Obstacle {
+	if x != nil {
+		return x.Obstacle
+	}
+	return JobSummary_OBSTACLE_UNSPECIFIED
+}
+
+func (x *JobSummary) GetSubmitter() string {
+	if x != nil {
+		return x.Submitter
+	}
+	return ""
+}
+
 // ImagePull is the progress of the host that is furthest behind with the image of a job.
 type ImagePull struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -513,7 +598,12 @@ type ListJobsRequest struct {
 	// Also those that have ended within this time; 0 = only living jobs.
 	EndedWithinNs int64 `protobuf:"varint,7,opt,name=ended_within_ns,json=endedWithinNs,proto3" json:"ended_within_ns,omitempty"`
 	// The next_page_token of the previous page.
-	PageToken     string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Only those with these generations, and the arrays whose tasks have them. The jobs are then in
+	// no particular order, and no others are visited.
+	Generations []uint64 `protobuf:"varint,510,rep,packed,name=generations,proto3" json:"generations,omitempty"`
+	// Living jobs may lack `command`, `reason`, `pull`, `account` and idle GPUs, which is quicker.
+	Brief         bool `protobuf:"varint,511,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +694,20 @@ func (x *ListJobsRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListJobsRequest) GetGenerations() []uint64 {
+	if x != nil {
+		return x.Generations
+	}
+	return nil
+}
+
+func (x *ListJobsRequest) GetBrief() bool {
+	if x != nil {
+		return x.Brief
+	}
+	return false
+}
+
 // ListJobsResponse is one page of jobs: the living ones first, then those that have ended last.
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -613,9 +717,13 @@ type ListJobsResponse struct {
 	// Not empty: more pages follow.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// Wall clock of the node in Unix milliseconds.
-	NowUnixMs     int64 `protobuf:"varint,3,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NowUnixMs int64 `protobuf:"varint,3,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	// The tasks among ListJobsRequest.generations.
+	Tasks []*ListJobsResponse_Task `protobuf:"bytes,510,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	// With ListJobsRequest.generations: no job or task has had a greater one.
+	LastGeneration uint64 `protobuf:"varint,511,opt,name=last_generation,json=lastGeneration,proto3" json:"last_generation,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListJobsResponse) Reset() {
@@ -669,14 +777,30 @@ func (x *ListJobsResponse) GetNowUnixMs() int64 {
 	return 0
 }
 
+func (x *ListJobsResponse) GetTasks() []*ListJobsResponse_Task {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *ListJobsResponse) GetLastGeneration() uint64 {
+	if x != nil {
+		return x.LastGeneration
+	}
+	return 0
+}
+
 // FindJobRequest asks what a name means. An unknown name is refused with REASON_NOT_FOUND.
 type FindJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A job, a world, a task, a replica, or the number of a numbered name. A number that several
-	// names end with is refused, with those names.
+	// A job, a world, a task, a replica, or the number of a numbered name. The generation of a job is
+	// a number too. A number that several jobs have is refused, with their names.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// This generation of the job; 0 = the latest.
-	Generation    uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// A number may also be the generation of a task's world, which is its SLURM_JOB_ID.
+	WithTasks     bool `protobuf:"varint,510,opt,name=with_tasks,json=withTasks,proto3" json:"with_tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,6 +847,13 @@ func (x *FindJobRequest) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *FindJobRequest) GetWithTasks() bool {
+	if x != nil {
+		return x.WithTasks
+	}
+	return false
 }
 
 // FindJobResponse has the job of a name.
@@ -871,6 +1002,70 @@ func (x *JobSummary_Parts) GetStopped() uint32 {
 	return 0
 }
 
+// Task is the world of a task.
+type ListJobsResponse_Task struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Generation of its array.
+	Array uint64 `protobuf:"varint,2,opt,name=array,proto3" json:"array,omitempty"`
+	// Index of the task.
+	Index         uint32 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListJobsResponse_Task) Reset() {
+	*x = ListJobsResponse_Task{}
+	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListJobsResponse_Task) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListJobsResponse_Task) ProtoMessage() {}
+
+func (x *ListJobsResponse_Task) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListJobsResponse_Task.ProtoReflect.Descriptor instead.
+func (*ListJobsResponse_Task) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{3, 0}
+}
+
+func (x *ListJobsResponse_Task) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *ListJobsResponse_Task) GetArray() uint64 {
+	if x != nil {
+		return x.Array
+	}
+	return 0
+}
+
+func (x *ListJobsResponse_Task) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 // Part is a task or a replica, which need not have a world.
 type FindJobResponse_Part struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -888,7 +1083,7 @@ type FindJobResponse_Part struct {
 
 func (x *FindJobResponse_Part) Reset() {
 	*x = FindJobResponse_Part{}
-	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +1095,7 @@ func (x *FindJobResponse_Part) String() string {
 func (*FindJobResponse_Part) ProtoMessage() {}
 
 func (x *FindJobResponse_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_summary_proto_msgTypes[7]
+	mi := &file_muster_v1_job_summary_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,8 +1143,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xb4\n" +
-	"\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xa4\f\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -990,7 +1184,10 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x12)\n" +
 	"\x04pull\x18\x9a\x03 \x01(\v2\x14.muster.v1.ImagePullR\x04pull\x12(\n" +
 	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x121\n" +
-	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x1a\x8b\x01\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
+	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\x12;\n" +
+	"\bobstacle\x18\xff\x03 \x01(\x0e2\x1e.muster.v1.JobSummary.ObstacleR\bobstacle\x12\x1d\n" +
+	"\tsubmitter\x18\x80\x04 \x01(\tR\tsubmitter\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1004,7 +1201,12 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
 	"KIND_ROLES\x10\x02\x12\x0e\n" +
 	"\n" +
-	"KIND_ARRAY\x10\x03B\a\n" +
+	"KIND_ARRAY\x10\x03\"c\n" +
+	"\bObstacle\x12\x18\n" +
+	"\x14OBSTACLE_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rOBSTACLE_ROOM\x10\x01\x12\x17\n" +
+	"\x13OBSTACLE_DEPENDENCY\x10\x02\x12\x11\n" +
+	"\rOBSTACLE_TURN\x10\x03B\a\n" +
 	"\x05_step\"\x8f\x01\n" +
 	"\tImagePull\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
@@ -1013,7 +1215,7 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\atrouble\x18\x05 \x01(\tR\atrouble\"\x8b\x02\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xc5\x02\n" +
 	"\x0fListJobsRequest\x12\x12\n" +
 	"\x04mine\x18\x01 \x01(\bR\x04mine\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
@@ -1023,16 +1225,28 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\bpatterns\x18\x06 \x03(\tR\bpatterns\x12&\n" +
 	"\x0fended_within_ns\x18\a \x01(\x03R\rendedWithinNs\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\b \x01(\tR\tpageToken\"\x85\x01\n" +
+	"page_token\x18\b \x01(\tR\tpageToken\x12!\n" +
+	"\vgenerations\x18\xfe\x03 \x03(\x04R\vgenerations\x12\x15\n" +
+	"\x05brief\x18\xff\x03 \x01(\bR\x05brief\"\xbc\x02\n" +
 	"\x10ListJobsResponse\x12)\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x15.muster.v1.JobSummaryR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x03 \x01(\x03R\tnowUnixMs\"D\n" +
+	"\vnow_unix_ms\x18\x03 \x01(\x03R\tnowUnixMs\x127\n" +
+	"\x05tasks\x18\xfe\x03 \x03(\v2 .muster.v1.ListJobsResponse.TaskR\x05tasks\x12(\n" +
+	"\x0flast_generation\x18\xff\x03 \x01(\x04R\x0elastGeneration\x1aR\n" +
+	"\x04Task\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05array\x18\x02 \x01(\x04R\x05array\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\rR\x05index\"d\n" +
 	"\x0eFindJobRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\x96\x02\n" +
+	"generation\x12\x1e\n" +
+	"\n" +
+	"with_tasks\x18\xfe\x03 \x01(\bR\twithTasks\"\x96\x02\n" +
 	"\x0fFindJobResponse\x12'\n" +
 	"\x03job\x18\x01 \x01(\v2\x15.muster.v1.JobSummaryR\x03job\x123\n" +
 	"\x04part\x18\x02 \x01(\v2\x1f.muster.v1.FindJobResponse.PartR\x04part\x12\x1e\n" +
@@ -1057,42 +1271,48 @@ func file_muster_v1_job_summary_proto_rawDescGZIP() []byte {
 	return file_muster_v1_job_summary_proto_rawDescData
 }
 
-var file_muster_v1_job_summary_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_muster_v1_job_summary_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_muster_v1_job_summary_proto_goTypes = []any{
-	(JobSummary_Kind)(0),         // 0: muster.v1.JobSummary.Kind
-	(*JobSummary)(nil),           // 1: muster.v1.JobSummary
-	(*ImagePull)(nil),            // 2: muster.v1.ImagePull
-	(*ListJobsRequest)(nil),      // 3: muster.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),     // 4: muster.v1.ListJobsResponse
-	(*FindJobRequest)(nil),       // 5: muster.v1.FindJobRequest
-	(*FindJobResponse)(nil),      // 6: muster.v1.FindJobResponse
-	(*JobSummary_Parts)(nil),     // 7: muster.v1.JobSummary.Parts
-	(*FindJobResponse_Part)(nil), // 8: muster.v1.FindJobResponse.Part
-	(*Label)(nil),                // 9: muster.v1.Label
-	(Status)(0),                  // 10: muster.v1.Status
-	(*SlowRank)(nil),             // 11: muster.v1.SlowRank
-	(*TimeAccount)(nil),          // 12: muster.v1.TimeAccount
+	(JobSummary_Kind)(0),          // 0: muster.v1.JobSummary.Kind
+	(JobSummary_Obstacle)(0),      // 1: muster.v1.JobSummary.Obstacle
+	(*JobSummary)(nil),            // 2: muster.v1.JobSummary
+	(*ImagePull)(nil),             // 3: muster.v1.ImagePull
+	(*ListJobsRequest)(nil),       // 4: muster.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),      // 5: muster.v1.ListJobsResponse
+	(*FindJobRequest)(nil),        // 6: muster.v1.FindJobRequest
+	(*FindJobResponse)(nil),       // 7: muster.v1.FindJobResponse
+	(*JobSummary_Parts)(nil),      // 8: muster.v1.JobSummary.Parts
+	(*ListJobsResponse_Task)(nil), // 9: muster.v1.ListJobsResponse.Task
+	(*FindJobResponse_Part)(nil),  // 10: muster.v1.FindJobResponse.Part
+	(*Label)(nil),                 // 11: muster.v1.Label
+	(Status)(0),                   // 12: muster.v1.Status
+	(*SlowRank)(nil),              // 13: muster.v1.SlowRank
+	(*TimeAccount)(nil),           // 14: muster.v1.TimeAccount
+	(Failure)(0),                  // 15: muster.v1.Failure
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
-	9,  // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
-	10, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
-	7,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
-	2,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
-	11, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
-	12, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
-	10, // 7: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	9,  // 8: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	1,  // 9: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	1,  // 10: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	8,  // 11: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	10, // 12: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	11, // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
+	12, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
+	8,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
+	3,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
+	13, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
+	14, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
+	15, // 7: muster.v1.JobSummary.failure:type_name -> muster.v1.Failure
+	1,  // 8: muster.v1.JobSummary.obstacle:type_name -> muster.v1.JobSummary.Obstacle
+	12, // 9: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	11, // 10: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	2,  // 11: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	9,  // 12: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
+	2,  // 13: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	10, // 14: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	12, // 15: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }
@@ -1109,8 +1329,8 @@ func file_muster_v1_job_summary_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_summary_proto_rawDesc), len(file_muster_v1_job_summary_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   8,
+			NumEnums:      2,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

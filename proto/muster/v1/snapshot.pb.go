@@ -905,7 +905,9 @@ type Totals struct {
 	// The most GPUs that a world has held.
 	Gpus uint32 `protobuf:"varint,10,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	// As JobSummary.account. A living world has a Ledger instead.
-	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	// As JobSummary.submitter.
+	Submitter     string `protobuf:"bytes,510,opt,name=submitter,proto3" json:"submitter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1015,6 +1017,13 @@ func (x *Totals) GetAccount() *TimeAccount {
 		return x.Account
 	}
 	return nil
+}
+
+func (x *Totals) GetSubmitter() string {
+	if x != nil {
+		return x.Submitter
+	}
+	return ""
 }
 
 // JobRecord is a living or ended job. Its worlds name it in WorldRecord.replica.
@@ -4988,7 +4997,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
 	"\asummary\x18\x03 \x01(\fR\asummary\x12\x1c\n" +
 	"\tunix_user\x18\xd9\x02 \x01(\tR\bunixUser\x12\"\n" +
-	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\xf6\x02\n" +
+	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\x95\x03\n" +
 	"\x06Totals\x12*\n" +
 	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
@@ -5002,7 +5011,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
 	" \x01(\rR\x04gpus\x121\n" +
-	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\"\xb5\x10\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12\x1d\n" +
+	"\tsubmitter\x18\xfe\x03 \x01(\tR\tsubmitter\"\xb5\x10\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +

@@ -336,7 +336,13 @@ type UpsertWorldRequest struct {
 	Numbered bool `protobuf:"varint,285,opt,name=numbered,proto3" json:"numbered,omitempty"`
 	// With `numbered`, present: the name is `spec.world`, the number and this text, with nothing
 	// between them. Both texts together have at most 42 runes.
-	AfterNumber   *string `protobuf:"bytes,350,opt,name=after_number,json=afterNumber,proto3,oneof" json:"after_number,omitempty"`
+	AfterNumber *string `protobuf:"bytes,350,opt,name=after_number,json=afterNumber,proto3,oneof" json:"after_number,omitempty"`
+	// If another team holds the name, add a number, and keep the name in the label ".muster-name". If
+	// the caller has such a job already, the request is about that one. It has no effect with
+	// `numbered`, `again` or `labels_only`.
+	NumberIfTaken bool `protobuf:"varint,510,opt,name=number_if_taken,json=numberIfTaken,proto3" json:"number_if_taken,omitempty"`
+	// As JobSummary.submitter. It is ignored if it has more than 64 bytes.
+	Submitter     string `protobuf:"bytes,511,opt,name=submitter,proto3" json:"submitter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -441,6 +447,20 @@ func (x *UpsertWorldRequest) GetAfterNumber() string {
 	return ""
 }
 
+func (x *UpsertWorldRequest) GetNumberIfTaken() bool {
+	if x != nil {
+		return x.NumberIfTaken
+	}
+	return false
+}
+
+func (x *UpsertWorldRequest) GetSubmitter() string {
+	if x != nil {
+		return x.Submitter
+	}
+	return ""
+}
+
 // UpsertWorldResponse describes the world after the request.
 type UpsertWorldResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -456,7 +476,7 @@ type UpsertWorldResponse struct {
 	Number uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	// Why the world waits for hosts, in numbers; empty if it does not.
 	Note string `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
-	// With UpsertWorldRequest.numbered: the id of the world.
+	// The id of the world, if the cluster has added a number to the requested one.
 	World         string `protobuf:"bytes,285,opt,name=world,proto3" json:"world,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -555,7 +575,9 @@ type StopRequest struct {
 	// Time for each proc to end, in nanoseconds; 0 = the setting.
 	ProcTimeoutNs int64 `protobuf:"varint,5,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
 	// Only stop this generation of the worlds; 0 = any. Others count as ended.
-	Generation    uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Not empty: as `generation`, with one for each of `worlds`.
+	Generations   []uint64 `protobuf:"varint,510,rep,packed,name=generations,proto3" json:"generations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -630,6 +652,13 @@ func (x *StopRequest) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *StopRequest) GetGenerations() []uint64 {
+	if x != nil {
+		return x.Generations
+	}
+	return nil
 }
 
 // StopResponse means that the stop has begun.
@@ -1206,7 +1235,9 @@ type WorldView struct {
 	// The rank that the others wait for in most steps; absent if none is known.
 	Slow *SlowRank `protobuf:"bytes,450,opt,name=slow,proto3" json:"slow,omitempty"`
 	// Where its time has gone; absent if no host has run it under rules of version 4.
-	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	// How it has failed.
+	Failure       Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1484,6 +1515,13 @@ func (x *WorldView) GetAccount() *TimeAccount {
 		return x.Account
 	}
 	return nil
+}
+
+func (x *WorldView) GetFailure() Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return Failure_FAILURE_UNSPECIFIED
 }
 
 // PlaceView is the ranks of a world that run on one host together.
@@ -3907,7 +3945,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\x9a\x03\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xe2\x03\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
@@ -3919,7 +3957,9 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\vlabels_only\x18\xff\x01 \x01(\bR\n" +
 	"labelsOnly\x12\x1b\n" +
 	"\bnumbered\x18\x9d\x02 \x01(\bR\bnumbered\x12'\n" +
-	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01B\x0f\n" +
+	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01\x12'\n" +
+	"\x0fnumber_if_taken\x18\xfe\x03 \x01(\bR\rnumberIfTaken\x12\x1d\n" +
+	"\tsubmitter\x18\xff\x03 \x01(\tR\tsubmitterB\x0f\n" +
 	"\r_after_number\"\xed\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
@@ -3930,7 +3970,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\tcondition\x18\x04 \x01(\v2\x14.muster.v1.ConditionR\tcondition\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04note\x18\x06 \x01(\tR\x04note\x12\x15\n" +
-	"\x05world\x18\x9d\x02 \x01(\tR\x05world\"\xd1\x01\n" +
+	"\x05world\x18\x9d\x02 \x01(\tR\x05world\"\xf4\x01\n" +
 	"\vStopRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x16\n" +
 	"\x06worlds\x18\x02 \x03(\tR\x06worlds\x12\x1e\n" +
@@ -3941,7 +3981,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x06 \x01(\x04R\n" +
-	"generation\"r\n" +
+	"generation\x12!\n" +
+	"\vgenerations\x18\xfe\x03 \x03(\x04R\vgenerations\"r\n" +
 	"\fStopResponse\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\x04R\toperation\x12,\n" +
 	"\x06worlds\x18\x02 \x03(\v2\x14.muster.v1.WorldStopR\x06worlds\x12\x16\n" +
@@ -3998,7 +4039,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xe2\t\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\x91\n" +
+	"\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4041,7 +4083,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12-\n" +
 	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12(\n" +
 	"\x04slow\x18\xc2\x03 \x01(\v2\x13.muster.v1.SlowRankR\x04slow\x121\n" +
-	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\"h\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
+	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
@@ -4315,15 +4358,16 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*Replica)(nil),                     // 51: muster.v1.Replica
 	(*SlowRank)(nil),                    // 52: muster.v1.SlowRank
 	(*TimeAccount)(nil),                 // 53: muster.v1.TimeAccount
-	(*ProcRef)(nil),                     // 54: muster.v1.ProcRef
-	(Health)(0),                         // 55: muster.v1.Health
-	(Mode)(0),                           // 56: muster.v1.Mode
-	(*Assignment)(nil),                  // 57: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 58: muster.v1.RankUsage
-	(*Exec)(nil),                        // 59: muster.v1.Exec
-	(Event_Kind)(0),                     // 60: muster.v1.Event.Kind
-	(*Event)(nil),                       // 61: muster.v1.Event
-	(Assignment_State)(0),               // 62: muster.v1.Assignment.State
+	(Failure)(0),                        // 54: muster.v1.Failure
+	(*ProcRef)(nil),                     // 55: muster.v1.ProcRef
+	(Health)(0),                         // 56: muster.v1.Health
+	(Mode)(0),                           // 57: muster.v1.Mode
+	(*Assignment)(nil),                  // 58: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 59: muster.v1.RankUsage
+	(*Exec)(nil),                        // 60: muster.v1.Exec
+	(Event_Kind)(0),                     // 61: muster.v1.Event.Kind
+	(*Event)(nil),                       // 62: muster.v1.Event
+	(Assignment_State)(0),               // 63: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
@@ -4352,49 +4396,50 @@ var file_muster_v1_system_proto_depIdxs = []int32{
 	51, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
 	52, // 24: muster.v1.WorldView.slow:type_name -> muster.v1.SlowRank
 	53, // 25: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
-	54, // 26: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	55, // 27: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	56, // 28: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	45, // 29: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	16, // 30: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	57, // 31: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	58, // 32: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	3,  // 33: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	46, // 34: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	15, // 35: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	10, // 36: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	4,  // 37: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	59, // 38: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	40, // 39: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
-	4,  // 40: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 41: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
-	4,  // 42: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	60, // 43: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	61, // 44: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	41, // 45: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	10, // 46: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	33, // 47: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	10, // 48: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	54, // 49: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	13, // 50: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	15, // 51: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	36, // 52: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	37, // 53: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	61, // 54: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	10, // 55: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	54, // 56: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	42, // 57: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	43, // 58: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	10, // 59: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	13, // 60: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	61, // 61: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	55, // 62: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	62, // 63: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	64, // [64:64] is the sub-list for method output_type
-	64, // [64:64] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	54, // 26: muster.v1.WorldView.failure:type_name -> muster.v1.Failure
+	55, // 27: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	56, // 28: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	57, // 29: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	45, // 30: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	16, // 31: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	58, // 32: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	59, // 33: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	3,  // 34: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	46, // 35: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	15, // 36: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	10, // 37: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	4,  // 38: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	60, // 39: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	40, // 40: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	4,  // 41: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 42: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
+	4,  // 43: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	61, // 44: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	62, // 45: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	41, // 46: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	10, // 47: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	33, // 48: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	10, // 49: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	55, // 50: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	13, // 51: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	15, // 52: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	36, // 53: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	37, // 54: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	62, // 55: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	10, // 56: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	55, // 57: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	42, // 58: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	43, // 59: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	10, // 60: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	13, // 61: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	62, // 62: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	56, // 63: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	63, // 64: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	65, // [65:65] is the sub-list for method output_type
+	65, // [65:65] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }

@@ -395,6 +395,76 @@ func (FailurePolicy) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
 }
 
+// Failure is the way in which a job, a task or a world has ended as Failed. It tells what the exit
+// code of `muster wait` stands for, and is public also for a private job.
+type Failure int32
+
+const (
+	// It has not failed, or the rules of that time did not keep the way.
+	Failure_FAILURE_UNSPECIFIED Failure = 0
+	// None of the others. Mostly its program has exited with that code.
+	Failure_FAILURE_EXIT Failure = 1
+	// A signal has ended its program. The exit code is 128 plus the number of that signal.
+	Failure_FAILURE_SIGNAL Failure = 2
+	// It has reached its time limit.
+	Failure_FAILURE_TIME_LIMIT Failure = 3
+	// A host, a GPU or the registry of its image has failed.
+	Failure_FAILURE_HOST Failure = 4
+	// Its program has run out of memory.
+	Failure_FAILURE_OUT_OF_MEMORY Failure = 5
+	// It never started, since a dependency has ended in the wrong way.
+	Failure_FAILURE_DEPENDENCY Failure = 6
+)
+
+// Enum value maps for Failure.
+var (
+	Failure_name = map[int32]string{
+		0: "FAILURE_UNSPECIFIED",
+		1: "FAILURE_EXIT",
+		2: "FAILURE_SIGNAL",
+		3: "FAILURE_TIME_LIMIT",
+		4: "FAILURE_HOST",
+		5: "FAILURE_OUT_OF_MEMORY",
+		6: "FAILURE_DEPENDENCY",
+	}
+	Failure_value = map[string]int32{
+		"FAILURE_UNSPECIFIED":   0,
+		"FAILURE_EXIT":          1,
+		"FAILURE_SIGNAL":        2,
+		"FAILURE_TIME_LIMIT":    3,
+		"FAILURE_HOST":          4,
+		"FAILURE_OUT_OF_MEMORY": 5,
+		"FAILURE_DEPENDENCY":    6,
+	}
+)
+
+func (x Failure) Enum() *Failure {
+	p := new(Failure)
+	*p = x
+	return p
+}
+
+func (x Failure) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Failure) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[6].Descriptor()
+}
+
+func (Failure) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[6]
+}
+
+func (x Failure) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Failure.Descriptor instead.
+func (Failure) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
+}
+
 // Which processes of a rank get a signal.
 type Exec_SignalTo int32
 
@@ -432,11 +502,11 @@ func (x Exec_SignalTo) String() string {
 }
 
 func (Exec_SignalTo) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[6].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[7].Descriptor()
 }
 
 func (Exec_SignalTo) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[6]
+	return &file_muster_v1_world_proto_enumTypes[7]
 }
 
 func (x Exec_SignalTo) Number() protoreflect.EnumNumber {
@@ -485,11 +555,11 @@ func (x RestartPolicy_Ranks) String() string {
 }
 
 func (RestartPolicy_Ranks) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[7].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[8].Descriptor()
 }
 
 func (RestartPolicy_Ranks) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[7]
+	return &file_muster_v1_world_proto_enumTypes[8]
 }
 
 func (x RestartPolicy_Ranks) Number() protoreflect.EnumNumber {
@@ -546,11 +616,11 @@ func (x Assignment_State) String() string {
 }
 
 func (Assignment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[8].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
 }
 
 func (Assignment_State) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[8]
+	return &file_muster_v1_world_proto_enumTypes[9]
 }
 
 func (x Assignment_State) Number() protoreflect.EnumNumber {
@@ -599,11 +669,11 @@ func (x Assignment_ImageWait) String() string {
 }
 
 func (Assignment_ImageWait) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
 }
 
 func (Assignment_ImageWait) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[9]
+	return &file_muster_v1_world_proto_enumTypes[10]
 }
 
 func (x Assignment_ImageWait) Number() protoreflect.EnumNumber {
@@ -652,11 +722,11 @@ func (x Standby_State) String() string {
 }
 
 func (Standby_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[11].Descriptor()
 }
 
 func (Standby_State) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[10]
+	return &file_muster_v1_world_proto_enumTypes[11]
 }
 
 func (x Standby_State) Number() protoreflect.EnumNumber {
@@ -729,11 +799,11 @@ func (x Cause_Fault) String() string {
 }
 
 func (Cause_Fault) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[11].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[12].Descriptor()
 }
 
 func (Cause_Fault) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[11]
+	return &file_muster_v1_world_proto_enumTypes[12]
 }
 
 func (x Cause_Fault) Number() protoreflect.EnumNumber {
@@ -908,11 +978,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[12].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[13].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[12]
+	return &file_muster_v1_world_proto_enumTypes[13]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -4175,7 +4245,15 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rFailurePolicy\x12\x1e\n" +
 	"\x1aFAILURE_POLICY_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13FAILURE_POLICY_STOP\x10\x01\x12\x17\n" +
-	"\x13FAILURE_POLICY_KEEP\x10\x02B!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x13FAILURE_POLICY_KEEP\x10\x02*\xa5\x01\n" +
+	"\aFailure\x12\x17\n" +
+	"\x13FAILURE_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fFAILURE_EXIT\x10\x01\x12\x12\n" +
+	"\x0eFAILURE_SIGNAL\x10\x02\x12\x16\n" +
+	"\x12FAILURE_TIME_LIMIT\x10\x03\x12\x10\n" +
+	"\fFAILURE_HOST\x10\x04\x12\x19\n" +
+	"\x15FAILURE_OUT_OF_MEMORY\x10\x05\x12\x16\n" +
+	"\x12FAILURE_DEPENDENCY\x10\x06B!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_world_proto_rawDescOnce sync.Once
@@ -4189,7 +4267,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
 var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
@@ -4198,83 +4276,84 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Status)(0),               // 3: muster.v1.Status
 	(Phase)(0),                // 4: muster.v1.Phase
 	(FailurePolicy)(0),        // 5: muster.v1.FailurePolicy
-	(Exec_SignalTo)(0),        // 6: muster.v1.Exec.SignalTo
-	(RestartPolicy_Ranks)(0),  // 7: muster.v1.RestartPolicy.Ranks
-	(Assignment_State)(0),     // 8: muster.v1.Assignment.State
-	(Assignment_ImageWait)(0), // 9: muster.v1.Assignment.ImageWait
-	(Standby_State)(0),        // 10: muster.v1.Standby.State
-	(Cause_Fault)(0),          // 11: muster.v1.Cause.Fault
-	(Event_Kind)(0),           // 12: muster.v1.Event.Kind
-	(*Label)(nil),             // 13: muster.v1.Label
-	(*ProcRef)(nil),           // 14: muster.v1.ProcRef
-	(*Shape)(nil),             // 15: muster.v1.Shape
-	(*Exec)(nil),              // 16: muster.v1.Exec
-	(*Image)(nil),             // 17: muster.v1.Image
-	(*Mount)(nil),             // 18: muster.v1.Mount
-	(*SecretVariable)(nil),    // 19: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),     // 20: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),        // 21: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),        // 22: muster.v1.PhaseLimit
-	(*Assignment)(nil),        // 23: muster.v1.Assignment
-	(*Exit)(nil),              // 24: muster.v1.Exit
-	(*RankUsage)(nil),         // 25: muster.v1.RankUsage
-	(*GPUUsage)(nil),          // 26: muster.v1.GPUUsage
-	(*Standby)(nil),           // 27: muster.v1.Standby
-	(*Cause)(nil),             // 28: muster.v1.Cause
-	(*Timeouts)(nil),          // 29: muster.v1.Timeouts
-	(*WorldSpec)(nil),         // 30: muster.v1.WorldSpec
-	(*Ulimits)(nil),           // 31: muster.v1.Ulimits
-	(*Elastic)(nil),           // 32: muster.v1.Elastic
-	(*Upload)(nil),            // 33: muster.v1.Upload
-	(*Archive)(nil),           // 34: muster.v1.Archive
-	(*Environment)(nil),       // 35: muster.v1.Environment
-	(*Resources)(nil),         // 36: muster.v1.Resources
-	(*TimeWarning)(nil),       // 37: muster.v1.TimeWarning
-	(*Condition)(nil),         // 38: muster.v1.Condition
-	(*Event)(nil),             // 39: muster.v1.Event
-	(*WorldDrop)(nil),         // 40: muster.v1.WorldDrop
-	(*Replica)(nil),           // 41: muster.v1.Replica
-	(*GPUFault)(nil),          // 42: muster.v1.GPUFault
+	(Failure)(0),              // 6: muster.v1.Failure
+	(Exec_SignalTo)(0),        // 7: muster.v1.Exec.SignalTo
+	(RestartPolicy_Ranks)(0),  // 8: muster.v1.RestartPolicy.Ranks
+	(Assignment_State)(0),     // 9: muster.v1.Assignment.State
+	(Assignment_ImageWait)(0), // 10: muster.v1.Assignment.ImageWait
+	(Standby_State)(0),        // 11: muster.v1.Standby.State
+	(Cause_Fault)(0),          // 12: muster.v1.Cause.Fault
+	(Event_Kind)(0),           // 13: muster.v1.Event.Kind
+	(*Label)(nil),             // 14: muster.v1.Label
+	(*ProcRef)(nil),           // 15: muster.v1.ProcRef
+	(*Shape)(nil),             // 16: muster.v1.Shape
+	(*Exec)(nil),              // 17: muster.v1.Exec
+	(*Image)(nil),             // 18: muster.v1.Image
+	(*Mount)(nil),             // 19: muster.v1.Mount
+	(*SecretVariable)(nil),    // 20: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 21: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 22: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 23: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 24: muster.v1.Assignment
+	(*Exit)(nil),              // 25: muster.v1.Exit
+	(*RankUsage)(nil),         // 26: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 27: muster.v1.GPUUsage
+	(*Standby)(nil),           // 28: muster.v1.Standby
+	(*Cause)(nil),             // 29: muster.v1.Cause
+	(*Timeouts)(nil),          // 30: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 31: muster.v1.WorldSpec
+	(*Ulimits)(nil),           // 32: muster.v1.Ulimits
+	(*Elastic)(nil),           // 33: muster.v1.Elastic
+	(*Upload)(nil),            // 34: muster.v1.Upload
+	(*Archive)(nil),           // 35: muster.v1.Archive
+	(*Environment)(nil),       // 36: muster.v1.Environment
+	(*Resources)(nil),         // 37: muster.v1.Resources
+	(*TimeWarning)(nil),       // 38: muster.v1.TimeWarning
+	(*Condition)(nil),         // 39: muster.v1.Condition
+	(*Event)(nil),             // 40: muster.v1.Event
+	(*WorldDrop)(nil),         // 41: muster.v1.WorldDrop
+	(*Replica)(nil),           // 42: muster.v1.Replica
+	(*GPUFault)(nil),          // 43: muster.v1.GPUFault
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	13, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	19, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
-	6,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	17, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	18, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
-	7,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	22, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
-	8,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	24, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	9,  // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
-	25, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	27, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	26, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
-	10, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	24, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	11, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	42, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	15, // 18: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	16, // 19: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	14, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	20, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	7,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
+	18, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	19, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	8,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
+	23, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	9,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
+	25, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	10, // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
+	26, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	28, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	27, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
+	25, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	43, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	16, // 18: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	17, // 19: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
 	5,  // 20: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	29, // 21: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	13, // 22: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	20, // 23: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	21, // 24: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	36, // 25: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	37, // 26: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	32, // 27: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	33, // 28: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	35, // 29: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	31, // 30: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	30, // 21: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	14, // 22: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	21, // 23: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	22, // 24: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	37, // 25: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	38, // 26: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	33, // 27: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	34, // 28: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	36, // 29: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	32, // 30: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
 	3,  // 31: muster.v1.Condition.status:type_name -> muster.v1.Status
-	12, // 32: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	13, // 32: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
 	0,  // 33: muster.v1.Event.role:type_name -> muster.v1.Role
 	3,  // 34: muster.v1.Event.status:type_name -> muster.v1.Status
 	2,  // 35: muster.v1.Event.health:type_name -> muster.v1.Health
-	24, // 36: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	40, // 37: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	25, // 36: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	41, // 37: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
 	38, // [38:38] is the sub-list for method output_type
 	38, // [38:38] is the sub-list for method input_type
 	38, // [38:38] is the sub-list for extension type_name
@@ -4299,7 +4378,7 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      13,
+			NumEnums:      14,
 			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -38,8 +38,8 @@ type jobQuery struct {
 	wholeArrays  bool // an array is one row, unless an id names elements
 
 	// A job is unsigned if the caller shares its owner with others, and it names no submitter.
-	takesUnsigned   bool // such jobs count as the caller's
-	omittedUnsigned int  // otherwise read counts them here
+	takesUnsigned   bool   // such jobs count as the caller's
+	omittedUnsigned uint32 // otherwise read counts them here
 }
 
 // newJobQuery checks the options of a command, and builds a query from those that select jobs.
