@@ -87,6 +87,9 @@ func (u *userNames) means(name, owner string) bool {
 	if u.isCaller(name) {
 		return u.owns(owner)
 	}
+	if isShared(owner) && owner == u.owner { // the job is shown under the caller's Unix name
+		return false
+	}
 	return name != "" && name == strings.TrimPrefix(owner, unixUserPrefix)
 }
 
