@@ -105,7 +105,7 @@ func (g *generator) drawsNaming(n uint64) bool {
 	return g.State.MachineVersion() >= 5 && g.State.Number()%n == 0
 }
 
-// someRunOf returns the generation of a present or past job with a name, or with a part of that name.
+// someRunOf returns the generation of a present or past job that a name has meant.
 func (g *generator) someRunOf(name string) uint64 {
 	latest, _ := g.State.FindJob(fsm.AllRights(), &musterv1.FindJobRequest{Name: name})
 	last := latest.GetJob().GetGeneration()

@@ -156,8 +156,8 @@ func (s *State) nameOrShortName(r Rights, name string, isOfOtherTeam bool) namin
 	return n
 }
 
-// ownJobWithShortName returns the name of the caller's latest living or ended job with a short name;
-// empty if there is none. The names of all such jobs begin with prefix.
+// ownJobWithShortName returns the name of the caller's latest living or ended job with a short
+// name; empty if there is none. The names of all such jobs begin with prefix.
 func (s *State) ownJobWithShortName(r Rights, prefix, short string) (name string) {
 	var latest uint64
 	if past := s.findPast(r, short, 0); past != nil { // a later job has had the name itself

@@ -390,7 +390,7 @@ func (s *State) withoutPrivateFailure(w *musterv1.WorldRecord, exit *musterv1.Ex
 	return exit
 }
 
-// reportedFailure returns the failure of an exit, also if withoutPrivateFailure has moved all of it.
+// reportedFailure returns the failure of an exit, also if withoutPrivateFailure has moved it.
 // So the result may be private. exit may be nil.
 func reportedFailure(exit *musterv1.Exit) string {
 	if exit.GetFailure() != privateReason {

@@ -83,8 +83,8 @@ func (c *Cluster) ListJobs(ctx context.Context, req *musterv1.ListJobsRequest) (
 	}
 }
 
-// Understands reports whether the cluster's rules know all fields of a request. It does not send the
-// request. A server that lags may say no, although the leader would take it.
+// Understands reports whether the cluster's rules know all fields of a request. It does not send
+// the request. A server that lags may say no, although the leader would take it.
 func (c *Cluster) Understands(ctx context.Context, request proto.Message) (bool, error) {
 	ask := rpc(newCluster, musterv1grpc.ClusterServiceClient.FindLeader, &musterv1.FindLeaderRequest{})
 	found, err := do(ctx, c.client, call{op: "read the version of the rules", read: true}, ask)

@@ -39,7 +39,8 @@ func readUserNames(ctx context.Context, cluster *client.Cluster) (*userNames, er
 // noteUnsigned says so if a query for the caller's jobs has omitted some that may be among those.
 func (k *call) noteUnsigned(q *jobQuery) {
 	if q.omittedUnsigned > 0 {
-		k.notef("left out %s without a known submitter; 'squeue -u root,nobody' lists such jobs", render.Plural(q.omittedUnsigned, "job"))
+		k.notef("left out %s without a known submitter; 'squeue -u root,nobody' lists such jobs",
+			render.Plural(q.omittedUnsigned, "job"))
 	}
 }
 
