@@ -47,6 +47,9 @@ type cluster struct {
 	hostIsGone  atomic.Bool // one will never return
 	commands    sync.Map    // the names of those that have started
 
+	nextSecret                 atomic.Pointer[tlsconf.Secret] // nil before addSecret
+	keyOfAttempt, attemptOfKey sync.Map                       // see checkKey
+
 	mu      sync.Mutex
 	servers []*server // without those that were removed
 	named   int       // servers so far
@@ -64,6 +67,8 @@ func execute(p plan, finish func(*workload.Record)) {
 		setup, run = setup.forGPUs(), (*cluster).executeGPUs
 	case pullPlan:
 		setup, run = setup.forPulls(), (*cluster).executePulls
+	case batchPlan:
+		setup, run = setup.forBatch(), (*cluster).executeBatch
 	}
 	c := newCluster(p.Seed, setup, finish)
 	go c.compareReplicas()
@@ -171,6 +176,9 @@ func (c *cluster) leader() *server {
 func (c *cluster) keys() *tlsconf.Keyring {
 	if !c.setup.secured {
 		return nil
+	}
+	if next := c.nextSecret.Load(); next != nil {
+		return tlsconf.NewKeyring(c.secret, next)
 	}
 	return tlsconf.NewKeyring(c.secret)
 }

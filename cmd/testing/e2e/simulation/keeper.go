@@ -235,11 +235,21 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 	}
 }
 
+// script returns the last argument of the program, or the stored script whose copy that names.
+func (k *rankKeeper) script() string {
+	argument := k.spec.Args[len(k.spec.Args)-1]
+	stored, err := k.host.files.get(argument)
+	if err != nil {
+		return argument
+	}
+	return string(stored.data)
+}
+
 // act runs the program, and returns its exit code as a shell would.
 func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) int {
 	h := k.host
 	var update func(workload.Run)
-	code, err := workload.Act(living, k.spec.Args[len(k.spec.Args)-1], workload.Process{
+	p := workload.Process{
 		Host: h.name, Signals: signals, Getenv: k.getenv, ConnectAs: h.cluster.connectAs(),
 		WriteFile: func(name, text string) {
 			k.writes.Add(1)
@@ -261,7 +271,8 @@ func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) 
 			}
 			update(run)
 		},
-	})
+	}
+	code, err := workload.Act(living, k.script(), k.withPeers(living, p))
 	if err != nil {
 		panic(fmt.Sprintf("%s was told to run a program that no user has asked for: %v", h.name, err))
 	}

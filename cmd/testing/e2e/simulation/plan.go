@@ -38,6 +38,7 @@ const (
 	greedyPlan variant = "greedy"
 	gpuPlan    variant = "gpus"
 	pullPlan   variant = "pulls"
+	batchPlan  variant = "batch"
 )
 
 // plan is one run. The seed also decides the setup, the workload and the order of goroutines.

@@ -21,7 +21,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
-	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus or pulls")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or usual, greedy, gpus, pulls or batch")
 	twice     = flag.Uint64("twice", 0, "run one in this many seeds twice, and compare the timelines")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
@@ -122,6 +122,7 @@ func plansOf(seed uint64, having string) (plans []plan) {
 	offer(newGreedyPlan(seed), seed%4 == 1)
 	offer(newGPUPlan(seed), seed%4 == 2)
 	offer(newPullPlan(seed), seed%50 == 11)
+	offer(newBatchPlan(seed), seed%4 == 0)
 	usual := newPlan(seed)
 	hasFault := slices.ContainsFunc(usual.Faults, func(f fault) bool { return strings.Contains(f.Kind, having) })
 	if hasFault || variant(having) == usualPlan {

@@ -58,6 +58,8 @@ type Process struct {
 	ReadFile func(name string) string
 	// ConnectAs is that of Config. Only Script.Claims needs it.
 	ConnectAs func(machine, token string) *client.Client
+	// Begins holds the first step back until it is ready. It may be nil.
+	Begins <-chan time.Time
 	// Report gets the run when it begins, and after each change. It may miss the end of a process
 	// that is killed.
 	Report func(Run)
@@ -81,7 +83,12 @@ func Act(ctx context.Context, argument string, p Process) (code int, err error) 
 		// The run may have been replaced already.
 		_, _ = c.Join(ctx, client.MemberConfig{World: a.run.World, Generation: a.run.Generation, Rank: a.run.Rank, Machine: p.Host, Pass: pass})
 	}
-	a.run.End = a.steps(ctx)
+	if p.Begins != nil {
+		a.run.End = a.wait(ctx, p.Begins)
+	}
+	if a.run.End == "" {
+		a.run.End = a.steps(ctx)
+	}
 	a.run.To = time.Now()
 	p.Report(a.run)
 	return map[End]int{Crashed: codeCrashed, Stopped: 128 + int(syscall.SIGTERM), Killed: 128 + int(syscall.SIGKILL)}[a.run.End], nil

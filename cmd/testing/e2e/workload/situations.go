@@ -9,4 +9,5 @@ var Situations = []Situation{
 	UploadRan, UploadRanElsewhere, JobCompleted, JobRestarted, ArrayCompleted,
 	WorldShrank, WorldGrew, RegistryOutlasted,
 	WorldRequeued, RanOnWholeHosts, RanOnNamedHosts, PlannedDrainStopped,
+	BatchCompleted, BatchRequeued, GPUOutDuringPull, DrainedDuringPull, RotatedAmidNodes,
 }
