@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"syscall"
 
 	musterv1 "muster/proto/muster/v1"
@@ -22,6 +23,10 @@ const (
 	samples     = 32
 	sampleBytes = 128 << 10
 )
+
+// maxWalkedFiles is the most files that hosts unpack. It ends the walk of a directory that was named
+// by mistake, such as a whole file server. Tests change it.
+var maxWalkedFiles = 4_000_000
 
 func pinPath(ctx context.Context, text string) (Pinned, error) {
 	path, err := input.Abs(input.ExpandHome(text))
@@ -50,7 +55,7 @@ func Fingerprint(file *os.File, step func() error) (string, error) {
 	sum := sha256.New()
 	switch {
 	case info.IsDir():
-		err = describeTree(sum, os.DirFS(file.Name()), step)
+		err = describeTree(sum, &boundedTree{FS: os.DirFS(file.Name()), left: maxWalkedFiles}, step)
 	case info.Mode().IsRegular():
 		err = describeFile(sum, file, info, step)
 	default:
@@ -74,6 +79,31 @@ func describeFile(out io.Writer, file *os.File, info fs.FileInfo, step func() er
 		}
 	}
 	return nil
+}
+
+// boundedTree lists a limited number of files, also if one directory has them all.
+type boundedTree struct {
+	fs.FS
+	left int
+}
+
+// ReadDir implements fs.ReadDirFS.
+func (t *boundedTree) ReadDir(name string) ([]fs.DirEntry, error) {
+	dir, err := t.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	entries, err := dir.(fs.ReadDirFile).ReadDir(t.left + 1)
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	t.left -= len(entries)
+	if t.left < 0 {
+		return nil, fmt.Errorf("it has more than %d files; check the path, or move data out of the image", maxWalkedFiles)
+	}
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return cmp.Compare(a.Name(), b.Name()) })
+	return entries, nil
 }
 
 func describeTree(out io.Writer, tree fs.FS, step func() error) error {

@@ -138,6 +138,16 @@ func TestPin_Paths(t *testing.T) {
 	requireRefusal(t, "a pipe", "write ./a pipe")
 }
 
+func TestPin_BoundsTheFilesOfADirectory(t *testing.T) {
+	defer func(files int) { maxWalkedFiles = files }(maxWalkedFiles)
+	maxWalkedFiles = 3
+	dir := t.TempDir()
+	require.NoError(t, os.MkdirAll(dir+"/a/b/c", 0o755))
+	mustPin(t, dir)
+	require.NoError(t, os.Mkdir(dir+"/d", 0o755))
+	requireRefusal(t, dir, "more than 3 files")
+}
+
 func TestApply_ReplacesImageAndCredentials(t *testing.T) {
 	exec := &musterv1.Exec{
 		Image:   &musterv1.Image{Name: "old", Mounts: []*musterv1.Mount{{Source: "/data"}}},
