@@ -72,7 +72,11 @@ func (a *Agent) containerRequest(
 		World:   machine.GenerationOf(order),
 		Created: order.GetCreated(),
 		Name:    name,
+		Step:    stepOf(name),
 		GPUs:    len(order.GetDevices()) > 0 || !order.GetOnlyDevices(),
+	}
+	if !order.GetReplica().GetIsTask() { // the tasks of an array do not wait for each other
+		r.Job = order.GetReplica().GetGeneration()
 	}
 	if u != nil {
 		r.User, r.UserName, r.Home = &u.Credential, u.Name, u.Home

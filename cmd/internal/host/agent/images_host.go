@@ -37,6 +37,7 @@ func (a *Agent) openImages() {
 		NewGroup:    a.newHolderGroup,
 		ResumeGroup: a.resumeHolderGroup,
 		AwaitRuns:   a.awaitRuns,
+		Runs:        a.runsWorld,
 	}
 	if a.cfg.User != nil {
 		host.User = &a.cfg.User.Credential

@@ -147,6 +147,9 @@ func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
 	}()
 	info, err := s.handle(ctx, one, request)
 	reply.Container = info
+	if request.IsWaiting {
+		reply.Delay = s.agent.images.Delay(one.of, containerPrefix(one)+request.Name)
+	}
 	if err != nil {
 		reply.Error = err.Error()
 	}
@@ -160,12 +163,13 @@ func (s *nodeServer) serve(ctx context.Context, conn net.Conn, one *run) {
 // a request never reaches the container of the job.
 func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.AgentRequest) (noContainer container.Info, _ error) {
 	a := s.agent
-	prefix := fmt.Sprintf("%d-", one.rank.Number)
+	prefix := containerPrefix(one)
 	name := prefix + request.Name
 	isOfSteps := func(r images.Record) bool { return r.World == one.of && r.Name != "" }
 	switch {
 	case request.IsWaiting:
 		a.monitor.restartTime(one) // waiting for an image is not a hang
+		a.images.NoteWaitingStep(one.of)
 		return noContainer, nil
 	case request.End:
 		a.images.End(func(r images.Record) bool { return isOfSteps(r) && r.Name == name })
@@ -188,6 +192,18 @@ func (s *nodeServer) handle(ctx context.Context, one *run, request batchnode.Age
 		request.Credentials, _ = rankenv.ImageCredentials(one.rank.Order.GetExec())
 	}
 	return a.provideContainer(ctx, one.rank.Order, one.user, request.Image, request.Credentials, name)
+}
+
+func containerPrefix(one *run) string { return fmt.Sprintf("%d-", one.rank.Number) }
+
+// stepOf returns images.Request.Step for the name of a container. A node calls a container step-N
+// if it ends with that step.
+func stepOf(name string) uint64 {
+	var run, step uint64
+	if _, err := fmt.Sscanf(name, "%d-step-%d", &run, &step); err != nil {
+		return 0
+	}
+	return step + 1
 }
 
 // checkStepImage validates the image and the mounts of a step, as the servers do for a job.

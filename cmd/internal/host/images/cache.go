@@ -97,9 +97,11 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 		return err
 	}
 	dir := entry.Name()
+	m := &meter{report: progress}
+	// The room is released last. Otherwise other pulls would find the disk full, and nobody to wait for.
+	defer l.space.release(dir, m)
 	defer l.sweep() // deletes this entry if the pull has failed
 	defer unlock(entry)
-	m := &meter{report: progress}
 	var release func()
 	m.withoutStall(func() { release, err = l.awaitTurn(ctx, dir, source.Owner) })
 	if err != nil {
@@ -112,14 +114,18 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	if err := resetEntry(dir, source); err != nil {
 		return l.diskError(err)
 	}
-	defer l.space.release(dir)
+	reserve := func(size machine.Space) (err error) {
+		m.withoutStall(func() { err = l.reserve(dir, size, m, source.try.uncounted...) })
+		return err
+	}
+	if err := reserve(source.try.needs); err != nil {
+		return err
+	}
 	result, err := puller.Pull(ctx, puller.Request{
 		Image: source.Image, Credentials: source.Credentials, User: source.User, Dir: filepath.Join(dir, rootfsDir),
 		Progress: m.advance,
-		Reserve: func(bytes, files uint64) (err error) {
-			size := machine.Space{Bytes: int64(bytes), Files: int64(files)}
-			m.withoutStall(func() { err = l.reserve(dir, size, m) })
-			return err
+		Reserve: func(bytes, files uint64) error {
+			return reserve(machine.Space{Bytes: int64(bytes), Files: int64(files)})
 		},
 	})
 	if err != nil {

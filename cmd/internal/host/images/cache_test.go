@@ -41,12 +41,16 @@ func TestCache_EvictsTheLeastRecentlyUsedThatNoJobHolds(t *testing.T) {
 	require.NoError(t, err)
 	unlock(user)
 
-	require.ErrorContains(t, l.reserve("huge", machine.Space{Bytes: 301}, &meter{}), "--image-cache")
+	require.ErrorContains(t, l.reserve("huge", machine.Space{Bytes: 401}, &meter{}), "--image-cache")
+	require.IsType(t, &crowdedError{}, l.reserve("large", machine.Space{Bytes: 301}, &meter{}))
 	require.Equal(t, []bool{true, true, true, true}, present(), "a step that cannot fit evicts nothing")
 	require.NoError(t, l.reserve("one", machine.Space{Bytes: 100}, &meter{}))
 	require.Equal(t, []bool{true, true, false, true}, present())
 	require.NoError(t, l.reserve("another", machine.Space{Bytes: 1}, &meter{}))
 	require.Equal(t, []bool{true, true, false, false}, present(), "pulls in flight count")
+	require.IsType(t, &crowdedError{}, l.reserve("all", machine.Space{Bytes: 400}, &meter{}), "pulls end too")
+	require.NoError(t, l.reserve("older", machine.Space{Bytes: 299}, &meter{}, filepath.Base(held)))
+	require.Equal(t, []bool{true, false, false, false}, present())
 }
 
 func TestCache_DistrustsWhatACrashOrACleanerMayHaveDamaged(t *testing.T) {

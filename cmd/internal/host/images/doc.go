@@ -17,6 +17,7 @@
 //
 //	store.go    Store: containers and their ends
 //	pulls.go    tries, stalls and progress
+//	crowding.go the wait for room beside the images in use
 //	flights.go  work that several callers wait for
 //	local.go    Local: how containers start, and are adopted
 //	cache.go    how an image gets into the cache

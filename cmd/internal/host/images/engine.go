@@ -42,6 +42,8 @@ type Host struct {
 	ResumeGroup func(*keeper.Group)
 	// AwaitRuns waits until the current runs of a world have ended.
 	AwaitRuns func(machine.Generation)
+	// Runs reports whether a run of the world with this generation has started, and not ended.
+	Runs func(generation uint64) bool
 }
 
 // Container is a container that has started. A process, its holder, keeps it open for programs.
@@ -57,7 +59,8 @@ type Container interface {
 // Record describes a container. Agents of later releases read it.
 type Record struct {
 	World machine.Generation
-	// Created, Name, Key and CacheKey are copied from the container's Request.
+	// All further fields but Info are copied from the container's Request.
+	Job, Step           uint64 `json:",omitempty"`
 	Created             uint64
 	Name, Key, CacheKey string
 	Info                container.Info
@@ -69,6 +72,16 @@ type Source struct {
 	Credentials []byte
 	Owner       string
 	User        *syscall.Credential // nil = the agent's
+
+	try tryTerms
+}
+
+// tryTerms is what a Store tells Local about one try of a pull.
+type tryTerms struct {
+	// needs is the room that an earlier try has lacked. Without it, this try does not begin.
+	needs machine.Space
+	// uncounted has the cache keys of images that do not count toward the bound: see crowding.go.
+	uncounted []string
 }
 
 // CacheKey differs for each owner, so that knowing a digest gives no access to another's image.
@@ -92,6 +105,10 @@ type Request struct {
 	Created uint64
 	// Name tells the containers of a world's steps apart. It is empty for the world's own.
 	Name string
+	// Job is the generation of the job of roles to which the world belongs; 0 = none.
+	Job uint64
+	// Step orders the containers that end with their steps, from 1 on. It is 0 for all others.
+	Step uint64
 	// Predecessor is an earlier container with the same world, name and image, but other mounts. The
 	// new container takes over the files written in it. The Store sets this field; nil = none.
 	Predecessor Container
@@ -110,7 +127,9 @@ func (r Request) Key() string {
 
 // Record returns the record of a container for the request, without its Info.
 func (r Request) Record() Record {
-	return Record{World: r.World, Created: r.Created, Name: r.Name, Key: r.Key(), CacheKey: r.CacheKey()}
+	return Record{
+		World: r.World, Job: r.Job, Step: r.Step, Created: r.Created, Name: r.Name, Key: r.Key(), CacheKey: r.CacheKey(),
+	}
 }
 
 func keyOf(parts ...any) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/child/puller"
+	"muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -50,7 +51,7 @@ type pulls struct {
 
 	mu       sync.Mutex
 	progress map[string]progress // by pullKey
-	waiting  map[*Request]bool
+	waiting  map[*Request]string // with the reason, if the request has lacked room
 }
 
 type progress struct {
@@ -62,10 +63,8 @@ type progress struct {
 // job does not fail another job with the same image.
 func (s Source) pullKey() string { return keyOf(s.CacheKey(), s.Image.GetName(), s.Credentials) }
 
-// await returns when the image of a request is in the cache.
-func (p *pulls) await(ctx context.Context, r *Request) error {
-	p.locked(func() { p.waiting[r] = true })
-	defer p.locked(func() { delete(p.waiting, r) })
+// await starts or joins the pull for a request, and returns its result.
+func (p *pulls) await(ctx context.Context, r Request) error {
 	return p.flights.do(ctx, r.pullKey(), func(ctx context.Context) error { return p.pull(ctx, r.Source) })
 }
 
@@ -81,7 +80,9 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 	defer p.locked(func() { delete(p.progress, key) })
 	ctx, cancel := context.WithTimeoutCause(ctx, maxPullTime, errTooSlow)
 	defer cancel()
-	log.Info("pulling an image")
+	if source.try.needs.Bytes == 0 { // a wait for room comes here at each poll
+		log.Info("pulling an image")
+	}
 	var furthest uint64
 	advancedAt := time.Now()
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
@@ -137,11 +138,32 @@ func (p *pulls) try(ctx context.Context, source Source) error {
 	return err // also if the watchdog has fired while the engine cleaned up
 }
 
+// progressOf describes a waiting request. p.mu must be held.
+func (p *pulls) progressOf(r *Request) progress {
+	at := p.progress[r.pullKey()]
+	if at == (progress{}) {
+		at.trouble = p.waiting[r]
+	}
+	return at
+}
+
+// Delay returns what holds up the container with a name; empty if its pull advances, or is over.
+func (s *Store) Delay(world machine.Generation, name string) (why string) {
+	s.pulls.locked(func() {
+		for r := range s.pulls.waiting {
+			if r.World == world && r.Name == name {
+				why = s.pulls.progressOf(r).trouble
+			}
+		}
+	})
+	return why
+}
+
 // Pulls returns one pull for each world that waits for an image, the oldest world first.
 func (s *Store) Pulls() (all []*musterv1.HostUsage_Pull) {
 	s.pulls.locked(func() {
 		for r := range s.pulls.waiting {
-			at := s.pulls.progress[r.pullKey()]
+			at := s.pulls.progressOf(r)
 			all = append(all, &musterv1.HostUsage_Pull{
 				World: r.World.World, Generation: r.World.Number, DoneBytes: at.done, TotalBytes: at.total,
 				Trouble: strings.ToValidUTF8(at.trouble[:min(len(at.trouble), maxTrouble)], ""),

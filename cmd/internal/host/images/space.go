@@ -16,10 +16,13 @@ import (
 // The size of an image is known only as it is unpacked, so a pull asks for room step by step. A
 // step must keep the cache within its bound, and leave a reserve on the disk for the other jobs. To
 // make room, images that no container uses are evicted, the least recently used first. No image is
-// evicted for a step that would not fit anyway.
+// evicted for a step that would not fit anyway. crowding.go has what happens then.
 
 // The reserve is a tenth of the file system, and at most this.
 const maxReserveBytes, maxReserveFiles = 2 << 30, 100_000
+
+// unlimited leaves room for sums.
+const unlimited = math.MaxInt64 / 2
 
 // space has the room that the pulls of this process were granted.
 type space struct {
@@ -39,10 +42,13 @@ func (g grant) unwrittenBytes() int64 {
 	return int64(float64(g.step.Bytes) * min(g.meter.remaining()/g.remaining, 1))
 }
 
-func (s *space) release(dir string) {
+// release ends the grant of the try with a meter. The next try may already have its own.
+func (s *space) release(dir string, m *meter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.granted, dir)
+	if s.granted[dir].meter == m {
+		delete(s.granted, dir)
+	}
 }
 
 // cached is a whole image.
@@ -56,50 +62,95 @@ type cached struct {
 // shortage is what must be evicted. No field is positive if a step fits.
 type shortage struct{ cacheBytes, diskBytes, diskFiles int64 }
 
-func (s shortage) exists() bool { return max(s.cacheBytes, s.diskBytes, s.diskFiles) > 0 }
+func (s shortage) exists() bool { return s.cacheBytes > 0 || s.isOfDisk() }
+
+func (s shortage) isOfDisk() bool { return max(s.diskBytes, s.diskFiles) > 0 }
+
+func (s *shortage) add(size machine.Space) {
+	s.cacheBytes += size.Bytes
+	s.diskBytes += size.Bytes
+	s.diskFiles += size.Files
+}
+
+func (s *shortage) free(size machine.Space) {
+	s.add(machine.Space{Bytes: -size.Bytes, Files: -size.Files})
+}
 
 // reserve lets the pull into dir grow to total, evicting images if needed. It fails without room.
-func (l *Local) reserve(dir string, total machine.Space, m *meter) error {
+// The images with the cache keys in uncounted may exceed the bound while they are in use.
+func (l *Local) reserve(dir string, total machine.Space, m *meter, uncounted ...string) error {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
 	if l.space.granted == nil {
 		l.space.granted = map[string]grant{}
 	}
-	before := l.space.granted[dir].total
-	step := machine.Space{Bytes: total.Bytes - before.Bytes, Files: total.Files - before.Files}
+	before := l.space.granted[dir]
+	if before.meter != m {
+		before = grant{meter: m, remaining: 1}
+	}
+	total = machine.Space{Bytes: max(total.Bytes, before.total.Bytes), Files: max(total.Files, before.total.Files)}
+	if total == before.total {
+		return nil
+	}
+	step := machine.Space{Bytes: total.Bytes - before.total.Bytes, Files: total.Files - before.total.Files}
 	l.space.granted[dir] = grant{total: total, step: step, meter: m, remaining: m.remaining()}
 
 	images := l.listCache()
 	short, bound := l.shortageWith(images)
-	var victims []string
+	var victims []cached
+	var allowance int64
 	for _, image := range images {
 		if short.exists() && !image.inUse {
-			victims = append(victims, image.dir)
-			short.cacheBytes -= image.size.Bytes
-			short.diskBytes -= image.size.Bytes
-			short.diskFiles -= image.size.Files
+			victims = append(victims, image)
+			short.free(image.size)
+		}
+		if image.inUse && slices.Contains(uncounted, filepath.Base(image.dir)) {
+			allowance += image.size.Bytes
 		}
 	}
-	if short.exists() {
-		delete(l.space.granted, dir) // so that the refused step fails no other pull
+	if short.cacheBytes > allowance || short.isOfDisk() {
+		err := l.refusal(dir, short, bound, images)
+		l.space.granted[dir] = before // so that the refused step holds up no other pull
+		return err
+	}
+	for _, victim := range victims {
+		evict(victim.dir)
+	}
+	return nil
+}
+
+// refusal returns why the pull into dir gets no room. short is what remains after all possible
+// evictions. l.space.mu must be held.
+func (l *Local) refusal(dir string, short shortage, bound int64, images []cached) error {
+	inUse := map[string]machine.Space{}
+	for _, image := range images {
+		if image.inUse {
+			inUse[filepath.Base(image.dir)] = image.size
+			short.free(image.size)
+		}
+	}
+	for other, g := range l.space.granted {
+		if other != dir {
+			short.free(g.total)
+			// Its last step may be written, and so have counted twice. In doubt, the pull waits.
+			short.diskBytes -= g.unwrittenBytes()
+			short.diskFiles -= g.step.Files
+		}
 	}
 	switch {
 	case short.cacheBytes > 0:
-		return fmt.Errorf("it does not fit into the host's cache of %d MiB beside the images in use; "+
+		return fmt.Errorf("it does not fit into the host's cache of %d MiB; "+
 			"use a smaller image, or raise the host's --image-cache", bound>>20)
-	case short.exists():
+	case short.isOfDisk():
 		return fmt.Errorf("the disk of %s is too full for it; free space there, or give the host another --image-dir", l.Dir)
 	}
-	for _, victim := range victims {
-		evict(victim)
-	}
-	return nil
+	return &crowdedError{needs: l.space.granted[dir].total, alone: short, inUse: inUse}
 }
 
 // shortageWith compares the images and all grants with the limits. l.space.mu must be held.
 func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
 	free, disk := machine.SpaceOf(l.Dir)
-	bound = cmp.Or(int64(l.Bound), disk.Bytes/2, math.MaxInt64/2) // no bound if both sizes are 0
+	bound = cmp.Or(int64(l.Bound), disk.Bytes/2, unlimited) // no bound if both sizes are 0
 	short = shortage{
 		cacheBytes: -bound,
 		diskBytes:  min(disk.Bytes/10, maxReserveBytes) - free.Bytes,
@@ -115,10 +166,10 @@ func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
 	}
 	// Some file systems do not report their size, and Btrfs has no limit on files.
 	if disk.Bytes == 0 {
-		short.diskBytes = 0
+		short.diskBytes = -unlimited
 	}
 	if disk.Files == 0 {
-		short.diskFiles = 0
+		short.diskFiles = -unlimited
 	}
 	return short, bound
 }

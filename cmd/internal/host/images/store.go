@@ -30,7 +30,8 @@ type Store struct {
 // held is a container that programs can enter.
 type held struct {
 	Container
-	asked time.Time // when the container was added, or last returned by Find
+	asked      time.Time // when the container was added, or last returned by Find
+	stepWaited time.Time // when a step of its world last awaited an image
 }
 
 var (
@@ -41,7 +42,7 @@ var (
 // Open returns a store with the containers of the agent before this one. engine may be nil.
 func Open(engine Engine, host Host, log hclog.Logger) *Store {
 	s := &Store{engine: engine, host: host, lack: errNoEngine, containers: map[string]*held{}}
-	s.pulls = pulls{engine: engine, log: log, progress: map[string]progress{}, waiting: map[*Request]bool{}}
+	s.pulls = pulls{engine: engine, log: log, progress: map[string]progress{}, waiting: map[*Request]string{}}
 	s.pulls.flights.linger = pullLinger
 	if engine != nil {
 		s.Reopen()
@@ -108,7 +109,7 @@ func (s *Store) start(ctx context.Context, r Request) error {
 		if !errors.Is(err, ErrNotCached) {
 			return err
 		}
-		if err := s.pulls.await(ctx, &r); err != nil {
+		if err := s.fetch(ctx, r); err != nil {
 			return err
 		}
 	}
