@@ -39,6 +39,8 @@ type AgentRequest struct {
 type AgentReply struct {
 	Container container.Info
 	Error     string `json:",omitempty"`
+	// Delay answers IsWaiting with a Name: it says what holds up that container, if anything does.
+	Delay string `json:",omitempty"`
 }
 
 // callAgent repeats a request until an agent replies, or ctx ends.

@@ -52,7 +52,9 @@ func (p *part) awaitContainer() bool {
 		m, _ := p.stream.receive() // srun sends Start when all nodes are ready
 		mayStart.Store(m.Start)
 	}()
+	stopReports := p.reportDelays(ctx)
 	err := p.provideContainer(ctx)
+	stopReports()
 	switch {
 	case ctx.Err() != nil:
 		return false
