@@ -50,7 +50,7 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 			return s.refusePhase()
 		}
 		if u.GetAgain() {
-			return s.runAgain(u.GetSpec().GetWorld(), u.GetEndedGeneration())
+			return s.runAgain(u.GetSpec().GetWorld(), u.GetEndedGeneration(), u.GetImageLogins())
 		}
 		if u.GetLabelsOnly() && s.follows(labelsNeedNoSpec) {
 			return s.addLabels(u)
@@ -438,13 +438,16 @@ func (s *State) pendingNote(w *world) string {
 
 // runAgain creates the next generation of an ended world with its labels, its team and the spec
 // that was submitted. The caller becomes the owner, unless the world is private.
-func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
+func (s *State) runAgain(name string, generation uint64, logins []*musterv1.ImageLogin) *musterv1.Outcome {
 	old := s.latestEnded(name)
 	if out := s.checkWorldMayRunAgain(name, old, generation); out != nil {
 		return out
 	}
 	u := &musterv1.UpsertWorldRequest{Spec: s.specToRepeat(old), Labels: old.Labels, ReplaceEnded: true}
 	u.Submitter = old.Totals.GetSubmitter()
+	if out := s.renewWorldLogin(u.Spec, old, logins); out != nil {
+		return out
+	}
 	if old.ProcsPerHostChosen {
 		u.Spec.ProcsPerHost = 0 // The cluster chooses again.
 	}

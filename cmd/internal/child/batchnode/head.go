@@ -156,6 +156,7 @@ func (h *head) scriptProcess(command []string) (process, error) {
 	if h.jobContainer != nil {
 		script.dir = h.directoryOfScript()
 		env["PWD"] = script.dir
+		h.noteVariables(env)
 	}
 	script.env = env.list()
 	return h.jobContainer.enter(script)

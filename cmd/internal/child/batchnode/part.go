@@ -60,6 +60,7 @@ func (n *node) runPart(s *stream, l *launch) {
 		p.leaveContainer()
 		return
 	}
+	p.noteVariables()
 	p.dir = p.workingDirectory()
 	p.offerPMI() // lets the tasks of an MPI program find each other
 	tasksEnded := n.duty.notePart(p.NodeID == 0)

@@ -25,7 +25,10 @@ import (
 const pinArgument = "--pin"
 
 // registryVariables has the variables of srun that apply to the look-up.
-var registryVariables = environ.List{"DOCKER_CONFIG", "SSL_CERT_FILE", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"}
+var registryVariables = environ.List{
+	"DOCKER_CONFIG", "ENROOT_CONFIG_PATH", "APPTAINER_*", "SINGULARITY_*",
+	"SSL_CERT_FILE", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy",
+}
 
 type pinRequest struct {
 	Name string

@@ -265,5 +265,7 @@ func (s *srun) variableChanges(nodes []Node) changes {
 	}
 	ownNode := s.job.Nodes[s.job.Names.NodeID]
 	maps.Copy(export.Named, s.plan.variables(s.Given, s.grant.Step, nodes, ownNode))
-	return changesFor(own, variablesOf(s.job.Env), export)
+	c := changesFor(own, variablesOf(s.job.Env), export)
+	c.Export = s.Given.Value("export")
+	return c
 }

@@ -211,6 +211,8 @@ type changes struct {
 	// Clean first drops all variables that are not essential.
 	Clean      bool
 	Set, Unset keeper.Strings
+	// Export is the value of --export, which tells typed variables from inherited ones.
+	Export string `json:",omitempty"`
 }
 
 // changesFor returns how srun's own variables differ from those of its node, with --export applied.

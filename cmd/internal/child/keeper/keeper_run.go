@@ -121,6 +121,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	allowHugePages()
 	setTimerSlack(k.spec.TimerSlack)
 	k.watchStart(unlock) // obeys a stop even if the start hangs
+	for _, note := range k.spec.Notes {
+		_, _ = k.files.stderr.WriteString("muster: note: " + note + "\n")
+	}
 	pid, code, err := k.start()
 	resume := k.settleStart() // orders wait until resume
 	disableHugePages()

@@ -23,6 +23,8 @@ type Spec struct {
 	WorkingDirectory string
 	// Container has the files that the program sees; nil = those of the host.
 	Container *Container `json:",omitempty"`
+	// Notes are a few short lines for the standard error of the program, before it starts.
+	Notes []string `json:",omitempty"`
 	// Log is the file for the output; empty = the agent passes files, see Files. It is renamed to
 	// Log.1 when it has LogBytes; 0 = never.
 	Log      string
