@@ -78,13 +78,12 @@ func (r *Repository) explain(err error) error {
 func (r *Repository) explainStatus(code int) error {
 	status := fmt.Sprintf("%d %s", code, http.StatusText(code))
 	isDenied := code == http.StatusUnauthorized || code == http.StatusForbidden
+	remedy := fmt.Sprintf("check the name, or log in with `docker login %s`, enroot or Apptainer, and submit again", r.host())
 	switch {
 	case isDenied && r.auth == authn.Anonymous:
-		return fmt.Errorf("%w without a login (%s); check the name, or run `docker login %s` and submit again",
-			ErrDenied, status, r.host())
+		return fmt.Errorf("%w without a login (%s); %s", ErrDenied, status, remedy)
 	case isDenied:
-		return fmt.Errorf("%w with your login (%s); check the name, or run `docker login %s` and submit again",
-			ErrDenied, status, r.host())
+		return fmt.Errorf("%w with your login (%s); %s", ErrDenied, status, remedy)
 	case code == http.StatusNotFound:
 		return fmt.Errorf("the registry does not have it (%s); check the repository, and the tag or digest", status)
 	case code == http.StatusTooManyRequests:
@@ -97,7 +96,7 @@ func (r *Repository) explainStatus(code int) error {
 
 // damaged describes content that does not match its digest or its format.
 func damaged(cause error) error {
-	if errors.Is(cause, ErrUnavailable) || errors.Is(cause, ErrDenied) {
+	if _, isOfTransfer := errors.AsType[transferError](cause); isOfTransfer {
 		return cause
 	}
 	return fmt.Errorf("the image is damaged: %.200v; push or save it again", cause)

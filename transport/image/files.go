@@ -58,7 +58,7 @@ func (f savedFiles) readLayout() (*Contents, error) {
 		}
 		seen[*entry.Platform] = entry.Digest
 	}
-	blobs := store(func(_ string, digest v1.Hash) (io.ReadCloser, error) {
+	blobs := store(func(_ string, digest v1.Hash, _ int64) (io.ReadCloser, error) {
 		return f.open(path.Join("blobs", digest.Algorithm, digest.Hex))
 	})
 	return blobs.contents(index)

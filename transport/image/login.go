@@ -23,8 +23,25 @@ type login struct {
 	RegistryToken string `json:"registrytoken,omitempty"`
 }
 
-// findLogin returns the login that Docker or Podman has for a repository, or nil.
+// findLogin returns the first login that one of the user's tools has for a repository, or nil.
 func findLogin(ctx context.Context, repository name.Repository) ([]byte, error) {
+	ofDocker, err := dockerLogin(ctx, repository)
+	if ofDocker != nil {
+		return ofDocker, nil
+	}
+	registry := repository.RegistryStr()
+	auth := apptainerLogin(registry)
+	if auth == nil {
+		auth = enrootLogin(ctx, registry)
+	}
+	if auth == nil {
+		return nil, err
+	}
+	return encodeLogin(registry, auth)
+}
+
+// dockerLogin returns the login that Docker or Podman has for a repository, or nil.
+func dockerLogin(ctx context.Context, repository name.Repository) ([]byte, error) {
 	var found authn.Authenticator
 	done := make(chan error, 1)
 	go func() { // the library cannot interrupt a credential helper
@@ -46,8 +63,12 @@ func findLogin(ctx context.Context, repository name.Repository) ([]byte, error) 
 	if err != nil || found == authn.Anonymous {
 		return nil, err
 	}
+	return encodeLogin(repository.RegistryStr(), auth)
+}
+
+func encodeLogin(registry string, auth *authn.AuthConfig) ([]byte, error) {
 	return json.Marshal(login{
-		Registry:      repository.RegistryStr(),
+		Registry:      registry,
 		Username:      auth.Username,
 		Password:      auth.Password,
 		IdentityToken: auth.IdentityToken,

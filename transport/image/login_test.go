@@ -45,6 +45,60 @@ func TestLogin_FromAHelper(t *testing.T) {
 	public := mustPin(t, name)
 	require.False(t, public.NeedsCredentials)
 	require.NotNil(t, public.Credentials)
+	require.True(t, public.LoginExpires())
+}
+
+func TestLogin_OfEnrootAndApptainer(t *testing.T) {
+	registry, name := publicImage(t)
+	registry.Intercept(it.RequireLogin)
+	for _, variable := range []string{"XDG_CONFIG_HOME", "ENROOT_CONFIG_PATH", "APPTAINER_CONFIGDIR", "SINGULARITY_CONFIGDIR"} {
+		t.Setenv(variable, "")
+	}
+	t.Setenv("KEY", it.Password)
+	const enroot = ".config/enroot/.credentials"
+	const entries = "# machine 127.0.0.1 login old password old\nmachine other.invalid login b password c\n" +
+		"machine 127.0.0.1 login alice password "
+	auths := func(key string) string {
+		return fmt.Sprintf(`{"auths": {%q: {"username": "alice", "password": %q}}}`, key, it.Password)
+	}
+	for content, file := range map[string]string{
+		entries + it.Password + "\r\n":    enroot,
+		entries + "$(echo $KEY)\n":        enroot,
+		auths(registry.Host):              ".apptainer/docker-config.json",
+		auths("https://" + registry.Host): ".singularity/docker-config.json",
+	} {
+		t.Setenv("HOME", t.TempDir())
+		file = filepath.Join(os.Getenv("HOME"), file)
+		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))
+		require.NoError(t, os.WriteFile(file, []byte(content), 0o600))
+		pinned := mustPin(t, name)
+		require.True(t, pinned.NeedsCredentials, content)
+		require.False(t, pinned.LoginExpires())
+		require.Nil(t, mustPin(t, "third.invalid/lab@"+someDigest).Credentials)
+	}
+}
+
+func TestLogin_ExpiredFailsOnlyAPrivateImage(t *testing.T) {
+	registry, name := publicImage(t)
+	t.Setenv("DOCKER_CONFIG", it.Login(t, registry.Host, "expired"))
+	pinned := mustPin(t, name)
+	read := func() error {
+		repository, err := NewRepository(pinned)
+		require.NoError(t, err)
+		defer repository.Close()
+		_, err = repository.Read(t.Context())
+		return err
+	}
+	registry.Intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Header.Get("Authorization") == "" {
+			next.ServeHTTP(w, r)
+		} else {
+			it.RequireLogin(w, r, next)
+		}
+	})
+	require.NoError(t, read())
+	registry.Intercept(it.RequireLogin)
+	require.Regexp(t, "with your login.*muster again", read())
 }
 
 func TestLogin_IsBoundToItsRegistry(t *testing.T) {

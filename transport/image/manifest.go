@@ -83,7 +83,8 @@ func wrongPlatform(wanted string, offered ...platform) error {
 }
 
 // store opens a part of an image in a registry or an OCI layout. kind is "manifests" or "blobs".
-type store func(kind string, digest v1.Hash) (io.ReadCloser, error)
+// size is that of a layer, and else 0.
+type store func(kind string, digest v1.Hash, size int64) (io.ReadCloser, error)
 
 // readJSON decodes and closes a document, and returns its digest.
 func readJSON(in io.ReadCloser, limit int64, into any) (v1.Hash, error) {
@@ -107,7 +108,7 @@ func (s store) read(kind string, digest v1.Hash, limit int64, into any) error {
 	if digest.Hex == "" {
 		return errNoImage
 	}
-	in, err := s(kind, digest)
+	in, err := s(kind, digest, 0)
 	if err != nil {
 		return err
 	}
@@ -187,7 +188,7 @@ func (s store) contents(m manifest) (*Contents, error) {
 	}
 	contents := &config.Config
 	for _, layer := range m.Layers {
-		open := func() (io.ReadCloser, error) { return s("blobs", layer.Digest) }
+		open := func() (io.ReadCloser, error) { return s("blobs", layer.Digest, layer.Size) }
 		contents.Layers = append(contents.Layers, Layer{Size: layer.Size, open: open, digest: layer.Digest})
 	}
 	return contents, nil

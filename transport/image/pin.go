@@ -20,6 +20,9 @@ import (
 // lookupTimeout bounds the work of Pin with a registry and a credential helper.
 const lookupTimeout = 30 * time.Second
 
+// A person waits for a look-up, so it bears only with a registry that is briefly busy.
+const maxLookupRetries, maxLookupPause = 3, 5 * time.Second
+
 // Pinned is an image whose content cannot change unnoticed.
 type Pinned struct {
 	Image *musterv1.Image
@@ -30,8 +33,9 @@ type Pinned struct {
 	NeedsCredentials bool
 }
 
-// Pin resolves a tag to a digest, with the login that Docker has for the registry. If the name has
-// a digest, Pin contacts no registry. It also accepts docker://NAME and REGISTRY#REPOSITORY:TAG.
+// Pin resolves a tag to a digest, with the login that Docker, Podman, Apptainer or enroot has for
+// the registry. If the name has a digest, Pin contacts no registry. It also accepts docker://NAME
+// and REGISTRY#REPOSITORY:TAG.
 //
 // If the name is a path, Pin makes it absolute and takes its Fingerprint.
 func Pin(ctx context.Context, name string) (pinned Pinned, err error) {
@@ -174,15 +178,15 @@ func lookUp(ctx context.Context, p Pinned) (string, error) {
 		return "", err
 	}
 	defer repository.Close()
-	if err := repository.connect(ctx); err != nil {
-		return "", err
+	retries := 0
+	repository.Retry = func(cause error, pause time.Duration) bool {
+		retries++
+		_, isUnreachable := errors.AsType[networkError](cause) // mostly a mistake in the name
+		return !isUnreachable && retries <= maxLookupRetries && pause <= maxLookupPause
 	}
-	response, err := repository.get(ctx, "manifests/"+repository.reference.Identifier(), 0)
-	if err != nil {
-		return "", err
-	}
+	tagged := &download{ctx: ctx, from: repository, path: "manifests/" + repository.reference.Identifier()}
 	var top manifest
-	digest, err := readJSON(response.Body, maxManifestBytes, &top)
+	digest, err := readJSON(tagged, maxManifestBytes, &top)
 	if err != nil {
 		return "", err
 	}

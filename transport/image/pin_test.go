@@ -176,3 +176,24 @@ func TestParseMount(t *testing.T) {
 		require.Error(t, err, text)
 	}
 }
+
+func TestPin_WaitsForABusyRegistry(t *testing.T) {
+	registry, name := publicImage(t)
+	registry.Intercept(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		registry.Intercept(nil)
+		w.Header().Set("Retry-After", "1")
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
+	began := time.Now()
+	mustPin(t, name)
+	require.GreaterOrEqual(t, time.Since(began), time.Second)
+}
+
+func TestRetryAfter(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"7": 7 * time.Second, "-1": 0, "soon": 0, strings.Repeat("9", 30): maxRetryAfter,
+		"Thu, 01 Jan 2026 00:02:00 GMT": 2 * time.Minute, "Wed, 31 Dec 2025 00:00:00 GMT": 0,
+	} {
+		require.Equal(t, want, retryAfterOf(http.Header{"Retry-After": {text}, "Date": {"Thu, 01 Jan 2026 00:00:00 GMT"}}), text)
+	}
+}

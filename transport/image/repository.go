@@ -4,12 +4,13 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -25,8 +26,6 @@ const (
 	manifestTypes = types.OCIImageIndex + "," + types.OCIManifestSchema1 + "," +
 		types.DockerManifestList + "," + types.DockerManifestSchema2
 	connectTimeout = 30 * time.Second
-	// minResumedBytes is what a connection must deliver for its transfer to resume after a cut.
-	minResumedBytes = 1 << 20
 )
 
 // certificatesDir is where Docker keeps the authorities of each registry. Tests change it.
@@ -34,6 +33,13 @@ var certificatesDir = "/etc/docker/certs.d"
 
 // Repository reads one image from its registry. It is not safe for concurrent use.
 type Repository struct {
+	// Retry is called after a request has failed with ErrUnavailable. It reports whether to repeat the
+	// request after the pause, which follows the registry's Retry-After. nil means never.
+	Retry func(cause error, pause time.Duration) bool
+	// Cache may supply a part of the image in place of fetch, which reads it from the registry. size
+	// is 0 for a manifest or a configuration. The digest is verified in either case. nil means none.
+	Cache func(digest string, size int64, fetch func(offset int64) io.ReadCloser) io.ReadCloser
+
 	reference name.Reference
 	digest    string
 	auth      authn.Authenticator
@@ -41,6 +47,11 @@ type Repository struct {
 	// client has the library's authentication. The library's package remote is not used, since it
 	// cannot resume a transfer, follows the URLs in manifests, and reads manifests of 100 MiB.
 	client http.Client
+	// mayDropLogin allows a try without a login that the registry denies. denial is that answer.
+	mayDropLogin bool
+	denial       error
+	// retryAfter is the pause that the registry has last asked for, in nanoseconds.
+	retryAfter atomic.Int64
 }
 
 // NewRepository loads the trusted authorities. It does not contact the registry, so a caller can
@@ -54,7 +65,7 @@ func NewRepository(p Pinned) (*Repository, error) {
 	r.auth = authenticator(p.Credentials, r.host())
 	r.network = &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: connectTimeout}).DialContext,
+		DialContext:         dial,
 		TLSClientConfig:     &tls.Config{RootCAs: authorities(r.host())},
 		TLSHandshakeTimeout: connectTimeout,
 		DisableCompression:  true,
@@ -63,14 +74,13 @@ func NewRepository(p Pinned) (*Repository, error) {
 }
 
 // Read returns the image for this machine's platform. ctx also bounds the transfer of its layers.
+// If the registry denies the login, which may have expired, Read goes on without it.
 func (r *Repository) Read(ctx context.Context) (*Contents, error) {
 	digest, err := v1.NewHash(r.digest)
 	if err != nil {
 		return nil, fmt.Errorf("%q is not a digest; pin the image before the submission", r.digest)
 	}
-	if err := r.connect(ctx); err != nil {
-		return nil, err
-	}
+	r.mayDropLogin = true
 	return r.store(ctx).contents(manifest{Manifests: []descriptor{{Digest: digest}}})
 }
 
@@ -107,7 +117,7 @@ func authorities(host string) *x509.CertPool {
 }
 
 func (r *Repository) connect(ctx context.Context) error {
-	guarded := guard{next: r.network, hasLogin: r.auth != authn.Anonymous}
+	guarded := guard{next: pauseReader{r}, hasLogin: r.auth != authn.Anonymous}
 	scopes := []string{r.reference.Scope(transport.PullScope)}
 	authenticated, err := transport.NewWithContext(ctx, r.reference.Context().Registry, r.auth, guarded, scopes)
 	if err != nil {
@@ -117,24 +127,42 @@ func (r *Repository) connect(ctx context.Context) error {
 	return nil
 }
 
-// get requests a manifest or a blob from an offset on.
+// get requests a manifest or a blob from an offset on. A registry may send the whole instead.
 func (r *Repository) get(ctx context.Context, path string, offset int64) (*http.Response, error) {
+	response, err := r.request(ctx, path, offset)
+	if errors.Is(err, ErrDenied) && r.mayDropLogin && r.auth != authn.Anonymous {
+		r.denial = fmt.Errorf("%w; if the login has only expired, renew it and run `muster again`", err)
+		r.auth = authn.Anonymous
+		r.client.Transport = nil
+		response, err = r.request(ctx, path, offset)
+	}
+	isFinal := err != nil && !errors.Is(err, ErrUnavailable) && ctx.Err() == nil
+	if isFinal && r.denial != nil {
+		return nil, r.denial // to strangers, a registry may also deny that the image exists
+	}
+	return response, err
+}
+
+func (r *Repository) request(ctx context.Context, path string, offset int64) (*http.Response, error) {
+	if r.client.Transport == nil {
+		if err := r.connect(ctx); err != nil {
+			return nil, err
+		}
+	}
 	address := fmt.Sprintf("https://%s/v2/%s/%s", r.host(), r.reference.Context().RepositoryStr(), path)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
 	}
 	request.Header.Set("Accept", string(manifestTypes)+",*/*")
-	expected := http.StatusOK
 	if offset > 0 {
 		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
-		expected = http.StatusPartialContent
 	}
 	response, err := r.client.Do(request)
 	if err != nil {
 		return nil, r.explain(err)
 	}
-	if response.StatusCode != expected {
+	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusPartialContent {
 		response.Body.Close()
 		return nil, r.explainStatus(response.StatusCode)
 	}
@@ -142,36 +170,13 @@ func (r *Repository) get(ctx context.Context, path string, offset int64) (*http.
 }
 
 func (r *Repository) store(ctx context.Context) store {
-	return func(kind string, digest v1.Hash) (io.ReadCloser, error) {
-		get := func(offset int64) (*http.Response, error) { return r.get(ctx, kind+"/"+digest.String(), offset) }
-		response, err := get(0)
-		if err != nil {
-			return nil, err
+	return func(kind string, digest v1.Hash, size int64) (io.ReadCloser, error) {
+		fetch := func(offset int64) io.ReadCloser {
+			return &download{ctx: ctx, from: r, path: kind + "/" + digest.String(), offset: offset, size: size}
 		}
-		return &download{ReadCloser: response.Body, get: get}, nil
+		if r.Cache == nil {
+			return fetch(0), nil
+		}
+		return r.Cache(digest.String(), size, fetch), nil
 	}
-}
-
-// download resumes a transfer that was cut.
-type download struct {
-	io.ReadCloser
-	get       func(offset int64) (*http.Response, error)
-	offset    int64
-	resumedAt int64
-}
-
-func (d *download) Read(p []byte) (int, error) {
-	n, err := d.ReadCloser.Read(p)
-	d.offset += int64(n)
-	if err == nil || err == io.EOF || d.offset-d.resumedAt < minResumedBytes {
-		return n, err
-	}
-	d.resumedAt = d.offset
-	rest, resumeErr := d.get(d.offset)
-	if resumeErr != nil {
-		return n, err
-	}
-	d.ReadCloser.Close()
-	d.ReadCloser = rest.Body
-	return n, nil
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -34,6 +35,7 @@ type child struct {
 	*meter
 	// spareGid is a group id that no other process of the user has, or 0. See withSpareGid.
 	spareGid int
+	blobs    blobs
 }
 
 func childMain() {
@@ -117,12 +119,15 @@ func (c *child) becomeUser() error {
 }
 
 // leaveRoot switches to the user nobody if the child is still root. Call it before parsing
-// manifests and archives, which are untrusted. A plain copy of a directory does not call it.
+// manifests, archives and scripts, which are untrusted. That user gets the files copied so far.
 func (c *child) leaveRoot() error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	err := os.Chown(".", nobody, nobody)
+	err := walk(".", func(name string, _ fs.FileInfo) error {
+		c.advance()
+		return os.Lchown(name, nobody, nobody)
+	})
 	if errors.Is(err, syscall.EINVAL) {
 		return nil // this is the root of a user namespace without other users
 	}

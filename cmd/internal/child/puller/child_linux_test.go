@@ -59,7 +59,8 @@ func TestChild_EndsWithItsAgent(t *testing.T) {
 	require.NoError(t, err)
 	r := hanging(t, func() { orders.Close() })
 	require.NoError(t, child.Start())
-	require.NoError(t, json.NewEncoder(orders).Encode(order{r.Image.Name, r.Image.Digest, r.Credentials, nil, r.Dir}))
+	first := order{Name: r.Image.Name, Digest: r.Image.Digest, Credentials: r.Credentials, Dir: r.Dir}
+	require.NoError(t, json.NewEncoder(orders).Encode(first))
 	require.EqualError(t, child.Wait(), "signal: killed")
 }
 
@@ -95,6 +96,20 @@ func TestChild_HasNoRightsAndIsHidden(t *testing.T) {
 		require.Contains(t, status, fmt.Sprintf("Uid:\t%d\t%[1]d\t%[1]d\t%[1]d\n", uid))
 		require.Contains(t, status, "CapPrm:\t0000000000000000")
 	}
+}
+
+func TestChild_ParsesNoScriptAsRoot(t *testing.T) {
+	r := request(t, it.RootDir(t, imageOf(t, it.Dir("etc").WithMode(0o700), it.File("etc/environment", "A=b").WithMode(0o600))))
+	asOtherUser(t, r) // skips the test without root
+	var status string
+	r.Progress = func(_, _ uint64) {
+		if stat(t, r.Dir, ".").Uid != 0 { // the child has ended once root takes the tree over
+			status = string(read(t, fmt.Sprintf("/proc/%d/status", childPid(t))))
+		}
+	}
+	require.Equal(t, []string{"A=b"}, mustPull(t, r).Env)
+	require.Contains(t, status, fmt.Sprintf("Uid:\t%d\t", nobody))
+	require.Zero(t, stat(t, r.Dir, "etc/environment").Uid)
 }
 
 func TestChild_HidesUnsquashfs(t *testing.T) {

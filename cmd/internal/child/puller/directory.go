@@ -33,11 +33,11 @@ func (c *child) fromDirectory(dir *os.File) (Result, error) {
 	if err := cmp.Or(c.checkFingerprint(dir), err); err != nil {
 		return Result{}, err
 	}
-	if !isLayout {
-		return readSettings() // the variables and the entry point, from scripts in the tree
-	}
 	if err := c.leaveRoot(); err != nil {
 		return Result{}, err
+	}
+	if !isLayout {
+		return readSettings() // the variables and the entry point, from scripts in the tree
 	}
 	return c.fromParts(parts)
 }

@@ -31,9 +31,14 @@ func (m *meter) writePiece(file *os.File, in io.Reader) (isLast bool, _ error) {
 	if err != nil || n < minFlushedBytes {
 		return true, err
 	}
+	err = startFlush(file)
+	return n < pieceBytes || err != nil, err
+}
+
+func startFlush(file *os.File) error {
 	fd, err := syscall.Dup(int(file.Fd())) // the caller may close file before the flush ends
 	if err != nil {
-		return true, err
+		return err
 	}
 	flushes <- struct{}{}
 	go func() {
@@ -41,7 +46,7 @@ func (m *meter) writePiece(file *os.File, in io.Reader) (isLast bool, _ error) {
 		syscall.Close(fd)
 		<-flushes
 	}()
-	return n < pieceBytes, nil
+	return nil
 }
 
 // spool copies a stream to a file without a name, which lasts until the child ends.

@@ -14,6 +14,7 @@
 //	child.go      the child's main, and its identity
 //	meter.go      progress, limits and reservations
 //	source.go     registries and archives
+//	blobs.go      the layers and manifests that stay for the next pull
 //	directory.go  OCI layouts and root file systems
 //	tree.go       the rules of layers
 //	disk.go       writing and walking files

@@ -31,7 +31,7 @@ type meter struct {
 	done, total atomic.Uint64
 	hasAdvanced atomic.Bool
 
-	// Only the goroutine that writes files uses the next three fields.
+	// Only the goroutine that writes files uses the next three fields, or blobs while that waits.
 	used, reserved amount
 	granted        chan struct{}
 
@@ -92,8 +92,12 @@ func (m *meter) spend(bytes int64, files uint64) error {
 	if m.used.Bytes > m.reserved.Bytes || m.used.Files > m.reserved.Files {
 		m.reserved.Bytes = m.used.Bytes + min(m.used.Bytes/4, stepBytes)
 		m.reserved.Files = m.used.Files + min(m.used.Files/4, stepFiles)
-		m.send(report{Reserve: &m.reserved})
-		<-m.granted
+		m.awaitGrant()
 	}
 	return nil
+}
+
+func (m *meter) awaitGrant() {
+	m.send(report{Reserve: &m.reserved})
+	<-m.granted
 }

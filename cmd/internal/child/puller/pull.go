@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -43,9 +44,16 @@ type Request struct {
 	// Dir becomes the root of the image. It is empty and belongs to User. Only the agent may be able
 	// to enter its parent.
 	Dir string
+	// BlobDir keeps the owner's downloads: see blobs.go. Any user may write to it, and only the agent
+	// can enter its parent. Empty means that nothing is kept.
+	BlobDir string
+	// Retry learns that a request to the registry is repeated after a pause. Pull returns its error.
+	// If it is nil, no request is repeated.
+	Retry func(cause error, pause time.Duration) error
 	// Progress is called at least once a second while any work advances, and never otherwise.
 	Progress func(done, total uint64)
 	// Reserve is asked for disk space, as running totals, before it is used. Pull returns its error.
+	// It is asked for the same totals again when BlobDir has a new file.
 	Reserve func(bytes, files uint64) error
 }
 
@@ -62,13 +70,15 @@ type order struct {
 	Name, Digest string
 	Credentials  []byte
 	User         *syscall.Credential
-	Dir          string
+	Dir, BlobDir string
+	Retries      bool
 }
 
 // report is a JSON value on the child's standard output. Exactly one field is set.
 type report struct {
 	Progress *progress
 	Reserve  *amount
+	Retry    *retry
 	Result   *Result
 	Failure  *failure
 }
@@ -76,6 +86,11 @@ type report struct {
 type progress struct{ Done, Total uint64 }
 
 type amount struct{ Bytes, Files uint64 }
+
+type retry struct {
+	Cause failure
+	Pause time.Duration
+}
 
 type failure struct {
 	Text                    string
@@ -99,6 +114,9 @@ func Pull(ctx context.Context, r Request) (Result, error) {
 	}
 	p := &pull{Request: r}
 	result, err := p.runChild(ctx)
+	if r.BlobDir != "" {
+		_ = os.Remove(filepath.Join(r.BlobDir, partialName(r.Dir))) // else it is evicted like any blob
+	}
 	if err == nil && isRoot(r.User) {
 		err = p.takeOver(ctx)
 	}
@@ -165,6 +183,7 @@ func (p *pull) serve(orders io.Writer, reports io.Reader) (*Result, error) {
 	// If a write fails, the next read fails too.
 	_ = out.Encode(order{
 		Name: p.Image.GetName(), Digest: p.Image.GetDigest(), Credentials: p.Credentials, User: p.User, Dir: p.Dir,
+		BlobDir: p.BlobDir, Retries: p.Retry != nil,
 	})
 	for {
 		bounded.N = maxReportBytes
@@ -181,6 +200,10 @@ func (p *pull) serve(orders io.Writer, reports io.Reader) (*Result, error) {
 				return nil, err
 			}
 			_ = out.Encode(struct{}{}) // grants the reservation
+		case r.Retry != nil && p.Retry != nil:
+			if err := p.Retry(&r.Retry.Cause, r.Retry.Pause); err != nil {
+				return nil, err
+			}
 		case r.Failure != nil:
 			return nil, r.Failure
 		default:

@@ -114,11 +114,11 @@ func TestPull_CutTransfer(t *testing.T) {
 			http.ServeContent(&cutWriter{w, size}, r, "", time.Time{}, bytes.NewReader(layer))
 		})
 	}
-	r := cutAfter(1500_000, true)
+	r := cutAfter(100_000, true)
 	mustPull(t, r)
 	require.True(t, file.Content == list(t, r.Dir)["a"])
 	require.ErrorIs(t, requireRefusal(t, cutAfter(1500_000, false), "was cut"), ErrUnavailable)
-	require.ErrorIs(t, requireRefusal(t, cutAfter(1, true), "was cut"), ErrUnavailable)
+	require.ErrorIs(t, requireRefusal(t, cutAfter(0, true), "unavailable"), ErrUnavailable)
 }
 
 func TestPull_CutCompressedLayerIsWorthAnotherTry(t *testing.T) {

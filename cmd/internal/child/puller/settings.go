@@ -13,13 +13,16 @@ import (
 
 // Unlike an OCI image, a root file system has no manifest with variables and an entry point. Enroot
 // and Apptainer store these in scripts inside the tree. The puller runs no script, so it takes only
-// the assignments that need no command or condition.
+// the assignments that need no command or condition. Package container later runs Apptainer's.
 
 const (
 	apptainerRun = "/.singularity.d/runscript"
 	enrootRun    = "/etc/rc"
 	defaultPath  = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 )
+
+// IsOfApptainer reports whether the image has Apptainer's scripts.
+func (r Result) IsOfApptainer() bool { return slices.Equal(r.Entrypoint, []string{apptainerRun}) }
 
 // readSettings reads the settings of the unpacked tree, in Apptainer's format or else in enroot's.
 func readSettings() (Result, error) {

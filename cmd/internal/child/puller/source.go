@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/klauspost/compress/gzip"
 
@@ -40,6 +41,17 @@ func (c *child) fromRegistry() (Result, error) {
 	repository, err := image.NewRepository(pinned)
 	if err != nil {
 		return Result{}, err
+	}
+	if c.Retries {
+		repository.Retry = func(cause error, pause time.Duration) bool {
+			c.send(report{Retry: &retry{Cause: *newFailure(cause), Pause: pause}})
+			return true // an agent that gives up kills the child
+		}
+	}
+	dir, err := os.OpenRoot(c.BlobDir) // with the agent's rights
+	if err == nil {
+		c.blobs = blobs{meter: c.meter, dir: dir, partial: partialName(c.Dir)}
+		repository.Cache = c.blobs.open
 	}
 	if err := c.becomeUser(); err != nil {
 		return Result{}, err
@@ -70,6 +82,7 @@ func (c *child) fromLayers(contents *image.Contents) (Result, error) {
 		if err := t.unpack(layer); err != nil {
 			return Result{}, fmt.Errorf("layer %d: %w", i+1, err)
 		}
+		c.blobs.keepVerified()
 		runtime.GC() // the next zstd window reuses the memory of this one
 	}
 	return Result{

@@ -136,7 +136,6 @@ func TestPull_BadFiles(t *testing.T) {
 
 func TestPull_BadSquashfs(t *testing.T) {
 	dir := t.TempDir()
-	requireRefusal(t, request(t, it.Squashfs(t, dir, "-p", "null c 666 0 0 1 3")), `"null": it is a device node`)
 	requireRefusal(t, request(t, save(t, []byte("hsqs"+noise(100)))), "unsquashfs failed")
 
 	r := request(t, it.Squashfs(t, dir, "-p", "sparse f 644 0 0 head -c 5000000 /dev/zero"))

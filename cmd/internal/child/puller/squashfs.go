@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -25,6 +26,9 @@ import (
 // allButDev matches each name except "dev", whose devices only root could create. Before version
 // 4.5, unsquashfs has no option to exclude a path.
 const allButDev = `^(.{1,2}|.{4,}|[^d]..|d[^e].|de[^v])$`
+
+// maxDeviceBytes bounds the names of the other devices, which must fit on a command line.
+const maxDeviceBytes = 256 << 10
 
 // A SIF file (Apptainer) has a header and a table of objects. One object is the root file system.
 type sifHeader struct {
@@ -96,10 +100,15 @@ func (c *child) fromSquashfs(file *os.File, offset int64) (Result, error) {
 		return cmd
 	}
 	err = c.withSpareGid(func() error {
-		if err := c.reserveListing(command("-lls")); err != nil {
+		devices, err := c.reserveListing(command("-lls"))
+		if err != nil {
 			return err
 		}
-		return c.extract(command("-info"))
+		options := []string{"-info"}
+		if len(devices) > 0 {
+			options = slices.Concat(options, []string{"-exclude-list"}, devices, []string{";"})
+		}
+		return c.extract(command(options...))
 	})
 	// Normalize even after an error: the agent can remove a tree only if its directories are writable.
 	if err := cmp.Or(err, c.normalize()); err != nil {
@@ -117,18 +126,19 @@ func (c *child) reopen(file *os.File) (*os.File, error) {
 }
 
 // reserveListing reserves room for the files that cmd lists. It counts each hard link as a copy,
-// since the listing does not mark them.
-func (c *child) reserveListing(cmd *exec.Cmd) error {
+// since the listing does not mark them. It returns a pattern of unsquashfs for each device node.
+func (c *child) reserveListing(cmd *exec.Cmd) (devices []string, _ error) {
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return err
+		return nil, err
 	}
 	// For example: -rw-r--r-- root/root 12 2026-01-31 12:00 ./etc/hostname
 	entry := regexp.MustCompile(`^([-a-z])\S{9} .*?[ ,](-?\d+) \d+-\d\d-\d\d \d\d:\d\d \./?(.*)`)
 	var size amount
+	var deviceBytes int
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		c.advance()
@@ -138,24 +148,28 @@ func (c *child) reserveListing(cmd *exec.Cmd) error {
 		}
 		kind, name := fields[1], fields[3]
 		if kind == "b" || kind == "c" { // a block or character device
-			return fmt.Errorf("%.200q: %w", name, errDevice)
+			devices = append(devices, "^"+strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^")+"$")
+			deviceBytes += len(name)
+		}
+		if deviceBytes > maxDeviceBytes {
+			return nil, errors.New("it has too many device nodes outside /dev; build the image without them")
 		}
 		bytes, _ := strconv.ParseInt(fields[2], 10, 64) // an overflow yields the largest number
 		if err := size.add(bytes, 1); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if err := lines.Err(); err != nil {
-		return err
+		return nil, err
 	}
 	if err := waitForUnsquashfs(cmd); err != nil {
-		return err
+		return nil, err
 	}
 	if size.Files == 0 {
-		return errors.New("unsquashfs lists no files; check the image, and install squashfs-tools 4.5.1 or later")
+		return nil, errors.New("unsquashfs lists no files; check the image, and install squashfs-tools 4.5.1 or later")
 	}
 	c.total.Store(size.Bytes)
-	return c.spend(int64(size.Bytes), size.Files)
+	return devices, c.spend(int64(size.Bytes), size.Files)
 }
 
 // extract runs cmd. It reads the progress from /proc, since unsquashfs prints little to a pipe.

@@ -38,6 +38,8 @@ type tree struct {
 	// It is nil in the lowest layer, where whiteouts have no effect.
 	inLayer map[uint64]struct{}
 	seed    maphash.Seed
+	// devices has the hashes of the paths of skipped devices, to which hard links may lead.
+	devices map[uint64]bool
 	// parent is the directory of the latest entry, which the next entry usually shares.
 	parent struct {
 		name, resolved string
@@ -77,11 +79,6 @@ func localName(name string) (string, error) {
 
 // resolve follows all links in a path as if the image were the root of the machine.
 func resolve(name string) (string, error) { return securejoin.SecureJoin(".", name) }
-
-// isInDev reports whether the host's /dev will cover a path. Devices there are skipped.
-func isInDev(name string) bool { return strings.HasPrefix(name, "dev/") }
-
-var errDevice = errors.New("it is a device node outside /dev; build the image without it")
 
 // add applies one entry of a layer.
 func (t *tree) add(header *tar.Header, content io.Reader) error {
@@ -226,12 +223,9 @@ func (t *tree) create(name string, header *tar.Header, content io.Reader) error 
 	case tar.TypeFifo:
 		err = syscall.Mkfifo(name, uint32(mode.Perm()))
 	case tar.TypeLink:
-		return hardLink(header.Linkname, name)
+		return t.hardLink(header.Linkname, name)
 	case tar.TypeChar, tar.TypeBlock:
-		if isInDev(name) {
-			return nil
-		}
-		return errDevice
+		return t.skipDevice(name)
 	default:
 		return fmt.Errorf("it has the unknown type %q", header.Typeflag)
 	}
@@ -262,7 +256,21 @@ func (t *tree) writeFile(name string, mode fs.FileMode, content io.Reader) error
 	}
 }
 
-func hardLink(target, name string) error {
+// skipDevice omits a device node, which only root could create. It still replaces a lower file.
+func (t *tree) skipDevice(name string) error {
+	if _, err := os.Lstat(name); err == nil {
+		return fs.ErrExist
+	}
+	if t.devices == nil {
+		t.devices = map[uint64]bool{}
+	}
+	t.devices[maphash.String(deviceSeed, name)] = true
+	return nil
+}
+
+var deviceSeed = maphash.MakeSeed()
+
+func (t *tree) hardLink(target, name string) error {
 	target, err := localName(target)
 	if err != nil {
 		return err
@@ -279,8 +287,9 @@ func hardLink(target, name string) error {
 	if !securejoin.IsNotExist(err) {
 		return err
 	}
-	if isInDev(name) {
-		return nil // its target is a skipped device
+	isCovered := strings.HasPrefix(name, "dev/") // by the host's /dev
+	if isCovered || t.devices[maphash.String(deviceSeed, target)] {
+		return t.skipDevice(name)
 	}
 	return fmt.Errorf("it is a hard link to %.200q, which is not in the image; build the image again", target)
 }

@@ -47,6 +47,19 @@ func TestLayers_LinksResolveInsideTheImage(t *testing.T) {
 	require.NotContains(t, files, "dev/null")
 }
 
+func TestLayers_DevicesAreSkipped(t *testing.T) {
+	r := request(t, it.Layout(t, it.Image(t, it.Config{},
+		it.PlainLayer(t, it.File("jail/null", "replaced")),
+		it.PlainLayer(t, device("jail/null"), it.HardLink("jail/same", "jail/null"), it.File("jail/file", "kept")))))
+	mustPull(t, r)
+	want := listing{"jail": "/", "jail/file": "kept"}
+	require.Equal(t, want, list(t, r.Dir))
+
+	r = request(t, it.Squashfs(t, r.Dir, "-p", "jail/f.le c 666 0 0 1 3", "-p", "j b 666 0 0 7 0"))
+	mustPull(t, r)
+	require.Equal(t, want, list(t, r.Dir))
+}
+
 func TestLayers_BadInput(t *testing.T) {
 	outside := save(t, []byte("outside"))
 	var terabyte bytes.Buffer
@@ -61,7 +74,6 @@ func TestLayers_BadInput(t *testing.T) {
 		{"not in the image", it.Tar(t, it.HardLink("a", outside))},
 		{"not in the image", it.Tar(t, it.Symlink("out", path.Dir(outside)), it.HardLink("a", "out/image"))},
 		{"names no file", it.Tar(t, it.File(".wh...", ""))},
-		{"device node", it.Tar(t, device("etc/null"))},
 		{"too many levels", it.Tar(t, it.Symlink("a", "a"), it.File("a/b", ""))},
 		{"too long", it.Tar(t, it.File(strings.Repeat("a/", 100_000)+"b", ""))},
 		{"more than 256 GiB", terabyte.Bytes()},

@@ -123,7 +123,7 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	}
 	result, err := puller.Pull(ctx, puller.Request{
 		Image: source.Image, Credentials: source.Credentials, User: source.User, Dir: filepath.Join(dir, rootfsDir),
-		Progress: m.advance,
+		BlobDir: l.blobDirOf(source), Retry: source.try.retry, Progress: m.advance,
 		Reserve: func(bytes, files uint64) error {
 			return reserve(machine.Space{Bytes: int64(bytes), Files: int64(files)})
 		},

@@ -105,3 +105,30 @@ func TestCache_BoundsThePullersOfEachOwner(t *testing.T) {
 		require.False(t, getsTurn(shared, "bob"), "one pull writes to an entry")
 	})
 }
+
+func TestDriver_TheRemedyNamesTheFileInUse(t *testing.T) {
+	l := &Local{CDIDirs: []string{t.TempDir(), t.TempDir()}, NVIDIA: true}
+	const stale = `{"cdiVersion": "0.5.0", "kind": "nvidia.com/gpu", "devices": [
+		{"name": "all", "containerEdits": {"mounts": [{"hostPath": "/missing/libcuda.so", "containerPath": "/a"}]}}]}`
+	for _, dir := range l.CDIDirs {
+		require.NoError(t, os.WriteFile(dir+"/nvidia.json", []byte(stale), 0o644))
+	}
+	_, err := l.readDriver()
+	require.ErrorContains(t, err, "--output="+l.CDIDirs[1]+"/nvidia.json")
+}
+
+func TestCache_BlobsGetOnlyTheRoomThatImagesLeave(t *testing.T) {
+	l, m := &Local{Dir: t.TempDir(), Bound: 100 + blockBytes}, &meter{}
+	if short, _ := l.shortageWith(nil); short.exists() {
+		t.Skip("the temporary directory is nearly full: free some space")
+	}
+	image, dir := plant(t, l, "ann", 2*time.Hour, thisMachine.Boot()), l.blobDirOf(Source{Owner: "ann"})
+	present := func() []bool { return []bool{exists(image), exists(dir + "/old"), exists(dir + "/new")} }
+	require.NoError(t, os.WriteFile(dir+"/old", []byte("old"), 0o600))
+	require.NoError(t, os.Chtimes(dir+"/old", time.Time{}, time.Now().Add(-time.Hour)))
+	require.NoError(t, os.WriteFile(dir+"/new", []byte("new"), 0o600))
+	require.NoError(t, l.reserve("pull", machine.Space{}, m))
+	require.Equal(t, []bool{true, false, true}, present())
+	require.NoError(t, l.reserve("pull", machine.Space{Bytes: blockBytes}, m))
+	require.Equal(t, []bool{true, false, false}, present())
+}

@@ -20,10 +20,12 @@ import (
 // A container has all of /dev, so it needs none of the device nodes in that file. The agent limits
 // a rank to its GPUs as it does without an image. AMD's GPUs need no CDI file.
 
-const (
-	allGPUs        = "nvidia.com/gpu=all"
-	generateRemedy = "run 'nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml' on the host"
-)
+const allGPUs, usualCDIFile = "nvidia.com/gpu=all", "/etc/cdi/nvidia.yaml"
+
+// generateRemedy must get the file in use, if there is one: /var/run/cdi overrides /etc/cdi.
+func generateRemedy(file string) string {
+	return fmt.Sprintf("run 'nvidia-ctk cdi generate --output=%s' on the host", file)
+}
 
 // driver has the mounts, hooks and variables that bring NVIDIA's driver into a container.
 type driver struct {
@@ -41,7 +43,7 @@ func (l *Local) readDriver() (driver, error) {
 	files, _ := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false)) // it never fails
 	device := files.GetDevice(allGPUs)
 	if device != nil {
-		return driverOf(device.GetSpec().ContainerEdits, device.ContainerEdits)
+		return driverOf(device.GetSpec().GetPath(), device.GetSpec().ContainerEdits, device.ContainerEdits)
 	}
 	if !l.NVIDIA {
 		return driver{}, nil
@@ -49,24 +51,24 @@ func (l *Local) readDriver() (driver, error) {
 	if damaged := files.GetErrors(); len(damaged) > 0 {
 		first := slices.Min(slices.Collect(maps.Keys(damaged)))
 		return driver{}, fmt.Errorf("cannot use the CDI file %s: %.300q; delete it, and %s",
-			first, errors.Join(damaged[first]...), generateRemedy)
+			first, errors.Join(damaged[first]...), generateRemedy(usualCDIFile))
 	}
 	return driver{}, fmt.Errorf("no CDI file in %s describes NVIDIA's driver; install nvidia-container-toolkit-base, and %s",
-		strings.Join(dirs, " or "), generateRemedy)
+		strings.Join(dirs, " or "), generateRemedy(usualCDIFile))
 }
 
 // driverOf applies CDI edits to an empty container spec, and returns what they have added.
-func driverOf(all ...cdispecs.ContainerEdits) (d driver, _ error) {
+func driverOf(file string, all ...cdispecs.ContainerEdits) (d driver, _ error) {
 	spec := specs.Spec{Process: &specs.Process{}, Hooks: &specs.Hooks{}}
 	for _, edits := range all {
 		edits.DeviceNodes = nil // the library would fail on the node of a lost GPU
 		if err := (&cdi.ContainerEdits{ContainerEdits: &edits}).Apply(&spec); err != nil {
-			return d, fmt.Errorf("cannot use the CDI file of the driver: %w; %s", err, generateRemedy)
+			return d, fmt.Errorf("cannot use the CDI file of the driver: %w; %s", err, generateRemedy(file))
 		}
 	}
 	for _, m := range spec.Mounts {
 		if !exists(m.Source) {
-			return d, fmt.Errorf("the CDI file of the driver names %s, which is gone; %s", m.Source, generateRemedy)
+			return d, fmt.Errorf("the CDI file of the driver names %s, which is gone; %s", m.Source, generateRemedy(file))
 		}
 		d.binds = append(d.binds, container.Bind{
 			Source: m.Source, Target: m.Destination, ReadOnly: slices.Contains(m.Options, "ro"),

@@ -7,6 +7,7 @@
 //
 //	cache/KEY/rootfs/             an image of one owner; its files belong to the user of the programs
 //	cache/KEY/image.json          a cacheNote; an image without one is incomplete
+//	blobs/KEY/DIGEST              a layer or a manifest of one owner, as it was downloaded
 //	containers/ID/upper/, work/   what the programs of a container have written
 //	containers/ID/keeper/         where the next agent finds its holder
 //	containers/ID/container.json  its Record
@@ -23,6 +24,7 @@
 //	cache.go    how an image gets into the cache
 //	meter.go    the progress of one try
 //	space.go    the bound of the cache, and the reserve of its disk
+//	blobs.go    the downloads that stay while there is room
 //	files.go    locks, and the deletion of an image
 //	cdi.go      NVIDIA's driver
 //

@@ -82,6 +82,8 @@ type tryTerms struct {
 	needs machine.Space
 	// uncounted has the cache keys of images that do not count toward the bound: see crowding.go.
 	uncounted []string
+	// retry is puller.Request.Retry.
+	retry func(cause error, pause time.Duration) error
 }
 
 // CacheKey differs for each owner, so that knowing a digest gives no access to another's image.

@@ -18,6 +18,9 @@ import (
 	"muster/transport/client"
 )
 
+// Within a try, the puller repeats each request that fails in passing, until no data has arrived for
+// giveUpAfter. The pauses that it announces for that are no stall.
+//
 // A try ends when it has made no progress for stallTimeout. If its failure is transient, the next
 // try follows after a growing pause. The pull fails when no try has come further than the earlier
 // ones for giveUpAfter. A large image may take an hour, but its world holds hosts meanwhile. So
@@ -43,6 +46,10 @@ type registryError struct{ error }
 
 func (registryError) Is(target error) bool { return target == client.ErrRegistry }
 
+func givenUp(cause error) error {
+	return registryError{fmt.Errorf("its pull has failed for %v: %w", giveUpAfter, cause)}
+}
+
 // pulls has the pulls in flight.
 type pulls struct {
 	engine  Engine
@@ -56,7 +63,7 @@ type pulls struct {
 
 type progress struct {
 	done, total uint64
-	trouble     string // the failure of the last try, until the present one gets data
+	trouble     string // the last failure, until data arrives again
 }
 
 // pullKey identifies a shared pull. It includes the credentials, so that the wrong password of one
@@ -88,7 +95,7 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
 		err := p.try(ctx, source)
 		isTransient := errors.Is(err, puller.ErrUnavailable) || errors.Is(err, errStalled)
-		if !isTransient {
+		if !isTransient || errors.Is(err, client.ErrRegistry) {
 			return err
 		}
 		// The first try may have waited long for its turn, which is no fault of the registry.
@@ -105,7 +112,7 @@ func (p *pulls) pull(ctx context.Context, source Source) error {
 			p.progress[key] = progress{total: reached.total, trouble: err.Error()}
 		})
 		if time.Since(advancedAt) >= giveUpAfter {
-			return registryError{fmt.Errorf("its pull has failed for %v: %w", giveUpAfter, err)}
+			return givenUp(err)
 		}
 		log.Warn("pulling an image failed; retrying", "error", err, "pause", pause)
 		select {
@@ -122,11 +129,31 @@ func (p *pulls) try(ctx context.Context, source Source) error {
 	defer cancel(nil)
 	watchdog := time.AfterFunc(stallTimeout, func() { cancel(errStalled) })
 	defer watchdog.Stop()
+	var failingSince, pauseEnds time.Time // guarded by p.mu
+	source.try.retry = func(cause error, pause time.Duration) error {
+		p.log.Warn("a request for an image failed; retrying", "image", source.Image.GetName(), "error", cause, "pause", pause)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		failingSince = cmp.Or(failingSince, time.Now())
+		if time.Since(failingSince) >= giveUpAfter {
+			return givenUp(cause)
+		}
+		pauseEnds = time.Now().Add(pause)
+		watchdog.Reset(pause + stallTimeout)
+		at := p.progress[key]
+		at.trouble = cause.Error()
+		p.progress[key] = at
+		return nil
+	}
 	err := p.engine.Pull(ctx, source, func(done, total uint64) {
-		watchdog.Reset(stallTimeout)
 		p.locked(func() {
+			pause := max(time.Until(pauseEnds), 0) // earlier data may still be reported meanwhile
+			watchdog.Reset(pause + stallTimeout)
+			if done > p.progress[key].done {
+				failingSince = time.Time{}
+			}
 			next := progress{done: done, total: total}
-			if done == 0 {
+			if done == 0 || pause > 0 {
 				next.trouble = p.progress[key].trouble
 			}
 			p.progress[key] = next

@@ -15,8 +15,8 @@ import (
 
 // The size of an image is known only as it is unpacked, so a pull asks for room step by step. A
 // step must keep the cache within its bound, and leave a reserve on the disk for the other jobs. To
-// make room, images that no container uses are evicted, the least recently used first. No image is
-// evicted for a step that would not fit anyway. crowding.go has what happens then.
+// make room, blobs and then images that no container uses are evicted, the least recently used
+// first. Nothing is evicted for a step that would not fit anyway. crowding.go has the rest.
 
 // The reserve is a tenth of the file system, and at most this.
 const maxReserveBytes, maxReserveFiles = 2 << 30, 100_000
@@ -51,13 +51,18 @@ func (s *space) release(dir string, m *meter) {
 	}
 }
 
-// cached is a whole image.
+// cached is a whole image, or a blob.
 type cached struct {
-	dir   string
+	path  string
 	size  machine.Space
 	used  time.Time
 	inUse bool
+
+	isBlob         bool
+	unwrittenBytes int64 // of a blob that still arrives
 }
+
+func byUse(a, b cached) int { return a.used.Compare(b.used) }
 
 // shortage is what must be evicted. No field is positive if a step fits.
 type shortage struct{ cacheBytes, diskBytes, diskFiles int64 }
@@ -90,12 +95,13 @@ func (l *Local) reserve(dir string, total machine.Space, m *meter, uncounted ...
 	}
 	total = machine.Space{Bytes: max(total.Bytes, before.total.Bytes), Files: max(total.Files, before.total.Files)}
 	if total == before.total {
+		l.trimBlobs()
 		return nil
 	}
 	step := machine.Space{Bytes: total.Bytes - before.total.Bytes, Files: total.Files - before.total.Files}
 	l.space.granted[dir] = grant{total: total, step: step, meter: m, remaining: m.remaining()}
 
-	images := l.listCache()
+	images := slices.Concat(l.listBlobs(), l.listCache())
 	short, bound := l.shortageWith(images)
 	var victims []cached
 	var allowance int64
@@ -104,7 +110,7 @@ func (l *Local) reserve(dir string, total machine.Space, m *meter, uncounted ...
 			victims = append(victims, image)
 			short.free(image.size)
 		}
-		if image.inUse && slices.Contains(uncounted, filepath.Base(image.dir)) {
+		if image.inUse && slices.Contains(uncounted, filepath.Base(image.path)) {
 			allowance += image.size.Bytes
 		}
 	}
@@ -114,7 +120,11 @@ func (l *Local) reserve(dir string, total machine.Space, m *meter, uncounted ...
 		return err
 	}
 	for _, victim := range victims {
-		evict(victim.dir)
+		if victim.isBlob {
+			evictBlob(victim.path)
+		} else {
+			evict(victim.path)
+		}
 	}
 	return nil
 }
@@ -125,7 +135,7 @@ func (l *Local) refusal(dir string, short shortage, bound int64, images []cached
 	inUse := map[string]machine.Space{}
 	for _, image := range images {
 		if image.inUse {
-			inUse[filepath.Base(image.dir)] = image.size
+			inUse[filepath.Base(image.path)] = image.size
 			short.free(image.size)
 		}
 	}
@@ -158,6 +168,7 @@ func (l *Local) shortageWith(images []cached) (short shortage, bound int64) {
 	}
 	for _, image := range images {
 		short.cacheBytes += image.size.Bytes
+		short.diskBytes += image.unwrittenBytes
 	}
 	for _, g := range l.space.granted {
 		short.cacheBytes += g.total.Bytes
@@ -190,8 +201,8 @@ func (l *Local) listCache() (images []cached) {
 			unlock(unused)
 		}
 		size := machine.Space{Bytes: int64(note.Bytes), Files: int64(note.Files)}
-		images = append(images, cached{dir: dir, size: size, used: info.ModTime(), inUse: err != nil})
+		images = append(images, cached{path: dir, size: size, used: info.ModTime(), inUse: err != nil})
 	}
-	slices.SortFunc(images, func(a, b cached) int { return a.used.Compare(b.used) })
+	slices.SortFunc(images, byUse)
 	return images
 }

@@ -221,3 +221,31 @@ func TestCacheKey_KeepsPathsApart(t *testing.T) {
 	require.NotEqual(t, key("/images/v1"), key("/images/v2"))
 	require.Equal(t, key("lab/train:1"), key("lab/train:latest"))
 }
+
+// throttledEngine gets some data, and is then told to pause again and again.
+type throttledEngine struct{ fakeEngine }
+
+func (e *throttledEngine) Pull(ctx context.Context, source Source, progress func(_, _ uint64)) error {
+	e.tries.Add(1)
+	for round := uint64(1); ctx.Err() == nil; round++ {
+		if err := source.try.retry(puller.ErrUnavailable, giveUpAfter/2); err != nil {
+			return err
+		}
+		progress(min(round, 4), 10)
+		time.Sleep(giveUpAfter / 2)
+	}
+	return ctx.Err()
+}
+
+func TestStore_APauseOfTheRegistryIsNoStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		engine := &throttledEngine{}
+		s := Open(engine, Host{}, hclog.NewNullLogger())
+		defer s.Close()
+		began, result := time.Now(), provide(t.Context(), s, "ann", 1)
+		require.Equal(t, puller.ErrUnavailable.Error(), s.Pulls()[0].Trouble)
+		require.ErrorIs(t, <-result, client.ErrRegistry)
+		require.Equal(t, 3*giveUpAfter, time.Since(began))
+		require.EqualValues(t, 1, engine.tries.Load())
+	})
+}
