@@ -20,6 +20,7 @@
 //	FILE                PROCESS
 //	start_linux.go      the agent; its init is the entry of the mounter and of the holder
 //	config.go, plan.go  the agent, which sends the Plan to the holder
+//	survey.go           the holder, once it is inside; with scripts.go
 //	variables.go        the agent and batch nodes, for the programs that they start inside
 //	mounter_linux.go    the mounter, except for startMounter, which the agent calls
 //	holder_linux.go     the holder, with additions_linux.go and hooks_linux.go

@@ -53,9 +53,11 @@ func runHolder() error {
 	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0]); err != nil {
 		return fmt.Errorf("drop the capabilities: %w", err)
 	}
+	found := plan.survey(shellIn("/")) // only now, since it runs programs of the image
 	// Slurm and systemd signal all processes of a job. The holder must stay for programs that survive.
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
 	fmt.Printf(readyLine, os.Getpid(), namespace.Ino, shellIn("/"))
+	_ = json.NewEncoder(os.Stdout).Encode(found) // the agent notices a failure
 	_ = unix.Shutdown(unix.Stdout, unix.SHUT_RDWR)
 	for {
 		_ = unix.Pause()

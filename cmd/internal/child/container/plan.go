@@ -22,6 +22,7 @@ type Info struct {
 	// Command is the entry point with its arguments, and WorkingDir the directory that it expects.
 	Command    []string
 	WorkingDir string
+	Findings   Findings `json:",omitzero"`
 }
 
 // Plan is what the holder adds to an image.
@@ -30,7 +31,8 @@ type Plan struct {
 	Name, Home string
 	Binds      []Bind
 	// Hooks run after the binds, and still see the files of the host.
-	Hooks []specs.Hook
+	Hooks  []specs.Hook
+	Survey Survey
 }
 
 // A Bind makes a path of the host, with all mounts below it, visible in the container.

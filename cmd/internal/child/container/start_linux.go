@@ -1,6 +1,7 @@
 package container
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -23,11 +24,12 @@ import (
 //	SENDER   MESSAGE
 //	agent    the length of the Plan in four bytes, and the Plan as JSON
 //	mounter  one byte, with the overlay
-//	holder   readyLine or an error, after which it closes the socket
+//	holder   readyLine and a surveyResult as JSON, or else an error, after which it closes the socket
 
 const (
-	readyLine = "ready %d %d %s\n" // with the Pid, the Namespace and the Shell of a keeper.Container
-	maxAnswer = 600
+	readyLine     = "ready %d %d %s\n"    // with the Pid, the Namespace and the Shell of a keeper.Container
+	maxAnswer     = 8 * maxVariablesBytes // with the escapes of JSON
+	maxErrorBytes = 600
 
 	namespaceRemedy = "allow user namespaces: set the sysctl user.max_user_namespaces above 0, " +
 		"and on Ubuntu install Muster's AppArmor profile"
@@ -56,8 +58,9 @@ func init() {
 }
 
 // Start builds a container, which lasts until its holder and all its programs have ended. If the
-// holder is not nil, the caller must kill it and wait for it, also after an error.
-func Start(ctx context.Context, cfg Config) (holder *keeper.Program, c keeper.Container, err error) {
+// holder is not nil, the caller must kill it and wait for it, also after an error. The result has
+// only what the holder knows, so its Env has only the variables from scripts.
+func Start(ctx context.Context, cfg Config) (holder *keeper.Program, c Info, err error) {
 	c.Nsenter, err = findTool("nsenter")
 	if err != nil {
 		return nil, c, err
@@ -87,9 +90,15 @@ func Start(ctx context.Context, cfg Config) (holder *keeper.Program, c keeper.Co
 	if ctx.Err() != nil {
 		return holder, c, context.Cause(ctx)
 	}
-	if _, err := fmt.Sscanf(string(answer), readyLine, &c.Pid, &c.Namespace, &c.Shell); err != nil {
-		return holder, c, holderError(string(answer))
+	var found surveyResult
+	rest := bytes.NewReader(answer)
+	if _, err := fmt.Fscanf(rest, readyLine, &c.Pid, &c.Namespace, &c.Shell); err != nil {
+		return holder, c, holderError(string(answer[:min(len(answer), maxErrorBytes)]))
 	}
+	if err := json.NewDecoder(rest).Decode(&found); err != nil {
+		return holder, c, holderError("")
+	}
+	c.Env, c.Findings = found.Env, found.Findings
 	return holder, c, nil
 }
 

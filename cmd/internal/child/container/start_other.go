@@ -9,6 +9,6 @@ import (
 )
 
 // Start fails, since programs run only on Linux.
-func Start(context.Context, Config) (*keeper.Program, keeper.Container, error) {
-	return nil, keeper.Container{}, keeper.Supported()
+func Start(context.Context, Config) (*keeper.Program, Info, error) {
+	return nil, Info{}, keeper.Supported()
 }

@@ -1,6 +1,7 @@
 package container
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -19,10 +20,52 @@ var softwareVariables environ.List = strings.Fields(`
 	PYTHONHOME VIRTUAL_ENV CONDA_* MAMBA_* JAVA_HOME
 	CUDA_HOME CUDA_PATH CUDA_ROOT ROCM_HOME ROCM_PATH OPAL_PREFIX BASH_ENV`)
 
+// certificateVariables locate trusted authorities. With a file that the container lacks, a program
+// would trust nobody. So such an inherited value stays behind, and the image's own authorities apply.
+var certificateVariables = strings.Fields(`
+	SSL_CERT_FILE SSL_CERT_DIR NIX_SSL_CERT_FILE CURL_CA_BUNDLE REQUESTS_CA_BUNDLE HTTPLIB2_CA_CERTS PIP_CERT
+	GIT_SSL_CAINFO GIT_SSL_CAPATH AWS_CA_BUNDLE NODE_EXTRA_CA_CERTS GRPC_DEFAULT_SSL_ROOTS_FILE_PATH CARGO_HTTP_CAINFO`)
+
+// LocatesSoftware reports whether AddVariables always removes a variable.
+func LocatesSoftware(name string) bool { return softwareVariables.Has(name) }
+
+// Certificates returns the values of the certificateVariables in env.
+func Certificates(env map[string]string) (values []string) {
+	for _, name := range certificateVariables {
+		if env[name] != "" {
+			values = append(values, env[name])
+		}
+	}
+	return values
+}
+
+// DropCertificates removes the certificateVariables that have one of the missing values.
+func DropCertificates(env map[string]string, missing []string) {
+	for _, name := range certificateVariables {
+		if slices.Contains(missing, env[name]) {
+			delete(env, name)
+		}
+	}
+}
+
+// Notes returns what the user should know about a program that runs here with these variables.
+func (c Info) Notes(variables []string) (notes []string) {
+	if c.Findings.ScriptTrouble != "" {
+		notes = append(notes, fmt.Sprintf("%.600s", c.Findings.ScriptTrouble))
+	}
+	env := byName(variables)
+	_, hasChosen := env["PYTHONNOUSERSITE"]
+	if slices.Contains(c.Findings.PythonHomes, env["HOME"]) && !hasChosen && env["PYTHONUSERBASE"] == "" {
+		notes = append(notes, "Python may prefer the packages in ~/.local to those of the image; PYTHONNOUSERSITE=1 hides them")
+	}
+	return notes
+}
+
 // Variables returns the sorted environment of a program in an image. outer is the environment that
-// the program would have on the host.
-func Variables(outer, image []string) (all []string) {
+// the program would have on the host. missing is as in DropCertificates.
+func Variables(outer, image []string, missing ...string) (all []string) {
 	env := byName(outer)
+	DropCertificates(env, missing)
 	AddVariables(env, image)
 	for name, value := range env {
 		all = append(all, name+"="+value)

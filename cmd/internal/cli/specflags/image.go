@@ -2,6 +2,7 @@ package specflags
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"path"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/image"
@@ -56,6 +58,16 @@ func (f *imageFlags) describe(cmd *cobra.Command) (*musterv1.Image, error) {
 	}
 	mounts, err := f.parsedMounts()
 	return &musterv1.Image{Name: f.name, Digest: unpinned, Mounts: mounts}, err
+}
+
+// noteExportsBeatenByImage names each item of --export that yields to the image, unlike with --env.
+func noteExportsBeatenByImage(cmd *cobra.Command, export []string, exec *musterv1.Exec) {
+	for _, item := range parse.Items(strings.Join(export, ",")) {
+		name, _, _ := strings.Cut(item, "=")
+		if exec.GetImage() != nil && rankenv.YieldsToImage(name) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "muster: note: --export %s yields to the image; give it with --env\n", name)
+		}
+	}
 }
 
 // resolvePaths makes the paths of a job file relative to its directory.

@@ -48,6 +48,7 @@ func (a *Agent) provideContainer(
 	ctx context.Context, order *musterv1.SpawnOrder, u *machine.User, image *musterv1.Image, credentials []byte, name string,
 ) (container.Info, error) {
 	request := a.containerRequest(order, u, image, name)
+	request.Certificates = rankenv.Certificates(a.inherited(order, u, ""), order)
 	isSharedAccount := a.users.sharesAccount(order, u)
 	if !isSharedAccount {
 		request.Credentials = credentials
@@ -146,6 +147,9 @@ func (s *rankStart) enterContainer() error {
 		return nil
 	}
 	s.spec.Container = &c.Container
+	if s.order.GetProc().GetRank() == 0 || c.Findings.ScriptTrouble != "" { // scripts may fail on one host only
+		s.spec.Notes = c.Notes(s.spec.Env)
+	}
 	s.spec.WorkingDirectory = rankenv.WorkingDirectory(s.spec.WorkingDirectory)
 	if s.spec.Program == "" {
 		s.spec.Program = c.Command[0]
@@ -165,7 +169,7 @@ func (a *Agent) enterAsGuest(spec *keeper.Spec, one *run) error {
 		return err
 	}
 	spec.Container = &info.Container
-	spec.Env = container.Variables(spec.Env, info.Env)
+	spec.Env = container.Variables(spec.Env, info.Env, info.Findings.Missing...)
 	spec.WorkingDirectory = rankenv.WorkingDirectory(spec.WorkingDirectory)
 	return nil
 }

@@ -24,6 +24,8 @@ const (
 	probedFile                           = "probed"
 	// buildTimeout ends the build of a container that waits for a dead mount, or for a hook.
 	buildTimeout = 2 * time.Minute
+	// scriptTimeout is the part of it that the scripts of a SIF may take.
+	scriptTimeout = 30 * time.Second
 )
 
 // Local is the Engine of this machine.
@@ -158,16 +160,16 @@ func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
 	}
 	c.image = image
 	c.record = r.Record()
-	c.record.Info = container.Info{
-		Env:        slices.Concat(note.Env, driverVariables),
-		Command:    slices.Concat(note.Entrypoint, note.Cmd),
-		WorkingDir: note.WorkingDir,
+	c.record.Info = container.Info{Command: slices.Concat(note.Entrypoint, note.Cmd), WorkingDir: note.WorkingDir}
+	plan.Survey = container.Survey{Env: note.Env, Certificates: r.Certificates, Homes: r.Usual}
+	if note.IsOfApptainer() {
+		plan.Survey.ScriptTimeout = scriptTimeout
 	}
 	earlier, inherits := r.Predecessor.(*localContainer)
 	if inherits {
 		inherits = earlier.moveFiles(c) == nil // It fails if the predecessor has just ended.
 	}
-	if err := l.launch(ctx, c, r, plan); err != nil {
+	if err := l.launch(ctx, c, r, plan, driverVariables); err != nil {
 		if inherits {
 			_ = c.moveFiles(earlier)
 		}
@@ -178,7 +180,7 @@ func (l *Local) Start(ctx context.Context, r Request) (Container, error) {
 }
 
 // launch builds a container whose image is set, and stores its record.
-func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan container.Plan) (err error) {
+func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan container.Plan, driverVariables []string) (err error) {
 	holder := keeper.Spec{User: r.User}
 	if !l.Transient {
 		holder.Dir = filepath.Join(c.dir.Name(), keeperDir)
@@ -191,6 +193,7 @@ func (l *Local) launch(ctx context.Context, c *localContainer, r Request, plan c
 	if err := c.build(ctx, filepath.Join(c.image.Name(), rootfsDir), plan, holder); err != nil {
 		return err
 	}
+	c.record.Info.Env = slices.Concat(plan.Survey.Env, c.record.Info.Env, driverVariables) // the last value counts
 	c.record.Info.Image = r.Image.GetName()
 	return writeJSON(filepath.Join(c.dir.Name(), recordFile), c.record)
 }
@@ -247,7 +250,10 @@ func (c *localContainer) build(ctx context.Context, image string, plan container
 		"check the file systems of the home, the working directory and each --mount", buildTimeout))
 	defer cancel()
 	cfg := container.Config{Plan: plan, Image: image, Dir: c.dir.Name(), Holder: holder, Mark: c.mark()}
-	c.holder, c.record.Info.Container, err = container.Start(ctx, cfg)
+	var built container.Info
+	c.holder, built, err = container.Start(ctx, cfg)
+	info := &c.record.Info
+	info.Container, info.Env, info.Findings = built.Container, built.Env, built.Findings
 	if c.holder == nil {
 		holder.Group.Remove() // a keeper that has started removes the control group itself
 	}

@@ -48,6 +48,7 @@ func BuildIn(inside *container.Info, agentEnv, servers []string, order *musterv1
 	maps.Copy(env, inherited)
 	maps.Copy(env, ofSubmitter)
 	if inside != nil {
+		container.DropCertificates(env, inside.Findings.Missing)
 		container.AddVariables(env, inside.Env)
 	}
 	dropOuterPosition(env)                    // MUSTER_RANK and the like, if inherited from an enclosing job
@@ -72,6 +73,14 @@ func BuildIn(inside *container.Info, agentEnv, servers []string, order *musterv1
 	slices.Sort(out)
 	return out
 }
+
+// Certificates returns container.Certificates for the variables that a rank inherits.
+func Certificates(agentEnv []string, order *musterv1.SpawnOrder) []string {
+	return slices.Concat(container.Certificates(inherit(agentEnv, order)), container.Certificates(submitted(order)))
+}
+
+// YieldsToImage reports whether an image replaces or removes an inherited variable, or may do so.
+func YieldsToImage(name string) bool { return container.LocatesSoftware(name) || name == "PYTHONPATH" }
 
 // defaults returns the variables that Muster chooses for a rank unless another source sets them.
 func defaults(order *musterv1.SpawnOrder) map[string]string {

@@ -80,6 +80,20 @@ func TestImage_ChangesOnlyTheFiles(t *testing.T) {
 		require.Contains(t, me.must(t, "submit", "--wait", "--image", image, "--", "tool"), "the tool")
 		require.Contains(t, me.must(t, "submit", "--wait", "--image", image, "--", "muster", "version"), "muster v")
 	})
+	t.Run("the environment of a SIF, certificates, and packages in the home", func(t *testing.T) {
+		me, home := me, t.TempDir()
+		require.NoError(t, os.MkdirAll(home+"/.local/lib/python3.99/site-packages/torch", 0o755))
+		sandbox := imagetest.RootDir(t, imagetest.Busybox(t, "sif", imagetest.Layer(t,
+			imagetest.File(".singularity.d/runscript", "#!/bin/sh"), imagetest.File("venv/lib/python3.99/os.py", ""),
+			imagetest.File(".singularity.d/env/90-environment.sh", ". /venv/activate"),
+			imagetest.File("venv/activate", `export PATH=/venv/bin:/bin SEEN="$(cat /marker)"`))))
+		me.env = []string{"CURL_CA_BUNDLE=/missing", "PIP_CERT=/marker", "OTHER=/missing"}
+		out := me.inImage(t, sandbox, "echo $PATH $SEEN ${CURL_CA_BUNDLE-none} $PIP_CERT $OTHER $AWS_CA_BUNDLE",
+			"--env", "HOME="+home, "--env", "AWS_CA_BUNDLE=/missing")
+		require.Regexp(t, "^muster: note: .*PYTHONNOUSERSITE.*\n/venv/bin:/bin sif none /marker /missing /missing$", out)
+		require.Empty(t, me.inImage(t, sandbox, "true", "--env", "HOME="+home, "--env", "PYTHONNOUSERSITE=1"))
+		require.Empty(t, me.inImage(t, image, "true", "--env", "HOME="+home), "it has no Python")
+	})
 	t.Run("causes", func(t *testing.T) {
 		bare := imagetest.OCIArchive(t, imagetest.Image(t, imagetest.Config{}, imagetest.Layer(t, imagetest.File("data", ""))))
 		for cause, args := range map[string][]string{

@@ -88,6 +88,35 @@ srun --container-image $ONE sh -c 'echo $(cat /marker) $(pwd) $(ls /data/job.sh)
 		"two /code image outer",
 		"two /data script 127.0.0.1 127.0.0.2", "two /data script 127.0.0.1 127.0.0.2",
 		"one / /data/job.sh unset", "one / /data/job.sh unset")
+	require.NotContains(t, u.read("err"), "note:")
+
+	u.env = append(u.env, "CURL_CA_BUNDLE=/missing")
+	u.requirePrints("--container-image $TWO --export ALL,A=typed", `echo $A ${CURL_CA_BUNDLE-none}
+PIP_CERT=/missing srun -N1 --container-image $ONE --export ALL,IMAGE_MARKER=typed,AWS_CA_BUNDLE=/typed \
+  sh -c 'echo $IMAGE_MARKER ${PIP_CERT-none} $AWS_CA_BUNDLE'`, "image none", "one none /typed")
+	require.Regexp(t, `(?s)overrides --export for A;.*overrides --export for IMAGE_MARKER;`, u.read("err"))
+}
+
+func TestPyxis_AStepWaitsForRoomInTheCache(t *testing.T) {
+	need.Long(t, "test-long")
+	t.Parallel()
+	large := imagetest.Layer(t, imagetest.File("data", strings.Repeat("0", 20<<20)))
+	one, two := imagetest.OCIArchive(t, imagetest.Busybox(t, "one", large)), imagetest.OCIArchive(t, imagetest.Busybox(t, "two", large))
+	c, out := OneServer(t, patientLease...), filepath.Join(t.TempDir(), "out")
+	startImageHost(t, c, "a", "--image-cache", "40M")
+	me := person{pool: &peoplePool{Cluster: c}, dir: t.TempDir()}
+	c.create(t, "neighbour", 1, "exec sleep 1000", "--image", one)
+	c.wait(t, 0, "neighbour", "live")
+	me.must(t, "sbatch", "--output", out, "--wrap", "srun --container-image "+two+" cat /marker")
+	awaitOutput := func(text string) {
+		c.Eventually(text, func() bool {
+			written, _ := os.ReadFile(out)
+			return strings.Contains(string(written), text)
+		})
+	}
+	awaitOutput("waits until there is room")
+	c.must("cancel", "neighbour")
+	awaitOutput("\ntwo")
 }
 
 func TestPyxis_Options(t *testing.T) {
