@@ -19,6 +19,9 @@ import (
 // restart policy tries again without a limit, and without a pause: the agent has waited already.
 // Since no time limit ends such tries, a lone world gives up its hosts after each one.
 //
+// The login for a registry may expire, so a request to run a job again may bring a new one. It counts
+// only from the owner: a job can pull any image with it, and so must not get a colleague's.
+//
 // Scripts in testdata: image_update.txt and image_failures.txt.
 
 const (
@@ -73,4 +76,65 @@ func withImageOf(have, exec *musterv1.Exec) *musterv1.Exec {
 		return strings.Compare(a.GetName(), b.GetName())
 	})
 	return exec
+}
+
+// renewWorldLogin puts a new login into spec, with which the world old is to run again.
+func (s *State) renewWorldLogin(spec *musterv1.WorldSpec, old *musterv1.WorldRecord, logins []*musterv1.ImageLogin) *musterv1.Outcome {
+	if !s.takesLogins(old, logins) {
+		return nil
+	}
+	if out := s.putLogin(spec.Exec, logins, ""); out != nil {
+		return out
+	}
+	return checkSizeWithLogins(proto.Size(spec)+spareBytesForShape(spec), MaxRequest)
+}
+
+// renewJobLogins puts new logins into spec, which is a copy of the spec of j.
+func (s *State) renewJobLogins(spec *musterv1.JobSpec, j *job, logins []*musterv1.ImageLogin) *musterv1.Outcome {
+	if !s.takesLogins(j.asWorld(), logins) {
+		return nil
+	}
+	for _, role := range spec.Roles {
+		if out := s.putLogin(role.World.GetExec(), logins, j.name()); out != nil {
+			return out
+		}
+	}
+	return checkSizeWithLogins(proto.Size(spec), maxJobSpec)
+}
+
+func (s *State) takesLogins(rec *musterv1.WorldRecord, logins []*musterv1.ImageLogin) bool {
+	return len(logins) > 0 && s.follows(againRenewsLogins) && s.entry.rights.ownsWorld(rec)
+}
+
+// putLogin gives a program the login for its image, if there is one. sealedFor is the name in the
+// request, unless the world has that name.
+func (s *State) putLogin(exec *musterv1.Exec, logins []*musterv1.ImageLogin, sealedFor string) *musterv1.Outcome {
+	i := slices.IndexFunc(logins, func(l *musterv1.ImageLogin) bool {
+		return l.GetImage() == exec.GetImage().GetName() && l.GetCredentials().GetName() == imageCredentials
+	})
+	if i < 0 || exec.GetImage() == nil {
+		return nil
+	}
+	login := proto.CloneOf(logins[i].Credentials)
+	login.SealedFor = sealedFor
+	if out := s.checkSecrets(&musterv1.Exec{Secrets: []*musterv1.SecretVariable{login}}); out != nil {
+		return out
+	}
+	at, hasLogin := slices.BinarySearchFunc(exec.Secrets, imageCredentials, func(v *musterv1.SecretVariable, name string) int {
+		return strings.Compare(v.GetName(), name)
+	})
+	if hasLogin {
+		exec.Secrets[at] = login
+	} else if len(exec.Secrets) < MaxSecrets {
+		exec.Secrets = slices.Insert(exec.Secrets, at, login)
+	}
+	return nil
+}
+
+func checkSizeWithLogins(size, limit int) *musterv1.Outcome {
+	if size <= limit {
+		return nil
+	}
+	return refuseField(musterv1.Reason_REASON_INVALID, "image_logins",
+		"with the new login, the job would have more than %d bytes: submit a smaller one", limit)
 }

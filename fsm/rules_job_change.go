@@ -77,12 +77,12 @@ func (s *State) changeJob(j *job, q *musterv1.ChangeJobRequest) (affected uint32
 	case *musterv1.ChangeJobRequest_Scale_:
 		return s.scaleJob(j, c.Scale)
 	case *musterv1.ChangeJobRequest_Retry_:
-		return s.retryTasks(j)
+		return s.retryTasks(j, q.ImageLogins)
 	case *musterv1.ChangeJobRequest_Delete_:
 		return s.deleteJob(j)
 	case *musterv1.ChangeJobRequest_Again_:
 		if s.follows(jobsRunAgain) {
-			return 0, s.runJobAgain(j)
+			return 0, s.runJobAgain(j, q.ImageLogins)
 		}
 		// Older rules do not know this change, so they refuse the request as one without a change.
 	}
@@ -228,7 +228,7 @@ func (s *State) checkScale(r *role, spec *musterv1.JobSpec, n uint32) *musterv1.
 
 // retryTasks lets the tasks of an array wait again that have not completed and do not run. An ended
 // array becomes a living one again.
-func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
+func (s *State) retryTasks(j *job, logins []*musterv1.ImageLogin) (affected uint32, _ *musterv1.Outcome) {
 	r := j.roles[0]
 	switch {
 	case s.core.Phase != musterv1.Phase_PHASE_RUNNING:
@@ -243,7 +243,7 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	// looks up those dependencies again.
 	if j.hasEnded() && len(j.rec.Awaited) > 0 {
 		if s.follows(jobsRunAgain) {
-			return r.size, s.runJobAgain(j)
+			return r.size, s.runJobAgain(j, logins)
 		}
 		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS,
 			"cannot retry job %s: it ended while it waited for others; submit it again", j.name())
@@ -259,14 +259,19 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	if out := s.checkRetry(j); out != nil {
 		return 0, out
 	}
+	spec := proto.CloneOf(j.rec.Spec)
+	if out := s.renewJobLogins(spec, j, logins); out != nil {
+		return 0, out
+	}
 	if j.hasEnded() {
-		if out := s.checkJobRoom(j.rec.Team, j.rec, j.rec.Spec); out != nil {
+		if out := s.checkJobRoom(j.rec.Team, j.rec, spec); out != nil {
 			return 0, out
 		}
 		s.jobs.removeEnded(j)
 	}
 
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		rec.Spec = spec
 		s.reopenTotals(rec)
 		if j.hasEnded() {
 			s.renewEndedArray(j, rec)
@@ -326,7 +331,7 @@ func (s *State) canDecryptRole(spec *musterv1.WorldSpec) bool {
 // runJobAgain replaces an ended job by its next generation, with its owner and the spec that was
 // submitted. Its dependencies mean the jobs that have their names now, so a failed chain can be
 // repeated in order.
-func (s *State) runJobAgain(j *job) *musterv1.Outcome {
+func (s *State) runJobAgain(j *job, logins []*musterv1.ImageLogin) *musterv1.Outcome {
 	switch {
 	case s.core.Phase != musterv1.Phase_PHASE_RUNNING:
 		return s.refusePhase()
@@ -340,6 +345,9 @@ func (s *State) runJobAgain(j *job) *musterv1.Outcome {
 	// If the job was submitted with a priority above 0, the caller needs the right to that.
 	if refusal := rights.permitPriorities(spec); refusal != nil {
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}
+	}
+	if out := s.renewJobLogins(spec, j, logins); out != nil {
+		return out
 	}
 	signed := j.asWorld() // has the owner for createJob
 	signed.Unprivileged = j.rec.Unprivileged || rights.rerunsUnprivileged(signed.UnixUser)

@@ -92,6 +92,14 @@ type Repeated struct {
 // RepeatJob submits an ended job once more, with its settings and its environment. Of an array, it
 // runs the tasks again that have failed or were stopped, also while others still run.
 func (c *Cluster) RepeatJob(ctx context.Context, found *musterv1.FindJobResponse) (Repeated, error) {
+	return c.RepeatJobWithLogins(ctx, found, nil)
+}
+
+// RepeatJobWithLogins is RepeatJob with new logins for the registries of the job's images. They have
+// no effect on the job of another owner, or under rules before version 5.
+func (c *Cluster) RepeatJobWithLogins(
+	ctx context.Context, found *musterv1.FindJobResponse, logins []*musterv1.ImageLogin,
+) (Repeated, error) {
 	found, err := c.findAgain(ctx, found)
 	if err != nil {
 		return Repeated{}, err
@@ -104,17 +112,18 @@ func (c *Cluster) RepeatJob(ctx context.Context, found *musterv1.FindJobResponse
 		why = "it is only a part of a job; name job " + job.GetJob()
 	case job.GetKind() == musterv1.JobSummary_KIND_ARRAY:
 		retry := &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
-		answer, err := c.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: job.Job, Generation: job.Generation, Change: retry})
+		answer, err := c.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: job.Job, Generation: job.Generation, Change: retry, ImageLogins: logins})
 		return Repeated{answer.GetGeneration(), answer.GetAffected()}, err
 	case !ended:
 		why = "it has not ended; wait for it, or cancel it"
 	case job.GetKind() == musterv1.JobSummary_KIND_WORLD:
 		req := &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: job.Job}, Again: true, EndedGeneration: job.Generation}
+		req.ImageLogins = logins
 		answer, err := write(ctx, c, "run again", &req.Meta, rpc(newSystem, systemService.UpsertWorld, req))
 		return Repeated{Generation: answer.GetGeneration()}, err
 	default:
 		again := &musterv1.ChangeJobRequest_Again_{Again: &musterv1.ChangeJobRequest_Again{}}
-		answer, err := c.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: job.Job, Generation: job.Generation, Change: again})
+		answer, err := c.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: job.Job, Generation: job.Generation, Change: again, ImageLogins: logins})
 		return Repeated{Generation: answer.GetGeneration()}, err
 	}
 	return Repeated{}, fmt.Errorf("cannot run %s again: %s", FoundName(found), why)

@@ -40,8 +40,8 @@ func versionedStream(
 	return open(withVersion(ctx), desc, conn, method, options...)
 }
 
-// dropUnasked removes Ulimits and JobRestart from a request unless some rules know them, and
-// reports whether it has changed it. Users need not ask for them, so they must not cause a refusal.
+// dropUnasked removes Ulimits, JobRestart and ImageLogins unless some rules know them, and reports
+// whether it has changed the request. Users need not ask for them, so they must not cause a refusal.
 func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
 	drop := func(spec *musterv1.WorldSpec) {
@@ -49,8 +49,17 @@ func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 			spec.Ulimits, dropped = nil, true
 		}
 	}
+	dropLogins := func(logins *[]*musterv1.ImageLogin) {
+		needed, _ := version.Needed(&musterv1.UpsertWorldRequest{ImageLogins: *logins})
+		if rules < needed && len(*logins) > 0 {
+			*logins, dropped = nil, true
+		}
+	}
 	switch q := request.(type) {
+	case *musterv1.ChangeJobRequest:
+		dropLogins(&q.ImageLogins)
 	case *musterv1.UpsertWorldRequest:
+		dropLogins(&q.ImageLogins)
 		drop(q.GetSpec())
 	case *musterv1.SubmitJobRequest:
 		for _, role := range q.GetSpec().GetRoles() {

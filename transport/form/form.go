@@ -27,7 +27,8 @@ const (
 func Check(m proto.Message) error {
 	switch m := m.(type) {
 	case *musterv1.UpsertWorldRequest:
-		return cmp.Or(upsert(m), storedScript(m.GetSpec().GetEnvironment(), m.GetSpec().GetExec()))
+		return cmp.Or(upsert(m), imageLogins(m.GetImageLogins(), m.GetAgain()),
+			storedScript(m.GetSpec().GetEnvironment(), m.GetSpec().GetExec()))
 	case *musterv1.StopRequest:
 		return stop(m)
 	case *musterv1.ViewRequest:

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -56,6 +57,18 @@ func imageUsage(u *musterv1.HostUsage) error {
 	err := cmp.Or(atMost(field, len(u.GetPulls()), maxPulls), text("report.usage.no_images", u.GetNoImages(), maxText))
 	for _, pull := range u.GetPulls() {
 		err = cmp.Or(err, world(field+".world", pull.GetWorld()), text(field+".trouble", pull.GetTrouble(), maxTrouble))
+	}
+	return err
+}
+
+func imageLogins(logins []*musterv1.ImageLogin, runsAgain bool) error {
+	const field = "image_logins"
+	if len(logins) > 0 && !runsAgain {
+		return Invalid(field, "only a job that runs again takes them: omit them")
+	}
+	err := atMost(field, len(logins), fsm.MaxRoles)
+	for _, login := range logins {
+		err = cmp.Or(err, text(field+".image", login.GetImage(), maxPath), secrets([]*musterv1.SecretVariable{login.GetCredentials()}))
 	}
 	return err
 }

@@ -25,7 +25,7 @@ func jobRequest(m proto.Message) error {
 			return Invalid("change", "is missing: set stop, scale, retry or delete")
 		}
 		return cmp.Or(write(q, q.GetMeta()), world("job", q.GetJob()), text("stop.reason", q.GetStop().GetReason(), maxText),
-			text("scale.role", q.GetScale().GetRole(), maxName))
+			text("scale.role", q.GetScale().GetRole(), maxName), imageLogins(q.ImageLogins, q.GetRetry() != nil || q.GetAgain() != nil))
 	case *musterv1.JobsRequest:
 		if q.GetJob() == "" && q.GetGeneration() != 0 {
 			return Invalid("generation", "is that of one job: name the job")

@@ -21,6 +21,9 @@ func (s *Server) hideSecrets(ctx context.Context, req any, _ *grpc.UnaryServerIn
 	case *musterv1.UpsertWorldRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetSpec().GetExec())
 		err = cmp.Or(err, sealEnvironment(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec(), s.rules()))
+		err = cmp.Or(err, sealLogins(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetImageLogins()))
+	case *musterv1.ChangeJobRequest:
+		err = sealLogins(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetJob(), q.GetImageLogins())
 	case *musterv1.SubmitJobRequest:
 		err = sealJob(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec(), s.rules())
 	case *musterv1.RestartRequest:
@@ -48,6 +51,21 @@ func seal(secret *tlsconf.Secret, from tlsconf.Peer, world string, exec *musterv
 		case from.Name.Node() == "":
 			return form.Invalid("exec.secrets", "%s has no value; only nodes may send ciphertext", v.Name)
 		}
+	}
+	return nil
+}
+
+// sealLogins encrypts logins as the secret variables that they are to become.
+func sealLogins(secret *tlsconf.Secret, from tlsconf.Peer, name string, logins []*musterv1.ImageLogin) error {
+	for _, login := range logins {
+		if login.GetCredentials() == nil {
+			continue
+		}
+		exec := &musterv1.Exec{Secrets: []*musterv1.SecretVariable{login.Credentials}}
+		if err := seal(secret, from, name, exec); err != nil {
+			return err
+		}
+		login.Credentials = exec.Secrets[0]
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldE
 from ._find import FoundJob, to_statuses
 from ._handle import ENDED, JobHandle
 from ._identity import Identity, split
-from ._image import pin_images
+from ._image import fresh_logins, pin_images
 from ._input import Duration, StrPath, addresses, local_path, seconds, text
 from ._job import Job
 from ._job_set import JobSet
@@ -473,8 +473,13 @@ class Client:
     def run_again(self, world: str | int) -> api.UpsertWorldResponse:
         """Start an ended world again as it was, also with its secret variables. For a job, this is JobHandle.again."""
         world = _names.full_name(self, world)
+
+        def of_world(name: str) -> api.UpsertWorldResponse:
+            logins = fresh_logins(self, name, is_world=True)
+            return self.call(api.UpsertWorldRequest(spec=api.WorldSpec(world=name), again=True, image_logins=logins))
+
         return _names.on_world(
-            self, world, lambda name: self.call(api.UpsertWorldRequest(spec=api.WorldSpec(world=name), again=True)),
+            self, world, of_world,
             lambda job: api.UpsertWorldResponse(generation=self._handle(job).again().generation, changed=True),
         )
 

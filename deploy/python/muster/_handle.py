@@ -10,6 +10,7 @@ from typing import TextIO, TypeVar
 from . import api
 from ._caller import Caller
 from ._errors import Refused
+from ._image import fresh_logins
 from ._input import text
 from ._logs import LogLine
 from ._resources import Span, duration_ns
@@ -76,6 +77,7 @@ class JobHandle(ABC):
             why = "it has not ended; wait for it, or cancel it"
         elif found.job.kind == api.JobSummary.KIND_WORLD:
             request = api.UpsertWorldRequest(spec=api.WorldSpec(world=self.name), again=True, ended_generation=self.generation)
+            request.image_logins.extend(fresh_logins(self._client, self.name, is_world=True))
             created, later = self._client.call(request), copy.copy(self)
             later.generation, later.note, later.changed = created.generation, created.note, created.changed
             return later
@@ -97,6 +99,7 @@ class JobHandle(ABC):
 
     def _repeat(self: _Self, request: api.ChangeJobRequest) -> _Self:
         request.job, request.generation = self.name, self.generation
+        request.image_logins.extend(fresh_logins(self._client, self.name, is_world=False))
         later = copy.copy(self)
         later.generation = self._client.call(request).generation
         return later

@@ -6,10 +6,12 @@ user's login for its registry. So both agree with `muster submit`, and this pack
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
 import subprocess
+import warnings
 from collections.abc import Iterable
 from typing import Any, TypeAlias
 
@@ -86,6 +88,27 @@ def pin_images(client: Caller, specs: Iterable[api.WorldSpec]) -> None:
         program.image.name, program.image.digest = pinned["name"], pinned["digest"]
         if "credentials" in pinned:
             program.secrets.append(api.SecretVariable(name=_CREDENTIALS, value=pinned["credentials"].encode()))
+            if "warning" in pinned:
+                warnings.warn(pinned["warning"], stacklevel=3)
+
+
+def fresh_logins(client: Caller, name: str, *, is_world: bool) -> list[api.ImageLogin]:
+    """Return the user's present logins for a world or job that is to run again. After an error, the stored ones stay."""
+    logins = []
+    with contextlib.suppress(ConfigError, ImageError, Refused):
+        if is_world:
+            worlds = client.call(api.ViewRequest(worlds=[name], include_ended=True, omit_procs=True)).worlds
+            specs = [world.spec for world in sorted(worlds, key=lambda world: world.generation)[-1:]]
+        else:
+            specs = [role.world for job in client.call(api.JobsRequest(job=name)).jobs for role in job.spec.roles]
+        for image, digest in {spec.exec.image.name: spec.exec.image.digest for spec in specs}.items():
+            if not image or os.path.isabs(image):
+                continue
+            pinned = _pin(client, f"{image.partition('@')[0]}@{digest}")  # with a digest, it asks no registry
+            if "credentials" in pinned:
+                credentials = api.SecretVariable(name=_CREDENTIALS, value=pinned["credentials"].encode())
+                logins.append(api.ImageLogin(image=image, credentials=credentials))
+    return logins
 
 
 def _pin(client: Caller, name: str) -> dict[str, Any]:

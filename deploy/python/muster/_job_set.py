@@ -10,6 +10,7 @@ from . import api
 from ._caller import Caller
 from ._errors import NotFound, Timeout
 from ._handle import ENDED, JobHandle
+from ._image import fresh_logins
 from ._input import text
 from ._job import deadline_of, exit_code, max_size, report, write
 from ._job_logs import JobReader
@@ -77,7 +78,8 @@ class JobSet(JobHandle):
 
     def retry(self) -> api.ChangeJobResponse:
         """Run the tasks of an array again that have failed or were stopped."""
-        return self._change(api.ChangeJobRequest(retry=api.ChangeJobRequest.Retry()))
+        logins = fresh_logins(self._client, self.name, is_world=False)
+        return self._change(api.ChangeJobRequest(retry=api.ChangeJobRequest.Retry(), image_logins=logins))
 
     def delete(self) -> api.ChangeJobResponse:
         """Delete the job with its worlds. It must have ended."""

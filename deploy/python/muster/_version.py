@@ -16,6 +16,7 @@ from ._ulimits import drop_ulimits
 METADATA = ("muster-version", "5")
 _NUMBERS_PER_VERSION = 100
 _JOB_RESTART_SINCE = 3
+_IMAGE_LOGINS_SINCE = 5
 
 
 def _drop_unasked(request: object, rules: int) -> bool:
@@ -25,6 +26,9 @@ def _drop_unasked(request: object, rules: int) -> bool:
         for role in request.spec.roles:
             dropped |= role.HasField("job_restart")
             role.ClearField("job_restart")
+    if isinstance(request, (api.UpsertWorldRequest, api.ChangeJobRequest)) and rules < _IMAGE_LOGINS_SINCE:
+        dropped |= bool(request.image_logins)
+        request.ClearField("image_logins")
     return dropped
 
 

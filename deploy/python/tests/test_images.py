@@ -63,6 +63,15 @@ class Images(unittest.TestCase):
         self.client.submit_job(image=IMAGE, roles={"a": {}, "b": {"mounts": "/data"}})
         self.assertEqual("call\n", (self.dir / "muster.log").read_text())
 
+    def test_again_takes_the_present_login(self) -> None:
+        stored = api.WorldSpec(world="w", exec=api.Exec(image=api.Image(name=IMAGE, digest=DIGEST)))
+        self.server.answers["View"] = lambda *_: api.ViewResponse(worlds=[api.WorldView(world="w", generation=1, spec=stored)])
+        self.client.run_again("w")
+        self.assertFalse(self.server.upserts.pop().image_logins, "older rules get none")
+        self.server.answers["FindLeader"] = lambda *_: api.FindLeaderResponse(machine_version=5)
+        self.client.run_again("w")
+        self.assertIn(b"of the test", self.server.upserts.pop().image_logins[0].credentials.value)
+
     def test_older_rules(self) -> None:
         self.server.answers["FindLeader"] = lambda *_: api.FindLeaderResponse(machine_version=3)
         status = api.StatusResponse(leader={"node": "n1"}, state={"machine_version": 3})

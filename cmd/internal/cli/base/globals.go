@@ -155,6 +155,9 @@ func (c *Globals) IsOpen(ctx context.Context, cluster *client.Cluster) (bool, er
 	return !slices.ContainsFunc(status.GetNodes(), isSecured), err
 }
 
+// Warn prints a warning to the error output of the command that runs.
+func (c *Globals) Warn(text string) { parse.Warn(c.root.ErrOrStderr(), text) }
+
 // Printer prints to the output of cmd in the format of --output.
 func (c *Globals) Printer(cmd *cobra.Command) render.Printer {
 	return render.Printer{Out: cmd.OutOrStdout(), JSON: c.Output == "json"}

@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
@@ -21,26 +22,27 @@ func NewAgain(c *base.Globals) *cobra.Command {
 		Short: "Submit an ended job once more, or the failed tasks of an array",
 		Long: `Submit an ended job once more, with the same name, settings, environment and uploaded files. Of an array,
 run the tasks again that have failed or were canceled. A job that is only in the history needs a new
-'muster submit', and a shell needs a new 'muster shell'.`,
+'muster submit', and a shell needs a new 'muster shell'. Your own job gets your present login for
+the registry of its image.`,
 		Example: "  muster again hello\n  muster again 42",
 		Args: func(cmd *cobra.Command, args []string) error {
 			return cmp.Or(base.ExactArgs("one job")(cmd, args), lookup.CheckJobs(args, false)) // no patterns
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				return runAgain(ctx, c.Printer(cmd), cluster, args[0])
+				return runAgain(ctx, c, c.Printer(cmd), cluster, args[0])
 			})
 		},
 	}
 }
 
 // runAgain repeats the job that a name or a number means, and prints the result.
-func runAgain(ctx context.Context, p render.Printer, cluster *client.Cluster, arg string) error {
+func runAgain(ctx context.Context, c *base.Globals, p render.Printer, cluster *client.Cluster, arg string) error {
 	found, err := lookup.Find(ctx, cluster, arg)
 	if err != nil {
 		return lookup.IfTooOld(err, "'muster world run-again', or 'muster job retry' for an array")
 	}
-	repeated, err := cluster.RepeatJob(ctx, found)
+	repeated, err := cluster.RepeatJobWithLogins(ctx, found, specflags.FreshLogins(ctx, c, cluster, found.Job.GetJob()))
 	if err != nil {
 		return rewordForPart(err, found) // so that the error does not call a task a job
 	}

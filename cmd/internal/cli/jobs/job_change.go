@@ -10,6 +10,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -29,7 +30,7 @@ role needs no ROLE. For an array, change how many tasks may run at once; 0 remov
 				return err
 			}
 			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Scale_{Scale: scale}}
-			change := changeJob("scale", "submit it with another --procs, or with --procs MIN:MAX to let its size follow the pool")
+			change := changeJob(c, "scale", "submit it with another --procs, or with --procs MIN:MAX to let its size follow the pool")
 			return base.Request(c, cmd, change, req, func(t *render.Buffer, _ *musterv1.ChangeJobResponse) {
 				if scale.Role == "" {
 					t.Line("Job %s is scaled to %d.", req.Job, scale.Replicas)
@@ -46,11 +47,14 @@ type jobChanger = func(*client.Cluster, context.Context, *musterv1.ChangeJobRequ
 
 // changeJob returns a call that changes an array or a job of roles. The call replaces a number in
 // req.Job by the name. For a single world, it fails with "cannot ACTION job …; ADVICE".
-func changeJob(action, advice string) jobChanger {
+func changeJob(c *base.Globals, action, advice string) jobChanger {
 	return func(cluster *client.Cluster, ctx context.Context, req *musterv1.ChangeJobRequest) (_ *musterv1.ChangeJobResponse, err error) {
 		req.Job, err = lookup.CurrentName(ctx, cluster, req.Job)
 		if err != nil {
 			return nil, err
+		}
+		if req.GetRetry() != nil {
+			req.ImageLogins = specflags.FreshLogins(ctx, c, cluster, req.Job)
 		}
 		answer, err := cluster.ChangeJob(ctx, req)
 		if lookup.IsNotFound(err) {
@@ -88,7 +92,7 @@ func newJobRetry(c *base.Globals) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			retry := &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
 			req := &musterv1.ChangeJobRequest{Job: args[0], Change: retry}
-			change := changeJob("retry", "repeat it with 'muster again'")
+			change := changeJob(c, "retry", "repeat it with 'muster again'")
 			return base.Request(c, cmd, change, req, func(t *render.Buffer, a *musterv1.ChangeJobResponse) {
 				t.Line("Job %s runs %s again.", req.Job, render.Plural(a.GetAffected(), "task"))
 			})

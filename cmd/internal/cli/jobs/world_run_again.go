@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -24,22 +25,29 @@ The name or the number of a job repeats that job, as 'muster again' does.`,
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				return runWorldAgain(ctx, c.Printer(cmd), cluster, args[0])
+				return runWorldAgain(ctx, c, c.Printer(cmd), cluster, args[0])
 			})
 		},
 	}
 }
 
-func runWorldAgain(ctx context.Context, p render.Printer, cluster *client.Cluster, arg string) error {
+func runWorldAgain(ctx context.Context, c *base.Globals, p render.Printer, cluster *client.Cluster, arg string) error {
 	name, err := lookup.CurrentName(ctx, cluster, arg)
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.RunAgain(ctx, name)
+	var answer *musterv1.UpsertWorldResponse
+	logins := specflags.FreshLogins(ctx, c, cluster, name)
+	if len(logins) == 0 {
+		answer, err = cluster.RunAgain(ctx, name)
+	} else {
+		req := &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: name}, Again: true, ImageLogins: logins}
+		answer, err = cluster.UpsertWorld(ctx, req)
+	}
 	if lookup.IsNotFound(err) {
 		// No world has the name. If a job or task has it, proceed as `muster again` does.
 		if _, findErr := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name}); findErr == nil {
-			return runAgain(ctx, p, cluster, name)
+			return runAgain(ctx, c, p, cluster, name)
 		}
 	}
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/environ"
 	"muster/transport/image"
 )
 
@@ -32,11 +33,64 @@ func PinImages(ctx context.Context, c *base.Globals, cluster *client.Cluster, sp
 			if err != nil {
 				return err
 			}
+			if cluster != nil && pinned.LoginExpires() { // without a cluster, no queue delays the pull
+				c.Warn(ExpiryWarning(described.Name))
+			}
 			byName[described.Name] = pinned
 		}
 		byName[described.Name].Apply(spec.Exec)
 	}
 	return nil
+}
+
+// ExpiryWarning is the warning for an image whose login will not last.
+func ExpiryWarning(name string) string {
+	return fmt.Sprintf("your login for %.200q seems to be a credential helper's token, which may expire within hours; "+
+		"hosts can then pull the image only if it is public, so give a long job a lasting login", name)
+}
+
+// FreshLogins returns the user's present logins for the images of a world or job that is to run
+// again. It omits those that it cannot get, since the stored ones may still serve.
+func FreshLogins(ctx context.Context, c *base.Globals, cluster *client.Cluster, name string) (logins []*musterv1.ImageLogin) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout/2) // leaves time for the request itself
+	defer cancel()
+	isSeen := map[string]bool{"": true}
+	for _, spec := range storedSpecs(ctx, cluster, name) {
+		stored := spec.GetExec().GetImage()
+		if isSeen[stored.GetName()] || image.IsPath(stored.Name) {
+			continue
+		}
+		isSeen[stored.Name] = true
+		tag, _, _ := strings.Cut(stored.Name, "@")
+		pinned, err := pinImage(ctx, c, cluster, tag+"@"+stored.Digest) // with a digest, it asks no registry
+		if err != nil {
+			c.Warn(fmt.Sprintf("the job keeps its earlier login: %v", err))
+		} else if pinned.Credentials != nil {
+			credentials := &musterv1.SecretVariable{Name: environ.ImageCredentials, Value: pinned.Credentials}
+			logins = append(logins, &musterv1.ImageLogin{Image: stored.Name, Credentials: credentials})
+		}
+	}
+	return logins
+}
+
+// storedSpecs returns the specs of the last world with a name, and of the roles of such a job. It
+// ignores errors, which the request to run them again meets too.
+func storedSpecs(ctx context.Context, cluster *client.Cluster, name string) (specs []*musterv1.WorldSpec) {
+	view, _ := cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true})
+	var latest *musterv1.WorldView
+	for _, world := range view.GetWorlds() {
+		if world.Generation > latest.GetGeneration() {
+			latest = world
+		}
+	}
+	specs = append(specs, latest.GetSpec())
+	jobs, _ := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: name})
+	for _, job := range jobs.GetJobs() {
+		for _, role := range job.GetSpec().GetRoles() {
+			specs = append(specs, role.GetWorld())
+		}
+	}
+	return specs
 }
 
 // pinImage finds the digest and the login for one image. It drops the login for an open cluster.

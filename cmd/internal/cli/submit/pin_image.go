@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/specflags"
 	"muster/transport/image"
 )
 
@@ -16,6 +17,7 @@ type pinnedImage struct {
 	Digest           string `json:"digest"`
 	NeedsCredentials bool   `json:"needs_credentials"`
 	Credentials      string `json:"credentials,omitempty"`
+	Warning          string `json:"warning,omitempty"`
 }
 
 // NewPinImage is the command with which the Python SDK calls image.Pin.
@@ -34,6 +36,9 @@ func NewPinImage() *cobra.Command {
 			}
 			out := pinnedImage{Name: pinned.Image.Name, Digest: pinned.Image.Digest}
 			out.NeedsCredentials = pinned.NeedsCredentials
+			if pinned.LoginExpires() {
+				out.Warning = specflags.ExpiryWarning(args[0])
+			}
 			if withCredentials {
 				out.Credentials = string(pinned.Credentials)
 			}
