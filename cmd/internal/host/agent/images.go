@@ -91,7 +91,14 @@ func (a *Agent) containerRequest(
 	}
 	workingDir := rankenv.WorkingDirectory(a.uploads.WorkingDirectory(order, u))
 	r.Usual = []string{r.Home, workingDir, a.uploads.FilesOf(order, u)}
-	r.Usual = append(r.Usual, ownDirsOfBatch(order.GetExec())...)
+	batch, isBatch := batchOf(order.GetExec())
+	if isBatch {
+		r.Usual = append(r.Usual, batch.OwnDirs["HOME"], batch.OwnDirs["TMPDIR"])
+	}
+	runsInUpload := a.uploads.FilesOf(order, u) != "" && order.GetExec().GetWorkingDirectory() == ""
+	if runsInUpload { // srun opens its --output inside, at the place of the submission
+		r.OutputDir = batch.SubmitDir
+	}
 	for _, v := range order.GetExec().GetVariables() {
 		if v.GetKey() == "HOME" || v.GetKey() == "TMPDIR" {
 			r.Usual = append(r.Usual, v.GetValue())

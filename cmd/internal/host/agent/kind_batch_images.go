@@ -36,15 +36,15 @@ func (a *Agent) describeImages(cfg *batchnode.Config, order *musterv1.SpawnOrder
 	return a.publishAddress(progress)
 }
 
-// ownDirsOfBatch returns the HOME and the TMPDIR that a batch job has from its submitter.
-func ownDirsOfBatch(exec *musterv1.Exec) []string {
+// batchOf returns what a batch job has from its submitter, and reports whether exec is such a job.
+func batchOf(exec *musterv1.Exec) (batch slurm.Batch, isBatch bool) {
 	for _, v := range exec.GetVariables() {
 		if v.GetKey() == slurm.BatchVariable {
-			batch, _ := slurm.DecodeBatch(v.GetValue()) // the node reports the error
-			return []string{batch.OwnDirs["HOME"], batch.OwnDirs["TMPDIR"]}
+			batch, _ = slurm.DecodeBatch(v.GetValue()) // the node reports the error
+			return batch, true
 		}
 	}
-	return nil
+	return batch, false
 }
 
 func (a *Agent) servesNodes() bool { return a.cfg.Images != nil }

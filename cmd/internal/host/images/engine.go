@@ -118,6 +118,8 @@ type Request struct {
 	UserName, Home string
 	// Needed and Usual are host paths to mount. Another mount may hide only a Usual path.
 	Needed, Usual []string
+	// OutputDir is one more Usual path, or empty. Key omits it, as the keys of adopted containers do.
+	OutputDir string
 	// Certificates is as in container.Survey.
 	Certificates []string
 	// GPUs adds the files of the driver.

@@ -210,7 +210,7 @@ func (l *Local) planOf(r Request) (_ container.Plan, variables []string, err err
 	// Only the job's own mounts get this advice, since a user need not reach all of the host's mounts.
 	const remedy = "mount only paths that you can reach on each host"
 	named := slices.Concat(bindsOf(l.Mounts, ""), bindsOf(r.Image.GetMounts(), remedy))
-	binds, err := container.Binds(r.Needed, r.Usual, named)
+	binds, err := container.Binds(r.Needed, slices.Concat(r.Usual, []string{r.OutputDir}), named)
 	plan := container.Plan{Name: r.UserName, Home: r.Home, Binds: append(binds, gpus.binds...), Hooks: gpus.hooks}
 	return plan, gpus.env, err
 }
