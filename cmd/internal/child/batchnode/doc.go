@@ -42,6 +42,7 @@
 //	duty.go                 when the silence of a node is a hang
 //	keeper.go               the channel to the keeper, which needs no disk
 //	containers.go           the containers of a node, and how long each lasts
+//	container_delays.go     why a step still waits for its container
 //	container_enter.go      how a process starts inside
 //	container_variables.go  the variables inside
 //	pins.go                 the digest of an image's name; runPin runs in a child of the head

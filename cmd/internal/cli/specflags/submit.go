@@ -142,6 +142,7 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
 		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
 	}
+	noteExportsBeatenByImage(cmd, f.Export, exec)
 	req.Spec.Ulimits = f.Ulimits()
 	if f.storeScript {
 		exec.Script = script.word
