@@ -19,8 +19,8 @@ import (
 // restart policy tries again without a limit, and without a pause: the agent has waited already.
 // Since no time limit ends such tries, a lone world gives up its hosts after each one.
 //
-// The login for a registry may expire, so a request to run a job again may bring a new one. It counts
-// only from the owner: a job can pull any image with it, and so must not get a colleague's.
+// The login for a registry may expire, so a request to run a job again may bring a new one. It
+// counts only from the owner: a job can pull any image with it, and so must not get a colleague's.
 //
 // Scripts in testdata: image_update.txt and image_failures.txt.
 

@@ -95,8 +95,8 @@ func (c *Cluster) RepeatJob(ctx context.Context, found *musterv1.FindJobResponse
 	return c.RepeatJobWithLogins(ctx, found, nil)
 }
 
-// RepeatJobWithLogins is RepeatJob with new logins for the registries of the job's images. They have
-// no effect on the job of another owner, or under rules before version 5.
+// RepeatJobWithLogins is RepeatJob with new logins for the registries of the job's images. They
+// have no effect on the job of another owner, or under rules before version 5.
 func (c *Cluster) RepeatJobWithLogins(
 	ctx context.Context, found *musterv1.FindJobResponse, logins []*musterv1.ImageLogin,
 ) (Repeated, error) {

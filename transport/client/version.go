@@ -41,7 +41,8 @@ func versionedStream(
 }
 
 // dropUnasked removes Ulimits, JobRestart and ImageLogins unless some rules know them, and reports
-// whether it has changed the request. Users need not ask for them, so they must not cause a refusal.
+// whether it has changed the request. Users need not ask for them, so they must not cause a
+// refusal.
 func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
 	drop := func(spec *musterv1.WorldSpec) {

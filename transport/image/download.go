@@ -12,7 +12,8 @@ import (
 
 // A download never discards what has arrived. If a connection has delivered anything before it is
 // cut, the next one asks for the rest at once. After any other passing failure, Repository.Retry
-// decides. The pause doubles with each failure in a row, and is at least the registry's Retry-After.
+// decides. The pause doubles with each failure in a row, and is at least the registry's
+// Retry-After.
 
 const (
 	firstPause, lastPause = 100 * time.Millisecond, time.Minute

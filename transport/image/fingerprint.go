@@ -24,8 +24,8 @@ const (
 	sampleBytes = 128 << 10
 )
 
-// maxWalkedFiles is the most files that hosts unpack. It ends the walk of a directory that was named
-// by mistake, such as a whole file server. Tests change it.
+// maxWalkedFiles is the most files that hosts unpack. It ends the walk of a directory that was
+// named by mistake, such as a whole file server. Tests change it.
 var maxWalkedFiles = 4_000_000
 
 func pinPath(ctx context.Context, text string) (Pinned, error) {

@@ -91,8 +91,8 @@ func enrootLogin(ctx context.Context, registry string) *authn.AuthConfig {
 	return nil
 }
 
-// enrootPassword lets the shell expand a password that begins with $, as enroot's evalnetrc does. So
-// the user's own file may name a variable, or a command such as $(aws ecr get-login-password).
+// enrootPassword lets the shell expand a password that begins with $, as enroot's evalnetrc does.
+// So the user's own file may name a variable, or a command such as $(aws ecr get-login-password).
 func enrootPassword(ctx context.Context, text string) string {
 	if !strings.HasPrefix(text, "$") {
 		return text

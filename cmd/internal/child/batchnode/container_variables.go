@@ -57,8 +57,8 @@ func (n *node) exportOfJob() string { return variablesOf(n.hostEnv)["SLURM_EXPOR
 // typedIn returns the items of --export that have the form NAME=value.
 func typedIn(export string) variables { return slurm.ParseExport(export, variables{}.lookUp).Named }
 
-// dropMissingCertificates removes the inherited variables whose certificates the container lacks. The
-// holder's findings do not suffice, since the script may have set others.
+// dropMissingCertificates removes the inherited variables whose certificates the container lacks.
+// The holder's findings do not suffice, since the script may have set others.
 func (c *nodeContainer) dropMissingCertificates(env, typed variables) {
 	isTyped := func(value string) bool { return slices.Contains(container.Certificates(typed), value) }
 	inherited := slices.DeleteFunc(container.Certificates(env), isTyped)

@@ -29,15 +29,17 @@ const (
 var ownScripts = []string{"01-base.sh", "94-appsbase.sh", "95-apps.sh", "99-base.sh", "99-runtimevars.sh"}
 
 // sourcing sources its arguments. An image need not have env(1), so the shell then replaces itself
-// and waits, while /proc shows its variables. Apptainer's own shell knows `source`, and dash does not.
-const sourcing = `command -v source >/dev/null || source() { . "$@"; }
+// and waits, while /proc shows its variables. Apptainer's own shell knows `source`, and dash does
+// not.
+const sourcing = `command -v source >/dev/null || alias source=.
 for muster_script; do
 	set --
 	. "$muster_script" </dev/null >/dev/null
 done
 exec "$0" -c 'echo; read end'`
 
-// sourceScripts returns the variables that the scripts in dir add to env or change, and any trouble.
+// sourceScripts returns the variables that the scripts in dir add to env or change, and any
+// trouble.
 func sourceScripts(shell, dir string, env []string, timeout time.Duration) (set []string, trouble string) {
 	scripts, _ := filepath.Glob(dir + "/*.sh")
 	scripts = slices.DeleteFunc(scripts, func(path string) bool { return slices.Contains(ownScripts, filepath.Base(path)) })

@@ -74,7 +74,8 @@ func Missing(values []string, stat func(string) (fs.FileInfo, error)) (missing [
 	return missing
 }
 
-// hasPythonPackages reports whether `pip install --user` has served the version of a Python in a PATH.
+// hasPythonPackages reports whether `pip install --user` has served the version of a Python in a
+// PATH.
 func hasPythonPackages(home, searchPath string) bool {
 	libraries := filepath.Join(home, ".local/lib")
 	versions, _ := os.ReadDir(libraries)

@@ -21,7 +21,8 @@ var softwareVariables environ.List = strings.Fields(`
 	CUDA_HOME CUDA_PATH CUDA_ROOT ROCM_HOME ROCM_PATH OPAL_PREFIX BASH_ENV`)
 
 // certificateVariables locate trusted authorities. With a file that the container lacks, a program
-// would trust nobody. So such an inherited value stays behind, and the image's own authorities apply.
+// would trust nobody. So such an inherited value stays behind, and the image's own authorities
+// apply.
 var certificateVariables = strings.Fields(`
 	SSL_CERT_FILE SSL_CERT_DIR NIX_SSL_CERT_FILE CURL_CA_BUNDLE REQUESTS_CA_BUNDLE HTTPLIB2_CA_CERTS PIP_CERT
 	GIT_SSL_CAINFO GIT_SSL_CAPATH AWS_CA_BUNDLE NODE_EXTRA_CA_CERTS GRPC_DEFAULT_SSL_ROOTS_FILE_PATH CARGO_HTTP_CAINFO`)

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// A blob is a layer, a manifest or a configuration as its registry has sent it. Request.BlobDir keeps
-// the blobs of one owner under their digests, so that the next try or tag fetches only the rest.
+// A blob is a layer, a manifest or a configuration as its registry has sent it. Request.BlobDir
+// keeps the blobs of one owner under their digests, so that the next try or tag fetches only the
+// rest.
 //
 // A download is copied to a file that has its full size from the start, so that the agent can count
 // it. The file gets its name once the digest is verified. It is not synced, so each use verifies it

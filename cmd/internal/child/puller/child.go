@@ -125,7 +125,9 @@ func (c *child) leaveRoot() error {
 		return nil
 	}
 	err := walk(".", func(name string, _ fs.FileInfo) error {
-		c.advance()
+		if name != "." { // a pull that has read nothing has made no progress
+			c.advance()
+		}
 		return os.Lchown(name, nobody, nobody)
 	})
 	if errors.Is(err, syscall.EINVAL) {

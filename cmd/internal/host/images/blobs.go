@@ -10,8 +10,9 @@ import (
 	"muster/transport/image"
 )
 
-// Package puller keeps what it downloads, so that the next tag of an image costs only the layers that
-// have changed. Each owner has a directory of such blobs, so a digest gives no access to another's.
+// Package puller keeps what it downloads, so that the next tag of an image costs only the layers
+// that have changed. Each owner has a directory of such blobs, so a digest gives no access to
+// another's.
 //
 // Blobs get only the room that images leave: all of them go before any image does, even one that a
 // pull reads or writes. So they never decide whether an image fits.

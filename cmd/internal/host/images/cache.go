@@ -98,7 +98,8 @@ func (l *Local) Pull(ctx context.Context, source Source, progress func(done, tot
 	}
 	dir := entry.Name()
 	m := &meter{report: progress}
-	// The room is released last. Otherwise other pulls would find the disk full, and nobody to wait for.
+	// The room is released last. Otherwise other pulls would find the disk full, and nobody to wait
+	// for.
 	defer l.space.release(dir, m)
 	defer l.sweep() // deletes this entry if the pull has failed
 	defer unlock(entry)

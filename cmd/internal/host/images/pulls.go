@@ -18,8 +18,8 @@ import (
 	"muster/transport/client"
 )
 
-// Within a try, the puller repeats each request that fails in passing, until no data has arrived for
-// giveUpAfter. The pauses that it announces for that are no stall.
+// Within a try, the puller repeats each request that fails in passing, until no data has arrived
+// for giveUpAfter. The pauses that it announces for that are no stall.
 //
 // A try ends when it has made no progress for stallTimeout. If its failure is transient, the next
 // try follows after a growing pause. The pull fails when no try has come further than the earlier
