@@ -80,6 +80,12 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	if refusal := validate(request); refusal != nil {
 		return nil, placeOfField(refusal.GetField(), top, roles, file.Place).Errorf("%s", specflags.RefusalText(refusal))
 	}
+	for _, role := range spec.Roles {
+		if role.World.Exec.Image != nil {
+			specflags.NoteExportsInImage(log, flags.Export)
+			break
+		}
+	}
 	var overriding *musterv1.Exec // a variable that one role overrides is still there for the others
 	if len(roles) == 1 {
 		overriding = spec.Roles[0].World.Exec

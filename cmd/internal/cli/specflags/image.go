@@ -3,6 +3,7 @@ package specflags
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"os"
 	"path"
 	"path/filepath"
@@ -60,12 +61,18 @@ func (f *imageFlags) describe(cmd *cobra.Command) (*musterv1.Image, error) {
 	return &musterv1.Image{Name: f.name, Digest: unpinned, Mounts: mounts}, err
 }
 
-// noteExportsBeatenByImage names each item of --export that yields to the image, unlike with --env.
 func noteExportsBeatenByImage(cmd *cobra.Command, export []string, exec *musterv1.Exec) {
+	if exec.GetImage() != nil {
+		NoteExportsInImage(cmd.ErrOrStderr(), export)
+	}
+}
+
+// NoteExportsInImage names each item of --export that yields to an image, unlike with --env.
+func NoteExportsInImage(log io.Writer, export []string) {
 	for _, item := range parse.Items(strings.Join(export, ",")) {
 		name, _, _ := strings.Cut(item, "=")
-		if exec.GetImage() != nil && rankenv.YieldsToImage(name) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "muster: note: --export %s yields to the image; give it with --env\n", name)
+		if rankenv.YieldsToImage(name) {
+			fmt.Fprintf(log, "muster: note: --export %s yields to the image; give it with --env\n", name)
 		}
 	}
 }
