@@ -260,23 +260,26 @@ func (s *State) retryTasks(j *job, logins []*musterv1.ImageLogin) (affected uint
 		return 0, out
 	}
 	spec := proto.CloneOf(j.rec.Spec)
+	if j.hasEnded() {
+		spec = s.jobSpecToRepeat(j)
+	}
 	if out := s.renewJobLogins(spec, j, logins); out != nil {
 		return 0, out
 	}
 	if j.hasEnded() {
-		if out := s.checkJobRoom(j.rec.Team, j.rec, spec); out != nil {
+		if out := s.checkJobRoom(j.rec.Team, j.rec, j.rec.Spec); out != nil {
 			return 0, out
 		}
 		s.jobs.removeEnded(j)
 	}
 
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
-		rec.Spec = spec
 		s.reopenTotals(rec)
 		if j.hasEnded() {
 			s.renewEndedArray(j, rec)
 			s.arriveAnew(rec)
 		}
+		rec.Spec = spec
 		rec.Ended = 0
 		rec.FirstCause, rec.FailedWorld = nil, ""
 		if s.entry.rights.rerunsUnprivileged(rec.UnixUser) {

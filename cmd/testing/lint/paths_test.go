@@ -33,7 +33,7 @@ var pathCalls = map[string]int{
 	"logs/powercut": 1, "logs/stored": 5, "logs/tracker": 3, "machine/accounts": 2, "machine/disk": 10, "machine/disk_linux": 3,
 	"machine/local": 13, "machine/local_keepers": 1, "machine/local_run_files": 12, "scratch/cleaner": 6, "scratch/scratch": 5,
 	"statedir/shared": 3, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 4,
-	"images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 2,
+	"images/blobs": 4, "images/cache": 5, "images/files": 8, "images/local": 6, "images/space": 4,
 	"collectives/watch": 4, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 	"keeper/caller_beside": 4, "keeper/caller_program": 7, "keeper/caller_reset": 3, "keeper/keeper_locks": 2,
 	"keeper/keeper_requests": 1, "keeper/keeper_stop": 1, "keeper/shared_raw": 2, "keeper/shared_status": 2,
@@ -58,8 +58,8 @@ var pathCalls = map[string]int{
 
 	// The puller's child, which has become the user and may hang. The agent itself only changes the
 	// owner of the finished tree, which no user can reach.
-	"puller/child": 3, "puller/directory": 4, "puller/disk": 4, "puller/pull": 1, "puller/settings": 2,
-	"puller/source": 1, "puller/squashfs": 7, "puller/tree": 12,
+	"puller/child": 3, "puller/directory": 4, "puller/disk": 4, "puller/pull": 2, "puller/settings": 2,
+	"puller/source": 2, "puller/squashfs": 7, "puller/tree": 13,
 
 	// Processes that start as the user.
 	"stacks/reader":       2,

@@ -55,7 +55,7 @@ func runHolder() error {
 	}
 	// For a job of root, the image's shell would regain them, and /proc would then hide its variables.
 	_ = unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) // after a failure, the survey has a note
-	found := plan.survey(shellIn("/")) // only now, since it runs programs of the image
+	found := plan.survey(shellIn("/"))                   // only now, since it runs programs of the image
 	// Slurm and systemd signal all processes of a job. The holder must stay for programs that survive.
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
 	fmt.Printf(readyLine, os.Getpid(), namespace.Ino, shellIn("/"))

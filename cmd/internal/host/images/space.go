@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"muster/cmd/internal/host/machine"
@@ -205,4 +206,28 @@ func (l *Local) listCache() (images []cached) {
 	}
 	slices.SortFunc(images, byUse)
 	return images
+}
+
+// listBlobs returns the blobs of all owners, the least recently used first.
+func (l *Local) listBlobs() (blobs []cached) {
+	owners, _ := os.ReadDir(l.path(blobsDir))
+	for _, owner := range owners {
+		dir := l.path(blobsDir, owner.Name())
+		entries, _ := os.ReadDir(dir)
+		for _, entry := range entries {
+			info, err := entry.Info()
+			if err != nil || !info.Mode().IsRegular() {
+				continue
+			}
+			const statBlockBytes = 512
+			bytes := (info.Size() + blockBytes - 1) / blockBytes * blockBytes
+			written := info.Sys().(*syscall.Stat_t).Blocks * statBlockBytes
+			blobs = append(blobs, cached{
+				path: filepath.Join(dir, entry.Name()), size: machine.Space{Bytes: bytes, Files: 1},
+				used: info.ModTime(), isBlob: true, unwrittenBytes: max(bytes-written, 0),
+			})
+		}
+	}
+	slices.SortFunc(blobs, byUse)
+	return blobs
 }
