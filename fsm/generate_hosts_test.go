@@ -183,6 +183,7 @@ func (g *generator) progress(run *musterv1.HeldRank) *musterv1.Answer {
 	if g.rng.IntN(4) > 0 {
 		p.Phase, p.Stall = "save", &musterv1.Stall{Blocked: g.rng.IntN(2) == 0, Stack: "state T\nmain"}
 	}
+	p.NearsTimeout = p.Step%2 > 0
 	if p.Step%3 > 0 {
 		p.Times = &musterv1.RunTimes{SavingMs: uint64(p.AgeNs / 1e7), FirstStep: p.Step / 2, SteppingMs: 700 * p.Step}
 	}

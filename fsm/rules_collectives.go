@@ -19,11 +19,18 @@ import (
 // and in the cause. A verdict that names no rank blames no host. If none comes, or no process is
 // watched, the candidate is named as in any other world.
 //
+// PyTorch's timeout. It may end the waiting ranks before the world has stalled. So a host reports a
+// rank that nears it, which becomes an early candidate. That gets a verdict and restarts nothing,
+// and any stall replaces it. A candidate whose naming is put off gets its verdict ahead in the same
+// way. If a rank then fails, its cause quotes the verdict, and a rank that only waited does not
+// count against its host. For example, with a timeout of 10 minutes and --hang-after 20m, the
+// verdict comes after 9 minutes, and the exit of a waiting rank after 10 begins the episode.
+//
 // The slow rank. It is stored until the leader withdraws it, the attempt ends, or the world stalls:
 // its record has no room for both. An attempt gets one event. The host remembers the job, and views
 // name a host that has had leastSlowJobs within a week. Nothing is moved for that.
 //
-// Scripts in testdata: collectives_verdict.txt, collectives_slow.txt.
+// Scripts in testdata: collectives_verdict.txt, collectives_timeout.txt, collectives_slow.txt.
 
 // applyCollectiveFinding ignores a finding that the world has outlived, so a retry is harmless.
 func (s *State) applyCollectiveFinding(f *musterv1.CollectiveFinding) *musterv1.Outcome {
@@ -66,14 +73,12 @@ func (s *State) reportsExcuseUntil(w *world) (atNs int64) {
 
 // giveVerdict names the stall of w, which is a copy, by a verdict. candidate is its reported rank.
 func (s *State) giveVerdict(w *world, stalled *musterv1.Stalled, candidate *record, verdict *musterv1.StallVerdict) {
-	text, stack := clip(verdict.Text+verdict.Code), verdict.Stack
+	stack := verdict.Stack
 	if w.isPrivate() { // only the owner reads the last lines of a cause
-		text, stack = clip(verdict.Text), stack+strings.TrimLeft(verdict.Code, "; ")
+		stack += strings.TrimLeft(verdict.Code, "; ")
 	}
 	stalled.Progress.Stall = nil // this makes room for the text
-	stalled.Verdict = &musterv1.StallVerdict{Kind: verdict.Kind, Text: text}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Stalled = stalled })
-	s.emitWorld(w, musterv1.Event_KIND_STALLED, text)
+	s.announceVerdict(w, stalled, verdict)
 	if !w.rec.Spec.GetHang().GetRestart() {
 		return
 	}
@@ -84,7 +89,74 @@ func (s *State) giveVerdict(w *world, stalled *musterv1.Stalled, candidate *reco
 	if _, named := s.lookup(id.Worker(w.rec.World, verdict.GetRank())); verdict.Rank != nil && named.isRunning() {
 		culprit = named
 	}
-	s.beginEpisodeForStall(w, culprit, text, clipLines(stack, maxLines))
+	s.beginEpisodeForStall(w, culprit, stalled.Verdict.Text, clipLines(stack, maxLines))
+}
+
+// announceVerdict stores stalled, which is a copy, with a verdict, and emits that.
+func (s *State) announceVerdict(w *world, stalled *musterv1.Stalled, verdict *musterv1.StallVerdict) {
+	text := clip(verdict.Text + verdict.Code)
+	if w.isPrivate() {
+		text = clip(verdict.Text)
+	}
+	stalled.Verdict = &musterv1.StallVerdict{Kind: verdict.Kind, Text: text}
+	if s.follows(verdictsPrecedeTimeouts) && verdict.Rank != nil {
+		stalled.Verdict.Rank = new(verdict.GetRank())
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Stalled = stalled })
+	s.emitWorld(w, musterv1.Event_KIND_STALLED, text)
+}
+
+// PyTorch's timeout.
+
+func (s *State) nearsTimeout(w *world, report *musterv1.RankProgress) bool {
+	return report.NearsTimeout && s.isWatched(w.rec) && s.follows(verdictsPrecedeTimeouts)
+}
+
+// isEarly reports whether a candidate, which may be nil, only nears PyTorch's timeout.
+func isEarly(candidate *musterv1.Stalled) bool {
+	return candidate.GetProgress().GetNearsTimeout() && candidate.Progress.Stall == nil
+}
+
+// noteNearTimeout makes a verdict due if rec nears PyTorch's timeout, unless w has one.
+func (s *State) noteNearTimeout(w *world, rec *record, report *musterv1.RankProgress, progress *musterv1.Progress) {
+	candidate := w.rec.Stalled
+	isHandled := candidate.GetNamed() || candidate.GetVerdict() != nil || candidate.GetProgress().GetNearsTimeout()
+	if !s.nearsTimeout(w, report) || isHandled || w.rec.Stop != 0 {
+		return
+	}
+	stalled := &musterv1.Stalled{
+		SinceNs:  progress.AtNs,
+		FirstNs:  s.core.ClockNs,
+		Progress: &musterv1.RankProgress{Proc: rec.ref(), Step: progress.Step, Phase: progress.Phase},
+	}
+	if candidate != nil {
+		stalled = proto.CloneOf(candidate)
+		stalled.FirstNs = min(stalled.FirstNs, s.core.ClockNs)
+	}
+	stalled.Progress.NearsTimeout = true
+	s.putStallCandidate(w, stalled)
+}
+
+// giveEarlyVerdict names the early candidate of w, which is a copy. Without a verdict it drops the
+// candidate, which is only known to wait.
+func (s *State) giveEarlyVerdict(w *world, stalled *musterv1.Stalled, verdict *musterv1.StallVerdict) {
+	if verdict.GetText() == "" {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Stalled = nil })
+		return
+	}
+	stalled.Named = true
+	s.announceVerdict(w, stalled, verdict)
+}
+
+// quoteVerdict adds the standing verdict of w to the new cause of a rank that has failed. It
+// reports whether the verdict has blamed another rank.
+func (s *State) quoteVerdict(w *world, cause *musterv1.Cause) (hasOnlyWaited bool) {
+	verdict := w.rec.Stalled.GetVerdict()
+	if verdict == nil || cause.Exit == nil || !isProgramAtFault(cause) || !s.follows(verdictsPrecedeTimeouts) {
+		return false
+	}
+	cause.Text = clip(clipTo(cause.Text, maxText/2) + "; before that, " + verdict.Text)
+	return verdict.Rank != nil && verdict.GetRank() != cause.Rank
 }
 
 // The slow rank.

@@ -28,7 +28,8 @@ import (
 //     for a restart, the stall becomes the cause of an episode.
 //
 // A world has at most one candidate, and a candidate that was named is not replaced. A candidate is
-// dropped when its host reports the rank without a stall.
+// dropped when its host reports the rank without a stall. rules_collectives.go adds early
+// candidates, which have not stalled yet.
 //
 // A hang goes unnoticed before the first step of a rank, unless its phase has a limit. It also goes
 // unnoticed while the host cannot read the progress file. Neither is a failure, so the state only
@@ -64,6 +65,7 @@ func (s *State) applyProgress(host *musterv1.ProcRef, report *musterv1.RankProgr
 	s.replaceMember(w, slot, rec)
 	s.noteFurthestStep(w, progress)
 	s.noteStall(w, rec, report, progress)
+	s.noteNearTimeout(w, rec, report, progress)
 	s.emitWarnings(w, rec, progress)
 	return nil
 }
@@ -103,10 +105,16 @@ func (s *State) noteStall(w *world, rec *record, report *musterv1.RankProgress, 
 	candidate := w.rec.Stalled
 	isCandidate := candidate != nil && candidate.Progress.Proc.GetRank() == rec.rank
 	if report.Stall == nil {
-		if isCandidate {
+		canRestartLater := !candidate.GetNamed() && !isEarly(candidate)
+		stillWaits := s.nearsTimeout(w, report) && !canRestartLater
+		if isCandidate && !stillWaits {
 			s.endStallOf(w, rec)
 		}
 		return
+	}
+	if w.rec.Stop == 0 && isEarly(candidate) { // it gives way to any stall
+		s.bookStall(w, s.core.ClockNs)
+		candidate = nil
 	}
 	if w.rec.Stop != 0 || candidate.GetNamed() {
 		return
@@ -192,10 +200,20 @@ func (s *State) nameStalledBy(w *world, verdict *musterv1.StallVerdict) {
 		return
 	}
 	stalled := proto.CloneOf(w.rec.Stalled)
+	if isEarly(stalled) {
+		s.giveEarlyVerdict(w, stalled, verdict)
+		return
+	}
+	isUrgent := stalled.Progress.NearsTimeout
+	stalled.Progress.NearsTimeout = false
 	if until := max(s.lastPhaseDeadline(w), s.reportsExcuseUntil(w)); until > s.core.ClockNs {
 		// The stalled ranks may only wait for a rank that is within the limit of its phase. So the
 		// decision waits until that limit has passed.
 		stalled.FirstNs = until
+		if isUrgent && verdict.GetText() != "" {
+			stalled.Progress.Stall.Stack = "" // this makes room for the text
+			s.announceVerdict(w, stalled, verdict)
+		}
 		s.putStallCandidate(w, stalled)
 		return
 	}

@@ -46,6 +46,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		p := &musterv1.RankProgress{
 			Proc: ref, Order: s.order(args[0], ""), Step: o.number("step", 0), Phase: o["phase"], AgeNs: o.duration("age"), StepTimeNs: o.duration("each"),
 			Unreadable: strings.ReplaceAll(o["unreadable"], "_", " "), NoStepNs: o.duration("nostep"), Times: runTimes(o),
+			NearsTimeout: o.has("nearstimeout"),
 		}
 		if o.has("saved") {
 			p.SavedAgeNs = proto.Int64(o.duration("saved"))

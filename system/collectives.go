@@ -95,6 +95,7 @@ func (l *leadership) judge(ctx context.Context, w *musterv1.WorldRecord) {
 	stall := diagnose.Stall{
 		Reported: w.Stalled.GetProgress().GetProc().GetRank(), IsPrivate: w.Spec.GetPrivate(),
 		For: time.Duration(l.clock.NowNs() - w.Stalled.SinceNs).Truncate(time.Second),
+		IsEarly: w.Stalled.GetProgress().GetStall() == nil,
 	}
 	l.stalls.ask(ctx, w, func(run *musterv1.OutputRun, p *musterv1.Participant) {
 		stall.Processes = append(stall.Processes, &diagnose.Process{Participant: p, WorldRank: run.Rank, Machine: run.Machine})

@@ -34,10 +34,16 @@ type Progress struct {
 	FirstStep uint64
 	// FirstStepAt is when the host saw it.
 	FirstStepAt time.Time
+	// NearsTimeout means that the program waits in a collective which PyTorch will soon give up.
+	// Rules before version 5 do not get it.
+	NearsTimeout bool
 }
 
 // timesRules is the first version of the rules that accepts RankProgress.Times.
 const timesRules = 4
+
+// nearsTimeoutRules is the first version of the rules that accepts RankProgress.NearsTimeout.
+const nearsTimeoutRules = 5
 
 // times returns the facts for the account of the job's time; nil if there are none.
 func (p *Progress) times() *musterv1.RunTimes {
@@ -53,9 +59,12 @@ func (p *Progress) times() *musterv1.RunTimes {
 
 // limitProgressTo removes from a report what some rules lack.
 func limitProgressTo(rules uint32, report *musterv1.ProgressReport) {
-	if rules < timesRules {
-		for _, rank := range report.Ranks {
+	for _, rank := range report.Ranks {
+		if rules < timesRules {
 			rank.Times = nil
+		}
+		if rules < nearsTimeoutRules {
+			rank.NearsTimeout = false
 		}
 	}
 }
@@ -71,6 +80,9 @@ func (r *Rank) isUrgent(p, before *Progress) bool {
 			return true // it may excuse ranks on other hosts, whose first step is soon overdue
 		}
 		before = &Progress{}
+	}
+	if p.NearsTimeout && !before.NearsTimeout {
+		return true
 	}
 	return p.Stall != nil && before.Stall == nil || p.Unreadable != "" && before.Unreadable == "" ||
 		!p.NoStepSince.IsZero() && before.NoStepSince.IsZero()
@@ -126,7 +138,7 @@ func (h *hosting) progressSince(sent map[uint64]*Progress) (reports []*musterv1.
 		urgent = urgent || saveNews || r.exit != nil || r.isUrgent(p, before)
 		one := &musterv1.RankProgress{
 			Proc: r.proc(), Order: r.Number, Step: p.Step, Phase: p.Phase, AgeNs: int64(max(0, time.Since(p.Since))), StepTimeNs: int64(p.StepTime), Stall: p.Stall,
-			Unreadable: p.Unreadable, Times: p.times(),
+			Unreadable: p.Unreadable, Times: p.times(), NearsTimeout: p.NearsTimeout,
 		}
 		if !p.NoStepSince.IsZero() {
 			one.NoStepNs = int64(max(1, time.Since(p.NoStepSince)))

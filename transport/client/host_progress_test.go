@@ -105,3 +105,12 @@ func TestHosting_SendsTimesOnlyToRulesThatKnowThem(t *testing.T) {
 		require.Contains(t, heard.all(), want)
 	}
 }
+
+func TestProgress_ANearTimeoutIsUrgentAndNeedsItsRules(t *testing.T) {
+	require.True(t, new(Rank).isUrgent(&Progress{NearsTimeout: true}, &Progress{}))
+	report := &musterv1.ProgressReport{Ranks: []*musterv1.RankProgress{{NearsTimeout: true}}}
+	limitProgressTo(5, report)
+	require.True(t, report.Ranks[0].NearsTimeout)
+	limitProgressTo(4, report)
+	require.False(t, report.Ranks[0].NearsTimeout)
+}

@@ -30,9 +30,19 @@ func CauseSentence(cause *musterv1.Cause) string {
 	case exit.GetFailure() != "" || exit == nil:
 		return OneLine(cause.GetText())
 	case exit.GetSignal() != 0:
-		return rank + " was ended by " + codeText(exit)
+		return rank + " was ended by " + codeText(exit) + quotedVerdict(cause)
 	}
-	return fmt.Sprintf("%s exited with code %d", rank, exit.GetCode())
+	return fmt.Sprintf("%s exited with code %d", rank, exit.GetCode()) + quotedVerdict(cause)
+}
+
+// quotedVerdict returns the end of a cause's text if that is a verdict on collectives. The rank
+// that has failed may only have waited for the one that it names.
+func quotedVerdict(cause *musterv1.Cause) string {
+	i := strings.LastIndex(cause.GetText(), "; before that, ")
+	if i < 0 {
+		return ""
+	}
+	return OneLine(cause.Text[i:])
 }
 
 // isStallWithoutRank reports whether a world stalled and no single rank was blamed. The last lines

@@ -20,7 +20,7 @@ import (
 func stallOf(ranks ...string) Stall {
 	s := Stall{For: time.Minute}
 	for i, text := range ranks {
-		p := &musterv1.Participant{Rank: uint32(i), AwaitsPeer: text == "peer"}
+		p := &musterv1.Participant{Rank: uint32(i), AwaitsPeer: strings.HasSuffix(text, "peer")}
 		for word := range strings.FieldsSeq(text) {
 			parts := append(strings.Split(word, ":"), "", "", "")
 			g := &musterv1.Participant_Group{Name: parts[0]}
@@ -72,6 +72,13 @@ func TestVerdict(t *testing.T) {
 		{[]string{"01:8:barrier", "01:7:barrier"}, none, "INCOMPLETE all ranks of its group entered barrier 7, yet rank 1 on h0"},
 		{[]string{in, in, "23:5:barrier", "23:5:barrier"}, none, "INCOMPLETE all ranks of its group entered barrier 5"},
 		{[]string{in, in, "gone", in}, none, "not known: rank 2 may have ended or be unwatched"},
+		{[]string{"012:1:all_reduce:F[]", "012:1:all_reduce:F[1]", ""}, 2, "MISSING rank 2"},
+		{[]string{"012:1:all_reduce:F[4,8]", "012:1:all_reduce:F[32]", ""}, 2, "MISSING rank 2"},
+		{[]string{"01:1:all_reduce:F[4,8]", "01:1:all_reduce:F[4,9]"}, none, "MISMATCH"},
+		{[]string{"01:2:barrier", "peer", ""}, none, "not known: barrier 2 may be held up by a send or a receive"},
+		{[]string{"01:2:barrier peer", "01:2:barrier peer", ""}, none, "not known: barrier 2 may be held up"},
+		{[]string{"01:2:barrier peer", "01:2:barrier peer"}, none, "INCOMPLETE"},
+		{[]string{in, "01:6:gather peer", in, in}, 1, "MISSING rank 1 on h0 never entered all_reduce"},
 		{[]string{before, before}, none, "not known: no rank is seen to wait"},
 	} {
 		v := stallOf(c.ranks...).Verdict()
@@ -80,6 +87,20 @@ func TestVerdict(t *testing.T) {
 		assert.EqualValues(t, max(c.blame, 0), v.GetRank(), c.ranks)
 	}
 	require.Empty(t, stallOf("gone").Verdict().Text)
+}
+
+func TestVerdict_WithoutACulpritBeginsWithTheRarestLine(t *testing.T) {
+	s := stallOf("peer", "", "", "")
+	for i, line := range []string{"a:1", "a:2", "a:2", "a:3"} {
+		s.Processes[i].Line, s.Processes[i].Function = line, "f"
+	}
+	require.Equal(t, "; rank 3 was in a:3, f; rank 1 was in a:2, f", s.Verdict().Code)
+}
+
+func TestVerdict_NoneIfAnEarlyStallIsOver(t *testing.T) {
+	s := stallOf("01:5", "01:5")
+	s.IsEarly = true
+	require.Empty(t, s.Verdict().Text)
 }
 
 func TestVerdict_KeepsTrainingsApart(t *testing.T) {

@@ -2,8 +2,12 @@ package diagnose
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"muster/fsm/id"
@@ -19,8 +23,11 @@ import (
 //	an absent member is in no wait itself            missing
 //	a member does not answer                         missing
 //	a member is not watched                          nothing is known
+//	no member is absent, and all surely stand there  incomplete
+//	a member may wait for a peer that is in no wait  nothing is known, but that peer is named
 //	no member is absent from a wait                  incomplete
 //	an absent member waits for a single peer         missing
+//	an absent member may stand outside its own wait  missing
 //	all absent members are in other waits            mismatch, since they wait for each other
 
 // Process is a participant with its place in the world.
@@ -38,6 +45,8 @@ type Stall struct {
 	For      time.Duration
 	// IsPrivate keeps the sizes of tensors out of the text.
 	IsPrivate bool
+	// IsEarly means that no limit has passed, and a wait only nears PyTorch's own timeout.
+	IsEarly bool
 }
 
 // wait is the collective at which a group stands, and what its members do.
@@ -52,10 +61,11 @@ type wait struct {
 // maxVisits bounds the members of all waits together.
 const maxVisits = 4 * id.MaxProcs
 
-// Verdict returns one without a text if no process is watched.
+// Verdict returns one without a text if no process is watched, or an early stall is over.
 func (s Stall) Verdict() *musterv1.StallVerdict {
 	s.Processes = s.training()
-	if len(s.Processes) == 0 {
+	isOver := s.IsEarly && len(only(s.Processes, isFree)) == len(s.Processes)
+	if len(s.Processes) == 0 || isOver {
 		return &musterv1.StallVerdict{}
 	}
 	waits, ok := waitsOf(s.Processes)
@@ -63,10 +73,11 @@ func (s Stall) Verdict() *musterv1.StallVerdict {
 		return s.unknown("its processes contradict each other about their ranks")
 	}
 	if len(waits) == 0 {
-		return s.withoutWaits()
+		return s.withoutCulprit("no rank is seen to wait in a collective")
 	}
 	for _, row := range []func(*wait) *musterv1.StallVerdict{
-		s.ifDifferent, s.ifAbsent(isFree), s.ifSilent, s.ifUnseen, s.ifAllEntered, s.ifAbsent(isInNoWait),
+		s.ifDifferent, s.ifAbsent(isFree), s.ifSilent, s.ifUnseen, s.ifAllStandThere,
+		s.ifBehindPeer, s.ifAllEntered, s.ifAbsent(isInNoWait), s.ifAbsent((*Process).GetAwaitsPeer),
 	} {
 		for _, w := range waits {
 			if verdict := row(w); verdict != nil {
@@ -172,6 +183,19 @@ func only(all []*Process, keeps func(*Process) bool) []*Process {
 // needEqualInputs has the operations whose inputs must agree. Those of others may differ by rank.
 var needEqualInputs = []string{"all_reduce", "broadcast", "reduce", "_all_gather_base", "_reduce_scatter_base"}
 
+var shapePattern = regexp.MustCompile(`\[[\d,]*\]`)
+
+// elementsOf returns "[32]" for the shape "[4,8]". Backends see only the number of elements.
+func elementsOf(shape string) string {
+	elements := uint64(1)
+	for text := range strings.SplitSeq(strings.Trim(shape, "[]"), ",") {
+		if length, err := strconv.ParseUint(text, 10, 64); err == nil { // a scalar has none
+			elements *= length
+		}
+	}
+	return fmt.Sprintf("[%d]", elements)
+}
+
 // sides divides the waiting members by their collectives, the largest side first.
 func (w *wait) sides() (sides [][]*Process) {
 	index := map[string]int{}
@@ -179,7 +203,7 @@ func (w *wait) sides() (sides [][]*Process) {
 		c := w.collectiveOf(p)
 		key := c.Operation
 		if slices.Contains(needEqualInputs, key) {
-			key += " " + c.Inputs
+			key += " " + shapePattern.ReplaceAllStringFunc(c.Inputs, elementsOf)
 		}
 		if _, isKnown := index[key]; !isKnown {
 			index[key] = len(sides)
@@ -223,6 +247,22 @@ func (s Stall) ifUnseen(w *wait) *musterv1.StallVerdict {
 		return nil
 	}
 	return s.unseen(w)
+}
+
+func (s Stall) ifAllStandThere(w *wait) *musterv1.StallVerdict {
+	if slices.ContainsFunc(w.waiting, (*Process).GetAwaitsPeer) {
+		return nil
+	}
+	return s.ifAllEntered(w)
+}
+
+// ifBehindPeer spares the stages of a pipeline that wait for a rank outside their group.
+func (s Stall) ifBehindPeer(w *wait) *musterv1.StallVerdict {
+	mayAwaitPeer := slices.ContainsFunc(slices.Concat(w.waiting, w.absent), (*Process).GetAwaitsPeer)
+	if !mayAwaitPeer || !slices.ContainsFunc(s.Processes, isFree) {
+		return nil
+	}
+	return s.withoutCulprit(w.name() + " may be held up by a send or a receive")
 }
 
 func (s Stall) ifAllEntered(w *wait) *musterv1.StallVerdict {

@@ -97,19 +97,43 @@ func (s Stall) unseen(w *wait) *musterv1.StallVerdict {
 	return verdict
 }
 
-// withoutWaits names the processes that do not answer, or else where one of the others is.
-func (s Stall) withoutWaits() *musterv1.StallVerdict {
-	verdict := s.unknown("no rank is seen to wait in a collective")
+// maxPlaces bounds the lines of code in a verdict without a culprit.
+const maxPlaces = 2
+
+// withoutCulprit names a process that does not answer, or else where those are that await nothing.
+func (s Stall) withoutCulprit(why string) *musterv1.StallVerdict {
+	verdict := s.unknown(why)
 	silent := only(s.Processes, func(p *Process) bool { return p.Silence != "" })
-	example := slices.Concat(silent, only(s.Processes, isFree), s.Processes)[0]
-	verdict.Stack = example.Stack
-	switch {
-	case len(silent) > 0:
-		verdict.Text += fmt.Sprintf("; %s %s", describe(silent[:1]), example.Silence)
-	case example.Line != "":
-		verdict.Code = fmt.Sprintf("; rank %d was in %s, %s", example.Rank, example.Line, example.Function)
+	if len(silent) > 0 {
+		verdict.Text += fmt.Sprintf("; %s %s", describe(silent[:1]), silent[0].Silence)
+		verdict.Stack = silent[0].Stack
+		return verdict
+	}
+	examples := onePerLine(only(s.Processes, isFree))
+	if len(examples) == 0 {
+		examples = onePerLine(s.Processes)
+	}
+	verdict.Stack = examples[0].Stack
+	for _, p := range examples[:min(len(examples), maxPlaces)] {
+		if p.Line != "" {
+			verdict.Code += fmt.Sprintf("; rank %d was in %s, %s", p.Rank, p.Line, p.Function)
+		}
 	}
 	return verdict
+}
+
+// onePerLine returns a process for each line of code. The rarest line comes first, since many ranks
+// wait for one.
+func onePerLine(processes []*Process) (examples []*Process) {
+	count := map[string]int{}
+	for _, p := range processes {
+		if count[p.Line] == 0 {
+			examples = append(examples, p)
+		}
+		count[p.Line]++
+	}
+	slices.SortStableFunc(examples, func(a, b *Process) int { return count[a.Line] - count[b.Line] })
+	return examples
 }
 
 func (w *wait) name() string { return nameOf(w.collectiveOf(w.waiting[0])) }

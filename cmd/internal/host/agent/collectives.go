@@ -29,6 +29,11 @@ import (
 //	not yet steady   the longer of the start limit and the policy's usual limit
 //	steady           the usual limit
 //	finished         no limit, since a script may go on with other work
+//
+// The start has no limit either if the hook cannot see collectives, since none could end it.
+//
+// PyTorch has a timeout of its own, which ends the ranks that wait and spares the stuck one. A run
+// reports that it nears that timeout whatever its limit is, so that the verdict comes in time.
 
 const (
 	phaseCollectives = "collectives"
@@ -37,6 +42,9 @@ const (
 	maxWaits            = 256
 	// maxUnwatchedReasons is the most reasons for unwatched runs that the leader accepts per world.
 	maxUnwatchedReasons = 8
+	// timeoutAftermath is how long a run still counts as near its timeout after the wait has ended.
+	// Gloo counts a failed collective as completed, and the verdict must last until the exit.
+	timeoutAftermath = 10 * time.Second
 )
 
 // signs records the completed collectives of a run, which count as signs of life.
@@ -44,7 +52,12 @@ type signs struct {
 	collectives.Life
 	last    time.Time
 	longest time.Duration // the longest gap between two signs
+	// nearedTimeout is when a wait was last near PyTorch's timeout; zero after the aftermath.
+	nearedTimeout time.Time
 }
+
+// endStart reports whether the limit of the start is over for a program that reports nothing.
+func (s signs) endStart() bool { return s.haveCome() || s.IsBlind }
 
 func (s signs) haveCome() bool { return !s.last.IsZero() }
 
@@ -114,22 +127,46 @@ func (r *run) watchCollectives(isAdopted bool) {
 func (r *run) redact(text string) string { return rankenv.Redact(text, r.rank.Order.GetExec()) }
 
 // followCollectives reports whether a collective has ended the silence of a program. The cluster
-// gets a report only if that also ends a stall or a warning. monitor.mu must be held.
+// gets a report only if a stall or a warning changes. monitor.mu must be held.
 func (r *run) followCollectives(now time.Time) (isAlive bool) {
 	if r.collectives == nil {
 		return false
 	}
 	p := &r.progress
 	hadTrouble := p.stall != nil || p.overdue
-	hadSigns := p.signs.haveCome()
+	hadStarted := p.signs.endStart()
 	isAlive = p.noteLife(r.collectives.Life(), r.rank.Order.GetHang(), now)
-	if !hadSigns && p.signs.haveCome() {
+	if !hadStarted && p.signs.endStart() {
 		go r.markSigns() // a disk must not hold up the monitor
 	}
-	if isAlive && hadTrouble {
+	hasNews := p.followTimeout(now)
+	if p.overdue && p.startsUnseen() { // the warning names a limit that no longer applies
+		p.overdue = false
+		hasNews = true
+	}
+	hasRecovered := isAlive && hadTrouble
+	if hasRecovered || hasNews {
 		r.reportProgress()
 	}
 	return isAlive
+}
+
+// startsUnseen reports whether a program may have left its start without any sign of that.
+func (p *progress) startsUnseen() bool { return p.phase == phaseStart && p.signs.IsBlind }
+
+func (p *progress) nearsTimeout() bool { return !p.signs.nearedTimeout.IsZero() }
+
+// followTimeout returns whether nearsTimeout has changed.
+func (p *progress) followTimeout(now time.Time) (hasChanged bool) {
+	before := p.nearsTimeout()
+	hasReported := p.wrote && p.since.After(p.signs.nearedTimeout)
+	switch {
+	case p.signs.NearsTimeout:
+		p.signs.nearedTimeout = now
+	case hasReported || now.Sub(p.signs.nearedTimeout) >= timeoutAftermath:
+		p.signs.nearedTimeout = time.Time{}
+	}
+	return p.nearsTimeout() != before
 }
 
 // noteLife returns whether a collective has completed that counts as a sign of life.
@@ -198,6 +235,9 @@ func (r *run) sampleCollectives(w *musterv1.HostUsage_World) {
 		return
 	}
 	if reason := r.collectives.Unwatched(r.redact); reason != "" {
+		if r.collectives.Life().IsBlind && ownLimit(r.rank.Order.GetHang(), phaseStart) != 0 {
+			reason += "; start= of --hang-after does not apply to such a rank"
+		}
 		addUnwatched(w, reason, r.rank.Number)
 	}
 	for _, waits := range r.collectives.Waits() {

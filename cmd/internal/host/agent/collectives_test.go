@@ -63,3 +63,29 @@ func TestCollectives_LeaveReportsTheirMeaning(t *testing.T) {
 	require.False(t, f.stallsAfter(59*time.Minute, steady(2)))
 	require.True(t, f.stallsAfter(time.Minute, steady(3)))
 }
+
+func TestCollectives_ABlindHookLiftsOnlyTheLimitOfTheStart(t *testing.T) {
+	blind := collectives.Life{IsBlind: true}
+	f := newFollowed(t, nil)
+	withLimit(f, phaseStart)
+	require.True(t, f.stallsAfter(time.Hour, collectives.Life{}))
+	require.False(t, f.stallsAfter(time.Hour, blind))
+	require.False(t, f.progress.becomesOverdue(f.hangPolicy(), f.now))
+	f.write("7\n")
+	require.True(t, f.stallsAfter(time.Minute, blind))
+}
+
+func TestCollectives_ANearTimeoutIsNoStallAndOutlastsTheWait(t *testing.T) {
+	f := newFollowed(t, nil)
+	nearsAfter := func(d time.Duration, life collectives.Life) bool {
+		require.False(t, f.stallsAfter(d, life))
+		f.progress.followTimeout(f.now)
+		return f.progress.nearsTimeout()
+	}
+	near := steady(1)
+	near.NearsTimeout = true
+	require.False(t, nearsAfter(0, steady(1)))
+	require.True(t, nearsAfter(time.Second, near))
+	require.True(t, nearsAfter(time.Second, steady(2)))
+	require.False(t, nearsAfter(timeoutAftermath, steady(3)))
+}

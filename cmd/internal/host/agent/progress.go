@@ -20,6 +20,7 @@ import (
 //	condition                            limit
 //	the host cannot store reports        none; see progress_probe.go, also for the time afterwards
 //	the file is unreadable               none
+//	the end of the start would not show  none; see collectives.go
 //	only collectives are signs of life   see collectives.go
 //	the hang policy names the phase      the limit of that phase
 //	the phase is phaseStart              none
@@ -149,7 +150,7 @@ func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool
 		after = leastAuto
 	}
 	isUnderWay := p.stepped || p.signs.haveCome()
-	mayHaveReported := p.doubted || p.storage.lost
+	mayHaveReported := p.doubted || p.storage.lost || p.startsUnseen()
 	isLate := after != 0 && now.Sub(p.began) >= after
 	if p.overdue || isUnderWay || mayHaveReported || !isLate {
 		return false
@@ -202,6 +203,9 @@ func (p *progress) limitIfStored(hang *musterv1.HangPolicy) time.Duration {
 func (p *progress) limitOfPhase(hang *musterv1.HangPolicy) time.Duration {
 	if p.unreadable != "" {
 		return 0 // the unreadable text may name a long phase
+	}
+	if p.startsUnseen() {
+		return 0
 	}
 	if !p.wrote && p.signs.haveCome() {
 		return p.limitOfCollectives(hang)
@@ -310,7 +314,7 @@ func (m *monitor) poll(runs []*run, now time.Time, logOf rankLogger, search func
 
 // needsFrequentPolls reports whether a program reports progress or has to.
 func (r *run) needsFrequentPolls() bool {
-	return r.progress.wrote || r.progress.file.pending != nil || r.rank.Order.GetHang() != nil
+	return r.progress.wrote || r.progress.file.pending != nil || r.rank.Order.GetHang() != nil || r.collectives != nil
 }
 
 // resume forgets the origin of a stall, and restarts the time of the ranks that waited for it.
@@ -413,7 +417,8 @@ func (m *monitor) readLast(one *run) {
 func (r *run) reportProgress() {
 	p := &r.progress
 	report := client.Progress{Step: p.step, Phase: p.phase, Since: p.since, StepTime: p.stepTime, Stall: p.stall}
-	if p.stall != nil {
+	report.NearsTimeout = p.nearsTimeout()
+	if p.stall != nil || report.NearsTimeout {
 		report.Since = p.lastSign()
 	}
 	report.Unreadable = cmp.Or(p.storage.problem, p.unreadable)

@@ -13,7 +13,7 @@ MODULE, CREATE = "torch.distributed.distributed_c10d", "_new_process_group_helpe
 
 def watch(c10d: object) -> None:
     """Start the thread of this process, unless it runs."""
-    for name in "collectives_recorder", "collectives_reporter":
+    for name in "collectives_recorder", "collectives_pace", "collectives_position", "collectives_reporter":
         if name not in sys.modules:
             module = type(sys)(name)
             exec(globals()["__loader__"].get_code(name), vars(module))

@@ -1,7 +1,16 @@
 """Reads PyTorch's Flight Recorder, whose interface is private.
 
-Gloo and NCCL each have a recorder. Its status has the counts of each group, and takes microseconds
-to read. Its entries are the last collectives, and take up to a tenth of a second.
+Each backend has a recorder. Its status has the counts of each group, and takes microseconds to
+read. Its entries are the last operations, and take up to a tenth of a second, during which the
+interpreter is locked and NCCL's recorder queries the GPU. So they are read rarely.
+
+    backend        its status counts          a batch of sends and receives is
+    gloo           all operations             not recorded, nor is a single one
+    nccl           collectives or transfers   parts that never complete, and a closing entry
+    hooked ones    all operations, from 0     parts that complete at once, whatever the peer does
+
+The hooked ones are recorded by FlightRecorderHook. From PyTorch 2.15 on, a program that asks for
+"nccl" gets one of them, nccl2.
 """
 
 from __future__ import annotations
@@ -9,31 +18,49 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections import Counter
-from typing import Any
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
-Entry = dict[str, Any]
+if TYPE_CHECKING:  # a Python that is too old for these must still say why it is not watched
+    Entry = dict[str, Any]
+    # The numbers of the last enqueued and the last completed operation of each group; 0 = none.
+    Status = dict[str, tuple[int, int]]
 
 MAX_ANSWER = 32 << 20
 # The number of entries that a recorder keeps, unless the user has chosen one.
 ENTRIES = 2000
-# A younger collective may be just in progress.
-LEAST_PENDING_NS = 500_000_000
-# A group with a smaller share of the collectives is not used in each step.
-LEAST_SHARE = 0.05
+# These backends record by themselves. Each has a function that reads its recorder.
+NATIVE = {"gloo": "_dump_fr_trace_json", "nccl": "_dump_nccl_trace_json", "xccl": "_dump_xccl_trace_json"}
 
 
 class UnreadableError(Exception):
     """Its text tells the user why the process is not watched."""
 
 
+def switched_on(name: str) -> str:
+    """Return the variable that turns a setting of NCCL on, as getCvarBool reads it; else ""."""
+    variable = "TORCH_" + name if "TORCH_" + name in os.environ else name
+    return variable if os.environ.get(variable, "").lower() in ("1", "y", "yes", "t", "true") else ""
+
+
+def backends_of(world: Any) -> list[tuple[str, str, Any]]:
+    """Return the name, the type of device and the object of each backend of each group."""
+    backends = []
+    for group in world.pg_names.copy():
+        for device in group._device_types:
+            with suppress(AttributeError, RuntimeError):  # a plugin need not have a name
+                backend = group._get_backend(device)
+                backends.append((backend.name(), device.type, backend))
+    return backends
+
+
 class Recorder:
     def __init__(self) -> None:
         torch = sys.modules["torch"]
         native = torch._C._distributed_c10d
-        functions = {"gloo": "_dump_fr_trace_json", "nccl": "_dump_nccl_trace_json"}
-        self._dumps = {backend: getattr(native, name) for backend, name in functions.items() if hasattr(native, name)}
-        self._last_status: dict[str, tuple[bytes, dict[str, tuple[int, int]]]] = {}
+        self._dumps = {backend: getattr(native, name) for backend, name in NATIVE.items() if hasattr(native, name)}
+        self._last_status: dict[str, tuple[bytes, Status]] = {}
+        self._version = torch.__version__
         # Older entries are of destroyed groups, whose names and numbers are used again.
         self.since_ns = 0
         if not self._dumps:
@@ -48,38 +75,94 @@ class Recorder:
         elif os.environ[given] == "0":
             raise UnreadableError(f"{given}=0 turns PyTorch's Flight Recorder off; unset it")
 
+    def _add_hooked(self, backend: str) -> None:
+        def dump(with_entries: bool, only_active: bool) -> Any:
+            return self._dumps["gloo"](with_entries, only_active, backend=backend)
+
+        with suppress(KeyError, TypeError):  # before 2.15, that function takes no backend
+            dump(False, False)
+            self._dumps[backend] = dump
+
+    def statuses(self, backends: set[str]) -> dict[str, Status]:
+        """Return the status of each recorder that has one. backends are those in use."""
+        for backend in backends.difference(self._dumps, NATIVE):
+            self._add_hooked(backend)
+        statuses = {backend: self.status(backend) for backend in self._dumps}
+        return {backend: status for backend, status in statuses.items() if status}
+
+    def blind_spot(self, backends: set[str], statuses: dict[str, Status]) -> str:
+        """Return why the program could make progress without any sign of it; else ""."""
+        working = backends - {"fake"}
+        blocking = switched_on("NCCL_BLOCKING_WAIT")
+        for backend in sorted(working - {"gloo"} or working):  # beside another one, Gloo only assists
+            if any(completed for _, completed in statuses.get(backend, {}).values()):
+                continue
+            if backend not in self._dumps:
+                return f"PyTorch {self._version} does not record the backend {backend}; use gloo or nccl, or a newer PyTorch"
+            # Without a watchdog nothing retires the entries either. They keep pointing at events
+            # that are freed or used again, so reading them is neither safe nor telling.
+            if blocking and backend.startswith("nccl") and backend in statuses:
+                return f"with {blocking}, PyTorch does not record the end of a collective; unset it"
+            if backend not in (*NATIVE, "nccl2"):
+                return f"PyTorch has recorded no end of a collective of the backend {backend}, and may never do so"
+        return ""
+
     def _dump(self, backend: str, with_entries: bool) -> bytes:
         answer: bytes = self._dumps[backend](with_entries, False) if backend in self._dumps else b"{}"
         if len(answer) > MAX_ANSWER:
             raise UnreadableError(f"the Flight Recorder has answered with {len(answer) >> 20} MiB; lower TORCH_FR_BUFFER_SIZE")
         return answer
 
-    def status(self, backend: str) -> dict[str, tuple[int, int]]:
-        """Return the numbers of the last enqueued and the last completed collective of each group."""
+    def status(self, backend: str) -> Status:
         answer = self._dump(backend, False)
         if backend not in self._last_status or self._last_status[backend][0] != answer:
+            offset = 0 if backend in NATIVE else 1
             counts = {
-                group: (int(status["last_enqueued_collective"]), max(int(status["last_completed_collective"]), 0))
+                group: (int(status["last_enqueued_collective"]) + offset, max(int(status["last_completed_collective"]) + offset, 0))
                 for group, status in json.loads(answer).get("pg_status", {}).items()
             }
             self._last_status[backend] = answer, counts
         return self._last_status[backend][1]
 
     def entries(self) -> list[Entry]:
-        """Return those of each backend in the order of their creation."""
-        entries = self.entries_of("gloo") + self.entries_of("nccl")
-        retire_parts(entries)
-        return entries
+        """Return one for each operation or batch of all backends, the oldest first."""
+        recorded = [entry for backend in self._dumps for entry in json.loads(self._dump(backend, True)).get("entries", [])]
+        current = [entry for entry in recorded if entry["time_created_ns"] >= self.since_ns]
+        return sorted(fold_batches(current), key=lambda entry: entry["time_created_ns"])
 
-    def entries_of(self, backend: str) -> list[Entry]:
-        recorded = json.loads(self._dump(backend, True)).get("entries", [])
-        return [entry for entry in recorded if entry["time_created_ns"] >= self.since_ns]
+
+def fold_batches(entries: list[Entry]) -> list[Entry]:
+    """Replace each batch by its first part, with the state of its closing entry.
+
+    All its entries have the same numbers. The closing one never counts as point-to-point, so after
+    sends and receives it would pass for the previous collective.
+    """
+    by_numbers: dict[tuple[str, int, int], list[Entry]] = {}
+    folded: set[int] = set()
+    for entry in entries:
+        numbers = name_of_group(entry), entry["collective_seq_id"], entry["p2p_seq_id"]
+        parts = by_numbers.setdefault(numbers, [])
+        closes_batch = operation_of(entry).endswith("coalesced") and not entry["input_sizes"]
+        if closes_batch and parts:
+            entry.update({key: parts[0][key] for key in ("profiling_name", "is_p2p", "input_sizes", "input_dtypes")})
+            folded.update(map(id, parts))
+            parts.clear()
+        elif not is_complete(entry):
+            parts.append(entry)
+    return [entry for entry in entries if id(entry) not in folded]
+
+
+def backend_of(entry: Entry) -> str:
+    return str(entry["profiling_name"]).partition(":")[0]
+
+
+def operation_of(entry: Entry) -> str:
+    return str(entry["profiling_name"]).partition(":")[2]
 
 
 def name_of_group(entry: Entry) -> str:
     """One group can have two backends, which count separately."""
-    backend = entry["profiling_name"].partition(":")[0]
-    return f"{entry['process_group'][0]}/{backend}"
+    return f"{entry['process_group'][0]}/{backend_of(entry)}"
 
 
 def members_of(entry: Entry, members: dict[str, list[int]]) -> list[int]:
@@ -91,94 +174,6 @@ def is_complete(entry: Entry) -> bool:
     return bool(entry["retired"] or entry["state"] == "completed")
 
 
-def retire_parts(entries: list[Entry]) -> None:
-    """NCCL completes only the last entry of a coalesced batch. It works in order, so that covers all before."""
-    passed = set()
-    for entry in reversed(entries):
-        queue = name_of_group(entry), entry["is_p2p"]
-        if queue in passed:
-            entry["retired"] = True
-        elif is_complete(entry) and entry["profiling_name"].startswith("nccl:"):
-            passed.add(queue)
-
-
-def is_pending(entry: Entry, now_ns: int) -> bool:
-    return not is_complete(entry) and now_ns - entry["time_created_ns"] >= LEAST_PENDING_NS
-
-
-def describe_groups(entries: list[Entry], members: dict[str, list[int]], now_ns: int) -> list[dict[str, Any]]:
-    """Return how far the process has come in each group."""
-    groups: dict[str, dict[str, Any]] = {}
-    for entry in entries:
-        if entry["is_p2p"]:
-            continue
-        name = name_of_group(entry)
-        group = groups.setdefault(name, {"name": name})
-        group["entered"] = entry["collective_seq_id"]
-        if "pending" not in group and is_pending(entry, now_ns):
-            inputs = (f"{kind}{entry['input_sizes'][i]}".replace(" ", "") for i, kind in enumerate(entry["input_dtypes"]))
-            group["pending"] = entry["collective_seq_id"]
-            group["operation"] = entry["profiling_name"].partition(":")[2]
-            group["inputs"] = " ".join(inputs)[:200]
-            group["members"] = members_of(entry, members)
-    return list(groups.values())
-
-
-def describe_pace(entries: list[Entry], members: dict[str, list[int]]) -> dict[str, Any]:
-    """Return how many collectives make a step, and the widest group that each step uses.
-
-    The most frequent kind of collective is taken to come once in a step. If it comes more often,
-    a part of a step passes for a whole one. The opposite error would make a rare pause look lasting.
-    """
-    if not entries:
-        return {}
-    kinds = Counter((name_of_group(entry), entry["profiling_name"], str(entry["input_sizes"])) for entry in entries)
-    uses = Counter(map(name_of_group, entries))
-    widths = {name_of_group(entry): len(members_of(entry, members)) for entry in entries}
-    widest = max(uses, key=lambda name: (uses[name] >= LEAST_SHARE * len(entries), widths[name], name))
-    return {"per_step": round(len(entries) / max(kinds.values())), "group": widest, "timed": timed_marks(entries[-ENTRIES:])}
-
-
-def timed_marks(entries: list[Entry]) -> list[list[int]]:
-    """Return marks like those of a Sampler from the durations that NCCL has measured on the GPU."""
-    marks: list[list[int]] = []
-    waited_ns = 0
-    for entry in entries:
-        if "duration_ms" in entry:
-            marks.append([entry["time_created_ns"], len(marks), waited_ns])
-            waited_ns += int(entry["duration_ms"] * 1e6)
-    return marks
-
-
-class Sampler:
-    """Measures the waits in Gloo's collectives, whose ends the recorder does not time.
-
-    A mark has the time of a completion, the number of completed collectives, and all waits so far.
-    """
-
-    def __init__(self) -> None:
-        self.marks: list[list[int]] = []
-        self.status: dict[str, tuple[int, int]] = {}
-        self._waiting: set[str] = set()
-        self._overlapping: set[str] = set()
-        self._at_ns = self._waited_ns = 0
-
-    def add(self, status: dict[str, tuple[int, int]], now_ns: int) -> None:
-        if self._waiting:
-            self._waited_ns += now_ns - self._at_ns
-        self._at_ns = now_ns
-        has_completed = False
-        for group, (enqueued, completed) in status.items():
-            was_enqueued, was_completed = self.status.get(group, (0, 0))
-            if enqueued - completed > 1:
-                self._overlapping.add(group)
-            if enqueued != was_enqueued:
-                self._waiting.add(group)
-            if completed != was_completed:
-                has_completed = True
-                # Collectives that overlap can complete out of order, and the count then stays behind.
-                if completed >= enqueued or group in self._overlapping:
-                    self._waiting.discard(group)
-        self.status = status
-        if has_completed:
-            self.marks.append([now_ns, sum(completed for _, completed in status.values()), self._waited_ns])
+def may_hide_wait(entry: Entry) -> bool:
+    """Return whether the operation may go on although its entry is complete."""
+    return bool(entry["is_p2p"]) and backend_of(entry) not in NATIVE

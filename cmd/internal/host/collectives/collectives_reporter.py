@@ -5,18 +5,21 @@ from __future__ import annotations
 import _socket
 import _thread
 import atexit
-import gc
 import json
 import os
 import select
 import signal
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from collectives_recorder import Recorder, Sampler, UnreadableError, describe_groups, describe_pace, is_complete, is_pending
+from collectives_pace import Sampler, describe_pace
+from collectives_position import Standstill, Trainer, describe_position
+from collectives_recorder import Recorder, UnreadableError, backends_of, switched_on
+
+if TYPE_CHECKING:
+    from collectives_recorder import Entry
 
 # The times between two reports and between two samples, in seconds.
 BEAT, SAMPLE = 0.25, 0.01
@@ -27,8 +30,6 @@ SETTLED = 4
 STEADY = 20
 # The recorder counts as silent when one call lasts this many beats in which other threads can run.
 PATIENCE = 10
-MAX_FRAMES = 40
-STANDARD = os.path.dirname(os.__file__) + "/"
 
 reporters: dict[int, Reporter] = {}
 
@@ -41,35 +42,10 @@ def start(c10d: Any) -> None:
         reporters[os.getpid()].begin_again()
 
 
-def lags(status: dict[str, tuple[int, int]]) -> bool:
-    return any(enqueued > completed for enqueued, completed in status.values())
-
-
 def explain(error: Exception) -> str:
     if isinstance(error, UnreadableError):
         return str(error)
     return f"the Flight Recorder of this PyTorch cannot be read: {type(error).__name__}: {error!s:.200}"
-
-
-def stack_of(thread: int) -> list[dict[str, Any]]:
-    """Return the innermost frames of a thread, or else of the main one."""
-    collects = gc.isenabled()
-    gc.disable()  # a collection within this call deadlocks some releases of Python 3.11
-    try:
-        frames = sys._current_frames()
-    finally:
-        if collects:
-            gc.enable()
-    frame = frames.get(thread) or frames.get(sys.modules["threading"].main_thread().ident)
-    frames.clear()  # it has this frame, and the cycle would keep the program's tensors
-    stack: list[dict[str, Any]] = []
-    while frame:
-        path = frame.f_code.co_filename
-        is_library = "-packages/" in path or path.startswith((STANDARD, "<frozen "))
-        stack.append({"file": path[-200:], "line": frame.f_lineno, "function": frame.f_code.co_name[:100], "library": is_library})
-        frame = frame.f_back
-    own = [outer for outer in stack[MAX_FRAMES:] if not outer["library"]]
-    return stack[:MAX_FRAMES] + own[:1]
 
 
 class Reporter:
@@ -82,7 +58,7 @@ class Reporter:
         self._problem = ""
         self._progress: object = None
         self._has_progressed = False
-        self._checked: tuple[object, bool] = None, False
+        self._standstill = Standstill()
         self._groups = self._settled = self._advances = 0
         # The interpreter must not end while the thread is within PyTorch.
         self._in_torch = _thread.allocate_lock()
@@ -128,6 +104,7 @@ class Reporter:
         """Report a recorder that hangs, or its silence would pass for a hang of the program.
 
         It counts beats instead of time, since a process that is stopped or holds the interpreter's lock does hang.
+        If the recorder itself holds that lock, this thread cannot run: see _entries.
         """
         last, beats = None, 0
         while True:
@@ -180,68 +157,83 @@ class Reporter:
                     with self._calling_torch():
                         self._sampler.add(self._recorder.status("gloo"), time.monotonic_ns())
             with self._calling_torch():
-                report = {"problem": self._problem} if self._problem else self._report(request)
+                report = {"problem": self._problem} if self._problem else self._report(agent, request)
             self._send(agent, report)
 
-    def _report(self, request: bytes) -> dict[str, Any]:
+    def _report(self, agent: _socket.socket, request: bytes) -> dict[str, Any]:
         world = self._c10d._world.default_pg  # None before init_process_group has ended, and after its destruction
         if world is not None:
             self._rank = world.rank()
-        gloo, nccl = self._recorder.status("gloo"), self._recorder.status("nccl")
-        advanced = self._note_progress([completed for _, completed in (*gloo.values(), *nccl.values())])
-        self._advances += advanced
-        if nccl:  # its counts follow the GPU too late to show waits
+        backends = backends_of(self._c10d._world)
+        names = {name for name, _, _ in backends}
+        gloos = [backend for name, device, backend in backends if (name, device) == ("gloo", "cpu")]
+        # This count also grows with send and recv, which the recorder omits. A pipeline may use nothing else.
+        posted = sum(backend._get_sequence_number_for_group() for backend in gloos)
+        gloo_timeouts = [backend.options._timeout.total_seconds() for backend in gloos if hasattr(backend, "options")]
+        del backends, gloos  # the program may want to destroy them
+        statuses = self._recorder.statuses(names)
+        blind_spot = self._recorder.blind_spot(names, statuses)
+        if blind_spot:
             self._settled = 0
-        marks, self._sampler.marks = self._sampler.marks, []
-        report: dict[str, Any] = {
+            return {"problem": blind_spot}
+
+        counts = [count for status in statuses.values() for count in status.values()]
+        advanced = self._note_progress(counts, posted)
+        uses_gpu = any(backend != "gloo" for backend in statuses)
+        if uses_gpu:  # such counts follow the GPU too late to show waits
+            self._settled = 0
+        is_steady = self._advances >= STEADY
+        now = time.time()
+        self._standstill.note((counts, posted), len(counts), now)
+        state = {
             "rank": self._rank,
             "port": os.environ.get("MASTER_PORT", "")[:10],
             "active": world is not None and self._has_progressed,
-            "steady": self._advances >= STEADY,
-            "waiting": self._advances < STEADY and not advanced and (lags(nccl) or self._waits_in_gloo(gloo)),
-            "advanced": advanced,
-            "marks": marks,
-            "nccl": bool(nccl),
-            "timed": bool(nccl) and os.environ.get("TORCH_NCCL_ENABLE_TIMING") == "1",
-            "answers": request.decode(),
+            "steady": is_steady,
+            "waiting": not is_steady and self._standstill.is_waiting,
+            "nears_timeout": world is not None and self._standstill.nears_timeout(now),
+            "nccl": uses_gpu,
         }
+        # Counts also differ after operations have completed out of order, so the entries decide.
+        may_wait = any(enqueued != completed for enqueued, completed in counts)
+        if world is not None and self._standstill.wants_look(now, is_urgent=may_wait and not is_steady):
+            self._standstill.look(self._entries(agent, state), Trainer(self._trainer), gloo_timeouts)
+
+        marks, self._sampler.marks = self._sampler.marks, []
+        is_timed = uses_gpu and bool(switched_on("NCCL_ENABLE_TIMING"))
+        return {**state, "advanced": advanced, "marks": marks, "timed": is_timed, **self._answer(agent, request, state)}
+
+    def _answer(self, agent: _socket.socket, request: bytes, state: dict[str, Any]) -> dict[str, Any]:
+        answer: dict[str, Any] = {"answers": request.decode()}
         if request == b"p":
-            report["pace"] = describe_pace(self._recorder.entries(), self._members())
-        if request == b"g":
-            entries, now_ns = self._recorder.entries(), time.time_ns()
-            report["groups"] = describe_groups(entries, self._members(), now_ns)
-            report["awaits_peer"] = any(entry["is_p2p"] and is_pending(entry, now_ns) for entry in entries)
-        if request in (b"g", b"s"):
-            report["stack"] = stack_of(self._trainer)
-        return report
+            answer["pace"] = describe_pace(self._entries(agent, state), self._members())
+        elif request == b"s":
+            answer["stack"] = Trainer(self._trainer).stack
+        elif request == b"g":
+            trainer = Trainer(self._trainer)
+            answer["stack"] = trainer.stack
+            answer.update(describe_position(self._entries(agent, state), trainer, self._members(), time.time_ns()))
+        return answer
 
-    def _note_progress(self, completed: list[int]) -> bool:
+    def _entries(self, agent: _socket.socket, state: dict[str, Any]) -> list[Entry]:
+        """Tell the agent first. If the recorder hangs, the silence would pass for the program's fault."""
+        self._send(agent, {**state, "reading": True})
+        return self._recorder.entries()
+
+    def _note_progress(self, counts: list[tuple[int, int]], posted: int) -> bool:
         """Return whether the process has advanced since the last report."""
-        progress = sum(completed), self._transfers()
-        self._has_progressed = any(completed)
+        completed = [last for _, last in counts if last]
+        transfers = posted - sum(enqueued for enqueued, _ in counts)
+        progress = completed, posted
+        self._has_progressed = self._has_progressed or bool(completed) or transfers > 1  # the first may still wait
         advanced = self._has_progressed and progress != self._progress
-        if len(completed) != self._groups:
+        if len(counts) != self._groups:
             self._settled = 0
-        elif advanced:
+        elif advanced and counts:
             self._settled += 1
-        self._progress, self._groups = progress, len(completed)
+        self._progress, self._groups = progress, len(counts)
+        self._advances += advanced
         return advanced
-
-    def _transfers(self) -> int:
-        """Return a count that grows with Gloo's send and recv, which the recorder omits. A pipeline may use nothing else."""
-        backends = [
-            group._get_backend(device)
-            for group in self._c10d._world.pg_names.copy()
-            for device in group._device_types
-            if device.type == "cpu"
-        ]
-        return sum(backend._get_sequence_number_for_group() for backend in backends if backend.name() == "gloo")
-
-    def _waits_in_gloo(self, status: dict[str, tuple[int, int]]) -> bool:
-        """Its count also lags after collectives have completed out of order, so the entries decide."""
-        if status != self._checked[0]:
-            self._checked = status, lags(status) and not all(map(is_complete, self._recorder.entries_of("gloo")))
-        return self._checked[1]
 
     def _members(self) -> dict[str, list[int]]:
         world = self._c10d._world

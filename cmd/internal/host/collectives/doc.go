@@ -5,7 +5,7 @@
 // It connects again after a restart of the agent. The agent learns three things:
 //
 //	what            meaning
-//	signs of life   collectives keep completing
+//	signs of life   collectives keep completing, or a wait nears PyTorch's own timeout
 //	waits           the share of each step that a process spends waiting in collectives
 //	participants    on request, the collectives that a process has entered, and its stack
 //
@@ -19,7 +19,9 @@
 //
 //	collectives_hook.py      the sitecustomize, which waits for the first process group
 //	collectives_reporter.py  the thread
-//	collectives_recorder.py  all that depends on the format of the recorder
+//	collectives_recorder.py  the recorders of the backends, and how they differ
+//	collectives_position.py  the operation in which a process waits, and its timeout
+//	collectives_pace.py      the length of a step, and samples of its waits
 //	hook.go                  their archive
 //	watch.go                 the socket of a run
 //	process.go               one connection, and the dialogue on it

@@ -17,7 +17,7 @@ import (
 )
 
 // A process sends a report four times a second, as a line of JSON. The agent may send a request of
-// one byte at any time. The next report then comes at once, and has the answer.
+// one byte at any time. A report with the answer then comes at once.
 
 const (
 	askGroups = "g" // the process groups, and the stack
@@ -51,6 +51,7 @@ type process struct {
 	advanced time.Time // when it last reported a completed collective
 	state    state
 	marks    []mark
+	timed    timedMarks
 	pace     pace
 	// The pace was last requested at paced, and is due again after paceInterval.
 	paced        time.Time
@@ -95,7 +96,8 @@ func (p *process) store(r *report, now time.Time) (wantsPace bool) {
 	p.marks = lastMarks(append(p.marks, r.Marks...))
 	if r.Pace != nil {
 		p.pace = *r.Pace
-		p.pace.Timed = lastMarks(p.pace.Timed)
+		p.timed.add(p.pace.Timed)
+		p.pace.Timed = nil
 	}
 	if !r.Advanced {
 		return false
@@ -153,6 +155,8 @@ func (p *process) silence() time.Duration {
 
 func (p *process) isSilent() bool { return p.silence() >= silentAfter }
 
+func (p *process) hangsInRecorder() bool { return p.isSilent() && p.lastState().Reading }
+
 func (p *process) lastState() state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -179,13 +183,19 @@ func (p *process) waits() *musterv1.Waits {
 	}
 	marks := p.marks
 	if p.state.UsesNCCL {
-		marks = p.pace.Timed
+		marks = p.timed.marks
 	}
-	waits := waitsOf(marks, p.pace.PerStep)
+	// Processes with the same port and group wait for each other, and get the same checksum.
+	peers := p.state.Port + " " + p.pace.Group
+	waits := waitsOf(marks, longerStep(marks, p.pace))
+	if waits != nil {
+		peers += " longer" // shares of whole steps cannot be compared with those of their parts
+	} else {
+		waits = waitsOf(marks, p.pace.PerStep)
+	}
 	if waits != nil {
 		waits.Rank = *p.state.Rank
-		// Processes with the same port and group wait for each other, and get the same checksum.
-		waits.Peers = crc32.ChecksumIEEE([]byte(p.state.Port + " " + p.pace.Group))
+		waits.Peers = crc32.ChecksumIEEE([]byte(peers))
 	}
 	return waits
 }

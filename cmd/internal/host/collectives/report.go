@@ -43,6 +43,10 @@ type state struct {
 	// collectives have kept completing for some seconds.
 	Steady, Waiting bool
 	UsesNCCL        bool `json:"nccl"`
+	// NearsTimeout means that PyTorch will soon give up the operation in which the process waits.
+	NearsTimeout bool `json:"nears_timeout"`
+	// Reading means that the hook now reads the recorder's entries, which locks the interpreter.
+	Reading bool
 }
 
 // pace describes the steps of a process.
@@ -51,6 +55,8 @@ type pace struct {
 	PerStep uint16 `json:"per_step"`
 	Group   string
 	Timed   []mark // the marks from NCCL's own timing
+	// PerShardedStep is the true number in a step of FSDP, whose PerStep is that of a block; else 0.
+	PerShardedStep uint16 `json:"per_sharded_step"`
 }
 
 // group is a process group. musterv1.Participant_Group describes its fields.

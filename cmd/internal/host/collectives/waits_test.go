@@ -44,3 +44,30 @@ func TestWaits_OfAnyMarksAreValid(t *testing.T) {
 		}
 	}
 }
+
+func TestLongerStep(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		work, pause time.Duration
+		every, step int
+	}{
+		{50 * ms, 300 * ms, 12, 12},
+		{20 * ms, 300 * ms, 12, 12},
+		{100 * ms, 200 * ms, 4, 4},
+		{100 * ms, 0, 12, 0},
+		{100 * ms, 100 * ms, 5, 0},   // a rank logs
+		{100 * ms, 2000 * ms, 10, 0}, // a rank saves
+	} {
+		marks := marksOf(1000, c.work, func(i int) time.Duration { return c.pause * time.Duration(i%c.every/(c.every-1)) })
+		require.EqualValues(t, c.step, longerStep(marks, pace{PerStep: 1}), c)
+	}
+	require.EqualValues(t, 18, longerStep(nil, pace{PerStep: 2, PerShardedStep: 18}))
+}
+
+func TestTimedMarks_JoinReadings(t *testing.T) {
+	var timed timedMarks
+	timed.add([]mark{{10, 0, 0}, {20, 1, 1}, {30, 2, 2}})
+	timed.add([]mark{{20, 0, 0}, {30, 1, 1}, {40, 2, 2}})
+	timed.add([]mark{{90, 0, 0}, {100, 1, 5}})
+	require.Equal(t, []mark{{}, {10, 1, 1}, {20, 2, 2}, {30, 3, 3}, {40, 4, 8}}, timed.marks)
+}

@@ -30,7 +30,7 @@ type Watch struct {
 	mu        sync.Mutex
 	processes []*process
 	signs     uint64 // counts the reports of completed collectives
-	problem   string // the latest problem of any process, kept after that process has ended
+	problem   string // the latest problem of any process, kept until a collective completes
 }
 
 // Serve listens at a path until ctx ends. Only user can connect; nil means the user of this
@@ -107,6 +107,7 @@ func (w *Watch) recordReport(r *report) {
 	w.problem = cmp.Or(r.Problem, w.problem)
 	if r.Advanced {
 		w.signs++
+		w.problem = ""
 	}
 }
 
@@ -132,12 +133,18 @@ type Life struct {
 	// IsSteady means that collectives have kept completing for some seconds. The first few prove
 	// little, since programs run them before they load their data or compile.
 	IsSteady bool
+	// IsBlind means that collectives would give no signs, as with a recorder that cannot be read.
+	IsBlind bool
+	// NearsTimeout means that PyTorch will soon give up the wait of a process.
+	NearsTimeout bool
 }
 
 // Life joins the states of all processes.
 func (w *Watch) Life() (life Life) {
 	for _, p := range w.all() {
-		if s := p.lastState(); s.Active {
+		s := p.lastState()
+		life.NearsTimeout = life.NearsTimeout || s.NearsTimeout
+		if s.Active {
 			life.IsActive = true
 			life.IsWaiting = life.IsWaiting || s.Waiting
 			life.IsSteady = life.IsSteady || s.Steady
@@ -146,6 +153,7 @@ func (w *Watch) Life() (life Life) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	life.Signs = w.signs
+	life.IsBlind = w.problem != "" && !life.IsActive
 	return life
 }
 
@@ -153,9 +161,12 @@ func (w *Watch) Life() (life Life) {
 func (w *Watch) Unwatched(redact Redactor) string {
 	life := w.Life()
 	isSilent := slices.ContainsFunc(w.all(), (*process).isSilent)
+	hangsInRecorder := slices.ContainsFunc(w.all(), (*process).hangsInRecorder)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
+	case hangsInRecorder:
+		return "the Flight Recorder does not answer, and may hold up the program; check the GPU"
 	case life.IsActive:
 		return ""
 	case w.problem != "":
@@ -195,6 +206,8 @@ func (w *Watch) Participants(
 			all[i] = p.identity()
 			switch {
 			case all[i] == nil:
+			case answer == nil && p.lastState().Reading:
+				all[i] = nil // its silence tells nothing about the program
 			case answer == nil:
 				describeSilent(p.pid, all[i])
 			default:

@@ -45,5 +45,13 @@ func TestWatch_BadReportsEndItsSigns(t *testing.T) {
 		fmt.Fprint(hook, report)
 		require.Eventually(t, func() bool { return strings.Contains(w.Unwatched(withoutSecret), why) }, patience, poll)
 		require.False(t, w.Life().IsActive)
+		require.True(t, w.Life().IsBlind)
 	}
+}
+
+func TestWatch_BlamesNoProcessForItsRecorder(t *testing.T) {
+	w, hook := connected(t)
+	fmt.Fprintln(hook, `{"rank": 0, "active": true, "reading": true}`)
+	require.Eventually(t, func() bool { return strings.Contains(w.Unwatched(withoutSecret), "does not answer") }, patience, poll)
+	require.Empty(t, w.Participants(t.Context(), withoutSecret, nil))
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -95,7 +96,7 @@ func TestCollectives_NameTheStuckRank(t *testing.T) {
 	p := newBatchPool(t, 2, patientLease...)
 	const ranks = "--procs 2 --procs-per-host 1"
 	plain, private, batch := p.trainer(t, stuckTraining), p.trainer(t, stuckTraining), p.trainer(t, stuckTraining)
-	plain.submit("plain", ranks+restartHung+runTraining)
+	plain.submit("plain", ranks+" --env BACKEND=nccl2"+restartHung+runTraining)
 	private.submit("private", ranks+" --private --max-restarts 0"+restartHung+runTraining)
 	job := batch.sbatch("", `#!/bin/sh
 #SBATCH --nodes 2
@@ -119,6 +120,28 @@ PYTHONPATH=site-packages srun `+need.DebianPython+" train.py\n")
 	batch.sees(`read \(.*py:1\)`, "world", "dump", "job-"+job)
 	private.sees(stuckVerdict+`(?s).*\|`+stuckCode, "explain", "private")
 	require.NotContains(t, private.history("private"), ".py:")
+}
+
+func TestCollectives_BlameNoRankThatOnlyWaits(t *testing.T) {
+	need.Long(t, "test-long")
+	needPython(t)
+	t.Parallel()
+	p := newBatchPool(t, 2, patientLease...)
+	pipeline := strings.Replace(stuckTraining, "torch.step()", "torch.batch_isend_irecv()", 1)
+	const soon = "--hang-after 5s,start=20s "
+	for name, c := range map[string]struct{ program, flags, note string }{
+		"batch":  {pipeline, soon, `.*collective; rank 1 was in \S+, read\n`},
+		"hooked": {pipeline, soon + "--env BACKEND=nccl2", `.*not known.*; rank 1 was in \S+, read`},
+		"early":  {stuckTraining, "--hang-after 1h --on-hang restart --restart all --env TIMEOUT_MS=20000", stuckVerdict},
+		"locked": {stuckTraining, soon + "--env RECORDER=locked --env BREAKS_IN=0 --env BREAKS_AT=11", ".*collective; rank 1 was in"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			u := p.trainer(t, c.program)
+			u.limit = 2 * time.Minute
+			u.submit(name, "--procs 2 --watch-collectives "+c.flags+runTraining)
+			u.sees("(?s:Live since.*)note: "+c.note, "explain", name)
+		})
+	}
 }
 
 // The hook finds the next agent, and the next leader gives the verdict.
@@ -207,7 +230,7 @@ while True:
     torch.step()
 `)
 	u.limit = 2 * time.Minute
-	u.submit("train", "--procs 2 --watch-collectives --env TORCH_NCCL_ENABLE_TIMING=1"+runTraining)
+	u.submit("train", "--procs 2 --watch-collectives --env TORCH_NCCL_ENABLE_TIMING=true"+runTraining)
 	u.sees(`slow: rank 1 on \S+ arrives last`, "explain", "train")
 }
 
@@ -232,6 +255,7 @@ while not os.path.exists("end"):
 		{"RECORDER=silent", "does not answer"},
 		{"RECORDER=silent --env BREAKS_AT=20", "does not answer"},
 		{"TORCH_FR_BUFFER_SIZE=0", "unset it"},
+		{"TORCH_NCCL_BLOCKING_WAIT=1", "with TORCH_NCCL_BLOCKING_WAIT"},
 		{"NO_TORCH=1", "no process has called init_process_group"},
 		{"FORKS=1000", ""},
 	}

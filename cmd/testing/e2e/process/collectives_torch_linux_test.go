@@ -130,6 +130,53 @@ func TestCollectivesOfPyTorch_UnusualPrograms(t *testing.T) {
 	})
 }
 
+// Each training is sound for longer than a slow rank takes to be named, and then gets its faults.
+func TestCollectivesOfPyTorch_ParallelTrainings(t *testing.T) {
+	need.Long(t, "test-long")
+	const inLoader = ` was in parallel.py:\d+, load\n`
+	withEachTorch(t, func(t *testing.T, newUser func(*testing.T) *batchUser) {
+		for _, c := range []struct{ kind, soundSteps, verdict string }{
+			{"fsdp", "130", `rank 1 on \S+ never entered all_gather .*; it`},
+			{"pipeline", "250", `.* no rank is seen to wait in a collective; rank 1`},
+			{"async_save", "800", `rank 1 on \S+ never entered all_reduce .*; it`},
+		} {
+			t.Run(c.kind, func(t *testing.T) {
+				u := newUser(t)
+				u.write("parallel.py", collectivesTestdata(t, "parallel.py"))
+				u.submit(c.kind, "--procs 2 --watch-collectives --hang-after 10s,start=3m -- python parallel.py "+c.kind)
+				u.sees("step "+c.soundSteps, "logs", c.kind)
+				require.NotContains(t, u.must("explain", c.kind), "not watched")
+				require.NotRegexp(t, "no progress|waited|arrives last", u.history(c.kind))
+				if c.kind != "pipeline" { // Gloo does not record its waits
+					u.write("slow", "")
+					u.sees(`slow: rank 1 on`, "explain", c.kind)
+				}
+				u.write("hang", "")
+				u.sees("note: "+c.verdict+inLoader, "explain", c.kind)
+				t.Log(u.must("explain", c.kind))
+			})
+		}
+	})
+}
+
+func TestCollectivesOfPyTorch_VerdictPrecedesItsTimeout(t *testing.T) {
+	need.Long(t, "test-long")
+	withEachTorch(t, func(t *testing.T, newUser func(*testing.T) *batchUser) {
+		u := newUser(t)
+		u.write("train.py", `import datetime, time, torch, torch.distributed as dist
+dist.init_process_group("gloo")
+group = dist.new_group(timeout=datetime.timedelta(seconds=30))
+dist.barrier(group)
+time.sleep(3600 * dist.get_rank())
+dist.all_reduce(torch.ones(4), group=group)
+`)
+		u.submit("train", "--procs 2 --watch-collectives --hang-after 1h -- python train.py")
+		u.sees(`Failed since.*\nwhy: rank 0 .*; before that, rank 1 on \S+ never entered all_reduce 2,`, "explain", "train")
+		require.NotContains(t, u.history("train"), "progress again")
+		t.Log(u.must("explain", "train"))
+	})
+}
+
 func TestCollectivesOfPyTorch_ChangeNoResult(t *testing.T) {
 	need.Long(t, "test-long")
 	withEachTorch(t, func(t *testing.T, newUser func(*testing.T) *batchUser) {
