@@ -139,7 +139,8 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 	s.cordonFailingHost(w) // the cause that is being replaced is final
 	cause := s.newCause(fault, text)
 	cause.Rank, cause.Machine, cause.Exit = rec.rank, rec.machine(), exit
-	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && s.countsAgainstHost(w, cause) {
+	hasOnlyWaited := s.quoteVerdict(w, cause)
+	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && !hasOnlyWaited && s.countsAgainstHost(w, cause) {
 		s.noteHostFailure(h, w, cause)
 	}
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
