@@ -94,7 +94,7 @@ func (l *leadership) worldForVerdict(generation uint64) (w *musterv1.WorldRecord
 func (l *leadership) judge(ctx context.Context, w *musterv1.WorldRecord) {
 	stall := diagnose.Stall{
 		Reported: w.Stalled.GetProgress().GetProc().GetRank(), IsPrivate: w.Spec.GetPrivate(),
-		For: time.Duration(l.clock.NowNs() - w.Stalled.SinceNs).Truncate(time.Second),
+		For:     time.Duration(l.clock.NowNs() - w.Stalled.SinceNs).Truncate(time.Second),
 		IsEarly: w.Stalled.GetProgress().GetStall() == nil,
 	}
 	l.stalls.ask(ctx, w, func(run *musterv1.OutputRun, p *musterv1.Participant) {

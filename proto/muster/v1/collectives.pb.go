@@ -89,7 +89,8 @@ type Participant struct {
 	Groups []*Participant_Group `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
 	// Why it does not answer, such as "was stopped by a signal". It then has no groups.
 	Silence string `protobuf:"bytes,4,opt,name=silence,proto3" json:"silence,omitempty"`
-	// It waits to send to a peer, or to receive from one.
+	// It waits to send to a peer, or to receive from one. With a pending collective: it may stand
+	// elsewhere, since an unrecorded transfer precedes that, or another thread has posted it.
 	AwaitsPeer bool `protobuf:"varint,5,opt,name=awaits_peer,json=awaitsPeer,proto3" json:"awaits_peer,omitempty"`
 	// Where it is in the program's own code, such as "train.py:88".
 	Line string `protobuf:"bytes,6,opt,name=line,proto3" json:"line,omitempty"`
@@ -659,7 +660,7 @@ type Participant_Group struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Number of the last collective that it has entered; 0 = none is recorded.
 	Entered uint64 `protobuf:"varint,2,opt,name=entered,proto3" json:"entered,omitempty"`
-	// The oldest collective that it has entered and not completed.
+	// The collective in which it waits. Hooks of v1.3.0 give the oldest incomplete one of each group.
 	Pending *Collective `protobuf:"bytes,3,opt,name=pending,proto3" json:"pending,omitempty"`
 	// With `pending`: the ranks of the members, encoded as in RankRuns.runs.
 	Members       []byte `protobuf:"bytes,4,opt,name=members,proto3" json:"members,omitempty"`

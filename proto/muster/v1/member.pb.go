@@ -1560,7 +1560,10 @@ type RankProgress struct {
 	// Rules of version 1 ignore it.
 	SavedAgeNs *int64 `protobuf:"varint,200,opt,name=saved_age_ns,json=savedAgeNs,proto3,oneof" json:"saved_age_ns,omitempty"`
 	// For the account of the job's time; absent from older agents, and before a step or a save.
-	Times         *RunTimes `protobuf:"bytes,470,opt,name=times,proto3" json:"times,omitempty"`
+	Times *RunTimes `protobuf:"bytes,470,opt,name=times,proto3" json:"times,omitempty"`
+	// It waits in a collective that PyTorch will soon give up. That asks for a verdict, and for no
+	// restart.
+	NearsTimeout  bool `protobuf:"varint,500,opt,name=nears_timeout,json=nearsTimeout,proto3" json:"nears_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1670,6 +1673,13 @@ func (x *RankProgress) GetTimes() *RunTimes {
 		return x.Times
 	}
 	return nil
+}
+
+func (x *RankProgress) GetNearsTimeout() bool {
+	if x != nil {
+		return x.NearsTimeout
+	}
+	return false
 }
 
 // Stall describes a program that makes no progress.
@@ -4553,7 +4563,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04exit\x18\x03 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"g\n" +
 	"\x0eProgressReport\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
-	"\x05ranks\x18\x02 \x03(\v2\x17.muster.v1.RankProgressR\x05ranks\"\xfc\x02\n" +
+	"\x05ranks\x18\x02 \x03(\v2\x17.muster.v1.RankProgressR\x05ranks\"\xa2\x03\n" +
 	"\fRankProgress\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
@@ -4570,7 +4580,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"no_step_ns\x18\xe7\x01 \x01(\x03R\bnoStepNs\x12&\n" +
 	"\fsaved_age_ns\x18\xc8\x01 \x01(\x03H\x00R\n" +
 	"savedAgeNs\x88\x01\x01\x12*\n" +
-	"\x05times\x18\xd6\x03 \x01(\v2\x13.muster.v1.RunTimesR\x05timesB\x0f\n" +
+	"\x05times\x18\xd6\x03 \x01(\v2\x13.muster.v1.RunTimesR\x05times\x12$\n" +
+	"\rnears_timeout\x18\xf4\x03 \x01(\bR\fnearsTimeoutB\x0f\n" +
 	"\r_saved_age_ns\"7\n" +
 	"\x05Stall\x12\x18\n" +
 	"\ablocked\x18\x01 \x01(\bR\ablocked\x12\x14\n" +
