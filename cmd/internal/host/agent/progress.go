@@ -418,7 +418,8 @@ func (r *run) reportProgress() {
 	p := &r.progress
 	report := client.Progress{Step: p.step, Phase: p.phase, Since: p.since, StepTime: p.stepTime, Stall: p.stall}
 	report.NearsTimeout = p.nearsTimeout()
-	if p.stall != nil || report.NearsTimeout {
+	waitsAfterReport := report.NearsTimeout && p.wrote // without one, since is the last collective
+	if p.stall != nil || waitsAfterReport {
 		report.Since = p.lastSign()
 	}
 	report.Unreadable = cmp.Or(p.storage.problem, p.unreadable)
