@@ -195,6 +195,14 @@ FailurePolicy: _Enum
 FAILURE_POLICY_UNSPECIFIED: b.int
 FAILURE_POLICY_STOP: b.int
 FAILURE_POLICY_KEEP: b.int
+Failure: _Enum
+FAILURE_UNSPECIFIED: b.int
+FAILURE_EXIT: b.int
+FAILURE_SIGNAL: b.int
+FAILURE_TIME_LIMIT: b.int
+FAILURE_HOST: b.int
+FAILURE_OUT_OF_MEMORY: b.int
+FAILURE_DEPENDENCY: b.int
 
 class Label(Message):
     key: b.str
@@ -559,10 +567,13 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     replace_ended: b.bool
     again: b.bool
     ended_generation: b.int
+    image_logins: t.MutableSequence[ImageLogin]
     labels_only: b.bool
     numbered: b.bool
     after_number: b.str
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ..., after_number: b.str | None = ...) -> None: ...
+    number_if_taken: b.bool
+    submitter: b.str
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., image_logins: t.Iterable[ImageLogin] | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ..., after_number: b.str | None = ..., number_if_taken: b.bool | None = ..., submitter: b.str | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int
@@ -574,6 +585,11 @@ class UpsertWorldResponse(Message):
     world: b.str
     def __init__(_self, *, generation: b.int | None = ..., label_revision: b.int | None = ..., changed: b.bool | None = ..., condition: Condition | None = ..., number: b.int | None = ..., note: b.str | None = ..., world: b.str | None = ...) -> None: ...
 
+class ImageLogin(Message):
+    image: b.str
+    credentials: SecretVariable
+    def __init__(_self, *, image: b.str | None = ..., credentials: SecretVariable | None = ...) -> None: ...
+
 class StopRequest(Request[StopResponse]):
     meta: RequestMeta
     worlds: t.MutableSequence[b.str]
@@ -581,7 +597,8 @@ class StopRequest(Request[StopResponse]):
     reason: b.str
     proc_timeout_ns: b.int
     generation: b.int
-    def __init__(_self, *, meta: RequestMeta | None = ..., worlds: t.Iterable[b.str] | None = ..., everything: b.bool | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., generation: b.int | None = ...) -> None: ...
+    generations: t.MutableSequence[b.int]
+    def __init__(_self, *, meta: RequestMeta | None = ..., worlds: t.Iterable[b.str] | None = ..., everything: b.bool | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., generation: b.int | None = ..., generations: t.Iterable[b.int] | None = ...) -> None: ...
 
 class StopResponse(Message):
     operation: b.int
@@ -678,7 +695,8 @@ class WorldView(Message):
     replica: Replica
     slow: SlowRank
     account: TimeAccount
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ...) -> None: ...
+    failure: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -1674,7 +1692,8 @@ class Dependency(Message):
     name: b.str
     any_end: b.bool
     only_failure: b.bool
-    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ..., only_failure: b.bool | None = ...) -> None: ...
+    generation: b.int
+    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ..., only_failure: b.bool | None = ..., generation: b.int | None = ...) -> None: ...
 
 class SubmitJobRequest(Request[SubmitJobResponse]):
     meta: RequestMeta
@@ -1683,7 +1702,9 @@ class SubmitJobRequest(Request[SubmitJobResponse]):
     replace_ended: b.bool
     after_number: b.str
     keep_job_restart: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ..., after_number: b.str | None = ..., keep_job_restart: b.bool | None = ...) -> None: ...
+    number_if_taken: b.bool
+    submitter: b.str
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ..., after_number: b.str | None = ..., keep_job_restart: b.bool | None = ..., number_if_taken: b.bool | None = ..., submitter: b.str | None = ...) -> None: ...
 
 class SubmitJobResponse(Message):
     job: b.str
@@ -1759,7 +1780,8 @@ class TasksResponse(Message):
         index: b.int
         status: b.int
         code: b.int
-        def __init__(_self, *, index: b.int | None = ..., status: b.int | None = ..., code: b.int | None = ...) -> None: ...
+        failure: b.int
+        def __init__(_self, *, index: b.int | None = ..., status: b.int | None = ..., code: b.int | None = ..., failure: b.int | None = ...) -> None: ...
     tasks: t.MutableSequence[TasksResponse.Task]
     next_index: b.int
     def __init__(_self, *, tasks: t.Iterable[TasksResponse.Task] | None = ..., next_index: b.int | None = ...) -> None: ...
@@ -1787,7 +1809,8 @@ class ChangeJobRequest(Request[ChangeJobResponse]):
     retry: ChangeJobRequest.Retry
     delete: ChangeJobRequest.Delete
     again: ChangeJobRequest.Again
-    def __init__(_self, *, meta: RequestMeta | None = ..., job: b.str | None = ..., generation: b.int | None = ..., stop: ChangeJobRequest.Stop | None = ..., scale: ChangeJobRequest.Scale | None = ..., retry: ChangeJobRequest.Retry | None = ..., delete: ChangeJobRequest.Delete | None = ..., again: ChangeJobRequest.Again | None = ...) -> None: ...
+    image_logins: t.MutableSequence[ImageLogin]
+    def __init__(_self, *, meta: RequestMeta | None = ..., job: b.str | None = ..., generation: b.int | None = ..., stop: ChangeJobRequest.Stop | None = ..., scale: ChangeJobRequest.Scale | None = ..., retry: ChangeJobRequest.Retry | None = ..., delete: ChangeJobRequest.Delete | None = ..., again: ChangeJobRequest.Again | None = ..., image_logins: t.Iterable[ImageLogin] | None = ...) -> None: ...
 
 class ChangeJobResponse(Message):
     generation: b.int
@@ -1812,6 +1835,11 @@ class JobSummary(Message):
     KIND_WORLD: b.int
     KIND_ROLES: b.int
     KIND_ARRAY: b.int
+    Obstacle: _Enum
+    OBSTACLE_UNSPECIFIED: b.int
+    OBSTACLE_ROOM: b.int
+    OBSTACLE_DEPENDENCY: b.int
+    OBSTACLE_TURN: b.int
     class Parts(Message):
         waiting: b.int
         running: b.int
@@ -1852,7 +1880,10 @@ class JobSummary(Message):
     pull: ImagePull
     slow: SlowRank
     account: TimeAccount
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ...) -> None: ...
+    failure: b.int
+    obstacle: b.int
+    submitter: b.str
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -1871,18 +1902,28 @@ class ListJobsRequest(Request[ListJobsResponse]):
     patterns: t.MutableSequence[b.str]
     ended_within_ns: b.int
     page_token: b.str
-    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ...) -> None: ...
+    generations: t.MutableSequence[b.int]
+    brief: b.bool
+    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ...) -> None: ...
 
 class ListJobsResponse(Message):
+    class Task(Message):
+        generation: b.int
+        array: b.int
+        index: b.int
+        def __init__(_self, *, generation: b.int | None = ..., array: b.int | None = ..., index: b.int | None = ...) -> None: ...
     jobs: t.MutableSequence[JobSummary]
     next_page_token: b.str
     now_unix_ms: b.int
-    def __init__(_self, *, jobs: t.Iterable[JobSummary] | None = ..., next_page_token: b.str | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
+    tasks: t.MutableSequence[ListJobsResponse.Task]
+    last_generation: b.int
+    def __init__(_self, *, jobs: t.Iterable[JobSummary] | None = ..., next_page_token: b.str | None = ..., now_unix_ms: b.int | None = ..., tasks: t.Iterable[ListJobsResponse.Task] | None = ..., last_generation: b.int | None = ...) -> None: ...
 
 class FindJobRequest(Request[FindJobResponse]):
     name: b.str
     generation: b.int
-    def __init__(_self, *, name: b.str | None = ..., generation: b.int | None = ...) -> None: ...
+    with_tasks: b.bool
+    def __init__(_self, *, name: b.str | None = ..., generation: b.int | None = ..., with_tasks: b.bool | None = ...) -> None: ...
 
 class FindJobResponse(Message):
     class Part(Message):
@@ -2447,7 +2488,8 @@ class RankProgress(Message):
     no_step_ns: b.int
     saved_age_ns: b.int
     times: RunTimes
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., step: b.int | None = ..., phase: b.str | None = ..., age_ns: b.int | None = ..., step_time_ns: b.int | None = ..., stall: Stall | None = ..., unreadable: b.str | None = ..., no_step_ns: b.int | None = ..., saved_age_ns: b.int | None = ..., times: RunTimes | None = ...) -> None: ...
+    nears_timeout: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., step: b.int | None = ..., phase: b.str | None = ..., age_ns: b.int | None = ..., step_time_ns: b.int | None = ..., stall: Stall | None = ..., unreadable: b.str | None = ..., no_step_ns: b.int | None = ..., saved_age_ns: b.int | None = ..., times: RunTimes | None = ..., nears_timeout: b.bool | None = ...) -> None: ...
 
 class Stall(Message):
     blocked: b.bool

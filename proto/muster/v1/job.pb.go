@@ -1357,7 +1357,9 @@ type ChangeJobRequest struct {
 	//	*ChangeJobRequest_Retry_
 	//	*ChangeJobRequest_Delete_
 	//	*ChangeJobRequest_Again_
-	Change        isChangeJobRequest_Change `protobuf_oneof:"change"`
+	Change isChangeJobRequest_Change `protobuf_oneof:"change"`
+	// With `retry` or `again`: logins that replace the stored ones, if the caller owns the job.
+	ImageLogins   []*ImageLogin `protobuf:"bytes,520,rep,name=image_logins,json=imageLogins,proto3" json:"image_logins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1461,6 +1463,13 @@ func (x *ChangeJobRequest) GetAgain() *ChangeJobRequest_Again {
 		if x, ok := x.Change.(*ChangeJobRequest_Again_); ok {
 			return x.Again
 		}
+	}
+	return nil
+}
+
+func (x *ChangeJobRequest) GetImageLogins() []*ImageLogin {
+	if x != nil {
+		return x.ImageLogins
 	}
 	return nil
 }
@@ -2188,7 +2197,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x04code\x18\x03 \x01(\rH\x00R\x04code\x88\x01\x01\x12-\n" +
 	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailureB\a\n" +
 	"\x05_codeB\r\n" +
-	"\v_next_index\"\xc0\x04\n" +
+	"\v_next_index\"\xfb\x04\n" +
 	"\x10ChangeJobRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x11\n" +
 	"\x03job\x18\xc8\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -2199,7 +2208,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x05scale\x18\x04 \x01(\v2!.muster.v1.ChangeJobRequest.ScaleH\x00R\x05scale\x129\n" +
 	"\x05retry\x18\x05 \x01(\v2!.muster.v1.ChangeJobRequest.RetryH\x00R\x05retry\x12<\n" +
 	"\x06delete\x18\x06 \x01(\v2\".muster.v1.ChangeJobRequest.DeleteH\x00R\x06delete\x12:\n" +
-	"\x05again\x18\xe8\x02 \x01(\v2!.muster.v1.ChangeJobRequest.AgainH\x00R\x05again\x1aF\n" +
+	"\x05again\x18\xe8\x02 \x01(\v2!.muster.v1.ChangeJobRequest.AgainH\x00R\x05again\x129\n" +
+	"\fimage_logins\x18\x88\x04 \x03(\v2\x15.muster.v1.ImageLoginR\vimageLogins\x1aF\n" +
 	"\x04Stop\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x02 \x01(\x03R\rprocTimeoutNs\x1a7\n" +
@@ -2275,7 +2285,8 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*Cause)(nil),                   // 33: muster.v1.Cause
 	(*TimeAccount)(nil),             // 34: muster.v1.TimeAccount
 	(Status)(0),                     // 35: muster.v1.Status
-	(Failure)(0),                    // 36: muster.v1.Failure
+	(*ImageLogin)(nil),              // 36: muster.v1.ImageLogin
+	(Failure)(0),                    // 37: muster.v1.Failure
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
@@ -2306,13 +2317,14 @@ var file_muster_v1_job_proto_depIdxs = []int32{
 	23, // 25: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
 	25, // 26: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
 	24, // 27: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
-	35, // 28: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	36, // 29: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	36, // 28: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
+	35, // 29: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	37, // 30: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }

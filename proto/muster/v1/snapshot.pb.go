@@ -3281,7 +3281,7 @@ type Stalled struct {
 	FirstNs int64 `protobuf:"varint,3,opt,name=first_ns,json=firstNs,proto3" json:"first_ns,omitempty"`
 	// Whether the verdict was given.
 	Named bool `protobuf:"varint,4,opt,name=named,proto3" json:"named,omitempty"`
-	// The kind and the text of its verdict; only with `named`.
+	// Its verdict, without code and stack. It precedes `named` if PyTorch's timeout is near.
 	Verdict       *StallVerdict `protobuf:"bytes,450,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -132,7 +132,7 @@ func (x WorldStop_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorldStop_Result.Descriptor instead.
 func (WorldStop_Result) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{5, 0}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{6, 0}
 }
 
 // Order is an order of worlds.
@@ -186,7 +186,7 @@ func (x ViewRequest_Order) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ViewRequest_Order.Descriptor instead.
 func (ViewRequest_Order) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{7, 0}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // Known reports whether the world exists and has supervised members.
@@ -247,7 +247,7 @@ func (x WorldSupervisionResponse_Known) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorldSupervisionResponse_Known.Descriptor instead.
 func (WorldSupervisionResponse_Known) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{14, 0}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // RequestMeta identifies a request, so that it is applied once however often it is sent. Draw a new
@@ -328,6 +328,8 @@ type UpsertWorldRequest struct {
 	Again bool `protobuf:"varint,6,opt,name=again,proto3" json:"again,omitempty"`
 	// With `again`, not 0: the request is refused if another generation has ended last.
 	EndedGeneration uint64 `protobuf:"varint,7,opt,name=ended_generation,json=endedGeneration,proto3" json:"ended_generation,omitempty"`
+	// With `again`: a login that replaces the stored one, if the caller owns the world.
+	ImageLogins []*ImageLogin `protobuf:"bytes,520,rep,name=image_logins,json=imageLogins,proto3" json:"image_logins,omitempty"`
 	// Only add `labels` to a world that has been created, whatever its spec is. Of `spec`, set only
 	// `world`. A world with secret variables needs this, since no view has its whole spec.
 	LabelsOnly bool `protobuf:"varint,255,opt,name=labels_only,json=labelsOnly,proto3" json:"labels_only,omitempty"`
@@ -424,6 +426,13 @@ func (x *UpsertWorldRequest) GetEndedGeneration() uint64 {
 		return x.EndedGeneration
 	}
 	return 0
+}
+
+func (x *UpsertWorldRequest) GetImageLogins() []*ImageLogin {
+	if x != nil {
+		return x.ImageLogins
+	}
+	return nil
 }
 
 func (x *UpsertWorldRequest) GetLabelsOnly() bool {
@@ -561,6 +570,61 @@ func (x *UpsertWorldResponse) GetWorld() string {
 	return ""
 }
 
+// ImageLogin is a fresh login for the registry of an image, since the stored one may have expired.
+type ImageLogin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As Image.name.
+	Image string `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	// The secret variable MUSTER_IMAGE_CREDENTIALS.
+	Credentials   *SecretVariable `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageLogin) Reset() {
+	*x = ImageLogin{}
+	mi := &file_muster_v1_system_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageLogin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageLogin) ProtoMessage() {}
+
+func (x *ImageLogin) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_system_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageLogin.ProtoReflect.Descriptor instead.
+func (*ImageLogin) Descriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ImageLogin) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *ImageLogin) GetCredentials() *SecretVariable {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
 // StopRequest stops worlds: first their procs, then their hosts.
 type StopRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -584,7 +648,7 @@ type StopRequest struct {
 
 func (x *StopRequest) Reset() {
 	*x = StopRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[3]
+	mi := &file_muster_v1_system_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +660,7 @@ func (x *StopRequest) String() string {
 func (*StopRequest) ProtoMessage() {}
 
 func (x *StopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[3]
+	mi := &file_muster_v1_system_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +673,7 @@ func (x *StopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRequest.ProtoReflect.Descriptor instead.
 func (*StopRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StopRequest) GetMeta() *RequestMeta {
@@ -676,7 +740,7 @@ type StopResponse struct {
 
 func (x *StopResponse) Reset() {
 	*x = StopResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[4]
+	mi := &file_muster_v1_system_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +752,7 @@ func (x *StopResponse) String() string {
 func (*StopResponse) ProtoMessage() {}
 
 func (x *StopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[4]
+	mi := &file_muster_v1_system_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -701,7 +765,7 @@ func (x *StopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopResponse.ProtoReflect.Descriptor instead.
 func (*StopResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StopResponse) GetOperation() uint64 {
@@ -740,7 +804,7 @@ type WorldStop struct {
 
 func (x *WorldStop) Reset() {
 	*x = WorldStop{}
-	mi := &file_muster_v1_system_proto_msgTypes[5]
+	mi := &file_muster_v1_system_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +816,7 @@ func (x *WorldStop) String() string {
 func (*WorldStop) ProtoMessage() {}
 
 func (x *WorldStop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[5]
+	mi := &file_muster_v1_system_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +829,7 @@ func (x *WorldStop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldStop.ProtoReflect.Descriptor instead.
 func (*WorldStop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WorldStop) GetWorld() string {
@@ -803,7 +867,7 @@ type Staleness struct {
 
 func (x *Staleness) Reset() {
 	*x = Staleness{}
-	mi := &file_muster_v1_system_proto_msgTypes[6]
+	mi := &file_muster_v1_system_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -815,7 +879,7 @@ func (x *Staleness) String() string {
 func (*Staleness) ProtoMessage() {}
 
 func (x *Staleness) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[6]
+	mi := &file_muster_v1_system_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -828,7 +892,7 @@ func (x *Staleness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Staleness.ProtoReflect.Descriptor instead.
 func (*Staleness) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Staleness) GetNode() string {
@@ -894,7 +958,7 @@ type ViewRequest struct {
 
 func (x *ViewRequest) Reset() {
 	*x = ViewRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[7]
+	mi := &file_muster_v1_system_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -906,7 +970,7 @@ func (x *ViewRequest) String() string {
 func (*ViewRequest) ProtoMessage() {}
 
 func (x *ViewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[7]
+	mi := &file_muster_v1_system_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -919,7 +983,7 @@ func (x *ViewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewRequest.ProtoReflect.Descriptor instead.
 func (*ViewRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ViewRequest) GetWorlds() []string {
@@ -1076,7 +1140,7 @@ type ViewResponse struct {
 
 func (x *ViewResponse) Reset() {
 	*x = ViewResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[8]
+	mi := &file_muster_v1_system_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1088,7 +1152,7 @@ func (x *ViewResponse) String() string {
 func (*ViewResponse) ProtoMessage() {}
 
 func (x *ViewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[8]
+	mi := &file_muster_v1_system_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1101,7 +1165,7 @@ func (x *ViewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewResponse.ProtoReflect.Descriptor instead.
 func (*ViewResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ViewResponse) GetExecutionId() string {
@@ -1244,7 +1308,7 @@ type WorldView struct {
 
 func (x *WorldView) Reset() {
 	*x = WorldView{}
-	mi := &file_muster_v1_system_proto_msgTypes[9]
+	mi := &file_muster_v1_system_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1320,7 @@ func (x *WorldView) String() string {
 func (*WorldView) ProtoMessage() {}
 
 func (x *WorldView) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[9]
+	mi := &file_muster_v1_system_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1333,7 @@ func (x *WorldView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldView.ProtoReflect.Descriptor instead.
 func (*WorldView) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WorldView) GetWorld() string {
@@ -1541,7 +1605,7 @@ type PlaceView struct {
 
 func (x *PlaceView) Reset() {
 	*x = PlaceView{}
-	mi := &file_muster_v1_system_proto_msgTypes[10]
+	mi := &file_muster_v1_system_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1617,7 @@ func (x *PlaceView) String() string {
 func (*PlaceView) ProtoMessage() {}
 
 func (x *PlaceView) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[10]
+	mi := &file_muster_v1_system_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1630,7 @@ func (x *PlaceView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceView.ProtoReflect.Descriptor instead.
 func (*PlaceView) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PlaceView) GetFirstRank() uint32 {
@@ -1636,7 +1700,7 @@ type ProcView struct {
 
 func (x *ProcView) Reset() {
 	*x = ProcView{}
-	mi := &file_muster_v1_system_proto_msgTypes[11]
+	mi := &file_muster_v1_system_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1712,7 @@ func (x *ProcView) String() string {
 func (*ProcView) ProtoMessage() {}
 
 func (x *ProcView) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[11]
+	mi := &file_muster_v1_system_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1725,7 @@ func (x *ProcView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcView.ProtoReflect.Descriptor instead.
 func (*ProcView) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ProcView) GetProc() *ProcRef {
@@ -1777,7 +1841,7 @@ type FailedActor struct {
 
 func (x *FailedActor) Reset() {
 	*x = FailedActor{}
-	mi := &file_muster_v1_system_proto_msgTypes[12]
+	mi := &file_muster_v1_system_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1853,7 @@ func (x *FailedActor) String() string {
 func (*FailedActor) ProtoMessage() {}
 
 func (x *FailedActor) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[12]
+	mi := &file_muster_v1_system_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1866,7 @@ func (x *FailedActor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedActor.ProtoReflect.Descriptor instead.
 func (*FailedActor) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FailedActor) GetActor() string {
@@ -1841,7 +1905,7 @@ type WorldSupervisionRequest struct {
 
 func (x *WorldSupervisionRequest) Reset() {
 	*x = WorldSupervisionRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[13]
+	mi := &file_muster_v1_system_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +1917,7 @@ func (x *WorldSupervisionRequest) String() string {
 func (*WorldSupervisionRequest) ProtoMessage() {}
 
 func (x *WorldSupervisionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[13]
+	mi := &file_muster_v1_system_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +1930,7 @@ func (x *WorldSupervisionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSupervisionRequest.ProtoReflect.Descriptor instead.
 func (*WorldSupervisionRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WorldSupervisionRequest) GetWorld() string {
@@ -1909,7 +1973,7 @@ type WorldSupervisionResponse struct {
 
 func (x *WorldSupervisionResponse) Reset() {
 	*x = WorldSupervisionResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[14]
+	mi := &file_muster_v1_system_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +1985,7 @@ func (x *WorldSupervisionResponse) String() string {
 func (*WorldSupervisionResponse) ProtoMessage() {}
 
 func (x *WorldSupervisionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[14]
+	mi := &file_muster_v1_system_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +1998,7 @@ func (x *WorldSupervisionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSupervisionResponse.ProtoReflect.Descriptor instead.
 func (*WorldSupervisionResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WorldSupervisionResponse) GetKnown() WorldSupervisionResponse_Known {
@@ -2008,7 +2072,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[15]
+	mi := &file_muster_v1_system_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2084,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[15]
+	mi := &file_muster_v1_system_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2097,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RestartRequest) GetMeta() *RequestMeta {
@@ -2128,7 +2192,7 @@ type RestartResponse struct {
 
 func (x *RestartResponse) Reset() {
 	*x = RestartResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[16]
+	mi := &file_muster_v1_system_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2204,7 @@ func (x *RestartResponse) String() string {
 func (*RestartResponse) ProtoMessage() {}
 
 func (x *RestartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[16]
+	mi := &file_muster_v1_system_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2217,7 @@ func (x *RestartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartResponse.ProtoReflect.Descriptor instead.
 func (*RestartResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RestartResponse) GetRanks() uint32 {
@@ -2190,7 +2254,7 @@ type DeleteWorldRequest struct {
 
 func (x *DeleteWorldRequest) Reset() {
 	*x = DeleteWorldRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[17]
+	mi := &file_muster_v1_system_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2266,7 @@ func (x *DeleteWorldRequest) String() string {
 func (*DeleteWorldRequest) ProtoMessage() {}
 
 func (x *DeleteWorldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[17]
+	mi := &file_muster_v1_system_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2279,7 @@ func (x *DeleteWorldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorldRequest.ProtoReflect.Descriptor instead.
 func (*DeleteWorldRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteWorldRequest) GetMeta() *RequestMeta {
@@ -2245,7 +2309,7 @@ type DeleteWorldResponse struct {
 
 func (x *DeleteWorldResponse) Reset() {
 	*x = DeleteWorldResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[18]
+	mi := &file_muster_v1_system_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2257,7 +2321,7 @@ func (x *DeleteWorldResponse) String() string {
 func (*DeleteWorldResponse) ProtoMessage() {}
 
 func (x *DeleteWorldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[18]
+	mi := &file_muster_v1_system_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2270,7 +2334,7 @@ func (x *DeleteWorldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorldResponse.ProtoReflect.Descriptor instead.
 func (*DeleteWorldResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeleteWorldResponse) GetGenerations() uint32 {
@@ -2307,7 +2371,7 @@ type SignalRequest struct {
 
 func (x *SignalRequest) Reset() {
 	*x = SignalRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[19]
+	mi := &file_muster_v1_system_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2383,7 @@ func (x *SignalRequest) String() string {
 func (*SignalRequest) ProtoMessage() {}
 
 func (x *SignalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[19]
+	mi := &file_muster_v1_system_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2396,7 @@ func (x *SignalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalRequest.ProtoReflect.Descriptor instead.
 func (*SignalRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SignalRequest) GetWorld() string {
@@ -2386,7 +2450,7 @@ type SignalResponse struct {
 
 func (x *SignalResponse) Reset() {
 	*x = SignalResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[20]
+	mi := &file_muster_v1_system_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2462,7 @@ func (x *SignalResponse) String() string {
 func (*SignalResponse) ProtoMessage() {}
 
 func (x *SignalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[20]
+	mi := &file_muster_v1_system_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2475,7 @@ func (x *SignalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalResponse.ProtoReflect.Descriptor instead.
 func (*SignalResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SignalResponse) GetRunning() uint32 {
@@ -2448,7 +2512,7 @@ type StartRequest struct {
 
 func (x *StartRequest) Reset() {
 	*x = StartRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[21]
+	mi := &file_muster_v1_system_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2524,7 @@ func (x *StartRequest) String() string {
 func (*StartRequest) ProtoMessage() {}
 
 func (x *StartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[21]
+	mi := &file_muster_v1_system_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2537,7 @@ func (x *StartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRequest.ProtoReflect.Descriptor instead.
 func (*StartRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StartRequest) GetMeta() *RequestMeta {
@@ -2503,7 +2567,7 @@ type StartResponse struct {
 
 func (x *StartResponse) Reset() {
 	*x = StartResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[22]
+	mi := &file_muster_v1_system_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2579,7 @@ func (x *StartResponse) String() string {
 func (*StartResponse) ProtoMessage() {}
 
 func (x *StartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[22]
+	mi := &file_muster_v1_system_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2592,7 @@ func (x *StartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartResponse.ProtoReflect.Descriptor instead.
 func (*StartResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StartResponse) GetExecutionId() string {
@@ -2565,7 +2629,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[23]
+	mi := &file_muster_v1_system_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2641,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[23]
+	mi := &file_muster_v1_system_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2654,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchRequest) GetFrom() uint64 {
@@ -2650,7 +2714,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[24]
+	mi := &file_muster_v1_system_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2726,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[24]
+	mi := &file_muster_v1_system_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2739,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -2730,7 +2794,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[25]
+	mi := &file_muster_v1_system_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +2806,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[25]
+	mi := &file_muster_v1_system_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +2819,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *HistoryRequest) GetWorld() string {
@@ -2803,7 +2867,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[26]
+	mi := &file_muster_v1_system_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2815,7 +2879,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[26]
+	mi := &file_muster_v1_system_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2828,7 +2892,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HistoryResponse) GetGenerations() []*HistoryResponse_Generation {
@@ -2874,7 +2938,7 @@ type ViewStopRequest struct {
 
 func (x *ViewStopRequest) Reset() {
 	*x = ViewStopRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[27]
+	mi := &file_muster_v1_system_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2886,7 +2950,7 @@ func (x *ViewStopRequest) String() string {
 func (*ViewStopRequest) ProtoMessage() {}
 
 func (x *ViewStopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[27]
+	mi := &file_muster_v1_system_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2899,7 +2963,7 @@ func (x *ViewStopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewStopRequest.ProtoReflect.Descriptor instead.
 func (*ViewStopRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ViewStopRequest) GetOperation() uint64 {
@@ -2948,7 +3012,7 @@ type ViewStopResponse struct {
 
 func (x *ViewStopResponse) Reset() {
 	*x = ViewStopResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[28]
+	mi := &file_muster_v1_system_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3024,7 @@ func (x *ViewStopResponse) String() string {
 func (*ViewStopResponse) ProtoMessage() {}
 
 func (x *ViewStopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[28]
+	mi := &file_muster_v1_system_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2973,7 +3037,7 @@ func (x *ViewStopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewStopResponse.ProtoReflect.Descriptor instead.
 func (*ViewStopResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{28}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ViewStopResponse) GetReason() string {
@@ -3053,7 +3117,7 @@ type StopOutcome struct {
 
 func (x *StopOutcome) Reset() {
 	*x = StopOutcome{}
-	mi := &file_muster_v1_system_proto_msgTypes[29]
+	mi := &file_muster_v1_system_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3065,7 +3129,7 @@ func (x *StopOutcome) String() string {
 func (*StopOutcome) ProtoMessage() {}
 
 func (x *StopOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[29]
+	mi := &file_muster_v1_system_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3078,7 +3142,7 @@ func (x *StopOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopOutcome.ProtoReflect.Descriptor instead.
 func (*StopOutcome) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{29}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StopOutcome) GetProc() *ProcRef {
@@ -3142,7 +3206,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[30]
+	mi := &file_muster_v1_system_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3154,7 +3218,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[30]
+	mi := &file_muster_v1_system_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3167,7 +3231,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExplainRequest) GetWorld() string {
@@ -3246,7 +3310,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[31]
+	mi := &file_muster_v1_system_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3258,7 +3322,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[31]
+	mi := &file_muster_v1_system_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3271,7 +3335,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExplainResponse) GetWorld() *WorldView {
@@ -3398,7 +3462,7 @@ type DueOrder struct {
 
 func (x *DueOrder) Reset() {
 	*x = DueOrder{}
-	mi := &file_muster_v1_system_proto_msgTypes[32]
+	mi := &file_muster_v1_system_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3474,7 @@ func (x *DueOrder) String() string {
 func (*DueOrder) ProtoMessage() {}
 
 func (x *DueOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[32]
+	mi := &file_muster_v1_system_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3487,7 @@ func (x *DueOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueOrder.ProtoReflect.Descriptor instead.
 func (*DueOrder) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{32}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DueOrder) GetId() uint64 {
@@ -3474,7 +3538,7 @@ type NextAction struct {
 
 func (x *NextAction) Reset() {
 	*x = NextAction{}
-	mi := &file_muster_v1_system_proto_msgTypes[33]
+	mi := &file_muster_v1_system_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3486,7 +3550,7 @@ func (x *NextAction) String() string {
 func (*NextAction) ProtoMessage() {}
 
 func (x *NextAction) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[33]
+	mi := &file_muster_v1_system_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3499,7 +3563,7 @@ func (x *NextAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextAction.ProtoReflect.Descriptor instead.
 func (*NextAction) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{33}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NextAction) GetAtNs() int64 {
@@ -3537,7 +3601,7 @@ type RanksRequest struct {
 
 func (x *RanksRequest) Reset() {
 	*x = RanksRequest{}
-	mi := &file_muster_v1_system_proto_msgTypes[34]
+	mi := &file_muster_v1_system_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3549,7 +3613,7 @@ func (x *RanksRequest) String() string {
 func (*RanksRequest) ProtoMessage() {}
 
 func (x *RanksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[34]
+	mi := &file_muster_v1_system_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3562,7 +3626,7 @@ func (x *RanksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RanksRequest.ProtoReflect.Descriptor instead.
 func (*RanksRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{34}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RanksRequest) GetWorld() string {
@@ -3631,7 +3695,7 @@ type RanksResponse struct {
 
 func (x *RanksResponse) Reset() {
 	*x = RanksResponse{}
-	mi := &file_muster_v1_system_proto_msgTypes[35]
+	mi := &file_muster_v1_system_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3707,7 @@ func (x *RanksResponse) String() string {
 func (*RanksResponse) ProtoMessage() {}
 
 func (x *RanksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[35]
+	mi := &file_muster_v1_system_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3720,7 @@ func (x *RanksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RanksResponse.ProtoReflect.Descriptor instead.
 func (*RanksResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{35}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RanksResponse) GetGroups() []*RanksResponse_Group {
@@ -3720,7 +3784,7 @@ type RestartRequest_Resume struct {
 
 func (x *RestartRequest_Resume) Reset() {
 	*x = RestartRequest_Resume{}
-	mi := &file_muster_v1_system_proto_msgTypes[36]
+	mi := &file_muster_v1_system_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3732,7 +3796,7 @@ func (x *RestartRequest_Resume) String() string {
 func (*RestartRequest_Resume) ProtoMessage() {}
 
 func (x *RestartRequest_Resume) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[36]
+	mi := &file_muster_v1_system_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3745,7 +3809,7 @@ func (x *RestartRequest_Resume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest_Resume.ProtoReflect.Descriptor instead.
 func (*RestartRequest_Resume) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *RestartRequest_Resume) GetFreshTime() bool {
@@ -3768,7 +3832,7 @@ type HistoryResponse_Generation struct {
 
 func (x *HistoryResponse_Generation) Reset() {
 	*x = HistoryResponse_Generation{}
-	mi := &file_muster_v1_system_proto_msgTypes[37]
+	mi := &file_muster_v1_system_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3780,7 +3844,7 @@ func (x *HistoryResponse_Generation) String() string {
 func (*HistoryResponse_Generation) ProtoMessage() {}
 
 func (x *HistoryResponse_Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[37]
+	mi := &file_muster_v1_system_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3793,7 +3857,7 @@ func (x *HistoryResponse_Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse_Generation.ProtoReflect.Descriptor instead.
 func (*HistoryResponse_Generation) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{26, 0}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *HistoryResponse_Generation) GetWorld() *WorldView {
@@ -3827,7 +3891,7 @@ type RanksResponse_Group struct {
 
 func (x *RanksResponse_Group) Reset() {
 	*x = RanksResponse_Group{}
-	mi := &file_muster_v1_system_proto_msgTypes[38]
+	mi := &file_muster_v1_system_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3839,7 +3903,7 @@ func (x *RanksResponse_Group) String() string {
 func (*RanksResponse_Group) ProtoMessage() {}
 
 func (x *RanksResponse_Group) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[38]
+	mi := &file_muster_v1_system_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3852,7 +3916,7 @@ func (x *RanksResponse_Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RanksResponse_Group.ProtoReflect.Descriptor instead.
 func (*RanksResponse_Group) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{35, 0}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *RanksResponse_Group) GetHealth() Health {
@@ -3896,7 +3960,7 @@ type RanksResponse_Machine struct {
 
 func (x *RanksResponse_Machine) Reset() {
 	*x = RanksResponse_Machine{}
-	mi := &file_muster_v1_system_proto_msgTypes[39]
+	mi := &file_muster_v1_system_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3908,7 +3972,7 @@ func (x *RanksResponse_Machine) String() string {
 func (*RanksResponse_Machine) ProtoMessage() {}
 
 func (x *RanksResponse_Machine) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[39]
+	mi := &file_muster_v1_system_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3921,7 +3985,7 @@ func (x *RanksResponse_Machine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RanksResponse_Machine.ProtoReflect.Descriptor instead.
 func (*RanksResponse_Machine) Descriptor() ([]byte, []int) {
-	return file_muster_v1_system_proto_rawDescGZIP(), []int{35, 1}
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{36, 1}
 }
 
 func (x *RanksResponse_Machine) GetName() string {
@@ -3945,7 +4009,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xe2\x03\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\x9d\x04\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
@@ -3953,7 +4017,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0elabel_revision\x18\x04 \x01(\x04R\rlabelRevision\x12#\n" +
 	"\rreplace_ended\x18\x05 \x01(\bR\freplaceEnded\x12\x14\n" +
 	"\x05again\x18\x06 \x01(\bR\x05again\x12)\n" +
-	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\x12 \n" +
+	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\x129\n" +
+	"\fimage_logins\x18\x88\x04 \x03(\v2\x15.muster.v1.ImageLoginR\vimageLogins\x12 \n" +
 	"\vlabels_only\x18\xff\x01 \x01(\bR\n" +
 	"labelsOnly\x12\x1b\n" +
 	"\bnumbered\x18\x9d\x02 \x01(\bR\bnumbered\x12'\n" +
@@ -3970,7 +4035,11 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\tcondition\x18\x04 \x01(\v2\x14.muster.v1.ConditionR\tcondition\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04note\x18\x06 \x01(\tR\x04note\x12\x15\n" +
-	"\x05world\x18\x9d\x02 \x01(\tR\x05world\"\xf4\x01\n" +
+	"\x05world\x18\x9d\x02 \x01(\tR\x05world\"_\n" +
+	"\n" +
+	"ImageLogin\x12\x14\n" +
+	"\x05image\x18\x01 \x01(\tR\x05image\x12;\n" +
+	"\vcredentials\x18\x02 \x01(\v2\x19.muster.v1.SecretVariableR\vcredentials\"\xf4\x01\n" +
 	"\vStopRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x16\n" +
 	"\x06worlds\x18\x02 \x03(\tR\x06worlds\x12\x1e\n" +
@@ -4302,7 +4371,7 @@ func file_muster_v1_system_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_muster_v1_system_proto_goTypes = []any{
 	(SignalScope)(0),                    // 0: muster.v1.SignalScope
 	(WorldStop_Result)(0),               // 1: muster.v1.WorldStop.Result
@@ -4311,135 +4380,139 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(*RequestMeta)(nil),                 // 4: muster.v1.RequestMeta
 	(*UpsertWorldRequest)(nil),          // 5: muster.v1.UpsertWorldRequest
 	(*UpsertWorldResponse)(nil),         // 6: muster.v1.UpsertWorldResponse
-	(*StopRequest)(nil),                 // 7: muster.v1.StopRequest
-	(*StopResponse)(nil),                // 8: muster.v1.StopResponse
-	(*WorldStop)(nil),                   // 9: muster.v1.WorldStop
-	(*Staleness)(nil),                   // 10: muster.v1.Staleness
-	(*ViewRequest)(nil),                 // 11: muster.v1.ViewRequest
-	(*ViewResponse)(nil),                // 12: muster.v1.ViewResponse
-	(*WorldView)(nil),                   // 13: muster.v1.WorldView
-	(*PlaceView)(nil),                   // 14: muster.v1.PlaceView
-	(*ProcView)(nil),                    // 15: muster.v1.ProcView
-	(*FailedActor)(nil),                 // 16: muster.v1.FailedActor
-	(*WorldSupervisionRequest)(nil),     // 17: muster.v1.WorldSupervisionRequest
-	(*WorldSupervisionResponse)(nil),    // 18: muster.v1.WorldSupervisionResponse
-	(*RestartRequest)(nil),              // 19: muster.v1.RestartRequest
-	(*RestartResponse)(nil),             // 20: muster.v1.RestartResponse
-	(*DeleteWorldRequest)(nil),          // 21: muster.v1.DeleteWorldRequest
-	(*DeleteWorldResponse)(nil),         // 22: muster.v1.DeleteWorldResponse
-	(*SignalRequest)(nil),               // 23: muster.v1.SignalRequest
-	(*SignalResponse)(nil),              // 24: muster.v1.SignalResponse
-	(*StartRequest)(nil),                // 25: muster.v1.StartRequest
-	(*StartResponse)(nil),               // 26: muster.v1.StartResponse
-	(*WatchRequest)(nil),                // 27: muster.v1.WatchRequest
-	(*WatchResponse)(nil),               // 28: muster.v1.WatchResponse
-	(*HistoryRequest)(nil),              // 29: muster.v1.HistoryRequest
-	(*HistoryResponse)(nil),             // 30: muster.v1.HistoryResponse
-	(*ViewStopRequest)(nil),             // 31: muster.v1.ViewStopRequest
-	(*ViewStopResponse)(nil),            // 32: muster.v1.ViewStopResponse
-	(*StopOutcome)(nil),                 // 33: muster.v1.StopOutcome
-	(*ExplainRequest)(nil),              // 34: muster.v1.ExplainRequest
-	(*ExplainResponse)(nil),             // 35: muster.v1.ExplainResponse
-	(*DueOrder)(nil),                    // 36: muster.v1.DueOrder
-	(*NextAction)(nil),                  // 37: muster.v1.NextAction
-	(*RanksRequest)(nil),                // 38: muster.v1.RanksRequest
-	(*RanksResponse)(nil),               // 39: muster.v1.RanksResponse
-	(*RestartRequest_Resume)(nil),       // 40: muster.v1.RestartRequest.Resume
-	(*HistoryResponse_Generation)(nil),  // 41: muster.v1.HistoryResponse.Generation
-	(*RanksResponse_Group)(nil),         // 42: muster.v1.RanksResponse.Group
-	(*RanksResponse_Machine)(nil),       // 43: muster.v1.RanksResponse.Machine
-	(*WorldSpec)(nil),                   // 44: muster.v1.WorldSpec
-	(*Label)(nil),                       // 45: muster.v1.Label
-	(*Condition)(nil),                   // 46: muster.v1.Condition
-	(Status)(0),                         // 47: muster.v1.Status
-	(Phase)(0),                          // 48: muster.v1.Phase
-	(*Timeouts)(nil),                    // 49: muster.v1.Timeouts
-	(*Cause)(nil),                       // 50: muster.v1.Cause
-	(*Replica)(nil),                     // 51: muster.v1.Replica
-	(*SlowRank)(nil),                    // 52: muster.v1.SlowRank
-	(*TimeAccount)(nil),                 // 53: muster.v1.TimeAccount
-	(Failure)(0),                        // 54: muster.v1.Failure
-	(*ProcRef)(nil),                     // 55: muster.v1.ProcRef
-	(Health)(0),                         // 56: muster.v1.Health
-	(Mode)(0),                           // 57: muster.v1.Mode
-	(*Assignment)(nil),                  // 58: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 59: muster.v1.RankUsage
-	(*Exec)(nil),                        // 60: muster.v1.Exec
-	(Event_Kind)(0),                     // 61: muster.v1.Event.Kind
-	(*Event)(nil),                       // 62: muster.v1.Event
-	(Assignment_State)(0),               // 63: muster.v1.Assignment.State
+	(*ImageLogin)(nil),                  // 7: muster.v1.ImageLogin
+	(*StopRequest)(nil),                 // 8: muster.v1.StopRequest
+	(*StopResponse)(nil),                // 9: muster.v1.StopResponse
+	(*WorldStop)(nil),                   // 10: muster.v1.WorldStop
+	(*Staleness)(nil),                   // 11: muster.v1.Staleness
+	(*ViewRequest)(nil),                 // 12: muster.v1.ViewRequest
+	(*ViewResponse)(nil),                // 13: muster.v1.ViewResponse
+	(*WorldView)(nil),                   // 14: muster.v1.WorldView
+	(*PlaceView)(nil),                   // 15: muster.v1.PlaceView
+	(*ProcView)(nil),                    // 16: muster.v1.ProcView
+	(*FailedActor)(nil),                 // 17: muster.v1.FailedActor
+	(*WorldSupervisionRequest)(nil),     // 18: muster.v1.WorldSupervisionRequest
+	(*WorldSupervisionResponse)(nil),    // 19: muster.v1.WorldSupervisionResponse
+	(*RestartRequest)(nil),              // 20: muster.v1.RestartRequest
+	(*RestartResponse)(nil),             // 21: muster.v1.RestartResponse
+	(*DeleteWorldRequest)(nil),          // 22: muster.v1.DeleteWorldRequest
+	(*DeleteWorldResponse)(nil),         // 23: muster.v1.DeleteWorldResponse
+	(*SignalRequest)(nil),               // 24: muster.v1.SignalRequest
+	(*SignalResponse)(nil),              // 25: muster.v1.SignalResponse
+	(*StartRequest)(nil),                // 26: muster.v1.StartRequest
+	(*StartResponse)(nil),               // 27: muster.v1.StartResponse
+	(*WatchRequest)(nil),                // 28: muster.v1.WatchRequest
+	(*WatchResponse)(nil),               // 29: muster.v1.WatchResponse
+	(*HistoryRequest)(nil),              // 30: muster.v1.HistoryRequest
+	(*HistoryResponse)(nil),             // 31: muster.v1.HistoryResponse
+	(*ViewStopRequest)(nil),             // 32: muster.v1.ViewStopRequest
+	(*ViewStopResponse)(nil),            // 33: muster.v1.ViewStopResponse
+	(*StopOutcome)(nil),                 // 34: muster.v1.StopOutcome
+	(*ExplainRequest)(nil),              // 35: muster.v1.ExplainRequest
+	(*ExplainResponse)(nil),             // 36: muster.v1.ExplainResponse
+	(*DueOrder)(nil),                    // 37: muster.v1.DueOrder
+	(*NextAction)(nil),                  // 38: muster.v1.NextAction
+	(*RanksRequest)(nil),                // 39: muster.v1.RanksRequest
+	(*RanksResponse)(nil),               // 40: muster.v1.RanksResponse
+	(*RestartRequest_Resume)(nil),       // 41: muster.v1.RestartRequest.Resume
+	(*HistoryResponse_Generation)(nil),  // 42: muster.v1.HistoryResponse.Generation
+	(*RanksResponse_Group)(nil),         // 43: muster.v1.RanksResponse.Group
+	(*RanksResponse_Machine)(nil),       // 44: muster.v1.RanksResponse.Machine
+	(*WorldSpec)(nil),                   // 45: muster.v1.WorldSpec
+	(*Label)(nil),                       // 46: muster.v1.Label
+	(*Condition)(nil),                   // 47: muster.v1.Condition
+	(*SecretVariable)(nil),              // 48: muster.v1.SecretVariable
+	(Status)(0),                         // 49: muster.v1.Status
+	(Phase)(0),                          // 50: muster.v1.Phase
+	(*Timeouts)(nil),                    // 51: muster.v1.Timeouts
+	(*Cause)(nil),                       // 52: muster.v1.Cause
+	(*Replica)(nil),                     // 53: muster.v1.Replica
+	(*SlowRank)(nil),                    // 54: muster.v1.SlowRank
+	(*TimeAccount)(nil),                 // 55: muster.v1.TimeAccount
+	(Failure)(0),                        // 56: muster.v1.Failure
+	(*ProcRef)(nil),                     // 57: muster.v1.ProcRef
+	(Health)(0),                         // 58: muster.v1.Health
+	(Mode)(0),                           // 59: muster.v1.Mode
+	(*Assignment)(nil),                  // 60: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 61: muster.v1.RankUsage
+	(*Exec)(nil),                        // 62: muster.v1.Exec
+	(Event_Kind)(0),                     // 63: muster.v1.Event.Kind
+	(*Event)(nil),                       // 64: muster.v1.Event
+	(Assignment_State)(0),               // 65: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	44, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
-	45, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
-	46, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
-	4,  // 4: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
-	9,  // 5: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
-	1,  // 6: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
-	45, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
-	45, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
-	47, // 9: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
-	2,  // 10: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
-	48, // 11: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
-	13, // 12: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
-	10, // 13: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
-	44, // 14: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
-	45, // 15: muster.v1.WorldView.labels:type_name -> muster.v1.Label
-	49, // 16: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
-	46, // 17: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
-	50, // 18: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
-	50, // 19: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
-	15, // 20: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
-	37, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
-	14, // 22: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
-	51, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
-	52, // 24: muster.v1.WorldView.slow:type_name -> muster.v1.SlowRank
-	53, // 25: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
-	54, // 26: muster.v1.WorldView.failure:type_name -> muster.v1.Failure
-	55, // 27: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	56, // 28: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	57, // 29: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	45, // 30: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	16, // 31: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	58, // 32: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	59, // 33: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	3,  // 34: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	46, // 35: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	15, // 36: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	10, // 37: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	4,  // 38: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	60, // 39: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	40, // 40: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
-	4,  // 41: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 42: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
-	4,  // 43: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	61, // 44: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	62, // 45: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	41, // 46: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	10, // 47: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	33, // 48: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	10, // 49: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	55, // 50: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	13, // 51: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	15, // 52: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	36, // 53: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	37, // 54: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	62, // 55: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	10, // 56: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	55, // 57: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	42, // 58: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	43, // 59: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	10, // 60: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	13, // 61: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	62, // 62: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	56, // 63: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	63, // 64: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	45, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
+	46, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
+	7,  // 3: muster.v1.UpsertWorldRequest.image_logins:type_name -> muster.v1.ImageLogin
+	47, // 4: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
+	48, // 5: muster.v1.ImageLogin.credentials:type_name -> muster.v1.SecretVariable
+	4,  // 6: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
+	10, // 7: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
+	1,  // 8: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
+	46, // 9: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
+	46, // 10: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
+	49, // 11: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
+	2,  // 12: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
+	50, // 13: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
+	14, // 14: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
+	11, // 15: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
+	45, // 16: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
+	46, // 17: muster.v1.WorldView.labels:type_name -> muster.v1.Label
+	51, // 18: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
+	47, // 19: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
+	52, // 20: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
+	52, // 21: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
+	16, // 22: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
+	38, // 23: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
+	15, // 24: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
+	53, // 25: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
+	54, // 26: muster.v1.WorldView.slow:type_name -> muster.v1.SlowRank
+	55, // 27: muster.v1.WorldView.account:type_name -> muster.v1.TimeAccount
+	56, // 28: muster.v1.WorldView.failure:type_name -> muster.v1.Failure
+	57, // 29: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	58, // 30: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	59, // 31: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	46, // 32: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	17, // 33: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	60, // 34: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	61, // 35: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	3,  // 36: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	47, // 37: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	16, // 38: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	11, // 39: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	4,  // 40: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	62, // 41: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	41, // 42: muster.v1.RestartRequest.resume:type_name -> muster.v1.RestartRequest.Resume
+	4,  // 43: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 44: muster.v1.SignalRequest.scope:type_name -> muster.v1.SignalScope
+	4,  // 45: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	63, // 46: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	64, // 47: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	42, // 48: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	11, // 49: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	34, // 50: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	11, // 51: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	57, // 52: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	14, // 53: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	16, // 54: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	37, // 55: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	38, // 56: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	64, // 57: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	11, // 58: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	57, // 59: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	43, // 60: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	44, // 61: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	11, // 62: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	14, // 63: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	64, // 64: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	58, // 65: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	65, // 66: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	67, // [67:67] is the sub-list for method output_type
+	67, // [67:67] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
@@ -4457,7 +4530,7 @@ func file_muster_v1_system_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_system_proto_rawDesc), len(file_muster_v1_system_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
