@@ -98,6 +98,7 @@
 //
 //	rules_world_spec.go         which specs of worlds are valid
 //	rules_world_create.go       how worlds are created, labelled and run again
+//	rules_naming.go             numbered names, and short names
 //	rules_world_status.go       touch and settle; the status of a world; evictions
 //	rules_world_end.go          how worlds end, and when they are forgotten
 //	rules_forget.go             which record goes when too many have ended
@@ -133,11 +134,13 @@
 //	rules_restart.go            episodes, the restart policy, pauses, the next attempt
 //	rules_restart_request.go    restarts on request, and updates of the program
 //	rules_resume.go             the restart that a program asks for after a checkpoint
+//	rules_self_cancel.go        a batch job that cancels itself
 //	rules_requeue.go            requeues on request; fresh time after an interruption
 //	rules_restart_hosts.go      leaving a host: unfit, unwell, missing user or path
 //	rules_bad_hosts.go          hosts that keep failing: cordons, suspects of arrays
 //	rules_gpus.go               which GPUs are in service: inventory, news, cordons
 //	rules_gpu_faults.go         what the fault of a GPU means for the GPU and its worlds
+//	rules_gpu_wait.go           a last crash waits for the Xid that may excuse it
 //	rules_gpu_classes.go        which faults are fatal; the catalogue of Xids
 //	rules_gpu_incidents.go      when a program has provoked the faults of its GPUs
 //	rules_gpu_driver.go         advice of drivers; hosts whose GPUs are all closed
@@ -181,6 +184,8 @@
 //	rules_identities.go         invitations, logins, Unix users and revocations
 //	rules_credential_expiry.go  lifetimes of credentials; sessions of browsers
 //	rules_secrets.go            the secret, encrypted variables, private worlds
+//	rules_private_labels.go     the labels that a private world hides
+//	rules_environment_space.go  the bound on stored scripts and environments
 //	rules_table_shares.go       the share of each team in the state's tables
 //	rules_uploads.go            uploaded archives: rights, space and lifetime
 //

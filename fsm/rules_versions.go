@@ -58,6 +58,38 @@ const (
 	cordonsFollowAgents = version5
 	// Before, the stop operation of each restart stayed in the state for ever.
 	stopsOfRestartsFinish = version5
+
+	// Before, only a stall got a verdict, and the cause of a later failure did not mention it.
+	verdictsPrecedeTimeouts = version5
+
+	// Before, a crash ended its world at once, so a late Xid could only correct the record.
+	crashesAwaitXids = version5
+	// Before, a refund returned the latest restart, even that of another rank.
+	refundsMatchTheirCrash = version5
+	// Before, a batch job that canceled itself had crashed, and could run again.
+	batchJobsCancelThemselves = version5
+	// Before, nothing bounded the sum of the stored scripts and environments.
+	environmentsAreBounded = version5
+
+	// A job that its owner runs again takes the request's logins for its images. Before, it kept the
+	// logins of its submission.
+	againRenewsLogins = version5
+
+	// Before, an operator could add the private labels to a colleague's private world. The refusal of
+	// another value quoted the present one.
+	privateLabelsNeedOwner = version5
+
+	// Before, the state did not note that a batch job could not write its output file.
+	batchOutputErrorsAreNoted = version5
+
+	// Before, a numbered name that skipped taken numbers had another number than its generation.
+	namesHaveTheirGeneration = version5
+	// Before, clients looked for a job with a short name, and then submitted.
+	rulesGiveShortNames = version5
+	// Before, a summary had neither the way of its failure, nor its obstacle, nor its submitter.
+	summariesAreTyped = version5
+	// Before, the failure of a private program did not say that it had run out of memory.
+	lackOfMemoryIsPublic = version5
 )
 
 // The gates of version 4, which is released and closed.
