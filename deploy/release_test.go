@@ -25,6 +25,7 @@ func TestRelease(t *testing.T) {
 	top := filepath.Join(dist, "muster_v1.2.3_linux_"+runtime.GOARCH)
 	require.Contains(t, run(t, "", top+"/muster", "version"), "muster v1.2.3 ")
 	require.Contains(t, read(t, top+"/completions/_muster"), "#compdef muster")
+	require.FileExists(t, top+"/deploy/drill.py")
 
 	// inLab runs a script with a podman and a network of its own. All its processes end with it.
 	inLab := func(t *testing.T, script string) {
