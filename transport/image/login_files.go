@@ -76,14 +76,21 @@ func apptainerLogin(registry string) *authn.AuthConfig {
 // enrootLogin returns the login in enroot's .credentials, or nil. Its entries mostly have no port.
 func enrootLogin(ctx context.Context, registry string) *authn.AuthConfig {
 	dir := dirOf("ENROOT_CONFIG_PATH", filepath.Join(dirOf("XDG_CONFIG_HOME", "~/.config"), "enroot"))
-	text, _ := smallfile.Read(filepath.Join(dir, ".credentials"))
+	text, mayRun := readEnrootFile(filepath.Join(dir, ".credentials"))
 	hosts := append(namesOf(registry), (&url.URL{Host: registry}).Hostname())
 	entry := regexp.MustCompile(`(?m)^\s*machine\s+(\S+)\s+login\s+(\S+)\s+password[ \t]+(\$[^\r\n]*|\S+)`)
 	for _, parts := range entry.FindAllStringSubmatch(text, -1) {
 		if !slices.Contains(hosts, parts[1]) {
 			continue
 		}
-		password := enrootPassword(ctx, parts[3])
+		password := strings.TrimSpace(parts[3])
+		isOneLine := !strings.Contains(strings.TrimSpace(parts[0]), "\n")
+		if isOneLine && strings.HasPrefix(password, "$") { // enroot takes all others literally
+			if !mayRun {
+				continue
+			}
+			password = expandPassword(ctx, password)
+		}
 		if password != "" {
 			return &authn.AuthConfig{Username: parts[2], Password: password}
 		}
@@ -91,12 +98,27 @@ func enrootLogin(ctx context.Context, registry string) *authn.AuthConfig {
 	return nil
 }
 
-// enrootPassword lets the shell expand a password that begins with $, as enroot's evalnetrc does.
-// So the user's own file may name a variable, or a command such as $(aws ecr get-login-password).
-func enrootPassword(ctx context.Context, text string) string {
-	if !strings.HasPrefix(text, "$") {
-		return text
+// readEnrootFile also reports whether a shell may run the text. The file may be a stranger's: sudo
+// can keep HOME, and a relative path leads into whatever directory the user is in.
+func readEnrootFile(path string) (text string, mayRun bool) {
+	file, err := os.Open(path)
+	if err != nil {
+		return "", false
 	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return "", false
+	}
+	content, _ := smallfile.ReadAll(file, path)
+	const othersWrite = 0o002
+	isProtected := isOfUserOrRoot(info) && info.Mode()&othersWrite == 0
+	return smallfile.Text(content), isProtected && filepath.IsAbs(path)
+}
+
+// expandPassword lets the shell expand a password that begins with $, as enroot's evalnetrc does.
+// So the user's own file may name a variable, or a command such as $(aws ecr get-login-password).
+func expandPassword(ctx context.Context, text string) string {
 	shell := exec.CommandContext(ctx, "/bin/sh", "-fc", "printf '%s ' "+text)
 	shell.WaitDelay = time.Second
 	out, _ := shell.Output()
