@@ -35,11 +35,26 @@ func (l *Local) blobDirOf(source Source) string {
 	return dir
 }
 
-// trimBlobs evicts the blobs for which there is no room. l.space.mu must be held.
+// trimBlobs evicts the blobs for which there is no room. One that would not even fit alone goes
+// first, or it would take all others with it. l.space.mu must be held.
 func (l *Local) trimBlobs() {
 	blobs := l.listBlobs()
 	short, _ := l.shortageWith(slices.Concat(blobs, l.listCache()))
+	withoutBlobs := short
 	for _, blob := range blobs {
+		withoutBlobs.free(blob.size)
+	}
+	var tooLarge, others []cached
+	for _, blob := range blobs {
+		alone := withoutBlobs
+		alone.add(blob.size)
+		if alone.exists() {
+			tooLarge = append(tooLarge, blob)
+		} else {
+			others = append(others, blob)
+		}
+	}
+	for _, blob := range slices.Concat(tooLarge, others) {
 		if short.exists() {
 			evictBlob(blob.path)
 			short.free(blob.size)

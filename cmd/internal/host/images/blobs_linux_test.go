@@ -57,4 +57,8 @@ func TestPull_TransfersEachLayerOnceForEachOwner(t *testing.T) {
 	require.InDelta(t, 0, transferred("ann", "2"), smallParts)
 	require.Zero(t, transferred("ann", "2"), "not even the manifest")
 	require.InDelta(t, baseBytes, transferred("bob", "2"), smallParts)
+
+	l.Bound = uint64(size * 3 / 2) // the image fits, but not beside its layer
+	require.InDelta(t, baseBytes, transferred("cy", "1"), smallParts, "a pull still keeps what it has")
+	require.InDelta(t, baseBytes, transferred("cy", "2"), smallParts, "the layer has yielded")
 }

@@ -129,6 +129,10 @@ func TestCache_BlobsGetOnlyTheRoomThatImagesLeave(t *testing.T) {
 	require.NoError(t, os.WriteFile(dir+"/new", []byte("new"), 0o600))
 	require.NoError(t, l.reserve("pull", machine.Space{}, m))
 	require.Equal(t, []bool{true, false, true}, present())
+	require.NoError(t, os.WriteFile(dir+"/too-large", make([]byte, 2*blockBytes), 0o600))
+	require.NoError(t, l.reserve("pull", machine.Space{}, m))
+	require.NoFileExists(t, dir+"/too-large")
+	require.Equal(t, []bool{true, false, true}, present(), "a blob that cannot fit evicts nothing")
 	require.NoError(t, l.reserve("pull", machine.Space{Bytes: blockBytes}, m))
 	require.Equal(t, []bool{true, false, false}, present())
 }
