@@ -133,7 +133,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 		return g.decision()
 	case n < 90:
 		return g.gpuFindings()
-	case n < 96:
+	default:
 		if c := g.collectiveFinding(); c != nil {
 			return c
 		}

@@ -11,7 +11,7 @@ import (
 
 // A rank that waits has not started.
 //
-// record.wait says whether a rank waits. It may do so in two ways:
+// record.wait reports whether a rank waits. It may do so in two ways:
 //
 //	heldBack    The state has not let it start: it waits for a host, a peer, a pause or an image.
 //	            So it has certainly not run, and can move without a restart.
