@@ -310,7 +310,7 @@ class Job:
         return "; ".join(note for note in self.explained["notes"] if re.search(pattern, note))
 
     def wait(self, what: str, find: Callable[[], Any]) -> Any:
-        """Return the first result of find that is not empty. Raise if none can come any more."""
+        """Return the first result of find that is not empty. Raise if one can no longer come."""
         began = time.monotonic()
         while not interrupted.wait(1):
             waited = time.monotonic() - began

@@ -169,7 +169,7 @@ func (c *Container) AddMount(source, target string, isReadOnly bool) {
 	}
 }
 
-// SplitMount is the reverse of AddMount. Nobody can type a colon within a path, but a source gets
+// SplitMount is the reverse of AddMount. No user can type a colon within a path, but a source gets
 // those of the working directory. So a target has a colon only if it equals its source.
 func SplitMount(mount string) (source, target string, isReadOnly bool) {
 	paths, isReadOnly := strings.CutSuffix(mount, ":ro")

@@ -660,7 +660,7 @@ type Participant_Group struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Number of the last collective that it has entered; 0 = none is recorded.
 	Entered uint64 `protobuf:"varint,2,opt,name=entered,proto3" json:"entered,omitempty"`
-	// The collective in which it waits. Hooks of v1.3.0 give the oldest incomplete one of each group.
+	// The collective in which it waits. Hooks of v1.3.0 give each group's oldest incomplete one.
 	Pending *Collective `protobuf:"bytes,3,opt,name=pending,proto3" json:"pending,omitempty"`
 	// With `pending`: the ranks of the members, encoded as in RankRuns.runs.
 	Members       []byte `protobuf:"bytes,4,opt,name=members,proto3" json:"members,omitempty"`

@@ -207,7 +207,7 @@ type JobSummary struct {
 	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
 	// How it has failed; of an array, how its first failed task has.
 	Failure Failure `protobuf:"varint,510,opt,name=failure,proto3,enum=muster.v1.Failure" json:"failure,omitempty"`
-	// What it waits for.
+	// The reason for which it waits.
 	Obstacle JobSummary_Obstacle `protobuf:"varint,511,opt,name=obstacle,proto3,enum=muster.v1.JobSummary_Obstacle" json:"obstacle,omitempty"`
 	// The Unix name that the submitting client has given, if the job has no owner or the owner root.
 	// It tells people apart who share the cluster's secret, and grants nothing.

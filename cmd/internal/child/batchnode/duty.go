@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // The script and all tasks of a node share one progress file, and the agent judges its silence. But
@@ -42,7 +44,7 @@ type duty struct {
 	mu         sync.Mutex
 	shift      Shift
 	stored     Shift
-	lastReport time.Time // of the progress file; zero before the first report
+	lastReport unix.Timespec // the stamp of the progress file; zero before the first report
 
 	runsScript       bool
 	parts, leading   int // the parts that run, and those of them with a task 0
@@ -69,7 +71,7 @@ func (d *duty) isOn() bool {
 	if d.parts == 0 {
 		return d.runsScript && !d.taskReportedLast
 	}
-	isKnownToReport := d.runsScript || !d.lastReport.IsZero()
+	isKnownToReport := d.runsScript || d.lastReport != (unix.Timespec{})
 	awaitsTaskZero := d.leading > 0 && isKnownToReport && !d.isRelieved
 	return d.tasksHaveReported || awaitsTaskZero
 }
@@ -123,11 +125,12 @@ func (d *duty) update(event func()) {
 }
 
 func (d *duty) lookForReport() {
-	info, err := os.Stat(d.progress)
-	if err != nil || info.ModTime().Equal(d.lastReport) {
+	var stat unix.Stat_t
+	err := unix.Stat(d.progress, &stat)
+	if err != nil || stat.Mtim == d.lastReport {
 		return
 	}
-	d.lastReport = info.ModTime()
+	d.lastReport = stat.Mtim
 	d.taskReportedLast = d.parts > 0
 	if d.parts == 0 || d.tasksHaveReported {
 		return

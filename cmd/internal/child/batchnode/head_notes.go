@@ -45,7 +45,7 @@ func (h *head) explainLateStop() {
 // noteCancellation writes Slurm's line about a stopped job, which tools look for.
 func (h *head) noteCancellation(reason string) {
 	due := ""
-	// A stop has only this text. What follows a colon in it may come from a user or a program. A job
+	// A stop has only this text. The part after a colon may come from a user or a program. A job
 	// that "asked for a fresh time limit" is requeued, and has not reached its limit.
 	ofCluster, _, _ := strings.Cut(reason, ": ")
 	if strings.Contains(ofCluster, "time limit") && !strings.Contains(ofCluster, "fresh") {

@@ -51,7 +51,7 @@ func newUserNames(me *musterv1.WhoAmIResponse) *userNames {
 }
 
 // unixName returns what scripts call $USER.
-func unixName() string { return base.UnixName() }
+func unixName() string { return base.AccountName() }
 
 // unixUserPrefix marks an owner who is known only by the Unix name of the submitter. No identity's
 // name begins with it, so a Unix name cannot be mistaken for an identity.

@@ -54,12 +54,12 @@ procs join by themselves through the SDK.`,
 			}
 			create := func(cluster *client.Cluster, ctx context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
 				specflags.WarnOfNewWorld(ctx, cmd, cluster, req.Spec)
-				keepsSubmitter, err := cluster.Understands(ctx, &musterv1.UpsertWorldRequest{Submitter: base.UnixName()})
+				keepsSubmitter, err := cluster.Understands(ctx, &musterv1.UpsertWorldRequest{Submitter: base.AccountName()})
 				if err != nil {
 					return nil, err
 				}
 				if keepsSubmitter {
-					req.Submitter = base.UnixName()
+					req.Submitter = base.AccountName()
 				}
 				return cluster.UpsertWorld(ctx, req)
 			}

@@ -55,7 +55,7 @@ func sendWorld(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.UpsertWorldRequest,
 ) (*musterv1.UpsertWorldResponse, error) {
 	req := proto.CloneOf(given)
-	req.NumberIfTaken, req.Submitter = true, base.UnixName()
+	req.NumberIfTaken, req.Submitter = true, base.AccountName()
 	isUnderstood, err := cluster.Understands(ctx, req)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func sendJob(
 	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, given *musterv1.SubmitJobRequest,
 ) (*musterv1.SubmitJobResponse, error) {
 	req := proto.CloneOf(given)
-	req.NumberIfTaken, req.Submitter = true, base.UnixName()
+	req.NumberIfTaken, req.Submitter = true, base.AccountName()
 	isUnderstood, err := cluster.Understands(ctx, req)
 	if err != nil {
 		return nil, err

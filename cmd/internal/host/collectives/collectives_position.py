@@ -9,7 +9,7 @@ of the GPU, and count as not entered. For example:
     recv               incomplete   the process waits here
     all_reduce 8       incomplete   not entered
 
-The trainer is the thread that has created the first group. What it is seen to do goes first: it
+The trainer is the thread that has created the first group. Its observed activity goes first: it
 waits in a collective whose call has not returned, and rather in its own than in another thread's.
 """
 
@@ -38,7 +38,7 @@ FIRST_LOOK, LAST_LOOK = 1, 15
 
 
 class Trainer:
-    """What a thread does at one moment, or the main one if that has ended."""
+    """The activity of a thread at one moment, or of the main one if that has ended."""
 
     def __init__(self, thread: int) -> None:
         collects = gc.isenabled()

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// UnixName returns what scripts call $USER.
-func UnixName() string {
+// AccountName returns what scripts call $USER.
+func AccountName() string {
 	if name := os.Getenv("USER"); name != "" {
 		return strings.ToValidUTF8(name, "?")
 	}
