@@ -71,6 +71,9 @@ func TestScancel_StopsOnlyOwnJobsAndThoseAtOnce(t *testing.T) {
 	p.expect(t, "scancel -n plain", 0, `^$`)
 	p.expect(t, "scancel --me", 0, `left out 1 job without a known submitter`)
 	p.expect(t, "squeue -h -S j -o %j:%u", 0, `^plain:ann\ntasks:ann\nunsigned:root\n$`)
+	p.expect(t, "squeue -h --me -o %j:%u", 0, `^unsigned:root\n$`)
+	p.must(t, "scancel -n unsigned")
+	p.expect(t, "squeue -h --me", 0, `^$`)
 
 	view, err := p.cluster.View(t.Context(), &musterv1.ViewRequest{NameContains: "own-", IncludeEnded: true})
 	require.NoError(t, err)
@@ -142,4 +145,6 @@ func TestNumbers_WorkUnderOlderRules(t *testing.T) {
 	p.expect(t, "squeue -h", 0, `^$`)
 	p.must(t, "again t-2")
 	p.expect(t, "submit --export NONE --after 1 -- sleep", 1, `1 is an earlier run of job t-2`)
+	p.expect(t, "scancel --me", 0, `^$`) // these rules keep no submitter
+	p.expect(t, "squeue -h", 0, `^$`)
 }

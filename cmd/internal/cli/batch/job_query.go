@@ -87,12 +87,7 @@ func (q *jobQuery) read(ctx context.Context, cluster *client.Cluster) ([]*jobRow
 	}
 	req := &musterv1.ListJobsRequest{EndedWithinNs: int64(q.endedWithin)}
 	req.Mine = q.mine || (len(q.users) == 1 && users.isCaller(q.users[0]))
-	if !q.details {
-		req.Brief, err = cluster.Understands(ctx, &musterv1.ListJobsRequest{Brief: true})
-		if err != nil {
-			return nil, err
-		}
-	}
+	req.Brief = !q.details && !users.hasOldRules // both came with one version
 	listing, err := cluster.ListJobs(ctx, req)
 	if err != nil {
 		return nil, err

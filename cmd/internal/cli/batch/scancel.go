@@ -113,6 +113,8 @@ func newCancellation(k *call) (*cancellation, error) {
 			c.signal = uint32(signal)
 		}
 	}
+	// A job without a submitter is not from sbatch, so no other job of its kind has its name.
+	q.takesUnsigned = q.names != nil && !q.mine && q.users == nil
 	// An operator may stop every job, so a filter alone must not reach those of others.
 	q.mine = q.mine || (q.ids == nil && q.users == nil)
 	q.details = c.signal != 0

@@ -73,6 +73,7 @@ func runSqueue(k *call) error {
 	if slices.ContainsFunc(q.states, jobState.hasEnded) {
 		q.endedWithin = minJobAge
 	}
+	q.takesUnsigned = true // or a script that polls its jobs would take those for ended
 	// Nearly all memory stays in use until the rows are printed, so a collection frees little.
 	usualPercent := debug.SetGCPercent(400)
 	defer debug.SetGCPercent(usualPercent)
@@ -92,7 +93,6 @@ func runSqueue(k *call) error {
 	case !isKnown:
 		return k.failf("slurm_load_jobs error: %v", slurm.ErrNoJob)
 	}
-	k.noteUnsigned(q)
 	return report.print(k.cmd.OutOrStdout(), rows)
 }
 
