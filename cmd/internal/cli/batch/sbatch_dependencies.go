@@ -3,6 +3,7 @@ package batch
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/slurm"
@@ -10,13 +11,13 @@ import (
 	"muster/transport/client"
 )
 
-// A job must not start on a guess of how its dependency has ended. So it depends on what is left:
+// A job must not start against an outcome that the cluster still shows:
 //
 //	the id is that of                                  the job waits for
 //	a job or an element                                that, in the generation of the id
 //	an element of an array that is only in the history the array, if all its tasks have ended alike
-//	something that the cluster has forgotten           nothing with afterany; otherwise it is refused
-//	nothing so far                                     nothing, with a note
+//	perhaps a forgotten task with the wrong outcome    nothing, since it is refused
+//	anything else that is unknown                      nothing, with a note
 
 // findDependencies returns the flags of submit for --dependency, and the generation of each name.
 func (s *submission) findDependencies(
@@ -59,9 +60,14 @@ func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Depend
 	job := found.jobOf(id)
 	index, isElement := id.element()
 	isForgotten := found.jobs[id.number] == nil && id.number <= found.lastNumber
-	isAmongMixed := isElement && job.GetOnlyHistory() && !haveEndedAlike(job.Parts)
+	isInDoubt := isElement && job.GetOnlyHistory() && !haveEndedAlike(job.Parts)
+	if isForgotten && id.ranges == nil && d.Kind != slurm.AfterAny {
+		isInDoubt, err = mayBeTaskAgainst(ctx, cluster, id.number, d.Kind)
+	}
 	switch {
-	case (isForgotten || isAmongMixed) && d.Kind != slurm.AfterAny:
+	case err != nil:
+		return "", 0, err
+	case isInDoubt && d.Kind != slurm.AfterAny:
 		return "", 0, fmt.Errorf("the outcome of %.80s is no longer kept, or is not yours to see: name its array, or omit it", d.Job)
 	case job == nil:
 		return "", 0, nil
@@ -77,6 +83,21 @@ func findDependency(ctx context.Context, cluster *client.Cluster, d slurm.Depend
 		return "", 0, nil
 	}
 	return name, job.Generation, err
+}
+
+// mayBeTaskAgainst reports whether a forgotten number may be that of a task whose end does not
+// satisfy a kind of dependency. Arrays do not keep the numbers of their tasks, so any earlier one
+// may have had it.
+func mayBeTaskAgainst(ctx context.Context, cluster *client.Cluster, number uint64, kind string) (bool, error) {
+	listing, err := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{EndedWithinNs: int64(unlimited), Brief: true})
+	hasSuchTask := func(job *musterv1.JobSummary) bool {
+		against := job.Parts.GetFailed() + job.Parts.GetStopped()
+		if kind == slurm.AfterNotOK {
+			against = job.Parts.GetCompleted()
+		}
+		return job.Kind == musterv1.JobSummary_KIND_ARRAY && job.Generation < number && against > 0
+	}
+	return slices.ContainsFunc(listing.GetJobs(), hasSuchTask), err
 }
 
 // haveEndedAlike reports whether all tasks of an ended array have completed, or none has.
