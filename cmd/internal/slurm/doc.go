@@ -14,7 +14,7 @@
 //	times.go         time limits
 //	hosts.go         lists such as gpu[01-04]
 //	pattern.go       names of files such as %x-%j.out
-//	output_dir.go  the record of where a job with an upload has its output files
+//	output_dir.go    the record of where a job with an upload has its output files
 //	messages.go      the errors that have Slurm's words
 //	batch.go         what is stored with a job of sbatch
 //	directives.go    the flags of `muster submit` that mean the same as #SBATCH lines

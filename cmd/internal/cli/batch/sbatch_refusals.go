@@ -84,6 +84,29 @@ func (s *submission) withFlagOrigin(err error) error {
 	return err
 }
 
+// withDependencyOption names --dependency in an error about the list of dependencies. Those words
+// come from fsm.ValidateJob in this process, and not from a server.
+func (s *submission) withDependencyOption(err error) error {
+	const subject = "the job waits for "
+	_, rest, isAboutList := strings.Cut(err.Error(), subject)
+	setting, isGiven := s.given.Last("dependency")
+	if !isAboutList || !isGiven {
+		return err
+	}
+	return setting.Errorf("%s%s", subject, rest)
+}
+
+// checkNodesEndTogether makes two refusals of the servers, which --test-only does not ask.
+func checkNodesEndTogether(spec *musterv1.WorldSpec) error {
+	switch {
+	case spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED:
+		return errors.New("a batch script cannot replace single hosts: use --restart all")
+	case spec.OnFailure == musterv1.FailurePolicy_FAILURE_POLICY_KEEP:
+		return errors.New("the other hosts would outlive a failed batch script: omit --on-failure keep")
+	}
+	return nil
+}
+
 // originOfFlag returns the place of the last #MUSTER line with a flag; empty if there is none.
 func (s *submission) originOfFlag(name string) string {
 	for _, line := range slices.Backward(s.script.Muster) {

@@ -78,7 +78,7 @@ func (s *submission) request(k *call, words []string) (r *request, err error) {
 	}
 	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
 	if err != nil {
-		return nil, s.withFlagOrigin(err)
+		return nil, s.withFlagOrigin(s.withDependencyOption(err))
 	}
 	job := r.Job.Request.Spec
 	if s.array != nil {
@@ -117,7 +117,8 @@ func (s *submission) complete(r *request, placement slurm.Placement) error {
 	*r.labels = withLabels(*r.labels, s.labels(r, share.CPUs*placement.Nodes))
 	named := proto.CloneOf(r.spec)
 	named.World, named.Environment = placeholder, s.environment // the spec of a role has neither
-	return specflags.CheckForm(&musterv1.UpsertWorldRequest{Spec: named, Labels: *r.labels})
+	malformed := specflags.CheckForm(&musterv1.UpsertWorldRequest{Spec: named, Labels: *r.labels})
+	return cmp.Or(malformed, checkNodesEndTogether(r.spec))
 }
 
 // completeSpec gives a spec its hosts and limits. Each node is one rank, which holds its share.
