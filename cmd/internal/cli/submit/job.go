@@ -71,7 +71,8 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	created := answer.Job
 	return submission[*musterv1.JobView]{
 		name: created.Job, created: created, uploads: p.Uploads, wait: cluster.WaitJob, outcome: jobOutcome,
-		follow: func() error { return inspect.FollowJob(c, cmd, cluster, created.Job, created.Generation) },
+		cluster: cluster,
+		follow:  func() error { return inspect.FollowJob(c, cmd, cluster, created.Job, created.Generation) },
 	}.report(c, cmd, wait)
 }
 

@@ -105,6 +105,7 @@ func submitWorld(
 	created.World = cmp.Or(created.World, f.Name)
 	return submission[*musterv1.WorldView]{
 		name: created.World, created: created, uploads: []string{f.Upload}, wait: cluster.WaitWorld, outcome: worldOutcome,
+		cluster: cluster,
 		follow: func() error {
 			return inspect.FollowWorld(c, cmd, cluster, created.World, created.Generation, fsm.MaxSize(req.Spec))
 		},

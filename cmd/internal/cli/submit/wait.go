@@ -9,8 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/launch"
+	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -26,6 +28,7 @@ type submission[V proto.Message] struct {
 		GetNote() string
 	}
 	uploads []string
+	cluster *client.Cluster
 	// follow prints the output until the end.
 	follow  func() error
 	wait    func(ctx context.Context, name string, generation uint64, until client.Until) (V, error)
@@ -77,12 +80,34 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 	case ctx.Err() != nil:
 		return base.TimeoutError("--timeout has passed; " + goesOn)
 	default:
-		return fmt.Errorf("wait for job %s: %w", s.name, err)
+		return s.outcomeIfForgotten(c, cmd, fmt.Errorf("wait for job %s: %w", s.name, err))
 	}
 	if err := c.Printer(cmd).Message(view, func(*render.Buffer) {}); err != nil { // prints only with -o json
 		return err
 	}
 	return s.outcome(view)
+}
+
+// outcomeIfForgotten returns the outcome of a job that the cluster has dropped before its end was
+// read, as with a retention of 0. For any other job it returns waitErr.
+func (s submission[V]) outcomeIfForgotten(c *base.Globals, cmd *cobra.Command, waitErr error) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	generation := s.created.GetGeneration()
+	found, err := s.cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: s.name, Generation: generation})
+	code, isKnown := int(found.GetJob().GetExitCode()), found.GetJob().GetOnlyHistory()
+	if lookup.IsNotFound(err) {
+		code, err = lookup.ExitCodeFromEvents(ctx, s.cluster, s.name, generation)
+		isKnown = err == nil
+	}
+	if !isKnown {
+		return waitErr
+	}
+	parse.Warn(cmd.ErrOrStderr(), "job "+s.name+" is gone, so output may be missing; see the setting retention")
+	if code == 0 {
+		return nil
+	}
+	return base.WithCode(code, fmt.Errorf("job %s has failed or was stopped", s.name))
 }
 
 // jobOutcome returns nil for a completed job, else an error with the exit code of its first cause.
