@@ -59,6 +59,15 @@ var lateXidStories = map[string]string{
 		"gpu a 0 48, obey, +1s, ? w Live #3 used 1",
 }
 
+// A task whose image arrives during the wait of another is released only if its array goes on.
+func TestGPUs_WaitHoldsTaskThatPulls(t *testing.T) {
+	const held = "term, join host:a slots=4 devices=0,1,2,3 features=gpus,image, cards a A B C D, " +
+		"submit j array=0-1 maxfailed=1 + t shape=1 gpus=1 image=small port=7000, confirm host:a, " +
+		"fetched j-0/0, started j-0/0, exited j-0/0 code=1, ? j-0 Stopping, fetched j-1/0, +2s, ? its hosts have its image, "
+	playGPUs(t, held+"gpu a 0 48, ! its hosts have its image, started j-1/0, ? j-1 Live")
+	playGPUs(t, held+"+4s, ? j-1 Stopped, ? job Failed")
+}
+
 func init() { maps.Copy(gpuStories, lateXidStories) }
 
 func TestGPUs_RulesOfVersion4AwaitNoXid(t *testing.T) {

@@ -3,11 +3,13 @@ package fsm_test
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
@@ -134,6 +136,36 @@ func TestEnvironmentSpace(t *testing.T) {
 	s.Apply(commandOf(s.teams["red"], &musterv1.DeleteWorldRequest{Meta: s.meta(), World: "a"}))
 	require.Empty(t, submit("red", "b", 3))
 	require.NoError(t, s.State.CheckEnds())
+}
+
+// An older release may have stored more than the bound allows.
+func TestGates_EnvironmentSpaceRefusesNoRestore(t *testing.T) {
+	need.Long(t, "check-gates")
+	s := newSubmitter(t)
+	sealed := make([]byte, fsm.MaxEnvironment)
+	var ids [][]byte
+	var submissions []*musterv1.Command
+	for i := range 1<<30/len(sealed) + 1 {
+		e := sealedEnvironment(1, "aaaa")
+		e.Id = fmt.Appendf(nil, "%16d", i)
+		ids = append(ids, e.Id)
+		submissions = append(submissions, commandOf(root, s.job(fmt.Sprint("w", i), e)))
+	}
+	for entry := range slices.Chunk(submissions, 256) {
+		for _, out := range s.Apply(entry...) {
+			require.Nil(t, out.GetRefusal())
+		}
+	}
+	for _, id := range ids {
+		s.State.InflateEnvironment(id, sealed)
+	}
+	file, err := fsmtest.Encode(s.State)
+	require.NoError(t, err)
+	s.State, err = fsm.Decode(bytes.NewReader(file)) // a restore has the same loader and checks
+	require.NoError(t, err)
+	require.NoError(t, s.State.CheckEnds())
+	refusal := s.send("red", s.job("new", sealedEnvironment(2, "aaaa"))).GetRefusal()
+	require.Contains(t, refusal.GetMessage(), "those of the cluster may take 1")
 }
 
 func TestStoredScript_StaysWithItsProgramAndWord(t *testing.T) {
