@@ -31,7 +31,8 @@ import (
 // have started. Its timeouts for the start, an eviction, a stall and the last ranks are suspended,
 // and begin anew afterwards. Only the agent bounds a pull, by failing one that does not advance.
 //
-// Scripts in testdata: image_wait.txt, image_hosts.txt, image_rank.txt and image_jobs.txt.
+// Scripts in testdata: image_wait.txt, image_hosts.txt, image_rank.txt, image_jobs.txt and
+// wait_roles.txt.
 
 const (
 	notWaiting    = musterv1.Assignment_IMAGE_WAIT_UNSPECIFIED
@@ -141,8 +142,14 @@ func (s *State) releaseRoles(j *job) {
 		if !hasImage(r.spec().World) || waitsForOthers {
 			continue
 		}
+		missesPeers := len(r.heldBackPeers()) > 0
 		for _, w := range r.worlds.Values() {
-			if s.isReadyForRelease(w) {
+			switch {
+			case !s.isReadyForRelease(w):
+			case missesPeers:
+				s.awaitRoles(w) // unlike the wait for an image, that does not keep its hosts for ever
+				s.touch(w)
+			default:
 				s.releaseRuns(w)
 			}
 		}
@@ -150,7 +157,7 @@ func (s *State) releaseRoles(j *job) {
 }
 
 // pullsForFirstStart reports whether r has not been live yet, and one of its worlds is not ready.
-// A world that waits for hosts does not count, since it may need the room of the others.
+// A world that waits for hosts does not count: see heldBackPeers.
 func (s *State) pullsForFirstStart(r *role) bool {
 	if r.progress().WasLive || !hasImage(r.spec().World) {
 		return false
@@ -158,6 +165,46 @@ func (s *State) pullsForFirstStart(r *role) bool {
 	return slices.ContainsFunc(r.worlds.Values(), func(w *world) bool {
 		return w.waitingRuns() > 0 && !s.isReadyForRelease(w)
 	})
+}
+
+// heldBackPeers returns the roles with an image that start together with r, and for which r waits
+// as for those in its `after`:
+//
+//   - If r has an image, its first start waits for a role that has lost a host during its pull.
+//   - Otherwise r starts at once. If it then fails, that is free (blameWaitingPeer), and its next
+//     start waits until those roles are released.
+func (r *role) heldBackPeers() (names []string) {
+	for _, other := range r.job.roles {
+		if r.isPeerWithImage(other) && !other.progress().WasLive && r.misses(other) {
+			names = append(names, other.spec().Name)
+		}
+	}
+	return names
+}
+
+// isPeerWithImage reports whether a role has an image, and starts together with r. It may be r.
+func (r *role) isPeerWithImage(other *role) bool {
+	if !r.job.follows(peersAwaitWaitingRanks) || r.job.isArray() || !hasImage(other.spec().World) {
+		return false
+	}
+	isSame := func(a, b *musterv1.RoleCondition) bool { return a.Role == b.Role && a.Until == b.Until }
+	return slices.EqualFunc(r.spec().After, other.spec().After, isSame)
+}
+
+// misses applies the two cases of heldBackPeers.
+func (r *role) misses(peer *role) bool {
+	if hasImage(r.spec().World) {
+		return !r.progress().WasLive && slices.ContainsFunc(peer.worlds.Values(), hasLostHostOfPull)
+	}
+	_, lacksWorlds := peer.nextWaiting()
+	return lacksWorlds || slices.ContainsFunc(peer.worlds.Values(), func(w *world) bool {
+		return w.waitingRuns() > 0 || len(w.vacant) > 0 || w.places.Len() == 0
+	})
+}
+
+// hasLostHostOfPull omits a world that awaits roles itself, or two could wait for each other.
+func hasLostHostOfPull(w *world) bool {
+	return len(w.vacant) > 0 && w.rec.ImageWaitEndedNs != 0 && !w.rec.AwaitsRoles
 }
 
 // Withdrawals.

@@ -139,6 +139,10 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		return false
 	}
 	labels, _ := withLabels(spec.World, nil, r.spec().Labels) // checkJobSpec has accepted them.
+	awaited := r.unreadyRolesInAfter()
+	if len(jobRec.Failures) > 0 {
+		awaited = r.awaitedRoles()
+	}
 	w := s.addNewWorld(spec.World, s.core.Number, spec)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Replica = &musterv1.Replica{
@@ -157,7 +161,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.Labels = labels
 		rec.ProcsPerHostChosen = procsPerHostChosen
 		rec.Gang = gang
-		rec.AwaitsRoles = len(r.awaitedRoles()) > 0
+		rec.AwaitsRoles = len(awaited) > 0
 	})
 	s.applyTerms(w, terms)
 	s.emitCreated(w, spec)
@@ -213,7 +217,10 @@ func (s *State) noteRoleAddress(r *role, position uint32, w *musterv1.WorldRecor
 }
 
 // awaitedRoles returns the names of the roles that keep the worlds of r from starting now.
-func (r *role) awaitedRoles() (names []string) {
+func (r *role) awaitedRoles() []string { return append(r.unreadyRolesInAfter(), r.heldBackPeers()...) }
+
+// unreadyRolesInAfter returns the roles in the `after` of r that are neither live nor complete.
+func (r *role) unreadyRolesInAfter() (names []string) {
 	for _, after := range r.spec().After {
 		other := r.job.role(after.Role)
 		if !other.isLiveNow() && !other.isComplete() {
@@ -244,7 +251,8 @@ func (s *State) awaitRoles(w *world) {
 // startAwaitingReplicas starts the worlds of r that have waited for other roles, once no such role
 // is left. Their attempts and their start timeouts begin now.
 func (s *State) startAwaitingReplicas(r *role) {
-	if len(r.spec().After) == 0 || len(r.awaitedRoles()) > 0 {
+	mayAwait := len(r.spec().After) > 0 || slices.ContainsFunc(r.job.roles, r.isPeerWithImage)
+	if !mayAwait || len(r.awaitedRoles()) > 0 {
 		return
 	}
 	for _, w := range r.worlds.Values() {

@@ -246,7 +246,7 @@ func (s *State) blameWaitingPeer(w *world) {
 	if !s.follows(peersAwaitWaitingRanks) || !s.isRestarted(w.rec) || !mayFollowPeer(old, w.rec.Spec.GetRestart()) {
 		return
 	}
-	awaited := s.awaitedHost(w)
+	awaited := s.awaitedByPeers(w)
 	if awaited == "" {
 		return
 	}
@@ -260,8 +260,11 @@ func (s *State) blameWaitingPeer(w *world) {
 	s.setFirstCause(w, cause)
 }
 
-// awaitedHost describes the missing or silent host for which ranks of w wait; "" if there is none.
-func (s *State) awaitedHost(w *world) string {
+// awaitedByPeers describes the image or the host for which peers of w wait; "" if there is none.
+func (s *State) awaitedByPeers(w *world) string {
+	if r, _ := s.roleOf(w.rec); r != nil && len(r.heldBackPeers()) > 0 {
+		return "their image"
+	}
 	if len(w.vacant) > 0 {
 		return "a host"
 	}

@@ -308,7 +308,10 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 // describeAwaitedRoles names the roles of its job that w waits for.
 func (s *State) describeAwaitedRoles(w *world) string {
 	r, _ := s.roleOf(w.rec)
-	return "starts when these roles are live: " + printNames(r.awaitedRoles())
+	if unready := r.unreadyRolesInAfter(); len(unready) > 0 {
+		return "starts when these roles are live: " + printNames(unready)
+	}
+	return "starts when these roles have their hosts and images: " + printNames(r.heldBackPeers())
 }
 
 // explainUnixUser notes the hosts that w avoids because they lack its Unix user.
