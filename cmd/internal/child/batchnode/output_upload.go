@@ -1,6 +1,7 @@
 package batchnode
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 
@@ -13,12 +14,15 @@ import (
 //
 // For example, a job from /home/ann/x runs `cd eval; srun -o a.out …`. That writes eval/a.out both
 // in /home/ann/x and in the copy.
+//
+// With --container-image the script starts in a directory of the image, whose files vanish with the
+// container. That directory then takes the part of the copy: see landingOfStep.
 
 // uploadVariable names the host's copy of the upload.
 const uploadVariable = "MUSTER_UPLOAD_DIR"
 
-// landing is the counterpart of a working directory in the copy: the directory Below in SubmitDir.
-// It is zero for any other working directory.
+// landing is the counterpart of a working directory in the copy or in the image: the directory
+// Below in SubmitDir. It is zero for any other working directory.
 type landing struct{ SubmitDir, Below string }
 
 func landingOf(dir, upload, submitDir string) landing {
@@ -32,6 +36,36 @@ func landingOf(dir, upload, submitDir string) landing {
 		return landing{}
 	}
 	return landing{SubmitDir: submitDir, Below: below}
+}
+
+// startInImage returns job.StartInImage.
+func (n *node) startInImage() string {
+	dir, _ := os.Getwd() // after an error nothing lands
+	runsInUpload := landingOf(dir, os.Getenv(uploadVariable), n.batch.SubmitDir) != landing{}
+	if n.jobContainer == nil || !runsInUpload {
+		return ""
+	}
+	return n.directoryOfScript()
+}
+
+// landingOfStep is landingOf for srun, which may run in the job's container. Output in a directory
+// of the image lands beside that of the script: where the user has submitted, or else in the copy.
+func (j *job) landingOfStep(dir string) landing {
+	l := landingOf(dir, j.Upload, j.SubmitDir)
+	if l.SubmitDir != "" || j.StartInImage == "" || !isInImage(dir) {
+		return l
+	}
+	target := j.SubmitDir
+	if isInImage(target) || unix.Access(target, unix.W_OK) != nil {
+		target = j.Upload
+	}
+	return cmp.Or(landingOf(dir, j.StartInImage, target), landingOf(dir, "/", target))
+}
+
+// isInImage reports, inside a container, whether a directory is its own and not mounted.
+func isInImage(dir string) bool {
+	var root, other unix.Stat_t
+	return unix.Stat("/", &root) == nil && unix.Stat(dir, &other) == nil && root.Dev == other.Dev
 }
 
 // concerns reports whether a file of that name should land in SubmitDir.

@@ -233,7 +233,7 @@ func (s *srun) launch(jobName string) error {
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
 		Env: s.variableChanges(nodes), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
-		Container: s.container, Workdir: s.workdir, Landing: landingOf(s.dir, s.job.Upload, s.job.SubmitDir),
+		Container: s.container, Workdir: s.workdir, Landing: s.job.landingOfStep(s.dir),
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)

@@ -126,7 +126,7 @@ func (s *srun) openOrKeep(path string, stream io.Writer, appends bool) (io.Write
 		return stream, nil
 	}
 	report := func(err error) { s.notef("error: %v", err) }
-	file, err := landingOf(s.Dir, s.job.Upload, s.job.SubmitDir).open(s.Dir, path, appends, noUmask, report)
+	file, err := s.job.landingOfStep(s.Dir).open(s.Dir, path, appends, noUmask, report)
 	if err != nil {
 		return nil, err
 	}

@@ -100,6 +100,7 @@ func (n *node) describe(nodes []Node, commands, socket string) job {
 	env := variablesOf(os.Environ())
 	j.Dirs = []string{commands, env["TMPDIR"], env[uploadVariable]}
 	j.Upload, j.SubmitDir = env[uploadVariable], n.batch.SubmitDir
+	j.StartInImage = n.startInImage()
 	j.Secrets = n.cfg.Secrets
 	if n.head != nil {
 		j.OutputPipes = []uint64{pipeID(n.head.output.stdout), pipeID(n.head.output.stderr)}

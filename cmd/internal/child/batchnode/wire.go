@@ -102,6 +102,8 @@ type job struct {
 	OutputPipes []uint64 `json:",omitempty"`
 	// Upload is this node's copy of the upload, if the job has one.
 	Upload, SubmitDir string `json:",omitempty"`
+	// StartInImage is where the script starts in the job's container, if the node runs in Upload.
+	StartInImage string `json:",omitempty"`
 }
 
 // want asks for the nodes of a step. A node is its index in the job.

@@ -97,6 +97,23 @@ PIP_CERT=/missing srun -N1 --container-image $ONE --export ALL,IMAGE_MARKER=type
 	require.Regexp(t, `(?s)overrides --export for A;.*overrides --export for IMAGE_MARKER;`, u.read("err"))
 }
 
+func TestPyxis_OutputOfStepsOutlastsTheImageWithAnUpload(t *testing.T) {
+	need.RealTime(t)
+	u := newPyxisPool(t).user(t)
+	u.sh("mkdir sent; touch sent/data")
+	u.requirePrints("--container-image $TWO", `#MUSTER --upload sent
+srun -N1 -o step.out pwd; cat step.out
+mkdir eval; cd eval; srun -N1 -o step.out pwd`, "/code")
+	require.Equal(t, "/code\n", u.read("step.out"))
+	require.Equal(t, "/code/eval\n", u.read("eval/step.out"))
+
+	u.sh("mkdir locked")
+	u.write("job.sh", pyxisHeader+`#MUSTER --upload ../sent
+srun -N1 -o step.out pwd; cat "$MUSTER_UPLOAD_DIR/step.out"`)
+	u.sh(`cd locked; sbatch --wait --container-image $TWO --container-mounts "$PWD:$PWD:ro" ../job.sh`)
+	require.Equal(t, "/code\n", u.read("locked/out"), "the copy gets what cannot land")
+}
+
 func TestPyxis_AStepWaitsForRoomInTheCache(t *testing.T) {
 	need.Long(t, "test-long")
 	t.Parallel()
