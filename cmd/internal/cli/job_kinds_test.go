@@ -295,7 +295,8 @@ var commandRows = []commandRow{
 	}},
 	{"scontrol requeue $id", requeuedJob, []cell{
 		{wholeJob + "task", 0, `^$`},
-		{"array waiting", 1, `^Job is pending execution for job $id\n$`},
+		{"array", 1, `^Job is pending execution for job $id\nChanged: $id_\[0-1\]\. Not changed: $id_2\.\n$`},
+		{"waiting", 1, `^Job is pending execution for job $id\n$`},
 		hasNoID,
 	}},
 	{"scancel -t running -s USR1 $id", sharedJob, []cell{

@@ -1,8 +1,10 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 	"math"
+	"time"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -32,6 +34,7 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 		return nil, err
 	}
 	a := newArrayRows(whole, views.Jobs[0].Spec, worlds)
+	whole.limit = readLimitOfNewTasks(ctx, cluster, whole)
 	selection := newIndexSelection(ids)
 	add := func(task *musterv1.TasksResponse_Task) {
 		if selection.includes(task.Index) {
@@ -46,6 +49,31 @@ func readArray(ctx context.Context, cluster *client.Cluster, whole *jobRow, ids 
 		a.hideLimit()
 	}
 	return a.rows, nil
+}
+
+// readLimitOfNewTasks returns the time limit with which the tasks of an array start. The summary
+// has the greatest limit of any living task instead, and somebody may have changed that one.
+//
+// An array that names no limit keeps its team's default from the submission. No view has that
+// value, so the default of today stands in for it.
+func readLimitOfNewTasks(ctx context.Context, cluster *client.Cluster, array *jobRow) time.Duration {
+	named := time.Duration(array.spec.GetTimeLimitNs())
+	if named != 0 {
+		return named
+	}
+	if !array.hasStarted() || array.state.hasEnded() {
+		return array.limit
+	}
+	teams, err := cluster.Teams(ctx, &musterv1.TeamsRequest{})
+	if err != nil { // not every credential that sees the array may read the teams
+		return array.limit
+	}
+	for _, team := range teams.Teams {
+		if team.Team == array.job.Team {
+			return time.Duration(cmp.Or(team.Limits.GetDefaultTimeNs(), team.Limits.GetMaxTimeNs()))
+		}
+	}
+	return 0
 }
 
 // readTaskWorlds returns at least the worlds of the selected elements that get rows of their own.

@@ -126,7 +126,11 @@ func (k *call) failFor(id jobID, err error) error {
 	if hasRemedy {
 		what += "; " + remedy
 	}
-	return k.failf("%s", what)
+	failure := k.failf("%s", what)
+	if partial, isPartial := errors.AsType[*partialChange](err); isPartial {
+		return k.failf("Changed: %s. Not changed: %s.", partial.changed, partial.unchanged)
+	}
+	return failure
 }
 
 // changeOtherJobs reads all ids at once, and reports the result of each but the last. It returns
@@ -174,10 +178,34 @@ func changeRows(ctx context.Context, cluster *client.Cluster, rows []*jobRow, ch
 	if len(living) == 0 {
 		return fmt.Errorf("%w ('muster again %s' runs it again)", slurm.ErrFinished, rows[0].job.Job)
 	}
+	var changed, unchanged []uint32
 	for _, r := range living {
-		failure = cmp.Or(failure, change(ctx, cluster, r))
+		err := change(ctx, cluster, r)
+		if err == nil {
+			changed = append(changed, r.indexes...)
+		} else {
+			unchanged = append(unchanged, r.indexes...)
+		}
+		failure = cmp.Or(failure, err)
 	}
-	return failure
+	if len(changed) == 0 || len(unchanged) == 0 {
+		return failure
+	}
+	array := living[0].job
+	return &partialChange{error: failure, changed: idOfElements(array, changed), unchanged: idOfElements(array, unchanged)}
+}
+
+// partialChange is the first error of a change that other elements of the array have accepted.
+type partialChange struct {
+	error
+	changed, unchanged string // ids such as 7_[1-3]
+}
+
+func (p *partialChange) Unwrap() error { return p.error }
+
+func idOfElements(array *musterv1.JobSummary, indexes []uint32) string {
+	r := jobRow{job: array, indexes: slices.Sorted(slices.Values(indexes))}
+	return r.id()
 }
 
 func requeueRow(ctx context.Context, cluster *client.Cluster, r *jobRow) error {
