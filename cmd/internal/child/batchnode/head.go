@@ -290,15 +290,20 @@ func (h *head) serveStep(s *stream, w want) {
 		return
 	}
 	defer release()
-	h.steps.Add(1)
-	defer h.steps.Add(-1)
+	step := countedStep{total: &h.steps}
+	step.setRunning(true)
+	defer step.setRunning(false)
 	began := time.Now()
 	s.send(message{Grant: &g})
 	for m := range fromSrun {
 		if m.Lost != "" {
 			h.noteLoss(m.Lost)
 		}
+		if m.Start {
+			step.setRunning(true)
+		}
 		if m.AwaitsImage {
+			step.setRunning(false)
 			h.reportWaitingEverywhere()
 		}
 		if m.Ended != nil {

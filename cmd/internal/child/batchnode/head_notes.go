@@ -2,6 +2,7 @@ package batchnode
 
 import (
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -54,6 +55,21 @@ func (h *head) noteCancellation(reason string) {
 	reason = strings.Replace(reason, "raise --memory", "raise --mem", 1) // as sbatch calls it
 	h.output.notef("*** JOB %s ON %s CANCELLED AT %s%s *** %s",
 		h.cfg.JobID, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
+}
+
+// countedStep counts a step among the receivers of a warning, except while it awaits its image.
+type countedStep struct {
+	total *atomic.Int64
+	own   int64
+}
+
+func (c *countedStep) setRunning(runs bool) {
+	was := c.own
+	c.own = 0
+	if runs {
+		c.own = 1
+	}
+	c.total.Add(c.own - was)
 }
 
 // noteMissedWarning says that the signal of --signal has found no receiver.

@@ -92,6 +92,8 @@ func TestLanding_PutsOutputWhereTheUserHasSubmitted(t *testing.T) {
 	require.False(t, lands(other, "c", submitted))
 	require.False(t, lands(upload, other+"/d", submitted))
 	require.False(t, lands(upload, "e", submitted+"/absent"))
+	require.False(t, lands(upload, "ignored/f", submitted+"/absent"))
+	require.Equal(t, "result", contentOf(upload, "ignored/f"))
 	require.NoDirExists(t, submitted+"/absent")
 	require.Equal(t, "/a\n\"b", slurm.OutputDirIn(slurm.OutputDirRecord("/a\n\"b")+"more\n"))
 }
@@ -136,9 +138,13 @@ func TestHead_NotesTheFateOfAWarning(t *testing.T) {
 		h.noteWarning(syscall.SIGUSR1)
 		require.Len(t, h.missedWarnings, 1)
 		h.noteMissedWarning(<-h.missedWarnings)
-		h.steps.Add(1)
+		step := countedStep{total: &h.steps}
+		step.setRunning(true)
 		h.noteWarning(syscall.SIGUSR1)
 		require.Empty(t, h.missedWarnings)
+		step.setRunning(false)
+		h.noteWarning(syscall.SIGUSR1)
+		require.Len(t, h.missedWarnings, 1, "a step that awaits its image gets no signal")
 		h.noteFatalWarning(Status{Code: 1})
 		h.noteFatalWarning(Status{Signal: syscall.SIGUSR1})
 	}))

@@ -73,6 +73,9 @@ func (l landing) concerns(name string) bool { return l.SubmitDir != "" && !filep
 
 // open is openOutput for a name in the working directory dir.
 func (l landing) open(dir, name string, appends bool, umask uint32, report func(error)) (*outputFile, error) {
+	if l.concerns(name) && filepath.IsLocal(name) { // an upload omits ignored folders, such as logs
+		_ = os.MkdirAll(filepath.Dir(pathIn(dir, name)), os.FileMode(0o777&^umask))
+	}
 	inCopy, copyErr := openOutput(pathIn(dir, name), appends, umask, report)
 	if !l.concerns(name) || unix.Access(l.SubmitDir, unix.X_OK) != nil {
 		return inCopy, copyErr

@@ -101,6 +101,7 @@ func (s *srun) awaitContainers(signals <-chan os.Signal) *outcome {
 			}
 		}
 	}
+	s.head.send(message{Start: true})
 	for _, p := range s.parts {
 		p.stream.send(message{Start: true})
 	}
