@@ -375,3 +375,22 @@ func TestRestart_LeavesNoStopBehind(t *testing.T) {
 	r.pass(time.Hour)
 	require.Nil(t, r.State.ViewStop(fsm.AllRights(), stop))
 }
+
+func TestListJobs_TheNumberOfATaskNeverMeansItsNextRun(t *testing.T) {
+	r := newJobRun(t)
+	r.do("submit j array=0-1 atonce=1 as=ann + task")
+	numbers := &musterv1.ListJobsRequest{EndedWithinNs: int64(time.Hour)}
+	for _, task := range []string{"j-0", "j-1"} {
+		r.do("obey", "exited "+task+"/0 code=3 as=root")
+		numbers.Generations = append(numbers.Generations, r.State.History(fsm.AllRights(), task).Generations[0].World.Generation)
+	}
+	tasks := func() []*musterv1.ListJobsResponse_Task {
+		l, refusal := fsm.NewJobList(numbers, 0)
+		require.Nil(t, refusal)
+		require.False(t, r.State.ListJobs(fsm.AllRights(), l), "one step suffices")
+		return l.Answer().Tasks
+	}
+	require.Len(t, tasks(), 2)
+	r.do("job retry j as=ann")
+	require.Empty(t, tasks())
+}

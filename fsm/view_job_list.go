@@ -178,6 +178,9 @@ func (s *State) listWorldOrTask(r Rights, l *JobList, generation uint64) {
 		s.listWorld(r, l, rec)
 		return
 	}
+	if s.isRepeatedTask(rec) {
+		return // its array and index would mean the new run
+	}
 	array := rec.Replica.Generation
 	s.listJobOrPast(r, l, array)
 	if _, isListed := l.index[array]; isListed {
@@ -185,6 +188,16 @@ func (s *State) listWorldOrTask(r Rights, l *JobList, generation uint64) {
 		l.tasks = append(l.tasks, task)
 		l.bytes += proto.Size(task)
 	}
+}
+
+// isRepeatedTask reports whether the task of a world has got another world since, or waits for one.
+func (s *State) isRepeatedTask(rec *musterv1.WorldRecord) bool {
+	latest := s.latestRecord(rec.World)
+	if latest.GetGeneration() != rec.Generation {
+		return latest.GetReplica().GetGeneration() == rec.Replica.Generation
+	}
+	r, position := s.roleOf(rec)
+	return r != nil && s.worlds[rec.World] == nil && r.outcomeAt(position) == outcome{}
 }
 
 // listLivingJobs continues section 0. It stops only at a job that the caller sees, since the token
