@@ -1,7 +1,6 @@
 package fsm_test
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,7 +17,7 @@ import (
 
 // The table of job_table_test.go again, but each trouble strikes before the job has started. The
 // job has an image. Either host a still pulls it, or a has it, and its rank waits for a peer on
-// host p. All kinds of job have the same outcomes, whatever their restart policy.
+// host p. No outcome depends on the restart policy.
 
 // troublesOfPrograms cannot strike a rank that waits. wait_silent_host.txt and wait_patience.txt
 // let them strike its peers.
@@ -35,10 +34,17 @@ var troublesOfStarts = map[string]func(r *jobRun){
 	},
 }
 
-// outcomesOfWaits has the cells that differ from undisturbed.
-var outcomesOfWaits = map[string]string{"preemption": "attempt 2, free, preemption, exit 0"}
-
-const undisturbed = "attempt 1, free, no cause, exit 0"
+// outcomeOfWait returns a cell, as in jobOutcomes.
+func outcomeOfWait(kind, trouble string) string {
+	takesHost := !slices.Contains([]string{"time limit", "restore", "changed team"}, trouble)
+	switch {
+	case trouble == "preemption":
+		return "attempt 2, free, preemption, exit 0"
+	case kind == "elastic" && takesHost: // only a new attempt can have another size
+		return "attempt 2, free, host, exit 0"
+	}
+	return "attempt 1, free, no cause, exit 0"
+}
 
 func TestJobs_PayNothingWhileTheyWait(t *testing.T) {
 	all := maps.Clone(troubles)
@@ -52,7 +58,7 @@ func TestJobs_PayNothingWhileTheyWait(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/%s", kind, name, awaited), func(t *testing.T) {
 					t.Parallel()
 					outcome := runWaitingJobInTrouble(t, submit, trouble, awaited == "peer")
-					assert.Equal(t, cmp.Or(outcomesOfWaits[name], undisturbed), outcome)
+					assert.Equal(t, outcomeOfWait(kind, name), outcome)
 				})
 			}
 		}

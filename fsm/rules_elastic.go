@@ -42,7 +42,6 @@ func (s *State) settleSize(w *world) {
 		return
 	}
 	s.worldChanged(w) // The scheduler must see it: the world may grow to any host reserved for it.
-	s.forgetUnusedSize(w)
 	switch {
 	case len(w.vacant) > 0 && w.hasSpawnOrders():
 		// The ranks that run already have the size, and would wait for the missing ones.

@@ -146,8 +146,8 @@ func (s *State) releaseRoles(j *job) {
 		for _, w := range r.worlds.Values() {
 			switch {
 			case !s.isReadyForRelease(w):
-			case missesPeers:
-				s.awaitRoles(w) // unlike the wait for an image, that does not keep its hosts for ever
+			case missesPeers: // unlike the wait for an image, this one does not keep hosts for ever
+				s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.AwaitsRoles = true })
 				s.touch(w)
 			default:
 				s.releaseRuns(w)

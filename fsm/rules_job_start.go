@@ -141,7 +141,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 	labels, _ := withLabels(spec.World, nil, r.spec().Labels) // checkJobSpec has accepted them.
 	awaited := r.unreadyRolesInAfter()
 	if len(jobRec.Failures) > 0 {
-		awaited = r.awaitedRoles()
+		awaited = r.awaitedByRestart()
 	}
 	w := s.addNewWorld(spec.World, s.core.Number, spec)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
@@ -219,6 +219,15 @@ func (s *State) noteRoleAddress(r *role, position uint32, w *musterv1.WorldRecor
 // awaitedRoles returns the names of the roles that keep the worlds of r from starting now.
 func (r *role) awaitedRoles() []string { return append(r.unreadyRolesInAfter(), r.heldBackPeers()...) }
 
+// awaitedByRestart returns those of awaitedRoles that delay the orders of a new attempt. A role
+// with an image pulls first, and waits for its peers at its release.
+func (r *role) awaitedByRestart() []string {
+	if hasImage(r.spec().World) {
+		return r.unreadyRolesInAfter()
+	}
+	return r.awaitedRoles()
+}
+
 // unreadyRolesInAfter returns the roles in the `after` of r that are neither live nor complete.
 func (r *role) unreadyRolesInAfter() (names []string) {
 	for _, after := range r.spec().After {
@@ -243,7 +252,7 @@ func (r *role) isLiveNow() bool {
 // awaitRoles delays an attempt of w while a role that it awaits is restarting. Otherwise w would
 // spend its own restarts on an address at which no process listens.
 func (s *State) awaitRoles(w *world) {
-	if r, _ := s.roleOf(w.rec); r != nil && len(r.awaitedRoles()) > 0 {
+	if r, _ := s.roleOf(w.rec); r != nil && len(r.awaitedByRestart()) > 0 {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.AwaitsRoles = true })
 	}
 }

@@ -19,7 +19,8 @@ import (
 //
 // A place leaves a host of the pool if none of its ranks may run, and the host is closed or
 // withholds one of its GPUs. That is checked when the host changes, and again before the release of
-// runs with an image. The world keeps its attempt and its turn, and needs no restart policy.
+// runs with an image. The world keeps its attempt and its turn, and needs no restart policy. Only
+// an elastic world may begin another attempt, for free, so that it can shrink (settleSize).
 //
 // A drain leaves unanswered ranks alone if it would end their world for good. They move when their
 // host is lost, and the drain stops them if it answers.
@@ -150,19 +151,6 @@ func (s *State) moveHeldBackPlace(w *world, p *musterv1.PlaceRecord) {
 	s.sendVacated(w, p, s.hostAt(p.Host), 0) // a replaced run may await the order for its successor
 	s.vacatePlace(w, p)
 	s.updateWaiting(w)
-}
-
-// forgetUnusedSize withdraws the runs of an elastic world that lacks a host before their release.
-// No program knows its size yet, so it may shrink without a restart.
-func (s *State) forgetUnusedSize(w *world) {
-	lacksHost := len(w.vacant) > 0 && w.hasSpawnOrders()
-	if !s.follows(waitingRanksMove) || !lacksHost || !w.rec.AwaitsImage {
-		return
-	}
-	s.withdrawWaitingRuns(w, 0, Size(w.rec.Spec))
-	if s.mayStartAnew(w) {
-		s.setMaster(w, nil, 0)
-	}
 }
 
 // keepWaitsFromNewAgent takes back the places that a closed host has not begun. Its new agent has
