@@ -149,7 +149,7 @@ func (s *State) wouldRestartJob(w *world) bool {
 // mayEndArray reports whether w is a task whose failure may keep other tasks from completing.
 func (s *State) mayEndArray(w *world) bool {
 	r, _ := s.roleOf(w.rec)
-	if r == nil || !r.job.follows(partsKeepTheirFault) {
+	if r == nil {
 		return false
 	}
 	isLastTask := r.tally.all()+1 == r.size
