@@ -139,8 +139,8 @@ func TestEnvironmentSpace(t *testing.T) {
 }
 
 // An older release may have stored more than the bound allows.
-func TestGates_EnvironmentSpaceRefusesNoRestore(t *testing.T) {
-	need.Long(t, "check-gates")
+func TestEnvironmentSpace_RefusesNoRestore(t *testing.T) {
+	need.Long(t, "test-long")
 	s := newSubmitter(t)
 	sealed := make([]byte, fsm.MaxEnvironment)
 	var ids [][]byte
