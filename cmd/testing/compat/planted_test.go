@@ -135,7 +135,7 @@ var plants = map[string]plant{
 		".go", `parse\.Usagef\("give a job: only.*`, `os.NewSyscallError($0.Error(), os.ErrInvalid)`,
 		by("exit-codes", `^requeue: no job is named: 2$`),
 	},
-	"a code of sbatch":           {".go", `(!hasExited\(cause\) \{\s+return) 1`, `$1 9`, by("exit-codes", `^sbatch --wait: .* signal 9: 1$`)},
+	"a code of sbatch":           {".go", `(!isOwnCode \{\s+return) 1`, `$1 9`, by("exit-codes", `^sbatch --wait: .* signal 9: 1$`)},
 	"a variable of steps":        {".go", `"SLURM_TOPOLOGY_ADDR"`, `"PLANTED"`, by("variables", ` gets SLURM_TOPOLOGY_ADDR$`)},
 	"a variable of srun":         {".go", ` SLURM_WAIT:wait`, ``, by("variables", `^muster srun reads SLURM_WAIT$`)},
 	"a variable of sbatch":       {".go", ` TIMELIMIT:time`, ``, by("variables", `^muster sbatch reads SBATCH_TIMELIMIT$`)},
