@@ -281,6 +281,9 @@ func requireSameWorlds(t *testing.T, before, after *musterv1.ViewResponse) {
 			require.Equal(t, status, now.Condition.Status, was.World)
 			was.Condition = now.Condition
 		}
+		if was.World == "broken" { // the earlier release could not say how a world has failed
+			was.Failure = musterv1.Failure_FAILURE_EXIT
+		}
 		was.Procs = slices.DeleteFunc(was.Procs, func(p *musterv1.ProcView) bool { return p.Proc.Role == musterv1.Role_ROLE_HOST })
 		for _, w := range []*musterv1.WorldView{was, now} {
 			w.Condition.SinceNs, w.Attempt, w.Next, w.LostNs = 0, 0, nil, 0 // a restore moves the cluster clock

@@ -171,6 +171,11 @@ func startTeamWork(t *testing.T, c *Cluster, binary string) (finish func()) {
 	before := w.answers()
 	return func() {
 		c.awaitSession("vision-rl-trainer-0")
+		// Servers of older rules do not say how a task has failed. Ours must know that of theirs, too.
+		if c.rulesInForce() >= 5 {
+			tasks := before["job get TEAM-sweep --tasks"].(map[string]any)["tasks"].([]any)
+			tasks[1].(map[string]any)["failure"] = "FAILURE_EXIT"
+		}
 		w.requireWhole(before)
 		require.Equal(t, "0.25", w.member(binary, "exec TEAM-rl-trainer-0", "--", "printenv", "RATE"))
 		w.release()
