@@ -26,7 +26,7 @@ func TestBlobs_DamageOrEvictionFailsNoPull(t *testing.T) {
 			for _, path := range kept() {
 				if evicts && bytes > 0 { // in the middle of the layer
 					require.NoError(t, os.Truncate(path, 0))
-					require.NoError(t, os.Remove(path))
+					require.NoError(t, os.RemoveAll(path)) // the child removes an emptied copy, too
 				}
 			}
 			return nil
