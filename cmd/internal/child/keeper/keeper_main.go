@@ -120,7 +120,7 @@ func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
 	rights := make([]byte, unix.CmsgSpace(bytesPerFD*maxSpecFiles))
 	var n, rightsBytes int
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		n, rightsBytes, _, _, err = unix.Recvmsg(specFD, sizes, rights, receiveCloseOnExec)
+		n, rightsBytes, _, _, err = unix.Recvmsg(int(socket.Fd()), sizes, rights, receiveCloseOnExec)
 	}
 	if err != nil {
 		return spec, nil, err
