@@ -150,7 +150,8 @@ func hasValidLayout(w *musterv1.WorldRecord) bool {
 
 // everyPlace lists all places that a world can have, and never changes. All worlds that wait for
 // their first hosts have the same vacant places, so they share prefixes of this list.
-var everyPlace = func() (all [maxPlaces]uint32) {
+var everyPlace = func() []uint32 {
+	all := make([]uint32, maxPlaces) // an array would be copied twice at the start of each command
 	for i := range all {
 		all[i] = uint32(i)
 	}

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 	"unicode"
@@ -27,7 +28,9 @@ type Allowed struct {
 
 // hostName matches a name in ASCII. Its last label begins with a letter, unlike that of a mistyped
 // address.
-var hostName = regexp.MustCompile(`^([a-zA-Z0-9_-]+\.)*[a-zA-Z][a-zA-Z0-9_-]*\.?$`)
+var hostName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([a-zA-Z0-9_-]+\.)*[a-zA-Z][a-zA-Z0-9_-]*\.?$`)
+})
 
 // ParseAllowed parses names, addresses and networks that commas or white space separate.
 func ParseAllowed(text string) (*Allowed, error) {
@@ -42,9 +45,9 @@ func ParseAllowed(text string) (*Allowed, error) {
 		name, below := strings.CutPrefix(strings.TrimPrefix(item, "*"), ".")
 		if network, ok := parseNetwork(item); ok {
 			a.networks = append(a.networks, network)
-		} else if below && hostName.MatchString(name) {
+		} else if below && hostName().MatchString(name) {
 			a.names = append(a.names, "."+canonical(name))
-		} else if hostName.MatchString(item) && canonical(item) != "any" && canonical(item) != "none" {
+		} else if hostName().MatchString(item) && canonical(item) != "any" && canonical(item) != "none" {
 			a.names = append(a.names, canonical(item))
 		} else {
 			return nil, fmt.Errorf("notify-allow %.80q: give names, addresses or networks without scheme and port, "+
@@ -68,7 +71,7 @@ func parseNetwork(text string) (network netip.Prefix, ok bool) {
 
 func (a *Allowed) hasName(host string) bool {
 	name := canonical(host)
-	return hostName.MatchString(host) && slices.ContainsFunc(a.names, func(listed string) bool {
+	return hostName().MatchString(host) && slices.ContainsFunc(a.names, func(listed string) bool {
 		return name == listed || listed[0] == '.' && strings.HasSuffix(name, listed)
 	})
 }

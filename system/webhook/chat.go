@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf16"
 
@@ -151,10 +152,10 @@ func truncate(text string, limit int) string {
 
 var (
 	// colours are the escape sequences by which programs colour their output.
-	colours = regexp.MustCompile(`\x1b\[[0-9;]*[a-zA-Z]`)
+	colours = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\x1b\[[0-9;]*[a-zA-Z]`) })
 	// trigger matches the beginning of a mention, of a URL, or of the last label of a domain. Slack
 	// makes links of those even in a code block.
-	trigger = regexp.MustCompile(`[@<]|://|\.\pL\pL`)
+	trigger = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[@<]|://|\.\pL\pL`) })
 )
 
 // inert returns a text as one short line that cannot leave its code block, mention somebody or
@@ -168,6 +169,6 @@ func inert(text string) string {
 			return ' '
 		}
 		return r
-	}, truncate(colours.ReplaceAllString(text, ""), maxLine))
-	return trigger.ReplaceAllStringFunc(text, func(found string) string { return found[:1] + "\u200b" + found[1:] })
+	}, truncate(colours().ReplaceAllString(text, ""), maxLine))
+	return trigger().ReplaceAllStringFunc(text, func(found string) string { return found[:1] + "\u200b" + found[1:] })
 }

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/git-pkgs/gitignore"
@@ -117,7 +118,9 @@ func neverTravels(name string, isDir bool) bool {
 
 // The forms of a cluster's secret, and of tokens, invitations and passes: see package tlsconf.
 var (
-	credential         = regexp.MustCompile(`muster-secret-1-[0-9a-v]{56}|m[tigpb]1-[0-9a-v]{78}`)
+	credential = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`muster-secret-1-[0-9a-v]{56}|m[tigpb]1-[0-9a-v]{78}`)
+	})
 	credentialPrefixes = []string{"muster-secret-1-", "mt1-", "mi1-", "mg1-", "mp1-", "mb1-"}
 )
 
@@ -125,5 +128,5 @@ var (
 func hasCredential(content []byte) bool {
 	text := smallfile.Text(string(content))
 	likely := slices.ContainsFunc(credentialPrefixes, func(prefix string) bool { return strings.Contains(text, prefix) })
-	return likely && credential.MatchString(text) // the expression alone is slow
+	return likely && credential().MatchString(text) // the expression alone is slow
 }

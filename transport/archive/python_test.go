@@ -15,5 +15,5 @@ func TestPython_HasTheSameLimits(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(source), fmt.Sprintf("MAX_ENTRIES, MAX_NAME_BYTES, MAX_PATH, MAX_ELEMENT = %d_%03d, %d << 20, %d, %d\n",
 		MaxEntries/1000, MaxEntries%1000, maxNameBytes>>20, maxPath, maxElement))
-	require.Contains(t, string(source), fmt.Sprintf("CREDENTIAL = re.compile(%q)\n", credential))
+	require.Contains(t, string(source), fmt.Sprintf("CREDENTIAL = re.compile(%q)\n", credential()))
 }

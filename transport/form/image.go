@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 
 	"muster/fsm"
@@ -12,7 +13,7 @@ import (
 
 const maxMounts = 64
 
-var imageDigest = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
+var imageDigest = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^sha256:[0-9a-f]{64}$`) })
 
 // image checks the image of a program, which may be nil. Only clients and hosts parse a reference.
 func image(img *musterv1.Image) error {
@@ -22,7 +23,7 @@ func image(img *musterv1.Image) error {
 		return nil
 	case img.Name == "":
 		return Invalid(field+".name", "is empty: give the name of an image in a registry, or an absolute path")
-	case !imageDigest.MatchString(img.Digest):
+	case !imageDigest().MatchString(img.Digest):
 		return Invalid(field+".digest",
 			"%.80q: give sha256: and 64 hexadecimal digits, so that all hosts run the same image", img.Digest)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"muster/transport/input"
@@ -17,11 +18,11 @@ import (
 const hostItem = `(?:[^][,]|\[[0-9]+(?:-[0-9]+)?(?:,[0-9]+(?:-[0-9]+)?)*\])+`
 
 // hostList validates a list before input.Hosts, which also accepts the brackets of IPv6 addresses.
-var hostList = regexp.MustCompile(`^` + hostItem + `(?:,` + hostItem + `)*$`)
+var hostList = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^` + hostItem + `(?:,` + hostItem + `)*$`) })
 
 // ExpandHosts returns the hosts of a list as Slurm writes it, such as "v[01-03,7],login".
 func ExpandHosts(list string) ([]string, error) {
-	if !hostList.MatchString(list) {
+	if !hostList().MatchString(list) {
 		return nil, fmt.Errorf("host list %.200q: write it as Slurm does, such as node[1-4,7],login", list)
 	}
 	hosts, err := input.Hosts(list)

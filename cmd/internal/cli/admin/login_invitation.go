@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"sync"
 
 	"muster/cmd/internal/parse"
 	"muster/transport/client"
@@ -35,7 +36,9 @@ func readInvitation(ctx context.Context, arg string, stdin io.Reader) (client.Lo
 
 // credentialPart matches an argument that may be a damaged credential, which errors must not show.
 // Such an argument has a credential's prefix, or 26 base-32 digits in a row before any slash.
-var credentialPart = regexp.MustCompile(`(?i)(m[a-z]1|secret-1)-[0-9a-v]{12}|^[^/]*[0-9a-v]{26}`)
+var credentialPart = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)(m[a-z]1|secret-1)-[0-9a-v]{12}|^[^/]*[0-9a-v]{26}`)
+})
 
 // invitationIn reads the invitation from the named file, or from stdin if the name is "-".
 func invitationIn(name string, stdin io.Reader) (client.Login, error) {
@@ -43,7 +46,7 @@ func invitationIn(name string, stdin io.Reader) (client.Login, error) {
 		name = "the standard input"
 	} else {
 		file, err := os.Open(name)
-		if err != nil && credentialPart.MatchString(name) {
+		if err != nil && credentialPart().MatchString(name) {
 			return client.Login{}, parse.Usagef("%.12q… is neither a whole invitation nor a file that you can read: %w", name, errors.Unwrap(err))
 		}
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -272,14 +273,16 @@ var roleStates = map[string]musterv1.RoleCondition_Until{
 }
 
 // jobField matches the field of a refusal, with the index of its role.
-var jobField = regexp.MustCompile(`^spec\.(?:roles\[(\d+)\]\.(?:world\.(?:exec\.)?)?)?(\w+)`)
+var jobField = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^spec\.(?:roles\[(\d+)\]\.(?:world\.(?:exec\.)?)?)?(\w+)`)
+})
 
 // keyOfField has the fields of a job whose keys have other names.
 var keyOfField = map[string]string{"job": "name", "args": "command", "variables": "env"}
 
 // placeOfField returns where a field of a refusal is written, else where its role is, else at.
 func placeOfField(field string, values jobValues, roles []jobRole, at parse.Place) parse.Place {
-	match := jobField.FindStringSubmatch(field)
+	match := jobField().FindStringSubmatch(field)
 	if match == nil {
 		return at
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,7 +83,9 @@ func (f *agentFlags) config(loggerName, host string, servers []string, log io.Wr
 	return cfg, err
 }
 
-var hostName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9.])?$`)
+var hostName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9.])?$`)
+})
 
 // advertisedAddress returns the host that other machines reach this one at. Ranks get it as
 // MASTER_ADDR, with a port that the agent chooses for each world.
@@ -90,11 +93,11 @@ func advertisedAddress(advertise string, servers []string) (string, error) {
 	if advertise == "" {
 		return agent.LocalAddress(servers), nil
 	}
-	if _, err := netip.ParseAddr(advertise); err == nil || hostName.MatchString(advertise) {
+	if _, err := netip.ParseAddr(advertise); err == nil || hostName().MatchString(advertise) {
 		return advertise, nil
 	}
 	host, port, _ := input.HostPort(advertise)
-	isNameOrIPv6 := hostName.MatchString(host) || strings.Contains(host, ":")
+	isNameOrIPv6 := hostName().MatchString(host) || strings.Contains(host, ":")
 	if port == "" && isNameOrIPv6 {
 		return host, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +19,9 @@ var (
 	launchers = []string{"torchrun", "accelerate", "deepspeed", "mpirun", "mpiexec"}
 	// launcherCall matches a launcher after a wrapper, or in a line for a shell. It omits the words
 	// that are also values of options, as in "--strategy deepspeed".
-	launcherCall = regexp.MustCompile(`[\s/;&](torchrun|accelerate launch|torch\.distributed\.(run|launch))\s`)
+	launcherCall = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`[\s/;&](torchrun|accelerate launch|torch\.distributed\.(run|launch))\s`)
+	})
 )
 
 // NoteOwnWorkers prints a note if a job has a single rank with several GPUs: the user probably
@@ -40,5 +43,5 @@ func ignoresTorchrun(exec *musterv1.Exec) bool {
 	if exec.GetMpirun() || exec.GetJax() || slices.Contains(launchers, path.Base(exec.GetProgram())) {
 		return true
 	}
-	return launcherCall.MatchString(" " + strings.Join(exec.GetArgs(), " ") + " ")
+	return launcherCall().MatchString(" " + strings.Join(exec.GetArgs(), " ") + " ")
 }

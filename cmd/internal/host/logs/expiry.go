@@ -118,7 +118,7 @@ func (c *Cleaner) undecided(cluster *musterv1.LogFates) map[string]*musterv1.Log
 		}
 		isOutdated := d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != cluster.GetLastDropped()
 		if d.created != 0 && (d.fate == nil || isOutdated) {
-			parts := generationName.FindStringSubmatch(filepath.Base(name)) // [1] generation, [2] cluster id
+			parts := generationName().FindStringSubmatch(filepath.Base(name)) // [1] generation, [2] cluster id
 			generation, _ := strconv.ParseUint(parts[1], 10, 64)
 			queries[name] = &musterv1.LogFatesQuery_World{Generation: generation, Created: d.created, ClusterId: parts[2]}
 		}

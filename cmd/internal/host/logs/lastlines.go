@@ -5,6 +5,7 @@ import (
 	"io"
 	"regexp"
 	"strings"
+	"sync"
 
 	"muster/cmd/internal/child/keeper"
 	musterv1 "muster/proto/muster/v1"
@@ -88,7 +89,9 @@ func lastBytesOf(path string, maxBytes int64) (end []byte, cut bool) {
 }
 
 // escapes are the sequences that set colours and move the cursor of a terminal.
-var escapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[@-Z\\^_])`)
+var escapes = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[@-Z\\^_])`)
+})
 
 // LastLines returns the last lines of output as a terminal would show them: at most 20 lines and 4
 // KiB of valid UTF-8. It drops trailing blank lines, since the last line should explain a failure.
@@ -96,7 +99,7 @@ var escapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\
 func LastLines(output []byte, cut bool) string {
 	text := strings.ToValidUTF8(string(output), "\uFFFD")
 	text = strings.ReplaceAll(text, "\x00", "\uFFFD")
-	text = escapes.ReplaceAllString(text, "")
+	text = escapes().ReplaceAllString(text, "")
 	lines := strings.SplitAfter(text, "\n")
 	for i, line := range lines {
 		line, hasNewline := strings.CutSuffix(line, "\n")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -20,10 +21,14 @@ import (
 // that match these patterns, in the directory of a generation. It follows no links.
 var (
 	// generationName captures the generation and the id of the cluster.
-	generationName = regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`)
+	generationName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`) })
 	// runFileName captures the rank and the serial, as in 3.log, 3.2.log or 3.2.log.1.times.
-	runFileName  = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times|\.series)?$`)
-	noteFileName = regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
+	runFileName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times|\.series)?$`)
+	})
+	noteFileName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
+	})
 )
 
 var errLogInUse = errors.New("the log is in use")
@@ -87,7 +92,7 @@ func (l Store) nameOf(log string) string {
 // isGeneration reports whether name is GENERATION.CLUSTER. Release 5adcc2c used the number alone,
 // which is accepted only if no other program shares Dir.
 func (l Store) isGeneration(name string) bool {
-	parts := generationName.FindStringSubmatch(name)
+	parts := generationName().FindStringSubmatch(name)
 	return parts != nil && (parts[2] != "" || l.private)
 }
 
@@ -159,7 +164,7 @@ func (l Store) measure(name string) *storedDir {
 	}
 	d := &storedDir{notes: usageOf(self)}
 	for _, info := range files {
-		if noteFileName.MatchString(info.Name()) {
+		if noteFileName().MatchString(info.Name()) {
 			d.notes = d.notes.plus(usageOf(info))
 		}
 		if info.Name() == createdFile {
@@ -175,7 +180,7 @@ func runsOf(files []fs.FileInfo) (runs []storedRun) {
 	type runID struct{ rank, serial uint64 }
 	index := map[runID]int{}
 	for _, info := range files {
-		parts := runFileName.FindStringSubmatch(info.Name())
+		parts := runFileName().FindStringSubmatch(info.Name())
 		if parts == nil {
 			continue
 		}
@@ -276,11 +281,11 @@ func (l Store) removeDir(name string) {
 	}
 	defer dir.Close()
 	_, files, err := regularFiles(dir)
-	if err != nil || slices.ContainsFunc(files, func(f fs.FileInfo) bool { return runFileName.MatchString(f.Name()) }) {
+	if err != nil || slices.ContainsFunc(files, func(f fs.FileInfo) bool { return runFileName().MatchString(f.Name()) }) {
 		return
 	}
 	for _, info := range files {
-		if noteFileName.MatchString(info.Name()) {
+		if noteFileName().MatchString(info.Name()) {
 			_ = dir.Remove(info.Name())
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -34,8 +35,8 @@ const (
 
 // Only entries with these names are deleted.
 var (
-	copyName    = regexp.MustCompile(`(?s)^.*\.(\d{1,20})\.[0-9a-f]{16}$`)
-	archiveName = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	copyName    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?s)^.*\.(\d{1,20})\.[0-9a-f]{16}$`) })
+	archiveName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9a-f]{64}$`) })
 )
 
 // Clean sweeps until ctx ends.
@@ -111,7 +112,7 @@ func (c storedCopy) lastUse() time.Time {
 func (s *Store) copiesIn(dir string) (all []storedCopy) {
 	names, _ := s.machine.ReadDir(dir) // there may be none
 	for _, name := range names {
-		parts := copyName.FindStringSubmatch(name)
+		parts := copyName().FindStringSubmatch(name)
 		if parts == nil {
 			continue
 		}
@@ -182,7 +183,7 @@ func (s *Store) archivesIn(dir string) (all []cachedArchive) {
 	names, _ := s.machine.ReadDir(filepath.Join(dir, archivesDir)) // there may be none
 	for _, name := range names {
 		path := filepath.Join(dir, archivesDir, name)
-		if stamp, err := s.machine.Stat(path); err == nil && archiveName.MatchString(name) {
+		if stamp, err := s.machine.Stat(path); err == nil && archiveName().MatchString(name) {
 			all = append(all, cachedArchive{path, stamp.Size, time.Unix(0, stamp.Modified)})
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"muster/cmd/internal/node/paced"
@@ -27,7 +28,7 @@ const (
 )
 
 // fileName matches the name of a save. Its groups are the time, the cluster and the state's number.
-var fileName = regexp.MustCompile(`^muster-(\d{8}T\d{6}Z)-(\w+)-(\d+)\.state$`)
+var fileName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^muster-(\d{8}T\d{6}Z)-(\w+)-(\d+)\.state$`) })
 
 // directory has the saves of one cluster. It leaves other files alone, so a new cluster never
 // deletes the saves of the one that it replaces.
@@ -43,7 +44,7 @@ type file struct {
 func (d directory) list() (files []file, err error) {
 	entries, err := os.ReadDir(d.path)
 	for _, e := range entries {
-		m := fileName.FindStringSubmatch(e.Name())
+		m := fileName().FindStringSubmatch(e.Name())
 		if m == nil || m[2] != d.cluster {
 			continue
 		}
