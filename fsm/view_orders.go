@@ -146,12 +146,26 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		ProcTimeoutNs:   w.rec.Timeouts.GetProcTimeoutNs(),
 		MaxRestarts:     spec.GetRestart().GetMaxRestarts(),
 		Hang:            spec.GetHang(),
+		TimeLeftNs:      timeLeftOfScript(w.rec),
 		LogFile:         logFile,
 		SharesLogFile:   SharesLogFile(spec),
 		ErrorFile:       errorFile,
 		SharesErrorFile: errorFile != "" && sharesFile(spec, spec.ErrorFile),
 		Private:         w.isPrivate(),
 	})
+}
+
+// timeLeftOfScript returns SpawnOrder.TimeLeftNs. It does not depend on the clock, so an order that
+// is sent again stays the same.
+func timeLeftOfScript(rec *musterv1.WorldRecord) *int64 {
+	switch {
+	case !rec.Spec.GetExec().GetSteps():
+		return nil
+	case rec.Spec.TimeLimitNs == 0:
+		return new(int64(0))
+	}
+	usedBefore := TimeUsed(rec, max(rec.AttemptSinceNs, rec.RunningSinceNs))
+	return new(max(rec.Spec.TimeLimitNs-usedBefore, 1))
 }
 
 // resourcesOf returns the room of each rank in a place. On a whole host, the steps of a batch

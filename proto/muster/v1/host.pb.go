@@ -1083,9 +1083,11 @@ type HostView struct {
 	// Time until its planned drain begins, in nanoseconds. See Scheduling.drain_by_ns.
 	DrainInNs int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
 	// Number of jobs whose slow rank it ran within a week, if that is at least three; else 0.
-	SlowJobs      uint32 `protobuf:"varint,450,opt,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SlowJobs uint32 `protobuf:"varint,450,opt,name=slow_jobs,json=slowJobs,proto3" json:"slow_jobs,omitempty"`
+	// Number of `failures` for which a program is blamed, and not the host.
+	ProgramFailures uint32 `protobuf:"varint,530,opt,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
@@ -1303,6 +1305,13 @@ func (x *HostView) GetDrainInNs() int64 {
 func (x *HostView) GetSlowJobs() uint32 {
 	if x != nil {
 		return x.SlowJobs
+	}
+	return 0
+}
+
+func (x *HostView) GetProgramFailures() uint32 {
+	if x != nil {
+		return x.ProgramFailures
 	}
 	return 0
 }
@@ -1746,7 +1755,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xdb\a\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\x87\b\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1779,7 +1788,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"avoided_by\x18\x88\x03 \x03(\tR\tavoidedBy\x12(\n" +
 	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1f\n" +
 	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\x12\x1c\n" +
-	"\tslow_jobs\x18\xc2\x03 \x01(\rR\bslowJobs\"\x89\x01\n" +
+	"\tslow_jobs\x18\xc2\x03 \x01(\rR\bslowJobs\x12*\n" +
+	"\x10program_failures\x18\x92\x04 \x01(\rR\x0fprogramFailures\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

@@ -871,7 +871,9 @@ type JobView struct {
 	// As WorldSpec.private, which all its roles have or none.
 	Private bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	// As JobSummary.account.
-	Account       *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	Account *TimeAccount `protobuf:"bytes,470,opt,name=account,proto3" json:"account,omitempty"`
+	// As JobSummary.trouble.
+	Trouble       *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1007,6 +1009,13 @@ func (x *JobView) GetPrivate() bool {
 func (x *JobView) GetAccount() *TimeAccount {
 	if x != nil {
 		return x.Account
+	}
+	return nil
+}
+
+func (x *JobView) GetTrouble() *Trouble {
+	if x != nil {
+		return x.Trouble
 	}
 	return nil
 }
@@ -2138,7 +2147,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\x92\x04\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xc1\x04\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2158,7 +2167,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\ravoided_hosts\x18\x86\x03 \x03(\tR\favoidedHosts\x12#\n" +
 	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x12\x19\n" +
 	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x121\n" +
-	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\"\x8b\x02\n" +
+	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
+	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +
@@ -2284,9 +2294,10 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*Condition)(nil),               // 32: muster.v1.Condition
 	(*Cause)(nil),                   // 33: muster.v1.Cause
 	(*TimeAccount)(nil),             // 34: muster.v1.TimeAccount
-	(Status)(0),                     // 35: muster.v1.Status
-	(*ImageLogin)(nil),              // 36: muster.v1.ImageLogin
-	(Failure)(0),                    // 37: muster.v1.Failure
+	(*Trouble)(nil),                 // 35: muster.v1.Trouble
+	(Status)(0),                     // 36: muster.v1.Status
+	(*ImageLogin)(nil),              // 37: muster.v1.ImageLogin
+	(Failure)(0),                    // 38: muster.v1.Failure
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
@@ -2308,23 +2319,24 @@ var file_muster_v1_job_proto_depIdxs = []int32{
 	11, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
 	33, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
 	34, // 18: muster.v1.JobView.account:type_name -> muster.v1.TimeAccount
-	12, // 19: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	35, // 20: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
-	20, // 21: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	30, // 22: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
-	21, // 23: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
-	22, // 24: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
-	23, // 25: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	25, // 26: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	24, // 27: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
-	36, // 28: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
-	35, // 29: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	37, // 30: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	35, // 19: muster.v1.JobView.trouble:type_name -> muster.v1.Trouble
+	12, // 20: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
+	36, // 21: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	20, // 22: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
+	30, // 23: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	21, // 24: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
+	22, // 25: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
+	23, // 26: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
+	25, // 27: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	24, // 28: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
+	37, // 29: muster.v1.ChangeJobRequest.image_logins:type_name -> muster.v1.ImageLogin
+	36, // 30: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	38, // 31: muster.v1.TasksResponse.Task.failure:type_name -> muster.v1.Failure
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }

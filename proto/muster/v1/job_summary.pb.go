@@ -135,6 +135,71 @@ func (JobSummary_Obstacle) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{0, 1}
 }
 
+// Shortage is why there is no room for a job, although hosts may be idle.
+type JobSummary_Shortage int32
+
+const (
+	// None of these applies.
+	JobSummary_SHORTAGE_UNSPECIFIED JobSummary_Shortage = 0
+	// Its team's quota or maximum of GPUs.
+	JobSummary_SHORTAGE_TEAM_GPUS JobSummary_Shortage = 1
+	// Its team's quota or maximum of slots.
+	JobSummary_SHORTAGE_TEAM_SLOTS JobSummary_Shortage = 2
+	// The limit on the GPUs of each user.
+	JobSummary_SHORTAGE_USER_GPUS JobSummary_Shortage = 3
+	// The limit on the slots of each user.
+	JobSummary_SHORTAGE_USER_SLOTS JobSummary_Shortage = 4
+	// It needs hosts or GPUs that are out of service.
+	JobSummary_SHORTAGE_OUT_OF_SERVICE JobSummary_Shortage = 5
+)
+
+// Enum value maps for JobSummary_Shortage.
+var (
+	JobSummary_Shortage_name = map[int32]string{
+		0: "SHORTAGE_UNSPECIFIED",
+		1: "SHORTAGE_TEAM_GPUS",
+		2: "SHORTAGE_TEAM_SLOTS",
+		3: "SHORTAGE_USER_GPUS",
+		4: "SHORTAGE_USER_SLOTS",
+		5: "SHORTAGE_OUT_OF_SERVICE",
+	}
+	JobSummary_Shortage_value = map[string]int32{
+		"SHORTAGE_UNSPECIFIED":    0,
+		"SHORTAGE_TEAM_GPUS":      1,
+		"SHORTAGE_TEAM_SLOTS":     2,
+		"SHORTAGE_USER_GPUS":      3,
+		"SHORTAGE_USER_SLOTS":     4,
+		"SHORTAGE_OUT_OF_SERVICE": 5,
+	}
+)
+
+func (x JobSummary_Shortage) Enum() *JobSummary_Shortage {
+	p := new(JobSummary_Shortage)
+	*p = x
+	return p
+}
+
+func (x JobSummary_Shortage) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JobSummary_Shortage) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_job_summary_proto_enumTypes[2].Descriptor()
+}
+
+func (JobSummary_Shortage) Type() protoreflect.EnumType {
+	return &file_muster_v1_job_summary_proto_enumTypes[2]
+}
+
+func (x JobSummary_Shortage) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JobSummary_Shortage.Descriptor instead.
+func (JobSummary_Shortage) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_job_summary_proto_rawDescGZIP(), []int{0, 2}
+}
+
 // JobSummary describes whatever was submitted: a world of its own, an array or a job of roles.
 type JobSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -211,7 +276,11 @@ type JobSummary struct {
 	Obstacle JobSummary_Obstacle `protobuf:"varint,511,opt,name=obstacle,proto3,enum=muster.v1.JobSummary_Obstacle" json:"obstacle,omitempty"`
 	// The Unix name that the submitting client has given, if the job has no owner or the owner root.
 	// It tells people apart who share the cluster's secret, and grants nothing.
-	Submitter     string `protobuf:"bytes,512,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	Submitter string `protobuf:"bytes,512,opt,name=submitter,proto3" json:"submitter,omitempty"`
+	// Present while it needs its owner.
+	Trouble *Trouble `protobuf:"bytes,530,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	// Of a job that waits for hosts, or of its first part that does.
+	Shortage      JobSummary_Shortage `protobuf:"varint,531,opt,name=shortage,proto3,enum=muster.v1.JobSummary_Shortage" json:"shortage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +567,20 @@ func (x *JobSummary) GetSubmitter() string {
 	return ""
 }
 
+func (x *JobSummary) GetTrouble() *Trouble {
+	if x != nil {
+		return x.Trouble
+	}
+	return nil
+}
+
+func (x *JobSummary) GetShortage() JobSummary_Shortage {
+	if x != nil {
+		return x.Shortage
+	}
+	return JobSummary_SHORTAGE_UNSPECIFIED
+}
+
 // ImagePull is the progress of the host that is furthest behind with the image of a job.
 type ImagePull struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -603,7 +686,9 @@ type ListJobsRequest struct {
 	// no particular order, and no others are visited.
 	Generations []uint64 `protobuf:"varint,510,rep,packed,name=generations,proto3" json:"generations,omitempty"`
 	// Living jobs may lack `command`, `reason`, `pull`, `account` and idle GPUs, which is quicker.
-	Brief         bool `protobuf:"varint,511,opt,name=brief,proto3" json:"brief,omitempty"`
+	Brief bool `protobuf:"varint,511,opt,name=brief,proto3" json:"brief,omitempty"`
+	// Only those with JobSummary.trouble.
+	OnlyTroubled  bool `protobuf:"varint,530,opt,name=only_troubled,json=onlyTroubled,proto3" json:"only_troubled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -704,6 +789,13 @@ func (x *ListJobsRequest) GetGenerations() []uint64 {
 func (x *ListJobsRequest) GetBrief() bool {
 	if x != nil {
 		return x.Brief
+	}
+	return false
+}
+
+func (x *ListJobsRequest) GetOnlyTroubled() bool {
+	if x != nil {
+		return x.OnlyTroubled
 	}
 	return false
 }
@@ -1143,7 +1235,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xa4\f\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x17muster/v1/account.proto\x1a\x1bmuster/v1/collectives.proto\x1a\x15muster/v1/world.proto\"\xb6\x0e\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -1187,7 +1279,9 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\aaccount\x18\xd6\x03 \x01(\v2\x16.muster.v1.TimeAccountR\aaccount\x12-\n" +
 	"\afailure\x18\xfe\x03 \x01(\x0e2\x12.muster.v1.FailureR\afailure\x12;\n" +
 	"\bobstacle\x18\xff\x03 \x01(\x0e2\x1e.muster.v1.JobSummary.ObstacleR\bobstacle\x12\x1d\n" +
-	"\tsubmitter\x18\x80\x04 \x01(\tR\tsubmitter\x1a\x8b\x01\n" +
+	"\tsubmitter\x18\x80\x04 \x01(\tR\tsubmitter\x12-\n" +
+	"\atrouble\x18\x92\x04 \x01(\v2\x12.muster.v1.TroubleR\atrouble\x12;\n" +
+	"\bshortage\x18\x93\x04 \x01(\x0e2\x1e.muster.v1.JobSummary.ShortageR\bshortage\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
@@ -1206,7 +1300,14 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\x14OBSTACLE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rOBSTACLE_ROOM\x10\x01\x12\x17\n" +
 	"\x13OBSTACLE_DEPENDENCY\x10\x02\x12\x11\n" +
-	"\rOBSTACLE_TURN\x10\x03B\a\n" +
+	"\rOBSTACLE_TURN\x10\x03\"\xa3\x01\n" +
+	"\bShortage\x12\x18\n" +
+	"\x14SHORTAGE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12SHORTAGE_TEAM_GPUS\x10\x01\x12\x17\n" +
+	"\x13SHORTAGE_TEAM_SLOTS\x10\x02\x12\x16\n" +
+	"\x12SHORTAGE_USER_GPUS\x10\x03\x12\x17\n" +
+	"\x13SHORTAGE_USER_SLOTS\x10\x04\x12\x1b\n" +
+	"\x17SHORTAGE_OUT_OF_SERVICE\x10\x05B\a\n" +
 	"\x05_step\"\x8f\x01\n" +
 	"\tImagePull\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
@@ -1215,7 +1316,7 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xc5\x02\n" +
+	"\atrouble\x18\x05 \x01(\tR\atrouble\"\xeb\x02\n" +
 	"\x0fListJobsRequest\x12\x12\n" +
 	"\x04mine\x18\x01 \x01(\bR\x04mine\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
@@ -1227,7 +1328,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12!\n" +
 	"\vgenerations\x18\xfe\x03 \x03(\x04R\vgenerations\x12\x15\n" +
-	"\x05brief\x18\xff\x03 \x01(\bR\x05brief\"\xbc\x02\n" +
+	"\x05brief\x18\xff\x03 \x01(\bR\x05brief\x12$\n" +
+	"\ronly_troubled\x18\x92\x04 \x01(\bR\fonlyTroubled\"\xbc\x02\n" +
 	"\x10ListJobsResponse\x12)\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x15.muster.v1.JobSummaryR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +
@@ -1271,48 +1373,52 @@ func file_muster_v1_job_summary_proto_rawDescGZIP() []byte {
 	return file_muster_v1_job_summary_proto_rawDescData
 }
 
-var file_muster_v1_job_summary_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_muster_v1_job_summary_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_muster_v1_job_summary_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_muster_v1_job_summary_proto_goTypes = []any{
 	(JobSummary_Kind)(0),          // 0: muster.v1.JobSummary.Kind
 	(JobSummary_Obstacle)(0),      // 1: muster.v1.JobSummary.Obstacle
-	(*JobSummary)(nil),            // 2: muster.v1.JobSummary
-	(*ImagePull)(nil),             // 3: muster.v1.ImagePull
-	(*ListJobsRequest)(nil),       // 4: muster.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),      // 5: muster.v1.ListJobsResponse
-	(*FindJobRequest)(nil),        // 6: muster.v1.FindJobRequest
-	(*FindJobResponse)(nil),       // 7: muster.v1.FindJobResponse
-	(*JobSummary_Parts)(nil),      // 8: muster.v1.JobSummary.Parts
-	(*ListJobsResponse_Task)(nil), // 9: muster.v1.ListJobsResponse.Task
-	(*FindJobResponse_Part)(nil),  // 10: muster.v1.FindJobResponse.Part
-	(*Label)(nil),                 // 11: muster.v1.Label
-	(Status)(0),                   // 12: muster.v1.Status
-	(*SlowRank)(nil),              // 13: muster.v1.SlowRank
-	(*TimeAccount)(nil),           // 14: muster.v1.TimeAccount
-	(Failure)(0),                  // 15: muster.v1.Failure
+	(JobSummary_Shortage)(0),      // 2: muster.v1.JobSummary.Shortage
+	(*JobSummary)(nil),            // 3: muster.v1.JobSummary
+	(*ImagePull)(nil),             // 4: muster.v1.ImagePull
+	(*ListJobsRequest)(nil),       // 5: muster.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),      // 6: muster.v1.ListJobsResponse
+	(*FindJobRequest)(nil),        // 7: muster.v1.FindJobRequest
+	(*FindJobResponse)(nil),       // 8: muster.v1.FindJobResponse
+	(*JobSummary_Parts)(nil),      // 9: muster.v1.JobSummary.Parts
+	(*ListJobsResponse_Task)(nil), // 10: muster.v1.ListJobsResponse.Task
+	(*FindJobResponse_Part)(nil),  // 11: muster.v1.FindJobResponse.Part
+	(*Label)(nil),                 // 12: muster.v1.Label
+	(Status)(0),                   // 13: muster.v1.Status
+	(*SlowRank)(nil),              // 14: muster.v1.SlowRank
+	(*TimeAccount)(nil),           // 15: muster.v1.TimeAccount
+	(Failure)(0),                  // 16: muster.v1.Failure
+	(*Trouble)(nil),               // 17: muster.v1.Trouble
 }
 var file_muster_v1_job_summary_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.JobSummary.kind:type_name -> muster.v1.JobSummary.Kind
-	11, // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
-	12, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
-	8,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
-	3,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
-	13, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
-	14, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
-	15, // 7: muster.v1.JobSummary.failure:type_name -> muster.v1.Failure
+	12, // 1: muster.v1.JobSummary.labels:type_name -> muster.v1.Label
+	13, // 2: muster.v1.JobSummary.status:type_name -> muster.v1.Status
+	9,  // 3: muster.v1.JobSummary.parts:type_name -> muster.v1.JobSummary.Parts
+	4,  // 4: muster.v1.JobSummary.pull:type_name -> muster.v1.ImagePull
+	14, // 5: muster.v1.JobSummary.slow:type_name -> muster.v1.SlowRank
+	15, // 6: muster.v1.JobSummary.account:type_name -> muster.v1.TimeAccount
+	16, // 7: muster.v1.JobSummary.failure:type_name -> muster.v1.Failure
 	1,  // 8: muster.v1.JobSummary.obstacle:type_name -> muster.v1.JobSummary.Obstacle
-	12, // 9: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
-	11, // 10: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
-	2,  // 11: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
-	9,  // 12: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
-	2,  // 13: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
-	10, // 14: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
-	12, // 15: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	17, // 9: muster.v1.JobSummary.trouble:type_name -> muster.v1.Trouble
+	2,  // 10: muster.v1.JobSummary.shortage:type_name -> muster.v1.JobSummary.Shortage
+	13, // 11: muster.v1.ListJobsRequest.statuses:type_name -> muster.v1.Status
+	12, // 12: muster.v1.ListJobsRequest.labels:type_name -> muster.v1.Label
+	3,  // 13: muster.v1.ListJobsResponse.jobs:type_name -> muster.v1.JobSummary
+	10, // 14: muster.v1.ListJobsResponse.tasks:type_name -> muster.v1.ListJobsResponse.Task
+	3,  // 15: muster.v1.FindJobResponse.job:type_name -> muster.v1.JobSummary
+	11, // 16: muster.v1.FindJobResponse.part:type_name -> muster.v1.FindJobResponse.Part
+	13, // 17: muster.v1.FindJobResponse.Part.status:type_name -> muster.v1.Status
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_summary_proto_init() }
@@ -1329,7 +1435,7 @@ func file_muster_v1_job_summary_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_summary_proto_rawDesc), len(file_muster_v1_job_summary_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -971,8 +971,11 @@ type SpawnOrder struct {
 	ErrorFile string `protobuf:"bytes,401,opt,name=error_file,json=errorFile,proto3" json:"error_file,omitempty"`
 	// Other ranks may write to that file too.
 	SharesErrorFile bool `protobuf:"varint,402,opt,name=shares_error_file,json=sharesErrorFile,proto3" json:"shares_error_file,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// With Exec.steps: what was left of the time limit when this attempt began, in nanoseconds.
+	// 0 = there is no limit. Absent from an older leader.
+	TimeLeftNs    *int64 `protobuf:"varint,540,opt,name=time_left_ns,json=timeLeftNs,proto3,oneof" json:"time_left_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SpawnOrder) Reset() {
@@ -1255,6 +1258,13 @@ func (x *SpawnOrder) GetSharesErrorFile() bool {
 		return x.SharesErrorFile
 	}
 	return false
+}
+
+func (x *SpawnOrder) GetTimeLeftNs() int64 {
+	if x != nil && x.TimeLeftNs != nil {
+		return *x.TimeLeftNs
+	}
+	return 0
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -3964,7 +3974,9 @@ type Notices_Notice struct {
 	// Not 0: send `warn_signal` to the program, unless it got the warning with this number before.
 	Warning uint64 `protobuf:"varint,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	// As TimeWarning.signal.
-	WarnSignal    uint32 `protobuf:"varint,5,opt,name=warn_signal,json=warnSignal,proto3" json:"warn_signal,omitempty"`
+	WarnSignal uint32 `protobuf:"varint,5,opt,name=warn_signal,json=warnSignal,proto3" json:"warn_signal,omitempty"`
+	// For rank 0 of a world with Exec.steps: why it hangs. One finding always has the same text.
+	Hang          string `protobuf:"bytes,530,opt,name=hang,proto3" json:"hang,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4032,6 +4044,13 @@ func (x *Notices_Notice) GetWarnSignal() uint32 {
 		return x.WarnSignal
 	}
 	return 0
+}
+
+func (x *Notices_Notice) GetHang() string {
+	if x != nil {
+		return x.Hang
+	}
+	return ""
 }
 
 // Fetched is a run whose image the host has.
@@ -4495,7 +4514,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\x81\n" +
+	"\x04what\"\xba\n" +
 	"\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
@@ -4544,7 +4563,10 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"attemptKey\x12\x1e\n" +
 	"\n" +
 	"error_file\x18\x91\x03 \x01(\tR\terrorFile\x12+\n" +
-	"\x11shares_error_file\x18\x92\x03 \x01(\bR\x0fsharesErrorFile\"\xb4\x01\n" +
+	"\x11shares_error_file\x18\x92\x03 \x01(\bR\x0fsharesErrorFile\x12&\n" +
+	"\ftime_left_ns\x18\x9c\x04 \x01(\x03H\x00R\n" +
+	"timeLeftNs\x88\x01\x01B\x0f\n" +
+	"\r_time_left_ns\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
@@ -4592,18 +4614,19 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
 	"\x06orders\x18\x03 \x03(\x04R\x06orders\x12\x16\n" +
 	"\x06signal\x18\x04 \x01(\rR\x06signal\x12-\n" +
-	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\x9f\x02\n" +
+	"\x05scope\x18\x90\x03 \x01(\x0e2\x16.muster.v1.SignalScopeR\x05scope\"\xb4\x02\n" +
 	"\aNotices\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
 	"\x04runs\x18\x02 \x03(\v2\x19.muster.v1.Notices.NoticeR\x04runs\x12\x1b\n" +
-	"\breleased\x18\x9a\x03 \x03(\x04R\breleased\x1a\x9f\x01\n" +
+	"\breleased\x18\x9a\x03 \x03(\x04R\breleased\x1a\xb4\x01\n" +
 	"\x06Notice\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x1c\n" +
 	"\tpreempted\x18\x02 \x01(\bR\tpreempted\x12&\n" +
 	"\x0fpreempted_in_ns\x18\x03 \x01(\x03R\rpreemptedInNs\x12\x18\n" +
 	"\awarning\x18\x04 \x01(\x04R\awarning\x12\x1f\n" +
 	"\vwarn_signal\x18\x05 \x01(\rR\n" +
-	"warnSignal\"[\n" +
+	"warnSignal\x12\x13\n" +
+	"\x04hang\x18\x92\x04 \x01(\tR\x04hang\"[\n" +
 	"\tSignalled\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
@@ -5007,6 +5030,7 @@ func file_muster_v1_member_proto_init() {
 		(*Order_Spawn)(nil),
 		(*Order_StopRank)(nil),
 	}
+	file_muster_v1_member_proto_msgTypes[8].OneofWrappers = []any{}
 	file_muster_v1_member_proto_msgTypes[13].OneofWrappers = []any{}
 	file_muster_v1_member_proto_msgTypes[20].OneofWrappers = []any{
 		(*Answer_Confirm)(nil),

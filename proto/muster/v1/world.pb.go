@@ -994,6 +994,71 @@ func (Event_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{26, 0}
 }
 
+// Kind is what is wrong. Of several kinds, a job shows the first.
+type Trouble_Kind int32
+
+const (
+	// Not valid.
+	Trouble_KIND_UNSPECIFIED Trouble_Kind = 0
+	// It makes no progress.
+	Trouble_KIND_HUNG Trouble_Kind = 1
+	// Its GPUs have been idle for 30 minutes.
+	Trouble_KIND_IDLE Trouble_Kind = 2
+	// Its program fails again and again, and gets no further.
+	Trouble_KIND_CRASH_LOOP Trouble_Kind = 3
+	// One of its ranks is slower than the others.
+	Trouble_KIND_SLOW Trouble_Kind = 4
+	// It asks for more than the present hosts have, or than a limit of its team allows.
+	Trouble_KIND_CANNOT_START Trouble_Kind = 5
+)
+
+// Enum value maps for Trouble_Kind.
+var (
+	Trouble_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_HUNG",
+		2: "KIND_IDLE",
+		3: "KIND_CRASH_LOOP",
+		4: "KIND_SLOW",
+		5: "KIND_CANNOT_START",
+	}
+	Trouble_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED":  0,
+		"KIND_HUNG":         1,
+		"KIND_IDLE":         2,
+		"KIND_CRASH_LOOP":   3,
+		"KIND_SLOW":         4,
+		"KIND_CANNOT_START": 5,
+	}
+)
+
+func (x Trouble_Kind) Enum() *Trouble_Kind {
+	p := new(Trouble_Kind)
+	*p = x
+	return p
+}
+
+func (x Trouble_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Trouble_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[14].Descriptor()
+}
+
+func (Trouble_Kind) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[14]
+}
+
+func (x Trouble_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Trouble_Kind.Descriptor instead.
+func (Trouble_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29, 0}
+}
+
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
 // most 64 labels, whose keys and values have at most 4 KiB together.
 type Label struct {
@@ -3865,6 +3930,79 @@ func (x *Replica) GetIsTask() bool {
 	return false
 }
 
+// Trouble is why a living job needs its owner. It is never stored, and ends with its cause.
+type Trouble struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its kind.
+	Kind Trouble_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=muster.v1.Trouble_Kind" json:"kind,omitempty"`
+	// The finding, for display. It is empty for a caller from whom the job is concealed.
+	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	// The world that `text` describes, if it is about one. It is concealed with the text.
+	World string `protobuf:"bytes,3,opt,name=world,proto3" json:"world,omitempty"`
+	// The GPUs that the job holds meanwhile; of an array, those of the tasks that are in trouble.
+	Gpus          uint32 `protobuf:"varint,4,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Trouble) Reset() {
+	*x = Trouble{}
+	mi := &file_muster_v1_world_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Trouble) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Trouble) ProtoMessage() {}
+
+func (x *Trouble) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Trouble.ProtoReflect.Descriptor instead.
+func (*Trouble) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *Trouble) GetKind() Trouble_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Trouble_KIND_UNSPECIFIED
+}
+
+func (x *Trouble) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Trouble) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *Trouble) GetGpus() uint32 {
+	if x != nil {
+		return x.Gpus
+	}
+	return 0
+}
+
 var File_muster_v1_world_proto protoreflect.FileDescriptor
 
 const file_muster_v1_world_proto_rawDesc = "" +
@@ -4206,7 +4344,19 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04role\x18\x03 \x01(\tR\x04role\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\rR\x06number\x12\x1a\n" +
 	"\breplicas\x18\x05 \x01(\rR\breplicas\x12\x17\n" +
-	"\ais_task\x18\x06 \x01(\bR\x06isTask*<\n" +
+	"\ais_task\x18\x06 \x01(\bR\x06isTask\"\xeb\x01\n" +
+	"\aTrouble\x12+\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x17.muster.v1.Trouble.KindR\x04kind\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x14\n" +
+	"\x05world\x18\x03 \x01(\tR\x05world\x12\x12\n" +
+	"\x04gpus\x18\x04 \x01(\rR\x04gpus\"u\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tKIND_HUNG\x10\x01\x12\r\n" +
+	"\tKIND_IDLE\x10\x02\x12\x13\n" +
+	"\x0fKIND_CRASH_LOOP\x10\x03\x12\r\n" +
+	"\tKIND_SLOW\x10\x04\x12\x15\n" +
+	"\x11KIND_CANNOT_START\x10\x05*<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x01\x12\r\n" +
@@ -4267,8 +4417,8 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                 // 0: muster.v1.Role
 	(Mode)(0),                 // 1: muster.v1.Mode
@@ -4284,81 +4434,84 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Standby_State)(0),        // 11: muster.v1.Standby.State
 	(Cause_Fault)(0),          // 12: muster.v1.Cause.Fault
 	(Event_Kind)(0),           // 13: muster.v1.Event.Kind
-	(*Label)(nil),             // 14: muster.v1.Label
-	(*ProcRef)(nil),           // 15: muster.v1.ProcRef
-	(*Shape)(nil),             // 16: muster.v1.Shape
-	(*Exec)(nil),              // 17: muster.v1.Exec
-	(*Image)(nil),             // 18: muster.v1.Image
-	(*Mount)(nil),             // 19: muster.v1.Mount
-	(*SecretVariable)(nil),    // 20: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),     // 21: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),        // 22: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),        // 23: muster.v1.PhaseLimit
-	(*Assignment)(nil),        // 24: muster.v1.Assignment
-	(*Exit)(nil),              // 25: muster.v1.Exit
-	(*RankUsage)(nil),         // 26: muster.v1.RankUsage
-	(*GPUUsage)(nil),          // 27: muster.v1.GPUUsage
-	(*Standby)(nil),           // 28: muster.v1.Standby
-	(*Cause)(nil),             // 29: muster.v1.Cause
-	(*Timeouts)(nil),          // 30: muster.v1.Timeouts
-	(*WorldSpec)(nil),         // 31: muster.v1.WorldSpec
-	(*Ulimits)(nil),           // 32: muster.v1.Ulimits
-	(*Elastic)(nil),           // 33: muster.v1.Elastic
-	(*Upload)(nil),            // 34: muster.v1.Upload
-	(*Archive)(nil),           // 35: muster.v1.Archive
-	(*Environment)(nil),       // 36: muster.v1.Environment
-	(*Resources)(nil),         // 37: muster.v1.Resources
-	(*TimeWarning)(nil),       // 38: muster.v1.TimeWarning
-	(*Condition)(nil),         // 39: muster.v1.Condition
-	(*Event)(nil),             // 40: muster.v1.Event
-	(*WorldDrop)(nil),         // 41: muster.v1.WorldDrop
-	(*Replica)(nil),           // 42: muster.v1.Replica
-	(*GPUFault)(nil),          // 43: muster.v1.GPUFault
+	(Trouble_Kind)(0),         // 14: muster.v1.Trouble.Kind
+	(*Label)(nil),             // 15: muster.v1.Label
+	(*ProcRef)(nil),           // 16: muster.v1.ProcRef
+	(*Shape)(nil),             // 17: muster.v1.Shape
+	(*Exec)(nil),              // 18: muster.v1.Exec
+	(*Image)(nil),             // 19: muster.v1.Image
+	(*Mount)(nil),             // 20: muster.v1.Mount
+	(*SecretVariable)(nil),    // 21: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),     // 22: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),        // 23: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),        // 24: muster.v1.PhaseLimit
+	(*Assignment)(nil),        // 25: muster.v1.Assignment
+	(*Exit)(nil),              // 26: muster.v1.Exit
+	(*RankUsage)(nil),         // 27: muster.v1.RankUsage
+	(*GPUUsage)(nil),          // 28: muster.v1.GPUUsage
+	(*Standby)(nil),           // 29: muster.v1.Standby
+	(*Cause)(nil),             // 30: muster.v1.Cause
+	(*Timeouts)(nil),          // 31: muster.v1.Timeouts
+	(*WorldSpec)(nil),         // 32: muster.v1.WorldSpec
+	(*Ulimits)(nil),           // 33: muster.v1.Ulimits
+	(*Elastic)(nil),           // 34: muster.v1.Elastic
+	(*Upload)(nil),            // 35: muster.v1.Upload
+	(*Archive)(nil),           // 36: muster.v1.Archive
+	(*Environment)(nil),       // 37: muster.v1.Environment
+	(*Resources)(nil),         // 38: muster.v1.Resources
+	(*TimeWarning)(nil),       // 39: muster.v1.TimeWarning
+	(*Condition)(nil),         // 40: muster.v1.Condition
+	(*Event)(nil),             // 41: muster.v1.Event
+	(*WorldDrop)(nil),         // 42: muster.v1.WorldDrop
+	(*Replica)(nil),           // 43: muster.v1.Replica
+	(*Trouble)(nil),           // 44: muster.v1.Trouble
+	(*GPUFault)(nil),          // 45: muster.v1.GPUFault
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	14, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	20, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	15, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	21, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	7,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
-	18, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
-	19, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
+	19, // 4: muster.v1.Exec.image:type_name -> muster.v1.Image
+	20, // 5: muster.v1.Image.mounts:type_name -> muster.v1.Mount
 	8,  // 6: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	23, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	24, // 7: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	9,  // 8: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	25, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	26, // 9: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
 	10, // 10: muster.v1.Assignment.image_wait:type_name -> muster.v1.Assignment.ImageWait
-	26, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	28, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	27, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	27, // 11: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	29, // 12: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	28, // 13: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
 	11, // 14: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	25, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	26, // 15: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	12, // 16: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	43, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	16, // 18: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	17, // 19: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	45, // 17: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	17, // 18: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	18, // 19: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
 	5,  // 20: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	30, // 21: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	14, // 22: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	21, // 23: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	22, // 24: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	37, // 25: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	38, // 26: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	33, // 27: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	34, // 28: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	36, // 29: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	32, // 30: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	31, // 21: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	15, // 22: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	22, // 23: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	23, // 24: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	38, // 25: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	39, // 26: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	34, // 27: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	35, // 28: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	37, // 29: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	33, // 30: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
 	3,  // 31: muster.v1.Condition.status:type_name -> muster.v1.Status
 	13, // 32: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
 	0,  // 33: muster.v1.Event.role:type_name -> muster.v1.Role
 	3,  // 34: muster.v1.Event.status:type_name -> muster.v1.Status
 	2,  // 35: muster.v1.Event.health:type_name -> muster.v1.Health
-	25, // 36: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	41, // 37: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	26, // 36: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	42, // 37: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	14, // 38: muster.v1.Trouble.kind:type_name -> muster.v1.Trouble.Kind
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -4378,8 +4531,8 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      14,
-			NumMessages:   29,
+			NumEnums:      15,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
