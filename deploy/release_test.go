@@ -39,7 +39,7 @@ func TestRelease(t *testing.T) {
 	t.Run("Containers", func(t *testing.T) { inLab(t, read(t, "testdata/containers.sh")) })
 	t.Run("Compose", func(t *testing.T) {
 		need.Command(t, "install docker-compose", "docker-compose", "version")
-		page := read(t, "docs/guides/install.md")
+		page := read(t, "docs/guides/containers.md")
 		var steps string
 		for _, block := range regexp.MustCompile("(?s)```sh example\n(.*?)```").FindAllStringSubmatch(page, -1) {
 			if strings.Contains(block[1], "docker ") {

@@ -1,4 +1,4 @@
-# Three servers and two hosts. ../docs/guides/install.md shows the first start.
+# Three servers and two hosts. ../docs/guides/containers.md shows the first start.
 x-container: &container
   restart: unless-stopped
   read_only: true

@@ -1,4 +1,4 @@
-# ../docs/guides/install.md shows the first start.
+# ../docs/guides/containers.md shows the first start.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: muster

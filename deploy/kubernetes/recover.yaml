@@ -1,4 +1,4 @@
-# Makes one stopped server a cluster of one: see ../docs/guides/install.md. It is not in the kustomization.
+# Makes one stopped server a cluster of one: see ../docs/guides/containers.md. It is not in the kustomization.
 apiVersion: batch/v1
 kind: Job
 metadata:

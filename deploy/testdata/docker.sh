@@ -1,4 +1,4 @@
-# Podman stands in for Docker in the commands of install.md.
+# Podman stands in for Docker in the commands of containers.md.
 export DOCKER_HOST=unix:///run/podman.sock BUILDAH_FORMAT=docker PATH=$LAB:$PATH
 podman system service --time 0 $DOCKER_HOST &
 eventually test -S /run/podman.sock

@@ -19,7 +19,7 @@ var example = regexp.MustCompile("(?s)```sh example\n(# On n1.*?)```")
 const configure = `
 sed -i '/- n[23]=/d; s/n1=.*:/n1=127.0.0.1:/' /etc/muster/server.yaml
 printf '%s: 10m\n' lease delivery-timeout >>/etc/muster/server.yaml
-sed -i 's/^HOST_FLAGS=/&"--slots 8"/' /etc/muster/host.env`
+sed -i 's/^HOST_FLAGS=/&"--slots 8 --label partition=gpu"/' /etc/muster/host.env`
 
 // install runs the examples of the guide as n1, and then adds two users.
 func (m machine) install() {
@@ -55,6 +55,8 @@ func TestInstall_GivesASecuredClusterThatEnforcesLimits(t *testing.T) {
 	require.Regexp(t, `\nn1 .* enforced`, m.run("muster hosts"))
 	require.Contains(t, m.run("muster logs hello"), "hello from 2")
 	m.run("test ! -e /etc/muster/host.invitation")
+	require.Equal(t, "gpu", m.run("/usr/local/bin/sinfo --noheader --format %R"))
+	require.Regexp(t, `\nlab .* 12h`, m.run("muster team list"))
 
 	out, ok := m.try(as("muster-jobs", "muster world list"))
 	require.False(t, ok, "a caller without a login gets: %s", out)
