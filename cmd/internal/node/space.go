@@ -37,7 +37,7 @@ func (n *Node) spaceAlarms() []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("the disk of node %s is short of space: %s are free, --min-free is %s; while it leads, new members, worlds, "+
-		"restarts and restores are refused; free some space", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min))}
+		"requested restarts and restores are refused; free some space", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min))}
 }
 
 // Disk returns the problems of this node's disk.
