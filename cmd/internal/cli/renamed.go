@@ -61,10 +61,14 @@ func (n formerName) String() string {
 	return n.command
 }
 
-// addFormerNames makes the commands below root accept or refuse formerNames.
-func addFormerNames(root *cobra.Command) {
+// addFormerNames makes the commands below root accept or refuse formerNames. isComplete means that
+// root has all commands.
+func addFormerNames(root *cobra.Command, isComplete bool) {
 	for _, n := range formerNames {
 		cmd, missing, _ := root.Find(strings.Fields(n.command))
+		if cmd == root && !isComplete {
+			continue
+		}
 		if len(missing) > 0 { // The command is gone, so add a hidden stub that refuses it.
 			parent := cmd
 			cmd = &cobra.Command{Use: missing[0], Short: "This command is gone: " + n.advice, Hidden: true, Args: cobra.ArbitraryArgs}

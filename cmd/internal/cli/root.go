@@ -14,6 +14,8 @@ import (
 	"muster/cmd/internal/parse"
 )
 
+// newRoot returns the tree of commands. Defining all flags takes a quarter of a short command's
+// time, so if c.Args begins with the name of a command, the tree has only that one.
 func newRoot(c *base.Globals) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
@@ -53,36 +55,94 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		},
 	}
 	c.Register(root)
-	addSection(root, "Jobs",
-		submit.New(c), submit.NewShell(c),
-		inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
-		inspect.NewForward(c), inspect.NewSSHConfig(c), inspect.NewSSHProxy(c), inspect.NewSSHServer(), jobs.NewStats(c),
-		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), jobs.NewRequeue(c), serve.NewRun(c), admin.NewUI(c))
-	addSection(root, "Slurm's commands", batch.Commands(c)...)
-	addSection(root, "Sharing", admin.NewQueue(c), admin.NewUsage(c), admin.NewTeam(c))
-	addSection(root, "Worlds and roles", jobs.NewWorld(c), jobs.NewJob(c), inspect.NewView(c), inspect.NewWatch(c), jobs.NewAddress(c))
-	addSection(root, "Hosts",
-		serve.NewHost(c), admin.NewHosts(c),
-		admin.NewSchedule(c, "cordon"), admin.NewSchedule(c, "uncordon"), admin.NewSchedule(c, "drain"))
-	addSection(root, "Servers", serve.NewServer(c), serve.NewDev(c), admin.NewHealth(c))
-	addSection(root, "Cluster",
-		admin.NewStatus(c), admin.NewAlarm(c), admin.NewCluster(c), admin.NewState(c), jobs.NewStop(c), jobs.NewStart(c))
-	addSection(root, "Access", admin.NewAccess(c), admin.NewLogin(c), admin.NewLogout(c), admin.NewWhoAmI(c), admin.NewSecret(c))
-	addSection(root, "Tools", bench.New(c), serve.NewKeep(), serve.NewMpirun(c), submit.NewPinImage(), newVersion(c))
+	if len(c.Args) > 0 {
+		addCommands(c, root, func(name string) bool { return name == c.Args[0] })
+	}
+	isComplete := !root.HasSubCommands()
+	if isComplete {
+		addCommands(c, root, func(string) bool { return true })
+	}
+	for _, s := range sections() {
+		root.AddGroup(&cobra.Group{ID: s.title, Title: s.title + ":"})
+	}
 	root.SetHelpCommandGroupID("Tools")
 	root.SetCompletionCommandGroupID("Tools")
-	addFormerNames(root)
+	addFormerNames(root, isComplete)
 	root.SetFlagErrorFunc(explainFlagError)
 	return root
 }
 
-// addSection adds commands to root, under a heading of its help.
-func addSection(root *cobra.Command, title string, commands ...*cobra.Command) {
-	root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
-	for _, cmd := range commands {
-		cmd.GroupID = title
+// A builder creates a command with its flags and subcommands.
+type builder = func(*base.Globals) *cobra.Command
+
+// A section is a heading of the help, with its commands by their names.
+type section struct {
+	title    string
+	commands map[string]builder
+}
+
+// slurmSection gets its commands from batch.Commands. They define next to no flags, so they are
+// cheap to create.
+const slurmSection = "Slurm's commands"
+
+func sections() []section {
+	plain := func(build func() *cobra.Command) builder {
+		return func(*base.Globals) *cobra.Command { return build() }
 	}
-	root.AddCommand(commands...)
+	schedule := func(verb string) builder {
+		return func(c *base.Globals) *cobra.Command { return admin.NewSchedule(c, verb) }
+	}
+	return []section{
+		{"Jobs", map[string]builder{
+			"submit": submit.New, "shell": submit.NewShell, "run": serve.NewRun, "ui": admin.NewUI,
+			"jobs": inspect.NewJobs, "logs": inspect.NewLogs, "explain": inspect.NewExplain, "ps": inspect.NewPs,
+			"exec": inspect.NewExec, "forward": inspect.NewForward,
+			"ssh-config": inspect.NewSSHConfig, "ssh-proxy": inspect.NewSSHProxy, "ssh-server": plain(inspect.NewSSHServer),
+			"stats": jobs.NewStats, "wait": jobs.NewWait, "cancel": jobs.NewCancel, "again": jobs.NewAgain, "requeue": jobs.NewRequeue,
+		}},
+		{title: slurmSection},
+		{"Sharing", map[string]builder{"queue": admin.NewQueue, "usage": admin.NewUsage, "team": admin.NewTeam}},
+		{"Worlds and roles", map[string]builder{
+			"world": jobs.NewWorld, "job": jobs.NewJob, "view": inspect.NewView, "watch": inspect.NewWatch, "address": jobs.NewAddress,
+		}},
+		{"Hosts", map[string]builder{
+			"host": serve.NewHost, "hosts": admin.NewHosts,
+			"cordon": schedule("cordon"), "uncordon": schedule("uncordon"), "drain": schedule("drain"),
+		}},
+		{"Servers", map[string]builder{"server": serve.NewServer, "dev": serve.NewDev, "health": admin.NewHealth}},
+		{"Cluster", map[string]builder{
+			"status": admin.NewStatus, "alarm": admin.NewAlarm, "cluster": admin.NewCluster, "state": admin.NewState,
+			"stop": jobs.NewStop, "start": jobs.NewStart,
+		}},
+		{"Access", map[string]builder{
+			"access": admin.NewAccess, "login": admin.NewLogin, "logout": admin.NewLogout, "whoami": admin.NewWhoAmI,
+			"secret": admin.NewSecret,
+		}},
+		{"Tools", map[string]builder{
+			"bench": bench.New, "version": newVersion,
+			"keep": plain(serve.NewKeep), "mpirun": serve.NewMpirun, "pin-image": plain(submit.NewPinImage),
+		}},
+	}
+}
+
+// addCommands adds the wanted commands to root, each in its section.
+func addCommands(c *base.Globals, root *cobra.Command, isWanted func(name string) bool) {
+	add := func(cmd *cobra.Command, title string) {
+		cmd.GroupID = title
+		root.AddCommand(cmd)
+	}
+	for _, s := range sections() {
+		for name, build := range s.commands {
+			if isWanted(name) {
+				add(build(c), s.title)
+			}
+		}
+	}
+	for _, cmd := range batch.Commands(c) {
+		if isWanted(cmd.Name()) {
+			add(cmd, slurmSection)
+		}
+	}
 }
 
 // checkOutput accepts the formats that a command can print.
