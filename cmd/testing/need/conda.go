@@ -21,7 +21,8 @@ var condaPackages = map[string]string{
 	"ray":   "ray-core",
 	"torch": "pytorch-cpu torchvision lightning accelerate transformers",
 
-	"submitit": "submitit grpcio protobuf pathspec",
+	"reportseff": "reportseff",
+	"submitit":   "submitit grpcio protobuf pathspec",
 
 	// The frameworks in "torch" can hold PyTorch back, and so can the version of Python.
 	"torch20":     "python=3.11 pytorch-cpu=2.0 numpy<2",

@@ -38,6 +38,62 @@ func TestSlurmClients_Dask(t *testing.T) {
 	u.Eventually("the end of both workers", func() bool { return u.sh("squeue --noheader") == "" })
 }
 
+// debianPrefix has the clients that Debian packages.
+const debianPrefix = "/usr"
+
+// Snakemake asks sacctmgr whether the account is the user's own.
+func TestSlurmClients_Snakemake(t *testing.T) {
+	need.Long(t, "test-long")
+	need.Command(t, "install snakemake", debianPrefix+"/bin/snakemake", "--version")
+	t.Parallel()
+	if !isolate(t) {
+		return
+	}
+	u := namedPool(t, OneServer).clientUser(t, debianPrefix)
+	u.sh("USER=ann snakemake --slurm --jobs 1 --default-resources slurm_account=ann")
+	require.Equal(t, "ANN NORMAL\n", u.read("loud.txt"))
+}
+
+// Toil takes the interval of its polls from `scontrol show config`.
+func TestSlurmClients_Toil(t *testing.T) {
+	need.Long(t, "test-long")
+	need.Command(t, "install toil", need.DebianPython, "-c", "import toil")
+	t.Parallel()
+	if !isolate(t) {
+		return
+	}
+	u := namedPool(t, OneServer).clientUser(t, debianPrefix)
+	id := u.sh(need.DebianPython + " toil_flow.py ./store --batchSystem slurm --disableCaching")
+	require.Equal(t, id+"|COMPLETED", u.sh("sacct -nXP -o JobID,State"))
+}
+
+// batchtools takes the fourth word of both streams for the id, and its template has an account.
+func TestSlurmClients_Batchtools(t *testing.T) {
+	need.Long(t, "test-long")
+	need.Command(t, "install r-cran-batchtools", "Rscript", "-e", "library(batchtools)")
+	t.Parallel()
+	if !isolate(t) {
+		return
+	}
+	u := namedPool(t, OneServer).clientUser(t, debianPrefix)
+	require.Equal(t, "result: lab\nexpired: 0\nkilled: TRUE", u.sh("Rscript batchtools.R"))
+	u.Eventually("the end of both jobs", func() bool { return u.sh("squeue --noheader") == "" })
+	require.Regexp(t, `\ACOMPLETED\nCANCELLED.*\z`, u.sh("sacct -nXP -o State"))
+}
+
+func TestSlurmClients_Reportseff(t *testing.T) {
+	conda := need.Conda(t, "reportseff")
+	t.Parallel()
+	if !isolate(t) {
+		return
+	}
+	u := namedPool(t, OneServer).clientUser(t, conda)
+	id := u.sh("sbatch --parsable --wait --time 1 --mem 100 --wrap 'sleep 1'")
+	for _, selection := range []string{id, "--user $(id -un)"} {
+		require.Regexp(t, `(?m)^ *`+id+` +COMPLETED +00:00:\d\d +[\d.]+%`, u.sh("reportseff --no-color "+selection))
+	}
+}
+
 func TestSlurmClients_Accelerate(t *testing.T) {
 	conda := need.Conda(t, "torch")
 	t.Parallel()

@@ -89,7 +89,7 @@ func (p *batchPool) clientUser(t *testing.T, conda string) *batchUser {
 	t.Helper()
 	u := p.user(t)
 	u.limit = clientPatience
-	u.env = append(u.env, "PATH="+filepath.Join(conda, "bin")+":"+p.bin+":"+os.Getenv("PATH"), "OMP_NUM_THREADS=1")
+	u.env = append(u.env, "PATH="+p.bin+":"+filepath.Join(conda, "bin")+":"+os.Getenv("PATH"), "OMP_NUM_THREADS=1")
 	require.NoError(t, os.CopyFS(u.dir, os.DirFS("testdata/slurm_clients")))
 	t.Cleanup(func() {
 		if t.Failed() {
