@@ -4,11 +4,13 @@
 //
 //	getopt.go        options and their settings, as getopt_long reads them
 //	options.go       all options of sbatch and srun, and the variables that set them
+//	replaced.go      which settings a later one replaces
 //	script.go        the directives of a batch script
 //	script_stray.go  lines that only look like directives
 //	size.go          nodes, tasks, processors, GPUs and memory
 //	pool.go          the number of nodes and the labels that a job gets in a pool
 //	labels.go        the labels that --partition, --constraint and a type of GPU select
+//	binding.go       which GPUs each task sees
 //	pyxis.go         the options --container-*
 //	values.go        the values of other options
 //	times.go         time limits

@@ -29,7 +29,7 @@ type Option struct {
 	value   valueKind
 }
 
-// Use says what Muster does with an option. No option is dropped in silence.
+// Use says what Muster does with an option. At a terminal, none is dropped in silence.
 type Use int
 
 const (
@@ -153,18 +153,23 @@ func (settings Settings) Value(name string) string {
 // Check refuses the first unsupported option. note lists the OfSite options, if any are given.
 func (settings Settings) Check() (note string, err error) {
 	var ofSite []string
-	for _, s := range settings {
+	for _, s := range settings.inEffect() {
 		switch {
 		case s.Use == Unsupported:
 			return "", s.Errorf("Muster does not have that; %s", s.Instead)
-		case s.Use == OfSite && !slices.Contains(ofSite, "--"+s.Name):
+		case s.Use == OfSite:
 			ofSite = append(ofSite, "--"+s.Name)
 		}
 	}
 	if len(ofSite) == 0 {
 		return "", nil
 	}
-	return "these options only concern a site's Slurm, and have no effect: " + strings.Join(ofSite, " "), nil
+	slices.Sort(ofSite)
+	note = "these options only concern a site's Slurm, and have no effect: " + strings.Join(ofSite, " ")
+	if settings.Has("mail-type") || settings.Has("mail-user") {
+		note += "; for messages about a batch job, add '#MUSTER --notify URL'"
+	}
+	return note, nil
 }
 
 // Parse reads options up to the first other word or "--", and returns the words from there on.

@@ -15,6 +15,9 @@ const (
 // DefaultPartition is the partition of hosts without PartitionLabel, and of jobs that name none.
 const DefaultPartition = "all"
 
+// DefaultQOS is the QOS of jobs that name none.
+const DefaultQOS = "normal"
+
 // maxLabelSets bounds the alternative sets of labels that are tried for a job.
 const maxLabelSets = 64
 

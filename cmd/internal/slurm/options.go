@@ -47,10 +47,10 @@ var SbatchOptions = sync.OnceValue(func() Options {
 var SrunOptions = sync.OnceValue(func() Options {
 	return slices.Concat(sharedOptions(),
 		Works(`jobid= l|label u|unbuffered K|kill-on-bad-exit[=] W|wait= overlap exact whole r|relative= m|distribution=
-			mpi= E|preserve-env X|disable-status quit-on-interrupt`),
-		Site(`cpu-bind|cpu_bind= accel-bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
-			slurmd-debug= msg-timeout= compress[=]`),
-		Refused("pty", "use 'muster exec JOB' or 'muster shell'"),
+			mpi= E|preserve-env X|disable-status quit-on-interrupt accel-bind= pty`),
+		Site(`cpu-bind|cpu_bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
+			slurmd-debug= msg-timeout= compress[=] x11[=]`),
+		Refused("test-only", "omit it inside a job"),
 		Refused("multi-prog", "let one script choose its program by $SLURM_PROCID"),
 		Refused("prolog= epilog= task-prolog= task-epilog=", "run that program in the script, or in a wrapper of the task"),
 		Refused("bcast[=] bcast-exclude= send-libs[=]", "use a shared file system, or '#MUSTER --upload DIR'"),

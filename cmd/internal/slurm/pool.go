@@ -45,8 +45,8 @@ type Host struct {
 type Placement struct {
 	Nodes  int
 	Labels map[string]string
-	// Notes are for the user.
-	Notes []string
+	// Notes are for the user. SiteNotes are about options that mean nothing in this pool.
+	Notes, SiteNotes []string
 
 	supply supply
 }
@@ -66,15 +66,16 @@ func (s Size) Place(pool []Host) (Placement, error) {
 	if err != nil {
 		return Placement{}, err
 	}
-	sets, notes, err := s.labelSets(pool)
+	sets, siteNotes, err := s.labelSets(pool)
 	if err != nil {
 		return Placement{}, err
 	}
+	var notes []string
 	if least < s.MinNodes {
 		notes = append(notes, fmt.Sprintf("Warning: can't run %d processes on %d nodes, setting nnodes to %[1]d", least, s.MinNodes))
 	}
 	if len(pool) == 0 {
-		return Placement{Nodes: least, Labels: sets[0], Notes: notes}, nil
+		return Placement{Nodes: least, Labels: sets[0], Notes: notes, SiteNotes: siteNotes}, nil
 	}
 	excludeNote, err := s.checkNames(pool)
 	if err != nil {
@@ -94,6 +95,7 @@ func (s Size) Place(pool []Host) (Placement, error) {
 		notes = append(notes, fmt.Sprint("all nodes get the same number of GPUs, so the job takes ", gpus))
 	}
 	best.Notes = append(notes, best.Notes...)
+	best.SiteNotes = siteNotes
 	return best, nil
 }
 

@@ -44,6 +44,9 @@ var placements = map[string]string{
 	"--gres=gpu:a10:1 --gres=gpu:2":          "1 1 {1 2 0}",
 	"--gres=gpu:a10:1 --gres=none":           "1 1 {1 0 0}",
 	"--gres=gpu:a10:1 --gpus-per-node=1":     "1 1 {1 1 0} gpu=a10",
+	"--gres=scratch:9 --gres=gpu:2":          "1 1 {1 2 0}",
+	"-N $N -c0 --mem=1.5G -N2 -c3 --mem=7":   "2 2 {3 0 7}",
+	"-F /absent -x [ -w v2,w -x v1":          "2 2 {1 0 0}",
 	"--mem=1500K":                            "1 1 {1 0 2}",
 	"--gres=gpu:A10:1":                       "1 1 {1 1 0} gpu=a10",
 	"-C ib&80gb -p all":                      "1 1 {1 0 0} gpu=a100-sxm4-80gb,ib=yes",
@@ -78,6 +81,9 @@ func place(t *testing.T, line string, pool []Host) (string, error) {
 		return "", err
 	}
 	text := fmt.Sprintln(p.Nodes, size.TasksOn(p.Nodes), size.ShareOn(p.Nodes), printLabels(p.Labels), strings.Join(p.Notes, " "))
+	for _, note := range p.SiteNotes {
+		text += "site: " + note
+	}
 	return strings.Join(strings.Fields(text), " "), nil
 }
 
@@ -97,7 +103,7 @@ func TestPlace_WithoutLabelsOrHosts(t *testing.T) {
 	room := Share{CPUs: 4}
 	got, err := place(t, "-p gpu", []Host{{Name: "a", Room: room, Free: room}})
 	require.NoError(t, err)
-	assert.Equal(t, "1 1 {1 0 0} --partition has no effect, since no host has the label partition", got)
+	assert.Equal(t, "1 1 {1 0 0} site: --partition has no effect, since no host has the label partition", got)
 	got, err = place(t, "-N2 --gres=gpu:8", nil)
 	require.NoError(t, err)
 	assert.Equal(t, "2 2 {1 8 0}", got)

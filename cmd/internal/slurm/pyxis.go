@@ -59,11 +59,8 @@ func (c Container) HasDetails() bool { return c.Mounts != nil || c.Workdir != ""
 
 // ReadContainer reads the options of Pyxis. Relative paths of the host begin at dir.
 func ReadContainer(given Settings, dir string) (c Container, notes []string, _ error) {
-	for _, s := range given {
-		// Repeated options add up only within one source: the command line overrides the script's list.
-		last, _ := given.Last(s.Name)
-		isOverridden := s.source() != last.source()
-		if !strings.Contains(s.Name, "container-") || isOverridden {
+	for _, s := range given.inEffect() {
+		if !strings.Contains(s.Name, "container-") {
 			continue
 		}
 		if err := c.apply(s, dir); err != nil {

@@ -73,9 +73,28 @@ func TestOptions_HaveDistinctNames(t *testing.T) {
 func TestCheck_DropsNothingInSilence(t *testing.T) {
 	note, err := settingsOf(t, "-A lab --nodes=2 --mail-type=END --account=x").Check()
 	require.NoError(t, err)
-	assert.Equal(t, "these options only concern a site's Slurm, and have no effect: --account --mail-type", note)
+	assert.Equal(t, "these options only concern a site's Slurm, and have no effect: --account --mail-type; "+
+		"for messages about a batch job, add '#MUSTER --notify URL'", note)
 	_, err = settingsOf(t, "-A lab --begin=now").Check()
 	require.EqualError(t, err, `--begin "now": Muster does not have that; submit the job when it may run, or use --dependency`)
+}
+
+func TestSettings_ReplacedOnesAreNotChecked(t *testing.T) {
+	script, err := ReadScript("job.sh", `#!/bin/sh
+#SBATCH --mem=lots --mem-per-gpu=1G --container-entrypoint --container-readonly --container-mounts=tmpfs:/a
+#SBATCH --container-image=dockerd://a --container-image=b`)
+	require.NoError(t, err)
+	typed := settingsOf(t, "--mem-per-cpu=5 --no-container-entrypoint --container-writable --container-mounts=/c")
+	given := append(script.Settings, typed...)
+	_, err = given.Check()
+	require.NoError(t, err)
+	size, err := ReadSize(given)
+	require.NoError(t, err)
+	assert.Equal(t, Share{CPUs: 1, Memory: 5}, size.ShareOn(1))
+	c, notes, err := ReadContainer(given, "/")
+	require.NoError(t, err)
+	assert.Empty(t, notes)
+	assert.Equal(t, Container{Image: "b", Mounts: []string{"/c:/c"}}, c)
 }
 
 func TestVariables_SetOptions(t *testing.T) {
@@ -203,7 +222,7 @@ func FuzzScript(f *testing.F) {
 		given := slices.DeleteFunc(script.Settings, func(s Setting) bool { return s.Name == "nodefile" || strings.Contains(s.Value, "/") })
 		_, _ = given.TimeLimit()
 		_, _ = given.IsCyclic()
-		_, _, _ = given.GPUBinding()
+		_, _, _ = Size{given: given}.GPUBinding()
 		_, _ = ParseDependencies(given.Value("dependency"))
 		_, _ = ParseWarning(given.Value("signal"))
 		ParseExport(given.Value("export"), func(string) (string, bool) { return "", false })

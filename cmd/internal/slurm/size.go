@@ -49,20 +49,19 @@ func ReadSize(given Settings) (Size, error) {
 	gpus := map[string]*int{"gpus": &s.GPUs, "gpus-per-node": &s.GPUsPerNode, "gpus-per-task": &s.GPUsPerTask}
 	memories := map[string]*int{"mem": &s.Memory, "mem-per-cpu": &s.MemoryPerCPU, "mem-per-gpu": &s.MemoryPerGPU}
 	var memory Setting // the latest of --mem, --mem-per-cpu and --mem-per-gpu
-	for _, setting := range given {
+	for _, setting := range given.inEffect() {
 		var err error
 		name, value := setting.Name, setting.Value
-		sourceHasOtherMemory := memory.Option != nil && memory.Name != name && memory.source() == setting.source()
+		hasOtherMemory := memory.Option != nil && memory.Name != name
 		switch {
 		case counts[name] != nil:
 			*counts[name], err = ParseCount(value, 1)
 		case gpus[name] != nil:
 			*gpus[name], err = s.readGPUs(setting, value)
-		case memories[name] != nil && sourceHasOtherMemory:
+		case memories[name] != nil && hasOtherMemory:
 			err = fmt.Errorf("it excludes --%s: give only one of them", memory.Name)
-		case memories[name] != nil: // replaces any memory option from an earlier source, such as the script
+		case memories[name] != nil:
 			memory = setting
-			s.Memory, s.MemoryPerCPU, s.MemoryPerGPU = 0, 0, 0
 			*memories[name], err = parseMegabytes(value)
 		case name == "gres":
 			s.GPUsPerNode, err = s.readGres(setting)
@@ -138,8 +137,7 @@ func (s *Size) readGPUs(setting Setting, text string) (int, error) {
 	if err != nil {
 		return 0, errors.New("give a number of GPUs, perhaps after one type, such as 4 or a100:4")
 	}
-	last, _ := s.given.Last(setting.Name)
-	if model != "" && setting == last { // a later use of the option replaces the type too
+	if model != "" {
 		s.GPUType, s.gpuTypeSetting = model, setting
 	}
 	s.NoGPUs = s.NoGPUs || n == 0

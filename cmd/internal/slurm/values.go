@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// This file reads the values of --dependency, --signal, --export, --open-mode, --distribution,
-// --time and --gpu-bind.
+// This file reads the values of --dependency, --signal, --export, --open-mode, --distribution
+// and --time.
 
 // The kinds of dependency that Muster has.
 const (
@@ -129,30 +129,4 @@ func (settings Settings) TimeLimit() (time.Duration, error) {
 		return 0, s.Errorf("%w", err)
 	}
 	return limit, nil
-}
-
-// A GPUBinding says which GPUs of its node a task sees. The zero value defers to other options.
-type GPUBinding struct {
-	SeesAll                  bool
-	GPUsPerTask, TasksPerGPU int
-}
-
-// GPUBinding reads --gpu-bind. Other kinds of binding than the three below only yield a note.
-func (settings Settings) GPUBinding() (b GPUBinding, note string, err error) {
-	s, _ := settings.Last("gpu-bind")
-	switch kind, count, _ := strings.Cut(strings.TrimPrefix(s.Value, "verbose,"), ":"); kind {
-	case "", "verbose":
-	case "none":
-		b.SeesAll = true
-	case "per_task":
-		b.GPUsPerTask, err = ParseCount(count, 1)
-	case "single":
-		b.TasksPerGPU, err = ParseCount(count, 1)
-	default:
-		note = "of --gpu-bind, only none, single and per_task have an effect"
-	}
-	if err != nil {
-		return GPUBinding{}, "", s.Errorf("%w", err)
-	}
-	return b, note, nil
 }

@@ -24,7 +24,7 @@ var wallClockReaders = []string{
 	"cmd/internal/host/uploads/cleaner.go", "cmd/internal/host/images/space.go", "transport/archive/pack.go",
 	"cmd/internal/host/logs/stored.go", "cmd/internal/host/agent/notices.go", "cmd/internal/host/agent/saves.go",
 	"cmd/internal/render/queue.go", "cmd/internal/node/sample_teams.go", "cmd/testing/e2e/simulation/host_own_files.go",
-	"cmd/internal/child/keeper/keeper_standby.go", "cmd/internal/child/sshd/sftp_listing.go",
+	"cmd/internal/child/keeper/keeper_standby.go", "cmd/internal/child/sshd/sftp_listing.go", "cmd/internal/child/batchnode/agent.go",
 	"cmd/internal/child/puller/source.go", "cmd/internal/child/puller/tree.go", "transport/image/fingerprint.go",
 	"cmd/internal/cli/batch/job_row.go", "cmd/internal/cli/batch/sacct_times.go",
 	"cmd/internal/child/keeper/output/times.go", "cmd/internal/host/logs/excerpt.go", "system/output/hosts.go", "transport/client/host_output.go",

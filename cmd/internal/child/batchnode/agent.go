@@ -2,6 +2,7 @@ package batchnode
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -44,6 +45,8 @@ type Config struct {
 	// StopSignal asks the processes of the job to end, and they are killed after Grace.
 	StopSignal syscall.Signal
 	Grace      time.Duration
+	// TimeLeftNs is as in the SpawnOrder. It is nil if the agent or the leader is older.
+	TimeLeftNs *int64 `json:",omitempty"`
 	// Secrets names the variables of --secret-env.
 	Secrets []string `json:",omitempty"`
 	// DutyFile is where the node writes its Shift. It is empty without a hang policy.
@@ -63,6 +66,9 @@ type Node struct {
 	Name, Address string
 	Room          slurm.Share
 	RunsImages    bool `json:",omitempty"`
+	// Only the head has the start and the end of the attempt, so that all nodes name the same times.
+	// They are seconds since 1970, or 0 if unknown.
+	StartTime, EndTime int64 `json:",omitempty"`
 }
 
 // Variable returns the Config as NAME=value.
@@ -80,7 +86,20 @@ func takeConfig() (c Config, _ error) {
 	if err := json.Unmarshal([]byte(text), &c); err != nil {
 		return c, fmt.Errorf("%s: %w", ConfigVariable, err)
 	}
+	if c.Rank == 0 {
+		c.setTimes(time.Now())
+	}
 	return c, os.Unsetenv(ConfigVariable)
+}
+
+// setTimes gives the head the times of an attempt that starts now.
+func (c *Config) setTimes(now time.Time) {
+	const unlimited = 365 * 24 * time.Hour // as under Slurm
+	c.Own.StartTime = now.Unix()
+	if c.TimeLeftNs != nil {
+		left := cmp.Or(time.Duration(*c.TimeLeftNs), unlimited)
+		c.Own.EndTime = now.Add(left.Round(time.Second)).Unix()
+	}
 }
 
 // A Notice is a line in the inbox of a node. A signal alone could not name its receivers, and

@@ -36,8 +36,8 @@ type outputFile struct {
 	twin      *os.File
 }
 
-// openOutput opens a file, and truncates it unless appends is set. Like Slurm, it always uses
-// O_APPEND. report receives the first write error.
+// openOutput opens a file, and truncates it unless appends is set. Like Slurm 24.11, it creates
+// missing directories, and always uses O_APPEND. report receives the first write error.
 func openOutput(path string, appends bool, umask uint32, report func(error)) (*outputFile, error) {
 	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND
 	if !appends {
@@ -45,7 +45,12 @@ func openOutput(path string, appends bool, umask uint32, report func(error)) (*o
 	}
 	file, err := os.OpenFile(path, flags, os.FileMode(0o666&^umask))
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("cannot create the output file %q: create its directory first", path)
+		dir, _ := filepath.Split(path) // Dir would resolve ".." without regard to links
+		err = os.MkdirAll(dir, os.FileMode(0o777&^umask))
+		if err != nil {
+			return nil, fmt.Errorf("cannot create the directory of the output file %q: %v", path, errors.Unwrap(err))
+		}
+		file, err = os.OpenFile(path, flags, os.FileMode(0o666&^umask))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot write the output file %q: %v", path, errors.Unwrap(err))

@@ -95,6 +95,9 @@ func TestLanding_PutsOutputWhereTheUserHasSubmitted(t *testing.T) {
 	require.False(t, lands(upload, "ignored/f", submitted+"/absent"))
 	require.Equal(t, "result", contentOf(upload, "ignored/f"))
 	require.NoDirExists(t, submitted+"/absent")
+	require.True(t, lands(upload, "../beside/g", submitted+"/logs"))
+	require.Equal(t, "result", contentOf(submitted, "beside/g"))
+	require.NoDirExists(t, upload+"/../beside")
 	require.Equal(t, "/a\n\"b", slurm.OutputDirIn(slurm.OutputDirRecord("/a\n\"b")+"more\n"))
 }
 

@@ -2,6 +2,7 @@ package batchnode
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"path/filepath"
 
@@ -73,17 +74,11 @@ func (l landing) concerns(name string) bool { return l.SubmitDir != "" && !filep
 
 // open is openOutput for a name in the working directory dir.
 func (l landing) open(dir, name string, appends bool, umask uint32, report func(error)) (*outputFile, error) {
-	if l.concerns(name) && filepath.IsLocal(name) { // an upload omits ignored folders, such as logs
-		_ = os.MkdirAll(filepath.Dir(pathIn(dir, name)), os.FileMode(0o777&^umask))
-	}
-	inCopy, copyErr := openOutput(pathIn(dir, name), appends, umask, report)
+	inCopy, copyErr := l.openInCopy(dir, name, appends, umask, report)
 	if !l.concerns(name) || unix.Access(l.SubmitDir, unix.X_OK) != nil {
 		return inCopy, copyErr
 	}
 	path := filepath.Join(l.SubmitDir, l.Below, name)
-	if copyErr == nil { // the script may have created the file's directory, but only in the copy
-		_ = os.MkdirAll(filepath.Dir(path), os.FileMode(0o777&^umask))
-	}
 	landed, err := openOutput(path, appends, umask, report)
 	if err != nil {
 		return inCopy, copyErr
@@ -97,4 +92,15 @@ func (l landing) open(dir, name string, appends bool, umask uint32, report func(
 		landed.twin = inCopy.file
 	}
 	return landed, nil
+}
+
+// openInCopy opens a name in dir. It creates no directory beside the copy, such as ../logs, since
+// nothing would ever delete that.
+func (l landing) openInCopy(dir, name string, appends bool, umask uint32, report func(error)) (*outputFile, error) {
+	path := pathIn(dir, name)
+	leavesCopy := l.concerns(name) && !filepath.IsLocal(filepath.Join(l.Below, name))
+	if leavesCopy && unix.Access(filepath.Dir(path), unix.F_OK) != nil {
+		return nil, fmt.Errorf("cannot create the output file %q outside of the upload: give an absolute path", name)
+	}
+	return openOutput(path, appends, umask, report)
 }

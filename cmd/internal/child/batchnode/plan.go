@@ -3,6 +3,7 @@ package batchnode
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -78,12 +79,9 @@ func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	}
 	p.seesAllGPUs = !s.NoGPUs && s.GPUs+s.GPUsPerNode+s.GPUsPerTask == 0
 	var note string
-	p.binding, note, err = given.GPUBinding()
+	p.binding, note, err = s.GPUBinding()
 	if note != "" && given.IsTyped("gpu-bind") {
 		p.notes = append(p.notes, note)
-	}
-	if (p.binding == slurm.GPUBinding{}) {
-		p.binding = slurm.GPUBinding{GPUsPerTask: s.GPUsPerTask, TasksPerGPU: s.TasksPerGPU}
 	}
 	s.TasksPerGPU = 0 // the job's SLURM_NTASKS already reflects --ntasks-per-gpu
 	return err
@@ -205,7 +203,7 @@ func (p *plan) tasksOf(nodeID int, gpus []int) []task {
 	}
 	tasks := make([]task, p.tasks[nodeID])
 	for local := range tasks {
-		tasks[local] = task{ID: first + local, GPUs: p.bind(gpus, local)}
+		tasks[local] = task{ID: first + local, GPUs: p.binding.Select(gpus, local)}
 		if p.isCyclic {
 			tasks[local].ID = local*len(p.tasks) + nodeID
 		}
@@ -213,19 +211,29 @@ func (p *plan) tasksOf(nodeID int, gpus []int) []task {
 	return tasks
 }
 
-// bind returns the GPUs that the node's task number local sees. It wraps around if GPUs run out.
-func (p *plan) bind(gpus []int, local int) (seen []int) {
-	switch b := p.binding; {
-	case len(gpus) == 0:
-	case b.GPUsPerTask > 0:
-		for i := range min(b.GPUsPerTask, len(gpus)) {
-			seen = append(seen, gpus[(local*b.GPUsPerTask+i)%len(gpus)])
-		}
-		return seen
-	case b.TasksPerGPU > 0:
-		return []int{gpus[local/b.TasksPerGPU%len(gpus)]}
+// reportBinding prints the warnings of --gpu-bind for the tasks of one node, and Slurm's lines for
+// its word verbose. gpus are the step's GPUs on that node.
+func (p *plan) reportBinding(log io.Writer, tasks []task, gpus []int) {
+	if len(gpus) == 0 {
+		return
 	}
-	return gpus
+	for local, t := range tasks {
+		if p.binding.Misses(gpus, local) {
+			fmt.Fprintf(log, "srun: warning: --gpu-bind names none of the step's GPUs 0 to %d for task %d, so it gets the first\n",
+				len(gpus)-1, t.ID)
+		}
+		if p.binding.IsVerbose {
+			fmt.Fprintf(log, "gpu-bind: usable_gres=0x%X; bit_alloc=0x%X; local_inx=0; global_list=%s; local_list=%[3]s\n",
+				maskOf(t.GPUs), maskOf(gpus), joinNumbers(t.GPUs))
+		}
+	}
+}
+
+func maskOf(gpus []int) (mask uint64) {
+	for _, gpu := range gpus {
+		mask |= 1 << uint(gpu)
+	}
+	return mask
 }
 
 // variables returns the SLURM_* variables that all tasks of the step share. own is srun's node.

@@ -73,6 +73,16 @@ var stepLayouts = map[string]string{
 	"SLURM_NTASKS_PER_GPU=2 -N1 -n3":    "a:0[0] a:1[0] a:2[1]",
 
 	"SLURM_GPUS_PER_TASK=1 SLURM_GPU_BIND=none -N1 -n2": "a:0 a:1",
+	"SLURM_GPUS_PER_TASK=1 -N1 -n2 --gpu-bind=Closest":  "a:0 a:1",
+	"SLURM_GPUS_PER_TASK=1 -N1 -n2 --gpu-bind=map_gpu:": "a:0[0] a:1[1]",
+	"SLURM_GPUS_PER_TASK=1 -N1 -n2 --accel-bind=n":      "a:0[0] a:1[1]",
+	"SLURM_GPU_BIND=map_gpu:1 -N1 -n2 --accel-bind=gv":  "a:0 a:1",
+	"SLURM_GPU_BIND=map_gpu:1,0 -N2 -n5":                "a:0[1] a:1[0] a:2[1] b:3[1] b:4[0]",
+	"-N1 -n4 --gpu-bind=map_gpu:1*2,99,1*999999":        "a:0[1] a:1[1] a:2[0] a:3[1]",
+	"-N1 -n3 --gpu-bind=mask_gpu:0xF,2,0":               "a:0 a:1[1] a:2[0]",
+	"-N1 -n3 --gpu-bind=single:2":                       "a:0[0] a:1[0] a:2[1]",
+	"-N1 -n2 --gpu-bind=per_task:1":                     "a:0[0] a:1[1]",
+	"-n1 --gres=none --gpu-bind=map_gpu:1":              "a:0[]",
 
 	"-N1":                 `error: processors on each node: that needs 6, and the job has 4`,
 	"-n1 -c5":             `error: --cpus-per-task "5": processors on each node: that needs 5, and the job has 4`,
@@ -98,6 +108,18 @@ func TestPlan_LaysOutTasksAsSlurm(t *testing.T) {
 		require.NoError(t, err, line)
 		assert.Equal(t, want, layout(p, g), line)
 	}
+}
+
+func TestPlan_ReportsItsBinding(t *testing.T) {
+	p, err := planOf("--gpu-bind=verbose,map_gpu:1,2")
+	require.NoError(t, err)
+	var log strings.Builder
+	gpus := []int{2, 3}
+	p.reportBinding(&log, p.tasksOf(1, gpus), gpus)
+	assert.Equal(t, `gpu-bind: usable_gres=0x8; bit_alloc=0xC; local_inx=0; global_list=3; local_list=3
+srun: warning: --gpu-bind names none of the step's GPUs 0 to 1 for task 3, so it gets the first
+gpu-bind: usable_gres=0x4; bit_alloc=0xC; local_inx=0; global_list=2; local_list=2
+`, log.String())
 }
 
 func TestRoom_SharesWaitAndOtherStepsOverlap(t *testing.T) {

@@ -153,8 +153,10 @@ func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 	env.set(n.cfg.Own.Room.CPUs, "SLURM_CPUS_ON_NODE")
 	env.set(0, "SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS")
 	env.set("BATCH", "ENVIRONMENT")
+	// The sbatch of v1.3.0 has stored no defaults for these two.
+	env.set(cmp.Or(n.batch.Account, userName), "SLURM_JOB_ACCOUNT")
+	env.set(cmp.Or(n.batch.QOS, slurm.DefaultQOS), "SLURM_JOB_QOS")
 	optional := map[string]string{
-		"SLURM_JOB_ACCOUNT": n.batch.Account, "SLURM_JOB_QOS": n.batch.QOS,
 		"SLURM_ARRAY_JOB_ID": n.cfg.ArrayJobID, "SLURM_ARRAY_TASK_ID": n.cfg.ArrayTaskID,
 		"SLURM_JOB_GPUS": env[gpuLists[0]],
 	}
@@ -165,6 +167,12 @@ func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 	}
 	if gpus := n.cfg.Own.Room.GPUs; gpus > 0 {
 		env.set(gpus, "SLURM_GPUS_ON_NODE")
+	}
+	if start := nodes[0].StartTime; start != 0 {
+		env.set(start, "SLURM_JOB_START_TIME")
+	}
+	if end := nodes[0].EndTime; end != 0 {
+		env.set(end, "SLURM_JOB_END_TIME")
 	}
 	if n.cfg.Attempt > 1 {
 		env.set(n.cfg.Attempt-1, "SLURM_RESTART_COUNT")

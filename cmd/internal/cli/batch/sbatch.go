@@ -24,7 +24,7 @@ func newSbatch(c *base.Globals) *cobra.Command {
 There, srun starts its tasks on all nodes.
 
 Options come from the command line, from SBATCH_* variables and from #SBATCH lines, in this order of
-precedence. Each one works, gets a note because only a site's Slurm needs it, or is refused.
+precedence. Each one works, is refused, or only concerns a site and gets a note on a terminal.
 Lines such as '#MUSTER --max-restarts 5' add flags of 'muster submit'. Like #SBATCH lines, they
 begin in the first column, above the first command.
 With --container-image, the script and its steps run in that image, as under Pyxis.
@@ -52,23 +52,22 @@ func runSbatch(k *call) error {
 	if err != nil {
 		return err
 	}
+	k.holdWarnings()
+	defer k.releaseWarnings()
 	return k.Connect(func(cluster *client.Cluster) error {
 		job, generation, err := s.submit(k, cluster)
 		if err != nil {
 			return err
 		}
-		for _, note := range s.notes { // they come after the request, so that a failure prints only its error
-			k.notef("%s", note)
-		}
 		switch {
 		case given.Has("test-only"):
-			return nil
 		case given.Has("parsable"):
 			fmt.Fprintln(k.cmd.OutOrStdout(), generation)
 		case !given.Has("quiet"):
 			fmt.Fprintln(k.cmd.OutOrStdout(), "Submitted batch job", generation)
 		}
-		if !given.Has("wait") {
+		s.printNotes(k)
+		if !given.Has("wait") || given.Has("test-only") {
 			return nil
 		}
 		ctx, cancel := k.IfTimeoutGiven(k.cmd.Context(), k.cmd)

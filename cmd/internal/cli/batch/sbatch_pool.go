@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -17,7 +18,7 @@ import (
 const featureSteps = "steps"
 
 // place chooses the number of nodes, and the labels of their hosts. spec has the image and the
-// #MUSTER lines.
+// #MUSTER lines. It learns who the caller is, so it also sets the account.
 func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *musterv1.WorldSpec) (slurm.Placement, error) {
 	hosts, err := cluster.Hosts(ctx, &musterv1.HostsRequest{PageSize: fsm.MaxPage})
 	if err != nil {
@@ -27,6 +28,7 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 	if err != nil {
 		return slurm.Placement{}, err
 	}
+	s.batch.Account = cmp.Or(s.given.Value("account"), caller.GetGrant().GetTeam(), unixName())
 	demand := demandOfBatch(spec, caller.GetGrant())
 	var pool []slurm.Host
 	runsSteps := false
@@ -41,6 +43,7 @@ func (s *submission) place(ctx context.Context, cluster *client.Cluster, spec *m
 	}
 	placement, err := s.size.Place(pool)
 	s.notes = append(s.notes, placement.Notes...)
+	s.siteNotes = append(s.siteNotes, placement.SiteNotes...)
 	return placement, err
 }
 

@@ -41,14 +41,15 @@ type submission struct {
 	array        *musterv1.Array
 	dependencies []slurm.Dependency
 	environment  *musterv1.Environment
-	notes        []string
+	// sbatch_notes.go explains the two kinds of note.
+	notes, siteNotes []string
 }
 
 // translate checks the options of a script and converts them. name is its path, "wrap" or "sbatch".
 func translate(name string, script slurm.Script, given slurm.Settings, args []string) (s *submission, err error) {
 	s = &submission{given: given, script: script, command: append([]string{strings.ToValidUTF8(name, "?")}, args...)}
 	s.batch = slurm.Batch{
-		Name: cmp.Or(given.Value("job-name"), filepath.Base(s.command[0])), Account: given.Value("account"), QOS: given.Value("qos"),
+		Name: cmp.Or(given.Value("job-name"), filepath.Base(s.command[0])), QOS: cmp.Or(given.Value("qos"), slurm.DefaultQOS),
 		Partition: given.Value("partition"), Variables: map[string]string{},
 	}
 	firstLine, _, _ := strings.Cut(script.Text, "\n")
@@ -187,9 +188,12 @@ func (s *submission) readOthers() (err error) {
 		}
 	}
 	_, badDistribution := s.given.IsCyclic()
-	_, bindingNote, badBinding := s.given.GPUBinding()
+	_, bindingNote, badBinding := s.size.GPUBinding()
+	if bindingNote != "" {
+		s.notef("%s", bindingNote)
+	}
 	siteNote, _ := s.given.Check() // runSbatch reports the error
-	s.notes = slices.DeleteFunc(append(s.notes, siteNote, bindingNote), func(note string) bool { return note == "" })
+	s.siteNotes = append(s.siteNotes, siteNote)
 	if strings.EqualFold(s.given.Value("kill-on-invalid-dep"), "no") {
 		s.notef("--kill-on-invalid-dep=no has no effect: a job always ends if its dependency fails")
 	}
@@ -241,6 +245,7 @@ var (
 	// ofEnclosingJob lists variables that are dropped inside a job, since they describe that job.
 	ofEnclosingJob = environ.List{
 		"SLURM_STEP*", "SLURM_TASK_PID", "SLURM_RESTART_COUNT", "SLURM_TMPDIR", "SLURM_EXPORT_ENV", "SLURM_JOB_GPUS", "SLURM_GPUS_ON_NODE",
+		"SLURM_JOB_START_TIME", "SLURM_JOB_END_TIME",
 	}
 )
 

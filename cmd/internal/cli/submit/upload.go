@@ -20,6 +20,10 @@ import (
 	"muster/transport/client"
 )
 
+// A ProgressSplitter is a standard error that takes only warnings, and has another stream for the
+// progress of an upload.
+type ProgressSplitter interface{ Progress() io.Writer }
+
 // uploadDirectory stores a frozen copy of a directory in the cluster, unless the copy is there.
 // ctx should have no deadline: --timeout limits each query, and a transfer goes on while it
 // makes progress.
@@ -41,8 +45,12 @@ func uploadDirectory(
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
 	}
 	stderr := cmd.ErrOrStderr()
+	progress := stderr
+	if splitter, splits := stderr.(ProgressSplitter); splits {
+		progress = splitter.Progress()
+	}
 	warnOfOmittedFiles(stderr, listing, program)
-	packed, a, err := packListing(ctx, listing, stderr)
+	packed, a, err := packListing(ctx, listing, progress)
 	if err != nil {
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
 	}
@@ -56,16 +64,16 @@ func uploadDirectory(
 	}
 	content := render.Plural(uint32(listing.Files), "file") + ", " + archive.SizeText(a.GetUnpackedBytes())
 	if found.GetStored() {
-		fmt.Fprintf(stderr, "The cluster has %s already (%s).\n", dir, content)
+		fmt.Fprintf(progress, "The cluster has %s already (%s).\n", dir, content)
 		return &musterv1.Upload{Hash: a.GetHash()}, nil
 	}
-	bar := newUploadBar(stderr, "Uploading", a.GetBytes())
+	bar := newUploadBar(progress, "Uploading", a.GetBytes())
 	err = cluster.UploadArchive(ctx, a, packed, bar.show)
 	bar.erase()
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(stderr, "Uploaded %s (%s).\n", dir, content)
+	fmt.Fprintf(progress, "Uploaded %s (%s).\n", dir, content)
 	return &musterv1.Upload{Hash: a.GetHash()}, nil
 }
 

@@ -9,7 +9,7 @@ sbatch -QW -o appended --open-mode=append --wrap "$both; srun -o appended echo t
 sbatch -W --parsable -N2 --ntasks-per-node=2 -w "${NODE}[2-3]" -J name -o 'script-%x-%N-%n-%t-%%-%u-%j' --wrap "
 	srun -o 'task-%s-%n-%2t-%N' -e 'error-%t' sh -c 'echo out \$SLURM_PROCID; echo err >&2'
 	srun -o 'step-%J' printenv SLURM_JOB_NAME" >patterns.id &
-sbatch -QW -o missing/out --wrap 'touch ran' || echo "a missing directory fails the job"
+sbatch -QW -o input/out --wrap 'touch ran' || echo "an impossible path fails the job"
 wait
 [ -e ran ] || echo "its script has not run"
 cat "work/slurm-$(<default.id).out"
