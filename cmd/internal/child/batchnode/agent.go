@@ -66,6 +66,8 @@ type Node struct {
 	Name, Address string
 	Room          slurm.Share
 	RunsImages    bool `json:",omitempty"`
+	// Partition is the host's label of that name.
+	Partition string `json:",omitempty"`
 	// Only the head has the start and the end of the attempt, so that all nodes name the same times.
 	// They are seconds since 1970, or 0 if unknown.
 	StartTime, EndTime int64 `json:",omitempty"`

@@ -83,7 +83,10 @@ func (p *plan) readGPUs(given slurm.Settings, j *job) (err error) {
 	if note != "" && given.IsTyped("gpu-bind") {
 		p.notes = append(p.notes, note)
 	}
-	s.TasksPerGPU = 0 // the job's SLURM_NTASKS already reflects --ntasks-per-gpu
+	gpusCountTasks := given.IsTyped("ntasks-per-gpu") && s.Tasks+s.TasksPerNode == 0 && s.GPUs+s.GPUsPerNode > 0
+	if !gpusCountTasks {
+		s.TasksPerGPU = 0 // it only binds, since the number of tasks is settled
+	}
 	return err
 }
 

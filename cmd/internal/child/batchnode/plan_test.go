@@ -84,6 +84,8 @@ var stepLayouts = map[string]string{
 	"-N1 -n2 --gpu-bind=per_task:1":                     "a:0[0] a:1[1]",
 	"-n1 --gres=none --gpu-bind=map_gpu:1":              "a:0[]",
 
+	"SLURM_NTASKS= SLURM_NTASKS_PER_NODE= -N1 -G1 --ntasks-per-gpu=2": "a:0[0] a:1[0]",
+
 	"-N1":                 `error: processors on each node: that needs 6, and the job has 4`,
 	"-n1 -c5":             `error: --cpus-per-task "5": processors on each node: that needs 5, and the job has 4`,
 	"-n1 --gres=gpu:3":    `error: --gres "gpu:3": GPUs on each node: that needs 3, and the job has 2`,

@@ -139,7 +139,7 @@ func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 	env.set(n.cfg.JobID, "SLURM_JOB_ID", "SLURM_JOBID")
 	env.set(n.batch.Name, "SLURM_JOB_NAME")
 	env.set("muster", "SLURM_CLUSTER_NAME")
-	env.set(cmp.Or(n.batch.Partition, slurm.DefaultPartition), "SLURM_JOB_PARTITION")
+	env.set(n.partition(nodes[0]), "SLURM_JOB_PARTITION")
 	env.set(userName, "SLURM_JOB_USER")
 	env.set(os.Getuid(), "SLURM_JOB_UID")
 	env.set(os.Getgid(), "SLURM_JOB_GID")
@@ -177,6 +177,15 @@ func (n *node) addSlurmVariables(env variables, nodes []Node, userName string) {
 	if n.cfg.Attempt > 1 {
 		env.set(n.cfg.Attempt-1, "SLURM_RESTART_COUNT")
 	}
+}
+
+// partition returns the partition that the job has asked for, or else that of its head.
+func (n *node) partition(head Node) string {
+	takesAnyHost := n.batch.Partition == "" || n.batch.Partition == slurm.DefaultPartition
+	if takesAnyHost {
+		return cmp.Or(head.Partition, slurm.DefaultPartition)
+	}
+	return n.batch.Partition
 }
 
 // WithoutCommands removes from a PATH the directories in which the nodes of jobs have srun.

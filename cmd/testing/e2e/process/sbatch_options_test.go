@@ -46,4 +46,13 @@ srun sh -c 'echo $SLURM_JOB_ACCOUNT $SLURM_JOB_QOS $((SLURM_JOB_END_TIME - $0))'
 			require.Equal(t, strings.Repeat(want, 2), u.read("out"))
 		}
 	})
+	t.Run("the team and the host give the defaults", func(t *testing.T) {
+		u := p.user(t)
+		p.joined(p.addHost(t, batchHostPrefix+"3", "--label", "partition=gpu").Program)
+		u.must("team", "set", "vision", "--default-time", "5m")
+		u.env = append(u.env, "MUSTER_TOKEN="+u.must("access", "add", "bob", "--role", "operator", "--team", "vision", "--lasting"))
+		u.sbatch("--wait -o out -w "+batchHostPrefix+"3",
+			"#!/bin/sh\necho $SLURM_JOB_ACCOUNT $SLURM_JOB_PARTITION $((SLURM_JOB_END_TIME - SLURM_JOB_START_TIME))")
+		require.Equal(t, "vision gpu 300\n", u.read("out"))
+	})
 }
