@@ -244,6 +244,7 @@ func (s *srun) launch(jobName string) error {
 		l.Tasks = s.plan.tasksOf(i, gpus)
 		l.CPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs)
 		l.GPUs = len(gpus)
+		s.plan.reportBinding(s.Stderr, l.Tasks, gpus)
 		stream, err := dial(s.socket, message{Launch: &l})
 		if err != nil {
 			return err // the end of this process ends the other parts

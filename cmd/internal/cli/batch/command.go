@@ -96,9 +96,7 @@ func (k *call) parse(s syntax, words []string) (err error) {
 // site's Slurm needs.
 func (k *call) check(settings slurm.Settings) error {
 	note, err := settings.Check()
-	if note != "" {
-		k.notef("%s", note)
-	}
+	k.noteOfSite(note)
 	return err
 }
 

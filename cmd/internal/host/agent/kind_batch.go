@@ -123,9 +123,11 @@ func nodeConfig(s *rankStart) batchnode.Config {
 		Inbox:      inboxOf(progress),
 		StopSignal: spec.StopSignal,
 		Grace:      spec.Grace,
+		TimeLeftNs: order.TimeLeftNs,
 		Container:  s.container,
 		Secrets:    rankenv.SecretNames(order.GetExec()),
 	}
+	cfg.Own.Partition = a.cfg.Labels[slurm.PartitionLabel]
 	if order.GetHang() != nil {
 		cfg.DutyFile = dutyFileOf(progress)
 	}
