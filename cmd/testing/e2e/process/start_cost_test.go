@@ -28,5 +28,5 @@ func TestStart_PackagesAllocateLittle(t *testing.T) {
 		bytes, _ := strconv.Atoi(line[1])
 		total += bytes
 	}
-	require.Less(t, total, 400<<10, "create large expressions and tables with sync.OnceValue: %q", lines)
+	require.Less(t, total, 300<<10, "create large expressions and tables with sync.OnceValue: %q", lines)
 }
