@@ -14,6 +14,8 @@ func (s *session) slurmQueries() {
 	s.runs("muster sinfo -s")
 	s.command("scontrol")
 	s.runs("muster scontrol show hostnames 'gpu[08-10],login'")
+	s.command("sacctmgr")
+	s.runs("muster sacctmgr show associations format=Cluster,QOS")
 	s.command("links")
 	s.runs("muster links slurm-bin")
 	s.hidden(func() {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"muster/cmd/internal/slurm"
@@ -17,7 +16,8 @@ import (
 //  1. It lists the summaries, or finds those of the ids.
 //  2. It drops the jobs that fail a filter on the whole job.
 //  3. It reads the elements of the arrays, and the details of the rows that need them.
-//  4. It drops the rows that fail a filter on the state or the nodes.
+//  4. It drops the rows that fail a filter on the state, the nodes or the QOS.
+//  5. It finds the partitions of the rows that name none, and applies that filter to them.
 
 // minJobAge is how long squeue and scontrol know an ended job. Scripts wait for that to pass.
 const minJobAge = 300 * time.Second
@@ -27,15 +27,18 @@ const clusterName = "muster"
 
 // A jobQuery selects rows. An empty filter accepts all.
 type jobQuery struct {
-	ids                                       []jobID
-	users, names, partitions, accounts, nodes []string
-	states                                    []jobState
-	mine                                      bool          // only the jobs of the caller
-	endedWithin                               time.Duration // 0 = only living jobs
+	ids                                            []jobID
+	users, names, partitions, accounts, qos, nodes []string
+	states                                         []jobState
+	mine                                           bool          // only the jobs of the caller
+	endedWithin                                    time.Duration // 0 = only living jobs
 
 	details      bool // all rows need their details
 	dependencies bool // rows need the ids of the jobs that they wait for
 	wholeArrays  bool // an array is one row, unless an id names elements
+
+	showsPartitions bool // rows need the partitions of their hosts
+	sparesUnplaced  bool // a filter omits a job that may yet run in another partition
 
 	// A job is unsigned if the caller shares its owner with others, and it names no submitter.
 	takesUnsigned   bool   // such jobs count as the caller's
@@ -50,7 +53,7 @@ func (k *call) newJobQuery(idLists []string) (q *jobQuery, err error) {
 	q = &jobQuery{
 		users: itemsOf(k.given, "user"), partitions: itemsOf(k.given, "partition"), accounts: itemsOf(k.given, "account"),
 		names: slices.Concat(itemsOf(k.given, "name"), valuesOf(k.given, "name")), // a name may have a comma
-		mine:  k.given.Has("me"),
+		mine:  k.given.Has("me"), qos: itemsOf(k.given, "qos"),
 	}
 	q.ids, err = parseJobIDs(idLists)
 	if err != nil {
@@ -72,7 +75,15 @@ func (k *call) checkQuery() error {
 	if s, ok := k.given.Last("clusters"); ok && s.Value != "all" && s.Value != clusterName {
 		k.notef("--clusters has no effect: there is one cluster, which --servers chooses")
 	}
-	return k.check(k.given)
+	k.noteTimeFormat()
+	return cmp.Or(k.check(k.given), k.checkJSONLayout())
+}
+
+// provide makes the query read all that fields with some traits need.
+func (q *jobQuery) provide(traits fieldTraits) {
+	q.details = q.details || traits&isDetail != 0
+	q.dependencies = q.dependencies || traits&isDependency != 0
+	q.showsPartitions = q.showsPartitions || traits&isPartition != 0
 }
 
 // read returns the rows in the order of their ids. An unknown id gives no row, and no error.
@@ -168,7 +179,7 @@ func (q *jobQuery) wholeJobs(listing *musterv1.ListJobsResponse, users *userName
 		switch { // the empty cases reject the job
 		case q.isTooOld(r):
 		case !accepts(q.names, r.name()), !accepts(q.accounts, r.account()):
-		case q.partitions != nil && !accepts(q.partitions, strings.Split(r.partition(), ",")...):
+		case !q.acceptsPartition(r) && !r.runsAnywhere():
 		case isSelected:
 			rows = append(rows, r)
 		case asksForOwn && users.mayOwn(r) && q.takesUnsigned:
@@ -190,7 +201,7 @@ func accepts[T comparable](filter []T, values ...T) bool {
 	return len(filter) == 0 || slices.ContainsFunc(values, func(v T) bool { return slices.Contains(filter, v) })
 }
 
-// complete takes steps 3 and 4 at the top of this file. ids has those of each job, or is nil.
+// complete takes steps 3 to 5 at the top of this file. ids has those of each job, or is nil.
 func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs []*jobRow, ids map[uint64][]jobID) ([]*jobRow, error) {
 	rowsOfJob := make([][]*jobRow, len(jobs))
 	var arrays []int
@@ -201,10 +212,12 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 		case r.job.OnlyHistory: // the history has neither elements nor details
 		case r.job.Kind == musterv1.JobSummary_KIND_ARRAY:
 			namesElements := slices.ContainsFunc(ids[r.rawID], func(id jobID) bool { return id.ranges != nil })
-			if namesElements || !q.wholeArrays {
+			// Its elements may be in several partitions, and its QOS may be only in its spec.
+			isUndecided := !q.acceptsPartition(r) || q.qos != nil
+			if namesElements || isUndecided || !q.wholeArrays {
 				arrays = append(arrays, i)
 			}
-		case q.details, len(q.ids) == 1, r.needsDetails():
+		case q.details, q.qos != nil, len(q.ids) == 1, r.needsDetails():
 			lackDetails = append(lackDetails, r)
 		}
 	}
@@ -217,8 +230,13 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 		return err
 	})
 	rows := slices.DeleteFunc(slices.Concat(rowsOfJob...), func(r *jobRow) bool {
-		return q.isTooOld(r) || !accepts(q.states, r.state) || !accepts(q.nodes, r.hosts...)
+		return q.isTooOld(r) || !accepts(q.states, r.state) || !accepts(q.nodes, r.hosts...) || !accepts(q.qos, r.qos())
 	})
+	needsPartitions := q.showsPartitions || q.partitions != nil
+	if err == nil && needsPartitions {
+		err = readPartitions(ctx, cluster, rows)
+		rows = slices.DeleteFunc(rows, func(r *jobRow) bool { return !q.acceptsPartition(r) })
+	}
 	if err == nil && q.dependencies {
 		err = readDependencies(ctx, cluster, rows)
 	}

@@ -38,12 +38,16 @@ type jobRow struct {
 	nodes    int
 	hosts    []string // with details, in the order of the ranks
 
+	foundPartition string // of a job that names none; see readPartitions
+
 	// These details cost further calls, and the history lacks them.
 	spec       *musterv1.WorldSpec
 	worlds     []*musterv1.WorldView
 	jobSpec    *musterv1.JobSpec // nil if the job is a single world
 	dependency string            // such as "afterok:7(unfulfilled)"
 	outputDir  string            // of a job whose output stays in the copy of its upload
+
+	decoded *slurm.Batch // caches the result of batch
 }
 
 func labelValue(labels []*musterv1.Label, key string) string {
@@ -57,12 +61,8 @@ func labelValue(labels []*musterv1.Label, key string) string {
 
 func (r *jobRow) label(key string) string { return labelValue(r.job.Labels, key) }
 func (r *jobRow) name() string            { return cmp.Or(r.label(slurm.LabelName), r.job.Job) }
-func (r *jobRow) partition() string {
-	return cmp.Or(r.label(slurm.LabelPartition), slurm.DefaultPartition)
-}
-func (r *jobRow) account() string      { return cmp.Or(r.label(slurm.LabelAccount), r.job.Team, r.user) }
-func (r *jobRow) submitted() time.Time { return timeOfMs(r.job.SubmittedUnixMs) }
-func (r *jobRow) hasStarted() bool     { return !r.start.IsZero() }
+func (r *jobRow) submitted() time.Time    { return timeOfMs(r.job.SubmittedUnixMs) }
+func (r *jobRow) hasStarted() bool        { return !r.start.IsZero() }
 
 // endedBefore reports whether a row has ended before a time. An unknown end counts as now while the
 // array lives, since a client must not miss an outcome.
@@ -115,8 +115,15 @@ func (r *jobRow) gpus() int {
 // batch returns the description that sbatch has stored in the spec. It is empty for jobs that are
 // not from sbatch, and for the private jobs of other users.
 func (r *jobRow) batch() slurm.Batch {
-	b, _ := slurm.DecodeBatch(labelValue(r.spec.GetExec().GetVariables(), slurm.BatchVariable))
-	return b
+	text := labelValue(r.spec.GetExec().GetVariables(), slurm.BatchVariable)
+	if text == "" {
+		return slurm.Batch{}
+	}
+	if r.decoded == nil {
+		b, _ := slurm.DecodeBatch(text)
+		r.decoded = &b
+	}
+	return *r.decoded
 }
 
 // mayFold reports whether Slurm would show several elements in one row, since they have not run.
@@ -150,6 +157,9 @@ func timeOfMs(unixMs int64) time.Time {
 	}
 	return time.UnixMilli(unixMs)
 }
+
+// unixSeconds returns 0 for the zero time.
+func unixSeconds(t time.Time) int64 { return max(t.Unix(), 0) }
 
 // rowOfSummary describes a whole job without details.
 func rowOfSummary(job *musterv1.JobSummary, now time.Time) *jobRow {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,6 +41,8 @@ const (
 	isDetail
 	// isDependency marks a detail that needs readDependencies.
 	isDependency
+	// isPartition marks a value that needs readPartitions.
+	isPartition
 	// isUncut marks a value that may exceed its width.
 	isUncut
 	// isSum marks a value of sinfo that sums up a group of nodes, so nodes are not grouped by it.
@@ -67,25 +68,58 @@ func (t fieldTable[R]) named(name string) (*outputField[R], error) {
 			}
 		}
 	}
-	var known []string
-	for _, f := range t {
-		known = append(known, f.names)
-	}
-	return nil, fmt.Errorf("unknown field %.80q; Muster has %s", name, strings.Join(known, " "))
+	return nil, fmt.Errorf("unknown field %.80q; --helpFormat lists the fields", name)
 }
 
 func (t fieldTable[R]) withLetter(letter string) (*outputField[R], error) {
-	var known []string
 	for _, f := range t {
-		if f.letter == "" {
-			continue
-		}
-		if f.letter == letter {
+		if f.letter != "" && f.letter == letter {
 			return f, nil
 		}
-		known = append(known, fmt.Sprintf("%%%s (%s)", f.letter, strings.Fields(f.names)[0]))
 	}
-	return nil, fmt.Errorf("unknown field %.80q; Muster has %s", "%"+letter, strings.Join(known, " "))
+	return nil, fmt.Errorf("unknown field %.80q; --helpformat lists the fields", "%"+letter)
+}
+
+// withEmpty adds fields of Slurm for which Muster has no value, since a client would lose its whole
+// answer to one refused field. Each entry of the list is NAME=TITLE or NAME=TITLE=LETTER.
+func (t fieldTable[R]) withEmpty(list string) fieldTable[R] {
+	for entry := range strings.FieldsSeq(list) {
+		name, rest, _ := strings.Cut(entry, "=")
+		title, letter, _ := strings.Cut(rest, "=")
+		t = append(t, textual(letter, name, title, plain, fixed[R]("")))
+	}
+	return t
+}
+
+// letters returns all fields of --format in the order of %all: "%a" to "%z", and "%A" to "%Z".
+func (t fieldTable[R]) letters() []string {
+	var lower, upper []string
+	for _, f := range t {
+		if f.letter >= "a" {
+			lower = append(lower, "%"+f.letter)
+		} else if f.letter != "" {
+			upper = append(upper, "%"+f.letter)
+		}
+	}
+	slices.Sort(lower)
+	slices.Sort(upper)
+	return append(lower, upper...)
+}
+
+func (k *call) asksForFields() bool { return k.given.Has("helpformat") || k.given.Has("helpFormat") }
+
+// printHelp lists the letters for --helpformat, or the names for --helpFormat.
+func (t fieldTable[R]) printHelp(k *call) error {
+	lines := t.letters()
+	if k.given.Has("helpFormat") {
+		lines = nil
+		for _, f := range t {
+			lines = append(lines, strings.Fields(f.names)...)
+		}
+		slices.Sort(lines)
+	}
+	_, err := fmt.Fprintln(k.cmd.OutOrStdout(), strings.Join(lines, "\n"))
+	return err
 }
 
 type column[R any] struct {
@@ -105,21 +139,23 @@ type layout[R any] struct {
 // maxWidth bounds the width of a column.
 const maxWidth = 4096
 
-var widthAndRest = regexp.MustCompile(`(?s)^(\.?)(\d*)(.*)$`)
-
 // parseWidth reads the alignment and the width at the beginning of a text. The rest is the suffix.
 func parseWidth[R any](text string) (c column[R], _ error) {
-	m := widthAndRest.FindStringSubmatch(text)
-	dot, digits, rest := m[1], m[2], m[3]
+	text, hasDot := strings.CutPrefix(text, ".")
+	rest := strings.TrimLeft(text, "0123456789")
+	digits := strings.TrimSuffix(text, rest)
 	width, err := strconv.Atoi(cmp.Or(digits, "0"))
 	if err != nil || width > maxWidth {
 		return c, fmt.Errorf("the width %.20s is too great: give at most %d", digits, maxWidth)
 	}
-	return column[R]{width: width, alignsRight: dot != "", suffix: rest}, nil
+	return column[R]{width: width, alignsRight: hasDot, suffix: rest}, nil
 }
 
 // parseLetters reads the value of --format.
 func (t fieldTable[R]) parseLetters(format string) (*layout[R], error) {
+	if strings.EqualFold(format, "%all") {
+		format = strings.Join(t.letters(), "|")
+	}
 	parts := strings.Split(format, "%")
 	l := &layout[R]{prefix: parts[0], delimiter: delimiterOf(format)}
 	for _, part := range parts[1:] {
@@ -132,7 +168,7 @@ func (t fieldTable[R]) parseLetters(format string) (*layout[R], error) {
 		}
 		_, size := utf8.DecodeRuneInString(c.suffix)
 		if part == "all" {
-			size = len(part) // so that %all is refused, and not read as %a
+			size = len(part) // beside other fields %all is refused, and not read as %a
 		}
 		c.outputField, err = t.withLetter(c.suffix[:size])
 		if err != nil {
@@ -146,8 +182,14 @@ func (t fieldTable[R]) parseLetters(format string) (*layout[R], error) {
 
 // parseNames reads the value of --Format.
 func (t fieldTable[R]) parseNames(format string) (*layout[R], error) {
+	if strings.EqualFold(format, "all") {
+		return t.parseLetters("%all")
+	}
 	l := &layout[R]{delimiter: delimiterOf(format)}
-	for _, part := range strings.FieldsFunc(format, func(r rune) bool { return r == ',' }) {
+	for part := range strings.SplitSeq(format, ",") {
+		if strings.TrimSpace(part) == "" { // Open OnDemand passes "-O ,nodehost" as one word
+			continue
+		}
 		name, width, hasWidth := strings.Cut(part, ":")
 		if !hasWidth {
 			width = "20"
@@ -192,8 +234,12 @@ func (k *call) variable(name string) string {
 	return os.Getenv(strings.ToUpper(k.cmd.Name()) + "_" + name)
 }
 
-func (l *layout[R]) has(t fieldTraits) bool {
-	return slices.ContainsFunc(l.columns, func(c column[R]) bool { return c.has(t) })
+// traitsOf returns the traits that any of some columns has.
+func traitsOf[R any](columns []column[R]) (traits fieldTraits) {
+	for _, c := range columns {
+		traits |= c.traits
+	}
+	return traits
 }
 
 // print writes the rows.

@@ -122,25 +122,24 @@ func TestSqueue_PrintsAsSlurm(t *testing.T) {
 	assert.Equal(t, "21\n20\n19\n18\n17\n", squeueText(t, recordedRows()[:5], "-hS", "-i", "-o%i"))
 }
 
-// Only the account differs from the recording: it is empty.
 func TestSacct_PrintsAsSlurm(t *testing.T) {
 	assert.Equal(t, strings.ReplaceAll(`
 JobID           JobName  Partition    Account  AllocCPUS      State ExitCode
 ------------ ---------- ---------- ---------- ---------- ---------- --------
-17           qgood_lon+        all                     1  COMPLETED      0:0
-17.batch          batch                                1  COMPLETED      0:0
-18                 qbad        all                     1     FAILED      3:0
-18.batch          batch                                1     FAILED      3:0
-19                qkill        all                     1     FAILED      0:9
-19.batch          batch                                1  CANCELLED      0:9
-20                qlong        all                     4    RUNNING      0:0
-20.batch          batch                                2    RUNNING      0:0
-21                qnext        all                     1    PENDING      0:0
-22_0               qarr        all                     1    RUNNING      0:0
-22_0.batch        batch                                1    RUNNING      0:0
-22_1               qarr        all                     1    RUNNING      0:0
-22_1.batch        batch                                1    RUNNING      0:0
-22_[2-9%2]         qarr        all                     1    PENDING      0:0
+17           qgood_lon+        all       root          1  COMPLETED      0:0
+17.batch          batch                  root          1  COMPLETED      0:0
+18                 qbad        all       root          1     FAILED      3:0
+18.batch          batch                  root          1     FAILED      3:0
+19                qkill        all       root          1     FAILED      0:9
+19.batch          batch                  root          1  CANCELLED      0:9
+20                qlong        all       root          4    RUNNING      0:0
+20.batch          batch                  root          2    RUNNING      0:0
+21                qnext        all       root          1    PENDING      0:0
+22_0               qarr        all       root          1    RUNNING      0:0
+22_0.batch        batch                  root          1    RUNNING      0:0
+22_1               qarr        all       root          1    RUNNING      0:0
+22_1.batch        batch                  root          1    RUNNING      0:0
+22_[2-9%2]         qarr        all       root          1    PENDING      0:0
 `[1:], "\n", " \n"), sacctText(t, recordedRows()))
 	long := recordedRows()[3:4]
 	long[0].spec = &musterv1.WorldSpec{Resources: &musterv1.Resources{MemoryBytes: 100 << 20}}

@@ -26,8 +26,8 @@ func newSacct(c *base.Globals) *cobra.Command {
 		Long: `List your jobs since midnight, with the options and the output of Slurm's sacct. Each job that has
 started also has the step "batch", with its peak memory. The steps of srun are not recorded.
 
--j, -u, -a, -s, -S, -E, -r, -A, -N and --name select jobs. -X, -n, -p, -P, -b, -o, --delimiter and
---units shape the output. -e lists the fields.`,
+-j, -u, -a, -s, -S, -E, -r, -A, -q, -N and --name select jobs. -X, -n, -p, -P, -b, -o, --delimiter and
+--units shape the output. -e lists the fields. --json has the layout of Slurm 24.11.`,
 		Example: `  muster sacct -X --name report -o JobName,State,Elapsed
   muster sacct -S now-7days -o JobID,JobName%30,State,Elapsed,MaxRSS --units=G`,
 	}, syntax{options: sacctOptions}, runSacct)
@@ -37,12 +37,12 @@ func sacctOptions() slurm.Options {
 	return slices.Concat(
 		slurm.Works(`j|jobs= u|user|uid= a|allusers name= s|states= r|partition= A|account|accounts= N|nodelist=
 			S|starttime= E|endtime= X|allocations n|noheader p|parsable P|parsable2 b|brief l|long o|format|fields=
-			delimiter= units= noconvert e|helpformat h|help M|clusters= L|allclusters local`),
+			delimiter= units= noconvert e|helpformat h|help M|clusters= L|allclusters local q|qos= json[=]`),
 		slurm.Site("v|verbose federation D|duplicates"),
-		slurm.Refused("q|qos= g|gid|group= W|wckeys= i|nnodes= I|ncpus= k|timelimit-min= K|timelimit-max=", "select by -u, -r, -A or --name"),
+		slurm.Refused("g|gid|group= W|wckeys= i|nnodes= I|ncpus= k|timelimit-min= K|timelimit-max=", "select by -u, -r, -A or --name"),
 		slurm.Refused("T|truncate", "'muster usage --since' counts only the time within a period"),
 		slurm.Refused("B|batch-script env-vars", "'scontrol show job' names the script"),
-		slurm.Refused("json yaml", "use 'muster jobs -o json'"),
+		slurm.Refused("yaml[=]", "use --json"),
 	)
 }
 
@@ -83,7 +83,10 @@ func runSacct(k *call) error {
 	q.endedWithin = period.reach()
 	q.mine = q.ids == nil && q.users == nil && !k.given.Has("allusers")
 	q.takesUnsigned = true // or an upgrade would hide the earlier jobs of `muster submit`
-	q.details = slices.ContainsFunc(report.columns, func(c column[*jobRow]) bool { return c.has(isDetail) })
+	q.provide(traitsOf(report.columns))
+	if report.isJSON {
+		q.provide(isDetail | isPartition)
+	}
 	report.showsJobs = !namesBatchStep || !report.showsSteps
 	return k.connectForJobs(q.ids, func(ctx context.Context, cluster *client.Cluster) error {
 		rows, err := q.read(ctx, cluster)
@@ -98,23 +101,31 @@ func runSacct(k *call) error {
 type accountReport struct {
 	columns                       []column[*jobRow]
 	titles, showsJobs, showsSteps bool
+	isJSON                        bool
 	// isParsable means that values are neither padded nor cut.
 	isParsable bool
 	// delimiter stands between the values, and terminator after the last one.
 	delimiter, terminator string
 }
 
-func newAccountReport(k *call) (report *accountReport, err error) {
-	report = &accountReport{
-		titles: !k.given.Has("noheader"), showsJobs: true, showsSteps: !k.given.Has("allocations"),
-		isParsable: k.given.Has("parsable") || k.given.Has("parsable2"), delimiter: " ",
+// newAccountTable reads the options that sacct shares with sacctmgr. The result has no columns yet.
+func newAccountTable(given slurm.Settings) *accountReport {
+	report := &accountReport{
+		titles: !given.Has("noheader"), showsJobs: true, isParsable: given.Has("parsable") || given.Has("parsable2"), delimiter: " ",
 	}
 	if report.isParsable {
-		report.delimiter = cmp.Or(k.given.Value("delimiter"), "|")
+		report.delimiter = cmp.Or(given.Value("delimiter"), "|")
 	}
-	if !k.given.Has("parsable2") {
+	if !given.Has("parsable2") {
 		report.terminator = report.delimiter
 	}
+	return report
+}
+
+func newAccountReport(k *call) (report *accountReport, err error) {
+	report = newAccountTable(k.given)
+	report.showsSteps = !k.given.Has("allocations")
+	report.isJSON = k.given.Has("json")
 	unit := strings.ToUpper(k.given.Value("units"))
 	if len(unit) > 1 || !strings.Contains(sizeUnits, unit) {
 		return nil, fmt.Errorf("--units %.80q: give K, M, G, T or P", unit)
@@ -131,30 +142,47 @@ func newAccountReport(k *call) (report *accountReport, err error) {
 	return report, err
 }
 
-// parseAccountFormat reads a list such as "JobID,jobname%-30". Like Slurm, it takes the first field
-// that begins with a name.
+// parseAccountFormat reads a list such as "JobID,jobname%-30".
 func parseAccountFormat(all []column[*jobRow], format string) (columns []column[*jobRow], _ error) {
 	for _, item := range strings.FieldsFunc(format, func(r rune) bool { return r == ',' || r == ' ' }) {
 		name, width, hasWidth := strings.Cut(item, "%")
-		i := slices.IndexFunc(all, func(c column[*jobRow]) bool { return strings.HasPrefix(c.names, strings.ToLower(name)) })
-		if i < 0 || name == "" {
-			return nil, fmt.Errorf("%w: %.80q; Muster has %s", slurm.ErrField, name, strings.Join(accountFieldNames(), " "))
+		named := columnsNamed(all, strings.ToLower(name))
+		if named == nil {
+			return nil, fmt.Errorf("%w: %.80q; check its spelling, or give ALL to see each field", slurm.ErrField, name)
 		}
-		c := all[i]
-		if hasWidth {
-			n, err := strconv.Atoi(width)
-			if err != nil || n == 0 || n < -maxWidth || n > maxWidth {
-				return nil, fmt.Errorf("field %.80q: give a width from 1 to %d, as in JobName%%30", item, maxWidth)
+		n, err := strconv.Atoi(width)
+		isValidWidth := err == nil && n != 0 && n >= -maxWidth && n <= maxWidth
+		if hasWidth && !isValidWidth {
+			return nil, fmt.Errorf("field %.80q: give a width from 1 to %d, as in Account%%30", item, maxWidth)
+		}
+		for _, c := range named {
+			if hasWidth {
+				c.width = max(n, -n) // the sign only selects the alignment
+				c.alignsRight = n > 0
 			}
-			c.width = max(n, -n) // the sign only selects the alignment
-			c.alignsRight = n > 0
+			columns = append(columns, c)
 		}
-		columns = append(columns, c)
 	}
 	return columns, nil
 }
 
+// columnsNamed returns all columns for "all". Otherwise it takes the first that begins with the
+// name, like Slurm.
+func columnsNamed(all []column[*jobRow], name string) []column[*jobRow] {
+	if name == "all" {
+		return sortedByName(all)
+	}
+	i := slices.IndexFunc(all, func(c column[*jobRow]) bool { return strings.HasPrefix(c.names, name) })
+	if i < 0 || name == "" {
+		return nil
+	}
+	return all[i : i+1]
+}
+
 func (p *accountReport) print(out io.Writer, rows []*jobRow) error {
+	if p.isJSON {
+		return printJSON(out, eachRow(rows, (*jobRow).mayFold), p.describe, object{})
+	}
 	w := bufio.NewWriter(out)
 	if p.titles {
 		p.printLine(w, func(c column[*jobRow]) string { return c.title }, "")

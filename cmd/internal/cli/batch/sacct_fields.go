@@ -3,6 +3,7 @@ package batch
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -12,6 +13,9 @@ import (
 
 // batchStep ends the id of the step that runs the script.
 const batchStep = ".batch"
+
+// noNodes is the list of nodes of a job that has had none.
+const noNodes = "None assigned"
 
 // accountColumns returns the fields of sacct with their usual widths. Their order decides what an
 // abbreviation means. unit is the value of --units, or empty. keepsUnits is --noconvert.
@@ -27,9 +31,9 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 	submitted := func(r *jobRow) string { return formatStamp(r.submitted(), "Unknown") }
 	peak := func(r *jobRow) string { return formatSize(r.peakMemory-r.peakMemory%1024, measuredUnit) } // whole KiB
 	unmeasured := fixed[*jobRow]("")
-	return []column[*jobRow]{
-		// Account stays empty: Snakemake would check it with sacctmgr, which Muster lacks, and give up.
-		accounted("Account", 10, isFreeText, fixed[*jobRow]("")),
+	waited := ofJob(func(r *jobRow) string { return formatClock(r.waited()) })
+	columns := []column[*jobRow]{
+		accounted("Account", 10, isFreeText, (*jobRow).account),
 		accounted("AllocCPUS", 10, isDetail, cpus),
 		accounted("AllocNodes", 10, plain, func(r *jobRow) string { return strconv.Itoa(len(r.hosts)) }),
 		accounted("AllocTRES", 10, isDetail, only((*jobRow).hasStarted, tres)),
@@ -55,9 +59,9 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("MaxVMSize", 10, plain, unmeasured),
 		accounted("NCPUS", 10, isDetail, cpus),
 		accounted("NNodes", 8, plain, nodes),
-		accounted("NodeList", 15, plain, func(r *jobRow) string { return cmp.Or(r.nodeList, "None assigned") }),
+		accounted("NodeList", 15, plain, func(r *jobRow) string { return cmp.Or(r.nodeList, noNodes) }),
 		accounted("NTasks", 8, plain, only(func(r *jobRow) bool { return r.isStep }, fixed[*jobRow]("1"))),
-		accounted("Partition", 10, isFreeText, ofJob((*jobRow).partition)),
+		accounted("Partition", 10, isFreeText|isPartition, ofJob((*jobRow).partition)),
 		accounted("Priority", 10, isDetail, ofJob(func(r *jobRow) string { return strconv.Itoa(r.priority()) })),
 		accounted("QOS", 10, isFreeText|isDetail, ofJob((*jobRow).qos)),
 		accounted("Reason", 22, plain, ofJob(func(r *jobRow) string { return r.reason })),
@@ -74,11 +78,49 @@ func accountColumns(unit string, keepsUnits bool) []column[*jobRow] {
 		accounted("UID", 6, plain, ofJob(func(r *jobRow) string { return r.uid })),
 		accounted("User", 9, isFreeText, ofJob(func(r *jobRow) string { return r.user })),
 		accounted("WorkDir", 20, isFreeText|isDetail, ofJob((*jobRow).workDir)),
+
+		// New fields go below, so that each abbreviation of those above keeps its meaning.
+		accounted("Constraints", 19, isFreeText|isDetail, ofJob((*jobRow).constraints)),
+		accounted("Planned", 10, plain, waited),
+		accounted("Reserved", 10, plain, waited), // the name of Planned in 22.05
+		accounted("Restarts", 8, isDetail, ofJob(func(r *jobRow) string { return fmt.Sprint(r.restarts) })),
+		accounted("StdErr", 20, isFreeText|isDetail, ofJob((*jobRow).errorFile)),
+		accounted("StdIn", 20, isFreeText|isDetail, ofJob((*jobRow).inputFile)),
+		accounted("StdOut", 20, isFreeText|isDetail, ofJob((*jobRow).outputFile)),
+		accounted("Suspended", 10, plain, fixed[*jobRow](formatClock(0))),
 	}
+	return append(columns, emptyColumns(emptyAccountFields)...)
+}
+
+// emptyAccountFields are the other fields of Slurm 22.05 and 24.11.
+const emptyAccountFields = `
+	AdminComment:15 AssocID:7 AveCPUFreq:10 AveDiskRead:14 AveDiskWrite:14 AvePages:10 BlockID:16 ConsumedEnergy:14
+	ConsumedEnergyRaw:17 Container:19 DBIndex:-21 Extra:14 FailedNode:8 Flags:19 GID:6 Layout:9 Licenses:10 MaxDiskRead:12
+	MaxDiskReadNode:15 MaxDiskReadTask:15 MaxDiskWrite:12 MaxDiskWriteNode:16 MaxDiskWriteTask:16 MaxPages:8 MaxPagesNode:12
+	MaxPagesTask:14 MaxRSSNode:10 MaxRSSTask:10 MaxVMSizeNode:14 MaxVMSizeTask:14 McsLabel:12 MinCPU:10 MinCPUNode:10
+	MinCPUTask:10 PlannedCPU:10 PlannedCPURAW:13 QOSRAW:6 QOSREQ:10 ReqCPUFreq:10 ReqCPUFreqGov:13 ReqCPUFreqMax:13
+	ReqCPUFreqMin:13 Reservation:20 ReservationId:8 ResvCPU:10 ResvCPURAW:10 SLUID:14 SubmitLine:20 SystemComment:15 SystemCPU:10
+	TRESUsageInAve:14 TRESUsageInMax:14 TRESUsageInMaxNode:18 TRESUsageInMaxTask:18 TRESUsageInMin:14 TRESUsageInMinNode:18
+	TRESUsageInMinTask:18 TRESUsageInTot:14 TRESUsageOutAve:15 TRESUsageOutMax:15 TRESUsageOutMaxNode:19 TRESUsageOutMaxTask:19
+	TRESUsageOutMin:15 TRESUsageOutMinNode:19 TRESUsageOutMinTask:19 TRESUsageOutTot:15 UserCPU:10 WCKey:10 WCKeyID:10`
+
+// emptyColumns declares fields for which Muster has no value. Each entry is TITLE:WIDTH.
+func emptyColumns(list string) (columns []column[*jobRow]) {
+	for entry := range strings.FieldsSeq(list) {
+		title, digits, _ := strings.Cut(entry, ":")
+		width, _ := strconv.Atoi(digits)
+		columns = append(columns, accounted(title, width, plain, fixed[*jobRow]("")))
+	}
+	return columns
+}
+
+// sortedByName returns a copy of some columns in the order of Slurm's field ALL.
+func sortedByName(columns []column[*jobRow]) []column[*jobRow] {
+	return slices.SortedFunc(slices.Values(columns), func(a, b column[*jobRow]) int { return cmp.Compare(a.names, b.names) })
 }
 
 func accountFieldNames() (names []string) {
-	for _, c := range accountColumns("", false) {
+	for _, c := range sortedByName(accountColumns("", false)) {
 		names = append(names, c.title)
 	}
 	return names

@@ -24,7 +24,7 @@ func newScancel(c *base.Globals) *cobra.Command {
 		Use:   "scancel [OPTION…] [ID…]",
 		Short: "Stop or signal jobs as Slurm's scancel does",
 		Long: `Stop jobs, with the options of Slurm's scancel. An id is a job such as 7, an element such as 7_4, or
-several such as 7_[4-9]. -n, -t, -p, -A and -w select among your own jobs, unless -u or an id names others.
+several such as 7_[4-9]. -n, -t, -p, -A, -q and -w select among your own jobs, unless -u or an id names others.
 
 With -s, send a signal to the tasks instead. With -b it goes only to the script, and with -f to both.
 A signal waits up to --timeout for a job that has not started.`,
@@ -36,10 +36,10 @@ A signal waits up to --timeout for a job that has not started.`,
 
 func scancelOptions() slurm.Options {
 	return slices.Concat(
-		slurm.Works(`u|user= me n|name|jobname= t|states= p|partition= A|account= w|nodelist=
+		slurm.Works(`u|user= me n|name|jobname= t|states= p|partition= A|account= q|qos= w|nodelist=
 			s|signal= b|batch f|full Q|quiet v|verbose h|help M|clusters= ctld`),
 		slurm.Site("H|hurry sibling="),
-		slurm.Refused("q|qos= R|reservation= wckey=", "select by -p, -A or -n"),
+		slurm.Refused("R|reservation= wckey=", "select by -p, -A or -n"),
 		slurm.Refused("i|interactive", "'muster cancel' asks before it stops several jobs"),
 	)
 }
@@ -93,7 +93,7 @@ func newCancellation(k *call) (*cancellation, error) {
 	if err != nil {
 		return nil, err
 	}
-	filters := []string{"user", "me", "name", "states", "partition", "account", "nodelist"}
+	filters := []string{"user", "me", "name", "states", "partition", "account", "qos", "nodelist"}
 	if !slices.ContainsFunc(filters, k.given.Has) && q.ids == nil {
 		return nil, fmt.Errorf("%w: give an id, or an option such as --me or --name", slurm.ErrNoSelection)
 	}
@@ -117,6 +117,7 @@ func newCancellation(k *call) (*cancellation, error) {
 	q.takesUnsigned = q.names != nil && !q.mine && q.users == nil
 	// An operator may stop every job, so a filter alone must not reach those of others.
 	q.mine = q.mine || (q.ids == nil && q.users == nil)
+	q.sparesUnplaced = true
 	q.details = c.signal != 0
 	q.wholeArrays = c.signal == 0 && q.states == nil && q.nodes == nil
 	return c, nil

@@ -27,6 +27,7 @@ func newScontrol(c *base.Globals) *cobra.Command {
   show hostnames [LIST]             print one host on each line (default: those of this job)
   show hostlist HOSTS               fold names into a list
   show job|node|partition [NAME]    print records; with -o, each on one line
+  show job [ID] --json              print jobs in the layout of Slurm 24.11
   show config, ping                 answer the probes of other tools
   requeue ID…                       give up the hosts of a job, and queue it again
   update JobId=ID TimeLimit=TIME    change a time limit; +TIME and -TIME are relative
@@ -40,10 +41,10 @@ Inside a job, showing and requeuing that job needs no login.`,
 
 func scontrolOptions() slurm.Options {
 	return slices.Concat(
-		slurm.Works("o|oneliner d|details a|all hide local Q|quiet h|help M|clusters="),
+		slurm.Works("o|oneliner d|details a|all hide local Q|quiet h|help M|clusters= json[=]"),
 		slurm.Site("v|verbose federation sibling F|future"),
 		slurm.Refused("u|uid=", "log in as that user with 'muster login'"),
-		slurm.Refused("json yaml", "use 'muster jobs -o json' or 'muster hosts -o json'"),
+		slurm.Refused("yaml[=]", "use 'scontrol show job --json' or 'muster hosts -o json'"),
 	)
 }
 
@@ -79,7 +80,12 @@ func runScontrol(k *call) error {
 	return fmt.Errorf("invalid keyword: %.80s: Muster does not have that; %s", k.args[0], advice)
 }
 
+var errNoJSON = errors.New("only 'show job' has --json: omit it, or use 'muster hosts -o json' or 'muster status -o json'")
+
 func (k *call) ping() error {
+	if k.given.Has("json") {
+		return errNoJSON
+	}
 	return k.withOwnCredential(func(ctx context.Context, cluster *client.Cluster) error {
 		leader, err := cluster.FindLeader(ctx)
 		if err != nil {

@@ -32,6 +32,12 @@ func (k *call) show(args []string) error {
 	if len(names) > 1 {
 		return k.failf("too many arguments for keyword:show")
 	}
+	if slices.Contains([]string{"job", "jobs", "jobid"}, strings.ToLower(entity)) {
+		return k.showJobs(names)
+	}
+	if k.given.Has("json") {
+		return errNoJSON
+	}
 	switch strings.ToLower(entity) {
 	case "hostnames", "hostname":
 		return k.showHostNames(names)
@@ -39,29 +45,40 @@ func (k *call) show(args []string) error {
 		return k.showHostList(names, false)
 	case "hostlistsorted":
 		return k.showHostList(names, true)
-	case "job", "jobs", "jobid":
-		return k.showJobs(names)
 	case "node", "nodes", "nodename":
 		return k.showNodes(names)
 	case "partition", "partitions", "partitionname", "part":
 		return k.showPartitions(names)
 	case "config", "conf":
 		_, err := fmt.Fprintf(k.cmd.OutOrStdout(), configRecord,
-			time.Now().Format(stampLayout), clusterName, int(minJobAge.Seconds()), slurm.Version)
+			formatStamp(time.Now(), ""), clusterName, int(minJobAge.Seconds()), slurm.Version)
 		return err
 	}
 	return fmt.Errorf("invalid entity:%.80s for keyword:show; Muster has hostnames, hostlist, job, node, partition and config", entity)
 }
 
-// configRecord has the settings that clients probe for.
+// configRecord has the settings that clients probe for. Toil derives the pause between its polls
+// from AcctGatherNodeFreq and SchedulerTimeSlice.
 const configRecord = `Configuration data as of %s
+AccountingStorageEnforce = none
+AccountingStorageTRES   = cpu,mem,node,billing,gres/gpu
 AccountingStorageType   = accounting_storage/slurmdbd
+AccountingStoreFlags    = job_comment
+AcctGatherNodeFreq      = 0 sec
 ClusterName             = %s
+DefMemPerNode           = UNLIMITED
 GresTypes               = gpu
 JobRequeue              = 1
 MaxArraySize            = 1000000
+MaxMemPerNode           = UNLIMITED
+MaxTasksPerNode         = 512
 MinJobAge               = %d sec
+MpiDefault              = none
+OverTimeLimit           = 0 min
+SchedulerTimeSlice      = 1 sec
+SchedulerType           = sched/backfill
 SelectType              = select/cons_tres
+SelectTypeParameters    = CR_CPU_MEMORY
 SLURM_VERSION           = %s
 `
 
@@ -133,7 +150,7 @@ const (
 UserId=$username($userid) GroupId=$groupname($userid) MCS_label=N/A
 Priority=$priority Nice=$nice Account=$account QOS=$qos
 JobState=$state Reason=$reason Dependency=$dependency
-Requeue=$requeue Restarts=$restartcnt BatchFlag=1 Reboot=0 ExitCode=$exit
+Requeue=$requeue Restarts=$restartcnt BatchFlag=$batchflag Reboot=0 ExitCode=$exit
 RunTime=$runtime TimeLimit=$limit TimeMin=N/A
 SubmitTime=$submittime EligibleTime=$submittime
 AccrueTime=$submittime
@@ -145,11 +162,11 @@ NodeList=$nodelist
 ?BatchHost=$host
 NumNodes=$numnodes NumCPUs=$numcpus NumTasks=$numtasks CPUs/Task=${cpus-per-task} ReqB:S:C:T=0:0:*:*
 TRES=$tres
-Socks/Node=* NtasksPerN:B:S:C=$pernode:0:*:* CoreSpec=*
+Socks/Node=* NtasksPerN:B:S:C=$ntpernode:0:*:* CoreSpec=*
 ?  Nodes=$shares
 MinCPUsNode=$mincpus MinMemoryNode=$minmemory MinTmpDiskNode=0
 Features=$feature DelayBoot=00:00:00
-OverSubscribe=$sharing Contiguous=0 Licenses=(null) Network=(null)
+OverSubscribe=$oversubscribe Contiguous=0 Licenses=(null) Network=(null)
 Command=$command
 WorkDir=$workdir
 ?Comment=$remark
@@ -216,7 +233,7 @@ func (k *call) showJobs(idLists []string) error {
 	if err != nil {
 		return err
 	}
-	q := &jobQuery{ids: ids, endedWithin: minJobAge, details: true, dependencies: true}
+	q := &jobQuery{ids: ids, endedWithin: minJobAge, details: true, dependencies: true, showsPartitions: true}
 	var rows []*jobRow
 	err = k.connectForJobs(ids, func(ctx context.Context, cluster *client.Cluster) (err error) {
 		rows, err = q.read(ctx, cluster)
@@ -228,6 +245,8 @@ func (k *call) showJobs(idLists []string) error {
 		return err
 	case len(rows) == 0 && ids != nil:
 		return k.failf("slurm_load_jobs error: %v", slurm.ErrNoJob)
+	case k.given.Has("json"):
+		return printQueueJSON(k.cmd.OutOrStdout(), slices.Values(rows))
 	case len(rows) == 0:
 		_, err = fmt.Fprintln(k.cmd.OutOrStdout(), "No jobs in the system")
 		return err
@@ -250,8 +269,8 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		"start": formatStamp(r.expectedStart(), "Unknown"), "end": formatStamp(r.expectedEnd(), "Unknown"),
 		"wanted": cmp.Or(slurm.FoldHosts(r.spec.GetHosts()), null), "avoided": cmp.Or(slurm.FoldHosts(r.spec.GetAvoidHosts()), null),
 		"host": r.batchHost(), "submithost": cmp.Or(r.batch().SubmitHost, null),
-		"pernode": fmt.Sprint(r.batch().Count("SLURM_NTASKS_PER_NODE")), "gpus": r.gresPerNode(), "remark": r.label(slurm.LabelComment),
-		"array": "", "shares": "", "requeue": "0", "sharing": "OK",
+		"gpus": r.gresPerNode(), "remark": r.label(slurm.LabelComment),
+		"array": "", "shares": "",
 	}
 	if r.indexes != nil {
 		values["array"] = fmt.Sprintf("ArrayJobId=%d ArrayTaskId=%s ", r.job.Generation, r.taskID())
@@ -260,13 +279,7 @@ func (r *jobRow) recordValues(withShares bool) map[string]string {
 		values["array"] += fmt.Sprintf("ArrayTaskThrottle=%d ", limit)
 	}
 	if withShares && r.hasStarted() {
-		values["shares"] = fmt.Sprintf("%s Mem=%d GRES=gpu:%d", r.nodeList, r.memory()/megabyte/uint64(r.nodes), r.gpus()/r.nodes)
-	}
-	if r.spec.GetRequeue() {
-		values["requeue"] = "1"
-	}
-	if r.spec.GetWholeHosts() {
-		values["sharing"] = "NO"
+		values["shares"] = fmt.Sprintf("%s Mem=%d GRES=gpu:%d", r.nodeList, r.megabytesPerNode(), r.gpus()/r.nodes)
 	}
 	return values
 }

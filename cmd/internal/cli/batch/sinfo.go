@@ -25,7 +25,8 @@ func newSinfo(c *base.Globals) *cobra.Command {
 		Long: `List the hosts by partition and state, with the options and the output of Slurm's sinfo. A partition is
 a value of the hosts' label "partition". Hosts without that label are in the default partition, "all".
 
--p, -n, -t, -d, -r and -R select hosts. -N, -l, -s, -h, -S, -o and -O shape the output.`,
+-p, -n, -t, -d, -r and -R select hosts. -N, -l, -s, -h, -S, -o and -O shape the output.
+--helpformat and --helpFormat list the fields of -o and -O.`,
 		Example: `  muster sinfo -s
   muster sinfo -N -O NodeList,Gres,GresUsed`,
 	}, syntax{options: sinfoOptions}, runSinfo)
@@ -34,7 +35,7 @@ a value of the hosts' label "partition". Hosts without that label are in the def
 func sinfoOptions() slurm.Options {
 	return slices.Concat(
 		slurm.Works(`p|partition= n|nodes= t|states= d|dead r|responding R|list-reasons N|Node l|long s|summarize
-			h|noheader S|sort= o|format= O|Format= e|exact a|all hide local noconvert M|clusters=`),
+			h|noheader S|sort= o|format= O|Format= e|exact a|all hide local noconvert M|clusters= helpformat helpFormat`),
 		slurm.Site("v|verbose federation"),
 		slurm.Refused("T|reservation", "'muster hosts' shows which hosts are cordoned"),
 		slurm.Refused("i|iterate=", "use 'watch sinfo'"),
@@ -48,6 +49,9 @@ func runSinfo(k *call) error {
 	}
 	if err := k.checkQuery(); err != nil {
 		return err
+	}
+	if k.asksForFields() {
+		return hostFields().printHelp(k)
 	}
 	hosts, err := k.readHosts()
 	if err != nil {

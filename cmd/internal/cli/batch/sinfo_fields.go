@@ -3,6 +3,7 @@ package batch
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"strings"
 
 	"muster/cmd/internal/slurm"
@@ -196,7 +197,13 @@ func hostFields() fieldTable[hostGroup] {
 		textual("L", "defaulttime", "DEFAULTTIME", plain, fixed[hostGroup]("n/a")),
 		textual("s", "size", "JOB_SIZE", plain, fixed[hostGroup]("1-infinite")),
 		textual("r", "root", "ROOT", plain, fixed[hostGroup]("no")),
-		textual("h", "oversubscribe", "OVERSUBSCRIBE", plain, fixed[hostGroup]("NO")),
+		textual("h", "oversubscribe share", "OVERSUBSCRIBE", plain, fixed[hostGroup]("NO")),
+		textual("p", "prioritytier", "PRIO_TIER", plain, fixed[hostGroup]("1")),
+		textual("I", "priorityjobfactor", "PRIO_JOB_FACTOR", plain, fixed[hostGroup]("1")),
+		textual("M", "preemptmode", "PREEMPT_MODE", plain, fixed[hostGroup]("OFF")),
+		textual("B", "maxcpuspernode", "MAX_CPUS_PER_NODE", plain, fixed[hostGroup]("UNLIMITED")),
+		textual("S", "allocnodes", "ALLOCNODES", plain, fixed[hostGroup]("all")),
+		textual("V", "cluster", "CLUSTER", plain, fixed[hostGroup](clusterName)),
 		textual("g", "groups", "GROUPS", isFreeText, func(g hostGroup) string { return cmp.Or(g[0].Team, "all") }),
 
 		nodeList,
@@ -211,10 +218,12 @@ func hostFields() fieldTable[hostGroup] {
 		textual("o", "nodeaddr", "NODE_ADDR", plain, hostGroup.address),
 		textual("t", "statecompact", "STATE", plain, func(g hostGroup) string { return hostStateNames[g.state()].short }).orderedBy(byState),
 		textual("T", "statelong", "STATE", plain, func(g hostGroup) string { return hostStateNames[g.state()].long }).orderedBy(byState),
+		textual("", "statecomplete", "STATECOMPLETE", plain, func(g hostGroup) string { return strings.ToLower(hostStateNames[g.state()].flags) }),
 		textual("E", "reason", "REASON", isFreeText, hostGroup.reason),
 		textual("u", "user", "USER", isFreeText, hostGroup.closedBy),
 		textual("U", "userlong", "USER", isFreeText, hostGroup.closedBy),
-		textual("H", "timestamp", "TIMESTAMP", plain, hostGroup.closedAt),
+		textual("H", "timestamp", "TIMESTAMP", plain, hostGroup.closedAt).
+			orderedBy(func(g hostGroup) int64 { return cmp.Or(g.closure().GetSinceUnixMs(), math.MaxInt64) }),
 
 		counted("c", "cpus", "CPUS", plain, hostGroup.cpus),
 		counted("X", "sockets", "SOCKETS", plain, hostGroup.cpus),
@@ -232,5 +241,5 @@ func hostFields() fieldTable[hostGroup] {
 		textual("f", "features", "AVAIL_FEATURES", isFreeText, features),
 		textual("b", "features_act", "ACTIVE_FEATURES", isFreeText, features),
 		textual("v", "version", "VERSION", plain, fixed[hostGroup](slurm.Version)),
-	}
+	}.withEmpty("comment=COMMENT extra=EXTRA port=PORT reservation=RESERVATION=i")
 }

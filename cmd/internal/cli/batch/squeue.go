@@ -24,8 +24,8 @@ func newSqueue(c *base.Globals) *cobra.Command {
 		Long: `List the jobs that wait or run, with the options and the output of Slurm's squeue. That includes the
 jobs of 'muster submit'. With -t, it also lists jobs that have ended in the last five minutes.
 
--j, -u, --me, -n, -t, -p, -A and -w select jobs. -h, -l, -r, -S, -o, -O and --start shape the output.
-An unknown field is refused with the list of all fields.`,
+-j, -u, --me, -n, -t, -p, -A, -q and -w select jobs. -h, -l, -r, -S, -o, -O and --start shape the output.
+--helpformat and --helpFormat list the fields of -o and -O. --json has the layout of Slurm 24.11.`,
 		Example: `  muster squeue
   muster squeue --me -t pending --start
   muster squeue -n report -o '%j|%T|%r'`,
@@ -35,12 +35,13 @@ An unknown field is refused with the list of all fields.`,
 func squeueOptions() slurm.Options {
 	return slices.Concat(
 		slurm.Works(`j|jobs= u|user|users= me n|name= t|states= p|partition|partitions= A|account|accounts= w|nodelist|nodes=
-			h|noheader l|long r|array S|sort= o|format= O|Format= start a|all hide local M|clusters=`),
+			h|noheader l|long r|array S|sort= o|format= O|Format= start a|all hide local M|clusters=
+			q|qos= json[=] helpformat helpFormat`),
 		slurm.Site("v|verbose federation sibling noconvert array-unique"),
-		slurm.Refused("q|qos= R|reservation= L|licenses=", "select by -p, -A or -n"),
+		slurm.Refused("R|reservation= L|licenses=", "select by -p, -A or -n"),
 		slurm.Refused("s|steps[=]", "'muster ps JOB' lists the ranks of a job"),
 		slurm.Refused("i|iterate=", "use 'muster jobs --watch'"),
-		slurm.Refused("json yaml", "use 'muster jobs -o json'"),
+		slurm.Refused("yaml[=]", "use --json"),
 	)
 }
 
@@ -56,11 +57,15 @@ type queueReport struct {
 	layout                           *layout[*jobRow]
 	order                            func(a, b *jobRow) int
 	titles, showsDate, unfoldsArrays bool
+	isJSON                           bool
 }
 
 func runSqueue(k *call) error {
 	if len(k.args) > 0 {
 		return fmt.Errorf("unrecognized argument %.80q: name jobs with -j 7,8", k.args[0])
+	}
+	if k.asksForFields() {
+		return queueFields().printHelp(k)
 	}
 	q, err := k.newJobQuery(valuesOf(k.given, "jobs"))
 	if err != nil {
@@ -129,23 +134,34 @@ func newQueueReport(k *call, q *jobQuery) (report *queueReport, err error) {
 	case k.given.Has("long"):
 		format = longQueueFormat
 	}
+	if k.given.Has("json") { // as under Slurm, it takes no format and no order
+		report.isJSON = true
+		q.provide(isDetail | isDependency | isPartition)
+		return report, nil
+	}
 	fields := queueFields()
 	report.layout, err = fields.parseLayout(k, format)
 	if err != nil {
 		return nil, err
 	}
+	q.provide(traitsOf(report.layout.columns))
 	var traits fieldTraits
-	report.order, traits, err = fields.parseOrder(cmp.Or(k.given.Value("sort"), k.variable("SORT"), order))
-	q.details = report.layout.has(isDetail) || traits&isDetail != 0
-	q.dependencies = report.layout.has(isDependency)
+	chosenOrder := cmp.Or(k.given.Value("sort"), k.variable("SORT"))
+	report.order, traits, err = fields.parseOrder(cmp.Or(chosenOrder, order))
+	if chosenOrder != "" { // the standard order alone is not worth a listing of the hosts
+		q.provide(traits)
+	}
 	return report, err
 }
 
 func (p *queueReport) print(out io.Writer, rows []*jobRow) error {
+	staysFolded := func(r *jobRow) bool { return !p.unfoldsArrays && r.mayFold() }
+	if p.isJSON {
+		return printQueueJSON(out, eachRow(rows, staysFolded))
+	}
 	if p.showsDate && p.titles {
 		fmt.Fprintln(out, time.Now().Format(time.ANSIC))
 	}
 	slices.SortStableFunc(rows, p.order)
-	staysFolded := func(r *jobRow) bool { return !p.unfoldsArrays && r.mayFold() }
 	return p.layout.print(out, eachRow(rows, staysFolded), p.titles)
 }

@@ -10,10 +10,18 @@ import (
 	"time"
 
 	"muster/cmd/internal/slurm"
+	"muster/fsm"
 )
 
 // null is Slurm's word for an absent text.
 const null = "(null)"
+
+func withoutNull(text string) string {
+	if text == null {
+		return ""
+	}
+	return text
+}
 
 // queueFields returns the fields of squeue, which `scontrol show job` has too. Each entry has its
 // letter for --format, its names for --Format, its title, its traits and its value.
@@ -31,7 +39,7 @@ func queueFields() fieldTable[*jobRow] {
 		textual("u", "username", "USER", isFreeText, func(r *jobRow) string { return r.user }),
 		textual("U", "userid", "UID", plain, func(r *jobRow) string { return r.uid }),
 		textual("g", "groupname", "GROUP", isFreeText, (*jobRow).group),
-		textual("P", "partition", "PARTITION", isFreeText, (*jobRow).partition),
+		textual("P", "partition", "PARTITION", isFreeText|isPartition, (*jobRow).partition),
 		textual("a", "account", "ACCOUNT", isFreeText, (*jobRow).account),
 		textual("q", "qos", "QOS", freeDetail, (*jobRow).qos),
 		textual("k", "comment", "COMMENT", isFreeText, func(r *jobRow) string { return cmp.Or(r.label(slurm.LabelComment), null) }),
@@ -47,15 +55,19 @@ func queueFields() fieldTable[*jobRow] {
 		counted("Q", "prioritylong", "PRIORITY", isDetail, (*jobRow).priority),
 		counted("p", "priority", "PRIORITY", isDetail, (*jobRow).priority),
 		counted("y", "nice", "NICE", isDetail, func(r *jobRow) int { return -r.priority() }),
+		counted("", "requeue", "REQUEUE", isDetail, func(r *jobRow) int { return oneIf(r.spec.GetRequeue()) }),
 		counted("", "restartcnt", "RESTART_COUNT", isDetail, func(r *jobRow) int { return int(r.restarts) }),
 		counted("", "exit_code", "EXIT_CODE", plain, func(r *jobRow) int { return int(r.code<<8 | r.signal) }), // as in wait(2)
 
 		timeSpan("M", "timeused", "TIME", plain, func(r *jobRow) time.Duration { return r.elapsed }),
 		timeSpan("l", "timelimit", "TIME_LIMIT", plain, func(r *jobRow) time.Duration { return cmp.Or(r.limit, unlimited) }),
 		timeSpan("L", "timeleft", "TIME_LEFT", isDetail, (*jobRow).timeLeft),
-		textual("V", "submittime", "SUBMIT_TIME", plain, func(r *jobRow) string { return formatStamp(r.submitted(), "N/A") }),
-		textual("S", "starttime", "START_TIME", plain, func(r *jobRow) string { return formatStamp(r.expectedStart(), "N/A") }),
-		textual("e", "endtime", "END_TIME", isDetail, func(r *jobRow) string { return formatStamp(r.expectedEnd(), "N/A") }),
+		counted("", "pendingtime", "PENDING_TIME", plain, func(r *jobRow) int { return int(r.waited().Seconds()) }),
+		dated("V", "submittime", "SUBMIT_TIME", plain, (*jobRow).submitted),
+		dated("", "eligibletime", "ELIGIBLE_TIME", plain, (*jobRow).submitted),
+		dated("", "accruetime", "ACCRUE_TIME", plain, (*jobRow).submitted),
+		dated("S", "starttime", "START_TIME", plain, (*jobRow).expectedStart),
+		dated("e", "endtime", "END_TIME", isDetail, (*jobRow).expectedEnd),
 
 		counted("D", "numnodes", "NODES", plain, func(r *jobRow) int { return r.nodes }),
 		textual("N", "nodelist", "NODELIST", isUncut, func(r *jobRow) string { return r.nodeList }),
@@ -67,7 +79,13 @@ func queueFields() fieldTable[*jobRow] {
 		counted("C", "numcpus", "CPUS", isDetail, (*jobRow).cpus),
 		counted("c", "mincpus", "MIN_CPUS", isDetail, func(r *jobRow) int { return r.cpus() / r.nodes }),
 		counted("", "numtasks", "TASKS", isDetail, (*jobRow).tasks),
-		counted("", "cpus-per-task", "CPUS_PER_TASK", isDetail, func(r *jobRow) int { return max(r.batch().Count("SLURM_CPUS_PER_TASK"), 1) }),
+		counted("", "cpus-per-task cpuspertask", "CPUS_PER_TASK", isDetail, (*jobRow).cpusPerTask),
+		counted("", "ntpernode", "NTASKS_PER_NODE", isDetail, (*jobRow).tasksPerNode),
+		counted("", "maxcpus", "MAX_CPUS", isDetail, (*jobRow).cpus),
+		counted("", "maxnodes", "MAX_NODES", plain, func(r *jobRow) int { return r.nodes }),
+		textual("h", "oversubscribe shared", "OVER_SUBSCRIBE", isDetail, (*jobRow).sharing),
+		textual("O", "contiguous", "CONTIGUOUS", plain, fixed[*jobRow]("0")),
+		textual("d", "mintmpdisk", "MIN_TMP_DISK", plain, fixed[*jobRow]("0")),
 		textual("m", "minmemory", "MIN_MEMORY", isDetail, func(r *jobRow) string { return formatSize(r.memory()/uint64(r.nodes), "") }).
 			orderedBy(func(r *jobRow) int64 { return int64(r.memory()) / int64(r.nodes) }),
 		textual("b", "tres-per-node gres", "TRES_PER_NODE", isDetail, func(r *jobRow) string { return cmp.Or(r.gresPerNode(), "N/A") }),
@@ -75,12 +93,40 @@ func queueFields() fieldTable[*jobRow] {
 
 		textual("o", "command", "COMMAND", freeDetail, (*jobRow).command),
 		textual("Z", "workdir", "WORK_DIR", freeDetail, func(r *jobRow) string { return cmp.Or(r.workDir(), null) }),
-		textual("", "stdin", "STDIN", freeDetail, func(r *jobRow) string { return r.file(cmp.Or(r.batch().Input, "/dev/null")) }),
-		textual("", "stdout", "STDOUT", freeDetail, func(r *jobRow) string { return r.file(r.outputPattern()) }),
-		textual("", "stderr", "STDERR", freeDetail, func(r *jobRow) string {
-			return r.file(cmp.Or(r.batch().Error, r.spec.GetErrorFile(), r.outputPattern()))
-		}),
+		textual("", "stdin", "STDIN", freeDetail, (*jobRow).inputFile),
+		textual("", "stdout", "STDOUT", freeDetail, func(r *jobRow) string { return cmp.Or(r.outputFile(), null) }),
+		textual("", "stderr", "STDERR", freeDetail, func(r *jobRow) string { return cmp.Or(r.errorFile(), null) }),
+		textual("", "allocnodes", "ALLOC_NODES", freeDetail, func(r *jobRow) string { return r.batch().SubmitHost }),
+		counted("", "batchflag", "BATCH_FLAG", plain, func(r *jobRow) int { return oneIf(r.isUnattended()) }),
+	}.withEmpty(emptyQueueFields)
+}
+
+// emptyQueueFields are the other fields of Slurm 22.05 and 24.11.
+const emptyQueueFields = `
+	admin_comment=ADMIN_COMMENT allocsid=ALLOC_SID associd=ASSOC_ID boardspernode=BOARDS_PER_NODE burstbuffer=BURST_BUFFER
+	burstbufferstate=BURST_BUFFER_STATE clusterfeature=CLUSTER_FEATURES container=CONTAINER containerid=CONTAINERID
+	cores=CORES_PER_SOCKET=I corespec=CORE_SPEC=X cpus-per-tres=CPUS_PER_TRES deadline=DEADLINE delayboot=DELAY_BOOT
+	derivedec=DERIVED_EC groupid=GROUP=G hetjobid=HET_JOB_ID hetjobidset=HET_JOB_ID_SET hetjoboffset=HET_JOB_OFFSET
+	lastschedeval=LAST_SCHED_EVAL mcslabel=MCSLABEL mem-per-tres=MEM_PER_TRES mintime=TIME_MIN network=NETWORK
+	ntperboard=NTASKS_PER_BOARD ntpercore=NTASKS_PER_CORE ntpersocket=NTASKS_PER_SOCKET origin=ORIGIN originraw=ORIGIN_RAW
+	packjobid=HET_JOB_ID packjobidset=HET_JOB_ID_SET packjoboffset=HET_JOB_OFFSET preempttime=PREEMPT_TIME prefer=PREFER
+	profile=PROFILE reboot=REBOOT reqswitch=REQ_SWITCH resizetime=RESIZE_TIME resvport=RESV_PORTS sct=S:C:T=z
+	selectjobinfo=SELECT_JOBINFO=s siblingsactive=ACTIVE_SIBLINGS siblingsactiveraw=ACTIVE_SIBLINGS_RAW
+	siblingsviable=VIABLE_SIBLINGS siblingsviableraw=VIABLE_SIBLINGS_RAW sockets=SOCKETS_PER_NODE=H sperboard=SOCKETS_PER_BOARD
+	system_comment=SYSTEM_COMMENT threads=THREADS_PER_CORE=J tres-bind=TRES_BIND tres-freq=TRES_FREQ tres-per-job=TRES_PER_JOB
+	tres-per-socket=TRES_PER_SOCKET tres-per-task=TRES_PER_TASK wait4switch=WAIT4SWITCH wckey=WCKEY=w`
+
+func oneIf(isSet bool) int {
+	if isSet {
+		return 1
 	}
+	return 0
+}
+
+// dated declares a field whose value is a date. An unknown date sorts last.
+func dated(letter, names, title string, traits fieldTraits, date func(*jobRow) time.Time) *outputField[*jobRow] {
+	return textual(letter, names, title, traits, func(r *jobRow) string { return formatStamp(date(r), "N/A") }).
+		orderedBy(func(r *jobRow) int64 { return cmp.Or(unixSeconds(date(r)), math.MaxInt64) })
 }
 
 // unlimited is the duration that stands for no limit.
@@ -97,11 +143,30 @@ func timeSpan(letter, names, title string, traits fieldTraits, span func(*jobRow
 }
 
 func (r *jobRow) group() string { return cmp.Or(r.job.Team, r.user) }
-func (r *jobRow) qos() string   { return cmp.Or(r.batch().QOS, "normal") }
 func (r *jobRow) priority() int { return int(r.spec.GetPriority()) }
 func (r *jobRow) tasks() int    { return cmp.Or(r.batch().Tasks, r.ranks()) }
 func (r *jobRow) workDir() string {
 	return cmp.Or(r.outputDir, r.spec.GetExec().GetWorkingDirectory(), r.batch().SubmitDir)
+}
+
+func (r *jobRow) cpusPerTask() int         { return max(r.batch().Count("SLURM_CPUS_PER_TASK"), 1) }
+func (r *jobRow) tasksPerNode() int        { return r.batch().Count("SLURM_NTASKS_PER_NODE") }
+func (r *jobRow) megabytesPerNode() uint64 { return r.memory() / megabyte / uint64(r.nodes) }
+func (r *jobRow) constraints() string      { return withoutNull(featuresOf(r.spec.GetOn())) }
+
+// isUnattended is Slurm's BatchFlag: the job is not from salloc, srun or `muster shell`.
+func (r *jobRow) isUnattended() bool { return r.label(fsm.AttendedLabel) == "" }
+
+func (r *jobRow) sharing() string {
+	if r.spec.GetWholeHosts() {
+		return "NO"
+	}
+	return "OK"
+}
+
+// waited returns the time from the submission to the start, or else to the end or to now.
+func (r *jobRow) waited() time.Duration {
+	return max(cmp.Or(r.start, r.end, r.now).Sub(r.submitted()), 0)
 }
 
 func (r *jobRow) firstIndex() int64 {
@@ -183,10 +248,16 @@ func (r *jobRow) command() string {
 
 func (r *jobRow) outputPattern() string { return cmp.Or(r.batch().Output, r.spec.GetLogFile()) }
 
-// file expands a pattern such as slurm-%j.out to the path that the job's script uses.
+func (r *jobRow) inputFile() string  { return r.file(cmp.Or(r.batch().Input, "/dev/null")) }
+func (r *jobRow) outputFile() string { return r.file(r.outputPattern()) }
+func (r *jobRow) errorFile() string {
+	return r.file(cmp.Or(r.batch().Error, r.spec.GetErrorFile(), r.outputPattern()))
+}
+
+// file expands a pattern such as slurm-%j.out to the path that the job's script uses, if any.
 func (r *jobRow) file(pattern string) string {
-	if pattern == "" {
-		return null
+	if pattern == "" || pattern == "none" {
+		return ""
 	}
 	names := slurm.Names{JobID: fmt.Sprint(r.rawID), JobName: r.name(), User: r.user, Node: r.batchHost()}
 	if len(r.indexes) > 0 {

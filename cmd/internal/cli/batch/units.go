@@ -12,17 +12,6 @@ const (
 	megabyte    = 1 << 20
 )
 
-// stampLayout is the form of Slurm's dates, which are in local time.
-const stampLayout = "2006-01-02T15:04:05"
-
-// formatStamp returns a date, or a word if it is zero.
-func formatStamp(t time.Time, ifZero string) string {
-	if t.IsZero() {
-		return ifZero
-	}
-	return t.Format(stampLayout)
-}
-
 // formatClock writes a duration as sacct and scontrol do: "00:06:00" or "2-00:05:00".
 func formatClock(d time.Duration) string {
 	days, hours := int(d.Hours())/24, int(d.Hours())%24

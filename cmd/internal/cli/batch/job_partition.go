@@ -1,0 +1,115 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A job that names no partition runs anywhere. It is listed under partitions that sinfo has:
+//
+//	the job                                  is listed under
+//	has hosts                                their partitions, by their labels of today
+//	has none, and some host has no label     all
+//	has none, and each host has a label      every partition, such as "cpu,gpu"
+//
+// The filter `-p all` selects such a job in each case, since scripts poll the partition to which
+// they have submitted.
+
+// maxNamedHosts is the number of hosts that one request may name.
+const maxNamedHosts = 1000
+
+func (r *jobRow) namedPartition() string {
+	return cmp.Or(r.label(slurm.LabelPartition), slurm.DefaultPartition)
+}
+
+func (r *jobRow) runsAnywhere() bool { return r.namedPartition() == slurm.DefaultPartition }
+
+func (r *jobRow) partition() string {
+	if r.foundPartition != "" {
+		return r.foundPartition
+	}
+	return r.namedPartition()
+}
+
+// acceptsPartition applies the filter --partition.
+func (q *jobQuery) acceptsPartition(r *jobRow) bool {
+	if q.partitions == nil || slices.Contains(q.partitions, r.namedPartition()) {
+		return true
+	}
+	listed := strings.Split(r.partition(), ",")
+	if q.sparesUnplaced && r.runsAnywhere() && r.hosts == nil {
+		isUnselected := func(partition string) bool { return !slices.Contains(q.partitions, partition) }
+		return !slices.ContainsFunc(listed, isUnselected)
+	}
+	return accepts(q.partitions, listed...)
+}
+
+// readPartitions finds the partitions of the rows that name none, with one listing of hosts.
+func readPartitions(ctx context.Context, cluster *client.Cluster, rows []*jobRow) error {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r *jobRow) bool { return !r.runsAnywhere() })
+	if len(rows) == 0 {
+		return nil
+	}
+	answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: hostsToRead(rows)})
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED {
+		// A rank's credential lists no hosts. It sees only its own job, which has this variable.
+		for _, r := range rows {
+			r.foundPartition = os.Getenv("SLURM_JOB_PARTITION")
+		}
+		return nil
+	}
+	setPartitions(rows, answer.GetHosts())
+	return err
+}
+
+// hostsToRead returns the names of the hosts of some rows, or nil if all hosts are needed.
+func hostsToRead(rows []*jobRow) []string {
+	names := map[string]bool{}
+	for _, r := range rows {
+		for _, name := range r.hosts {
+			names[name] = true
+		}
+		if r.hosts == nil || len(names) > maxNamedHosts {
+			return nil
+		}
+	}
+	return slices.Collect(maps.Keys(names))
+}
+
+func setPartitions(rows []*jobRow, hosts hostGroup) {
+	partitionOf := map[string]string{}
+	for i, h := range hosts {
+		partitionOf[h.Name] = hosts[i:].partition()
+	}
+	all := slices.Collect(maps.Values(partitionOf))
+	ofUnplaced := slurm.DefaultPartition
+	if !slices.Contains(all, slurm.DefaultPartition) {
+		ofUnplaced = joinDistinct(all)
+	}
+	for _, r := range rows {
+		if r.hosts == nil {
+			r.foundPartition = ofUnplaced
+			continue
+		}
+		var own []string
+		for _, name := range r.hosts {
+			if partition, isKnown := partitionOf[name]; isKnown {
+				own = append(own, partition)
+			}
+		}
+		r.foundPartition = joinDistinct(own)
+	}
+}
+
+// joinDistinct returns a sorted list with commas, which has each name once.
+func joinDistinct(names []string) string {
+	return strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), ",")
+}
