@@ -178,6 +178,7 @@ func (s *submission) labels(r *request, cpus int) map[string]string {
 	return map[string]string{
 		slurm.LabelName: title, slurm.LabelCPUs: strconv.Itoa(cpus), slurm.LabelPartition: b.Partition,
 		slurm.LabelUser: unixName(), slurm.LabelAccount: b.Account, slurm.LabelComment: s.given.Value("comment"),
+		labelQOS: publicQOS(b.QOS, r.Flags.IsPrivate()),
 	}
 }
 
