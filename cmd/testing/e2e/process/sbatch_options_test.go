@@ -24,9 +24,9 @@ func TestSbatch_BeyondTheRecordings(t *testing.T) {
 	})
 	t.Run("warnings follow the id", func(t *testing.T) {
 		u := p.user(t)
-		u.write("job.sh", "#!/bin/sh\n#SBATCH -N2 -n1\n#MUSTER --env MUSTER_RANK=1\n")
+		u.write("job.sh", "#!/bin/sh\n#SBATCH -N2 -n1\n#MUSTER --env MUSTER_WORLD=1 --grace 1h\n")
 		for _, options := range []string{"", "--array=0 --parsable"} {
-			require.Regexp(t, `\A(Submitted batch job )?\d+\n(muster: warning: .*\n)+sbatch: Warning: can't run .*\z`,
+			require.Regexp(t, `\A(Submitted batch job )?\d+\n(muster: warning: .*\n){2}sbatch: Warning: can't run .*\z`,
 				u.sh("sbatch "+options+" job.sh 2>&1"))
 		}
 	})
@@ -48,10 +48,11 @@ srun sh -c 'echo $SLURM_JOB_ACCOUNT $SLURM_JOB_QOS $((SLURM_JOB_END_TIME - $0))'
 	})
 	t.Run("the team and the host give the defaults", func(t *testing.T) {
 		u := p.user(t)
-		p.joined(p.addHost(t, batchHostPrefix+"3", "--label", "partition=gpu").Program)
+		u.joined(Start(t, "gpu1", "host", "--servers", p.Addresses(), "--machine", "gpu1", "--state-dir", t.TempDir(),
+			"--label", "partition=gpu", "--cgroups", "off", "--gpu-poll", "0"))
 		u.must("team", "set", "vision", "--default-time", "5m")
 		u.env = append(u.env, "MUSTER_TOKEN="+u.must("access", "add", "bob", "--role", "operator", "--team", "vision", "--lasting"))
-		u.sbatch("--wait -o out -w "+batchHostPrefix+"3",
+		u.sbatch("--wait -o out -w gpu1",
 			"#!/bin/sh\necho $SLURM_JOB_ACCOUNT $SLURM_JOB_PARTITION $((SLURM_JOB_END_TIME - SLURM_JOB_START_TIME))")
 		require.Equal(t, "vision gpu 300\n", u.read("out"))
 	})
