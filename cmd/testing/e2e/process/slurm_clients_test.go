@@ -76,7 +76,8 @@ func TestSlurmClients_Batchtools(t *testing.T) {
 		return
 	}
 	u := namedPool(t, OneServer).clientUser(t, debianPrefix)
-	require.Equal(t, "result: lab\nexpired: 0\nkilled: TRUE", u.sh("USER=ann Rscript batchtools.R"))
+	u.env = append(u.env, "USER=ann")
+	require.Equal(t, "result: lab\nexpired: 0\nkilled: TRUE", u.sh("Rscript batchtools.R"))
 	u.Eventually("the end of both jobs", func() bool { return u.sh("squeue --noheader") == "" })
 	require.Regexp(t, `\ACOMPLETED\nCANCELLED.*\z`, u.sh("sacct -nXP -o State"))
 }
