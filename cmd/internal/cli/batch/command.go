@@ -16,7 +16,7 @@ import (
 // Commands returns all commands of this package.
 func Commands(c *base.Globals) []*cobra.Command {
 	return []*cobra.Command{
-		newSbatch(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c), newLinks(c), newNode(c),
+		newSbatch(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c), newSacctmgr(c), newLinks(c), newNode(c),
 	}
 }
 
@@ -96,9 +96,7 @@ func (k *call) parse(s syntax, words []string) (err error) {
 // site's Slurm needs.
 func (k *call) check(settings slurm.Settings) error {
 	note, err := settings.Check()
-	if note != "" {
-		k.notef("%s", note)
-	}
+	k.noteOfSite(note)
 	return err
 }
 
