@@ -50,7 +50,7 @@ var SrunOptions = sync.OnceValue(func() Options {
 			mpi= E|preserve-env X|disable-status quit-on-interrupt`),
 		Site(`cpu-bind|cpu_bind= accel-bind= p|partition= C|constraint= comment= mincpus= resv-ports[=] T|threads=
 			slurmd-debug= msg-timeout= compress[=]`),
-		Refused("pty", "use 'muster exec JOB' or 'muster shell'"),
+		Works("pty"),
 		Refused("multi-prog", "let one script choose its program by $SLURM_PROCID"),
 		Refused("prolog= epilog= task-prolog= task-epilog=", "run that program in the script, or in a wrapper of the task"),
 		Refused("bcast[=] bcast-exclude= send-libs[=]", "use a shared file system, or '#MUSTER --upload DIR'"),

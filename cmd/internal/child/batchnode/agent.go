@@ -56,6 +56,8 @@ type Config struct {
 	Container *container.Info `json:",omitempty"`
 	// Explicit names the variables of --env and --secret-env.
 	Explicit []string `json:",omitempty"`
+	// Submitted names the variables that the job has only from its submitter. Visitors bring their own.
+	Submitted []string `json:",omitempty"`
 }
 
 // Node is a host of the job, with the room that the job has there.
@@ -63,6 +65,8 @@ type Node struct {
 	Name, Address string
 	Room          slurm.Share
 	RunsImages    bool `json:",omitempty"`
+	// TakesVisits means that the agent which has started the node knows visits, and allows exec.
+	TakesVisits bool `json:",omitempty"`
 }
 
 // Variable returns the Config as NAME=value.
@@ -86,6 +90,9 @@ func takeConfig() (c Config, _ error) {
 // A Notice is a line in the inbox of a node. A signal alone could not name its receivers, and
 // SIGTERM would end the node itself.
 type Notice struct {
+	// Visitor is where the agent has a caller for the head: see visit.go.
+	Visitor *AgentAddress `json:",omitempty"`
+
 	Signal syscall.Signal       `json:",omitempty"`
 	Scope  musterv1.SignalScope `json:",omitempty"`
 	// Warns marks the warning before the time limit. The job's --signal decides its receivers.

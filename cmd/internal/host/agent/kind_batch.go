@@ -48,6 +48,7 @@ func (batchKind) setProgram(s *rankStart) error {
 		return fmt.Errorf("prepare the rank for a batch script: %w", err)
 	}
 	cfg := nodeConfig(s)
+	s.agent.describeVisits(&cfg, s.order)
 	if err := s.agent.describeImages(&cfg, s.order, s.progress); err != nil {
 		return fmt.Errorf("prepare the rank for a batch script: %w", err)
 	}
