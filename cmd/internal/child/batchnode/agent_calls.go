@@ -24,6 +24,20 @@ type AgentAddress struct {
 	User   uint32
 }
 
+// dial connects to the agent. It checks the peer, since anyone can take the name of a socket that
+// is gone, and would then get credentials or start steps.
+func (a AgentAddress) dial() (*net.UnixConn, error) {
+	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: a.Socket})
+	if err != nil {
+		return nil, err
+	}
+	if pid, user, err := peer.Of(conn); err != nil || pid != a.PID || user != a.User {
+		_ = conn.Close()
+		return nil, errors.New("another process has the socket of the agent")
+	}
+	return conn, nil
+}
+
 // An AgentRequest asks for a container (Image), ends a container (End), or sets IsWaiting.
 type AgentRequest struct {
 	// Name identifies a container among those of the node.
@@ -67,16 +81,12 @@ func (n *node) callAgentOnce(ctx context.Context, request AgentRequest) (reply A
 	if err := errors.Join(err, json.Unmarshal(text, &agent)); err != nil {
 		return reply, err
 	}
-	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: agent.Socket})
+	conn, err := agent.dial()
 	if err != nil {
 		return reply, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	// The request may have credentials, and anyone can take the name of a socket that is gone.
-	if pid, user, err := peer.Of(conn); err != nil || pid != agent.PID || user != agent.User {
-		return reply, errors.New("another process has the socket of the agent")
-	}
 	if err := json.NewEncoder(conn).Encode(request); err != nil {
 		return reply, err
 	}

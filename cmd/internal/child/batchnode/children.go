@@ -63,11 +63,16 @@ type process struct {
 	files   []*os.File
 	ulimits *proc.Ulimits
 	step    int
+	// hasTerminal means that files[0] is a terminal, for which the process gets a session.
+	hasTerminal bool
 }
 
 // start returns the id of a new process, and the channel on which its status will arrive.
 func (c *children) start(p process) (int, <-chan Status, error) {
 	attributes := &syscall.ProcAttr{Dir: p.dir, Env: p.env, Sys: &syscall.SysProcAttr{Setpgid: true}}
+	if p.hasTerminal {
+		attributes.Sys = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	}
 	for _, file := range p.files {
 		attributes.Files = append(attributes.Files, file.Fd())
 	}

@@ -15,7 +15,8 @@
 //	          their input, output, signals and exits. They are killed if it ends.
 //
 // So a step needs neither the servers nor the agents, not even to start. Only a step with a
-// container of its own waits for the agents of its nodes.
+// container of its own waits for the agents of its nodes. An srun outside the job reaches the head
+// through an exec: see visit.go.
 //
 // # How a job ends
 //
@@ -52,11 +53,13 @@
 //	head.go                 the script, and the end of the job
 //	head_blame.go           which failed task is the cause of a failed job
 //	head_notes.go           the lines that say why a job has ended
+//	visit_head.go           steps from outside, with their variables and directory
 //	room.go                 which nodes and GPUs a step gets, and when
 //
 // These run in srun; start at srun.go:
 //
 //	srun.go                 Step.Run, which starts a step; Cancel runs in scancel
+//	visit.go                how it reaches a job from outside
 //	plan.go                 what the options of srun ask for
 //	srun_container.go       the options about images, and the wait for containers
 //	srun_supervise.go       exits, signals and time limits
@@ -69,6 +72,7 @@
 //	output.go               lines, labels and files
 //	output_upload.go        where the files of a job with an upload land
 //	secrets.go              which output is masked, and where
+//	terminal.go             --pty
 //	pmi.go                  the keys and barriers of MPICH
 //
 // The agent uses the exported names of these files, and the rest runs in a node:

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -33,6 +34,8 @@ type head struct {
 	output *scriptOutput
 	room   *room
 	pins   sync.Map // the look-up of each image's digest, by name; see pinOnce
+	// visitingSteps counts the steps of visitors that do not have their end yet.
+	visitingSteps atomic.Int64
 
 	// Only the goroutine of runHead uses these.
 	hasAnnounced bool
@@ -66,8 +69,10 @@ func (n *node) runHead(command []string) Ending {
 		return Ending{Status: Status{Code: cmp.Or(errnoOf(err), 1)}, Failure: err.Error()}
 	}
 	h.awaitStopIfLost()
+	graceEnds := time.Now().Add(h.cfg.Grace)
 	h.endEverywhere()
 	h.endAll()
+	h.awaitVisitors(graceEnds.Add(lastWords))
 	return h.endingAfter(status)
 }
 
@@ -99,6 +104,7 @@ func (h *head) runScript(command []string) (Status, error) {
 		return Status{}, err
 	}
 	defer h.script.Store(0)
+	close(h.gathered)
 	return h.awaitScript(ended), nil
 }
 
@@ -268,6 +274,10 @@ func (h *head) awaitSignalIfEnding() {
 
 // serveStep holds the room of a step, and learns how the step has ended.
 func (h *head) serveStep(s *stream, w want) {
+	if s.isOfVisitor {
+		h.visitingSteps.Add(1)
+		defer h.visitingSteps.Add(-1)
+	}
 	fromSrun := make(chan message)
 	stepCtx, cancel := context.WithCancel(h.ending)
 	defer cancel()
@@ -295,6 +305,10 @@ func (h *head) serveStep(s *stream, w want) {
 	defer step.setRunning(false)
 	began := time.Now()
 	s.send(message{Grant: &g})
+	if s.isOfVisitor {
+		stop := h.tellOfEnd(s, g.Step)
+		defer stop()
+	}
 	for m := range fromSrun {
 		if m.Lost != "" {
 			h.noteLoss(m.Lost)
@@ -307,7 +321,9 @@ func (h *head) serveStep(s *stream, w want) {
 			h.reportWaitingEverywhere()
 		}
 		if m.Ended != nil {
-			h.noteOutcome(began, *m.Ended)
+			if !s.isOfVisitor {
+				h.noteOutcome(began, *m.Ended)
+			}
 			h.awaitStopIfLost()
 			h.awaitSignalIfEnding()
 			return

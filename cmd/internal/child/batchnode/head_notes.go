@@ -1,6 +1,7 @@
 package batchnode
 
 import (
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -45,6 +46,11 @@ func (h *head) explainLateStop() {
 
 // noteCancellation writes Slurm's line about a stopped job, which tools look for.
 func (h *head) noteCancellation(reason string) {
+	h.output.notef("%s", h.cancellation("JOB "+h.cfg.JobID, reason))
+}
+
+// cancellation returns that line for a subject such as "JOB 7" or "STEP 7.0".
+func (h *head) cancellation(subject, reason string) string {
 	due := ""
 	// A stop has only this text. The part after a colon may come from a user or a program. A job
 	// that "asked for a fresh time limit" is requeued, and has not reached its limit.
@@ -53,8 +59,8 @@ func (h *head) noteCancellation(reason string) {
 		due = " DUE TO TIME LIMIT"
 	}
 	reason = strings.Replace(reason, "raise --memory", "raise --mem", 1) // as sbatch calls it
-	h.output.notef("*** JOB %s ON %s CANCELLED AT %s%s *** %s",
-		h.cfg.JobID, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
+	return fmt.Sprintf("*** %s ON %s CANCELLED AT %s%s *** %s",
+		subject, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
 }
 
 // countedStep counts a step among the receivers of a warning, except while it awaits its image.

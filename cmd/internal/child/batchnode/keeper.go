@@ -32,6 +32,29 @@ func (c keeperChannel) report(r keeper.Report) {
 	}
 }
 
+// arrivals gets a value while the channel has a notice. That of a visitor comes without Doorbell,
+// since a keeper delays signals.
+func (c keeperChannel) arrivals() <-chan struct{} {
+	if c == noChannel {
+		return nil
+	}
+	arrived := make(chan struct{})
+	go func() {
+		for {
+			watched := []unix.PollFd{{Fd: int32(c), Events: unix.POLLIN}}
+			_, err := unix.Poll(watched, -1)
+			if err == unix.EINTR {
+				continue
+			}
+			if err != nil || watched[0].Revents != unix.POLLIN {
+				return // the keeper has gone
+			}
+			arrived <- struct{}{}
+		}
+	}()
+	return arrived
+}
+
 // next returns the notices since the last call. The keeper sends each before its signal.
 func (c keeperChannel) next() (notices []Notice) {
 	if c == noChannel {

@@ -34,6 +34,8 @@ type node struct {
 	// On the head, links has the link to each worker at its rank. A worker has one, to the head.
 	links []*link
 	head  *head // nil on a worker
+	// gathered is closed when the head can serve steps.
+	gathered chan struct{}
 
 	// hostEnv is job.Env without the image of the job.
 	hostEnv      []string
@@ -106,7 +108,7 @@ func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 }
 
 func newNode(terminated <-chan struct{}) (n *node, err error) {
-	n = &node{keeper: takeChannel(), missedWarnings: make(chan syscall.Signal, 1)}
+	n = &node{keeper: takeChannel(), gathered: make(chan struct{}), missedWarnings: make(chan syscall.Signal, 1)}
 	n.cfg, err = takeConfig()
 	if err != nil {
 		return nil, err
@@ -162,8 +164,11 @@ func (n *node) handleSignals(terminated <-chan struct{}) {
 		in := inbox{path: n.cfg.Inbox}
 		notices := func() []Notice { return append(in.next(), n.keeper.next()...) }
 		n.obey(notices()) // notices may have arrived before Doorbell had a handler
+		told := n.keeper.arrivals()
 		for {
 			select {
+			case <-told:
+				n.obey(notices())
 			case <-doorbell:
 				n.obey(notices())
 			case <-stops:
@@ -176,6 +181,7 @@ func (n *node) handleSignals(terminated <-chan struct{}) {
 }
 
 // obey records the reason of a stop, and sends signals to all processes, the steps or the script.
+// It also lets visitors in.
 func (n *node) obey(notices []Notice) {
 	for _, notice := range notices {
 		if notice.Warns {
@@ -185,6 +191,8 @@ func (n *node) obey(notices []Notice) {
 			notice.Scope = musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM
 		}
 		switch script := int(n.script.Load()); {
+		case notice.Visitor != nil:
+			go n.serveVisit(*notice.Visitor)
 		case notice.Signal == 0:
 			n.stopReason.Store(notice.Stop)
 		case notice.Scope == musterv1.SignalScope_SIGNAL_SCOPE_ALL:
@@ -286,11 +294,16 @@ func (n *node) serve(s *stream) {
 	if request.Launch != nil {
 		to = request.Launch.To
 	}
+	if request.Launch != nil && s.isOfVisitor {
+		request.Launch.IsBesideScript = n.script.Load() != 0
+	}
 	switch {
 	case err != nil:
 	case request.Describe:
 		s.send(message{Job: &n.job})
-	case request.Pin != nil && isLocal:
+	case request.Visitor != nil && s.isOfVisitor:
+		s.send(message{Job: n.head.describeTo(*request.Visitor)})
+	case request.Pin != nil && (isLocal || s.isOfVisitor):
 		s.send(message{Error: "only the nodes of a job may look up its images"})
 	case to < 0 || to >= n.cfg.Nodes:
 		s.send(message{Error: "the job has no such node"})

@@ -30,6 +30,8 @@ type part struct {
 	dir    string            // the working directory on the host
 	inside *nodeContainer    // nil if the tasks run on the host
 	pmi    *pmiSpace         // nil if the tasks get no PMI
+	// terminal is nil unless task 0 is here and has one.
+	terminal *os.File
 
 	files   map[string]*outputFile
 	pids    []int
@@ -63,7 +65,10 @@ func (n *node) runPart(s *stream, l *launch) {
 	p.noteVariables()
 	p.dir = p.workingDirectory()
 	p.offerPMI() // lets the tasks of an MPI program find each other
-	tasksEnded := n.duty.notePart(p.NodeID == 0)
+	tasksEnded := func() {}
+	if !p.IsBesideScript {
+		tasksEnded = n.duty.notePart(p.NodeID == 0)
+	}
 	for local := range p.Tasks {
 		p.startTask(local)
 	}
@@ -141,6 +146,8 @@ func (p *part) obey() {
 			return
 		case kind == frameStdin:
 			input <- slices.Clone(content)
+		case m.Window != nil:
+			p.resize(*m.Window)
 		case m.InputEnds:
 			input <- nil
 		case m.Signal == syscall.SIGKILL:
@@ -181,6 +188,7 @@ func (p *part) finish() {
 		for children.signal(p.isOwn, onlyCount) > 0 {
 			time.Sleep(savingPoll)
 		}
+	case p.terminal != nil: // a person has left the shell, and waits for no background job
 	case p.failed.Load() == nil:
 		awaitAtMost(&p.copies, linger)
 	}

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,6 +25,9 @@ import (
 // ErrNoJob means that this process does not run below a node.
 var ErrNoJob = errors.New("this is no job of 'muster sbatch'")
 
+// ErrOtherJob means that --jobid is not the job of this process, so the step needs a Visit.
+var ErrOtherJob = errors.New("that is another job")
+
 // Ulimits are the umask and the limits that tasks get.
 type Ulimits = proc.Ulimits
 
@@ -35,9 +39,12 @@ type Step struct {
 	Env     []string
 	Dir     string
 	Ulimits *Ulimits
+	// Visit is nil inside the job. Otherwise Env has only the variables that may travel.
+	Visit *Visit
 
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
+	Terminal       Terminal // nil unless Stdin is one
 }
 
 // srun is the state of one call of Step.Run.
@@ -53,6 +60,9 @@ type srun struct {
 	grant   *grant
 	parts   []*remotePart
 	streams streams
+	window  *Window // nil unless task 0 gets a terminal
+	// isCutOff means that the visit has ended before the tasks.
+	isCutOff bool
 
 	// container is nil unless the step has its own. workdir is the value of --container-workdir.
 	container *stepContainer
@@ -76,10 +86,19 @@ type remotePart struct {
 // Run runs the step, and returns the exit code of srun. ctx only ends the wait for room.
 func (step Step) Run(ctx context.Context) (code int, err error) {
 	s := &srun{Step: step, socket: variablesOf(step.Env)[slurm.NodeVariable]}
+	code, err = s.run(ctx)
+	isUnfinished := err != nil || s.isCutOff
+	if loss := s.Visit.loss(); loss != nil && isUnfinished {
+		return 0, fmt.Errorf("the step in job %s is lost: %w", s.Visit.job.Names.JobID, loss)
+	}
+	return code, err
+}
+
+func (s *srun) run(ctx context.Context) (code int, err error) {
 	if err := s.prepare(); err != nil {
 		return 0, err
 	}
-	s.head, err = dial(s.socket, message{Reserve: &s.plan.want})
+	s.head, err = s.dial(message{Reserve: &s.plan.want})
 	if err != nil {
 		return 0, err
 	}
@@ -103,18 +122,34 @@ func (step Step) Run(ctx context.Context) (code int, err error) {
 	if err := s.launch(names.JobName); err != nil {
 		return 0, err
 	}
+	followHead := sync.OnceFunc(s.followHead) // a second call waits for the first
 	result := s.awaitContainers(signals)
 	if result == nil { // no container has failed, so the tasks run
+		giveBack := s.takeTerminal()
+		go followHead()
 		go s.feed() // forwards the standard input
 		result = new(s.supervise(signals))
+		giveBack()
 	}
 	isComplete := s.closeStreams()
 	if !isComplete {
 		result.Code = cmp.Or(result.Code, 1)
 	}
 	s.head.send(message{Ended: result})
-	_, _ = s.head.receive() // the head ends the stream when the script may go on
+	followHead()
 	return result.Code, nil
+}
+
+// followHead prints why the job ends, if the head says so. It returns when the head has ended the
+// stream, so that the script may go on.
+func (s *srun) followHead() {
+	for {
+		m, _ := s.head.receive()
+		if m.Error == "" {
+			return
+		}
+		s.notef("error: %s", m.Error)
+	}
 }
 
 // Cancel ends the job below whose node this process runs.
@@ -153,25 +188,37 @@ func dial(socket string, request message) (*stream, error) {
 	return s, nil
 }
 
-// prepare fetches the job's description from the node, reads the options, and plans the step.
-func (s *srun) prepare() error {
-	node, err := dial(s.socket, message{Describe: true})
-	if err != nil {
-		return err
+// dial sends a request to the node of this srun, which is the head for a visitor.
+func (s *srun) dial(request message) (*stream, error) {
+	if s.Visit != nil {
+		return s.Visit.dial(request)
 	}
-	m, err := node.receive()
-	_ = node.Close()
-	s.job = m.Job
-	if s.job == nil {
-		return err
-	}
-	if setting, isGiven := s.Given.Last("jobid"); isGiven && setting.Value != s.job.Names.JobID {
-		return setting.Errorf("srun starts steps only in its own job, which is %s; for another one, use 'muster exec'",
-			s.job.Names.JobID)
+	return dial(s.socket, request)
+}
+
+// describe fetches the job's description from the node.
+func (s *srun) describe() (err error) {
+	if s.Visit != nil {
+		return s.describeFromOutside()
 	}
 	s.dir = s.Dir
+	s.job, err = askForJob(s.dial, message{Describe: true})
+	if err == nil && s.Given.Has("jobid") && !s.job.hasID(s.Given.Value("jobid")) {
+		return ErrOtherJob
+	}
+	return err
+}
+
+// prepare reads the options, and plans the step.
+func (s *srun) prepare() (err error) {
+	if err := s.describe(); err != nil {
+		return err
+	}
+	if err := s.readTerminal(); err != nil {
+		return err
+	}
 	if s.Given.Has("chdir") {
-		s.dir = pathIn(s.Dir, s.Given.Value("chdir"))
+		s.dir = pathIn(s.dir, s.Given.Value("chdir"))
 	}
 	s.plan, err = planStep(s.Given, s.job)
 	if err != nil {
@@ -218,6 +265,11 @@ func (s *srun) awaitGrant(ctx context.Context) error {
 			s.notef("Job %s step creation temporarily disabled, retrying (Requested nodes are busy)", s.job.Names.JobID)
 		}
 	}
+	isForeign := func(node int) bool { return !s.job.hasNode(node) }
+	size := len(s.plan.tasks)
+	if len(s.grant.Nodes) != size || len(s.grant.GPUs) != size || slices.ContainsFunc(s.grant.Nodes, isForeign) {
+		return errors.New("the first node of the job has granted other nodes than the step needs")
+	}
 	return nil
 }
 
@@ -233,7 +285,7 @@ func (s *srun) launch(jobName string) error {
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
 		Env: s.variableChanges(nodes), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
-		Container: s.container, Workdir: s.workdir, Landing: s.job.landingOfStep(s.dir),
+		Container: s.container, Workdir: s.workdir, Landing: s.job.landingOfStep(s.dir), Window: s.window,
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)
@@ -244,7 +296,7 @@ func (s *srun) launch(jobName string) error {
 		l.Tasks = s.plan.tasksOf(i, gpus)
 		l.CPUs = cmp.Or(s.plan.want.Shares[i].CPUs, node.Room.CPUs)
 		l.GPUs = len(gpus)
-		stream, err := dial(s.socket, message{Launch: &l})
+		stream, err := s.dial(message{Launch: &l})
 		if err != nil {
 			return err // the end of this process ends the other parts
 		}

@@ -122,6 +122,10 @@ func (s *srun) firstMessage(p *remotePart) news {
 // containerFailure reports a node that is lost or got no container, and returns the step's failure.
 func (s *srun) containerFailure(n news) *outcome {
 	name := s.job.Nodes[n.part.node].Name
+	if n.isLost && s.Visit.loss() != nil {
+		s.isCutOff = true
+		return &outcome{Code: 1}
+	}
 	if n.isLost {
 		s.notef("error: Node failure on %s", name)
 		s.head.send(message{Lost: name})

@@ -96,6 +96,9 @@ func (s *srun) openStreams(names slurm.Names) (err error) {
 	if st.Output == st.Error {
 		st.Together = st.Output.isFileOfNode() || s.stdout == s.stderr || isSameFile(s.stdout, s.stderr)
 	}
+	if s.window != nil {
+		st = streams{Input: "0", Output: "0", Error: "0", Together: true, Unbuffered: true}
+	}
 	st.MasksOutput, st.MasksError = s.endsInFileOfMuster(s.stdout), s.endsInFileOfMuster(s.stderr)
 	s.streams = st
 	return nil

@@ -120,6 +120,8 @@ func (s *srun) listen(p *remotePart, arriving chan<- news) {
 func (v *supervision) handle(n news) {
 	name := v.job.Nodes[n.part.node].Name
 	switch {
+	case n.isLost && v.Visit.loss() != nil:
+		v.isCutOff = true
 	case n.isLost:
 		v.notef("error: Node failure on %s", name)
 		v.status.Code = max(v.status.Code, 1)

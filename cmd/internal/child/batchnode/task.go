@@ -45,6 +45,7 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 		return nil, err
 	}
 	child.files = t.theirs
+	child.hasTerminal = t.hasTerminal()
 	pid, ended, err := t.node.children.start(child)
 	if err != nil {
 		_ = socket.Close()
@@ -85,6 +86,9 @@ func lookPath(name, searchPath, workingDirectory string) string {
 
 // openFiles provides the three standard files of the task.
 func (t *runningTask) openFiles() error {
+	if t.hasTerminal() {
+		return t.openTerminal()
+	}
 	input, err := t.openInput()
 	if err != nil {
 		return err
@@ -134,6 +138,12 @@ func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	t.copyOutput(reader, to, route.isFileOfNode() || t.Streams.masks(kind))
+	return writer, nil
+}
+
+// copyOutput starts to copy an output of the task to t.tail and a sink.
+func (t *runningTask) copyOutput(reader *os.File, to io.Writer, masksSecrets bool) {
 	lines := &lineWriter{to: to}
 	if t.Streams.Label {
 		width := len(strconv.Itoa(t.Size - 1))
@@ -144,7 +154,7 @@ func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 		to = lines
 	}
 	var secrets []string
-	if route.isFileOfNode() || t.Streams.masks(kind) {
+	if masksSecrets {
 		secrets = t.node.secrets
 	}
 	toSink := keeper.NewRedactor(to, secrets)
@@ -158,7 +168,6 @@ func (t *runningTask) pipeTo(route route, kind frameKind) (*os.File, error) {
 		toSink.Flush()
 		lines.pass(len(lines.partial)) // flushes an unfinished last line
 	})
-	return writer, nil
 }
 
 // sinkOf returns where a route sends this task's output: to srun, nowhere, or to a file.

@@ -52,6 +52,8 @@ type message struct {
 	Reserve  *want   `json:",omitempty"`
 	Launch   *launch `json:",omitempty"`
 	Cancel   bool    `json:",omitempty"` // the job asks for its own end
+	// Visitor replaces Describe for a step from outside.
+	Visitor *visitor `json:",omitempty"`
 
 	// Error is the last message of a node that refuses a request.
 	Error string `json:",omitempty"`
@@ -71,6 +73,7 @@ type message struct {
 
 	// After Launch.
 	Signal     syscall.Signal `json:",omitempty"` // srun
+	Window     *Window        `json:",omitempty"` // srun: its terminal has a new size
 	InputEnds  bool           `json:",omitempty"` // srun
 	InputTaken bool           `json:",omitempty"` // node: the next frame of input may follow
 	Barrier    *barrier       `json:",omitempty"` // both, see pmi.go
@@ -104,6 +107,14 @@ type job struct {
 	Upload, SubmitDir string `json:",omitempty"`
 	// StartInImage is where the script starts in the job's container, if the node runs in Upload.
 	StartInImage string `json:",omitempty"`
+	// Visitor answers the request of that name with its counterpart on the head.
+	Visitor visitor `json:",omitzero"`
+}
+
+// visitor has the variables and the working directory of an srun outside the job.
+type visitor struct {
+	Env keeper.Strings
+	Dir []byte
 }
 
 // want asks for the nodes of a step. A node is its index in the job.
@@ -147,6 +158,10 @@ type launch struct {
 	Workdir   string         `json:",omitempty"`
 	// Landing is the counterpart of Dir.
 	Landing landing `json:",omitzero"`
+	// Window is nil unless task 0 gets a terminal.
+	Window *Window `json:",omitempty"`
+	// IsBesideScript is set by the head for a visitor's step, which the hang policy then ignores.
+	IsBesideScript bool `json:",omitempty"`
 }
 
 // task is a process of a step. GPUs has indexes into the job's list of GPUs on the task's node.
@@ -209,6 +224,8 @@ type stream struct {
 	net.Conn
 	sending sync.Mutex
 	buffer  []byte // of the last frame
+
+	isOfVisitor bool // only on the head
 }
 
 func (s *stream) sendFrame(kind frameKind, content []byte) error {

@@ -1,10 +1,15 @@
 package batch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/signal"
 	"slices"
+	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -12,18 +17,24 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
 func newSrun(c *base.Globals) *cobra.Command {
 	return newCommand(c, &cobra.Command{
 		Use:   "srun [OPTIONS] PROGRAM [ARGS…]",
-		Short: "Start a step in a job of sbatch",
-		Long: `Start tasks on the nodes of the job in whose script this runs, as Slurm's srun does. By default
-these are all tasks of the job. -N, -n and -w choose others, and -l, -o, -e and -i their streams.
+		Short: "Run tasks in a job, or in a new one",
+		Long: `Start tasks on the nodes of a job of sbatch or salloc, as Slurm's srun does. By default these are
+all tasks of the job. -N, -n and -w choose others, and -l, -o, -e and -i their streams. With --pty,
+task 0 gets a terminal.
+
+Outside a job, srun waits for a new one, which ends with the step. --jobid enters a running job
+instead, if you may use 'muster exec' there.
 
 A step that asks for GPUs, -c, --exact or --exclusive gets its own share of the job, and waits for
-it. Other steps overlap. A step needs no server, and ends with its srun.
+it. Other steps overlap. A step ends with its srun. In a script it needs no server.
 
 With --container-image, the tasks of each node share a container, as under Pyxis. It ends with the
 step, unless --container-name keeps it for later ones.
@@ -39,31 +50,91 @@ func runSrun(k *call) error {
 		_, err := fmt.Fprintln(k.cmd.OutOrStdout(), "MPI plugin types are...\n\tnone\n\tpmi2")
 		return err
 	}
-	if os.Getenv(slurm.NodeVariable) == "" {
-		return errors.New("srun starts steps in a job of 'muster sbatch', and this is none: " +
-			"use 'muster shell' for a terminal, or 'muster submit --wait -- PROGRAM'")
+	if len(k.args) == 0 {
+		return cmp.Or(k.check(k.given), errors.New("no command is given: write srun [OPTIONS] PROGRAM [ARGS…]"))
 	}
-	given := slices.Concat(slurm.PyxisVariables(os.LookupEnv), slurm.SrunVariables(os.LookupEnv), k.given)
-	if err := k.check(given); err != nil {
+	id := os.Getenv(slurm.AllocationVariable)
+	isInAllocation := id != "" && id == os.Getenv("SLURM_JOB_ID")
+	isBelowNode := os.Getenv(slurm.NodeVariable) != "" && !isInAllocation
+	if k.given.Has("jobid") {
+		id = k.given.Value("jobid")
+	} else if !isInAllocation && !isBelowNode {
+		return runAlone(k)
+	}
+	if err := k.check(k.settingsOfStep(os.Environ())); err != nil {
 		return err
 	}
-	if len(k.args) == 0 {
-		return errors.New("no command is given: write srun [OPTIONS] PROGRAM [ARGS…]")
+	if isBelowNode {
+		code, err := k.runStep(nil, os.Environ())
+		if !errors.Is(err, batchnode.ErrOtherJob) {
+			return withExitCode(code, err)
+		}
 	}
+	return k.runFromOutside(id)
+}
+
+// settingsOfStep returns the options of srun, after their defaults from some variables.
+func (k *call) settingsOfStep(env []string) slurm.Settings {
+	lookUp := lookUpIn(env)
+	return slices.Concat(slurm.PyxisVariables(lookUp), slurm.SrunVariables(lookUp), k.given)
+}
+
+// lookUpIn returns os.LookupEnv for a list of NAME=value, in which later entries win.
+func lookUpIn(env []string) func(string) (string, bool) {
+	return func(name string) (string, bool) {
+		prefix := name + "="
+		for _, pair := range slices.Backward(env) {
+			if value, isSet := strings.CutPrefix(pair, prefix); isSet {
+				return value, true
+			}
+		}
+		return "", false
+	}
+}
+
+// runStep runs k.args as a step, and returns the exit code of srun. visit is nil inside the job.
+func (k *call) runStep(visit *batchnode.Visit, env []string) (code int, err error) {
 	dir, err := os.Getwd()
 	if err != nil {
-		return fmt.Errorf("cannot find the working directory: %w", err)
+		return 0, fmt.Errorf("cannot find the working directory: %w", err)
 	}
 	step := batchnode.Step{
-		Given: given, Command: k.args, Env: os.Environ(), Dir: dir,
+		Given: k.settingsOfStep(env), Command: k.args, Env: env, Dir: dir, Visit: visit,
 		Stdin: k.cmd.InOrStdin(), Stdout: k.cmd.OutOrStdout(), Stderr: k.cmd.ErrOrStderr(),
+	}
+	if visit != nil {
+		step.Env = variablesToBring(env, step.Given.Value("export"))
+	}
+	if terminal.IsTerminal(step.Stdin) {
+		step.Terminal = ownTerminal{step.Stdin}
+		signal.Ignore(syscall.SIGTTIN) // in the background a read then fails, and does not stop srun
 	}
 	if u := client.OwnUlimits(); u != nil {
 		step.Ulimits = &batchnode.Ulimits{
 			Umask: u.Umask, StackBytes: u.StackBytes, OpenFiles: u.OpenFiles, CoreBytes: u.CoreBytes, LockedBytes: u.LockedBytes,
 		}
 	}
-	return withExitCode(step.Run(k.cmd.Context()))
+	return step.Run(k.cmd.Context())
+}
+
+// ownTerminal is the standard input as a batchnode.Terminal.
+type ownTerminal struct{ input io.Reader }
+
+func (t ownTerminal) Window() batchnode.Window {
+	size := terminal.Size(t.input)
+	return batchnode.Window{Rows: uint16(size.GetRows()), Columns: uint16(size.GetColumns())}
+}
+
+func (t ownTerminal) Take(resize func(batchnode.Window)) (giveBack func()) {
+	restore := terminal.MakeRaw(t.input)
+	stopResizing := terminal.FollowSize(nil, func(*musterv1.WindowSize) error {
+		resize(t.Window())
+		return nil
+	}, t.input)
+	return func() {
+		stopResizing()
+		restore()
+	}
 }
 
 // newNode returns the hidden command that an agent runs as each rank of a job of sbatch.

@@ -48,7 +48,7 @@ done`
 
 // command is a running command of `muster exec`. It changes only within a client.Command.Step.
 type command struct {
-	program *keeper.Program
+	program *keeper.Program // nil for a visit: see exec_visit.go
 	streams *commandStreams
 	mark    string
 	news    []byte // all status messages read from its keeper so far, for the next agent
@@ -66,6 +66,9 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 	} else {
 		rankEnded = one.done
 		log = a.logOf(one.rank)
+	}
+	if isVisit(c.Order) {
+		return a.visit(ctx, one, c)
 	}
 	log = log.With("caller", c.Order.GetCaller())
 	running, err := a.openCommand(one, c, log)

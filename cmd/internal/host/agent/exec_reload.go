@@ -78,8 +78,9 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 	// Stop the commands that could not be frozen. A command that splices from a dead mount holds the
 	// lock of its pipe, and a thread that reads that pipe keeps the agent from replacing itself.
 	for c, running := range a.commands.Range {
-		if !frozen[c] {
-			running.(*command).program.Stop(commandGrace, "the agent of its host is being replaced")
+		program := running.(*command).program
+		if !frozen[c] && program != nil {
+			program.Stop(commandGrace, "the agent of its host is being replaced")
 		}
 	}
 	if writeErr != nil {
@@ -110,7 +111,10 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 // until the command is thawed.
 func (c *command) save() (state []byte, descriptors []int, ok bool) {
 	saved := savedCommand{Mark: c.mark, News: c.news, Input: c.streams.input}
-	news, control := c.program.Pipes()
+	var news, control *os.File
+	if c.program != nil {
+		news, control = c.program.Pipes()
+	}
 	files := []*os.File{news, control, c.streams.stdin, c.streams.stdout, c.streams.stderr}
 	if c.streams.isTerminal() {
 		files = files[:3] // stdout is the same file as stdin, and there is no stderr
@@ -195,6 +199,9 @@ func (in *Inheritance) command(c *client.Command) (*command, error) {
 	if streams.isTerminal() {
 		streams.stdout = streams.stdin
 	}
-	program := keeper.Inherit(news, control, saved.Mark)
-	return &command{program: program, streams: streams, mark: saved.Mark, news: saved.News}, nil
+	running := &command{streams: streams, mark: saved.Mark, news: saved.News}
+	if !isVisit(c.Order) {
+		running.program = keeper.Inherit(news, control, saved.Mark)
+	}
+	return running, nil
 }

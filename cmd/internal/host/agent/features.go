@@ -26,6 +26,7 @@ var features = []string{
 	"resume",       // it knows ExecSpawn.Claim
 	"script",       // it knows Exec.Script
 	"signal-group", // it knows Exec.SignalTo
+	featureSrun,    // it lets srun visit batch jobs; see Agent.offer
 	featureSSH,     // it knows ExecSpawn.Ssh; see Agent.offer
 	"standby",      // it knows Exec.Standby
 	featureSteps,   // it knows Exec.Steps
@@ -38,7 +39,7 @@ func (a *Agent) offer() *musterv1.HostSpec {
 	offer := hardware.WithCapacity(a.cfg.Offer)
 	offer.Features = slices.Concat(features, offer.Features, a.users.features())
 	if !a.cfg.AllowExec {
-		needsExec := func(f string) bool { return f == featureExec || f == featureSSH }
+		needsExec := func(f string) bool { return f == featureExec || f == featureSSH || f == featureSrun }
 		offer.Features = slices.DeleteFunc(offer.Features, needsExec)
 	}
 	if a.groups != nil { // runs get control groups
