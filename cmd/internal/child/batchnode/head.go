@@ -36,6 +36,8 @@ type head struct {
 	pins   sync.Map // the look-up of each image's digest, by name; see pinOnce
 	// visitingSteps counts the steps of visitors that do not have their end yet.
 	visitingSteps atomic.Int64
+	// stepsFromOutside has the numbers, as texts, of those and of the steps that their tasks start.
+	stepsFromOutside sync.Map
 
 	// Only the goroutine of runHead uses these.
 	hasAnnounced bool
@@ -304,6 +306,13 @@ func (h *head) serveStep(s *stream, w want) {
 	step.setRunning(true)
 	defer step.setRunning(false)
 	began := time.Now()
+	_, hasParentFromOutside := h.stepsFromOutside.Load(w.Parent)
+	isFromOutside := s.isOfVisitor || hasParentFromOutside
+	if isFromOutside {
+		h.stepsFromOutside.Store(fmt.Sprint(g.Step), true)
+		defer h.stepsFromOutside.Delete(fmt.Sprint(g.Step))
+		g.IsBesideScript = h.script.Load() != 0
+	}
 	s.send(message{Grant: &g})
 	if s.isOfVisitor {
 		stop := h.tellOfEnd(s, g.Step)
@@ -321,7 +330,7 @@ func (h *head) serveStep(s *stream, w want) {
 			h.reportWaitingEverywhere()
 		}
 		if m.Ended != nil {
-			if !s.isOfVisitor {
+			if !isFromOutside {
 				h.noteOutcome(began, *m.Ended)
 			}
 			h.awaitStopIfLost()

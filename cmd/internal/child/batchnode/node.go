@@ -294,9 +294,6 @@ func (n *node) serve(s *stream) {
 	if request.Launch != nil {
 		to = request.Launch.To
 	}
-	if request.Launch != nil && s.isOfVisitor {
-		request.Launch.IsBesideScript = n.script.Load() != 0
-	}
 	switch {
 	case err != nil:
 	case request.Describe:

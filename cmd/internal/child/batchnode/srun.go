@@ -98,6 +98,7 @@ func (s *srun) run(ctx context.Context) (code int, err error) {
 	if err := s.prepare(); err != nil {
 		return 0, err
 	}
+	s.plan.want.Parent = variablesOf(s.Env)[stepVariable]
 	s.head, err = s.dial(message{Reserve: &s.plan.want})
 	if err != nil {
 		return 0, err
@@ -285,7 +286,8 @@ func (s *srun) launch(jobName string) error {
 	l := launch{
 		Step: s.grant.Step, JobName: jobName, Size: s.plan.taskCount(), Command: s.Command, Dir: []byte(s.dir),
 		Env: s.variableChanges(nodes), Dirs: s.job.Dirs, Ulimits: s.Ulimits, Streams: s.streams, MPI: s.mpi,
-		Container: s.container, Workdir: s.workdir, Landing: s.job.landingOfStep(s.dir), Window: s.window,
+		Container: s.container, Workdir: s.workdir, Landing: s.job.landingOfStep(s.dir),
+		Window: s.window, IsBesideScript: s.grant.IsBesideScript,
 	}
 	l.MPI.Name = fmt.Sprintf("muster_%s_%d_%d", s.job.Names.JobID, s.job.Attempt, l.Step)
 	l.MPI.Mapping = processMapping(s.plan.tasks, s.plan.isCyclic)

@@ -125,6 +125,8 @@ type want struct {
 	Required, Candidates []int
 	// Overlaps means that the step holds no room, and waits for none.
 	Overlaps bool
+	// Parent is the number of the step whose task has called srun, if any.
+	Parent string `json:",omitempty"`
 }
 
 // grant has the nodes of a step in the order of the job, and the indexes of their GPUs.
@@ -132,6 +134,8 @@ type grant struct {
 	Step  int
 	Nodes []int
 	GPUs  [][]int
+	// IsBesideScript means that the hang policy ignores the step, since it stems from a visitor.
+	IsBesideScript bool `json:",omitempty"`
 }
 
 // launch is the part of a step on one node.
@@ -160,7 +164,7 @@ type launch struct {
 	Landing landing `json:",omitzero"`
 	// Window is nil unless task 0 gets a terminal.
 	Window *Window `json:",omitempty"`
-	// IsBesideScript is set by the head for a visitor's step, which the hang policy then ignores.
+	// IsBesideScript is that of the grant.
 	IsBesideScript bool `json:",omitempty"`
 }
 

@@ -151,7 +151,7 @@ func TestSrun_EntersAnImage(t *testing.T) {
 	id := u.jobToVisit("-N2 --container-image $TWO", "")
 	const task = `echo $(cat /marker) $(pwd) $A $OWN`
 	require.Equal(t, "two /code image x", u.sh("OWN=x srun -r1 --jobid "+id+" sh -c '"+task+"'"))
-	w := startWindow(t, u.Cluster, u.asSrun(id, "--pty", "sh", "-c", task+" >/dev/tty"))
+	w := startWindow(t, u.Cluster, u.asSrun(id, "-N1", "--pty", "sh", "-c", task+" >/dev/tty"))
 	w.shows("two /code image")
 	w.ends(0, "^$")
 }
