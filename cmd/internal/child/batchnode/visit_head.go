@@ -75,7 +75,7 @@ func (h *head) describeTo(v visitor) *job {
 	return &j
 }
 
-// variablesOfVisitor returns the variables that the script would have, had the visitor submitted it.
+// variablesOfVisitor returns the script's variables as if the visitor had submitted it.
 func (h *head) variablesOfVisitor(brought variables) variables {
 	env := variablesOf(h.hostEnv)
 	commands, _, _ := strings.Cut(env["PATH"], ":")
