@@ -56,7 +56,7 @@ type Config struct {
 	Container *container.Info `json:",omitempty"`
 	// Explicit names the variables of --env and --secret-env.
 	Explicit []string `json:",omitempty"`
-	// Submitted names the variables that the job has only from its submitter. Visitors bring their own.
+	// Submitted names the variables that the job has only from its submitter.
 	Submitted []string `json:",omitempty"`
 }
 
