@@ -52,6 +52,8 @@ type message struct {
 	Reserve  *want   `json:",omitempty"`
 	Launch   *launch `json:",omitempty"`
 	Cancel   bool    `json:",omitempty"` // the job asks for its own end
+	// Visitor replaces Describe for a step from outside.
+	Visitor *visitor `json:",omitempty"`
 
 	// Error is the last message of a node that refuses a request.
 	Error string `json:",omitempty"`
@@ -71,6 +73,7 @@ type message struct {
 
 	// After Launch.
 	Signal     syscall.Signal `json:",omitempty"` // srun
+	Window     *Window        `json:",omitempty"` // srun: its terminal has a new size
 	InputEnds  bool           `json:",omitempty"` // srun
 	InputTaken bool           `json:",omitempty"` // node: the next frame of input may follow
 	Barrier    *barrier       `json:",omitempty"` // both, see pmi.go
@@ -104,6 +107,14 @@ type job struct {
 	Upload, SubmitDir string `json:",omitempty"`
 	// StartInImage is where the script starts in the job's container, if the node runs in Upload.
 	StartInImage string `json:",omitempty"`
+	// Visitor answers the request of that name with its counterpart on the head.
+	Visitor visitor `json:",omitzero"`
+}
+
+// visitor has the variables and the working directory of an srun outside the job.
+type visitor struct {
+	Env keeper.Strings
+	Dir []byte
 }
 
 // want asks for the nodes of a step. A node is its index in the job.
@@ -114,6 +125,8 @@ type want struct {
 	Required, Candidates []int
 	// Overlaps means that the step holds no room, and waits for none.
 	Overlaps bool
+	// Parent is the number of the step whose task has called srun, if any.
+	Parent string `json:",omitempty"`
 }
 
 // grant has the nodes of a step in the order of the job, and the indexes of their GPUs.
@@ -121,6 +134,8 @@ type grant struct {
 	Step  int
 	Nodes []int
 	GPUs  [][]int
+	// IsBesideScript means that the hang policy ignores the step, since it stems from a visitor.
+	IsBesideScript bool `json:",omitempty"`
 }
 
 // launch is the part of a step on one node.
@@ -147,6 +162,10 @@ type launch struct {
 	Workdir   string         `json:",omitempty"`
 	// Landing is the counterpart of Dir.
 	Landing landing `json:",omitzero"`
+	// Window is nil unless task 0 gets a terminal.
+	Window *Window `json:",omitempty"`
+	// IsBesideScript is that of the grant.
+	IsBesideScript bool `json:",omitempty"`
 }
 
 // task is a process of a step. GPUs has indexes into the job's list of GPUs on the task's node.
@@ -209,6 +228,8 @@ type stream struct {
 	net.Conn
 	sending sync.Mutex
 	buffer  []byte // of the last frame
+
+	isOfVisitor bool // only on the head
 }
 
 func (s *stream) sendFrame(kind frameKind, content []byte) error {
