@@ -23,8 +23,11 @@ import (
 // entry in troubles, and a cell in each row.
 
 const (
-	// everyJob has the options that all kinds share. A hang is only reported unless the job restarts.
-	everyJob    = " gpus=1 hang=1m preemptible"
+	// oneGPU is what all kinds ask for.
+	oneGPU = " gpus=1"
+	// everyJob has the options that all kinds share, except for allocations, whose commands lack
+	// them. A hang is only reported unless the job restarts.
+	everyJob    = " hang=1m preemptible" + oneGPU
 	restartsJob = " restart=all max=1 restarts=instead" + everyJob
 )
 
@@ -44,6 +47,9 @@ var jobKinds = map[string][]string{
 	"batch":                  {"upsert j shape=2 per=1 exec steps may-requeue restart=all max=0 as=ann" + everyJob},
 	// To the state, a shell is a world of one rank that never restarts.
 	"shell": {"upsert j shape=1 exec as=ann" + everyJob},
+	// An allocation is a batch job that never restarts, and is not preemptible.
+	"salloc":    {"upsert j shape=2 per=1 exec steps as=ann" + oneGPU},
+	"lone srun": {"upsert j shape=1 per=1 exec steps as=ann" + oneGPU},
 }
 
 // troubles has what can happen to a job. W stands for its first world.
@@ -200,6 +206,33 @@ var jobOutcomes = map[string]map[string]string{
 		"changed team":     "attempt 1, free, no cause, exit 0",
 		"end of retention": "attempt 1, free, program, exit 3",
 	},
+	"salloc":    allocationOutcomes,
+	"lone srun": allocationOutcomes,
+}
+
+// allocationOutcomes has no second attempt.
+var allocationOutcomes = map[string]string{
+	"crash":            "attempt 1, free, program, exit 3",
+	"hang":             "attempt 1, free, no cause, exit 0",
+	"lost host":        "attempt 1, free, host, exit 93",
+	"failed GPU":       "attempt 1, free, host, exit 93",
+	"drain":            "attempt 1, free, host, exit 93",
+	"planned drain":    "attempt 1, free, host, exit 93",
+	"preemption":       "attempt 1, free, no cause, exit 0",
+	"time limit":       "attempt 1, free, time_limit, exit 124",
+	"restore":          "attempt 1, free, host, exit 93",
+	"changed team":     "attempt 1, free, no cause, exit 0",
+	"end of retention": "attempt 1, free, program, exit 3",
+}
+
+var allocationKinds = []string{"salloc", "lone srun"}
+
+// Only an allocation has this trouble. Its first node notices it, and cancels the job.
+func TestJobs_EndWithAKilledCaller(t *testing.T) {
+	killCaller := func(r *jobRun) { r.do("exited W/0 code=1 cancelled=yes as=root") }
+	for _, kind := range allocationKinds {
+		assert.Equal(t, "attempt 1, free, no cause, exit 1", runJobInTrouble(t, jobKinds[kind], killCaller), kind)
+	}
 }
 
 func TestJobs_NeverPayForTheMachine(t *testing.T) {

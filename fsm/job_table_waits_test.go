@@ -38,7 +38,7 @@ var troublesOfStarts = map[string]func(r *jobRun){
 func outcomeOfWait(kind, trouble string) string {
 	takesHost := !slices.Contains([]string{"time limit", "restore", "changed team"}, trouble)
 	switch {
-	case trouble == "preemption":
+	case trouble == "preemption" && !slices.Contains(allocationKinds, kind):
 		return "attempt 2, free, preemption, exit 0"
 	case kind == "elastic" && takesHost: // only a new attempt can have another size
 		return "attempt 2, free, host, exit 0"
@@ -81,13 +81,13 @@ type pullingRun struct {
 func runWaitingJobInTrouble(t *testing.T, submit []string, trouble func(*jobRun), awaitsPeer bool) string {
 	r := newJobRun(t)
 	r.pulls = &pulls{isSlow: func(host string) bool { return !awaitsPeer || host != "a" }}
-	options := everyJob + " image=train"
+	options := oneGPU + " image=train"
 	if awaitsPeer {
 		r.join("p")
 		options += " shape=2 per=1 distinct"
 	}
 	for _, line := range submit {
-		r.do(strings.ReplaceAll(line, everyJob, options))
+		r.do(strings.ReplaceAll(line, oneGPU, options))
 	}
 	r.pass(time.Second)
 	r.world = r.worldOnFirstGPU()

@@ -10,7 +10,7 @@ const batchScript = `#!/bin/sh
 srun echo "$SLURM_JOB_NAME from $SLURMD_NODENAME"
 `
 
-// batchJobs records sbatch and srun, on host c. It leaves only history behind.
+// batchJobs records sbatch, srun and salloc, on host c. It leaves only history behind.
 func (s *session) batchJobs() {
 	completes := func(line string) {
 		s.runs(line)
@@ -25,5 +25,12 @@ func (s *session) batchJobs() {
 	s.command("srun")
 	completes("muster sbatch --wait --output step.out --wrap 'srun --label echo hello'")
 	s.runs("cat step.out")
-	s.exits(1, "muster srun echo hello")
+	s.command("salloc")
+	s.runs("muster salloc --time 10 srun echo hello")
+	s.hidden(func() {
+		s.runs("muster squeue --noheader --states all --name interactive --format %i")
+		number := s.last
+		s.runs("muster wait " + number)
+		s.runs("muster world delete " + number)
+	})
 }

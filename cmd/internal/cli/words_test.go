@@ -19,7 +19,7 @@ import (
 // jobCommands are those of a person who submits jobs. They say job, rank and GPU.
 var jobCommands = []string{
 	"submit", "shell", "jobs", "queue", "explain", "ps", "hosts", "wait", "cancel", "again", "requeue", "logs", "stats", "exec",
-	"sbatch", "srun", "squeue", "sacct", "scancel", "sinfo", "scontrol", "links",
+	"sbatch", "srun", "salloc", "squeue", "sacct", "scancel", "sinfo", "scontrol", "links",
 }
 
 // wordsOfTheAPI returns the words in a text that such a person does not know. The names of flags,

@@ -10,7 +10,16 @@ import (
 const Version = "22.05.8"
 
 // Commands lists the Slurm commands that the muster binary acts as when called by their name.
-var Commands = []string{"sacct", "sbatch", "scancel", "scontrol", "sinfo", "squeue", "srun"}
+// seff and sshare only name Muster's nearest command. Without their links, a caller would get the
+// answers of a Slurm that is still installed.
+var Commands = []string{"sacct", "sacctmgr", "salloc", "sbatch", "scancel", "scontrol", "seff", "sinfo", "squeue", "srun", "sshare"}
+
+// CommandsDir is the name of each directory in which a job has the links of Commands.
+const CommandsDir = "slurm-commands"
+
+// LinksVariable asks for Commands in `muster shell`. It has the path of the caller's binary, which
+// an agent replaces by its own.
+const LinksVariable = "MUSTER_SHELL_LINKS"
 
 // BatchVariable is the environment variable that passes the encoded Batch to a job's nodes.
 const BatchVariable = "MUSTER_SBATCH"
@@ -57,6 +66,8 @@ type Batch struct {
 	// Variables has the SLURM_* variables that follow from the options, such as SLURM_MEM_PER_NODE.
 	Variables map[string]string `json:",omitempty"`
 
+	// IsAllocation means that no script runs: salloc or srun holds the nodes from outside.
+	IsAllocation bool `json:",omitempty"`
 	// WarnsScript sends the signal before the time limit to the script, and not to the tasks.
 	WarnsScript bool `json:",omitempty"`
 	// LoginShell means that the interpreter reads a profile, which may replace PATH.

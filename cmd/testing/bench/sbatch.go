@@ -83,7 +83,7 @@ func (cfg *sbatchConfig) run(ctx context.Context) error {
 
 // shortCommands and printingStep are lines for sbatch.sh.
 func (cfg *sbatchConfig) shortCommands() string {
-	return fmt.Sprintf("one_line %d; empty_step %[1]d\n", cfg.rounds)
+	return fmt.Sprintf("one_line %d; empty_step %[1]d; lone_step %[1]d\n", cfg.rounds)
 }
 
 func (cfg *sbatchConfig) printingStep() string {
@@ -160,6 +160,7 @@ func (cfg *sbatchConfig) print() {
 	for _, row := range []struct{ name, title, aim string }{
 		{"sbatch", "sbatch --wait of one line", "a ratio of 0.5"},
 		{"srun", fmt.Sprintf("srun true on %d nodes", jobHosts), "a ratio of 0.5"},
+		{"alone", "srun true without a job", "a ratio of 0.5"},
 		{"printing", fmt.Sprintf("a step that prints %d MB", cfg.megabytes), "-"},
 		{"squeue", fmt.Sprintf("squeue with %d jobs", cfg.jobs), "200 ms"},
 	} {

@@ -23,6 +23,8 @@ one_line() { timed sbatch "$1" sbatch --quiet --wait --output /dev/null --wrap t
 
 empty_step() { in_job srun "$1" srun true; }
 
+lone_step() { timed alone "$1" srun --quiet true </dev/null; }
+
 # printing_step BYTES prints lines of 100 bytes. They pass through srun, as those of a training do.
 # srun reads from a FIFO that stays open. Otherwise Slurm 22.05 tells each node that the input has
 # ended, and a node that has finished by then drops the output that it has not sent yet.

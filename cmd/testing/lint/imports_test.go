@@ -84,7 +84,7 @@ var rules = []rule{
 
 	// Only the command line imports cobra, so all other code works without one.
 	command("", cli+"**", in+"slurm", in+"bench/members", host+"hardware"),
-	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
+	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch", in+"slurm"),
 	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),

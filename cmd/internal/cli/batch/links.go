@@ -19,6 +19,10 @@ import (
 	"muster/cmd/internal/slurm"
 )
 
+// optionalLinks came with a later release. A site may have put its own programs of these names
+// beside the first links, and its call of `muster links` must still succeed.
+var optionalLinks = []string{"sacctmgr", "salloc", "seff", "sshare"}
+
 func newLinks(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "links DIR",
@@ -27,7 +31,10 @@ func newLinks(c *base.Globals) *cobra.Command {
 Scripts and tools that call Slurm then use Muster, if the directory is in their PATH.
 
 The command overwrites nothing. If one of the names is taken by something else, it creates no link.
-Jobs of 'muster sbatch' have these commands anyway.`,
+Only ` + strings.Join(optionalLinks, ", ") + ` are then left as they are.
+seff and sshare just name the nearest command of Muster.
+
+Jobs of sbatch, salloc and srun have these commands anyway. So does 'muster shell', if its caller has them.`,
 		Example: "  muster links slurm-bin",
 		Args:    base.ExactArgs("one directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -39,12 +46,13 @@ Jobs of 'muster sbatch' have these commands anyway.`,
 			if err != nil {
 				return err
 			}
+			linked := checkLinks(cmd.ErrOrStderr(), program, args[0])
 			warnIfUnused(cmd.ErrOrStderr(), program, args[0])
 			result := struct {
 				Created []string `json:"created"`
 			}{created}
 			return c.Printer(cmd).Value(result, func(t *render.Buffer) {
-				t.Line("%s has the links %s.", render.OneLine(args[0]), strings.Join(slurm.Commands, ", "))
+				t.Line("%s has the links %s.", render.OneLine(args[0]), strings.Join(linked, ", "))
 			})
 		},
 	}
@@ -76,7 +84,7 @@ func createLinks(program, dir string) ([]string, error) {
 			missing = append(missing, name)
 		case err != nil:
 			return nil, err
-		case !isSameFile(link, program):
+		case !isSameFile(link, program) && !slices.Contains(optionalLinks, name):
 			return nil, fmt.Errorf("no link was created: %s exists, and is not this program; remove it, or give another directory", link)
 		}
 	}
@@ -94,6 +102,19 @@ func createLinks(program, dir string) ([]string, error) {
 	return missing, nil
 }
 
+// checkLinks returns the names that lead to the program, and warns of the others.
+func checkLinks(stderr io.Writer, program, dir string) (linked []string) {
+	for _, name := range slurm.Commands {
+		path := filepath.Join(dir, name)
+		if isSameFile(path, program) {
+			linked = append(linked, name)
+		} else {
+			parse.Warn(stderr, path+" is not this program: to replace it, remove it and repeat this command")
+		}
+	}
+	return linked
+}
+
 // warnIfUnused warns if a shell would not find the links of a directory.
 func warnIfUnused(stderr io.Writer, program, dir string) {
 	isLinkDir := func(entry string) bool { return isSameFile(entry, dir) }
@@ -102,7 +123,8 @@ func warnIfUnused(stderr io.Writer, program, dir string) {
 		return
 	}
 	for _, name := range slurm.Commands {
-		if first, err := exec.LookPath(name); err == nil && !isSameFile(first, program) {
+		first, err := exec.LookPath(name)
+		if err == nil && !isSameFile(first, program) && !isLinkDir(filepath.Dir(first)) {
 			parse.Warn(stderr, fmt.Sprintf("%s comes first in PATH: move %s before it", first, dir))
 			return
 		}

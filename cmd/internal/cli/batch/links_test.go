@@ -34,3 +34,17 @@ func TestLinks_OverwriteNothing(t *testing.T) {
 		assert.Regexp(t, want, warnings.String())
 	}
 }
+
+func TestLinks_LeaveASitesOwnSalloc(t *testing.T) {
+	program, err := os.Executable()
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "salloc"), nil, 0o755))
+	created, err := createLinks(program, dir)
+	require.NoError(t, err)
+	assert.Len(t, created, len(slurm.Commands)-1)
+
+	var warnings bytes.Buffer
+	assert.Equal(t, created, checkLinks(&warnings, program, dir))
+	assert.Contains(t, warnings.String(), "salloc is not this program")
+}

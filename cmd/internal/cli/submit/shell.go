@@ -106,6 +106,7 @@ func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (e
 	if err != nil {
 		return err
 	}
+	askForLinks(req.Spec.Exec)
 	setPlaceholder(req.Spec) // the ranks only hold the resources, and the shell runs beside rank 0
 	answer, err := Request{World: req, Flags: f}.Finish(context.WithoutCancel(ctx), s.c, s.cmd, s.cluster, Create)
 	if err != nil {

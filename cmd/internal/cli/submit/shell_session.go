@@ -69,7 +69,7 @@ func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) error
 func (s *shell) attend(ctx context.Context) error {
 	start := &musterv1.ExecStart{
 		World:    s.name,
-		Command:  [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(enterScript), []byte("muster"), []byte(os.Getenv("SHELL"))},
+		Command:  [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(linksScript() + enterScript), []byte("muster"), []byte(os.Getenv("SHELL"))},
 		Terminal: &musterv1.ExecTerminal{Term: strings.ToValidUTF8(os.Getenv("TERM"), "")},
 	}
 	running, err := s.enter(ctx, start)

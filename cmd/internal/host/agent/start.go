@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/slurm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -47,6 +49,7 @@ var startStages = []func(*rankStart) error{
 	(*rankStart).enterContainer,
 	(*rankStart).copyScript,
 	(*rankStart).hookCollectives,
+	(*rankStart).offerBinary,
 
 	// The kind may wrap or replace that command.
 	(*rankStart).applyKind,
@@ -205,6 +208,22 @@ func (s *rankStart) setVariables() error {
 	env = a.uploads.WithVariable(env, order, s.user)
 	env = rankenv.Delete(env, a.cfg.Surplus.Of(order)...)
 	s.spec.Env = a.gpus.Give(env, order.GetDevices()) // names GPUs by UUID if a failed GPU has shifted their numbers
+	return nil
+}
+
+// offerBinary tells a `muster shell` that wants Slurm's commands which file to link them to. It
+// only logs an error, since the shell is of use without them.
+func (s *rankStart) offerBinary() error {
+	asksForLinks := func(v *musterv1.Label) bool { return v.Key == slurm.LinksVariable }
+	if !slices.ContainsFunc(s.order.Exec.Variables, asksForLinks) {
+		return nil
+	}
+	binary, err := musterFor(s.agent.machine, s.spec, s.progress)
+	if err != nil {
+		s.agent.logOf(s.rank).Warn("shell may lack Slurm's commands", "error", err)
+		return nil
+	}
+	s.spec.Env = append(rankenv.Delete(s.spec.Env, slurm.LinksVariable), slurm.LinksVariable+"="+binary)
 	return nil
 }
 

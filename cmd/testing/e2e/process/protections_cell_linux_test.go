@@ -86,7 +86,7 @@ func (c *protectionCell) smallDisk() (dir string) {
 }
 
 // useOwnHosts gives the job two hosts that keep their state, logs and images below a directory.
-func (c *protectionCell) useOwnHosts(dir string) {
+func (c *protectionCell) useOwnHosts(dir string) map[string]*batchHost {
 	own := &batchPool{Cluster: c.Cluster, hosts: map[string]*batchHost{}}
 	names := []string{c.pool.nextHostName(), c.pool.nextHostName()}
 	c.hostLabel = "own-" + names[0]
@@ -94,6 +94,7 @@ func (c *protectionCell) useOwnHosts(dir string) {
 		host := own.addHost(c.t, name, "--state-dir", filepath.Join(dir, name), "--label", "cell="+c.hostLabel)
 		c.joined(host.Program)
 	}
+	return own.hosts
 }
 
 // protectedJob is what a protection asks of a job of any kind.
@@ -114,6 +115,8 @@ type protectedJob struct {
 // submitCommand is a command that makes a job of job.sh.
 type submitCommand struct {
 	isSlurm bool
+	// caller is the command that holds the job, if that is an allocation.
+	caller string
 	// line returns a command line that prints the number of the job, and does not wait for its end.
 	line func(c *protectionCell, job protectedJob) string
 }
@@ -178,6 +181,12 @@ func (c *protectionCell) files(prefix string) (text string) {
 		}
 	}
 	return text
+}
+
+// outputNames waits until a line of Muster in the output files names a reason.
+func (c *protectionCell) outputNames(reason string) {
+	c.t.Helper()
+	c.outputShows(cmp.Or(c.kind.command.caller, "muster") + ": .*" + reason)
 }
 
 // outputShows waits until the output files match a pattern.

@@ -54,21 +54,21 @@ func (c *protectionCell) outputNamesHang() {
 		program: reportsOnce + ";" + staysIdle,
 	})
 	c.endsAs("FAILED")
-	c.outputShows("muster: .*no progress")
+	c.outputNames("no progress")
 }
 
 func (c *protectionCell) outputNamesCancel() {
 	c.start(protectedJob{program: staysIdle})
 	c.must("cancel", c.id, "--reason", "the rack moves")
 	c.endsAs("CANCELLED")
-	c.outputShows("muster: .*the rack moves")
+	c.outputNames("the rack moves")
 }
 
 func (c *protectionCell) outputNamesTimeLimit() {
 	c.start(protectedJob{submit: "--time 10m", slurm: "--time 10", program: staysIdle})
 	c.must("world", "update", c.world, "--time", "1s")
 	c.endsAs("TIMEOUT")
-	c.outputShows("muster: .*time limit")
+	c.outputNames("time limit")
 }
 
 func (c *protectionCell) outputNamesMemory() {
@@ -82,7 +82,7 @@ func (c *protectionCell) outputNamesMemory() {
 		program: "dd if=/dev/zero of=/dev/null bs=300M count=1",
 	})
 	c.endsAs("OUT_OF_MEMORY")
-	c.outputShows("muster: .*out of memory")
+	c.outputNames("out of memory")
 }
 
 func (c *protectionCell) secretsAreMasked() {
@@ -138,7 +138,7 @@ func (c *protectionCell) signalsArriveOnFullDisk() {
 	c.outputShows("warned")
 	c.must("cancel", c.id, "--reason", "the disk is full")
 	c.endsAs("CANCELLED")
-	c.outputShows("muster: .*the disk is full")
+	c.outputNames("the disk is full")
 }
 
 func (c *protectionCell) uploadKeepsOutputWithUser() {
@@ -202,5 +202,5 @@ func (c *protectionCell) selfCancelIsFinal() {
 	c.start(protectedJob{flags: "--max-restarts 2 --backoff 0s", submit: "--restart all", program: cancel + ";" + staysIdle})
 	c.endsAs("CANCELLED")
 	require.Equal(c.t, c.world+"\n", c.read("runs"), "it runs once")
-	c.outputShows("muster: .*cancel")
+	c.outputNames("cancel")
 }

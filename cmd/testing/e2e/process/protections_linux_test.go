@@ -37,6 +37,7 @@ const (
 	mpirunOnce       = "mpirun.openmpi --allow-run-as-root --mca oob_tcp_if_include lo -n 1"
 	srunOnSecondNode = "srun -N1 -n1 -r1"
 	isOnSecondNode   = `[ "$SLURMD_NODENAME" != "$SCRIPT_NODE" ]`
+	isInStep         = `[ -n "$SLURM_STEP_ID" ]`
 	isInImage        = "[ -e /marker ]"
 )
 
@@ -51,6 +52,11 @@ var rankKinds = []rankKind{
 		name: "mpirun", command: bySubmit, options: mpirunOnTwoHosts, fileSuffix: ".%r",
 		launcher: mpirunOnce, needs: cellNeeds{withOpenMPI},
 	},
+	{
+		name: "salloc", command: bySalloc, options: "-N2",
+		launcher: srunOnSecondNode, proof: isInStep,
+	},
+	{name: "lone srun", command: byLoneSrun, launcher: "srun $OPTIONS", proof: isInStep},
 	{name: "script of an array", command: bySbatch, options: "--array 3", fileSuffix: ".%a"},
 	{
 		name: "plain in an image", command: bySubmit, options: "--image $IMAGE",
@@ -70,6 +76,10 @@ var rankKinds = []rankKind{
 		proof:    isInImage + " && " + isOnSecondNode, needs: cellNeeds{onlyInLongRuns, withImage},
 	},
 	{
+		name: "lone srun in an image", command: byLoneSrun, options: "--container-image $IMAGE",
+		launcher: "srun $OPTIONS", proof: isInImage, needs: cellNeeds{onlyInLongRuns, withImage},
+	},
+	{
 		name: "mpirun on another host", command: bySubmit, options: mpirunOnTwoHosts, fileSuffix: ".%r",
 		launcher: mpirunOnce + " --host rank-1",
 		proof:    `[ "$NODE_RANK" = 1 ]`, needs: cellNeeds{onlyInLongRuns, withOpenMPI},
@@ -84,20 +94,25 @@ var protections = []struct {
 	// exempts returns why the protection cannot apply to a kind, or nothing.
 	exempts func(rankKind) string
 }{
-	{"no hang beside ended tasks", (*protectionCell).endedTasksDoNotHang, ifUnwatched},
-	{"no hang after a step", (*protectionCell).scriptDoesNotHangAfterStep, unlessStep},
-	{"output names a hang", (*protectionCell).outputNamesHang, ifUnwatched},
+	{"killed caller", (*protectionCell).endsWithKilledCaller, unlessAllocation},
+	{"once despite a lost host", (*protectionCell).lostHostIsFinal, unlessAllocation},
+	{"no hang beside ended tasks", (*protectionCell).endedTasksDoNotHang, withFlags(ifUnwatched)},
+	{"no hang after a step", (*protectionCell).scriptDoesNotHangAfterStep, withFlags(unlessStep)},
+	{"output names a hang", (*protectionCell).outputNamesHang, withFlags(ifUnwatched)},
 	{"output names a cancel", (*protectionCell).outputNamesCancel, noKind},
 	{"output names the time limit", (*protectionCell).outputNamesTimeLimit, noKind},
 	{"output names memory", (*protectionCell).outputNamesMemory, noKind},
-	{"secrets", (*protectionCell).secretsAreMasked, noKind},
-	{"secrets in files of a step", (*protectionCell).secretsAreMaskedInStepFiles, unlessStep},
+	{"secrets", (*protectionCell).secretsAreMasked, withFlags(noKind)},
+	{"secrets in files of a step", (*protectionCell).secretsAreMaskedInStepFiles, withFlags(unlessStep)},
 	{"signals on a full disk", (*protectionCell).signalsArriveOnFullDisk, noKind},
-	{"upload", (*protectionCell).uploadKeepsOutputWithUser, noKind},
-	{"upload without the directory", (*protectionCell).scontrolNamesRealOutput, unlessBatch},
-	{"failed write", (*protectionCell).failedWriteIsReported, noKind},
+	{"upload", (*protectionCell).uploadKeepsOutputWithUser, withFlags(noKind)},
+	{"upload without the directory", (*protectionCell).scontrolNamesRealOutput, withFlags(unlessBatch)},
+	{"failed write", (*protectionCell).failedWriteIsReported, ifAllocation},
 	{"failed write of a step", (*protectionCell).failedWriteOfStepIsReported, unlessStep},
 	{"cancels itself", (*protectionCell).selfCancelIsFinal, noKind},
+	{"once despite a drain", (*protectionCell).drainIsFinal, unlessAllocation},
+	{"once despite requests", (*protectionCell).noRequestRepeatsIt, unlessAllocation},
+	{"no preemption", (*protectionCell).keepsRoomFromUrgentJob, unlessAllocation},
 }
 
 func noKind(rankKind) string { return "" }
@@ -116,6 +131,30 @@ func unlessBatch(k rankKind) string {
 		return ""
 	}
 	return "--log-file makes missing directories, so its path is always the real one"
+}
+
+// withFlags is for a protection that a flag of `muster submit` turns on.
+func withFlags(exempts func(rankKind) string) func(rankKind) string {
+	return func(k rankKind) string {
+		if k.command.caller != "" {
+			return "an allocation has no script, and so no #MUSTER line that could ask for it"
+		}
+		return exempts(k)
+	}
+}
+
+func ifAllocation(k rankKind) string {
+	if k.command.caller == "" {
+		return ""
+	}
+	return "an allocation has no output file, so only the write of a step can fail"
+}
+
+func unlessAllocation(k rankKind) string {
+	if k.command.caller != "" {
+		return ""
+	}
+	return "this job needs no caller, and may run again"
 }
 
 func TestProtections(t *testing.T) {

@@ -1,0 +1,135 @@
+package process
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+// allocationPrelude has the functions of the scripts below. `ended NAME` prints how a job has ended.
+const allocationPrelude = `
+id() { squeue -h -t all -n $1 -o %i; }
+ended() { muster wait $(id $1) >/dev/null 2>&1; sacct -nXP -j $(id $1) -o State,ExitCode | sed 's/ by [0-9]*//'; }
+await() { until grep -qs "$1" $2; do sleep 0.05; done; }
+said() { sed -E 's/(allocation|job) [0-9]+/\1 N/' said; }
+`
+
+var allocationCases = map[string]struct{ script, want string }{
+	"salloc runs a command": {`
+SALLOC_GRES=gpu:2 SLURM_JOB_ID=9 SLURM_NTASKS=7 salloc -J command -N2 sh -c '
+	echo $SLURM_NNODES ${SLURMD_NODENAME-here} ${SLURM_NTASKS-unset}; srun printenv SLURM_GPUS_ON_NODE; exit 4' 2>said
+echo $?; said; ended command`, `
+2 here unset
+2
+2
+4
+salloc: Granted job allocation N
+salloc: Relinquishing job allocation N
+FAILED|4:0`},
+
+	"a shell gets the links and the servers": {`
+echo 'echo $0 $SLURM_JOB_NAME; srun /bin/echo step' |
+	env -u MUSTER_SERVERS PATH=/nowhere SHELL=/bin/sh $(command -v muster) salloc -Q --servers $MUSTER_SERVERS`, `
+/bin/sh interactive
+step`},
+
+	"a command is missing or gets a signal": {`
+salloc -J missing no-such-program; echo $?; ended missing
+salloc -J term sh -c 'kill -INT $PPID; kill -TERM $PPID; exec sleep 600'; echo $?; ended term`, `
+1
+FAILED|1:0
+1
+FAILED|0:15`},
+
+	"a command outlasts its job": {`
+salloc sh -c 'scancel $SLURM_JOB_ID; until grep -q revoked said; do sleep 0.05; done; srun true; echo $?' 2>said
+salloc -K sh -c 'scancel $SLURM_JOB_ID; exec sleep 600'; echo $?`, `
+1
+1`},
+
+	"others wait for an allocation without a shell": {`
+salloc --no-shell -J held 2>said; said
+srun --jobid $(id held) echo inside
+after="--dependency afterany:$(id held)"
+srun -J hasty --immediate $after true 2>&1; ended hasty
+salloc -J left $after true 2>said &
+await queued said; kill -INT $!; wait $!; echo $?; said; ended left; rm said
+srun -J next $after echo next 2>said &
+await queued said; scancel $(id held); wait; said; ended next
+muster again $(id next) 2>&1 | grep -o 'call srun again'`, `
+salloc: Granted job allocation N
+inside
+srun: error: Unable to allocate resources: Requested nodes are busy
+CANCELLED|0:0
+1
+salloc: Pending job allocation N
+salloc: job N queued and waiting for resources
+salloc: Job allocation N has been revoked.
+salloc: Job aborted due to signal
+CANCELLED|0:0
+next
+srun: job N queued and waiting for resources
+srun: job N has been allocated resources
+COMPLETED|0:0
+call srun again`},
+
+	"srun has its own job": {`
+mkdir sub
+echo in | SLURM_JOB_ID=1 SLURM_GPUS=64 srun -l -N2 -n3 -c2 -D sub bash -c '
+	echo $(cat) $SLURM_JOB_NAME $SLURM_NODEID $SLURM_CPUS_PER_TASK ${PWD##*/} $ENVIRONMENT' 2>&1 | sort
+srun -J code sh -c 'exit 137'; echo $?; ended code
+SLURM_JOB_NAME=killed srun sh -c 'kill -9 $$'; echo $?; ended killed
+ls`, `
+0: in bash 0 2 sub
+1: in bash 0 2 sub
+2: in bash 1 2 sub
+137
+FAILED|137:0
+137
+FAILED|0:9
+sub`},
+}
+
+func TestAllocations(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	pool := batchPoolOn(t, OneServer(t, patientLease...), 0)
+	pool.joined(pool.addHost(t, "closed", "--no-exec").Program)
+	require.Contains(t, pool.user(t).sh("! srun true 2>&1"), "all hosts have --no-exec")
+	pool.joined(pool.addHost(t, batchHostPrefix+"1").Program, pool.addHost(t, batchHostPrefix+"2").Program)
+	subtests := pool.sideBySide(t)
+	defer subtests.wait()
+	for name, c := range allocationCases {
+		subtests.run(name, func(t *testing.T, u *batchUser) {
+			_, out, errs := u.try(allocationPrelude + c.script)
+			require.Equal(t, strings.TrimSpace(c.want), strings.TrimSpace(out), errs)
+		})
+	}
+	subtests.run("muster shell has the links of its caller", func(t *testing.T, u *batchUser) {
+		w := startShell(t, u.Cluster, person{dir: u.dir, env: u.env}, "--env", "PATH=/usr/bin:/bin")
+		w.answers(u.Cluster, "salloc --version", "(Muster ")
+		w.press("exit\r")
+		w.ends(0, "")
+	})
+}
+
+func TestAllocations_OutlastAKilledLeader(t *testing.T) {
+	need.Long(t, "test-long")
+	t.Parallel()
+	pool := newBatchPool(t, 2, patientLease...)
+	u := pool.user(t)
+	u.write("task", "#!/bin/sh\necho before; until [ -e go ]; do sleep 0.1; done; echo after; exit 3\n")
+	u.sh(`{ srun -J srun ./task; echo "code $?"; } >srun 2>/dev/null &
+{ salloc -J salloc srun ./task; echo "code $?"; } >salloc 2>/dev/null &`)
+	u.awaitText("srun", "before")
+	u.awaitText("salloc", "before")
+	pool.Leader().Kill()
+	u.write("go", "")
+	for _, name := range []string{"srun", "salloc"} {
+		require.Equal(t, "before\nafter\ncode 3\n", u.awaitText(name, "code"))
+		require.Equal(t, "FAILED|3:0", u.sh(allocationPrelude+"ended "+name))
+	}
+}
