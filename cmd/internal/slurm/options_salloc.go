@@ -41,7 +41,7 @@ func SplitLoneSrun(given Settings) (ofJob, ofStep Settings) {
 	for _, s := range given {
 		ofSalloc := SallocOptions().Named(s.Name)
 		switch {
-		case isAmong(s.Name, "chdir container-workdir export quiet"):
+		case isAmong(s.Name, "chdir export quiet"):
 			ofJob = append(ofJob, s)
 			ofStep = append(ofStep, s)
 		case s.Name == "test-only":

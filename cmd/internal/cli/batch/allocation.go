@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -40,6 +41,8 @@ type allocation struct {
 	submission *submission
 	// immediate is how long the job may wait in the queue; 0 for any time.
 	immediate time.Duration
+	// printNotes prints those of the submission, once. They follow the first line with the id.
+	printNotes func()
 
 	cluster *client.Cluster
 	// With --dependency, the job and its world have different names.
@@ -85,6 +88,11 @@ func (k *call) newAllocation(name string, given slurm.Settings) (a *allocation, 
 		return nil, err
 	}
 	a.submission.batch.IsAllocation = true
+	a.printNotes = sync.OnceFunc(func() {
+		for _, note := range a.submission.notes {
+			k.notef("%s", note)
+		}
+	})
 	return a, nil
 }
 
@@ -120,8 +128,12 @@ func (a *allocation) run(use func() (int, error)) error {
 	return a.Connect(func(cluster *client.Cluster) error {
 		a.cluster = cluster
 		err := a.submit(waiting)
-		if err != nil || a.submission.given.Has("test-only") {
+		if err != nil {
 			return err
+		}
+		defer a.printNotes()
+		if a.submission.given.Has("test-only") {
+			return nil
 		}
 		err = a.acquire(waiting)
 		if err != nil {
@@ -141,7 +153,6 @@ func (a *allocation) submit(waiting context.Context) (err error) {
 	defer a.cmd.SetContext(a.cmd.Context())
 	a.cmd.SetContext(patient)
 	a.job, a.id, err = a.submission.submit(a.call, a.cluster)
-	a.submission.printNotes(a.call)
 	return err
 }
 
@@ -192,7 +203,7 @@ func (a *allocation) awaitEnd() (world *musterv1.WorldView, _ error) {
 		case errors.Is(err, errGone):
 			return nil, err
 		case err != nil:
-			return world, errors.New("the connection to its first node was lost")
+			return world, a.hold.Err()
 		case isEnding(now):
 			return now, nil
 		case firstNode(now).GetOrder() != a.order:

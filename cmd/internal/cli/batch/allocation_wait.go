@@ -109,6 +109,7 @@ func (a *allocation) announceWait(ctx context.Context) error {
 		a.infof("Pending job allocation %d", a.id)
 	}
 	a.infof("job %d queued and waiting for resources", a.id)
+	a.printNotes()
 	why := a.queryQueue(ctx)
 	if why != "" && terminal.IsTerminal(a.cmd.ErrOrStderr()) {
 		a.infof("job %d waits: %s", a.id, why)

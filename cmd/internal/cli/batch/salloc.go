@@ -80,6 +80,7 @@ func (s *session) use() (code int, _ error) {
 	daemon.Notify(signals, syscall.SIGHUP, syscall.SIGTERM, syscall.SIGQUIT)
 	defer signal.Stop(signals)
 	s.infof("Granted job allocation %d", s.id)
+	s.printNotes()
 	dir, err := os.MkdirTemp("", "muster-salloc-")
 	var command *exec.Cmd
 	if err == nil {
@@ -146,7 +147,7 @@ func (s *session) accessVariables() (env []string) {
 func (s *session) supervise(command *exec.Cmd, signals <-chan os.Signal) (code int) {
 	exited := make(chan batchnode.Status, 1)
 	go func() { exited <- awaitStatus(command) }()
-	revoked := s.hold.Revoked()
+	revoked := s.hold.Ended()
 	finish := s.relinquish
 	for {
 		select {
@@ -174,7 +175,8 @@ func (s *session) supervise(command *exec.Cmd, signals <-chan os.Signal) (code i
 
 // relinquish ends the job, and waits for that, so that the caller's next command finds it ended.
 func (s *session) relinquish(status batchnode.Status) {
-	if !s.hold.Release(status) {
+	revocation := s.hold.Release(status)
+	if revocation != nil {
 		s.reportRevocation()
 		return
 	}
