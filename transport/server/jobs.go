@@ -34,6 +34,9 @@ func (v *jobService) SubmitJob(ctx context.Context, q *musterv1.SubmitJobRequest
 }
 
 func (v *jobService) ChangeJob(ctx context.Context, q *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error) {
+	if err := v.s.checkNoAllocationRunsAgain(ctx, q); err != nil {
+		return nil, err
+	}
 	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_ChangeJob{ChangeJob: q}}, (*musterv1.Outcome).GetChangeJob)
 }
 

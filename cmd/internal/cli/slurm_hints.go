@@ -14,7 +14,7 @@ import (
 
 // commandsForSlurm maps each Slurm command that Muster lacks to Muster's nearest command.
 var commandsForSlurm = map[string]string{
-	"salloc": "shell", "sattach": "logs", "sbcast": "submit --upload", "sacctmgr": "team", "sshare": "usage", "sreport": "usage",
+	"sattach": "logs", "sbcast": "submit --upload", "sshare": "usage", "sreport": "usage",
 	"sprio": "queue", "sstat": "ps", "seff": "explain", "sdiag": "status", "strigger": "watch", "sview": "ui",
 }
 

@@ -72,6 +72,7 @@
 //	output.go               lines, labels and files
 //	output_upload.go        where the files of a job with an upload land
 //	secrets.go              which output is masked, and where
+//	hold.go                 what stands in for the script of salloc, or of a srun without a job
 //	terminal.go             --pty
 //	pmi.go                  the keys and barriers of MPICH
 //

@@ -36,6 +36,7 @@ type head struct {
 	pins   sync.Map // the look-up of each image's digest, by name; see pinOnce
 	// visitingSteps counts the steps of visitors that do not have their end yet.
 	visitingSteps atomic.Int64
+	held          heldJob // only for an allocation
 
 	// Only the goroutine of runHead uses these.
 	hasAnnounced bool
@@ -93,6 +94,9 @@ func (h *head) runScript(command []string) (Status, error) {
 	h.tellWorkers(message{Welcome: nodes})
 	for _, l := range links[1:] {
 		go h.followWorker(l)
+	}
+	if h.batch.IsAllocation {
+		return h.awaitRelease(), nil
 	}
 	if h.batch.NamesHosts {
 		h.checkNames()

@@ -249,7 +249,7 @@ func (n *node) open(nodes []Node) error {
 }
 
 // commandsDir is the name of the directory with Slurm's commands.
-const commandsDir = "slurm-commands"
+const commandsDir = slurm.CommandsDir
 
 // linkCommands returns a new directory in which Slurm's commands are links to a binary.
 func linkCommands(parent, binary string) (string, error) {
@@ -303,6 +303,8 @@ func (n *node) serve(s *stream) {
 		s.send(message{Job: &n.job})
 	case request.Visitor != nil && s.isOfVisitor:
 		s.send(message{Job: n.head.describeTo(*request.Visitor)})
+	case request.Holds && s.isOfVisitor:
+		n.head.serveHold(s)
 	case request.Pin != nil && (isLocal || s.isOfVisitor):
 		s.send(message{Error: "only the nodes of a job may look up its images"})
 	case to < 0 || to >= n.cfg.Nodes:

@@ -91,6 +91,9 @@ func (s *srun) supervise(signals <-chan os.Signal) outcome {
 	if v.culprit != nil {
 		v.culprit.Ago = time.Since(v.failedAt)
 	}
+	if s.Visit != nil {
+		s.Visit.lastStep.Store(&v.status)
+	}
 	return outcome{Code: v.status.ShellCode(), Culprit: v.culprit}
 }
 

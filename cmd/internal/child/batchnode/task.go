@@ -58,7 +58,7 @@ func (t *runningTask) start(env variables) (<-chan Status, error) {
 
 func (p *part) processOfTask(env variables) process {
 	dir := p.directoryOfTasks()
-	find := lookPath
+	find := LookPath
 	if p.inside != nil {
 		find = p.inside.lookPath
 	}
@@ -66,9 +66,9 @@ func (p *part) processOfTask(env variables) process {
 	return process{path: path, args: p.Command, dir: dir, env: env.list(), ulimits: p.Ulimits, step: p.Step}
 }
 
-// lookPath finds a program in searchPath. Otherwise it returns name, which execve then seeks in the
+// LookPath finds a program in searchPath. Otherwise it returns name, which execve then seeks in the
 // working directory, as under Slurm.
-func lookPath(name, searchPath, workingDirectory string) string {
+func LookPath(name, searchPath, workingDirectory string) string {
 	if strings.Contains(name, "/") {
 		return name
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"sync/atomic"
 
 	"github.com/hashicorp/yamux"
 
@@ -43,6 +44,8 @@ type Visit struct {
 	tunnel  Tunnel
 	session *yamux.Session
 	job     *job
+	// lastStep is how the latest step has ended.
+	lastStep atomic.Pointer[Status]
 }
 
 // BeginVisit returns when all nodes of the job have met, or ctx ends. It takes over the tunnel.

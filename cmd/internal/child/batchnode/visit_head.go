@@ -124,11 +124,7 @@ func (h *head) directoryOfVisitor(own string) string {
 // once, since a shell ignores the stop signal, and is killed only after the grace period.
 func (h *head) tellOfEnd(s *stream, step int) (stop func()) {
 	tell := sync.OnceFunc(func() {
-		reason, _ := h.stopReason.Load().(string)
-		h.mu.Lock()
-		reason = cmp.Or(h.gaveUp, reason, "its job has ended")
-		h.mu.Unlock()
-		s.send(message{Error: h.cancellation(fmt.Sprintf("STEP %s.%d", h.cfg.JobID, step), reason)})
+		s.send(message{Error: h.cancellation(fmt.Sprintf("STEP %s.%d", h.cfg.JobID, step), h.whyEnding())})
 	})
 	stopWatching := context.AfterFunc(h.ending, tell)
 	return func() {
@@ -137,6 +133,13 @@ func (h *head) tellOfEnd(s *stream, step int) (stop func()) {
 			tell() // returns when it is sent
 		}
 	}
+}
+
+func (h *head) whyEnding() string {
+	reason, _ := h.stopReason.Load().(string)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return cmp.Or(h.gaveUp, reason, "its job has ended")
 }
 
 // lastWords is how long after the grace period the output of killed tasks may take to a visitor.

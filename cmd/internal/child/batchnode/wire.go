@@ -59,6 +59,10 @@ type message struct {
 	Error string `json:",omitempty"`
 	Job   *job   `json:",omitempty"` // node, after Describe
 
+	// On a stream of their own, see hold.go.
+	Holds   bool     `json:",omitempty"` // both
+	Release *release `json:",omitempty"` // the caller
+
 	// After Reserve.
 	Waits bool     `json:",omitempty"` // head: other steps have the room
 	Grant *grant   `json:",omitempty"` // head

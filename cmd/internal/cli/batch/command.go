@@ -16,6 +16,7 @@ import (
 // Commands returns all commands of this package.
 func Commands(c *base.Globals) []*cobra.Command {
 	return []*cobra.Command{
+		newSalloc(c),
 		newSbatch(c), newSrun(c), newSqueue(c), newSacct(c), newScancel(c), newSinfo(c), newScontrol(c), newLinks(c), newNode(c),
 	}
 }

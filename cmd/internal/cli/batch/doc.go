@@ -8,6 +8,7 @@
 //
 // Each command has the files that begin with its name. They share these:
 //
+//	allocation*   the job of salloc, or of a srun without a job
 //	command.go    options, notes and errors
 //	find.go       the jobs that ids mean
 //	ids.go        ids such as 7_[0-9%2]
