@@ -269,7 +269,13 @@ var commandRows = []commandRow{
 		{wholeJob + "array task waiting", 0, `^Submitted batch job \d+\n$`},
 		{"replica", 0, `^sbatch: there is no job $id, so this one does not wait for it\nSubmitted`},
 	}},
-	{"srun --jobid $id true", sharedJob, []cell{{anyKind, 1, `srun starts steps in a job of 'muster sbatch', and this is none`}}},
+	{"srun --jobid $id true", sharedJob, []cell{ // the host of this test answers like an older agent
+		{single + "task after", 1, `too old for steps from outside: upgrade it, or use 'muster exec $world'`},
+		{"array", 1, `it is an array; name one element`},
+		{"roles", 1, `only a job of sbatch, salloc or srun has steps`},
+		{"waiting", 1, `Job is pending execution`},
+		hasNoID,
+	}},
 	{"squeue -h -j $id -S i -o %i|%T|%R", sharedJob, []cell{
 		{wholeJob + "task", 0, `^$id\|RUNNING\|a\n$`},
 		{"array", 0, `^$id_0\|RUNNING\|a\n$id_1\|RUNNING\|a\n$id_2\|PENDING\|\(JobArrayTaskLimit\)\n$`},
