@@ -39,7 +39,8 @@ func (a *allocation) runOnlyStep() (code int, err error) {
 	}
 	revocation := a.hold.Release(a.visit.StatusOf(code))
 	if revocation != nil {
-		a.reportRevocation()
+		a.reportRevocation() // that also explains a lost step
+		return code, nil
 	}
 	return code, err
 }

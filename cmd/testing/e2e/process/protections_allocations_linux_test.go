@@ -31,7 +31,7 @@ until squeue -h -t all -n cell$$ -o %%i | grep .; do sleep 0.2; done`, c.hostLab
 // startOnOwnHosts starts an idle program. Another host could take over, if the job ran again.
 func (c *protectionCell) startOnOwnHosts() (hosts map[string]*batchHost, used string) {
 	hosts = c.useOwnHosts(c.t.TempDir())
-	c.start(protectedJob{program: "echo $SLURMD_NODENAME >host;" + staysIdle})
+	c.start(protectedJob{program: "echo $SLURMD_NODENAME >$CELL/host;" + staysIdle})
 	return hosts, strings.TrimSpace(c.awaitText("host", "\n"))
 }
 
@@ -47,6 +47,7 @@ func (c *protectionCell) lostHostIsFinal() {
 	onlyInLongRuns(c)
 	hosts, used := c.startOnOwnHosts()
 	hosts[used].Kill()
+	c.Muster("wait", c.id, "--timeout", "3m") // the servers first wait for the host to come back
 	c.endsForGood("NODE_FAIL")
 	c.outputShows("has been revoked")
 	hosts[used].Again() // it ends what the killed agent has left
@@ -56,7 +57,7 @@ func (c *protectionCell) lostHostIsFinal() {
 func (c *protectionCell) drainIsFinal() {
 	_, used := c.startOnOwnHosts()
 	c.must("drain", used)
-	c.endsForGood("NODE_FAIL")
+	c.endsForGood("CANCELLED")
 	c.outputNames("drain")
 }
 
@@ -81,7 +82,7 @@ func (c *protectionCell) noRequestRepeatsIt() {
 
 func (c *protectionCell) endsWithKilledCaller() {
 	onlyInLongRuns(c)
-	c.start(protectedJob{program: "echo $$ >task;" + staysIdle})
+	c.start(protectedJob{program: "echo $$ >$CELL/task;" + staysIdle})
 	c.awaitText("task", "\n")
 	c.sh("kill -KILL $(cat caller)")
 	c.Muster("wait", c.id, "--timeout", "3m") // the servers first wait for the caller to come back

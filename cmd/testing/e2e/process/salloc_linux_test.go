@@ -1,8 +1,10 @@
 package process
 
 import (
+	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -80,14 +82,14 @@ call srun again`},
 mkdir sub
 echo in | SLURM_JOB_ID=1 SLURM_GPUS=64 srun -l -N2 -n3 -c2 -D sub bash -c '
 	echo $(cat) $SLURM_JOB_NAME $SLURM_NODEID $SLURM_CPUS_PER_TASK ${PWD##*/} $ENVIRONMENT' 2>&1 | sort
-srun -J code sh -c 'exit 137'; echo $?; ended code
+srun -J code sh -c 'exit 130'; echo $?; ended code
 SLURM_JOB_NAME=killed srun sh -c 'kill -9 $$'; echo $?; ended killed
 ls`, `
 0: in bash 0 2 sub
 1: in bash 0 2 sub
 2: in bash 1 2 sub
-137
-FAILED|137:0
+130
+FAILED|2:0
 137
 FAILED|0:9
 sub`},
@@ -108,6 +110,18 @@ func TestAllocations(t *testing.T) {
 			require.Equal(t, strings.TrimSpace(c.want), strings.TrimSpace(out), errs)
 		})
 	}
+	subtests.run("salloc leaves the terminal to its shell", func(t *testing.T, u *batchUser) {
+		w := startWindow(t, u.Cluster, func(cmd *exec.Cmd) {
+			cmd.Args[1], cmd.Dir = "salloc", u.dir
+			cmd.Env = u.env
+		}, "--", "sh", "-i")
+		w.press("sh -c 'echo $SLURM_NNODES-sleeps; exec sleep 600'\r")
+		w.shows("1-sleeps")
+		w.press("\x03")
+		w.press("srun --pty stty size; exit 7\r")
+		w.shows("31 101")
+		w.ends(7, "Relinquishing")
+	})
 	subtests.run("muster shell has the links of its caller", func(t *testing.T, u *batchUser) {
 		w := startShell(t, u.Cluster, person{dir: u.dir, env: u.env}, "--env", "PATH=/usr/bin:/bin")
 		w.answers(u.Cluster, "salloc --version", "(Muster ")
@@ -132,4 +146,24 @@ func TestAllocations_OutlastAKilledLeader(t *testing.T) {
 		require.Equal(t, "before\nafter\ncode 3\n", u.awaitText(name, "code"))
 		require.Equal(t, "FAILED|3:0", u.sh(allocationPrelude+"ended "+name))
 	}
+}
+
+// A minute is both how long the queue keeps a job without its caller, and how long its nodes wait.
+func TestAllocations_NeedTheirCallerOnlyOnce(t *testing.T) {
+	need.Long(t, "test-long")
+	t.Parallel()
+	u := batchPoolOn(t, OneServer(t, patientLease...), 1).user(t)
+	u.limit = 5 * time.Minute
+	require.Equal(t, "CANCELLED|0:0\nCANCELLED|0:0\nRUNNING\nran\nCANCELLED|0:0", u.sh(allocationPrelude+`
+salloc --no-shell -J held -G3
+salloc --no-shell -J brief -G1
+srun -J late -G1 echo late 2>late & await queued late; kill -KILL $!
+salloc -J never -G4 echo never 2>never & await queued never; kill -KILL $!
+srun -J patient -G4 sh -c 'echo ran; exec sleep 600' >runs 2>patient & await queued patient
+scancel $(id brief); ended late; ended never
+squeue -h -n held -o %T
+muster state save queued.state >&2
+scancel $(id held); await ran runs
+muster state restore queued.state --yes >&2
+wait; cat runs; ended patient`))
 }
