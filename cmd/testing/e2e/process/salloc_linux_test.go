@@ -11,7 +11,7 @@ import (
 	"muster/cmd/testing/need"
 )
 
-// allocationPrelude has the functions of the scripts below. `ended NAME` prints how a job has ended.
+// allocationPrelude has the functions of the scripts below. `ended NAME` prints the end of a job.
 const allocationPrelude = `
 id() { squeue -h -t all -n $1 -o %i; }
 ended() { muster wait $(id $1) >/dev/null 2>&1; sacct -nXP -j $(id $1) -o State,ExitCode | sed 's/ by [0-9]*//'; }
