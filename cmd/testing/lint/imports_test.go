@@ -84,7 +84,7 @@ var rules = []rule{
 
 	// Only the command line imports cobra, so all other code works without one.
 	command("", cli+"**", in+"slurm", in+"bench/members", host+"hardware"),
-	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
+	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch", in+"slurm"),
 	command("batch", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", cli+"submit", in+"slurm", child+"batchnode"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup", in+"slurm"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", child+"sshd", "golang.org/x/crypto/ssh"),
@@ -164,6 +164,7 @@ var rules = []rule{
 		may: []string{
 			in + "slurm", child + "keeper", "transport/environ", "proto/muster/v1", "github.com/hashicorp/yamux", xsync, unix, "std",
 			child + "container", sys + "userpath", "transport/image", sys + "exe", sys + "peer", sys + "pmi", sys + "proc", sys + "pythonpath",
+			"github.com/creack/pty",
 		},
 	},
 	{packages: []string{sys + "atomicfile", sys + "pythonpath", in + "console", "system/output/bounds"}, may: []string{"std"}},
