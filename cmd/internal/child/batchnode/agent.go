@@ -92,6 +92,8 @@ type Notice struct {
 	Warns bool `json:",omitempty"`
 	// Stop is the reason of the stop that follows.
 	Stop string `json:",omitempty"`
+	// Hang is the finding of the cluster on a job that makes no progress.
+	Hang string `json:",omitempty"`
 }
 
 // Line returns the notice as the inbox has it.

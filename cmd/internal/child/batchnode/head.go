@@ -108,6 +108,8 @@ func (h *head) awaitScript(ended <-chan Status) Status {
 		select {
 		case s := <-h.missedWarnings:
 			h.noteMissedWarning(s)
+		case finding := <-h.hangs:
+			h.noteHang(finding)
 		case status := <-ended:
 			if h.stopped.Err() != nil {
 				h.announceStop()

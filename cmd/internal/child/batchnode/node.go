@@ -54,6 +54,9 @@ type node struct {
 	steps          atomic.Int64 // the steps that run on any node
 	warning        atomic.Int64 // its signal, once it has come
 	missedWarnings chan syscall.Signal
+
+	hangs    chan string // findings, for the notes of the head
+	lastHang string      // only receiveHang uses it
 }
 
 // An Ending is how a node exits.
@@ -106,7 +109,7 @@ func Run(terminated <-chan struct{}, command []string) (code int, err error) {
 }
 
 func newNode(terminated <-chan struct{}) (n *node, err error) {
-	n = &node{keeper: takeChannel(), missedWarnings: make(chan syscall.Signal, 1)}
+	n = &node{keeper: takeChannel(), missedWarnings: make(chan syscall.Signal, 1), hangs: make(chan string, 1)}
 	n.cfg, err = takeConfig()
 	if err != nil {
 		return nil, err
@@ -185,6 +188,8 @@ func (n *node) obey(notices []Notice) {
 			notice.Scope = musterv1.SignalScope_SIGNAL_SCOPE_PROGRAM
 		}
 		switch script := int(n.script.Load()); {
+		case notice.Hang != "":
+			n.receiveHang(notice.Hang)
 		case notice.Signal == 0:
 			n.stopReason.Store(notice.Stop)
 		case notice.Scope == musterv1.SignalScope_SIGNAL_SCOPE_ALL:

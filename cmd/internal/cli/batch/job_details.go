@@ -104,7 +104,7 @@ func (r *jobRow) setDetails(view *musterv1.JobView, worlds map[uint64]*musterv1.
 func readDependencies(ctx context.Context, cluster *client.Cluster, rows []*jobRow) error {
 	return concurrently(len(rows), func(i int) error {
 		r := rows[i]
-		if r.reason != reasonDependency {
+		if !r.awaitsDependency() {
 			return nil
 		}
 		var all []string
