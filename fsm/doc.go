@@ -228,6 +228,7 @@
 //	view_job_list.go            the listing of all jobs, collected in short steps
 //	view_explain.go             explain: missing ranks, orders and next actions
 //	view_explain_notes.go       the notes of explain
+//	view_trouble.go             why a job needs its owner
 //	view_images.go              the hosts that pull an image; notes on images
 //	view_events.go              watches, histories of worlds, notices for receivers
 //	view_collectives.go         watched worlds, and slow hosts

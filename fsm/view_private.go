@@ -20,7 +20,8 @@ import (
 //	JobSummary   its command line
 //	ProcView     its last lines, the causes of its failed actors, and the notes of its standby
 //
-// The first three also lose their private labels (rules_private_labels.go).
+// The first three also lose their private labels (rules_private_labels.go), and the finding of
+// their trouble.
 //
 // Views share messages with the state. So Conceal changes only the views themselves, and replaces
 // a message in them by a changed copy. If the state has forgotten a world, Conceal hides its words
@@ -56,6 +57,7 @@ func (c concealer) visit(m protoreflect.Message) {
 	case *musterv1.JobSummary:
 		if v.Private && c.hidesJob(v.Job, v.Generation) {
 			v.Command = privateText
+			v.Trouble = concealedTrouble(v.Trouble)
 			v.Labels = withoutPrivateLabels(v.Labels)
 		}
 	case *musterv1.ProcView: // this view does not show whether its world is private
@@ -157,6 +159,7 @@ func (s *State) worldOfMember(p *musterv1.ProcRef) *musterv1.WorldRecord {
 
 func concealWorld(v *musterv1.WorldView) {
 	v.Spec = concealedSpec(v.Spec)
+	v.Trouble = concealedTrouble(v.Trouble)
 	v.Labels = withoutPrivateLabels(v.Labels)
 	v.FirstCause = concealedCause(v.FirstCause)
 	var earlier []*musterv1.Cause
@@ -170,6 +173,7 @@ func concealWorld(v *musterv1.WorldView) {
 }
 
 func concealJob(v *musterv1.JobView) {
+	v.Trouble = concealedTrouble(v.Trouble)
 	v.Spec = proto.CloneOf(v.Spec)
 	for _, role := range v.Spec.GetRoles() {
 		role.World = concealedSpec(role.World)
@@ -225,4 +229,12 @@ func concealedCause(cause *musterv1.Cause) *musterv1.Cause {
 		cause.Exit.LastLines = ""
 	}
 	return cause
+}
+
+// concealedTrouble keeps the kind, and the GPUs by which lists are sorted. trouble may be nil.
+func concealedTrouble(trouble *musterv1.Trouble) *musterv1.Trouble {
+	if trouble == nil {
+		return nil
+	}
+	return &musterv1.Trouble{Kind: trouble.Kind, Gpus: trouble.Gpus}
 }

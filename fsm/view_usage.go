@@ -167,7 +167,7 @@ type GPUSurvey struct {
 
 	usageOf   func(host *musterv1.ProcRef) *musterv1.HostUsage
 	hosts     []uint32              // the numbers of the hosts that are still to be visited
-	groups    map[uint64]*idleGroup // by the generation of the job of roles, or else of the world
+	groups    map[uint64]*idleGroup // by idleGroupKey
 	unchecked []*idleGroup          // the groups that are still to be checked
 }
 
@@ -189,6 +189,8 @@ type idleGroup struct {
 	world  uint64 // the generation of one world of the group
 	gpus   int64
 	idleNs int64 // the least among those places
+
+	isMarked bool // it counts in GPUSurvey.Idle
 }
 
 // NewGPUSurvey begins a survey. usageOf returns the latest samples of a host. The survey visits
@@ -310,10 +312,7 @@ func (v *GPUSurvey) addIdlePlace(w *musterv1.WorldRecord, gpus int, idleNs int64
 	if idleNs == 0 {
 		return
 	}
-	key := w.Generation
-	if w.Replica != nil && !w.Replica.IsTask {
-		key = w.Replica.Generation
-	}
+	key := idleGroupKey(w)
 	group := v.groups[key]
 	if group == nil {
 		group = &idleGroup{world: w.Generation, idleNs: idleNs}
@@ -322,6 +321,14 @@ func (v *GPUSurvey) addIdlePlace(w *musterv1.WorldRecord, gpus int, idleNs int64
 	}
 	group.gpus += int64(gpus)
 	group.idleNs = min(group.idleNs, idleNs)
+}
+
+// idleGroupKey returns the generation of the job of roles that w belongs to, or else its own.
+func idleGroupKey(w *musterv1.WorldRecord) uint64 {
+	if w.Replica != nil && !w.Replica.IsTask {
+		return w.Replica.Generation
+	}
+	return w.Generation
 }
 
 // surveyIdleGroup checks whether all GPUs of a group are idle. If so, it adds the group to Due if
@@ -339,6 +346,7 @@ func (s *State) surveyIdleGroup(v *GPUSurvey, group *idleGroup) {
 	if group.idleNs < reportIdleAfter {
 		return
 	}
+	group.isMarked = true
 	// The idle tasks of an array add up to one mark. A world without a job gets its own.
 	generation := cmp.Or(w.rec.Replica.GetGeneration(), group.world)
 	mark := v.Idle[generation]

@@ -1,0 +1,64 @@
+package scheduler
+
+import (
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Shortage classifies the wait of the world at an index of the queue. whyNever is empty unless no
+// wait can help: the world is impossible, or exceeds a limit although its team holds nothing.
+//
+// A pool without any host proves nothing against a world, so its hosts count as out of service.
+func (r *Result) Shortage(i int) (_ musterv1.JobSummary_Shortage, whyNever string) {
+	w, why := r.Queue[i].world, r.Queue[i].reason
+	if w.onlyReserved {
+		return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, ""
+	}
+	if len(r.pass.nodes) == 0 {
+		return musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE, ""
+	}
+	impossible, _ := r.WhyImpossible(i)
+	if impossible != "" || why == nil {
+		return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, withoutReference(impossible)
+	}
+	if why.together != nil {
+		w = why.together.w
+	}
+	switch {
+	case why.kind == overLimit:
+		return shortageOf(why.limit), r.whyAlwaysLimited(w)
+	case why.kind == lacksRoom && !r.fitsInOpenHosts(w):
+		return musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE, ""
+	}
+	return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, ""
+}
+
+// whyAlwaysLimited describes a limit that w exceeds by itself; "" if there is none.
+func (r *Result) whyAlwaysLimited(w *world) string {
+	limit := w.exceeds(r.pass.limits[w.Record.Team], fsm.Holding{}, w.need())
+	if limit == (fsm.Limit{}) {
+		return ""
+	}
+	return r.whyLimited(w, &reason{kind: overLimit, limit: limit, need: w.need()})
+}
+
+// fitsInOpenHosts reports whether a world or a gang would fit if the hosts in service were idle.
+func (r *Result) fitsInOpenHosts(w *world) bool {
+	if w.gang != nil {
+		return r.fitsAlone(w)
+	}
+	return r.whyNever(w) == "" // worlds of one kind share this search
+}
+
+func shortageOf(l fsm.Limit) musterv1.JobSummary_Shortage {
+	isOfGPUs := l.Unit == "GPU"
+	switch {
+	case l.PerUser && isOfGPUs:
+		return musterv1.JobSummary_SHORTAGE_USER_GPUS
+	case l.PerUser:
+		return musterv1.JobSummary_SHORTAGE_USER_SLOTS
+	case isOfGPUs:
+		return musterv1.JobSummary_SHORTAGE_TEAM_GPUS
+	}
+	return musterv1.JobSummary_SHORTAGE_TEAM_SLOTS
+}
