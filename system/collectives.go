@@ -34,12 +34,18 @@ type stalls struct {
 	news chan struct{}
 	// due has their generations, and judged those for which a goroutine asks the hosts.
 	due, judged sync.Map
+	// unannounced has the generations of all stalled worlds until announceHang is done with them.
+	unannounced sync.Map
 }
 
 // note picks the stalls among some timers. It does not block.
 func (s *stalls) note(timers ...fsm.Timer) {
 	for _, t := range timers {
-		if t.Kind != fsm.TimerStall || s.ask == nil {
+		if t.Kind != fsm.TimerStall {
+			continue
+		}
+		s.unannounced.Store(t.ID, nil)
+		if s.ask == nil {
 			continue
 		}
 		s.due.Store(t.ID, nil)

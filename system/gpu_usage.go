@@ -63,16 +63,25 @@ func (l *leadership) surveyGPUs() (v *fsm.GPUSurvey) {
 	for more := true; more; {
 		l.state.Read(func(s *fsm.State) { more = s.SurveyGPUs(v) })
 	}
-	l.idleJobs.Store(new(v.Idle))
+	l.gpuSurvey.Store(v)
 	return v
 }
 
 // IdleJobs returns the jobs whose GPUs were idle at the last survey. Only the leader knows any.
 func (s *System) IdleJobs() fsm.IdleJobs {
-	if l, err := s.admitted(); err == nil && l.idleJobs.Load() != nil {
-		return *l.idleJobs.Load()
+	if survey := s.lastGPUSurvey(); survey != nil {
+		return survey.Idle
 	}
 	return nil
+}
+
+// lastGPUSurvey returns nil unless this node leads, and has completed a survey.
+func (s *System) lastGPUSurvey() *fsm.GPUSurvey {
+	l, err := s.admitted()
+	if err != nil {
+		return nil
+	}
+	return l.gpuSurvey.Load()
 }
 
 // MarkIdle adds the idleness of their GPUs to living jobs.

@@ -79,7 +79,8 @@ type leadership struct {
 	brake     brakeWatch   // belongs to watch
 	lateHosts atomic.Int64 // since the last check of the deadlines
 
-	idleJobs atomic.Pointer[fsm.IdleJobs] // of the last survey of GPUs
+	gpuSurvey  atomic.Pointer[fsm.GPUSurvey] // the last complete one
+	queueIndex atomic.Pointer[queueIndex]
 
 	mu           sync.Mutex
 	observations []observation
@@ -158,6 +159,7 @@ func (l *leadership) run() {
 		g.Go(func() error { l.schedule(ctx); return nil })
 		g.Go(func() error { l.followGPUs(ctx); return nil })
 		g.Go(func() error { l.followStalls(ctx); return nil })
+		g.Go(func() error { l.announceHangs(ctx); return nil })
 		g.Go(func() error { l.followSlowRanks(ctx); return nil })
 		g.Go(func() error { l.stopAbandoned(ctx); return nil })
 	}
@@ -316,7 +318,9 @@ func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 	var orders []*musterv1.Order
 	var notices *musterv1.Notices
 	secured := false
-	l.state.Read(func(s *fsm.State) { orders, notices, secured = s.Orders(p), s.Notices(p), s.Security().GetSecured() })
+	l.state.Read(func(s *fsm.State) {
+		orders, notices, secured = s.Orders(p), s.NoticesWithHangs(p), s.Security().GetSecured()
+	})
 	for _, o := range orders {
 		l.complete(o.GetSpawn(), o.Id, secured)
 	}

@@ -187,8 +187,17 @@ groups:
 
   - name: muster-jobs
     rules:
+      - alert: MusterJobNeedsOwner
+        expr: max by (job, name, kind, owner, team) (muster_job_trouble)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Job {{ $labels.name }}{{ with $labels.owner }} of {{ . }}{{ end }} is in trouble: {{ $labels.kind }}."
+          description: "`muster explain {{ $labels.name }}` says why. Tell its owner, or free its hosts with `muster cancel {{ $labels.name }}`."
+          manual: deploy/docs/guides/monitoring.md
+      # A program's own error, its memory and its time limit concern only its owner.
       - alert: MusterWorldFailed
-        expr: max by (job, world) (muster_world_state{state="failed"})
+        expr: max by (job, world) (muster_world_state{state="failed"}) unless on (job, world) muster_world_failure{cause!="host"}
         labels: {severity: warning}
         annotations:
           summary: "World {{ $labels.world }} has failed."

@@ -266,6 +266,9 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'muster_world_state{job="muster", world="w", state="failed"}', values: _x30 1x9}
+      - {series: 'muster_world_failure{job="muster", world="w", cause="host"}', values: _x30 1x9}
+      - {series: 'muster_world_state{job="muster", world="typo", state="failed"}', values: 1x39}
+      - {series: 'muster_world_failure{job="muster", world="typo", cause="exit"}', values: 1x39}
     alert_rule_test:
       - {alertname: MusterWorldFailed, eval_time: 29m, exp_alerts: []}
     promql_expr_test:
@@ -345,3 +348,16 @@ tests:
         eval_time: 11m
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterDrainIsNear", alertstate="firing", severity="warning", job="muster", host="a"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_job_trouble{job="muster", name="train", kind="hung", owner="ann", team="red"}', values: 1x19 stale}
+    alert_rule_test:
+      - {alertname: MusterJobNeedsOwner, eval_time: 9m, exp_alerts: []}
+      - {alertname: MusterJobNeedsOwner, eval_time: 20m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterJobNeedsOwner", alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: 'ALERTS{alertname="MusterJobNeedsOwner", alertstate="firing", severity="warning", job="muster", name="train", kind="hung", owner="ann", team="red"}'
+            value: 1

@@ -16,6 +16,8 @@ type Notice struct {
 	// each number, also if the host is restarted.
 	Warning uint64
 	Signal  syscall.Signal
+	// Hang says why the world hangs. Only rank 0 of a batch job gets it.
+	Hang string
 }
 
 // NoticeHandler is a HostHandler that passes notices on to programs. Its host must have "notices"
@@ -32,6 +34,7 @@ func (h *hosting) setNotices(all *musterv1.Notices) {
 	notices := map[uint64]Notice{}
 	for _, n := range all.GetRuns() {
 		notice := Notice{Preempted: n.GetPreempted(), Warning: n.GetWarning(), Signal: syscall.Signal(n.GetWarnSignal())}
+		notice.Hang = n.GetHang()
 		if notice.Preempted {
 			notice.Deadline = time.Now().Add(time.Duration(n.GetPreemptedInNs()))
 		}

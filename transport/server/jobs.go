@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -44,6 +45,7 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 		return nil, err
 	}
 	for _, job := range resp.Jobs {
+		job.Trouble = v.s.cfg.System.TroubleOf(job.Job, job.Generation)
 		if q.GetJob() != "" {
 			v.s.addPullOfJob(ctx, job)
 		}
@@ -60,10 +62,10 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 }
 
 // noteImpossibleJobs puts it first in the reason of a Pending job if no host could run a role that
-// is not in the queue yet.
+// is not in the queue yet. The jobs must have their trouble.
 func (v *jobService) noteImpossibleJobs(jobs ...*musterv1.JobSummary) {
 	for _, job := range jobs {
-		if job.GetStatus() != musterv1.Status_STATUS_PENDING {
+		if job.GetStatus() != musterv1.Status_STATUS_PENDING || job.Trouble == nil {
 			continue
 		}
 		if why := v.s.cfg.System.WhyJobCannotRun(job.Job, job.Generation); why != "" {
@@ -94,14 +96,24 @@ func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) 
 	}
 	if q.GetBrief() {
 		v.s.cfg.System.ClassifyJobs(ctx, list.Queued)
-		return list.Answer(), nil
+		return v.answerWithTrouble(q, list), nil
 	}
 	v.s.cfg.System.ExplainJobs(ctx, list.Queued)
-	resp := list.Answer()
+	resp := v.answerWithTrouble(q, list)
 	v.s.addPulls(ctx, resp.Jobs...)
 	v.noteImpossibleJobs(resp.Jobs...)
 	v.s.cfg.System.MarkIdle(resp.Jobs...)
 	return resp, nil
+}
+
+// answerWithTrouble returns the page of a listing, with the trouble of its jobs.
+func (v *jobService) answerWithTrouble(q *musterv1.ListJobsRequest, list *fsm.JobList) *musterv1.ListJobsResponse {
+	page := list.Answer()
+	v.s.cfg.System.MarkTrouble(page.Jobs...)
+	if q.GetOnlyTroubled() {
+		page.Jobs = slices.DeleteFunc(page.Jobs, func(job *musterv1.JobSummary) bool { return job.Trouble == nil })
+	}
+	return page
 }
 
 func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
@@ -113,6 +125,7 @@ func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*
 	if v.s.local(func(st *fsm.State) { queued = st.QueuedWorld(resp.Job) }); queued != 0 {
 		v.s.cfg.System.ExplainJobs(ctx, map[uint64]*musterv1.JobSummary{queued: resp.Job})
 	}
+	v.s.cfg.System.MarkTrouble(resp.Job)
 	v.s.addPulls(ctx, resp.Job)
 	v.noteImpossibleJobs(resp.Job)
 	v.s.cfg.System.MarkIdle(resp.Job)

@@ -50,6 +50,7 @@ func (v *systemService) View(ctx context.Context, q *musterv1.ViewRequest) (*mus
 	}
 	resp := page.Answer()
 	v.s.addUsage(resp)
+	v.s.cfg.System.MarkWorldTrouble(resp.Worlds...)
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	return resp, nil
 }
@@ -156,6 +157,7 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 			resp.Notes = append(slices.DeleteFunc(resp.Notes, func(vaguer string) bool { return vaguer == "it "+fsm.WaitsForTurn }), note)
 		}
 	}
+	resp.World.Trouble = v.s.cfg.System.TroubleOf(resp.World.World, resp.World.Generation)
 	if pull := v.s.pullOf(ctx, q.GetWorld(), resp.World.GetGeneration()); pull != nil {
 		resp.Notes = append(resp.Notes, "the job "+describePull(pull))
 	}

@@ -80,3 +80,26 @@ func (n *Node) sampleUsage(listed map[string]*musterv1.WorldView) map[string]met
 	}
 	return sums
 }
+
+// sampleTroubledJobs returns up to metrics.MaxListed jobs that need their owners, by name.
+func (n *Node) sampleTroubledJobs() map[string]*musterv1.JobSummary {
+	troubled := map[string]*musterv1.JobSummary{}
+	q := &musterv1.ListJobsRequest{Brief: true}
+	for {
+		list, _ := fsm.NewJobList(q, 0) // only an invalid page token is refused
+		for more := true; more; {
+			n.Read(func(at StateAt) { more = at.State.ListJobs(fsm.AllRights(), list) })
+		}
+		page := list.Answer()
+		n.system.MarkTrouble(page.Jobs...)
+		for _, job := range page.Jobs {
+			if job.Trouble != nil && len(troubled) < metrics.MaxListed {
+				troubled[job.Job] = job
+			}
+		}
+		q.PageToken = page.NextPageToken
+		if q.PageToken == "" {
+			return troubled
+		}
+	}
+}

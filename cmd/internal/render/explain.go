@@ -20,7 +20,7 @@ func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainRes
 	if req.GetOneRank() {
 		e.member(id.Worker(req.GetWorld(), req.GetRank()).Ref(0)) // The incarnation, 0, is not shown.
 		e.world()
-		if reason := r.GetWorld().GetCondition().GetReason(); reason != "" {
+		if reason := e.reason(); reason != "" {
 			e.Line("  why: %s", OneLine(reason))
 		}
 	} else {
@@ -81,13 +81,21 @@ func (e explanation) world() {
 	if condition.GetSinceUnixMs() > 0 {
 		since = UTCText(condition.GetSinceUnixMs(), "since 2006-01-02 15:04:05 UTC") + " (" + age + " ago)"
 	}
-	e.Line("%s %s, generation %d: %s %s", noun(world), world.GetWorld(), world.GetGeneration(), StatusText(world), since)
+	e.Line("%s %s, generation %d: %s %s%s", noun(world), world.GetWorld(), world.GetGeneration(), StatusText(world), since,
+		troubleSuffix(world.GetTrouble()))
+}
+
+func (e explanation) reason() string {
+	return reasonOrTrouble(e.r.GetWorld().GetCondition(), e.r.GetWorld().GetTrouble())
 }
 
 // why writes the reason of the status, the first cause, and the program's last lines. It omits a
 // reason that begins with the cause.
 func (e explanation) why() {
-	reason, cause := e.r.GetWorld().GetCondition().GetReason(), e.r.GetWorld().GetFirstCause()
+	reason, cause := e.reason(), e.r.GetWorld().GetFirstCause()
+	if slow := e.r.GetWorld().GetSlow(); slow != nil && slow.Text == reason {
+		reason = "its ranks wait for a slow one" // the next line has the finding
+	}
 	switch {
 	case cause == nil && reason != "":
 		e.Line("why: %s", OneLine(reason))

@@ -193,10 +193,11 @@ func replicaTable(t *Buffer, job *musterv1.JobView) {
 func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1.ExplainResponse) {
 	job := answer.GetJobs()[0]
 	c := job.GetCondition()
-	t.Line("job %s, generation %d: %s since %s (%s ago)", job.GetJob(), job.GetGeneration(), ConditionText(c),
-		UTCText(c.GetSinceUnixMs(), "2006-01-02 15:04:05 UTC"), agoText(answer.GetNowUnixMs(), c.GetSinceUnixMs(), 0))
-	if c.GetReason() != "" {
-		t.Line("why: %s", OneLine(c.GetReason()))
+	t.Line("job %s, generation %d: %s since %s (%s ago)%s", job.GetJob(), job.GetGeneration(), ConditionText(c),
+		UTCText(c.GetSinceUnixMs(), "2006-01-02 15:04:05 UTC"), agoText(answer.GetNowUnixMs(), c.GetSinceUnixMs(), 0),
+		troubleSuffix(job.GetTrouble()))
+	if reason := reasonOrTrouble(c, job.GetTrouble()); reason != "" {
+		t.Line("why: %s", OneLine(reason))
 	}
 	if cause := jobCauseText(job); cause != "" {
 		t.Line("first cause: %s", cause)

@@ -11,10 +11,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Summaries lists jobs of all kinds, one in each row.
+// Summaries lists jobs of all kinds, one in each row. Those in trouble come first.
 func Summaries(t *Buffer, answer *musterv1.ListJobsResponse, withOwners bool) {
 	rows := [][]string{{"JOB", "OWNER", "STATUS", "GPUS", "RANKS/TASKS", "RAN", "LIMIT", "WHERE OR WHY"}}
-	for _, job := range answer.GetJobs() {
+	for _, job := range troubledFirst(answer.GetJobs()) {
 		rows = append(rows, []string{
 			job.Job, job.Owner, EnumText(job.Status, "STATUS_"), unlessZero(job.Gpus), partsText(job), ranText(job),
 			LimitText(job.TimeLimitNs), whereOrWhy(job, answer.NowUnixMs),
@@ -47,14 +47,14 @@ func ranText(job *musterv1.JobSummary) string {
 }
 
 // whereOrWhy returns the hosts and step of a live or completed job, and the reason of any other. It
-// adds the expected start, idle GPUs, a slow rank and restarts, where they apply.
+// adds the expected start, trouble and restarts, where they apply.
 func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 	text := job.Reason
 	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 		text = joinGiven("; ", text, textIf(job.Pull != nil, job.Reason)) // Reason describes the pull of an image.
 	}
-	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), slowText(job.Slow), text,
+	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), withTrouble(job, text),
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
 }
 

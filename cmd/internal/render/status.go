@@ -11,8 +11,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Status describes a cluster with its nodes and alarms.
-func Status(t *Buffer, status *musterv1.StatusResponse) {
+// Status describes a cluster with its nodes and alarms. It names those of the hosts that are lost.
+func Status(t *Buffer, status *musterv1.StatusResponse, hosts ...*musterv1.HostView) {
 	leader := "none known"
 	if hint := status.GetLeader(); hint.GetAddress() != "" {
 		leader = fmt.Sprintf("%s at %s, term %d", hint.GetNode(), hint.GetAddress(), hint.GetRaftTerm())
@@ -32,8 +32,8 @@ func Status(t *Buffer, status *musterv1.StatusResponse) {
 			[2]string{"Number", fmt.Sprintf("%d (epoch %d)", state.GetNumber(), state.GetEpoch())},
 			[2]string{"Rules", fmt.Sprintf("version %d", state.GetMachineVersion())},
 			[2]string{"Worlds", fmt.Sprintf("%d, and %d ended", state.GetWorlds(), state.GetEndedWorlds())},
-			[2]string{"Hosts", poolText(state.GetPool())},
-			[2]string{"Procs", fmt.Sprintf("%d, %d unhealthy", state.GetProcs(), state.GetUnhealthy())},
+			[2]string{"Hosts", poolText(state.GetPool(), hosts)},
+			[2]string{"Procs", fmt.Sprintf("%d, %d unhealthy", state.GetProcs(), unhealthyProcs(state))},
 		)
 	}
 	t.Pairs(pairs...)
@@ -82,13 +82,33 @@ func accessText(status *musterv1.StatusResponse) string {
 	return SecurityText(least) + "; you are " + cmp.Or(status.GetCaller(), "anonymous")
 }
 
+// unhealthyProcs leaves out the lost hosts, which StateStatus.unhealthy counts too.
+func unhealthyProcs(state *musterv1.StateStatus) uint32 {
+	return state.GetUnhealthy() - min(state.GetUnhealthy(), state.GetPool().GetLost())
+}
+
+// lostNames returns the first hosts that are not alive, as in " (a, b)".
+func lostNames(hosts []*musterv1.HostView) string {
+	const maxNames = 5
+	var names []string
+	for _, h := range hosts {
+		if h.Health != musterv1.Health_HEALTH_ALIVE {
+			names = append(names, h.Name)
+		}
+	}
+	if len(names) > maxNames {
+		names = append(names[:maxNames], "...")
+	}
+	return textIf(len(names) > 0, " ("+strings.Join(names, ", ")+")")
+}
+
 // poolText counts the hosts by state, the slots and GPUs in use, and the waiting worlds.
-func poolText(p *musterv1.PoolStatus) string {
+func poolText(p *musterv1.PoolStatus, hosts []*musterv1.HostView) string {
 	text := strconv.FormatUint(uint64(p.GetOpen()+p.GetCordoned()+p.GetDraining()+p.GetLost()), 10)
 	for _, part := range []struct {
 		n    uint32
 		what string
-	}{{p.GetCordoned(), "cordoned"}, {p.GetDraining(), "draining"}, {p.GetLost(), "lost"}} {
+	}{{p.GetCordoned(), "cordoned"}, {p.GetDraining(), "draining"}, {p.GetLost(), "lost" + lostNames(hosts)}} {
 		if part.n > 0 {
 			text += fmt.Sprintf(", %d %s", part.n, part.what)
 		}

@@ -21,6 +21,8 @@ import (
 //	Completed                               COMPLETED
 //	Stopped, or Failed for a dependency     CANCELLED
 //	Failed, by its Failure                  TIMEOUT, NODE_FAIL, OUT_OF_MEMORY or FAILED
+//
+// Slurm has no reasons for the trouble of a job that has started, so those words are Muster's.
 
 // A jobState is one of Slurm's states.
 type jobState struct{ name, short string }
@@ -79,16 +81,17 @@ func statusOfJob(job *musterv1.JobSummary) musterv1.Status {
 	return job.Status
 }
 
-// An outcome is the status of a job, a task or a world. Only a failure needs the other fields.
+// An outcome is the status of a job, a task or a world. Only a failure needs its kind and code.
 type outcome struct {
 	status  musterv1.Status
 	failure musterv1.Failure
 	code    uint32 // as `muster wait` has it
+	trouble musterv1.Trouble_Kind
 }
 
 // outcomeOfJob returns the outcome of a whole job. cause is its first one, and may be nil.
 func outcomeOfJob(job *musterv1.JobSummary, cause *musterv1.Cause) outcome {
-	o := outcome{statusOfJob(job), job.Failure, job.ExitCode}
+	o := outcome{statusOfJob(job), job.Failure, job.ExitCode, job.Trouble.GetKind()}
 	switch {
 	case o.status != musterv1.Status_STATUS_FAILED || o.failure != musterv1.Failure_FAILURE_UNSPECIFIED:
 	case cause != nil:
@@ -101,11 +104,12 @@ func outcomeOfJob(job *musterv1.JobSummary, cause *musterv1.Cause) outcome {
 
 func outcomeOfWorld(w *musterv1.WorldView) outcome {
 	status := w.Condition.GetStatus()
-	return outcome{status, cmp.Or(w.Failure, failureOfCause(w.FirstCause)), fsm.ExitCodeOf(status, w.FirstCause)}
+	failure := cmp.Or(w.Failure, failureOfCause(w.FirstCause))
+	return outcome{status, failure, fsm.ExitCodeOf(status, w.FirstCause), w.Trouble.GetKind()}
 }
 
 func outcomeOfTask(task *musterv1.TasksResponse_Task) outcome {
-	o := outcome{task.Status, task.Failure, task.GetCode()}
+	o := outcome{status: task.Status, failure: task.Failure, code: task.GetCode()}
 	if o.status == musterv1.Status_STATUS_FAILED && o.failure == musterv1.Failure_FAILURE_UNSPECIFIED {
 		o.failure = guessFailure(o.code, "")
 	}
@@ -117,7 +121,7 @@ func (r *jobRow) setOutcome(o outcome) {
 	r.reason, r.code, r.signal = reasonNone, 0, 0
 	switch o.status {
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_LIVE, musterv1.Status_STATUS_UNHEALTHY:
-		r.state = stateRunning
+		r.state, r.reason = stateRunning, cmp.Or(troubleReason(o.trouble), reasonNone)
 	case musterv1.Status_STATUS_STOPPING:
 		r.state = stateCompleting
 	case musterv1.Status_STATUS_COMPLETED:
@@ -127,7 +131,7 @@ func (r *jobRow) setOutcome(o outcome) {
 	case musterv1.Status_STATUS_FAILED:
 		r.setFailure(o.failure, o.code)
 	default:
-		r.state, r.reason = statePending, whyPending(o.status, r.job)
+		r.state, r.reason = statePending, whyPending(o, r.job)
 		r.start = time.Time{}
 		r.elapsed = 0
 		r.nodeList = ""
@@ -141,17 +145,65 @@ const (
 	reasonDependency = "Dependency"
 )
 
-func whyPending(status musterv1.Status, job *musterv1.JobSummary) string {
-	obstacle := cmp.Or(job.Obstacle, guessObstacle(job.Reason))
+func obstacleOf(job *musterv1.JobSummary) musterv1.JobSummary_Obstacle {
+	return cmp.Or(job.Obstacle, guessObstacle(job.Reason))
+}
+
+// awaitsDependency also holds for a row whose reason is that it could not start afterwards.
+func (r *jobRow) awaitsDependency() bool {
+	return r.state == statePending && obstacleOf(r.job) == musterv1.JobSummary_OBSTACLE_DEPENDENCY
+}
+
+func whyPending(o outcome, job *musterv1.JobSummary) string {
+	obstacle, shortage := obstacleOf(job), shortageReason(job.Shortage)
 	switch {
-	case status == musterv1.Status_STATUS_RESTARTING:
+	case o.trouble == musterv1.Trouble_KIND_CRASH_LOOP:
+		return troubleReason(o.trouble)
+	case o.status == musterv1.Status_STATUS_RESTARTING:
 		return "BeginTime"
+	case shortage != "":
+		return shortage
+	case job.Trouble.GetKind() == musterv1.Trouble_KIND_CANNOT_START:
+		return troubleReason(job.Trouble.Kind)
 	case obstacle == musterv1.JobSummary_OBSTACLE_DEPENDENCY:
 		return reasonDependency
 	case obstacle == musterv1.JobSummary_OBSTACLE_TURN:
 		return "Priority"
 	}
 	return "Resources"
+}
+
+func troubleReason(kind musterv1.Trouble_Kind) string {
+	switch kind {
+	case musterv1.Trouble_KIND_HUNG:
+		return "Hung"
+	case musterv1.Trouble_KIND_IDLE:
+		return "IdleGPUs"
+	case musterv1.Trouble_KIND_CRASH_LOOP:
+		return "KeepsRestarting"
+	case musterv1.Trouble_KIND_SLOW:
+		return "SlowRank"
+	case musterv1.Trouble_KIND_CANNOT_START:
+		return "BadConstraints"
+	}
+	return ""
+}
+
+// shortageReason takes a team for an association. A slot has a node of a batch job.
+func shortageReason(shortage musterv1.JobSummary_Shortage) string {
+	switch shortage {
+	case musterv1.JobSummary_SHORTAGE_TEAM_GPUS:
+		return "AssocGrpGRES"
+	case musterv1.JobSummary_SHORTAGE_TEAM_SLOTS:
+		return "AssocGrpNodeLimit"
+	case musterv1.JobSummary_SHORTAGE_USER_GPUS:
+		return "QOSMaxGRESPerUser"
+	case musterv1.JobSummary_SHORTAGE_USER_SLOTS:
+		return "QOSMaxNodePerUserLimit"
+	case musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE:
+		return "ReqNodeNotAvail"
+	}
+	return ""
 }
 
 // Slurm's numbers for the end of a job.

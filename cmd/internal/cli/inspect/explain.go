@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -101,7 +102,7 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 	job := answer.Jobs[0]
 	var worlds []*musterv1.ExplainResponse
 	for _, role := range job.GetRoles() {
-		replica := mostTroubled(role.GetWorlds())
+		replica := cmp.Or(worldOfTrouble(role, job.Trouble), mostTroubled(role.GetWorlds()))
 		if replica == nil && lookup.HasOneWorld(job) && len(role.GetWorlds()) > 0 {
 			replica = role.Worlds[0]
 		}
@@ -124,6 +125,16 @@ func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, 
 		both.Worlds = append(both.Worlds, render.API{Message: world})
 	}
 	return p.Value(both, func(t *render.Buffer) { render.JobExplanation(t, answer, worlds) })
+}
+
+// worldOfTrouble returns the world that the trouble of a job is about, if a role has it.
+func worldOfTrouble(role *musterv1.RoleView, trouble *musterv1.Trouble) *musterv1.ReplicaView {
+	for _, w := range role.GetWorlds() {
+		if w.World == trouble.GetWorld() {
+			return w
+		}
+	}
+	return nil
 }
 
 // mostTroubled returns the world that most needs an explanation: by the order of the statuses

@@ -36,6 +36,7 @@ func NewJobs(c *base.Globals) *cobra.Command {
 		Short: "List your jobs",
 		Long: `List your jobs that wait or run, and those that have ended in the last hour. An array or a job of roles
 takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list. A task stands for its array.
+The table begins with the jobs that hang, idle on their GPUs, keep restarting, are slow, or cannot start.
 
 -o json and -o csv also have each job's command, times, exit code, GPU time and peak memory.`,
 		Example: `  muster jobs

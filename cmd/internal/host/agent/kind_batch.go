@@ -147,7 +147,7 @@ func tellNode(r *run, notice batchnode.Notice) {
 		r.log.Warn("the inbox of a batch job takes no notice; a job that an older release has started misses it", "error", err)
 		r.program.Tell(notice.Line())
 	}
-	if notice.Signal != 0 {
+	if notice.Signal != 0 || notice.Hang != "" {
 		r.program.Signal(batchnode.Doorbell) // makes the node read its inbox
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"muster/cmd/internal/child/batchnode"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	"muster/transport/client"
@@ -14,7 +15,7 @@ import (
 const warnedFile = "warned"
 
 // NoticeRank warns a program of its time limit, or shows it whether it is being preempted. It
-// implements client.NoticeHandler.
+// tells a batch node that its job hangs. It implements client.NoticeHandler.
 func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	one := a.run(rank.Number)
 	if one == nil {
@@ -22,6 +23,10 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	}
 	if notice.Warning != 0 && notice.Warning != one.warned {
 		a.warn(one, notice)
+	}
+	if notice.Hang != "" && notice.Hang != one.toldHang && isBatchNode(one.rank.Order) {
+		one.toldHang = notice.Hang
+		tellNode(one, batchnode.Notice{Hang: notice.Hang})
 	}
 	a.monitor.mu.Lock()
 	defer a.monitor.mu.Unlock()

@@ -25,6 +25,7 @@ type run struct {
 	progress progress      // guarded by monitor.mu
 	duty     duty          // of a batch node; guarded by monitor.mu
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
+	toldHang string        // the last hang that its node was told of; likewise
 	peak     atomic.Uint64 // the most memory in a sample
 	samples  int           // only followUsage uses it
 	gpus     gpuWatch      // all GPUs that it sees; only followUsage uses it

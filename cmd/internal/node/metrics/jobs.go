@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,6 +20,8 @@ type Host struct {
 }
 
 var ofJobs = []metric{
+	{"muster_job_trouble", gauge, []string{"kind", "name", "owner", "team"}, "Always 1. A job that needs its owner, and why.", troubledJobs},
+	perWorld("muster_world_failure", gauge, "Always 1. How a world has failed.", worldFailure, "cause"),
 	perWorld("muster_world_state", gauge, "Always 1. The status of a world, and its team.", func(w *musterv1.WorldView, out emit) {
 		out(1, enumLabel(w.GetCondition().GetStatus(), "STATUS_"), w.Team)
 	}, "state", "team"),
@@ -56,6 +59,18 @@ var jobStatuses = []musterv1.Status{
 func jobsByStatus(s *Sample, out emit) {
 	for _, status := range jobStatuses {
 		out(float64(s.Jobs[status]), enumLabel(status, "STATUS_"))
+	}
+}
+
+func troubledJobs(s *Sample, out emit) {
+	for _, job := range s.TroubledJobs {
+		out(1, enumLabel(job.Trouble.Kind, "KIND_"), job.Job, cmp.Or(job.Submitter, job.Owner), job.Team)
+	}
+}
+
+func worldFailure(w *musterv1.WorldView, out emit) {
+	if w.Failure != musterv1.Failure_FAILURE_UNSPECIFIED {
+		out(1, enumLabel(w.Failure, "FAILURE_"))
 	}
 }
 

@@ -42,7 +42,11 @@ func full() *Sample {
 			Phase: musterv1.Phase_PHASE_STOPPING, Unhealthy: 4, Brake: &musterv1.Brake{State: musterv1.Brake_STATE_ON},
 			Pool: &musterv1.PoolStatus{Gpus: 24, UsedGpus: 8},
 		},
-		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8}}, Hosts: hosts, Troubled: hosts,
+		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8, Failure: musterv1.Failure_FAILURE_HOST}},
+		Hosts:  hosts, Troubled: hosts,
+		TroubledJobs: map[string]*musterv1.JobSummary{
+			"j": {Job: "j", Owner: "ann", Team: "red", Trouble: &musterv1.Trouble{Kind: musterv1.Trouble_KIND_CRASH_LOOP}},
+		},
 		GPUsOut: 2, Idle: fsm.IdleJobs{1: {GPUs: 8}, 2: {GPUs: 1}},
 		Usage: map[string]Usage{"w": Usage{}.Plus(&musterv1.HostUsage_World{
 			Orders: []uint64{1, 2}, MemoryBytes: []uint64{3, 4}, PeakMemoryBytes: []uint64{6, 5}, CpuNs: []uint64{1e9, 5e8},
@@ -135,6 +139,7 @@ func TestValues_ComeFromTheSample(t *testing.T) {
 		"muster_scheduler_plans_total": 6, "muster_scheduler_plan_seconds_total": 0.25, "muster_scheduler_placements_total": 4,
 		"muster_scheduler_preemptions_total": 3, "muster_scheduler_refusals_total": 2,
 		"muster_state_gpus_out": 2, "muster_host_gpu_out 1 h fault": 1, "muster_host_gpu_out 2 h cordon": 1, "muster_idle_gpus": 9,
+		"muster_job_trouble crash_loop j ann red": 1, "muster_world_failure host w": 1,
 		"muster_host_gpu_faults_total h": 3, "muster_host_drain_in_seconds h": 60, "muster_world_gpu_busy_ratio w": 0.8,
 	} {
 		value, there := got[name]

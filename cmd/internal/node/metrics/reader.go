@@ -39,6 +39,8 @@ type Sample struct {
 	Troubled map[string]Host
 	// Idle has the jobs that leave their GPUs unused. It is nil except on the leader.
 	Idle fsm.IdleJobs
+	// TroubledJobs has the jobs that need their owners, by name. Only the leader sets it.
+	TroubledJobs map[string]*musterv1.JobSummary
 	// GPUsOut counts the GPUs that no rank gets, on all hosts.
 	GPUsOut int
 	// Alarms is the number of alarms that `muster status` shows for this node.

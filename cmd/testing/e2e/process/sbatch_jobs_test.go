@@ -79,6 +79,21 @@ srun -N1 -r1 bash -c 'for step in {1..25}; do echo $step >$MUSTER_PROGRESS; slee
 		u.awaitText("out", "it hangs")
 		u.requireEnd(id, "FAILED")
 		require.Regexp(t, `why: rank 1 on 127\.0\.0\.2 has made no progress .* since step 25`, u.must("explain", id))
+		require.Equal(t, 1, strings.Count(u.read("out"), "has made no progress"), u.read("out"))
+	})
+	subtests.run("a reported hang shows until it ends", func(t *testing.T, u *batchUser) {
+		id := u.sbatch("", onTwoNodes+`#MUSTER --hang-after 2s
+srun -N1 -r1 bash -c 'echo 1 >$MUSTER_PROGRESS; until [ -e go ]; do sleep 0.1; done
+for ((step = 2; ; step++)); do echo $step >$MUSTER_PROGRESS; sleep 0.1; done'`)
+		const finding = "rank 1 on 127.0.0.2 has made no progress"
+		u.awaitText("out", "muster: warning: job "+id+" hangs: "+finding)
+		require.Regexp(t, `^RUNNING Hung 127\.`, u.must("squeue", "-h", "-j", id, "-o", "%T %r %R"))
+		require.Regexp(t, `Live .* hung: `+finding, u.must("jobs", id))
+		require.Regexp(t, `^.*; hung\nwhy: `+finding, u.must("explain", id))
+		require.Equal(t, 1, strings.Count(u.read("out"), finding))
+		u.write("go", "")
+		u.shows("^None", "squeue", "-h", "-j", id, "-o", "%r")
+		u.must("scancel", id)
 	})
 	subtests.run("--preemptible gives way, and runs again", func(t *testing.T, u *batchUser) {
 		need.Long(t, "test-long")

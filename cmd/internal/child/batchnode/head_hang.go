@@ -1,0 +1,22 @@
+package batchnode
+
+import "strings"
+
+// A hang that the cluster only reports leaves one line in the file with the script's standard
+// error. If the cluster ends the attempt instead, the line about that stop has the finding.
+
+// receiveHang passes a finding on to the head. It drops a repetition, as by a new agent.
+func (n *node) receiveHang(finding string) {
+	if finding == n.lastHang {
+		return
+	}
+	n.lastHang = finding
+	select {
+	case n.hangs <- finding:
+	default: // the script has ended
+	}
+}
+
+func (h *head) noteHang(finding string) {
+	h.output.notef("warning: job %s hangs: %s", h.cfg.JobID, strings.Join(strings.Fields(finding), " "))
+}

@@ -1,0 +1,88 @@
+package render
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// troubleWord names the kind of some trouble, which may be nil.
+func troubleWord(trouble *musterv1.Trouble) string {
+	switch trouble.GetKind() {
+	case musterv1.Trouble_KIND_UNSPECIFIED:
+		return ""
+	case musterv1.Trouble_KIND_HUNG:
+		return "hung"
+	case musterv1.Trouble_KIND_IDLE:
+		return "idle GPUs"
+	case musterv1.Trouble_KIND_CRASH_LOOP:
+		return "keeps restarting"
+	case musterv1.Trouble_KIND_SLOW:
+		return "slow"
+	case musterv1.Trouble_KIND_CANNOT_START:
+		return "cannot start"
+	}
+	return "needs its owner" // a kind of newer servers
+}
+
+// troubleText returns the kind, and the finding unless that is concealed.
+func troubleText(trouble *musterv1.Trouble) string {
+	return joinGiven(": ", troubleWord(trouble), trouble.GetText())
+}
+
+// troubleSuffix ends the first line of an explanation.
+func troubleSuffix(trouble *musterv1.Trouble) string {
+	return textIf(trouble != nil, "; "+troubleWord(trouble))
+}
+
+// reasonOrTrouble returns why a job has its status. Trouble replaces the reason of a Live job,
+// which only says that its ranks run, and else precedes the reason.
+func reasonOrTrouble(c *musterv1.Condition, trouble *musterv1.Trouble) string {
+	finding := cmp.Or(trouble.GetText(), troubleWord(trouble))
+	switch {
+	case strings.Contains(c.GetReason(), finding): // as it does without trouble
+		return c.GetReason()
+	case c.GetStatus() == musterv1.Status_STATUS_LIVE:
+		return finding
+	}
+	return joinGiven("; ", finding, c.GetReason())
+}
+
+// withTrouble puts the trouble of a job before the rest of its cell in a list. Idle GPUs and a slow
+// rank have shorter forms, which also work with older servers.
+func withTrouble(job *musterv1.JobSummary, rest string) string {
+	trouble := job.Trouble
+	marked := joinGiven("; ", idleText(job), slowText(job.Slow), rest)
+	switch kind := trouble.GetKind(); {
+	case trouble == nil:
+		return marked
+	case trouble.Text == "":
+		return joinGiven("; ", troubleWord(trouble), rest)
+	case kind == musterv1.Trouble_KIND_IDLE && job.IdleGpus > 0, kind == musterv1.Trouble_KIND_SLOW && job.Slow != nil:
+		return marked
+	case strings.HasPrefix(rest, trouble.Text):
+		return troubleWord(trouble) + ": " + rest
+	case strings.Contains(rest, trouble.Text): // the reason introduces it in its own words
+		return marked
+	}
+	return joinGiven("; ", troubleText(trouble), marked)
+}
+
+// troubledFirst returns the jobs that need their owners, by the GPUs that they waste and then by
+// their kind. The others follow in their order.
+func troubledFirst(jobs []*musterv1.JobSummary) []*musterv1.JobSummary {
+	var troubled, others []*musterv1.JobSummary
+	for _, job := range jobs {
+		if job.Trouble != nil {
+			troubled = append(troubled, job)
+		} else {
+			others = append(others, job)
+		}
+	}
+	slices.SortStableFunc(troubled, func(a, b *musterv1.JobSummary) int {
+		return cmp.Or(cmp.Compare(b.Trouble.Gpus, a.Trouble.Gpus), cmp.Compare(a.Trouble.Kind, b.Trouble.Kind))
+	})
+	return append(troubled, others...)
+}

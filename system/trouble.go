@@ -1,0 +1,152 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
+	"muster/system/scheduler"
+)
+
+// All answers and metrics take the Trouble of a job from here. It has three sources:
+//
+//	the state            hangs, crash loops and slow ranks (fsm/view_trouble.go)
+//	the survey of GPUs   idle jobs
+//	the latest plan      jobs that cannot start
+//
+// Only the leader has the last two, so a stale read on another node lacks those kinds.
+
+// TroubleOf returns why a living job or world needs its owner; nil if it does not.
+func (s *System) TroubleOf(name string, generation uint64) *musterv1.Trouble {
+	job := &musterv1.JobSummary{Job: name, Generation: generation}
+	s.MarkTrouble(job)
+	return job.Trouble
+}
+
+// MarkTrouble adds the trouble and the shortage to living jobs.
+func (s *System) MarkTrouble(jobs ...*musterv1.JobSummary) {
+	queue := s.indexQueue()
+	room := findingsRoom(maxFindingsBytes)
+	for _, job := range jobs {
+		if job.EndedUnixMs != 0 {
+			continue
+		}
+		job.Trouble = s.troubleInState(job.Generation)
+		for _, i := range queue.positions[job.Generation] {
+			shortage, whyNever := queue.plan.Shortage(i)
+			job.Shortage = cmp.Or(job.Shortage, shortage)
+			job.Trouble = cmp.Or(job.Trouble, cannotStart(whyNever))
+		}
+		if job.Trouble == nil && job.Kind != musterv1.JobSummary_KIND_WORLD {
+			why := s.WhyJobCannotRun(job.Job, job.Generation)
+			job.Trouble = cannotStart(strings.TrimPrefix(why, cannotRun))
+		}
+		room.take(job.Trouble)
+	}
+}
+
+// MarkWorldTrouble adds the trouble of worlds that have started. It leaves out the plan, which may
+// take a search for each waiting world.
+func (s *System) MarkWorldTrouble(worlds ...*musterv1.WorldView) {
+	room := findingsRoom(maxFindingsBytes)
+	for _, w := range worlds {
+		w.Trouble = s.troubleInState(w.Generation)
+		room.take(w.Trouble)
+	}
+}
+
+// maxFindingsBytes keeps a full page of 3 MiB below the 4 MiB that gRPC clients accept by default.
+const maxFindingsBytes = 256 << 10
+
+// findingsRoom is the number of bytes that a page has left for the findings of its troubles.
+type findingsRoom int
+
+// take leaves only the kind of a trouble whose finding does not fit. trouble may be nil.
+func (room *findingsRoom) take(trouble *musterv1.Trouble) {
+	*room -= findingsRoom(len(trouble.GetText()) + len(trouble.GetWorld()))
+	if *room < 0 && trouble != nil {
+		trouble.Text, trouble.World = "", ""
+	}
+}
+
+func (s *System) troubleInState(generation uint64) (trouble *musterv1.Trouble) {
+	survey := s.lastGPUSurvey()
+	s.state.Read(func(st *fsm.State) { trouble = st.TroubleOf(generation, survey) })
+	return trouble
+}
+
+// cannotStart returns nil if there is no reason.
+func cannotStart(why string) *musterv1.Trouble {
+	if why == "" {
+		return nil
+	}
+	return &musterv1.Trouble{Kind: musterv1.Trouble_KIND_CANNOT_START, Text: why}
+}
+
+// queueIndex finds worlds and jobs in the queue of a plan.
+type queueIndex struct {
+	plan *scheduler.Result
+	// positions is keyed by generation. A job has the first world of each role, whose others are alike.
+	positions map[uint64][]int
+}
+
+// indexQueue returns the index of the latest plan, which is empty unless this node leads. It is
+// kept, since squeue asks for each array on its own.
+func (s *System) indexQueue() *queueIndex {
+	l, err := s.admitted()
+	if err != nil {
+		return &queueIndex{}
+	}
+	plan := l.planner.latest()
+	if known := l.queueIndex.Load(); known != nil && known.plan == plan {
+		return known
+	}
+	type role struct {
+		job  uint64
+		name string
+	}
+	isIndexed := map[role]bool{}
+	index := &queueIndex{plan: plan, positions: make(map[uint64][]int, len(plan.Queue))}
+	for i, waiting := range plan.Queue {
+		rec := waiting.Record()
+		index.positions[rec.Generation] = []int{i}
+		r := role{rec.Replica.GetGeneration(), rec.Replica.GetRole()}
+		if rec.Replica != nil && !isIndexed[r] {
+			isIndexed[r] = true
+			index.positions[r.job] = append(index.positions[r.job], i)
+		}
+	}
+	l.queueIndex.Store(index)
+	return index
+}
+
+// hangPoll is how often the leader checks whether a stall has become a hang.
+const hangPoll = time.Second
+
+// announceHangs sends new notices to the first host of each batch job that begins to hang, until
+// ctx ends. A host that has no session meanwhile gets them with its next one.
+func (l *leadership) announceHangs(ctx context.Context) {
+	for clock.Sleep(ctx, hangPoll) {
+		for generation := range l.stalls.unannounced.Range {
+			l.state.Read(func(s *fsm.State) { l.announceHang(s, generation.(uint64)) })
+		}
+	}
+}
+
+// announceHang needs the lock of the state, so that it forgets no new stall.
+func (l *leadership) announceHang(s *fsm.State, generation uint64) {
+	w, _ := s.PoolWorld(generation)
+	if w.Record.GetStalled() == nil || !w.Record.Spec.GetExec().GetSteps() {
+		l.stalls.unannounced.Delete(generation)
+		return
+	}
+	host := s.HostOf(&musterv1.ProcRef{World: w.Record.World})
+	if host != nil && s.TroubleOf(generation, nil).GetKind() == musterv1.Trouble_KIND_HUNG {
+		l.orders.Add(host)
+		l.stalls.unannounced.Delete(generation)
+	}
+}
