@@ -90,7 +90,7 @@ func cannotStart(why string) *musterv1.Trouble {
 // queueIndex finds worlds and jobs in the queue of a plan.
 type queueIndex struct {
 	plan *scheduler.Result
-	// positions is keyed by generation. A job has the first world of each role, whose others are alike.
+	// positions is keyed by generation. A job has only the first world of each role.
 	positions map[uint64][]int
 }
 

@@ -100,6 +100,9 @@ func TestTrouble_ComesAndGoesInEachKindOfJob(t *testing.T) {
 			p.requireTrouble("j", musterv1.Trouble_KIND_HUNG, c.idleGPUs, "")
 			p.sample(halfBusy, nil)
 			p.requireTrouble("j", musterv1.Trouble_KIND_HUNG, c.gpus, c.prefix+"rank 1 on h0 has made no progress .* since step 7")
+			world := &musterv1.WorldView{Generation: p.State.Generation(c.world)}
+			p.term.sys.MarkWorldTrouble(world)
+			require.Equal(t, musterv1.Trouble_KIND_HUNG, world.Trouble.GetKind())
 			p.progress(c.world, 1, &musterv1.RankProgress{Step: 8, StepTimeNs: int64(time.Minute)})
 			isWell("it goes on")
 
@@ -117,8 +120,11 @@ func TestTrouble_ComesAndGoesInEachKindOfJob(t *testing.T) {
 
 func TestTrouble_OfJobsThatCannotStart(t *testing.T) {
 	t.Parallel()
-	p := newGPUPool(t, 1)
+	p := newGPUPool(t, 0)
 	p.Create("red", "ann", gpuWorld("plain", 16))
+	require.Nil(t, p.marked("plain").Trouble, "no host has joined yet")
+	require.Zero(t, p.marked("plain").Shortage)
+	p.AddHost("h0", fsmtest.GPUHost(8, 8))
 	p.submit(arrayOf("array", 1, gpuWorld("", 16)))
 	p.submit(&musterv1.JobSpec{Job: "roles", Roles: []*musterv1.RoleSpec{{Name: "a", World: gpuWorld("", 8), Replicas: 2}}})
 	later := arrayOf("later", 1, gpuWorld("", 16))
@@ -161,26 +167,32 @@ func TestShortage_NamesTheLimit(t *testing.T) {
 
 func TestTrouble_OfAPrivateJobShowsOthersItsKind(t *testing.T) {
 	t.Parallel()
-	p, spec := newGPUPool(t, 1), gpuWorld("", 1)
+	p, spec := newGPUPool(t, 1), gpuWorld("", 16)
 	spec.Private = true
-	p.submit(arrayOf("j", 0, spec))
-	p.Create("red", "bob", gpuWorld("other", 1))
-	p.progress("j-0", 0, stalledAt(7))
+	p.Create("red", "ann", gpuWorld("hers", 1))
+	p.Create("red", "bob", gpuWorld("his", 1))
+	identify := func(name string) *musterv1.Caller {
+		hash := sha256.Sum256([]byte(name))
+		return p.State.Identify(hash[:])
+	}
+	root := &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT}
+	p.Do(&musterv1.Command{Caller: root, Body: &musterv1.Command_Secure{Secure: &musterv1.SecureRequest{}}})
+	submit := &musterv1.SubmitJobRequest{Meta: p.Meta(), Spec: arrayOf("j", 0, spec)}
+	p.Do(&musterv1.Command{Caller: identify("ann"), Body: &musterv1.Command_SubmitJob{SubmitJob: submit}})
 	for reader, mayRead := range map[string]bool{"ann": true, "bob": false} {
 		summary := p.marked("j")
 		job := p.State.Jobs(fsm.AllRights(), &musterv1.JobsRequest{Job: "j"}).Jobs[0]
 		job.Trouble = p.term.sys.TroubleOf("j", job.Generation)
 		view, err := p.State.View(&musterv1.ViewRequest{Job: "j"})
 		require.NoError(t, err)
-		p.term.sys.MarkWorldTrouble(view.Worlds...)
+		view.Worlds[0].Trouble = p.term.sys.TroubleOf("j-0", view.Worlds[0].Generation)
 		type answer interface {
 			proto.Message
 			GetTrouble() *musterv1.Trouble
 		}
-		hash := sha256.Sum256([]byte(reader))
 		for _, a := range []answer{summary, job, view.Worlds[0]} {
-			fsm.Conceal(a, p.State.Identify(hash[:]), p.leader.state.Read)
-			require.Equal(t, musterv1.Trouble_KIND_HUNG, a.GetTrouble().GetKind())
+			fsm.Conceal(a, identify(reader), p.leader.state.Read)
+			require.Equal(t, musterv1.Trouble_KIND_CANNOT_START, a.GetTrouble().GetKind())
 			require.Equal(t, mayRead, a.GetTrouble().Text+a.GetTrouble().World != "", "%s reads %T", reader, a)
 		}
 	}

@@ -8,14 +8,11 @@ import (
 // Shortage classifies the wait of the world at an index of the queue. whyNever is empty unless no
 // wait can help: the world is impossible, or exceeds a limit although its team holds nothing.
 //
-// A pool without any host proves nothing against a world, so its hosts count as out of service.
+// A pool without any host proves nothing against a world, since hosts are yet to join.
 func (r *Result) Shortage(i int) (_ musterv1.JobSummary_Shortage, whyNever string) {
 	w, why := r.Queue[i].world, r.Queue[i].reason
-	if w.onlyReserved {
+	if w.onlyReserved || len(r.pass.nodes) == 0 {
 		return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, ""
-	}
-	if len(r.pass.nodes) == 0 {
-		return musterv1.JobSummary_SHORTAGE_OUT_OF_SERVICE, ""
 	}
 	impossible, _ := r.WhyImpossible(i)
 	if impossible != "" || why == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/need"
+	musterv1 "muster/proto/muster/v1"
 )
 
 // onTwoNodes begins a batch script for the first two hosts of a batchPool.
@@ -70,6 +71,7 @@ func TestSbatch_IsAJobOfMuster(t *testing.T) {
 	p := batchPoolOn(t, OneServer(t, slices.Concat(patientLease, []string{"--min-run", "1s", "--preempt-wait", "1s"})...), 2)
 	// This is neither an address nor a domain name, so no name server is asked.
 	p.joined(p.addHost(t, "127.0.0.256").Program)
+	sdk := p.Client().Cluster()
 	subtests := p.sideBySide(t)
 	defer subtests.wait()
 
@@ -91,8 +93,15 @@ for ((step = 2; ; step++)); do echo $step >$MUSTER_PROGRESS; sleep 0.1; done'`)
 		require.Regexp(t, `Live .* hung: `+finding, u.must("jobs", id))
 		require.Regexp(t, `^.*; hung\nwhy: `+finding, u.must("explain", id))
 		require.Equal(t, 1, strings.Count(u.read("out"), finding))
+		troubled := func() []*musterv1.JobSummary {
+			answer, err := sdk.ListJobs(t.Context(), &musterv1.ListJobsRequest{Patterns: []string{"*-" + id}, OnlyTroubled: true})
+			require.NoError(t, err)
+			return answer.Jobs
+		}
+		require.Len(t, troubled(), 1)
 		u.write("go", "")
 		u.shows("^None", "squeue", "-h", "-j", id, "-o", "%r")
+		require.Empty(t, troubled())
 		u.must("scancel", id)
 	})
 	subtests.run("--preemptible gives way, and runs again", func(t *testing.T, u *batchUser) {
