@@ -3,7 +3,8 @@
 //
 // Each call is identified before its body is read, and authorized before its handler runs
 // (caller.go). Reads authorize again under the lock of the state, and commands when they are
-// applied. Each answer loses what the caller may not read of private jobs (private.go).
+// applied. Each answer loses what the caller may not read of private jobs (private.go), and
+// advises a batch job in the terms of sbatch (advice.go).
 //
 // A follower forwards calls that need the leader, one hop at most (forward.go); a session gets a
 // redirect instead. Errors are built from the reasons of the state machine and the sentinel errors

@@ -199,7 +199,7 @@ func New(cfg Config) *Server {
 func (s *Server) newGRPC() *grpc.Server {
 	g := grpc.NewServer(
 		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.hideSecrets, s.forward, s.authorizeUnary, s.checkVersion,
-			s.limitPages, s.concealPrivate),
+			s.limitPages, s.adviseBatchJobs, s.concealPrivate),
 		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream),
 		grpc.InTapHandle(s.tap),
 		grpc.ForceServerCodecV2(newCodec()),

@@ -80,6 +80,7 @@ func (v *systemService) readEvents(
 		next = st.Watch(r, q)
 		more = next.Number < st.Number() && next.Number > q.From
 	})
+	adviseEach(v.s, next.GetEvents())
 	return next, more, err
 }
 

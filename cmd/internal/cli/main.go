@@ -39,6 +39,8 @@ func Main(build string) int {
 func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) int {
 	c := &base.Globals{Args: args, Version: version}
 	root := newRoot(c)
+	setHelp(root, args)
+	acceptTaskRanges(root, args)
 	root.SetArgs(args)
 	root.SetIn(in)
 	root.SetOut(out)

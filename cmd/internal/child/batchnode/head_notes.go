@@ -52,7 +52,7 @@ func (h *head) noteCancellation(reason string) {
 	if strings.Contains(ofCluster, "time limit") && !strings.Contains(ofCluster, "fresh") {
 		due = " DUE TO TIME LIMIT"
 	}
-	reason = strings.Replace(reason, "raise --memory", "raise --mem", 1) // as sbatch calls it
+	reason = keeper.ForBatchScript(reason)
 	h.output.notef("*** JOB %s ON %s CANCELLED AT %s%s *** %s",
 		h.cfg.JobID, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
 }

@@ -91,10 +91,19 @@ func (k *process) closeChannel(failure, whyEnded string) (cancelled, hangs bool)
 	if c.stopIsExplained {
 		whyEnded = ""
 	}
-	failure = strings.Replace(failure, "--memory", "--mem", 1) // as sbatch calls it
-	why := cmp.Or(failure, whyEnded)
+	why := ForBatchScript(cmp.Or(failure, whyEnded))
 	if c.endingFile != "" && why != "" {
 		hangs = output.AppendEnding(outputOf(k.spec), c.endingFile, why, k.noteLogFileError)
 	}
 	return c.cancelled, hangs
+}
+
+// ForBatchScript rewords the advice in a keeper's failure for the output file of a batch script. A
+// reason that quotes the last line of an exited program stays as it is.
+func ForBatchScript(reason string) string {
+	if strings.Contains(reason, "exited with code") || strings.Contains(reason, "was ended by") {
+		return reason
+	}
+	reason = strings.Replace(reason, "raise --memory", "raise --mem", 1)
+	return strings.Replace(reason, "raise --max-processes", "raise '#MUSTER --max-processes'", 1)
 }

@@ -21,6 +21,9 @@ import (
 // DefaultServer is the server of a caller that names none and has no login.
 const DefaultServer = "127.0.0.1:" + input.DefaultPort
 
+// HelpWidth is the column at which the help wraps the descriptions of flags.
+const HelpWidth = 100
+
 // Globals holds the global flags.
 type Globals struct {
 	Servers string
@@ -32,6 +35,8 @@ type Globals struct {
 	Parsed  bool     // the command line was valid: later errors are not about usage
 
 	root *cobra.Command // has the context and the output of the command that runs
+	// lacksLogin is set if nothing names a server: see no_login.go.
+	lacksLogin bool
 }
 
 // Register declares the flags for cmd and all commands below it.
@@ -115,6 +120,8 @@ func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error
 	if errors.Is(err, client.ErrNoServers) {
 		cfg.Servers = []string{DefaultServer}
 		cfg.RememberServers = false
+		cfg.Dial = c.dialDefaultServer()
+		c.lacksLogin = true
 		return client.New(cfg)
 	}
 	return muster, err
@@ -140,7 +147,7 @@ func (c *Globals) WithClient(cmd *cobra.Command, do func(*client.Client) error) 
 	if world, ok := c.worldOfPass(); ok {
 		return rank{c: c, cmd: cmd, world: world, pass: muster}.run(do)
 	}
-	return do(muster)
+	return c.withLoginHint(do(muster))
 }
 
 // IsOpen reports whether a cluster is open, so that requests travel without TLS.

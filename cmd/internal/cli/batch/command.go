@@ -115,6 +115,6 @@ func (k *call) exit(err error) error {
 	if signal := daemon.SignalOf(k.cmd.Context()); signal != 0 {
 		return base.SilentExit(daemon.SignalExit + int(signal))
 	}
-	k.notef("error: %s", render.ErrorText(err))
+	k.notef("error: %s", explainSubmitFlag(k.cmd.Name(), render.ErrorText(err)))
 	return base.SilentExit(base.ExitFailed)
 }

@@ -11,6 +11,7 @@ import (
 	"muster/cmd/internal/cli/specflags"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/form"
 )
 
 // Servers name the fields of a request in their refusals, and submit names its flags. The user of
@@ -35,14 +36,17 @@ var sourcesOfField = map[string]struct{ options, flag string }{
 	"exec.image.mounts.target": {"container-mounts", "mount"},
 }
 
-// inTypedTerms rewords the refusal of an invalid request. It leaves the words of other errors.
+// inTypedTerms rewords the refusal of an invalid request. Of others, it rewords the advice.
 func (s *submission) inTypedTerms(err error) error {
 	refusal := client.RefusalOf(err)
+	if refusal.GetReason() == musterv1.Reason_REASON_CONTRADICTS {
+		return s.withFlagOrigin(errors.New(form.BatchAdvice(err.Error())))
+	}
 	if refusal.GetReason() != musterv1.Reason_REASON_INVALID {
 		return s.withFlagOrigin(err)
 	}
 	field := regexp.MustCompile(`^(spec\.|roles\[\d+\]\.|world\.)+`).ReplaceAllString(refusal.Field, "")
-	why := strings.Replace(specflags.RefusalText(refusal), "with --on", "with --constraint", 1)
+	why := form.BatchAdvice(specflags.RefusalText(refusal))
 	sources := sourcesOfField[field]
 	var typed []string
 	for option := range strings.FieldsSeq(sources.options) {

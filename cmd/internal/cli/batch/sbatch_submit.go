@@ -92,7 +92,7 @@ func (s *submission) musterLines() (words []string, _ error) {
 		}
 		cmd.Flags().Visit(func(flag *pflag.Flag) {
 			if slices.Contains(strings.Fields(notInMusterLines), flag.Name) {
-				err = cmp.Or(err, fmt.Errorf("--%s is not for a batch script, whose #SBATCH lines say how it runs", flag.Name))
+				err = cmp.Or(err, notInMusterLineError(flag.Name))
 			}
 		})
 		if err != nil {

@@ -54,7 +54,12 @@ Otherwise it creates a single world, which 'muster world list' shows. 'muster jo
 				}
 				return answer, err
 			}
-			return base.Request(c, cmd, list, req, render.JobTable)
+			return base.Request(c, cmd, list, req, func(t *render.Buffer, answer *musterv1.JobsResponse) {
+				if len(answer.GetJobs()) == 0 {
+					fmt.Fprintln(cmd.ErrOrStderr(), "muster: note: this lists only arrays and jobs of roles; 'muster jobs' lists all kinds")
+				}
+				render.JobTable(t, answer)
+			})
 		},
 	}
 	owners.Register(cmd)

@@ -51,7 +51,7 @@ To stop a single job, use 'muster cancel'.`,
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !all || len(args) > 0 {
-				return parse.Usagef("'muster stop' stops everything and needs --all; to stop one world, use 'muster world stop WORLD'")
+				return parse.Usagef("'muster stop' stops everything and needs --all; to stop one job, use 'muster cancel JOB'")
 			}
 			req, err := f.request(nil)
 			if err != nil {

@@ -9,7 +9,7 @@
 //	a task or a job that has no world      OrAbsent
 //
 // A command that needs the summary of a job calls Find, and never FindJob with its argument.
-// short_name.go explains short names, and number.go finds numbers.
+// short_name.go explains short names, number.go finds numbers, and task_range.go reads 3_[4-9].
 //
 // No job has the name of a world. So a command first treats the name as what it expects, and looks
 // for the other kind only if the cluster does not know the name. That also works with older

@@ -43,6 +43,10 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 		return nil, placeOf("max-failed").Errorf(maxFailedNeedsArray)
 	}
 	addDependencies := func(flag string, names []string) error {
+		names, err := lookup.ExpandRanges(names)
+		if err != nil {
+			return placeOf(flag).Errorf("--%s: %w", flag, err)
+		}
 		if err := base.CheckWorlds(cmd, slices.DeleteFunc(slices.Clone(names), lookup.IsNumber)); err != nil {
 			return placeOf(flag).Errorf("--%s: %w", flag, err)
 		}

@@ -10,8 +10,9 @@ var (
 
 	// HelpGroups are the sections of --help, whose titles are the names of the marks. A flag
 	// without a group follows under "Other".
-	HelpGroups = []flagdef.Mark{sizeHelp, resourcesHelp, timeHelp, failuresHelp, filesHelp, orderHelp}
+	HelpGroups = []flagdef.Mark{basicsHelp, sizeHelp, resourcesHelp, timeHelp, failuresHelp, filesHelp, orderHelp}
 
+	basicsHelp    = flagdef.Mark{Name: "Basics"}
 	sizeHelp      = flagdef.Mark{Name: "Size"}
 	resourcesHelp = flagdef.Mark{Name: "Resources"}
 	timeHelp      = flagdef.Mark{Name: "Time"}

@@ -27,7 +27,7 @@ type Program struct {
 
 func (f *Program) Register(cmd *cobra.Command) {
 	flagdef.Variables(cmd, &f.env, "env", nil, "environment variable NAME=value for the program; may be repeated",
-		needsProgram)
+		basicsHelp.At(20), needsProgram)
 	flagdef.Names(cmd, &f.secrets, "secret-env", nil,
 		"name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated",
 		needsProgram)

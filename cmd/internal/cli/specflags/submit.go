@@ -50,7 +50,7 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	f.world.Register(cmd)
 	flagdef.Text(cmd, &f.Name, "name", "",
 		"name of the job, in which %j stands for its number (default: that of the program, its script or the job file, with a number)",
-		ShortHelp.At(10), WholeJob)
+		ShortHelp.At(10), basicsHelp.At(10), WholeJob)
 	flagdef.Path(cmd, &f.Upload, "upload", "",
 		"directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore",
 		filesHelp.At(30), ShortHelp.At(110))
@@ -59,7 +59,7 @@ func (f *Submit) Register(cmd *cobra.Command) {
 		WholeJob)
 	flagdef.Bool(cmd, &f.Wait, "wait", false,
 		"print the output of the ranks until the job has ended, and exit with its code",
-		ShortHelp.At(120), NotForShell.At(60), CommandLineOnly)
+		ShortHelp.At(120), basicsHelp.At(30), NotForShell.At(60), CommandLineOnly)
 	flagdef.Path(cmd, &f.file, "file,f", "", "job file in YAML or JSON, or - for standard input",
 		filesHelp.At(10), NotForShell.At(10), CommandLineOnly)
 	flagdef.List(cmd, &f.array, "array,a", "",

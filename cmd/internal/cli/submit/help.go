@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/specflags"
 )
 
@@ -20,7 +21,7 @@ func printHelp(cmd *cobra.Command, isShort bool) {
 			flags.AddFlag(flag)
 		}
 		shown = append(shown, members...)
-		fmt.Fprintf(out, "\n%s:\n%s", title, flags.FlagUsages())
+		fmt.Fprintf(out, "\n%s:\n%s", title, flags.FlagUsagesWrapped(base.HelpWidth))
 	}
 	const top = "%s\n\nUsage:\n  %s\n\nExamples:\n%s\n"
 	if isShort {
@@ -39,5 +40,5 @@ func printHelp(cmd *cobra.Command, isShort bool) {
 		}
 	})
 	section("Other", others)
-	fmt.Fprintf(out, "\nGlobal Flags:\n%s", cmd.InheritedFlags().FlagUsages())
+	fmt.Fprintf(out, "\nGlobal Flags:\n%s", cmd.InheritedFlags().FlagUsagesWrapped(base.HelpWidth))
 }

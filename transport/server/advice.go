@@ -1,0 +1,158 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/form"
+)
+
+// Answers about a batch job advise what sbatch takes: see form.BatchAdvice. The servers reword
+// them, so that the command line, the console and the SDKs agree. Views share messages with the
+// state, so a view with advice is replaced by a copy.
+
+// batchLabels are set by sbatch. A JobSummary has no other sign of a batch job.
+var batchLabels = []string{".title", ".x-cpus"}
+
+// adviseBatchJobs rewords each answer, on the node that has built it.
+func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	resp, err := handle(ctx, req)
+	if err != nil {
+		return resp, err
+	}
+	switch r := resp.(type) {
+	case *musterv1.ExplainResponse:
+		return advised(s, r), nil
+	case *musterv1.FindJobResponse:
+		r.Job = advised(s, r.Job)
+	case *musterv1.ListJobsResponse:
+		adviseEach(s, r.Jobs)
+	case *musterv1.JobsResponse:
+		adviseEach(s, r.Jobs)
+	case *musterv1.ViewResponse:
+		adviseEach(s, r.Worlds)
+	case *musterv1.QueueResponse:
+		adviseEach(s, r.Worlds)
+	case *musterv1.HistoryResponse:
+		adviseEach(s, r.Generations)
+	}
+	return resp, nil
+}
+
+func adviseEach[V proto.Message](s *Server, views []V) {
+	for i, view := range views {
+		views[i] = advised(s, view)
+	}
+}
+
+// advised returns view, or a reworded copy if it is about a batch job and names a flag.
+func advised[V proto.Message](s *Server, view V) V {
+	namesFlag := false
+	visitTexts(view, func(text *string) { namesFlag = namesFlag || strings.Contains(*text, "--") })
+	if !namesFlag || !s.isOfBatchJob(view) {
+		return view
+	}
+	view = proto.CloneOf(view)
+	visitTexts(view, func(text *string) { *text = form.BatchAdvice(*text) })
+	return view
+}
+
+func (s *Server) isOfBatchJob(view proto.Message) bool {
+	hasLabel := func(labels []*musterv1.Label) bool {
+		return slices.ContainsFunc(labels, func(l *musterv1.Label) bool { return slices.Contains(batchLabels, l.Key) })
+	}
+	switch v := view.(type) {
+	case *musterv1.JobSummary:
+		return hasLabel(v.GetLabels())
+	case *musterv1.WorldView: // one from the history has no spec
+		return v.GetSpec().GetExec().GetSteps() || hasLabel(v.GetLabels())
+	case *musterv1.JobView:
+		roles := v.GetSpec().GetRoles()
+		return len(roles) > 0 && roles[0].GetWorld().GetExec().GetSteps()
+	case interface{ GetWorld() *musterv1.WorldView }:
+		return s.isOfBatchJob(v.GetWorld())
+	case *musterv1.QueuedWorld:
+		return s.isBatchWorld(v.World, v.Generation)
+	case *musterv1.Event:
+		return s.isBatchWorld(v.World, v.Generation)
+	}
+	return false
+}
+
+func (s *Server) isBatchWorld(name string, generation uint64) (isBatch bool) {
+	s.local(func(st *fsm.State) {
+		isBatch = st.Record(fsm.AllRights(), name, generation).GetSpec().GetExec().GetSteps()
+	})
+	return isBatch
+}
+
+// visitTexts calls visit for each sentence of Muster in a view, which may be a nil pointer.
+func visitTexts(view proto.Message, visit func(*string)) {
+	if !view.ProtoReflect().IsValid() {
+		return
+	}
+	switch v := view.(type) {
+	case *musterv1.ExplainResponse:
+		visitTexts(v.World, visit)
+		visitAll(v.Procs, visit)
+		visitAll(v.Events, visit)
+		for i := range v.Notes {
+			visit(&v.Notes[i])
+		}
+	case *musterv1.HistoryResponse_Generation:
+		visitTexts(v.World, visit)
+		visitAll(v.Events, visit)
+	case *musterv1.WorldView:
+		visitAll([]proto.Message{v.Condition, v.FirstCause, v.Trouble}, visit)
+		visitAll(v.EarlierCauses, visit)
+		visitAll(v.Procs, visit)
+	case *musterv1.JobView:
+		visitAll([]proto.Message{v.Condition, v.FirstCause, v.Trouble}, visit)
+	case *musterv1.JobSummary:
+		visit(&v.Reason)
+		visitTexts(v.Trouble, visit)
+	case *musterv1.ProcView:
+		visit(&v.Cause)
+		visitTexts(v.Assignment.GetExit(), visit)
+	case *musterv1.Cause:
+		visit(&v.Text)
+		visitTexts(v.Exit, visit)
+	case *musterv1.Event:
+		visit(&v.Text)
+		visitTexts(v.Exit, visit)
+	case *musterv1.Exit:
+		visitFailure(v, visit)
+	case *musterv1.Condition:
+		visit(&v.Reason)
+	case *musterv1.Trouble:
+		visit(&v.Text)
+	case *musterv1.QueuedWorld:
+		visit(&v.Why)
+	}
+}
+
+func visitAll[V proto.Message](views []V, visit func(*string)) {
+	for _, view := range views {
+		visitTexts(view, visit)
+	}
+}
+
+// visitFailure also finds the failure of a private job, which the rules add to its last lines.
+func visitFailure(exit *musterv1.Exit, visit func(*string)) {
+	visit(&exit.Failure)
+	start := strings.LastIndexByte(exit.LastLines, '\n') + 1
+	line := exit.LastLines[start:]
+	if !strings.HasSuffix(exit.Failure, "private") || !strings.HasPrefix(line, "muster: ") {
+		return
+	}
+	visit(&line)
+	if line != exit.LastLines[start:] { // an unchanged exit may belong to the state
+		exit.LastLines = exit.LastLines[:start] + line
+	}
+}
