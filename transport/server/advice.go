@@ -80,7 +80,14 @@ func (s *Server) isOfBatchJob(view proto.Message) bool {
 	case *musterv1.QueuedWorld:
 		return s.isBatchWorld(v.World, v.Generation)
 	case *musterv1.Event:
-		return s.isBatchWorld(v.World, v.Generation)
+		if v.Kind != musterv1.Event_KIND_JOB {
+			return s.isBatchWorld(v.World, v.Generation)
+		}
+		var found *musterv1.FindJobResponse
+		s.local(func(st *fsm.State) {
+			found, _ = st.FindJob(fsm.AllRights(), &musterv1.FindJobRequest{Name: v.Job, Generation: v.Generation})
+		})
+		return s.isOfBatchJob(found.GetJob())
 	}
 	return false
 }

@@ -207,6 +207,9 @@ func (s *Server) admitExec(ctx context.Context, q *musterv1.ExecRequest) (genera
 			record.Generation, parallel, refusal = st.CheckExec(record)
 		}
 	}); err != nil || refusal != nil {
+		if refusal != nil && s.isBatchWorld(record.World, record.Generation) {
+			refusal.Message = form.BatchAdvice(refusal.Message)
+		}
 		return 0, 0, nil, notStarted(cmp.Or(err, rpcstatus.Error(refusal)))
 	}
 	parallel = min(parallel, cmp.Or(int(q.GetStart().GetParallel()), execs.DefaultParallel))

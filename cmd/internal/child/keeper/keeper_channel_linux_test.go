@@ -91,3 +91,9 @@ func TestStarter_DropsAKeeperThatWasChanged(t *testing.T) {
 		require.Equal(t, isReusable, status.Reusable, change)
 	}
 }
+
+func TestForBatchScript(t *testing.T) {
+	require.Equal(t, "full; raise '#MUSTER --max-processes'", ForBatchScript("full; raise --max-processes"))
+	const quoted = "rank 1 exited with code 2: raise --memory"
+	require.Equal(t, quoted, ForBatchScript(quoted))
+}
