@@ -111,8 +111,8 @@ func TestAdvice_NamesCommandsThatExist(t *testing.T) {
 	assert.Greater(t, count, 200, "the pattern misses commands")
 }
 
-// flagsOfOtherPrograms are those of mpirun, Apptainer and the like that messages name.
-const flagsOfOtherPrograms = "host hostfile wdir oci"
+// flagsOfOtherPrograms are those of mpirun, Apptainer and the programs of examples.
+const flagsOfOtherPrograms = "host hostfile wdir oci epochs"
 
 func TestAdvice_NamesFlagsThatExist(t *testing.T) {
 	t.Parallel()
@@ -147,7 +147,17 @@ var speakToBatchJobs = []string{"fsm/", "system/", "transport/server/", "cmd/int
 // notForBatchJobs has parts of the paths or the texts of those messages that no batch job gets.
 var notForBatchJobs = []string{
 	// About MPI programs and standbys, which a batch node is not.
-	"pmi/", "keeper_guess.go", "standby.go", "start cold",
+	"pmi/", "keeper_guess.go", "standby.go", "start cold", "mpirun",
+	// About several ranks on a host, which a batch job never has.
+	"--procs-per-host", "groups of ranks share",
+	// For the operator of a host.
+	"host/gpu/", "gpu_fence.go", "images_host.go", "not called by hand", "start= in --hang-after",
+	// Refusals that sbatch prevents, or that it reports with the #MUSTER line at fault.
+	"rules_world_spec.go", "a requeue starts all", "an open cluster cannot", "agent/script.go",
+	// About other commands.
+	"by an update", "its 'muster run'",
+	// A node reports the end by a warning itself, and ForBatchScript has the words that it replaces.
+	"(--warn) has ended it", "keeper_channel.go",
 }
 
 func TestAdvice_SuitsBatchJobs(t *testing.T) {

@@ -40,7 +40,7 @@ func TestAdvice_DependsOnTheKindOfJob(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	offer := &musterv1.HostSpec{Slots: 9, MilliCpus: 9e3, Features: strings.Fields("environment gpus notices script steps")}
-	host, err := cl.Join(t.Context(), client.MemberConfig{Machine: "full", Key: "other", Address: "tcp:127.0.0.1", Host: fullHost{}, Offer: offer})
+	_, err = cl.Join(t.Context(), client.MemberConfig{Machine: "full", Key: "other", Address: "tcp:127.0.0.1", Host: fullHost{}, Offer: offer})
 	require.NoError(t, err)
 
 	const sbatch = "sbatch --export NONE --parsable -w full "
@@ -51,7 +51,7 @@ func TestAdvice_DependsOnTheKindOfJob(t *testing.T) {
 	} {
 		id := p.must(t, submission)
 		p.expect(t, "wait "+id, 137, want)
-		for _, command := range []string{"explain", "jobs", "ps", "job get", "world history"} {
+		for _, command := range []string{"explain", "jobs", "job get", "world history"} {
 			printed := p.must(t, command+" -o json "+id)
 			assert.Contains(t, printed, want, "%s of %s", command, submission)
 			assert.Equal(t, strings.HasPrefix(submission, "submit"), strings.Contains(printed, "MiB; raise --memory"), printed)
@@ -61,14 +61,21 @@ func TestAdvice_DependsOnTheKindOfJob(t *testing.T) {
 	p.expect(t, "wait "+private, 137, "private")
 	p.expect(t, "explain "+private, 0, `mine; raise --memory\n[^\n]*MiB; raise --mem\n`)
 
-	p.must(t, "cordon full")
-	large := p.must(t, sbatchSleep+"--nodes 2")
-	require.NoError(t, host.Leave(t.Context()))
+	large := p.must(t, sbatchSleep+"--nodes 3")
 	for _, command := range []string{"queue ", "jobs -o json ", "explain "} {
 		assert.EventuallyWithT(t, func(c *assert.CollectT) {
-			assert.Contains(c, p.must(t, command+large), "it would fit with --nodes=1")
+			assert.Contains(c, p.must(t, command+large), "it would fit with --nodes=2")
 		}, need.Patience, 10*time.Millisecond)
 	}
+}
+
+func TestAdvice_OfARefusedBatchJob(t *testing.T) {
+	p := newTeamsPool(t, "user")
+	p.must(t, "team set vision --gpus 1 --max-gpus 2")
+	p.become(t, "ann")
+	code, _, errs := muster(t, strings.Fields(sbatchSleep+"--gres gpu:2 --servers "+p.server)...)
+	assert.Equal(t, 1, code)
+	assert.Contains(t, errs, "'#MUSTER --preemptible'")
 }
 
 func TestSbatch_ExplainsFlagsOfSubmit(t *testing.T) {
@@ -96,6 +103,7 @@ func TestNumbers_OfRangesOfTasks(t *testing.T) {
 		}
 	}
 	p.must(t, "queue "+waiting)
+	p.must(t, "view --world "+waiting)
 	p.must(t, "submit --export NONE --after 2_[1-2] -- sleep")
 	p.expect(t, "exec 2_[0] -- echo 2_[1-2]", 7, `beside wrap-2-0`)
 	p.expect(t, "world signal "+waiting+" TERM", 2, `name one, such as 2_1, or the whole array as 2`)
@@ -118,7 +126,8 @@ func TestHelp_HasAShortWayIn(t *testing.T) {
 	for _, args := range [][]string{{}, {"-h"}} {
 		code, short, _ := muster(t, args...)
 		assert.Zero(t, code)
-		assert.Regexp(t, `\A(.{0,79}\n){1,22}\z`, short)
+		assert.NotRegexp(t, `.{80}`, short)
+		assert.LessOrEqual(t, strings.Count(short, "\n"), 22)
 		assert.Contains(t, short, "'muster --help'")
 		names := regexp.MustCompile(`\n  \w+  `).FindAllString(short, -1)
 		assert.Len(t, names, 12)

@@ -29,6 +29,10 @@ rest is read in pages that may be newer.`,
 		Example: "  muster view --world train --label team=vision",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			req.Worlds, err = lookup.ExpandRanges(req.Worlds)
+			if err != nil {
+				return err
+			}
 			if err := lookup.NamesOrNumbers(cmd, req.GetWorlds()); err != nil {
 				return err
 			}

@@ -27,7 +27,7 @@ procs join by themselves through the SDK.`,
 		Example: `  muster world create train --procs 32 --procs-per-host 8 --env LR=0.1 --cwd /srv/train -- python3 train.py --epochs 3
   muster world create sturdy --procs 64 --restart all --max-restarts 5 --grace 2m -- python3 train.py
   muster world create supple --procs 16:64 --procs-per-host 8 --restart all -- python3 train.py
-  muster world create tune --procs 16 --gpus 1 --cpus 8 --memory 64G --time 4h --warn USR1@5m --preemptible -- python3 train.py
+  muster world create tune --procs 16 --gpus 1 --memory 64G --time 4h --warn USR1@5m --preemptible -- python3 train.py
   muster world create grid --shape 2,3 --lease 3s --report-interval 500ms --label team=vision
   muster world create crowd --open`,
 		Args: func(cmd *cobra.Command, args []string) error {

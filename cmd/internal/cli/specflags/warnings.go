@@ -116,7 +116,7 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 // variableRemedies has advice for a user who tries to set one of these variables.
 var variableRemedies = map[string]string{
 	"MASTER_ADDR":               "give --advertise to 'muster run' or 'muster host'",
-	"MASTER_PORT":               "give --master-port",
+	"MASTER_PORT":               "give --master-port, or export it in a batch script",
 	"CUDA_VISIBLE_DEVICES":      "omit --devices to choose them yourself",
 	"HIP_VISIBLE_DEVICES":       "omit --devices to choose them yourself",
 	"TORCHELASTIC_MAX_RESTARTS": "give --restart and --max-restarts",
