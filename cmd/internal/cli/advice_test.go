@@ -39,10 +39,11 @@ func TestAdvice_DependsOnTheKindOfJob(t *testing.T) {
 	cl, err := client.New(client.Config{Servers: []string{p.server}, SecretFile: p.secret})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
-	offer := &musterv1.HostSpec{Slots: 9, MilliCpus: 9e3, Features: strings.Fields("environment gpus notices script steps")}
+	offer := &musterv1.HostSpec{Slots: 9, MilliCpus: 9e3, Features: strings.Fields("environment gpus notices private script steps")}
 	_, err = cl.Join(t.Context(), client.MemberConfig{Machine: "full", Key: "other", Address: "tcp:127.0.0.1", Host: fullHost{}, Offer: offer})
 	require.NoError(t, err)
 
+	p.must(t, "cluster set max-host-failures=0")
 	const sbatch = "sbatch --export NONE --parsable -w full "
 	for submission, want := range map[string]string{
 		"submit --export NONE --hosts full -- sleep": "MiB; raise --memory: mine; raise --memory",

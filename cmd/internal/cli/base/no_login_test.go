@@ -22,6 +22,7 @@ func newcomer(t *testing.T, log io.Writer) *Globals {
 		t.Setenv("MUSTER_"+name, "")
 	}
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("XDG_STATE_HOME", t.TempDir())
 	c := &Globals{root: &cobra.Command{}}
 	c.root.SetErr(log)
 	return c
