@@ -58,7 +58,7 @@ func (h *head) cancellation(subject, reason string) string {
 	if strings.Contains(ofCluster, "time limit") && !strings.Contains(ofCluster, "fresh") {
 		due = " DUE TO TIME LIMIT"
 	}
-	reason = strings.Replace(reason, "raise --memory", "raise --mem", 1) // as sbatch calls it
+	reason = keeper.ForBatchScript(reason)
 	return fmt.Sprintf("*** %s ON %s CANCELLED AT %s%s *** %s",
 		subject, h.cfg.Own.Name, time.Now().Format("2006-01-02T15:04:05"), due, reason)
 }
