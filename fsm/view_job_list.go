@@ -301,7 +301,7 @@ func (s *State) listRetained(r Rights, l *JobList, next *retainedCursor, after u
 func (s *State) listJob(r Rights, l *JobList, j *job) {
 	isSelected := l.selects(r, j.head()) && s.mayFilter(r, l.q.Labels, j.name(), j.rec.Generation)
 	if isSelected && r.seesJob(j.rec.Team, j.rec.Generation) {
-		v := s.summarizeJob(j)
+		v := s.viewSummaryOfJob(j)
 		l.add(v, s.QueuedWorld(v))
 		l.cost += worldCost * len(j.worlds())
 		if j.hasImage() && !j.hasEnded() {
@@ -318,12 +318,48 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 func (s *State) listWorld(r Rights, l *JobList, rec *musterv1.WorldRecord) {
 	isSelected := l.selects(r, headOfWorld(rec)) && s.mayFilter(r, l.q.Labels, rec.World, rec.Generation)
 	if isSelected && isSubmitted(rec) && s.sees(r, rec) {
-		v := s.summarizeWorld(rec)
+		v := s.viewSummaryOfWorld(rec, l.q.Brief)
 		l.add(v, s.QueuedWorld(v))
 		if rec.AwaitsImage {
 			l.bytes += maxPullBytes
 		}
 	}
+}
+
+// viewSummaryOfJob is summarizeJob for a reader. That takes the default time limit of a team from
+// the worlds of a job, and a job that waits for others has none yet.
+func (s *State) viewSummaryOfJob(j *job) *musterv1.JobSummary {
+	v := s.summarizeJob(j)
+	if j.hasEnded() || !j.awaitsOthers() {
+		return v
+	}
+	for _, r := range j.roles {
+		spec := r.spec().World
+		takesDefault := spec.TimeLimitNs == 0 && spec.Exec != nil && !OnlyReserved(spec)
+		if takesDefault {
+			v.TimeLimitNs = max(v.TimeLimitNs, s.termsOf(j).TimeLimitNs)
+		}
+	}
+	return v
+}
+
+// viewSummaryOfWorld is summarizeWorld with a short cut for a brief listing. Most worlds of a long
+// queue have never run. Their stored totals are current, and their command would be dropped.
+func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *musterv1.JobSummary {
+	w := s.byGeneration[rec.Generation]
+	isEmpty := w != nil && w.joined == 0 && w.places.Len() == 0
+	hasNeverRun := rec.Totals != nil && rec.Totals.StartedUnixMs == 0 && rec.PlacedNs == 0 && rec.Attempt <= 1
+	isPending := rec.Condition.Status == musterv1.Status_STATUS_PENDING
+	if !isBrief || !isEmpty || !hasNeverRun || !isPending {
+		return s.summarizeWorld(rec)
+	}
+	v := newSummary(headOfWorld(rec), nil, rec.Totals)
+	v.TimeLimitNs = rec.Spec.TimeLimitNs
+	v.Private = rec.Spec.Private
+	v.Labels = rec.Labels
+	v.Ranks, v.Gpus = sizeOfSpec(rec.Spec)
+	s.classifySummary(v, nil)
+	return v
 }
 
 // listPast adds a record of the history, if the request selects it and the caller sees it.

@@ -364,7 +364,7 @@ func (s *State) findTaskByGeneration(r Rights, generation uint64) *musterv1.Find
 // Generation 0 means the latest. A world that has outlasted its job stands for itself.
 func (s *State) findByName(r Rights, name string, generation uint64) *musterv1.FindJobResponse {
 	if j := s.visibleJob(r, name, generation); j != nil {
-		return &musterv1.FindJobResponse{Job: s.summarizeJob(j)}
+		return &musterv1.FindJobResponse{Job: s.viewSummaryOfJob(j)}
 	}
 	if found := s.findJobPart(r, name, generation); found != nil {
 		return found
@@ -394,7 +394,7 @@ func (s *State) findJobPart(r Rights, name string, generation uint64) *musterv1.
 	if !p.exists() && part.Generation == 0 {
 		return nil
 	}
-	return &musterv1.FindJobResponse{Job: s.summarizeJob(j), Part: part}
+	return &musterv1.FindJobResponse{Job: s.viewSummaryOfJob(j), Part: part}
 }
 
 // viewPart describes a task or a replica.
