@@ -17,8 +17,8 @@ import (
 
 // newPartitionedPool has the hosts c1, g1 and g2 in the partitions cpu and gpu. The caller is cat
 // of the team audio, with the Unix name me.
-func newPartitionedPool(t *testing.T) *teamsPool {
-	p := newTeamsPool(t, "operator")
+func newPartitionedPool(t *testing.T) partitionedPool {
+	p := partitionedPool{newTeamsPool(t, "operator")}
 	p.must(t, "cluster set lease=10s")
 	ctx, cancel := context.WithTimeout(t.Context(), need.Patience)
 	defer cancel()
@@ -34,13 +34,34 @@ func newPartitionedPool(t *testing.T) *teamsPool {
 	return p
 }
 
-// replay runs a command line with an input, and with further words that may contain spaces.
-func (p *teamsPool) replay(t *testing.T, input, line string, words ...string) string {
-	t.Helper()
+// A partitionedPool passes no --insecure=false, which Slurm's commands would refuse.
+type partitionedPool struct{ *teamsPool }
+
+func (p partitionedPool) run(t *testing.T, input, line string, words ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
-	code := run(t.Context(), append(p.args(withCredential+line), words...), strings.NewReader(input), &out, &errs)
-	require.Zero(t, code, "%s: %s", line, &errs)
-	return out.String()
+	args := strings.Fields("--servers " + p.server + " --timeout " + need.Patience.String() + " " + line)
+	code = run(t.Context(), append(args, words...), strings.NewReader(input), &out, &errs)
+	return code, out.String(), errs.String()
+}
+
+// replay runs a command line with an input, and with further words that may contain spaces.
+func (p partitionedPool) replay(t *testing.T, input, line string, words ...string) string {
+	t.Helper()
+	code, out, errs := p.run(t, input, line, words...)
+	require.Zero(t, code, "%s: %s", line, errs)
+	return out
+}
+
+func (p partitionedPool) must(t *testing.T, line string) string {
+	t.Helper()
+	return p.replay(t, "", line)
+}
+
+func (p partitionedPool) expect(t *testing.T, line string, wantedCode int, pattern string) {
+	t.Helper()
+	code, out, errs := p.run(t, "", line)
+	assert.Equal(t, wantedCode, code, line)
+	assert.Regexp(t, "(?s)"+pattern, out+errs, line)
 }
 
 // The command lines are those in the sources of the clients.
@@ -184,4 +205,19 @@ func TestQueries_ShowTheLimitWithWhichADependentJobStarts(t *testing.T) {
 	p.must(t, "team set audio --default-time 1h")
 	p.expect(t, "squeue -h -Si -o %l", 0, `^(12:00:00\n){3}5:00\n$`)
 	p.expect(t, "scontrol show job 2", 0, ` TimeLimit=12:00:00 `)
+}
+
+func TestQueries_BriefSummariesLackOnlyTheirTexts(t *testing.T) {
+	p := newPartitionedPool(t)
+	p.must(t, "submit --export NONE --on rack=none --private --time 1h --procs 2 --gpus 2 --label a=b -- sleep")
+	summaryOf := func(req *musterv1.ListJobsRequest) *musterv1.JobSummary {
+		listing, err := p.cluster.ListJobs(t.Context(), req)
+		require.NoError(t, err)
+		return listing.Jobs[0]
+	}
+	full := summaryOf(&musterv1.ListJobsRequest{})
+	brief := summaryOf(&musterv1.ListJobsRequest{Brief: true})
+	full.Command, full.Reason, full.Account = "", "", nil
+	full.Trouble = brief.Trouble // the leader adds it, whenever it has found it
+	assert.Equal(t, full.String(), brief.String())
 }

@@ -230,7 +230,8 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 		return err
 	})
 	rows := slices.DeleteFunc(slices.Concat(rowsOfJob...), func(r *jobRow) bool {
-		return q.isTooOld(r) || !accepts(q.states, r.state) || !accepts(q.nodes, r.hosts...) || !accepts(q.qos, r.qos())
+		hasOtherQOS := q.qos != nil && !accepts(q.qos, r.qos())
+		return q.isTooOld(r) || !accepts(q.states, r.state) || !accepts(q.nodes, r.hosts...) || hasOtherQOS
 	})
 	needsPartitions := q.showsPartitions || q.partitions != nil
 	if err == nil && needsPartitions {

@@ -244,7 +244,8 @@ func traitsOf[R any](columns []column[R]) (traits fieldTraits) {
 
 // print writes the rows.
 func (l *layout[R]) print(out io.Writer, rows iter.Seq[R], withTitles bool) error {
-	w := bufio.NewWriter(out)
+	const pipeSize = 64 << 10 // smaller writes would wake the reader more often
+	w := bufio.NewWriterSize(out, pipeSize)
 	if withTitles {
 		l.printLine(w, func(c column[R]) string { return cutTo(c.title, c.width) })
 	}
@@ -263,7 +264,7 @@ func (l *layout[R]) print(out io.Writer, rows iter.Seq[R], withTitles bool) erro
 func (l *layout[R]) printLine(w *bufio.Writer, cell func(column[R]) string) {
 	_, _ = w.WriteString(l.prefix)
 	for _, c := range l.columns {
-		_, _ = w.WriteString(padTo(cell(c), c.width, c.alignsRight))
+		writePadded(w, cell(c), c.width, c.alignsRight)
 		_, _ = w.WriteString(c.suffix)
 	}
 	_ = w.WriteByte('\n')
@@ -284,25 +285,40 @@ func (f *outputField[R]) text(r R, delimiter string) string {
 
 // withoutControls replaces control characters. Unlike render.OneLine, it keeps an empty text empty.
 func withoutControls(text string) string {
-	if text == "" {
-		return ""
+	for i := range len(text) {
+		if text[i] < ' ' || text[i] > '~' { // nearly all texts are plain ASCII
+			return render.OneLine(text)
+		}
 	}
-	return render.OneLine(text)
+	return text
 }
 
+// cutTo returns the first characters of a text. The width 0 means all.
 func cutTo(text string, width int) string {
 	if width == 0 || len(text) <= width {
 		return text
 	}
-	return fmt.Sprintf("%.*s", width, text)
+	for i := range text {
+		if width == 0 {
+			return text[:i]
+		}
+		width--
+	}
+	return text
 }
 
-func padTo(text string, width int, alignsRight bool) string {
-	spaces := strings.Repeat(" ", max(width-utf8.RuneCountInString(text), 0))
-	if alignsRight {
-		return spaces + text
+// writePadded builds no padded text, since a long queue has 100,000 cells.
+func writePadded(w *bufio.Writer, text string, width int, alignsRight bool) {
+	const spaces = "                                "
+	if !alignsRight {
+		_, _ = w.WriteString(text)
 	}
-	return text + spaces
+	for n := width - utf8.RuneCountInString(text); n > 0; n -= len(spaces) {
+		_, _ = w.WriteString(spaces[:min(n, len(spaces))])
+	}
+	if alignsRight {
+		_, _ = w.WriteString(text)
+	}
 }
 
 // parseOrder reads the value of --sort, such as "P,-t". It returns the comparison, and the traits

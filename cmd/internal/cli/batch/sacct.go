@@ -209,17 +209,18 @@ func (p *accountReport) print(out io.Writer, rows []*jobRow) error {
 // printLine writes one line. A value that is cut ends with mark. The Flush of w reports errors.
 func (p *accountReport) printLine(w *bufio.Writer, cell func(column[*jobRow]) string, mark string) {
 	for i, c := range p.columns {
-		text := cell(c)
-		if !p.isParsable {
-			if utf8.RuneCountInString(text) > c.width {
-				text = fmt.Sprintf("%.*s%s", c.width-len(mark), text, mark)
-			}
-			text = padTo(text, c.width, c.alignsRight)
-		}
 		if i > 0 {
 			_, _ = w.WriteString(p.delimiter)
 		}
-		_, _ = w.WriteString(text)
+		text := cell(c)
+		if p.isParsable {
+			_, _ = w.WriteString(text)
+			continue
+		}
+		if utf8.RuneCountInString(text) > c.width {
+			text = fmt.Sprintf("%.*s%s", c.width-len(mark), text, mark)
+		}
+		writePadded(w, text, c.width, c.alignsRight)
 	}
 	_, _ = w.WriteString(p.terminator + "\n")
 }

@@ -135,8 +135,11 @@ const unlimited = time.Duration(math.MaxInt64)
 // timeSpan declares a field whose value is a duration.
 func timeSpan(letter, names, title string, traits fieldTraits, span func(*jobRow) time.Duration) *outputField[*jobRow] {
 	return textual(letter, names, title, traits|isUncut, func(r *jobRow) string {
-		if span(r) == unlimited {
+		switch span(r) {
+		case unlimited:
 			return "UNLIMITED"
+		case 0: // as for each job of a long queue
+			return "0:00"
 		}
 		return slurm.FormatTime(span(r))
 	}).orderedBy(func(r *jobRow) int64 { return int64(span(r)) })
