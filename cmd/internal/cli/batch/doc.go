@@ -1,6 +1,6 @@
-// Package batch has Slurm's commands: sbatch, srun, squeue, sacct, scancel, sinfo and scontrol.
-// They translate to Muster's jobs and back, so the servers know nothing of Slurm. Package slurm has
-// the forms that they read and write, and package batchnode what happens inside a job.
+// Package batch has Slurm's commands, such as sbatch, srun, squeue, sacct and scontrol. They
+// translate to Muster's jobs and back, so the servers know nothing of Slurm. Package slurm has the
+// forms that they read and write, and package batchnode what happens inside a job.
 //
 // A job of sbatch is a world with Exec.Steps, and one rank for each node. With dependencies it is
 // the only role of a job, and with --array the tasks of an array. Slurm's id is the generation of
@@ -9,10 +9,12 @@
 // Each command has the files that begin with its name. They share these:
 //
 //	command.go    options, notes and errors
+//	dates.go      dates, and SLURM_TIME_FORMAT
 //	find.go       the jobs that ids mean
 //	ids.go        ids such as 7_[0-9%2]
 //	job_*.go      jobs as rows in Slurm's terms, and the calls that read them
+//	json.go       the document of --json, and its numbers
 //	layout.go     the formats of squeue and sinfo
 //	old_rules.go  what servers before version 5 of the rules do not answer
-//	units.go      dates, durations and sizes as Slurm writes them
+//	units.go      durations and sizes as Slurm writes them
 package batch
