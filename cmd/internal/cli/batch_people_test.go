@@ -23,11 +23,11 @@ func scriptWithFlags(t *testing.T, flags string) string {
 
 func TestScontrol_OnlyAnOperatorChangesTheLimitOfAColleague(t *testing.T) {
 	for role, want := range map[string]string{"operator": "7:00", "user": "5:00"} {
-		p := newTeamsPool(t, role)
+		p := partitionedPool{newTeamsPool(t, role)}
 		p.become(t, "cat")
 		id := p.must(t, sbatchSleep+"--time 5")
 		p.become(t, "dan")
-		code, _, errs := muster(t, p.args(withCredential+"scontrol update TimeLimit=7 JobId="+id)...)
+		code, _, errs := muster(t, "--servers", p.server, "scontrol", "update", "TimeLimit=7", "JobId="+id)
 		assert.Equal(t, role == "operator", code == 0, "%s: %s", role, errs)
 		assert.Equal(t, want, p.must(t, "squeue -h -o %l -j "+id), role)
 	}

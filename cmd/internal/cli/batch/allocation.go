@@ -88,11 +88,7 @@ func (k *call) newAllocation(name string, given slurm.Settings) (a *allocation, 
 		return nil, err
 	}
 	a.submission.batch.IsAllocation = true
-	a.printNotes = sync.OnceFunc(func() {
-		for _, note := range a.submission.notes {
-			k.notef("%s", note)
-		}
-	})
+	a.printNotes = sync.OnceFunc(func() { a.submission.printNotes(k) })
 	return a, nil
 }
 

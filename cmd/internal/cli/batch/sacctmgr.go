@@ -165,7 +165,7 @@ func (q *associationQuery) lines(team string, jobs []*jobRow) (lines []*jobRow) 
 		labels := []*musterv1.Label{{Key: slurm.LabelAccount, Value: account}, {Key: labelQOS, Value: qos}}
 		lines = append(lines, &jobRow{user: user, job: &musterv1.JobSummary{Team: team, Labels: labels}})
 	}
-	allQOS := namesInUse(defaultQOS, jobs, (*jobRow).qos)
+	allQOS := namesInUse(slurm.DefaultQOS, jobs, (*jobRow).qos)
 	if q.entity == "qos" {
 		for _, qos := range allQOS {
 			if selects("qos", qos) {
@@ -214,7 +214,7 @@ func associationColumns(entity string) []column[*jobRow] {
 		field("AdminLevel", "Admin", 9, fixed[*jobRow]("None")),
 		field("Clusters", "Cluster", 10, fixed[*jobRow](clusterName)),
 		field("DefaultAccount", "Def Acct", 10, (*jobRow).defaultAccount),
-		field("DefaultQOS", "Def QOS", 9, fixed[*jobRow](defaultQOS)),
+		field("DefaultQOS", "Def QOS", 9, fixed[*jobRow](slurm.DefaultQOS)),
 		field("Description", "Descr", 20, (*jobRow).account),
 		field("Name", "Name", 10, name),
 		field("Organization", "Org", 20, (*jobRow).account),
