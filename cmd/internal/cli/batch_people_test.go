@@ -22,7 +22,7 @@ func scriptWithFlags(t *testing.T, flags string) string {
 }
 
 func TestScontrol_OnlyAnOperatorChangesTheLimitOfAColleague(t *testing.T) {
-	for role, want := range map[string]string{"operator": "7:00", "user": "5:00"} {
+	for role, want := range map[string]string{"operator": "7:00\n", "user": "5:00\n"} {
 		p := partitionedPool{newTeamsPool(t, role)}
 		p.become(t, "cat")
 		id := p.must(t, sbatchSleep+"--time 5")

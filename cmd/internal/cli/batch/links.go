@@ -27,7 +27,8 @@ func newLinks(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "links DIR",
 		Short: "Create links with the names of Slurm's commands",
-		Long: `Create links to this program in a directory, named ` + strings.Join(slurm.Commands, ", ") + `.
+		Long: `Create links to this program in a directory, with these names:
+` + strings.Join(slurm.Commands, ", ") + `.
 Scripts and tools that call Slurm then use Muster, if the directory is in their PATH.
 
 The command overwrites nothing. If one of the names is taken by something else, it creates no link.
