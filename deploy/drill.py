@@ -610,6 +610,14 @@ CHECKS = {
     ),
 }
 IMAGE_REMEDY = "if only the image fails, mend what `muster hosts` names, and repeat `nvidia-ctk cdi generate`; else "
+# These errors fail each check that uses PyTorch, whatever that check is about.
+WRONG_PYTHON = re.compile("No module named 'torch'|not compiled with CUDA")
+
+
+def remedy_for(failure: str, check: Check, in_image: bool) -> str:
+    if WRONG_PYTHON.search(failure):
+        return "name a Python or an image whose PyTorch is built for GPUs"
+    return IMAGE_REMEDY + check.remedy if in_image else check.remedy
 
 
 # The command line
@@ -670,7 +678,7 @@ def run_checks(options: argparse.Namespace, hosts: list[Any], archive: Archive) 
                 return False
             text = " ".join(archive.without_secrets(text).split())
             if word == "FAIL":
-                text = f"{text.rstrip('.')}. Remedy: {IMAGE_REMEDY if pool.in_image else ''}{check.remedy}"
+                text = f"{text.rstrip('.')}. Remedy: {remedy_for(text, check, pool.in_image)}"
             title = f"{name} (image)" if pool.in_image else name
             say(f"{word:4}  {title:21}  {text}")
             words.append(word)

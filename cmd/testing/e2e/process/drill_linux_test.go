@@ -108,7 +108,7 @@ func TestDrill_FaultsWithoutPyTorch(t *testing.T) {
 	const gpus = withoutTorch + "--only gpus "
 	p.drill(t, gpus+"--env FAKEGPU_SWAPS=1", 1, "FAIL +gpus +a: .* GPU 0 at 0000:1a:00.0, but has opened 0000:1b:00")
 	p.drill(t, gpus+"--patience 5"+drillFault(t, "stuck"), 1, "FAIL +gpus +a: no answer")
-	p.drill(t, "--only within-host --python '"+need.DebianPython+" -S'", 1, "FAIL +within-host .*No module named 'torch'")
+	p.drill(t, "--only within-host --python '"+need.DebianPython+" -S'", 1, "FAIL +within-host .*No module named 'torch'.*built for GPUs")
 
 	u := p.user(t)
 	code, out, _ := u.try(p.command + gpus + drillFault(t, "stuck") + ` &
@@ -160,7 +160,7 @@ func TestDrill_WithPyTorch(t *testing.T) {
 
 	wrapper := ` --python "sh -c 'exec \"\$@\"' sh ` + conda + `/bin/python" `
 	for _, c := range []struct{ name, check, flags, text string }{
-		{"no CUDA", "within-host", python + "--backend nccl", "not compiled with CUDA"},
+		{"no CUDA", "within-host", python + "--backend nccl", "not compiled with CUDA.*built for GPUs"},
 		{"wrong sum", "within-host", image + drillFault(t, "sum"), "rank 0: .*the sum is not 3"},
 		{"no network", "between-hosts", python + "--env GLOO_SOCKET_IFNAME=absent", "absent"},
 		{"sockets", "between-hosts", python + image + drillFault(t, "tcp"), "uses sockets, but NET/IB without the image"},
