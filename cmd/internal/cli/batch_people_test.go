@@ -57,3 +57,10 @@ func TestSbatch_RefusesNodesThatOutliveTheirScript(t *testing.T) {
 	script := scriptWithFlags(t, "--on-failure keep")
 	p.expect(t, "sbatch --export NONE --test-only "+script, 1, `job.sh:2: .*omit --on-failure keep`)
 }
+
+func TestScontrol_AdvisesADrainThatLetsJobsFinish(t *testing.T) {
+	t.Parallel()
+	code, _, errs := muster(t, "scontrol", "update", "NodeName=a", "State=DRAIN")
+	require.Equal(t, 1, code)
+	require.Contains(t, errs, "for State=DRAIN use 'muster cordon HOST'")
+}

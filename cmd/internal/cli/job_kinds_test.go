@@ -296,7 +296,7 @@ var commandRows = []commandRow{
 	}},
 	{"scontrol update JobId=$id TimeLimit=180", sharedJob, []cell{
 		{wholeJob + "task", 0, `^$`},
-		{"array waiting", 1, `its limit can only be changed once it is in the queue`},
+		{"array waiting", 1, `its limit cannot change while it waits for other jobs or tasks`},
 		hasNoID,
 	}},
 	{"scontrol requeue $id", requeuedJob, []cell{

@@ -102,6 +102,7 @@ func TestRun_Program(t *testing.T) {
 	code, out, _ = muster(t, servers, "world", "restart", "train")
 	require.Equal(t, base.ExitDone, code)
 	require.Contains(t, out, "Nothing to restart: no rank of world train")
+	require.Contains(t, out, "Add --all")
 
 	code, out, _ = muster(t, servers, "world", "delete", "train")
 	require.Equal(t, base.ExitDone, code)

@@ -248,9 +248,12 @@ func (k *call) updateJob(words []string) error {
 			limit = value
 		case "timelimit+", "timelimit-":
 			limit = key[len(key)-1:] + value // TimeLimit+=30 means TimeLimit=+30
+		case "nodename", "node", "state", "reason": // `muster drain` would interrupt jobs, unlike Slurm's
+			return errors.New("cannot update a node; for State=DRAIN use 'muster cordon HOST', " +
+				"and for State=RESUME 'muster uncordon HOST'")
 		default:
 			return fmt.Errorf("cannot update %.80s, only the TimeLimit of a JobId; "+
-				"see 'muster world update', 'muster job scale' and 'muster drain'", key)
+				"see 'muster world update' and 'muster job scale'", key)
 		}
 	}
 	newLimit, err := parseNewLimit(limit)
@@ -259,7 +262,7 @@ func (k *call) updateJob(words []string) error {
 	}
 	return k.changeJobs(idLists, func(ctx context.Context, cluster *client.Cluster, r *jobRow) error {
 		if len(r.livingWorlds()) == 0 {
-			return fmt.Errorf("%w, and its limit can only be changed once it is in the queue", slurm.ErrPending)
+			return fmt.Errorf("%w; its limit cannot change while it waits for other jobs or tasks, so try again later", slurm.ErrPending)
 		}
 		for _, w := range r.livingWorlds() {
 			limit, err := newLimit(time.Duration(w.Spec.GetTimeLimitNs()))

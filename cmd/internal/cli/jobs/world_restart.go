@@ -57,6 +57,7 @@ Ranks that are still running are stopped first. The command does not wait for th
 func writeRestart(t *render.Buffer, world string, answer *musterv1.RestartResponse) {
 	if answer.GetRanks() == 0 {
 		t.Line("Nothing to restart: no rank of world %s that runs on a host has failed, expired or been stopped.", world)
+		t.Line("Add --all to restart the running ranks.")
 		return
 	}
 	t.Line("Restarting %s of world %s.", render.Plural(answer.GetRanks(), "rank"), world)
