@@ -3,7 +3,7 @@ import { restart } from "./acts.js";
 import { atFlag, lastLines, output } from "./output.js";
 import { button, chip, dim, facts, link, pending, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { about, mayChange, mayReadOutput, query, readProcs } from "./source.js";
+import { about, mayReadOutput, mayRestartSome, query, readProcs } from "./source.js";
 import { stacks } from "./stacks.js";
 import { hostLink, option, rankLink, setOptions } from "./state.js";
 import { RANK, bytes, capital, duration, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
@@ -79,5 +79,5 @@ export function rankCard(w, rank, m) {
       ["Failed actors", p.failedActors?.map(actor => h("p", null, h("b", null, actor.actor), " ", actor.cause))],
     ]),
     (p || ended(w)) && w.spec?.exec && (mayReadOutput(w) ? inside(w, rank, p) : lastLines(p?.assignment?.exit)),
-    h("div", { class: "acts" }, p && w.spec?.exec && !ended(w) && mayChange(w) && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
+    h("div", { class: "acts" }, p && !ended(w) && mayRestartSome(w) && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
 }

@@ -179,8 +179,16 @@ export const me = () => query("me", { on: e => e.kind === "KIND_ACCESS" }, () =>
 const isMine = w => Boolean(w.owner) && w.owner === me().owner;
 /** An operator changes all worlds that it sees, and a user its own. @param {World | Job} w */
 export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && isMine(w);
-/** Only its owner runs a world again that has a Unix user or a submitted environment. @param {World} w */
-export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
+
+/** A shell or an allocation needs its terminal, and a part of a job runs only with that job. @param {World} w */
+export function mayRunAgain(w) {
+  const isAttended = w.labels?.some(label => label.key === "muster-attended");
+  const needsOwner = w.owner && (w.unixUser || w.spec?.environment);
+  return mayChange(w) && !isAttended && !w.replica && (isMine(w) || !needsOwner);
+}
+
+/** The nodes of a batch job only start together. @param {World} w */
+export const mayRestartSome = w => mayChange(w) && w.spec?.exec && !w.spec.exec.steps;
 /** The server replaces the program of a private job for those who may not read it. @param {World} w */
 export const isConcealed = w => Boolean(w.spec?.private) && w.spec?.exec?.program === "(private)";
 /** Stacks and curves need the same right as output. @param {World} w */

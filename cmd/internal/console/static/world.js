@@ -12,7 +12,7 @@ import { turn } from "./queue.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
 import {
-  about, isConcealed, mayChange, mayReadOutput, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents,
+  about, isConcealed, mayChange, mayReadOutput, mayRestartSome, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents,
 } from "./source.js";
 import { groupedStacks } from "./stacks.js";
 import { jobLink, option, rankLink, route, setOptions, worldLink } from "./state.js";
@@ -118,7 +118,7 @@ function why(w, m, explained) {
     ]),
     mayRunAgain(w) && exec && ended(w) && !route().generation && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
     !ended(w) && h("div", { class: "acts" }, mayAct && [
-      exec && broken.length > 0 && statusOf(w) !== "STATUS_RESTARTING" && button("Restart failed…", () => restart(w, broken), "main"),
+      mayRestartSome(w) && broken.length > 0 && statusOf(w) !== "STATUS_RESTARTING" && button("Restart failed…", () => restart(w, broken), "main"),
       exec && statusOf(w) !== "STATUS_PENDING" && button("Restart all…", () => restart(w)),
       button("Stop…", () => stop(w)),
     ], hasStacks(w) && button("Compare stacks", () => setOptions({ tab: "stacks" }))));

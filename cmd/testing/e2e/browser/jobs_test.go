@@ -36,3 +36,24 @@ func TestJobs(t *testing.T) {
 		p.see("h1", "Stopped")
 	})
 }
+
+// TestRunAgain_OnlyIfPossible: a page has no button that the servers would refuse.
+func TestRunAgain_OnlyIfPossible(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *stage) {
+		s.muster("world create plain --procs 1 -- true")
+		s.muster("world create shell --procs 1 --label muster-attended=shell -- true")
+		s.muster("world create allocation --procs 1 --label muster-attended=salloc -- true")
+		s.muster("submit --name sweep --array 0-0 --export NONE -- true")
+		s.muster("cancel plain shell allocation sweep")
+		p := s.enter()
+		p.visit("#/w/plain")
+		p.see("button", "Run again")
+		for _, name := range []string{"shell", "allocation", "sweep-0"} {
+			p.visit("#/w/" + name)
+			p.see("h1", name+" Stopped")
+			p.see(".why", "")
+			p.miss("button", "Run again")
+		}
+	})
+}
