@@ -20,7 +20,7 @@ import (
 // rights do not cover the team of a host gets less:
 //
 //	part of the view  what that reader gets                        see
-//	failures          their times                                  viewHostFailures
+//	failures          their times, and how many are of programs    viewHostFailures
 //	GPUs              no description of a process that uses one    viewGPUs
 //	unwell, cordon    no reason that an agent or a rule wrote      redactHostView
 //	reserved worlds   those that the reader's rights cover         redactHostView
@@ -138,6 +138,11 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 		UsedSlots:       uint32(h.used.Slots) - usedAllowance,
 		UsedMilliCpus:   uint64(h.used.MilliCPUs),
 		UsedMemoryBytes: uint64(h.used.Memory),
+	}
+	for _, f := range s.recentFailures(h) {
+		if f.Signature != 0 { // see failureSignature
+			v.ProgramFailures++
+		}
 	}
 	if !r.covers(h.rec.Team) {
 		s.redactHostView(r, v)

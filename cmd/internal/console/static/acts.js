@@ -3,9 +3,9 @@ import { call, refusal } from "./api.js";
 import { firstRanks } from "./members.js";
 import { button, closeDialog, copy, dialog, field, notes } from "./parts.js";
 import { h } from "./preact.js";
-import { invalidate, latestNumber } from "./source.js";
-import { set, toast, ui } from "./state.js";
-import { capital, limit, plural, quote, ranksText, size } from "./words.js";
+import { invalidate, latestNumber, nameOf } from "./source.js";
+import { go, set, toast, ui, worldLink } from "./state.js";
+import { capital, limit, plural, quote, ranksText, size, unitOf } from "./words.js";
 
 /** An act on more ranks is confirmed by typing the name of the world. */
 const MANY = 1000;
@@ -66,12 +66,12 @@ function confirm(act) {
 }
 
 /** @param {World} w @param {Run[]} [runs] Absent for all ranks. */
-export function restart({ world, generation, wanted = 0 }, runs) {
+export function restart({ world, generation, spec, wanted = 0 }, runs) {
   const n = runs ? size(runs) : wanted, listed = runs && n <= MAX_RESTARTED; // without a list, the server selects the failed ranks
   const flag = !runs ? " --all" : listed ? " --ranks " + runs.map(([from, to]) => to - from > 1 ? `${from}-${to - 1}` : from).join() : "";
   confirm({
     verb: "Restart",
-    target: `${runs ? ranksText(runs) : "all " + plural(n, "rank")} of ${world}`,
+    target: `${runs ? ranksText(runs) : "all " + plural(n, unitOf({ spec }))} of ${nameOf(world)}`,
     effect: "A program that still runs is ended first. " + (runs ? "The other ranks continue." : "Then the next attempt begins."),
     command: `muster world restart ${world}${flag}`,
     type: n > MANY && world,
@@ -80,10 +80,10 @@ export function restart({ world, generation, wanted = 0 }, runs) {
 }
 
 /** @param {World} w */
-export const stop = ({ world = "", generation, wanted = 0, joined = 0, timeouts }) => confirm({
+export const stop = ({ world = "", generation, wanted = 0, joined = 0, spec, timeouts }) => confirm({
   verb: "Stop",
   target: world,
-  effect: `This ends the job and its ${plural(joined, "rank")}. Programs have ${limit(timeouts?.procTimeoutNs)} to exit before they are killed.`,
+  effect: `This ends the job and its ${plural(joined, unitOf({ spec }))}. Programs have ${limit(timeouts?.procTimeoutNs)} to exit before they are killed.`,
   command: "muster cancel " + world,
   type: Math.max(wanted, joined) > MANY && world,
   harmful: true,
@@ -91,13 +91,14 @@ export const stop = ({ world = "", generation, wanted = 0, joined = 0, timeouts 
 });
 
 /** @param {World} w */
-export const runAgain = ({ world, generation, wanted = 0 }) => confirm({
+export const runAgain = ({ world, generation, spec, wanted = 0 }) => confirm({
   verb: "Run",
   target: world + " again",
-  effect: `A new generation starts ${plural(wanted, "rank")} with the same program and settings.`,
+  effect: `A new generation starts ${plural(wanted, unitOf({ spec }))} with the same program and settings.`,
   command: "muster again " + world,
   type: wanted > MANY && world,
-  send: meta => call("SystemService/UpsertWorld", { meta, again: true, endedGeneration: generation, spec: { world } }),
+  send: meta => call("SystemService/UpsertWorld", { meta, again: true, endedGeneration: generation, spec: { world } })
+    .then(() => go(worldLink(world))), // the address may name the run that has ended
 });
 
 /** @param {Job} j */
@@ -122,7 +123,7 @@ export const retry = ({ job, generation }, tasks) => confirm({
 
 /** @param {Host} host @param {"cordon" | "uncordon" | "drain"} verb */
 export function schedule({ name = "", places = [] }, verb) {
-  const worlds = [...new Set(places.map(place => place.world))].join(", ");
+  const worlds = [...new Set(places.map(place => nameOf(place.world)))].join(", ");
   const [state, effect] = /** @type {const} */ ({
     uncordon: ["STATE_UNSPECIFIED", "The host accepts new work again."],
     cordon: ["STATE_CORDONED", "The host gets no new work. Its programs continue."],

@@ -2,19 +2,20 @@
 import { Cluster } from "./cluster.js";
 import { Events, togglePause } from "./events.js";
 import { find } from "./find.js";
-import { Fleet, alarms, needy } from "./fleet.js";
 import { Hosts } from "./hosts.js";
 import { Jobs } from "./jobs.js";
 import { Login, account, logIn } from "./login.js";
 import { button, closeDialog, dialog, facts, sign } from "./parts.js";
 import { h, render } from "./preact.js";
 import { Queue } from "./queue.js";
-import { feed, fleet, invalidate, me, pump, status, track } from "./source.js";
-import { go, onDraw, rankLink, redraw, route, set, ui } from "./state.js";
+import { feed, invalidate, me, nameOf, present, pump, status, track } from "./source.js";
+import { ALL_JOBS, go, onDraw, rankLink, redraw, route, set, ui } from "./state.js";
+import { troubledJobs } from "./summary.js";
 import { Usage } from "./usage.js";
 import { WorldPage } from "./world.js";
 
 const HOME = "#/jobs";
+const alarms = () => status().data?.alarms ?? [];
 const lostHosts = () => status().data?.state?.pool?.lost ?? 0;
 /** Counts what needs an operator now. Only that is red: a failed job is a matter for its owner. */
 const urgent = () => alarms().length + lostHosts();
@@ -22,8 +23,7 @@ const urgent = () => alarms().length + lostHosts();
 const badge = (kind, n) => n > 0 && h("span", { class: "badge fill " + kind }, n);
 
 const TABS = [
-  { page: "jobs", name: "Jobs", view: Jobs },
-  { page: "", name: "Fleet", view: Fleet, badge: () => badge("vacant", needy().length) },
+  { page: "jobs", name: "Jobs", view: Jobs, badge: () => badge("hurt", troubledJobs(true).length) },
   { page: "queue", name: "Queue", view: Queue },
   { page: "usage", name: "Usage", view: Usage },
   { page: "hosts", name: "Hosts", view: Hosts, badge: () => badge("failed", lostHosts()) },
@@ -49,7 +49,7 @@ function banner() {
 }
 
 function frame() {
-  const { page } = route(), tab = TABS.find(t => t.page === page) ?? TABS[1], stranger = feed.locked && !fleet().data, { name } = me();
+  const { page } = route(), tab = TABS.find(t => t.page === page) ?? TABS[0], stranger = feed.locked && !present().data, { name } = me();
   return [
     h("nav", { class: "top" }, h("div", null,
       h("a", { class: "mark", href: HOME }, h("span", { class: "logo " + (stranger ? "done" : worst()) }, Array.from({ length: 9 }, () => h("i", null))), "muster"),
@@ -71,7 +71,7 @@ function markTab() {
   const colour = getComputedStyle(document.documentElement).getPropertyValue("--" + worst());
   const image = "data:image/svg+xml," + encodeURIComponent(
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><rect width="16" height="16" rx="4" fill="${colour}"/></svg>`);
-  const title = (n ? `(${n}) ` : "") + (name && name + " · ") + "Muster";
+  const title = (n ? `(${n}) ` : "") + (name && nameOf(name) + " · ") + "Muster";
   if (document.title !== title) document.title = title;
   if (icon?.getAttribute("href") !== image) icon?.setAttribute("href", image);
 }
@@ -84,6 +84,10 @@ function draw() {
     history.replaceState(null, "", HOME);
     if (code) logIn(code);
   }
+  // Earlier releases had a second list at "#/", with the jobs of all owners.
+  const { page, options } = route();
+  const isKnown = page === "w" || TABS.some(tab => tab.page === page);
+  if (!isKnown) history.replaceState(null, "", ALL_JOBS + (String(options) && "&" + options));
   const before = shown, root = document.documentElement;
   shown = route();
   if (shown.path !== before.path) Object.assign(ui, { dialog: null, held: null });
@@ -100,7 +104,7 @@ function help() {
   set({
     dialog: () => dialog("Keys", h("h2", null, "Keys"), facts([
       ["/", "Find a job, rank, machine or label"],
-      ["g, then j f q u h e c", "Go to Jobs, Fleet, Queue, Usage, Hosts, Events or Cluster"],
+      ["g, then j q u h e c", "Go to Jobs, Queue, Usage, Hosts, Events or Cluster"],
       ["j k Enter", "Move through a list, and open an entry"],
       ["n p", "Select the next or previous rank in trouble"],
       ["← ↑ → ↓", "Move among the squares of the ranks"],
@@ -113,7 +117,7 @@ function help() {
 
 /** @param {number} by */
 function moveFocus(by) {
-  const links = /** @type {HTMLElement[]} */ ([...document.querySelectorAll(".need > a, .list td:first-child a, .troubles a")]);
+  const links = /** @type {HTMLElement[]} */ ([...document.querySelectorAll(".list td:first-child a, .troubles a")]);
   links[links.findIndex(link => link === document.activeElement) + by]?.focus();
 }
 
@@ -132,7 +136,7 @@ function onKey(e) {
   lastKey = e.key;
   if (tab) go("#/" + tab.page);
   else if (link) go(link);
-  else if (e.key === "Escape") go(rank >= 0 ? rankLink() : page === "w" ? "#/" : name ? "#/" + page : HOME);
+  else if (e.key === "Escape") go(rank >= 0 ? rankLink() : name && page !== "w" ? "#/" + page : HOME);
   else if (e.key === "/") find();
   else if (e.key === "?") help();
   else if (e.key === "t") toggleTheme();

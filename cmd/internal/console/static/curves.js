@@ -5,7 +5,7 @@ import { colourOf, plot, pointsOf, ranksWithLines, restartsOf, timeOf, topOf } f
 import { Component, h } from "./preact.js";
 import { query } from "./source.js";
 import { option, rankLink } from "./state.js";
-import { bytes, duration, ended, plural, timeText } from "./words.js";
+import { bytes, duration, ended, plural, timeText, unitOf } from "./words.js";
 
 const POINTS = 120;
 /** The latest periods that a user can choose, in minutes. */
@@ -25,29 +25,29 @@ const QUANTITIES = {
   KIND_MEMORY: { name: "Memory", format: bytes },
 };
 
-/** @param {{rank?: number, machine?: string}} line */
-const rankOf = ({ rank = 0, machine }) => h("a", { href: rankLink(rank) }, "rank ", rank, machine && " on " + machine);
+/** @param {{rank?: number, machine?: string}} line @param {string} unit */
+const rankOf = ({ rank = 0, machine }, unit) => h("a", { href: rankLink(rank) }, unit, " ", rank, machine && " on " + machine);
 
 /** Names the attempts that have room before the next one. @param {Stats} stats */
 const attemptNames = stats => restartsOf(stats)
   .filter((mark, i, all) => (all[i + 1]?.x ?? Infinity) - mark.x > LABEL_WIDTH)
   .map(({ x, attempt }) => h("span", { class: "attempt", style: { left: x + "%" } }, "attempt ", attempt));
 
-/** @param {Stats} stats */
-function legend(stats) {
+/** @param {Stats} stats @param {string} unit */
+function legend(stats, unit) {
   const hasMedian = stats.curves?.some(curve => !curve.lines);
   /** @type {(style: string, name: Children) => Children} */
   const entry = (style, name) => h("li", null, swatch(style), name);
   return h("ul", { class: "legend" },
-    ranksWithLines(stats).map(line => entry(colourOf(stats, line), rankOf(line))),
-    hasMedian && [entry("median", "median of " + plural(stats.ranks, "rank")), entry("range", "range")],
+    ranksWithLines(stats).map(line => entry(colourOf(stats, line), rankOf(line, unit))),
+    hasMedian && [entry("median", "median of " + plural(stats.ranks, unit)), entry("range", "range")],
     restartsOf(stats).length > 0 && entry("restart", "new attempt"),
     stats.saves && entry("save", "save"));
 }
 
 /**
  * Shows all curves with their latest values, or with those at the time under the pointer.
- * @extends {Component<{stats: Stats}, {cursor?: number}>}
+ * @extends {Component<{stats: Stats, unit: string}, {cursor?: number}>}
  */
 class Plots extends Component {
   /** @param {PointerEvent} e */
@@ -80,14 +80,14 @@ class Plots extends Component {
         cursor >= 0 && h("b", null, timeText(timeOf(stats, cursor))),
         h("time", null, timeText(timeOf(stats, pointsOf(stats))))),
       outlier && h("p", { class: "odd" }, swatch("outlier"),
-        rankOf(outlier), cursor >= 0 ? ": " + read(outlier.values) : " stands out"));
+        rankOf(outlier, this.props.unit), cursor >= 0 ? ": " + read(outlier.values) : " stands out"));
   }
 
   render() {
     const { stats } = this.props;
     const cursor = Math.min(this.state.cursor ?? -1, pointsOf(stats) - 1);
     const known = stats.curves?.filter(({ kind = "" }) => kind in QUANTITIES);
-    return [h("div", { class: "plots" }, known?.map((curve, i) => this.figure(curve, cursor, i === 0))), legend(stats)];
+    return [h("div", { class: "plots" }, known?.map((curve, i) => this.figure(curve, cursor, i === 0))), legend(stats, this.props.unit)];
   }
 }
 
@@ -121,11 +121,11 @@ export function curves(w, rank) {
   const absence = ended(w) ? "No host has samples of this job." : "There are no samples yet.";
   return h("section", { class: "card curves" },
     h("div", { class: "line" },
-      h("h2", null, "Curves", rank === undefined ? " per rank" : " of rank " + rank),
+      h("h2", null, "Curves", rank === undefined ? " per " + unitOf(w) : ` of ${unitOf(w)} ${rank}`),
       periods.length > 0 && h("div", { class: "chips" },
         chip("last", "", "Whole job"),
         periods.map(n => chip("last", String(n), "Last " + duration(n * MINUTE * 1e6))))),
-    stats && (stats.curves ? h(Plots, { stats }) : notes([absence])),
+    stats && (stats.curves ? h(Plots, { stats, unit: unitOf(w) }) : notes([absence])),
     gaps("Some samples are missing", stats?.notes),
     (!stats || q.error) && pending(q));
 }

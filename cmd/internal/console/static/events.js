@@ -1,9 +1,9 @@
 // Lists of events, and the page with those of all worlds.
 import { button, chip, dim, filter, head, link, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { feed } from "./source.js";
+import { feed, nameOf } from "./source.js";
 import { jobLink, option, set, ui, worldLink } from "./state.js";
-import { RANK, STATUS, count, isBad, look, plain, plural, rankLook, ranksText, timeText, union, unpack } from "./words.js";
+import { RANK, STATUS, count, inUnits, isBad, look, plain, plural, rankLook, ranksText, timeText, union, unpack } from "./words.js";
 
 const MAX_LINES = 200;
 /** Similar events within this many milliseconds share a line. */
@@ -59,14 +59,14 @@ export function lines(events) {
 }
 
 /** Shows the latest lines first. @param {Line[]} list @param {number} most */
-export const eventList = (list, most, withWorld = false) => h("ol", { class: "events" }, list.slice(-most).reverse().map(({ e, at, look, runs, more, text }) =>
+export const eventList = (list, most, withWorld = false, unit = "rank") => h("ol", { class: "events" }, list.slice(-most).reverse().map(({ e, at, look, runs, more, text }) =>
   h("li", { key: e.number + look.word },
     h("time", null, timeText(at)),
     sign(look),
-    withWorld && h("span", { class: "who" }, e.world ? link(worldLink(e.world, e.generation), e.world)
+    withWorld && h("span", { class: "who" }, e.world ? link(worldLink(e.world, e.generation), nameOf(e.world))
       : e.job ? link(jobLink(e.job), e.job) : dim(e.role === "ROLE_HOST" ? "pool" : "cluster")),
     h("span", { class: "what" }, e.role === "ROLE_HOST" || e.kind === "KIND_LEADER" ? text : [
-      runs.length > 0 && h("b", null, ranksText(runs, 4, more), " "), h("span", { class: "ink " + look.kind }, look.word), " ", dim(text),
+      runs.length > 0 && h("b", null, ranksText(runs, unit, 4, more), " "), h("span", { class: "ink " + look.kind }, look.word), " ", dim(inUnits(unit, text)),
     ], e.caller && dim(` (by ${e.caller})`)))));
 
 /** @type {[string, (line: Line) => unknown][]} */

@@ -1,7 +1,7 @@
 // The search for a world, a rank, a machine or a label. The server searches, so it covers any fleet.
 import { closeDialog, dialog, dim, field, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { hostFilter, hosts, joinedOn, worldFilter, worlds } from "./source.js";
+import { hostFilter, hosts, joinedOn, nameOf, worldFilter, worlds } from "./source.js";
 import { go, hostLink, set, worldLink } from "./state.js";
 import { hostLook, rankLook, worldLook } from "./words.js";
 
@@ -14,7 +14,7 @@ function search(text) {
   const ofRanks = joinedOn(/[=/[]/.test(text) ? "" : text, MAX_RESULTS);
   const results = [
     ...(ofWorlds.data?.list ?? []).filter(w => Number(rank ?? 0) < (w.wanted ?? Infinity))
-      .map(w => ({ name: w.world + suffix, type: "job", look: worldLook(w), link: worldLink(w.world) + suffix })),
+      .map(w => ({ name: nameOf(w.world) + suffix, type: "job", look: worldLook(w), link: worldLink(w.world) + suffix })),
     ...(ofHosts.data?.list ?? []).map(host => ({ name: host.name, type: "host", look: hostLook(host), link: hostLink(host.name) })),
     ...(ofRanks.data ?? []).map(p => {
       const { world, rank = 0 } = p.proc ?? {};

@@ -2,12 +2,24 @@
 import { schedule, returnGPU } from "./acts.js";
 import { bar, button, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, state, table } from "./parts.js";
 import { h } from "./preact.js";
-import { hostFilter, hosts, me, status } from "./source.js";
+import { hostFilter, hosts, me, nameOf, status } from "./source.js";
 import { hostLink, option, route, worldLink } from "./state.js";
-import { bytes, capital, count, gpusOut, hostLook, plain, plural, processors, ranksText, since, timeText } from "./words.js";
+import { RANK, bytes, capital, count, gpusOut, hostLook, plain, plural, processors, ranksText, since, timeText } from "./words.js";
 
 /** @param {Host} host */
 const slots = ({ usedSlots = 0, spec }) => [bar([["done", usedSlots], ["vacant", (spec?.slots ?? 0) - usedSlots]]), usedSlots, " / ", spec?.slots ?? 0];
+
+/** GPUs run out before slots do, so a host that has some shows them. @param {Host} host */
+function load(host) {
+  if (!host.spec?.devices) return [slots(host), " slots"];
+  const used = host.usedDevices?.length ?? 0, out = gpusOut(host).length, usable = host.spec.devices.length - out;
+  return [bar([["done", used], ["vacant", usable - used], ["hurt", out]]), `${used} / ${usable} GPUs`];
+}
+
+/** The error of a program is no mark on its host. @param {Host} host */
+const ownFailures = ({ failures = [], programFailures = 0 }) => failures.length - programFailures;
+/** @param {Host} host */
+const isTroubled = host => hostLook(host) !== RANK.alive || ownFailures(host) > 0;
 /** @param {Host} host */
 const cpus = ({ usedMilliCpus, spec }) => spec?.milliCpus && `${processors(usedMilliCpus)} / ${processors(spec.milliCpus)}`;
 /** @param {Host} host */
@@ -27,13 +39,13 @@ const gpus = ({ name = "", gpus }) => gpus && card("GPUs", gpus.map(({ gpu: { de
 
 /** @param {Host} host */
 function row(host) {
-  const worlds = [...new Set(host.places?.map(place => place.world))], devices = host.spec?.devices;
+  const worlds = [...new Set(host.places?.map(place => place.world))];
   return h("tr", { key: host.name },
     h("td", null, link(hostLink(host.name), host.name)),
     h("td", null, state(hostLook(host))),
-    h("td", { class: "num" }, slots(host), devices && dim(`, ${host.usedDevices?.length ?? 0} / ${devices.length - gpusOut(host).length} GPUs`)),
-    h("td", { class: "num ink failed" }, host.failures && plural(host.failures.length, "failure")),
-    h("td", { class: "text" }, worlds.map(world => [link(worldLink(world), world), " "]), problem(host) && dim(problem(host))),
+    h("td", { class: "num" }, load(host)),
+    h("td", { class: "num ink failed" }, ownFailures(host) > 0 && plural(ownFailures(host), "failure")),
+    h("td", { class: "text" }, worlds.map(world => [link(worldLink(world), nameOf(world)), " "]), problem(host) && dim(problem(host))),
     h("td", { class: "labels" }, labels(host.labels?.slice(0, 4), "#/hosts")),
     h("td", { class: "num" }, cpus(host)),
     h("td", { class: "num" }, memory(host)));
@@ -44,16 +56,17 @@ function pool() {
   const search = option("q").trim(), onlyTrouble = Boolean(option("trouble")), total = open + cordoned + draining + lost;
   const troubled = hosts("troubled hosts", { ...hostFilter(search), inTrouble: true });
   const q = onlyTrouble ? troubled : hosts("hosts", hostFilter(search));
-  const list = [...new Map([...troubled.data?.list ?? [], ...q.data?.list ?? []].map(host => [host.name, host])).values()];
+  const first = troubled.data?.list.filter(isTroubled) ?? [], rest = onlyTrouble ? [] : q.data?.list ?? [];
+  const list = [...new Map([...first, ...rest].map(host => [host.name, host])).values()];
   return [
     head(total ? `${count(open)} of ${plural(total, "host accepts", "hosts accept")} work.` : "Hosts",
-      slots && `${count(usedSlots)} of their ${plural(slots, "slot")} in use. `,
       counts?.gpus && `${count(counts.usedGpus)} of ${plural(counts.gpus, "GPU")} in use. `,
+      slots && `${count(usedSlots)} of ${plural(slots, "slot")} in use. `,
       Object.entries({ lost, cordoned, draining }).map(([word, n]) => n > 0 && h("b", null, `${count(n)} ${word}. `)),
       waitingWorlds && plural(waitingWorlds, "job waits", "jobs wait") + " for hosts."),
     h("div", { class: "line" }, h("div", { class: "chips" }, chip("trouble", "", "All"), chip("trouble", "yes", "In trouble")), filter("Name or label=value")),
     !q.data ? pending(q)
-      : list.length ? table("hosts", ["Host", "State", "Slots in use", "Last 24 hours", "Jobs", "Labels", "Processors", "Memory"], list.map(row))
+      : list.length ? table("hosts", ["Host", "State", "In use", "Last 24 hours", "Jobs", "Labels", "Processors", "Memory"], list.map(row))
         : search || onlyTrouble ? notes(["No host matches."]) : [notes(["The pool is empty. Run this on each machine:"]), copy("muster host")],
     q.data?.more && notes(["There are more hosts. Use a filter to find them."]),
   ];
@@ -70,7 +83,8 @@ function one(name) {
     h("div", { class: "split" },
       h("div", { class: "stack" }, card("Host",
         facts([
-          ["Slots in use", slots(host)],
+          ["In use", load(host)],
+          ["Slots", host.spec?.devices && `${host.usedSlots ?? 0} / ${host.spec.slots ?? 0}`],
           ["GPUs", host.spec?.devices?.join(", ")],
           ["Processors", cpus(host) && [cpus(host), dim(" requested")]],
           ["Memory", memory(host) && [memory(host), dim(" requested")]],
@@ -86,11 +100,11 @@ function one(name) {
           closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain"))))),
       h("div", { class: "stack" },
         gpus(host),
-        card("Ranks", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
-          link(worldLink(world) + "/" + firstRank, world), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", of ", owner),
+        card("Jobs", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
+          link(worldLink(world) + "/" + firstRank, nameOf(world)), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", of ", owner),
           devices && dim(", GPUs ", devices.join(", ")))) ?? notes(["None."])),
         card("Failures that began here in the last 24 hours", host.failures?.map(f => h("p", { class: "item" },
-          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), f.world) : "A job of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
+          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), nameOf(f.world)) : "A job of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
   ];
 }
 

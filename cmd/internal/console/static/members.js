@@ -1,7 +1,7 @@
 // The ranks of a world, as one byte each.
 import { call } from "./api.js";
 import { about, query } from "./source.js";
-import { RANK, includes, isBad, rankLook, union, unpack } from "./words.js";
+import { RANK, includes, isBad, rankLook, union, unitOf, unpack } from "./words.js";
 
 const LOOKS = Object.values(RANK);
 const KINDS = Object.keys(RANK);
@@ -17,6 +17,7 @@ export class Members {
    */
   constructor(w, pages) {
     const groups = pages.flatMap(page => page.groups ?? []).map(g => ({ kind: rankLook(g).kind, runs: unpack(g.ranks) }));
+    this.unit = unitOf(w);
     this.n = groups.reduce((n, g) => Math.max(n, g.runs.at(-1)?.[1] ?? 0), w.wanted ?? 0);
     /** An index into RANK for each rank, so the least is the most urgent. */
     this.states = new Uint8Array(this.n).fill(KINDS.indexOf("vacant")).fill(KINDS.indexOf("missing"), 0, w.wanted ?? 0);
@@ -81,9 +82,9 @@ export function firstRanks(runs, most) {
 }
 
 /** @param {World} w */
-export function members(w, inDetail = false) {
-  const { world, generation } = w, earliest = inDetail ? MAX_TROUBLED : 0, machines = inDetail && (w.wanted ?? w.joined ?? 0) <= MAX_PLACED;
-  return query(`ranks ${world} ${generation}`, { args: [machines, earliest, w.wanted], on: about(world) }, async () => {
+export function members(w) {
+  const { world, generation } = w, earliest = MAX_TROUBLED, machines = (w.wanted ?? w.joined ?? 0) <= MAX_PLACED;
+  return query(`ranks ${world} ${generation}`, { args: [machines, w.wanted], on: about(world) }, async () => {
     const pages = /** @type {Methods["SystemService/Ranks"][1][]} */ ([]);
     do pages.push(await call("SystemService/Ranks", { world, generation, machines, earliest, stale: true, fromRank: pages.at(-1)?.nextRank }));
     while (pages.at(-1)?.nextRank);

@@ -36,6 +36,8 @@ export const link = (href, name) => h("a", { class: "mono", href }, name);
 export const button = (text, onClick, style = "") => h("button", { type: "button", class: "button " + style, onClick }, text);
 /** @param {string} title @param {Children[]} body */
 export const card = (title, ...body) => h("section", { class: "card" }, h("h2", null, title), body);
+/** A card that few readers need. @param {string} title @param {Children[]} body */
+export const folded = (title, ...body) => h("details", { key: title, class: "card folded" }, h("summary", null, title), body);
 /** @param {Children} title @param {Children[]} lead */
 export const head = (title, ...lead) => h("header", { class: "head" }, h("h1", null, title), h("p", { class: "lead" }, lead));
 /** @param {string[]} [list] */
@@ -66,8 +68,15 @@ export const grid = (name, columns, rows, style = "") => h("div", { class: "scro
   h("table", { class: "grid " + style }, h("thead", null, h("tr", null, columns.map(column => h("th", null, column)))),
     h("tbody", null, rows.map(([first, ...cells]) => h("tr", null, h("th", { scope: "row" }, first), cells.map(cell => h("td", null, cell || dim("–"))))))));
 
-/** @param {Label[] | undefined} list @param {string} page */
-export const labels = (list, page) => list?.map(labelText).map(text => h("a", { class: "label", href: `${page}?q=${encodeURIComponent(text)}` }, text));
+/** Muster sets these labels for its own use. @param {Label} label */
+const isInternal = ({ key = "" }) => key.startsWith(".") || key === "muster-attended" || key === "muster-order";
+
+/** Links each label to a page that filters by it. @param {Label[] | undefined} list @param {string} page */
+export function labels(list = [], page) {
+  const search = page + (page.includes("?") ? "&q=" : "?q=");
+  const texts = list.filter(label => !isInternal(label)).map(labelText);
+  return texts.length > 0 && texts.map(text => h("a", { class: "label", href: search + encodeURIComponent(text) }, text));
+}
 
 /** A bar in which even the smallest share is visible. @param {[Kind, number][]} shares */
 export function bar(shares) {

@@ -2,8 +2,8 @@
 import { call } from "./api.js";
 import { bar, card, copy, dim, grid, head, link, notes, pending, prose, table } from "./parts.js";
 import { h } from "./preact.js";
-import { PAGE, hasLeader, me, query, status } from "./source.js";
-import { worldLink } from "./state.js";
+import { PAGE, hasLeader, me, nameOf, query, status } from "./source.js";
+import { ALL_JOBS, worldLink } from "./state.js";
 import { capital, count, duration, plural, teamName, timeText } from "./words.js";
 
 const hasOldRules = () => status().data?.state?.machineVersion === 1;
@@ -28,7 +28,7 @@ export function turn({ world = "", generation }) {
 
 /** @param {Queued} w */
 const row = w => h("tr", { key: w.generation },
-  h("td", null, link(worldLink(w.world), [dim(w.position, " "), w.world])),
+  h("td", null, link(worldLink(w.world), [dim(w.position, " "), nameOf(w.world)])),
   h("td", null, w.gpus ? plural(w.gpus, "GPU") : plural(w.slots, "slot"), w.priority && dim(", priority ", w.priority)),
   h("td", { class: "name" }, w.owner),
   h("td", { class: "name" }, w.team),
@@ -61,7 +61,7 @@ function waiting() {
   if (!status().data) return [head("Queue"), pending(status())];
   const q = hasLeader() ? queue() : null, pool = status().data?.state?.pool;
   const unknown = q ? upgradeNote(q) : "Only a leader has the order of the queue, and there is none. ";
-  if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: "#/?status=STATUS_PENDING" }, "Show the pending jobs"));
+  if (!q || unknown) return head("Queue", prose(unknown || ""), h("a", { href: ALL_JOBS + "&status=STATUS_PENDING" }, "Show the pending jobs"));
   if (!q.data || q.error) return [head("Queue"), pending(q)];
   const { worlds = [], total = 0, fair, nextPageToken } = q.data;
   return [

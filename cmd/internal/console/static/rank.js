@@ -6,7 +6,7 @@ import { h } from "./preact.js";
 import { about, mayReadOutput, mayRestartSome, query, readProcs } from "./source.js";
 import { stacks } from "./stacks.js";
 import { hostLink, option, rankLink, setOptions } from "./state.js";
-import { RANK, bytes, capital, duration, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
+import { RANK, bytes, capital, duration, ended, inUnits, labelText, procCause, rankLook, since, timeText, unitOf } from "./words.js";
 
 const MAX_ATTEMPTS = 50;
 
@@ -59,15 +59,15 @@ function inside(w, rank, p) {
 export function rankCard(w, rank, m) {
   // A report causes no event, so the rank is polled.
   const q = query(`rank ${w.world} ${w.generation} ${rank}`, { on: about(w.world), every: ended(w) ? undefined : 5000 }, () => readProcs(w, [rank]));
-  const p = q.data?.[0], look = p ? rankLook(p) : m?.look(rank) ?? RANK.waiting;
+  const p = q.data?.[0], look = p ? rankLook(p) : m?.look(rank) ?? RANK.waiting, unit = unitOf(w);
   const first = w.firstCause?.machine && (w.firstCause.rank ?? 0) === rank;
   return h("section", { key: "rank", class: "card focus rank" },
     h("div", { class: "line" },
-      h("h2", null, sign(look), ` Rank ${rank} `, h("span", { class: "ink " + look.kind }, look.word)),
+      h("h2", null, sign(look), ` ${capital(unit)} ${rank} `, h("span", { class: "ink " + look.kind }, look.word)),
       first && h("span", { class: "label" }, "first cause"),
       h("a", { class: "quiet close", href: rankLink(), "aria-label": "Close" }, sign({ sign: "cross" }))),
-    !q.data ? pending(q) : h("p", { class: "say" }, p ? capital(procCause(p)) : ended(w) ? "The outcome of this rank is not kept." :
-      rank < (w.wanted ?? 0) ? "This rank has not joined." : "The job has no such rank."),
+    !q.data ? pending(q) : h("p", { class: "say" }, p ? capital(inUnits(unit, procCause(p))) : ended(w) ? `The outcome of this ${unit} is not kept.` :
+      rank < (w.wanted ?? 0) ? `This ${unit} has not joined.` : `The job has no such ${unit}.`),
     p && facts([
       ["Machine", machine(w, p.machine)],
       ["Since", p.sinceUnixMs && [timeText(p.sinceUnixMs), dim(`, ${since(p.sinceUnixMs)} ago`)]],

@@ -2,7 +2,7 @@
 import { SIGNS } from "./parts.js";
 import { Component, createRef, h } from "./preact.js";
 import { go, rankLink } from "./state.js";
-import { RANK, count, isBad } from "./words.js";
+import { RANK, capital, count, isBad } from "./words.js";
 
 /** Room for squares that are drawn larger than their place. */
 const PAD = 7;
@@ -15,15 +15,15 @@ const REACH = 18;
 /**
  * Chooses the largest squares that fit. They form blocks: the place on one host, or else a row. If
  * the smallest do not fit, a square stands for several ranks.
- * @param {Members} m @param {number} width @param {number} tall @param {boolean} small
+ * @param {Members} m @param {number} width @param {number} tall
  */
-function layout(m, width, tall, small) {
+function layout(m, width, tall) {
   const longest = m.machines.reduce((n, { name }) => Math.max(n, name.length), 0);
   for (let unit = 1; ; unit *= 2) {
     const cells = Math.ceil(m.n / unit);
-    for (const pitch of PITCHES.filter(p => (!small || p <= DETAILED) && (unit === 1 || p < DETAILED))) {
-      const named = !small && m.places.length > 0 && longest > 0 && pitch >= DETAILED;
-      const label = small ? 0 : 10 + 7 * (named ? Math.min(14, longest) : String(m.n).length);
+    for (const pitch of PITCHES.filter(p => unit === 1 || p < DETAILED)) {
+      const named = m.places.length > 0 && longest > 0 && pitch >= DETAILED;
+      const label = 10 + 7 * (named ? Math.min(14, longest) : String(m.n).length);
       const room = Math.max(1, Math.floor((width - label) / pitch));
       const columns = named ? Math.min(m.perHost, 2 ** Math.floor(Math.log2(room))) : room - (room > 8 ? room % 4 : 0);
       const block = named ? m.perHost : columns, blockWidth = label + columns * pitch + 16;
@@ -46,10 +46,10 @@ function layout(m, width, tall, small) {
 }
 
 /** @typedef {ReturnType<typeof layout>} Layout */
-/** @typedef {{m: Members, small?: boolean, selected?: number, only?: string}} Props */
+/** @typedef {{m: Members, selected?: number, only?: string}} Props */
 
 /** @param {CanvasRenderingContext2D} g @param {Layout} l @param {Props} props */
-function paint(g, l, { m, small, selected = -1, only }) {
+function paint(g, l, { m, selected = -1, only }) {
   const style = getComputedStyle(g.canvas), css = (name = "") => style.getPropertyValue("--" + name);
   const side = l.pitch - (l.pitch < DETAILED ? 1 : 2), paper = css("card"), grey = css("dim");
   /** @type {(at: {x: number, y: number}, grow: number) => void} */
@@ -70,7 +70,7 @@ function paint(g, l, { m, small, selected = -1, only }) {
   for (const look of Object.values(RANK).reverse().filter(look => m.runs(look.kind).length)) {
     const squares = l.squares.filter(s => m.look(s.rank) === look), colour = css(look.kind), ink = css("on-" + look.kind);
     const hollow = ["missing", "waiting", "vacant"].includes(look.kind), path = new Path2D(SIGNS[look.sign]);
-    const grow = isBad(look.kind) && l.pitch < DETAILED && !small && squares.length < 100 ? (DETAILED - l.pitch) / 2 : 0;
+    const grow = isBad(look.kind) && l.pitch < DETAILED && squares.length < 100 ? (DETAILED - l.pitch) / 2 : 0;
     g.globalAlpha = only && only !== look.kind ? 0.2 : 1;
     g.fillStyle = colour;
     g.strokeStyle = hollow ? colour : paper;
@@ -113,13 +113,13 @@ export class Roll extends Component {
   }
 
   componentDidUpdate() {
-    const { m, small = false, selected, only } = this.props, canvas = this.canvas.current, g = canvas?.getContext("2d");
+    const { m, selected, only } = this.props, canvas = this.canvas.current, g = canvas?.getContext("2d");
     if (!canvas?.clientWidth || !g) return;
     const width = canvas.clientWidth, inputs = [m, selected, only, width, devicePixelRatio, document.documentElement.dataset.theme];
     if (inputs.every((input, i) => input === this.painted[i])) return;
     const start = performance.now(), unit = this.layout?.unit ?? 1;
     this.painted = inputs;
-    this.layout = layout(m, width - 2 * PAD, small ? 32 : 300, small);
+    this.layout = layout(m, width - 2 * PAD, 300);
     canvas.width = Math.round(width * devicePixelRatio);
     canvas.height = Math.round(this.layout.height * devicePixelRatio);
     g.scale(devicePixelRatio, devicePixelRatio);
@@ -147,7 +147,7 @@ export class Roll extends Component {
   /** @param {MouseEvent} e */
   onMouseMove = e => {
     const rank = this.under(e), { m } = this.props;
-    this.canvas.current?.setAttribute("title", rank < 0 ? "" : ["Rank " + rank, m.look(rank).word, m.machine(rank)].filter(Boolean).join(" · "));
+    this.canvas.current?.setAttribute("title", rank < 0 ? "" : [`${capital(m.unit)} ${rank}`, m.look(rank).word, m.machine(rank)].filter(Boolean).join(" · "));
   };
 
   /** @param {KeyboardEvent} e */
@@ -166,10 +166,10 @@ export class Roll extends Component {
 
   render() {
     const { canvas: ref, onClick, onMouseMove, onKeyDown } = this, unit = this.layout?.unit ?? 1;
-    if (this.props.small) return h("canvas", { ref, "aria-hidden": true });
+    const name = this.props.m.unit + "s";
     return [
-      h("canvas", { ref, onClick, onMouseMove, onKeyDown, tabIndex: 0, role: "application", "aria-label": "Ranks; the arrow keys select one" }),
-      unit > 1 && h("p", { class: "note" }, `Each square shows the worst of ${count(unit)} ranks.`),
+      h("canvas", { ref, onClick, onMouseMove, onKeyDown, tabIndex: 0, role: "application", "aria-label": capital(name) + "; the arrow keys select one" }),
+      unit > 1 && h("p", { class: "note" }, `Each square shows the worst of ${count(unit)} ${name}.`),
     ];
   }
 }

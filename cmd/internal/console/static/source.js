@@ -1,8 +1,8 @@
 // The data of the pages. While a page is drawn, it names the queries that it needs. They are loaded,
 // loaded again after an event that concerns them, and dropped when no page names them.
 import { call, refusal, watch } from "./api.js";
-import { redraw, route } from "./state.js";
-import { includes, unpack } from "./words.js";
+import { redraw } from "./state.js";
+import { SOLE_WORLD, includes, isSingle, unpack } from "./words.js";
 
 const MAX_EVENTS = 2000;
 const MAX_WORLD_EVENTS = 300;
@@ -11,8 +11,6 @@ const MAX_LEADERS = 50;
 const BACKLOG = 1000n;
 /** The number of worlds or hosts in one read. Filters reach the others. */
 export const PAGE = 100;
-/** @type {Status[]} */
-const WAITING = ["STATUS_AWAITING_CREATION", "STATUS_PENDING", "STATUS_STARTING", "STATUS_RESTARTING", "STATUS_STOPPING"];
 
 export const feed = {
   events: /** @type {ClusterEvent[]} */ ([]),
@@ -122,10 +120,10 @@ export function pump() {
   if (document.hidden || feed.locked) stream?.abort();
   if (feed.locked) return;
   for (const q of queries.values()) if (q.due) q.refresh();
-  if (!stream && !document.hidden && fleet().data) follow();
+  if (!stream && !document.hidden && present().data) follow();
 }
 
-export const latestNumber = () => Math.max(Number(feed.number), Number(queries.get("fleet")?.data?.number ?? 0));
+export const latestNumber = () => Math.max(Number(feed.number), Number(queries.get("present")?.data?.number ?? 0));
 
 export function invalidate() {
   for (const q of queries.values()) q.stale ||= Boolean(q.options.on);
@@ -141,10 +139,10 @@ export function newSession(locked) {
 }
 
 async function follow() {
-  const present = BigInt(fleet().data?.number ?? 0), session = sessions;
+  const number = BigInt(present().data?.number ?? 0), session = sessions;
   let pause = 500 + 500 * Math.random();
   stream = new AbortController();
-  feed.number ||= String(present > BACKLOG ? present - BACKLOG : 1);
+  feed.number ||= String(number > BACKLOG ? number - BACKLOG : 1);
   try {
     for await (const message of watch({ from: feed.number }, stream)) {
       if (session !== sessions) break;
@@ -213,32 +211,26 @@ export async function readWorlds(filter) {
   return { list, more: Boolean(page.nextPageToken), number: page.number };
 }
 
-/**
- * Queries the latest generation of each world. Living, waiting, failed and other ended worlds have
- * a page each, so that many healthy ones cannot hide a failure.
- * @param {string} key @param {WorldFilter} filter
- */
-export const worlds = (key, filter) => query(key, {
-  args: filter, on: e => Boolean(e.world), aside: key === "fleet" && route().page === "w",
-}, async () => {
-  /** @param {Status[]} statuses */
-  const newest = (...statuses) => readWorlds({ ...filter, statuses, includeEnded: true, order: "ORDER_NEWEST" });
-  const parts = filter.statuses?.length ? [await newest(...filter.statuses)] : [
-    await readWorlds({ ...filter, order: "ORDER_TROUBLE" }), // first, so that a world that ends now is not missed
-    ...await Promise.all([newest("STATUS_FAILED"), newest("STATUS_COMPLETED", "STATUS_STOPPED")]),
-  ];
-  const failed = [...new Set(parts[1]?.list.map(w => w.world ?? ""))];
-  if (failed.length && (parts[0].more || parts[2].more)) { // their successors may be on later pages
-    parts.push(await readWorlds({ worlds: failed }),
-      await readWorlds({ worlds: failed, statuses: ["STATUS_COMPLETED", "STATUS_STOPPED"], includeEnded: true, order: "ORDER_NEWEST" }));
-  }
-  // A world that has never failed can be stuck, too. The order by trouble leaves it among the Live ones.
-  const waiting = parts[0].more && !filter.statuses?.length ? await readWorlds({ ...filter, statuses: WAITING }) : { list: [], more: false };
-  const all = [...parts, waiting].flatMap(part => part.list).sort((a, b) => Number(a.generation) - Number(b.generation));
-  return { list: [...new Map(all.map(w => [w.world, w])).values()], more: parts.some(part => part.more), moreWaiting: waiting.more, number: parts[0].number };
+/** Queries the latest generation of each world. @param {string} key @param {WorldFilter} filter */
+export const worlds = (key, filter) => query(key, { args: filter, on: e => Boolean(e.world) }, async () => {
+  const living = await readWorlds({ ...filter, order: "ORDER_TROUBLE" });
+  const newest = await readWorlds({ ...filter, includeEnded: true, order: "ORDER_NEWEST" });
+  const all = [...living.list, ...newest.list.toReversed()];
+  return { list: [...new Map(all.map(w => [w.world, w])).values()], number: living.number };
 });
 
-export const fleet = () => worlds("fleet", {});
+/** Queries the number that the state of this server has reached. The stream begins near it. */
+export const present = () => query("present", { on: e => !e.kind },
+  () => call("SystemService/View", { omitProcs: true, stale: true, pageSize: 1 }));
+
+/** Returns the name under which a world is shown. The only world of a job has that of the job. */
+export function nameOf(world = "") {
+  if (!world.endsWith(SOLE_WORLD)) return world;
+  const job = world.slice(0, -SOLE_WORLD.length);
+  const q = query("single " + job, { every: Infinity, on: e => e.job === job && !e.world, aside: true },
+    async () => (await call("JobService/Jobs", { job, stale: true })).jobs?.some(isSingle) ?? false);
+  return q.data === false ? world : job;
+}
 
 /** Returns the filter for a part of a name, or for KEY=VALUE. @param {string} text */
 export function hostFilter(text) {

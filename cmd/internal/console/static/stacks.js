@@ -4,7 +4,7 @@ import { button, copy, dim, gaps, notes, pending } from "./parts.js";
 import { h } from "./preact.js";
 import { PAGE, query } from "./source.js";
 import { rankLink, setOptions } from "./state.js";
-import { capital, duration, plain, plural, ranksText, timeText, union } from "./words.js";
+import { capital, duration, plain, plural, ranksText, timeText, union, unitOf } from "./words.js";
 
 /** @param {World} w @param {number} [rank] Absent for all ranks. */
 const dump = ({ world }, rank) => query(`stacks ${world} ${rank}`, { every: Infinity, retry: 10_000 },
@@ -37,13 +37,13 @@ export function stacks(w, rank) {
   ];
 }
 
-/** @param {{ranks?: number[], example?: RankDump}} group @param {number} index */
-const group = ({ ranks = [], example }, index) => h("details", { key: ranks[0], class: "earlier", open: index === 0 },
+/** @param {{ranks?: number[], example?: RankDump}} group @param {number} index @param {string} unit */
+const group = ({ ranks = [], example }, index, unit) => h("details", { key: ranks[0], class: "earlier", open: index === 0 },
   h("summary", null,
-    h("b", null, capital(ranksText(union(ranks.map(rank => [rank, rank + 1]))))), " ",
+    h("b", null, capital(ranksText(union(ranks.map(rank => [rank, rank + 1])), unit))), " ",
     dim(ranks.length > 1 ? plural(ranks.length, "equal stack") : ["on ", example?.machine])),
   processes(example),
-  h("a", { href: rankLink(ranks[0]) }, "Show rank ", ranks[0]));
+  h("a", { href: rankLink(ranks[0]) }, `Show ${unit} `, ranks[0]));
 
 /** Shows the ranks with equal stacks together. The leader puts the odd ones first. @param {World} w */
 export function groupedStacks(w) {
@@ -56,8 +56,8 @@ export function groupedStacks(w) {
       again(q),
       button("Close", () => setOptions({ tab: "" }))),
     (q.error || !q.data) && pending(q),
-    gaps("Some ranks are missing", q.data?.notes),
-    groups.slice(0, PAGE).map(group),
+    gaps(`Some ${unitOf(w)}s are missing`, q.data?.notes),
+    groups.slice(0, PAGE).map((one, i) => group(one, i, unitOf(w))),
     groups.length > PAGE && notes([plural(groups.length - PAGE, "more group follows.", "more groups follow.")]),
     copy("muster world dump " + w.world));
 }

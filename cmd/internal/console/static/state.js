@@ -15,8 +15,6 @@ export const ui = {
   /** The events at the moment at which the user paused the list. */
   held: /** @type {ClusterEvent[] | null} */ (null),
   theme: stored("theme", ""),
-  /** The failed worlds that the user has dismissed. */
-  seen: stored("seen", /** @type {string[]} */ ([])),
 };
 
 /** @param {Partial<typeof ui>} changes */
@@ -24,7 +22,6 @@ export function set(changes) {
   Object.assign(ui, changes);
   try {
     if (changes.theme) localStorage.setItem("muster.theme", JSON.stringify(ui.theme));
-    if (changes.seen) localStorage.setItem("muster.seen", JSON.stringify(ui.seen));
   } catch {
     // Without storage, preferences last as long as the page.
   }
@@ -96,6 +93,7 @@ export function go(link) {
   draw();
 }
 
+export const ALL_JOBS = "#/jobs?all=1";
 export const worldLink = (name = "", generation = "") => "#/w/" + encodeURIComponent(name) + (generation && "@" + generation);
 export const jobLink = (name = "", generation = "") => "#/jobs/" + encodeURIComponent(name) + (generation && "@" + generation);
 export const hostLink = (name = "") => "#/hosts/" + encodeURIComponent(name);

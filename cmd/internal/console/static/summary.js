@@ -1,108 +1,157 @@
-// Jobs of all kinds, one line each, and the record that the history keeps of them.
+// The list of jobs, and the record that the history keeps of each.
+//
+// The servers decide which jobs need their owners, in JobSummary.trouble. Those come first, by the
+// GPUs that they waste. A job that has ended needs nobody.
 import { accountCard } from "./account.js";
 import { call, refusal } from "./api.js";
 import { bar, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, prose, state, table } from "./parts.js";
 import { h } from "./preact.js";
-import { PAGE, fleet, hasLeader, hostFilter, query, status } from "./source.js";
-import { jobLink, option, worldLink } from "./state.js";
-import { STATUS, bytes, count, duration, isFinal, plain, plural, since, timeText } from "./words.js";
+import { PAGE, hasLeader, hostFilter, query, readWorlds, status } from "./source.js";
+import { ALL_JOBS, jobLink, option, worldLink } from "./state.js";
+import {
+  SOLE_WORLD, STATUS, TROUBLE, bytes, count, duration, inUnits, isFinal, lookOf, plain, plural, since, timeText, unitOf,
+} from "./words.js";
+
+/** @typedef {Methods["JobService/ListJobs"][0]} JobFilter */
 
 export const COUNTS = /** @type {const} */ (["waiting", "running", "completed", "failed", "stopped"]);
 const KINDS = /** @type {const} */ (["vacant", "alive", "done", "failed", "stopped"]);
-const STATUSES = /** @type {const} */ (["STATUS_PENDING", "STATUS_LIVE", "STATUS_FAILED", "STATUS_COMPLETED"]);
-const DAYS = ["1", "7", "90"];
+const STATUSES = /** @type {Status[]} */ (Object.keys(STATUS));
+/** These have a chip. An address can name the others too. @type {Status[]} */
+const USUAL = ["STATUS_PENDING", "STATUS_LIVE", "STATUS_FAILED", "STATUS_COMPLETED"];
+const DAYS = ["7", "90"];
+/** The looks that come first in the list, in their order. */
+const URGENT = [...Object.values(TROUBLE), STATUS.STATUS_UNHEALTHY, STATUS.STATUS_RESTARTING];
 
 /** Adds up the replicas of some roles by their states. @param {Role[]} roles @returns {Parts} */
 export const sums = (roles = []) => Object.fromEntries(COUNTS.map(name => [name, roles.reduce((n, role) => n + (role[name] ?? 0), 0)]));
 /** @param {Parts} parts */
-export const shares = parts => [bar(COUNTS.map((name, i) => [KINDS[i], parts[name] ?? 0])),
-  COUNTS.flatMap(name => parts[name] ? count(parts[name]) + " " + name : []).join(", ")];
-/** @param {{status?: Status}} job */
-export const lookOf = job => STATUS[job.status ?? "STATUS_UNSPECIFIED"];
-/** @param {Summary} job */
-const sizeOf = job => job.parts ? shares(job.parts) : plural(job.ranks, "rank");
+const partsBar = parts => bar(COUNTS.map((name, i) => [KINDS[i], parts[name] ?? 0]));
+/** @param {Parts} parts */
+const partsText = parts => COUNTS.flatMap(name => parts[name] ? count(parts[name]) + " " + name : []).join(", ");
+/** @param {Parts} parts */
+export const shares = parts => [partsBar(parts), partsText(parts)];
+/** @param {Parts} parts */
+const total = (parts = {}) => COUNTS.reduce((n, name) => n + (parts[name] ?? 0), 0);
+/** Returns nothing for a job that is just one world. @param {Summary} job */
+const partsOf = job => job.kind === "KIND_ROLES" && total(job.parts) === 1 ? undefined : job.parts;
 
 /** @param {Summary} job */
-export const whereOrWhy = job => prose([
-  job.startsByUnixMs && "starts by " + timeText(job.startsByUnixMs),
-  job.status === "STATUS_LIVE" && job.hosts || plain(job.reason),
-  job.step && "step " + count(job.step),
-  job.restarts && plural(job.restarts, "restart"),
-].filter(Boolean).join("; "));
-
-/** @param {Summary} job */
-const idleMark = ({ idleGpus, gpus = 0, gpusIdleNs }) => idleGpus
-  && h("b", { class: "ink hurt" }, idleGpus < gpus && `${count(idleGpus)} of ${count(gpus)} `, `GPUs idle for ${duration(gpusIdleNs)}; `);
-
-/** @param {Summary} job */
-const slowMark = ({ slow }) => slow
-  && h("b", { class: "ink hurt", title: plain(slow.text) }, `rank ${slow.torchRank ?? 0} on ${slow.machine} is slow; `);
-
-/** A later job may have the name of an ended one. @param {Summary} job */
-function linkOf(job) {
-  const isLatest = !isFinal(job.status) || fleet().data?.list.some(w => w.generation === job.generation);
-  return link((job.kind === "KIND_WORLD" ? worldLink : jobLink)(job.job, isLatest ? "" : job.generation), job.job);
+function sizeOf(job) {
+  const parts = partsOf(job);
+  return parts ? [partsBar(parts), plural(total(parts), job.kind === "KIND_ARRAY" ? "task" : "part")] : plural(job.ranks, unitOf(job));
 }
 
 /** @param {Summary} job */
-const row = job => h("tr", { key: job.generation },
+export function whereOrWhy(job) {
+  const parts = partsOf(job), world = job.job + SOLE_WORLD;
+  const told = plain(job.trouble?.text || (job.status === "STATUS_LIVE" && job.hosts) || job.reason);
+  const text = parts ? told : told.replace(world + ": ", "").replaceAll(world, job.job ?? "");
+  return prose([
+    parts && partsText(parts),
+    job.startsByUnixMs && "starts by " + timeText(job.startsByUnixMs),
+    inUnits(unitOf(job), text),
+    !job.trouble && job.step && "step " + count(job.step),
+    !job.trouble && job.restarts && plural(job.restarts, "restart"),
+  ].filter(Boolean).join("; "));
+}
+
+/** A later job may have the name of an ended one. @param {Summary} job */
+const linkOf = job => link((job.kind === "KIND_WORLD" ? worldLink : jobLink)(job.job, isFinal(job.status) ? job.generation : ""), job.job);
+
+/** @param {Summary} job */
+const row = job => h("tr", { key: job.generation, class: job.trouble && "needy" },
   h("td", null, linkOf(job)),
   h("td", null, state(lookOf(job)), job.endedUnixMs && dim(` ${since(job.endedUnixMs)} ago`)),
-  h("td", null, sizeOf(job)),
+  h("td", { class: "num" }, sizeOf(job)),
   h("td", { class: "num" }, job.gpus && plural(job.gpus, "GPU")),
-  h("td", { class: "reason dim" }, idleMark(job), slowMark(job), whereOrWhy(job)),
+  h("td", { class: "reason dim" }, whereOrWhy(job)),
   h("td", { class: "num" }, job.ranNs ? duration(job.ranNs) : "–",
     job.timeLimitNs && dim(job.kind === "KIND_ARRAY" ? ", each task up to " : " of ", duration(job.timeLimitNs))),
   h("td", { class: "name" }, job.owner),
   h("td", { class: "name" }, job.team));
 
-/**
- * Only a leader has summaries, and not one of an older release. Without them, the list has the
- * living arrays and jobs of roles that this server knows.
- * @param {Methods["JobService/ListJobs"][0]} request @returns {Promise<{list: Summary[], partial?: boolean}>}
- */
-async function read(request) {
+/** @param {Summary} job */
+const urgency = job => URGENT.includes(lookOf(job)) ? URGENT.indexOf(lookOf(job)) : URGENT.length;
+/** @param {Summary} a @param {Summary} b */
+const byUrgency = (a, b) => (b.trouble?.gpus ?? 0) - (a.trouble?.gpus ?? 0) || urgency(a) - urgency(b);
+
+/** Returns null without a leader, or if its release does not know the request. @param {JobFilter} request */
+async function readSummaries(request) {
   try {
     for (let list = [], pageToken; hasLeader();) {
       /** @type {Methods["JobService/ListJobs"][1]} */
       const page = await call("JobService/ListJobs", { ...request, pageToken });
       list.push(...page.jobs ?? []);
       pageToken = page.nextPageToken;
-      if (!pageToken || list.length > PAGE) return { list: [...new Map(list.map(job => [job.generation, job])).values()] };
+      if (!pageToken || list.length > PAGE) return { list, more: Boolean(pageToken) };
     }
   } catch (error) {
     if (refusal(error).code !== "unimplemented") throw error;
   }
+  return null;
+}
+
+/** Reads the active jobs from the state of this server. @param {JobFilter} request @returns {Promise<Summary[]>} */
+async function readWithoutLeader({ statuses = [] }) {
   const { jobs = [] } = await call("JobService/Jobs", { stale: true });
-  return { list: jobs.map(job => ({ ...job, ...job.condition, parts: sums(job.roles) })), partial: true };
+  const worlds = (await readWorlds({ statuses, order: "ORDER_TROUBLE" })).list.filter(w => !w.replica);
+  return [
+    ...jobs.map(job => ({ ...job, ...job.condition, parts: sums(job.roles) })),
+    ...worlds.map(w => ({ ...w, ...w.condition, job: w.world, kind: /** @type {const} */ ("KIND_WORLD"), ranks: w.wanted })),
+  ].filter(job => statuses.every(status => status === job.status));
+}
+
+/** @param {JobFilter} request @returns {Promise<{list: Summary[], more?: boolean, partial?: boolean}>} */
+async function read(request) {
+  const first = await readSummaries(request);
+  if (!first) return { list: (await readWithoutLeader(request)).sort(byUrgency), partial: true };
+  // However long the list is, it must hide no trouble.
+  const troubled = first.more ? await readSummaries({ ...request, onlyTroubled: true, endedWithinNs: "0" }) : null;
+  const distinct = new Map([...first.list, ...troubled?.list ?? []].map(job => [job.generation, job]));
+  return { list: [...distinct.values()].sort(byUrgency), more: first.more };
+}
+
+/** Returns the jobs that need their owners. Trouble can begin without an event. @param {boolean} mine */
+export function troubledJobs(mine) {
+  const q = query("troubled " + mine, { args: hasLeader() }, () => readSummaries({ mine, onlyTroubled: true, brief: true }));
+  const list = q.data?.list ?? [];
+  q.options.every = list.length > PAGE ? 60_000 : 5000;
+  return list.filter(job => job.trouble); // an older leader may ignore the filter
+}
+
+/** @param {boolean} mine @param {number} days */
+function listHead(mine, days) {
+  const own = troubledJobs(true).length, others = troubledJobs(false).length - own;
+  return head(own ? plural(own, "job needs", "jobs need") + " you." : mine ? "My jobs" : "All jobs",
+    `Active jobs, and those that have ended in the last ${days > 1 ? days + " days" : "day"}. `,
+    others > 0 && h("a", { href: ALL_JOBS }, plural(others, "job of another owner is", "jobs of other owners are"), " in trouble."));
 }
 
 export function jobList() {
   if (!status().data) return [head("Jobs"), pending(status())];
   const mine = !option("all"), { labels, nameContains } = hostFilter(option("q").trim());
-  const hours = DAYS.includes(option("days")) ? 24 * Number(option("days")) : 1;
-  const request = {
-    mine, labels, patterns: nameContains ? [`*${nameContains}*`] : [], statuses: STATUSES.filter(s => s === option("status")),
-    endedWithinNs: String(hours * 3600e9),
-  };
+  const days = DAYS.includes(option("days")) ? Number(option("days")) : 1;
+  const statuses = STATUSES.filter(s => s === option("status"));
+  const request = { mine, labels, statuses, patterns: nameContains ? [`*${nameContains}*`] : [], endedWithinNs: String(days * 86_400e9) };
   // Steps and the reasons of the scheduler cause no events, so the list is also polled.
   const q = query("jobs", { args: [request, hasLeader()], on: e => Boolean(e.job || e.world), every: 5000 }, () => read(request));
-  const { list = [], partial } = q.data ?? {};
+  const { list = [], more, partial } = q.data ?? {};
   // The server's pages can have megabytes, so a long list is read rarely.
   if (list.length > 5 * PAGE) Object.assign(q.options, { on: undefined, every: 30_000 });
+  const shown = [false, true].flatMap(hasEnded => list.filter(job => isFinal(job.status) === hasEnded).slice(0, PAGE));
   return [
-    partial ? head("Jobs", "This list needs a leader of this release. For now it has only active arrays and jobs of roles, of all owners. ",
-      h("a", { href: "#/" }, "Show all jobs")) : [
-      head(mine ? "My jobs" : "All jobs", `Active jobs, and those that have ended within ${duration(hours * 3600e9)}.`),
+    partial ? head("Jobs", "This list needs a leader of this release. For now it has only active jobs, of all owners.") : [
+      listHead(mine, days),
       h("div", { class: "line" },
         h("div", { class: "chips" }, chip("all", "", "Mine"), chip("all", "1", "All")),
-        h("div", { class: "chips" }, chip("days", "", "1 hour"), DAYS.map(n => chip("days", n, plural(n, "day")))),
-        h("div", { class: "chips" }, STATUSES.map(s => chip("status", s, state(STATUS[s])))),
+        h("div", { class: "chips" }, chip("days", days === 1 ? option("days") : "", "1 day"), DAYS.map(n => chip("days", n, n + " days"))),
+        h("div", { class: "chips" }, [...new Set([...USUAL, ...statuses])].map(s => chip("status", s, state(STATUS[s])))),
         filter("Name or label=value"))],
     (!q.data || q.error) && pending(q),
-    list.length ? table("jobs", ["Job", "State", "Ranks or tasks", "GPUs", "Where or why", "Ran", "Owner", "Team"], list.slice(0, PAGE).map(row))
+    list.length ? table("jobs", ["Job", "State", "Size", "GPUs", "Where or why", "Ran", "Owner", "Team"], shown.map(row))
       : q.data && [notes(["No job matches."]), copy("muster submit -- echo hello")],
-    list.length > PAGE && notes(["There are more jobs. Use a filter to find them."]),
+    (more || list.length > shown.length) && notes(["There are more jobs. Use a filter to find them."]),
   ];
 }
 
@@ -117,8 +166,8 @@ export const findJob = (name, generation) => hasLeader()
 export function record(name, generation) {
   const q = findJob(name, generation), { job, part } = q?.data ?? {};
   if (!job) return q && !q.error && [head(name), pending(q)];
-  const title = [h("span", { class: "mono" }, part?.world ?? job.job), " ", pill(lookOf(part ?? job))];
-  if (part) {
+  const title = [h("span", { class: "mono" }, (partsOf(job) && part?.world) || job.job), " ", pill(lookOf(part ?? job))];
+  if (part && partsOf(job)) {
     return head(title, "A part of job ", linkOf(job), ". ", part.exitCode && `Exit code ${part.exitCode}. `,
       part.generation ? link(worldLink(part.world), "Show its output") : "It has not started, or its output is forgotten.");
   }
@@ -135,7 +184,7 @@ export function record(name, generation) {
       ["Submitted", job.submittedUnixMs && timeText(job.submittedUnixMs)],
       ["Ran", job.ranNs && duration(job.ranNs)],
       ["Ended", job.endedUnixMs && timeText(job.endedUnixMs)],
-      ["Labels", labels(job.labels, "#/jobs")],
+      ["Labels", labels(job.labels, ALL_JOBS)],
       ["Owner", job.owner],
       ["Team", job.team],
     ])),

@@ -4,7 +4,7 @@ import { notes, sign } from "./parts.js";
 import { h } from "./preact.js";
 import { leaders } from "./source.js";
 import { rankLink } from "./state.js";
-import { STATUS, duration, ended, includes, isBad, isFinal, look, ranksText, timeText } from "./words.js";
+import { STATUS, duration, ended, includes, isBad, isFinal, look, ranksText, timeText, unitOf } from "./words.js";
 
 const MAX_RANK_LANES = 6;
 
@@ -56,7 +56,7 @@ export function worldTimeline(w, lines) {
   const statuses = lines.filter(({ e }) => e.kind === "KIND_WORLD_STATUS" || e.kind === "KIND_WORLD_CREATED")
     .map(line => ({ ...line, look: STATUS[line.e.status ?? "STATUS_STARTING"] }))
     .filter((line, i, all) => line.look !== all[i - 1]?.look).map(line => ({ ...line, end: isFinal(line.e.status) }));
-  const troubled = [...new Map(lines.filter(line => line.runs.length && isBad(line.look.kind)).map(({ runs }) => [ranksText(runs, 1), runs[0][0]]))];
+  const troubled = [...new Map(lines.filter(line => line.runs.length && isBad(line.look.kind)).map(({ runs }) => [ranksText(runs, unitOf(w), 1), runs[0][0]]))];
   const lanes = troubled.slice(0, MAX_RANK_LANES).map(([name, rank]) => ({
     name,
     href: rankLink(rank),
@@ -64,6 +64,6 @@ export function worldTimeline(w, lines) {
   }));
   return [
     timeline([leaderLane(), { name: "job", changes: statuses }, ...lanes], lines[0].at, ended(w) ? lines.at(-1)?.at : undefined),
-    troubled.length > lanes.length && notes(["More ranks were in trouble later."]),
+    troubled.length > lanes.length && notes([`More ${unitOf(w)}s were in trouble later.`]),
   ];
 }

@@ -30,6 +30,7 @@ declare global {
   type RankDump = output.RankDumpJson;
   type Server = cluster.NodeStatusJson;
   type Cause = world.CauseJson;
+  type Trouble = world.TroubleJson;
   type Exit = world.ExitJson;
   type Label = world.LabelJson;
   type Health = world.HealthJson;

@@ -34,7 +34,7 @@ const HEALTH = {
 /** @param {{health?: Health, failedActors?: unknown}} p */
 export const rankLook = p => p.health === "HEALTH_ALIVE" && p.failedActors ? RANK.hurt : HEALTH[p.health ?? "HEALTH_UNSPECIFIED"];
 
-/** The states of a world, in the order of the lists. @type {Record<Status, Look>} */
+/** The states of a world. @type {Record<Status, Look>} */
 export const STATUS = {
   STATUS_UNHEALTHY: look("lost", "bang", "Unhealthy"),
   STATUS_RESTARTING: look("lost", "half", "Restarting"),
@@ -49,14 +49,45 @@ export const STATUS = {
   STATUS_UNSPECIFIED: look("stopped", "ring", "Unknown"),
 };
 
+/** Why a job needs its owner, the most urgent first. @type {Record<string, Look>} */
+export const TROUBLE = {
+  KIND_HUNG: look("hurt", "bang", "Hung"),
+  KIND_IDLE: look("hurt", "clock", "Idle GPUs"),
+  KIND_CRASH_LOOP: look("hurt", "half", "Keeps restarting"),
+  KIND_SLOW: look("hurt", "clock", "Slow"),
+  KIND_CANNOT_START: look("hurt", "ring", "Cannot start"),
+};
+
+/** Trouble takes the place of the status: a hung job is Live too. @param {{status?: Status, trouble?: Trouble}} job */
+export const lookOf = job => TROUBLE[job.trouble?.kind ?? ""] ?? STATUS[job.status ?? "STATUS_UNSPECIFIED"];
 /** @param {World | Job} w */
 export const statusOf = w => w.condition?.status ?? "STATUS_UNSPECIFIED";
 /** @param {World | Job} w */
-export const worldLook = w => STATUS[statusOf(w)];
+export const worldLook = w => lookOf({ status: statusOf(w), trouble: w.trouble });
 /** @param {Status} [status] */
 export const isFinal = status => status === "STATUS_COMPLETED" || status === "STATUS_FAILED" || status === "STATUS_STOPPED";
 /** @param {World | Job} w */
 export const ended = w => isFinal(statusOf(w));
+
+/** A plain job with a dependency is stored as a job of one role. This ends the name of its world. */
+export const SOLE_WORLD = "-main-0";
+/** @param {Job} job */
+export const isSingle = ({ isArray, roles = [] }) => !isArray && roles.length === 1 && roles[0].name === "main" && roles[0].replicas === 1;
+
+/**
+ * Each rank of a batch job holds a host. To its owner that is a node, and a rank is one of PyTorch.
+ * A summary has no spec, but sbatch gives each job a title.
+ * @param {Pick<World, "spec" | "labels">} job
+ */
+export function unitOf({ spec, labels }) {
+  const isBatch = spec ? spec.exec?.steps : labels?.some(label => label.key === ".title");
+  return isBatch ? "node" : "rank";
+}
+
+/** Rewords the start of a server's sentence. Findings on collectives keep their ranks. @param {string} unit */
+export const inUnits = (unit, text = "") => text
+  .replace(/^(every|all|\d+ of \d+) rank/, "$1 " + unit)
+  .replace(/(?<=^|in a row; the last time, )rank(?= \d+ on \S+(:| (exited|ended|was ended|could not|has made no|has reported no)))/, unit);
 
 /** @param {Host} host */
 export const gpusOut = host => host.gpus?.filter(g => g.whyOut) ?? [];
@@ -154,10 +185,10 @@ export const size = runs => runs.reduce((n, [from, to]) => n + to - from, 0);
 export const includes = (runs, rank) => runs.some(([from, to]) => from <= rank && rank < to);
 
 /** Returns, for example, "ranks 0–2, 5 and 7 more". @param {Run[]} runs */
-export function ranksText(runs, most = 4, unlisted = 0) {
+export function ranksText(runs, unit = "rank", most = 4, unlisted = 0) {
   const more = size(runs.slice(most)) + unlisted;
   const list = runs.slice(0, most).map(([from, to]) => to - from === 1 ? from : `${from}–${to - 1}`).join(", ");
-  return (size(runs) === 1 ? "rank " : "ranks ") + list + (more ? ` and ${count(more)} more` : "");
+  return unit + (size(runs) === 1 ? " " : "s ") + list + (more ? ` and ${count(more)} more` : "");
 }
 
 /** Returns output as a terminal would leave it, without colours and redrawn progress bars. */
@@ -169,7 +200,7 @@ export function plain(output = "") {
 }
 
 /** @param {Exit} [exit] */
-export const lastLine = exit => plain(exit?.lastLines).split("\n").at(-1)?.trim() ?? "";
+const lastLine = exit => plain(exit?.lastLines).split("\n").at(-1)?.trim() ?? "";
 
 /** Returns a cause without the last line of output, which is shown apart. @param {Cause} cause */
 export function causeText({ text, exit }) {

@@ -1,26 +1,26 @@
 // One world: its state and output, its curves, its account and ranks, and its history.
 import { accountCard } from "./account.js";
-import { restart, runAgain, stop } from "./acts.js";
+import { restart, runAgain, stop, stopJob } from "./acts.js";
 import { call } from "./api.js";
 import { curves } from "./curves.js";
 import { eventList, lines } from "./events.js";
 import { members } from "./members.js";
 import { atFlag, lastLines, output } from "./output.js";
-import { button, card, chip, copy, dim, facts, head, labels, link, next, pending, pill, prose, sign, state } from "./parts.js";
+import { button, card, chip, copy, dim, facts, folded, head, labels, link, next, pending, pill, prose, sign, state } from "./parts.js";
 import { h } from "./preact.js";
 import { turn } from "./queue.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
 import {
-  about, isConcealed, mayChange, mayReadOutput, mayRestartSome, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents,
+  about, hasLeader, isConcealed, mayChange, mayReadOutput, mayRestartSome, mayRunAgain, me, nameOf, query, readWorlds, troubledProcs, worldEvents,
 } from "./source.js";
 import { groupedStacks } from "./stacks.js";
-import { jobLink, option, rankLink, route, setOptions, worldLink } from "./state.js";
+import { ALL_JOBS, jobLink, option, rankLink, route, setOptions, worldLink } from "./state.js";
 import { record } from "./summary.js";
 import { worldTimeline } from "./timeline.js";
 import {
-  bytes, capital, causeOf, causeText, count, duration, ended, labelText, limit, plain, plural, procCause, processors, program, rankLook,
-  ranksText, since, size, statusOf, timeText, union, worldLook,
+  bytes, capital, causeOf, causeText, count, duration, ended, inUnits, labelText, limit, plain, plural, procCause, processors, program, rankLook,
+  ranksText, since, size, statusOf, timeText, union, unitOf, worldLook,
 } from "./words.js";
 
 /** The ranks in trouble are shown in at most this many lines. */
@@ -45,7 +45,7 @@ function evidence(w, cause, load = false) {
   if (!mayReadOutput(w)) return lastLines(cause.exit);
   return [
     h("div", { class: "line" }, h("div", { class: "chips" },
-      chip("around", isAround(cause) ? "" : option("around"), "Its last lines"), chip("around", atUnixMs, "All ranks at that time"))),
+      chip("around", isAround(cause) ? "" : option("around"), "Its last lines"), chip("around", atUnixMs, `All ${unitOf(w)}s at that time`))),
     isAround(cause) ? output({ world, generation, aroundFailure: true, atUnixMs }, 0, `muster logs ${world} --around-failure ${at}`)
       : lastLines(cause.exit) || (load && output({ world, generation, rank, atUnixMs }, 0, `muster logs ${world}/${rank} ${at}`)),
   ];
@@ -58,6 +58,8 @@ function hasOutput(w) {
 }
 
 /** @param {World} w */
+const isWholeJob = w => w.replica?.job === nameOf(w.world);
+/** @param {World} w */
 const hasStacks = w => mayReadOutput(w) && !ended(w) && (w.healthy ?? 0) > 0;
 
 /** Follows rank 0, which prints the progress of most programs. @param {World} w */
@@ -67,12 +69,13 @@ function mainOutput(w) {
   return output({ world, generation, rank: 0 }, [attempt, condition?.sinceUnixMs], command);
 }
 
-/** Describes a world that is in no trouble. @param {World} w */
+/** Describes a world in which nothing has failed. @param {World} w */
 function sentence(w) {
+  if (w.trouble) return plain(w.trouble.text ?? worldLook(w).word);
   if (statusOf(w) !== "STATUS_LIVE" || !w.spec?.exec) return plain(w.condition?.reason);
   const restarts = (w.attempt ?? 1) - 1;
   return [
-    plural(w.healthy, "rank is", "ranks are") + " running",
+    plural(w.healthy, unitOf(w) + " is", unitOf(w) + "s are") + " running",
     w.gpus && " on " + plural(w.gpus, "GPU"),
     w.step && ", at step " + count(w.step),
     restarts && ", after " + plural(restarts, "restart"),
@@ -80,47 +83,47 @@ function sentence(w) {
   ].filter(Boolean).join("");
 }
 
-/** @param {World} w */
-const slowRank = ({ slow }) => slow && h("p", { class: "slow ink hurt" },
-  sign({ sign: "clock" }), h("b", null, " Slow: "), plain(slow.text), ". ",
-  h("a", { href: rankLink(slow.rank ?? 0) }, "Show rank ", slow.rank ?? 0));
+/** Returns what a note adds to the finding, which the page shows already. @param {string} note @param {Trouble} [trouble] */
+const withoutFinding = (note, { text = "" } = {}) => note.startsWith(text) ? note.slice(text.length).replace(/^[;.,: ]+/, "") : note;
 
-/** @param {World} w @param {Members} [m] @param {Explanation} [explained] */
-function why(w, m, explained) {
-  const cause = causeOf(w), reason = plain(w.condition?.reason);
+/** @param {World} w @param {boolean} isLatest @param {Members} [m] @param {Explanation} [explained] */
+function why(w, isLatest, m, explained) {
+  const cause = causeOf(w), unit = unitOf(w), reason = inUnits(unit, plain(w.condition?.reason));
   // The verdict on a stall ends with the code that the rank was in, which gets a line of its own.
-  const [text, ...details] = (cause ? causeText(cause) : sentence(w)).split(/\n|; (?=(?:it|rank \d+) was in )/);
+  const [text, ...details] = inUnits(unit, cause ? causeText(cause) : sentence(w)).split(/\n|; (?=(?:it|rank \d+) was in )/);
   const missing = m?.runs("missing") ?? [], broken = m ? union([...m.runs("failed"), ...m.runs("lost")]) : [];
   const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
-  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "));
+  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "))
+    .map(note => withoutFinding(note, w.trouble)).filter(Boolean);
   // A job that only reports its stall stays Live, so its notes must not hide below the output.
   const isLive = statusOf(w) === "STATUS_LIVE";
   return h("section", { key: "why", class: "card focus why" },
     h("h2", null, cause ? FAULTS[cause.fault ?? ""] ?? "First cause" : "State"),
-    h("p", { class: "say" }, capital(text)),
+    h("p", { class: "say" }, w.trouble && !cause ? prose(capital(text)) : capital(text)),
     details.map(line => h("p", { class: "detail" }, capital(line.trim()))),
     isLive && notes?.map(note => h("p", { class: "remark" }, prose(capital(note)))),
-    slowRank(w),
+    cause && w.trouble?.text && h("p", { class: "remark" }, capital(plain(w.trouble.text))),
     cause?.machine ? evidence(w, cause, true) : lastLines(cause?.exit) || (hasOutput(w) && mainOutput(w)),
     isConcealed(w) && h("p", { class: "note" }, "This job is private, so its output, stacks and curves are hidden."),
     facts([
-      ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, "Rank ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
+      ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, capital(unit), " ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
+      ["Slow", w.slow && [h("a", { href: rankLink(w.slow.rank ?? 0) }, capital(unit), " ", w.slow.rank ?? 0), " on ", machine(w, w.slow.machine)]],
       ["When", cause && [timeText(cause.atUnixMs), dim(`, ${since(cause.atUnixMs)} ago`)]],
       [ended(w) ? "Outcome" : "Now", cause && !reason.startsWith(text) && `${worldLook(w).word}: ${reason}`],
       ["Queue", queued],
-      ["Missing", missing.length && capital(ranksText(missing))],
+      ["Missing", missing.length && capital(ranksText(missing, unit))],
       ["Note", !isLive && notes?.length && notes.map(note => h("p", null, prose(capital(note))))],
       ["Next", (explained?.next ?? (w.next && [w.next]))?.map(next)],
       ["Add a host", me().mayScheduleHosts && explained?.missingPlaces && copy("muster host" + (w.spec?.reservedOnly ? " --world " + w.world : ""))],
       ["Stopped by", w.stoppedBy],
     ]),
-    mayRunAgain(w) && exec && ended(w) && !route().generation && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
+    mayRunAgain(w) && exec && ended(w) && isLatest && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
     !ended(w) && h("div", { class: "acts" }, mayAct && [
       mayRestartSome(w) && broken.length > 0 && statusOf(w) !== "STATUS_RESTARTING" && button("Restart failed…", () => restart(w, broken), "main"),
       exec && statusOf(w) !== "STATUS_PENDING" && button("Restart all…", () => restart(w)),
-      button("Stop…", () => stop(w)),
+      button("Stop…", () => isWholeJob(w) ? stopJob({ ...w.replica }) : stop(w)),
     ], hasStacks(w) && button("Compare stacks", () => setOptions({ tab: "stacks" }))));
 }
 
@@ -139,9 +142,9 @@ function troubles(w, m) {
   const step = (text, key, by) => h("a", { class: "button", href: rankLink(m.nextBad(route().rank, by)), "aria-keyshortcuts": key }, text);
   return [
     h("ul", { class: "troubles" }, shown.map(({ p, runs }) => h("li", null, h("a", { href: rankLink(runs[0][0]) },
-      sign(rankLook(p)), h("b", null, ranksText(union(runs), 2)), h("code", null, p.machine), dim(procCause(p)))))),
+      sign(rankLook(p)), h("b", null, ranksText(union(runs), m.unit, 2)), h("code", null, p.machine), dim(procCause(p)))))),
     h("div", { class: "acts", hidden: size(m.bad) === 1 }, step("Previous", "p", -1), step("Next", "n", 1),
-      dim(plural(size(m.bad), "rank"), " in trouble", others > 0 && shown.length > 0 && `, ${count(others)} of them not listed`)),
+      dim(plural(size(m.bad), m.unit), " in trouble", others > 0 && shown.length > 0 && `, ${count(others)} of them not listed`)),
   ];
 }
 
@@ -149,43 +152,44 @@ function troubles(w, m) {
 function roll(w, q) {
   const m = q.data;
   return h("section", { class: "card roll" },
-    h("div", { class: "line" }, h("h2", null, "Ranks"),
+    h("div", { class: "line" }, h("h2", null, capital(unitOf(w)), "s"),
       h("div", { class: "chips" }, m?.byState.map(({ look, runs }) => runs.length > 0 && chip("only", look.kind, state(look), size(runs))))),
-    !m ? pending(q) : m.n ? h(Roll, { m, selected: route().rank, only: option("only") }) : dim("No rank has joined."),
+    !m ? pending(q) : m.n ? h(Roll, { m, selected: route().rank, only: option("only") }) : dim(`No ${m.unit} has joined.`),
     m && m.bad.length > 0 && troubles(w, m));
 }
 
 /** @param {World} w */
 function attempts(w) {
   const policy = w.spec?.restart, causes = [...w.earlierCauses ?? []].reverse();
-  return (policy?.ranks || causes.length > 0) && card("Attempts and earlier failures",
+  const frame = causes.length > 0 || causeOf(w) ? card : folded;
+  return (policy?.ranks || causes.length > 0) && frame("Attempts and earlier failures",
     facts([
       ["Attempt", w.attempt],
       ["Restarts", policy?.ranks && [`${w.restarts ?? 0} of ${policy.maxRestarts ?? 0} used`, dim("; lost hosts and requests do not count")]],
       ["Time lost", !w.account && w.lostNs && duration(w.lostNs)],
     ]),
     causes.map((cause, i) => h("details", { key: cause.atNs, class: "earlier", open: isAround(cause) || (i === 0 && !causeOf(w) && route().rank < 0) },
-      h("summary", null, h("time", null, timeText(cause.atUnixMs)), " ", capital(causeText(cause))),
+      h("summary", null, h("time", null, timeText(cause.atUnixMs)), " ", capital(inUnits(unitOf(w), causeText(cause)))),
       cause.machine ? evidence(w, cause) : lastLines(cause.exit),
-      cause.machine && h("a", { href: causeLink(w, cause) }, "Show rank ", cause.rank ?? 0))));
+      cause.machine && h("a", { href: causeLink(w, cause) }, `Show ${unitOf(w)} `, cause.rank ?? 0))));
 }
 
 /** @param {World} w @param {Members} [m] @param {Explanation} [explained] */
 function placement(w, m, explained) {
   // The ranks of a world that has given up its places still name their former hosts.
   const waits = explained?.places && explained.missingPlaces === explained.places, machines = !waits && m?.machines || [];
-  const spec = w.spec, { gpus, milliCpus, memoryBytes, maxProcesses } = spec?.resources ?? {};
+  const spec = w.spec, unit = unitOf(w), { gpus, milliCpus, memoryBytes, maxProcesses } = spec?.resources ?? {};
   const sizes = [...new Set(m?.places.map((first, i, all) => (all[i + 1] ?? m.n) - first))].sort((a, b) => a - b);
-  return spec?.exec && card("Placement", facts([
-    ["Hosts", machines.length ? h("ul", { class: "places" }, machines.map(({ name, runs }) => h("li", null, machine(w, name), " ", dim(ranksText(runs)))))
-      : m && !waits && size(m.runs("missing")) < m.n ? "Select a rank to see its host" : "None"],
-    ["Ranks per host", !waits && sizes.length > 1 ? `${sizes[0]} to ${sizes.at(-1)}` : spec.procsPerHost],
+  return spec?.exec && folded("Placement", facts([
+    ["Hosts", machines.length ? h("ul", { class: "places" }, machines.map(({ name, runs }) => h("li", null, machine(w, name), " ", dim(ranksText(runs, unit)))))
+      : m && !waits && size(m.runs("missing")) < m.n ? `Select a ${unit} to see its host` : "None"],
+    ["Ranks per host", !spec.exec.steps && (!waits && sizes.length > 1 ? `${sizes[0]} to ${sizes.at(-1)}` : spec.procsPerHost)],
     ["Distinct hosts", spec.distinctHosts && "Yes"],
-    ["GPUs", [gpus !== undefined && gpus + " per rank", w.gpus && count(w.gpus) + " held"].filter(Boolean).join(", ")],
-    ["Own GPUs", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per rank"],
-    ["Processors", milliCpus && processors(milliCpus) + " per rank"],
-    ["Memory", memoryBytes && bytes(memoryBytes) + " per rank"],
-    ["Processes", maxProcesses && "at most " + count(maxProcesses) + " per rank"],
+    ["GPUs", [gpus !== undefined && gpus + " per " + unit, w.gpus && count(w.gpus) + " held"].filter(Boolean).join(", ")],
+    ["Own GPUs", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per " + unit],
+    ["Processors", milliCpus && processors(milliCpus) + " per " + unit],
+    ["Memory", memoryBytes && bytes(memoryBytes) + " per " + unit],
+    ["Processes", maxProcesses && "at most " + count(maxProcesses) + " per " + unit],
     ["Host labels", labels(spec.on, "#/hosts")],
     ["Same label", spec.same],
     ["Priority", spec.priority],
@@ -198,7 +202,7 @@ function placement(w, m, explained) {
 function specification(w) {
   const { exec, shape, elastic, restart, onFailure, timeLimitNs, warn } = w.spec ?? {}, t = w.timeouts ?? {};
   const stops = onFailure ? onFailure === "FAILURE_POLICY_STOP" : exec;
-  return h("details", { class: "card specification" }, h("summary", null, "Specification"), facts([
+  return folded("Specification", facts([
     ["Program", exec && h("code", null, program(w))],
     ["Image", exec?.image?.name],
     ["Digest", exec?.image?.digest],
@@ -210,8 +214,8 @@ function specification(w) {
     ["Secrets", exec?.secrets?.map(secret => secret.name).filter(name => name !== "MUSTER_IMAGE_CREDENTIALS").join(", ")],
     ["Shape", shape && (shape.open ? "open" : shape.dims?.join(" × ") ?? "1")],
     ["Elastic", elastic && `${count(elastic.minProcs)} to ${plural(elastic.maxProcs, "rank")}${w.growsTo ? `, grows to ${count(w.growsTo)}` : ""}`],
-    ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ranks restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
-      : stops ? "All ranks are stopped" : "The other ranks continue"],
+    ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ${unitOf(w)}s restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
+      : stops ? `All ${unitOf(w)}s are stopped` : `The other ${unitOf(w)}s continue`],
     ["Standby", exec?.standby && (restart?.firstAtOnce ? "yes, and the first restart has no pause" : "yes")],
     ["Collectives", exec?.watchCollectives && "Watched"],
     ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],
@@ -230,41 +234,43 @@ export function WorldPage() {
   const history = query("runs " + world, { on }, () => readWorlds({ worlds: [world], includeEnded: true, order: "ORDER_NEWEST" }));
   const runs = history.data?.list ?? [], run = runs.find(w => !generation || w.generation === generation);
   if (!run) {
-    if (!history.data) return [head(world), pending(history)];
+    if (!history.data) return [head(nameOf(world)), pending(history)];
     return record(world, generation) || head(`There is no job ${world}${generation && "@" + generation}.`,
-      "It was never created, or its retention has passed. ", h("a", { href: "#/" }, "Show all jobs"));
+      "It was never created, or its retention has passed. ", h("a", { href: ALL_JOBS }, "Show all jobs"));
   }
-  // Progress causes no event, so the explanation is polled.
+  // Progress causes no event, so the explanation is polled. Only the leader knows whether a
+  // waiting job can ever start.
+  const stale = statusOf(run) !== "STATUS_PENDING" || !hasLeader();
   const explained = ended(run) ? undefined
-    : query(`explain ${world} ${run.generation}`, { args: [statusOf(run), run.attempt], on, aside: true, every: 15_000 },
-      () => call("SystemService/Explain", { world, omitEvents: true, stale: true })).data;
-  const { step, lostNs, timeUsedNs, account, slow } = explained?.world ?? run;
-  const w = { ...run, step, lostNs, timeUsedNs, account, slow };
+    : query(`explain ${world} ${run.generation}`, { args: [statusOf(run), run.attempt, stale], on, aside: true, every: 15_000 },
+      () => call("SystemService/Explain", { world, omitEvents: true, stale })).data;
+  const { step, lostNs, timeUsedNs, account, slow, trouble } = explained?.world ?? run;
+  const w = { ...run, step, lostNs, timeUsedNs, account, slow, trouble }, unit = unitOf(w);
   const showsRank = rank >= 0;
   const age = since(w.condition?.sinceUnixMs);
-  const ranks = members(w, true), m = ranks.data, events = worldEvents(w).data?.events;
+  const ranks = members(w), m = ranks.data, events = worldEvents(w).data?.events;
   return [
-    head([h("span", { class: "mono" }, world), " ", pill(worldLook(w)), " ", h("small", null, ended(w) ? age + " ago" : "for " + age)],
-      ended(w) ? plural(w.wanted ?? m?.n, "rank") : [h("b", null, count(w.healthy)), " of ", plural(w.wanted ?? w.joined, "rank"), " healthy"],
+    head([h("span", { class: "mono" }, nameOf(world)), " ", pill(worldLook(w)), " ", !trouble && h("small", null, ended(w) ? age + " ago" : "for " + age)],
+      ended(w) || trouble ? plural(w.wanted ?? m?.n, unit) : [h("b", null, count(w.healthy)), " of ", plural(w.wanted ?? w.joined, unit), " healthy"],
       (w.attempt ?? 1) > 1 && ", attempt " + w.attempt, step && ", step " + count(step), ". ",
-      w.replica && [w.replica.isTask ? "A task" : "A replica", " of job ", link(jobLink(w.replica.job), w.replica.job), ". "],
-      w.preemptedAtNs && h("b", null, "It is about to be preempted. "), labels(w.labels, "#/")),
-    h("div", { key: w.generation, class: "split" },
+      w.replica && !isWholeJob(w) && [w.replica.isTask ? "A task" : "A replica", " of job ", link(jobLink(w.replica.job), w.replica.job), ". "],
+      w.preemptedAtNs && h("b", null, "It is about to be preempted. "), labels(w.labels, ALL_JOBS)),
+    h("div", { key: w.generation, class: "split job" },
       h("div", { class: "stack" },
-        showsRank ? rankCard(w, rank, m) : why(w, m, explained),
+        showsRank ? rankCard(w, rank, m) : why(w, run === runs[0], m, explained),
         !showsRank && option("tab") === "stacks" && hasStacks(w) && groupedStacks(w),
-        !showsRank && accountCard(w),
         attempts(w),
         placement(w, m, explained),
+        events && folded("Timeline and events", worldTimeline(w, lines(events)), eventList(lines(events), 10, false, unit),
+          h("a", { class: "more", href: "#/events?q=" + encodeURIComponent(world) }, "More events")),
         specification(w)),
       h("div", { class: "stack" },
         !showsRank && hasOutput(w) && curves(w),
         roll(w, ranks),
         showsRank && hasOutput(w) && rank < (w.wanted ?? 0) && curves(w, rank),
-        events && card("Timeline", worldTimeline(w, lines(events))),
-        events && card("Latest events", eventList(lines(events), 10), h("a", { class: "more", href: "#/events?q=" + encodeURIComponent(world) }, "More events")),
+        !showsRank && accountCard(w),
         runs.length > 1 && card("Runs with this name", h("ul", { class: "troubles" }, runs.slice(0, MAX_RUNS).map(other => h("li", null,
           h("a", { href: worldLink(world, other.generation), "aria-current": other === run },
-            state(worldLook(other)), h("time", null, timeText(other.condition?.sinceUnixMs)), dim(other.condition?.reason)))))))),
+            state(worldLook(other)), h("time", null, timeText(other.condition?.sinceUnixMs)), dim(inUnits(unit, other.condition?.reason))))))))),
   ];
 }

@@ -243,12 +243,15 @@ const findings = `{
 	const parse = JSON.parse;
 	const slow = { rank: 2, torchRank: 17, machine: "gpu-b", text: "rank 17 on gpu-b arrives last at 94 % of the collectives" };
 	JSON.parse = text => parse(text, (key, value) => {
-		if (value?.world === "train" || value?.job === "train") value.slow = slow;
+		if (value?.world === "train" || value?.job === "train") Object.assign(value, { slow, trouble: { kind: "KIND_SLOW", text: slow.text } });
 		if (value?.name === "gpu-b") value.slowJobs = 3;
 		if (key === "firstCause") value.text = "rank 3 never entered all_reduce 18; it was in <u>.py:51, read_shard";
 		return value;
 	});
 }`
+
+// hangs is a script that reports one step.
+const hangs = `echo 7 >"$MUSTER_PROGRESS"; echo step 7; sleep 600`
 
 func TestFindings(t *testing.T) {
 	t.Parallel()
@@ -256,21 +259,21 @@ func TestFindings(t *testing.T) {
 	play(t, func(s *stage) {
 		s.train("--on-failure keep")
 		p := s.enter(axe, findings)
-		p.see(".jobs .reason", "rank 17 on gpu-b is slow")
+		p.see(".needy", "trainSlow", "rank 17 on gpu-b arrives last")
 		p.visit("#/hosts")
 		p.see(".hosts tr", "gpu-bSlow", "the slow rank of 3 jobs within a week")
 		s.cue("train.3.fail", traceback)
 		p.visit("#/w/train")
 		p.seeAtOnce(".say", "Rank 3 never entered all_reduce 18")
 		p.seeAtOnce(".detail", "It was in <u>.py:51, read_shard")
-		p.seeAtOnce(".slow", "arrives last at 94 %")
+		p.seeAtOnce(".remark", "arrives last at 94 %")
 		p.accessible("job")
-		p.click(".slow a", "Show rank 2")
+		p.click(".why .facts a", "Rank 2")
 		p.at("#/w/train/2")
 
 		s.host("gpu-c", 1)
-		s.muster("world create hung --procs 1 --hang-after 1s -- sh -c", `echo 7 >"$MUSTER_PROGRESS"; sleep 600`)
+		s.muster("world create hung --procs 1 --hang-after 1s -- sh -c", hangs)
 		p.visit("#/w/hung")
-		p.seeAtOnce(".remark", "Rank 0 on gpu-c")
+		p.seeAtOnce(".say", "Rank 0 on gpu-c")
 	})
 }

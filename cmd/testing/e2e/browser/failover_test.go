@@ -44,6 +44,7 @@ func TestOutage(t *testing.T) {
 		p.see("main", "Only a leader has the order", "No limits are set")
 		p.visit("#/jobs")
 		p.see(".lead", "needs a leader")
+		p.see(".jobs a", "before")
 		p.visit("#/usage")
 		p.see("main", "No job has held hosts")
 		p.visit("#/w/before")

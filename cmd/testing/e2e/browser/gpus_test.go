@@ -8,8 +8,10 @@ import (
 )
 
 // idleJobs has what no test can wait for.
-const idleJobs = `() => ({ jobs: [8, 2].map(idleGpus => (
-	{ job: "j" + idleGpus, generation: String(idleGpus), status: "STATUS_LIVE", hosts: "gpu-a", gpus: 8, idleGpus, gpusIdleNs: "2520000000000" })) })`
+const idleJobs = `() => ({ jobs: [["CANNOT_START", 0], ["IDLE", 2], ["HUNG", 2], ["IDLE", 8]].map(([kind, gpus], i) => ({
+	job: "j" + i, generation: String(i), status: "STATUS_LIVE", ranks: 1, gpus,
+	trouble: { kind: "KIND_" + kind, gpus, text: "<u>for 42m</u>" },
+})) })`
 
 // TestGPUs is not parallel, since its agent inherits the PATH.
 func TestGPUs(t *testing.T) {
@@ -21,7 +23,8 @@ func TestGPUs(t *testing.T) {
 		s.muster("world create train --procs 1 --gpus 1 -- sleep 1000")
 		s.muster("team set vision --stop-idle-after 2h")
 		p := s.enter(axe, answering("ListJobs", 200, idleJobs))
-		p.see(".jobs", "8 GPUsGPUs idle for 42m", "2 of 8 GPUs idle for 42m")
+		p.see(".needy:first-child", "j3Idle GPUs", "8 GPUs<u>for 42m</u>")
+		p.until(`[...document.querySelectorAll(".jobs a")].map(a => a.text).join() === "j3,j2,j1,j0"`)
 		p.accessible("idle")
 		p.visit("#/w/train/0")
 		p.see(".rank", "GPUs busy90%", "GPU memory")

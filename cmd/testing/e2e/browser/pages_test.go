@@ -27,17 +27,17 @@ func TestStory(t *testing.T) {
 		p := s.logIn()
 		p.see(".copy", "muster submit")
 		s.train("--on-failure keep")
-		p.see(".worlds tr", "4 / 4")
+		p.see(".jobs tr", "trainLive4 ranks")
 
 		began := time.Now()
 		s.cue("train.3.fail", traceback)
-		p.see("h1", "1 job needs you.")
+		p.see(".jobs tr", "trainUnhealthy")
 		t.Logf("a failure is on the page after %v (budget: 1 s)", time.Since(began).Round(time.Millisecond))
-		p.see(".need", "Rank 3 on gpu-b exited with code 17", lastLine)
-		p.see("[href='#/'] .badge:not(.failed)", "1")
+		p.see(".jobs .reason", "rank 3 on gpu-b", "exited with code 17", lastLine)
 		p.until(titleCountsRedBadges)
-		p.click(".need a", "train")
+		p.click(".jobs a", "train")
 		p.see(".why .output", traceback)
+		p.click("summary", "Placement")
 		p.see(".places", "gpu-b ranks 2–3")
 		p.redSquares(1)
 		p.click(".chip", "All ranks at that time")
@@ -46,6 +46,7 @@ func TestStory(t *testing.T) {
 		p.see("h1", "Live")
 		p.redSquares(0)
 		p.see(".earlier .output", lastLine)
+		p.click("summary", "Timeline")
 		p.see(".events", "rank 3 ended", "rank 3 restarted")
 		p.see(".timeline", "leader", "rank 3")
 
@@ -73,6 +74,8 @@ func TestStory(t *testing.T) {
 		p.visit("#/w/train")
 		p.act("Stop", "muster cancel train")
 		p.see(".roll .chip", "Stopped4")
+		p.visit(allJobs)
+		p.click(".jobs a[href*='@']", "train")
 		p.act("Run again", "muster again train")
 		p.see("h1", "Live")
 		p.click(".troubles a", "Stopped")
@@ -88,8 +91,9 @@ func TestHealing(t *testing.T) {
 		s.train("--restart all --max-restarts 1 --backoff 10m")
 		p := s.logIn()
 		s.cue("train.2.fail", traceback)
-		p.see(".need", "Restarting", "In 9m", "Rank 2 on gpu-b", lastLine)
+		p.see(".jobs tr", "Restarting", "rank 2 on gpu-b", lastLine)
 		p.visit("#/w/train")
+		p.see(".why .next", "In 9m")
 		p.see(".facts", "1 of 1 used")
 		p.keep("paused")
 		p.act("Restart all", "--all")
@@ -110,8 +114,8 @@ func TestHealing(t *testing.T) {
 		p.miss(".earlier .output", "the second failure")
 		p.keep("gave-up")
 		p.visit("#/")
-		p.click(".need button", "Dismiss")
-		p.miss(".need", "train")
+		p.see(".jobs tr", "trainFailed")
+		p.miss(".needy, .badge.hurt", "")
 	})
 }
 
@@ -123,7 +127,7 @@ func TestKeysAndMouse(t *testing.T) {
 		s.cue("train.1.fail", traceback)
 		s.cue("train.3.fail", traceback)
 		p := s.logIn()
-		p.see(".need", "train")
+		p.see(".jobs tr:first-child", "trainUnhealthy")
 		for _, step := range []struct{ keys, address, selector, text string }{
 			{"jjk" + kb.Enter, "#/w/train", ".roll", "2 ranks in trouble"},
 			{"n", "#/w/train/1", ".rank h2", "Rank 1 Failed"},
@@ -138,7 +142,7 @@ func TestKeysAndMouse(t *testing.T) {
 			{" ", "#/events", "button", "Resume"},
 			{"t", "#/events", "[data-theme=dark]", ""},
 			{"?", "#/events", "dialog", "Keys"},
-			{kb.Escape + "gf", "#/", "h1", "need"},
+			{kb.Escape + "gj", "#/jobs", "h1", "My jobs"},
 			{"/gpu-b" + kb.Enter, "#/hosts/gpu-b", ".item", "ranks 2–3"},
 			{"/rack=r1" + kb.Enter, "#/hosts/gpu-a", "h1", "gpu-a"},
 			{"/team=vision" + kb.Enter, "#/w/train", "h1", "Unhealthy"},
@@ -153,8 +157,8 @@ func TestKeysAndMouse(t *testing.T) {
 		p.press(kb.ArrowLeft)
 		p.at("#/w/train/0")
 		p.click(".label", "team=vision")
-		p.see(".worlds", "train")
-		p.miss(".worlds", "other")
+		p.see(".jobs", "train")
+		p.miss(".jobs", "other")
 
 		p.click(".tabs a", "Hosts")
 		p.click(".hosts a", "gpu-a")
@@ -230,11 +234,9 @@ func TestJoinedRanks(t *testing.T) {
 		for _, conn := range conns {
 			require.NoError(t, conn.Close())
 		}
-		p.visit("#/")
-		p.see("h1", "The cluster needs you.")
 		p.see("[href='#/cluster'] .badge.failed", "")
 		p.until(titleCountsRedBadges)
-		p.click(".need a", "Cluster")
+		p.click(".tabs a", "Cluster")
 		p.see(".need .copy", "muster alarm release")
 		p.see(".say", "Engaged")
 		p.keep("brake")
@@ -278,9 +280,9 @@ func TestAccessibility(t *testing.T) {
 		p.see("h1", "Log in")
 		p.accessible("login")
 		p.enterToken(s.muster("access add ada --role operator --lasting"))
-		p.see(".need", lastLine)
+		p.see(".jobs", lastLine)
 		for name, fragment := range map[string]string{
-			"fleet": "#/", "world": "#/w/train", "rank": "#/w/train/3", "hosts": "#/hosts", "host": "#/hosts/gpu-b", "events": "#/events", "cluster": "#/cluster",
+			"jobs": allJobs, "world": "#/w/train", "rank": "#/w/train/3", "hosts": "#/hosts", "host": "#/hosts/gpu-b", "events": "#/events", "cluster": "#/cluster",
 		} {
 			p.visit(fragment)
 			p.accessible(name)
@@ -324,7 +326,7 @@ func TestReader(t *testing.T) {
 		p.miss("main", "train")
 		p.do(chromedp.Reload())
 		p.enterToken(token)
-		p.see(".need", "train")
+		p.see(".jobs", "train")
 		s.muster("access revoke ann")
 		p.see("main", "Your session has ended", "train")
 	})
@@ -363,11 +365,11 @@ func TestHostileText(t *testing.T) {
 		s.cue("__proto__.1.fail", "\x1b]0;title\a10%\r\x1b[31m100%\x1b[0m \x00\xff\n\u202e"+wide)
 		s.muster("cordon", host, "--reason", wide)
 		p := s.logIn()
-		p.see(".need code", markup)
+		p.see(".jobs .reason", markup)
 		for _, screen := range []func(){p.laptop, p.phone} {
 			screen()
 			for i, fragment := range []string{
-				"#/", "#/jobs", "#/w/__proto__", "#/w/__proto__/1", "#/events", "#/hosts", "#/hosts/" + url.QueryEscape(host),
+				"#/jobs", "#/w/__proto__", "#/w/__proto__/1", "#/events", "#/hosts", "#/hosts/" + url.QueryEscape(host),
 			} {
 				p.visit(fragment)
 				p.see("main", markup)

@@ -84,10 +84,9 @@ func TestLargeWorld(t *testing.T) {
 			screen()
 			began := time.Now()
 			p.do(chromedp.Navigate(s.url("")))
-			p.click("nav a", "Fleet")
-			p.seeAtOnce(".need", "Rank 11 on node-0000 exited with code 17")
-			p.seeAtOnce(".need", lastLine)
-			p.click(".need a", "climate")
+			p.seeAtOnce(".reason", "rank 11 on node-0000")
+			p.seeAtOnce(".reason", lastLine)
+			p.click(".jobs a", "climate")
 			p.seeAtOnce(".why .output", traceback)
 			t.Logf("from the address to the last output: %v (phone: %v)", time.Since(began).Round(time.Millisecond), p.touch)
 			p.fits()
@@ -151,14 +150,15 @@ func TestManyWorlds(t *testing.T) {
 			})
 		}
 		require.NoError(t, creations.Wait())
+		s.muster("world create latest --open")
 		s.cue("train.0.fail", traceback)
 		p := s.logIn()
-		p.see(".need", "Failed", "Rank 0 on gpu-a")
+		p.see(".jobs tr", "trainFailed", "rank 0 on gpu-a")
 		p.see(".note", "more jobs")
-		p.miss(".worlds", "a149")
-		p.visit("#/?q=149")
-		p.click(".worlds a", "a149")
-		p.see("h1", "a149")
+		p.miss(".jobs", "latest")
+		p.visit("#/?q=ates")
+		p.click(".jobs a", "latest")
+		p.see("h1", "latest")
 	})
 }
 
@@ -176,12 +176,14 @@ func TestStuckWorld(t *testing.T) {
 			_, err = conn.Join(s.ctx, client.MemberConfig{World: spec.World})
 			require.NoError(t, err)
 		}
-		s.muster("world create stuck --procs 1 -- ./train")
+		s.host("gpu-a", 1)
+		s.muster("world create stuck --procs 2 -- ./train")
 		p := s.logIn()
-		p.see(".worlds", "stuck")
-		// The page corrects its clock with each response, so the clock must jump before each frame.
-		p.until(`window.requestAnimationFrame = f => setTimeout(() => { const now = Date.now; Date.now = () => now() + 61_000; f(); Date.now = now })`)
-		p.see(".need", "stuck")
+		p.see(".needy:first-child", "stuckCannot start")
+		p.see("h1", "1 job needs you.")
+		p.click(".jobs a", "stuck")
+		p.see("h1", "stuck Cannot start")
+		p.keep("job")
 	})
 }
 
@@ -248,18 +250,21 @@ func TestPictures(t *testing.T) {
 		t.Skip("only for make console-pictures")
 	}
 	play(t, func(s *stage) {
+		token := s.muster("access add ada --role operator --lasting")
+		ada := s.as(token)
 		s.climate()
 		for _, name := range []string{"gpu-a", "gpu-b", "gpu-c", "gpu-d"} {
-			s.host(name, 8, "--label", "gpu=h100")
+			s.host(name, 8, "--devices", "0-7", "--label", "gpu=h100")
 		}
-		s.world("pretrain", "--procs 16 --procs-per-host 4 --on gpu=h100 --restart all --backoff 2s --label team=language")
-		s.world("ablation", "--procs 8 --procs-per-host 4 --on gpu=h100 --label team=vision")
-		s.world("serve", "--procs 4 --procs-per-host 2 --on gpu=h100 --label team=vision")
-		s.muster("world create sweep --procs 64 --on gpu=h100 -- python3 sweep.py")
+		ada.world("pretrain", "--procs 16 --gpus 1 --procs-per-host 4 --on gpu=h100 --restart all --backoff 2s --label team=language")
+		ada.world("ablation", "--procs 8 --gpus 1 --procs-per-host 4 --on gpu=h100 --label team=vision")
+		ada.muster("world create finetune --procs 4 --gpus 1 --hang-after 5s -- sh -c", hangs)
+		ada.muster("world create sweep --procs 64 --gpus 1 --on gpu=h100 -- python3 sweep.py")
 		s.cue("ablation.5.fail", "RuntimeError: out of memory: tried to allocate 2.50 GiB")
 		s.cue("pretrain.6.fail", traceback)
 		p := s.open(s.url("#/w/pretrain/6?attempt=1"))
-		p.enterToken(s.muster("access add ada --role operator --lasting"))
+		p.enterToken(token)
+		p.see(".badge.hurt", "2")
 		p.see(".lead", "16 of 16 ranks healthy, attempt 2")
 		take := func(name, fragment string) {
 			p.visit(fragment)
@@ -268,12 +273,12 @@ func TestPictures(t *testing.T) {
 			p.keep(name)
 		}
 		take("rank", "#/w/pretrain/6?attempt=1")
-		take("fleet", "#/")
+		take("jobs", allJobs)
 		p.theme("dark")
 		take("world", "#/w/climate")
 		p.phone()
 		p.theme("light")
-		take("phone-fleet", "#/")
+		take("phone-jobs", allJobs)
 	})
 	play(t, func(s *stage) {
 		s.share()

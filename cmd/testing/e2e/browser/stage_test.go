@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	top = "../../../.."
+	top     = "../../../.."
+	allJobs = "#/jobs?all=1"
 	// patience limits each wait. Nothing takes that long unless something is wrong.
 	patience = 60 * time.Second
 )
@@ -148,6 +149,15 @@ func (s *stage) world(name, flags string, more ...string) {
 	s.muster("world wait --for live", name)
 }
 
+// sbatch submits a script.
+func (s *stage) sbatch(name, script string) {
+	s.t.Helper()
+	cmd := exec.CommandContext(s.ctx, s.Muster, "sbatch", "--job-name", name, "--chdir", s.Dir)
+	cmd.Env, cmd.Stdin = append(os.Environ(), s.Env...), strings.NewReader("#!/bin/sh\n"+script+"\n")
+	out, err := cmd.CombinedOutput()
+	require.NoError(s.t, err, "%s", out)
+}
+
 // cue passes a file to program.
 func (s *stage) cue(file, text string) {
 	draft := filepath.Join(s.Dir, "draft")
@@ -196,9 +206,9 @@ func (s *stage) enter(scripts ...string) *tab {
 	return p
 }
 
-// logIn enters, and goes to the page Fleet.
+// logIn enters, and goes to the jobs of all owners.
 func (s *stage) logIn(scripts ...string) *tab {
 	p := s.enter(scripts...)
-	p.visit("#/")
+	p.visit(allJobs)
 	return p
 }
