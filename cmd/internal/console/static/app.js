@@ -49,7 +49,7 @@ function banner() {
 }
 
 function frame() {
-  const { page } = route(), tab = TABS.find(t => t.page === page) ?? TABS[0], stranger = feed.locked && !present().data, { name } = me();
+  const { page } = route(), tab = TABS.find(t => t.page === page) ?? TABS[0], stranger = !present().data && feed.locked, { name } = me();
   return [
     h("nav", { class: "top" }, h("div", null,
       h("a", { class: "mark", href: HOME }, h("span", { class: "logo " + (stranger ? "done" : worst()) }, Array.from({ length: 9 }, () => h("i", null))), "muster"),

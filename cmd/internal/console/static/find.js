@@ -1,7 +1,7 @@
 // The search for a world, a rank, a machine or a label. The server searches, so it covers any fleet.
 import { closeDialog, dialog, dim, field, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { hostFilter, hosts, joinedOn, nameOf, worldFilter, worlds } from "./source.js";
+import { hostFilter, hosts, joinedOn, nameOf, worlds } from "./source.js";
 import { go, hostLink, set, worldLink } from "./state.js";
 import { hostLook, rankLook, worldLook } from "./words.js";
 
@@ -10,7 +10,7 @@ const MAX_RESULTS = 6;
 /** @param {string} text */
 function search(text) {
   const [, name = text, rank] = /^([^=/[]+)[/[](\d*)\]?$/.exec(text) ?? [], suffix = rank ? "/" + rank : "";
-  const ofWorlds = worlds("found worlds", worldFilter(name)), ofHosts = hosts("found hosts", hostFilter(text), MAX_RESULTS);
+  const ofWorlds = worlds(name), ofHosts = hosts("found hosts", hostFilter(text), MAX_RESULTS);
   const ofRanks = joinedOn(/[=/[]/.test(text) ? "" : text, MAX_RESULTS);
   const results = [
     ...(ofWorlds.data?.list ?? []).filter(w => Number(rank ?? 0) < (w.wanted ?? Infinity))

@@ -6,13 +6,11 @@ import { hostFilter, hosts, me, nameOf, status } from "./source.js";
 import { hostLink, option, route, worldLink } from "./state.js";
 import { RANK, bytes, capital, count, gpusOut, hostLook, plain, plural, processors, ranksText, since, timeText } from "./words.js";
 
-/** @param {Host} host */
-const slots = ({ usedSlots = 0, spec }) => [bar([["done", usedSlots], ["vacant", (spec?.slots ?? 0) - usedSlots]]), usedSlots, " / ", spec?.slots ?? 0];
-
 /** GPUs run out before slots do, so a host that has some shows them. @param {Host} host */
 function load(host) {
-  if (!host.spec?.devices) return [slots(host), " slots"];
-  const used = host.usedDevices?.length ?? 0, out = gpusOut(host).length, usable = host.spec.devices.length - out;
+  const { usedSlots = 0, spec: { slots = 0, devices } = {} } = host;
+  if (!devices) return [bar([["done", usedSlots], ["vacant", slots - usedSlots]]), `${usedSlots} / ${slots} slots`];
+  const used = host.usedDevices?.length ?? 0, out = gpusOut(host).length, usable = devices.length - out;
   return [bar([["done", used], ["vacant", usable - used], ["hurt", out]]), `${used} / ${usable} GPUs`];
 }
 

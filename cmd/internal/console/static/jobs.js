@@ -7,7 +7,7 @@ import { button, card, dim, facts, grid, head, link, notes, pending, pill, prose
 import { h } from "./preact.js";
 import { PAGE, mayChange, mayReadOutput, query } from "./source.js";
 import { ALL_JOBS, route, worldLink } from "./state.js";
-import { COUNTS, findJob, jobList, record, shares, sums, whereOrWhy } from "./summary.js";
+import { COUNTS, findJob, jobList, partsBar, partsText, record, sums, whereOrWhy } from "./summary.js";
 import { STATUS, capital, causeText, count, ended, inUnits, isFinal, isSingle, lookOf, plain, program, since, statusOf, unitOf, worldLook } from "./words.js";
 
 /** @param {Job} job */
@@ -57,8 +57,8 @@ function page() {
   const unit = unitOf({ spec: spec.roles?.[0].world });
   const isWell = (/** @type {{status?: Status}} */ w) => Number(w.status === "STATUS_LIVE" || w.status === "STATUS_COMPLETED");
   return [
-    head([h("span", { class: "mono" }, name), " ", pill(worldLook(job)), " ", h("small", null, ended(job) ? age(job) + " ago" : "for " + age(job))],
-      !isSingle(job) && shares(parts)),
+    head([h("span", { class: "mono" }, name), " ", pill(worldLook(job)), " ", !job.trouble && h("small", null, ended(job) ? age(job) + " ago" : "for " + age(job))],
+      !isSingle(job) && [partsBar(parts), partsText(parts)]),
     h("div", { class: "stack" },
       h("section", { class: "card focus why" },
         h("h2", null, "State"),

@@ -68,13 +68,10 @@ export const grid = (name, columns, rows, style = "") => h("div", { class: "scro
   h("table", { class: "grid " + style }, h("thead", null, h("tr", null, columns.map(column => h("th", null, column)))),
     h("tbody", null, rows.map(([first, ...cells]) => h("tr", null, h("th", { scope: "row" }, first), cells.map(cell => h("td", null, cell || dim("–"))))))));
 
-/** Muster sets these labels for its own use. @param {Label} label */
-const isInternal = ({ key = "" }) => key.startsWith(".") || key === "muster-attended" || key === "muster-order";
-
-/** Links each label to a page that filters by it. @param {Label[] | undefined} list @param {string} page */
+/** Links labels to a page that filters by them, except for Muster's own. @param {Label[] | undefined} list @param {string} page */
 export function labels(list = [], page) {
   const search = page + (page.includes("?") ? "&q=" : "?q=");
-  const texts = list.filter(label => !isInternal(label)).map(labelText);
+  const texts = list.filter(({ key = "" }) => !/^\.|^muster-(attended|order)$/.test(key)).map(labelText);
   return texts.length > 0 && texts.map(text => h("a", { class: "label", href: search + encodeURIComponent(text) }, text));
 }
 

@@ -195,10 +195,7 @@ export const mayReadOutput = w => Boolean(w.spec?.exec && me().mayReadOutput) &&
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 export const hasLeader = () => Boolean(status().data?.leader?.node);
 
-/** @typedef {Methods["SystemService/View"][0]} WorldFilter */
-/** @typedef {{list: World[], more: boolean, number?: string}} Worlds */
-
-/** @param {WorldFilter} filter @returns {Promise<Worlds>} */
+/** @param {Methods["SystemService/View"][0]} filter */
 export async function readWorlds(filter) {
   /** @type {World[]} */
   const list = [];
@@ -208,18 +205,19 @@ export async function readWorlds(filter) {
     list.push(...page.worlds ?? []);
   } while (page.nextPageToken && list.length < PAGE);
   feed.clockNs = Number(page.clockNs ?? 0);
-  return { list, more: Boolean(page.nextPageToken), number: page.number };
+  return { list, number: page.number };
 }
 
-/** Queries the latest generation of each world. @param {string} key @param {WorldFilter} filter */
-export const worlds = (key, filter) => query(key, { args: filter, on: e => Boolean(e.world) }, async () => {
+/** Queries the latest generation of each world that a search finds. @param {string} text */
+export const worlds = text => query("found worlds", { args: text, on: e => Boolean(e.world) }, async () => {
+  const { labels, nameContains } = hostFilter(text), filter = { worldLabels: labels, nameContains };
   const living = await readWorlds({ ...filter, order: "ORDER_TROUBLE" });
   const newest = await readWorlds({ ...filter, includeEnded: true, order: "ORDER_NEWEST" });
   const all = [...living.list, ...newest.list.toReversed()];
   return { list: [...new Map(all.map(w => [w.world, w])).values()], number: living.number };
 });
 
-/** Queries the number that the state of this server has reached. The stream begins near it. */
+/** Queries the number that the state of this server has reached. Each frame names it, for the stream. */
 export const present = () => query("present", { on: e => !e.kind },
   () => call("SystemService/View", { omitProcs: true, stale: true, pageSize: 1 }));
 
@@ -236,12 +234,6 @@ export function nameOf(world = "") {
 export function hostFilter(text) {
   const [, key, value] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
   return key ? { labels: [{ key, value }] } : { nameContains: text };
-}
-
-/** @param {string} text */
-export function worldFilter(text) {
-  const { labels, nameContains } = hostFilter(text);
-  return { worldLabels: labels, nameContains };
 }
 
 /** @param {string} key @param {Methods["SystemService/Hosts"][0]} filter */

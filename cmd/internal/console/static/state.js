@@ -1,11 +1,10 @@
 // The state of the page: its address, the open dialog, and the preferences of this browser.
 
-/** @type {<T>(key: string, fallback: T) => T} */
-function stored(key, fallback) {
+function storedTheme() {
   try {
-    return JSON.parse(localStorage.getItem("muster." + key) ?? "null") ?? fallback;
+    return String(JSON.parse(localStorage.getItem("muster.theme") ?? '""'));
   } catch {
-    return fallback;
+    return "";
   }
 }
 
@@ -14,7 +13,7 @@ export const ui = {
   toast: "",
   /** The events at the moment at which the user paused the list. */
   held: /** @type {ClusterEvent[] | null} */ (null),
-  theme: stored("theme", ""),
+  theme: storedTheme(),
 };
 
 /** @param {Partial<typeof ui>} changes */

@@ -26,11 +26,9 @@ const URGENT = [...Object.values(TROUBLE), STATUS.STATUS_UNHEALTHY, STATUS.STATU
 /** Adds up the replicas of some roles by their states. @param {Role[]} roles @returns {Parts} */
 export const sums = (roles = []) => Object.fromEntries(COUNTS.map(name => [name, roles.reduce((n, role) => n + (role[name] ?? 0), 0)]));
 /** @param {Parts} parts */
-const partsBar = parts => bar(COUNTS.map((name, i) => [KINDS[i], parts[name] ?? 0]));
+export const partsBar = parts => bar(COUNTS.map((name, i) => [KINDS[i], parts[name] ?? 0]));
 /** @param {Parts} parts */
-const partsText = parts => COUNTS.flatMap(name => parts[name] ? count(parts[name]) + " " + name : []).join(", ");
-/** @param {Parts} parts */
-export const shares = parts => [partsBar(parts), partsText(parts)];
+export const partsText = parts => COUNTS.flatMap(name => parts[name] ? count(parts[name]) + " " + name : []).join(", ");
 /** @param {Parts} parts */
 const total = (parts = {}) => COUNTS.reduce((n, name) => n + (parts[name] ?? 0), 0);
 /** Returns nothing for a job that is just one world. @param {Summary} job */
@@ -98,7 +96,7 @@ async function readWithoutLeader({ statuses = [] }) {
   const worlds = (await readWorlds({ statuses, order: "ORDER_TROUBLE" })).list.filter(w => !w.replica);
   return [
     ...jobs.map(job => ({ ...job, ...job.condition, parts: sums(job.roles) })),
-    ...worlds.map(w => ({ ...w, ...w.condition, job: w.world, kind: /** @type {const} */ ("KIND_WORLD"), ranks: w.wanted })),
+    ...worlds.map(w => ({ ...w, ...w.condition, job: w.world, kind: /** @type {const} */ ("KIND_WORLD"), ranks: w.wanted ?? w.joined })),
   ].filter(job => statuses.every(status => status === job.status));
 }
 

@@ -199,12 +199,10 @@ export function plain(output = "") {
     .replace(/[\0-\x08\x0b-\x1f\x7f-\x9f]/g, "\ufffd").trimEnd();
 }
 
-/** @param {Exit} [exit] */
-const lastLine = exit => plain(exit?.lastLines).split("\n").at(-1)?.trim() ?? "";
-
 /** Returns a cause without the last line of output, which is shown apart. @param {Cause} cause */
 export function causeText({ text, exit }) {
-  const all = plain(text), line = lastLine(exit), at = line ? all.indexOf(": " + line.slice(0, 40)) : -1;
+  const line = plain(exit?.lastLines).split("\n").at(-1)?.trim();
+  const all = plain(text), at = line ? all.indexOf(": " + line.slice(0, 40)) : -1;
   return at > 0 ? all.slice(0, at) : all;
 }
 

@@ -83,9 +83,6 @@ function sentence(w) {
   ].filter(Boolean).join("");
 }
 
-/** Returns what a note adds to the finding, which the page shows already. @param {string} note @param {Trouble} [trouble] */
-const withoutFinding = (note, { text = "" } = {}) => note.startsWith(text) ? note.slice(text.length).replace(/^[;.,: ]+/, "") : note;
-
 /** @param {World} w @param {boolean} isLatest @param {Members} [m] @param {Explanation} [explained] */
 function why(w, isLatest, m, explained) {
   const cause = causeOf(w), unit = unitOf(w), reason = inUnits(unit, plain(w.condition?.reason));
@@ -95,8 +92,7 @@ function why(w, isLatest, m, explained) {
   const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
-  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "))
-    .map(note => withoutFinding(note, w.trouble)).filter(Boolean);
+  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: ")).filter(note => note !== w.trouble?.text);
   // A job that only reports its stall stays Live, so its notes must not hide below the output.
   const isLive = statusOf(w) === "STATUS_LIVE";
   return h("section", { key: "why", class: "card focus why" },
@@ -239,8 +235,8 @@ export function WorldPage() {
       "It was never created, or its retention has passed. ", h("a", { href: ALL_JOBS }, "Show all jobs"));
   }
   // Progress causes no event, so the explanation is polled. Only the leader knows whether a
-  // waiting job can ever start.
-  const stale = statusOf(run) !== "STATUS_PENDING" || !hasLeader();
+  // job idles on its GPUs, or can never start.
+  const stale = !hasLeader() || (!run.gpus && statusOf(run) !== "STATUS_PENDING");
   const explained = ended(run) ? undefined
     : query(`explain ${world} ${run.generation}`, { args: [statusOf(run), run.attempt, stale], on, aside: true, every: 15_000 },
       () => call("SystemService/Explain", { world, omitEvents: true, stale })).data;

@@ -80,7 +80,7 @@ func TestBatchJobs(t *testing.T) {
 		p.see("h1", "plot-2 Hung")
 		p.see(".roll h2", "Nodes")
 		p.miss(".label", "")
-		p.until(`!/rank|healthy/i.test(document.querySelector("main").innerText)`)
+		p.until(`!/rank|healthy/i.test(document.querySelector("main").innerText.replace(document.querySelector(".output").innerText, ""))`)
 		p.accessible("hung")
 		p.visit("#/w/plot-2-main-0/0")
 		p.see(".rank", "Node 0 Alive", "Machine")

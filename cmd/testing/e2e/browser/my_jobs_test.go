@@ -76,7 +76,7 @@ func TestJobList(t *testing.T) {
 			p.see(".jobs tbody tr:only-child", job)
 		}
 		p.visit("#/jobs/sweep")
-		p.see(".why", "no host in service meets its requirements", "GPUs1")
+		p.see(".why", "No host in service meets its requirements", "GPUs1")
 
 		s.muster("cluster set ended-worlds=1")
 		s.muster("world stop eval")
