@@ -1,8 +1,8 @@
 // The data of the pages. While a page is drawn, it names the queries that it needs. They are loaded,
 // loaded again after an event that concerns them, and dropped when no page names them.
 import { call, refusal, watch } from "./api.js";
-import { redraw, route } from "./state.js";
-import { includes, unpack } from "./words.js";
+import { redraw } from "./state.js";
+import { SOLE_WORLD, includes, isSingle, unpack } from "./words.js";
 
 const MAX_EVENTS = 2000;
 const MAX_WORLD_EVENTS = 300;
@@ -11,8 +11,6 @@ const MAX_LEADERS = 50;
 const BACKLOG = 1000n;
 /** The number of worlds or hosts in one read. Filters reach the others. */
 export const PAGE = 100;
-/** @type {Status[]} */
-const WAITING = ["STATUS_AWAITING_CREATION", "STATUS_PENDING", "STATUS_STARTING", "STATUS_RESTARTING", "STATUS_STOPPING"];
 
 export const feed = {
   events: /** @type {ClusterEvent[]} */ ([]),
@@ -122,10 +120,10 @@ export function pump() {
   if (document.hidden || feed.locked) stream?.abort();
   if (feed.locked) return;
   for (const q of queries.values()) if (q.due) q.refresh();
-  if (!stream && !document.hidden && fleet().data) follow();
+  if (!stream && !document.hidden && present().data) follow();
 }
 
-export const latestNumber = () => Math.max(Number(feed.number), Number(queries.get("fleet")?.data?.number ?? 0));
+export const latestNumber = () => Math.max(Number(feed.number), Number(queries.get("present")?.data?.number ?? 0));
 
 export function invalidate() {
   for (const q of queries.values()) q.stale ||= Boolean(q.options.on);
@@ -141,10 +139,10 @@ export function newSession(locked) {
 }
 
 async function follow() {
-  const present = BigInt(fleet().data?.number ?? 0), session = sessions;
+  const number = BigInt(present().data?.number ?? 0), session = sessions;
   let pause = 500 + 500 * Math.random();
   stream = new AbortController();
-  feed.number ||= String(present > BACKLOG ? present - BACKLOG : 1);
+  feed.number ||= String(number > BACKLOG ? number - BACKLOG : 1);
   try {
     for await (const message of watch({ from: feed.number }, stream)) {
       if (session !== sessions) break;
@@ -179,8 +177,16 @@ export const me = () => query("me", { on: e => e.kind === "KIND_ACCESS" }, () =>
 const isMine = w => Boolean(w.owner) && w.owner === me().owner;
 /** An operator changes all worlds that it sees, and a user its own. @param {World | Job} w */
 export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && isMine(w);
-/** Only its owner runs a world again that has a Unix user or a submitted environment. @param {World} w */
-export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
+
+/** A shell or an allocation needs its terminal, and a part of a job runs only with that job. @param {World} w */
+export function mayRunAgain(w) {
+  const isAttended = w.labels?.some(label => label.key === "muster-attended");
+  const needsOwner = w.owner && (w.unixUser || w.spec?.environment);
+  return mayChange(w) && !isAttended && !w.replica && (isMine(w) || !needsOwner);
+}
+
+/** The nodes of a batch job only start together. @param {World} w */
+export const mayRestartSome = w => mayChange(w) && w.spec?.exec && !w.spec.exec.steps;
 /** The server replaces the program of a private job for those who may not read it. @param {World} w */
 export const isConcealed = w => Boolean(w.spec?.private) && w.spec?.exec?.program === "(private)";
 /** Stacks and curves need the same right as output. @param {World} w */
@@ -189,10 +195,7 @@ export const mayReadOutput = w => Boolean(w.spec?.exec && me().mayReadOutput) &&
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 export const hasLeader = () => Boolean(status().data?.leader?.node);
 
-/** @typedef {Methods["SystemService/View"][0]} WorldFilter */
-/** @typedef {{list: World[], more: boolean, number?: string}} Worlds */
-
-/** @param {WorldFilter} filter @returns {Promise<Worlds>} */
+/** @param {Methods["SystemService/View"][0]} filter */
 export async function readWorlds(filter) {
   /** @type {World[]} */
   const list = [];
@@ -202,46 +205,35 @@ export async function readWorlds(filter) {
     list.push(...page.worlds ?? []);
   } while (page.nextPageToken && list.length < PAGE);
   feed.clockNs = Number(page.clockNs ?? 0);
-  return { list, more: Boolean(page.nextPageToken), number: page.number };
+  return { list, number: page.number };
 }
 
-/**
- * Queries the latest generation of each world. Living, waiting, failed and other ended worlds have
- * a page each, so that many healthy ones cannot hide a failure.
- * @param {string} key @param {WorldFilter} filter
- */
-export const worlds = (key, filter) => query(key, {
-  args: filter, on: e => Boolean(e.world), aside: key === "fleet" && route().page === "w",
-}, async () => {
-  /** @param {Status[]} statuses */
-  const newest = (...statuses) => readWorlds({ ...filter, statuses, includeEnded: true, order: "ORDER_NEWEST" });
-  const parts = filter.statuses?.length ? [await newest(...filter.statuses)] : [
-    await readWorlds({ ...filter, order: "ORDER_TROUBLE" }), // first, so that a world that ends now is not missed
-    ...await Promise.all([newest("STATUS_FAILED"), newest("STATUS_COMPLETED", "STATUS_STOPPED")]),
-  ];
-  const failed = [...new Set(parts[1]?.list.map(w => w.world ?? ""))];
-  if (failed.length && (parts[0].more || parts[2].more)) { // their successors may be on later pages
-    parts.push(await readWorlds({ worlds: failed }),
-      await readWorlds({ worlds: failed, statuses: ["STATUS_COMPLETED", "STATUS_STOPPED"], includeEnded: true, order: "ORDER_NEWEST" }));
-  }
-  // A world that has never failed can be stuck, too. The order by trouble leaves it among the Live ones.
-  const waiting = parts[0].more && !filter.statuses?.length ? await readWorlds({ ...filter, statuses: WAITING }) : { list: [], more: false };
-  const all = [...parts, waiting].flatMap(part => part.list).sort((a, b) => Number(a.generation) - Number(b.generation));
-  return { list: [...new Map(all.map(w => [w.world, w])).values()], more: parts.some(part => part.more), moreWaiting: waiting.more, number: parts[0].number };
+/** Queries the latest generation of each world that a search finds. @param {string} text */
+export const worlds = text => query("found worlds", { args: text, on: e => Boolean(e.world) }, async () => {
+  const { labels, nameContains } = hostFilter(text), filter = { worldLabels: labels, nameContains };
+  const living = await readWorlds({ ...filter, order: "ORDER_TROUBLE" });
+  const newest = await readWorlds({ ...filter, includeEnded: true, order: "ORDER_NEWEST" });
+  const all = [...living.list, ...newest.list.toReversed()];
+  return { list: [...new Map(all.map(w => [w.world, w])).values()], number: living.number };
 });
 
-export const fleet = () => worlds("fleet", {});
+/** Queries the number that the state of this server has reached. Each frame names it, for the stream. */
+export const present = () => query("present", { on: e => !e.kind },
+  () => call("SystemService/View", { omitProcs: true, stale: true, pageSize: 1 }));
+
+/** Returns the name under which a world is shown. The only world of a job has that of the job. */
+export function nameOf(world = "") {
+  if (!world.endsWith(SOLE_WORLD)) return world;
+  const job = world.slice(0, -SOLE_WORLD.length);
+  const q = query("single " + job, { every: Infinity, on: e => e.job === job && !e.world, aside: true },
+    async () => (await call("JobService/Jobs", { job, stale: true })).jobs?.some(isSingle) ?? false);
+  return q.data === false ? world : job;
+}
 
 /** Returns the filter for a part of a name, or for KEY=VALUE. @param {string} text */
 export function hostFilter(text) {
   const [, key, value] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
   return key ? { labels: [{ key, value }] } : { nameContains: text };
-}
-
-/** @param {string} text */
-export function worldFilter(text) {
-  const { labels, nameContains } = hostFilter(text);
-  return { worldLabels: labels, nameContains };
 }
 
 /** @param {string} key @param {Methods["SystemService/Hosts"][0]} filter */

@@ -76,14 +76,15 @@ func TestJobList(t *testing.T) {
 			p.see(".jobs tbody tr:only-child", job)
 		}
 		p.visit("#/jobs/sweep")
-		p.see(".why", "no host in service meets its requirements", "GPUs1")
+		p.see(".why", "No host in service meets its requirements", "GPUs1")
 
 		s.muster("cluster set ended-worlds=1")
 		s.muster("world stop eval")
 		s.muster("world create speech --open")
 		p.visit("#/jobs?all=1&status=STATUS_FAILED")
+		p.see(".lead", "the last day")
 		p.click(".chip", "90 days")
-		p.see(".lead", "90d")
+		p.see(".lead", "90 days")
 		p.click(".jobs a[href*='@']", "speech")
 		p.see("main", "The history has only this record", "exited with code 17", "Ownerbob", "GPUs2")
 		p.accessible("record")
