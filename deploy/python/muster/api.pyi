@@ -549,6 +549,20 @@ class Replica(Message):
     replicas: b.int
     is_task: b.bool
     def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., role: b.str | None = ..., number: b.int | None = ..., replicas: b.int | None = ..., is_task: b.bool | None = ...) -> None: ...
+
+class Trouble(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_HUNG: b.int
+    KIND_IDLE: b.int
+    KIND_CRASH_LOOP: b.int
+    KIND_SLOW: b.int
+    KIND_CANNOT_START: b.int
+    kind: b.int
+    text: b.str
+    world: b.str
+    gpus: b.int
+    def __init__(_self, *, kind: b.int | None = ..., text: b.str | None = ..., world: b.str | None = ..., gpus: b.int | None = ...) -> None: ...
 SignalScope: _Enum
 SIGNAL_SCOPE_UNSPECIFIED: b.int
 SIGNAL_SCOPE_PROGRAM: b.int
@@ -696,7 +710,8 @@ class WorldView(Message):
     slow: SlowRank
     account: TimeAccount
     failure: b.int
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ...) -> None: ...
+    trouble: Trouble
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., trouble: Trouble | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -1746,7 +1761,8 @@ class JobView(Message):
     log_file_note: b.str
     private: b.bool
     account: TimeAccount
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ...) -> None: ...
+    trouble: Trouble
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ..., account: TimeAccount | None = ..., trouble: Trouble | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str
@@ -1840,6 +1856,13 @@ class JobSummary(Message):
     OBSTACLE_ROOM: b.int
     OBSTACLE_DEPENDENCY: b.int
     OBSTACLE_TURN: b.int
+    Shortage: _Enum
+    SHORTAGE_UNSPECIFIED: b.int
+    SHORTAGE_TEAM_GPUS: b.int
+    SHORTAGE_TEAM_SLOTS: b.int
+    SHORTAGE_USER_GPUS: b.int
+    SHORTAGE_USER_SLOTS: b.int
+    SHORTAGE_OUT_OF_SERVICE: b.int
     class Parts(Message):
         waiting: b.int
         running: b.int
@@ -1883,7 +1906,9 @@ class JobSummary(Message):
     failure: b.int
     obstacle: b.int
     submitter: b.str
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ...) -> None: ...
+    trouble: Trouble
+    shortage: b.int
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ..., pull: ImagePull | None = ..., slow: SlowRank | None = ..., account: TimeAccount | None = ..., failure: b.int | None = ..., obstacle: b.int | None = ..., submitter: b.str | None = ..., trouble: Trouble | None = ..., shortage: b.int | None = ...) -> None: ...
 
 class ImagePull(Message):
     host: b.str
@@ -1904,7 +1929,8 @@ class ListJobsRequest(Request[ListJobsResponse]):
     page_token: b.str
     generations: t.MutableSequence[b.int]
     brief: b.bool
-    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ...) -> None: ...
+    only_troubled: b.bool
+    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ..., generations: t.Iterable[b.int] | None = ..., brief: b.bool | None = ..., only_troubled: b.bool | None = ...) -> None: ...
 
 class ListJobsResponse(Message):
     class Task(Message):
@@ -2200,7 +2226,8 @@ class HostView(Message):
     gpus: t.MutableSequence[GPUState]
     drain_in_ns: b.int
     slow_jobs: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ...) -> None: ...
+    program_failures: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., no_images: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ..., slow_jobs: b.int | None = ..., program_failures: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -2448,7 +2475,8 @@ class SpawnOrder(Message):
     attempt_key: b.bytes
     error_file: b.str
     shares_error_file: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ...) -> None: ...
+    time_left_ns: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ..., owner: b.str | None = ..., attempt_key: b.bytes | None = ..., error_file: b.str | None = ..., shares_error_file: b.bool | None = ..., time_left_ns: b.int | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -2511,7 +2539,8 @@ class Notices(Message):
         preempted_in_ns: b.int
         warning: b.int
         warn_signal: b.int
-        def __init__(_self, *, order: b.int | None = ..., preempted: b.bool | None = ..., preempted_in_ns: b.int | None = ..., warning: b.int | None = ..., warn_signal: b.int | None = ...) -> None: ...
+        hang: b.str
+        def __init__(_self, *, order: b.int | None = ..., preempted: b.bool | None = ..., preempted_in_ns: b.int | None = ..., warning: b.int | None = ..., warn_signal: b.int | None = ..., hang: b.str | None = ...) -> None: ...
     host: ProcRef
     runs: t.MutableSequence[Notices.Notice]
     released: t.MutableSequence[b.int]
