@@ -65,9 +65,6 @@ func BeginVisit(ctx context.Context, tunnel Tunnel) (_ *Visit, err error) {
 // Close ends the visit, with the steps that still run.
 func (v *Visit) Close() { _ = v.session.Close() }
 
-// Done is closed when the visit has ended, as with its job.
-func (v *Visit) Done() <-chan struct{} { return v.session.CloseChan() }
-
 // HasID reports whether an id, such as 12 or 7_4, means the visited job.
 func (v *Visit) HasID(id string) bool { return v.job.hasID(id) }
 

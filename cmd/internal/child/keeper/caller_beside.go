@@ -37,7 +37,7 @@ func (p *Program) Beside() (Spec, error) {
 		return v == p.mark || strings.HasPrefix(v, errorFileVariable+"=")
 	})
 	return Spec{
-		Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Ulimits: spec.Ulimits,
+		Env: env, WorkingDirectory: spec.WorkingDirectory, SpareDirectory: spec.SpareDirectory, User: spec.User, Ulimits: spec.Ulimits,
 		Group: spec.Group, Guest: true, Claim: spec.Claim, Container: spec.Container,
 	}, nil
 }

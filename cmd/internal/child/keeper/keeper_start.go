@@ -27,6 +27,7 @@ func (k *process) start() (pid int, code uint32, err error) {
 		inspect = inspectInContainer
 	}
 	userErr := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
+		s.WorkingDirectory = chooseDirectory(files, s)
 		file, code, err = inspect(files, s)
 	})
 	if userErr != nil {
@@ -146,6 +147,19 @@ func (k *process) forkExec(path string, args []string, attributes *syscall.ProcA
 		defer k.spec.Ulimits.Lend()() // the child inherits the limits
 		return syscall.ForkExec(path, args, attributes)
 	})
+}
+
+// chooseDirectory returns the directory in which the program starts.
+func chooseDirectory(files userpath.FS, s Spec) string {
+	if s.SpareDirectory == "" {
+		return s.WorkingDirectory
+	}
+	info, err := files.Stat(s.WorkingDirectory)
+	canEnter := err == nil && info.IsDir() && files.MayExecute(s.WorkingDirectory)
+	if canEnter {
+		return s.WorkingDirectory
+	}
+	return s.SpareDirectory
 }
 
 // findProgram checks the working directory, and then looks up the program with exe.LookPath.

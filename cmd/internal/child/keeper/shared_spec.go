@@ -21,6 +21,8 @@ type Spec struct {
 	Args             Strings
 	Env              Strings `json:",omitempty"`
 	WorkingDirectory string
+	// SpareDirectory replaces a WorkingDirectory that the user cannot enter; empty = the start fails.
+	SpareDirectory string `json:",omitempty"`
 	// Container has the files that the program sees; nil = those of the host.
 	Container *Container `json:",omitempty"`
 	// Notes are a few short lines for the standard error of the program, before it starts.

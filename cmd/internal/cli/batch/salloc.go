@@ -82,6 +82,9 @@ func (s *session) use() (code int, _ error) {
 	s.infof("Granted job allocation %d", s.id)
 	s.printNotes()
 	dir, err := os.MkdirTemp("", "muster-salloc-")
+	if err != nil { // a profile may set TMPDIR to a disk that only the hosts have
+		dir, err = os.MkdirTemp("/tmp", "muster-salloc-")
+	}
 	var command *exec.Cmd
 	if err == nil {
 		defer os.RemoveAll(dir)

@@ -237,6 +237,9 @@ func (r *jobRow) tres() string {
 
 // command returns the script of a job with its arguments. Scripts find their own directory with it.
 func (r *jobRow) command() string {
+	if r.batch().IsAllocation { // only its caller knows the command
+		return null
+	}
 	exec := r.spec.GetExec()
 	words := append([]string{exec.GetProgram()}, exec.GetArgs()...)
 	i := slices.Index(words, exec.GetScript())

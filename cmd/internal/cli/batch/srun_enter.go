@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,11 +33,10 @@ func (k *call) runFromOutside(id string) error {
 		if !visit.HasID(row.id()) { // an exec knows only the name, which a new job may have taken
 			return fmt.Errorf("%w %s: %w", errNoStep, id, errJobOver)
 		}
-		env := os.Environ()
-		if other := os.Getenv("SLURM_JOB_ID"); other != "" && !visit.HasID(other) {
-			env = slices.DeleteFunc(env, func(pair string) bool { return strings.HasPrefix(pair, "SLURM_") })
+		if !visit.HasID(os.Getenv("SLURM_JOB_ID")) {
+			forgetEnclosingJob()
 		}
-		return withExitCode(k.runStep(visit, env))
+		return withExitCode(k.runStep(visit, os.Environ()))
 	})
 }
 

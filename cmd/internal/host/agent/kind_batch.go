@@ -59,6 +59,10 @@ func (batchKind) setProgram(s *rankStart) error {
 	spec.SignalGroup = false
 	spec.MPI = nil
 	spec.Channel = true
+	batch, _ := batchOf(s.order.GetExec())
+	if batch.IsAllocation { // no script needs the directory, and each step says if it lacks its own
+		spec.SpareDirectory = "/tmp"
+	}
 	return nil
 }
 

@@ -78,6 +78,34 @@ srun: job N has been allocated resources
 COMPLETED|0:0
 call srun again`},
 
+	"a directory is missing": {`
+srun -N2 -D /nowhere pwd 2>said; grep -c 'going to /tmp instead' said
+salloc --no-shell -J astray -D /nowhere
+muster exec $(id astray) -- pwd; squeue -h -n astray -o '%Z %o'; scancel $(id astray)
+TMPDIR=/nowhere salloc srun echo step`, `
+/tmp
+/tmp
+2
+/tmp
+/nowhere (null)
+step`},
+
+	"only salloc's own variables select a job": {`
+salloc -J marked sh -c '
+	srun printenv SLURM_JOB_NAME
+	env -u MUSTER_SALLOC_JOB srun printenv SLURM_JOB_NAME
+	SLURM_JOB_ID=99999 srun printenv SLURM_JOB_NAME
+	SLURM_JOB_ID=99999 SLURM_NTASKS=7 SLURM_LABELIO=1 srun --jobid $SLURM_JOBID printenv SLURM_JOB_NAME'`, `
+marked
+printenv
+printenv
+0: marked`},
+
+	"srun --test-only starts nothing": {`
+srun --test-only -J tested touch ran 2>&1; echo $?; id tested; ls`, `
+srun: the job is valid, and would run 1 tasks on 1 nodes
+0`},
+
 	"srun has its own job": {`
 mkdir sub
 echo in | SLURM_JOB_ID=1 SLURM_GPUS=64 srun -l -N2 -n3 -c2 -D sub bash -c '
