@@ -58,6 +58,10 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
 }
 
+func summaryReason(job *musterv1.JobSummary) string {
+	return reasonOrTrouble(&musterv1.Condition{Status: job.Status, Reason: job.Reason}, job.Trouble)
+}
+
 func slowText(slow *musterv1.SlowRank) string {
 	return textIf(slow != nil, fmt.Sprintf("slow: rank %d on %s costs %d %%",
 		slow.GetTorchRank(), slow.GetMachine(), 100*slow.GetCostNs()/max(slow.GetStepNs(), 1)))
@@ -88,7 +92,7 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 			at(j.SubmittedUnixMs), at(j.StartedUnixMs), at(j.EndedUnixMs),
 			j.RanNs / int64(time.Second), j.TimeLimitNs / int64(time.Second),
 			j.Restarts, inHours(1000*j.GpuSeconds, csvHourDigits), j.PeakMemoryBytes,
-			j.Hosts, summaryLabels(j), j.Command, j.Reason, j.IdleGpus,
+			j.Hosts, summaryLabels(j), j.Command, summaryReason(j), j.IdleGpus,
 		}
 		for _, cell := range cells {
 			text := fmt.Sprint(cell)

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,6 +20,16 @@ func TestSummaries_BeginWithWastedGPUs(t *testing.T) {
 		{Job: "private", Status: live, Hosts: "c", Slow: &musterv1.SlowRank{}, Trouble: &musterv1.Trouble{Kind: musterv1.Trouble_KIND_SLOW, Gpus: 8}},
 	}}, false)
 	require.Regexp(t, `\nprivate +Live .*  slow; c\nstuck +Live .*  hung: at step 7; b\nlarge .*  cannot start: too large\nwell .*  a\n$`, out.String())
+}
+
+func TestSummariesCSV_CallsNoHungJobHealthy(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	require.NoError(t, SummariesCSV(&out, &musterv1.ListJobsResponse{Jobs: []*musterv1.JobSummary{{
+		Status: musterv1.Status_STATUS_LIVE, Command: "train", Reason: "all ranks are healthy",
+		Trouble: &musterv1.Trouble{Kind: musterv1.Trouble_KIND_HUNG, Text: "no progress"},
+	}}}))
+	require.Contains(t, out.String(), ",train,no progress,")
 }
 
 func TestExplanations_BeginWithTrouble(t *testing.T) {
