@@ -184,7 +184,7 @@ func TestQueries_ListAJobUnderThePartitionsOfItsHosts(t *testing.T) {
 	p.expect(t, "squeue -h -Si -p gpu -o %i", 0, `^1\n2\n3\n$`)
 	p.expect(t, "squeue -h -Si -p all -o %i", 0, `^1\n2\n3\n4_0\n$`)
 	p.expect(t, "scontrol show job 1", 0, ` Partition=gpu `)
-	p.must(t, "scancel -p cpu")
+	p.expect(t, "scancel -p cpu", 0, `^scancel: left out waiting jobs .*, such as 3; `)
 	p.become(t, "root")
 	p.must(t, "cluster set ended-worlds=0")
 	p.awaitHistory(t, "wrap-2")

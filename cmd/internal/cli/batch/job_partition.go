@@ -44,12 +44,37 @@ func (q *jobQuery) acceptsPartition(r *jobRow) bool {
 	if q.partitions == nil || slices.Contains(q.partitions, r.namedPartition()) {
 		return true
 	}
-	listed := strings.Split(r.partition(), ",")
-	if q.sparesUnplaced && r.runsAnywhere() && r.hosts == nil {
-		isUnselected := func(partition string) bool { return !slices.Contains(q.partitions, partition) }
-		return !slices.ContainsFunc(listed, isUnselected)
+	return accepts(q.partitions, strings.Split(r.partition(), ",")...)
+}
+
+// mayRunElsewhere reports whether a row that the filter accepts may yet get hosts outside it.
+func (q *jobQuery) mayRunElsewhere(r *jobRow) bool {
+	if accepts(q.partitions, r.namedPartition()) || !r.runsAnywhere() || r.hosts != nil {
+		return false
 	}
-	return accepts(q.partitions, listed...)
+	isUnselected := func(partition string) bool { return !slices.Contains(q.partitions, partition) }
+	return slices.ContainsFunc(strings.Split(r.partition(), ","), isUnselected)
+}
+
+// selectPartitions applies the filter --partition to rows whose partitions were read.
+func (q *jobQuery) selectPartitions(rows []*jobRow) (selected []*jobRow) {
+	for _, r := range rows {
+		switch {
+		case !q.acceptsPartition(r):
+		case q.sparesUnplaced && q.mayRunElsewhere(r):
+			q.spared = r
+		default:
+			selected = append(selected, r)
+		}
+	}
+	return selected
+}
+
+// noteSpared says so if scancel has left out a job that squeue lists for the same filter.
+func (k *call) noteSpared(q *jobQuery) {
+	if q.spared != nil {
+		k.notef("left out waiting jobs that may run in other partitions, such as %.80s; give their ids without -p", q.spared.id())
+	}
 }
 
 // readPartitions finds the partitions of the rows that name none, with one listing of hosts.

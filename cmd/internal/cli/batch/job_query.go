@@ -37,8 +37,9 @@ type jobQuery struct {
 	dependencies bool // rows need the ids of the jobs that they wait for
 	wholeArrays  bool // an array is one row, unless an id names elements
 
-	showsPartitions bool // rows need the partitions of their hosts
-	sparesUnplaced  bool // a filter omits a job that may yet run in another partition
+	showsPartitions bool    // rows need the partitions of their hosts
+	sparesUnplaced  bool    // a filter omits a job that may yet run in another partition
+	spared          *jobRow // the last such job
 
 	// A job is unsigned if the caller shares its owner with others, and it names no submitter.
 	takesUnsigned   bool   // such jobs count as the caller's
@@ -236,7 +237,7 @@ func (q *jobQuery) complete(ctx context.Context, cluster *client.Cluster, jobs [
 	needsPartitions := q.showsPartitions || q.partitions != nil
 	if err == nil && needsPartitions {
 		err = readPartitions(ctx, cluster, rows)
-		rows = slices.DeleteFunc(rows, func(r *jobRow) bool { return !q.acceptsPartition(r) })
+		rows = q.selectPartitions(rows)
 	}
 	if err == nil && q.dependencies {
 		err = readDependencies(ctx, cluster, rows)

@@ -67,6 +67,7 @@ func runScancel(k *call) error {
 		return c.signalAll()
 	})
 	k.noteUnsigned(c.query)
+	k.noteSpared(c.query)
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && areOwnJob(c.query.ids) {
 		return c.cancelFromInside(err)
 	}
