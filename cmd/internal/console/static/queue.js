@@ -20,10 +20,10 @@ const queue = (...worlds) => query("queue " + worlds, { on: e => Boolean(e.world
 const starts = w => w.startsByUnixMs && "by " + timeText(w.startsByUnixMs);
 
 /** Returns the position of a waiting world and its reason, if they are known. @param {World} world */
-export function turn({ world = "", generation }) {
+export function turn({ world = "", generation, trouble }) {
   const answer = hasLeader() && !hasOldRules() ? queue(world).data : undefined, w = answer?.worlds?.find(w => w.generation === generation);
   return w && [h("a", { href: "#/queue" }, `Position ${count(w.position)} of ${count(answer?.total)}`), starts(w) && ", starts " + starts(w),
-    h("p", null, prose(capital(w.why)))];
+    w.why !== trouble?.text && h("p", null, prose(capital(w.why)))];
 }
 
 /** @param {Queued} w */

@@ -86,7 +86,7 @@ export function unitOf({ spec, labels }) {
 
 /** Rewords the start of a server's sentence. Findings on collectives keep their ranks. @param {string} unit */
 export const inUnits = (unit, text = "") => text
-  .replace(/^(every|all|\d+ of \d+) rank/, "$1 " + unit)
+  .replace(/^(every|all|(?:it waits for room for )?\d+ of \d+) rank/, "$1 " + unit)
   .replace(/(?<=^|in a row; the last time, )rank(?= \d+ on \S+(:| (exited|ended|was ended|could not|has made no|has reported no)))/, unit);
 
 /** @param {Host} host */

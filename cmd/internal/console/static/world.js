@@ -19,7 +19,7 @@ import { ALL_JOBS, jobLink, option, rankLink, route, setOptions, worldLink } fro
 import { record } from "./summary.js";
 import { worldTimeline } from "./timeline.js";
 import {
-  bytes, capital, causeOf, causeText, count, duration, ended, inUnits, labelText, limit, plain, plural, procCause, processors, program, rankLook,
+  STATUS, bytes, capital, causeOf, causeText, count, duration, ended, inUnits, labelText, limit, plain, plural, procCause, processors, program, rankLook,
   ranksText, since, size, statusOf, timeText, union, unitOf, worldLook,
 } from "./words.js";
 
@@ -92,7 +92,8 @@ function why(w, isLatest, m, explained) {
   const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
-  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: ")).filter(note => note !== w.trouble?.text);
+  const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "))
+    .filter(note => note !== w.trouble?.text).map(note => inUnits(unit, note));
   // A job that only reports its stall stays Live, so its notes must not hide below the output.
   const isLive = statusOf(w) === "STATUS_LIVE";
   return h("section", { key: "why", class: "card focus why" },
@@ -107,7 +108,7 @@ function why(w, isLatest, m, explained) {
       ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, capital(unit), " ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
       ["Slow", w.slow && [h("a", { href: rankLink(w.slow.rank ?? 0) }, capital(unit), " ", w.slow.rank ?? 0), " on ", machine(w, w.slow.machine)]],
       ["When", cause && [timeText(cause.atUnixMs), dim(`, ${since(cause.atUnixMs)} ago`)]],
-      [ended(w) ? "Outcome" : "Now", cause && !reason.startsWith(text) && `${worldLook(w).word}: ${reason}`],
+      [ended(w) ? "Outcome" : "Now", cause && !reason.startsWith(text) && `${STATUS[statusOf(w)].word}: ${reason}`],
       ["Queue", queued],
       ["Missing", missing.length && capital(ranksText(missing, unit))],
       ["Note", !isLive && notes?.length && notes.map(note => h("p", null, prose(capital(note))))],
