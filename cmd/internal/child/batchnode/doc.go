@@ -53,6 +53,7 @@
 //	head.go                 the script, and the end of the job
 //	head_blame.go           which failed task is the cause of a failed job
 //	head_notes.go           the lines that say why a job has ended
+//	head_hang.go            the line that says that it hangs
 //	visit_head.go           steps from outside, with their variables and directory
 //	room.go                 which nodes and GPUs a step gets, and when
 //
