@@ -267,7 +267,7 @@ var commandRows = []commandRow{
 
 	{"sbatch --export NONE --dependency afterok:$id --wrap sleep", securedJob, []cell{
 		{wholeJob + "array task waiting", 0, `^Submitted batch job \d+\n$`},
-		{"replica", 0, `^sbatch: there is no job $id, so this one does not wait for it\nSubmitted`},
+		{"replica", 0, `^Submitted batch job \d+\nsbatch: there is no job $id, so this one does not wait for it\n$`},
 	}},
 	{"srun --jobid $id true", sharedJob, []cell{ // the host of this test answers like an older agent
 		{single + "task after", 1, `too old for steps from outside: upgrade it, or use 'muster exec $world'`},

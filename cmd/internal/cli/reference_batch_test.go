@@ -25,10 +25,17 @@ func (s *session) batchJobs() {
 	s.command("srun")
 	completes("muster sbatch --wait --output step.out --wrap 'srun --label echo hello'")
 	s.runs("cat step.out")
+	s.runs("muster srun --label echo hello")
+	s.deleteAllocation("echo")
 	s.command("salloc")
 	s.runs("muster salloc --time 10 srun echo hello")
+	s.deleteAllocation("interactive")
+}
+
+// deleteAllocation waits for the end of the job with a name of Slurm's, and deletes it.
+func (s *session) deleteAllocation(name string) {
 	s.hidden(func() {
-		s.runs("muster squeue --noheader --states all --name interactive --format %i")
+		s.runs("muster squeue --noheader --states all --format %i --name " + name)
 		number := s.last
 		s.runs("muster wait " + number)
 		s.runs("muster world delete " + number)
