@@ -47,13 +47,25 @@ var guards = []guard{
 
 func (g guard) file(release string) string { return filepath.Join(releasesDir, release, g.name+".txt") }
 
-// list returns the entries of a release. A release that is older than the guard has none.
+// corrected has the right result for a released entry that was wrong. The guard requires that one
+// instead. Each must be named in deploy/docs/reference/releases.md.
+var corrected = map[string]string{
+	"srun: it is in no job: 1": "srun: it is in no job: 0", // as under Slurm, it gets one and runs its program
+}
+
+// list returns the entries of a release, as corrected. One that is older than the guard has none.
 func (g guard) list(t *testing.T, release string) []string {
 	text, err := os.ReadFile(g.file(release))
 	if !errors.Is(err, fs.ErrNotExist) {
 		require.NoError(t, err)
 	}
-	return lines(string(text))
+	entries := lines(string(text))
+	for i, entry := range entries {
+		if right, isCorrected := corrected[entry]; isCorrected {
+			entries[i] = right
+		}
+	}
+	return entries
 }
 
 // released returns the entries of all releases.
