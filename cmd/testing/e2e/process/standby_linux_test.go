@@ -160,6 +160,7 @@ func TestStandby_StartsCold(t *testing.T) {
 	var worlds []*standbyWorld
 	for _, one := range cases {
 		files := map[string]string{"main.py": importsLibrary, "site-packages/library.py": one.library}
+		files["site-packages/tqdm/__init__.py"] = "" // without it, a tqdm of the machine would come first
 		files["site-packages/tqdm/keeps.py"] = `KEPT = {k: v for k, v in os.environ.items() if k == "MUSTER_ATTEMPT"}`
 		files["site-packages/tqdm/picks.py"] = `[int(os.environ[k]) for k in os.environ if k == "MASTER_PORT"]`
 		worlds = append(worlds, newStandbyWorld(t, c, one.name, files).create(one.flags+" -- python main.py"))
