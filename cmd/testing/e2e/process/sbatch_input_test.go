@@ -60,7 +60,7 @@ func TestSbatch_BadInput(t *testing.T) {
 			"echo '#!/bin/sh' >big.sh; truncate -s 100M big.sh; sbatch big.sh": `big\.sh: the script is too large`,
 			"{ echo '#!/bin/sh'; yes 2>/dev/null; } | sbatch":                  "the script is too large",
 			"scontrol show hostnames 'gpu[1-1000000000]'":                      "host list",
-			"srun true": "'muster shell'.*'muster submit --wait",
+			"srun --jobid 999999 true":                                         "Unable to confirm allocation for job 999999",
 		} {
 			requireOneLine(t, u, command, cause)
 		}
