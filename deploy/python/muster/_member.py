@@ -147,6 +147,8 @@ class Member:
             return
         if self._callback:
             self._callback.finish()
+        if self._hosted:
+            _stop.await_callbacks()  # the report ends the grace period, and a callback may still be saving
         if not self._ending.acquire(blocking=False):
             return
         atexit.unregister(self._at_exit)

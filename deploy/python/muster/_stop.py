@@ -79,6 +79,8 @@ class Callback(threading.Thread):
 
 # The request to stop this process.
 process = Latch()
+# The callbacks of on_stop().
+_callbacks: list[Callback] = []
 
 
 def _handle(number: int, _frame: object) -> None:
@@ -109,7 +111,18 @@ def on_stop(callback: Callable[[Stop], object], *, signals: Iterable[int] = (sig
     """
     for number in signals:
         signal.signal(number, _handle)
-    atexit.register(Callback(process, callback).finish)
+    thread = Callback(process, callback)
+    _callbacks.append(thread)
+    atexit.register(thread.finish)
+
+
+def await_callbacks() -> None:
+    """After a request to stop, wait for the callbacks of on_stop(). A callback waits for none, or two could block each other."""
+    is_in_callback = isinstance(threading.current_thread(), Callback)
+    if process.stop is None or is_in_callback:
+        return
+    for callback in _callbacks:
+        callback.finish()
 
 
 def stopping() -> bool:

@@ -164,6 +164,27 @@ while not muster.stopping():
         operator.wait("drained", "ended", timeout=PATIENCE)
         self.assertEqual([Path(f"saved{rank}").read_text() for rank in (0, 1)], ["drained 2 hush False", "drained 2 hush True"])
 
+    def test_stop_waits_for_the_callback(self):
+        saves = """
+def save(stop):
+    time.sleep(0.5)
+    pathlib.Path(muster.world() + ".saved").touch()
+muster.on_stop(save)
+"""
+        endings = {
+            "at-exit": "muster.join().wait()",
+            "after-block": "with muster.join() as me: me.wait()",
+            "in-callbacks": "for _ in 1, 2: muster.on_stop(lambda stop: (save(stop), me.leave()))\nme = muster.join()\nme.wait()",
+        }
+        for world, ending in endings.items():
+            with self.subTest(world):
+                host(world, saves + ending)
+                eventually(lambda: [p.assignment.claimed for p in operator.procs(world)] == [True])
+                view = api.ViewStopRequest(operation=operator.stop(world).operation)
+                operator.wait(world, "ended", timeout=PATIENCE)
+                self.assertTrue(Path(world + ".saved").exists())
+                self.assertEqual(operator.call(view).targets[0].outcome, "stopped")
+
     def test_log_file_ends_with_the_reason(self):
         Path("ends.log").touch()
         program = "import muster\nwith muster.join() as me: print(me.wait().reason)"
