@@ -189,6 +189,9 @@ func usePython(t *testing.T, c *Cluster, binary, tree string) {
 	for part, source := range map[string]string{"muster": tree, "tests": filepath.Dir(oldRelease(t))} {
 		require.NoError(t, os.CopyFS(filepath.Join(dir, part), os.DirFS(filepath.Join(source, "deploy", "python", part))))
 	}
+	if binary == oldRelease(t) {
+		joinBeforeOnStop(t, filepath.Join(dir, "tests", "test_members.py"))
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, python, append([]string{"-m", "unittest"}, tests...)...)
@@ -198,4 +201,17 @@ func usePython(t *testing.T, c *Cluster, binary, tree string) {
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Contains(t, string(out), fmt.Sprintf("Ran %d tests", len(tests)))
+}
+
+// joinBeforeOnStop swaps two calls in the program of test_progress_and_drain, and leaves its
+// assertions alone. Python runs exit handlers in reverse order. So with on_stop first, a package up
+// to v1.3.0 reports the stop while the callback still saves, whatever the servers are. The package
+// of this tree must pass the test as it was released.
+func joinBeforeOnStop(t *testing.T, path string) {
+	const onStop, join = "muster.on_stop(save)\n", "if muster.rank():\n    muster.join()\n"
+	source, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Contains(t, string(source), onStop+join)
+	swapped := strings.Replace(string(source), onStop+join, join+onStop, 1)
+	require.NoError(t, os.WriteFile(path, []byte(swapped), 0o600))
 }
