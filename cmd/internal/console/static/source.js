@@ -205,7 +205,7 @@ export async function readWorlds(filter) {
     list.push(...page.worlds ?? []);
   } while (page.nextPageToken && list.length < PAGE);
   feed.clockNs = Number(page.clockNs ?? 0);
-  return { list, number: page.number };
+  return { list, more: Boolean(page.nextPageToken), number: page.number };
 }
 
 /** Queries the latest generation of each world that a search finds. @param {string} text */

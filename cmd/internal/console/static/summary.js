@@ -90,20 +90,23 @@ async function readSummaries(request) {
   return null;
 }
 
-/** Reads the active jobs from the state of this server. @param {JobFilter} request @returns {Promise<Summary[]>} */
+/** Reads the active jobs from the state of this server. @param {JobFilter} request */
 async function readWithoutLeader({ statuses = [] }) {
   const { jobs = [] } = await call("JobService/Jobs", { stale: true });
-  const worlds = (await readWorlds({ statuses, order: "ORDER_TROUBLE" })).list.filter(w => !w.replica);
-  return [
+  const page = await readWorlds({ statuses, order: "ORDER_TROUBLE" });
+  const worlds = page.list.filter(w => !w.replica);
+  /** @type {Summary[]} */
+  const list = [
     ...jobs.map(job => ({ ...job, ...job.condition, parts: sums(job.roles) })),
     ...worlds.map(w => ({ ...w, ...w.condition, job: w.world, kind: /** @type {const} */ ("KIND_WORLD"), ranks: w.wanted ?? w.joined })),
   ].filter(job => statuses.every(status => status === job.status));
+  return { list: list.sort(byUrgency), more: page.more, partial: true };
 }
 
 /** @param {JobFilter} request @returns {Promise<{list: Summary[], more?: boolean, partial?: boolean}>} */
 async function read(request) {
   const first = await readSummaries(request);
-  if (!first) return { list: (await readWithoutLeader(request)).sort(byUrgency), partial: true };
+  if (!first) return readWithoutLeader(request);
   // However long the list is, it must hide no trouble.
   const troubled = first.more ? await readSummaries({ ...request, onlyTroubled: true, endedWithinNs: "0" }) : null;
   const distinct = new Map([...first.list, ...troubled?.list ?? []].map(job => [job.generation, job]));
@@ -149,7 +152,7 @@ export function jobList() {
     (!q.data || q.error) && pending(q),
     list.length ? table("jobs", ["Job", "State", "Size", "GPUs", "Where or why", "Ran", "Owner", "Team"], shown.map(row))
       : q.data && [notes(["No job matches."]), copy("muster submit -- echo hello")],
-    (more || list.length > shown.length) && notes(["There are more jobs. Use a filter to find them."]),
+    (more || list.length > shown.length) && notes([`There are more jobs. Use ${partial ? "the search" : "a filter"} to find them.`]),
   ];
 }
 

@@ -159,6 +159,9 @@ func TestManyWorlds(t *testing.T) {
 		p.visit("#/?q=ates")
 		p.click(".jobs a", "latest")
 		p.see("h1", "latest")
+
+		withOldLeader := s.enter(answering("ListJobs", 501, `() => ({ code: "unimplemented", message: "refused" })`))
+		withOldLeader.see(".note", "There are more jobs. Use the search")
 	})
 }
 
