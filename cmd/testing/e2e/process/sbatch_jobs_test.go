@@ -101,7 +101,8 @@ for ((step = 2; ; step++)); do echo $step >$MUSTER_PROGRESS; sleep 0.1; done'`)
 		require.Len(t, troubled(), 1)
 		u.write("go", "")
 		u.shows("^None", "squeue", "-h", "-j", id, "-o", "%r")
-		require.Empty(t, troubled())
+		// A busy machine can delay a step by two seconds, which is another hang.
+		u.Eventually("no job in trouble", func() bool { return len(troubled()) == 0 })
 		u.must("scancel", id)
 	})
 	subtests.run("--preemptible gives way, and runs again", func(t *testing.T, u *batchUser) {

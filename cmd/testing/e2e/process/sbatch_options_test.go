@@ -29,6 +29,8 @@ func TestSbatch_BeyondTheRecordings(t *testing.T) {
 			require.Regexp(t, `\A(Submitted batch job )?\d+\n(muster: warning: .*\n){2}sbatch: Warning: can't run .*\z`,
 				u.sh("sbatch "+options+" job.sh 2>&1"))
 		}
+		// A job that starts late would create its output file while the directory is removed.
+		u.Eventually("the end of both jobs", func() bool { return u.sh("squeue --noheader") == "" })
 	})
 	t.Run("directories are created", func(t *testing.T) {
 		u := p.user(t)

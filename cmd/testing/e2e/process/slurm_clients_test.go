@@ -64,7 +64,7 @@ func TestSlurmClients_Toil(t *testing.T) {
 	}
 	u := namedPool(t, OneServer).clientUser(t, debianPrefix)
 	id := u.sh(need.DebianPython + " toil_flow.py ./store --batchSystem slurm --disableCaching")
-	require.Equal(t, id+"|COMPLETED", u.sh("sacct -nXP -o JobID,State"))
+	require.Equal(t, id+"|COMPLETED", u.sh("sacct -nXP -S now-1days -o JobID,State"))
 }
 
 // batchtools takes the fourth word of both streams for the id, and its template has an account.
@@ -79,7 +79,7 @@ func TestSlurmClients_Batchtools(t *testing.T) {
 	u.env = append(u.env, "USER=ann")
 	require.Equal(t, "result: lab\nexpired: 0\nkilled: TRUE", u.sh("Rscript batchtools.R"))
 	u.Eventually("the end of both jobs", func() bool { return u.sh("squeue --noheader") == "" })
-	require.Regexp(t, `\ACOMPLETED\nCANCELLED.*\z`, u.sh("sacct -nXP -o State"))
+	require.Regexp(t, `\ACOMPLETED\nCANCELLED.*\z`, u.sh("sacct -nXP -S now-1days -o State"))
 }
 
 func TestSlurmClients_Reportseff(t *testing.T) {
