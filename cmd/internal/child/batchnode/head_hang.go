@@ -1,16 +1,30 @@
 package batchnode
 
-import "strings"
+import (
+	"regexp"
+	"strings"
+)
 
 // A hang that the cluster only reports leaves one line in the file with the script's standard
 // error. If the cluster ends the attempt instead, the line about that stop has the finding.
+//
+// One hang can get two verdicts: before PyTorch's timeout, and at the limit of --hang-after. They
+// name the same ranks and collective, but differ in how long those have waited. The lines of code
+// that follow may differ too, if a rank is in a loop.
+
+// identityOfHang returns the part of a finding that stays while its hang lasts.
+func identityOfHang(finding string) string {
+	changing := regexp.MustCompile(` waited (in it )?for .*| for \d[\d.hms]*`)
+	return changing.ReplaceAllString(finding, "")
+}
 
 // receiveHang passes a finding on to the head. It drops a repetition, as by a new agent.
 func (n *node) receiveHang(finding string) {
-	if finding == n.lastHang {
+	hang := identityOfHang(finding)
+	if hang == n.lastHang {
 		return
 	}
-	n.lastHang = finding
+	n.lastHang = hang
 	select {
 	case n.hangs <- finding:
 	default: // the script has ended
