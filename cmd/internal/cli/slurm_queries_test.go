@@ -193,6 +193,14 @@ func TestQueries_ListAJobUnderThePartitionsOfItsHosts(t *testing.T) {
 	p.expect(t, "sacct -XnP -j 1,4 -r cpu -o JobID,Partition", 0, `^4\|cpu\n$`)
 }
 
+func TestQueries_ShowTheOwnerTheQOSOfPrivateJobs(t *testing.T) {
+	p := newPartitionedPool(t)
+	for _, flags := range []string{"-q high", "-q later -d afterany:1", "-q many --array 0-1"} {
+		p.replay(t, "#!/bin/sh\n#MUSTER --private\nsleep\n", "sbatch --export NONE "+flags)
+	}
+	p.expect(t, "sacctmgr -nP show qos format=name", 0, `^normal\nhigh\nlater\nmany\n$`)
+}
+
 func TestQueries_ShowTheLimitWithWhichADependentJobStarts(t *testing.T) {
 	p := newPartitionedPool(t)
 	p.become(t, "root")

@@ -72,8 +72,15 @@ func runSacctmgr(k *call) error {
 		if err != nil {
 			return err
 		}
-		own := &jobQuery{mine: true, endedWithin: recentAccounts}
+		own := &jobQuery{mine: true, endedWithin: recentAccounts, details: true}
 		jobs := own.wholeJobs(listing, newUserNames(me))
+		// The QOS of a private job is only in its spec.
+		private := slices.DeleteFunc(slices.Clone(jobs), func(r *jobRow) bool { return !r.job.Private })
+		detailed, err := own.complete(ctx, cluster, private, nil)
+		if err != nil {
+			return err
+		}
+		jobs = append(jobs, detailed...)
 		return report.print(k.cmd.OutOrStdout(), q.lines(me.Grant.GetTeam(), jobs))
 	})
 }
