@@ -51,6 +51,7 @@ type leadership struct {
 	sessions Sessions
 	counts   *counts
 	keys     Keys
+	reword   func([]*musterv1.Event) // see System.RewordPosts
 	log      hclog.Logger
 	now      func() time.Time
 	wallMs   func() int64
@@ -99,6 +100,7 @@ func newLeadership(t Term, s *System) *leadership {
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
 	l.pmi = pmi.NewTable(pmiState{l})
+	l.reword = s.reword
 	l.notifier = webhook.New(webhook.Source{Next: l.nextNotice, Confirm: l.confirmNotice}, s.poster, &s.counts.notified, s.log.Named("notify"))
 	return l
 }
@@ -333,6 +335,9 @@ func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 // nextNotice reads what to post of a world, or with generation 0 of the cluster.
 func (l *leadership) nextNotice(generation uint64) (next *fsm.Notice) {
 	l.state.Read(func(s *fsm.State) { next = s.NextNotice(generation) })
+	if next != nil && l.reword != nil {
+		l.reword(next.Events)
+	}
 	return next
 }
 

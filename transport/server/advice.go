@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/form"
+	"muster/transport/rpcstatus"
 )
 
 // Answers about a batch job advise what sbatch takes: see form.BatchAdvice. The servers reword
@@ -24,9 +26,13 @@ var batchLabels = []string{".title", ".x-cpus"}
 func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	resp, err := handle(ctx, req)
 	if err != nil {
-		return resp, err
+		return resp, s.advisedRefusal(req, err)
 	}
 	switch r := resp.(type) {
+	case *musterv1.UpsertWorldResponse:
+		return advised(s, r), nil
+	case *musterv1.SubmitJobResponse:
+		return advised(s, r), nil
 	case *musterv1.ExplainResponse:
 		return advised(s, r), nil
 	case *musterv1.FindJobResponse:
@@ -43,6 +49,49 @@ func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServ
 		adviseEach(s, r.Generations)
 	}
 	return resp, nil
+}
+
+// AdviseEvents replaces each event that advises a batch job by a copy in the terms of sbatch.
+func (s *Server) AdviseEvents(events []*musterv1.Event) { adviseEach(s, events) }
+
+// advisedRefusal rewords the refusal to repeat, requeue or change a job, if it names a flag.
+func (s *Server) advisedRefusal(req any, err error) error {
+	refusal := rpcstatus.Refusal(err)
+	if refusal.GetReason() != musterv1.Reason_REASON_CONTRADICTS || !strings.Contains(refusal.Message, "--") {
+		return err
+	}
+	var job *musterv1.JobSummary
+	switch q := req.(type) {
+	case *musterv1.UpsertWorldRequest:
+		if q.Again { // otherwise a job of that name is another one
+			job = s.summaryOf(q.GetSpec().GetWorld(), q.EndedGeneration)
+		}
+	case *musterv1.ChangeJobRequest:
+		job = s.summaryOf(q.Job, q.Generation)
+	case *musterv1.RestartRequest:
+		if q.Requeue {
+			job = s.summaryOf(q.World, 0)
+		}
+	}
+	caller, _ := fsm.LabelValue(job.GetLabels(), fsm.AttendedLabel)
+	switch {
+	case refusal.Field == "requeue" && whyNotAgain[caller] != "":
+		refusal.Message = fmt.Sprintf("cannot requeue job %s: %s", job.Job, whyNotAgain[caller])
+	case s.isOfBatchJob(job):
+		refusal.Message = form.BatchAdvice(refusal.Message)
+	default:
+		return err
+	}
+	return rpcstatus.Error(refusal)
+}
+
+// summaryOf returns the job that a name or a number means, or nil. Generation 0 is the latest.
+func (s *Server) summaryOf(name string, generation uint64) *musterv1.JobSummary {
+	var found *musterv1.FindJobResponse
+	s.local(func(st *fsm.State) {
+		found, _ = st.FindJob(fsm.AllRights(), &musterv1.FindJobRequest{Name: name, Generation: generation})
+	})
+	return found.GetJob()
 }
 
 func adviseEach[V proto.Message](s *Server, views []V) {
@@ -83,11 +132,11 @@ func (s *Server) isOfBatchJob(view proto.Message) bool {
 		if v.Kind != musterv1.Event_KIND_JOB {
 			return s.isBatchWorld(v.World, v.Generation)
 		}
-		var found *musterv1.FindJobResponse
-		s.local(func(st *fsm.State) {
-			found, _ = st.FindJob(fsm.AllRights(), &musterv1.FindJobRequest{Name: v.Job, Generation: v.Generation})
-		})
-		return s.isOfBatchJob(found.GetJob())
+		return s.isOfBatchJob(s.summaryOf(v.Job, v.Generation))
+	case *musterv1.UpsertWorldResponse: // it may lack the name
+		return s.isOfBatchJob(s.summaryOf(fmt.Sprint(v.Generation), v.Generation))
+	case *musterv1.SubmitJobResponse:
+		return s.isOfBatchJob(s.summaryOf(v.Job, v.Generation))
 	}
 	return false
 }
@@ -141,6 +190,10 @@ func visitTexts(view proto.Message, visit func(*string)) {
 		visit(&v.Text)
 	case *musterv1.QueuedWorld:
 		visit(&v.Why)
+	case *musterv1.UpsertWorldResponse:
+		visit(&v.Note)
+	case *musterv1.SubmitJobResponse:
+		visit(&v.Note)
 	}
 }
 

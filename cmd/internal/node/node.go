@@ -211,6 +211,7 @@ func (n *Node) assemble() {
 		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})
 	}
 	n.system.SignPosts(cmp.Or(cfg.PostKeys, cfg.Keys).WebhookKeys)
+	n.system.RewordPosts(n.server.AdviseEvents)
 	if cfg.Poster != nil {
 		n.system.PostThrough(cfg.Poster)
 	}
