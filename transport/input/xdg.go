@@ -47,13 +47,46 @@ func (x XDG) IsRelative(path string) bool {
 // warned has the paths that WarnIfRelative has named.
 var warned sync.Map
 
+// held has the warnings that HoldWarnings keeps back.
+var held struct {
+	sync.Mutex
+	holders int
+	text    string
+}
+
+// HoldWarnings keeps back the warnings of WarnIfRelative until release is called, once. It is for a
+// command whose result must be its first line.
+func HoldWarnings() (release func()) {
+	held.Lock()
+	defer held.Unlock()
+	held.holders++
+	return func() {
+		held.Lock()
+		held.holders--
+		held.Unlock()
+		printUnlessHeld("")
+	}
+}
+
+// printUnlessHeld prints the warnings that were kept back and then text, or keeps that back too.
+func printUnlessHeld(text string) {
+	held.Lock()
+	defer held.Unlock()
+	held.text += text
+	if held.holders == 0 && held.text != "" {
+		fmt.Fprint(os.Stderr, held.text)
+		held.text = ""
+	}
+}
+
 // WarnIfRelative prints a warning to standard error, once for each path.
 func (x XDG) WarnIfRelative(path string) {
 	if !x.IsRelative(path) {
 		return
 	}
 	if _, again := warned.LoadOrStore(path, true); !again {
-		fmt.Fprintf(os.Stderr, "muster: warning: %s is relative, so %s is found only from this directory; set it to an absolute path\n", x, path)
+		printUnlessHeld(fmt.Sprintf(
+			"muster: warning: %s is relative, so %s is found only from this directory; set it to an absolute path\n", x, path))
 	}
 }
 

@@ -53,7 +53,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 		return int(code)
 	}
 	if !c.Parsed {
-		err = &parse.UsageError{Err: err}
+		err = cmp.Or[error](missingSlurmCommand(cmd), &parse.UsageError{Err: err})
 	}
 	if s := daemon.SignalOf(ctx); s != 0 && errors.Is(err, context.Canceled) {
 		err = base.WithCode(daemon.SignalExit+int(s), errors.New("interrupted by "+unix.SignalName(s)))

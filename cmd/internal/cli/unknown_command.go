@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/parse"
 )
 
@@ -19,14 +20,21 @@ func unknownCommand(cmd *cobra.Command) string {
 	return args[0]
 }
 
+// missingSlurmCommand returns the error for a command of Slurm that Muster lacks, or else nil.
+func missingSlurmCommand(cmd *cobra.Command) error {
+	word := unknownCommand(cmd)
+	nearest := commandsForSlurm[word]
+	if nearest == "" {
+		return nil
+	}
+	return base.WithCode(base.ExitUsage, fmt.Errorf("there is no %s as in Slurm; the nearest command is 'muster %s'", word, nearest))
+}
+
 // commandHint names the command that was probably meant, if cmd was given an unknown one.
 func commandHint(cmd *cobra.Command) string {
 	word := unknownCommand(cmd)
 	if word == "" {
 		return ""
-	}
-	if nearest := commandsForSlurm[word]; nearest != "" {
-		return fmt.Sprintf("Muster does not have Slurm's %s. The nearest command is 'muster %s'.\n", word, nearest)
 	}
 	var names, deeper []string
 	for _, child := range availableCommands(cmd) {

@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"muster/fsm/id"
@@ -86,7 +87,26 @@ func (e explanation) world() {
 }
 
 func (e explanation) reason() string {
-	return reasonOrTrouble(e.r.GetWorld().GetCondition(), e.r.GetWorld().GetTrouble())
+	reason := reasonOrTrouble(e.r.GetWorld().GetCondition(), e.r.GetWorld().GetTrouble())
+	return reasonOrLimit(reason, e.r)
+}
+
+// reasonOrLimit replaces the reason "waits for hosts" if a limit of the team holds a world back.
+// The state has that reason for all of the queue, and only the scheduler's note names the limit.
+func reasonOrLimit(reason string, worlds ...*musterv1.ExplainResponse) string {
+	if !strings.HasPrefix(reason, "waits for hosts") {
+		return reason
+	}
+	limit := regexp.MustCompile(`in the queue: ([^;]*(?:team \S+ (?:has a|may hold|is reserved)|limit per user)[^;]*)`)
+	for _, world := range worlds {
+		for _, note := range world.GetNotes() {
+			match := limit.FindStringSubmatch(note)
+			if match != nil {
+				return "waits for a limit of its team: " + match[1]
+			}
+		}
+	}
+	return reason
 }
 
 // why writes the reason of the status, the first cause, and the program's last lines. It omits a

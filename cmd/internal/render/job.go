@@ -197,7 +197,7 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 		UTCText(c.GetSinceUnixMs(), "2006-01-02 15:04:05 UTC"), agoText(answer.GetNowUnixMs(), c.GetSinceUnixMs(), 0),
 		troubleSuffix(job.GetTrouble()))
 	if reason := reasonOrTrouble(c, job.GetTrouble()); reason != "" {
-		t.Line("why: %s", OneLine(reason))
+		t.Line("why: %s", OneLine(reasonOrLimit(reason, worlds...)))
 	}
 	if cause := jobCauseText(job); cause != "" {
 		t.Line("first cause: %s", cause)

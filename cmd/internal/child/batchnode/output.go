@@ -48,14 +48,25 @@ func openOutput(path string, appends bool, umask uint32, report func(error)) (*o
 		dir, _ := filepath.Split(path) // Dir would resolve ".." without regard to links
 		err = os.MkdirAll(dir, os.FileMode(0o777&^umask))
 		if err != nil {
-			return nil, fmt.Errorf("cannot create the directory of the output file %q: %v", path, errors.Unwrap(err))
+			return nil, fmt.Errorf("cannot create the directory of the output file %q: %s", path, whyNotOpened(err))
 		}
 		file, err = os.OpenFile(path, flags, os.FileMode(0o666&^umask))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot write the output file %q: %v", path, errors.Unwrap(err))
+		return nil, fmt.Errorf("cannot write the output file %q: %s", path, whyNotOpened(err))
 	}
 	return &outputFile{file: file, report: report}, nil
+}
+
+// whyNotOpened describes an error of package os without its path. It names the user who lacks a
+// permission, since a job may run as another one than its submitter.
+func whyNotOpened(err error) string {
+	why := fmt.Sprint(errors.Unwrap(err))
+	if !errors.Is(err, os.ErrPermission) {
+		return why
+	}
+	name := cmp.Or(ownUserName(), fmt.Sprint(os.Getuid()))
+	return fmt.Sprintf("%s for the Unix user %s; choose another path, or ask an operator to set your --unix-user", why, name)
 }
 
 func (f *outputFile) Write(p []byte) (int, error) {

@@ -167,3 +167,10 @@ func TestHead_ExplainsAStopAfterItsScript(t *testing.T) {
 	require.Empty(t, after(&failure{code: 7}, "a task has failed"))
 	require.Regexp(t, `CANCELLED AT \S+ \*\*\* canceled`, after(nil, "canceled by ann: time limit"))
 }
+
+func TestOutput_NamesTheUserWhoLacksPermission(t *testing.T) {
+	require.Regexp(t, "^permission denied for the Unix user "+ownUserName()+`\d*; .* --unix-user$`,
+		whyNotOpened(&os.PathError{Path: "out", Err: syscall.EACCES}))
+	_, err := openOutput(t.TempDir(), false, noUmask, nil)
+	require.Regexp(t, `": is a directory$`, err.Error())
+}

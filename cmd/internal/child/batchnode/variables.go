@@ -82,15 +82,20 @@ func (env variables) set(value any, names ...string) {
 	}
 }
 
+// ownUserName returns the Unix user of this process; "" if it has no name.
+func ownUserName() string {
+	account, err := user.Current()
+	if err != nil {
+		return os.Getenv("USER")
+	}
+	return account.Username
+}
+
 // names returns this node's values for file name patterns such as %x-%j.out.
 func (n *node) names() slurm.Names {
-	name := os.Getenv("USER")
-	if account, err := user.Current(); err == nil {
-		name = account.Username
-	}
 	return slurm.Names{
 		JobID: n.cfg.JobID, ArrayJobID: n.cfg.ArrayJobID, ArrayTaskID: n.cfg.ArrayTaskID,
-		JobName: n.batch.Name, User: name, Node: n.cfg.Own.Name, NodeID: n.cfg.Rank,
+		JobName: n.batch.Name, User: ownUserName(), Node: n.cfg.Own.Name, NodeID: n.cfg.Rank,
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -64,9 +65,17 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 				return err
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				before, err := cluster.Teams(ctx, &musterv1.TeamsRequest{})
+				if err != nil && base.ExitCode(err) != base.ExitFailed { // SetTeam explains a refusal better
+					return err
+				}
 				answer, err := cluster.SetTeam(ctx, req)
 				if err != nil {
 					return err
+				}
+				if before != nil && isNewTeam(ctx, cluster, before, req.Team) {
+					fmt.Fprintf(cmd.ErrOrStderr(),
+						"muster: note: team %s is new, and has no members; if the name is wrong, run 'muster team delete %[1]s'\n", req.Team)
 				}
 				team := answer.GetTeam()
 				parse.Warn(cmd.ErrOrStderr(),
@@ -113,6 +122,16 @@ func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamR
 		return nil, parse.Usagef("give a limit to change, such as --gpus 64; 'muster team list' shows the present ones")
 	}
 	return req, nil
+}
+
+// isNewTeam reports whether a team is not among those known, and no identity belongs to it.
+func isNewTeam(ctx context.Context, cluster *client.Cluster, known *musterv1.TeamsResponse, team string) bool {
+	if slices.ContainsFunc(known.Teams, func(t *musterv1.TeamView) bool { return t.Team == team }) {
+		return false
+	}
+	list, err := cluster.Identities(ctx, &musterv1.ListRequest{})
+	isMember := func(i *musterv1.Identity) bool { return i.GetRecord().GetGrant().GetTeam() == team }
+	return err == nil && !slices.ContainsFunc(list.Identities, isMember)
 }
 
 // excessWarning returns a warning if a team holds more than one of its new limits.

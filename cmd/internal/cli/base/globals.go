@@ -147,7 +147,8 @@ func (c *Globals) WithClient(cmd *cobra.Command, do func(*client.Client) error) 
 	if world, ok := c.worldOfPass(); ok {
 		return rank{c: c, cmd: cmd, world: world, pass: muster}.run(do)
 	}
-	return c.withLoginHint(do(muster))
+	err = c.withLoginHint(do(muster))
+	return c.withTitleHint(cmd, muster.Cluster(), err)
 }
 
 // IsOpen reports whether a cluster is open, so that requests travel without TLS.

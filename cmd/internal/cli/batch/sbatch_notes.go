@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"muster/cmd/internal/terminal"
+	"muster/transport/input"
 )
 
 // Some clients read both streams of a submission as one, and take the fourth word for the id. So
@@ -19,6 +20,8 @@ import (
 type heldWarnings struct {
 	bytes.Buffer
 	stderr io.Writer
+	// releaseInput prints the warnings of package input, which does not know the command.
+	releaseInput func()
 }
 
 // Progress implements submit.ProgressSplitter.
@@ -31,7 +34,7 @@ func (h *heldWarnings) Progress() io.Writer {
 
 // holdWarnings keeps back all that the command writes to its standard error, until releaseWarnings.
 func (k *call) holdWarnings() {
-	k.cmd.Root().SetErr(&heldWarnings{stderr: k.cmd.ErrOrStderr()})
+	k.cmd.Root().SetErr(&heldWarnings{stderr: k.cmd.ErrOrStderr(), releaseInput: input.HoldWarnings()})
 }
 
 // releaseWarnings prints what holdWarnings has kept back, if anything.
@@ -41,6 +44,7 @@ func (k *call) releaseWarnings() {
 		return
 	}
 	k.cmd.Root().SetErr(held.stderr)
+	held.releaseInput()
 	_, _ = held.WriteTo(held.stderr)
 }
 

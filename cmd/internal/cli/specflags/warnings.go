@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/host/hardware"
@@ -97,8 +99,17 @@ func WarnOfUpdate(ctx context.Context, cmd *cobra.Command, cluster *client.Clust
 	}
 }
 
+// BatchLog marks the standard error of a command whose flags describe a batch script. Muster sets
+// fewer variables for such a program, so fewer need a warning.
+type BatchLog struct{ io.Writer }
+
 // warnOverridden warns of each variable of a program that its ranks will not get.
 func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
+	_, isBatch := cmd.ErrOrStderr().(BatchLog)
+	if isBatch {
+		exec = proto.CloneOf(exec)
+		exec.Steps = true
+	}
 	check := func(flag, name string) {
 		if rankenv.Overrides(exec, name) {
 			remedy := cmp.Or(variableRemedies[name], "use another name, or set it in a wrapper script")
@@ -116,7 +127,7 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 // variableRemedies has advice for a user who tries to set one of these variables.
 var variableRemedies = map[string]string{
 	"MASTER_ADDR":               "give --advertise to 'muster run' or 'muster host'",
-	"MASTER_PORT":               "give --master-port, or export it in a batch script",
+	"MASTER_PORT":               "give --master-port",
 	"CUDA_VISIBLE_DEVICES":      "omit --devices to choose them yourself",
 	"HIP_VISIBLE_DEVICES":       "omit --devices to choose them yourself",
 	"TORCHELASTIC_MAX_RESTARTS": "give --restart and --max-restarts",

@@ -1,0 +1,49 @@
+package base
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// squeue shows the --job-name of a batch job, so people give it to other commands. Many jobs may
+// share that title. No command guesses which one is meant, but its error names the latest.
+
+// titleLabel is slurm.LabelName, which this package may not import.
+const titleLabel = ".title"
+
+// titleHintAge is how long after its end a job is named. It bounds the search of the history.
+const titleHintAge = 7 * 24 * time.Hour
+
+// withTitleHint adds an id to the error for an unknown job, if a job of the caller has that title.
+// Servers and commands report an unknown job by errors of several types, but in the same words.
+func (c *Globals) withTitleHint(cmd *cobra.Command, cluster *client.Cluster, err error) error {
+	if ExitCode(err) != ExitFailed {
+		return err
+	}
+	match := regexp.MustCompile(`(?:there is no job|known of rank \d+ of job) ([\pL_][^\s;:]*)`).FindStringSubmatch(err.Error())
+	if match == nil {
+		return err
+	}
+	title := match[1]
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	list, _ := cluster.ListJobs(ctx, &musterv1.ListJobsRequest{ // a failure only costs the hint
+		Mine:          true,
+		Labels:        []*musterv1.Label{{Key: titleLabel, Value: title}},
+		EndedWithinNs: int64(titleHintAge),
+	})
+	if len(list.GetJobs()) == 0 {
+		return err
+	}
+	latest := slices.MaxFunc(list.Jobs, func(a, b *musterv1.JobSummary) int { return cmp.Compare(a.Generation, b.Generation) })
+	return fmt.Errorf("%w; for your latest batch job with the --job-name %s, give its id %d", err, title, latest.Generation)
+}
