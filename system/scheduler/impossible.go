@@ -61,6 +61,9 @@ func (r *Result) whyImpossible(w *world) (text string, hasAdvice bool) {
 	switch {
 	case !m.isImpossible:
 		return "", false
+	case len(w.Record.HostsWithoutUser) > 0: // the other hosts may well refuse a smaller world too
+		return fmt.Sprintf("too few hosts can run programs as the Unix user %s: %s refused it; ask an operator to check that account",
+			w.Record.UnixUser, plural(len(w.Record.HostsWithoutUser), "host")), false
 	case m.advice == "":
 		return r.whyNever(w), false
 	}

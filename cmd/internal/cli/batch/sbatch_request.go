@@ -60,7 +60,8 @@ func (s *submission) ownFlags(words []string) []string {
 func (s *submission) request(k *call, words []string) (r *request, err error) {
 	words = slices.Concat(s.ownFlags(words), words)
 	r = &request{}
-	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), k.cmd.ErrOrStderr())
+	log := specflags.BatchLog{Writer: k.cmd.ErrOrStderr()}
+	flags, cmd, err := parseAsSubmit(slices.Concat(words, []string{"--", placeholder}), log)
 	r.Flags = flags
 	if err != nil {
 		return nil, s.withFlagOrigin(err)
@@ -76,7 +77,7 @@ func (s *submission) request(k *call, words []string) (r *request, err error) {
 		r.labels = &r.World.Labels
 		return r, s.withFlagOrigin(err)
 	}
-	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, k.cmd.ErrOrStderr())
+	r.Job, err = jobfile.Load(cmd, words, []string{placeholder}, log)
 	if err != nil {
 		return nil, s.withFlagOrigin(s.withDependencyOption(err))
 	}
