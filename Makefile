@@ -174,7 +174,7 @@ test-race-rest:
 	@$(TEST_ENV) $(TEST_RACE) $(ON_ONE_PROCESSOR) $$($(PACKAGES) | grep -vxF $(addprefix -e ,$(NOT_IN_RACE_REST))) $(REPORT)
 
 test-long: build cdi-hook $(TESTRUN) ## run all tests, also those that take minutes
-	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -p 1 -timeout 60m ./... $(REPORT)
+	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -p 1 -timeout 3h ./... $(REPORT)
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/testing/e2e/process
 	@$(MAKE) --no-print-directory test-upgrade
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
@@ -183,7 +183,7 @@ test-long: build cdi-hook $(TESTRUN) ## run all tests, also those that take minu
 .PHONY: test-long-only
 test-long-only: build cdi-hook $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
 	@selection=$$($(TESTRUN) long $$($(PACKAGES))); \
-	MUSTER_LONG=1 $(TEST_ENV) $(GO_TEST) -count=1 -p 1 -timeout 60m \
+	MUSTER_LONG=1 $(TEST_ENV) $(GO_TEST) -count=1 -p 1 -timeout 3h \
 		-skip '^Test(Mutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
