@@ -105,6 +105,7 @@
 //	rules_world_options.go      the master's address, MPI, log files and ulimits
 //	rules_images.go             one image for life; registries that fail
 //	rules_waits.go              a rank that waits has not started
+//	rules_master_wait.go        a place that moves waits for a silent master
 //	rules_image_wait.go         ranks wait until all hosts have their image
 //	rules_stop.go               stop operations: their targets, orders and end
 //	rules_stop_deadline.go      how long a stop may take: grace, deadline, max-grace

@@ -71,6 +71,12 @@ func (s *State) assignRanks(w *world, place uint32) (assigned []uint32) {
 // gets its orders first, and the other hosts get theirs when it has reported the port. In a world
 // without a program each host gets its orders at once.
 func (s *State) scheduleSpawns(w *world) {
+	awaitsMaster := s.awaitsMaster(w)
+	s.scheduleSpawnsIf(w, func(p *musterv1.PlaceRecord) bool { return !awaitsMaster || !s.lacksOrders(w, p) })
+}
+
+// scheduleSpawnsIf is scheduleSpawns for some of the places.
+func (s *State) scheduleSpawnsIf(w *world, isChosen func(*musterv1.PlaceRecord) bool) {
 	if !w.mayOrderSpawns() {
 		return
 	}
@@ -95,7 +101,9 @@ func (s *State) scheduleSpawns(w *world) {
 		if place >= duePlaces {
 			return false
 		}
-		s.schedulePlace(w, p)
+		if isChosen(p) {
+			s.schedulePlace(w, p)
+		}
 		return true
 	})
 }
@@ -167,6 +175,7 @@ func (s *State) cancelSpawn(w *world, rec *record) {
 	if h := s.hostOf(w, rec.rank); h != nil {
 		s.cancelOrder(h.seat(), order.id)
 	}
+	s.noteSpawnNotPending(w, rec.rank)
 }
 
 // The orders that follow from records.
@@ -283,6 +292,7 @@ func (s *State) markSpawnAccepted(order pendingOrder) {
 	w := s.worlds[order.subject.World]
 	s.replaceMember(w, slot, rec)
 	s.noteAnswer(w, rec.rank)
+	s.noteSpawnNotPending(w, rec.rank)
 }
 
 // markStopAccepted notes in the target of a stop that its order was accepted.

@@ -54,6 +54,8 @@ const (
 	waitingRanksMove = version5
 	// Before, a rank used restarts, hung or finished late while its peers waited for a host.
 	peersAwaitWaitingRanks = version5
+	// Before, a rank that moved was sent to the fixed port of a silent master, and ran again later.
+	movedPlacesAwaitMaster = version5
 	// Before, an agent lost its cordon and its GPUs' faults if it took the name of another host.
 	cordonsFollowAgents = version5
 	// Before, the stop operation of each restart stayed in the state for ever.

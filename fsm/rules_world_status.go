@@ -93,6 +93,7 @@ func (s *State) clearTouched() {
 		w.touched = false
 		w.reason = ""
 		w.hostHasChanged = false
+		w.masterMayHaveAnswered = false
 		s.entry.touched[i] = nil
 	}
 	s.entry.touched = s.entry.touched[:0]
@@ -109,6 +110,8 @@ func (s *State) settleWorld(w *world) {
 	s.settlePreemption(w)
 	s.settleMove(w)
 	s.settleSize(w)
+
+	s.settleMasterWait(w)
 
 	hasStop := w.rec.Stop != 0
 	switch {

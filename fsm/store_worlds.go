@@ -73,6 +73,8 @@ type world struct {
 	reason  string
 	// hostHasChanged means that settleWaits must check its places.
 	hostHasChanged bool
+	// masterMayHaveAnswered means that settleMasterWait must check its places.
+	masterMayHaveAnswered bool
 
 	// gathering is the world's open event, while an entry is applied.
 	gathering *gathering

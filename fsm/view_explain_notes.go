@@ -300,6 +300,8 @@ func (s *State) explainWhyNotStarted(r *musterv1.ExplainResponse, w *world) {
 		s.explainImageWait(r, w)
 	case hasProgram && w.rec.MasterPort == 0:
 		addNote(r, "the other hosts wait until that of rank 0 has reported the port at which the ranks meet")
+	case s.awaitsMaster(w) && s.anyPlaceLacksOrders(w):
+		addNote(r, "some ranks wait until the host of rank 0 has accepted its order")
 	case !hasProgram && w.reserved.Len() == 0 && r.MissingCount > 0:
 		addNote(r, "the world has no program: its procs join by themselves")
 	}
