@@ -195,6 +195,7 @@ func (a *allocation) awaitEnd() (world *musterv1.WorldView, _ error) {
 	defer cancel()
 	for began := time.Now(); ; pause(ctx, began) {
 		now, err := a.viewWorld(ctx)
+		isRestarting := now.GetCondition().GetStatus() == musterv1.Status_STATUS_RESTARTING
 		switch {
 		case errors.Is(err, errGone):
 			return nil, err
@@ -202,7 +203,7 @@ func (a *allocation) awaitEnd() (world *musterv1.WorldView, _ error) {
 			return world, a.hold.Err()
 		case isEnding(now):
 			return now, nil
-		case firstNode(now).GetOrder() != a.order:
+		case isRestarting || firstNode(now).GetOrder() != a.order:
 			a.cancel("an allocation does not run twice")
 			return now, errors.New("it was restarted, or an earlier state was restored")
 		}

@@ -195,3 +195,15 @@ scancel $(id held); await ran runs
 muster state restore queued.state --yes >&2
 wait; cat runs; ended patient`))
 }
+
+// The task outlasts the caller's patience, so the caller never sees the next attempt.
+func TestAllocations_EndWithASlowRestart(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	pool := batchPoolOn(t, OneServer(t, append([]string{"--proc-timeout", "1m"}, patientLease...)...), 1)
+	out := pool.user(t).sh(allocationPrelude + `
+salloc -J slow srun sh -c 'trap "" TERM; echo $MUSTER_WORLD >world; until grep -q revoked said; do sleep 0.05; done' 2>said &
+await . world; muster world restart $(cat world) --all; wait; cat said; muster explain $(cat world)`)
+	require.Contains(t, out, "an allocation does not run twice")
+	require.NotContains(t, out, "attempt 2")
+}
