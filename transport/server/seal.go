@@ -16,7 +16,14 @@ import (
 )
 
 // hideSecrets removes from a request what the log must not contain, on the node that receives it.
-func (s *Server) hideSecrets(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (_ any, err error) {
+func (s *Server) hideSecrets(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	if err := s.sealRequest(ctx, req); err != nil {
+		return nil, err
+	}
+	return handle(ctx, req)
+}
+
+func (s *Server) sealRequest(ctx context.Context, req any) (err error) {
 	switch q := req.(type) {
 	case *musterv1.UpsertWorldRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetSpec().GetExec())
@@ -34,10 +41,7 @@ func (s *Server) hideSecrets(ctx context.Context, req any, _ *grpc.UnaryServerIn
 			q.Pass = run.Proof
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return handle(ctx, req)
+	return err
 }
 
 // seal encrypts the secret variables of a program.

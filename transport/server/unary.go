@@ -48,6 +48,10 @@ func (r limitedCalls) RegisterService(desc *grpc.ServiceDesc, service any) {
 // growStack grows the stack of a call to its final size at once. The copy is cheap while the stack
 // has few frames.
 //
+// That size is 8 KiB, and a join needs most of it. A second copy costs a sixth of the rate of joins
+// ("make bench-release"). The frames of all interceptors stay on the stack, so they leave work with
+// many variables to functions that return before the handler is called.
+//
 //go:noinline
 func growStack(i int) byte {
 	var frame [4 << 10]byte

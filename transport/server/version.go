@@ -23,6 +23,13 @@ func (s *Server) rules() (rules uint32) {
 // checkVersion keeps a request out of the log until its rules are in force, since older nodes would
 // apply it differently. A follower may lag, so it leaves the refusal to the leader.
 func (s *Server) checkVersion(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	if err := s.refuseNewerFields(req); err != nil {
+		return nil, err
+	}
+	return handle(ctx, req)
+}
+
+func (s *Server) refuseNewerFields(req any) error {
 	needed, field := version.Needed(req.(proto.Message))
 	what := "field " + field
 	set, _ := req.(*musterv1.SetRequest)
@@ -32,12 +39,12 @@ func (s *Server) checkVersion(ctx context.Context, req any, _ *grpc.UnaryServerI
 		}
 	}
 	if needed == 1 || needed <= s.rules() {
-		return handle(ctx, req)
+		return nil
 	}
 	if _, _, leads := s.cfg.System.Serving(); !leads {
-		return nil, errNotLeading
+		return errNotLeading
 	}
-	return nil, rpcstatus.Error(&musterv1.Refusal{
+	return rpcstatus.Error(&musterv1.Refusal{
 		Reason: musterv1.Reason_REASON_UNSUPPORTED, Field: field,
 		Message: fmt.Sprintf("the %s requires rules of version %d, and the cluster follows older ones; see 'muster cluster upgrade-check'",
 			what, needed),
