@@ -49,18 +49,28 @@ func (p *simulatedPool) close() {
 	}
 }
 
+// startingRanks bounds the ranks that start at the same time. The simulated hosts share the
+// processors with the servers, and a million starts at once starve one leader after another.
+const startingRanks = 8192
+
 // occupy fills some hosts with worlds, and waits until all their ranks run.
 func (p *simulatedPool) occupy(ctx context.Context, hosts, perWorld, slots int) error {
+	group, ctx := errgroup.WithContext(ctx)
+	ranksPerWorld := max(perWorld*slots, 1)
+	group.SetLimit(max(startingRanks/ranksPerWorld, 1))
 	for i := 0; i*perWorld < hosts; i++ {
+		name := fmt.Sprint("world-", i)
 		ranks := min(hosts-i*perWorld, perWorld) * slots
-		if err := createWorld(ctx, p.c.Client.Cluster(), fmt.Sprint("world-", i), ranks, slots); err != nil {
+		group.Go(func() error {
+			if err := createWorld(ctx, p.c.Client.Cluster(), name, ranks, slots); err != nil {
+				return err
+			}
+			_, err := p.c.Client.Cluster().WaitWorld(ctx, name, 0, client.UntilLive)
 			return err
-		}
+		})
 	}
-	for i := 0; i*perWorld < hosts; i++ {
-		if _, err := p.c.Client.Cluster().WaitWorld(ctx, fmt.Sprint("world-", i), 0, client.UntilLive); err != nil {
-			return err
-		}
+	if err := group.Wait(); err != nil {
+		return err
 	}
 	p.logf("all ranks run")
 	return nil
