@@ -2,6 +2,7 @@ package cli
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -54,13 +55,19 @@ test ! -e site/hydra_plugins/__init__.py # it would hide the plugins of other pa
 `+script(t, pythonPage(t, dir)))
 }
 
-// TestPythonTypes checks the package and the programs that use it.
+// TestPythonTypes checks the package and the programs that use it. Versions of mypy differ in their
+// verdicts, so it takes the one of "make lint-python".
 func TestPythonTypes(t *testing.T) {
 	t.Parallel()
 	need.Long(t, "test-long")
-	dir := pythonCheckout(t, "mypy", "mypy.main")
+	need.Command(t, "install micromamba", "micromamba", "--version")
+	tools := filepath.Join(t.TempDir(), "tools")
+	out, err := exec.Command("micromamba", "create", "--quiet", "--yes", "--prefix", tools,
+		"--override-channels", "--channel", "conda-forge", "--file", "../../../.ci/tools/python/versions").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	mypy := filepath.Join(tools, "bin", "mypy")
+	dir := pythonCheckout(t, "python3", "pathlib")
 	pythonPage(t, dir)
-	mypy := need.DebianPython + " -m mypy --enable-incomplete-feature=Unpack" // it is complete from mypy 1.7 on
 	enter(t, dir, mypy+" --config-file deploy/python/pyproject.toml deploy/python/muster deploy/examples/sweep *.py")
 }
 

@@ -593,10 +593,10 @@ class Client:
         If a server fails, the watch continues at another one and neither misses nor repeats an
         event. If that is impossible, it raises EventsLost.
         """
-        worlds = tuple(_names.full_name(self, world) for world in worlds)
-        request = api.WatchRequest(worlds=worlds)
+        names = tuple(_names.full_name(self, world) for world in worlds)
+        request = api.WatchRequest(worlds=names)
         transport = self._transport.for_request(request, self.timeout)
-        now = self.call(api.ViewRequest(worlds=worlds, omit_procs=True, page_size=1) if worlds else NUMBER_PROBE).number
+        now = self.call(api.ViewRequest(worlds=names, omit_procs=True, page_size=1) if names else NUMBER_PROBE).number
         return self._watch(transport, request, after or now)
 
     def _watch(self, transport: Transport, request: api.WatchRequest, after: int) -> Iterator[api.Event]:

@@ -27,7 +27,7 @@ def world() -> str:
 
 def _position(name: str, default: int) -> int:
     """With --no-torchrun the variable has a prefix, and the plain one may describe a worker of the program."""
-    return int(os.environ.get("MUSTER_" + name) or os.environ.get(name, default))
+    return int(os.environ.get("MUSTER_" + name) or os.environ.get(name, str(default)))
 
 
 def rank() -> int:
