@@ -19,7 +19,8 @@ func (h *poolHistory) checkSignal(run Run, runs []Run) {
 	if h.wasStoppedAs(run, runs, "evicted: unhealthy", "it gives up its hosts") {
 		near = h.lifeUntil(run.World, run.Signaled) // the world has not recovered from its cause
 	}
-	if !h.hasCause(run, runs, near) && !h.jobHasCause(run, runs, near) && !h.isOutOfTime(run) && !h.followsPolicy(run, runs) {
+	hasCause := h.hasCause(run, runs, near) || h.jobHasCause(run, runs, near) || h.shrinksAtStart(run, runs, near)
+	if !hasCause && !h.isOutOfTime(run) && !h.followsPolicy(run, runs) {
 		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause since %s", run, h.record.Since(near.From))
 	}
 }
@@ -81,6 +82,16 @@ func (h *poolHistory) jobLostHost(name string, runs []Run, span Span) bool {
 		}
 	}
 	return h.disturbed(span, hosts...) || h.hasDrainBegun(hosts, span)
+}
+
+// shrinksAtStart reports whether an elastic world begins another attempt, since one of its hosts
+// was closed in a span, before it had started its ranks.
+func (h *poolHistory) shrinksAtStart(run Run, runs []Run, span Span) bool {
+	wasClosed := func(host string) bool { return len(h.asked(host, span, toCordon, toDrain)) > 0 }
+	if h.jobs[run.World].Elastic == nil || !slices.ContainsFunc(h.placed[run.Generation], wasClosed) {
+		return false
+	}
+	return h.wasStoppedAs(run, runs, "a host has gone before it started its ranks")
 }
 
 // isOutOfTime reports whether the world of a run may have reached a time limit at its signal.

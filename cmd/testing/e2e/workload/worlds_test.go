@@ -87,6 +87,17 @@ func (s *poolStory) stopDuringDrain(killedAt float64) {
 	s.end(Killed, killedAt)
 }
 
+// shrinkAtStart cordons a host, and then stops the elastic job-1 for some reason.
+func (s *poolStory) shrinkAtStart(host, reason string) {
+	s.job.Elastic = &musterv1.Elastic{MinProcs: 1, MaxProcs: 2}
+	s.first.Size = 1
+	s.ask(change{wish: toCordon, subject: host}, 30)
+	s.first.Signaled = second(30)
+	s.announce(101, reason)
+}
+
+const hostHasGone = "a host has gone before it started its ranks"
+
 func (s *poolStory) strike(host string, from, to float64) {
 	s.record.outages = append(s.record.outages, Outage{Span{second(from), second(to)}, host, "fault"})
 }
@@ -204,6 +215,12 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.first.Signaled, s.first.Size, s.job.Elastic = second(30), 1, &musterv1.Elastic{MinProcs: 1, MaxProcs: 2}
 			s.announce(101, "preempted")
 		}, func(s *poolStory) { s.announce(101, "it grows from 1 to 2 ranks") }},
+		{Outcome, "without a cause", func(s *poolStory) { s.shrinkAtStart("h2", hostHasGone) }, func(s *poolStory) { s.notePlaced(1, "h2") }},
+		{Outcome, "without a cause", func(s *poolStory) { s.shrinkAtStart("h1", "cordoned") }, func(s *poolStory) { s.announce(102, hostHasGone) }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.shrinkAtStart("h1", hostHasGone)
+			s.job.Elastic = nil
+		}, func(s *poolStory) { s.job.Elastic = &musterv1.Elastic{MinProcs: 1, MaxProcs: 2} }},
 		{Outcome, "without a cause", func(s *poolStory) {
 			s.first.Signaled, s.first.Job = second(30), "set-1"
 			s.ask(change{wish: toScale, subject: "set-1"}, 15)
