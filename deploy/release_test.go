@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/fakegpu"
 	"muster/cmd/testing/need"
 )
 
@@ -54,6 +55,7 @@ func TestRelease(t *testing.T) {
 		need.Command(t, "install prometheus", "prometheus", "--version")
 		run(t, "", "./dist.sh", dist+"/next", "v1.3.0", "linux/"+runtime.GOARCH)
 		script := read(t, "testdata/machines.sh") + read(t, "testdata/runbooks.sh") + "set_up\nis_supervised\nis_backed_up\nstart_job\n"
+		script += fmt.Sprintf("use_gpus '%s'\n", fakegpu.New(t, 2).Dir)
 		for _, query := range dashboardQueries(t) {
 			// Thresholds hide the worlds that are well.
 			script += fmt.Sprintf("eventually has_data '%s'\n", regexp.MustCompile(` > \d+`).ReplaceAllString(query, ""))

@@ -84,3 +84,17 @@ is_supervised() {
 }
 
 is_backed_up() { eventually on n1 sh -c 'muster state verify "$(ls /machines/n?/var/backups/muster/*.state | head -n 1)"'; }
+
+# use_gpus DIRECTORY gives n2 the two fake GPUs there. The dashboard then has a team's amount, a GPU
+# in use, and one that is out.
+use_gpus() {
+	cp -R "$1"/* "$LAB/machines/n2/local/bin"
+	echo 'HOST_FLAGS="--devices 0,1 --kernel-log /usr/local/bin/kmsg --gpu-poll 2s"' >"$LAB/machines/n2/etc/muster/host.env"
+	on n2 systemctl restart muster-host
+	on n1 muster team set lab --gpus 2
+	on n1 muster uncordon n2
+	eventually on n1 muster cordon n2 --gpu 1
+	on n1 muster world create training --procs 1 --gpus 1 -- sleep 10000
+	on n1 muster world wait training --for live --timeout 1m
+	on n1 muster cordon n2
+}
