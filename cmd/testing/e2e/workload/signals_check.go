@@ -19,7 +19,8 @@ func (h *poolHistory) checkSignal(run Run, runs []Run) {
 	if h.wasStoppedAs(run, runs, "evicted: unhealthy", "it gives up its hosts") {
 		near = h.lifeUntil(run.World, run.Signaled) // the world has not recovered from its cause
 	}
-	hasCause := h.hasCause(run, runs, near) || h.jobHasCause(run, runs, near) || h.shrinksAtStart(run, runs, near)
+	hasCause := h.hasCause(run, runs, near) || h.jobHasCause(run, runs, near) ||
+		h.shrinksAtStart(run, runs, near) || h.meetsNewAgent(run, near)
 	if !hasCause && !h.isOutOfTime(run) && !h.followsPolicy(run, runs) {
 		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause since %s", run, h.record.Since(near.From))
 	}
@@ -92,6 +93,17 @@ func (h *poolHistory) shrinksAtStart(run Run, runs []Run, span Span) bool {
 		return false
 	}
 	return h.wasStoppedAs(run, runs, "a host has gone before it started its ranks")
+}
+
+// meetsNewAgent reports whether the agent of a run has lost its state, and its lease ran into a
+// span. The next agent stops the run when it joins. It must await the end of that lease unless the
+// leader has seen its predecessor go.
+func (h *poolHistory) meetsNewAgent(run Run, span Span) bool {
+	return slices.ContainsFunc(h.record.Outages(), func(o Outage) bool {
+		forgetsRun := o.Fault == StateLost && o.Machine == run.Host && !o.From.Before(run.From)
+		lastLease := Span{o.From, o.From.Add(h.lease)}
+		return forgetsRun && lastLease.Overlaps(span)
+	})
 }
 
 // isOutOfTime reports whether the world of a run may have reached a time limit at its signal.

@@ -215,6 +215,14 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.first.Signaled, s.first.Size, s.job.Elastic = second(30), 1, &musterv1.Elastic{MinProcs: 1, MaxProcs: 2}
 			s.announce(101, "preempted")
 		}, func(s *poolStory) { s.announce(101, "it grows from 1 to 2 ranks") }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.strike("h1", 29, 30)
+			s.first.Signaled = second(42)
+		}, func(s *poolStory) { s.record.outages[0].Fault = StateLost }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.record.outages = []Outage{{Span{second(29), second(30)}, "h1", StateLost}}
+			s.first.Signaled = second(50)
+		}, func(s *poolStory) { s.first.Signaled = second(48) }},
 		{Outcome, "without a cause", func(s *poolStory) { s.shrinkAtStart("h2", hostHasGone) }, func(s *poolStory) { s.notePlaced(1, "h2") }},
 		{Outcome, "without a cause", func(s *poolStory) { s.shrinkAtStart("h1", "cordoned") }, func(s *poolStory) { s.announce(102, hostHasGone) }},
 		{Outcome, "without a cause", func(s *poolStory) {
