@@ -135,6 +135,7 @@ func TestPull_BadFiles(t *testing.T) {
 }
 
 func TestPull_BadSquashfs(t *testing.T) {
+	need.Command(t, "install squashfs-tools", "mksquashfs", "-version")
 	dir := t.TempDir()
 	requireRefusal(t, request(t, save(t, []byte("hsqs"+noise(100)))), "unsquashfs failed")
 
