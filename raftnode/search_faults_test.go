@@ -204,6 +204,21 @@ func (r *seedRun) appendTail(p *searchProcess) {
 	}
 }
 
+// overtakeSnapshot lets a follower fall behind, and holds the snapshot that it has begun until it
+// has installed one of the leader. A random pause hardly ever ends before the next entry arrives.
+func (r *seedRun) overtakeSnapshot(p *searchProcess) {
+	if p == r.leader() {
+		return
+	}
+	r.note("FAULT a snapshot of %s waits for one of the leader", p.name)
+	r.refuse(p)
+	select {
+	case <-p.installed:
+	case <-time.After(3 * r.faultSpan):
+	case <-p.life.Done():
+	}
+}
+
 func (r *seedRun) stall(p *searchProcess) {
 	d := r.faultTime()
 	r.note("FAULT the disk of %s stalls for %v", p.name, d)

@@ -81,6 +81,15 @@ var themes = []theme{
 		tune:    func(m *mix) { m.faultGap, m.callGap, m.trailingLogs = 200*ms, 10*ms, 1 },
 	},
 	{
+		name: "overtaken snapshots", weight: 1,
+		with:    []ingredient{manySnapshots, refusedLinks, pauses},
+		without: []ingredient{outages, blockedLinks, diskErrors, memberChanges, longFaults},
+		tune: func(m *mix) {
+			m.faultGap, m.faultSpan, m.callGap = 300*ms, 300*ms, 10*ms
+			m.trailingLogs, m.snapshotBytes, m.overtakenShare = 1, 20, 0.3
+		},
+	},
+	{
 		name: "replaced logs", weight: 4,
 		with:    []ingredient{manySnapshots, aimedFaults, refusedLinks, crashes, longTails},
 		without: []ingredient{fiveNodes, jitter, outages, blockedLinks, memberChanges, longFaults},
@@ -127,8 +136,9 @@ type mix struct {
 	focusFault  ingredient
 	focusMoment moment
 
-	trailingLogs  uint64
-	snapshotBytes int64
+	trailingLogs   uint64
+	snapshotBytes  int64
+	overtakenShare float64 // of a follower's own snapshots, which wait for one of the leader
 }
 
 func (m mix) has(i ingredient) bool { return slices.Contains(m.ingredients, i) }

@@ -43,6 +43,8 @@ type searchProcess struct {
 	endLife context.CancelFunc
 	// usable has one element while the node has started and is not being closed.
 	usable chan struct{}
+	// installed wakes a goroutine that waits for the installation of a leader's snapshot.
+	installed chan struct{}
 
 	own          *ledger.Disk  // that of the server until the process dies
 	writing      chan struct{} // capacity one: the log takes one write after the other
@@ -54,6 +56,7 @@ type searchProcess struct {
 func (r *seedRun) start(s *searchServer) {
 	p := &searchProcess{
 		searchServer: s, run: r, sockets: r.network.NewSockets(s.name), usable: make(chan struct{}, 1), writing: make(chan struct{}, 1),
+		installed: make(chan struct{}),
 	}
 	p.life, p.endLife = context.WithCancel(context.Background())
 	p.machine = &searchMachine{process: p}
@@ -185,6 +188,13 @@ func (l searchLogger) Info(message string, args ...any) {
 		r.fail("runs", "%s: %s %v", p.name, message, args)
 	case message == "Installed remote snapshot":
 		r.reach(snapshotInstalled)
+		select {
+		case p.installed <- struct{}{}:
+			r.reach(snapshotOvertaken)
+		default:
+		}
+	case message == "starting snapshot up to" && r.strikes(pauses, r.overtakenShare):
+		r.overtakeSnapshot(p)
 	case strings.HasPrefix(message, "standing for election: a majority agrees"):
 		r.reach(fastFailover)
 	case strings.HasPrefix(message, "restarting Raft"):

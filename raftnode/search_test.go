@@ -76,6 +76,7 @@ const (
 	suffixDeleted     situation = ledger.SuffixDeleted
 	snapshotInstalled situation = "installed snapshots"
 	snapshotNeedless  situation = "snapshots for a node with later entries"
+	snapshotOvertaken situation = "own snapshots that one of the leader has overtaken"
 	installCutShort   situation = "starts after an interrupted installation"
 	raftRestarted     situation = "restarts of Raft"
 	writeRefused      situation = "writes that a disk has refused"
@@ -84,7 +85,7 @@ const (
 
 var situations = []situation{
 	electionWon, writeAcknowledged, readAnswered, groupCommitted, sealOutdated, fastFailover, transferDone, membersChanged,
-	voteLate, suffixDeleted, snapshotInstalled, snapshotNeedless, installCutShort, raftRestarted, writeRefused,
+	voteLate, suffixDeleted, snapshotInstalled, snapshotNeedless, snapshotOvertaken, installCutShort, raftRestarted, writeRefused,
 }
 
 // seedResult is what a child prints.
