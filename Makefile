@@ -335,7 +335,7 @@ sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
 check-mutants: ## check that the mutants of sim-mutants and raft-mutants compile: two minutes
 	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation ./raftnode
 
-sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
+sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 35 minutes
 	cd cmd/testing/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
 
 .PHONY: raft-search raft-mutants
