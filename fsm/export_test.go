@@ -115,8 +115,17 @@ func (s *State) WorldAccounts() (all []WorldAccount) {
 	return all
 }
 
-// MaxPastBytes bounds a summary in the history, without its account.
-const MaxPastBytes = maxPastBytes
+// MaxPastBytes bounds a summary in the history, without its submitter.
+const MaxPastBytes = maxPastBytes + maxAccountBytes
+
+// BoundsEnvironments reports whether a new environment would be refused if the stored ones took
+// 1 GiB. No golden log can be that large.
+func (s *State) BoundsEnvironments() bool {
+	stored := s.environmentBytes
+	defer func() { s.environmentBytes = stored }()
+	s.environmentBytes = 1 << 30
+	return s.checkEnvironmentSpace(&musterv1.Environment{Id: []byte("new"), Sealed: []byte{1}}) != nil
+}
 
 // InflateEnvironment gives a stored environment a size that would take thousands of submissions.
 func (s *State) InflateEnvironment(id, sealed []byte) {

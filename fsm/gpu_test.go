@@ -28,6 +28,10 @@ var gpuStories = map[string]string{
 		"? w Live #2 used 0 on a[2], ? other Live #1, ? HOST " + linkError + ", ? a/0 out: Xid 74; reboot the machine, ! failures",
 	"GPUs that come with slots": "upsert w shape=4 per=4 exec restart=all, obey, gpu a 3 48, obey, ? w Pending, ? with GPUs out, " +
 		hostB + ", ? w Live #2 used 0 on b[",
+	"a pulled image awaits the report": pullsImage + ", save A, " + imageHost + " resumes, restore A, fetched w/0, " +
+		"? the state of their GPUs",
+	"a pull ends after the driver has failed": pullsImage + ", +5s, fetched w/0, started w/0, ? w Live #1, gpu a 1 79 within=2s, " +
+		"exited w/0 code=1, +1s, ? used 0",
 	"the application pays": trains + ", gpu a 0 13, obey, ? w Live #1, exited w/0 code=1, +1m, ? w Live #2 used 1 on a[0], ! out:, " +
 		"? GPU 0 of a has reported an error of the program (Xid 13)",
 	"a late Xid of the application": trains + ", exited w/0 code=1, gpu a 0 31, ? used 1, ? (Xid 31)",
@@ -192,17 +196,19 @@ var manyDevices = func() string {
 }()
 
 const (
-	hostA     = "join host:a slots=4 devices=0,1,2,3 features=gpus,standby"
-	hostB     = "join host:b slots=4 devices=0,1,2,3 features=gpus, obey"
-	hostC     = "join host:c slots=4 devices=0,1,2,3 features=gpus, obey"
-	hostD     = "join host:d slots=4 devices=0,1,2,3 features=gpus, obey"
-	neighbour = "upsert other shape=1 exec gpus=1, obey"
-	trains    = "upsert w shape=1 exec gpus=1 restart=all max=2 pause=30s, obey"
-	roles     = "submit j + r shape=1 gpus=1 restarts=2 + s shape=1 gpus=1, obey"
-	wide      = "upsert w shape=4 per=4 exec gpus=1 restart=all max=5, obey, +1s, "
-	tasks     = "submit j array=0-3 + t shape=1 gpus=1, obey, +1s, "
-	thrice    = "gpu a 0 119, obey, gpu a 1 119, obey, gpu a 2 119"
-	linkError = "GPU 0 of a has an NVLink error (Xid 74)"
+	hostA      = "join host:a slots=4 devices=0,1,2,3 features=gpus,standby"
+	imageHost  = "join host:a slots=4 devices=0,1,2,3 features=gpu-memory,gpus,image"
+	pullsImage = imageHost + ", cards a A B C D, upsert w shape=1 exec gpus=1 restart=all image=small port=7000, confirm host:a"
+	hostB      = "join host:b slots=4 devices=0,1,2,3 features=gpus, obey"
+	hostC      = "join host:c slots=4 devices=0,1,2,3 features=gpus, obey"
+	hostD      = "join host:d slots=4 devices=0,1,2,3 features=gpus, obey"
+	neighbour  = "upsert other shape=1 exec gpus=1, obey"
+	trains     = "upsert w shape=1 exec gpus=1 restart=all max=2 pause=30s, obey"
+	roles      = "submit j + r shape=1 gpus=1 restarts=2 + s shape=1 gpus=1, obey"
+	wide       = "upsert w shape=4 per=4 exec gpus=1 restart=all max=5, obey, +1s, "
+	tasks      = "submit j array=0-3 + t shape=1 gpus=1, obey, +1s, "
+	thrice     = "gpu a 0 119, obey, gpu a 1 119, obey, gpu a 2 119"
+	linkError  = "GPU 0 of a has an NVLink error (Xid 74)"
 
 	remembersB = "join host:b slots=4 devices=0,1,2,3 features=gpu-memory,gpus"
 	twoHosts   = remembersB + ", upsert w shape=8 per=4 exec gpus=1, obey"

@@ -8,7 +8,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-func TestAgain_TakesOnlyTheLoginOfTheOwner(t *testing.T) {
+func TestAgain_TakesOnlyTheLoginOfTheOwner(t *testing.T) { againWithLogins(t) }
+
+func againWithLogins(t *testing.T) *submitter {
 	s := newSubmitter(t)
 	first := s.job("w", nil)
 	first.Spec.Exec.Image = options{"image": "train"}.image()
@@ -38,4 +40,5 @@ func TestAgain_TakesOnlyTheLoginOfTheOwner(t *testing.T) {
 		require.Equal(t, test.reason, reason, test.login)
 		require.Equal(t, test.isStored, isStored, test.login)
 	}
+	return s
 }

@@ -28,7 +28,7 @@ const goldenDir = "testdata/golden"
 //	NAME.state   the state after the last entry
 //	NAME.digest  its digest
 //
-// MUSTER_GOLDEN=v5 writes v5.zip. Do that once, for a release.
+// MUSTER_GOLDEN=v6 writes v6.zip. Do that once, for a release.
 func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))
@@ -124,6 +124,9 @@ func traceEntry(s *fsm.State, effects fsm.Effects) string {
 	}
 	if surveysGPUs(s) {
 		line += " surveys"
+	}
+	if s.BoundsEnvironments() {
+		line += " bounds"
 	}
 	return line
 }

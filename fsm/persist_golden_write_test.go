@@ -47,11 +47,12 @@ func writeGoldens(t *testing.T, path string) {
 	for rules := range uint32(fsm.MachineVersion) {
 		writeGolden(t, archive, fmt.Sprint("rebuilt_from_", rules+1), rebuiltFrom(t, rules+1))
 	}
-	writeGolden(t, archive, "growth_on_closed_host", playGPUs(t, growthOnClosedHost).Log)
+	writeGolden(t, archive, "growth_on_closed_host", playGPUs(t, "term, "+growthOnClosedHost).Log)
 	writeGolden(t, archive, "upgrade_with_flags", leaveVersion1(fsm.MachineVersion).Log)
 	writeGolden(t, archive, "paused_without_spec", timerWithoutSpec(t, "pause", func(w *musterv1.WorldRecord) { w.PausedUntilNs = 2e9 }))
 	writeGolden(t, archive, "finish_without_spec", timerWithoutSpec(t, "finish", func(w *musterv1.WorldRecord) { w.CompletedSinceNs = 1 }))
 	writeGolden(t, archive, "history_largest", largestSummary(t))
+	writeGolden(t, archive, "again_with_logins", againWithLogins(t).Log)
 	writeGolden(t, archive, "execs_upgraded", execsOfVersion3(t, "upgrade"))
 	writeGolden(t, archive, "execs_restored", execsOfVersion3(t, "save A", "upgrade", "restore A"))
 	for _, name := range slices.Sorted(maps.Keys(gpuStories)) {
@@ -148,7 +149,7 @@ func timerWithoutSpec(t *testing.T, timer string, start func(*musterv1.WorldReco
 	return s.Log
 }
 
-// largestSummary restores a record of the history that needs the room of an account.
+// largestSummary restores a record of the history that needs the room of a submitter.
 func largestSummary(t *testing.T) []fsmtest.Logged {
 	return restoreEdited(t, []string{"term", "upsert w shape=1 exec", "stop w", "delete w"}, func(record *musterv1.Record) {
 		if past := record.GetPastJob(); past != nil {

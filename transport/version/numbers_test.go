@@ -130,6 +130,7 @@ func TestNumbers_PlantedBreaks(t *testing.T) {
 		{2, "muster.v1.SubmitJobRequest", "muster.v1.SubmitJobRequest.spec"},
 		{4, "muster.v1.WorldSpec", "muster.v1.WorldSpec.whole_hosts"},
 		{4, "muster.v1.Image", "muster.v1.Image.digest"},
+		{5, "muster.v1.UpsertWorldRequest", "muster.v1.UpsertWorldRequest.submitter"},
 	} {
 		known, all := released(t, c.rules), present()
 		known[c.parent] = slices.DeleteFunc(known[c.parent], func(n int) bool { return slices.Contains(all[c.parent], numbered{c.name, n}) })

@@ -1,7 +1,12 @@
 package compat
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
+
+	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/imagetest"
 )
@@ -31,6 +36,18 @@ func addVariablesOfImages(found surface, c *site) {
 	if strings.Contains(owner.run("pin-image", image).out, "sha256:") {
 		found.add("muster reads DOCKER_CONFIG")
 		found.add("muster reads SSL_CERT_FILE")
+	}
+
+	registry, _, _ := strings.Cut(image, "/")
+	login, err := os.ReadFile(filepath.Join(imagetest.Login(c.t, registry, imagetest.Password), "config.json"))
+	require.NoError(c.t, err)
+	c.write("logins/docker-config.json", string(login))
+	c.write("logins/.credentials", fmt.Sprintf("machine %s login %s password %s\n", registry, imagetest.User, imagetest.Password))
+	withoutDocker := owner.with("DOCKER_CONFIG=" + c.path("absent"))
+	for _, name := range []string{"APPTAINER_CONFIGDIR", "SINGULARITY_CONFIGDIR", "ENROOT_CONFIG_PATH"} {
+		if strings.Contains(withoutDocker.with(name+"="+c.path("logins")).run("pin-image", image).out, "sha256:") {
+			found.add("muster reads %s", name)
+		}
 	}
 }
 

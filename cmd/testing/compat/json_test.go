@@ -102,6 +102,8 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o.gpus()
 	o.access()
 	watched.slowJob()
+	watched.must("cancel slow --wait")
+	watched.slurmQueries()
 	o.files()
 	o.show("bench joins", "--callers 1 --duration 100ms")
 	o.show("bench reports", "--sessions 1 --duration 100ms")
@@ -114,6 +116,8 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	maps.DeleteFunc(o.found, func(entry string, _ bool) bool {
 		return strings.Contains(entry, ".ledger.charged") || strings.Contains(entry, ".ledger.uncharged")
 	})
+	// Not every machine measures the peak memory of a short job.
+	maps.DeleteFunc(o.found, func(entry string, _ bool) bool { return strings.Contains(entry, ".tres.requested.max[]") })
 	return o.found
 }
 

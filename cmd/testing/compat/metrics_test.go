@@ -14,14 +14,14 @@ import (
 
 var (
 	// enumerations are the labels whose values are words of Muster, by which queries select.
-	enumerations = []string{"copies", "limit", "phase", "reason", "resource", "role", "state", "suffrage", "use"}
+	enumerations = []string{"cause", "copies", "limit", "phase", "reason", "resource", "role", "state", "suffrage", "use"}
 	// standardMetrics stand for the collectors of the client library, which owns their names.
 	standardMetrics = []string{"go_goroutines", "go_gc_heap_live_bytes", "process_cpu_seconds_total"}
 	// lateMetrics appear only after reports of hosts, so the guard waits for them.
 	lateMetrics = []string{
 		"muster_state_straggler_ratio gauge", "muster_world_memory_bytes gauge", "muster_world_gpu_busy_ratio gauge",
 		"muster_host_drain_in_seconds gauge", `muster_host_gpu_out{reason="fault"}`, `muster_host_gpu_out{reason="cordon"}`,
-		"muster_state_slow_rank_cost_ratio gauge",
+		"muster_state_slow_rank_cost_ratio gauge", "muster_job_trouble gauge", `muster_world_failure{cause="exit"}`,
 	}
 )
 
@@ -37,6 +37,8 @@ func observeMetrics(t *testing.T, p product, _ []string) surface {
 	token := strings.TrimSpace(c.must("access add ann --role operator --team vision --lasting"))
 	c.with("MUSTER_TOKEN="+token).must("world create job --procs 2 --grace 1s -- sh -c", straggling)
 	c.await("world wait job --for live")
+	c.must("world create broken --procs 1 -- false")
+	c.await("world wait broken --for ended")
 	c.startSlowJob(p)
 	c.startTroubledHost()
 	eventually(func() bool {

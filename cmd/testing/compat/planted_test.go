@@ -144,6 +144,13 @@ var plants = map[string]plant{
 	"the meaning of whole-hosts": {".go", `(spec\.WholeHosts = )f\.whole`, `${1}false`, by("job-files", `\.wholeHosts = true$`)},
 	"a Python name of v1.3.0":    {".py", `\bImageError\b`, `PlantedError`, by("python", `^muster\.ImageError`)},
 	"a setting for Hydra":        {".py", `\barray_parallelism\b`, `planted`, by("python", `^hydra\.launcher\.array_parallelism`)},
+
+	// Only v1.4.0 has these.
+	"a field of totals":    {".proto", `string submitter = 510;`, `string submitter = 999;`, by("protocol", `"submitter" on message "Totals"`)},
+	"an option of salloc":  {".go", `(wait-all-nodes=) no-bell`, `$1`, by("commands", `^muster salloc: --no-bell bool$`)},
+	"a variable of salloc": {".go", ` KILL_CMD:kill-command`, ``, by("variables", `^muster salloc reads SALLOC_KILL_CMD$`)},
+	"a variable of enroot": {".go", `"ENROOT_CONFIG_PATH"`, `"PLANTED"`, by("variables", `^muster reads ENROOT_CONFIG_PATH$`)},
+	"a label of trouble":   {".go", `(job_trouble", .*)"owner"`, `$1"planted"`, by("metrics", `^muster_job_trouble\{owner\}$`)},
 }
 
 // TestPlantedBreaks builds one copy of the tree with all plants. Each guard must name its breaks,

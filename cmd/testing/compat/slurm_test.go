@@ -8,7 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const optionsOfJobsAndSteps = `job-name= J= chdir= D= export= input= i= output= o= error= e= open-mode= time= t= nodes= N= ntasks= n=
+const optionsOfJobsAndSteps = optionsOfAllocations + `export= input= i= output= o= error= e= open-mode= `
+
+const optionsOfAllocations = `job-name= J= chdir= D= time= t= nodes= N= ntasks= n=
 	ntasks-per-node= tasks-per-node= ntasks-per-gpu= cpus-per-task= c= overcommit O nodelist= w= nodefile= F= exclude= x= exclusive
 	gres= gpus= G= gpus-per-node= gpus-per-task= gpu-bind= cpus-per-gpu= mem= mem-per-cpu= mem-per-gpu= distribution= m= quiet Q
 	account= A= qos= q= partition= p= constraint= C= comment= mincpus= mail-type= mail-user= hint= wckey= verbose v
@@ -26,16 +28,20 @@ var optionsOfSlurm = map[string]string{
 		signal= wait-all-nodes= ignore-pbs get-user-env batch=`,
 	"srun": optionsOfJobsAndSteps + `jobid= label l unbuffered u kill-on-bad-exit K wait= W= overlap exact relative= r= mpi=
 		preserve-env E disable-status X quit-on-interrupt cpu-bind= cpu_bind= whole accel-bind= resv-ports threads= T= slurmd-debug=
-		msg-timeout= compress`,
+		msg-timeout= compress pty x11 immediate I dependency= d= signal= test-only`,
+	"salloc": optionsOfAllocations + `no-shell immediate I kill-command K dependency= d= signal= wait-all-nodes= no-bell bell
+		get-user-env x11`,
 	"squeue": `jobs= j= user= u= me name= n= states= t= partition= p= account= A= nodelist= w= noheader h long l array r sort= S=
-		format= o= Format= O= start all a clusters= M=`,
+		format= o= Format= O= start all a clusters= M= qos= q= json helpformat helpFormat`,
 	"sacct": `jobs= j= user= u= allusers a name= state= s= partition= r= account= A= nodelist= N= starttime= S= endtime= E=
-		allocations X noheader n parsable p parsable2 P brief b long l format= o= delimiter= units= noconvert helpformat e clusters= M=`,
+		allocations X noheader n parsable p parsable2 P brief b long l format= o= delimiter= units= noconvert helpformat e clusters= M=
+		qos= q= json`,
 	"scancel": `user= u= me name= n= state= t= partition= p= account= A= nodelist= w= signal= s= batch b full f quiet Q verbose v
-		clusters= M=`,
+		clusters= M= qos= q=`,
 	"sinfo": `partition= p= nodes= n= states= t= dead d responding r list-reasons R Node N long l summarize s noheader h sort= S=
-		format= o= Format= O= exact e all a`,
-	"scontrol": `oneliner o details d all a quiet Q`,
+		format= o= Format= O= exact e all a helpformat helpFormat`,
+	"scontrol": `oneliner o details d all a quiet Q json`,
+	"sacctmgr": `noheader n parsable p parsable2 P associations s immediate i readonly r quiet Q`,
 }
 
 // addOptionsOfSlurm adds the options of each command that parses all of them. If it does not, the
@@ -69,7 +75,9 @@ func addVariablesOfBatchJobs(found surface, c *site) {
 	const internal = "MUSTER_SBATCH_SOCKET"
 	c.must("sbatch --wait --array 5 --ntasks 1 --ntasks-per-node 1 --cpus-per-task 2 --gpus-per-node 1 --account a --qos q --wrap",
 		"env >of-script; srun env >of-task")
-	for receiver, file := range map[string]string{"the script of sbatch": "of-script", "a task of srun": "of-task"} {
+	c.must("salloc --ntasks 1 --time 10 --account a --qos q sh -c", "env -u MUSTER_SERVERS >of-command")
+	files := map[string]string{"the script of sbatch": "of-script", "a task of srun": "of-task", "the command of salloc": "of-command"}
+	for receiver, file := range files {
 		for _, line := range lines(c.read(file)) {
 			name, _, _ := strings.Cut(line, "=")
 			isOwn := strings.HasPrefix(name, "SLURM") || strings.HasPrefix(name, "MUSTER_") || name == "CUDA_VISIBLE_DEVICES"
@@ -87,9 +95,12 @@ func addVariablesOfSlurmCommands(found surface, c *site) {
 		"sbatch --test-only --wrap true": `SBATCH_ARRAY_INX SBATCH_CONSTRAINT SBATCH_CPUS_PER_GPU SBATCH_DISTRIBUTION SBATCH_GPUS
 			SBATCH_GPUS_PER_NODE SBATCH_GPUS_PER_TASK SBATCH_GRES SBATCH_MEM_PER_CPU SBATCH_MEM_PER_GPU SBATCH_MEM_PER_NODE
 			SBATCH_OPEN_MODE SBATCH_SIGNAL SBATCH_TIMELIMIT PYXIS_CONTAINER_MOUNTS PYXIS_CONTAINER_IMAGE`,
-		"squeue": "SQUEUE_FORMAT2 SQUEUE_SORT",
-		"sinfo":  "SINFO_SORT",
-		"sacct":  "SACCT_FORMAT",
+		"salloc true": `SALLOC_CONSTRAINT SALLOC_CPUS_PER_GPU SALLOC_GPUS SALLOC_GPUS_PER_NODE SALLOC_GPUS_PER_TASK SALLOC_GRES
+			SALLOC_IMMEDIATE SALLOC_KILL_CMD SALLOC_MEM_PER_CPU SALLOC_MEM_PER_GPU SALLOC_MEM_PER_NODE SALLOC_SIGNAL SALLOC_TIMELIMIT`,
+		"srun true": "SLURM_CONSTRAINT SLURM_DEPENDENCY SLURM_GPUS SLURM_IMMEDIATE SLURM_MEM_PER_NODE SLURM_SIGNAL SLURM_TIMELIMIT",
+		"squeue":    "SQUEUE_FORMAT2 SQUEUE_SORT",
+		"sinfo":     "SINFO_SORT",
+		"sacct":     "SACCT_FORMAT",
 	} {
 		command := strings.Fields(line)[0]
 		for name := range strings.FieldsSeq(names) {
@@ -103,6 +114,9 @@ func addVariablesOfSlurmCommands(found surface, c *site) {
 		if strings.Contains(c.with(name+"=own-title").run(command).out, "own-title") {
 			found.add("muster %s reads %s", command, name)
 		}
+	}
+	if strings.Contains(c.with("SLURM_TIME_FORMAT=year-%Y").run("sacct -P -o Submit").out, "year-2") {
+		found.add("muster sacct reads SLURM_TIME_FORMAT")
 	}
 	c.with("SBATCH_WAIT=1", "SBATCH_OUTPUT=of-variables", "SBATCH_JOB_NAME=SBATCH_JOB_NAME", "SBATCH_ACCOUNT=SBATCH_ACCOUNT").
 		must("sbatch --wrap", "echo SBATCH_WAIT SBATCH_OUTPUT $SLURM_JOB_NAME $SLURM_JOB_ACCOUNT")
@@ -139,6 +153,13 @@ func addExitCodesOfSlurm(found surface, c *site) {
 	exits("srun: a task exits with 17", "sbatch --wait --wrap", "srun sh -c 'exit 17'")
 	exits("srun: a task is killed by signal 9", "sbatch --wait --wrap", "srun sh -c 'kill -9 $$'; exit $?")
 	exits("srun: it is in no job", "srun true")
+	exits("srun: it is in no job, and its task exits with 17", "srun sh -c", "exit 17")
+	exits("srun --jobid: the job does not exist", "srun --jobid"+absent+" true")
+	exits("salloc: the command completes", "salloc true")
+	exits("salloc: the command exits with 17", "salloc sh -c", "exit 17")
+	exits("salloc: an unknown option", "salloc --absent true")
+	exits("sacctmgr: success", "sacctmgr show associations")
+	exits("sacctmgr: it is asked for a change", "sacctmgr add account lab")
 	exits("squeue: the job does not exist", "squeue -j"+absent)
 	exits("sacct: the job does not exist", "sacct -j"+absent)
 	exits("scancel: the job does not exist", "scancel"+absent)
@@ -156,4 +177,12 @@ func addExitCodesOfSlurm(found surface, c *site) {
 			found.add("the link %s prints a version of Slurm: %d", link.Name(), r.code)
 		}
 	}
+}
+
+// slurmQueries covers --json, for a job that has ended. It needs a host.
+func (o tour) slurmQueries() {
+	number := strings.TrimSpace(o.must("sbatch --parsable --wait --time 10 --account a --qos q --comment c --wrap true"))
+	addKeys(o.found, "muster squeue --json", o.must("squeue --json --states all -j", number))
+	addKeys(o.found, "muster sacct --json", o.must("sacct --json -j", number))
+	addKeys(o.found, "muster scontrol --json", o.must("scontrol --json show job", number))
 }

@@ -27,6 +27,11 @@ import (
 //	TEAM-stuck    a job that hangs, with the verdict
 //	TEAM-closed   a host whose GPUs are closed, since one has left the bus
 //
+// Archives from v1.4.0 on also have these:
+//
+//	TEAM-held     an allocation of salloc
+//	TEAM-quit     a job of sbatch that has canceled itself
+//
 // Frozen archives contain this work, so a later release needs new names for what it adds.
 type batchWork struct{ poolWork }
 
@@ -52,7 +57,7 @@ test $MUSTER_ATTEMPT -gt 2 || { for i in $(seq 600); do sleep 1; done; exit 1; }
 var batchKeys = []string{
 	"steps", "script", "noTorchrun", "errorFile", "requeue", "askedRequeues", "wholeHosts", "avoidHosts", "onlyFailure",
 	"awaitsNamesakes", "terms", "submitted", "submittedPriorities", "taskStartedNs", "account", "ledger", "reporter",
-	"gpuAccount", "image", "mounts", "watchCollectives", "slow", "slowJobs", "verdict", "closesHost",
+	"gpuAccount", "image", "mounts", "watchCollectives", "slow", "slowJobs", "verdict", "closesHost", "submitter",
 }
 
 func newBatchWork(t *testing.T, c *Cluster, team, dir string) batchWork {
@@ -60,7 +65,7 @@ func newBatchWork(t *testing.T, c *Cluster, team, dir string) batchWork {
 }
 
 // archivedBatchWork returns the work whose tokens a directory has, after it has checked that work.
-// It cancels the job that hangs.
+// It cancels the job that hangs, and the allocation.
 func archivedBatchWork(t *testing.T, c *Cluster, dir string) (all []batchWork) {
 	tokens, _ := filepath.Glob(filepath.Join(dir, "*.token"))
 	isOlder := isOlderThanPoolWork(t) || strings.Contains(t.Name(), "0fd74139")
@@ -70,6 +75,11 @@ func archivedBatchWork(t *testing.T, c *Cluster, dir string) (all []batchWork) {
 		w.requireWhole()
 		w.requireFindings()
 		w.run("cancel TEAM-stuck")
+		hasAllocation := !strings.Contains(t.Name(), "f53cb5b4")
+		if hasAllocation {
+			w.requireAllocation()
+			w.slurm(Binary(t), "scancel --name TEAM-held")
+		}
 		all = append(all, w)
 	}
 	return all
@@ -143,6 +153,21 @@ func (w batchWork) beginForArchive() {
 	w.requireFindings()
 	agent.Kill()
 	w.run("cancel TEAM-slow --wait") // else a later leader withdraws the finding, and the state differs
+	w.allocate(binary)
+}
+
+// allocate submits TEAM-quit and TEAM-held, and returns the number of the allocation.
+func (w batchWork) allocate(binary string) (number string) {
+	const sbatch = "sbatch --parsable --job-name TEAM-quit --nodelist TEAM --export NONE --output /dev/null --wrap"
+	w.shows("Stopped", "explain "+w.slurm(binary, sbatch, "scancel $SLURM_JOB_ID; sleep 600"))
+	w.slurm(binary, "salloc --no-shell --job-name TEAM-held --nodelist TEAM")
+	w.requireAllocation()
+	return w.slurm(binary, "squeue -h --name TEAM-held -o %i")
+}
+
+func (w batchWork) requireAllocation() {
+	w.t.Helper()
+	require.Equal(w.t, "CANCELLED\nRUNNING", w.slurm(Binary(w.t), "squeue -h --states all --name TEAM-quit,TEAM-held --sort i -o %T"))
 }
 
 // imageOfLinksToUsr returns an image that runs the programs of the host, once /usr is mounted.
