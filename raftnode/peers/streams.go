@@ -35,7 +35,7 @@ func (s *streams) Addr() net.Addr { return serverAddr(s.network.cfg.Storage.Iden
 func (s *streams) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.network.accepted:
-		return s.use(c)
+		return s.use(c, &calleeConn{Conn: c})
 	case <-s.ctx.Done():
 		return nil, net.ErrClosed
 	}
@@ -49,7 +49,7 @@ func (s *streams) Dial(address raft.ServerAddress, timeout time.Duration) (net.C
 	s.network.mu.Unlock()
 	if spares != nil {
 		if c := spares.take(server); c != nil {
-			return s.use(c)
+			return s.use(c, &callerConn{conn: c})
 		}
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
@@ -58,17 +58,17 @@ func (s *streams) Dial(address raft.ServerAddress, timeout time.Duration) (net.C
 	if err != nil {
 		return nil, err
 	}
-	return s.use(c)
+	return s.use(c, &callerConn{conn: c})
 }
 
-// use marks a connection as Raft's, or closes it if that Raft has stopped.
-func (s *streams) use(c *conn) (net.Conn, error) {
+// use marks a connection as Raft's and returns its wrapper, or closes it if that Raft has stopped.
+func (s *streams) use(c *conn, wrapper net.Conn) (net.Conn, error) {
 	c.inUse.Store(true)
 	if s.ctx.Err() != nil {
 		_ = c.Close()
 		return nil, net.ErrClosed
 	}
-	return c, nil
+	return wrapper, nil
 }
 
 // Close closes the connections that Raft uses.

@@ -118,8 +118,22 @@ func (c *conn) send(s segment) {
 		return
 	}
 	s.at = time.Now().Add(link.Delay)
-	if to.queue, to.queued = append(to.queue, s), to.queued+len(s.data); len(to.queue) == 1 {
-		to.readable.announce()
+	if stall := c.network.stall; stall != nil && s.err == nil {
+		prompt, late := stall(c.owner.machine, to.owner.machine, s.data)
+		to.enqueue(segment{at: s.at, data: s.data[:prompt]})
+		s = segment{at: s.at.Add(late), data: s.data[prompt:]}
+	}
+	to.enqueue(s)
+}
+
+func (c *conn) enqueue(s segment) {
+	if len(s.data) == 0 && s.err == nil {
+		return
+	}
+	c.queue = append(c.queue, s)
+	c.queued += len(s.data)
+	if len(c.queue) == 1 {
+		c.readable.announce()
 	}
 }
 

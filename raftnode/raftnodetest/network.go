@@ -18,7 +18,8 @@ type Network struct {
 
 	mu        sync.Mutex // also guards all sockets, listeners and connections
 	delay     time.Duration
-	newTap    func(caller, callee string) Tap // may be nil
+	newTap    func(caller, callee string) Tap                         // may be nil
+	stall     func(from, to string, data []byte) (int, time.Duration) // may be nil
 	faults    []*Fault
 	sockets   map[string]*Sockets // the newest of each address
 	listeners map[string]*listener
@@ -75,6 +76,15 @@ func (n *Network) SetTaps(f func(caller, callee string) Tap) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.newTap = f
+}
+
+// SetStalls registers f, which may stall a connection in the middle of a write. The first prompt
+// bytes arrive as usual. The rest is late, and later writes and the end of the connection wait for
+// it. f is called after the Tap of the same write, and must neither block nor call the Network.
+func (n *Network) SetStalls(f func(from, to string, data []byte) (prompt int, late time.Duration)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stall = f
 }
 
 // Impair adds a fault. Faults may overlap.
