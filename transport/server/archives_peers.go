@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
 	musterv1 "muster/proto/muster/v1"
@@ -23,10 +22,9 @@ import (
 // its copy, and may wait for a turn.
 const copyStall = time.Minute
 
-// bulkOptions bound the memory of a copy by fixed windows, and find out that a server has vanished.
+// bulkOptions bound the memory of a copy by fixed windows.
 var bulkOptions = []grpc.DialOption{
 	grpc.WithInitialWindowSize(512 << 10), grpc.WithInitialConnWindowSize(1 << 20),
-	grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: idlePing, Timeout: pingTimeout}),
 }
 
 func (v *archiveService) HeldArchives(_ context.Context, q *musterv1.HeldArchivesRequest) (*musterv1.HeldArchivesResponse, error) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
@@ -168,6 +169,8 @@ func (p *peers) get(node, address string) (*grpc.ClientConn, error) {
 	c, err := grpc.NewClient(target, append(slices.Clip(p.options),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // dial does the handshake
 		grpc.WithContextDialer(p.dial),
+		// Without pings, one call after the other would time out on a connection that has stalled.
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: idlePing, Timeout: pingTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
