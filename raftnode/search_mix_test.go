@@ -21,6 +21,8 @@ const (
 	blockedLinks  ingredient = "blocks"    // links hold dials too, perhaps in one direction
 	refusedLinks  ingredient = "refusals"  // connections break, and new ones are refused
 	lostCalls     ingredient = "lost"      // a caller loses its connection, but its request arrives
+	tornMessages  ingredient = "torn"      // a connection stalls in the middle of a message, perhaps for ever
+	hungMinority  ingredient = "hangs"     // at the end; otherwise one server dies then
 	slowDisks     ingredient = "slow"      // each write takes a time of its own
 	diskStalls    ingredient = "stalls"    // a disk pauses
 	diskErrors    ingredient = "errors"    // a disk refuses writes
@@ -38,7 +40,7 @@ const (
 
 var ingredients = []ingredient{
 	fiveNodes, heldKinds, jitter, outages, blockedLinks, refusedLinks, lostCalls, slowDisks, diskStalls, diskErrors, pauses, crashes,
-	stands, transfers, memberChanges, manySnapshots, longTails, longFaults, aimedFaults, commonEnds,
+	stands, transfers, memberChanges, manySnapshots, longTails, longFaults, aimedFaults, commonEnds, tornMessages, hungMinority,
 }
 
 const ms = time.Millisecond

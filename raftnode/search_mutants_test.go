@@ -100,10 +100,16 @@ var workaroundMutants = []mutant{
 	{"an own snapshot ends after a later one", "response,request,vote", "TestReplacedLog_OwnSnapshotEndsLast", edits{"applier.go": {
 		"a.snapshotTurn <- struct{}{}\n\tdefer func() { <-a.snapshotTurn }()\n\ta.restores.Add(1)", "",
 	}}},
+	{"a stalled snapshot prevents an election", "minority", "TestStall_LeaderHangsDuringSnapshot", edits{"peers/streams.go": {
+		"&calleeConn{Conn: c}", "c",
+	}}},
+	{"a stalled disk leaves the fence open", "minority", "TestFence_Hang_NewLeaderIn5s", edits{"storage/fence.go": {
+		"f.late[w] = struct{}{}", "",
+	}}},
 	{"calls outlast Raft", "leak", "TestClose_EndsCallsThatRaftNeverAnswers", edits{"engine.go": {
 		"field.CanSet()", "false",
 	}}},
-	{"a candidate never forgets a leader", "progress", "TestElection_AfterTheWinnerOfADuelHasDied", edits{"failover.go": {
+	{"a candidate never forgets a leader", "progress,minority", "TestElection_AfterTheWinnerOfADuelHasDied", edits{"failover.go": {
 		"r.State() == raft.Candidate", "false",
 	}}},
 	{"a candidate takes new members", "members", "TestElection_CandidateKeepsItsMembers", edits{"status.go": {

@@ -34,12 +34,16 @@ type seedRun struct {
 	faults  sync.WaitGroup // that have not ended
 	clients sync.WaitGroup
 
+	snapshotSenders chan string // see drawMinority
+
 	// mu guards the rest, and all disks. Its holder neither waits nor calls the network.
 	mu      sync.Mutex
 	ledger  *ledger.Ledger
 	calls   callHistory
 	held    map[heldMessages]time.Time // until when
 	refused map[[2]string]time.Time    // until when, by caller and callee
+
+	writesSnapshot bool // the latest write to any connection is the state of a snapshot
 }
 
 // runSeed returns the result of a seed that passes. A violation ends the process.
@@ -82,6 +86,8 @@ func (r *seedRun) startCluster() {
 	r.network.Unbounded = true
 	r.network.SetDelay(r.linkDelay)
 	r.network.SetTaps(r.newTap)
+	r.snapshotSenders = make(chan string)
+	r.network.SetStalls(r.stallMessage)
 	names := []string{"n1", "n2", "n3"}
 	if r.has(fiveNodes) {
 		names = append(names, "n4", "n5")
@@ -95,10 +101,15 @@ func (r *seedRun) startCluster() {
 	r.awaitAgreement()
 }
 
-// checkRecovery requires progress without one server, and then that all catch up.
+// checkRecovery requires progress without a minority, and then that all catch up.
 func (r *seedRun) checkRecovery() {
 	if r.keepsLeader {
 		r.endFaults()
+		r.awaitAgreement()
+		return
+	}
+	if r.has(hungMinority) {
+		r.checkHungMinority()
 		r.awaitAgreement()
 		return
 	}
@@ -115,11 +126,13 @@ func (r *seedRun) checkRecovery() {
 }
 
 // isNeeded reports whether a configuration that may be in use has no majority without a server.
-func (r *seedRun) isNeeded(name string) bool {
+func (r *seedRun) isNeeded(name string) bool { return r.areNeeded([]string{name}) }
+
+func (r *seedRun) areNeeded(names []string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.ContainsFunc(r.servers, func(s *searchServer) bool {
-		return !s.disk.End().Members.HasMajority(func(voter string) bool { return voter != name })
+		return !s.disk.End().Members.HasMajority(func(voter string) bool { return !slices.Contains(names, voter) })
 	})
 }
 
@@ -152,13 +165,15 @@ func (r *seedRun) acceptsWrite() bool {
 	return p != nil && p.submit(p.term.Load())()
 }
 
-func (r *seedRun) await(failure string, holds func() bool) {
+func (r *seedRun) await(failure string, holds func() bool) { r.awaitCheck("progress", failure, holds) }
+
+func (r *seedRun) awaitCheck(check, failure string, holds func() bool) {
 	for began := time.Now(); !holds(); time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > recoveryLimit {
 			for _, s := range r.servers {
 				r.note("%+v", s.process.Load().node.Status())
 			}
-			r.fail("progress", "%s within %v", failure, recoveryLimit)
+			r.fail(check, "%s within %v", failure, recoveryLimit)
 		}
 	}
 }

@@ -33,6 +33,7 @@ import (
 //	search_mix_test.go       what a seed draws: a theme, and ingredients
 //	search_run_test.go       the phases of one seed
 //	search_faults_test.go    the faults
+//	search_hangs_test.go     stalled messages, and the check with a minority that hangs
 //	search_process_test.go   the processes of a node
 //	search_disk_test.go      their disks
 //	search_wire_test.go      their connections, and the checks of messages
@@ -80,12 +81,16 @@ const (
 	installCutShort   situation = "starts after an interrupted installation"
 	raftRestarted     situation = "restarts of Raft"
 	writeRefused      situation = "writes that a disk has refused"
+	messageTorn       situation = "messages that have stalled halfway"
+	senderHung        situation = "leaders that hung in a snapshot"
+	hangSurvived      situation = "writes while a minority hung"
 	seedCompared      situation = "seeds that ran twice"
 )
 
 var situations = []situation{
 	electionWon, writeAcknowledged, readAnswered, groupCommitted, sealOutdated, fastFailover, transferDone, membersChanged,
 	voteLate, suffixDeleted, snapshotInstalled, snapshotNeedless, snapshotOvertaken, installCutShort, raftRestarted, writeRefused,
+	messageTorn, senderHung, hangSurvived,
 }
 
 // seedResult is what a child prints.

@@ -137,6 +137,7 @@ func (r *seedRun) newTap(caller, callee string) raftnodetest.Tap {
 	return func(byCaller bool, data []byte) time.Duration {
 		r.mu.Lock()
 		defer r.mu.Unlock()
+		r.writesSnapshot = byCaller && w.isInSnapshot()
 		if byCaller {
 			return w.request(data)
 		}
@@ -144,8 +145,13 @@ func (r *seedRun) newTap(caller, callee string) raftnodetest.Tap {
 	}
 }
 
+// isInSnapshot reports whether all that the caller still writes is the state of a snapshot.
+func (w *wire) isInSnapshot() bool {
+	return len(w.unanswered) > 0 && w.unanswered[0].kind == snapshotMessage
+}
+
 func (w *wire) request(data []byte) time.Duration {
-	if isState := len(w.unanswered) > 0 && w.unanswered[0].kind == snapshotMessage; isState {
+	if w.isInSnapshot() {
 		return 0
 	}
 	q := decodeRequest(data)
