@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -142,6 +143,7 @@ func TestReplacedLog_OwnSnapshotEndsLast(t *testing.T) {
 		fill(t, c, leader.Node.Status().LastIndex)
 		c.Heal()
 		c.RequireConverged()
+		synctest.Wait() // Raft notes the snapshot after the state has changed
 
 		close(resume)
 		require.ErrorContains(t, own.Error(), "needless")
