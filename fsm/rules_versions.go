@@ -18,13 +18,14 @@ import musterv1 "muster/proto/muster/v1"
 // upgrade_*.txt show clusters that move to the next one.
 
 // MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = version5
+const MachineVersion = version6
 
 const (
 	version2 = 2
 	version3 = 3
 	version4 = 4
 	version5 = 5
+	version6 = 6
 )
 
 // follows reports whether the behaviour of a gate applies.
@@ -46,7 +47,9 @@ func refuseVersion2() *musterv1.Outcome {
 		"this requires rules of version 3; see 'muster cluster upgrade-check'")
 }
 
-// The gates of version 5, which is open.
+// Version 6 is open. Its gates go here.
+
+// The gates of version 5, which is released and closed.
 const (
 	// Before, a partial restart moved a starting rank off a closed host, which could still start it.
 	closedHostsKeepStartingRanks = version5
