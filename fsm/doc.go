@@ -215,6 +215,7 @@
 //	store_wire.go               the encoding of members, written by hand
 //	store_snapshot.go           how a state is frozen and written; aids for migration
 //	store_load.go               how records and chunks become a state
+//	store_restorable.go         which files can be restored; the size limit
 //	store_bounds.go             the bounds of each field of each record
 //	store_check.go              the invariants of a state, checked in steps
 //

@@ -256,6 +256,9 @@ func (l *loader) loadEnvironment(rec *musterv1.Environment) error {
 	if !isSealed(rec) {
 		return fmt.Errorf("%w: an environment: %w", ErrStateFile, errBounds)
 	}
+	if l.omitsCiphertexts {
+		rec.Sealed = nil
+	}
 	if l.environmentUses == nil {
 		l.environmentUses = l.s.countEnvironments()
 	}

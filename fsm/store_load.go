@@ -71,6 +71,8 @@ type loader struct {
 	// A restore drops the progress of programs, because its times belong to the clock of the file.
 	// Hosts report the progress again.
 	restoring bool
+	// A state that is only checked does not need the ciphertexts of environments.
+	omitsCiphertexts bool
 
 	checker  *checker // nil until deriveIndexes has run
 	checkErr error    // the first error of deriveIndexes or the checker

@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"fmt"
 	"io"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -19,10 +20,9 @@ const (
 	// maxChunksAhead is the number of chunks in flight, so that the next ones are sent while some
 	// are applied.
 	maxChunksAhead = 4
-	// maxUpload bounds the records of a state file, in bytes. A million procs take 160 MiB.
-	maxUpload = 1 << 30
-	// maxPacked bounds the compressed state file in memory, in bytes. A million procs take 20 MiB.
-	maxPacked = 256 << 20
+	// restoreStepTimeout bounds the wait for one command of a restore. The whole restore has no time
+	// limit, since that would limit the size of the file.
+	restoreStepTimeout = 10 * time.Minute
 	// maxConverted bounds a file of the earlier release, whose conversion takes several times its size
 	// in memory. The command line converts larger files itself.
 	maxConverted = 32 << 20
@@ -44,13 +44,14 @@ func (s *System) Restore(ctx context.Context, caller *musterv1.Caller, meta *mus
 	}
 	s.uploads.Add(1)
 	defer s.uploads.Add(-1)
-	file, err := receive(r, maxUpload, maxPacked)
+	file, err := receive(r, fsm.MaxRestoreBytes)
 	if err != nil {
 		return nil, err
 	}
 	begin.Header, begin.UnixMicros, begin.RestoreId = file.header, uint64(time.Now().UnixMicro()), make([]byte, 16)
 	_, _ = rand.Read(begin.RestoreId) // never fails
-	out, err := l.term.Propose(ctx, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreBegin{RestoreBegin: begin}})
+	begin.Meta = s.renewedMeta(meta)
+	out, err := proposeStep(ctx, l.term, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreBegin{RestoreBegin: begin}})
 	if err != nil || out.GetBody() != nil { // refused, or the answer to a repeated request
 		return out, err
 	}
@@ -58,9 +59,38 @@ func (s *System) Restore(ctx context.Context, caller *musterv1.Caller, meta *mus
 		s.abort(begin.RestoreId) // else the state refuses other changes until the restore times out
 		return out, err
 	}
-	return l.term.Propose(ctx, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
+	return proposeStep(ctx, l.term, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
 		RestoreId: begin.RestoreId, Trailer: file.trailer,
 	}}})
+}
+
+// renewedMeta returns the meta of a restore as if the request were first sent now, unless it may
+// have been applied. Otherwise a busy cluster would refuse every upload that takes longer than the
+// request-window as too old. If an earlier attempt commits after this read, its new epoch makes the
+// renewed request too old again.
+func (s *System) renewedMeta(meta *musterv1.RequestMeta) *musterv1.RequestMeta {
+	meta = proto.CloneOf(meta)
+	s.state.Read(func(st *fsm.State) {
+		mayBeApplied := meta.GetIssued() < st.RestoreEpoch()
+		if meta.GetIssued() != 0 && !mayBeApplied {
+			meta.Issued = st.Number()
+		}
+	})
+	return meta
+}
+
+// submitStep submits one command of a restore, which may take restoreStepTimeout.
+func submitStep(ctx context.Context, term Term, c *musterv1.Command) (wait func() (*musterv1.Outcome, error)) {
+	ctx, cancel := context.WithTimeout(ctx, restoreStepTimeout)
+	await := term.Submit(ctx, c)
+	return func() (*musterv1.Outcome, error) {
+		defer cancel()
+		return await()
+	}
+}
+
+func proposeStep(ctx context.Context, term Term, c *musterv1.Command) (*musterv1.Outcome, error) {
+	return submitStep(ctx, term, c)()
 }
 
 // upload is a received state file.
@@ -70,9 +100,9 @@ type upload struct {
 	trailer *musterv1.SnapshotTrailer
 }
 
-// receive reads a whole state file and checks it as the state machine will. maxUpload and
-// maxPacked bound its size before and after compression, in bytes.
-func receive(r io.Reader, maxUpload, maxPacked int) (*upload, error) {
+// receive reads a state file of at most maxBytes, and checks it as the state machine will. The
+// chunks may take as much memory as the file, since ciphertexts do not compress.
+func receive(r io.Reader, maxBytes int64) (*upload, error) {
 	r, _, err := migrate.Open(r, maxConverted)
 	if err != nil {
 		return nil, err
@@ -83,31 +113,23 @@ func receive(r io.Reader, maxUpload, maxPacked int) (*upload, error) {
 	}
 	file := &upload{header: f.Header()}
 	var records []byte // of the next chunk, written by fsm.AppendRecord
-	size, packed := 0, 0
 	pack := func() {
 		chunk := bytes.Clone(fsm.PackRecords(records)) // frees unused capacity
 		file.chunks, records = append(file.chunks, chunk), records[:0]
-		packed += len(chunk)
 	}
-	for {
-		body, err := f.Next()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return nil, err
-		}
+	err = f.CheckRestore(maxBytes, func(body []byte) error {
 		if len(records) > 0 && len(records)+fsm.RecordSize(body) > maxChunk {
 			pack()
 		}
 		records = fsm.AppendRecord(records, body)
-		if size += len(body); size > maxUpload || packed > maxPacked {
-			return nil, fmt.Errorf("%w: too large: at most %d MiB, or %d MiB compressed, can be restored", fsm.ErrStateFile, maxUpload>>20, maxPacked>>20)
-		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
 	pack()
 	file.trailer = f.Trailer()
-	return file, fsm.CheckChunks(file.header, file.chunks, file.trailer)
+	return file, nil
 }
 
 // stage proposes the chunks of a file, and then empty ones, during which the state checks the
@@ -121,7 +143,7 @@ func stage(ctx context.Context, term Term, caller *musterv1.Caller, rid []byte, 
 			if sent < len(file.chunks) {
 				next.Packed, file.chunks[sent] = file.chunks[sent], nil
 			}
-			ahead = append(ahead, term.Submit(ctx, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreChunk{RestoreChunk: next}}))
+			ahead = append(ahead, submitStep(ctx, term, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreChunk{RestoreChunk: next}}))
 			sent++
 			continue
 		}

@@ -81,17 +81,16 @@ func TestRestore_ChunksInFlight(t *testing.T) {
 func TestReceive_Bounded(t *testing.T) {
 	file := savedMembers(t, manyMembers)
 	for _, c := range []struct {
-		name                 string
-		maxUpload, maxPacked int
-		refused              bool
+		name     string
+		maxBytes int
+		refused  bool
 	}{
-		{"fits", len(file), len(file), false},
-		{"too many records", len(file) / 2, len(file), true},
-		{"too large packed", len(file), len(file) / 100, true},
+		{"fits", len(file), false},
+		{"too large", len(file) / 2, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			rest := bytes.NewReader(file)
-			got, err := receive(rest, c.maxUpload, c.maxPacked)
+			got, err := receive(rest, int64(c.maxBytes))
 			if !c.refused {
 				require.NoError(t, err)
 				require.NotNil(t, got.trailer)
@@ -133,4 +132,31 @@ func contradicting(t *testing.T, file []byte) []byte {
 		}
 	}
 	return fsmtest.File(records)
+}
+
+// TestRestore_OutlastsTheRequestWindow: the cluster forgets later requests while a file is uploaded.
+// The restore still succeeds, but only once.
+func TestRestore_OutlastsTheRequestWindow(t *testing.T) {
+	settings := fsm.DefaultSettings()
+	settings.RequestTableSize = 1000
+	f, _, sys := newFake(t, settings)
+	f.lead()
+	file, err := fsmtest.Encode(f.machine.State)
+	require.NoError(t, err)
+	meta := restoreMeta()
+	meta.Issued = f.machine.State.Number()
+	forgetRequestsAndRestore := func() *musterv1.Outcome {
+		for range settings.RequestTableSize + 10 {
+			f.seal(&musterv1.Command{Body: &musterv1.Command_UpsertWorld{UpsertWorld: &musterv1.UpsertWorldRequest{
+				Meta: restoreMeta(), Spec: &musterv1.WorldSpec{World: "busy", Shape: &musterv1.Shape{Dims: []uint32{1}}},
+			}}})
+		}
+		out, err := sys.Restore(t.Context(), nil, meta, true, bytes.NewReader(file))
+		require.NoError(t, err)
+		return out
+	}
+	require.Nil(t, forgetRequestsAndRestore().GetRefusal())
+	f.nextTerm()
+	f.lead()
+	require.Equal(t, musterv1.Reason_REASON_REQUEST_TOO_OLD, forgetRequestsAndRestore().GetRefusal().GetReason())
 }

@@ -20,9 +20,8 @@ const (
 	// change meanwhile.
 	maxSaves = 4
 	// maxRestores bounds the state files that are received at once: the leader keeps each in memory.
-	maxRestores    = 2
-	maxPiece       = 256 << 10
-	restoreTimeout = 10 * time.Minute
+	maxRestores = 2
+	maxPiece    = 256 << 10
 	// uploadPause is how long a client may pause while it sends a state file.
 	uploadPause = 10 * time.Second
 )
@@ -120,8 +119,7 @@ func (v *clusterService) RestoreState(stream grpc.ClientStreamingServer[musterv1
 		return rpcstatus.New(musterv1.Reason_REASON_FULL, "this node already receives %d state files: try again when one is restored", maxRestores)
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(stream.Context(), restoreTimeout)
-	defer cancel()
+	ctx := stream.Context()
 	file := &fileReader{ctx: receiving, term: term, rest: first.GetData(), messages: make(chan received)}
 	go file.receive(stream) // until this call has ended
 	out, err := v.s.cfg.System.Restore(ctx, callerOf(ctx), first.GetMeta(), first.GetAdopt(), file)

@@ -33,7 +33,8 @@ func RestoreAlone(ctx context.Context, cfg Config, state *fsm.State) (err error)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	const slowestRate = 1 << 20 // bytes per second
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute+time.Duration(file.Len()/slowestRate)*time.Second)
 	defer cancel()
 	defer func() { err = errors.Join(err, n.Kill(ctx)) }() // at once, so that no lease runs out
 	muster, err := client.New(client.Config{Servers: []string{cfg.Advertise}, Keys: cfg.Keys, Insecure: cfg.Keys == nil})

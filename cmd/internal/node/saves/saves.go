@@ -57,6 +57,7 @@ type Saver struct {
 	schedule Schedule
 	source   Source
 	log      hclog.Logger
+	maxBytes int64 // of a file that can be restored
 
 	mu        sync.Mutex
 	stats     Stats
@@ -65,7 +66,7 @@ type Saver struct {
 
 // New returns a Saver that does not run yet.
 func New(schedule Schedule, source Source, log hclog.Logger) *Saver {
-	return &Saver{schedule: schedule, source: source, log: log, stats: Stats{Every: schedule.Every}}
+	return &Saver{schedule: schedule, source: source, log: log, maxBytes: fsm.MaxRestoreBytes, stats: Stats{Every: schedule.Every}}
 }
 
 // Stats returns the current statistics. It does not block, even if the directory hangs.
@@ -147,7 +148,11 @@ func (s *Saver) save(ctx context.Context, dir directory) time.Time {
 			s.stats.Duration = time.Since(began)
 			s.stats.Bytes = size
 		})
-		err = dir.prune(ctx, s.schedule.Keep, path)
+		if size > s.maxBytes { // Such a file must not displace those that can be restored.
+			err = fmt.Errorf("%s is too large to be restored, so older files are kept; delete worlds or jobs", path)
+		} else {
+			err = dir.prune(ctx, s.schedule.Keep, path)
+		}
 	} else {
 		next = time.Now().Add(min(s.schedule.Every, retryInterval))
 	}

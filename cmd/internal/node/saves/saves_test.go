@@ -104,3 +104,15 @@ func TestPacedFile_PausesAfterEachSync(t *testing.T) {
 		require.Equal(t, 6*time.Second, time.Since(began))
 	})
 }
+
+func TestSaver_UnrestorableFilesDisplaceNoOthers(t *testing.T) {
+	hourly(t, func(t *testing.T, s *Saver, leads *atomic.Bool, dir string) {
+		s.maxBytes = 10
+		leads.Store(true)
+		time.Sleep(150 * time.Minute)
+		require.ErrorContains(t, s.Stats().Problem, "too large to be restored")
+		files, err := directory{dir, "c1"}.list()
+		require.NoError(t, err)
+		require.Len(t, files, 3)
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -98,4 +99,33 @@ func restoreAndStall(t *testing.T, c *Cluster, then func(*testing.T, *Cluster, *
 	require.NoError(t, restore(Soon(t), cl, file.Bytes()))
 	c.RequireConverged()
 	require.Len(t, worldNames(c.View()), worlds, "this one has")
+}
+
+// slowLink is a file that arrives at 256 KiB in 9 seconds.
+type slowLink struct{ io.Reader }
+
+func (l slowLink) Read(p []byte) (int, error) {
+	n, err := l.Reader.Read(p)
+	time.Sleep(time.Duration(n) * 9 * time.Second / (256 << 10))
+	return n, err
+}
+
+func TestRestore_HasNoTimeLimitWhileItProgresses(t *testing.T) {
+	need.Long(t, "test-long")
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		cl := c.Client()
+		exec := &musterv1.Exec{Program: "p", Args: []string{string(bytes.Repeat([]byte("x"), 60<<10))}}
+		for i := range 300 {
+			_, err := cl.Cluster().UpsertWorld(Soon(t), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{
+				World: fmt.Sprint("w", i), Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: exec, ProcsPerHost: 1,
+			}})
+			require.NoError(t, err)
+		}
+		var file bytes.Buffer
+		save(t, cl, &file)
+		began := time.Now()
+		_, err := cl.Cluster().RestoreState(Within(t, time.Hour), slowLink{&file}, false)
+		require.NoError(t, err)
+		require.Greater(t, time.Since(began), 10*time.Minute)
+	})
 }
