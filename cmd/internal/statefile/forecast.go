@@ -33,7 +33,8 @@ type Forecast struct {
 	Worlds        []Effect
 	EndedPrograms uint32
 	// Unknown has a sentence for each consequence that the cluster cannot list.
-	Unknown []string
+	Unknown  []string
+	Warnings []Warning
 }
 
 // Effect is what a restore does to one world.
@@ -106,7 +107,9 @@ func (s *Summary) lives() map[life]*World {
 
 // Predict returns what would happen if the saved state, file, replaced the cluster's state, live.
 func Predict(live, file *Summary) Forecast {
-	f := Forecast{Worlds: []Effect{}, Unknown: []string{}}
+	f := Forecast{Worlds: []Effect{}, Unknown: []string{}, Warnings: []Warning{}}
+	f.Warnings = append(f.Warnings, file.needs.ManagerWarnings()...)
+	f.Warnings = append(f.Warnings, file.needs.SecretWarnings(live.Core.Security)...)
 	present, past := live.lives(), file.lives()
 	add := func(w *World, e Effect) {
 		if e.Outcome == "" {
@@ -123,11 +126,17 @@ func Predict(live, file *Summary) Forecast {
 		if saved.Spec == nil {
 			continue // it awaits its creation, so it is no job yet
 		}
+		var e Effect
 		if current := present[saved.life()]; current != nil || sameCluster {
-			add(saved, effectOn(saved, cmp.Or(current, &World{})))
+			e = effectOn(saved, cmp.Or(current, &World{}))
 		} else {
-			add(saved, guess(saved))
+			e = guess(saved)
 		}
+		mustStart := saved.End == nil && (saved.waits() || saved.Stop != 0 || e.Outcome == OutcomeRunsAgain)
+		if mustStart && !file.canDecrypt(saved, live.Core.Security) {
+			e.Outcome, e.Detail = OutcomeFails, "it cannot start, since it is encrypted with another secret; submit it again"
+		}
+		add(saved, e)
 	}
 	for _, current := range live.Worlds {
 		running := current.count(run.isRunning)
@@ -147,6 +156,16 @@ func Predict(live, file *Summary) Forecast {
 			"A host that logged in after the save will be refused. Its programs go on until it logs in again.")
 	}
 	return f
+}
+
+// canDecrypt reports whether a cluster can decrypt the environment and secret variables of w.
+func (s *Summary) canDecrypt(w *World, cluster *musterv1.Security) bool {
+	for _, v := range w.Spec.GetExec().GetSecrets() {
+		if lacksSecret(cluster, v.Fingerprint) {
+			return false
+		}
+	}
+	return !lacksSecret(cluster, s.sealedWith[string(w.Spec.GetEnvironment().GetId())])
 }
 
 func statusOf(w *World) string {

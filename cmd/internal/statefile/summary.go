@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -33,10 +34,12 @@ type Summary struct {
 	// PastJobs is the number of records in the history.
 	PastJobs uint32
 
-	usageDay  uint32 // of the latest record of usage; they are sorted by day
-	detached  members
-	hostNames map[uint32]string // by number
-	buffer    []byte            // reused by addMember
+	needs      Needs
+	sealedWith map[string]string // the fingerprint of each environment's secret, by its id
+	usageDay   uint32            // of the latest record of usage; they are sorted by day
+	detached   members
+	hostNames  map[uint32]string // by number
+	buffer     []byte            // reused by addMember
 }
 
 // World is a world with its members.
@@ -61,6 +64,26 @@ var seed = maphash.MakeSeed()
 // Read checks a whole state file as a server would. Its errors name the offset of the fault. If
 // visit is not nil, it receives the header and then each record.
 func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
+	return read(r, visit, func(file *fsm.FileReader, add func([]byte) error) error {
+		_, err := file.Decode(add)
+		return err
+	})
+}
+
+// ReadRestorable is like Read, but also fails for a file that every cluster would refuse to restore.
+func ReadRestorable(r io.Reader, now time.Time) (*Summary, error) {
+	return read(r, nil, func(file *fsm.FileReader, add func([]byte) error) error {
+		if err := file.CheckRestoreHeader(uint64(now.UnixMicro())); err != nil {
+			return err
+		}
+		return file.CheckRestore(fsm.MaxRestoreBytes, add)
+	})
+}
+
+// checkFunc checks the records of a file, and calls add with each.
+type checkFunc func(file *fsm.FileReader, add func(body []byte) error) error
+
+func read(r io.Reader, visit func(proto.Message) error, check checkFunc) (*Summary, error) {
 	if visit == nil {
 		visit = func(proto.Message) error { return nil }
 	}
@@ -71,13 +94,13 @@ func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
 	s := &Summary{
 		Header: file.Header(), Worlds: map[string]*World{}, Ended: map[string]*World{},
 		Hosts: map[string]*musterv1.HostRecord{}, Identities: map[string]*musterv1.AccessRecord{},
-		detached: members{}, hostNames: map[uint32]string{},
+		detached: members{}, hostNames: map[uint32]string{}, sealedWith: map[string]string{},
 		Teams: map[string]*musterv1.TeamRecord{}, Jobs: map[string]*Job{},
 	}
 	if err := visit(s.Header); err != nil {
 		return nil, err
 	}
-	_, err = file.Decode(func(body []byte) error {
+	err = check(file, func(body []byte) error {
 		record := &musterv1.Record{}
 		if err := proto.Unmarshal(body, record); err != nil {
 			return err
@@ -96,6 +119,7 @@ func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
 
 func (s *Summary) add(record *musterv1.Record) {
 	s.Records++
+	s.needs.add(record)
 	switch r := record.Body.(type) {
 	case *musterv1.Record_Core:
 		s.Core = r.Core
@@ -119,6 +143,8 @@ func (s *Summary) add(record *musterv1.Record) {
 		s.Identities[r.Access.Name] = r.Access
 	case *musterv1.Record_Team:
 		s.Teams[r.Team.Team] = r.Team
+	case *musterv1.Record_Environment:
+		s.sealedWith[string(r.Environment.Id)] = r.Environment.Fingerprint
 	case *musterv1.Record_Job:
 		s.Jobs[r.Job.Spec.Job] = &Job{JobRecord: r.Job}
 	case *musterv1.Record_JobOutcomes:

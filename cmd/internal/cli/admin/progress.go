@@ -85,7 +85,8 @@ const (
 type progressReader struct {
 	io.Reader
 	progress            progressFunc
-	start, at, furthest int64 // offsets: of this attempt's start, of its position, and of any attempt
+	tee                 io.Writer // gets each byte once, however many attempts read it; may be nil
+	start, at, furthest int64     // offsets: of this attempt's start, of its position, and of any attempt
 }
 
 func (r *progressReader) Read(p []byte) (int, error) {
@@ -97,6 +98,9 @@ func (r *progressReader) Read(p []byte) (int, error) {
 		r.progress(time.Duration(sent / restoreRate * int64(time.Second)))
 	case sent > socketBuffers || r.at > r.furthest:
 		r.progress(0)
+	}
+	if fresh := min(int64(n), r.at-r.furthest); fresh > 0 && r.tee != nil {
+		_, _ = r.tee.Write(p[n-int(fresh) : n]) // The copy must not fail the upload.
 	}
 	r.furthest = max(r.furthest, r.at)
 	return n, err

@@ -70,6 +70,7 @@ Processes that are in the file and still running continue. Worlds that are not i
 Their programs get the stop signal, and are killed after the --grace of their world.
 
 The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
+It warns if the file was saved with another secret, or has a manager whose absence stops the system.
 
 A file of the earlier release v0.1.0 is converted. Its worlds with running programs end.`,
 		Example: `  muster state restore muster.state
@@ -98,10 +99,14 @@ A file of the earlier release v0.1.0 is converted. Its worlds with running progr
 
 func restoreState(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool) error {
 	return transfer(c, cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
-		answer, err := cluster.RestoreState(ctx, &progressReader{Reader: in, progress: progress}, adopt)
+		scanner := newNeedsScanner()
+		defer scanner.Close()
+		answer, err := cluster.RestoreState(ctx, &progressReader{Reader: in, progress: progress, tee: scanner}, adopt)
 		if err != nil {
 			return err
 		}
+		progress(0)
+		scanner.warn(ctx, cmd.ErrOrStderr(), cluster)
 		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 			t.Line("Restored %s with %s.", render.Plural(answer.GetWorlds(), "world"), render.Plural(answer.GetProcs(), "proc"))
 			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {

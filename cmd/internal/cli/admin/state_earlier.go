@@ -12,7 +12,7 @@ import (
 	"muster/system/migrate"
 )
 
-// maxConverted is the size of the largest file that a cluster restores.
+// maxConverted bounds a file of the earlier release, which is converted in memory.
 const maxConverted = 1 << 30
 
 // convertIfOld returns the state file in the present format. For a file of the earlier release, it

@@ -20,13 +20,15 @@ import (
 // prints the size.
 func SaveState(ctx context.Context, c *base.Globals, cmd *cobra.Command, name string, save func(io.Writer) (int64, error)) error {
 	if name == "-" {
-		_, err := save(cmd.OutOrStdout())
+		size, err := save(cmd.OutOrStdout())
+		warnIfUnrestorable(cmd.ErrOrStderr(), size)
 		return err
 	}
 	size, err := saveFile(ctx, name, save)
 	if err != nil {
 		return err
 	}
+	warnIfUnrestorable(cmd.ErrOrStderr(), size)
 	return c.Printer(cmd).Value(map[string]any{"file": name, "bytes": size}, func(t *render.Buffer) {
 		t.Line("Saved %d bytes to %s.", size, name)
 	})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +18,7 @@ import (
 
 // planRestore prints what the restore of a file would change. It fails if the file needs --adopt.
 func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, p render.Printer) error {
-	file, err := statefile.Read(in, nil)
+	file, err := statefile.ReadRestorable(in, time.Now())
 	if err != nil {
 		return err
 	}
@@ -31,6 +32,7 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 	plan := map[string]any{
 		"changes": changes, "endedProcs": gone,
 		"worlds": forecast.Worlds, "endedPrograms": forecast.EndedPrograms, "unknown": forecast.Unknown,
+		"warnings": forecast.Warnings,
 	}
 	err = p.Value(plan, func(t *render.Buffer) {
 		t.Line("Plan: replace the state of cluster %s with %s and %s.\n",
@@ -39,6 +41,9 @@ func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, 
 		render.Forecast(t, forecast)
 		if gone > 0 {
 			t.Line("\nThis ends %s of worlds that are not in the file.", render.Plural(gone, "proc"))
+		}
+		for _, w := range forecast.Warnings {
+			t.Line("\nWarning: %s.", render.OneLine(w.Text))
 		}
 	})
 	// Core.Generation is 0 until the cluster creates its first world.

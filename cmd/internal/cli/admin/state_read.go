@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -75,11 +76,15 @@ func newStateVerify(c *base.Globals) *cobra.Command {
 		Use:   "verify FILE",
 		Short: "Check that a state file is intact; - is standard input",
 		Long: `Check the checksums of a state file, and load it as a server would. No cluster is needed. If the file
-is damaged, the command names the offset and exits with code 1.`,
+is damaged, or if every cluster would refuse to restore it, the command says why and exits with code 1.`,
 		Example: "  muster state verify muster.state",
 		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := readStateFile(c, cmd, args[0], nil)
+			var s *statefile.Summary
+			err := withStateFile(c, cmd, args[0], func(in io.Reader) (err error) {
+				s, err = statefile.ReadRestorable(in, time.Now())
+				return err
+			})
 			if err != nil {
 				return err
 			}
