@@ -24,6 +24,7 @@ func main() {
 	}
 	var large stormConfig
 	var w ways
+	var backup backupConfig
 	var c compareConfig
 	var s scaleConfig
 	compare := flag.NewFlagSet("compare", flag.ExitOnError)
@@ -79,6 +80,7 @@ func main() {
 		flags *flag.FlagSet
 		run   func(context.Context) error
 	}{
+		"backup":    {backup.flags(), backup.run},
 		"compare":   {compare, c.run},
 		"failover":  {failover, func(ctx context.Context) error { return failovers(ctx, *percent) }},
 		"goodput":   {g.flags(), g.run},
@@ -97,7 +99,7 @@ func main() {
 		"ways":      {w.flags(), w.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|goodput|heal|hosts|images|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench backup|compare|failover|goodput|heal|hosts|images|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
