@@ -50,10 +50,10 @@ func (f *FileReader) CheckRestore(maxBytes int64, visit func(body []byte) error)
 }
 
 // CheckRestoreHeader returns an error if even a new cluster would refuse to begin a restore with
-// the file's header. unixMicros is the wall clock.
-func (f *FileReader) CheckRestoreHeader(unixMicros uint64) error {
+// the file's header, whatever its wall clock shows.
+func (f *FileReader) CheckRestoreHeader() error {
 	fitsRequest := proto.Size(&musterv1.RestoreBegin{Header: f.header}) <= MaxRequest
-	if !fitsRequest || f.header.Number > New().maxRestorableNumber(unixMicros) {
+	if !fitsRequest || f.header.Number > New().maxRestorableNumber(maxSeed) {
 		return fmt.Errorf("%w: the header or its number is too large: the file was altered; use another backup",
 			ErrStateFile)
 	}

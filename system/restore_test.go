@@ -134,7 +134,7 @@ func contradicting(t *testing.T, file []byte) []byte {
 	return fsmtest.File(records)
 }
 
-// TestRestore_OutlastsTheRequestWindow: the cluster forgets later requests while a file is uploaded.
+// TestRestore_OutlastsTheRequestWindow: the cluster forgets later requests during an upload.
 // The restore still succeeds, but only once.
 func TestRestore_OutlastsTheRequestWindow(t *testing.T) {
 	settings := fsm.DefaultSettings()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -70,10 +69,10 @@ func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
 	})
 }
 
-// ReadRestorable is like Read, but also fails for a file that every cluster would refuse to restore.
-func ReadRestorable(r io.Reader, now time.Time) (*Summary, error) {
+// ReadRestorable is like Read, but also fails for a file that every cluster would refuse.
+func ReadRestorable(r io.Reader) (*Summary, error) {
 	return read(r, nil, func(file *fsm.FileReader, add func([]byte) error) error {
-		if err := file.CheckRestoreHeader(uint64(now.UnixMicro())); err != nil {
+		if err := file.CheckRestoreHeader(); err != nil {
 			return err
 		}
 		return file.CheckRestore(fsm.MaxRestoreBytes, add)

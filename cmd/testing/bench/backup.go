@@ -21,7 +21,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// backupConfig is for the measurement of a backup of a cluster whose space for environments is full.
+// backupConfig is for the measurement of a backup with 1 GiB of environments.
 type backupConfig struct {
 	procs int
 	store string

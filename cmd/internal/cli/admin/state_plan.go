@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +17,7 @@ import (
 
 // planRestore prints what the restore of a file would change. It fails if the file needs --adopt.
 func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, p render.Printer) error {
-	file, err := statefile.ReadRestorable(in, time.Now())
+	file, err := statefile.ReadRestorable(in)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -82,7 +81,7 @@ is damaged, or if every cluster would refuse to restore it, the command says why
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var s *statefile.Summary
 			err := withStateFile(c, cmd, args[0], func(in io.Reader) (err error) {
-				s, err = statefile.ReadRestorable(in, time.Now())
+				s, err = statefile.ReadRestorable(in)
 				return err
 			})
 			if err != nil {
