@@ -115,6 +115,12 @@ func measureBackup(ctx context.Context, c *cluster.Cluster, file string) error {
 	command := func(name string, args ...string) func(context.Context) error {
 		return func(ctx context.Context) error { return measureCommand(ctx, c, name, args) }
 	}
+	crash := func(context.Context) (err error) {
+		for _, s := range c.Servers {
+			err = errors.Join(err, s.Process.Kill())
+		}
+		return err
+	}
 	for _, step := range []func(context.Context) error{
 		command("restore, new cluster", "state", "restore", file, "--yes"),
 		c.AwaitHealthy,
@@ -122,7 +128,7 @@ func measureBackup(ctx context.Context, c *cluster.Cluster, file string) error {
 		command("verify", "state", "verify", file),
 		command("plan", "state", "restore", file, "--plan"),
 		command("restore, same cluster", "state", "restore", file, "--yes"),
-		c.AwaitHealthy, c.Stop,
+		c.AwaitHealthy, crash,
 		command("recover", "server", "recover", "--data-dir", c.Servers[0].Dir),
 	} {
 		if err := step(ctx); err != nil {
