@@ -7,40 +7,48 @@ import (
 	"os"
 	"path/filepath"
 
-	"google.golang.org/protobuf/encoding/protodelim"
-
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Each world has a file of length-prefixed tails. New ones are appended, and the file is replaced
+// Each world has a file of tails (record.go). New ones are appended, and the file is replaced
 // when half of it is outdated. Files are not synced: that would delay the Raft log, and the other
-// nodes have copies.
+// nodes have copies. A node that has dropped damaged tails reads those copies when it begins to
+// lead: see CatchUp.
 
 func (s *store) path(key worldKey) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%d.%d", key.generation, key.created))
 }
 
-// load reads each file up to its first damage, and removes those without a tail.
-func (s *store) load() {
+// load reads each file up to its first damage, and returns the paths of the damaged files. It
+// removes files without a tail, and the next save replaces the others.
+func (s *store) load() (damaged []string) {
 	entries, _ := os.ReadDir(s.dir) // there may be none
 	for _, entry := range entries {
 		path := filepath.Join(s.dir, entry.Name())
-		f, err := os.Open(path)
-		if err != nil {
-			continue
+		records, err := os.ReadFile(path)
+		tails, isWhole := s.addRecords(path, records)
+		if err != nil || !isWhole {
+			damaged = append(damaged, path)
 		}
-		used := false
-		for r := bufio.NewReader(f); ; used = true {
-			e := &musterv1.Excerpt{}
-			if protodelim.UnmarshalFrom(r, e) != nil || !validTail(e) || s.path(keyOf(e.Run)) != path {
-				break
-			}
-			s.add(e)
-		}
-		if _ = f.Close(); !used {
+		if err == nil && tails == 0 {
 			_ = os.Remove(path)
 		}
 	}
+	return damaged
+}
+
+// addRecords adds the tails of a file. It stops at a damaged record, whose length may be wrong too.
+func (s *store) addRecords(path string, records []byte) (tails int, isWhole bool) {
+	for len(records) > 0 {
+		e, rest := decodeRecord(records)
+		if e == nil || s.path(keyOf(e.Run)) != path {
+			return tails, false
+		}
+		s.add(e)
+		tails++
+		records = rest
+	}
+	return tails, true
 }
 
 // save writes the changes since the last call, and returns the first error.
@@ -88,9 +96,12 @@ func writeTails(path string, flags int, tails []*musterv1.Excerpt) error {
 	}
 	w := bufio.NewWriter(f)
 	for _, e := range tails {
-		if _, err = protodelim.MarshalTo(w, e); err != nil {
+		var record []byte
+		record, err = encodeRecord(e)
+		if err != nil {
 			break
 		}
+		_, _ = w.Write(record) // Flush returns the error
 	}
 	return cmp.Or(err, w.Flush(), f.Close())
 }

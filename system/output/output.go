@@ -92,7 +92,11 @@ func (s *Service) Run(ctx context.Context, peers Peers) {
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	copying.Go(func() { s.copyBacklog(ctx, peers) })
-	s.store.load()
+	damaged := s.store.load()
+	if len(damaged) > 0 && s.cfg.Logger != nil {
+		s.cfg.Logger.Warn("dropped damaged copies of the last output of ranks; hosts and other servers keep theirs; "+
+			"check the disk, unless this machine has crashed", "files", len(damaged), "first", damaged[0])
+	}
 	expiry := time.NewTicker(expiryInterval)
 	defer expiry.Stop()
 	for failed := false; ctx.Err() == nil; {
