@@ -267,6 +267,10 @@ func (r *Rank) NewestOrder() uint64 {
 	return r.host.queued
 }
 
+// JoinNumber returns the state's number at the host's latest join. No earlier process can have
+// received an order with a higher number. It is 0 during HostHandler.Resume.
+func (r *Rank) JoinNumber() uint64 { return r.host.member.membership().GetNumber() }
+
 // loop runs one task after another until the member ends.
 func (h *hosting) loop(ctx context.Context) {
 	for {

@@ -3,6 +3,7 @@ package serve
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -55,7 +56,12 @@ func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, 
 			fmt.Fprintf(log, "muster: %v; trying the earlier token\n", err)
 		}
 	}
-	return c.NewClient(own)
+	muster, err := c.NewClient(own)
+	if errors.Is(err, tlsconf.ErrToken) {
+		return nil, fmt.Errorf("%w; if the file is damaged, run 'muster access add NAME --role host', "+
+			"and start the agent with --login INVITATION", err)
+	}
+	return muster, err
 }
 
 // usersClient returns a client with the credential of the agent's user. Ranks belong to the
@@ -68,6 +74,10 @@ func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client,
 		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
 	}
 	muster, err := c.NewClient(cfg)
+	isRecorded := cfg.SecretFile != c.Access.SecretFile
+	if err != nil && isRecorded {
+		return nil, fmt.Errorf("%w; %s names the secret of the running ranks; if it is wrong, give --secret-file", err, recordFile)
+	}
 	if err == nil && !hasRanks {
 		_ = atomicfile.Write(recordFile, []byte(muster.SecretFile())) // An agent with a full disk starts no ranks.
 	}

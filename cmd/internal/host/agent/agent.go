@@ -117,6 +117,10 @@ func New(cfg Config) (*Agent, error) {
 		}
 	}
 	a.watermark = cfg.State.ReadWatermark()
+	if a.watermark.IsDamaged() {
+		a.log.Warn("the watermark file is damaged, so starts that were ordered before this agent joins count as lost; "+
+			"the next start replaces the file; check the disk", "dir", cfg.State.Path())
+	}
 	a.output = logs.NewTracker(cfg.Output, func(order uint64) bool { return a.run(order) != nil })
 	a.cleaner = logs.NewCleaner(a.output, cfg.State.Path(), cfg.Logger)
 	a.uploads = uploads.New(uploads.Config{

@@ -55,6 +55,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	if a.isClosed() {
 		return
 	}
+	a.watermark.Repair(rank, rank.JoinNumber())
 	if a.watermark.MayHaveRun(rank) { // before a reboot; an order must never run twice
 		rank.Exited(lostWithBoot())
 		return

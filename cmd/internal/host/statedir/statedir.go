@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
@@ -118,10 +119,14 @@ func (d *Dir) readOrCreateKey() (string, error) {
 	if errors.Is(err, smallfile.ErrTooLarge) {
 		return "", fmt.Errorf("state directory: %w", err)
 	}
-	if key := strings.TrimSpace(smallfile.Text(string(text))); key != "" {
+	key := strings.TrimSpace(smallfile.Text(string(text)))
+	if !utf8.ValidString(key) { // no join could send it
+		return "", fmt.Errorf("cannot read the agent's key: %s is damaged; delete it, and the agent joins as a new one", path)
+	}
+	if key != "" {
 		return key, nil
 	}
-	key := randomHex(16)
+	key = randomHex(16)
 	if err := d.machine.WriteFile(path, []byte(key+"\n"), machine.Durable); err != nil {
 		return "", fmt.Errorf("state directory: store the agent's key: %w", err)
 	}

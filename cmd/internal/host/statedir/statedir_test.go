@@ -124,3 +124,11 @@ func TestStateDir_CopyIsNoOriginal(t *testing.T) {
 	require.Equal(t, "a", copied.LastJoin().Name)
 	require.False(t, copied.IsOriginal(copied.LastJoin()))
 }
+
+func TestOpen_DamagedKeyNamesItsRemedy(t *testing.T) {
+	dir := t.TempDir()
+	key := filepath.Join(dir, "key")
+	require.NoError(t, os.WriteFile(key, []byte("673a\xe6eb9\n"), 0o600))
+	_, err := Open(dir)
+	require.ErrorContains(t, err, key+" is damaged; delete it")
+}

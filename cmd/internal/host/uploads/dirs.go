@@ -1,6 +1,7 @@
 package uploads
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/rand"
 	"errors"
@@ -33,7 +34,10 @@ func (s *Store) uploadDir(u *machine.User) (string, error) {
 	// The agents of a machine must not delete each other's copies.
 	name := fmt.Sprintf("muster-uploads-%08x", crc32.ChecksumIEEE([]byte(state.Path())))
 	suffix, _ := s.machine.ReadFile(filepath.Join(state.Path(), suffixFile)) // mostly there is none
-	name += string(suffix)
+	isDamaged := bytes.ContainsAny(suffix, "\x00/")                          // any other suffix is as good as the original
+	if !isDamaged {
+		name += string(suffix)
+	}
 	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), name), nil
 }
 
