@@ -105,6 +105,29 @@ func (s *State) AnonymousHosts() (names []string) {
 // must then advance the clocks.
 func (s *State) AccessExpires() bool { return s.access.lastExpiryNs > s.core.ClockNs }
 
+// AccessExpiresWithin reports whether an identity or a browser's session expires within some time
+// after the last entry. It may read all of them.
+func (s *State) AccessExpiresWithin(within time.Duration) bool {
+	if !s.AccessExpires() {
+		return false
+	}
+	isNear := func(e expiring) bool {
+		left := time.Duration(s.timeLeft(e))
+		return e.GetUntilNs() != 0 && left >= 0 && left <= within
+	}
+	for _, rec := range s.access.byName.Scan {
+		if isNear(rec) {
+			return true
+		}
+	}
+	for _, rec := range s.access.browsers.Scan {
+		if isNear(rec) {
+			return true
+		}
+	}
+	return false
+}
+
 // WallMs returns the wall clock of the last entry, in Unix milliseconds.
 func (s *State) WallMs() int64 { return s.core.WallMs }
 

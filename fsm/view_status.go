@@ -151,6 +151,13 @@ func (s *State) LastReportNs(p *musterv1.ProcRef) int64 {
 	return s.lastReport.at(slot)
 }
 
+// SilentSince reports whether a slot below Slots has a living member with a lease whose last report
+// is no later than a cluster time.
+func (s *State) SilentSince(slot Slot, sinceNs int64) bool {
+	rec := s.recs.at(slot)
+	return rec != nil && rec.isAlive() && hasLease(rec) && s.lastReport.at(slot) <= sinceNs
+}
+
 // Members looks up many ranks of one world and role quickly. It is valid until the State changes.
 type Members struct {
 	s     *State

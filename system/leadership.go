@@ -27,11 +27,6 @@ const (
 	// watchInterval is the time between two checks while a deadline is near. Otherwise it is
 	// clock.Interval.
 	watchInterval = 10 * time.Millisecond
-	// tickInterval is how long the leader writes nothing before it writes a Tick, or the shortest
-	// lease divided by delayShare if that is longer, up to maxTickInterval. The next leader's clock
-	// starts about that far behind.
-	tickInterval    = 100 * time.Millisecond
-	maxTickInterval = 500 * time.Millisecond
 
 	// lateHostHold is how long the clock stands still for each host that reports late. The leader
 	// cannot see the reports that wait in sockets, handshakes and queues. But while late ones keep
@@ -78,6 +73,7 @@ type leadership struct {
 	waiting   share.Table  // bytes of proposals
 	lanes     share.Lanes  // by team
 	brake     brakeWatch   // belongs to watch
+	rollCall  rollCall     // belongs to watch
 	lateHosts atomic.Int64 // since the last check of the deadlines
 
 	gpuSurvey  atomic.Pointer[fsm.GPUSurvey] // the last complete one
@@ -86,6 +82,7 @@ type leadership struct {
 	mu           sync.Mutex
 	observations []observation
 	lastSeal     time.Time
+	lastWork     time.Time // of the last entry with a request or an observation, or of the start of the term
 	tickDue      bool
 }
 
@@ -96,6 +93,7 @@ func newLeadership(t Term, s *System) *leadership {
 		term: t, state: s.state, sessions: s.sessions, counts: &s.counts, now: s.now, timers: health.NewIndex(), orders: deliver.NewQueue(),
 		absent: newAbsentees(), keys: s.keys, lastSeal: s.now(), planner: newPlanner(), log: s.log, wallMs: s.wallMs,
 	}
+	l.lastWork = l.lastSeal
 	l.stalls = stalls{ask: s.participants, news: make(chan struct{}, 1)}
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
@@ -114,6 +112,7 @@ func (l *leadership) build() {
 		l.returns.begin(s, l.now())
 		l.collector.maxDelay = time.Duration(s.ShortestLeaseNs() / delayShare)
 	})
+	l.rollCall = rollCall{sinceNs: startNs}
 	l.clock = clock.New(startNs, l.now, l.term.OldestInFlight)
 	for from, more := fsm.Slot(0), true; more; from += health.MaxRound {
 		l.state.Read(func(s *fsm.State) { more = l.addTimers(s, from) })
@@ -281,26 +280,6 @@ func (l *leadership) propose(commands []*musterv1.Command) {
 	}
 	l.mu.Unlock()
 	l.term.Poke()
-}
-
-// tick requests a Tick if the log has been idle for tickInterval while deadlines depend on the
-// clock, or while the state has the date of a wall clock that was ahead.
-func (l *leadership) tick() {
-	needed := l.timers.Len() > 0
-	if !needed {
-		l.state.Read(func(s *fsm.State) { needed = s.AccessExpires() || s.WallMs() > l.wallMs() })
-	}
-	if !needed {
-		return
-	}
-	interval := min(max(tickInterval, l.collector.maxDelay), maxTickInterval)
-	l.mu.Lock()
-	l.tickDue = l.now().Sub(l.lastSeal) >= interval-clock.Interval/2 // at the nearest check
-	due := l.tickDue
-	l.mu.Unlock()
-	if due {
-		l.term.Poke()
-	}
 }
 
 // recordBuilt writes a Tick if earlier terms failed, which resets the state's count of failed

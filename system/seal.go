@@ -18,6 +18,7 @@ type observation struct {
 // observations, so that a member cannot expire while its report waits. An observation whose
 // earlier reports do not all fit waits for a later entry; newer reports do not delay it.
 func (l *leadership) Seal(e *musterv1.Entry, space int) (settle func([]*musterv1.Outcome, error)) {
+	hasRequests := len(e.Commands) > 0
 	l.mu.Lock()
 	tick := l.tickDue
 	l.tickDue = false
@@ -48,6 +49,9 @@ func (l *leadership) Seal(e *musterv1.Entry, space int) (settle func([]*musterv1
 	e.Epoch, e.StampNs, e.WallMs = l.epoch, l.clock.NowNs(), l.wallMs()
 	l.mu.Lock()
 	l.lastSeal = now
+	if hasRequests || len(observed) > 0 {
+		l.lastWork = now
+	}
 	l.mu.Unlock()
 	if batch == nil {
 		return nil
