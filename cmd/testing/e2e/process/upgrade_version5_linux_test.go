@@ -29,7 +29,7 @@ func TestUpgrade_Allocation(t *testing.T) {
 	c.roll(Binary(t))
 	c.beginNewRules()
 	agent.reload(Binary(t))
-	c.awaitExec(number)
+	c.awaitSession("batch-held-" + number)
 	w.requireAllocation()
 	for _, binary := range []string{old, Binary(t)} {
 		require.Equal(t, number, w.slurm(binary, "srun --jobid "+number+" printenv SLURM_JOB_ID"))
