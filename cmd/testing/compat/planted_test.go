@@ -128,7 +128,7 @@ var plants = map[string]plant{
 	"a field of accounts": {".proto", `Ledger ledger = 470;`, `Ledger ledger = 999;`, by("protocol", `"ledger" on message "WorldRecord"`)},
 	"a function of image": {".go", `\bParseMount\b`, `PlantedMount`, by("go", `image\.ParseMount: removed`)},
 	"a flag of stats":     {".go", `(&s\.last, )"last"`, `$1"planted"`, by("commands", `^muster stats: --last duration$`)},
-	"an option of Pyxis":  {".go", ` container-writable `, ` `, by("commands", `^muster (sbatch|srun): --container-writable bool$`)},
+	"an option of Pyxis":  {".go", ` container-writable `, ` `, by("commands", `^muster (salloc|sbatch|srun): --container-writable bool$`)},
 	"a key of pin-image":  {".go", `json:"credentials,`, `json:"planted,`, by("json", `^muster pin-image: \.credentials string$`)},
 	"a column of stats":   {".go", `"gpu_percent"`, `"planted"`, by("json", `^muster stats live -o csv: column \d+ is gpu_percent`)},
 	"the code of requeue": {
@@ -138,7 +138,7 @@ var plants = map[string]plant{
 	"a code of sbatch":           {".go", `(!isOwnCode \{\s+return) 1`, `$1 9`, by("exit-codes", `^sbatch --wait: .* signal 9: 1$`)},
 	"a variable of steps":        {".go", `"SLURM_TOPOLOGY_ADDR"`, `"PLANTED"`, by("variables", ` gets SLURM_TOPOLOGY_ADDR$`)},
 	"a variable of srun":         {".go", ` SLURM_WAIT:wait`, ``, by("variables", `^muster srun reads SLURM_WAIT$`)},
-	"a variable of sbatch":       {".go", ` TIMELIMIT:time`, ``, by("variables", `^muster sbatch reads SBATCH_TIMELIMIT$`)},
+	"a variable of sbatch":       {".go", ` TIMELIMIT:time`, ``, by("variables", `^muster \w+ reads (SALLOC|SBATCH|SLURM)_TIMELIMIT$`)},
 	"a variable of workers":      {".go", `"MUSTER_LOCAL_RANK"`, `"PLANTED_RANK"`, by("variables", ` gets MUSTER_LOCAL_RANK=0$`)},
 	"a label of slow ranks":      {".go", `(slow_rank_cost_ratio", .*)"host"`, `$1"planted"`, by("metrics", `^muster_state_slow_rank_cost_ratio\{host\}$`)},
 	"the meaning of whole-hosts": {".go", `(spec\.WholeHosts = )f\.whole`, `${1}false`, by("job-files", `\.wholeHosts = true$`)},
