@@ -151,6 +151,9 @@ func (s *State) LastReportNs(p *musterv1.ProcRef) int64 {
 	return s.lastReport.at(slot)
 }
 
+// HasLivingWorlds reports whether any world has not ended.
+func (s *State) HasLivingWorlds() bool { return len(s.worlds) > 0 }
+
 // SilentSince reports whether a slot below Slots has a living member with a lease whose last report
 // is no later than a cluster time.
 func (s *State) SilentSince(slot Slot, sinceNs int64) bool {

@@ -12,8 +12,9 @@ import (
 // cluster time since then. A leader with nothing else to write bounds that loss with a Tick. The
 // expiry of a lease never waits for a Tick, since its own entry has the time.
 //
-// Each entry costs every server a synced write, so an idle leader ticks rarely. Three rules keep a
-// dead member from living on the lost time:
+// Each entry costs every server a synced write, so an idle leader ticks rarely. Views compute ages
+// from the last entry too, so a leader is never idle while a world lives. Three rules keep a dead
+// host from living on the lost time:
 //
 //   - The rare interval is at most the grace, which a leader change may add to a lease anyway.
 //   - A leader is idle only after every member has reported to it, or has expired. So all leaders
@@ -65,7 +66,7 @@ func (l *leadership) tick() {
 // Reads check a credential against the time of the last entry, so its expiry does need a Tick.
 func (l *leadership) idleInterval(s *fsm.State) time.Duration {
 	allReported := l.rollCall.advance(s)
-	if !allReported || s.AccessExpiresWithin(idleTickInterval+clock.Interval) {
+	if !allReported || s.HasLivingWorlds() || s.AccessExpiresWithin(idleTickInterval+clock.Interval) {
 		return 0
 	}
 	return min(idleTickInterval, time.Duration(s.Settings().GetGraceNs())-clock.Interval)

@@ -36,11 +36,11 @@ func TestTick_IdleLeaderWritesLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _, _ := newFake(t, nil)
 		l := f.lead()
-		s, _, _ := open(t, f, f.member(t, 0))
+		s, _, _ := open(t, f, f.host(t, "a"))
 		interval := time.Duration(fsm.DefaultSettings().Timeouts.ReportIntervalNs)
 		total := 0
 		for seq := range uint64(time.Hour / interval) {
-			require.NoError(t, s.Report(alive(seq+1, 0)))
+			require.NoError(t, s.Report(hostAlive(seq+1)))
 			entries, _ := ticksFor(f, l, interval)
 			total += entries
 		}
@@ -56,7 +56,7 @@ func TestTick_IdleLeaderLosesAtMostOneGrace(t *testing.T) {
 			f, _, _ := newFake(t, settings)
 			l := f.lead()
 			l.passes(2 * idleAfter)
-			f.member(t, 0)
+			f.host(t, "a")
 			_, loss := ticksFor(f, l, idleAfter)
 			require.LessOrEqual(t, loss, shortLoss, "a request has just been written")
 			_, loss = ticksFor(f, l, 5*time.Second)
@@ -70,14 +70,14 @@ func TestTick_OftenUntilAllHaveReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _, _ := newFake(t, nil)
 		f.lead().passes(time.Second)
-		p := f.member(t, 0)
+		p := f.host(t, "a")
 		f.nextTerm()
 		l := f.lead()
 		_, loss := ticksFor(f, l, 3*idleAfter)
 		require.LessOrEqual(t, loss, shortLoss)
 
 		s, _, _ := open(t, f, p)
-		require.NoError(t, s.Report(alive(1, 0)))
+		require.NoError(t, s.Report(hostAlive(1)))
 		_, loss = ticksFor(f, l, 3*idleAfter)
 		require.Equal(t, idleTickInterval, loss)
 	})
@@ -102,4 +102,23 @@ func TestTick_OftenBeforeACredentialExpires(t *testing.T) {
 		require.Equal(t, idleTickInterval, loss)
 		require.False(t, f.machine.State.AccessExpires(), "the credential has outlasted its lifetime")
 	})
+}
+
+func TestTick_OftenWhileAWorldLives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, _, _ := newFake(t, nil)
+		l := f.lead()
+		l.passes(time.Second)
+		f.member(t, 0)
+		_, loss := ticksFor(f, l, 3*idleAfter)
+		require.LessOrEqual(t, loss, shortLoss)
+	})
+}
+
+// hostAlive returns a heartbeat of the first host.
+func hostAlive(seq uint64) *musterv1.SessionReport {
+	report := alive(seq, 0)
+	report.Alive[0].World = ""
+	report.Alive[0].Role = musterv1.Role_ROLE_HOST
+	return report
 }
