@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,8 +11,6 @@ import (
 	"runtime/debug"
 
 	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
-	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 var (
@@ -24,8 +23,7 @@ var (
 // it reads, so a node would apply a damaged entry, and send it to others.
 type checkedLog struct {
 	Backend
-	dir      string
-	onDamage func(error) // may be nil
+	dir string
 }
 
 func checksum(l *raft.Log) []byte {
@@ -67,53 +65,48 @@ func (c *checkedLog) index(get func() (uint64, error)) (index uint64, err error)
 	return index, err
 }
 
+// GetLog reads an entry that the log must have, so any failure is a Damage.
 func (c *checkedLog) GetLog(index uint64, l *raft.Log) error {
-	err := c.read(index, l)
-	if err != nil {
-		err = c.read(index, l) // its segment may just have been deleted
-	}
-	if err == nil || errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, wal.ErrClosed) || errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
-		return err
-	}
-	return c.damage(index, err)
-}
-
-// read reads an entry, and verifies its checksum if it has one.
-func (c *checkedLog) read(index uint64, l *raft.Log) error {
 	*l = raft.Log{}
-	if err := withoutPanic(func() error { return c.Backend.GetLog(index, l) }); err != nil {
-		return err
+	err := withoutPanic(func() error { return c.Backend.GetLog(index, l) })
+	if errors.Is(err, raft.ErrLogNotFound) {
+		err = errors.New("it is missing")
 	}
-	if l.Index != index || !matchesChecksum(l) {
-		return errors.New("it does not match its checksum")
+	if err = cmp.Or(err, checkEntry(index, l)); err != nil {
+		return c.damage(index, err)
 	}
 	l.Extensions = nil
+	return nil
+}
+
+// checkEntry verifies the checksum of a stored entry, if it has one.
+func checkEntry(index uint64, l *raft.Log) error {
+	if l.Index != index || !matchesChecksum(l) {
+		return errChecksum
+	}
 	return nil
 }
 
 // guard turns a panic of the log store into a Damage.
 func (c *checkedLog) guard(f func() error) error {
 	err := withoutPanic(f)
-	if errors.Is(err, errMalformed) {
+	if errors.Is(err, errMalformed) && !isDamage(err) {
 		return c.damage(0, err)
 	}
 	return err
 }
 
-// damage locates and reports an error. index is that of the entry; 0 if it is unknown.
+// damage locates an error. index is that of the entry; 0 if it is unknown.
 func (c *checkedLog) damage(index uint64, cause error) error {
 	d := &Damage{Cause: cause}
 	if index > 0 {
 		d.Cause = fmt.Errorf("log entry %d: %w", index, cause)
 	}
-	if _, inWAL := c.Backend.(*wal.WAL); inWAL {
+	if _, inWAL := c.Backend.(*walDB); inWAL {
 		d.Path, d.Offset = locateInWAL(filepath.Join(c.dir, walDir), index)
 	} else {
 		d.Path = filepath.Join(c.dir, boltFile)
 		d.Offset = locateInBolt(d.Path, index)
-	}
-	if c.onDamage != nil {
-		c.onDamage(d)
 	}
 	return d
 }

@@ -58,11 +58,7 @@ func (s *Store) Bootstrap() error {
 	if err != nil {
 		return fmt.Errorf("bootstrap: %w", err)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.identity
-	next.Bootstrap = nil
-	return s.replaceIdentity(next)
+	return s.changeIdentity(func(id *Identity) { id.Bootstrap = nil })
 }
 
 func (s *Store) writeConfiguration(servers []string) error {
@@ -74,6 +70,14 @@ func (s *Store) writeConfiguration(servers []string) error {
 		return err
 	}
 	return s.cache.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)})
+}
+
+func (s *Store) changeIdentity(change func(*Identity)) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.identity
+	change(&next)
+	return s.replaceIdentity(next)
 }
 
 func (s *Store) replaceIdentity(next Identity) error {

@@ -1,19 +1,18 @@
 package storage
 
 import (
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
-
-	"github.com/hashicorp/raft"
 )
 
 // unknownOffset is the offset of damage that cannot be located within its file.
 const unknownOffset = -1
+
+var errChecksum = errors.New("it does not match its checksum")
 
 // Damage is a file of a data directory that cannot be read. The node must not take part with it.
 type Damage struct {
@@ -24,19 +23,48 @@ type Damage struct {
 
 	// dispensable marks a snapshot that the rest of the directory can replace.
 	dispensable bool
+	node        string // its name, if that is known
+}
+
+func newDamage(path string, cause error) *Damage {
+	return &Damage{Path: path, Offset: unknownOffset, Cause: cause}
+}
+
+// damageErrnos are the errors of a read that mean lost data. Others, such as a missing permission
+// or too many open files, say nothing about the content.
+var damageErrnos = []syscall.Errno{syscall.EIO, syscall.EBADMSG, errBadStructure, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR}
+
+// asDamage returns an error of reading a file as a Damage, if it is one.
+func asDamage(path string, err error) error {
+	errno, isOfSystem := errors.AsType[syscall.Errno](err)
+	isHarmless := isOfSystem && !slices.Contains(damageErrnos, errno)
+	if err == nil || isHarmless || isDamage(err) {
+		return err
+	}
+	return newDamage(path, err)
+}
+
+func isDamage(err error) bool {
+	_, ok := errors.AsType[*Damage](err)
+	return ok
+}
+
+// Finding describes the damage without a remedy.
+func (d *Damage) Finding() string {
+	if d.Offset < 0 {
+		return fmt.Sprintf("%s: %v", d.Path, d.Cause)
+	}
+	return fmt.Sprintf("%s at offset %d: %v", d.Path, d.Offset, d.Cause)
 }
 
 func (d *Damage) Error() string {
-	where := d.Path
-	if d.Offset >= 0 {
-		where += fmt.Sprintf(" at offset %d", d.Offset)
-	}
-	remedy := "if the other servers have a leader, move the data directory away, start with an empty one and run `muster cluster rejoin NODE`; " +
+	remedy := "if the other servers have a leader, move the data directory away, start with an empty one and run " +
+		"`muster cluster rejoin " + cmp.Or(d.node, "NODE") + "`; " +
 		"otherwise run `muster server recover` on an intact server, or `muster state restore` on a new cluster"
 	if d.dispensable {
 		remedy = "the other files have the same state: move " + filepath.Dir(d.Path) + " out of the data directory and start again"
 	}
-	return fmt.Sprintf("cannot read %s: %v; %s (runbook: damaged-files.md)", where, d.Cause, remedy)
+	return fmt.Sprintf("cannot read %s; %s (runbook: damaged-files.md)", d.Finding(), remedy)
 }
 
 func (d *Damage) Unwrap() error { return d.Cause }
@@ -44,80 +72,11 @@ func (d *Damage) Unwrap() error { return d.Cause }
 // InSnapshot reports whether the state machine wrote the file.
 func (d *Damage) InSnapshot() bool { return filepath.Base(d.Path) == stateFile }
 
-// OnDamage registers f, which is called before a read returns a Damage. Call it before Raft uses
-// the store.
-func (s *Store) OnDamage(f func(error)) {
-	if log, ok := s.backend.(*checkedLog); ok {
-		log.onDamage, s.snapshots.onDamage = f, f
-	}
+// inLog reports whether the file belongs to a log store.
+func (d *Damage) inLog() bool {
+	return !slices.Contains([]string{identityFile, stateFile, descriptionFile, checksumFile}, filepath.Base(d.Path))
 }
 
-// checkFiles reads the whole log and the newest snapshot. Raft would panic at damage in either.
-func (s *Store) checkFiles(log *checkedLog) error {
-	first, err := log.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := log.LastIndex()
-	if err != nil {
-		return err
-	}
-	for i := max(first, 1); i <= last; i++ {
-		if err := log.read(i, &raft.Log{}); err != nil {
-			return log.damage(i, err)
-		}
-	}
-	if err := checkDescriptions(s.dir); err != nil {
-		return err
-	}
-	snapshots := readSnapshots(s.dir)
-	if len(snapshots) == 0 {
-		return nil
-	}
-	_, r, err := s.snapshots.SnapshotStore.Open(snapshots[0].ID) // compares the checksum
-	if err == nil {
-		return r.Close()
-	}
-	if errors.Is(err, fs.ErrPermission) {
-		return err
-	}
-	var older uint64
-	if len(snapshots) > 1 {
-		older = snapshots[1].Index
-	}
-	damage := s.snapshots.damage(snapshots[0].ID, err)
-	damage.dispensable = first <= older+1 && last >= snapshots[0].Index
-	return damage
-}
-
-// checkDescriptions finds snapshots that Raft would ignore, so that the node forgets entries.
-func checkDescriptions(dir string) error {
-	names, _ := fs.Glob(os.DirFS(dir), snapshotsDir+"/*/meta.json") // fails only for a malformed pattern
-	for _, name := range names {
-		path := filepath.Join(dir, name)
-		b, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		if err := json.Unmarshal(b, &raft.SnapshotMeta{}); err != nil {
-			damage := &Damage{Path: path, Offset: unknownOffset, Cause: err}
-			if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-				damage.Offset = max(syntax.Offset-1, 0)
-			}
-			return damage
-		}
-	}
-	return nil
-}
-
-func (s *snapshotStore) damage(id string, cause error) *Damage {
-	return &Damage{Path: filepath.Join(s.dir, id, stateFile), Offset: unknownOffset, Cause: cause}
-}
-
-// reportDamage passes on an error of Open, unless it may be temporary. Raft has no value for a
-// wrong checksum.
-func (s *snapshotStore) reportDamage(id string, err error) {
-	if s.onDamage != nil && (err.Error() == "CRC mismatch" || errors.Is(err, syscall.EIO)) {
-		s.onDamage(s.damage(id, err))
-	}
-}
+// OnDamage registers f, which is called with damage that the node cannot go on with, before a read
+// returns it. Call it before Raft uses the store.
+func (s *Store) OnDamage(f func(error)) { s.findings.onFatal = f }

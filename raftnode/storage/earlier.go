@@ -1,15 +1,16 @@
 package storage
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
 	"google.golang.org/protobuf/proto"
@@ -88,17 +89,11 @@ func isUse(data []byte) bool {
 
 // visitBoltEntries visits the readable entries of a bbolt file, in no particular order.
 func visitBoltEntries(path string, visit func(*raft.Log)) {
-	file, err := os.Open(path)
-	if err != nil {
-		return
-	}
-	defer file.Close()
-	handle := &codec.MsgpackHandle{}
-	_ = walkBolt(file, func(key, value []byte, _ int64) {
-		var l raft.Log
-		if len(key) == 8 && codec.NewDecoderBytes(value, handle).Decode(&l) == nil {
-			visit(&l)
+	_, _ = readBoltFile(path, func(_ uint64, k boltKey) error {
+		if l, err := k.entry(); err == nil {
+			visit(l)
 		}
+		return nil
 	})
 }
 
@@ -106,11 +101,8 @@ func visitBoltEntries(path string, visit func(*raft.Log)) {
 func visitWALEntries(dir string, visit func(*raft.Log)) {
 	for _, name := range segmentNames(dir) {
 		b, _, _ := readSegment(filepath.Join(dir, name))
-		entries, end := readFrames(b)
-		for _, at := range entries {
-			if at >= end { // in a batch that is not intact
-				break
-			}
+		f, _ := readFrames(bytes.NewReader(b), math.MaxUint64)
+		for _, at := range f.entries[:f.intact] {
 			var l raft.Log
 			frame := b[at+frameHeader:][:binary.LittleEndian.Uint32(b[at+4:])]
 			if withoutPanic(func() error { return (&wal.BinaryCodec{}).Decode(frame, &l) }) == nil {

@@ -1,21 +1,29 @@
 package storage
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"sync"
 )
 
 const (
 	identityFile   = "node.json"
 	identityFormat = 1
+	// identityCopy tells a repair or a recovery which server this was, if identityFile is damaged. It
+	// may be outdated, so no server starts from it.
+	identityCopy = "node.bak"
+	// checksumKey is missing from a file that a release up to v1.4.0 has written last.
+	checksumKey = "checksum"
 	// A server id is the name of the node, a hyphen, and serverIDDigits random hexadecimal digits.
 	serverIDDigits  = 8
 	clusterIDDigits = 16
@@ -35,6 +43,10 @@ type Identity struct {
 	Security Security `json:"security,omitzero"`
 	// Rules is the version of the state machine's rules that the node has reached; 0 for the first.
 	Rules uint32 `json:"rules,omitempty"`
+	// Doubt is nil unless the node may have lost its last write. It is never changed in place.
+	Doubt *Doubt `json:"doubt,omitempty"`
+	// Repair is zero if there was none.
+	Repair Repair `json:"repair,omitzero"`
 }
 
 // Security has the fields of musterv1.Security that a node needs before it has read its log.
@@ -104,67 +116,82 @@ func randomHex(digits int) string {
 }
 
 // loadIdentity reads the identity of the node with that name. It is zero in a new directory.
-func loadIdentity(dir, name string) (id Identity, err error) {
-	path := filepath.Join(dir, identityFile)
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return Identity{}, nil
-	}
-	if err != nil {
-		return Identity{}, fmt.Errorf("read identity: %w", err)
-	}
-	if err := json.Unmarshal(b, &id); err != nil {
-		return Identity{}, fmt.Errorf("%s is damaged: %w", path, err)
-	}
+func loadIdentity(dir, name string) (Identity, error) {
+	id, err := readIdentity(filepath.Join(dir, identityFile))
 	switch {
-	case id.Format != identityFormat:
-		return Identity{}, fmt.Errorf("%s has format %d, this version supports %d: run the version that wrote it, or a newer one",
-			path, id.Format, identityFormat)
-	case NodeName(id.ServerID) != id.Name:
-		return Identity{}, fmt.Errorf("%s is damaged: server id %q does not match node name %q", path, id.ServerID, id.Name)
+	case errors.Is(err, fs.ErrNotExist):
+		return Identity{}, nil
+	case err != nil:
+		return Identity{}, err
 	case id.Name != name:
 		return Identity{}, fmt.Errorf("%s belongs to node %s, this node is %s: give it its own data directory", dir, id.Name, name)
 	}
 	return id, nil
 }
 
+// readExistingIdentity reads the identity in a directory that a node has used before.
+func readExistingIdentity(dir string) (Identity, error) {
+	if err := checkUsed(dir); err != nil {
+		return Identity{}, err
+	}
+	return readIdentity(filepath.Join(dir, identityFile))
+}
+
+func readIdentity(path string) (id Identity, err error) {
+	text, err := readSmall(path)
+	if err != nil {
+		return id, err
+	}
+	stored, computed := identityChecksums(text)
+	switch err := json.Unmarshal(text, &id); {
+	case err != nil:
+		return id, newDamage(path, err)
+	case stored != "" && stored != strconv.Quote(computed):
+		return id, newDamage(path, errChecksum)
+	case id.Format > identityFormat:
+		return id, fmt.Errorf("%s has format %d, this version supports %d: run the version that wrote it, or a newer one; "+
+			"if there is none, the file is damaged (runbook: damaged-files.md)", path, id.Format, identityFormat)
+	case id.Format != identityFormat:
+		return id, newDamage(path, errors.New("it names no format"))
+	case NodeName(id.ServerID) != id.Name:
+		return id, newDamage(path, fmt.Errorf("server id %q does not match node name %q", id.ServerID, id.Name))
+	}
+	return id, nil
+}
+
+// identityChecksums returns the checksum in a file as JSON, and that of its other keys. Those
+// include keys that only a later release knows.
+func identityChecksums(text []byte) (stored, computed string) {
+	var keys map[string]json.RawMessage
+	_ = json.Unmarshal(text, &keys) // The caller decodes the text, too.
+	stored = string(keys[checksumKey])
+	delete(keys, checksumKey)
+	sorted, _ := json.Marshal(keys)
+	return stored, fmt.Sprintf("%08x", crc32.Checksum(sorted, castagnoli))
+}
+
+func (id Identity) encode() []byte {
+	text, _ := json.MarshalIndent(id, "", "  ") // never fails for these types
+	_, sum := identityChecksums(text)
+	return fmt.Appendf(bytes.TrimSuffix(text, []byte("\n}")), ",\n  %q: %q\n}\n", checksumKey, sum)
+}
+
+// isSaved reports whether the identity file and its copy are as save would leave them.
+func (id Identity) isSaved(dir string) bool {
+	text, _ := os.ReadFile(filepath.Join(dir, identityFile))
+	copied, _ := os.ReadFile(filepath.Join(dir, identityCopy))
+	return bytes.Equal(text, id.encode()) && bytes.Equal(text, copied)
+}
+
 // save replaces the identity file atomically.
 func (id Identity) save(dir string) error {
-	b, err := json.MarshalIndent(id, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode identity: %w", err)
-	}
 	path := filepath.Join(dir, identityFile)
-	if err := writeSynced(path+".tmp", append(b, '\n')); err != nil {
+	if err := writeSynced(path+".tmp", id.encode()); err != nil {
 		return fmt.Errorf("write identity: %w", err)
 	}
-	return renameSynced(path+".tmp", path)
-}
-
-// writeSynced writes a file and waits until its content is on disk.
-func writeSynced(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
+	if err := renameSynced(path+".tmp", path); err != nil {
 		return err
 	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
-}
-
-// renameSynced renames a file or directory and waits until the new name is on disk.
-func renameSynced(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(to))
-	if err != nil {
-		return fmt.Errorf("sync the directory of %s: %w", to, err)
-	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-		return fmt.Errorf("sync the directory of %s: %w", to, err)
-	}
+	_ = os.WriteFile(filepath.Join(dir, identityCopy), id.encode(), 0o600) // The next start tries again.
 	return nil
 }

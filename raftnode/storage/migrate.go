@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/hashicorp/raft-wal/migrate"
 )
 
@@ -25,7 +24,7 @@ func MigrateLog(ctx context.Context, dir string, to LogKind) (entries uint64, er
 	if err := to.check(); err != nil {
 		return 0, err
 	}
-	bolt, err := openExistingBolt(dir, false)
+	bolt, err := openInspected(dir)
 	if err != nil {
 		return 0, err
 	}
@@ -51,20 +50,40 @@ func MigrateLog(ctx context.Context, dir string, to LogKind) (entries uint64, er
 	return entries, clearLog(bolt) // only now, when the segments are complete
 }
 
-func copyToWAL(ctx context.Context, dir string, bolt *raftboltdb.BoltStore) (entries uint64, err error) {
+// openInspected opens raft.db as a start would. A copy of the log would hide damage, or a doubt.
+func openInspected(dir string) (*boltDB, error) {
+	id, err := readExistingIdentity(dir)
+	if err != nil {
+		return nil, err
+	}
+	in, err := inspect(dir, id, "")
+	if err != nil {
+		return nil, err
+	}
+	if in.torn() != "" {
+		end, err := in.accept()
+		if err != nil {
+			return nil, err
+		}
+		_ = end.file.Close()
+	}
+	return openBoltDB(in.boltPath(), false)
+}
+
+func copyToWAL(ctx context.Context, dir string, bolt *boltDB) (entries uint64, err error) {
 	partial := filepath.Join(dir, walPartial)
 	w, err := openWAL(partial)
 	if err != nil {
 		return 0, err
 	}
-	entries, err = copyLog(ctx, w, bolt)
+	entries, err = copyLog(ctx, &checkedLog{w, dir}, &checkedLog{bolt, dir})
 	if err = errors.Join(err, w.Close()); err != nil {
 		return 0, err
 	}
 	return entries, renameSynced(partial, filepath.Join(dir, walDir))
 }
 
-func copyToBolt(ctx context.Context, dir string, bolt *raftboltdb.BoltStore) (entries uint64, err error) {
+func copyToBolt(ctx context.Context, dir string, bolt *boltDB) (entries uint64, err error) {
 	if err := clearLog(bolt); err != nil { // of an interrupted migration
 		return 0, err
 	}
@@ -72,7 +91,7 @@ func copyToBolt(ctx context.Context, dir string, bolt *raftboltdb.BoltStore) (en
 	if err != nil {
 		return 0, err
 	}
-	entries, err = copyLog(ctx, bolt, w)
+	entries, err = copyLog(ctx, &checkedLog{bolt, dir}, &checkedLog{w, dir})
 	if err = errors.Join(err, w.Close()); err != nil {
 		return 0, err
 	}
@@ -111,7 +130,7 @@ func copyLog(ctx context.Context, to, from Backend) (entries uint64, err error) 
 	return entries, nil
 }
 
-func clearLog(bolt *raftboltdb.BoltStore) error {
+func clearLog(bolt *boltDB) error {
 	last, err := bolt.LastIndex()
 	if err != nil || last == 0 {
 		return err

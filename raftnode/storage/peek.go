@@ -7,15 +7,12 @@ import (
 // Peek returns the identity in a data directory, which is zero for a new one, and reports whether a
 // process uses the directory. It makes those checks of Open that need no write.
 func Peek(dir, name string, kind LogKind) (id Identity, inUse bool, err error) {
-	if id, err = loadIdentity(dir, name); err != nil || id.Name == "" {
+	if id, err = loadIdentity(dir, name); err != nil || id.Name == "" || id.Repair.Moving {
 		return id, false, err
 	}
-	bolt, err := openExistingBolt(dir, true)
+	_, err = inspect(dir, id, kind)
 	if errors.Is(err, errHeld) {
 		return id, true, nil
 	}
-	if err != nil {
-		return id, false, err
-	}
-	return id, false, errors.Join(checkLogKind(dir, kind, bolt), bolt.Close())
+	return id, false, err
 }

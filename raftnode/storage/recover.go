@@ -2,16 +2,12 @@ package storage
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
-	"slices"
-	"strings"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
@@ -25,6 +21,8 @@ type Recovery struct {
 	Committed uint64 // the last entry that is known to be committed
 	Last      uint64 // the last entry of the log
 	LastTerm  uint64 // the term of that entry; Raft compares logs by it first, and then by Last
+	// Warning describes damage through which the log may have lost its end; empty without any.
+	Warning string
 }
 
 // Replayer rebuilds a state from a snapshot and the entries after it.
@@ -40,19 +38,62 @@ type Replayer interface {
 // Raft does not store the commit index, so Recover derives it from two facts. A snapshot contains
 // committed entries only, and each sealed entry carries the commit index that its leader knew. The
 // last entries before the node stopped may therefore be committed without being known to be.
-func Recover(dir string, state Replayer, uncommitted bool) (_ Recovery, err error) {
-	bolt, err := openExistingBolt(dir, true)
+func Recover(dir string, state Replayer, uncommitted bool) (Recovery, error) {
+	unlock, err := lockDir(dir, syscall.LOCK_SH)
 	if err != nil {
 		return Recovery{}, err
 	}
-	defer func() { err = errors.Join(err, bolt.Close()) }()
+	defer unlock()
 	inWAL, err := exists(filepath.Join(dir, walDir))
 	if err != nil {
 		return Recovery{}, err
 	}
-	if !inWAL {
-		return replay(dir, &checkedLog{Backend: bolt, dir: dir}, state, uncommitted)
+	recoverLog := recoverBolt
+	if inWAL {
+		recoverLog = recoverWAL
 	}
+	r, err := recoverLog(dir, state, uncommitted)
+	if err == nil {
+		r.Warning = describeLoss(dir)
+	}
+	return r, err
+}
+
+// describeLoss returns the Warning of a Recovery, which is the last resort and takes what is left.
+func describeLoss(dir string) string {
+	id, _, _ := Describe(dir)
+	in := &inspection{dir: dir, identity: id}
+	err := in.read("")
+	if err == nil {
+		err = cmp.Or(in.checkEnd(), in.checkCluster())
+	}
+	if damage, ok := errors.AsType[*Damage](err); ok {
+		return damage.Finding()
+	}
+	if id.Doubt != nil {
+		return id.Doubt.Cause
+	}
+	return in.torn()
+}
+
+func recoverBolt(dir string, state Replayer, uncommitted bool) (Recovery, error) {
+	path := filepath.Join(dir, boltFile)
+	c, err := readBoltFile(path, nil)
+	if err = cmp.Or(checkUsed(dir), err); err != nil {
+		return Recovery{}, err
+	}
+	if c.values == nil {
+		return Recovery{}, newDamage(path, errors.New("it is empty"))
+	}
+	bolt, err := openBoltDB(path, true)
+	if err != nil {
+		return Recovery{}, err
+	}
+	defer bolt.Close()
+	return replay(dir, &checkedLog{Backend: bolt, dir: dir}, state, uncommitted)
+}
+
+func recoverWAL(dir string, state Replayer, uncommitted bool) (_ Recovery, err error) {
 	// Opening segments may repair them, so a copy is opened.
 	scratch, err := os.MkdirTemp("", "muster-recover-*")
 	if err != nil {
@@ -80,10 +121,11 @@ func replay(dir string, log raft.LogStore, state Replayer, uncommitted bool) (Re
 	if err != nil {
 		return Recovery{}, fmt.Errorf("read the log: %w", err)
 	}
-	snapshot, err := restoreNewest(dir, state, first, last)
+	restored, err := restoreNewest(dir, state, first, last)
 	if err != nil {
 		return Recovery{}, err
 	}
+	snapshot := restored.Index
 	switch {
 	case first > snapshot+1:
 		return Recovery{}, fmt.Errorf(
@@ -92,17 +134,15 @@ func replay(dir string, log raft.LogStore, state Replayer, uncommitted bool) (Re
 	case snapshot == 0 && last == 0:
 		return Recovery{}, fmt.Errorf("%s contains no state: this node never took part in a cluster", dir)
 	}
-	if all := readSnapshots(dir); len(all) > 0 && all[0].Index == snapshot {
-		replaced, err := isReplaced(log, &all[0])
-		if err != nil {
-			return Recovery{}, err
-		}
-		if replaced {
-			last = snapshot
-		}
+	replaced, err := isReplaced(log, &restored)
+	if err != nil {
+		return Recovery{}, err
+	}
+	if replaced {
+		last = snapshot
 	}
 	r := Recovery{Last: max(last, snapshot)}
-	r.LastTerm, err = lastTerm(dir, log, snapshot, last)
+	r.LastTerm, err = lastTerm(log, restored, last)
 	if err != nil {
 		return Recovery{}, err
 	}
@@ -121,11 +161,10 @@ func replay(dir string, log raft.LogStore, state Replayer, uncommitted bool) (Re
 	return r, nil
 }
 
-// lastTerm returns the term of the last entry, or that of the newest snapshot if no entry follows
-// the restored one.
-func lastTerm(dir string, log raft.LogStore, snapshot, last uint64) (uint64, error) {
-	if last <= snapshot {
-		return readSnapshots(dir)[0].Term, nil
+// lastTerm returns the term of the last entry, or that of the snapshot if no entry follows it.
+func lastTerm(log raft.LogStore, snapshot raft.SnapshotMeta, last uint64) (uint64, error) {
+	if last <= snapshot.Index {
+		return snapshot.Term, nil
 	}
 	var entry raft.Log
 	if err := log.GetLog(last, &entry); err != nil {
@@ -172,41 +211,22 @@ func knownCommitted(log raft.LogStore, snapshot, last uint64) (uint64, error) {
 }
 
 // restoreNewest restores the newest snapshot, or an older one if the newest is damaged and the log
-// contains all entries since. It returns the index of the snapshot; 0 without one.
-func restoreNewest(dir string, state Replayer, first, last uint64) (uint64, error) {
-	snapshots := readSnapshots(dir)
-	var damaged error
-	for _, s := range snapshots {
-		if damaged != nil && (first > s.Index+1 || last < snapshots[0].Index) {
+// contains all entries since. It returns that snapshot; zero without one. Index and term come from
+// the directory's name, so a damaged description does not matter.
+func restoreNewest(dir string, state Replayer, first, last uint64) (raft.SnapshotMeta, error) {
+	snapshots, damaged := snapshotNames(dir)
+	for i, s := range snapshots {
+		if i > 0 && (first > s.Index+1 || last < snapshots[0].Index) {
 			break
 		}
 		file, err := os.Open(filepath.Join(dir, snapshotsDir, s.ID, stateFile))
 		if err == nil {
-			err = errors.Join(state.Restore(&snapshotReader{file, s.Index}), file.Close())
+			err = errors.Join(state.Restore(&snapshotReader{file, s}), file.Close())
 		}
 		if err == nil {
-			return s.Index, nil
+			return s, nil
 		}
 		damaged = errors.Join(damaged, err)
 	}
-	return 0, damaged
-}
-
-// readSnapshots lists the complete snapshots of a data directory, newest first. Like Raft's own
-// store it ignores those whose description is damaged, but it writes nothing.
-func readSnapshots(dir string) []raft.SnapshotMeta {
-	files := os.DirFS(dir)
-	names, _ := fs.Glob(files, snapshotsDir+"/*/meta.json") // fails only for a malformed pattern
-	var snapshots []raft.SnapshotMeta
-	for _, name := range names {
-		var meta raft.SnapshotMeta
-		b, err := fs.ReadFile(files, name)
-		if err == nil && !strings.HasSuffix(path.Dir(name), partialSuffix) && json.Unmarshal(b, &meta) == nil {
-			snapshots = append(snapshots, meta)
-		}
-	}
-	slices.SortFunc(snapshots, func(a, b raft.SnapshotMeta) int {
-		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index))
-	})
-	return snapshots
+	return raft.SnapshotMeta{}, damaged
 }

@@ -1,19 +1,20 @@
 package storage
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"syscall"
 )
 
 // Describe returns the identity and the kind of log of a data directory, without opening it.
 func Describe(dir string) (id Identity, kind LogKind, err error) {
-	text, err := os.ReadFile(filepath.Join(dir, identityFile))
-	if err == nil {
-		err = json.Unmarshal(text, &id)
+	id, err = readIdentity(filepath.Join(dir, identityFile))
+	if isDamage(err) {
+		if copied, copyErr := readIdentity(filepath.Join(dir, identityCopy)); copyErr == nil {
+			id, err = copied, nil
+		}
 	}
 	if err != nil {
 		return id, kind, fmt.Errorf("read the identity in %s: %w", dir, err)
@@ -28,12 +29,12 @@ func Describe(dir string) (id Identity, kind LogKind, err error) {
 // Replace moves the data of a stopped node from dir to the new directory backup, and then that of
 // another cluster from fresh to dir. All must be on one file system. The identity changes last, so
 // a server refuses the directory if Replace was interrupted.
-func Replace(dir, fresh, backup string) (err error) {
-	lock, err := openExistingBolt(dir, true)
+func Replace(dir, fresh, backup string) error {
+	unlock, err := lockDir(dir, syscall.LOCK_SH)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
+	defer unlock()
 	id, _, err := Describe(dir)
 	if err != nil {
 		return err
@@ -45,8 +46,8 @@ func Replace(dir, fresh, backup string) (err error) {
 		return err
 	}
 	for _, move := range []struct{ from, to string }{{dir, backup}, {fresh, dir}} {
-		for _, name := range []string{walDir, boltFile, snapshotsDir, addressesFile} {
-			if err := renameSynced(filepath.Join(move.from, name), filepath.Join(move.to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		for _, name := range slices.Concat(raftFiles, []string{addressesFile, identityCopy}) {
+			if err := moveIfPresent(filepath.Join(move.from, name), filepath.Join(move.to, name)); err != nil {
 				return fmt.Errorf("%w; move the files in %s back, and try again", err, backup)
 			}
 		}

@@ -1,9 +1,11 @@
 package storage
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"hash"
 	"hash/crc32"
 	"io"
 	"io/fs"
@@ -12,9 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
-	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/segment"
 )
 
@@ -23,26 +23,6 @@ const (
 	segmentHeader = 32
 	frameHeader   = 8 // type (4), and length or, in a commit, the checksum of its batch (4)
 )
-
-// checkWAL finds damage within the last segment. raft-wal would take it for the end of the log, and
-// silently drop the entries after it.
-func checkWAL(dir string) error {
-	names := segmentNames(dir)
-	if err := checkBolt(filepath.Join(dir, metadb.FileName)); err != nil || len(names) == 0 {
-		return err
-	}
-	path := filepath.Join(dir, names[len(names)-1])
-	b, read, err := readSegment(path)
-	if errors.Is(err, syscall.EIO) {
-		return &Damage{Path: path, Offset: int64(read), Cause: err}
-	} else if err != nil {
-		return err
-	}
-	if _, end := readFrames(b); hasBatch(b[end:]) { // a crash tears the last batch only
-		return &Damage{Path: path, Offset: int64(end), Cause: errors.New("a write does not match its checksum, and later ones follow")}
-	}
-	return nil
-}
 
 // readSegment returns a segment without the blocks of zeros at its end, which are most of a new
 // one. read is the number of bytes that it could read.
@@ -60,10 +40,7 @@ func readSegment(path string) (b []byte, read int, err error) {
 		}
 		read += n
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = nil
-	}
-	return b, read, err
+	return b, read, exceptEOF(err)
 }
 
 // segmentNames returns them in order. Each begins with the index of its first entry.
@@ -72,23 +49,67 @@ func segmentNames(dir string) []string {
 	return names
 }
 
-// readFrames returns the offsets of a segment's entries, up to and including the first batch that
-// is not intact. end is where that batch begins.
-func readFrames(b []byte) (entries []int, end int) {
-	for at := segmentHeader; at+frameHeader <= len(b); at += frameHeader {
-		switch kind, value := b[at], binary.LittleEndian.Uint32(b[at+4:]); {
-		case kind == segment.FrameCommit && value == crc32.Checksum(b[end:at], castagnoli):
-			end = at + frameHeader
-		case kind == segment.FrameEntry:
-			entries = append(entries, at)
-			fallthrough
-		case kind == segment.FrameIndex:
-			at += (int(value) + frameHeader - 1) &^ (frameHeader - 1)
-		default:
-			return entries, end
+// frames describes a segment up to the first batch that is not intact.
+type frames struct {
+	entries    []int  // their offsets, including those in that batch
+	intact     uint64 // the number of entries before that batch
+	end        int    // where that batch begins
+	indexStart uint64 // the offset of the index; 0 unless the segment is sealed
+}
+
+// readFrames reads the batches of a segment until it has enough entries, or the index.
+func readFrames(file io.Reader, enough uint64) (f frames, err error) {
+	r, sum := bufio.NewReaderSize(file, 64<<10), crc32.New(castagnoli)
+	var header [frameHeader]byte
+	var indexStart uint64
+	at, length := 0, segmentHeader
+	for f.intact < enough && f.indexStart == 0 {
+		if err = hashNext(sum, r, length); err == nil {
+			_, err = io.ReadFull(r, header[:])
 		}
+		if err != nil {
+			return f, exceptEOF(err)
+		}
+		at += length + frameHeader
+		kind, value := header[0], binary.LittleEndian.Uint32(header[4:])
+		switch {
+		case kind == segment.FrameCommit && value == sum.Sum32():
+			f.intact, f.end, f.indexStart = uint64(len(f.entries)), at, indexStart
+			length = 0
+			sum.Reset()
+			continue
+		case kind == segment.FrameEntry:
+			f.entries = append(f.entries, at-frameHeader)
+		case kind == segment.FrameIndex:
+			indexStart = uint64(at)
+		default:
+			return f, nil
+		}
+		sum.Write(header[:])
+		length = (int(value) + frameHeader - 1) &^ (frameHeader - 1)
 	}
-	return entries, end
+	return f, nil
+}
+
+// hashNext adds the next bytes of a reader to a checksum.
+func hashNext(sum hash.Hash, r *bufio.Reader, length int) error {
+	for length > 0 {
+		b, err := r.Peek(min(length, r.Size()))
+		if err != nil {
+			return err
+		}
+		sum.Write(b)
+		length -= len(b)
+		_, _ = r.Discard(len(b)) // They are buffered.
+	}
+	return nil
+}
+
+func exceptEOF(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return nil
+	}
+	return err
 }
 
 // hasBatch reports whether b contains a commit that is followed by an intact batch.
@@ -118,12 +139,15 @@ func locateInWAL(dir string, index uint64) (path string, offset int64) {
 			continue
 		}
 		path = filepath.Join(dir, name)
-		b, _ := os.ReadFile(path) // as far as it can be read
-		entries, end := readFrames(b)
-		if index-first < uint64(len(entries)) {
-			return path, int64(entries[index-first])
+		var f frames
+		_ = readDirect(path, unpaced, func(r io.Reader) (err error) { // as far as it can be read
+			f, err = readFrames(r, index-first+1)
+			return err
+		})
+		if index-first < uint64(len(f.entries)) {
+			return path, int64(f.entries[index-first])
 		}
-		return path, int64(end)
+		return path, int64(f.end)
 	}
 	return dir, unknownOffset
 }

@@ -1,14 +1,20 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"muster/raftnode/internal/diskhook"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -25,19 +31,23 @@ const (
 )
 
 // snapshotStore extends Raft's own store: it removes incomplete snapshots, knows how far the newest
-// one reaches, and gives readers the index of a snapshot.
+// one reaches, and gives readers the index of a snapshot. It lists and removes the snapshots of a
+// data directory itself, since Raft would do both by descriptions that it has not checked.
 type snapshotStore struct {
 	raft.SnapshotStore
 	index atomic.Uint64 // of the newest snapshot
 	bytes atomic.Int64  // its size
 
-	log      raft.LogStore
-	fence    *Fence      // nil before the node starts
-	onDamage func(error) // may be nil
+	log   raft.LogStore
+	fence *Fence   // nil before the node starts
+	files *fileLog // nil in memory
 
-	dir     string // of the snapshots; empty: in memory
-	mu      sync.Mutex
-	writing map[string]struct{} // ids of the snapshots in progress
+	dir         string // of the snapshots; empty: in memory
+	mu          sync.Mutex
+	writing     map[string]struct{} // ids of the snapshots in progress
+	lastCreated string              // index and time
+	// listed has the complete snapshots in dir, newest first. It is replaced with mu held.
+	listed atomic.Pointer[[]raft.SnapshotMeta]
 }
 
 func openSnapshots(dir string) (*snapshotStore, error) {
@@ -45,11 +55,60 @@ func openSnapshots(dir string) (*snapshotStore, error) {
 	if err := removePartial(path, nil); err != nil {
 		return nil, err
 	}
-	files, err := raft.NewFileSnapshotStoreWithLogger(dir, keptSnapshots, hclog.NewNullLogger())
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, hclog.NewNullLogger())
 	if err != nil {
 		return nil, fmt.Errorf("open snapshots in %s: %w", dir, err)
 	}
-	return &snapshotStore{SnapshotStore: files, dir: path, writing: map[string]struct{}{}}, nil
+	s := &snapshotStore{SnapshotStore: files, dir: path, writing: map[string]struct{}{}}
+	s.listed.Store(new(describeSnapshots(dir)))
+	for _, m := range *s.listed.Load() {
+		addChecksum(dir, m)
+		s.completed(m.Index, m.Size)
+	}
+	return s, nil
+}
+
+func (s *snapshotStore) newest() (meta raft.SnapshotMeta, ok bool) {
+	if listed := *s.listed.Load(); len(listed) > 0 {
+		return listed[0], true
+	}
+	return meta, false
+}
+
+func (s *snapshotStore) find(id string) (meta raft.SnapshotMeta, ok bool) {
+	for _, m := range *s.listed.Load() {
+		if m.ID == id {
+			return m, true
+		}
+	}
+	return meta, false
+}
+
+// add lists a snapshot that is complete on disk, and removes the oldest.
+func (s *snapshotStore) add(meta raft.SnapshotMeta) {
+	diskhook.Stored(s.files.dir, meta)
+	s.mu.Lock()
+	listed := append(slices.Clone(*s.listed.Load()), meta)
+	slices.SortFunc(listed, newestFirst)
+	s.listed.Store(&listed)
+	s.mu.Unlock()
+	s.files.recordSnapshot(meta.Index)
+	oldestKept := listed[min(len(listed), keptSnapshots)-1]
+	s.drop(func(m raft.SnapshotMeta) bool { return newestFirst(m, oldestKept) > 0 })
+}
+
+// drop removes snapshots. What a failure leaves behind goes with the next ones.
+func (s *snapshotStore) drop(isSurplus func(raft.SnapshotMeta) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.listed.Store(new(slices.DeleteFunc(slices.Clone(*s.listed.Load()), isSurplus)))
+	for _, m := range readSnapshots(s.files.dir) {
+		if _, inProgress := s.writing[m.ID]; isSurplus(m) && !inProgress {
+			path := filepath.Join(s.dir, m.ID)
+			_ = os.Rename(path, path+partialSuffix) // so that a crash does not leave half of it
+		}
+	}
+	_ = s.removePartial()
 }
 
 // removePartial deletes snapshots that a crash or a full disk has left incomplete, except those in
@@ -75,8 +134,14 @@ func removePartial(dir string, writing map[string]struct{}) error {
 }
 
 // List returns the complete snapshots, newest first.
-func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
-	metas, err := s.SnapshotStore.List()
+func (s *snapshotStore) List() (metas []*raft.SnapshotMeta, err error) {
+	if s.files == nil {
+		metas, err = s.SnapshotStore.List()
+	} else {
+		for _, m := range *s.listed.Load() {
+			metas = append(metas, &m)
+		}
+	}
 	for _, m := range metas {
 		s.completed(m.Index, m.Size)
 	}
@@ -90,13 +155,24 @@ func (s *snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raf
 	if err := s.fence.refusal(); err != nil {
 		return nil, fmt.Errorf("no snapshot while the disk refuses writes: %w", err)
 	}
+	return s.create(raft.SnapshotMeta{Version: v, Index: index, Term: term, Configuration: c, ConfigurationIndex: cIndex}, t)
+}
+
+func (s *snapshotStore) create(m raft.SnapshotMeta, t raft.Transport) (raft.SnapshotSink, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sink, err := s.SnapshotStore.Create(v, index, term, c, cIndex, t)
+	// Raft names a snapshot by the millisecond. A second one with that name would destroy the first.
+	name := fmt.Sprint(m.Index, time.Now().UnixMilli())
+	if s.files != nil && name == s.lastCreated {
+		return nil, fmt.Errorf("a snapshot at index %d has just been taken", m.Index)
+	}
+	sink, err := s.SnapshotStore.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, t)
+	s.lastCreated = fmt.Sprint(m.Index, time.Now().UnixMilli())
 	if err != nil {
 		return nil, errors.Join(err, s.removePartial())
 	}
-	w := &snapshotSink{SnapshotSink: sink, store: s, index: index}
+	m.ID, m.Size = sink.ID(), 0
+	w := &snapshotSink{SnapshotSink: sink, store: s, meta: m}
 	if s.dir != "" {
 		s.writing[sink.ID()] = struct{}{}
 		w.file, _ = os.OpenFile(filepath.Join(s.dir, sink.ID()+partialSuffix, stateFile), os.O_WRONLY, 0)
@@ -114,16 +190,35 @@ func (s *snapshotStore) removePartial() error {
 
 // Open returns a snapshot whose reader SnapshotIndex recognizes.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, r, err := s.SnapshotStore.Open(id)
+	open := s.SnapshotStore.Open
+	if s.files != nil {
+		open = s.openFiles
+	}
+	meta, r, err := open(id)
 	if err != nil {
-		s.reportDamage(id, err)
 		return nil, nil, err
 	}
 	// If the state machine refuses the newest snapshot, Raft tries an older one and panics at a gap.
 	if first, _ := s.log.FirstIndex(); meta.Index < s.index.Load() && (first == 0 || first > meta.Index+1) {
 		return nil, nil, errors.Join(fmt.Errorf("the log no longer has the entries after snapshot %s", id), r.Close())
 	}
-	return meta, &snapshotReader{r, meta.Index}, nil
+	return meta, &snapshotReader{r, *meta}, nil
+}
+
+// openFiles returns the description from memory, and a state that matches its checksum.
+func (s *snapshotStore) openFiles(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	_, r, err := s.SnapshotStore.Open(id)
+	meta, isListed := s.find(id)
+	switch {
+	case err == nil && !isListed:
+		return nil, nil, errors.Join(fmt.Errorf("snapshot %s is outdated or damaged", id), r.Close())
+	case err != nil && isListed:
+		err = cmp.Or(checkSnapshot(s.files.dir, meta, unpaced), err) // Raft's errors have no type.
+		if newest, _ := s.newest(); newest.ID == id {
+			s.files.findings.noteRead(0, err)
+		}
+	}
+	return &meta, r, err
 }
 
 // completed records a complete snapshot, if it is the newest.
@@ -138,25 +233,38 @@ func (s *snapshotStore) completed(index uint64, bytes int64) {
 // snapshotSink is a snapshot in progress.
 type snapshotSink struct {
 	raft.SnapshotSink
-	store *snapshotStore
-	index uint64
-	bytes int64
+	store    *snapshotStore
+	meta     raft.SnapshotMeta
+	hasEnded bool
 	// file is a second handle of the state file, to free its space. Raft leaks its own after an error.
 	file *os.File
 }
 
 func (s *snapshotSink) Write(p []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(p)
-	s.bytes += int64(n)
+	s.meta.Size += int64(n)
 	return n, err
 }
 
 func (s *snapshotSink) Close() error {
-	err := s.end(s.SnapshotSink.Close())
-	if err == nil {
-		s.store.completed(s.index, s.bytes)
+	if s.hasEnded {
+		return nil
 	}
-	return err
+	hasFiles := s.store.files != nil
+	if hasFiles {
+		path := filepath.Join(s.store.dir, s.ID()+partialSuffix, checksumFile)
+		if err := writeSynced(path, descriptionChecksum(s.meta)); err != nil {
+			return errors.Join(err, s.Cancel())
+		}
+	}
+	err := s.SnapshotSink.Close()
+	if err == nil && hasFiles {
+		s.store.add(s.meta)
+	}
+	if err == nil {
+		s.store.completed(s.meta.Index, s.meta.Size)
+	}
+	return s.end(err)
 }
 
 func (s *snapshotSink) Cancel() error { return s.end(s.SnapshotSink.Cancel()) }
@@ -165,6 +273,7 @@ func (s *snapshotSink) Cancel() error { return s.end(s.SnapshotSink.Cancel()) }
 func (s *snapshotSink) end(err error) error {
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
+	s.hasEnded = true
 	delete(s.store.writing, s.ID())
 	if err != nil {
 		err = errors.Join(err, s.store.removePartial())
@@ -183,22 +292,26 @@ func (s *snapshotSink) end(err error) error {
 	return err
 }
 
-// snapshotReader carries the index of a snapshot, which Raft does not pass to the state machine.
+// snapshotReader carries the description of a snapshot, which Raft does not pass to the state
+// machine.
 type snapshotReader struct {
 	io.ReadCloser
-	index uint64
+	meta raft.SnapshotMeta
 }
 
 // SnapshotIndex returns the index of a snapshot that Raft has opened; 0 for any other reader.
-func SnapshotIndex(r io.ReadCloser) uint64 {
+func SnapshotIndex(r io.ReadCloser) uint64 { return SnapshotMeta(r).Index }
+
+// SnapshotMeta returns the description of a snapshot that Raft has opened; zero for another reader.
+func SnapshotMeta(r io.ReadCloser) raft.SnapshotMeta {
 	for {
 		switch s := r.(type) {
 		case *snapshotReader:
-			return s.index
+			return s.meta
 		case raft.ReadCloserWrapper:
 			r = s.WrappedReadCloser()
 		default:
-			return 0
+			return raft.SnapshotMeta{}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 )
@@ -31,14 +33,19 @@ type Store struct {
 	freeBytes func() (int64, error)
 	outdated  atomic.Bool // see Outdated
 
+	files      *fileLog // the backend, if there is a directory
+	dirInfo    os.FileInfo
+	findings   findings
+	damagedDir string // of a stand-in
+
 	mu        sync.Mutex
 	identity  Identity
 	addresses []byte // in memory, what addressesFile would have
 }
 
 // Open opens the data directory of a node, or creates it. It refuses a directory that another
-// process uses, that belongs to another node, that has another kind of log, or that has lost a
-// part. If a file cannot be read, the error is a Damage.
+// process uses, that belongs to another node, or that has another kind of log. If a file cannot be
+// read or the directory has lost a part, the error is a Damage.
 func Open(dir, name string, kind LogKind) (*Store, error) {
 	if err := errors.Join(CheckName(name), kind.check()); err != nil {
 		return nil, err
@@ -46,64 +53,97 @@ func Open(dir, name string, kind LogKind) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
+	s, err := open(dir, name, kind)
+	if damage, ok := errors.AsType[*Damage](err); ok {
+		damage.node = name
+	}
+	return s, err
+}
+
+func open(dir, name string, kind LogKind) (*Store, error) {
+	// The lock on raft.db lapses between the inspection and the opening. This one covers the gap.
+	unlock, err := lockFile(dir, syscall.LOCK_EX)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	// The name is checked before the log is opened, so that a wrong directory stays as it is.
-	if _, err := loadIdentity(dir, name); err != nil {
-		return nil, err
-	}
-	bolt, err := openBolt(dir, false)
+	id, err := loadIdentity(dir, name)
 	if err != nil {
 		return nil, err
 	}
-	log, err := openLog(dir, kind, bolt)
-	if err != nil {
-		return nil, errors.Join(err, bolt.Close())
+	if err := finishExchange(dir); err != nil {
+		return nil, err
 	}
-	closeLog := func() error { return errors.Join(log.Close(), bolt.Close()) } // bolt may be closed twice
-	s, err := openStore(dir, name, log, bolt)
-	if err != nil {
-		return nil, errors.Join(err, closeLog())
+	owner := id // of the log
+	if id.Repair.Moving {
+		if err := id.Repair.moveAside(dir); err != nil {
+			return nil, err
+		}
+		owner = Identity{}
 	}
-	s.close = closeLog
+	in, err := inspect(dir, owner, kind)
+	if err != nil {
+		return nil, err
+	}
+	files, err := openFileLog(in, kind)
+	if err != nil {
+		return nil, err
+	}
+	id.Doubt = in.identity.Doubt
+	s, err := newFileStore(files, id)
+	if err == nil && id.Doubt != nil {
+		err = s.restoreBallot(in.recorded.Term)
+	}
+	if err == nil {
+		err = s.checkStoredTerm(in.ballot.hasChecksum)
+	}
+	if err == nil {
+		err = s.completeIdentity(name)
+	}
+	if err != nil {
+		return nil, errors.Join(err, files.Close())
+	}
 	return s, nil
 }
 
-// openStore does the rest of Open, with the log open and locked.
-func openStore(dir, name string, log Backend, stable raft.StableStore) (*Store, error) {
+func newFileStore(files *fileLog, id Identity) (*Store, error) {
+	dir := files.dir
 	snapshots, err := openSnapshots(dir)
 	if err != nil {
 		return nil, err
 	}
-	checked := &checkedLog{Backend: log, dir: dir}
-	s, err := newStore(checked, stable, snapshots)
+	s, err := newStore(files, snapshots)
 	if err != nil {
 		return nil, err
 	}
-	s.dir = dir
+	snapshots.files = files
+	files.findings, files.snapshotIndex = &s.findings, s.SnapshotIndex
+	s.dir, s.files, s.identity, s.close = dir, files, id, files.Close
 	s.probe = func() error { return probeDir(dir) }
 	s.freeBytes = func() (int64, error) { return freeBytes(dir) }
-	if s.identity, err = loadIdentity(dir, name); err != nil {
-		return nil, err
+	s.dirInfo, err = os.Stat(dir)
+	return s, errors.Join(err, removeRewriteDir(dir))
+}
+
+// completeIdentity writes what the identity needs at a start.
+func (s *Store) completeIdentity(name string) error {
+	switch id := s.identity; {
+	case id.Name == "":
+		return s.replaceIdentity(newIdentity(name))
+	case id.Repair.Moving:
+		s.identity.Repair.Moving = false
+		return s.enter(id.ClusterID, nil)
+	case !id.isSaved(s.dir):
+		_ = id.save(s.dir) // The checksum and the copy can wait if the disk is full.
 	}
-	isNew := s.identity.Name == ""
-	if isNew {
-		s.identity = newIdentity(name)
-	}
-	if err := s.checkFiles(checked); err != nil {
-		return nil, err
-	}
-	if err := s.check(); err != nil {
-		return nil, err
-	}
-	if isNew {
-		err = s.identity.save(dir)
-	}
-	return s, err
+	return nil
 }
 
 // New returns a store without a data directory. Its content is lost when the process ends, but not
 // on Close.
 func New(name string, log Backend, snapshots raft.SnapshotStore) (*Store, error) {
-	s, err := newStore(log, log, &snapshotStore{SnapshotStore: snapshots})
+	s, err := newStore(log, &snapshotStore{SnapshotStore: snapshots})
 	if err != nil {
 		return nil, err
 	}
@@ -127,8 +167,8 @@ func (s *Store) Reopen(log Backend) (*Store, error) {
 	return next, nil
 }
 
-func newStore(log Backend, stable raft.StableStore, snapshots *snapshotStore) (*Store, error) {
-	votes, err := newVoteStore(stable)
+func newStore(log Backend, snapshots *snapshotStore) (*Store, error) {
+	votes, err := newVoteStore(log)
 	if err != nil {
 		return nil, err
 	}
@@ -142,55 +182,23 @@ func newStore(log Backend, stable raft.StableStore, snapshots *snapshotStore) (*
 func (s *Store) Close() error { return s.close() }
 
 // Dir returns the data directory; empty if there is none.
-func (s *Store) Dir() string { return s.dir }
+func (s *Store) Dir() string { return cmp.Or(s.dir, s.damagedDir) }
 
 // Raft returns the stores that Raft works with.
 func (s *Store) Raft() (raft.LogStore, raft.StableStore, raft.SnapshotStore) {
 	return s.cache, s.votes, s.snapshots
 }
 
-// check refuses a directory that has lost a part. A node that lost its log but kept its name could
-// help to elect a leader that lacks committed entries.
-func (s *Store) check() error {
-	marked, err := s.backend.Get(clusterKey)
-	if err != nil && !isNotFound(err) {
-		return fmt.Errorf("read the log in %s: %w", s.dir, err)
-	}
-	used, err := raft.HasExistingState(s.cache, s.votes, s.snapshots)
-	if err != nil {
-		return fmt.Errorf("read %s: %w", s.dir, err)
-	}
-	id := s.identity
-	switch {
-	case id.ClusterID != "" && string(marked) != id.ClusterID:
-		return s.damaged("%s names cluster %s, but the log is missing or belongs to another cluster", identityFile, id.ClusterID)
-	case id.ClusterID == "" && used:
-		return s.damaged("there is a log, but no %s that names its cluster", identityFile)
-	}
+// checkStoredTerm compares the term with the log, which is all that protects one without a checksum.
+func (s *Store) checkStoredTerm(hasChecksum bool) error {
+	term := s.Term()
 	_, last, err := s.LastEntry()
-	if err != nil {
-		return err
+	isTooHigh := term > last && term-last > maxResponseLead
+	isTooLow := term < last && !hasChecksum
+	if err == nil && (isTooHigh || isTooLow) {
+		return newDamage(filepath.Join(s.dir, boltFile), fmt.Errorf("its term is %d, but its log ends in term %d", term, last))
 	}
-	if term := s.votes.term.Load(); term > last && term-last > maxResponseLead {
-		return s.damaged("its term is %d, but its log ends in term %d", term, last)
-	}
-	first, err := s.log.FirstIndex()
-	if err != nil || first <= 1 {
-		return err
-	}
-	if _, err := s.snapshots.List(); err != nil {
-		return fmt.Errorf("list the snapshots in %s: %w", s.dir, err)
-	}
-	if newest := s.snapshots.index.Load(); newest+1 < first {
-		return s.damaged("the log begins at index %d, but the newest readable snapshot ends at %d", first, newest)
-	}
-	return nil
-}
-
-// damaged returns the error for a directory that the node must not start with.
-func (s *Store) damaged(format string, args ...any) error {
-	return fmt.Errorf("%s is damaged: %s: restore the missing files, or move the directory away, start the node with an empty one "+
-		"and run `muster cluster rejoin %s`", s.dir, fmt.Sprintf(format, args...), s.identity.Name)
+	return err
 }
 
 // LastEntry returns index and term of the last log entry, or those of the newest snapshot if the

@@ -1,0 +1,93 @@
+package storage
+
+import (
+	"cmp"
+	"errors"
+	"syscall"
+)
+
+// A node in doubt may have acknowledged an entry that it no longer has. If it voted by its shorter
+// log, it could elect a leader without that entry. So it follows a leader as usual, but:
+//
+//   - It does not vote in its stored term again, since the lost write may have been a vote.
+//   - It does not vote at all until it has a bound: a position that covers whatever it has lost.
+//     Package raftnode finds one by asking the other voters.
+//   - With a bound, it votes only for a log that reaches the bound.
+//   - It does not stand for election.
+//
+// The doubt ends when the node's own log reaches the bound. Raft's usual rule is then as strict.
+
+// Position identifies a log entry.
+type Position struct {
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"`
+}
+
+// Compare orders two logs by their last entries, as an election does.
+func (p Position) Compare(other Position) int {
+	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
+}
+
+// Doubt records that a node may have lost its last write.
+type Doubt struct {
+	// Cause describes the torn write.
+	Cause string `json:"cause"`
+	// Bound is nil until it is known.
+	Bound *Position `json:"bound,omitempty"`
+}
+
+// Allows reports whether a log that ends at last has all that the node may have lost. A nil Doubt
+// allows every log.
+func (d *Doubt) Allows(last Position) bool {
+	if d == nil {
+		return true
+	}
+	return d.Bound != nil && last.Compare(*d.Bound) >= 0
+}
+
+// SetDoubt replaces the stored doubt. Nil ends it.
+func (s *Store) SetDoubt(d *Doubt) error {
+	return s.changeIdentity(func(id *Identity) { id.Doubt = d })
+}
+
+// nobody is a candidate that is not a server.
+const nobody = "nobody"
+
+// restoreBallot makes up for a lost write of the term or the vote. With the store wal, that may be
+// the last write to raft.db although the node has acknowledged many entries of that term since.
+func (s *Store) restoreBallot(recordedTerm uint64) error {
+	_, logTerm, err := s.LastEntry()
+	snapshot, _ := s.snapshots.newest()
+	if reached := max(recordedTerm, logTerm, snapshot.Term); err == nil && reached > s.Term() {
+		err = s.votes.SetUint64(currentTermKey, reached)
+	}
+	if err != nil {
+		return err
+	}
+	return s.spendVote()
+}
+
+// spendVote keeps the node from voting in its stored term, also after its doubt has ended.
+func (s *Store) spendVote() error {
+	term := s.Term()
+	if s.votes.votedTerm == term {
+		return nil
+	}
+	return errors.Join(s.votes.SetUint64(lastVoteTermKey, term), s.votes.Set(lastVoteCandKey, []byte(nobody)))
+}
+
+// AcceptLoss lets a stopped node that is in doubt vote by the log that it has. The cluster may then
+// lose the write in question. It returns the doubt, or nil if there was none.
+func AcceptLoss(dir string) (*Doubt, error) {
+	unlock, err := lockDir(dir, syscall.LOCK_EX)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	id, err := readExistingIdentity(dir)
+	if err != nil || id.Doubt == nil {
+		return nil, err
+	}
+	id.Doubt.Bound = &Position{}
+	return id.Doubt, id.save(dir)
+}
