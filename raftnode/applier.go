@@ -40,8 +40,10 @@ type applier struct {
 	onMembers     func()                                 // called after a configuration
 	onCommit      func(index, term uint64, commands int) // receives the last entry of each batch; may be nil
 
-	mu      sync.RWMutex // held for writing while the state changes
-	index   watermark    // of the last applied entry
+	mu    sync.RWMutex // held for writing while the state changes
+	index watermark    // of the last applied entry
+	// at describes a snapshot of the present state. It is guarded by mu.
+	at      raft.SnapshotMeta
 	digests digestLog
 	bytes   atomic.Int64           // of log applied since the last snapshot
 	entries atomic.Uint64          // applied since the process started
@@ -54,6 +56,8 @@ type applier struct {
 	// turns, and a state that was frozen before a restore is not written.
 	snapshotTurn chan struct{} // capacity one: full during a restore, and from Persist to Release
 	restores     atomic.Uint64
+	// isClosing ends a snapshot in progress, since a large one takes longer than a shutdown may.
+	isClosing atomic.Bool
 }
 
 var _ raft.BatchingFSM = (*applier)(nil)
@@ -76,7 +80,7 @@ func (a *applier) Apply(l *raft.Log) any {
 		return &applied{term: l.Term, err: ErrNotServing}
 	}
 	if l.Type == raft.LogConfiguration {
-		a.configIndex.Store(l.Index)
+		a.noteConfiguration(l)
 		a.onMembers()
 		a.index.advance(l.Index)
 		return &applied{term: l.Term}
@@ -92,6 +96,23 @@ func (a *applier) Apply(l *raft.Log) any {
 		signal(a.snapshotDue)
 	}
 	return res
+}
+
+func (a *applier) noteConfiguration(l *raft.Log) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.configIndex.Store(l.Index)
+	a.at = raft.SnapshotMeta{
+		Version: raft.SnapshotVersionMax, Index: l.Index, Term: l.Term,
+		Configuration: raft.DecodeConfiguration(l.Data), ConfigurationIndex: l.Index,
+	}
+}
+
+// members returns the last configuration that was applied, and so is committed.
+func (a *applier) members() []raft.Server {
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	return a.at.Configuration.Servers
 }
 
 func (a *applier) isSnapshotDue() bool { return a.bytes.Load() >= a.snapshotBytes }
@@ -121,6 +142,7 @@ func (a *applier) applyCommands(l *raft.Log) (res *applied, err error) {
 	if !res.dropped {
 		a.digests.add(l.Index, a.machine.Digest())
 	}
+	a.at.Index, a.at.Term = l.Index, l.Term
 	a.index.advance(l.Index)
 	return res, nil
 }
@@ -151,7 +173,7 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &frozenState{frozen: frozen, applier: a, bytes: a.bytes.Load(), restores: a.restores.Load()}, nil
+	return &frozenState{frozen: frozen, at: a.at, applier: a, bytes: a.bytes.Load(), restores: a.restores.Load()}, nil
 }
 
 // Restore replaces the state by that of a snapshot, at the start or because the leader's log no
@@ -171,6 +193,7 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	swap()
+	a.at = storage.SnapshotMeta(r)
 	a.digests.clear()
 	a.bytes.Store(0)
 	a.configIndex.Store(0)
@@ -188,6 +211,7 @@ func (a *applier) checkSnapshot(r io.Reader) error {
 // frozenState writes a frozen state into a snapshot.
 type frozenState struct {
 	frozen  Frozen
+	at      raft.SnapshotMeta
 	applier *applier
 	bytes   int64 // of log that the snapshot replaces
 
@@ -201,7 +225,7 @@ func (s *frozenState) Persist(sink raft.SnapshotSink) error {
 	if s.applier.restores.Load() != s.restores {
 		return errors.Join(errors.New("a snapshot of the leader has made this one needless"), sink.Cancel())
 	}
-	w := bufio.NewWriterSize(sink, 1<<16)
+	w := bufio.NewWriterSize(untilClosing{sink, s.applier}, 1<<16)
 	_, err := s.frozen.WriteTo(w)
 	if err == nil {
 		err = w.Flush()
@@ -214,6 +238,18 @@ func (s *frozenState) Persist(sink raft.SnapshotSink) error {
 	}
 	s.applier.bytes.Add(-s.bytes)
 	return nil
+}
+
+type untilClosing struct {
+	io.Writer
+	applier *applier
+}
+
+func (w untilClosing) Write(b []byte) (int, error) {
+	if w.applier.isClosing.Load() {
+		return 0, ErrNotServing
+	}
+	return w.Writer.Write(b)
 }
 
 // Release is called after Raft has noted the snapshot and compacted the log, or has given up.

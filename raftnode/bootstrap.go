@@ -117,7 +117,7 @@ func existingCluster(name, own string, answers map[string]*musterv1.PeerWelcome)
 		}
 		cluster = w.GetClusterId()
 		members = append(members, peer)
-		hasLog = hasLog || w.GetLastIndex() > 0
+		hasLog = hasLog || w.GetLastIndex() > 0 || isUnsound(w)
 	}
 	seenOn := strings.Join(members, " and ")
 	switch {

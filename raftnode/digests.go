@@ -143,26 +143,8 @@ func (n *Node) compareDigests() {
 // agreed is the latest index at which all had the same digest, so earlier ones are left out. The
 // result is its new value.
 func (n *Node) compare(agreed uint64) uint64 {
-	ctx, cancel := context.WithTimeout(n.ctx, compareInterval)
-	defer cancel()
-	self := n.storage.Identity().ServerID
-	var mu sync.Mutex
-	var requests sync.WaitGroup
-	others := map[string]map[uint64]digest{}
 	voters := n.voters()
-	for _, id := range voters {
-		if id == self {
-			continue
-		}
-		requests.Go(func() {
-			if digests, err := n.network.Digests(ctx, id, agreed); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				others[storage.NodeName(id)] = decodeDigests(digests)
-			}
-		})
-	}
-	requests.Wait()
+	others := n.fetchDigests(voters, agreed, compareInterval)
 	own := decodeDigests(n.applier.digests.encode(agreed))
 	d := findDivergence(own, others, len(voters))
 	n.handleDivergence(d)
@@ -176,6 +158,38 @@ func (n *Node) compare(agreed uint64) uint64 {
 		agreed = max(agreed, index)
 	}
 	return agreed
+}
+
+// fetchDigests returns the digests of the other voters from an index on, by name.
+func (n *Node) fetchDigests(voters []string, from uint64, timeout time.Duration) map[string]map[uint64]digest {
+	ctx, cancel := context.WithTimeout(n.ctx, timeout)
+	defer cancel()
+	self := n.storage.Identity().ServerID
+	var mu sync.Mutex
+	var requests sync.WaitGroup
+	others := map[string]map[uint64]digest{}
+	for _, id := range voters {
+		if id == self {
+			continue
+		}
+		requests.Go(func() {
+			if digests, err := n.network.Digests(ctx, id, from); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				others[storage.NodeName(id)] = decodeDigests(digests)
+			}
+		})
+	}
+	requests.Wait()
+	return others
+}
+
+// isContradicted reports whether a voter's state differs now, and no majority confirms this node's.
+func (n *Node) isContradicted() bool {
+	voters := n.voters()
+	others := n.fetchDigests(voters, 0, n.cfg.Timeout)
+	d := findDivergence(decodeDigests(n.applier.digests.encode(0)), others, len(voters))
+	return d != nil && !d.majority
 }
 
 // handleDivergence parks this node if a majority disagrees with it, or else reports the problem.

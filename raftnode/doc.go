@@ -11,7 +11,7 @@
 // log in another term, so that no decision of an earlier leadership takes effect in a later one.
 //
 // The Raft library has faults that would lose writes. The design page lists them with their
-// workarounds, and search_test.go looks for more.
+// workarounds, and search_test.go looks for more. disksearch_test.go does so for damaged files.
 //
 // The package has these goroutines:
 //
@@ -23,6 +23,8 @@
 //   - compareDigests finds nodes whose states diverge.
 //   - runAutopilot checks the health of the servers during a Term, and adjusts their votes.
 //   - takeSnapshots triggers snapshots by the size of the log.
+//   - scrub rereads the files, and watchFiles replaces damaged ones.
+//   - resolveDoubt and finishRepair bring back a node that has started after damage.
 //
 // Raft applies entries on a goroutine of its own, under the lock that Node.Read shares.
 package raftnode

@@ -215,12 +215,13 @@ func (f *failover) suspect(s *suspicion) {
 	f.suspected = s
 }
 
-// mayStand reports whether this node may stand for election in place of a leader: its disk works,
-// it has granted no pre-vote, and it has not stood before. If stands is true, it now does.
+// mayStand reports whether this node may stand for election in place of a leader: its disk works
+// and has lost nothing, it has granted no pre-vote, and it has not stood before. If stands is true,
+// it now does.
 func (f *failover) mayStand(s suspicion, stands bool) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.n.fence.MayLead() || f.granted.binds(s.term) || f.stoodFor.same(s) {
+	if !f.n.fence.MayLead() || f.n.isInDoubt() || f.granted.binds(s.term) || f.stoodFor.same(s) {
 		return false
 	}
 	if stands {

@@ -41,6 +41,9 @@ type Node struct {
 	network  *peers.Network
 	applier  *applier
 	failover *failover
+	scrubber *storage.Scrubber // nil without files
+	files    filesReport
+	repairs  repairTurn
 
 	ctx       context.Context // ends when Close begins
 	cancel    context.CancelFunc
@@ -61,6 +64,7 @@ type Node struct {
 	adopted      chan struct{} // the node has received its cluster id
 	outdated     chan struct{} // Raft must be restarted
 	fenceChanged chan struct{}
+	reopen       chan error
 
 	reconfiguring chan struct{} // capacity one: full during a change of the members
 	transferring  chan struct{} // capacity one: full while a transfer of leadership keeps the log as it is
@@ -89,7 +93,7 @@ func Start(cfg Config) (*Node, error) {
 		terms: make(chan *Term, 1), renewals: make(chan *Term, 1), resignations: make(chan resignation, 1),
 		parked: make(chan struct{}, 1), adopted: make(chan struct{}, 1), outdated: make(chan struct{}, 1), fenceChanged: make(chan struct{}, 1),
 		role: RoleStarting, pending: map[*pendingEntry]struct{}{}, reconfiguring: make(chan struct{}, 1),
-		transferring: make(chan struct{}, 1),
+		transferring: make(chan struct{}, 1), reopen: make(chan error, 1),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),
@@ -101,6 +105,7 @@ func Start(cfg Config) (*Node, error) {
 		Stored:   cfg.Observer.Stored,
 		Outdated: func() { signal(n.outdated) },
 	})
+	n.scrubber = n.storage.Scrubber(n.applier.index.value.Load)
 	n.space = n.storage.MonitorSpace(cfg.MinFree, cfg.FreeBytes, n.logger)
 	n.network = peers.New(peers.Config{
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
@@ -108,7 +113,7 @@ func Start(cfg Config) (*Node, error) {
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
 		Voters: n.voters, Leader: n.leaderName, Standing: n.isCandidate, Impaired: n.impaired, Admit: n.admit,
 		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Promised: n.failover.hasPromised,
-		Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
+		Heartbeat: cfg.Timeout / heartbeatsPerTimeout, Repair: n.answerRepair, Forgot: n.followerForgot,
 	})
 	n.applier.onMembers = n.network.MembersChanged
 	n.network.Start()
@@ -121,6 +126,10 @@ func (n *Node) run() {
 	defer close(n.done)
 	n.spawn(func() { n.fence.Run(n.ctx, n.logger) })
 	n.spawn(func() { n.space.Run(n.ctx) })
+	if n.storage.IsStandIn() {
+		n.awaitRepair()
+		return
+	}
 	err := n.findCluster()
 	if err == nil {
 		err = n.stayOutIfCopy()
@@ -136,12 +145,21 @@ func (n *Node) run() {
 		tasks.Go(n.discover)
 		tasks.Go(n.compareDigests)
 		tasks.Go(n.failover.run)
+		if n.scrubber != nil {
+			tasks.Go(n.resolveDoubt)
+			tasks.Go(n.finishRepair)
+			tasks.Go(n.scrub)
+			tasks.Go(n.watchFiles)
+		}
 		defer tasks.Wait()
 		err = n.serve()
 	}
 	if err != nil && n.ctx.Err() == nil {
 		n.logger.Error("the node does not run", "error", err)
 		n.setState(RoleStarting, "not running: "+err.Error())
+		if damage, _ := n.storage.Damaged(); damage != nil {
+			go n.scrubber.GiveUp(damage)
+		}
 	}
 }
 
@@ -263,6 +281,7 @@ func (n *Node) close(ctx context.Context) error {
 	pending, cancel := context.WithTimeout(ctx, 4*n.cfg.Timeout)
 	defer cancel()
 	unanswered := wait(pending, n.lastTask())
+	n.applier.isClosing.Store(true)
 	err := n.stopRaft(ctx)
 	n.failPending("it has stopped")
 	err = errors.Join(err, n.network.Close())

@@ -78,6 +78,9 @@ func (j *rejoin) identify(ctx context.Context) (*musterv1.PeerWelcome, error) {
 	if c := w.GetClusterId(); c != "" && c != own {
 		return nil, fmt.Errorf("it is in cluster %s, this is cluster %s: move its data directory away and start it empty", c, own)
 	}
+	if w.GetFiles() == musterv1.PeerWelcome_FILES_DAMAGED {
+		return nil, errors.New("it still runs on its damaged files: wait for its repair, or start it with an empty data directory first")
+	}
 	if slices.Contains(j.n.voters(), w.GetServerId()) {
 		return nil, fmt.Errorf("its server %s runs and has a vote: there is nothing to do", w.GetServerId())
 	}
@@ -87,6 +90,8 @@ func (j *rejoin) identify(ctx context.Context) (*musterv1.PeerWelcome, error) {
 // removeOld removes the node's former servers. It reports whether the new one is a member already.
 func (j *rejoin) removeOld(ctx context.Context, id string) (isMember bool, err error) {
 	var old []Server
+	var silent []error
+	remaining := 1 // voters, with this one
 	for _, s := range j.n.servers() {
 		switch {
 		case s.ID == id:
@@ -94,11 +99,14 @@ func (j *rejoin) removeOld(ctx context.Context, id string) (isMember bool, err e
 		case s.Name == j.name:
 			old = append(old, s)
 		case s.Voter && s.Name != j.n.cfg.Name:
-			// After the removal every remaining vote may be needed for a majority.
+			remaining++
 			if _, err := j.n.network.Probe(ctx, s.Name); err != nil {
-				return false, fmt.Errorf("node %s does not answer, and the cluster could lose its majority: start it first: %w", s.Name, err)
+				silent = append(silent, fmt.Errorf("node %s does not answer, and the cluster could lose its majority: start it first: %w", s.Name, err))
 			}
 		}
+	}
+	if answering := remaining - len(silent); answering <= remaining/2 {
+		return false, silent[0]
 	}
 	for _, s := range old {
 		if err := j.remove(ctx, s.ID); err != nil {

@@ -34,6 +34,8 @@ type Stats struct {
 	SnapshotBytes int64  // size of the newest snapshot; 0 without one
 	// Space is that of the disk.
 	Space storage.Space
+	// Files is the condition of the data directory.
+	Files FileStats
 	// Followers has, on a leader, the time since each follower last accepted a message, by name. It
 	// lacks followers that never did.
 	Followers map[string]time.Duration
@@ -48,7 +50,7 @@ type Stats struct {
 func (n *Node) Stats() Stats {
 	s := Stats{
 		Elections: n.elections.Load(), Entries: n.applier.entries.Load(), Parked: n.applier.problem() != "",
-		Fenced: n.fence.Closed(), Space: n.Space(),
+		Fenced: n.fence.Closed(), Space: n.Space(), Files: n.fileStats(),
 		LogBytes: n.storage.LogBytes(), FreshLogBytes: n.applier.bytes.Load(), SnapshotBytes: n.storage.SnapshotBytes(),
 		Followers: map[string]time.Duration{},
 	}

@@ -18,7 +18,7 @@ type Role string
 // The roles. A parked node keeps its role.
 const (
 	RoleStarting  Role = "starting"  // looking for its cluster
-	RoleWaiting   Role = "waiting"   // empty, although its cluster exists: waiting for `muster cluster rejoin`
+	RoleWaiting   Role = "waiting"   // empty or damaged: waiting for `muster cluster rejoin`, or for its repair
 	RoleFollower  Role = "follower"  // following a leader, or looking for one
 	RoleCandidate Role = "candidate" // standing for election
 	RoleLeader    Role = "leader"    // leading; its Term may not be published yet
@@ -77,7 +77,7 @@ func (n *Node) Status() Status {
 	s.Role, s.Problem = n.role, n.problem
 	n.stateMu.Unlock()
 	if s.Role != RoleStopped {
-		s.Problem = cmp.Or(n.fence.Problem(), s.Problem)
+		s.Problem = cmp.Or(n.fence.Problem(), s.Problem, n.filesProblem())
 	}
 	// The state is restored from a snapshot before Raft runs.
 	s.AppliedIndex, s.SnapshotIndex = n.applier.index.value.Load(), n.storage.SnapshotIndex()
@@ -116,7 +116,9 @@ func (n *Node) Status() Status {
 	return s
 }
 
-func (n *Node) impaired() bool { return n.applier.problem() != "" || n.fence.Closed() }
+func (n *Node) impaired() bool {
+	return n.applier.problem() != "" || n.fence.Closed() || n.storage.IsStandIn()
+}
 
 func (n *Node) isCandidate() bool {
 	r := n.raft.Load()

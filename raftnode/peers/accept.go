@@ -126,6 +126,10 @@ func (n *Network) welcome(hello *musterv1.PeerHello) *musterv1.PeerWelcome {
 		if err := n.admit(hello); err != nil {
 			refusal = err.Error()
 		}
+	case musterv1.PeerHello_PURPOSE_REPAIR:
+		if err := n.answerRepair(hello); err != nil {
+			refusal = err.Error()
+		}
 	default:
 		refusal = fmt.Sprintf("node %s does not support purpose %d of a connection: it needs a newer version", n.cfg.Self.Name, hello.GetPurpose())
 	}
@@ -135,7 +139,8 @@ func (n *Network) welcome(hello *musterv1.PeerHello) *musterv1.PeerWelcome {
 	id := n.cfg.Storage.Identity()
 	last, applied := n.cfg.Indexes()
 	w := &musterv1.PeerWelcome{ClusterId: id.ClusterID, ServerId: id.ServerID, ProcessId: n.processID, Name: id.Name,
-		LastIndex: last, AppliedIndex: applied, Error: refusal, Leader: n.cfg.Leader(), Impaired: n.cfg.Impaired()}
+		LastIndex: last, AppliedIndex: applied, Error: refusal, Leader: n.cfg.Leader(), Impaired: n.cfg.Impaired(), Files: n.files()}
+	n.exchangeLogs(hello, w)
 	for name, address := range n.memberAddresses() {
 		w.Members = append(w.Members, &musterv1.PeerAddress{Name: name, Address: address})
 	}
@@ -153,6 +158,8 @@ func (n *Network) checkMember(hello *musterv1.PeerHello) string {
 			id.Name, id.ClusterID, hello.GetName(), hello.GetClusterId())
 	case hello.GetTargetServerId() != id.ServerID:
 		return notMember(id.ServerID)
+	case n.cfg.Storage.IsStandIn():
+		return fmt.Sprintf("node %s has damaged files, and waits for its repair", id.Name)
 	case !n.open.Load():
 		return fmt.Sprintf("node %s is starting", id.Name)
 	case n.isOutsider(hello):

@@ -37,6 +37,7 @@ type progress struct {
 	server string
 	lag    uint64
 	serves bool
+	files  musterv1.PeerWelcome_Files
 }
 
 // noteProgress records an answer. applied is this node's index before the call.
@@ -48,7 +49,7 @@ func (n *Network) noteProgress(node string, w *musterv1.PeerWelcome, applied uin
 		h.committed = max(h.committed, w.GetAppliedIndex())
 		n.holders[w.GetServerId()] = h
 	}
-	n.progress[node] = progress{w.GetServerId(), applied - min(applied, w.GetAppliedIndex()), !w.GetImpaired()}
+	n.progress[node] = progress{w.GetServerId(), applied - min(applied, w.GetAppliedIndex()), !w.GetImpaired(), w.GetFiles()}
 }
 
 // Lag returns by how many applied entries a server trailed this one when it last answered a call,

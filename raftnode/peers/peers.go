@@ -25,8 +25,8 @@ type Peer struct {
 	Address string // host:port
 }
 
-// Config of a Network. All fields but Verify and Standing are required. The functions are called
-// concurrently.
+// Config of a Network. All fields but Verify, Standing, Repair and Forgot are required. The
+// functions are called concurrently.
 type Config struct {
 	Self     Peer           // this node at the address that the others use
 	Peers    []Peer         // the nodes that bootstrap the cluster, with or without Self
@@ -52,6 +52,10 @@ type Config struct {
 	Impaired func() bool
 	// Admit adds a server without a vote. Unless it refuses the server, it calls accepted before.
 	Admit func(ctx context.Context, server string, accepted func()) error
+	// Repair decides a request of RequestRepair.
+	Repair func(ctx context.Context, server, replaces string) error
+	// Forgot is called when the log of a follower ends before an index that it has acknowledged.
+	Forgot func(server string, last, acknowledged uint64)
 	// Digests returns the latest digests of this node's state.
 	Digests func(from uint64) *musterv1.PeerDigests
 	// Adopted is called after another node has given this one its cluster id.
@@ -82,6 +86,7 @@ type Network struct {
 	open     atomic.Bool // Raft runs
 
 	digestConns sync.Map // *conn by server id, between two calls of Digests
+	greetedWith sync.Map // *musterv1.PeerLog by server id; see ProbeLog
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}

@@ -160,6 +160,9 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 		refuse(rpc, errOutdated)
 		return true
 	}
+	if t.interceptInDoubt(rpc) {
+		return true
+	}
 	switch q := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		t.network.noteCommitted(string(q.ID), q.LeaderCommitIndex)
@@ -203,8 +206,8 @@ func (t *Transport) interceptVote(rpc raft.RPC, q *raft.RequestVoteRequest) (ans
 
 // interceptTimeoutNow refuses an order to stand for election if this node may not lead.
 func (t *Transport) interceptTimeoutNow(rpc raft.RPC) (answered bool) {
-	if !t.network.cfg.Fence.MayLead() {
-		rpc.Respond(nil, errFenced)
+	if err := t.network.checkMayStand(); err != nil {
+		rpc.Respond(nil, err)
 		return true
 	}
 	if !t.isVoter() { // Raft would stand anyway
@@ -304,10 +307,13 @@ func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	if err := t.checkLeading(req.Term); err != nil {
 		return err
 	}
-	round := t.acks.current()
+	round, acknowledged := t.acks.current(), t.acknowledged(string(id), req.Term)
 	err := resend(func() error { return t.NetworkTransport.AppendEntries(id, address, req, resp) })
 	if err == nil {
 		err = t.checkResponse(resp.Term)
+	}
+	if err == nil && !resp.Success && resp.Term == req.Term {
+		t.network.checkMemory(string(id), resp.LastLog, acknowledged)
 	}
 	if err == nil && resp.Success && resp.Term == req.Term {
 		t.acks.record(string(id), round)
@@ -348,8 +354,8 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress
 
 // RequestVote requests a vote.
 func (t *Transport) RequestVote(id raft.ServerID, address raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if !t.network.cfg.Fence.MayLead() {
-		return errFenced
+	if err := t.network.checkMayStand(); err != nil {
+		return err
 	}
 	if !t.isVoter() { // it was ordered to stand while it stored its demotion
 		return errNoVote
@@ -365,8 +371,8 @@ func (t *Transport) RequestVote(id raft.ServerID, address raft.ServerAddress, re
 
 // RequestPreVote asks a server whether it would grant its vote.
 func (t *Transport) RequestPreVote(id raft.ServerID, address raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if !t.network.cfg.Fence.MayLead() {
-		return errFenced
+	if err := t.network.checkMayStand(); err != nil {
+		return err
 	}
 	if err := resend(func() error { return t.NetworkTransport.RequestPreVote(id, address, req, resp) }); err != nil {
 		return err

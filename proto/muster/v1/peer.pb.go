@@ -37,17 +37,21 @@ const (
 	PeerHello_PURPOSE_DIGESTS PeerHello_Purpose = 4
 	// An empty node asks the leader to add it without a vote.
 	PeerHello_PURPOSE_JOIN PeerHello_Purpose = 5
+	// A damaged server asks the leader for permission to set its files aside. With `replaces`, its
+	// successor asks to become a member in its place.
+	PeerHello_PURPOSE_REPAIR PeerHello_Purpose = 600
 )
 
 // Enum value maps for PeerHello_Purpose.
 var (
 	PeerHello_Purpose_name = map[int32]string{
-		0: "PURPOSE_UNSPECIFIED",
-		1: "PURPOSE_RAFT",
-		2: "PURPOSE_PROBE",
-		3: "PURPOSE_ADOPT",
-		4: "PURPOSE_DIGESTS",
-		5: "PURPOSE_JOIN",
+		0:   "PURPOSE_UNSPECIFIED",
+		1:   "PURPOSE_RAFT",
+		2:   "PURPOSE_PROBE",
+		3:   "PURPOSE_ADOPT",
+		4:   "PURPOSE_DIGESTS",
+		5:   "PURPOSE_JOIN",
+		600: "PURPOSE_REPAIR",
 	}
 	PeerHello_Purpose_value = map[string]int32{
 		"PURPOSE_UNSPECIFIED": 0,
@@ -56,6 +60,7 @@ var (
 		"PURPOSE_ADOPT":       3,
 		"PURPOSE_DIGESTS":     4,
 		"PURPOSE_JOIN":        5,
+		"PURPOSE_REPAIR":      600,
 	}
 )
 
@@ -86,6 +91,67 @@ func (PeerHello_Purpose) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_peer_proto_rawDescGZIP(), []int{0, 0}
 }
 
+// Files is the condition of a node's data directory.
+type PeerWelcome_Files int32
+
+const (
+	// The node is too old to say.
+	PeerWelcome_FILES_UNSPECIFIED PeerWelcome_Files = 0
+	// No damage is known.
+	PeerWelcome_FILES_SOUND PeerWelcome_Files = 1
+	// The node may have lost its last write.
+	PeerWelcome_FILES_IN_DOUBT PeerWelcome_Files = 2
+	// The files are damaged.
+	PeerWelcome_FILES_DAMAGED PeerWelcome_Files = 3
+	// The node has set damaged files aside, and is not a member yet.
+	PeerWelcome_FILES_SET_ASIDE PeerWelcome_Files = 4
+)
+
+// Enum value maps for PeerWelcome_Files.
+var (
+	PeerWelcome_Files_name = map[int32]string{
+		0: "FILES_UNSPECIFIED",
+		1: "FILES_SOUND",
+		2: "FILES_IN_DOUBT",
+		3: "FILES_DAMAGED",
+		4: "FILES_SET_ASIDE",
+	}
+	PeerWelcome_Files_value = map[string]int32{
+		"FILES_UNSPECIFIED": 0,
+		"FILES_SOUND":       1,
+		"FILES_IN_DOUBT":    2,
+		"FILES_DAMAGED":     3,
+		"FILES_SET_ASIDE":   4,
+	}
+)
+
+func (x PeerWelcome_Files) Enum() *PeerWelcome_Files {
+	p := new(PeerWelcome_Files)
+	*p = x
+	return p
+}
+
+func (x PeerWelcome_Files) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PeerWelcome_Files) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_peer_proto_enumTypes[1].Descriptor()
+}
+
+func (PeerWelcome_Files) Type() protoreflect.EnumType {
+	return &file_muster_v1_peer_proto_enumTypes[1]
+}
+
+func (x PeerWelcome_Files) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PeerWelcome_Files.Descriptor instead.
+func (PeerWelcome_Files) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_peer_proto_rawDescGZIP(), []int{1, 0}
+}
+
 // PeerHello is the first message on a connection between nodes. It follows the magic bytes and its
 // own length.
 type PeerHello struct {
@@ -109,7 +175,9 @@ type PeerHello struct {
 	// Raft term of that entry.
 	LastTerm uint64 `protobuf:"varint,9,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
 	// With PURPOSE_DIGESTS, the first index whose digest the caller needs.
-	DigestsFrom   uint64 `protobuf:"varint,10,opt,name=digests_from,json=digestsFrom,proto3" json:"digests_from,omitempty"`
+	DigestsFrom uint64 `protobuf:"varint,10,opt,name=digests_from,json=digestsFrom,proto3" json:"digests_from,omitempty"`
+	// With PURPOSE_REPAIR, the damaged server whose files the caller has set aside.
+	Replaces      string `protobuf:"bytes,600,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +282,13 @@ func (x *PeerHello) GetDigestsFrom() uint64 {
 	return 0
 }
 
+func (x *PeerHello) GetReplaces() string {
+	if x != nil {
+		return x.Replaces
+	}
+	return ""
+}
+
 // PeerWelcome is the response to a PeerHello.
 type PeerWelcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -236,7 +311,11 @@ type PeerWelcome struct {
 	// Name of the leader that it knows.
 	Leader string `protobuf:"bytes,9,opt,name=leader,proto3" json:"leader,omitempty"`
 	// The members of its cluster.
-	Members       []*PeerAddress `protobuf:"bytes,10,rep,name=members,proto3" json:"members,omitempty"`
+	Members []*PeerAddress `protobuf:"bytes,10,rep,name=members,proto3" json:"members,omitempty"`
+	// The condition of its data directory.
+	Files PeerWelcome_Files `protobuf:"varint,600,opt,name=files,proto3,enum=muster.v1.PeerWelcome_Files" json:"files,omitempty"`
+	// Its log. Only with PURPOSE_PROBE, and only while it takes part in Raft.
+	Log           *PeerLog `protobuf:"bytes,601,opt,name=log,proto3" json:"log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,6 +420,93 @@ func (x *PeerWelcome) GetMembers() []*PeerAddress {
 	return nil
 }
 
+func (x *PeerWelcome) GetFiles() PeerWelcome_Files {
+	if x != nil {
+		return x.Files
+	}
+	return PeerWelcome_FILES_UNSPECIFIED
+}
+
+func (x *PeerWelcome) GetLog() *PeerLog {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
+// PeerLog describes the log of a node, for one that may have lost its last write.
+type PeerLog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Raft index of the last entry.
+	LastIndex uint64 `protobuf:"varint,1,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// Raft term of that entry.
+	LastTerm uint64 `protobuf:"varint,2,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	// The node's current Raft term.
+	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
+	// Server ids of the voters in the latest configuration.
+	Voters        []string `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeerLog) Reset() {
+	*x = PeerLog{}
+	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeerLog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeerLog) ProtoMessage() {}
+
+func (x *PeerLog) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeerLog.ProtoReflect.Descriptor instead.
+func (*PeerLog) Descriptor() ([]byte, []int) {
+	return file_muster_v1_peer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PeerLog) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *PeerLog) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *PeerLog) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *PeerLog) GetVoters() []string {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
 // PeerAddress is the address of a node.
 type PeerAddress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -354,7 +520,7 @@ type PeerAddress struct {
 
 func (x *PeerAddress) Reset() {
 	*x = PeerAddress{}
-	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	mi := &file_muster_v1_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -366,7 +532,7 @@ func (x *PeerAddress) String() string {
 func (*PeerAddress) ProtoMessage() {}
 
 func (x *PeerAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	mi := &file_muster_v1_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -379,7 +545,7 @@ func (x *PeerAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerAddress.ProtoReflect.Descriptor instead.
 func (*PeerAddress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_peer_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PeerAddress) GetName() string {
@@ -409,7 +575,7 @@ type PeerDigests struct {
 
 func (x *PeerDigests) Reset() {
 	*x = PeerDigests{}
-	mi := &file_muster_v1_peer_proto_msgTypes[3]
+	mi := &file_muster_v1_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +587,7 @@ func (x *PeerDigests) String() string {
 func (*PeerDigests) ProtoMessage() {}
 
 func (x *PeerDigests) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_peer_proto_msgTypes[3]
+	mi := &file_muster_v1_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +600,7 @@ func (x *PeerDigests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerDigests.ProtoReflect.Descriptor instead.
 func (*PeerDigests) Descriptor() ([]byte, []int) {
-	return file_muster_v1_peer_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_peer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PeerDigests) GetIndexes() []uint64 {
@@ -455,7 +621,7 @@ var File_muster_v1_peer_proto protoreflect.FileDescriptor
 
 const file_muster_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/peer.proto\x12\tmuster.v1\"\xd9\x03\n" +
+	"\x14muster/v1/peer.proto\x12\tmuster.v1\"\x8b\x04\n" +
 	"\tPeerHello\x126\n" +
 	"\apurpose\x18\x01 \x01(\x0e2\x1c.muster.v1.PeerHello.PurposeR\apurpose\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -470,14 +636,16 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"last_index\x18\b \x01(\x04R\tlastIndex\x12\x1b\n" +
 	"\tlast_term\x18\t \x01(\x04R\blastTerm\x12!\n" +
 	"\fdigests_from\x18\n" +
-	" \x01(\x04R\vdigestsFrom\"\x81\x01\n" +
+	" \x01(\x04R\vdigestsFrom\x12\x1b\n" +
+	"\breplaces\x18\xd8\x04 \x01(\tR\breplaces\"\x96\x01\n" +
 	"\aPurpose\x12\x17\n" +
 	"\x13PURPOSE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fPURPOSE_RAFT\x10\x01\x12\x11\n" +
 	"\rPURPOSE_PROBE\x10\x02\x12\x11\n" +
 	"\rPURPOSE_ADOPT\x10\x03\x12\x13\n" +
 	"\x0fPURPOSE_DIGESTS\x10\x04\x12\x10\n" +
-	"\fPURPOSE_JOIN\x10\x05\"\xbc\x02\n" +
+	"\fPURPOSE_JOIN\x10\x05\x12\x13\n" +
+	"\x0ePURPOSE_REPAIR\x10\xd8\x04\"\x85\x04\n" +
 	"\vPeerWelcome\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -492,7 +660,21 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"\bimpaired\x18\b \x01(\bR\bimpaired\x12\x16\n" +
 	"\x06leader\x18\t \x01(\tR\x06leader\x120\n" +
 	"\amembers\x18\n" +
-	" \x03(\v2\x16.muster.v1.PeerAddressR\amembers\";\n" +
+	" \x03(\v2\x16.muster.v1.PeerAddressR\amembers\x123\n" +
+	"\x05files\x18\xd8\x04 \x01(\x0e2\x1c.muster.v1.PeerWelcome.FilesR\x05files\x12%\n" +
+	"\x03log\x18\xd9\x04 \x01(\v2\x12.muster.v1.PeerLogR\x03log\"k\n" +
+	"\x05Files\x12\x15\n" +
+	"\x11FILES_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vFILES_SOUND\x10\x01\x12\x12\n" +
+	"\x0eFILES_IN_DOUBT\x10\x02\x12\x11\n" +
+	"\rFILES_DAMAGED\x10\x03\x12\x13\n" +
+	"\x0fFILES_SET_ASIDE\x10\x04\"q\n" +
+	"\aPeerLog\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1b\n" +
+	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x12\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x16\n" +
+	"\x06voters\x18\x04 \x03(\tR\x06voters\";\n" +
 	"\vPeerAddress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"A\n" +
@@ -512,23 +694,27 @@ func file_muster_v1_peer_proto_rawDescGZIP() []byte {
 	return file_muster_v1_peer_proto_rawDescData
 }
 
-var file_muster_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_muster_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_muster_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_muster_v1_peer_proto_goTypes = []any{
 	(PeerHello_Purpose)(0), // 0: muster.v1.PeerHello.Purpose
-	(*PeerHello)(nil),      // 1: muster.v1.PeerHello
-	(*PeerWelcome)(nil),    // 2: muster.v1.PeerWelcome
-	(*PeerAddress)(nil),    // 3: muster.v1.PeerAddress
-	(*PeerDigests)(nil),    // 4: muster.v1.PeerDigests
+	(PeerWelcome_Files)(0), // 1: muster.v1.PeerWelcome.Files
+	(*PeerHello)(nil),      // 2: muster.v1.PeerHello
+	(*PeerWelcome)(nil),    // 3: muster.v1.PeerWelcome
+	(*PeerLog)(nil),        // 4: muster.v1.PeerLog
+	(*PeerAddress)(nil),    // 5: muster.v1.PeerAddress
+	(*PeerDigests)(nil),    // 6: muster.v1.PeerDigests
 }
 var file_muster_v1_peer_proto_depIdxs = []int32{
 	0, // 0: muster.v1.PeerHello.purpose:type_name -> muster.v1.PeerHello.Purpose
-	3, // 1: muster.v1.PeerWelcome.members:type_name -> muster.v1.PeerAddress
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 1: muster.v1.PeerWelcome.members:type_name -> muster.v1.PeerAddress
+	1, // 2: muster.v1.PeerWelcome.files:type_name -> muster.v1.PeerWelcome.Files
+	4, // 3: muster.v1.PeerWelcome.log:type_name -> muster.v1.PeerLog
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_peer_proto_init() }
@@ -541,8 +727,8 @@ func file_muster_v1_peer_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_peer_proto_rawDesc), len(file_muster_v1_peer_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   4,
+			NumEnums:      2,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

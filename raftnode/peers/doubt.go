@@ -1,0 +1,105 @@
+package peers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode/storage"
+)
+
+// This file has what nodes do about entries that one of them may have lost. A node that knows of
+// the loss is in doubt, and the transport applies the rules of storage.Doubt to its elections. A
+// loss without a trace, as after a directory was rolled back, shows only to the leader.
+
+var errInDoubt = errors.New("this node may have lost its last write: it does not stand for election")
+
+// checkMayStand returns an error if this node's disk bars it from leading.
+func (n *Network) checkMayStand() error {
+	switch {
+	case !n.cfg.Fence.MayLead():
+		return errFenced
+	case n.cfg.Storage.Identity().Doubt != nil:
+		return errInDoubt
+	}
+	return nil
+}
+
+// interceptInDoubt denies a vote or pre-vote for a log that may lack what this node has lost.
+func (t *Transport) interceptInDoubt(rpc raft.RPC) (answered bool) {
+	var last storage.Position
+	var denial any
+	switch q := rpc.Command.(type) {
+	case *raft.RequestVoteRequest:
+		last = storage.Position{Term: q.LastLogTerm, Index: q.LastLogIndex}
+		denial = &raft.RequestVoteResponse{RPCHeader: t.Header(), Term: q.Term}
+	case *raft.RequestPreVoteRequest:
+		last = storage.Position{Term: q.LastLogTerm, Index: q.LastLogIndex}
+		denial = &raft.RequestPreVoteResponse{RPCHeader: t.Header(), Term: q.Term}
+	default:
+		return false
+	}
+	if t.network.cfg.Storage.Identity().Doubt.Allows(last) {
+		return false
+	}
+	rpc.Respond(denial, nil)
+	return true
+}
+
+// exchangeLogs describes this node's log in the answer to a probe, and notes that of a member.
+func (n *Network) exchangeLogs(hello *musterv1.PeerHello, w *musterv1.PeerWelcome) {
+	if !n.open.Load() || w.Error != "" {
+		return
+	}
+	switch hello.GetPurpose() {
+	case musterv1.PeerHello_PURPOSE_PROBE:
+		if index, term, err := n.cfg.Storage.LastEntry(); err == nil {
+			w.Log = &musterv1.PeerLog{LastIndex: index, LastTerm: term, Term: n.cfg.Storage.Term(), Voters: n.cfg.Voters()}
+		}
+	case musterv1.PeerHello_PURPOSE_DIGESTS:
+		if voters := n.cfg.Voters(); w.Files == musterv1.PeerWelcome_FILES_IN_DOUBT && slices.Contains(voters, hello.GetServerId()) {
+			n.greetedWith.Store(hello.GetServerId(), &musterv1.PeerLog{LastIndex: hello.GetLastIndex(), LastTerm: hello.GetLastTerm(), Voters: voters})
+		}
+	}
+}
+
+// ProbeLog is Probe for a server that takes part in Raft, and the answer has its log. An emptied
+// node is another server, and one that waits for its repair has no log.
+//
+// Releases up to v1.4.0 name their last term only when they call, which they do every few seconds.
+func (n *Network) ProbeLog(ctx context.Context, server string) (*musterv1.PeerWelcome, error) {
+	w, err := n.Probe(ctx, storage.NodeName(server))
+	if err != nil {
+		return nil, err
+	}
+	isOldRelease := w.GetFiles() == musterv1.PeerWelcome_FILES_UNSPECIFIED
+	if log, hasCalled := n.greetedWith.Load(server); isOldRelease && hasCalled {
+		w.Log = log.(*musterv1.PeerLog)
+	}
+	if w.GetServerId() != server || w.Log == nil {
+		return nil, fmt.Errorf("server %s does not take part in Raft", server)
+	}
+	return w, nil
+}
+
+// acknowledged returns an index that a follower's log must reach, for the leader of a term.
+func (t *Transport) acknowledged(server string, term uint64) uint64 {
+	stored := t.Stored(server, term)
+	t.network.mu.Lock()
+	defer t.network.mu.Unlock()
+	return max(stored, t.network.holders[server].committed)
+}
+
+// checkMemory reports a follower that has lost entries, unless it says so itself.
+func (n *Network) checkMemory(server string, last, acknowledged uint64) {
+	n.mu.Lock()
+	isInDoubt := n.progress[storage.NodeName(server)].files == musterv1.PeerWelcome_FILES_IN_DOUBT
+	n.mu.Unlock()
+	if last < acknowledged && !isInDoubt && n.cfg.Forgot != nil {
+		n.cfg.Forgot(server, last, acknowledged)
+	}
+}
