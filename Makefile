@@ -24,7 +24,7 @@ SEEDS ?= 1-100
 RACED_SEEDS ?= 1-8
 SIM ?=
 
-# How long "make raft-search" runs fresh seeds, unless it gets a range such as 7-7. SEARCH has its other flags.
+# How long "make raft-search" and "make disk-search" run fresh seeds, unless they get a range such as 7-7. SEARCH has their other flags.
 SEARCH_TIME ?= 2m
 SEARCH_SEEDS ?=
 SEARCH ?=
@@ -69,7 +69,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 # Rare garbage collections save a fifth of the time of the compiler, and of tests that only compute. Benchmarks, and tests that measure
 # memory, keep the default.
 RARE_GC := 400
-build keeper lint regenerate test test-race histories fuzz check-gates check-replay sim raft-search check-mutants sim-mutants raft-mutants check-compat: export GOGC := $(RARE_GC)
+build keeper lint regenerate test test-race histories fuzz check-gates check-replay sim raft-search disk-search check-mutants sim-mutants raft-mutants disk-mutants check-compat: export GOGC := $(RARE_GC)
 $(TOOLS)/% $(CURDIR)/.build/released/%: export GOGC := $(RARE_GC)
 
 help: ## list the targets
@@ -243,7 +243,7 @@ test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pict
 console-pictures: build ## make the pictures of deploy/docs/guides/console.md again
 	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -count=1 -run '^TestPictures' -pictures $(CURDIR)/deploy/docs/guides/console
 
-demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
+demo: build ## show a job, a killed leader, a job that heals itself, a repaired server and a restore, with real processes: half a minute
 	go build -o .build/ ./cmd/testing/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
 	.build/demo
 
@@ -299,6 +299,10 @@ bench-storm: build ## kill the leader of 4,096 to 65,536 hosts: at most 10 minut
 bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 4 minutes
 	go run ./cmd/testing/bench saves $(SAVES)
 
+.PHONY: bench-backup
+bench-backup: build ## save and restore 1 GiB of environments: ten minutes, 14 GiB of memory
+	go run ./cmd/testing/bench backup
+
 bench-scheduler: ## replay the CSV file TRACE in virtual time; or 20,000 random jobs, and time plans for 10,000 hosts: 7 minutes
 	go run ./cmd/testing/bench scheduler $(if $(TRACE),-trace '$(TRACE)') $(SCHEDULER)
 
@@ -332,7 +336,7 @@ sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
 	cd cmd/testing/e2e/simulation && $(TEST_RACE) -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(RACED_SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
-check-mutants: ## check that the mutants of sim-mutants and raft-mutants compile: two minutes
+check-mutants: ## check that the mutants of sim-mutants, raft-mutants and disk-mutants compile: two minutes
 	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation ./raftnode
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 35 minutes
@@ -345,6 +349,15 @@ raft-search: ## search for violations of Raft's invariants under faults, in virt
 
 raft-mutants: ## check that the search catches each missing workaround, and faults that are planted in Raft: 20 minutes
 	cd raftnode && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SEARCH)
+
+# With MUSTER_LONG, the files are in memory if the machine has room.
+.PHONY: disk-search disk-mutants
+disk-search: ## search for writes that damaged files lose, with both log stores, for SEARCH_TIME (2m)
+	cd raftnode && MUSTER_LONG=1 $(GO_TEST) $(REPLAY) -count=1 -timeout 0 -run '^TestDiskSearch$$' \
+		-search.time '$(SEARCH_TIME)' -search.seeds '$(SEARCH_SEEDS)' -search.traces '$(CURDIR)/.build/disk-search' $(SEARCH)
+
+disk-mutants: ## check that the disk search catches each missing check of the files: 15 minutes
+	cd raftnode && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestDiskMutants_AreCaught' $(SEARCH)
 
 .PHONY: check-gates
 check-gates: ## check that a golden log depends on each use of a released gate: three minutes

@@ -2,6 +2,7 @@ package raftnode_test
 
 import (
 	"context"
+	"io"
 	"testing"
 	"time"
 
@@ -22,5 +23,27 @@ func TestClose_EndsCallsThatRaftNeverAnswers(t *testing.T) {
 		defer cancel()
 		require.ErrorIs(t, leader.Term().ReadBarrier(ctx), context.DeadlineExceeded)
 		c.Kill(leader.Name)
+	})
+}
+
+// endlessJournal has a snapshot that never ends.
+type endlessJournal struct{ journal }
+
+func (j *endlessJournal) Freeze() (raftnode.Frozen, error) { return j, nil }
+
+func (*endlessJournal) WriteTo(w io.Writer) (_ int64, err error) {
+	for ; err == nil; time.Sleep(time.Second) {
+		_, err = w.Write(make([]byte, 1<<17))
+	}
+	return 0, err
+}
+
+func TestClose_EndsALongSnapshot(t *testing.T) {
+	machine := func(string) raftnode.StateMachine { return &endlessJournal{} }
+	inCluster(t, clusterConfig{Nodes: 1, Machine: machine}, func(t *testing.T, c *cluster) {
+		snapshot := c.Leader().Node.Raft().Snapshot()
+		settle()
+		c.Close()
+		require.ErrorContains(t, snapshot.Error(), raftnode.ErrNotServing.Error())
 	})
 }

@@ -208,7 +208,7 @@ func copyLibrary(t *testing.T) (dir, flag string) {
 // TestMutants_FitTheSource notices at once when a change has outdated the text of a mutant.
 func TestMutants_FitTheSource(t *testing.T) {
 	dir := libraryDir(t)
-	for _, m := range slices.Concat(workaroundMutants, libraryMutants) {
+	for _, m := range slices.Concat(workaroundMutants, libraryMutants, diskMutants) {
 		m.apply(t, dir)
 	}
 }
@@ -216,7 +216,7 @@ func TestMutants_FitTheSource(t *testing.T) {
 // TestMutants_Compile leaves out the mutants of the library, which changes only with an upgrade.
 func TestMutants_Compile(t *testing.T) {
 	need.Long(t, "check-mutants")
-	for _, m := range workaroundMutants {
+	for _, m := range slices.Concat(workaroundMutants, diskMutants) {
 		t.Run(m.name, func(t *testing.T) {
 			for path := range m.edits {
 				runGo(t, "build", plant.Overlay(t, m.apply(t, "")), "-gcflags=-N -l -dwarf=false", "./"+filepath.Dir(path))
@@ -228,8 +228,13 @@ func TestMutants_Compile(t *testing.T) {
 // TestMutants_AreCaught searches with each mutant, on fresh seeds with their usual mixes.
 func TestMutants_AreCaught(t *testing.T) {
 	need.Long(t, "raft-mutants")
+	requireCaught(t, "TestSearch", slices.Concat(workaroundMutants, libraryMutants))
+}
+
+// requireCaught runs the test of a search with each mutant.
+func requireCaught(t *testing.T, searchTest string, mutants []mutant) {
 	dir, modfile := copyLibrary(t)
-	for _, m := range slices.Concat(workaroundMutants, libraryMutants) {
+	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			binary := filepath.Join(t.TempDir(), "mutant.test")
 			runGo(t, "test", "-c", "-vet=off", "-ldflags=-s -w", "-o="+binary, modfile, replay.OverlayWith(t, m.apply(t, dir)))
@@ -237,7 +242,7 @@ func TestMutants_AreCaught(t *testing.T) {
 				output, _ := exec.CommandContext(t.Context(), binary, "-test.run=^"+m.test+"$", "-test.timeout=1m").CombinedOutput()
 				assert.Regexp(t, "--- FAIL: "+m.test+"|panic: log not found", string(output))
 			}
-			search := exec.CommandContext(t.Context(), binary, "-test.run=^TestSearch$", "-search.seeds=", "-search.expect="+m.checks,
+			search := exec.CommandContext(t.Context(), binary, "-test.run=^"+searchTest+"$", "-search.seeds=", "-search.expect="+m.checks,
 				fmt.Sprint("-search.time=", *mutantTime), fmt.Sprint("-search.workers=", *searchWorkers))
 			if m.checks == "repeats" {
 				search.Args = append(search.Args, "-search.twice=20")

@@ -106,10 +106,23 @@ type seedResult struct {
 
 func (r seedResult) print() { _ = json.NewEncoder(os.Stdout).Encode(r) }
 
+// searchKind is what the seeds of a search run.
+type searchKind struct {
+	test, target string // of go test and of make
+	run          func(t *testing.T, seed uint64) seedResult
+	situations   []situation
+	files        string // the parent of each child's working directory; empty if it needs none
+}
+
 func TestSearch(t *testing.T) {
+	runSearch(t, searchKind{test: t.Name(), target: "raft-search", run: runSeed, situations: situations})
+}
+
+func runSearch(t *testing.T, kind searchKind) {
 	s := newSearch(t)
+	s.searchKind = kind
 	if *searchChild {
-		runSeed(t, s.first).print()
+		s.run(t, s.first).print()
 		return
 	}
 	replay.Announce(t, *searchTwice > 0)
@@ -128,6 +141,7 @@ func TestSearch(t *testing.T) {
 
 // search hands out seeds, and sums up their results.
 type search struct {
+	searchKind
 	first, last uint64
 	began       time.Time
 
@@ -162,9 +176,9 @@ func (s *search) work() {
 		case !ok:
 			return
 		case replay.IsSampled(seed-s.first, *searchTwice):
-			s.add(runTwice(seed))
+			s.add(s.runTwice(seed))
 		default:
-			s.add(runChild(seed, *searchLogs))
+			s.add(s.runChild(seed, *searchLogs))
 		}
 	}
 }
@@ -181,12 +195,12 @@ func (s *search) takeSeed() (seed uint64, ok bool) {
 }
 
 // runTwice is runChild, and also requires that a seed which passes has the same trace again.
-func runTwice(seed uint64) seedResult {
-	r := runChild(seed, true)
+func (s *search) runTwice(seed uint64) seedResult {
+	r := s.runChild(seed, true)
 	if r.Check != "" {
 		return r
 	}
-	second := runChild(seed, true)
+	second := s.runChild(seed, true)
 	if err := replay.Compare(r.Trace, second.Trace); err != nil {
 		r.Check, r.Message = "repeats", err.Error()+"\n"+second.Message
 		r.Trace += "THE SECOND RUN\n" + second.Trace
@@ -196,10 +210,16 @@ func runTwice(seed uint64) seedResult {
 }
 
 // runChild runs a seed in a process of its own. A panic of a node ends that, as a violation does.
-func runChild(seed uint64, wantsTrace bool) (r seedResult) {
-	child := exec.Command(os.Args[0], "-test.run=^TestSearch$", "-test.timeout="+childTimeout.String(),
+func (s *search) runChild(seed uint64, wantsTrace bool) (r seedResult) {
+	binary, _ := filepath.Abs(os.Args[0]) // Run reports a wrong path.
+	child := exec.Command(binary, "-test.run=^"+s.test+"$", "-test.timeout="+childTimeout.String(),
 		"-search.child", fmt.Sprintf("-search.seeds=%d-%[1]d", seed), fmt.Sprint("-search.logs=", wantsTrace))
 	child.Env = replay.Environment(seed)
+	if s.files != "" {
+		child.Dir = filepath.Join(s.files, fmt.Sprint(seed))
+		_ = os.Mkdir(child.Dir, 0o700) // Run reports that, too.
+		defer os.RemoveAll(child.Dir)
+	}
 	var stdout, stderr bytes.Buffer
 	child.Stdout, child.Stderr = &stdout, &stderr
 	err := child.Run()
@@ -243,20 +263,20 @@ func (s *search) report(t *testing.T) {
 		fmt.Printf("%10d %s\n", s.reached[what], what)
 	}
 	if f := s.failure; f != nil {
-		t.Fatalf("seed %d fails the check %q: %s\n%s\n%s", f.Seed, f.Check, f.Message, keepTrace(t, f), howToRepeat(f.Seed))
+		t.Fatalf("seed %d fails the check %q: %s\n%s\n%s", f.Seed, f.Check, f.Message, keepTrace(t, f), s.howToRepeat(f.Seed))
 	}
 	if s.seeds >= seedsForAllSituations {
-		for _, what := range situations {
+		for _, what := range s.situations {
 			require.Positive(t, s.reached[what], "the search has reached no %s", what)
 		}
 	}
 }
 
-func howToRepeat(seed uint64) string {
+func (s *search) howToRepeat(seed uint64) string {
 	if !replay.IsApplied() {
-		return "a run on the real runtime cannot be repeated; search with: make raft-search"
+		return "a run on the real runtime cannot be repeated; search with: make " + s.target
 	}
-	return fmt.Sprintf("repeat it with: make raft-search SEARCH_SEEDS=%d-%[1]d SEARCH=-search.twice=1", seed)
+	return fmt.Sprintf("repeat it with: make %s SEARCH_SEEDS=%d-%[2]d SEARCH=-search.twice=1", s.target, seed)
 }
 
 // keepTrace returns the end of a trace. If there is a directory for traces, it also saves all.

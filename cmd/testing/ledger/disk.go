@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 
@@ -96,6 +97,30 @@ func (d *Disk) DeleteEntries(first, last uint64) {
 		d.ledger.deleteEntries(d, first, last)
 	}
 	d.log = slices.DeleteFunc(d.log, func(e *Entry) bool { return first <= e.Index && e.Index <= last })
+}
+
+// Reload takes the term and the log that a start has found in real files. They may have a write that
+// never returned. Unless the server knows that it may have lost one, the usual checks apply.
+func (d *Disk) Reload(term uint64, entries []*raft.Log, knowsOfLoss bool) {
+	var last uint64
+	if len(entries) > 0 {
+		last = entries[len(entries)-1].Index
+	}
+	if knowsOfLoss {
+		d.Term = min(d.Term, term)
+	} else {
+		d.DeleteEntries(last+1, math.MaxUint64)
+	}
+	d.StoreTerm(term)
+	d.log = nil
+	for _, stored := range entries {
+		e := d.ledger.entries[[2]uint64{stored.Index, stored.Term}]
+		if e == nil || !bytes.Equal(e.Data, stored.Data) {
+			e = d.ledger.storeEntry(d, stored)
+		}
+		d.ledger.noteStored(d, e)
+		d.log = append(d.log, e)
+	}
 }
 
 // StoreTerm stores the current term.

@@ -1,5 +1,6 @@
-// Package ledger checks Raft's invariants at the disks of a simulated cluster. The search of Raft
-// and the simulation share it. Its caller guards a ledger and all its disks with one mutex.
+// Package ledger checks Raft's invariants at the disks of a simulated cluster. The searches of Raft
+// and of disks share it with the simulation. Its caller guards a ledger and all its disks with one
+// mutex.
 //
 // All entries that were ever stored form a tree, in which each points to the one before it. A log
 // is a path from the root, so its last entry identifies it. The ledger builds that tree from the

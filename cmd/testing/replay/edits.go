@@ -22,7 +22,10 @@ type edit struct{ file, text, replacement string }
 // after returns an edit that adds a line.
 func after(file, line, added string) edit { return edit{file, line + "\n", line + "\n" + added + "\n"} }
 
-const noSuchFile = `if inReplay() { return nil, &PathError{"open", name, syscall.ENOENT} }`
+// FilesDir is a relative path. It and the paths that begin with it are the only files of a bubble.
+const FilesDir = "replay-files"
+
+const noSuchFile = `if inReplay() && !isOfReplay(name) { return nil, &PathError{"open", name, syscall.ENOENT} }`
 
 // edits fit Go 1.26.
 var edits = []edit{
@@ -75,7 +78,13 @@ var edits = []edit{
 
 	// The bubble sees the same machine everywhere, and none of its files. Even the length of a name
 	// would move the next snapshot.
-	after("os/proc.go", "var Args []string", "func inReplay() bool { return runtime.InReplay() }"),
+	after("os/proc.go", "var Args []string", `
+		func inReplay() bool { return runtime.InReplay() }
+
+		func isOfReplay(path string) bool {
+			const dir = "`+FilesDir+`"
+			return len(path) >= len(dir) && path[:len(dir)] == dir
+		}`),
 	after("os/file_unix.go", "func openFileNolog(name string, flag int, perm FileMode) (*File, error) {", noSuchFile),
 	after("os/file_unix.go", "func openDirNolog(name string) (*File, error) {", noSuchFile),
 	after("os/stat_unix.go", "func statNolog(name string) (FileInfo, error) {", noSuchFile),

@@ -1,0 +1,204 @@
+package raftnode_test
+
+import (
+	"slices"
+	"time"
+)
+
+// scrubTime is how long a running node may take to find and replace damaged files.
+const scrubTime = 20 * time.Second
+
+var diskEpisodes = []func(*diskRun){
+	(*diskRun).damageStopped, (*diskRun).damageStopped, (*diskRun).damageStopped, (*diskRun).damageStopped,
+	(*diskRun).loseLastWrite, (*diskRun).loseLastWrite, (*diskRun).damageRunning, (*diskRun).rotEverywhere,
+	(*diskRun).failWrites, (*diskRun).crashInWrites, (*diskRun).cutPower, (*diskRun).upgrade,
+}
+
+// cast divides the servers so that the victim is the only one in both of two majorities: with the
+// holders it commits entries, and with the laggards it could elect a leader that lacks them.
+type cast struct {
+	victim            *diskServer
+	holders, laggards []*diskServer
+}
+
+// castRoles chooses a victim that was not repaired yet, since a second repair is refused.
+func (r *diskRun) castRoles() (c cast, ok bool) {
+	others := slices.Clone(r.servers)
+	for i := range others {
+		j := r.below(i + 1)
+		others[i], others[j] = others[j], others[i]
+	}
+	i := slices.IndexFunc(others, func(s *diskServer) bool { return s.process.store.Identity().Repair.Began.IsZero() })
+	if i < 0 {
+		return c, false
+	}
+	c.victim = others[i]
+	others = slices.Delete(others, i, i+1)
+	c.holders, c.laggards = others[:len(others)/2], others[len(others)/2:]
+	r.note("EPISODE with the victim %s", c.victim.name)
+	r.work(time.Second)
+	for _, s := range c.laggards {
+		switch r.below(4) {
+		case 0:
+			r.network.Isolate(s.name)
+		case 1, 2:
+			r.stop(s)
+		}
+	}
+	r.pass(oneOf(r.dice, 0, time.Second))
+	r.work(time.Second)
+	return c, true
+}
+
+// stopMajority stops the victim and, mostly, the only other servers with its last entries.
+func (r *diskRun) stopMajority(c cast) {
+	if r.chance(0.8) {
+		r.stop(append(slices.Clone(c.holders), c.victim)...)
+	}
+	r.stop(c.victim)
+}
+
+// tempt lets the victim and the laggards run alone, and then crashes servers while it recovers.
+func (r *diskRun) tempt(c cast) {
+	r.network.Heal()
+	r.resume(c.laggards...)
+	r.resume(c.victim)
+	if r.chance(0.3) { // The traces of a torn write are gone by the second start.
+		r.stop(c.victim)
+		r.resume(c.victim)
+	}
+	r.pass(r.upTo(3 * time.Second))
+	r.setFaults(c.victim, writeFaults{crashShare: oneOf(r.dice, 0, 0.02, 0.15)})
+	for range r.below(4) {
+		r.resume(r.servers...)
+		r.pass(r.upTo(oneOf(r.dice, 300*time.Millisecond, 3*time.Second)))
+		r.stop(oneOf(r.dice, r.servers...))
+		r.pass(r.upTo(time.Second))
+	}
+}
+
+func (r *diskRun) damageStopped() {
+	if c, ok := r.castRoles(); ok {
+		r.stopMajority(c)
+		c.victim.mayBeDamaged = true
+		r.damage(c.victim)
+		r.tempt(c)
+	}
+}
+
+// loseLastWrite damages an entry or a vote so that it looks torn, perhaps after a power cut.
+func (r *diskRun) loseLastWrite() {
+	c, ok := r.castRoles()
+	if !ok {
+		return
+	}
+	if r.chance(0.3) {
+		r.setFaults(c.victim, writeFaults{diesAfterVote: true})
+		c.victim.isHeldDown = true
+		r.stop(c.holders...)
+		r.resume(c.holders...)
+		r.pass(time.Second)
+	}
+	r.setFaults(c.victim, writeFaults{losesPower: r.chance(0.5)})
+	r.stopMajority(c)
+	r.setFaults(c.victim, writeFaults{})
+	c.victim.mayBeDamaged = true
+	r.damageLastWrite(c.victim)
+	r.tempt(c)
+}
+
+// upgrade starts the victim on files that v1.4.0 has used last, with damage that is detectable in
+// those, or with none.
+func (r *diskRun) upgrade() {
+	if c, ok := r.castRoles(); ok {
+		r.stopMajority(c)
+		r.removeChecksums(c.victim)
+		c.victim.mayBeDamaged = r.chance(0.7)
+		if c.victim.mayBeDamaged {
+			r.damageUnchecked(c.victim)
+		}
+		r.tempt(c)
+	}
+}
+
+// damageRunning may crash the victim before it has found the damage, or while it replaces it.
+func (r *diskRun) damageRunning() {
+	c, ok := r.castRoles()
+	if !ok {
+		return
+	}
+	if r.chance(0.3) { // After a start it has yet to apply its log.
+		r.stop(c.victim)
+		r.resume(c.victim)
+	}
+	c.victim.mayBeDamaged = true
+	r.damage(c.victim)
+	r.setFaults(c.victim, writeFaults{crashShare: oneOf(r.dice, 0, 0, 0.05)})
+	r.work(time.Second)
+	if r.chance(0.5) { // The laggards need the damaged part.
+		r.network.Heal()
+		r.resume(c.laggards...)
+	}
+	r.pass(r.upTo(3 * time.Second))
+	r.stopMajority(c)
+	r.tempt(c)
+}
+
+// rotEverywhere damages all running servers at once. Each must be sound when all restart.
+func (r *diskRun) rotEverywhere() {
+	r.note("EPISODE of rot on all servers")
+	r.work(2 * time.Second)
+	for _, s := range r.servers {
+		r.damage(s)
+	}
+	r.pass(scrubTime)
+	r.stop(r.servers...)
+}
+
+// churn isolates servers under load, so that deposed leaders must delete the ends of their logs.
+func (r *diskRun) churn() {
+	for range 3 {
+		r.network.Isolate(oneOf(r.dice, r.servers...).name)
+		r.work(time.Second)
+		r.network.Heal()
+		r.pass(r.upTo(4 * time.Second))
+	}
+}
+
+func (r *diskRun) failWrites() {
+	victim := oneOf(r.dice, r.servers...)
+	r.note("EPISODE of failed writes on %s", victim.name)
+	r.network.Isolate(victim.name)
+	r.work(time.Second)
+	r.setFaults(victim, writeFaults{errorShare: oneOf(r.dice, 0.02, 0.1, 0.25)})
+	r.network.Heal()
+	r.pass(r.upTo(5 * time.Second))
+	r.work(time.Second)
+	if r.chance(0.5) {
+		r.awaitHealth()
+	}
+	r.stop(victim)
+}
+
+func (r *diskRun) crashInWrites() {
+	r.note("EPISODE of crashes in writes")
+	for _, s := range r.servers {
+		r.setFaults(s, writeFaults{crashShare: oneOf(r.dice, 0.005, 0.03), losesPower: r.chance(0.5)})
+	}
+	r.churn()
+}
+
+func (r *diskRun) cutPower() {
+	r.note("EPISODE of a power cut")
+	r.reach(powerCutOfAll)
+	if r.chance(0.5) {
+		r.churn()
+	}
+	r.work(time.Second)
+	for _, s := range r.servers {
+		s.isHeldDown = true
+		r.setFaults(s, writeFaults{crashShare: 0.3, losesPower: true})
+	}
+	r.work(200 * time.Millisecond)
+	r.stop(r.servers...)
+}
