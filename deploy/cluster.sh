@@ -27,7 +27,8 @@ start() {
 	mkdir -p .muster
 	for node in "${nodes[@]}"; do
 		pid_of "$node" >/dev/null && continue
-		nohup "$PWD/muster" server --node "$node" --peers "$peers" --data-dir ".muster/$node" </dev/null >>".muster/$node.log" 2>&1 &
+		MUSTER_AUTO_REPAIR=${MUSTER_AUTO_REPAIR:-true} \
+			nohup "$PWD/muster" server --node "$node" --peers "$peers" --data-dir ".muster/$node" </dev/null >>".muster/$node.log" 2>&1 &
 		echo $! >".muster/$node.pid"
 	done
 	if ! ./muster world list --timeout 30s >/dev/null; then # only a leader answers

@@ -10,6 +10,7 @@ x-server: &server
   <<: *container
   image: ${MUSTER_IMAGE:-muster}
   environment:
+    MUSTER_AUTO_REPAIR: "true"
     MUSTER_PEERS: n1=n1:7380,n2=n2:7380,n3=n3:7380
     MUSTER_SAVE_EVERY: 1h
     MUSTER_SAVE_DIR: /data/saves

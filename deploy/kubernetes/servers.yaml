@@ -69,6 +69,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: DOMAIN
               value: muster.$(NAMESPACE).svc
+            - name: MUSTER_AUTO_REPAIR
+              value: "true"
             # A mounted secret would be readable by fsGroup, which servers refuse.
             - name: MUSTER_SECRET
               valueFrom: {secretKeyRef: {name: muster-secret, key: secret}}

@@ -72,6 +72,26 @@ groups:
           description: "The server neither leads nor votes. Free space, or replace the disk."
           manual: deploy/docs/runbooks/README.md
 
+      - alert: MusterFilesDamaged
+        expr: muster_node_files_damaged == 1 or muster_node_log_in_doubt == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The files of {{ $labels.instance }} are damaged or in doubt, and not repaired"
+          description: "Stop no server. 'muster status' says what the repair waits for."
+          manual: deploy/docs/runbooks/damaged-files.md
+
+      - alert: MusterDiskLosesData
+        expr: >-
+          muster_node_damaged_directories > 0 or increase(muster_node_damage_found_total[1h]) > 0
+          or increase(muster_raft_follower_rollbacks_total[1h]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has seen a disk damage or lose data"
+          description: "'muster alarm list' names the server and the files. Check that disk."
+          manual: deploy/docs/runbooks/damaged-files.md
+
       - alert: MusterDiskLow
         expr: muster_node_disk_free_bytes < 4 * 2^30
         for: 5m

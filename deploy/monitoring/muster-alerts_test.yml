@@ -97,6 +97,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'muster_node_files_damaged{job="muster", instance="n1"}', values: 0x29 1x60}
+      - {series: 'muster_node_log_in_doubt{job="muster", instance="n2"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterFilesDamaged, eval_time: 31m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterFilesDamaged", alertstate="firing"}
+        eval_time: 32m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterFilesDamaged", alertstate="firing", severity="critical", job="muster", instance="n1"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterFilesDamaged", alertstate="firing", severity="critical", job="muster", instance="n2"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_damaged_directories{job="muster", instance="n1"}', values: 0x29 1x60}
+      - {series: 'muster_node_damage_found_total{job="muster", instance="n2"}', values: 0x29 1x60}
+      - {series: 'muster_raft_follower_rollbacks_total{job="muster", instance="n3"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterDiskLosesData, eval_time: 30m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterDiskLosesData", alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterDiskLosesData", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterDiskLosesData", alertstate="firing", severity="warning", job="muster", instance="n2"}', value: 1}
+          - {labels: 'ALERTS{alertname="MusterDiskLosesData", alertstate="firing", severity="warning", job="muster", instance="n3"}', value: 1}
+
+  - interval: 1m
+    input_series:
       - {series: 'muster_node_disk_free_bytes{job="muster", instance="n1"}', values: 5e9x29 4e9x60}
       - {series: 'muster_node_disk_free_bytes{job="muster", instance="n2"}', values: 5e9x29 1e9x2 0x60}
     alert_rule_test:

@@ -411,6 +411,9 @@ func (s *session) recover() {
 	require.Zero(s.t, code, out)
 	s.record(line, regexp.MustCompile(`number \d+`).ReplaceAllString(out, fmt.Sprint("number ", firstNumber))) // it may or may not have appeared before
 	s.prose("Without `--save` it makes the server a cluster of one: see the [runbook](../../runbooks/majority-lost.md).")
+	s.command("server accept-loss")
+	s.prose("It changes only a server that is [in doubt](../../runbooks/damaged-files.md#a-server-is-in-doubt):")
+	s.runs("muster server accept-loss --data-dir /var/lib/muster/n3")
 	s.servers["n3"], _ = s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
 }
 

@@ -96,7 +96,7 @@ func warnOfGlobalFlags(c *base.Globals, cmd *cobra.Command) {
 	readsLocalLogs := is("logs") && (given("state-dir") || given("log-dir"))
 	runsCommands := is("watch") && given("exec")
 	onlyText := serves || readsLocalLogs || runsCommands ||
-		is("host", "run", "exec", "forward", "ssh-config", "secret new", "server migrate-log", "server recover")
+		is("host", "run", "exec", "forward", "ssh-config", "secret new", "server migrate-log", "server recover", "server accept-loss")
 	base.WarnUnused(cmd, "timeout", serves || hostsWithoutLogin, "the command runs until it is stopped")
 	base.WarnUnused(cmd, "timeout", is("bench joins", "bench reports", "bench failover"), "the benchmark's own flags set its length")
 	base.WarnUnused(cmd, "output", onlyText && c.Output == "json", "the command prints only text")

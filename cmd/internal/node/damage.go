@@ -9,8 +9,8 @@ import (
 	"muster/raftnode/storage"
 )
 
-// WatchDamage returns a channel that reports corrupt data in the store of a running server. The
-// goroutine that read the data blocks forever, so the receiver must end the process.
+// WatchDamage returns a channel that reports damage which a running server cannot go on with. The
+// goroutine that found it blocks forever, so the receiver must end the process.
 func WatchDamage(store *storage.Store) <-chan error {
 	found := make(chan error)
 	store.OnDamage(func(err error) {
@@ -20,6 +20,9 @@ func WatchDamage(store *storage.Store) <-chan error {
 	return found
 }
 
+// Reopen is that of raftnode.Node.
+func (n *Node) Reopen() <-chan error { return n.raft.Reopen() }
+
 // LocateDamage adds the offset of the first bad record to an error about a damaged snapshot.
 // Package storage cannot do that, since it does not parse snapshots. Other errors pass unchanged.
 func LocateDamage(err error) error {
@@ -27,19 +30,19 @@ func LocateDamage(err error) error {
 	if !ok || !damage.InSnapshot() {
 		return err
 	}
-	file, err := os.Open(damage.Path)
-	if err != nil {
-		return damage
+	file, readErr := os.Open(damage.Path)
+	if readErr != nil {
+		return err
 	}
 	defer file.Close()
 	var offset int64
-	records, err := fsm.NewFileReader(file)
-	for err == nil {
-		_, err = records.Next()
+	records, readErr := fsm.NewFileReader(file)
+	for readErr == nil {
+		_, readErr = records.Next()
 		offset = records.Offset()
 	}
-	if err != io.EOF {
-		damage.Offset, damage.Cause = offset, err
+	if readErr != io.EOF {
+		damage.Offset, damage.Cause = offset, readErr
 	}
-	return damage
+	return err
 }

@@ -116,6 +116,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	}
 	add("copy", "", n.raft.Copies()...) // duplicates of a server, which this node keeps out
 	add("disk", s.Name, n.spaceAlarms()...)
+	add("damage", s.Name, n.raft.DamageNotices()...)
 	add("expiry", "", n.expiryAlarms()...) // identities of hosts that expire soon
 	add("host", "", n.unwellAlarms()...)   // hosts that cannot start programs
 	add("uploads", "", n.uploadAlarms()...)

@@ -46,6 +46,7 @@ func main() {
 				{"A rank of a training is killed, and the job heals itself", d.heal},
 				{"A host agent dies, and its programs go on. Then its machine is drained", d.killAgent},
 				{"A program that joined by itself dies", d.killMember},
+				{"A server's log is damaged, and the server repairs itself", d.damage},
 				{"All servers lose their disks. The saved state goes to a new cluster", d.restore},
 			} {
 				fmt.Printf("\n%d. %s.\n", i+1, step.title)

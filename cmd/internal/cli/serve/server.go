@@ -2,22 +2,18 @@ package serve
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
-	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
@@ -44,6 +40,7 @@ type serverFlags struct {
 	profile          string
 	electionTimeout  time.Duration
 	awaitRestore     bool
+	autoRepair       bool
 	snapshotBytes    int64
 	minFree          int64
 	settings         settingFlags
@@ -102,83 +99,16 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	flagdef.Size(cmd, &f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes,
 		"minimum log size between snapshots, in bytes or such as 64MiB")
 	flagdef.Bool(cmd, &f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
+	flagdef.Bool(cmd, &f.autoRepair, "auto-repair", false,
+		"set damaged files aside and get the state from the other servers, instead of exiting")
 	flagdef.Size(cmd, &f.minFree, "min-free", 0,
 		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
 			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(cmd)
 	f.settings.register(cmd, fsm.ServerMaxGrace) // the default of --max-grace
 	f.addConfigAndCheck(c, cmd)
-	cmd.AddCommand(newMigrateLog(c), newRecover(c))
+	cmd.AddCommand(newMigrateLog(c), newRecover(c), newAcceptLoss(c))
 	return cmd
-}
-
-// run serves as a node until ctx ends. If its data is damaged or its disk hangs, it abandons the
-// node without an orderly shutdown.
-func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) error {
-	daemon.SurviveBrokenPipes()
-	cfg, err := f.config(c.Version, log, log)
-	if err != nil {
-		return err
-	}
-	// Refuse a data directory in the format of an earlier release.
-	if warning, err := storage.CheckRelease(f.dataDir); err != nil {
-		return err
-	} else if warning != "" {
-		cfg.Logger.Warn(warning)
-	}
-	if len(cfg.Join) > 0 {
-		if err := checkJoinSecret(c, f.dataDir); err != nil {
-			return err
-		}
-	}
-	hangs := make(chan string, 1)
-	cfg.DiskHangs = func(problem string) { hangs <- problem }
-	cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore)
-	if err != nil {
-		return node.LocateDamage(err)
-	}
-	damaged := node.WatchDamage(cfg.Storage)
-	cfg.Keys, err = nodeKeys(c, cfg.Storage.Identity(), f.dataDir, cfg.Logger)
-	if err != nil {
-		return errors.Join(err, cfg.Storage.Close())
-	}
-	cfg.Listener, err = net.Listen("tcp", f.listen)
-	if err != nil {
-		_ = cfg.Storage.Close()
-		return fmt.Errorf("listen: %w; is another server running there?", err)
-	}
-	daemon.RelaxTimers()
-	n, err := node.Start(cfg)
-	if err != nil {
-		return err
-	}
-	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", c.Version)
-	stopSupervising := daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)
-	defer stopSupervising()
-	tuneCtx, stopTuning := context.WithCancel(context.Background())
-	var tuner sync.WaitGroup
-	tuner.Go(func() { daemon.TuneGarbage(tuneCtx, daemon.ServerGarbage) })
-	defer tuner.Wait()
-	defer stopTuning()
-	closed := make(chan error, 1)
-	stop := context.AfterFunc(ctx, func() {
-		cfg.Logger.Info("stopping: transferring leadership and closing connections")
-		closeCtx, cancel := context.WithTimeout(context.Background(), node.CloseTimeout)
-		defer cancel()
-		closed <- n.Close(closeCtx)
-	})
-	defer stop()
-	select {
-	case err = <-closed:
-		return err
-	case err = <-damaged:
-		n.Abandon()
-		return node.LocateDamage(err)
-	case problem := <-hangs: // possibly during the shutdown
-		n.Abandon()
-		return base.WithCode(base.ExitDiskHangs, fmt.Errorf(
-			"the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem))
-	}
 }
 
 // config returns the configuration of the node. Its errors name the wrong flag.

@@ -2,8 +2,11 @@ package serve
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/cli/admin"
 	"muster/cmd/internal/cli/base"
@@ -44,6 +47,55 @@ interrupted, run it again.`,
 	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
 	flagdef.Choice(cmd, &to, "to", "", "new log store: boltdb or wal")
 	return cmd
+}
+
+func newAcceptLoss(c *base.Globals) *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "accept-loss",
+		Short: "Let a stopped server vote although it may have lost its last write",
+		Long: `Let a stopped server vote although it may have lost its last write. After a torn or damaged write,
+a server withholds its vote until a leader or all other voters have answered. Use this command only
+if 'muster status' names it, and the missing server will not return. The cluster may then lose the
+last changes that this server had acknowledged.`,
+		Example: `  muster server accept-loss --data-dir /var/lib/muster/n3`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if dir == "" {
+				return parse.Usagef("--data-dir is missing: give the data directory of the stopped server")
+			}
+			if err := checkOwner(dir); err != nil {
+				return err
+			}
+			doubt, err := storage.AcceptLoss(dir)
+			if err != nil {
+				return err
+			}
+			if doubt == nil {
+				return c.Printer(cmd).Line("The server in %s is not in doubt; nothing was changed.", dir)
+			}
+			return c.Printer(cmd).Line("The server in %s will vote by the log that it has. Next: start it.", dir)
+		},
+	}
+	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
+	return cmd
+}
+
+// checkOwner returns an error if the server's user could not read files that this process writes.
+func checkOwner(dir string) error {
+	var info unix.Stat_t
+	err := unix.Stat(filepath.Join(dir, "node.json"), &info)
+	if err == nil && int(info.Uid) != os.Getuid() {
+		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
+	}
+	return nil
+}
+
+// warnOfLoss says so if a recovery has read a log that may have lost its end.
+func warnOfLoss(cmd *cobra.Command, r storage.Recovery) {
+	if r.Warning != "" {
+		parse.Warn(cmd.ErrOrStderr(), "this server may have lost its last changes to damage, so prefer another survivor: "+r.Warning)
+	}
 }
 
 func newRecover(c *base.Globals) *cobra.Command {
@@ -90,6 +142,7 @@ func recoverState(c *base.Globals, cmd *cobra.Command, dir, file string, uncommi
 	if err != nil {
 		return fmt.Errorf("recover the state: %w", err)
 	}
+	warnOfLoss(cmd, r)
 	frozen, err := state.Freeze()
 	if err != nil {
 		return fmt.Errorf("recover the state: %w", err)

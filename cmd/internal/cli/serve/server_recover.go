@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/node"
@@ -35,11 +34,10 @@ func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
 	if err != nil {
 		return err
 	}
-	var info unix.Stat_t
-	err = unix.Stat(filepath.Join(dir, "node.json"), &info)
-	if err == nil && int(info.Uid) != os.Getuid() {
-		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
+	if err := checkOwner(dir); err != nil {
+		return err
 	}
+	warnOfLoss(cmd, recovered)
 	cfg := node.Config{
 		Name: id.Name, Dial: node.DialTCP, Version: c.Version, Settings: state.Status().GetSettings(),
 		MinFree: -1, // no limit

@@ -159,7 +159,8 @@ func TestRunbook_DamagedFiles(t *testing.T) {
 	c.succeeds("world", "get", "precious")
 }
 
-// TestDamagedLog_IsNotReplicated: a leader that reads a damaged entry for a follower ends instead.
+// TestDamagedLog_IsNotReplicated: a leader that reads a damaged entry for a follower replaces its
+// files, and the follower gets sound data.
 func TestDamagedLog_IsNotReplicated(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
@@ -175,8 +176,8 @@ func TestDamagedLog_IsNotReplicated(t *testing.T) {
 	leader = c.Leader()
 	spoil(t, filepath.Join(leader.Dir, "raft.db"), "world-[0-7]")
 	late.Start()
-	require.Equal(t, 1, leader.Ended())
-	require.Regexp(t, `muster: cannot read .*raft\.db at offset \d+: log entry \d+`, leader.Log())
+	c.Eventually("new files", func() bool { return strings.Contains(leader.Log(), "has replaced damaged files") })
+	require.Regexp(t, `a file is damaged.*raft\.db at offset \d+: log entry \d+`, leader.Log())
 	c.WaitReady()
 	c.Eventually("the follower to catch up", func() bool { return late.metric("muster_state_worlds") == 100 })
 	_, out, _ := late.Muster("view", "--stale")
