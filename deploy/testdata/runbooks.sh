@@ -64,29 +64,23 @@ diverged() {
 	on n3 systemctl start muster-server
 }
 
-# damage FILE prints the message of n2 about it.
+# damage TEXT spoils the log of n2, and waits for a message.
 damage() {
 	on n2 systemctl stop muster-server
-	on n2 sh -c "sed -i s/precious/previous/g $1"
+	on n2 sed -i s/precious/previous/g /var/lib/muster/data/raft.db
 	on n2 systemctl start --no-block muster-server
-	eventually on n2 sh -c "journalctl -u muster-server | grep \"cannot read $1 at offset\""
-	follow runbooks/damaged-files 1
+	eventually on n2 sh -c "journalctl -u muster-server | grep '$1'"
 }
 
+# The unit repairs the first damage, and leaves the second to the operator.
 damaged_files() {
-	echo 'snapshot-bytes: 3000' >>"$(config n2)"
-	on n1 muster world create precious --procs 1 --label "large=$(printf %3000s | tr ' ' x)"
-	on n2 systemctl restart muster-server
-	eventually on n2 sh -c 'grep precious /var/lib/muster/data/snapshots/*[0-9]/state.bin'
-	on n2 systemctl stop muster-server
-	sed -i /^snapshot-bytes/d "$(config n2)"
-	local snapshot
-	snapshot=$(on n2 sh -c 'ls -dt /var/lib/muster/data/snapshots/*[0-9] | head -n 1')
-	damage "$snapshot/state.bin"
-	EDIT="s|/var/lib/muster/data/snapshots/[-0-9]*|$snapshot|" follow runbooks/damaged-files 2
+	on n1 muster world create precious --procs 1
+	eventually on n2 grep -c precious /var/lib/muster/data/raft.db
+	damage 'this node is a member again'
 	is_unharmed
-	damage /var/lib/muster/data/raft.db
-	follow runbooks/damaged-files 3
+	damage 'replace the disk: cannot read /var/lib/muster/data/raft.db at offset'
+	follow runbooks/damaged-files 1
+	prints 'is not in doubt' follow runbooks/damaged-files 2 # TestRunbook_InDoubt has a server that is.
 }
 
 # n3 is a new machine afterwards, and n2 one that is used again.
