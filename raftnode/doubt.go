@@ -14,7 +14,7 @@ import (
 // A node in doubt needs a bound: a position that covers whatever it has lost (see storage.Doubt).
 // It asks the voters where their logs end, and takes the newest log of either group:
 //
-//   - All voters, by the newest configuration that any of them has. Whatever the node has
+//   - All voters, by the newest configuration that any of them has. Each entry that the node has
 //     acknowledged is in the log of the leader of that time. Voters in doubt count, so a power cut
 //     of all servers needs no operator.
 //   - A leader, with a majority in its term that does not include this node. No later leader can

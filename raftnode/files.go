@@ -11,20 +11,20 @@ import (
 	"muster/raftnode/storage"
 )
 
-// What is wrong with the files now is the node's Status.Problem. What was wrong is a notice, since
-// the node works again but its disk deserves a look.
+// A present fault of the files is the node's Status.Problem. A past one is a notice, since the node
+// works again but its disk deserves a look.
 
 // noticeTime is how long a notice is reported.
 const noticeTime = time.Hour
 
 // FileStats is the condition of a node's data directory.
 type FileStats struct {
-	Damaged  bool      // or its repair has not ended
-	InDoubt  bool      // the node may have lost its last write
-	Findings uint64    // how often the files were found damaged
-	SetAside int       // directories with damaged files that repairs have left
-	Forgot   uint64    // how often this node, as leader, saw a follower lack what it had acknowledged
-	Scrubbed time.Time // when all files were last read and sound; zero without files
+	Damaged  bool          // or its repair has not ended
+	InDoubt  bool          // the node may have lost its last write
+	Findings uint64        // how often the files were found damaged
+	SetAside int           // directories with damaged files that repairs have left
+	Forgot   uint64        // how often this node, as leader, saw a follower lack what it had acknowledged
+	ScrubAge time.Duration // since all files were last read and sound; 0 if none are scrubbed
 }
 
 // filesReport is what a node tells its operator about its files.
@@ -129,8 +129,12 @@ func (n *Node) fileStats() FileStats {
 	id := n.storage.Identity()
 	n.files.mu.Lock()
 	defer n.files.mu.Unlock()
-	return FileStats{
+	stats := FileStats{
 		Damaged: damage != nil || id.Repair.Replaces != "", InDoubt: id.Doubt != nil, Findings: findings,
-		SetAside: len(n.files.aside), Forgot: n.files.forgot, Scrubbed: n.files.scrubbed,
+		SetAside: len(n.files.aside), Forgot: n.files.forgot,
 	}
+	if !n.files.scrubbed.IsZero() {
+		stats.ScrubAge = time.Since(n.files.scrubbed)
+	}
+	return stats
 }

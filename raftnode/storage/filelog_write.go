@@ -13,8 +13,8 @@ import (
 )
 
 // The files of a fileLog always have at least the entries within its bounds. So an append moves the
-// bounds after it has succeeded, and a deletion before it begins. Whatever a failed write has left
-// beyond the end is removed before the next one.
+// bounds after it has succeeded, and a deletion before it begins. After a failed write, the next
+// one first removes any entries beyond the end.
 
 // write runs a change of the files. If it meets damage, it gives the node a moment to rewrite them.
 // An error would end a leadership, and bar the node from the next one for its probation.

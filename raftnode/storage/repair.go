@@ -46,8 +46,8 @@ func (r Repair) asideDir(dir string) string {
 }
 
 // OpenForRepair is Open for a node that repairs itself. For a damaged directory it returns a
-// stand-in, or the Damage with the reason why it needs an operator. If the log can replace a damaged
-// snapshot, it only sets that snapshot aside.
+// stand-in, or the Damage with the reason why it needs an operator. If the log can replace a
+// damaged snapshot, it only sets that snapshot aside.
 func OpenForRepair(dir, name string, kind LogKind) (*Store, error) {
 	s, err := Open(dir, name, kind)
 	damage, ok := errors.AsType[*Damage](err)

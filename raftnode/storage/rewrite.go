@@ -13,8 +13,8 @@ import (
 // any damage in one way: it takes a snapshot, and writes new files with the rest of the log. A
 // compaction would not do, since the log stores cannot delete what they cannot read.
 //
-// The node loses nothing, so it keeps its id and its vote. A crash leaves the old or the new version
-// of each file.
+// The node loses nothing, so it keeps its id and its vote. A crash leaves the old or the new
+// version of each file.
 
 // rewriteDir has the new files until they are complete.
 const rewriteDir = "rewrite.tmp"

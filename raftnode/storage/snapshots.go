@@ -42,10 +42,11 @@ type snapshotStore struct {
 	fence *Fence   // nil before the node starts
 	files *fileLog // nil in memory
 
-	dir         string // of the snapshots; empty: in memory
-	mu          sync.Mutex
-	writing     map[string]struct{} // ids of the snapshots in progress
-	lastCreated string              // index and time
+	dir          string // of the snapshots; empty: in memory
+	mu           sync.Mutex
+	writing      map[string]struct{} // ids of the snapshots in progress
+	createdIndex uint64              // of the last one that has begun
+	createdAt    time.Time
 	// listed has the complete snapshots in dir, newest first. It is replaced with mu held.
 	listed atomic.Pointer[[]raft.SnapshotMeta]
 }
@@ -97,7 +98,7 @@ func (s *snapshotStore) add(meta raft.SnapshotMeta) {
 	s.drop(func(m raft.SnapshotMeta) bool { return newestFirst(m, oldestKept) > 0 })
 }
 
-// drop removes snapshots. What a failure leaves behind goes with the next ones.
+// drop removes snapshots. After a failure, the next call removes the rest.
 func (s *snapshotStore) drop(isSurplus func(raft.SnapshotMeta) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,12 +163,11 @@ func (s *snapshotStore) create(m raft.SnapshotMeta, t raft.Transport) (raft.Snap
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// Raft names a snapshot by the millisecond. A second one with that name would destroy the first.
-	name := fmt.Sprint(m.Index, time.Now().UnixMilli())
-	if s.files != nil && name == s.lastCreated {
+	if s.files != nil && m.Index == s.createdIndex && time.Since(s.createdAt) < time.Millisecond {
 		return nil, fmt.Errorf("a snapshot at index %d has just been taken", m.Index)
 	}
 	sink, err := s.SnapshotStore.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, t)
-	s.lastCreated = fmt.Sprint(m.Index, time.Now().UnixMilli())
+	s.createdIndex, s.createdAt = m.Index, time.Now()
 	if err != nil {
 		return nil, errors.Join(err, s.removePartial())
 	}

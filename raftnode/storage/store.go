@@ -189,7 +189,7 @@ func (s *Store) Raft() (raft.LogStore, raft.StableStore, raft.SnapshotStore) {
 	return s.cache, s.votes, s.snapshots
 }
 
-// checkStoredTerm compares the term with the log, which is all that protects one without a checksum.
+// checkStoredTerm compares the term with the log, which also covers one without a checksum.
 func (s *Store) checkStoredTerm(hasChecksum bool) error {
 	term := s.Term()
 	_, last, err := s.LastEntry()

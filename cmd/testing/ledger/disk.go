@@ -99,8 +99,8 @@ func (d *Disk) DeleteEntries(first, last uint64) {
 	d.log = slices.DeleteFunc(d.log, func(e *Entry) bool { return first <= e.Index && e.Index <= last })
 }
 
-// Reload takes the term and the log that a start has found in real files. They may have a write that
-// never returned. Unless the server knows that it may have lost one, the usual checks apply.
+// Reload takes the term and the log that a start has found in real files. They may have a write
+// that never returned. Unless the server knows that it may have lost one, the usual checks apply.
 func (d *Disk) Reload(term uint64, entries []*raft.Log, knowsOfLoss bool) {
 	var last uint64
 	if len(entries) > 0 {
