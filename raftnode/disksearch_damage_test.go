@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 
+	"muster/raftnode/storage"
+
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
@@ -56,6 +58,10 @@ func usedBytes(b []byte) int { return len(bytes.TrimRight(b, "\x00")) }
 func (r *diskRun) damage(s *diskServer) {
 	if r.chance(0.05) {
 		r.flipInDescriptions(s, memberFacts)
+		return
+	}
+	if s.kind == storage.WAL && r.chance(0.1) {
+		r.flipInSegmentList(s)
 		return
 	}
 	path := oneOf(r.dice, r.paths(s)...)
@@ -172,6 +178,18 @@ func (r *diskRun) damageUnchecked(s *diskServer) {
 		r.overwrite(path, 0, bytes.ReplaceAll(b, []byte("logs"), []byte("mogs")))
 	default:
 		r.flipInDescriptions(s, repeatedFacts)
+	}
+}
+
+// flipInSegmentList changes the last digit of one field, for all segments.
+func (r *diskRun) flipInSegmentList(s *diskServer) {
+	path := filepath.Join(s.dir, "wal", "wal-meta.db")
+	field := oneOf(r.dice, "NextSegmentID", "ID", "BaseIndex", "MinIndex", "MaxIndex", "Codec", "IndexStart")
+	r.note("FAULT %s changes in %s", field, path)
+	b, err := os.ReadFile(path)
+	r.must(err)
+	for _, place := range regexp.MustCompile(`"`+field+`":\d+`).FindAllIndex(b, -1) {
+		r.overwrite(path, place[1]-1, []byte{b[place[1]-1] ^ 1})
 	}
 }
 
