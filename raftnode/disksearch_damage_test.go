@@ -124,7 +124,7 @@ func (r *diskRun) damageLastWrite(s *diskServer) {
 	switch {
 	case filepath.Ext(path) == ".db":
 		r.flip(path, b, newerMetaPage(b)+16+r.below(64))
-	case r.chance(0.2):
+	case r.chance(0.4):
 		r.note("FAULT %s is deleted", path)
 		r.must(os.Remove(path))
 	default:

@@ -1,6 +1,9 @@
 package raftnode_test
 
 import (
+	"cmp"
+	"flag"
+	"maps"
 	"slices"
 	"time"
 )
@@ -8,10 +11,21 @@ import (
 // scrubTime is how long a running node may take to find and replace damaged files.
 const scrubTime = 20 * time.Second
 
-var diskEpisodes = []func(*diskRun){
-	(*diskRun).damageStopped, (*diskRun).damageStopped, (*diskRun).damageStopped, (*diskRun).damageStopped,
-	(*diskRun).loseLastWrite, (*diskRun).loseLastWrite, (*diskRun).damageRunning, (*diskRun).rotEverywhere,
-	(*diskRun).failWrites, (*diskRun).crashInWrites, (*diskRun).cutPower, (*diskRun).upgrade,
+var diskEpisodes = map[string]func(*diskRun){
+	"stopped": (*diskRun).damageStopped, "last-write": (*diskRun).loseLastWrite, "upgrade": (*diskRun).upgrade,
+	"running": (*diskRun).damageRunning, "rot": (*diskRun).rotEverywhere,
+	"errors": (*diskRun).failWrites, "crashes": (*diskRun).crashInWrites, "power": (*diskRun).cutPower,
+}
+
+var searchEpisode = flag.String("search.episode", "", "the only kind of episode that the disk search runs, such as rot")
+
+func (r *diskRun) runEpisode() {
+	all := slices.Sorted(maps.Keys(diskEpisodes))
+	name := cmp.Or(*searchEpisode, oneOf(r.dice, append(all, "stopped", "stopped", "last-write", "last-write", "running")...))
+	if diskEpisodes[name] == nil {
+		r.fail("search", "there is no episode %q: choose from %v", name, all)
+	}
+	diskEpisodes[name](r)
 }
 
 // cast divides the servers so that the victim is the only one in both of two majorities: with the
@@ -37,6 +51,10 @@ func (r *diskRun) castRoles() (c cast, ok bool) {
 	c.holders, c.laggards = others[:len(others)/2], others[len(others)/2:]
 	r.note("EPISODE with the victim %s", c.victim.name)
 	r.work(time.Second)
+	if r.chance(0.4) {
+		r.lagByOneWrite(c)
+		return c, true
+	}
 	for _, s := range c.laggards {
 		switch r.below(4) {
 		case 0:
@@ -48,6 +66,17 @@ func (r *diskRun) castRoles() (c cast, ok bool) {
 	r.pass(oneOf(r.dice, 0, time.Second))
 	r.work(time.Second)
 	return c, true
+}
+
+// lagByOneWrite lets the laggards miss so little that a victim without its last write would vote
+// for them.
+func (r *diskRun) lagByOneWrite(c cast) {
+	r.pass(20 * time.Millisecond)
+	r.stop(c.laggards...)
+	before := r.committedIndex()
+	for began := time.Now(); r.committedIndex() == before && time.Since(began) < 3*time.Second; {
+		r.pass(20 * time.Millisecond)
+	}
 }
 
 // stopMajority stops the victim and, mostly, the only other servers with its last entries.
@@ -66,6 +95,11 @@ func (r *diskRun) tempt(c cast) {
 	if r.chance(0.3) { // The traces of a torn write are gone by the second start.
 		r.stop(c.victim)
 		r.resume(c.victim)
+	}
+	if r.chance(0.3) { // The holders answer, and are gone before an election.
+		r.resume(c.holders...)
+		r.pass(210 * time.Millisecond)
+		r.stop(c.holders...)
 	}
 	r.pass(r.upTo(3 * time.Second))
 	r.setFaults(c.victim, writeFaults{crashShare: oneOf(r.dice, 0, 0.02, 0.15)})

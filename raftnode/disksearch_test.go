@@ -56,6 +56,9 @@ func TestDiskSearch(t *testing.T) {
 		electionWon, writeAcknowledged, suffixDeleted, writeRefused, startedInDoubt, lossInDoubt,
 		repairBegun, repairResumed, filesRewritten, writeTorn, powerCutOfAll,
 	}}
+	if *searchEpisode != "" {
+		kind.situations = nil
+	}
 	if !*searchChild {
 		need.Long(t, "disk-search")
 		kind.files = newDirs(t).base
@@ -91,7 +94,7 @@ func runDiskSeed(t *testing.T, seed uint64) seedResult {
 	replay.Run(t, seed, func() {
 		r.startCluster()
 		for range 4 {
-			oneOf(r.dice, diskEpisodes...)(r)
+			r.runEpisode()
 			r.awaitHealth()
 		}
 		r.note("%s", replay.Fingerprint())
@@ -116,6 +119,11 @@ func (r *diskRun) must(err error) {
 	if err != nil {
 		r.fail("search", "%v", err)
 	}
+}
+
+func (r *diskRun) committedIndex() (index uint64) {
+	r.locked(func() { index = r.ledger.Committed.Index })
+	return index
 }
 
 func (r *diskRun) below(limit int) int { return int(r.float() * float64(limit)) }
@@ -188,13 +196,10 @@ func (r *diskRun) resume(servers ...*diskServer) {
 func (r *diskRun) awaitHealth() {
 	r.note("ALL FAULTS END")
 	r.network.Heal()
-	var before uint64
-	r.locked(func() {
-		before = r.ledger.Committed.Index
-		for _, s := range r.servers {
-			s.faults = writeFaults{}
-		}
-	})
+	before := r.committedIndex()
+	for _, s := range r.servers {
+		r.setFaults(s, writeFaults{})
+	}
 	r.resume(r.servers...)
 	isUnhealthy := func(s *diskServer) bool { return s.process == nil || !s.process.isHealthy(before) }
 	for began := time.Now(); slices.ContainsFunc(r.servers, isUnhealthy); r.pass(50 * time.Millisecond) {

@@ -243,7 +243,7 @@ func requireCaught(t *testing.T, searchTest string, mutants []mutant) {
 				assert.Regexp(t, "--- FAIL: "+m.test+"|panic: log not found", string(output))
 			}
 			search := exec.CommandContext(t.Context(), binary, "-test.run=^"+searchTest+"$", "-search.seeds=", "-search.expect="+m.checks,
-				fmt.Sprint("-search.time=", *mutantTime), fmt.Sprint("-search.workers=", *searchWorkers))
+				fmt.Sprint("-search.time=", *mutantTime), fmt.Sprint("-search.workers=", *searchWorkers), "-search.episode="+*searchEpisode)
 			if m.checks == "repeats" {
 				search.Args = append(search.Args, "-search.twice=20")
 			}

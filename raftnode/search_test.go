@@ -213,7 +213,7 @@ func (s *search) runTwice(seed uint64) seedResult {
 func (s *search) runChild(seed uint64, wantsTrace bool) (r seedResult) {
 	binary, _ := filepath.Abs(os.Args[0]) // Run reports a wrong path.
 	child := exec.Command(binary, "-test.run=^"+s.test+"$", "-test.timeout="+childTimeout.String(),
-		"-search.child", fmt.Sprintf("-search.seeds=%d-%[1]d", seed), fmt.Sprint("-search.logs=", wantsTrace))
+		"-search.child", fmt.Sprintf("-search.seeds=%d-%[1]d", seed), fmt.Sprint("-search.logs=", wantsTrace), "-search.episode="+*searchEpisode)
 	child.Env = replay.Environment(seed)
 	if s.files != "" {
 		child.Dir = filepath.Join(s.files, fmt.Sprint(seed))
