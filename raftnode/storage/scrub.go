@@ -188,7 +188,7 @@ func (f *fileLog) checkValues() error {
 		c, err = readBoltDirect(path, 0, 0, unpaced, nil)
 		err = cmp.Or(err, f.wal.files.checkList(c))
 	}
-	if key := string(clusterKey); err == nil && !bytes.Equal(c.values[key], f.values[key]) {
+	if err == nil && !bytes.Equal(c.values[string(clusterKey)], f.values[string(clusterKey)]) {
 		return newDamage(path, errors.New("its cluster id has changed"))
 	}
 	return err
