@@ -188,8 +188,9 @@ func (db *boltDB) StoreLogs(logs []*raft.Log) error {
 	return db.commit(math.MaxUint64, math.MaxUint64, func() error { return db.BoltStore.StoreLogs(logs) })
 }
 
+// DeleteRange leaves the check of a prefix, which begins at 0, to its caller.
 func (db *boltDB) DeleteRange(first, last uint64) error {
-	return db.commit(first, last, func() error { return db.BoltStore.DeleteRange(first, last) })
+	return db.commit(cmp.Or(first, last), last, func() error { return db.BoltStore.DeleteRange(first, last) })
 }
 
 func (db *boltDB) GetLog(index uint64, l *raft.Log) error {

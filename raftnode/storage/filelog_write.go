@@ -138,14 +138,28 @@ func (f *fileLog) DeleteRange(first, last uint64) error {
 	})
 }
 
+// compact checks the pages of a prefix beside the appends, as a scrub does, since they may be many.
 func (f *fileLog) compact(last uint64) error {
+	isSuspect := f.checkPrefix(last) != nil
 	err := f.tryWrite(func() error {
 		f.narrow(last+1, f.last)
+		if isSuspect {
+			if err := f.checkPrefix(last); err != nil {
+				return err
+			}
+		}
 		return f.entries().DeleteRange(0, last)
 	})
 	if isDamage(err) {
 		return nil // The rewrite drops these entries, and waits for the snapshot that compacts them.
 	}
+	return err
+}
+
+func (f *fileLog) checkPrefix(last uint64) error {
+	f.stores.RLock()
+	defer f.stores.RUnlock()
+	_, err := readBolt(f.bolt.file, 0, last, nil)
 	return err
 }
 
