@@ -72,7 +72,8 @@ func (d *Dir) ReadWatermark() Watermark {
 	if errors.Is(err, fs.ErrNotExist) { // until the first start
 		return w
 	}
-	_, _ = fmt.Sscan(string(text), &storedBoot, &w.highest, &w.earlier, &w.cluster)
+	stored, _, _ := strings.Cut(string(text), " crc32 ") // The cluster before it may be empty.
+	_, _ = fmt.Sscan(stored, &storedBoot, &w.highest, &w.earlier, &w.cluster)
 	fields := w.fields(storedBoot)
 	isPrintable := !strings.ContainsFunc(fields, func(r rune) bool { return r < ' ' || r > '~' })
 	switch {
