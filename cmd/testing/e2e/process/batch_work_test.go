@@ -167,7 +167,9 @@ func (w batchWork) allocate(binary string) (number string) {
 
 func (w batchWork) requireAllocation() {
 	w.t.Helper()
-	require.Equal(w.t, "CANCELLED\nRUNNING", w.slurm(Binary(w.t), "squeue -h --states all --name TEAM-quit,TEAM-held --sort i -o %T"))
+	// squeue lists an ended job only for some minutes, and an archive is older.
+	require.Regexp(w.t, `^CANCELLED( by \S+)?$`, w.slurm(Binary(w.t), "sacct -nPX --starttime 2020-01-01 --name TEAM-quit -o State"))
+	require.Equal(w.t, "RUNNING", w.slurm(Binary(w.t), "squeue -h --name TEAM-held -o %T"))
 }
 
 // imageOfLinksToUsr returns an image that runs the programs of the host, once /usr is mounted.
