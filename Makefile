@@ -356,7 +356,7 @@ disk-search: ## search for writes that damaged files lose, with both log stores,
 	cd raftnode && MUSTER_LONG=1 $(GO_TEST) $(REPLAY) -count=1 -timeout 0 -run '^TestDiskSearch$$' \
 		-search.time '$(SEARCH_TIME)' -search.seeds '$(SEARCH_SEEDS)' -search.traces '$(CURDIR)/.build/disk-search' $(SEARCH)
 
-disk-mutants: ## check that the disk search catches each missing check of the files: 15 minutes
+disk-mutants: ## check that the disk search catches each missing check of the files: half an hour
 	cd raftnode && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestDiskMutants_AreCaught' $(SEARCH)
 
 .PHONY: check-gates
