@@ -104,6 +104,7 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 type Client struct {
 	servers   *servers
 	identity  *identity
+	dial      dialFunc
 	logger    debugLogger // may be nil
 	leader    leader
 	number    atomic.Uint64 // the greatest in any answer
@@ -135,7 +136,8 @@ func New(cfg Config) (*Client, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Client{
-		servers: set, identity: identity, logger: cfg.Logger, created: time.Now(), suspended: machineSuspended, ctx: ctx, cancel: cancel,
+		servers: set, identity: identity, dial: cfg.Dial, logger: cfg.Logger,
+		created: time.Now(), suspended: machineSuspended, ctx: ctx, cancel: cancel,
 	}, nil
 }
 

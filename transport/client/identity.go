@@ -150,13 +150,28 @@ func (i *identity) useSecret(keys *tlsconf.Keyring) {
 	i.tls = tlsconf.Client{Protocol: tlsconf.ProtocolCluster, Keys: keys, Name: tlsconf.RootName(name, machine)}
 }
 
-// dial connects to a server. An insecure client with a token dials a second time if the server has
-// no TLS.
+// dial connects to a server for gRPC.
 func (i *identity) dial(ctx context.Context, dial dialFunc, address string) (net.Conn, error) {
+	conn, err := i.connect(ctx, dial, address, i.handshake())
+	if _, isSecured := conn.(*tlsconf.Conn); err == nil && !isSecured {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		i.plain[address] = conn
+	}
+	return conn, err
+}
+
+// handshake describes the next handshake. Its Protocol is empty if the client does not use TLS.
+func (i *identity) handshake() tlsconf.Client {
 	i.reread()
 	i.mu.Lock()
-	handshake := i.tls
-	i.mu.Unlock()
+	defer i.mu.Unlock()
+	return i.tls
+}
+
+// connect opens a connection. An insecure client with a token dials a second time if the server has
+// no TLS.
+func (i *identity) connect(ctx context.Context, dial dialFunc, address string, handshake tlsconf.Client) (net.Conn, error) {
 	if handshake.Protocol != "" {
 		raw, err := dial(ctx, address)
 		if err != nil {
@@ -172,13 +187,7 @@ func (i *identity) dial(ctx context.Context, dial dialFunc, address string) (net
 			return nil, err
 		}
 	}
-	conn, err := dial(ctx, address)
-	if err == nil {
-		i.mu.Lock()
-		defer i.mu.Unlock()
-		i.plain[address] = conn
-	}
-	return conn, err
+	return dial(ctx, address)
 }
 
 // reread takes the fingerprint that another process has stored with the same token after a

@@ -49,6 +49,9 @@ func (c Client) Handshake(ctx context.Context, raw net.Conn, address string) (*C
 		cfg.ServerName, _, _ = net.SplitHostPort(address)
 	}
 	cfg.MinVersion, cfg.NextProtos, cfg.DynamicRecordSizingDisabled = tls.VersionTLS13, []string{c.Protocol}, true
+	if c.Protocol == ProtocolHTTP && c.Name.Root() != "" {
+		cfg.NextProtos = []string{protocolRootHTTP, ProtocolHTTP} // Servers before v1.5.0 choose the second.
+	}
 	if c.Own == nil || c.Pin != "" {
 		cfg.ServerName, cfg.InsecureSkipVerify = ServerName, true // verify replaces the check of names and dates
 		cfg.VerifyConnection = func(s tls.ConnectionState) error { return c.verify(s.PeerCertificates, &conn.Peer) }

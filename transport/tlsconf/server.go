@@ -10,9 +10,14 @@ import (
 	"time"
 )
 
+// protocolRootHTTP is ProtocolHTTP for root, which proves itself by a certificate. It has its own
+// ALPN name, because a browser would prompt its user if the server asked everyone for a
+// certificate.
+const protocolRootHTTP = "muster-http"
+
 // protocols are in the order of the server's preference. Browsers offer the last two, clients of
 // gRPC only the last.
-var protocols = []string{ProtocolPeer, ProtocolCluster, ProtocolHTTP, ProtocolGRPC}
+var protocols = []string{ProtocolPeer, ProtocolCluster, protocolRootHTTP, ProtocolHTTP, ProtocolGRPC}
 
 // Server describes the answering side of a handshake.
 type Server struct {
@@ -62,7 +67,10 @@ func (s Server) config(hello *tls.ClientHelloInfo, peer *Peer) *tls.Config {
 		MinVersion: tls.VersionTLS13, NextProtos: []string{peer.Protocol}, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	}
 	pair, clients := s.Own.loaded()
-	internal := peer.Protocol == ProtocolPeer || peer.Protocol == ProtocolCluster
+	internal := peer.Protocol == ProtocolPeer || peer.Protocol == ProtocolCluster || peer.Protocol == protocolRootHTTP
+	if peer.Protocol == protocolRootHTTP {
+		peer.Protocol = ProtocolHTTP
+	}
 	if pair == nil || internal || hello.ServerName == ServerName {
 		secret := cmp.Or(s.requested(hello), s.Keys.Current())
 		pair, peer.Fingerprint = s.Keys.certificate(NodeName(s.Node), secret), secret.fingerprint
@@ -73,7 +81,8 @@ func (s Server) config(hello *tls.ClientHelloInfo, peer *Peer) *tls.Config {
 		cfg.ClientAuth = tls.RequireAnyClientCert
 		cfg.VerifyConnection = func(state tls.ConnectionState) error { return s.verify(state.PeerCertificates[0], peer) }
 	case clients != nil:
-		// An invalid certificate counts as none, so that the client gets a refusal that it can read.
+		// An invalid certificate counts as none, so that the client gets a refusal that it can
+		// read.
 		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, clients
 		cfg.VerifyConnection = func(state tls.ConnectionState) error {
 			peer.URI, peer.NotAfter = verifyOwn(state.PeerCertificates, clients)
@@ -86,7 +95,10 @@ func (s Server) config(hello *tls.ClientHelloInfo, peer *Peer) *tls.Config {
 // verify checks the certificate of a node or of root.
 func (s Server) verify(leaf *x509.Certificate, peer *Peer) error {
 	for _, secret := range s.Keys.Trusted() {
-		if name := nameOf(leaf, secret.authority); name.Node() != "" || name.Root() != "" && peer.Protocol == ProtocolCluster {
+		name := nameOf(leaf, secret.authority)
+		admitsNode := name.Node() != "" && peer.Protocol != ProtocolHTTP
+		admitsRoot := name.Root() != "" && peer.Protocol != ProtocolPeer
+		if admitsNode || admitsRoot {
 			peer.Name, peer.Fingerprint = name, secret.fingerprint
 			return nil
 		}
