@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/console"
+	"muster/cmd/internal/node/diagnostics"
 	"muster/cmd/internal/node/metrics"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -23,13 +24,14 @@ const (
 	maxWebHeader     = 8 << 10
 )
 
-// newWeb returns the HTTP server for the console, the API, metrics and health checks.
+// newWeb returns the HTTP server for the console, the API, metrics, profiles and health checks.
 func (n *Node) newWeb() *http.Server {
 	routes, pages := http.NewServeMux(), http.NewServeMux()
 	pages.Handle("GET /", console.Handler())
 	n.server.Routes(pages)
 	routes.Handle("/", n.guardPlain(pages))
 	routes.Handle("GET /metrics", n.forReaders(n.metrics.Handler()))
+	routes.Handle("GET /debug/", n.forAdmins(diagnostics.Handler()))
 	routes.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok\n")) })
 	routes.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if !n.ready.Load() {

@@ -83,7 +83,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 		Version: version, Settings: settings, UnsetSettings: f.settings.unset(),
 		Keys: access.Keys, OpenMetrics: f.openMetrics, Timeout: f.electionTimeout,
 	}
-	cfg.Logger, err = newLogger("", f.logLevel, log)
+	cfg.Logger, err = newServerLogger("", f.logLevel, log)
 	if err != nil {
 		return err
 	}

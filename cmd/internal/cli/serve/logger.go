@@ -2,9 +2,11 @@ package serve
 
 import (
 	"io"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/node/diagnostics"
 	"muster/cmd/internal/parse"
 )
 
@@ -30,21 +32,30 @@ var noise = []string{
 }
 
 // newLogger returns a logger with a name and a level. It omits noise from level info upwards.
-func newLogger(name, level string, out io.Writer) (hclog.Logger, error) {
+func newLogger(name, level string, out io.Writer) (hclog.InterceptLogger, error) {
 	l := hclog.LevelFromString(level)
 	if l == hclog.NoLevel {
 		return nil, parse.Usagef("--log-level %q: give trace, debug, info, warn or error", level)
 	}
 	options := &hclog.LoggerOptions{Name: name, Level: l, Output: out}
 	if l >= hclog.Info {
-		quiet := &hclog.ExcludeByMessage{}
-		for _, message := range noise {
-			quiet.Add(message)
-		}
-		options.Exclude = quiet.Exclude
+		options.Exclude = isNoise
 	}
-	return hclog.New(options), nil
+	return hclog.NewInterceptLogger(options), nil
 }
+
+// newServerLogger is newLogger for a process with a server, which also keeps its recent entries in
+// memory for `muster debug`.
+func newServerLogger(name, level string, out io.Writer) (hclog.Logger, error) {
+	logger, err := newLogger(name, level, out)
+	if err != nil {
+		return nil, err
+	}
+	logger.RegisterSink(diagnostics.LogSink(isNoise))
+	return logger, nil
+}
+
+func isNoise(_ hclog.Level, message string, _ ...any) bool { return slices.Contains(noise, message) }
 
 func readLogLevel(text string) (clean, warning string, err error) {
 	if parse.Word(text) == "warning" {

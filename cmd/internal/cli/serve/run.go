@@ -230,7 +230,7 @@ func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spe
 	if err != nil {
 		return err
 	}
-	cfg.Logger, err = newLogger("", f.logLevel, log)
+	cfg.Logger, err = newServerLogger("", f.logLevel, log)
 	if err != nil {
 		return err
 	}

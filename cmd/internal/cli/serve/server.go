@@ -130,7 +130,7 @@ func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.
 	if err != nil {
 		return cfg, fmt.Errorf("--data-dir: %w", err)
 	}
-	logger, err := newLogger(f.node, f.logLevel, log)
+	logger, err := newServerLogger(f.node, f.logLevel, log)
 	if err != nil {
 		return cfg, err
 	}
