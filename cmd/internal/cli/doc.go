@@ -11,6 +11,7 @@
 //	admin      cluster, state, hosts, team, queue, access, login and the like
 //	serve      server, host, dev, run, keep, mpirun
 //	bench      bench
+//	bugreport  debug
 //
 // They share these:
 //

@@ -496,7 +496,7 @@ func TestExamples_AreValid(t *testing.T) {
 			continue
 		}
 		const onlyParsed = "bench dev server host run submit shell logs exec job address mpirun keep health access login logout whoami ui secret " +
-			"batch-node"
+			"batch-node debug"
 		if slices.Contains(strings.Fields(onlyParsed), args[0]) ||
 			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
 			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {

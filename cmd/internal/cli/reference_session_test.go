@@ -100,6 +100,12 @@ func (s *session) cluster() {
 	s.command("status")
 	s.until("muster status", settled)
 
+	s.command("debug")
+	s.prose("[Report a bug](../../runbooks/bug-report.md) lists the files in the archive.")
+	s.runs("muster debug --node n1 --duration 1s report.tar.gz")
+	s.runs("muster debug --node n1 --profile heap heap.pprof")
+	s.hidden(func() { s.runs("rm report.tar.gz heap.pprof") })
+
 	s.command("health")
 	s.runs("muster health 127.0.0.1:7380")
 	s.until("muster health --ready 127.0.0.1:7381", func(out string) bool { return out == "ok\n" })

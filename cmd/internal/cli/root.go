@@ -7,6 +7,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/batch"
 	"muster/cmd/internal/cli/bench"
+	"muster/cmd/internal/cli/bugreport"
 	"muster/cmd/internal/cli/inspect"
 	"muster/cmd/internal/cli/jobs"
 	"muster/cmd/internal/cli/serve"
@@ -112,7 +113,7 @@ func sections() []section {
 		{"Servers", map[string]builder{"server": serve.NewServer, "dev": serve.NewDev, "health": admin.NewHealth}},
 		{"Cluster", map[string]builder{
 			"status": admin.NewStatus, "alarm": admin.NewAlarm, "cluster": admin.NewCluster, "state": admin.NewState,
-			"stop": jobs.NewStop, "start": jobs.NewStart,
+			"stop": jobs.NewStop, "start": jobs.NewStart, "debug": bugreport.New,
 		}},
 		{"Access", map[string]builder{
 			"access": admin.NewAccess, "login": admin.NewLogin, "logout": admin.NewLogout, "whoami": admin.NewWhoAmI,

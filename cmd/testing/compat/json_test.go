@@ -283,6 +283,7 @@ func (o tour) nodes() {
 	o.show("version", "")
 	o.show("health", o.addresses[0])
 	o.show("cluster upgrade-check", "")
+	o.show("debug", "--duration 1s")
 	o.show("status", "")
 	o.show("cluster members", "")
 	o.show("cluster settings", "")

@@ -92,6 +92,7 @@ var rules = []rule{
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", child+"keeper", child+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
 	command("bench", cli+"base", in+"bench/**"),
+	command("bugreport", cli+"base"),
 	command("jobfile", cli+"specflags"),
 	command("specflags", cli+"base", cli+"lookup", host+"hardware", host+"rankenv", in+"slurm"),
 	command("base", in+"launch"),
