@@ -34,6 +34,11 @@ type misfit struct {
 // WhyImpossible explains why no host could ever run the world at an index of the queue, or returns
 // "" if one could. hasAdvice is true if the text says what would fit instead.
 func (r *Result) WhyImpossible(i int) (text string, hasAdvice bool) {
+	text, hasAdvice = r.explain(i).impossible()
+	return r.Queue[i].withOwnName(text), hasAdvice
+}
+
+func (r *Result) composeImpossible(i int) (text string, hasAdvice bool) {
 	why := r.Queue[i].reason
 	if why == nil || why.together == nil {
 		return r.whyImpossible(r.Queue[i].world)

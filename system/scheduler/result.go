@@ -56,6 +56,8 @@ type Result struct {
 	idle     *Result
 	// misfits caches misfitOf. mu guards it.
 	misfits map[unique.Handle[kind]]misfit
+
+	explanations explanations
 }
 
 // Waiting is a world in the queue.
@@ -198,9 +200,11 @@ func (r *Result) View(i int, nowNs, wallMs int64) *musterv1.QueuedWorld {
 
 // Why explains why the world at an index of the queue waits. It names no other world, since the
 // reader may belong to another team.
-func (r *Result) Why(i int) string {
+func (r *Result) Why(i int) string { return r.Queue[i].withOwnName(r.explain(i).why()) }
+
+func (r *Result) composeWhy(i int, e *explanation) string {
 	w, why := r.Queue[i].world, r.Queue[i].reason
-	if text, _ := r.WhyImpossible(i); text != "" {
+	if text, _ := e.impossible(); text != "" {
 		return text
 	}
 	if why == nil {

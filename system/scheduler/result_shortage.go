@@ -10,11 +10,16 @@ import (
 //
 // A pool without any host proves nothing against a world, since hosts are yet to join.
 func (r *Result) Shortage(i int) (_ musterv1.JobSummary_Shortage, whyNever string) {
+	shortage, whyNever := r.explain(i).shortage()
+	return shortage, r.Queue[i].withOwnName(whyNever)
+}
+
+func (r *Result) findShortage(i int, e *explanation) (_ musterv1.JobSummary_Shortage, whyNever string) {
 	w, why := r.Queue[i].world, r.Queue[i].reason
 	if w.onlyReserved || len(r.pass.nodes) == 0 {
 		return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, ""
 	}
-	impossible, _ := r.WhyImpossible(i)
+	impossible, _ := e.impossible()
 	if impossible != "" || why == nil {
 		return musterv1.JobSummary_SHORTAGE_UNSPECIFIED, withoutReference(impossible)
 	}

@@ -61,6 +61,8 @@ type world struct {
 	gang *gang
 	// replaces is true if the world waits because it has lost room (replacement.go).
 	replaces bool
+	// isOrdinary is true if the likeness of a waiting world decides its explanation.
+	isOrdinary bool
 	// standIn is nil unless this world stands for a next attempt, during a pass (stand_in.go).
 	standIn *standIn
 
@@ -153,6 +155,9 @@ func (w *world) deriveDemand() {
 			priority: w.priority, slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts,
 			preemptible: spec.Preemptible, whole: w.isWhole,
 		})
+		hasOwnAdvice := spec.Elastic != nil || spec.Exec.GetDevicesPerProc() > 0 || spec.ProcsPerHost > fsm.Size(spec)
+		hasOwnObstacle := w.isPaused || w.isSuspended || len(w.Suspects.Hosts) > 0 || spec.Exec.GetMasterPort() != 0
+		w.isOrdinary = w.hasProgram && !hasOwnAdvice && !hasOwnObstacle
 	}
 }
 
