@@ -222,6 +222,7 @@
 // Views:
 //
 //	view_status.go              short reads: totals, seats, deadlines, settings
+//	view_steps.go               long reads, which release the lock between steps
 //	view_worlds.go              pages of worlds and their members
 //	view_ranks.go               rolls of ranks, supervision, stop targets, stragglers
 //	view_hosts.go               listings of hosts, and where ranks run

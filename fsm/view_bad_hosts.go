@@ -63,7 +63,7 @@ func (s *State) avoidedHosts(j *job) []string {
 func (s *State) arraysByAvoidedHost(r Rights) map[string][]string {
 	arrays := map[string][]string{}
 	s.jobs.byName.Scan(func(name string, j *job) bool {
-		if j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {
+		if j.rec.TaskHosts == nil || j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {
 			return true
 		}
 		for _, host := range s.avoidedHosts(j) {

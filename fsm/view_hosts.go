@@ -32,70 +32,72 @@ import (
 // hosts_pool.txt and hosts_allowance.txt in testdata show these views.
 
 // Hosts returns the hosts that a request names, or else those of its world, or else a page of all
-// hosts. The filters of the request apply in each case. The cost is bounded, since the caller holds
-// a lock.
+// hosts. The filters of the request apply in each case.
 func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
+	return StepReader(s.atOnce).Hosts(rights, q)
+}
+
+// Hosts is State.Hosts in short steps. The first step selects the hosts, and the answer has its
+// number. The view of a host may be newer, and a host that has left meanwhile is omitted.
+func (read StepReader) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
 	from, err := strconv.ParseUint(cmp.Or(q.GetPageToken(), "0"), 10, 32)
 	if err != nil {
 		return nil, fmt.Errorf("page_token %.80q: take it from the next_page_token of the page before",
 			q.GetPageToken())
 	}
-	r := &musterv1.HostsResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
-	switch {
-	case len(q.GetHosts()) > 0:
-		r.Hosts = s.listNamedHosts(rights, q)
-	case q.GetWorld() != "":
-		r.Hosts = s.listHostsOfWorld(rights, q)
-	default:
-		r.Hosts, r.NextPageToken = s.listPageOfHosts(rights, q, uint32(from))
+	r := &musterv1.HostsResponse{}
+	var avoiders map[string][]string
+	collect := func(s *State) (names []string) {
+		r.Number, r.ClockNs = s.core.Number, s.core.ClockNs
+		avoiders = s.arraysByAvoidedHost(rights)
+		switch {
+		case len(q.GetHosts()) > 0:
+			names = q.Hosts
+		case q.GetWorld() != "":
+			for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
+				names = append(names, h.name)
+			}
+		default:
+			names, r.NextPageToken = s.selectPageOfHosts(rights, q, uint32(from))
+		}
+		return names
+	}
+	err = visitInSteps(read, collect, func(s *State, name string) int {
+		h := s.pool.byName[name]
+		if h == nil || len(r.Hosts) == MaxPage || !s.isHostListed(rights, q, h) {
+			return worldCost
+		}
+		r.Hosts = append(r.Hosts, s.viewHost(rights, h, avoiders))
+		return hostViewCost + worldCost*(len(h.places)+len(h.rec.Gpus))
+	})
+	if err != nil {
+		return nil, err
 	}
 	return r, nil
 }
 
-// listNamedHosts returns the hosts that a request names, in its order. It skips unknown names.
-func (s *State) listNamedHosts(rights Rights, q *musterv1.HostsRequest) (views []*musterv1.HostView) {
-	avoiders := s.arraysByAvoidedHost(rights)
-	for _, name := range q.Hosts {
-		if h := s.pool.byName[name]; h != nil && s.isHostListed(rights, q, h) {
-			views = append(views, s.viewHost(rights, h, avoiders))
-		}
-	}
-	return views
-}
+// hostViewCost is the cost of a host's view without its places and GPUs, in the units of pageCost.
+const hostViewCost = 100
 
-// listHostsOfWorld returns the first hosts that have a place of the requested world or are reserved
-// for it, in the order of their numbers.
-func (s *State) listHostsOfWorld(rights Rights, q *musterv1.HostsRequest) (views []*musterv1.HostView) {
-	avoiders := s.arraysByAvoidedHost(rights)
-	for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
-		if len(views) < MaxPage && s.isHostListed(rights, q, h) {
-			views = append(views, s.viewHost(rights, h, avoiders))
-		}
-	}
-	return views
-}
-
-// listPageOfHosts returns the hosts from a number on, and the token of the next page. A page ends
-// when it is full or has cost too much. So it may be empty although more hosts follow.
-func (s *State) listPageOfHosts(rights Rights, q *musterv1.HostsRequest, from uint32) ([]*musterv1.HostView, string) {
-	avoiders := s.arraysByAvoidedHost(rights)
+// selectPageOfHosts returns the names of the hosts from a number on, and the token of the next
+// page. A page ends when it is full or has cost too much, so it may be empty although more follow.
+func (s *State) selectPageOfHosts(rights Rights, q *musterv1.HostsRequest, from uint32) (names []string, token string) {
 	size := min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage)
 	budget := pageCost
-	var views []*musterv1.HostView
 	for number := range s.pool.members.members.from(from) {
-		if len(views) == size || budget <= 0 {
-			return views, strconv.FormatUint(uint64(number), 10)
+		if len(names) == size || budget <= 0 {
+			return names, strconv.FormatUint(uint64(number), 10)
 		}
 		budget -= 1 + len(q.GetLabels())
 		h := s.hostAt(number)
 		if !s.isHostListed(rights, q, h) {
+			budget -= worldCost
 			continue
 		}
-		view := s.viewHost(rights, h, avoiders)
-		views = append(views, view)
-		budget -= worldCost + worldCost*len(view.Places)
+		names = append(names, h.name)
+		budget -= worldCost + worldCost*min(len(h.places), maxListedPlaces)
 	}
-	return views, ""
+	return names, ""
 }
 
 // isHostListed reports whether the reader may see h, and h passes the filters of the request.

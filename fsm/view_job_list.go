@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"iter"
 	"path"
 	"slices"
 	"sort"
@@ -19,14 +20,15 @@ import (
 //	1  the living worlds                    by generation
 //	2  all that have ended                  the latest end first, including the history
 //
-// A request with generations has one section instead, which looks those up in their order.
+// A request with generations has one section instead, which looks those up in their order. If all
+// patterns are plain names, each section looks those up, and visits no other living job or record.
 //
 // The history can be large, and a request may select few of its records. Apply waits for readers,
 // so a page is collected in short steps:
 //
 //  1. NewJobList parses the request.
-//  2. The caller calls State.ListJobs with the lock of the state, until it returns false. Each call
-//     is one step, which ends when its work reaches pageCost.
+//  2. StepReader.ListJobs runs the steps, each with the lock of the state. A step ends when its
+//     work reaches pageCost.
 //  3. The leader adds the scheduler's reasons to the summaries in JobList.Queued.
 //  4. JobList.Answer returns the page, and the token at which the next page continues.
 //
@@ -45,10 +47,14 @@ type JobList struct {
 
 	q        *musterv1.ListJobsRequest
 	patterns []string // those of the request, in the syntax of path.Match
+	names    []string // the same, sorted, if none has a wildcard; else nil
 	nowMs    int64    // the wall clock
 
-	jobs  []*musterv1.JobSummary // the page so far; nil where a later summary has replaced one
-	index map[uint64]int         // positions in jobs, by generation
+	jobs        []*musterv1.JobSummary // the page so far
+	newlyQueued []queuedJob
+	// latest has the summaries that may replace an earlier one, by generation. These are the ended
+	// jobs, or all jobs of a request with generations.
+	latest map[uint64]*musterv1.JobSummary
 
 	// These fields of the answer are only for a request with generations.
 	tasks          []*musterv1.ListJobsResponse_Task
@@ -59,6 +65,8 @@ type JobList struct {
 	section uint64
 	name    string
 	number  uint64
+	// isNameHidden is true if the caller may not learn that name, so the page must go on.
+	isNameHidden bool
 
 	steps int // of this page so far
 	cost  int // of the present step, in the units of pageCost
@@ -68,7 +76,7 @@ type JobList struct {
 // NewJobList begins the page that a request asks for. nowMs is the wall clock. It refuses a
 // malformed pattern or token.
 func NewJobList(q *musterv1.ListJobsRequest, nowMs int64) (*JobList, *musterv1.Refusal) {
-	l := &JobList{Queued: map[uint64]*musterv1.JobSummary{}, q: q, nowMs: nowMs, index: map[uint64]int{}}
+	l := &JobList{Queued: map[uint64]*musterv1.JobSummary{}, q: q, nowMs: nowMs, latest: map[uint64]*musterv1.JobSummary{}}
 	for _, given := range q.GetPatterns() {
 		pattern := strings.ReplaceAll(given, "[!", "[^") // a shell negates with "!", path.Match with "^"
 		if _, err := path.Match(pattern, ""); err != nil {
@@ -76,6 +84,9 @@ func NewJobList(q *musterv1.ListJobsRequest, nowMs int64) (*JobList, *musterv1.R
 				"the pattern %.80q is malformed: use *, ? and [...] as in a shell", given).GetRefusal()
 		}
 		l.patterns = append(l.patterns, pattern)
+	}
+	if !strings.ContainsAny(strings.Join(l.patterns, ""), wildcards) {
+		l.names = slices.Compact(slices.Sorted(slices.Values(l.patterns)))
 	}
 	if q.GetPageToken() != "" {
 		from, err := parseCursor(q.PageToken)
@@ -90,17 +101,52 @@ func NewJobList(q *musterv1.ListJobsRequest, nowMs int64) (*JobList, *musterv1.R
 }
 
 const (
+	// wildcards are the characters that may not stand for themselves in a pattern.
+	wildcards = `*?[]\`
 	// listSections is the number of sections of a listing.
 	listSections = 3
 	// maxListSteps bounds the work for one page, however few jobs match.
 	maxListSteps = 100
 )
 
+// ListJobs runs all steps of a page.
+func (read StepReader) ListJobs(r Rights, l *JobList) (err error) {
+	for more := true; more && err == nil; {
+		err = read(func(s *State) { more = s.continueList(r, l) })
+	}
+	l.fillQueued()
+	return err
+}
+
 // ListJobs runs one step, which adds some jobs that the caller may read to a page. Call it again
 // while it returns true.
 func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
+	defer l.fillQueued()
+	return s.continueList(r, l)
+}
+
+// fillQueued brings Queued up to date. It needs no lock.
+func (l *JobList) fillQueued() {
+	if len(l.Queued) == 0 {
+		l.Queued = make(map[uint64]*musterv1.JobSummary, len(l.newlyQueued))
+	}
+	for _, q := range l.newlyQueued {
+		l.Queued[q.world] = q.summary
+	}
+	l.newlyQueued = nil
+}
+
+// queuedJob is an entry of JobList.Queued.
+type queuedJob struct {
+	world   uint64
+	summary *musterv1.JobSummary
+}
+
+// continueList runs one step.
+func (s *State) continueList(r Rights, l *JobList) (more bool) {
 	l.steps++
 	l.cost = 0
+	l.isNameHidden = false
 	// Each of these functions reports whether it has reached the end of its section.
 	sections := [listSections]func(Rights, *JobList) bool{s.listLivingJobs, s.listLivingWorlds, s.listEnded}
 	if len(l.q.GetGenerations()) > 0 {
@@ -111,7 +157,7 @@ func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
 	for l.section < listSections {
 		done := sections[l.section](r, l)
 		if !done {
-			return l.bytes < pageBytes && l.steps < maxListSteps
+			return l.isNameHidden || (l.bytes < pageBytes && l.steps < maxListSteps)
 		}
 		l.section++
 		l.name, l.number = "", 0
@@ -122,7 +168,9 @@ func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
 // Answer returns the page. It needs no lock.
 func (l *JobList) Answer() *musterv1.ListJobsResponse {
 	page := &musterv1.ListJobsResponse{NowUnixMs: l.nowMs, Tasks: l.tasks, LastGeneration: l.lastGeneration}
-	page.Jobs = slices.DeleteFunc(l.jobs, func(v *musterv1.JobSummary) bool { return v == nil })
+	page.Jobs = slices.DeleteFunc(l.jobs, func(v *musterv1.JobSummary) bool {
+		return cmp.Or(l.latest[v.Generation], v) != v // the job has ended between two steps
+	})
 	if l.section < listSections {
 		page.NextPageToken = cursor{section: l.section, world: l.name, generation: l.number}.String()
 	}
@@ -152,7 +200,7 @@ func (s *State) listGenerations(r Rights, l *JobList) (done bool) {
 // listJobOrPast lists the array, job of roles or record with a generation, if there is one. Many
 // tasks may lead to one array, which a page summarizes only once.
 func (s *State) listJobOrPast(r Rights, l *JobList, generation uint64) (exists bool) {
-	_, isListed := l.index[generation]
+	_, isListed := l.latest[generation]
 	switch j, p := s.jobs.byGeneration[generation], s.history.byGeneration[generation]; {
 	case isListed:
 	case j != nil:
@@ -183,7 +231,7 @@ func (s *State) listWorldOrTask(r Rights, l *JobList, generation uint64) {
 	}
 	array := rec.Replica.Generation
 	s.listJobOrPast(r, l, array)
-	if _, isListed := l.index[array]; isListed {
+	if _, isListed := l.latest[array]; isListed {
 		task := &musterv1.ListJobsResponse_Task{Generation: generation, Array: array, Index: rec.Replica.Number}
 		l.tasks = append(l.tasks, task)
 		l.bytes += proto.Size(task)
@@ -200,38 +248,83 @@ func (s *State) isRepeatedTask(rec *musterv1.WorldRecord) bool {
 	return r != nil && s.worlds[rec.World] == nil && r.outcomeAt(position) == outcome{}
 }
 
-// listLivingJobs continues section 0. It stops only at a job that the caller sees, since the token
-// of the next page reveals the name of that job.
+// listLivingJobs continues section 0. A page ends only at a job that the caller sees, since the
+// token of the next page reveals the name of that job.
 func (s *State) listLivingJobs(r Rights, l *JobList) (done bool) {
-	done = true
-	s.jobs.byName.Ascend(l.name, func(name string, j *job) (more bool) {
-		if j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation) {
-			return true
-		}
-		if l.isStepOver() {
-			l.name = name
-			done = false
+	for name, j := range s.candidateJobs(l) {
+		isHidden := j.hasEnded() || !r.seesJob(j.rec.Team, j.rec.Generation)
+		if l.cost >= pageCost || (l.isStepOver() && !isHidden) {
+			l.name, l.isNameHidden = name, isHidden
 			return false
 		}
-		s.listJob(r, l, j)
-		return true
-	})
-	return done
+		l.cost += scanCost
+		if !isHidden {
+			s.listJob(r, l, j)
+		}
+	}
+	return true
+}
+
+// candidateJobs yields the jobs that section 0 has yet to visit.
+func (s *State) candidateJobs(l *JobList) iter.Seq2[string, *job] {
+	return func(yield func(string, *job) bool) {
+		if l.names == nil {
+			s.jobs.byName.Ascend(l.name, yield)
+		}
+		for _, name := range l.names {
+			if j := s.job(name); j != nil && name >= l.name && !yield(name, j) {
+				return
+			}
+		}
+	}
 }
 
 // listLivingWorlds continues section 1.
 func (s *State) listLivingWorlds(r Rights, l *JobList) (done bool) {
-	done = true
-	s.generations.Ascend(l.number, func(generation uint64) (more bool) {
+	for generation := range s.candidateWorlds(l) {
 		l.number = generation
 		if l.isStepOver() {
-			done = false
 			return false
 		}
+		l.cost += scanCost
 		s.listWorld(r, l, s.byGeneration[generation].rec)
-		return true
-	})
-	return done
+	}
+	return true
+}
+
+// candidateWorlds yields the generations that section 1 has yet to visit.
+func (s *State) candidateWorlds(l *JobList) iter.Seq[uint64] {
+	if l.names == nil {
+		return func(yield func(uint64) bool) { s.generations.Ascend(l.number, yield) }
+	}
+	var generations []uint64
+	for _, name := range l.names {
+		if w := s.worlds[name]; w != nil && w.rec.Generation >= l.number {
+			generations = append(generations, w.rec.Generation)
+		}
+	}
+	slices.Sort(generations)
+	return slices.Values(generations)
+}
+
+// candidateRecords yields the records that section 2 has yet to visit. owner is empty for all.
+func (s *State) candidateRecords(l *JobList, owner string) iter.Seq[*pastJob] {
+	all := s.history.endedBy(l.number-1, owner)
+	if l.names == nil {
+		return all
+	}
+	var named []*pastJob
+	for _, name := range l.names {
+		for p := range s.history.named(name) {
+			named = append(named, p)
+			if len(named)*worldCost > pageCost { // too many to sort in each step
+				return all
+			}
+		}
+	}
+	named = slices.DeleteFunc(named, func(p *pastJob) bool { return p.ended >= l.number })
+	slices.SortFunc(named, func(a, b *pastJob) int { return cmp.Compare(b.ended, a.ended) })
+	return slices.Values(named)
 }
 
 // listEnded continues section 2. It merges three lists that are sorted by the number at the end:
@@ -250,7 +343,7 @@ func (s *State) listEnded(r Rights, l *JobList) (done bool) {
 	if l.q.Mine {
 		owner = r.owner()
 	}
-	for p := range s.history.endedBy(l.number-1, owner) {
+	for p := range s.candidateRecords(l, owner) {
 		// The request means wall time. Cluster time never runs faster, so a record that is too old
 		// by the cluster clock is too old for the request, and so are all that follow.
 		if s.core.ClockNs-p.endedNs > l.q.EndedWithinNs {
@@ -303,7 +396,7 @@ func (s *State) listJob(r Rights, l *JobList, j *job) {
 	if isSelected && r.seesJob(j.rec.Team, j.rec.Generation) {
 		v := s.viewSummaryOfJob(j)
 		l.add(v, s.QueuedWorld(v))
-		l.cost += worldCost * len(j.worlds())
+		l.cost += summaryCost * (len(j.roles) + len(j.worlds()))
 		if j.hasImage() && !j.hasEnded() {
 			l.bytes += maxPullBytes
 		}
@@ -343,14 +436,14 @@ func (s *State) viewSummaryOfJob(j *job) *musterv1.JobSummary {
 	return v
 }
 
-// viewSummaryOfWorld is summarizeWorld with a short cut for a brief listing. Most worlds of a long
-// queue have never run. Their stored totals are current, and their command would be dropped.
+// viewSummaryOfWorld is summarizeWorld with a short cut. Most worlds of a long queue have never
+// run, so their stored totals are current. A brief listing would drop their command.
 func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *musterv1.JobSummary {
 	w := s.byGeneration[rec.Generation]
 	isEmpty := w != nil && w.joined == 0 && w.places.Len() == 0
 	hasNeverRun := rec.Totals != nil && rec.Totals.StartedUnixMs == 0 && rec.PlacedNs == 0 && rec.Attempt <= 1
 	isPending := rec.Condition.Status == musterv1.Status_STATUS_PENDING
-	if !isBrief || !isEmpty || !hasNeverRun || !isPending {
+	if !isEmpty || !hasNeverRun || !isPending {
 		return s.summarizeWorld(rec)
 	}
 	v := newSummary(headOfWorld(rec), nil, rec.Totals)
@@ -358,6 +451,13 @@ func (s *State) viewSummaryOfWorld(rec *musterv1.WorldRecord, isBrief bool) *mus
 	v.Private = rec.Spec.Private
 	v.Labels = rec.Labels
 	v.Ranks, v.Gpus = sizeOfSpec(rec.Spec)
+	if !isBrief {
+		v.Command = printCommand(rec.Spec.Exec)
+		v.Reason = rec.Condition.Reason
+		v.Account = timeAccount(rec, s.core.ClockNs)
+		raiseSummaryStep(v, rec)
+		v.RanNs = s.runTime(rec)
+	}
 	s.classifySummary(v, nil)
 	return v
 }
@@ -399,6 +499,10 @@ func (l *JobList) matchesPattern(name string) bool {
 	}
 	for _, pattern := range l.patterns {
 		l.cost += 1 + len(pattern)*len(name)/16
+		ending := pattern[strings.LastIndexAny(pattern, wildcards)+1:]
+		if !strings.HasSuffix(name, ending) { // path.Match would try each position after a star
+			continue
+		}
 		if ok, _ := path.Match(pattern, name); ok { // NewJobList has refused malformed patterns
 			return true
 		}
@@ -423,21 +527,34 @@ func (l *JobList) add(v *musterv1.JobSummary, queued uint64) {
 	if !hasLabels(v.Labels, l.q.Labels) {
 		return
 	}
-	if i, ok := l.index[v.Generation]; ok { // the job has ended between two steps
-		l.jobs[i] = nil
+	if isFinal(v.Status) || len(l.q.Generations) > 0 {
+		l.latest[v.Generation] = v
 	}
 	if l.q.Brief && !isFinal(v.Status) {
 		v.Command, v.Reason, v.Account = "", "", nil
 	}
-	l.index[v.Generation] = len(l.jobs)
 	l.jobs = append(l.jobs, v)
-	l.bytes += proto.Size(v)
+	l.bytes += boundSummaryBytes(v)
 	if queued != 0 {
-		l.Queued[queued] = v
+		l.newlyQueued = append(l.newlyQueued, queuedJob{queued, v})
 	}
 	if queued != 0 && !l.q.Brief {
 		l.bytes += maxQueueReason
 	}
+}
+
+// boundSummaryBytes returns at least the encoded size of a summary. For a world that has never run
+// it adds up the texts, which is several times as fast as proto.Size.
+func boundSummaryBytes(v *musterv1.JobSummary) int {
+	const numbersAndTags, tagsOfLabel = 96, 9
+	if v.Status != musterv1.Status_STATUS_PENDING || v.StartedUnixMs != 0 || v.Parts != nil || v.Account != nil {
+		return proto.Size(v)
+	}
+	n := numbersAndTags + len(v.Job) + len(v.Owner) + len(v.Team) + len(v.Submitter) + len(v.Command) + len(v.Reason) + len(v.Hosts)
+	for _, label := range v.Labels {
+		n += tagsOfLabel + len(label.Key) + len(label.Value)
+	}
+	return n
 }
 
 // QueuedWorld returns the generation of the world for whose hosts a job waits, or 0.

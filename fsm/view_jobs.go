@@ -448,18 +448,25 @@ func (s *State) namesWithNumber(r Rights, digits string, onlyGeneration uint64) 
 			names = append(names, rec.World)
 		}
 	}
-	for _, w := range unsorted(nil, s.worlds) {
+	s.names.Scan(func(name string) bool {
+		if strings.HasSuffix(name, digits) { // this spares the read of nearly all records
+			addWorld(s.worlds[name].rec)
+		}
+		return true
+	})
+	if w := s.byGeneration[number]; w != nil {
 		addWorld(w.rec)
 	}
 	for _, rec := range s.ended {
 		addWorld(rec)
 	}
 
-	for _, j := range s.jobs.byName.Values() {
-		if hasNumber(j.name(), j.rec.Generation) && r.seesJob(j.rec.Team, j.rec.Generation) {
-			names = append(names, j.name())
+	s.jobs.byName.Scan(func(name string, j *job) bool {
+		if strings.Contains(name, digits) && hasNumber(name, j.rec.Generation) && r.seesJob(j.rec.Team, j.rec.Generation) {
+			names = append(names, name)
 		}
-	}
+		return true
+	})
 
 	// The history is too large for a scan, so its indexes supply both kinds of candidates.
 	addPast := func(p *pastJob) {

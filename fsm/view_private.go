@@ -65,7 +65,13 @@ func (c concealer) visit(m protoreflect.Message) {
 		if hasWords && c.hides(func(s *State) *musterv1.WorldRecord { return s.worldOfMember(v.Proc) }) {
 			concealProc(v)
 		}
-	case *musterv1.JoinResponse, *musterv1.HostView, *musterv1.Event:
+	case *musterv1.ListJobsResponse: // this spares a long list the reflection below
+		for _, job := range v.Jobs {
+			if job.Private {
+				c.visit(job.ProtoReflect())
+			}
+		}
+	case *musterv1.JoinResponse, *musterv1.QueueResponse, *musterv1.HostView, *musterv1.Event:
 		return // these are frequent, and have no private words
 	default:
 		fields := m.Descriptor().Fields()

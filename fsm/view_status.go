@@ -57,8 +57,22 @@ func (s *State) heldBackBy() []string {
 
 // PoolStatus returns a summary of the pool. It reads every host. An unwell host counts as cordoned.
 func (s *State) PoolStatus() *musterv1.PoolStatus {
-	p := &musterv1.PoolStatus{WaitingWorlds: uint32(s.pool.waiting.Len())}
-	for _, h := range unsorted(nil, s.pool.hosts) {
+	p, _ := StepReader(s.atOnce).PoolStatus()
+	return p
+}
+
+// PoolStatus is State.PoolStatus in short steps. It omits a host that joins or leaves meanwhile.
+func (read StepReader) PoolStatus() (*musterv1.PoolStatus, error) {
+	p := &musterv1.PoolStatus{}
+	collect := func(s *State) []uint32 {
+		p.WaitingWorlds = uint32(s.pool.waiting.Len())
+		return unsortedKeys(s.pool.hosts)
+	}
+	err := visitInSteps(read, collect, func(s *State, number uint32) int {
+		h := s.hostAt(number)
+		if h == nil {
+			return 1
+		}
 		switch state := h.rec.Scheduling.GetState(); {
 		case !s.hostRecord(h).isAlive():
 			p.Lost++
@@ -72,8 +86,9 @@ func (s *State) PoolStatus() *musterv1.PoolStatus {
 				s.addRoomToPoolStatus(p, h)
 			}
 		}
-	}
-	return p
+		return scanCost + len(h.places)
+	})
+	return p, err
 }
 
 // addRoomToPoolStatus adds the slots and GPUs of a host. It omits the room that is out because of

@@ -17,7 +17,7 @@ import (
 //
 // A page takes two steps, so that its reader holds the state's lock only briefly:
 //
-//  1. State.Page runs under the lock. It captures pointers to records, which never change, and
+//  1. StepReader.Page runs under the lock. It captures pointers to records, which never change, and
 //     copies the few values that are kept outside of records.
 //  2. Page.Answer runs without the lock, and builds the message from the captured values.
 //
@@ -30,6 +30,10 @@ import (
 // A page ends at the first of three limits. They are the page size of the request, the cost of the
 // work under the lock (pageCost), and the size of the message (pageBytes). A world or member that a
 // filter rejects has a cost too, so a page can be empty although more pages follow.
+//
+// A token must not name a world that the reader may not see, so a page cannot end among such
+// worlds. StepReader.Page releases the lock there instead. If the state has changed meanwhile, the
+// page ends at the next world that the reader sees.
 //
 // The token of the next page is a cursor: a world, and possibly a rank. The state keeps nothing
 // between two pages, so each page shows the state at a number of its own. A world whose members
@@ -72,6 +76,11 @@ func (s *State) View(q *musterv1.ViewRequest) (*musterv1.ViewResponse, error) {
 // Page collects one page of the state. It has at most MaxPage procs, and can be empty although more
 // pages follow. The only error is a malformed page token.
 func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
+	return StepReader(s.atOnce).Page(r, q)
+}
+
+// Page is State.Page in short steps, however many worlds are hidden from the reader.
+func (read StepReader) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 	var from cursor
 	if q.GetPageToken() != "" {
 		var err error
@@ -80,14 +89,36 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 			return nil, err
 		}
 	}
-	p := &Page{calendar: s.calendar(), answer: &musterv1.ViewResponse{
-		ExecutionId: s.core.ExecutionId, Phase: s.core.Phase, Number: s.core.Number, ClockNs: s.core.ClockNs,
-	}}
+	p := &Page{}
 	b := &pageBudget{procs: min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage), cost: pageCost}
+	for next := &from; next != nil; {
+		if err := read(func(s *State) { next = s.continuePage(r, q, p, *next, b) }); err != nil {
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+// continuePage runs one step. It returns where the next step begins; nil if the page is complete.
+func (s *State) continuePage(r Rights, q *musterv1.ViewRequest, p *Page, from cursor, b *pageBudget) *cursor {
+	if p.answer == nil {
+		p.calendar = s.calendar()
+		p.answer = &musterv1.ViewResponse{
+			ExecutionId: s.core.ExecutionId, Phase: s.core.Phase, Number: s.core.Number, ClockNs: s.core.ClockNs,
+		}
+	}
+	if p.answer.Number != s.core.Number || p.answer.ClockNs != s.core.ClockNs {
+		b.cost = 0 // a page shows a single state
+	}
+	hiddenCost := 0
 	matches := worldFilter(q)
 	for at, rec := range s.viewOrder(q, from) {
 		// This check precedes that of the budget, since the token of the next page names a world.
 		if !s.sees(r, rec) {
+			hiddenCost += scanCost
+			if hiddenCost > pageCost && rec.Ended == 0 { // another step would sort the ended worlds again
+				return new(at)
+			}
 			continue
 		}
 		if b.isSpent() {
@@ -107,7 +138,7 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 			break
 		}
 	}
-	return p, nil
+	return nil
 }
 
 // addWorldToPage adds w with its members, unless the request omits w. If the budget ends among the
@@ -170,6 +201,7 @@ type pageBudget struct {
 const (
 	pageCost   = 20000
 	worldCost  = 10 // of visiting a world
+	scanCost   = 20 // of a world, job or host in a long scan, whose records are not in the CPU's cache
 	labelCost  = 2  // of comparing a member's labels or machine, for which its record must be read
 	unpackCost = 8  // of decoding a rank of an ended world
 	searchCost = 40 // of finding such a rank

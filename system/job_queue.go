@@ -10,7 +10,8 @@ import (
 )
 
 // ExplainJobs adds the scheduler's reasons, obstacles and start times to waiting jobs. Their keys
-// are the generations of their worlds in the queue. Jobs that no plan has stay as they are.
+// are the generations of their worlds in the queue. Jobs that no plan has stay as they are, and
+// so do the remaining jobs once ctx has ended.
 func (s *System) ExplainJobs(ctx context.Context, queued map[uint64]*musterv1.JobSummary) {
 	s.annotateJobs(ctx, queued, (*scheduler.Result).Why)
 }
@@ -30,16 +31,20 @@ func (s *System) annotateJobs(
 	}
 	plan, _ := l.currentPlan(ctx) // an older plan is better than none
 	nowNs, wallMs := l.clock.NowNs(), l.wallMs()
-	for i, waiting := range plan.Queue {
-		job := queued[waiting.Record().Generation]
-		if job == nil {
+	index := l.indexQueue(plan)
+	for generation, job := range queued {
+		if ctx.Err() != nil {
+			return
+		}
+		i, isQueued := index.worlds[generation]
+		if !isQueued {
 			continue
 		}
 		job.Reason = why(plan, i)
 		if plan.AwaitsTurn(i) {
 			job.Obstacle = musterv1.JobSummary_OBSTACLE_TURN
 		}
-		if startsByNs, _ := waiting.Reservation(); startsByNs != 0 {
+		if startsByNs, _ := plan.Queue[i].Reservation(); startsByNs != 0 {
 			job.StartsByUnixMs = wallMs + time.Duration(max(startsByNs-nowNs, 0)).Milliseconds()
 		}
 	}

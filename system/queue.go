@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,29 +43,55 @@ func (s *System) Queue(
 	if size == 0 || size > maxQueuePage {
 		size = maxQueuePage
 	}
-	names := map[string]bool{}
-	for _, name := range q.GetWorlds() {
-		names[name] = true
-	}
-	isByName := len(names) > 0
-	for i := from; i < len(plan.Queue); i++ {
-		rec := plan.Queue[i].Record()
-		if !rights.Sees(rec) {
+	isByName := len(q.GetWorlds()) > 0
+	var page []int
+	for i := range l.askedPositions(plan, q.GetWorlds(), from) {
+		if !rights.Sees(plan.Queue[i].Record()) {
 			continue
 		}
-		if isByName && !names[rec.World] {
-			continue
-		}
-		if len(r.Worlds) == size {
+		if len(page) == size {
 			r.NextPageToken = strconv.Itoa(i)
 			break
 		}
+		page = append(page, i)
+	}
+	for _, i := range page {
+		if ctx.Err() != nil {
+			return nil, fmt.Errorf("%w: %w", ErrNotApplied, ctx.Err())
+		}
+		rec := plan.Queue[i].Record()
 		if isByName && rec.Owner == rights.Owner() {
 			l.attended.renew(rec.Generation)
 		}
 		r.Worlds = append(r.Worlds, plan.View(i, nowNs, r.NowUnixMs))
 	}
 	return r, nil
+}
+
+// askedPositions yields the indexes of a queue from one on, in order. With names, it visits only
+// the worlds that have them.
+func (l *leadership) askedPositions(plan *scheduler.Result, names []string, from int) iter.Seq[int] {
+	if len(names) == 0 {
+		return func(yield func(int) bool) {
+			for i := from; i < len(plan.Queue); i++ {
+				if !yield(i) {
+					return
+				}
+			}
+		}
+	}
+	index := l.indexQueue(plan)
+	var positions []int
+	l.state.Read(func(st *fsm.State) {
+		for _, name := range names {
+			i, isQueued := index.worlds[st.Generation(name)]
+			if isQueued && i >= from && plan.Queue[i].Record().World == name { // generations repeat after a restore
+				positions = append(positions, i)
+			}
+		}
+	})
+	slices.Sort(positions)
+	return slices.Values(slices.Compact(positions))
 }
 
 // Waiting sums up the queue by team; nil unless this node leads.
@@ -76,10 +103,6 @@ func (s *System) Waiting() []scheduler.TeamQueue {
 	return l.planner.latest().Teams(l.clock.NowNs())
 }
 
-func indexOf(plan *scheduler.Result, generation uint64) int {
-	return slices.IndexFunc(plan.Queue, func(w scheduler.Waiting) bool { return w.Record().Generation == generation })
-}
-
 // ExplainQueue returns a note on the turn of a waiting world; empty unless this node leads and has
 // it in its queue.
 func (s *System) ExplainQueue(ctx context.Context, generation uint64) string {
@@ -88,8 +111,8 @@ func (s *System) ExplainQueue(ctx context.Context, generation uint64) string {
 		return ""
 	}
 	plan, _ := l.currentPlan(ctx) // an earlier turn is better than none
-	i := indexOf(plan, generation)
-	if i < 0 {
+	i, isQueued := l.indexQueue(plan).worlds[generation]
+	if !isQueued {
 		return ""
 	}
 	why, _, _ := strings.Cut(plan.Why(i), "; see `muster explain") // the reader is there
@@ -123,7 +146,7 @@ func (s *System) AwaitDecision(ctx context.Context, answer *musterv1.UpsertWorld
 		if pending != nil {
 			answer = proto.CloneOf(answer) // the state keeps it for a retry
 			if answer.Condition = pending; answer.Changed {
-				answer.Note = cmp.Or(whyNotInTurn(l.planner.latest(), answer.Generation), note)
+				answer.Note = cmp.Or(l.whyNotInTurn(answer.Generation), note)
 			}
 			return answer
 		}
@@ -164,9 +187,10 @@ func (s *System) AwaitJobDecision(ctx context.Context, answer *musterv1.SubmitJo
 }
 
 // whyNotInTurn says why a world waits; empty if it only lacks hosts, which the state explains.
-func whyNotInTurn(plan *scheduler.Result, generation uint64) string {
-	i := indexOf(plan, generation)
-	if i < 0 {
+func (l *leadership) whyNotInTurn(generation uint64) string {
+	plan := l.planner.latest()
+	i, isQueued := l.indexQueue(plan).worlds[generation]
+	if !isQueued {
 		return ""
 	}
 	impossible, hasAdvice := plan.WhyImpossible(i)

@@ -9,7 +9,6 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
-	"muster/system/scheduler"
 )
 
 // All answers and metrics take the Trouble of a job from here. It has three sources:
@@ -29,14 +28,27 @@ func (s *System) TroubleOf(name string, generation uint64) *musterv1.Trouble {
 
 // MarkTrouble adds the trouble and the shortage to living jobs.
 func (s *System) MarkTrouble(jobs ...*musterv1.JobSummary) {
-	queue := s.indexQueue()
+	s.MarkTroubleContext(context.Background(), jobs...)
+}
+
+// MarkTroubleContext is MarkTrouble, but leaves the remaining jobs unmarked once ctx has ended.
+func (s *System) MarkTroubleContext(ctx context.Context, jobs ...*musterv1.JobSummary) {
+	queue := &queueIndex{}
+	if l, err := s.admitted(); err == nil && len(jobs) > 0 {
+		queue = l.indexQueue(l.planner.latest())
+	}
 	room := findingsRoom(maxFindingsBytes)
 	for _, job := range jobs {
+		if ctx.Err() != nil {
+			return
+		}
 		if job.EndedUnixMs != 0 {
 			continue
 		}
-		job.Trouble = s.troubleInState(job.Generation)
-		for _, i := range queue.positions[job.Generation] {
+		if !awaitsFirstStart(job) {
+			job.Trouble = s.troubleInState(job.Generation)
+		}
+		for _, i := range queue.positions(job.Generation) {
 			shortage, whyNever := queue.plan.Shortage(i)
 			job.Shortage = cmp.Or(job.Shortage, shortage)
 			job.Trouble = cmp.Or(job.Trouble, cannotStart(whyNever))
@@ -49,11 +61,20 @@ func (s *System) MarkTrouble(jobs ...*musterv1.JobSummary) {
 	}
 }
 
+// awaitsFirstStart reports whether a job has never had a host, so the state knows of no trouble.
+func awaitsFirstStart(job *musterv1.JobSummary) bool {
+	return job.Status == musterv1.Status_STATUS_PENDING && job.StartedUnixMs == 0 && job.Restarts == 0 && job.Hosts == ""
+}
+
 // MarkWorldTrouble adds the trouble of worlds that have started. It leaves out the plan, which may
 // take a search for each waiting world.
 func (s *System) MarkWorldTrouble(worlds ...*musterv1.WorldView) {
 	room := findingsRoom(maxFindingsBytes)
 	for _, w := range worlds {
+		isPending := w.Condition.GetStatus() == musterv1.Status_STATUS_PENDING
+		if isPending && w.Attempt <= 1 && w.Joined == 0 && w.Replica == nil { // it has never run
+			continue
+		}
 		w.Trouble = s.troubleInState(w.Generation)
 		room.take(w.Trouble)
 	}
@@ -85,43 +106,6 @@ func cannotStart(why string) *musterv1.Trouble {
 		return nil
 	}
 	return &musterv1.Trouble{Kind: musterv1.Trouble_KIND_CANNOT_START, Text: why}
-}
-
-// queueIndex finds worlds and jobs in the queue of a plan.
-type queueIndex struct {
-	plan *scheduler.Result
-	// positions is keyed by generation. A job has only the first world of each role.
-	positions map[uint64][]int
-}
-
-// indexQueue returns the index of the latest plan, which is empty unless this node leads. It is
-// kept, since squeue asks for each array on its own.
-func (s *System) indexQueue() *queueIndex {
-	l, err := s.admitted()
-	if err != nil {
-		return &queueIndex{}
-	}
-	plan := l.planner.latest()
-	if known := l.queueIndex.Load(); known != nil && known.plan == plan {
-		return known
-	}
-	type role struct {
-		job  uint64
-		name string
-	}
-	isIndexed := map[role]bool{}
-	index := &queueIndex{plan: plan, positions: make(map[uint64][]int, len(plan.Queue))}
-	for i, waiting := range plan.Queue {
-		rec := waiting.Record()
-		index.positions[rec.Generation] = []int{i}
-		r := role{rec.Replica.GetGeneration(), rec.Replica.GetRole()}
-		if rec.Replica != nil && !isIndexed[r] {
-			isIndexed[r] = true
-			index.positions[r.job] = append(index.positions[r.job], i)
-		}
-	}
-	l.queueIndex.Store(index)
-	return index
 }
 
 // hangPoll is how often the leader checks whether a stall has become a hang.

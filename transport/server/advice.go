@@ -38,13 +38,13 @@ func (s *Server) adviseBatchJobs(ctx context.Context, req any, _ *grpc.UnaryServ
 	case *musterv1.FindJobResponse:
 		r.Job = advised(s, r.Job)
 	case *musterv1.ListJobsResponse:
-		adviseEach(s, r.Jobs)
+		adviseRows(s, r.Jobs)
 	case *musterv1.JobsResponse:
 		adviseEach(s, r.Jobs)
 	case *musterv1.ViewResponse:
 		adviseEach(s, r.Worlds)
 	case *musterv1.QueueResponse:
-		adviseEach(s, r.Worlds)
+		adviseRows(s, r.Worlds)
 	case *musterv1.HistoryResponse:
 		adviseEach(s, r.Generations)
 	}
@@ -97,6 +97,23 @@ func (s *Server) summaryOf(name string, generation uint64) *musterv1.JobSummary 
 func adviseEach[V proto.Message](s *Server, views []V) {
 	for i, view := range views {
 		views[i] = advised(s, view)
+	}
+}
+
+// adviseRows is adviseEach for views whose texts the state does not share, so it needs no copies.
+// The rows of a long queue repeat a few texts, and each text is reworded once.
+func adviseRows[V proto.Message](s *Server, rows []V) {
+	reworded := map[string]string{}
+	for _, row := range rows {
+		visitTexts(row, func(text *string) {
+			if !strings.Contains(*text, "--") || !s.isOfBatchJob(row) {
+				return
+			}
+			if reworded[*text] == "" {
+				reworded[*text] = form.BatchAdvice(*text)
+			}
+			*text = reworded[*text]
+		})
 	}
 }
 

@@ -48,6 +48,9 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 		return nil, err
 	}
 	for _, job := range resp.Jobs {
+		if ctx.Err() != nil {
+			return nil, errCallerGone
+		}
 		job.Trouble = v.s.cfg.System.TroubleOf(job.Job, job.Generation)
 		if q.GetJob() != "" {
 			v.s.addPullOfJob(ctx, job)
@@ -68,7 +71,7 @@ func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*muster
 // is not in the queue yet. The jobs must have their trouble.
 func (v *jobService) noteImpossibleJobs(jobs ...*musterv1.JobSummary) {
 	for _, job := range jobs {
-		if job.GetStatus() != musterv1.Status_STATUS_PENDING || job.Trouble == nil {
+		if job.GetStatus() != musterv1.Status_STATUS_PENDING || job.Trouble == nil || job.Kind == musterv1.JobSummary_KIND_WORLD {
 			continue
 		}
 		if why := v.s.cfg.System.WhyJobCannotRun(job.Job, job.Generation); why != "" {
@@ -86,33 +89,38 @@ func (v *jobService) RoleAddress(ctx context.Context, q *musterv1.RoleAddressReq
 }
 
 func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) (*musterv1.ListJobsResponse, error) {
-	var rights fsm.Rights
-	if _, err := v.s.read(ctx, q, func(_ *fsm.State, r fsm.Rights) { rights = r }); err != nil {
+	rights, _, err := v.s.beginRead(ctx, q)
+	if err != nil {
 		return nil, err
 	}
 	list, refusal := fsm.NewJobList(q, time.Now().UnixMilli())
 	if refusal != nil {
 		return nil, rpcstatus.Error(refusal)
 	}
-	for more := true; more && ctx.Err() == nil; {
-		v.s.local(func(st *fsm.State) { more = st.ListJobs(rights, list) })
+	if err := v.s.steps(ctx).ListJobs(rights, list); err != nil {
+		return nil, err
 	}
 	if q.GetBrief() {
 		v.s.cfg.System.ClassifyJobs(ctx, list.Queued)
-		return v.answerWithTrouble(q, list), nil
+	} else {
+		v.s.cfg.System.ExplainJobs(ctx, list.Queued)
 	}
-	v.s.cfg.System.ExplainJobs(ctx, list.Queued)
-	resp := v.answerWithTrouble(q, list)
-	v.s.addPulls(ctx, resp.Jobs...)
-	v.noteImpossibleJobs(resp.Jobs...)
-	v.s.cfg.System.MarkIdle(resp.Jobs...)
+	resp := v.answerWithTrouble(ctx, q, list)
+	if !q.GetBrief() {
+		v.s.addPulls(ctx, resp.Jobs...)
+		v.noteImpossibleJobs(resp.Jobs...)
+		v.s.cfg.System.MarkIdle(resp.Jobs...)
+	}
+	if ctx.Err() != nil {
+		return nil, errCallerGone
+	}
 	return resp, nil
 }
 
 // answerWithTrouble returns the page of a listing, with the trouble of its jobs.
-func (v *jobService) answerWithTrouble(q *musterv1.ListJobsRequest, list *fsm.JobList) *musterv1.ListJobsResponse {
+func (v *jobService) answerWithTrouble(ctx context.Context, q *musterv1.ListJobsRequest, list *fsm.JobList) *musterv1.ListJobsResponse {
 	page := list.Answer()
-	v.s.cfg.System.MarkTrouble(page.Jobs...)
+	v.s.cfg.System.MarkTroubleContext(ctx, page.Jobs...)
 	if q.GetOnlyTroubled() {
 		page.Jobs = slices.DeleteFunc(page.Jobs, func(job *musterv1.JobSummary) bool { return job.Trouble == nil })
 	}

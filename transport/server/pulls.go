@@ -69,7 +69,7 @@ func describePull(p *musterv1.ImagePull) string {
 // addPulls makes the progress of its pull the reason of each job that waits for one.
 func (s *Server) addPulls(ctx context.Context, jobs ...*musterv1.JobSummary) {
 	for _, job := range jobs {
-		if job == nil || job.EndedUnixMs != 0 {
+		if job.GetHosts() == "" || job.EndedUnixMs != 0 || ctx.Err() != nil {
 			continue
 		}
 		job.Pull = s.pullOf(ctx, job.Job, job.Generation)

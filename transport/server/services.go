@@ -39,11 +39,13 @@ func (v *systemService) Stop(ctx context.Context, q *musterv1.StopRequest) (*mus
 }
 
 func (v *systemService) View(ctx context.Context, q *musterv1.ViewRequest) (*musterv1.ViewResponse, error) {
-	var page *fsm.Page
-	var badToken error
-	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { page, badToken = st.Page(r, q) })
+	rights, staleness, err := v.s.beginRead(ctx, q)
 	if err != nil {
 		return nil, err
+	}
+	page, badToken := v.s.steps(ctx).Page(rights, q)
+	if ctx.Err() != nil { // this is the only other cause of an error
+		return nil, errCallerGone
 	}
 	if badToken != nil {
 		return nil, form.Invalid("page_token", "%v", badToken)
@@ -67,7 +69,9 @@ func (v *systemService) Ranks(ctx context.Context, q *musterv1.RanksRequest) (*m
 		return nil, notFound("world", "there is no job %s", q.GetWorld())
 	}
 	for roll.More() {
-		v.s.local(func(st *fsm.State) { st.ContinueRoll(roll) })
+		if err := v.s.steps(ctx)(func(st *fsm.State) { st.ContinueRoll(roll) }); err != nil {
+			return nil, err
+		}
 	}
 	resp := roll.Answer()
 	resp.Staleness = staleness
@@ -148,6 +152,9 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 		return nil, notFound("world", "there is no job %s; see 'muster jobs --all'", q.GetWorld())
 	}
 	for q.Stale = true; next != 0; {
+		if ctx.Err() != nil {
+			return nil, errCallerGone
+		}
 		if _, err := v.s.read(ctx, q, func(st *fsm.State, _ fsm.Rights) { next = st.ExplainMore(resp, next) }); err != nil {
 			return nil, err
 		}
@@ -187,11 +194,13 @@ func standstill(staleness *musterv1.Staleness, sys *system.System) []string {
 }
 
 func (v *systemService) Hosts(ctx context.Context, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
-	var resp *musterv1.HostsResponse
-	var badToken error
-	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp, badToken = st.Hosts(r, q) })
+	rights, staleness, err := v.s.beginRead(ctx, q)
 	if err != nil {
 		return nil, err
+	}
+	resp, badToken := v.s.steps(ctx).Hosts(rights, q)
+	if ctx.Err() != nil { // this is the only other cause of an error
+		return nil, errCallerGone
 	}
 	if badToken != nil {
 		return nil, form.Invalid("page_token", "%v", badToken)

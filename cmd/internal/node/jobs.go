@@ -11,14 +11,22 @@ import (
 // endedSeries is how long an ended world stays in the metrics, so that scrapes see how it ended.
 const endedSeries = 10 * time.Minute
 
+// steps returns a reader for long reads, which never fails.
+func (n *Node) steps() fsm.StepReader {
+	return func(step func(*fsm.State)) error {
+		reader{n}.Read(step)
+		return nil
+	}
+}
+
 // sampleWorlds returns the latest generation of up to metrics.MaxListed living or recently ended
 // worlds, by name. It locks the state for one page at a time.
 func (n *Node) sampleWorlds() map[string]*musterv1.WorldView {
 	worlds := map[string]*musterv1.WorldView{}
 	q := &musterv1.ViewRequest{OmitProcs: true, IncludeEnded: true}
 	for {
-		var page *musterv1.ViewResponse
-		n.raft.Read(func() { page, _ = n.machine.state.View(q) }) // only an invalid page token is an error
+		captured, _ := n.steps().Page(fsm.AllRights(), q) // only an invalid page token is an error
+		page := captured.Answer()
 		for _, w := range page.GetWorlds() {
 			isLatest := w.Generation > worlds[w.World].GetGeneration()
 			if keepsSeries(w.GetCondition(), page.ClockNs) && isLatest && len(worlds) < metrics.MaxListed {
@@ -48,9 +56,8 @@ func keepsSeries(c *musterv1.Condition, clockNs int64) bool {
 func (n *Node) sampleHosts(q *musterv1.HostsRequest) map[string]metrics.Host {
 	hosts := map[string]metrics.Host{}
 	for len(hosts) < metrics.MaxListed {
-		var page *musterv1.HostsResponse
 		q.PageSize = uint32(metrics.MaxListed - len(hosts))
-		n.raft.Read(func() { page, _ = n.machine.state.Hosts(fsm.AllRights(), q) })
+		page, _ := n.steps().Hosts(fsm.AllRights(), q)
 		for _, h := range page.GetHosts() {
 			hosts[h.Name] = metrics.Host{
 				HostView: h,
@@ -87,9 +94,7 @@ func (n *Node) sampleTroubledJobs() map[string]*musterv1.JobSummary {
 	q := &musterv1.ListJobsRequest{Brief: true}
 	for {
 		list, _ := fsm.NewJobList(q, 0) // only an invalid page token is refused
-		for more := true; more; {
-			n.Read(func(at StateAt) { more = at.State.ListJobs(fsm.AllRights(), list) })
-		}
+		_ = n.steps().ListJobs(fsm.AllRights(), list)
 		page := list.Answer()
 		n.system.MarkTrouble(page.Jobs...)
 		for _, job := range page.Jobs {
@@ -98,7 +103,7 @@ func (n *Node) sampleTroubledJobs() map[string]*musterv1.JobSummary {
 			}
 		}
 		q.PageToken = page.NextPageToken
-		if q.PageToken == "" {
+		if q.PageToken == "" || len(troubled) == metrics.MaxListed {
 			return troubled
 		}
 	}

@@ -55,7 +55,7 @@ func (n *Node) ClusterID() string { return n.raft.Status().ClusterID }
 // Status returns the status of this node and of its state, and the alarms.
 func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm) {
 	s, state, alarms := n.checkAlarms()
-	n.Read(func(at StateAt) { state.Pool = at.State.PoolStatus() })
+	state.Pool, _ = n.steps().PoolStatus()
 	return s, state, alarms
 }
 
