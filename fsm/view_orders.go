@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,6 +44,34 @@ func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
 		orders[i] = s.orderMessage(p, order)
 	}
 	return orders
+}
+
+// OrderSummary describes a pending order.
+type OrderSummary struct {
+	ID uint64
+	// Operation is the stop operation; 0 for a spawn order.
+	Operation uint64
+	// World is that of the rank; nil if no such world lives.
+	World *musterv1.WorldRecord
+}
+
+// OrderSummaries is Orders without the cost of building messages.
+func (s *State) OrderSummaries(p *musterv1.ProcRef) iter.Seq[OrderSummary] {
+	return func(yield func(OrderSummary) bool) {
+		pending := s.pending[id.SeatOf(p)]
+		if len(pending) == 0 || s.Present(p) != p.GetIncarnation() {
+			return
+		}
+		for _, order := range pending {
+			summary := OrderSummary{ID: order.id, Operation: order.operation}
+			if w := s.worlds[order.subject.World]; w != nil {
+				summary.World = w.rec
+			}
+			if !yield(summary) {
+				return
+			}
+		}
+	}
 }
 
 // PendingOrders returns the number of orders that have not been accepted.

@@ -1,7 +1,6 @@
 package system
 
 import (
-	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
@@ -10,14 +9,6 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
-)
-
-const (
-	// A team has at most about one entry in the term's queue, so that teams are served in turn. Each
-	// proposal counts at least minProposal bytes.
-	teamLane, minProposal = 192 << 10, 512
-	// maxWaitingBytes is shared by the proposals of teams, also those that wait for their lane.
-	maxWaitingBytes = 16 << 20
 )
 
 // Keys make what the state cannot, since it has no secret. Safe for concurrent use.
@@ -106,28 +97,6 @@ func (l *leadership) attemptKey(o *musterv1.SpawnOrder) []byte {
 	mac := hmac.New(sha256.New, seed)
 	mac.Write([]byte(attempt))
 	return mac.Sum(nil)
-}
-
-// proposeInTurn proposes a command within the share of its caller's team.
-func (l *leadership) proposeInTurn(ctx context.Context, c *musterv1.Command) (*musterv1.Outcome, error) {
-	var rights fsm.Rights
-	if kind := c.Caller.GetKind(); kind != musterv1.Caller_KIND_UNSPECIFIED && kind != musterv1.Caller_KIND_ROOT {
-		l.state.Read(func(s *fsm.State) { rights, _ = s.SessionRightsOf(c.Caller) })
-	}
-	if !rights.Shares {
-		return l.term.Propose(ctx, c)
-	}
-	size := max(proto.Size(c), minProposal)
-	if !l.waiting.Take(rights, size, maxWaitingBytes) {
-		return nil, fmt.Errorf("%w: %w: your team has its share of waiting requests", ErrNotApplied, ErrFull)
-	}
-	defer l.waiting.Release(rights, size)
-	leave, err := l.lanes.Enter(ctx, rights.Team, size, teamLane)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotApplied, err)
-	}
-	defer leave()
-	return l.term.Propose(ctx, c)
 }
 
 // Refused is the error of a request that the state does not authorize.

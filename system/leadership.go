@@ -61,6 +61,7 @@ type leadership struct {
 	clock     *clock.Clock
 	timers    *health.Index
 	orders    *deliver.Queue
+	pacer     *pacer
 	routes    *route.Table
 	pmi       *pmi.Table
 	collector *collector
@@ -70,11 +71,12 @@ type leadership struct {
 	returns   returns
 	signals   signals
 	stalls    stalls
-	waiting   share.Table  // bytes of proposals
-	lanes     share.Lanes  // by team
-	brake     brakeWatch   // belongs to watch
-	rollCall  rollCall     // belongs to watch
-	lateHosts atomic.Int64 // since the last check of the deadlines
+	waiting   share.Quota // bytes of requests that wait for their lane
+	requests  proposalLanes
+	answers   proposalLanes // and hellos
+	brake     brakeWatch    // belongs to watch
+	rollCall  rollCall      // belongs to watch
+	lateHosts atomic.Int64  // since the last check of the deadlines
 
 	gpuSurvey  atomic.Pointer[fsm.GPUSurvey] // the last complete one
 	queueIndex atomic.Pointer[queueIndex]
@@ -94,6 +96,7 @@ func newLeadership(t Term, s *System) *leadership {
 		absent: newAbsentees(), keys: s.keys, lastSeal: s.now(), planner: newPlanner(), log: s.log, wallMs: s.wallMs,
 	}
 	l.lastWork = l.lastSeal
+	l.pacer = newPacer()
 	l.stalls = stalls{ask: s.participants, news: make(chan struct{}, 1)}
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
@@ -153,6 +156,7 @@ func (l *leadership) run() {
 	g.Go(func() error { l.clock.Run(ctx); return nil })
 	g.Go(func() error { l.watch(ctx); return nil })
 	g.Go(func() error { l.orders.Run(ctx, l.sendOrders); return nil })
+	g.Go(func() error { l.releaseOrders(ctx); return nil })
 	g.Go(func() error { l.routes.Run(ctx); return nil })
 	g.Go(func() error { l.notifier.Run(ctx); return nil })
 	g.Go(func() error { l.pmi.Run(ctx); return nil })
@@ -218,7 +222,10 @@ func (l *leadership) observe() int {
 	var commands []*musterv1.Command
 	l.state.Read(func(s *fsm.State) {
 		// Reports may have been applied since the first read.
-		expired = slices.DeleteFunc(expired, func(t fsm.Timer) bool { at, ok := s.Deadline(t); return !ok || at >= now })
+		expired = slices.DeleteFunc(expired, func(t fsm.Timer) bool {
+			at, ok := s.Deadline(t)
+			return !ok || at >= now || l.pacer.excuses(t, at, now)
+		})
 		if isSuspended {
 			expired = l.brake.remove(l, s, expired)
 		}
@@ -299,8 +306,14 @@ func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 	var orders []*musterv1.Order
 	var notices *musterv1.Notices
 	secured := false
+	nowNs := l.clock.NowNs()
+	// Orders for a host without a session are dropped, and must not fill a window.
+	isPaced := p.Role == musterv1.Role_ROLE_HOST && l.sessions.Attached(p)
 	l.state.Read(func(s *fsm.State) {
-		orders, notices, secured = s.Orders(p), s.NoticesWithHangs(p), s.Security().GetSecured()
+		if !isPaced || l.pacer.admit(s, p, nowNs) {
+			orders = s.Orders(p)
+		}
+		notices, secured = s.NoticesWithHangs(p), s.Security().GetSecured()
 	})
 	for _, o := range orders {
 		l.complete(o.GetSpawn(), o.Id, secured)

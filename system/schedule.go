@@ -1,6 +1,7 @@
 package system
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
 	"muster/system/scheduler"
+	"muster/system/share"
 )
 
 const (
@@ -97,12 +99,22 @@ func (p *planner) latest() *scheduler.Result {
 // currentPlan returns a whole plan that has seen all changes so far. If that takes too long, it
 // returns the latest one with an error.
 func (l *leadership) currentPlan(ctx context.Context) (*scheduler.Result, error) {
+	l.planner.mu.Lock()
+	wanted, planned := l.planner.noted, l.planner.planned
+	l.planner.mu.Unlock()
+	if planned >= wanted {
+		return l.awaitPlan(ctx, wanted)
+	}
+	sit := share.Stand(ctx)
+	plan, err := l.awaitPlan(ctx, wanted)
+	return plan, cmp.Or(sit(), err)
+}
+
+// awaitPlan is currentPlan for a number of noted changes.
+func (l *leadership) awaitPlan(ctx context.Context, wanted uint64) (*scheduler.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	p := l.planner
-	p.mu.Lock()
-	wanted := p.noted
-	p.mu.Unlock()
 	for {
 		next := p.published.next()
 		p.mu.Lock()

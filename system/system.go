@@ -12,6 +12,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/share"
 	"muster/system/webhook"
 )
 
@@ -188,8 +189,12 @@ func (s *System) Read(ctx context.Context, stale bool, f func(*fsm.State)) error
 		if l == nil {
 			return ErrNotLeading
 		}
+		sit := share.Stand(ctx)
 		if err := l.term.ReadBarrier(ctx); err != nil {
 			return fmt.Errorf("linearizable read: %w", err)
+		}
+		if err := sit(); err != nil {
+			return err
 		}
 	}
 	s.state.Read(f)

@@ -50,6 +50,54 @@ func (t *Table) Release(r fsm.Rights, n int) {
 	}
 }
 
+// Quota is a Table with a second level: a team's share is divided among its accounts in the same
+// way. So one account gets a quarter of the capacity at most, or half if there are no teams. It
+// counts all callers. The zero value is empty. Safe for concurrent use.
+type Quota struct {
+	mu       sync.Mutex
+	teams    map[string]int
+	accounts map[string]int
+	total    int
+}
+
+// Take adds n to what an Account holds. It returns false, and adds nothing, beyond its share.
+func (q *Quota) Take(r fsm.Rights, account string, n, capacity int) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	ofTeam := q.teams[r.Team]
+	teamCapacity := capacity - (q.total - ofTeam)
+	if r.Shares {
+		teamCapacity /= 2
+	}
+	if !fsm.WithinShare(q.accounts[account]+n, ofTeam+n, teamCapacity) {
+		return false
+	}
+	q.add(r.Team, account, n)
+	return true
+}
+
+// Release undoes a Take with the same arguments.
+func (q *Quota) Release(r fsm.Rights, account string, n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.add(r.Team, account, -n)
+}
+
+func (q *Quota) add(team, account string, n int) {
+	if q.teams == nil {
+		q.teams, q.accounts = map[string]int{}, map[string]int{}
+	}
+	q.total += n
+	q.teams[team] += n
+	q.accounts[account] += n
+	if q.teams[team] == 0 {
+		delete(q.teams, team)
+	}
+	if q.accounts[account] == 0 {
+		delete(q.accounts, account)
+	}
+}
+
 // Lanes has a semaphore for each name that is in use, so that a caller only waits for its own kind.
 // The zero value is ready for use. Safe for concurrent use.
 type Lanes struct {

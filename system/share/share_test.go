@@ -39,3 +39,19 @@ func TestLanes_CallersWaitOnlyForTheirOwn(t *testing.T) {
 		require.Empty(t, lanes.lanes)
 	})
 }
+
+func TestQuota_LeavesRoomForColleaguesAndOtherTeams(t *testing.T) {
+	var q Quota
+	fill := func(r fsm.Rights, account string) (n int) {
+		for q.Take(r, account, 1, 64) {
+			n++
+		}
+		return n
+	}
+	require.Equal(t, 32, fill(fsm.AllRights(), "root"))
+	q.Release(fsm.AllRights(), "root", 32)
+	require.Empty(t, q.accounts)
+
+	vision, audio := fsm.Rights{Team: "vision", Shares: true}, fsm.Rights{Team: "audio", Shares: true}
+	require.Equal(t, []int{16, 8, 10}, []int{fill(vision, "ann"), fill(vision, "cat"), fill(audio, "bob")})
+}

@@ -49,6 +49,7 @@ func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each fu
 	defer cancel()
 	next := proto.CloneOf(req)
 	pause := delay{first: firstPause, longest: longestPause}
+	longPause := delay{first: firstLongPause, longest: longestLongPause}
 	for address := ""; ; {
 		address = c.client.servers.next(address)
 		received, err := c.watch(ctx, address, next, each)
@@ -61,8 +62,13 @@ func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each fu
 		}
 		if received {
 			pause.reset()
+			longPause.reset()
 		}
-		if pause.wait(ctx) != nil {
+		wait := pause.wait
+		if rpcstatus.Refusal(err).GetReason() == musterv1.Reason_REASON_FULL {
+			wait = longPause.wait
+		}
+		if wait(ctx) != nil {
 			return &Error{Op: "watch", causes: []error{contextError(ctx)}}
 		}
 	}

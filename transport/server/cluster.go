@@ -37,6 +37,9 @@ func (v *clusterService) Status(ctx context.Context, q *musterv1.StatusRequest) 
 	}
 	isNode := callerOf(ctx).GetKind() == musterv1.Caller_KIND_NODE
 	resp := v.status(ctx, q, rights.SeesAll() || isNode)
+	if !rights.IsAdmin() && !isNode {
+		resp.Alarms = slices.DeleteFunc(resp.Alarms, func(a *musterv1.Alarm) bool { return a.Kind == throttledKind })
+	}
 	resp.Caller = fsm.CallerName(callerOf(ctx))
 	if settings := resp.State.GetSettings(); settings.GetNotify() != "" && !rights.IsAdmin() && !isNode {
 		resp.State.Settings = proto.CloneOf(settings)
@@ -55,6 +58,7 @@ func (v *clusterService) status(
 ) *musterv1.StatusResponse {
 	node := v.s.cfg.Node
 	self, state, alarms := node.Status()
+	alarms = append(alarms, v.s.throttledAlarms()...)
 	if !withAlarms {
 		alarms = nil
 	}

@@ -66,17 +66,25 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
-	message, ok := m.message.(proto.Message)
-	if !ok {
-		return nil, fmt.Errorf("encode a response: %T is not a protobuf message", m.message)
-	}
-	// A buffer of gRPC's default pool may be thirty times as large as its content.
-	exact, err := proto.Marshal(message)
+	exact, err := encode(m.message)
 	if err != nil || mem.IsBelowBufferPoolingThreshold(len(exact)) { // a small response costs less than its stream
 		return mem.BufferSlice{mem.SliceBuffer(exact)}, err
 	}
 	m.to.s.unread.add(m.to, len(exact))
 	return mem.BufferSlice{mem.NewBuffer(&exact, writtenPool{conn: m.to})}, nil
+}
+
+// encoded is a message that a call has encoded while it had its seat.
+type encoded = []byte
+
+func encode(v any) (encoded, error) {
+	switch m := v.(type) {
+	case encoded:
+		return m, nil
+	case proto.Message:
+		return proto.Marshal(m) // a buffer of gRPC's pool may be thirty times as large as its content
+	}
+	return nil, fmt.Errorf("encode a response: %T is not a protobuf message", v)
 }
 
 // writtenPool learns that gRPC has written a response when it gets the buffer back.

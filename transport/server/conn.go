@@ -48,6 +48,10 @@ type conn struct {
 	hungUp atomic.Bool // the client has closed it first
 	last   recognized
 
+	encoded     *encodingEnd              // only for a call over HTTP/1
+	hasSessions atomic.Bool               // it has carried one
+	resumeAt    atomic.Pointer[time.Time] // see slowDown
+
 	wrong    atomic.Int32 // calls without a valid credential
 	doubting atomic.Bool  // see admitDoubtful
 
@@ -76,6 +80,7 @@ func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	c.awaitResume()
 	c.noteHangUp(err)
 	if c.received(b[:n], time.Now()) {
 		c.s.cfg.Limited(LimitArrival)

@@ -6,6 +6,8 @@
 // applied. Each answer loses what the caller may not read of private jobs (private.go), and
 // advises a batch job in the terms of sbatch (advice.go).
 //
+// Calls of users wait for their turn in one fair queue (admission.go).
+//
 // A follower forwards calls that need the leader, one hop at most (forward.go); a session gets a
 // redirect instead. Errors are built from the reasons of the state machine and the sentinel errors
 // of the system (errors.go). The health service reports "muster.v1.leader" while this node leads

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/share"
 	"muster/transport/rpcstatus"
 	"muster/transport/version"
 )
@@ -41,8 +42,12 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 	if rpcstatus.Refusal(err).GetReason() != musterv1.Reason_REASON_NOT_LEADER {
 		return resp, err
 	}
+	sit := share.Stand(ctx)
 	hint := s.cfg.Node.Leader()
 	if hint == nil && s.cfg.Node.Elected() && s.awaitTerm(ctx) {
+		if err := sit(); err != nil {
+			return nil, statusOf(err)
+		}
 		return handle(ctx, req) // the first attempt had no effect
 	}
 	self := s.cfg.Node.Name()
@@ -74,6 +79,7 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 	if err != nil {
 		return nil, err
 	}
+	_ = sit() // for the encoding; the answer is worth it even if the turn does not come
 	return out, nil
 }
 
@@ -91,6 +97,7 @@ func (s *Server) forwarded(ctx context.Context) context.Context {
 
 // queryPeers calls all other nodes at once, and returns the answers that arrive in time, by name.
 func queryPeers[T any](ctx context.Context, s *Server, call func(context.Context, *grpc.ClientConn) (T, error)) map[string]T {
+	share.Stand(ctx) // the rest of such a call is cheap
 	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout)
 	defer cancel()
 	var mu sync.Mutex

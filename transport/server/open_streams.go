@@ -9,16 +9,20 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc"
+	healthgrpc "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/share"
 	"muster/transport/rpcstatus"
 )
 
 const (
-	// Teams share so many sessions, and so many other streams, on each node.
-	sharedSessions, sharedWatches = 1 << 20, 1 << 13
+	// Teams share so many sessions, and so many execs and transfers, on each node.
+	sharedSessions, sharedStreams = 1 << 20, 1 << 13
+	// All callers share so many watches. They are apart, so that no flood of them refuses an exec.
+	sharedWatches = 1 << 14
 	// maxOwnSessions is for a host or a pass. It needs a second session while the first has not ended
 	// yet.
 	maxOwnSessions = 2
@@ -51,7 +55,8 @@ func (o *openStream) isSession() bool {
 
 // openStreams are those of a node. Safe for concurrent use.
 type openStreams struct {
-	sessions, watches share.Table
+	sessions, others share.Table
+	watches          share.Quota
 
 	mu     sync.Mutex
 	by     map[credential]map[*openStream]struct{}
@@ -73,15 +78,13 @@ func (s *Server) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.S
 		return rpcstatus.Error(refusal)
 	}
 	o.grant.Store(rights.Grant())
-	table, capacity := &s.streams.watches, sharedWatches
-	if o.isSession() {
-		table, capacity = &s.streams.sessions, sharedSessions
-	}
-	if !table.Take(rights, 1, capacity) {
+	release, ok := s.takeStream(o, rights)
+	if !ok {
 		s.cfg.Limited(LimitStreams)
-		return rpcstatus.New(musterv1.Reason_REASON_FULL, "your team has its share of the streams of this node: close some")
+		connOf(o.ctx).slowDown()
+		return rpcstatus.New(musterv1.Reason_REASON_FULL, "you or your team have your share of the streams of this node: close some")
 	}
-	defer table.Release(rights, 1)
+	defer release()
 	if rights.Single && o.isSession() && s.streams.endSurplus(key) {
 		s.cfg.Limited(LimitStreams)
 	}
@@ -93,6 +96,19 @@ func (s *Server) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.S
 		s.refused(o.caller, rights, rpcstatus.Refusal(err))
 	}
 	return err
+}
+
+// takeStream counts a stream toward its caller's share, if that has room.
+func (s *Server) takeStream(o *openStream, rights fsm.Rights) (release func(), ok bool) {
+	table, capacity := &s.streams.others, sharedStreams
+	switch o.request.(type) {
+	case *musterv1.SessionRequest:
+		table, capacity = &s.streams.sessions, sharedSessions
+	case *musterv1.WatchRequest, *healthgrpc.HealthCheckRequest:
+		watches, account := &s.streams.watches, s.flowOf(o.caller, "").Caller
+		return func() { watches.Release(rights, account, 1) }, watches.Take(rights, account, 1, sharedWatches)
+	}
+	return func() { table.Release(rights, 1) }, table.Take(rights, 1, capacity)
 }
 
 func (all *openStreams) add(key credential, o *openStream) (remove func()) {

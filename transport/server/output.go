@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -13,10 +12,14 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/system/output"
+	"muster/system/share"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
 	"muster/transport/tlsconf"
 )
+
+// So many calls read output at once: of all callers, and of one account.
+const maxReaders, maxOwnReaders = 64, 8
 
 func (v *systemService) Logs(ctx context.Context, q *musterv1.LogsRequest) (*musterv1.LogsResponse, error) {
 	cursor, err := output.ParseCursor(q.GetCursor())
@@ -83,7 +86,7 @@ type outputRequest interface {
 }
 
 // beginOutput returns the world of a request, and waits for the caller's turn. These calls wait for
-// hosts, so they do not share the turns of pages.
+// hosts, so they give up their seat.
 func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation uint64) (world *musterv1.WorldRecord, leave func(), err error) {
 	action := "read the output or stacks of"
 	if _, isStats := q.(*musterv1.StatsRequest); isStats {
@@ -108,9 +111,10 @@ func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation ui
 	case !fsm.HasRank(world.Spec, q.GetRank()):
 		return nil, nil, notFound("rank", "job %s has no rank %d", q.GetWorld(), q.GetRank())
 	}
-	own, err := s.readers.Enter(ctx, fmt.Sprint("output ", callerOf(ctx).GetKind(), callerOf(ctx).GetName()), 1, maxOwnPages)
+	share.Stand(ctx)
+	own, err := s.readers.Enter(ctx, "output "+s.flowOf(callerOf(ctx), "").Caller, 1, maxOwnReaders)
 	if err == nil {
-		if all, err := s.readers.Enter(ctx, "output", 1, maxPages); err == nil {
+		if all, err := s.readers.Enter(ctx, "output", 1, maxReaders); err == nil {
 			return world, func() { all(); own() }, nil
 		}
 		own()

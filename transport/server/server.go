@@ -29,6 +29,7 @@ import (
 	"muster/system/share"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
+	"muster/transport/server/internal/admit"
 	"muster/transport/tlsconf"
 )
 
@@ -69,12 +70,13 @@ const (
 	LimitWrong      = "wrong_credentials"
 	LimitStreams    = "streams"
 	LimitTransfers  = "transfers"
+	limitCalls      = "calls"
 )
 
 // Limits lists all of them.
 var Limits = []string{
 	LimitUnfinished, LimitArrival, LimitUnread, LimitReading, LimitSaves, LimitRestores, LimitPages, LimitWrong, LimitStreams,
-	LimitTransfers,
+	LimitTransfers, limitCalls,
 }
 
 // Node is the node that the server runs on. Safe for concurrent use.
@@ -157,9 +159,11 @@ type Server struct {
 	saves      *turns        // to save the state
 	restores   *turns        // to restore it
 	large      chan struct{} // one element per large stream message that is being handled
-	pages      chan struct{} // one element per page that is being read
+	queue      *admit.Queue
 
-	readers          share.Lanes // of pages, by caller
+	readers          share.Lanes // of output, by caller
+	refusalPacer     refusalPacer
+	throttled        AlarmClock
 	streams          openStreams
 	execs            execs.Limits
 	links            execs.Links
@@ -179,8 +183,9 @@ type Server struct {
 func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, health: health.NewServer(), peers: newPeers(cfg.Dial), bulk: newPeers(cfg.Dial, bulkOptions...),
-		large: make(chan struct{}, maxLarge), pages: make(chan struct{}, maxPages),
+		large: make(chan struct{}, maxLarge),
 	}
+	s.queue = admit.New(s.logThrottled)
 	s.queries.turn = make(chan struct{}, 1)
 	s.streams.by = map[credential]map[*openStream]struct{}{}
 	s.unfinished = newBudget(maxUnfinished, func() { cfg.Limited(LimitUnfinished) })
@@ -198,8 +203,8 @@ func New(cfg Config) *Server {
 
 func (s *Server) newGRPC() *grpc.Server {
 	g := grpc.NewServer(
-		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.hideSecrets, s.forward, s.authorizeUnary, s.checkVersion,
-			s.limitPages, s.adviseBatchJobs, s.concealPrivate),
+		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.admitUnary, s.hideSecrets, s.forward, s.authorizeUnary,
+			s.checkVersion, s.adviseBatchJobs, s.concealPrivate),
 		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream),
 		grpc.InTapHandle(s.tap),
 		grpc.ForceServerCodecV2(newCodec()),

@@ -2,21 +2,9 @@ package server
 
 import (
 	"context"
-	"fmt"
 
 	"google.golang.org/grpc"
-
-	musterv1 "muster/proto/muster/v1"
-	"muster/proto/muster/v1/musterv1grpc"
-	"muster/transport/rpcstatus"
 )
-
-// maxPages bounds the pages of members that are read at once. A page of 10,000 members uses 5 MB
-// until it is encoded.
-const maxPages = 64
-
-// maxOwnPages is the part of them that one identity gets. The ranks of a world count as one.
-const maxOwnPages = 8
 
 // limitedCalls registers services whose unary calls take a request of bounded size and count their
 // response until it is written.
@@ -56,31 +44,4 @@ func (r limitedCalls) RegisterService(desc *grpc.ServiceDesc, service any) {
 func growStack(i int) byte {
 	var frame [4 << 10]byte
 	return frame[i]
-}
-
-// limitPages makes calls that return pages take turns.
-func (s *Server) limitPages(ctx context.Context, q any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	switch info.FullMethod {
-	case musterv1grpc.SystemService_View_FullMethodName, musterv1grpc.SystemService_Ranks_FullMethodName, musterv1grpc.SystemService_WorldSupervision_FullMethodName:
-	case musterv1grpc.JobService_Jobs_FullMethodName, musterv1grpc.JobService_Tasks_FullMethodName,
-		musterv1grpc.JobService_ListJobs_FullMethodName:
-	default:
-		return handle(ctx, q)
-	}
-	if c := callerOf(ctx); c.GetKind() == musterv1.Caller_KIND_IDENTITY || c.GetKind() == musterv1.Caller_KIND_PASS {
-		leave, err := s.readers.Enter(ctx, fmt.Sprint(c.Kind, c.Name), 1, maxOwnPages)
-		if err != nil {
-			s.cfg.Limited(LimitPages)
-			return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "you are reading %d pages already: try again in a moment", maxOwnPages)
-		}
-		defer leave()
-	}
-	select {
-	case s.pages <- struct{}{}:
-		defer func() { <-s.pages }()
-		return handle(ctx, q)
-	case <-ctx.Done():
-		s.cfg.Limited(LimitPages)
-		return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "this node is reading %d pages already: try again in a moment", maxPages)
-	}
 }

@@ -11,6 +11,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
 	"muster/transport/form"
+	"muster/transport/server/internal/admit"
 )
 
 const (
@@ -35,21 +36,26 @@ func (v *systemService) Watch(
 	defer v.s.watchers.Add(-1)
 	frames := time.NewTicker(frameInterval)
 	defer frames.Stop()
-	for {
+	turn := admit.Request{Key: v.s.flowOf(callerOf(ctx), "Watch"), Connection: connOf(ctx).Conn, Overhead: callOverhead, OfStream: true}
+	for isFrameDue := false; ; {
 		began := time.Now()
+		call, err := v.s.queue.Enter(ctx, turn)
+		if err != nil { // ctx has ended
+			return nil
+		}
 		// The channel is taken before the state is read, so that no change is missed in between.
 		changed := v.s.cfg.System.Changed()
-		next, more, err := v.readEvents(ctx, q)
+		next, more, err := v.readEvents(ctx, call, q)
 		if err != nil {
 			return err
 		}
 		hasMissedEvents := next.Compacted != 0 || next.Restored != 0
-		if len(next.Events) > 0 || q.From == 0 || hasMissedEvents {
+		if len(next.Events) > 0 || q.From == 0 || hasMissedEvents || isFrameDue {
 			if err := stream.Send(next); err != nil {
 				return err
 			}
 		}
-		q.From = next.Number
+		q.From, isFrameDue = next.Number, false
 		if hasMissedEvents {
 			return nil
 		}
@@ -65,17 +71,17 @@ func (v *systemService) Watch(
 				return nil
 			}
 		case <-frames.C:
-			if err := stream.Send(&musterv1.WatchResponse{Number: q.From, ClockNs: next.ClockNs}); err != nil {
-				return err
-			}
+			isFrameDue = true
 		}
 	}
 }
 
-// readEvents returns the next page of a watch, and whether another page can be read at once.
+// readEvents returns the next page of a watch, and whether another page can be read at once. It
+// ends the call that has its seat.
 func (v *systemService) readEvents(
-	ctx context.Context, q *musterv1.WatchRequest,
+	ctx context.Context, call *admit.Call, q *musterv1.WatchRequest,
 ) (next *musterv1.WatchResponse, more bool, err error) {
+	defer call.End(false)
 	_, err = v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
 		next = st.Watch(r, q)
 		more = next.Number < st.Number() && next.Number > q.From

@@ -93,6 +93,8 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	}
 	c := newConn(r.Context().Value(webConnKey{}).(net.Conn), s)
 	defer c.release()
+	c.encoded = &encodingEnd{}
+	defer c.encoded.reach()
 	size := int64(maxWebRequest)
 	if r.ContentLength >= 0 {
 		size = min(size, r.ContentLength)
@@ -119,7 +121,7 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 		call.Header.Set("Connect-Timeout-Ms", timeout)
 	}
 	call.ContentLength = int64(len(body))
-	transcoder.ServeHTTP(timedWriter{w, control, strings.Contains(kind, "connect+")}, call)
+	transcoder.ServeHTTP(timedWriter{w, control, strings.Contains(kind, "connect+"), c.encoded}, call)
 }
 
 // webCaller identifies the caller of a request by its Authorization or else its cookie.
@@ -143,9 +145,11 @@ type timedWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
 	stream  bool
+	encoded *encodingEnd
 }
 
 func (w timedWriter) Write(b []byte) (int, error) {
+	w.encoded.reach()
 	_ = w.control.SetWriteDeadline(time.Now().Add(readTimeout))
 	return w.ResponseWriter.Write(b)
 }
@@ -154,6 +158,43 @@ func (w timedWriter) Write(b []byte) (int, error) {
 func (w timedWriter) Flush() {
 	if w.stream {
 		_ = w.control.Flush()
+	}
+}
+
+// encodingEnd is the moment at which an HTTP answer is ready to be written. A call keeps its seat
+// until then, since JSON costs more than the handler. Safe for concurrent use.
+type encodingEnd struct {
+	mu      sync.Mutex
+	reached bool
+	waiting func()
+}
+
+// then calls f at that moment, or now if it has passed.
+func (e *encodingEnd) then(f func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.reached {
+		f()
+	} else {
+		e.waiting = f
+	}
+}
+
+func (e *encodingEnd) reach() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.waiting != nil {
+		e.waiting()
+	}
+	e.reached, e.waiting = true, nil
+}
+
+// afterEncoding calls f when the answer of a handler that has returned needs no more work.
+func (c *conn) afterEncoding(f func()) {
+	if c.encoded == nil {
+		f()
+	} else {
+		c.encoded.then(f)
 	}
 }
 

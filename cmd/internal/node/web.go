@@ -30,8 +30,8 @@ func (n *Node) newWeb() *http.Server {
 	pages.Handle("GET /", console.Handler())
 	n.server.Routes(pages)
 	routes.Handle("/", n.guardPlain(pages))
-	routes.Handle("GET /metrics", n.forReaders(n.metrics.Handler()))
 	routes.Handle("GET /debug/", n.forAdmins(diagnostics.Handler()))
+	routes.Handle("GET /metrics", n.forReaders(n.server.InTurn("GET /metrics", n.metrics.Handler())))
 	routes.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok\n")) })
 	routes.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if !n.ready.Load() {
@@ -123,6 +123,7 @@ func (n *Node) sample() *metrics.Sample {
 	var alarms []*musterv1.Alarm
 	s.Node, s.State, alarms = n.Status()
 	s.Alarms = len(alarms)
+	s.WaitingCalls, s.Waited = n.server.Waiting()
 	s.Uploads = n.archives.Stats()
 	if s.Node.GetTermPublished() { // This node leads.
 		s.Worlds = n.sampleWorlds()

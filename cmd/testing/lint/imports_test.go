@@ -208,9 +208,10 @@ var rules = []rule{
 	// It declares interfaces for what it needs of raftnode and transport.
 	{packages: []string{"system/**"}, may: []string{"system/**", "fsm", "fsm/id", "proto/muster/v1", "proto/earlier", "github.com/google/btree", xsync, hclog, protobuf, "std"}},
 
+	{packages: []string{"transport/server/internal/admit"}, may: []string{"std"}},
 	{
 		packages: []string{"transport/server/**", "transport/session/**"},
-		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/archive", "transport/form", "transport/mux", "transport/rpcstatus", "transport/version", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
+		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/archive", "transport/form", "transport/mux", "transport/server/internal/admit", "transport/rpcstatus", "transport/version", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.

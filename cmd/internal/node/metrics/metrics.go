@@ -21,8 +21,6 @@ import (
 const (
 	// scrapeTimeout limits gathering and formatting.
 	scrapeTimeout = 10 * time.Second
-	// maxScrapes is the number of concurrent scrapes. Others get status 503.
-	maxScrapes = 4
 )
 
 // Metrics of one node. Safe for concurrent use. It is the raftnode.Observer of its node.
@@ -172,6 +170,6 @@ func (m *Metrics) Broke(rules int) { m.broken.Add(float64(rules)) }
 // Handler serves all metrics in the format that the client accepts.
 func (m *Metrics) Handler() http.Handler {
 	return promhttp.HandlerFor(prometheus.Gatherers{m.own, ofProcess()}, promhttp.HandlerOpts{
-		ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes, Timeout: scrapeTimeout,
+		ErrorHandling: promhttp.ContinueOnError, Timeout: scrapeTimeout,
 	})
 }

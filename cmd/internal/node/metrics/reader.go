@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"muster/cmd/internal/node/saves"
@@ -20,6 +22,9 @@ type Sample struct {
 	Uploads archives.Stats
 	Node    *musterv1.NodeStatus
 	State   *musterv1.StateStatus
+	// WaitingCalls wait for their turn now. Waited is the sum of all earlier waits.
+	WaitingCalls int
+	Waited       time.Duration
 	// OrdersDue is the number of unconfirmed orders.
 	OrdersDue int
 	// Jobs counts the living and the ended jobs.

@@ -53,6 +53,10 @@ var ofNode = []metric{
 		"1 while the node refuses callers without a credential.", flag(func(s *Sample) bool { return s.Node.GetSecurity().GetSecured() })},
 	{"muster_node_certificate_expiry_timestamp_seconds", gauge, nil,
 		"Unix time at which --tls-cert expires; 0 without one.", value(func(s *Sample) int64 { return s.CertificateEnd })},
+	{"muster_admission_waiting_calls", gauge, nil,
+		"Calls that wait for their turn.", value(func(s *Sample) int { return s.WaitingCalls })},
+	{"muster_admission_wait_seconds_total", counter, nil,
+		"Time that calls have waited for their turn.", value(func(s *Sample) float64 { return s.Waited.Seconds() })},
 	{"muster_sessions", gauge, nil,
 		"Open sessions of members on this node.", value(func(s *Sample) uint32 { return s.Node.GetSessions() })},
 }
