@@ -270,6 +270,10 @@ bench: benchmarks ## compare joins, heartbeats and watches with etcd: 6 minutes
 bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 13 minutes
 	.build/bench hosts $(HOSTS)
 
+.PHONY: bench-overload
+bench-overload: benchmarks ## time one person's writes while another floods the leader, and compare with etcd: 18 minutes
+	.build/bench overload $(OVERLOAD)
+
 bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload of 200 MiB: one minute
 	.build/bench upload $(UPLOAD)
 

@@ -3,7 +3,8 @@
 // "make bench-jobs", "make bench-release", "make bench-saves", "make bench-sbatch", "make
 // bench-scale", "make bench-scheduler", "make bench-storm", "make bench-upload", "make bench-ways",
 // "make bench-goodput" and "make soak" run it. The page deploy/docs/reference/benchmarks.md
-// explains the figures. "bench backup" saves and restores a full state.
+// explains the figures. "bench backup" saves and restores a full state, and "bench overload"
+// floods the leader.
 //
 // Smaller parts have benchmarks for "go test -run '^$' -bench": Array, JobHistory and Million in
 // fsm, GPUSamples in system, JobsCommand and GPUFault in cmd/testing/e2e/process, and Start in

@@ -15,6 +15,7 @@ import (
 
 // hostsConfig is for the measurement of a pool of hosts.
 type hostsConfig struct {
+	binary                    string
 	hosts, slots, connections int
 	interval, lease, duration time.Duration
 	changes, starts           int
@@ -29,7 +30,7 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 	var pool poolUsage
 	var starting startTimes
 	flags := []string{"--report-interval", cfg.interval.String(), "--lease", cfg.lease.String(), "--brake-percent", "100", "--delivery-timeout", "5m"}
-	err := onCluster(ctx, 20*time.Minute, flags, func(ctx context.Context, c *cluster.Cluster, _ *members.Client) (err error) {
+	err := onClusterOf(ctx, cfg.binary, 30*time.Minute, flags, func(ctx context.Context, c *cluster.Cluster, _ *members.Client) (err error) {
 		pool, err = cfg.measurePool(ctx, c)
 		return err
 	})
@@ -47,6 +48,8 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 	rig.Table(os.Stdout, [][]string{
 		{"FIGURE", "MEASURED"},
 		{fmt.Sprintf("cores of three servers, %d ranks on %d hosts", cfg.hosts*cfg.slots, cfg.hosts), rig.Number(pool.cores)},
+		{"all ranks start at once: s", rig.Number(pool.start.took.Seconds())},
+		{"and restart at once: s", rig.Number(pool.restart.took.Seconds())},
 		{"heap per rank, bytes, of a follower", rig.Number(pool.followers[0][liveHeap] / ranks)},
 		{"of the leader, which has a session for each host", rig.Number(pool.leader[liveHeap] / ranks)},
 		{"Apply: a host comes or goes, 1,000 worlds wait: p50 ms", rig.Number(load.Summarize(placing.hosts).P50)},
@@ -59,6 +62,9 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 		{"max ms", rig.Number(load.Summarize(starting.ran).Max)},
 		{"the leader has their reports: p50 ms", rig.Number(load.Summarize(starting.reported).P50)},
 	})
+	if pool.start.elections+pool.restart.elections > 0 || pool.restart.expiries > 0 {
+		return fmt.Errorf("the cluster was overloaded by the start (%+v) or the restart (%+v)", pool.start, pool.restart)
+	}
 	return nil
 }
 
@@ -68,8 +74,15 @@ func (cfg *hostsConfig) measurePool(ctx context.Context, c *cluster.Cluster) (po
 	if err := p.join(ctx, rackConfig{Clients: cfg.connections, Hosts: cfg.hosts, Slots: cfg.slots}); err != nil {
 		return poolUsage{}, err
 	}
-	if err := p.occupy(ctx, cfg.hosts, hostsPerWorld, cfg.slots); err != nil {
+	start, err := p.measureBurst(ctx, func() error { return p.occupy(ctx, cfg.hosts, hostsPerWorld, cfg.slots) })
+	if err != nil {
 		return poolUsage{}, err
 	}
-	return p.usage(ctx, cfg.duration)
+	u, err := p.usage(ctx, cfg.duration)
+	if err != nil {
+		return u, err
+	}
+	u.start = start
+	u.restart, err = p.measureBurst(ctx, func() error { return p.restart(ctx, cfg.hosts, hostsPerWorld) })
+	return u, err
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/bench/flood"
 	"muster/cmd/testing/rig"
 )
 
@@ -22,6 +23,11 @@ func main() {
 		rig.Main(rackCommand, serveRack)
 		return
 	}
+	if len(os.Args) == 2 && os.Args[1] == flood.Command {
+		rig.Main(flood.Command, func(ctx context.Context) error { return flood.Serve(ctx, connectFlood) })
+		return
+	}
+	var overload overloadConfig
 	var large stormConfig
 	var w ways
 	var backup backupConfig
@@ -54,6 +60,7 @@ func main() {
 	hosts.DurationVar(&h.duration, "duration", 610*time.Second, "how long the pool is measured; servers collect garbage at least every ten minutes")
 	hosts.IntVar(&h.changes, "changes", 20_000, "hosts that join or leave while worlds wait")
 	hosts.IntVar(&h.starts, "starts", 20, "worlds that real agents start")
+	hosts.StringVar(&h.binary, "binary", muster, "the binary of the pool's servers")
 	var v savesConfig
 	saves := flag.NewFlagSet("saves", flag.ExitOnError)
 	saves.IntVar(&v.procs, "procs", 1_000_000, "size of the state")
@@ -88,6 +95,7 @@ func main() {
 		"hosts":     {hosts, h.run},
 		"images":    {i.flags(), i.run},
 		"jobs":      {jobs, j.run},
+		"overload":  {overload.flags(), overload.run},
 		"release":   {r.flags(), r.run},
 		"saves":     {saves, v.run},
 		"sbatch":    {b.flags(), b.run},
@@ -99,7 +107,7 @@ func main() {
 		"ways":      {w.flags(), w.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench backup|compare|failover|goodput|heal|hosts|images|jobs|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench backup|compare|failover|goodput|heal|hosts|images|jobs|overload|release|saves|sbatch|scale|scheduler|soak|storm|upload|ways [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]

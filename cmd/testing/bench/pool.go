@@ -49,20 +49,28 @@ func (p *simulatedPool) close() {
 	}
 }
 
-// startingRanks bounds the ranks that start at the same time. The simulated hosts share the
-// processors with the servers, and a million starts at once starve one leader after another.
-const startingRanks = 8192
-
-// occupy fills some hosts with worlds, and waits until all their ranks run.
+// occupy fills some hosts with worlds, all at once, and waits until all their ranks run.
 func (p *simulatedPool) occupy(ctx context.Context, hosts, perWorld, slots int) error {
+	return p.startAll(ctx, (hosts+perWorld-1)/perWorld, func(ctx context.Context, i int, name string) error {
+		return createWorld(ctx, p.c.Client.Cluster(), name, min(hosts-i*perWorld, perWorld)*slots, slots)
+	})
+}
+
+// restart restarts all those worlds at once.
+func (p *simulatedPool) restart(ctx context.Context, hosts, perWorld int) error {
+	return p.startAll(ctx, (hosts+perWorld-1)/perWorld, func(ctx context.Context, _ int, name string) error {
+		_, err := p.c.Client.Cluster().Restart(ctx, &musterv1.RestartRequest{World: name})
+		return err
+	})
+}
+
+// startAll calls start for each world, and waits until all are Live.
+func (p *simulatedPool) startAll(ctx context.Context, worlds int, start func(ctx context.Context, i int, name string) error) error {
 	group, ctx := errgroup.WithContext(ctx)
-	ranksPerWorld := max(perWorld*slots, 1)
-	group.SetLimit(max(startingRanks/ranksPerWorld, 1))
-	for i := 0; i*perWorld < hosts; i++ {
+	for i := range worlds {
 		name := fmt.Sprint("world-", i)
-		ranks := min(hosts-i*perWorld, perWorld) * slots
 		group.Go(func() error {
-			if err := createWorld(ctx, p.c.Client.Cluster(), name, ranks, slots); err != nil {
+			if err := start(ctx, i, name); err != nil {
 				return err
 			}
 			_, err := p.c.Client.Cluster().WaitWorld(ctx, name, 0, client.UntilLive)
@@ -74,6 +82,23 @@ func (p *simulatedPool) occupy(ctx context.Context, hosts, perWorld, slots int) 
 	}
 	p.logf("all ranks run")
 	return nil
+}
+
+// burst is a start or restart of all ranks, and the harm that it has done.
+type burst struct {
+	took      time.Duration
+	elections uint64
+	expiries  float64
+}
+
+func (p *simulatedPool) measureBurst(ctx context.Context, start func() error) (burst, error) {
+	began, term := time.Now(), p.c.Term(ctx)
+	if err := start(); err != nil {
+		return burst{}, err
+	}
+	took := time.Since(began)
+	after, err := p.usage(ctx, 0)
+	return burst{took, p.c.Term(ctx) - term, after.leader[expiries]}, err
 }
 
 func createWorld(ctx context.Context, c *client.Cluster, name string, procs, perHost int) error {
@@ -101,6 +126,8 @@ type poolUsage struct {
 	cores     float64            // of all servers together
 	leader    map[string]float64 // its metrics at the end
 	followers []map[string]float64
+
+	start, restart burst
 }
 
 // usage measures the servers for some time.

@@ -105,10 +105,13 @@ func (c *Cluster) Operator(ctx context.Context) (client.Config, error) {
 	if c.Insecure {
 		return c.Root(), nil
 	}
+	return c.Identity(ctx, "bench", &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR})
+}
+
+// Identity adds an identity, and returns the configuration of a client with its token.
+func (c *Cluster) Identity(ctx context.Context, name string, grant *musterv1.Grant) (client.Config, error) {
 	token := tlsconf.NewToken(tlsconf.KindIdentity, c.secret.Fingerprint())
-	_, err := c.Client.Cluster().Invite(ctx, &musterv1.InviteRequest{
-		Name: "bench", Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR}, TokenHash: token.Hash(),
-	})
+	_, err := c.Client.Cluster().Invite(ctx, &musterv1.InviteRequest{Name: name, Grant: grant, TokenHash: token.Hash()})
 	return client.Config{Servers: c.Addresses, Token: token.Text()}, err
 }
 

@@ -3,6 +3,7 @@
 //
 //	etcd -callers 256 -duration 5s grant
 //	etcd -trials 15 failover
+//	etcd overload
 //
 // The output is JSON.
 package main
@@ -21,6 +22,7 @@ import (
 
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/bench/flood"
 	"muster/cmd/testing/rig"
 )
 
@@ -39,6 +41,10 @@ func main() {
 		rig.Main("etcd node", func(ctx context.Context) error { return runNode(ctx, flag.Args()[1:]) })
 		return
 	}
+	if flag.Arg(0) == flood.Command {
+		rig.Main("etcd flood", func(ctx context.Context) error { return flood.Serve(ctx, connectFlood) })
+		return
+	}
 	rig.Main("etcd", func(ctx context.Context) error {
 		limit := startLimit + *duration + time.Duration(*trials)*trialLimit
 		return local.Run(ctx, limit, func(ctx context.Context, g *local.Group) error {
@@ -47,9 +53,12 @@ func main() {
 				return err
 			}
 			var result any
-			if flag.Arg(0) == "failover" {
+			switch flag.Arg(0) {
+			case "failover":
 				result, err = c.failover(ctx, *trials)
-			} else {
+			case "overload":
+				result, err = c.overload(ctx, *duration)
+			default:
 				result, err = c.load(ctx, flag.Arg(0), *callers, *duration)
 			}
 			if err != nil {
@@ -64,7 +73,7 @@ func main() {
 func (c *cluster) load(ctx context.Context, name string, number int, duration time.Duration) (load.Result, error) {
 	prepare, ok := loads[name]
 	if !ok {
-		return load.Result{}, fmt.Errorf("unknown load %q: give failover or one of %v", name, slices.Sorted(maps.Keys(loads)))
+		return load.Result{}, fmt.Errorf("unknown load %q: give failover, overload or one of %v", name, slices.Sorted(maps.Keys(loads)))
 	}
 	leader, err := c.awaitLeader(ctx)
 	if err != nil {
