@@ -38,6 +38,9 @@ func (f namedFile) checkName() error { return checkSameFile(f.path, f.info) }
 
 // checkSameFile returns a Damage unless a path leads to the same file as before.
 func checkSameFile(path string, before os.FileInfo) error {
+	if hasInode(path, before) {
+		return nil
+	}
 	now, err := os.Stat(path)
 	isReplaced := err == nil && !os.SameFile(before, now)
 	if isReplaced || errors.Is(err, os.ErrNotExist) {

@@ -2,8 +2,13 @@
 
 package storage
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
 const directFlag = 0
 
 const errBadStructure = syscall.EIO
+
+func hasInode(string, os.FileInfo) bool { return false }

@@ -28,8 +28,8 @@ var native = binary.NativeEndian
 // source is an open file.
 type source interface {
 	io.ReaderAt
+	io.Seeker
 	Name() string
-	Stat() (os.FileInfo, error)
 }
 
 // boltKey is a key with its value, at an offset of the file.
@@ -75,11 +75,11 @@ func newPageWalk(file source) (*pageWalk, error) {
 	if w.root == 0 || w.pageSize < pageHeader+metaSize {
 		return nil, w.damage(0, "it has no valid header")
 	}
-	info, err := file.Stat()
+	size, err := file.Seek(0, io.SeekEnd) // Stat would slow the next sync: see hasInode
 	if err != nil {
 		return nil, err
 	}
-	w.pages = min(w.pages, uint64(info.Size())/w.pageSize)
+	w.pages = min(w.pages, uint64(size)/w.pageSize)
 	return w, nil
 }
 
