@@ -49,6 +49,8 @@ func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
 // OrderSummary describes a pending order.
 type OrderSummary struct {
 	ID uint64
+	// DueNs is when the order became due, in cluster time.
+	DueNs int64
 	// Operation is the stop operation; 0 for a spawn order.
 	Operation uint64
 	// World is that of the rank; nil if no such world lives.
@@ -63,7 +65,7 @@ func (s *State) OrderSummaries(p *musterv1.ProcRef) iter.Seq[OrderSummary] {
 			return
 		}
 		for _, order := range pending {
-			summary := OrderSummary{ID: order.id, Operation: order.operation}
+			summary := OrderSummary{ID: order.id, DueNs: order.dueNs, Operation: order.operation}
 			if w := s.worlds[order.subject.World]; w != nil {
 				summary.World = w.rec
 			}

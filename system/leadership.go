@@ -112,6 +112,7 @@ func (l *leadership) build() {
 	l.state.Read(func(s *fsm.State) {
 		l.epoch, l.number, startNs = s.Epoch(), s.Number(), s.ClockNs()
 		l.failed, l.schedules = s.BareTermStarts(), s.Schedules()
+		l.pacer.inherit(s)
 		l.returns.begin(s, l.now())
 		l.collector.maxDelay = time.Duration(s.ShortestLeaseNs() / delayShare)
 	})
@@ -307,10 +308,9 @@ func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 	var notices *musterv1.Notices
 	secured := false
 	nowNs := l.clock.NowNs()
-	// Orders for a host without a session are dropped, and must not fill a window.
-	isPaced := p.Role == musterv1.Role_ROLE_HOST && l.sessions.Attached(p)
+	isAttached := l.sessions.Attached(p)
 	l.state.Read(func(s *fsm.State) {
-		if !isPaced || l.pacer.admit(s, p, nowNs) {
+		if p.Role != musterv1.Role_ROLE_HOST || l.pacer.admit(s, p, isAttached, nowNs) {
 			orders = s.Orders(p)
 		}
 		notices, secured = s.NoticesWithHangs(p), s.Security().GetSecured()

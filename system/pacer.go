@@ -19,12 +19,11 @@ import (
 // goroutines would also starve Raft.
 //
 // So orders are in flight until their host confirms them, and a host is held while a window is full.
-// Starts and stops have separate windows, so no stop waits for the start of another host. Owners
+// Starts and stops have separate windows, so that a stop waits only for other stops. Owners
 // take turns, so a small job does not wait for all of another user's. A host always gets all its
 // orders together, since it confirms only the highest.
 //
-// A held order is not late. The deadlines of its host, world and stop operation are postponed by
-// the time that it was held. A new leader does not know the holds of the last one.
+// A held order is not late: see pacer_delays.go.
 
 const (
 	// orderWindow is the size of each window.
@@ -33,19 +32,18 @@ const (
 	flightTimeoutNs = int64(time.Second)
 	// releaseInterval is the time between two checks of the windows while hosts are held.
 	releaseInterval = 5 * time.Millisecond
-	// delayRetentionNs is how long a hold postpones deadlines after its end.
-	delayRetentionNs = int64(time.Hour)
 )
 
 // pacer is safe for concurrent use. Its lock is taken with the state's read lock held.
 type pacer struct {
 	wake chan struct{} // capacity 1
 
-	mu            sync.Mutex
-	starts, stops orderLane
-	held          map[id.Member]*delivery
-	released      map[id.Member]bool // their next delivery needs no room
-	delays        map[delayKey]*delay
+	mu               sync.Mutex
+	starts, stops    orderLane
+	held             map[id.Member]*delivery
+	released         map[id.Member]bool // their next delivery needs no room
+	delays           map[delayKey]*delay
+	inheritedUntilNs int64 // see inherit
 }
 
 // delivery is some orders for one host.
@@ -55,7 +53,7 @@ type delivery struct {
 	owner   string
 	orders  int
 	highest uint64
-	delays  map[delayKey]uint64 // with their rounds
+	delays  map[delayKey]fsm.OrderSummary // the oldest order of each
 	sentNs  int64
 }
 
@@ -65,20 +63,6 @@ type orderLane struct {
 	inFlight int      // orders
 	owners   []string // the keys of waiting, the next one first
 	waiting  map[string][]*delivery
-}
-
-// delayKey names the deadlines of a host, a world or a stop operation by one of their timers.
-type delayKey struct {
-	kind fsm.TimerKind
-	id   uint64
-}
-
-// delay is the time for which any order of such a subject was held.
-type delay struct {
-	round     uint64 // the attempt of a world, or the oldest order of a host; another one starts at 0
-	holds     int
-	changedNs int64
-	totalNs   int64 // as of changedNs
 }
 
 func newPacer() *pacer {
@@ -92,11 +76,11 @@ func newPacer() *pacer {
 }
 
 // admit reports whether a host may get its orders now. If not, release returns it later.
-func (p *pacer) admit(s *fsm.State, host *musterv1.ProcRef, nowNs int64) bool {
+func (p *pacer) admit(s *fsm.State, host *musterv1.ProcRef, isAttached bool, nowNs int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	member := id.MemberOf(host)
-	if p.released[member] {
+	if p.released[member] || !isAttached { // without a session, the orders are dropped
 		delete(p.released, member)
 		return true
 	}
@@ -109,18 +93,25 @@ func (p *pacer) admit(s *fsm.State, host *musterv1.ProcRef, nowNs int64) bool {
 	switch {
 	case d.orders == 0:
 		return true
-	case earlier != nil && earlier.lane == d.lane && earlier.owner == d.owner:
+	case earlier != nil && earlier.lane == d.lane:
+		hasNewOwner := earlier.owner != d.owner
 		*earlier = *d // it keeps its place
 		d = earlier
+		if hasNewOwner {
+			d.lane.push(d) // and gets another, which may come sooner
+		}
 	case len(d.lane.owners) == 0 && d.lane.hasRoom(s, nowNs):
 		d.lane.send(s, d, nowNs)
-		p.forgetEarlierRounds(d)
+		p.forgetEarlierAttempts(d)
+		if nowNs < p.inheritedUntilNs {
+			p.countHold(d, 0, nowNs)
+		}
 		return true
 	default:
 		d.lane.push(d)
 	}
 	p.held[member] = d
-	p.forgetEarlierRounds(d)
+	p.forgetEarlierAttempts(d)
 	p.countHold(d, +1, nowNs)
 	select {
 	case p.wake <- struct{}{}:
@@ -131,24 +122,18 @@ func (p *pacer) admit(s *fsm.State, host *musterv1.ProcRef, nowNs int64) bool {
 
 // unsent describes the pending orders of a host that are not in flight.
 func (p *pacer) unsent(s *fsm.State, host *musterv1.ProcRef) *delivery {
-	d := &delivery{host: host, lane: &p.starts, delays: map[delayKey]uint64{}}
+	d := &delivery{host: host, lane: &p.starts, delays: map[delayKey]fsm.OrderSummary{}}
 	sent := max(p.starts.highestInFlight(host), p.stops.highestInFlight(host))
 	for order := range s.OrderSummaries(host) {
 		if order.ID <= sent {
 			continue
 		}
-		if d.orders == 0 {
-			d.delays[delayKey{fsm.TimerDelivery, host.Incarnation}] = order.ID
-		}
 		d.orders++
 		d.highest, d.owner = order.ID, order.World.GetOwner()
-		ofWorld := delayKey{fsm.TimerStart, order.World.GetGeneration()}
 		if order.Operation != 0 {
 			d.lane = &p.stops
-			d.delays[delayKey{fsm.TimerStop, order.Operation}] = 0
-			ofWorld.kind = fsm.TimerOverstay
 		}
-		d.delays[ofWorld] = uint64(order.World.GetAttempt())
+		d.addDeadlines(order)
 	}
 	return d
 }
@@ -162,7 +147,7 @@ func (p *pacer) release(s *fsm.State, nowNs int64) (hosts []*musterv1.ProcRef, m
 		for len(lane.owners) > 0 && lane.inFlight < orderWindow {
 			d := lane.pop()
 			member := id.MemberOf(d.host)
-			if p.held[member] != d { // newer orders have replaced it
+			if p.held[member] != d { // it was released from another place, or has changed lanes
 				continue
 			}
 			delete(p.held, member)
@@ -261,49 +246,4 @@ func (l *orderLane) pop() *delivery {
 		l.waiting[owner] = queue[1:]
 	}
 	return queue[0]
-}
-
-// Deadlines.
-
-// countHold notes that a hold begins (+1) or ends (-1).
-func (p *pacer) countHold(d *delivery, change int, nowNs int64) {
-	for key, round := range d.delays {
-		if p.delays[key] == nil {
-			p.delays[key] = &delay{round: round}
-		}
-		own := p.delays[key]
-		own.totalNs, own.changedNs = own.lengthNs(nowNs), nowNs
-		own.holds += change
-	}
-}
-
-func (p *pacer) forgetEarlierRounds(d *delivery) {
-	for key, round := range d.delays {
-		if own := p.delays[key]; own != nil && own.holds == 0 && own.round != round {
-			delete(p.delays, key)
-		}
-	}
-}
-
-func (d *delay) lengthNs(nowNs int64) int64 {
-	if d.holds == 0 {
-		return d.totalNs
-	}
-	return d.totalNs + nowNs - d.changedNs
-}
-
-// excuses reports whether a deadline has only passed because orders were held.
-func (p *pacer) excuses(t fsm.Timer, deadlineNs, nowNs int64) bool {
-	key := delayKey{t.Kind, t.ID}
-	if t.Kind == fsm.TimerEviction || t.Kind == fsm.TimerIdle || t.Kind == fsm.TimerFinish {
-		key.kind = fsm.TimerStart // these also count while ranks wait for their start
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	d := p.delays[key]
-	if d == nil {
-		return false
-	}
-	isRecent := nowNs-d.changedNs <= delayRetentionNs
-	return d.holds > 0 || (isRecent && nowNs <= deadlineNs+d.totalNs)
 }

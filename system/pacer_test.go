@@ -28,7 +28,7 @@ func newPacedPool(t *testing.T, hosts int) *pacedPool {
 	const ranks = orderWindow / 4
 	settings := fsm.DefaultSettings()
 	settings.Timeouts.StartNs = int64(pacedStartTimeout)
-	settings.Timeouts.LeaseNs = int64(time.Minute)
+	settings.Timeouts.LeaseNs, settings.Timeouts.DeliveryNs = int64(time.Minute), int64(time.Minute)
 	p := &pacedPool{t: t, now: time.Now()}
 	p.fakeTerm, p.sessions, _ = newFake(t, settings)
 	p.sys.now = func() time.Time { return p.now }
@@ -127,6 +127,19 @@ func TestPacer_HeldOrdersAreNotLate(t *testing.T) {
 	require.Equal(t, musterv1.Status_STATUS_STARTING, p.status("w8"))
 	p.pass(pacedStartTimeout)
 	require.NotEqual(t, musterv1.Status_STATUS_STARTING, p.status("w8"), "it has had its whole timeout")
+}
+
+func TestPacer_NextLeaderExcusesTheBacklog(t *testing.T) {
+	p := newPacedPool(t, 9)
+	p.pass(time.Second)
+	p.nextTerm()
+	p.l = p.lead()
+	p.pass(time.Duration(inheritanceNs) - time.Second)
+	p.l.sendOrders(p.hosts[8])
+	p.pass(pacedStartTimeout)
+	require.Equal(t, musterv1.Status_STATUS_STARTING, p.status("w8"))
+	p.pass(2 * pacedStartTimeout)
+	require.NotEqual(t, musterv1.Status_STATUS_STARTING, p.status("w8"))
 }
 
 func TestPacer_OwnersTakeTurns(t *testing.T) {

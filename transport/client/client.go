@@ -102,18 +102,19 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 
 // Client is connected to one cluster. New makes it and Close ends it.
 type Client struct {
-	servers   *servers
-	identity  *identity
-	dial      dialFunc
-	logger    debugLogger // may be nil
-	leader    leader
-	number    atomic.Uint64 // the greatest in any answer
-	reconnect spread
-	pace      atomic.Int32 // a reconnectPace; see declarePace
-	mayGuess  atomic.Bool  // see guessLeader
-	created   time.Time
-	searches  singleflight.Group
-	suspended func() time.Duration // machineSuspended, except in tests
+	servers    *servers
+	identity   *identity
+	dial       dialFunc
+	logger     debugLogger // may be nil
+	leader     leader
+	number     atomic.Uint64 // the greatest in any answer
+	reconnect  spread
+	pace       atomic.Int32 // a reconnectPace; see declarePace
+	mayGuess   atomic.Bool  // see guessLeader
+	created    time.Time
+	busyLeader atomic.Pointer[confirmation] // see pollBeside
+	searches   singleflight.Group
+	suspended  func() time.Duration // machineSuspended, except in tests
 
 	// ctx ends with Close. The goroutines of members run in it.
 	ctx    context.Context

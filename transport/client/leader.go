@@ -277,9 +277,7 @@ func (c *Client) findLeaderShared(ctx context.Context, s search) (best *musterv1
 // blindWrite means that the call is a write that was sent before any leader was known.
 func (c *Client) awaitOtherLeader(ctx context.Context, address, forwardsTo string, blindWrite *atomic.Bool) bool {
 	for began := time.Now(); ; {
-		if best, confirmed := c.findLeaderShared(ctx, poll); confirmed && best.GetAddress() != address {
-			c.leader.setSuspect(best.GetAddress(), false)
-		}
+		c.pollBeside(ctx, address)
 		leader, waited := c.leader.address(), firstHang+time.Since(began)
 		forwarding := false
 		if blindWrite.Load() {
@@ -294,4 +292,26 @@ func (c *Client) awaitOtherLeader(ctx context.Context, address, forwardsTo strin
 			return false
 		}
 	}
+}
+
+// pollBeside polls for a call that waits for the server at an address. If that server has just
+// confirmed that it leads, it is only busy, and more polls of waiting calls would add to its load.
+func (c *Client) pollBeside(ctx context.Context, address string) {
+	if last := c.busyLeader.Load(); last != nil && last.address == address && time.Since(last.at) < firstHang {
+		return
+	}
+	best, confirmed := c.findLeaderShared(ctx, poll)
+	switch {
+	case !confirmed:
+	case best.GetAddress() == address:
+		c.busyLeader.Store(&confirmation{address, time.Now()})
+	default:
+		c.leader.setSuspect(best.GetAddress(), false)
+	}
+}
+
+// confirmation is when a server has said that it leads.
+type confirmation struct {
+	address string
+	at      time.Time
 }

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"path"
@@ -66,11 +65,16 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 func (s *Server) handleInTurn(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (resp any, err error) {
 	client := connOf(ctx)
 	r := s.describeCall(ctx, req, path.Base(info.FullMethod))
-	call, err := s.queue.Enter(ctx, r)
-	if errors.Is(err, admit.ErrFull) {
-		client.slowDown()
+	if client.encoded != nil { // the queue counts the body from now on, and refuses fairly
+		r.Bytes = max(r.Bytes, client.bodyBytes)
+		s.unfinished.forget(client)
 	}
+	began := time.Now()
+	call, err := s.queue.Enter(ctx, r)
 	if err != nil {
+		if time.Since(began) < quickRefusal {
+			client.slowDown()
+		}
 		return nil, statusOf(s.refuseTurn(r, err))
 	}
 	hasNextPage := false
@@ -99,12 +103,24 @@ func (s *Server) describeCall(ctx context.Context, req any, method string) admit
 	if r.Writes {
 		r.Overhead = writeOverhead
 	}
-	// `cancel` looks up its job, and a waiting srun must keep asking for its place. Neither may wait
-	// behind the listings of its own user.
-	if byName, ok := req.(interface{ GetWorlds() []string }); ok && kind == kindRead && len(byName.GetWorlds()) == 1 {
+	if kind == kindRead && readsOneJob(req) {
 		r.Method += " of one job"
 	}
 	return r
+}
+
+// readsOneJob selects reads that must not wait behind the listings of their own user: a client makes
+// one before its first write, and a waiting srun must keep asking for its place.
+func readsOneJob(req any) bool {
+	switch q := req.(type) {
+	case *musterv1.ViewRequest:
+		return len(q.Worlds) == 1 || q.PageSize == 1
+	case *musterv1.QueueRequest:
+		return len(q.Worlds) == 1
+	case *musterv1.JobsRequest:
+		return q.Job != ""
+	}
+	return false
 }
 
 func (s *Server) flowOf(caller *musterv1.Caller, method string) admit.Key {

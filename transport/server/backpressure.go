@@ -11,6 +11,8 @@ import (
 // refusals.
 
 const (
+	// A call that has waited longer than quickRefusal has had its pause.
+	quickRefusal    = 50 * time.Millisecond
 	refusalInterval = 500 * time.Microsecond
 	// maxReadPause is well below the time in which either side expects the answer to a ping.
 	maxReadPause = time.Second
@@ -32,7 +34,7 @@ func (p *refusalPacer) next() time.Time {
 
 // slowDown pauses the connection, unless it also carries heartbeats or the calls of other people.
 func (c *conn) slowDown() {
-	if !c.hasSessions.Load() && c.remote.Name.Node() == "" {
+	if !c.isVital.Load() && c.remote.Name.Node() == "" {
 		c.resumeAt.Store(new(c.s.refusalPacer.next()))
 	}
 }

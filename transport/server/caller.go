@@ -51,6 +51,9 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 	c := connOf(ctx)
 	caller, refusal := c.identify(info.Header)
 	if refusal == nil {
+		if len(info.Header[forwardedKey]) > 0 {
+			c.isVital.Store(true)
+		}
 		return context.WithValue(ctx, callerContext{}, caller), nil
 	}
 	if refusal == lagging {
@@ -231,6 +234,7 @@ func (s *Server) authorizeUnary(ctx context.Context, req any, _ *grpc.UnaryServe
 		return nil, errNotLeading
 	}
 	s.refused(callerOf(ctx), rights, refusal)
+	connOf(ctx).slowDown()
 	return nil, rpcstatus.Error(refusal)
 }
 

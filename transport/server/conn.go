@@ -48,9 +48,12 @@ type conn struct {
 	hungUp atomic.Bool // the client has closed it first
 	last   recognized
 
-	encoded     *encodingEnd              // only for a call over HTTP/1
-	hasSessions atomic.Bool               // it has carried one
-	resumeAt    atomic.Pointer[time.Time] // see slowDown
+	// These two are only for a call over HTTP/1.
+	encoded   *encodingEnd
+	bodyBytes int
+
+	isVital  atomic.Bool               // it has carried a session or a forwarded call
+	resumeAt atomic.Pointer[time.Time] // see slowDown
 
 	wrong    atomic.Int32 // calls without a valid credential
 	doubting atomic.Bool  // see admitDoubtful

@@ -284,6 +284,7 @@ func (s *Server) countStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 func checkForm(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	if m, ok := req.(proto.Message); ok {
 		if err := form.Check(m); err != nil {
+			connOf(ctx).slowDown()
 			return nil, err
 		}
 	}

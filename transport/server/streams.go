@@ -31,7 +31,7 @@ func (s *Server) limitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 		large: strings.HasPrefix(info.FullMethod, "/muster."), flat: info.FullMethod == musterv1grpc.ArchiveService_UploadArchive_FullMethodName,
 	}
 	if info.FullMethod == musterv1grpc.MemberService_Session_FullMethodName {
-		limited.client.hasSessions.Store(true)
+		limited.client.isVital.Store(true)
 		return serveSession(srv, limited, handle)
 	}
 	return handle(srv, limited)

@@ -56,6 +56,7 @@ func (v *systemService) Watch(
 			}
 		}
 		q.From, isFrameDue = next.Number, false
+		turn.Seatless = !more // a watch that has caught up is cheap, and its frames must be punctual
 		if hasMissedEvents {
 			return nil
 		}

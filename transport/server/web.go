@@ -92,6 +92,7 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 		return
 	}
 	c := newConn(r.Context().Value(webConnKey{}).(net.Conn), s)
+	defer c.awaitResume()
 	defer c.release()
 	c.encoded = &encodingEnd{}
 	defer c.encoded.reach()
@@ -99,8 +100,9 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	if r.ContentLength >= 0 {
 		size = min(size, r.ContentLength)
 	}
-	s.unfinished.add(c, 2*int(size)) // until the end of the call, which decodes it
+	s.unfinished.add(c, 2*int(size)) // until the call has decoded it
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, size))
+	c.bodyBytes = len(body)
 	ignored := ""
 	if err == nil {
 		body, ignored, err = checkBody(r.URL.Path, kind, body)

@@ -167,7 +167,9 @@ func TestOverload_HTTPSharesTheQueue(t *testing.T) {
 		defer floodViews(t, c, b.node, ann)()
 		time.Sleep(time.Second)
 		b.post(200, viewPath, "{}", "Authorization", bob.Token)
-		c.Isolate(b.node) // so that no call ends, and makes room
+		for _, m := range c.Others(b.node) { // so that no call ends, and makes room
+			c.Network.Cut(b.node.Address, m.Address)
+		}
 		time.Sleep(2 * serverDelay)
 		require.Contains(t, b.post(429, viewPath, "{}", "Authorization", ann.Token, "Connect-Timeout-Ms", "20"), "not applied")
 	})

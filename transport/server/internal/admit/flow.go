@@ -44,7 +44,8 @@ func newFlow(leaf *branch) *flow {
 }
 
 func (f *flow) class(now time.Time) class {
-	if f.running+f.leaf.waiting > heavyCalls || f.leaf.usage(now) > heavyUsage {
+	isPartOfFlood := f.usualCost > time.Millisecond && f.leaf.parent.usage(now) > 2*heavyUsage // a script may call many methods
+	if isPartOfFlood || f.running+f.leaf.waiting > heavyCalls || f.leaf.usage(now) > heavyUsage {
 		return heavy
 	}
 	return light

@@ -112,15 +112,15 @@ func (q *Queue) candidate(f *flow, now time.Time) *Call {
 	case c == nil:
 		q.wake(retryAt, now)
 		return nil
-	case class == light && c.Seatless:
+	case class == heavy && now.Before(q.pauses.end()):
+		q.wake(q.pauses.end(), now)
+		return nil
+	case c.Seatless:
 		return c
 	case class == light && len(q.seated[light]) >= q.seats:
 		q.wake(q.seated[light][0].seatedAt.Add(maxLightCall), now)
 		return nil
 	case len(q.seated[class]) >= q.seats:
-		return nil
-	case class == heavy && now.Before(q.pauses.end()):
-		q.wake(q.pauses.end(), now)
 		return nil
 	}
 	return c
