@@ -2,6 +2,7 @@ package system
 
 import (
 	"cmp"
+	"runtime"
 	"slices"
 
 	"muster/fsm"
@@ -251,7 +252,10 @@ func (b *batch) settle(out *musterv1.Outcome) {
 	for r, list := range verdicts {
 		r.verdicts(list)
 	}
-	for _, a := range b.acks {
+	for i, a := range b.acks {
+		if i%maxWoken == maxWoken-1 {
+			runtime.Gosched()
+		}
 		if a.seq > 0 {
 			a.r.acked(a.seq)
 		}

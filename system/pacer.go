@@ -9,7 +9,6 @@ import (
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
-	"muster/system/clock"
 )
 
 // The pacer bounds the orders that are on their way to hosts.
@@ -26,12 +25,10 @@ import (
 // A held order is not late: see pacer_delays.go.
 
 const (
-	// orderWindow is the size of each window.
-	orderWindow = 4096
+	// orderWindow is the size of each window. Held orders enter it in steps of releaseStep.
+	orderWindow, releaseStep = 2048, 256
 	// flightTimeoutNs frees the window of orders whose host is dead, or fetches an upload first.
 	flightTimeoutNs = int64(time.Second)
-	// releaseInterval is the time between two checks of the windows while hosts are held.
-	releaseInterval = 5 * time.Millisecond
 )
 
 // pacer is safe for concurrent use. Its lock is taken with the state's read lock held.
@@ -144,7 +141,8 @@ func (p *pacer) release(s *fsm.State, nowNs int64) (hosts []*musterv1.ProcRef, m
 	defer p.mu.Unlock()
 	for _, lane := range []*orderLane{&p.stops, &p.starts} {
 		lane.settle(s, nowNs)
-		for len(lane.owners) > 0 && lane.inFlight < orderWindow {
+		limit := min(lane.inFlight+releaseStep, orderWindow)
+		for len(lane.owners) > 0 && lane.inFlight < limit {
 			d := lane.pop()
 			member := id.MemberOf(d.host)
 			if p.held[member] != d { // it was released from another place, or has changed lanes
@@ -172,7 +170,7 @@ func (l *leadership) releaseOrders(ctx context.Context) {
 			return
 		case <-l.pacer.wake:
 		}
-		for more := true; more && clock.Sleep(ctx, releaseInterval); {
+		for more := true; more && awaitSlack(ctx); {
 			var hosts []*musterv1.ProcRef
 			nowNs := l.clock.NowNs()
 			l.state.Read(func(s *fsm.State) { hosts, more = l.pacer.release(s, nowNs) })

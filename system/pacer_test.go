@@ -69,7 +69,7 @@ func (p *pacedPool) confirm(host *musterv1.ProcRef) {
 // pass runs the leader's loops for some time.
 func (p *pacedPool) pass(d time.Duration) {
 	for end := p.now.Add(d); p.now.Before(end); {
-		p.now = p.now.Add(50 * time.Millisecond)
+		p.now = p.now.Add(10 * time.Millisecond)
 		released, _ := p.l.pacer.release(p.machine.State, p.l.clock.NowNs())
 		for _, host := range released {
 			p.l.sendOrders(host)

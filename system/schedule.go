@@ -169,7 +169,7 @@ func (l *leadership) planChanges(ctx context.Context) {
 		l.planner.publish(result, noted)
 		// Its own decisions wake the planner, and so do the changes that have overtaken them.
 		if isDue = len(result.Commands) > 0; isDue && !restoring {
-			l.decide(ctx, result.Commands)
+			l.decideInSteps(ctx, result.Commands)
 		}
 		var later <-chan time.Time
 		if isDue || len(result.Queue) > 0 {
@@ -201,6 +201,23 @@ func (l *leadership) readPool(pool *scheduler.Pool, whole bool) (noted uint64, r
 	}
 	pool.AddUsage(changed.Usage, l.wallMs())
 	return noted, restoring
+}
+
+// decideInSteps is decide with a pause after each window of ranks. A single entry that placed dozens
+// of large worlds would hold up all reports and requests.
+func (l *leadership) decideInSteps(ctx context.Context, commands []*musterv1.Command) {
+	from, ranks := 0, 0
+	for i, c := range commands {
+		if firstRanks := c.GetPlace().GetFirstRanks(); len(firstRanks) > 0 {
+			ranks += int(slices.Max(firstRanks) - slices.Min(firstRanks)) // about
+		}
+		if ranks >= orderWindow {
+			l.decide(ctx, commands[from:i+1])
+			awaitSlack(ctx) // after the term, decide returns at once
+			from, ranks = i+1, 0
+		}
+	}
+	l.decide(ctx, commands[from:])
 }
 
 // decide proposes the commands of a plan, and waits for them. The state refuses those that changes

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"runtime"
 	"sync"
 	"time"
 )
@@ -44,4 +45,20 @@ func (c *conn) awaitResume() {
 	if at := c.resumeAt.Swap(nil); at != nil {
 		time.Sleep(time.Until(*at))
 	}
+}
+
+// A connection with over manyStreams open streams is read in portions of so many bytes.
+const manyStreams, portionBytes = 128, 1 << 10
+
+// portion returns the part of a buffer for the next read. The members of one client report at the
+// same moment, and each message wakes a goroutine. Raft must not queue behind hundreds of those.
+func (c *conn) portion(b []byte) []byte {
+	c.mu.Lock()
+	isCrowded := len(c.uploads) > manyStreams
+	c.mu.Unlock()
+	if !isCrowded {
+		return b
+	}
+	runtime.Gosched()
+	return b[:min(len(b), portionBytes)]
 }

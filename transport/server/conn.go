@@ -82,7 +82,7 @@ type remote struct {
 func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
 func (c *conn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
+	n, err := c.Conn.Read(c.portion(b))
 	c.awaitResume()
 	c.noteHangUp(err)
 	if c.received(b[:n], time.Now()) {
