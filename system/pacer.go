@@ -26,7 +26,7 @@ import (
 
 const (
 	// orderWindow is the size of each window. Held orders enter it in steps of releaseStep.
-	orderWindow, releaseStep = 2048, 256
+	orderWindow, releaseStep = 2048, 512
 	// flightTimeoutNs frees the window of orders whose host is dead, or fetches an upload first.
 	flightTimeoutNs = int64(time.Second)
 )

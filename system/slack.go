@@ -18,8 +18,8 @@ import (
 // acknowledge one batch of reports can take 300 ms instead of 5, unless a processor has been idle.
 
 const (
-	// slackInterval is the time between two measurements, and the delay that still counts as prompt.
-	slackInterval = 2 * time.Millisecond
+	// slackInterval is the time between two measurements. A delay of up to maxLag is prompt.
+	slackInterval, maxLag = 2 * time.Millisecond, 4 * time.Millisecond
 	// maxSlackWait lets a burst advance on a leader that is always busy.
 	maxSlackWait = 100 * time.Millisecond
 	// maxWoken is how many goroutines are woken before others get a turn.
@@ -37,7 +37,7 @@ func awaitSlack(ctx context.Context) bool {
 			return false
 		}
 		runtime.Gosched() // a timer would jump the queue
-		if time.Since(due) <= slackInterval {
+		if time.Since(due) <= maxLag {
 			break
 		}
 	}

@@ -90,7 +90,6 @@ type floodScene struct {
 	c       *cluster.Cluster
 	servers []*cluster.Server // the leader first
 	sources []floodSource
-	writes  int
 }
 
 // floodSource is who floods, as seen by the person who writes.
@@ -184,12 +183,9 @@ func (s *floodScene) measure(ctx context.Context, kind string, source floodSourc
 	if err != nil {
 		return err
 	}
-	write := func(ctx context.Context) error { // a world without a program needs no scheduler
-		s.writes++
-		_, err := source.writer.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{
-			Spec:   &musterv1.WorldSpec{World: "probe-" + source.name, Shape: &musterv1.Shape{Dims: []uint32{1}}},
-			Labels: []*musterv1.Label{{Key: "write", Value: fmt.Sprint(s.writes)}},
-		})
+	write := func(ctx context.Context) error { // it is logged each time, and needs no scheduler
+		spec := &musterv1.WorldSpec{World: "probe-" + source.name, Shape: &musterv1.Shape{Dims: []uint32{1}}}
+		_, err := source.writer.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: spec})
 		return err
 	}
 	for _, factor := range []int{1, 10, 100} {

@@ -59,7 +59,7 @@ func (p *simulatedPool) occupy(ctx context.Context, hosts, perWorld, slots int) 
 // restart restarts all those worlds at once.
 func (p *simulatedPool) restart(ctx context.Context, hosts, perWorld int) error {
 	return p.startAll(ctx, (hosts+perWorld-1)/perWorld, func(ctx context.Context, _ int, name string) error {
-		_, err := p.c.Client.Cluster().Restart(ctx, &musterv1.RestartRequest{World: name})
+		_, err := p.c.Client.Cluster().Restart(ctx, &musterv1.RestartRequest{World: name, All: true})
 		return err
 	})
 }
