@@ -253,7 +253,7 @@ func (b *batch) settle(out *musterv1.Outcome) {
 		r.verdicts(list)
 	}
 	for i, a := range b.acks {
-		if i%maxWoken == maxWoken-1 {
+		if len(b.acks) > 2*largeBatch && i%maxWoken == 0 {
 			runtime.Gosched()
 		}
 		if a.seq > 0 {

@@ -82,10 +82,10 @@ func (f *serverFlags) serve(ctx context.Context, c *base.Globals, cfg node.Confi
 	systemd := daemon.TakeSystemd()
 	stopSupervising := systemd.Supervise(ctx, cfg.Logger, n.Summary)
 	defer stopSupervising()
-	daemon.ReserveThreads()
 	tuneCtx, stopTuning := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
 	tuner.Go(func() { daemon.TuneGarbage(tuneCtx, daemon.ServerGarbage) })
+	tuner.Go(func() { daemon.ReserveThreads(tuneCtx) })
 	defer tuner.Wait()
 	defer stopTuning()
 	closed := make(chan error, 1)

@@ -12,7 +12,7 @@ import (
 const (
 	maxSeconds = 60
 	// mutexFraction makes the runtime record one of so many lock contentions. Go's default is none.
-	mutexFraction = 10
+	mutexFraction = 100
 )
 
 // A profile serves one request at a time, which bounds the cost of profiling.

@@ -168,6 +168,6 @@ func Pin(leader int, followers ...int) error {
 			return fmt.Errorf("pin a server, which needs taskset and two processors: %w: %s", err, out)
 		}
 	}
-	time.Sleep(2 * time.Second) // until Go has adapted GOMAXPROCS
+	time.Sleep(3 * time.Second) // until the servers have adapted GOMAXPROCS
 	return nil
 }
