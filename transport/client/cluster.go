@@ -58,7 +58,7 @@ func (c *Cluster) newMeta(ctx context.Context, op string, given *musterv1.Reques
 		return meta, nil
 	}
 	if c.client.Number() == 0 {
-		_, err := c.View(ctx, &musterv1.ViewRequest{PageSize: 1})
+		_, err := c.View(ctx, &musterv1.ViewRequest{Worlds: []string{"_"}, PageSize: 1}) // any name avoids a listing
 		if failed := new(Error); errors.As(err, &failed) && (ctx.Err() != nil || errors.Is(err, ErrClosed)) {
 			failed.Op = op
 			return nil, failed
