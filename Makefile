@@ -267,7 +267,7 @@ heal: benchmarks heal-torch ## measure how soon jobs run again after failures, a
 bench: benchmarks ## compare joins, heartbeats and watches with etcd: 6 minutes
 	.build/bench compare $(BENCH)
 
-bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 13 minutes
+bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 15 minutes
 	.build/bench hosts $(HOSTS)
 
 .PHONY: bench-overload

@@ -12,6 +12,7 @@ import (
 	"muster/cmd/internal/bench/failover"
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/bench/flood"
 	"muster/cmd/testing/bench/heal"
 	"muster/cmd/testing/e2e/process"
 	"muster/cmd/testing/need"
@@ -98,10 +99,25 @@ func TestFleet_CountsTheDead(t *testing.T) {
 	})
 }
 
+func TestOverload_EachFloodMakesValidCalls(t *testing.T) {
+	need.RealTime(t)
+	t.Parallel()
+	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
+		scene, err := newFloodScene(ctx, c, 10)
+		require.NoError(t, err)
+		for _, kind := range floodKinds {
+			call, err := connectFlood(ctx, flood.Plan{Kind: kind.name, Servers: c.Addresses, Tokens: scene.sources[0].tokens}, 0)
+			require.NoError(t, err)
+			require.NoError(t, call(ctx), kind.name)
+		}
+		require.NoError(t, m.Disconnect())
+	})
+}
+
 func TestHosts_RunEveryRank(t *testing.T) {
 	need.RealTime(t)
 	t.Parallel()
-	cfg := &hostsConfig{hosts: 20, slots: 4, connections: 2, duration: time.Second}
+	cfg := &hostsConfig{hosts: 20, slots: 4, connections: 2, duration: time.Second, restart: true}
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		used, err := cfg.measurePool(ctx, c)
 		require.NoError(t, err)

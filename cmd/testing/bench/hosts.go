@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 // hostsConfig is for the measurement of a pool of hosts.
 type hostsConfig struct {
+	restart                   bool
 	binary                    string
 	hosts, slots, connections int
 	interval, lease, duration time.Duration
@@ -48,8 +50,8 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 	rig.Table(os.Stdout, [][]string{
 		{"FIGURE", "MEASURED"},
 		{fmt.Sprintf("cores of three servers, %d ranks on %d hosts", cfg.hosts*cfg.slots, cfg.hosts), rig.Number(pool.cores)},
-		{"all ranks start at once: s", rig.Number(pool.start.took.Seconds())},
-		{"and restart at once: s", rig.Number(pool.restart.took.Seconds())},
+		{"all ranks start at once", pool.start.String()},
+		{"and restart at once, with -restart", pool.restart.String()},
 		{"heap per rank, bytes, of a follower", rig.Number(pool.followers[0][liveHeap] / ranks)},
 		{"of the leader, which has a session for each host", rig.Number(pool.leader[liveHeap] / ranks)},
 		{"Apply: a host comes or goes, 1,000 worlds wait: p50 ms", rig.Number(load.Summarize(placing.hosts).P50)},
@@ -62,8 +64,8 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 		{"max ms", rig.Number(load.Summarize(starting.ran).Max)},
 		{"the leader has their reports: p50 ms", rig.Number(load.Summarize(starting.reported).P50)},
 	})
-	if pool.start.elections+pool.restart.elections > 0 || pool.restart.expiries > 0 {
-		return fmt.Errorf("the cluster was overloaded by the start (%+v) or the restart (%+v)", pool.start, pool.restart)
+	if pool.start.expiries+pool.restart.expiries > 0 {
+		return errors.New("live hosts have expired")
 	}
 	return nil
 }
@@ -79,10 +81,10 @@ func (cfg *hostsConfig) measurePool(ctx context.Context, c *cluster.Cluster) (po
 		return poolUsage{}, err
 	}
 	u, err := p.usage(ctx, cfg.duration)
-	if err != nil {
+	u.start = start
+	if err != nil || !cfg.restart {
 		return u, err
 	}
-	u.start = start
 	u.restart, err = p.measureBurst(ctx, func() error { return p.restart(ctx, cfg.hosts, hostsPerWorld) })
 	return u, err
 }

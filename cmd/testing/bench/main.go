@@ -61,6 +61,7 @@ func main() {
 	hosts.IntVar(&h.changes, "changes", 20_000, "hosts that join or leave while worlds wait")
 	hosts.IntVar(&h.starts, "starts", 20, "worlds that real agents start")
 	hosts.StringVar(&h.binary, "binary", muster, "the binary of the pool's servers")
+	hosts.BoolVar(&h.restart, "restart", false, "also restart all ranks at once")
 	var v savesConfig
 	saves := flag.NewFlagSet("saves", flag.ExitOnError)
 	saves.IntVar(&v.procs, "procs", 1_000_000, "size of the state")

@@ -60,14 +60,18 @@ func reads[Q, A any](method func(*client.Cluster, context.Context, Q) (A, error)
 	}
 }
 
-// connectFlood returns the call of a client that lasts as long as the process.
-func connectFlood(p flood.Plan, number int) (flood.Call, error) {
+// connectFlood returns the call of a client that lasts as long as ctx.
+func connectFlood(ctx context.Context, p flood.Plan, number int) (flood.Call, error) {
 	s := &script{config: client.Config{Servers: p.Servers, Token: p.Tokens[number%len(p.Tokens)]}}
 	conn, err := client.New(s.config)
 	if err != nil {
 		return nil, err
 	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	s.api = conn.Cluster()
+	if _, err := s.api.FindLeader(ctx); err != nil {
+		return nil, err
+	}
 	s.web = &http.Client{Transport: &http.Transport{DialTLSContext: s.dialWeb, MaxIdleConnsPerHost: p.Callers}}
 	kind := floodKinds[slices.IndexFunc(floodKinds, func(k floodKind) bool { return k.name == p.Kind })]
 	return func(ctx context.Context) error { return kind.call(s, ctx) }, nil

@@ -91,6 +91,13 @@ type burst struct {
 	expiries  float64
 }
 
+func (b burst) String() string {
+	if b.took == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.0f s, %d elections, %v expiries", b.took.Seconds(), b.elections, b.expiries)
+}
+
 func (p *simulatedPool) measureBurst(ctx context.Context, start func() error) (burst, error) {
 	began, term := time.Now(), p.c.Term(ctx)
 	if err := start(); err != nil {
@@ -98,7 +105,11 @@ func (p *simulatedPool) measureBurst(ctx context.Context, start func() error) (b
 	}
 	took := time.Since(began)
 	after, err := p.usage(ctx, 0)
-	return burst{took, p.c.Term(ctx) - term, after.leader[expiries]}, err
+	b := burst{took: took, elections: p.c.Term(ctx) - term}
+	for _, server := range append(after.followers, after.leader) { // each counts only while it leads
+		b.expiries += server[expiries]
+	}
+	return b, err
 }
 
 func createWorld(ctx context.Context, c *client.Cluster, name string, procs, perHost int) error {

@@ -55,7 +55,7 @@ func (c *cluster) overload(ctx context.Context, duration time.Duration) (results
 	return results, nil
 }
 
-func connectFlood(p flood.Plan, _ int) (flood.Call, error) {
+func connectFlood(_ context.Context, p flood.Plan, _ int) (flood.Call, error) {
 	client, err := connect(p.Servers...)
 	return func(ctx context.Context) error {
 		_, err := client.Get(ctx, "/jobs/", clientv3.WithPrefix())

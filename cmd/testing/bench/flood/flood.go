@@ -20,9 +20,10 @@ const (
 	// Command is the argument with which the running program must call Serve.
 	Command = "flood"
 
-	callersPerClient = 16
-	callTimeout      = 10 * time.Second
-	probePause       = 30 * time.Millisecond
+	// More clients would spend their share of the processor on handshakes.
+	callersPerClient, maxClients = 16, 32
+	callTimeout                  = 10 * time.Second
+	probePause                   = 30 * time.Millisecond
 	// maxSaturating bounds the search for the callers that saturate the leader.
 	maxSaturating = 64
 )
@@ -50,7 +51,7 @@ type Result struct {
 }
 
 // Serve is the process of a flood. connect returns the call of a new client.
-func Serve(ctx context.Context, connect func(p Plan, client int) (Call, error)) (err error) {
+func Serve(ctx context.Context, connect func(ctx context.Context, p Plan, client int) (Call, error)) (err error) {
 	debug.SetGCPercent(400)
 	var p Plan
 	if err := json.NewDecoder(os.Stdin).Decode(&p); err != nil {
@@ -67,14 +68,14 @@ func Serve(ctx context.Context, connect func(p Plan, client int) (Call, error)) 
 			}
 		}
 	}
-	var call Call
-	for i := range p.Callers {
-		if i%callersPerClient == 0 {
-			if call, err = connect(p, i/callersPerClient); err != nil {
-				return err
-			}
+	calls := make([]Call, min((p.Callers+callersPerClient-1)/callersPerClient, maxClients))
+	for i := range calls {
+		if calls[i], err = connect(ctx, p, i); err != nil {
+			return err
 		}
-		go repeat(call)
+	}
+	for i := range p.Callers {
+		go repeat(calls[i%len(calls)])
 	}
 	_ = load.Sleep(ctx, p.Duration/2) // the next sleep has the error
 	before, began := succeeded.Load(), time.Now()
