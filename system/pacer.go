@@ -17,7 +17,7 @@ import (
 // queue, and the heartbeat of a host would wait in its stream behind its answers. Thousands of busy
 // goroutines would also starve Raft.
 //
-// So orders are in flight until their host confirms them, and a host is held while a window is full.
+// Orders are in flight until their host confirms them, and a host is held while a window is full.
 // Starts and stops have separate windows, so that a stop waits only for other stops. Owners
 // take turns, so a small job does not wait for all of another user's. A host always gets all its
 // orders together, since it confirms only the highest.

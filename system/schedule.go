@@ -203,7 +203,7 @@ func (l *leadership) readPool(pool *scheduler.Pool, whole bool) (noted uint64, r
 	return noted, restoring
 }
 
-// decideInSteps is decide with a pause after each window of ranks. A single entry that placed dozens
+// decideInSteps is decide with a pause after each window of ranks. One entry that placed dozens
 // of large worlds would hold up all reports and requests.
 func (l *leadership) decideInSteps(ctx context.Context, commands []*musterv1.Command) {
 	from, ranks := 0, 0

@@ -35,7 +35,7 @@ func Stand(ctx context.Context) (sit func() error) {
 }
 
 // Account returns the team and the name whose share a caller uses. A pass counts as the owner of
-// its job, so that an array of 1,000 tasks gets no more than one script. Callers without an identity
+// its job, so an array of 1,000 tasks gets no more than one script. Callers without an identity
 // are told apart by their addresses, and their ranks by their jobs.
 func Account(st *fsm.State, c *musterv1.Caller) (team, name string) {
 	switch c.GetKind() {

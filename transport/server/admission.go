@@ -35,7 +35,7 @@ const (
 	kindExempt
 )
 
-// What a call costs apart from its handler, roughly: gRPC, and for a write its part of an entry.
+// The rough cost of a call outside its handler: gRPC, and a write's part of an entry.
 const callOverhead, writeOverhead = 25 * time.Microsecond, 200 * time.Microsecond
 
 func kindOf(request any) callKind {
@@ -109,7 +109,7 @@ func (s *Server) describeCall(ctx context.Context, req any, method string) admit
 	return r
 }
 
-// readsOneJob selects reads that must not wait behind the listings of their own user: a client makes
+// readsOneJob selects reads that must not wait behind their own user's listings: a client makes
 // one before its first write, and a waiting srun must keep asking for its place.
 func readsOneJob(req any) bool {
 	switch q := req.(type) {

@@ -113,7 +113,7 @@ func TestOverload_OnlyTheFloodWaits(t *testing.T) {
 func TestOverload_RefusedWritesAreNotApplied(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		api := musterv1grpc.NewSystemServiceClient(c.Conn(c.Leader()))
-		issued := c.View().Number
+		issued := CreateWorld(t, c.Client(), "other", 1).Number // a lone writer would not wait
 		slowServers(c)
 		errs := make([]error, 600)
 		var callers sync.WaitGroup
@@ -136,7 +136,7 @@ func TestOverload_RefusedWritesAreNotApplied(t *testing.T) {
 			}
 		}
 		require.Positive(t, refused)
-		require.Len(t, c.View().Worlds, len(errs)-refused)
+		require.Len(t, c.View().Worlds, 1+len(errs)-refused)
 		require.EqualValues(t, refused, total(t, c, "muster_limited_total calls"))
 	})
 }

@@ -137,6 +137,21 @@ func TestSeats_AreFreeWhileCallsWait(t *testing.T) {
 	})
 }
 
+func TestWindow_NarrowsWhileOthersWrite(t *testing.T) {
+	play(t, 1, func(t *testing.T, s *scene) {
+		write := Request{Key: Key{"", "ann", "Submit"}, Seatless: true, Writes: true}
+		done := s.flood(write, 600, time.Second)
+		time.Sleep(1500 * ms)
+		require.EqualValues(t, loneWindow, done.Load())
+		write.Caller = "bob"
+		require.Zero(t, s.waitOf(write))
+		time.Sleep(time.Second)
+		done.Store(0)
+		time.Sleep(time.Second)
+		require.EqualValues(t, window, done.Load())
+	})
+}
+
 func TestPauses_YieldToWritesForHalfOfTheTime(t *testing.T) {
 	play(t, 1, func(t *testing.T, s *scene) {
 		reads := s.flood(listing("", "ann"), 100, ms)

@@ -41,7 +41,7 @@ type Request struct {
 	Writes bool
 	// Continues marks a later page of a listing.
 	Continues bool
-	// OfStream marks a step of an open stream. It is never refused, since streams have their own limit.
+	// OfStream marks a step of an open stream. It is never refused: streams have their own limit.
 	OfStream bool
 }
 
@@ -113,6 +113,9 @@ func (c *Call) enqueue() time.Duration {
 	now := time.Now()
 	c.flow, c.waitsSince = q.flowOf(c.Key, now), now
 	c.flow.add(c, now)
+	if c.Writes {
+		q.writers.add(c, now)
+	}
 	q.dispatch(now)
 	q.shed(now)
 	return c.flow.usualCost

@@ -13,6 +13,9 @@ const (
 	// window bounds the weight of a flow's calls that have begun and not ended. So only few of its
 	// writes are in the log ahead of another caller's, and a follower forwards only few calls.
 	window = 32
+	// loneWindow applies to writes if no other client has written for sharedFor. Larger batches let a
+	// bulk submission share log entries and plans.
+	loneWindow, sharedFor = 512, 5 * time.Second
 	// A flow is heavy above this usage, or this number of calls.
 	heavyUsage, heavyCalls = horizon / 20, 8
 	// maxListings bounds the paged listings of a flow with a backlog.
@@ -23,7 +26,8 @@ const (
 
 // flow is the calls of one caller to one method.
 type flow struct {
-	leaf *branch
+	leaf   *branch
+	writes bool
 
 	// Waiting calls are served in this order.
 	resumed      list.List             // of *Call: those that need their seat back
@@ -58,6 +62,7 @@ func (f *flow) isIdle(now time.Time) bool {
 
 // add makes a call wait.
 func (f *flow) add(c *Call, now time.Time) {
+	f.writes = c.Writes
 	switch {
 	case c.hasBegun:
 		c.line = &f.resumed
@@ -88,7 +93,7 @@ func (f *flow) remove(c *Call) {
 
 // next returns the waiting call whose turn it is. It returns nil if the flow must finish something
 // first, and then the time at which that changes by itself, if any.
-func (f *flow) next(now time.Time) (c *Call, retryAt time.Time) {
+func (f *flow) next(maxRunning int, now time.Time) (c *Call, retryAt time.Time) {
 	for len(f.nextPages) > 0 && !now.Before(f.nextPages[0]) {
 		f.nextPages = f.nextPages[1:]
 	}
@@ -98,7 +103,7 @@ func (f *flow) next(now time.Time) (c *Call, retryAt time.Time) {
 	switch {
 	case f.resumed.Len() > 0:
 		c = f.resumed.Front().Value.(*Call)
-	case f.running >= window:
+	case f.running >= maxRunning:
 	case f.laterPages.Len() > 0:
 		c = f.laterPages.Front().Value.(*Call)
 	case keepsPlaces && f.running+len(f.nextPages) >= maxListings:
@@ -144,3 +149,21 @@ func (f *flow) end(c *Call, hasNextPage bool, now time.Time) {
 		f.nextPages = append(f.nextPages, now.Add(pageTimeout))
 	}
 }
+
+// writers finds out whether a single client writes.
+type writers struct {
+	caller      string // of the last write
+	connection  any
+	lastWrite   time.Time
+	sharedUntil time.Time
+}
+
+func (w *writers) add(write *Call, now time.Time) {
+	if write.Caller != w.caller || write.Connection != w.connection {
+		w.sharedUntil = w.lastWrite.Add(sharedFor)
+	}
+	w.caller, w.connection, w.lastWrite = write.Caller, write.Connection, now
+}
+
+// isAlone reports whether a flow has the log to itself.
+func (w *writers) isAlone(f *flow, now time.Time) bool { return f.writes && now.After(w.sharedUntil) }

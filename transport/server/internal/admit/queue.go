@@ -28,15 +28,16 @@ type Queue struct {
 	processors  func() int
 	onThrottled func(Key)
 
-	mu     sync.Mutex
-	root   branch
-	flows  map[Key]*flow
-	seats  int        // of each class
-	seated [2][]*Call // by class, the oldest first
-	pauses pauses
-	waited time.Duration // by all calls so far
-	swept  time.Time
-	wakeAt time.Time // of the earliest timer that will call dispatch
+	mu      sync.Mutex
+	root    branch
+	flows   map[Key]*flow
+	seats   int        // of each class
+	seated  [2][]*Call // by class, the oldest first
+	pauses  pauses
+	writers writers
+	waited  time.Duration // by all calls so far
+	swept   time.Time
+	wakeAt  time.Time // of the earliest timer that will call dispatch
 }
 
 // New returns an empty Queue. It calls onThrottled at most once a minute for each throttled flow.
@@ -94,10 +95,12 @@ func (q *Queue) dispatch(now time.Time) {
 		c.class = c.flow.class(now)
 		q.endWait(c, now, nil)
 		c.flow.begin(c)
-		if !c.Seatless {
+		if c.Seatless {
+			q.charge(c, c.Overhead, now)
+		} else {
 			c.takeSeat(now)
+			c.flow.leaf.charge(c.Overhead, now) // rests follow only the measured time
 		}
-		q.charge(c, c.Overhead, now)
 		if c.Writes && c.class == light {
 			q.pauses.yieldTo(c, now)
 		}
@@ -106,7 +109,11 @@ func (q *Queue) dispatch(now time.Time) {
 
 // candidate returns the call of a flow that could run now, or nil.
 func (q *Queue) candidate(f *flow, now time.Time) *Call {
-	c, retryAt := f.next(now)
+	maxRunning := window
+	if q.writers.isAlone(f, now) {
+		maxRunning = loneWindow
+	}
+	c, retryAt := f.next(maxRunning, now)
 	class := f.class(now)
 	switch {
 	case c == nil:
@@ -144,7 +151,7 @@ func (q *Queue) wake(at, now time.Time) {
 func (q *Queue) charge(c *Call, took time.Duration, now time.Time) {
 	c.took += took
 	c.flow.leaf.charge(took, now)
-	if c.class == heavy {
+	if c.class == heavy && !q.writers.isAlone(c.flow, now) { // a rest would split its batch
 		q.pauses.addWork(took/time.Duration(q.seats), now)
 	}
 }
