@@ -100,6 +100,9 @@ func (s *Server) describeCall(ctx context.Context, req any, method string) admit
 		Writes:     kind == kindWrite,
 		Continues:  isPaged && page.GetPageToken() != "",
 	}
+	if connOf(ctx).remote.Name.Node() != "" { // a follower has forwarded it
+		r.Connection = nil
+	}
 	if r.Writes {
 		r.Overhead = writeOverhead
 	}

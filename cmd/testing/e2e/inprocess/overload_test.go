@@ -113,7 +113,7 @@ func TestOverload_OnlyTheFloodWaits(t *testing.T) {
 func TestOverload_RefusedWritesAreNotApplied(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		api := musterv1grpc.NewSystemServiceClient(c.Conn(c.Leader()))
-		issued := CreateWorld(t, c.Client(), "other", 1).Number // a lone writer would not wait
+		issued := CreateWorld(t, c.ClientAs(c.Identity("bob", Operator, ""), "bob"), "other", 1).Number // a lone writer would not wait
 		slowServers(c)
 		errs := make([]error, 600)
 		var callers sync.WaitGroup

@@ -29,7 +29,7 @@ type Key struct{ Team, Caller, Method string }
 // Request describes a call.
 type Request struct {
 	Key
-	// Connection is any comparable value that identifies the call's connection.
+	// Connection is a comparable value that identifies the client's connection; nil if unknown.
 	Connection any
 	// Bytes is the size of the encoded request.
 	Bytes int

@@ -1,6 +1,7 @@
 package admit
 
 import (
+	"cmp"
 	"container/list"
 	"time"
 )
@@ -159,10 +160,11 @@ type writers struct {
 }
 
 func (w *writers) add(write *Call, now time.Time) {
-	if write.Caller != w.caller || write.Connection != w.connection {
+	isOtherConnection := write.Connection != nil && w.connection != nil && write.Connection != w.connection
+	if write.Caller != w.caller || isOtherConnection {
 		w.sharedUntil = w.lastWrite.Add(sharedFor)
 	}
-	w.caller, w.connection, w.lastWrite = write.Caller, write.Connection, now
+	w.caller, w.connection, w.lastWrite = write.Caller, cmp.Or(write.Connection, w.connection), now
 }
 
 // isAlone reports whether a flow has the log to itself.
