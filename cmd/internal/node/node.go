@@ -242,6 +242,11 @@ func (n *Node) startLoops() {
 	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) }) // applies changes of access
 	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })   // reloads secrets and certificates
 	n.wait.Go(func() { n.followRules(ctx) })                             // stores the version of the rules
+	if keys := n.cfg.Keys; keys != nil && keys.Path() != "" {
+		// Reload ignores a call that comes a moment early. With followFiles alone, a new secret could
+		// take two seconds, which is longer than a rotation waits. An alarm shows any error.
+		n.wait.Go(func() { clock.Every(ctx, watchInterval, func() { _ = keys.Reload() }) })
+	}
 	n.wait.Go(func() { n.handOverWhenShort(ctx) })
 	n.wait.Go(func() { n.archives.Run(ctx) })
 	n.wait.Go(func() { n.saver.Run(ctx) })

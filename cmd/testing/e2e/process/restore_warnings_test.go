@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -36,6 +38,11 @@ func TestRestore_WarnsOfAnotherSecret(t *testing.T) {
 	must("submit", "--name", "train", "--", "true")
 	must("state", "save", before)
 	must("secret", "new", "--add", secret)
+	twoSecrets := regexp.MustCompile(`"fingerprints":\s*\[\s*"[^"]+",`)
+	require.Eventually(t, func() bool {
+		_, status, _ := s.Muster("--secret-file", secret, "status", "-o", "json")
+		return twoSecrets.MatchString(status)
+	}, patience, 50*time.Millisecond)
 	must("secret", "rotate")
 	must("state", "save", during)
 	for _, flag := range []string{"--plan", "--yes"} {
