@@ -129,9 +129,10 @@ func TestAllocations(t *testing.T) {
 	pool := batchPoolOn(t, OneServer(t, patientLease...), 0)
 	pool.joined(pool.addHost(t, "closed", "--no-exec").Program)
 	require.Contains(t, pool.user(t).sh("! srun true 2>&1"), "all hosts have --no-exec")
-	// The cases run side by side, and expect not to wait. By default a host has only a slot per GPU.
-	const slots = "--slots=16"
-	pool.joined(pool.addHost(t, batchHostPrefix+"1", slots).Program, pool.addHost(t, batchHostPrefix+"2", slots).Program)
+	// The cases run side by side, and expect not to wait. By default a host has only a slot per GPU,
+	// and keeps half of its processors for jobs with GPUs.
+	roomy := []string{"--slots=64", "--cpus=128"}
+	pool.joined(pool.addHost(t, batchHostPrefix+"1", roomy...).Program, pool.addHost(t, batchHostPrefix+"2", roomy...).Program)
 	subtests := pool.sideBySide(t)
 	defer subtests.wait()
 	for name, c := range allocationCases {
